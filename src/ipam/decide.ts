@@ -62,11 +62,19 @@ export function restore(
 }
 
 /**
- * Services that name an address choose first, so that no Service content with any address takes it. The others follow by
- * age.
+ * Services that name an address choose first, so that no Service content with any address takes it. Those whose address is
+ * replaced are next: a Service that waits must not take their port on the host's new address. The others follow by age.
  */
 export function byPrecedence(left: Pending, right: Pending): number {
-  return Number(namesAddress(right)) - Number(namesAddress(left)) || byAge(left.claimant, right.claimant);
+  return (
+    Number(namesAddress(right)) - Number(namesAddress(left)) ||
+    Number(isRenumbered(right)) - Number(isRenumbered(left)) ||
+    byAge(left.claimant, right.claimant)
+  );
+}
+
+function isRenumbered({ claimant }: Pending): boolean {
+  return claimant.renumbering !== undefined;
 }
 
 function namesAddress(pending: Pending): boolean {

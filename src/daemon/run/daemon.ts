@@ -435,13 +435,10 @@ export class Daemon {
       hostWith: (ip) => this.#hostAddresses.nameOf(ip),
       services: () => this.#cluster.services(),
       ports: new HostPorts({ sockets: socketsOf, answersAt, now: bootTimeMs, onChange }),
+      now: bootTimeMs,
       onChange,
     });
-    this.#leases = new LeaseService({
-      ...common,
-      cluster: this.#cluster,
-      random: Math.random,
-    });
+    this.#leases = new LeaseService({ ...common, cluster: this.#cluster, random: Math.random });
     this.#registers = new RegisterService({
       ...common,
       cluster: this.#cluster,

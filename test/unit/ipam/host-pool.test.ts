@@ -62,3 +62,14 @@ test('no other pool gives the address of the host', () => {
     c: 'refused pool-exhausted',
   });
 });
+
+test('a Service keeps its port on the new address of the host, although an older one waits for that port', () => {
+  const old = ip('192.0.2.6');
+  const web = service('web', { createdAt: 1, status: [old] });
+  const result = run([HOST], [service('waiting'), web], {
+    ...ofHost(),
+    ofHost: { isGiven: () => true, judge: usable },
+    renumberings: new Map([[web.key, { old: new Set([old]), keepsOld: false }]]),
+  });
+  assert.deepEqual(summary(result), { web: `assign ${OWN}`, waiting: 'refused pool-exhausted' });
+});

@@ -10,6 +10,7 @@ import type { HostAddressLookup, Verdict } from '../../../ipam/types.ts';
 import { hasHostAddress, type Service, type ServiceKey, type ServicePort } from '../../../kube/types.ts';
 import { isSameList } from '../../../lib/comparison.ts';
 import { familyOf, type Ip } from '../../../lib/ip.ts';
+import type { Instant } from '../../../lib/time.ts';
 import { hostPoolAddresses, hostPoolOf, withHostAddresses } from '../../decide/host-pool.ts';
 import { hostSeen } from '../../facts/host-seen.ts';
 import { statusAddresses } from '../../tell/status.ts';
@@ -28,6 +29,7 @@ export type HostPoolOptions = {
   readonly hostWith: (ip: Ip) => string | undefined;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   readonly ports: Pick<HostPorts, 'refresh' | 'inUse' | 'judge'>;
+  readonly now: () => Instant;
   /** The host may have other addresses now. */
   readonly onChange: () => void;
 };
@@ -37,6 +39,12 @@ export type HostPoolOptions = {
  * itself. A `hostPort` is on all local addresses, and programs that listen only for the host itself use 127.0.0.1.
  */
 const OTHER_LOCAL = '127.0.0.2' as Ip;
+
+/**
+ * How long an address of the host may be gone before Services get another one. A network manager removes the address and adds it
+ * again, or adds the next one a moment later. Services would stay on whatever the host has in between.
+ */
+const SETTLE_MS = 2_000;
 
 const NO_HOSTS: readonly string[] = [];
 const NO_ADDRESSES: readonly Ip[] = [];
@@ -54,6 +62,8 @@ export class HostPool implements HostAddressLookup {
   #own: readonly Ip[] = NO_ADDRESSES;
   /** All that the host has and keeps. */
   #present: readonly Ip[] = NO_ADDRESSES;
+  /** Since when one of `#own` is gone. Until `SETTLE_MS` are over, the two lists stay as they were. */
+  #goneAt: Instant | undefined;
   #others: readonly string[] | undefined = NO_HOSTS;
   /** The last result of `pools()`, and what it was made of. */
   #made: { readonly of: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] } = {
@@ -72,13 +82,11 @@ export class HostPool implements HostAddressLookup {
   /** Call this before each plan. Returns the pools with the present addresses of the host, the same array while nothing changes. */
   pools(pools: readonly PoolConfig[]): readonly PoolConfig[] {
     const pool = hostPoolOf(pools);
-    const seen = pool && this.#seen();
-    const own = pool && seen ? hostPoolAddresses(pool, this.#options.view(), seen) : NO_ADDRESSES;
-    if (this.#made.of !== pools || !isSameList(own, this.#own)) {
-      this.#made = { of: pools, pools: pool === undefined ? pools : withHostAddresses(pools, own) };
+    const before = this.#own;
+    this.#look(pool);
+    if (this.#made.of !== pools || !isSameList(before, this.#own)) {
+      this.#made = { of: pools, pools: pool === undefined ? pools : withHostAddresses(pools, this.#own) };
     }
-    this.#own = own;
-    this.#present = seen?.addresses.map(({ ip }) => ip) ?? NO_ADDRESSES;
     this.#isPortInUse = false;
     if (pool === undefined) return pools;
     this.#others = this.#options.others();
@@ -86,6 +94,19 @@ export class HostPool implements HostAddressLookup {
     const services = this.#options.services();
     for (const key of this.#ports.keys()) if (!services.has(key)) this.#ports.delete(key);
     return this.#made.pools;
+  }
+
+  #look(pool: PoolConfig | undefined): void {
+    const seen = pool && this.#seen();
+    const present = seen?.addresses.map(({ ip }) => ip) ?? NO_ADDRESSES;
+    if (seen !== undefined && this.#own.some((ip) => !present.includes(ip))) {
+      const now = this.#options.now();
+      this.#goneAt ??= now;
+      if (now - this.#goneAt < SETTLE_MS) return;
+    }
+    this.#goneAt = undefined;
+    this.#own = pool && seen ? hostPoolAddresses(pool, this.#options.view(), seen) : NO_ADDRESSES;
+    this.#present = present;
   }
 
   kernelChanged({ addresses: { present, gone } }: Pick<ObservedChanges, 'addresses'>): void {
@@ -98,8 +119,9 @@ export class HostPool implements HostAddressLookup {
     return this.#made.pools;
   }
 
-  /** After this time a port may be free that a Service waits for. */
+  /** After this time the host's addresses have settled, or a port may be free that a Service waits for. */
   get validForMs(): number {
+    if (this.#goneAt !== undefined) return Math.max(0, this.#goneAt + SETTLE_MS - this.#options.now());
     return this.#isPortInUse ? ANSWER_COUNTS_MS : Number.POSITIVE_INFINITY;
   }
 

@@ -7,6 +7,7 @@ import { IFA_F_DEPRECATED, IFA_F_TEMPORARY } from '../../../../../src/iface/netl
 import type { Verdict } from '../../../../../src/ipam/types.ts';
 import { ALLOCATED, HOST_ADDRESS, type Service } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
+import type { Instant } from '../../../../../src/lib/time.ts';
 import { defaultRoute, ETH0, ETH1, kernelAddress, link } from '../../../../support/fake-host.ts';
 import { pool, type ServiceChange, service } from '../../../ipam/fixtures.ts';
 
@@ -26,6 +27,7 @@ class Bench {
   listens: string | undefined;
   /** What lbd knows of port 9000 at 127.0.0.2. At the host's address, the Service itself answers there. */
   hostPort: Verdict = { kind: 'unknown' };
+  nowMs = 0;
   readonly pool = new HostPool({
     host: 'h1',
     view: () => viewHost(this.#facts(), { interfaces: [] }, hasLbdTag),
@@ -43,6 +45,7 @@ class Bench {
           : { kind: 'usable' };
       },
     },
+    now: () => this.nowMs as Instant,
     onChange: () => {},
   });
 
@@ -107,7 +110,29 @@ test('Services follow the host to another address, whatever lbd remembers', () =
   assert.equal(bench.pool.whereIs('192.0.2.1' as Ip, 'default/others' as never), undefined);
   bench.addresses = [];
   bench.ranges();
+  bench.nowMs += bench.pool.validForMs;
+  assert.deepEqual(bench.ranges(), []);
   assert.equal(bench.pool.renumberings().size, 0, 'the host has no address for the moment');
+});
+
+test('Services do not move to an address that is the first one only while the host is reconfigured', () => {
+  const bench = new Bench();
+  bench.services = [of('web', { status: [OLD] })];
+  const other = kernelAddress(ETH0, '10.0.0.5' as Ip, 32, undefined, 1e9);
+  const rangesWith = (...ips: Ip[]) => {
+    bench.addresses = [other, ...ips.map((ip) => kernelAddress(ETH0, ip, 24, undefined, 1e9))];
+    return bench.ranges();
+  };
+  assert.deepEqual([rangesWith(OLD), rangesWith()], [[OLD], [OLD]]);
+  assert.equal(bench.pool.renumberings().size, 0);
+  bench.nowMs += 1_999;
+  assert.deepEqual(rangesWith(OLD), [OLD]);
+  assert.equal(bench.pool.validForMs, Number.POSITIVE_INFINITY);
+  assert.deepEqual([rangesWith(), rangesWith(NEW)], [[OLD], [OLD]]);
+  assert.equal(bench.pool.validForMs, 2_000);
+  bench.nowMs += 2_000;
+  assert.deepEqual(rangesWith(NEW), [NEW]);
+  assert.deepEqual([...bench.pool.renumberings().keys()], ['default/web']);
 });
 
 test('with another host in the cluster, no Service gets the address or another one', () => {
