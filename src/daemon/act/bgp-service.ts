@@ -396,9 +396,9 @@ export class BgpService implements Part {
     this.#held = this.#options.held();
     const facts = this.#factsOf(plan, isLeaving, this.#held);
     this.#isResuming = this.#isEarly(plan, facts.endpointsOf !== undefined);
-    // Read again when lbd stops resuming: the last reading may be older than the first list of endpoints.
-    const known = wasResuming && !this.#isResuming ? undefined : this.#readings.get(plan);
-    const reading = known ?? resultOf(this.#routedAddresses.read(facts));
+    // Read again when lbd stops resuming: readings may be older than the first list of endpoints.
+    if (wasResuming && !this.#isResuming) this.#readings = new WeakMap();
+    const reading = this.#readings.get(plan) ?? resultOf(this.#routedAddresses.read(facts));
     this.#readings.set(plan, reading);
     const addresses = this.#routedAddresses.of(reading, facts);
     if (addresses !== this.#addresses) {

@@ -238,10 +238,10 @@ test('after a restart without the API server, a new router gets the routes and a
     1,
   );
   // The endpoints come between the two steps of a plan, and the Service has none.
-  const listed = planOf([planned(IP)]);
-  resultOf(bgp.prepare(listed));
+  const plans = [planOf([planned(IP)]), planOf([planned(IP)])];
+  for (const plan of plans) resultOf(bgp.prepare(plan));
   Object.assign(shown, { hasEndpoints: true, endpoints: 0 });
-  bgp.plan(listed);
+  for (const plan of plans) bgp.plan(plan);
   await Promise.all([known, fresh].map((router) => router.has([])));
 });
 
