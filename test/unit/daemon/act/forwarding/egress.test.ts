@@ -335,7 +335,7 @@ test('connections with an address end when no Service has it, not when its Servi
   }
 });
 
-test('connections with an address also end if its Service was deleted while lbd restarted', async (t) => {
+test('connections with an address also end if its Service was deleted during a short restart of lbd', async (t) => {
   const host = new Host(t);
   host.services = [];
   host.isSynced = true;
@@ -344,6 +344,30 @@ test('connections with an address also end if its Service was deleted while lbd 
   host.plan({ isComplete: true });
   await host.called();
   assert.deepEqual(host.calls, ['remove', `end connections as ${ADDRESS} from 1024`]);
+});
+
+test('after a restart, connections with an address go on while lbd has no list of the Services', async (t) => {
+  const host = new Host(t);
+  host.services = [{ ...WEB, ingress: service('web', { status: ['10.0.0.201'] }).ingress }];
+  host.claim(1_024);
+  await host.egress.start();
+  host.plan({ isComplete: false });
+  await host.called();
+  assert.deepEqual(
+    host.calls.filter((call) => call.startsWith('end connections as')),
+    [],
+  );
+});
+
+test('connections with an address go on if its Service stopped asking while lbd restarted', async (t) => {
+  const host = new Host(t);
+  host.services = [service('web', { status: [ADDRESS] })];
+  host.isSynced = true;
+  host.claim(1_024);
+  await host.egress.start();
+  host.plan({ isComplete: true });
+  await host.called();
+  assert.deepEqual(host.calls, ['remove']);
 });
 
 test('pods leave with the address of their node when no host has had that of the Service for a moment', async (t) => {
