@@ -29,7 +29,7 @@ import type {
  * 1. Addresses in a Service's status are kept (claimant.ts, plan.ts), except those of hosts. If two Services that cannot
  *    share have the same address, the older one keeps it (ledger.ts).
  * 2. A Service whose status another controller emptied keeps its former addresses (decide.ts).
- * 3. Services that still need an address choose one (choose.ts): first those that name an address, then by age (`byPrecedence`).
+ * 3. Services that still need an address choose one (choose.ts), in the order of `byPrecedence` (decide.ts).
  *    They take former addresses, shared addresses (sharing.ts) or the lowest free ones (free-addresses.ts). Only here the rules of
  *    pools count (audience.ts, quotas.ts): no rule takes an address from a Service. Only an operator does (renumber.ts).
  *

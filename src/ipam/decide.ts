@@ -63,7 +63,7 @@ export function restore(
 
 /**
  * Services that name an address choose first, so that no Service content with any address takes it. Those whose address is
- * replaced are next: a Service that waits must not take their port on the host's new address. The others follow by age.
+ * replaced are next, so that they keep their ports on the host's new address. The others follow by age.
  */
 export function byPrecedence(left: Pending, right: Pending): number {
   return (

@@ -10,16 +10,21 @@ export function hostPoolOf(pools: readonly PoolConfig[]): PoolConfig | undefined
   return pools.find(({ rules }) => rules?.isOfHost === true);
 }
 
-/** The first address of each family on the NICs that the configuration selects for the pool. */
+/**
+ * One address of each family on the NICs that the configuration selects for the pool: the one that Services have (`inUse`), or else
+ * the first.
+ */
 export function hostPoolAddresses(
   pool: Pick<PoolConfig, 'name'>,
   view: HostView,
   { addresses }: Pick<HostSeen, 'addresses'>,
+  inUse: ReadonlySet<Ip> = new Set(),
 ): readonly Ip[] {
   const selected = view.pools?.find(({ name }) => name === pool.name)?.selected ?? view.selected;
   return (['v4', 'v6'] as const).flatMap((family) => {
     const nics = view.nics.flatMap((nic) => (selected[family].has(nic.ifIndex) ? [nic.name] : []));
-    return addresses.find(({ ip, nic }) => familyOf(ip) === family && nics.includes(nic))?.ip ?? [];
+    const found = addresses.filter(({ ip, nic }) => familyOf(ip) === family && nics.includes(nic));
+    return (found.find(({ ip }) => inUse.has(ip)) ?? found[0])?.ip ?? [];
   });
 }
 

@@ -10,7 +10,7 @@ import type { HostAddressLookup, Verdict } from '../../../ipam/types.ts';
 import { hasHostAddress, type Service, type ServiceKey, type ServicePort } from '../../../kube/types.ts';
 import { isSameList } from '../../../lib/comparison.ts';
 import { familyOf, type Ip } from '../../../lib/ip.ts';
-import type { Instant } from '../../../lib/time.ts';
+import { after, type Instant } from '../../../lib/time.ts';
 import { hostPoolAddresses, hostPoolOf, withHostAddresses } from '../../decide/host-pool.ts';
 import { hostSeen } from '../../facts/host-seen.ts';
 import { statusAddresses } from '../../tell/status.ts';
@@ -62,8 +62,8 @@ export class HostPool implements HostAddressLookup {
   #own: readonly Ip[] = NO_ADDRESSES;
   /** All that the host has and keeps. */
   #present: readonly Ip[] = NO_ADDRESSES;
-  /** Since when one of `#own` is gone. Until `SETTLE_MS` are over, the two lists stay as they were. */
-  #goneAt: Instant | undefined;
+  /** Those of `#own` that the host has just lost, and until when they stay in both lists. */
+  #settling: ReadonlyMap<Ip, Instant> = new Map();
   #others: readonly string[] | undefined = NO_HOSTS;
   /** The last result of `pools()`, and what it was made of. */
   #made: { readonly of: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] } = {
@@ -97,16 +97,24 @@ export class HostPool implements HostAddressLookup {
   }
 
   #look(pool: PoolConfig | undefined): void {
-    const seen = pool && this.#seen();
-    const present = seen?.addresses.map(({ ip }) => ip) ?? NO_ADDRESSES;
-    if (seen !== undefined && this.#own.some((ip) => !present.includes(ip))) {
-      const now = this.#options.now();
-      this.#goneAt ??= now;
-      if (now - this.#goneAt < SETTLE_MS) return;
+    if (pool === undefined) {
+      this.#own = this.#present = NO_ADDRESSES;
+      this.#settling = new Map();
+      return;
     }
-    this.#goneAt = undefined;
-    this.#own = pool && seen ? hostPoolAddresses(pool, this.#options.view(), seen) : NO_ADDRESSES;
-    this.#present = present;
+    const now = this.#options.now();
+    const seen = this.#seen();
+    const present = seen.addresses.map(({ ip }) => ip);
+    const gone = this.#own.filter((ip) => !present.includes(ip));
+    const ends = gone.map((ip) => [ip, this.#settling.get(ip) ?? after(now, SETTLE_MS)] as const);
+    this.#settling = new Map(ends.filter(([, until]) => now < until));
+    const settling = [...this.#settling.keys()];
+    const inUse = new Set(this.#options.services().values().filter(hasHostAddress).flatMap(statusAddresses));
+    const found = hostPoolAddresses(pool, this.#options.view(), seen, inUse);
+    this.#own = (['v4', 'v6'] as const).flatMap(
+      (family) => [...settling, ...found].find((ip) => familyOf(ip) === family) ?? [],
+    );
+    this.#present = [...present, ...settling];
   }
 
   kernelChanged({ addresses: { present, gone } }: Pick<ObservedChanges, 'addresses'>): void {
@@ -121,7 +129,8 @@ export class HostPool implements HostAddressLookup {
 
   /** After this time the host's addresses have settled, or a port may be free that a Service waits for. */
   get validForMs(): number {
-    if (this.#goneAt !== undefined) return Math.max(0, this.#goneAt + SETTLE_MS - this.#options.now());
+    if (this.#settling.size > 0)
+      return Math.max(0, Math.min(...this.#settling.values()) - this.#options.now());
     return this.#isPortInUse ? ANSWER_COUNTS_MS : Number.POSITIVE_INFINITY;
   }
 
@@ -142,7 +151,7 @@ export class HostPool implements HostAddressLookup {
       const reason = `${ip} is an address of the host ${this.#options.host}, which no other host can take over, and the cluster has other hosts, such as ${other}`;
       return { kind: 'blocked', reason };
     }
-    if (this.#others === undefined) return { kind: 'unknown' };
+    if (this.#others === undefined || this.#settling.has(ip)) return { kind: 'unknown' };
     // Its ports are in use, by itself.
     if (statusAddresses(service).some((each) => this.isGiven(service, each))) return { kind: 'usable' };
     const verdicts = service.ports.map((port) => this.#judgePort(port, ip));

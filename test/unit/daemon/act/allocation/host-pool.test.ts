@@ -125,6 +125,7 @@ test('Services do not move to an address that is the first one only while the ho
   };
   assert.deepEqual([rangesWith(OLD), rangesWith()], [[OLD], [OLD]]);
   assert.equal(bench.pool.renumberings().size, 0);
+  assert.equal(bench.judge(), 'unknown', 'a new Service waits');
   bench.nowMs += 1_999;
   assert.deepEqual(rangesWith(OLD), [OLD]);
   assert.equal(bench.pool.validForMs, Number.POSITIVE_INFINITY);
@@ -133,6 +134,35 @@ test('Services do not move to an address that is the first one only while the ho
   bench.nowMs += 2_000;
   assert.deepEqual(rangesWith(NEW), [NEW]);
   assert.deepEqual([...bench.pool.renumberings().keys()], ['default/web']);
+});
+
+test('the pool keeps the address that Services have when the host gets a lower one as well', () => {
+  const bench = new Bench();
+  bench.services = [of('web', { status: [NEW] })];
+  const [lower, used] = [OLD, NEW].map((ip) => kernelAddress(ETH0, ip, 24, undefined, 1e9));
+  assert(lower !== undefined && used !== undefined);
+  bench.addresses = [lower, used];
+  assert.deepEqual(bench.ranges(), [NEW]);
+  bench.addresses = [lower];
+  assert.deepEqual(bench.ranges(), [NEW]);
+  bench.nowMs += 2_000;
+  assert.deepEqual(bench.ranges(), [OLD]);
+});
+
+test('each family waits 2 s for its own address', () => {
+  const bench = new Bench();
+  const v6 = kernelAddress(ETH0, '2001:db8::1' as Ip, 64, undefined, 1e9);
+  const v4 = bench.addresses;
+  bench.addresses = [...v4, v6];
+  bench.ranges();
+  bench.addresses = v4;
+  bench.ranges();
+  bench.nowMs = 1_900;
+  bench.addresses = [];
+  assert.deepEqual(bench.ranges(), [OLD, v6.ip]);
+  bench.nowMs = 2_000;
+  assert.deepEqual(bench.ranges(), [OLD]);
+  assert.equal(bench.pool.validForMs, 1_900);
 });
 
 test('with another host in the cluster, no Service gets the address or another one', () => {
