@@ -12,13 +12,15 @@ import { POOL, timeService } from './service-times.ts';
 
 /**
  * Compares the present lbd with the released one in what `first-light`, `ownership` and `bgp` measure. `ROUNDS`: measurements
- * per figure (default 20; a quarter of that for slow ones). `PARTS=services,routes`: only these parts.
+ * per figure (default 20; a quarter of that for slow ones, three times as many for new Services). `PARTS=services,routes`: only these parts.
  */
 
 const ROUNDS = Number(process.env['ROUNDS'] ?? sized(20, 1));
 const SLOW_ROUNDS = Math.ceil(ROUNDS / 4);
 /** The first measurements do not count, because connections and compiled code of all processes are still cold. */
 const QUICK = { skipped: sized(3, 0), rounds: ROUNDS };
+/** Times of single new Services spread by a third of their median. With 20 rounds, two equal versions differ by more than a tenth. */
+const MANY = { ...QUICK, rounds: sized(3 * ROUNDS, 1) };
 const SLOW = { rounds: SLOW_ROUNDS };
 /** After lbd was killed, the kernel answers for this long, and no other host takes over before. */
 const LIFETIME = '[local]\nlifetime = "4s"';
@@ -54,7 +56,7 @@ async function startCluster(binary: string): Promise<Cluster> {
 function services(figures: Figures): Promise<void> {
   return besideReleased(figures, startCluster, [
     {
-      ...QUICK,
+      ...MANY,
       measure: async ({ lab }, index) => {
         const { toStatus, toAnswer } = await timeService(lab, 'chosen', index);
         return { [FIRST_ANSWER]: toAnswer, 'created → status written': toStatus };
@@ -112,7 +114,7 @@ function takeovers(figures: Figures): Promise<void> {
 function routes(figures: Figures): Promise<void> {
   return besideReleased(figures, (binary) => RoutedCluster.start(binary), [
     {
-      ...QUICK,
+      ...MANY,
       measure: async (cluster, index) => {
         const { first, last, unserved, deleted } = await cluster.timeService(index);
         return {
