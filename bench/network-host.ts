@@ -74,6 +74,7 @@ const failover = new FailoverDriver({
     onTold();
   },
   onChange: () => onTold(),
+  onSilence: () => onTold(),
 });
 const localDriver = failover.local;
 const virtualDriver = new VirtualDriver({

@@ -338,7 +338,8 @@ export class Failover {
           changes.push([effect.ip, effect.state]);
           break;
         case 'evidence-changed':
-          this.#mustPlan = true;
+          if (effect.isSilence) this.#effects.push({ kind: 'silence-found' });
+          else this.#mustPlan = true;
           break;
         case 'report': {
           const { report } = effect;

@@ -75,7 +75,9 @@ export type Effect =
   | { readonly kind: 'report'; readonly report: ElectionReport }
   | ({ readonly kind: 'report-address' } & AddressReport)
   /** The plan may come out differently now. */
-  | { readonly kind: 'plan' };
+  | { readonly kind: 'plan' }
+  /** Nobody answered the probes for a free address. */
+  | { readonly kind: 'silence-found' };
 
 /** Effects for the network and the state file. */
 export type MemberEffect = Extract<

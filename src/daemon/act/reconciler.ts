@@ -156,6 +156,8 @@ export class Reconciler {
   readonly #needsInPools = new NeedsInPools();
   readonly #wantedConditions = new WantedConditions();
   #isRunning = false;
+  /** The last allocation is complete, every Service has all that it asks for, and no free address is blocked. */
+  #isSettled = false;
   /** Addresses that were in [[address]] since lbd started. */
   readonly #everStatic = new Set<Ip>();
 
@@ -226,6 +228,11 @@ export class Reconciler {
     else this.#options.schedule.later();
   }
 
+  /** Probes found an address free. lbd probes ahead for many seconds after each allocation, and mostly nothing waits for the result. */
+  silenceFound(): void {
+    if (!this.#isSettled) this.#options.schedule.soon();
+  }
+
   /** The API server answers again: writes that failed are tried again now. */
   serverRecovered(): void {
     this.allocator.serverRecovered();
@@ -244,6 +251,7 @@ export class Reconciler {
 
   plan(): void {
     if (!this.#isRunning) return;
+    this.#isSettled = false;
     const { cluster, hostAddresses, hostPool, prefixPool, registers, needs, schedule, now } = this.#options;
     const needed = needs.list();
     const { pools, kubernetes } = this.#options.config();
@@ -320,6 +328,9 @@ export class Reconciler {
     this.allocations = allocations;
     this.pools = this.#needsInPools.named(hostAddresses.named(usage), needed, ledger);
     this.ledger = ledger;
+    this.#isSettled =
+      allocations.every((each) => each.kind === 'settled' && each.unmet === undefined) &&
+      usage.every(({ blocked }) => blocked.length === 0);
     schedule.within(Math.min(validForMs, hostPool?.validForMs ?? validForMs));
     // A Service may have changed or gone since its step of the plan.
     const isCurrent = ({ service: { key } }: StatusWrite): boolean => {

@@ -209,6 +209,7 @@ export class Daemon {
         // Idle clients of these addresses would wait for half a minute before they ask the new owner.
         endConnections(ips.filter((ip) => this.#reconciler.wasStatic(ip)));
       },
+      onSilence: () => this.#reconciler.silenceFound(),
       onChange,
     });
     this.#local = this.#failover.local;

@@ -22,6 +22,8 @@ export type MemberShell = {
 
 export type FailoverDriverOptions = Omit<LocalDriverOptions, 'machine' | 'tell'> & {
   readonly settings: LocalSettings;
+  /** Nobody answered the probes for a free address. */
+  readonly onSilence: () => void;
   readonly onReport: (report: NamedReport) => void;
 };
 
@@ -114,6 +116,9 @@ export class FailoverDriver {
           break;
         case 'plan':
           this.#options.onChange();
+          break;
+        case 'silence-found':
+          this.#options.onSilence();
           break;
         default:
           this.#shell?.perform(effect);

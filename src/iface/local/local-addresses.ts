@@ -561,7 +561,7 @@ export class LocalAddresses {
     for (const ip of round.concluded) this.#settle(ip, now);
     if (round.concluded.length > 0) this.#probeAhead.look(now);
     if (round.presumed.some((ip) => this.#probeAhead.has(ip)))
-      this.#effects.push({ kind: 'evidence-changed' });
+      this.#effects.push({ kind: 'evidence-changed', isSilence: true });
     for (const served of round.served) this.#report({ kind: 'still-served', ...served });
     for (const { ip, ifIndex, to } of [...checked, ...round.frames, ...this.#held.askOthers(now)])
       this.#effects.push({ kind: 'send', frame: 'probe', ip, ifIndex, to });

@@ -124,8 +124,8 @@ export type Effect =
     }
   /** The state of an address changed. */
   | { readonly kind: 'state-changed'; readonly ip: Ip; readonly state: LocalState }
-  /** The evidence about a candidate changed: the allocator may decide otherwise. */
-  | { readonly kind: 'evidence-changed' }
+  /** The evidence about a candidate changed: the allocator may decide otherwise. `isSilence`: nobody answered its probes. */
+  | { readonly kind: 'evidence-changed'; readonly isSilence?: true }
   | { readonly kind: 'report'; readonly report: Report };
 
 /** A frame for the wire, as data. */

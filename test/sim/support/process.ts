@@ -297,6 +297,7 @@ export class SimProcess {
       case 'report-address':
         return this.#keep(effect.report);
       case 'plan':
+      case 'silence-found':
         return host.world.onPlan?.(host);
       default:
         effect satisfies never;

@@ -88,6 +88,7 @@ class OldKernel {
       logger: SILENT_LOGGER,
       onReport: (report) => void this.reports.push(report),
       onChange: () => {},
+      onSilence: () => {},
     });
   }
 

@@ -36,6 +36,22 @@ test('a plan that was made of the cache is not carried out when the first list h
   );
 });
 
+test('silence for a free address asks for a plan only while a Service lacks an address, or lbd decides', (t) => {
+  const asksFor = (services: readonly Service[], isMeanwhile = false): number => {
+    const byKey = new Map(services.map((each) => [each.key, each]));
+    const meanwhile = isMeanwhile ? () => host.reconciler.silenceFound() : undefined;
+    const host = started(t, { services: () => byKey }, undefined, meanwhile);
+    host.reconciler.plan();
+    if (isMeanwhile) host.reconciler.plan();
+    else host.reconciler.silenceFound();
+    return host.asked();
+  };
+  const served = service('web', { status: ['192.0.2.1'] });
+  assert.equal(asksFor([served]), 0);
+  assert.equal(asksFor([served, service('new')]), 1);
+  assert.equal(asksFor([served], true), 2);
+});
+
 test('a plan goes on after the answers of the kernel when a part waits for them', (t) => {
   const { reconciler, follow } = started(t, {});
   reconciler.plan();
@@ -148,7 +164,10 @@ function started(
   readonly reconciler: Reconciler;
   readonly follow: () => readonly unknown[];
   readonly plans: readonly AddressPlan[];
+  /** How often the reconciler asked for a plan. */
+  readonly asked: () => number;
 } {
+  let asked = 0;
   let rest: Iterable<unknown> = [];
   const plans: AddressPlan[] = [];
   const former = new FormerAddresses();
@@ -226,7 +245,7 @@ function started(
     nodeWatch: { look: () => new Map() },
     health: undefined,
     schedule: {
-      soon: () => {},
+      soon: () => void asked++,
       later: () => {},
       within: () => {},
       get isLate() {
@@ -247,5 +266,5 @@ function started(
   });
   t.after(() => reconciler.close());
   reconciler.start();
-  return { reconciler, follow: () => Array.from(rest), plans };
+  return { reconciler, follow: () => Array.from(rest), plans, asked: () => asked };
 }
