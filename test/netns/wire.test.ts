@@ -231,16 +231,7 @@ test(
 );
 
 test('hostile frames are counted by reason and harm nothing', OPTIONS, async (t) => {
-  ip('link add nic0 type veth peer name peer0');
-  t.after(() => ip('link del nic0'));
-  ip(`link set nic0 address ${OUR_MAC} up`);
-  ip(`link set peer0 address ${THEIR_MAC} up`);
-  const nic = indexOf('nic0');
-  const { wire, heard } = open(t);
-  wire.watch(nic, OUR_MAC);
-  const sender = new RawSocket(AF_PACKET, SOCK_RAW, 0);
-  t.after(() => sender.close());
-  sender.bind(sockaddrPacket(indexOf('peer0'), ETH_P_ARP));
+  const { wire, heard, sender } = listening(t);
   const random = seededRandom(1);
   const samples = [
     encodeArpRequest(THEIR_MAC, '192.0.2.66' as Ip, '192.0.2.1' as Ip),
@@ -305,6 +296,63 @@ function tagged(frame: Uint8Array, vlan: number): Uint8Array {
   const tag = [0x81, 0x00, 0xa0 | (vlan >> 8), vlan & 0xff];
   return Uint8Array.from([...frame.subarray(0, 12), ...tag, ...frame.subarray(12)]);
 }
+
+/** A wire, and a socket at the other end of its cable. */
+function listening(t: TestContext): {
+  readonly wire: Wire;
+  readonly heard: Heard[];
+  readonly sender: RawSocket;
+} {
+  ip('link add nic0 type veth peer name peer0');
+  t.after(() => ip('link del nic0'));
+  ip(`link set nic0 address ${OUR_MAC} up`);
+  ip(`link set peer0 address ${THEIR_MAC} up`);
+  const { wire, heard } = open(t);
+  wire.watch(indexOf('nic0'), OUR_MAC);
+  const sender = new RawSocket(AF_PACKET, SOCK_RAW, 0);
+  t.after(() => sender.close());
+  sender.bind(sockaddrPacket(indexOf('peer0'), ETH_P_ARP));
+  return { wire, heard, sender };
+}
+
+const LOOKUP = encodeArpRequest(THEIR_MAC, '192.0.2.66' as Ip, '192.0.2.9' as Ip);
+const arpOf = (heard: readonly Heard[]) => heard.filter(({ message }) => message.kind === 'arp');
+
+test(
+  'requests of stations for each other queue while they come densely, and other frames pass them',
+  OPTIONS,
+  async (t) => {
+    const { heard, sender } = listening(t);
+    const hears = async (count: number): Promise<void> => {
+      while (arpOf(heard).length < count) await new Promise((resolve) => setImmediate(resolve));
+    };
+    t.mock.timers.enable({ apis: ['setTimeout'] });
+    sender.sendMany([{ bytes: LOOKUP }, { bytes: LOOKUP }]);
+    await hears(2);
+    sender.send(LOOKUP);
+    sender.send(encodeArpProbe(THEIR_MAC, '192.0.2.70' as Ip));
+    sender.send(encodeArpAnnouncement(THEIR_MAC, '192.0.2.71' as Ip, 'request'));
+    await hears(4);
+    assert.deepEqual(claims(arpOf(heard).slice(2)), [
+      `${THEIR_MAC} wants 192.0.2.70`,
+      `${THEIR_MAC} has 192.0.2.71`,
+    ]);
+    t.mock.timers.tick(20);
+    await hears(5);
+    assert.deepEqual(claims(arpOf(heard).slice(4)), [`${THEIR_MAC} has 192.0.2.66`]);
+  },
+);
+
+test('a storm of requests does not displace an announcement', OPTIONS, async (t) => {
+  const { heard, sender } = listening(t);
+  // More than the socket holds.
+  for (let count = 0; count < 10_000; count++) sender.send(LOOKUP);
+  sender.send(encodeArpAnnouncement(THEIR_MAC, '192.0.2.71' as Ip, 'request'));
+  await waitFor(() => claims(heard).includes(`${THEIR_MAC} has 192.0.2.71`), {
+    describe: 'the announcement',
+  });
+  assert.ok(heard.length < 10_000, 'the kernel dropped requests');
+});
 
 test('unwatch() inside onFrame stops the frames of that NIC', OPTIONS, async (t) => {
   const { nic } = await makeCable(t);

@@ -42,6 +42,11 @@ const FRAME_LIMIT_BYTES = 1518;
 /** In a storm, the kernel drops what does not fit into this. */
 const RECEIVE_BUFFER_BYTES = 512 * 1024;
 const REOPEN_INTERVAL_MS = 1_000;
+/** When frames that can wait come less than `DENSE_MS` apart, lbd lets them queue for `PAUSE_MS`: a wake-up costs more than a frame. */
+const DENSE_MS = 5;
+const PAUSE_MS = 20;
+/** A socket delivers this many frames at once, at most (native/receive.c). After a full batch more are waiting. */
+const BATCH_FRAMES = 64;
 const ETHERTYPE_OFFSET = 12;
 
 /** What one kind of socket receives, and how to decode it. */
@@ -52,11 +57,13 @@ export type FrameProtocol<Message> = {
   /** A program of `assemble()`, which begins with `NOT_OTHERS`. */
   readonly filter: Uint8Array;
   readonly decode: (frame: Uint8Array) => Result<Message, { readonly code: string }>;
+  /** Its frames may be read up to `PAUSE_MS` late. lbd sends nothing on its sockets. */
+  readonly canWait?: true;
 };
 
 export type FrameSocketsOptions<Message> = {
   readonly logger: Logger;
-  /** Each must have another EtherType. */
+  /** Only one of each EtherType may send. No frame may pass the filters of two. */
   readonly protocols: readonly FrameProtocol<Message>[];
   /** Called for every valid frame of a neighbour, with the time when it was read. */
   readonly onFrame: (ifIndex: IfIndex, message: Message, at: Instant) => void;
@@ -129,6 +136,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     const unsent: number[] = [];
     let error: string | undefined;
     for (const protocol of this.#protocols) {
+      if (protocol.canWait) continue;
       const group = frames.flatMap((bytes, place) =>
         etherTypeOf(bytes) === protocol.etherType ? [{ bytes, place }] : [],
       );
@@ -180,16 +188,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
       socket.setOption(SOL_PACKET, PACKET_IGNORE_OUTGOING, 1);
       socket.attachFilter(protocol.filter);
       socket.bind(sockaddrPacket(watched.ifIndex, protocol.etherType));
-      socket.startPolling(
-        {
-          onDatagrams: (datagrams) => this.#receive(watched, protocol, datagrams),
-          onError: (error) => this.#broken(watched, protocol, socket, error.code, error.stopped),
-          onThrow: (thrown) => {
-            throw thrown;
-          },
-        },
-        { maxDatagramBytes: FRAME_LIMIT_BYTES },
-      );
+      this.#poll(watched, protocol, socket);
       return socket;
     } catch (thrown) {
       socket.close();
@@ -197,12 +196,47 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     }
   }
 
+  #poll(watched: Watched<Message>, protocol: FrameProtocol<Message>, socket: RawSocket): void {
+    let lastAt = Number.NEGATIVE_INFINITY;
+    const onDatagrams = (datagrams: readonly Datagram[]): void => {
+      const at = bootTimeMs();
+      const isDense = datagrams.length > 1 || at - lastAt < DENSE_MS;
+      lastAt = at;
+      if (protocol.canWait && isDense && datagrams.length < BATCH_FRAMES)
+        this.#pause(watched, protocol, socket);
+      this.#receive(watched, protocol, datagrams, at);
+    };
+    socket.startPolling(
+      {
+        onDatagrams,
+        onError: (error) => this.#broken(watched, protocol, socket, error.code, error.stopped),
+        onThrow: (thrown) => {
+          throw thrown;
+        },
+      },
+      { maxDatagramBytes: FRAME_LIMIT_BYTES },
+    );
+  }
+
+  #pause(watched: Watched<Message>, protocol: FrameProtocol<Message>, socket: RawSocket): void {
+    socket.stopPolling();
+    setTimeout(() => {
+      if (this.#watched.get(watched.ifIndex)?.sockets.get(protocol) !== socket) return;
+      try {
+        this.#poll(watched, protocol, socket);
+      } catch (thrown) {
+        if (!isSystemError(thrown)) throw thrown;
+        this.#broken(watched, protocol, socket, thrown.code, true);
+      }
+    }, PAUSE_MS).unref();
+  }
+
   #receive(
     watched: Watched<Message>,
     protocol: FrameProtocol<Message>,
     datagrams: readonly Datagram[],
+    at: Instant,
   ): void {
-    const at = bootTimeMs();
     for (const { bytes } of datagrams) {
       // `onFrame` may have ended the watch of this NIC.
       if (this.#watched.get(watched.ifIndex) !== watched) return;

@@ -1,9 +1,21 @@
 import type { Logger } from '../../lib/log/logger.ts';
 import type { Instant } from '../../lib/time.ts';
 import { ETH_P_ARP, ETH_P_IPV6 } from '../../sys/constants.ts';
-import { assemble, KEEP_ALL, RETURN } from '../../sys/sockets/bpf.ts';
+import {
+  assemble,
+  DROP,
+  JUMP_AT_LEAST,
+  JUMP_EQUAL,
+  JUMP_EQUAL_INDEX,
+  KEEP_ALL,
+  LOAD_HALF,
+  LOAD_LENGTH,
+  LOAD_WORD,
+  RETURN,
+  TO_INDEX,
+} from '../../sys/sockets/bpf.ts';
 import type { IfIndex } from '../types.ts';
-import { type ArpMessage, decodeArp } from '../wire/arp-codec.ts';
+import { ARPOP_REQUEST, type ArpMessage, decodeArp } from '../wire/arp-codec.ts';
 import { decodeNd, type NdMessage } from '../wire/nd-codec.ts';
 import { type FrameProtocol, FrameSockets, icmpv6Filter, NOT_OTHERS } from './frame-sockets.ts';
 
@@ -17,16 +29,45 @@ export type WireOptions = {
 
 export class Wire extends FrameSockets<ArpMessage | NdMessage> {
   constructor(options: WireOptions) {
-    super({ ...options, protocols: [ARP, NEIGHBOR_DISCOVERY] });
+    super({ ...options, protocols: [ARP, ARP_LOOKUPS, NEIGHBOR_DISCOVERY] });
   }
 }
 
 const ARP: FrameProtocol<ArpMessage> = {
   name: 'arp',
   etherType: ETH_P_ARP,
-  filter: assemble([...NOT_OTHERS, [RETURN, 0, 0, KEEP_ALL]]),
+  filter: arpFilter({ lookups: DROP, others: KEEP_ALL }),
   decode: decodeArp,
 };
+
+/**
+ * Requests by which stations look each other up. They are most of the ARP frames of a large segment, and none answers a question of
+ * lbd's. On a socket of their own they can wait, and a storm of them does not displace answers and announcements.
+ */
+const ARP_LOOKUPS: FrameProtocol<ArpMessage> = {
+  ...ARP,
+  filter: arpFilter({ lookups: KEEP_ALL, others: DROP }),
+  canWait: true,
+};
+
+/** A lookup is a request that is no probe (sender 0.0.0.0) and no announcement (sender and target are the same). */
+function arpFilter(keep: { readonly lookups: number; readonly others: number }): Uint8Array {
+  const [operation, senderIp, targetIp, length] = [20, 28, 38, 42];
+  return assemble([
+    ...NOT_OTHERS,
+    [LOAD_LENGTH, 0, 0, 0],
+    [JUMP_AT_LEAST, 0, 8, length],
+    [LOAD_HALF, 0, 0, operation],
+    [JUMP_EQUAL, 0, 6, ARPOP_REQUEST],
+    [LOAD_WORD, 0, 0, senderIp],
+    [JUMP_EQUAL, 4, 0, 0],
+    [TO_INDEX, 0, 0, 0],
+    [LOAD_WORD, 0, 0, targetIp],
+    [JUMP_EQUAL_INDEX, 1, 0, 0],
+    [RETURN, 0, 0, keep.lookups],
+    [RETURN, 0, 0, keep.others],
+  ]);
+}
 
 const NEIGHBOR_DISCOVERY: FrameProtocol<NdMessage> = {
   name: 'nd',

@@ -8,7 +8,7 @@ import { isUnicastMac, MAC_BROADCAST, MAC_LENGTH, MAC_ZERO, macFromBytes, macToB
 /** ARP for IPv4 over Ethernet (RFC 826), with the probes and announcements of RFC 5227. */
 
 const ARPHRD_ETHER = 1;
-const ARPOP_REQUEST = 1;
+export const ARPOP_REQUEST = 1;
 const ARPOP_REPLY = 2;
 const V4_LENGTH = 4;
 /** RFC 5227 1.1: the sender of a probe. */

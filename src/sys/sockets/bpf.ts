@@ -19,8 +19,16 @@ export const LOAD_BYTE = 0x30;
 export const INDEX_IP_HEADER = 0xb1;
 /** BPF_LD | BPF_H | BPF_IND: two bytes at the offset plus the index. */
 export const LOAD_HALF_INDEXED = 0x48;
+/** BPF_LD | BPF_W | BPF_LEN: the length of the packet. */
+export const LOAD_LENGTH = 0x80;
+/** BPF_MISC | BPF_TAX: the loaded value becomes the index. */
+export const TO_INDEX = 0x07;
 /** BPF_JMP | BPF_JEQ | BPF_K */
 export const JUMP_EQUAL = 0x15;
+/** BPF_JMP | BPF_JEQ | BPF_X: whether the loaded value equals the index. */
+export const JUMP_EQUAL_INDEX = 0x1d;
+/** BPF_JMP | BPF_JGE | BPF_K */
+export const JUMP_AT_LEAST = 0x35;
 /** BPF_JMP | BPF_JSET | BPF_K: whether one of the bits is set. */
 export const JUMP_SET = 0x45;
 /** BPF_RET | BPF_K: how many bytes of the packet to keep. */
