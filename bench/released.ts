@@ -49,7 +49,14 @@ export async function run(figures: Figures): Promise<void> {
 
 async function startCluster(binary: string): Promise<Cluster> {
   const cluster = await Cluster.start({ hosts: 3, pool: [POOL], binary, toml: LIFETIME });
-  await cluster.startAll();
+  // The same host allocates with both versions: the API server tells the host first that came first.
+  for (const host of cluster.hosts) {
+    const lbd = await cluster.startLbd(host);
+    await lbd.waitForStatus(({ kubernetes }) => kubernetes.allocator.holder !== undefined, {
+      describe: 'an allocator',
+    });
+  }
+  await cluster.joined();
   return cluster;
 }
 
