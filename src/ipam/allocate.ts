@@ -41,14 +41,15 @@ import type {
  * - Pass the same `pools`, `namespaces` and Service objects while their content is the same: results are cached per object.
  */
 export function allocate(input: AllocationInput): AllocationResult {
-  return resultOf(allocateInSteps(input));
+  const { outlook, ...allocated } = resultOf(allocateInSteps(input));
+  return { ...allocated, ...outlook() };
 }
 
 /**
  * The same in steps: thousands of Services without an address take long. Between two steps, functions of `input` may change their
  * answers: the result is then as if an address had been looked at a moment earlier or later.
  */
-export function* allocateInSteps(input: AllocationInput): Steps<AllocationResult> {
+export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
   const pools = compilePools(input.pools);
   const { ofHost } = input;
   const ledger = new Ledger(pools, input.hostOf ?? (() => undefined), input.foundTaken, ofHost?.isGiven);
@@ -105,9 +106,15 @@ export function* allocateInSteps(input: AllocationInput): Steps<AllocationResult
     if (allocation.kind === 'probing' || allocation.kind === 'assign') choices += 1;
     if (allocation.kind === 'probing') for (const ip of allocation.unprobed) unprobed.push(ip);
   }
-  const probeAhead = addressesToProbe(pools, freeAddresses, unprobed, input.probeAheadCount);
-  const usage = usageOf(pools, ledger, freeAddresses);
-  return { allocations, usage, ledger, probeAhead, validForMs: kept.endsInMs };
+  let known: Outlook | undefined;
+  const outlook = (): Outlook =>
+    (known ??= {
+      // First: its searches find the blocked and the kept addresses that the other two tell of.
+      probeAhead: addressesToProbe(pools, freeAddresses, unprobed, input.probeAheadCount),
+      usage: usageOf(pools, ledger, freeAddresses),
+      validForMs: kept.endsInMs,
+    });
+  return { allocations, ledger, outlook };
 }
 
 /**
@@ -201,13 +208,21 @@ export type AllocationInput = Services & {
   readonly probeAheadCount: number;
 };
 
-export type AllocationResult = {
+export type AllocationResult = Omit<Allocated, 'outlook'> & Outlook;
+
+export type Allocated = {
   /** First those that needed no choice, in input order; then the others, in the order in which they chose. */
   readonly allocations: readonly Allocation[];
-  /** In configuration order. */
-  readonly usage: readonly PoolUsage[];
   /** Tells who has which address after this run. */
   readonly ledger: ReadonlyLedger;
+  /** Computed at the first call, so that the statuses of new Services need not wait for it. */
+  readonly outlook: () => Outlook;
+};
+
+/** What is left of the pools. */
+export type Outlook = {
+  /** In configuration order. */
+  readonly usage: readonly PoolUsage[];
   /**
    * The addresses to probe on the network, most urgent first, each once, at most `PROBE_AHEAD_LIMIT`. They are: addresses
    * chosen but not probed yet, addresses that future Services would get, and blocked addresses, to notice when they become

@@ -3,7 +3,7 @@ import type { Config } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
 import type { LocalDriver } from '../../iface/io/local-driver.ts';
 import type { Candidate, DesiredAddress } from '../../iface/types.ts';
-import { type AllocationResult, prepareAllocation } from '../../ipam/allocate.ts';
+import { type Allocated, type Outlook, prepareAllocation } from '../../ipam/allocate.ts';
 import { Ledger, type ReadonlyLedger } from '../../ipam/ledger.ts';
 import { compilePools } from '../../ipam/pools.ts';
 import type { Allocation, PoolUsage } from '../../ipam/types.ts';
@@ -36,7 +36,7 @@ import { otherMembers, otherNodes } from '../facts/host-facts.ts';
 import type { FormerAddressFile } from '../facts/hosts/former-address-file.ts';
 import type { HostAddressService } from '../facts/hosts/host-address-service.ts';
 import type { NodeWatch } from '../facts/hosts/node-watch.ts';
-import { machineAt, type NeededAddresses, outsideAggregates } from '../facts/needs/needed-addresses.ts';
+import { machineAt, outsideAggregates } from '../facts/needs/needed-addresses.ts';
 import { NeedsInPools } from '../facts/needs/needs-in-pools.ts';
 import type { NeedsService } from '../facts/needs/needs-service.ts';
 import { conditionsOfWrite, type OriginOf, WantedConditions } from '../tell/conditions.ts';
@@ -125,7 +125,6 @@ export type ReconcilerOptions = {
 
 /** What the allocation was made of. */
 type Circumstances = {
-  readonly needed: NeededAddresses;
   /** The API server listed the Services. */
   readonly isListed: boolean;
   readonly mayAllocate: boolean;
@@ -144,7 +143,6 @@ export class Reconciler {
   readonly events: EventReporter;
   // What the last plan decided.
   allocations: readonly Allocation[] = [];
-  pools: readonly PoolUsage[] = [];
   /** Who has which address of the pools. */
   ledger: ReadonlyLedger = new Ledger(compilePools([]), () => undefined);
   /** Undefined until lbd knows the Services. */
@@ -156,7 +154,8 @@ export class Reconciler {
   readonly #needsInPools = new NeedsInPools();
   readonly #wantedConditions = new WantedConditions();
   #isRunning = false;
-  /** The last allocation is complete, every Service has all that it asks for, and no free address is blocked. */
+  #outlook: (() => Outlook) | undefined;
+  /** The last allocation is complete, and every Service has all that it asks for. */
   #isSettled = false;
   /** Addresses that were in [[address]] since lbd started. */
   readonly #everStatic = new Set<Ip>();
@@ -192,6 +191,13 @@ export class Reconciler {
       logger,
       now,
     });
+  }
+
+  /** How much of each pool the last plan found in use, and which free addresses are blocked. */
+  get pools(): readonly PoolUsage[] {
+    const { hostAddresses, needs } = this.#options;
+    const usage = hostAddresses.named(this.#outlook?.().usage ?? []);
+    return this.#needsInPools.named(usage, needs.list(), this.ledger);
   }
 
   /** Whether the address is in [[address]], or was since lbd started. */
@@ -230,7 +236,8 @@ export class Reconciler {
 
   /** Probes found an address free. lbd probes ahead for many seconds after each allocation, and mostly nothing waits for the result. */
   silenceFound(): void {
-    if (!this.#isSettled) this.#options.schedule.soon();
+    const isBlocked = ({ blocked }: PoolUsage) => blocked.length > 0;
+    if (!this.#isSettled || this.#outlook?.().usage.some(isBlocked)) this.#options.schedule.soon();
   }
 
   /** The API server answers again: writes that failed are tried again now. */
@@ -294,16 +301,16 @@ export class Reconciler {
       decidedFor ??= new Map(stored.map((service) => [service.key, service.resourceVersion]));
       return decidedFor.get(key) !== resourceVersion;
     };
-    const circumstances = { needed, isListed, mayAllocate, hasChanged };
+    const circumstances = { isListed, mayAllocate, hasChanged };
     schedule.begin(this.#firstHalf(allocating, circumstances), (result) => {
       if (this.#isRunning) this.#carryOut(result, circumstances);
     });
   }
 
   *#firstHalf(
-    allocating: Steps<AllocationResult>,
+    allocating: Steps<Allocated>,
     { isListed, mayAllocate, hasChanged }: Circumstances,
-  ): Steps<AllocationResult & { readonly plan: Plan }> {
+  ): Steps<Allocated & { readonly plan: Plan }> {
     const { cluster, hostPool, prefixPool, former } = this.#options;
     const result = yield* allocating;
     const plan = yield* computePlan({
@@ -319,19 +326,16 @@ export class Reconciler {
   }
 
   #carryOut(
-    { allocations, usage, ledger, probeAhead, validForMs, plan }: AllocationResult & { readonly plan: Plan },
-    { needed, isListed, mayAllocate: couldAllocate, hasChanged }: Circumstances,
+    { allocations, ledger, outlook, plan }: Allocated & { readonly plan: Plan },
+    { isListed, mayAllocate: couldAllocate, hasChanged }: Circumstances,
   ): void {
-    const { cluster, hostAddresses, hostPool, registers, schedule } = this.#options;
+    const { cluster, registers, schedule } = this.#options;
     const services = cluster.services();
     const mayAllocate = couldAllocate && cluster.mayAllocate();
     this.allocations = allocations;
-    this.pools = this.#needsInPools.named(hostAddresses.named(usage), needed, ledger);
     this.ledger = ledger;
-    this.#isSettled =
-      allocations.every((each) => each.kind === 'settled' && each.unmet === undefined) &&
-      usage.every(({ blocked }) => blocked.length === 0);
-    schedule.within(Math.min(validForMs, hostPool?.validForMs ?? validForMs));
+    this.#outlook = outlook;
+    this.#isSettled = allocations.every((each) => each.kind === 'settled' && each.unmet === undefined);
     // A Service may have changed or gone since its step of the plan.
     const isCurrent = ({ service: { key } }: StatusWrite): boolean => {
       const service = services.get(key);
@@ -345,7 +349,7 @@ export class Reconciler {
     // thousands, so they have turns of their own.
     const refusals = [...(mayAllocate ? plan.refusals : []), ...registers.waiting()];
     void inTurns(this.events.refused(refusals));
-    schedule.finish(this.#follow(plan, probeAhead, mayAllocate, isListed), hasSent);
+    schedule.finish(this.#follow(plan, outlook, mayAllocate, isListed), hasSent);
   }
 
   /**
@@ -364,16 +368,13 @@ export class Reconciler {
    * Carries the plan out on this host and writes its Events, in steps. `isListed`: the plan is of Services that the API server
    * listed.
    */
-  *#follow(
-    plan: Plan,
-    probeAhead: readonly Candidate[],
-    mayAllocate: boolean,
-    isListed: boolean,
-  ): Iterable<unknown> {
-    const { cluster, hostAddresses, election, now } = this.#options;
+  *#follow(plan: Plan, outlook: () => Outlook, mayAllocate: boolean, isListed: boolean): Iterable<unknown> {
+    const { cluster, hostAddresses, hostPool, schedule, election, now } = this.#options;
     // The first list has come meanwhile and asked for another plan. This one is of the cache, which may lack a Service whose
     // address this host holds.
     if (!this.#isRunning || cluster.synced() !== isListed) return;
+    const { probeAhead, validForMs } = outlook();
+    schedule.within(Math.min(validForMs, hostPool?.validForMs ?? validForMs));
     const services = cluster.services();
     // Learn only when the Nodes are known: a status may name the address of a Node, which is not the Service's.
     if (isListed && cluster.endpointsSynced()) {

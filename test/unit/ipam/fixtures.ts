@@ -108,7 +108,10 @@ function writtenStatus(allocation: Allocation): readonly Ip[] | undefined {
 }
 
 /** Allocates and writes once; returns the next snapshot. */
-export function applied(services: readonly Service[], result: AllocationResult): Service[] {
+export function applied(
+  services: readonly Service[],
+  result: Pick<AllocationResult, 'allocations'>,
+): Service[] {
   const byKey = new Map(result.allocations.map((each) => [each.service, each]));
   return services.map((each) => withWritten(each, byKey.get(each.key)));
 }

@@ -1,9 +1,4 @@
-import {
-  type AllocationInput,
-  type AllocationResult,
-  allocate,
-  allocateInSteps,
-} from '../../../ipam/allocate.ts';
+import { type Allocated, type AllocationInput, allocate, allocateInSteps } from '../../../ipam/allocate.ts';
 import type { ReadonlyLedger } from '../../../ipam/ledger.ts';
 import type { Renumberings } from '../../../ipam/renumber.ts';
 import type { Allocation } from '../../../ipam/types.ts';
@@ -54,7 +49,7 @@ export class Reassignments {
   }
 
   /** `allocateInSteps()`, which also gives Services the other addresses that an operator asked for. These go before those of `input`. */
-  *allocate(input: AllocationInput): Steps<AllocationResult> {
+  *allocate(input: AllocationInput): Steps<Allocated> {
     const renumberings = new Map([...(input.renumberings ?? []), ...(this.#renumberings ?? [])]);
     const result = yield* allocateInSteps({ ...input, renumberings });
     this.#last = { input, ledger: result.ledger };
