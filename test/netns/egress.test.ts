@@ -149,7 +149,7 @@ function testsWith(mode: FlannelMode): void {
     await datagrams.waitForLine(new RegExp(`^${host.ip} `));
     const { ip } = await lab.serve('early', [host]);
     await lab.untilSeenAs(ip, [host]);
-    await sleep(500);
+    await early.until({ alive: 0, ended: COUNT });
     await datagrams.waitForLine(new RegExp(`^${ip} `));
     await datagrams.stop('SIGTERM');
     const outcome = await early.close();
