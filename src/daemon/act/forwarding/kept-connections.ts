@@ -116,7 +116,8 @@ export class KeptConnections implements Part {
     if (!this.#formers.heard(claim, this.#options.now())) return;
     this.#options.onAnswers();
     this.#timer.set(this.#formers.deadline());
-    this.look();
+    // No pause: this host may take over from that one in a moment, and would reset its connections without the rules.
+    void this.#work.do(() => this.#follow());
   }
 
   /** Packets go to these hosts for other reasons, too: one is called `why`. */

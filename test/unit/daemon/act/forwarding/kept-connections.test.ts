@@ -12,6 +12,7 @@ import type { EbpfProxy, MemberName } from '../../../../../src/election/types.ts
 import { EMPTY_HOST, type HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
+import type { Mac } from '../../../../../src/lib/mac.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 
 const CONFIG = { host: { name: 'h1' }, local: { keepConnections: true }, gossip: {} } as unknown as Config;
@@ -107,18 +108,21 @@ test('connections() counts those to an address that left a moment ago', async ()
   await kept.close();
 });
 
-test('an address that moves while lbd prepares its rules: the kernel removes only what it has', async () => {
-  const ip = '10.0.0.7' as Ip;
+const IP = '10.0.0.7' as Ip;
+const MAC = '02:00:00:00:00:02' as Mac;
+
+/** h2 has the address, and h3 is a member as well. `changes`: the hosts that the kernel's maps get and lose. */
+function besideOwner(silence?: { readonly why: string }): {
+  readonly kept: KeptConnections;
+  readonly changes: readonly string[];
+} {
   const subnet = { network: '10.0.0.0', length: 24 };
   const memberAt = (name: string, at: string) =>
-    [
-      name,
-      { name, state: 'alive', meta: { segments: [{ subnet, ip: at, mac: '02:00:00:00:00:02' }] } },
-    ] as const;
+    [name, { name, state: 'alive', meta: { segments: [{ subnet, ip: at, mac: MAC }] } }] as const;
   const members = new Map([memberAt('h2', '10.0.0.2'), memberAt('h3', '10.0.0.3')]);
-  const claims = [{ ip, owner: 'h2', epoch: 1 }];
+  const claims = [{ ip: IP, owner: 'h2', epoch: 1 }];
   const election = {
-    swim: { members: () => members, silence: () => undefined },
+    swim: { members: () => members, silence: () => silence },
     ownership: { claims: () => ({ list: () => claims }) },
   } as unknown as Election;
   const nic = { ifIndex: 2, name: 'eth0', up: true, subnets: [subnet] };
@@ -139,11 +143,32 @@ test('an address that moves while lbd prepares its rules: the kernel removes onl
       },
     },
   });
+  return { kept, changes };
+}
+
+test('an address that moves while lbd prepares its rules: the kernel removes only what it has', async () => {
+  const { kept, changes } = besideOwner();
   await kept.start();
-  setImmediate(() => kept.moved([{ ip, from: 'h2' as MemberName, to: 'h3' as MemberName } as Move]));
+  setImmediate(() => kept.moved([{ ip: IP, from: 'h2' as MemberName, to: 'h3' as MemberName } as Move]));
   await kept.connections();
   await kept.close();
   assert.deepEqual(changes, ['+ 10.0.0.3']);
+});
+
+test('the rules for a silent owner whose host answers do not wait for the pause after other changes', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const { kept, changes } = besideOwner({ why: 'silent' });
+  const turns = async (): Promise<void> => {
+    for (let count = 0; count < 10; count++) await turn();
+  };
+  await kept.start();
+  kept.look();
+  await turns();
+  assert.deepEqual(changes, []);
+  kept.heard({ ip: '10.0.0.2' as Ip, mac: MAC, kind: 'has', isReply: true });
+  await turns();
+  assert.deepEqual(changes, ['+ 10.0.0.2']);
+  await kept.close();
 });
 
 test('with Cilium or Calico in place of kube-proxy, the count is unknown, and a move ends connections', async () => {
