@@ -236,8 +236,9 @@ export class Reconciler {
 
   /** Probes found an address free. lbd probes ahead for many seconds after each allocation, and mostly nothing waits for the result. */
   silenceFound(): void {
-    const isBlocked = ({ blocked }: PoolUsage) => blocked.length > 0;
-    if (!this.#isSettled || this.#outlook?.().usage.some(isBlocked)) this.#options.schedule.soon();
+    const { local, schedule } = this.#options;
+    const isFreed = ({ blocked }: PoolUsage) => blocked.some(({ ip }) => local.verdict(ip).kind === 'usable');
+    if (!this.#isSettled || this.#outlook?.().usage.some(isFreed)) schedule.soon();
   }
 
   /** The API server answers again: writes that failed are tried again now. */

@@ -36,7 +36,7 @@ test('a plan that was made of the cache is not carried out when the first list h
   );
 });
 
-test('silence for a free address asks for a plan only while a Service lacks an address, or lbd decides', (t) => {
+test('silence for a free address asks for a plan while a Service lacks an address, and while lbd decides', (t) => {
   const asksFor = (services: readonly Service[], isMeanwhile = false): number => {
     const byKey = new Map(services.map((each) => [each.key, each]));
     const meanwhile = isMeanwhile ? () => host.reconciler.silenceFound() : undefined;
@@ -50,6 +50,36 @@ test('silence for a free address asks for a plan only while a Service lacks an a
   assert.equal(asksFor([served]), 0);
   assert.equal(asksFor([served, service('new')]), 1);
   assert.equal(asksFor([served], true), 2);
+});
+
+test('silence asks for a plan when a blocked address is free again', (t) => {
+  const { reconciler, follow, asked, wire } = started(t, {});
+  wire.blocked.add('192.0.2.1' as Ip);
+  reconciler.plan();
+  follow();
+  reconciler.silenceFound();
+  assert.equal(asked(), 0);
+  wire.blocked.clear();
+  reconciler.silenceFound();
+  assert.equal(asked(), 1);
+});
+
+test('the status of a new Service is sent before lbd looks for the next free addresses', (t) => {
+  const web = service('web');
+  let judged: readonly Ip[] = [];
+  const { reconciler, follow, wire } = started(t, {
+    services: () => new Map([[web.key, web]]),
+    isAllocator: () => true,
+    mayAllocate: () => true,
+    writeStatus: () => {
+      judged = [...wire.judged];
+      return new Promise(() => {});
+    },
+  });
+  reconciler.plan();
+  follow();
+  assert.equal(judged.length, 1);
+  assert.ok(wire.judged.size > 1);
 });
 
 test('a plan goes on after the answers of the kernel when a part waits for them', (t) => {
@@ -166,8 +196,15 @@ function started(
   readonly plans: readonly AddressPlan[];
   /** How often the reconciler asked for a plan. */
   readonly asked: () => number;
+  /** The addresses that a machine has, and those that lbd asked about. */
+  readonly wire: { readonly blocked: Set<Ip>; readonly judged: Set<Ip> };
 } {
   let asked = 0;
+  const wire = { blocked: new Set<Ip>(), judged: new Set<Ip>() };
+  const verdict = (ip: Ip) => {
+    wire.judged.add(ip);
+    return wire.blocked.has(ip) ? ({ kind: 'blocked', reason: 'a machine has it' } as const) : usable();
+  };
   let rest: Iterable<unknown> = [];
   const plans: AddressPlan[] = [];
   const former = new FormerAddresses();
@@ -203,7 +240,7 @@ function started(
       state: () => 'absent',
       statuses: () => [],
       given: () => {},
-      verdict: usable,
+      verdict,
       isTakenByOther: () => false,
     },
     virtual: { present: () => new Set() },
@@ -229,7 +266,7 @@ function started(
     needs: { list: () => new NeededAddresses(), judge: (verdict) => verdict },
     registers: {
       pools: () => POOLS,
-      verdict: usable,
+      verdict,
       objection: () => undefined,
       isTaken: () => false,
       recordedFor: () => [],
@@ -266,5 +303,5 @@ function started(
   });
   t.after(() => reconciler.close());
   reconciler.start();
-  return { reconciler, follow: () => Array.from(rest), plans, asked: () => asked };
+  return { reconciler, follow: () => Array.from(rest), plans, asked: () => asked, wire };
 }
