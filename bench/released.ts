@@ -49,7 +49,7 @@ export async function run(figures: Figures): Promise<void> {
 
 async function startCluster(binary: string): Promise<Cluster> {
   const cluster = await Cluster.start({ hosts: 3, pool: [POOL], binary, toml: LIFETIME });
-  // The same host allocates with both versions: the API server tells the host first that came first.
+  // The same host allocates with both versions: the API server notifies hosts in the order in which they connected.
   for (const host of cluster.hosts) {
     const lbd = await cluster.startLbd(host);
     await lbd.waitForStatus(({ kubernetes }) => kubernetes.allocator.holder !== undefined, {
