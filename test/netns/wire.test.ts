@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { type TestContext, test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Wire } from '../../src/iface/io/wire.ts';
 import type { IfIndex } from '../../src/iface/types.ts';
 import {
@@ -52,12 +53,17 @@ function layCable(other: OtherHost, ...index: readonly string[]): void {
   other.ip('addr add 2001:db8::2/64 dev peer0 nodad');
 }
 
-type Heard = { readonly ifIndex: IfIndex; readonly message: ArpMessage | NdMessage; readonly at: number };
+type Heard = {
+  readonly ifIndex: IfIndex;
+  readonly message: ArpMessage | NdMessage;
+  readonly at: number;
+  readonly hasWaited: boolean;
+};
 
 function open(t: TestContext): { readonly wire: Wire; readonly heard: Heard[] } {
   const heard: Heard[] = [];
-  const onFrame = (ifIndex: IfIndex, message: ArpMessage | NdMessage, at: number) =>
-    heard.push({ ifIndex, message, at });
+  const onFrame = (ifIndex: IfIndex, message: ArpMessage | NdMessage, at: number, hasWaited: boolean) =>
+    heard.push({ ifIndex, message, at, hasWaited });
   const wire = new Wire({ logger: SILENT_LOGGER, onFrame });
   t.after(() => wire.close());
   return { wire, heard };
@@ -324,7 +330,7 @@ test(
   async (t) => {
     const { heard, sender } = listening(t);
     const hears = async (count: number): Promise<void> => {
-      while (arpOf(heard).length < count) await new Promise((resolve) => setImmediate(resolve));
+      while (arpOf(heard).length < count) await nextTurn(undefined, { signal: t.signal });
     };
     t.mock.timers.enable({ apis: ['setTimeout'] });
     sender.sendMany([{ bytes: LOOKUP }, { bytes: LOOKUP }]);
@@ -340,6 +346,10 @@ test(
     t.mock.timers.tick(20);
     await hears(5);
     assert.deepEqual(claims(arpOf(heard).slice(4)), [`${THEIR_MAC} has 192.0.2.66`]);
+    assert.deepEqual(
+      arpOf(heard).map(({ hasWaited }) => hasWaited),
+      [false, false, false, false, true],
+    );
   },
 );
 
@@ -351,7 +361,7 @@ test('a storm of requests does not displace an announcement', OPTIONS, async (t)
   await waitFor(() => claims(heard).includes(`${THEIR_MAC} has 192.0.2.71`), {
     describe: 'the announcement',
   });
-  assert.ok(heard.length < 10_000, 'the kernel dropped requests');
+  assert.ok(heard.length < 1_000, 'it did not wait behind the requests');
 });
 
 test('unwatch() inside onFrame stops the frames of that NIC', OPTIONS, async (t) => {

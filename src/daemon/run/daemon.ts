@@ -189,10 +189,10 @@ export class Daemon {
     });
     this.#wire = new Wire({
       logger,
-      onFrame: (ifIndex, message, at) => {
+      onFrame: (ifIndex, message, at, hasWaited) => {
         if (this.#wireQuestions.heard(message)) return;
         const claim = claimOf(message);
-        this.#failover.claimHeard(ifIndex, claim, at);
+        this.#failover.claimHeard(ifIndex, claim, at, hasWaited);
         this.#kept.heard(claim);
         this.#plainNodes.heard(claim);
       },

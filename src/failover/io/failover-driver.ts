@@ -16,7 +16,7 @@ export type MemberShell = {
   readonly takePulses: () => Pulses | undefined;
   readonly perform: (effect: MemberEffect) => void;
   readonly report: (report: ElectionReport) => void;
-  /** Called for every claim on the wire, whatever its address. */
+  /** Called for every claim that has just come, whatever its address: it proves that the NIC receives now. */
   readonly claimHeard: (ifIndex: IfIndex, claim: WireClaim) => void;
 };
 
@@ -80,8 +80,9 @@ export class FailoverDriver {
   }
 
   /** A station on the wire claims an address. Most claims do not concern the addresses of this host. */
-  claimHeard(ifIndex: IfIndex, claim: WireClaim, at = bootTimeMs()): void {
-    this.#shell?.claimHeard(ifIndex, claim);
+  claimHeard(ifIndex: IfIndex, claim: WireClaim, at = bootTimeMs(), hasWaited = false): void {
+    // The cable may have been cut since. A host that is cut off must not give up its addresses later (safety rule 1).
+    if (!hasWaited) this.#shell?.claimHeard(ifIndex, claim);
     this.local.claimHeard(claim);
     if (this.#failover.isConcernedBy(claim, ifIndex, at)) this.tell({ kind: 'claim-heard', ifIndex, claim });
   }

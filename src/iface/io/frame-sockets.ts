@@ -1,3 +1,4 @@
+import { close } from 'node:fs';
 import { errorText } from '../../lib/errors.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import type { Mac } from '../../lib/mac.ts';
@@ -65,8 +66,8 @@ export type FrameSocketsOptions<Message> = {
   readonly logger: Logger;
   /** Only one of each EtherType may send. No frame may pass the filters of two. */
   readonly protocols: readonly FrameProtocol<Message>[];
-  /** Called for every valid frame of a neighbour, with the time when it was read. */
-  readonly onFrame: (ifIndex: IfIndex, message: Message, at: Instant) => void;
+  /** Called for every valid frame of a neighbour, with the time when it was read. `hasWaited`: it may have come `PAUSE_MS` before. */
+  readonly onFrame: (ifIndex: IfIndex, message: Message, at: Instant, hasWaited: boolean) => void;
 };
 
 export type SendResult = {
@@ -124,7 +125,8 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     const watched = this.#watched.get(ifIndex);
     if (watched === undefined) return;
     this.#watched.delete(ifIndex);
-    for (const socket of watched.sockets.values()) socket.close();
+    // On another thread: close(2) of a packet socket waits some 10 ms for the kernel (synchronize_net() in packet_release()).
+    for (const socket of watched.sockets.values()) close(socket.release(), () => {});
   }
 
   /**
@@ -188,7 +190,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
       socket.setOption(SOL_PACKET, PACKET_IGNORE_OUTGOING, 1);
       socket.attachFilter(protocol.filter);
       socket.bind(sockaddrPacket(watched.ifIndex, protocol.etherType));
-      this.#poll(watched, protocol, socket);
+      this.#poll(watched, protocol, socket, false);
       return socket;
     } catch (thrown) {
       socket.close();
@@ -196,15 +198,22 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     }
   }
 
-  #poll(watched: Watched<Message>, protocol: FrameProtocol<Message>, socket: RawSocket): void {
+  #poll(
+    watched: Watched<Message>,
+    protocol: FrameProtocol<Message>,
+    socket: RawSocket,
+    wasPaused: boolean,
+  ): void {
     let lastAt = Number.NEGATIVE_INFINITY;
+    let hasWaited = wasPaused;
     const onDatagrams = (datagrams: readonly Datagram[]): void => {
       const at = bootTimeMs();
       const isDense = datagrams.length > 1 || at - lastAt < DENSE_MS;
       lastAt = at;
-      if (protocol.canWait && isDense && datagrams.length < BATCH_FRAMES)
-        this.#pause(watched, protocol, socket);
-      this.#receive(watched, protocol, datagrams, at);
+      const isLast = datagrams.length < BATCH_FRAMES;
+      if (protocol.canWait && isDense && isLast) this.#pause(watched, protocol, socket);
+      this.#receive(watched, protocol, datagrams, at, hasWaited);
+      if (isLast) hasWaited = false;
     };
     socket.startPolling(
       {
@@ -223,7 +232,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     setTimeout(() => {
       if (this.#watched.get(watched.ifIndex)?.sockets.get(protocol) !== socket) return;
       try {
-        this.#poll(watched, protocol, socket);
+        this.#poll(watched, protocol, socket, true);
       } catch (thrown) {
         if (!isSystemError(thrown)) throw thrown;
         this.#broken(watched, protocol, socket, thrown.code, true);
@@ -236,6 +245,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     protocol: FrameProtocol<Message>,
     datagrams: readonly Datagram[],
     at: Instant,
+    hasWaited: boolean,
   ): void {
     for (const { bytes } of datagrams) {
       // `onFrame` may have ended the watch of this NIC.
@@ -251,7 +261,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
         continue;
       }
       this.#received += 1;
-      this.#onFrame(watched.ifIndex, decoded.value, at);
+      this.#onFrame(watched.ifIndex, decoded.value, at, hasWaited);
     }
   }
 

@@ -1,5 +1,3 @@
-import type { Logger } from '../../lib/log/logger.ts';
-import type { Instant } from '../../lib/time.ts';
 import { ETH_P_ARP, ETH_P_IPV6 } from '../../sys/constants.ts';
 import {
   assemble,
@@ -14,18 +12,19 @@ import {
   RETURN,
   TO_INDEX,
 } from '../../sys/sockets/bpf.ts';
-import type { IfIndex } from '../types.ts';
 import { ARPOP_REQUEST, type ArpMessage, decodeArp } from '../wire/arp-codec.ts';
 import { decodeNd, type NdMessage } from '../wire/nd-codec.ts';
-import { type FrameProtocol, FrameSockets, icmpv6Filter, NOT_OTHERS } from './frame-sockets.ts';
+import {
+  type FrameProtocol,
+  FrameSockets,
+  type FrameSocketsOptions,
+  icmpv6Filter,
+  NOT_OTHERS,
+} from './frame-sockets.ts';
 
 /** ARP and neighbour discovery on the wire of the NICs that carry local addresses. */
 
-export type WireOptions = {
-  readonly logger: Logger;
-  /** Called for every valid frame of a neighbour, with the time when it was read. */
-  readonly onFrame: (ifIndex: IfIndex, message: ArpMessage | NdMessage, at: Instant) => void;
-};
+export type WireOptions = Omit<FrameSocketsOptions<ArpMessage | NdMessage>, 'protocols'>;
 
 export class Wire extends FrameSockets<ArpMessage | NdMessage> {
   constructor(options: WireOptions) {
@@ -41,8 +40,8 @@ const ARP: FrameProtocol<ArpMessage> = {
 };
 
 /**
- * Requests by which stations look each other up. They are most of the ARP frames of a large segment, and none answers a question of
- * lbd's. On a socket of their own they can wait, and a storm of them does not displace answers and announcements.
+ * Requests by which stations look each other up. They are most of the ARP frames of a large segment, and lbd never waits for
+ * one. On a socket of their own they can wait, and a storm of them does not displace answers and announcements.
  */
 const ARP_LOOKUPS: FrameProtocol<ArpMessage> = {
   ...ARP,

@@ -4,7 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { mock, type TestContext, test } from 'node:test';
 import type { Acquisition, MemberName } from '../../../src/election/types.ts';
+import { Failover } from '../../../src/failover/failover.ts';
 import { FailoverDriver } from '../../../src/failover/io/failover-driver.ts';
+import type { JoinOptions } from '../../../src/failover/types.ts';
 import { type AddressKey, addressKey, type Observed } from '../../../src/iface/host/observed.ts';
 import type { LocalDriver, NamedReport } from '../../../src/iface/io/local-driver.ts';
 import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';
@@ -388,4 +390,20 @@ test('an exception in a step ends the process, even when the caller catches it',
   assert.throws(() => kernel.grant(HAND_OVER, X), /a bug/);
   const [call] = immediates.mock.calls as unknown as { readonly arguments: readonly [() => void] }[];
   assert.throws(() => call?.arguments[0](), /a bug/);
+});
+
+test('a frame that has waited in its socket does not tell the election that the NIC receives', (t) => {
+  const { failover } = new OldKernel(t);
+  t.mock.method(Failover.prototype, 'join', () => {});
+  const heard: Ip[] = [];
+  failover.join({} as JoinOptions, {
+    takePulses: () => undefined,
+    perform: () => {},
+    report: () => {},
+    claimHeard: (_, { ip }) => void heard.push(ip),
+  });
+  const claim = { mac: '02:00:00:00:00:09' as Mac, kind: 'has', isOwn: true } as const;
+  failover.claimHeard(ETH0, { ...claim, ip: X }, bootTimeMs(), true);
+  failover.claimHeard(ETH0, { ...claim, ip: Y }, bootTimeMs(), false);
+  assert.deepEqual(heard, [Y]);
 });
