@@ -216,7 +216,7 @@ describe('Services whose address all hosts serve together', { skip: SKIP }, () =
       const before = await waitFor(
         async () => {
           const agreed = await areAgreed();
-          // Hosts agree on the last reason, too, until their watches are back.
+          // Until their watches are back, hosts still agree on the reason of the previous case.
           return isShared(agreed) && agreed?.includes(reason) ? agreed : undefined;
         },
         { describe: `two shares of each address on all hosts, as a node ${reason}`, timeoutMs: 20_000 },
@@ -224,8 +224,9 @@ describe('Services whose address all hosts serve together', { skip: SKIP }, () =
 
       // lbd writes the file a moment after a change.
       const remembers = async (host: LabHost) =>
-        JSON.stringify(JSON.parse(await host.readFile('/var/lib/lbd/endpoints.json')).yielding).includes(
-          reason,
+        JSON.parse(await host.readFile('/var/lib/lbd/endpoints.json')).yielding.some(
+          (entry: { readonly node: string }) =>
+            entry.node === left.name && JSON.stringify(entry).includes(reason),
         );
       for (const host of others)
         await waitFor(() => remembers(host), {

@@ -265,15 +265,7 @@ test('hostile frames are counted by reason and harm nothing', OPTIONS, async (t)
 });
 
 test('frames of VLANs that the host does not have are ignored', OPTIONS, async (t) => {
-  ip('link add nic0 type veth peer name peer0');
-  t.after(() => ip('link del nic0'));
-  ip(`link set nic0 address ${OUR_MAC} up`);
-  ip(`link set peer0 address ${THEIR_MAC} up`);
-  const { wire, heard } = open(t);
-  wire.watch(indexOf('nic0'), OUR_MAC);
-  const sender = new RawSocket(AF_PACKET, SOCK_RAW, 0);
-  t.after(() => sender.close());
-  sender.bind(sockaddrPacket(indexOf('peer0'), ETH_P_ARP));
+  const { heard, sender } = listening(t);
   const claim = (number: number) => [
     encodeArpAnnouncement(THEIR_MAC, `192.0.2.${number}` as Ip, 'request'),
     encodeNaAnnouncement(THEIR_MAC, `2001:db8::${number}` as Ip),
@@ -361,7 +353,8 @@ test('a storm of requests does not displace an announcement', OPTIONS, async (t)
   await waitFor(() => claims(heard).includes(`${THEIR_MAC} has 192.0.2.71`), {
     describe: 'the announcement',
   });
-  assert.ok(heard.length < 1_000, 'it did not wait behind the requests');
+  const place = claims(heard).indexOf(`${THEIR_MAC} has 192.0.2.71`);
+  assert.ok(place < 1_000, `it waited behind ${place} requests`);
 });
 
 test('unwatch() inside onFrame stops the frames of that NIC', OPTIONS, async (t) => {
