@@ -109,7 +109,7 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
   let known: Outlook | undefined;
   const outlook = (): Outlook =>
     (known ??= {
-      // First: its searches find the blocked and the kept addresses that the other two tell of.
+      // Keep this first: its search finds the blocked and kept addresses that `usage` and `validForMs` need.
       probeAhead: addressesToProbe(pools, freeAddresses, unprobed, input.probeAheadCount),
       usage: usageOf(pools, ledger, freeAddresses),
       validForMs: kept.endsInMs,

@@ -234,7 +234,7 @@ export class Reconciler {
     else this.#options.schedule.later();
   }
 
-  /** Probes found an address free. lbd probes ahead for many seconds after each allocation, and mostly nothing waits for the result. */
+  /** Probes found an address free. Asks for a plan only if a Service may wait for it, or if the address was blocked. */
   silenceFound(): void {
     const { local, schedule } = this.#options;
     const isFreed = ({ blocked }: PoolUsage) => blocked.some(({ ip }) => local.verdict(ip).kind === 'usable');

@@ -81,7 +81,7 @@ export class FailoverDriver {
 
   /** A station on the wire claims an address. Most claims do not concern the addresses of this host. */
   claimHeard(ifIndex: IfIndex, claim: WireClaim, at = bootTimeMs(), hasWaited = false): void {
-    // The cable may have been cut since. A host that is cut off must not give up its addresses later (safety rule 1).
+    // A queued frame does not prove that the NIC still receives. It would delay the release after a cut (safety rule 1).
     if (!hasWaited) this.#shell?.claimHeard(ifIndex, claim);
     this.local.claimHeard(claim);
     if (this.#failover.isConcernedBy(claim, ifIndex, at)) this.tell({ kind: 'claim-heard', ifIndex, claim });

@@ -62,7 +62,7 @@ export class HostPool implements HostAddressLookup {
   #own: readonly Ip[] = NO_ADDRESSES;
   /** All that the host has and keeps. */
   #present: readonly Ip[] = NO_ADDRESSES;
-  /** Those of `#own` that the host has just lost, and until when they stay in both lists. */
+  /** Addresses that the host has just lost. Each stays in `#own` and `#present` until its time here. */
   #settling: ReadonlyMap<Ip, Instant> = new Map();
   #others: readonly string[] | undefined = NO_HOSTS;
   /** The last result of `pools()`, and what it was made of. */

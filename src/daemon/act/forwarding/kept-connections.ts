@@ -116,7 +116,7 @@ export class KeptConnections implements Part {
     if (!this.#formers.heard(claim, this.#options.now())) return;
     this.#options.onAnswers();
     this.#timer.set(this.#formers.deadline());
-    // No pause: this host may take over from that one in a moment, and would reset its connections without the rules.
+    // Skip the pause of `look()`. A takeover from that host may follow at once, and resets its connections if the rules are missing.
     void this.#work.do(() => this.#follow());
   }
 
