@@ -6,7 +6,7 @@ import type { Candidate, DesiredAddress } from '../../iface/types.ts';
 import { type Allocated, type Outlook, prepareAllocation } from '../../ipam/allocate.ts';
 import { Ledger, type ReadonlyLedger } from '../../ipam/ledger.ts';
 import { compilePools } from '../../ipam/pools.ts';
-import type { Allocation, PoolUsage } from '../../ipam/types.ts';
+import type { Allocation, PoolUsage, Verdict } from '../../ipam/types.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { StatusChange } from '../../kube/status-patch.ts';
 import {
@@ -157,6 +157,8 @@ export class Reconciler {
   #outlook: (() => Outlook) | undefined;
   /** The last allocation is complete, and every Service has all that it asks for. */
   #isSettled = false;
+  /** Free addresses that the last plan found blocked. */
+  #blocked: ReadonlySet<Ip> = new Set();
   /** Addresses that were in [[address]] since lbd started. */
   readonly #everStatic = new Set<Ip>();
 
@@ -236,9 +238,13 @@ export class Reconciler {
 
   /** Probes found an address free. Asks for a plan only if a Service may wait for it, or if the address was blocked. */
   silenceFound(): void {
-    const { local, schedule } = this.#options;
-    const isFreed = ({ blocked }: PoolUsage) => blocked.some(({ ip }) => local.verdict(ip).kind === 'usable');
-    if (!this.#isSettled || this.#outlook?.().usage.some(isFreed)) schedule.soon();
+    const isFreed = (ip: Ip) => this.#verdict(ip).kind !== 'blocked';
+    if (!this.#isSettled || this.#blocked.values().some(isFreed)) this.#options.schedule.soon();
+  }
+
+  #verdict(ip: Ip): Verdict {
+    const { needs, registers } = this.#options;
+    return needs.judge(registers.verdict(ip));
   }
 
   /** The API server answers again: writes that failed are tried again now. */
@@ -280,9 +286,15 @@ export class Reconciler {
     hostAddresses.update(this.allocations);
     // Before the API server's first list lbd keeps every address that it holds, so it does not need this record.
     const isListed = cluster.synced();
+    const blocked = new Set<Ip>();
+    this.#blocked = blocked;
     const allocating = this.#options.reassignments.allocate({
       ...known,
-      verdict: (ip) => needs.judge(registers.verdict(ip)),
+      verdict: (ip) => {
+        const verdict = this.#verdict(ip);
+        if (verdict.kind === 'blocked') blocked.add(ip);
+        return verdict;
+      },
       register: registers,
       renumberings: new Map([...(registers.renumberings?.() ?? []), ...(hostPool?.renumberings() ?? [])]),
       ofHost: hostPool,

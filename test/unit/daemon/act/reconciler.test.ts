@@ -55,6 +55,7 @@ test('silence for a free address asks for a plan while a Service lacks an addres
 test('silence asks for a plan when a blocked address is free again', (t) => {
   const { reconciler, follow, asked, wire } = started(t, {});
   wire.blocked.add('192.0.2.1' as Ip);
+  wire.ofAbsentHosts.add('192.0.2.2' as Ip);
   reconciler.plan();
   follow();
   reconciler.silenceFound();
@@ -196,11 +197,11 @@ function started(
   readonly plans: readonly AddressPlan[];
   /** How often the reconciler asked for a plan. */
   readonly asked: () => number;
-  /** The addresses that a machine has, and those that lbd asked about. */
-  readonly wire: { readonly blocked: Set<Ip>; readonly judged: Set<Ip> };
+  /** Addresses for which a machine answers, silent ones of hosts that are off, and those that lbd asked about. */
+  readonly wire: Readonly<Record<'blocked' | 'ofAbsentHosts' | 'judged', Set<Ip>>>;
 } {
   let asked = 0;
-  const wire = { blocked: new Set<Ip>(), judged: new Set<Ip>() };
+  const wire = { blocked: new Set<Ip>(), ofAbsentHosts: new Set<Ip>(), judged: new Set<Ip>() };
   const verdict = (ip: Ip) => {
     wire.judged.add(ip);
     return wire.blocked.has(ip) ? ({ kind: 'blocked', reason: 'a machine has it' } as const) : usable();
@@ -266,7 +267,7 @@ function started(
     needs: { list: () => new NeededAddresses(), judge: (verdict) => verdict },
     registers: {
       pools: () => POOLS,
-      verdict,
+      verdict: (ip) => (wire.ofAbsentHosts.has(ip) ? { kind: 'blocked', reason: 'h2 has it' } : verdict(ip)),
       objection: () => undefined,
       isTaken: () => false,
       recordedFor: () => [],
