@@ -218,10 +218,13 @@ test(
     const { send, from } = openFarEnds(t, 'nic0');
     await waitFor(() => from('nic0', 'router-advertisement').length > 0, { describe: 'the NIC to be ready' });
     limitDescriptors();
+    const packetSockets = () => readFileSync('/proc/self/net/packet', 'latin1').trim().split('\n').length - 1;
+    const open = packetSockets();
     for (let free = 0; free < 6; free++) {
       isWanted = false;
       update();
       assert.equal(discovery.routers.size, 0);
+      await waitFor(() => packetSockets() === open - 1, { describe: 'the socket of the NIC to be closed' });
       isWanted = true;
       const taken = takeDescriptors();
       for (const fd of taken.splice(0, free)) closeSync(fd);

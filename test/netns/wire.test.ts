@@ -345,6 +345,18 @@ test(
   },
 );
 
+test('a request after a pause in which none came has not waited', OPTIONS, async (t) => {
+  const { heard, sender } = listening(t);
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  sender.sendMany([{ bytes: LOOKUP }, { bytes: LOOKUP }]);
+  while (arpOf(heard).length < 2) await nextTurn(undefined, { signal: t.signal });
+  t.mock.timers.tick(20);
+  await nextTurn();
+  sender.send(LOOKUP);
+  while (arpOf(heard).length < 3) await nextTurn(undefined, { signal: t.signal });
+  assert.equal(arpOf(heard)[2]?.hasWaited, false);
+});
+
 test('a storm of requests does not displace an announcement', OPTIONS, async (t) => {
   const { heard, sender } = listening(t);
   // More than the socket holds.

@@ -80,7 +80,7 @@ export class FailoverDriver {
   }
 
   /** A station on the wire claims an address. Most claims do not concern the addresses of this host. */
-  claimHeard(ifIndex: IfIndex, claim: WireClaim, at = bootTimeMs(), hasWaited = false): void {
+  claimHeard(ifIndex: IfIndex, claim: WireClaim, at: Instant, hasWaited: boolean): void {
     // A queued frame does not prove that the NIC still receives. It would delay the release after a cut (safety rule 1).
     if (!hasWaited) this.#shell?.claimHeard(ifIndex, claim);
     this.local.claimHeard(claim);

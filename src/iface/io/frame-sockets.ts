@@ -125,8 +125,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     const watched = this.#watched.get(ifIndex);
     if (watched === undefined) return;
     this.#watched.delete(ifIndex);
-    // On another thread: close(2) of a packet socket waits some 10 ms for the kernel (synchronize_net() in packet_release()).
-    for (const socket of watched.sockets.values()) close(socket.release(), () => {});
+    for (const socket of watched.sockets.values()) closeInBackground(socket);
   }
 
   /**
@@ -206,6 +205,8 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   ): void {
     let lastAt = Number.NEGATIVE_INFINITY;
     let hasWaited = wasPaused;
+    // The event loop reads what has queued before it runs this.
+    if (wasPaused) setImmediate(() => (hasWaited &&= lastAt !== Number.NEGATIVE_INFINITY));
     const onDatagrams = (datagrams: readonly Datagram[]): void => {
       const at = bootTimeMs();
       const isDense = datagrams.length > 1 || at - lastAt < DENSE_MS;
@@ -275,7 +276,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   ): void {
     if (errno === 'ENETDOWN' && !stopped && boundIndex(socket) === watched.ifIndex) return;
     if (errno === 'ENOBUFS' && !stopped) return;
-    socket.close();
+    closeInBackground(socket);
     if (watched.sockets.get(protocol) === socket) watched.sockets.delete(protocol);
     this.#failed(watched, `the ${protocol.name} socket of interface ${watched.ifIndex} broke: ${errno}`);
   }
@@ -336,4 +337,9 @@ export function icmpv6Filter(first: number, second: number): Uint8Array {
     [RETURN, 0, 0, KEEP_ALL],
     [RETURN, 0, 0, DROP],
   ]);
+}
+
+/** close(2) of a packet socket waits some 10 ms for the kernel (synchronize_net() in packet_release()). It frees the descriptor even if it fails. */
+function closeInBackground(socket: RawSocket): void {
+  close(socket.release(), () => {});
 }

@@ -323,7 +323,7 @@ test('an address that another host claimed just before the take-over is probed b
   const kernel = new OldKernel(t);
   kernel.driver.start();
   const others = Array.from({ length: 10 }, (_, index) => `192.0.2.${20 + index}` as Ip);
-  kernel.failover.claimHeard(ETH0, { ip: X, mac: OTHERS, kind: 'has' });
+  kernel.failover.claimHeard(ETH0, { ip: X, mac: OTHERS, kind: 'has' }, bootTimeMs(), false);
   const now = bootTimeMs();
   const predecessor = {
     name: 'dead' as MemberName,
