@@ -116,8 +116,8 @@ export class KeptConnections implements Part {
     if (!this.#formers.heard(claim, this.#options.now())) return;
     this.#options.onAnswers();
     this.#timer.set(this.#formers.deadline());
-    // Skip the pause of `look()`. A takeover from that host may follow at once, and resets its connections if the rules are missing.
-    void this.#work.do(() => this.#follow());
+    // A takeover from that host may follow at once, and resets its connections if the rules are missing.
+    this.#work.lookNow();
   }
 
   /** Packets go to these hosts for other reasons, too: one is called `why`. */

@@ -13,6 +13,8 @@ export class KernelWork {
   #isDue = false;
   /** From the first change until the end of the pause. */
   #isFollowing = false;
+  /** `lookNow()` has queued work that has not begun. */
+  #isQueued = false;
   #pause: NodeJS.Timeout | undefined;
   /** Ends when the kernel has all changes. */
   #last: Promise<void> = Promise.resolve();
@@ -34,6 +36,17 @@ export class KernelWork {
     if (this.#isFollowing || !this.#isOpen) return;
     this.#isFollowing = true;
     setImmediate(() => void this.do(() => this.#followNow()));
+  }
+
+  /** The same without the pause. Calls that come before the work begins share it. */
+  lookNow(): void {
+    if (this.#isQueued || !this.#isOpen) return;
+    this.#isQueued = true;
+    const follow = (): Promise<void> => {
+      this.#isQueued = false;
+      return this.#follow();
+    };
+    setImmediate(() => void this.do(follow));
   }
 
   async #followNow(): Promise<void> {
