@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { type TestContext, test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { addressKey, type ObservedChanges, ObservedState } from '../../src/iface/host/observed.ts';
 import { openRequestSocket } from '../../src/iface/io/netlink/netlink-socket.ts';
 import { Rtnetlink, type RtnetlinkOptions } from '../../src/iface/io/netlink/rtnetlink.ts';
@@ -96,6 +97,19 @@ function many(ifIndex: IfIndex, count: number): readonly AddressRequest[] {
 function messages(outcomes: Awaited<ReturnType<Rtnetlink['apply']>>): readonly string[] {
   return outcomes.map((outcome) => (outcome.ok ? 'ok' : outcome.message));
 }
+
+test('the outcome of a short apply() comes before other work, once in a turn', OPTIONS, async (t) => {
+  const nic = makeNic(t);
+  const { rtnetlink } = await open(t);
+  await nextTurn();
+  const order: string[] = [];
+  process.nextTick(() => order.push('other work'));
+  await rtnetlink.apply([add(nic, '192.0.2.10')]);
+  order.push('first');
+  await rtnetlink.apply([add(nic, '192.0.2.11')]);
+  order.push('second');
+  assert.deepEqual(order, ['first', 'other work', 'second']);
+});
 
 test('apply() has sent its requests when it returns, if no others are under way', OPTIONS, async (t) => {
   const nic = makeNic(t);

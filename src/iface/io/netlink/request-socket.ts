@@ -56,6 +56,8 @@ export class RequestSocket {
   #paceLimit = IN_FLIGHT_LIMIT;
   #lastSequence = 0;
   #closed = false;
+  /** `readNow()` was called in this turn of the event loop. */
+  #hasRead = false;
   /** The netlink ports of the last socket and of the one before, whose requests may still cause notifications. */
   #ports: readonly number[] = [];
 
@@ -104,6 +106,17 @@ export class RequestSocket {
       const isWanted = options.isWanted ?? (() => true);
       this.#pending = { first, last, messages: [], isWanted, resolve, timer };
     });
+  }
+
+  /**
+   * Reads the answers to the last send without waiting for the event loop, which may have a plan to make first. Only once in a
+   * turn: otherwise requests that follow from answers could keep the event loop.
+   */
+  readNow(): void {
+    if (this.#hasRead) return;
+    this.#hasRead = true;
+    setImmediate(() => (this.#hasRead = false));
+    queueMicrotask(() => this.#socket?.deliverNow());
   }
 
   close(): void {

@@ -45,6 +45,8 @@ import { type Exchange, RequestSocket } from './request-socket.ts';
 const NOTIFICATION_BUFFER_BYTES = 16 * 1024 * 1024;
 /** Limit of one send. The event loop stands still while the kernel works on it. */
 const SEND_LIMIT_BYTES = 32 * 1024;
+/** The answers to so many requests are handled in the same turn of the event loop: an announcement may wait for them. */
+const FEW_REQUESTS = 16;
 const DUMP_ATTEMPTS = 5;
 /** Least time between resynchronisations and between route dumps, so that they never use up the CPU. */
 const RESYNC_INTERVAL_MS = 200;
@@ -247,7 +249,9 @@ export class Rtnetlink {
     const count = writeRequests(writer, first, requests.slice(from, limit), SEND_LIMIT_BYTES);
     const chunk = requests.slice(from, from + count);
     const last = first + count - 1;
-    const exchange = await this.#requests.exchange(writer.finish(), first, last, { deadline });
+    const exchanging = this.#requests.exchange(writer.finish(), first, last, { deadline });
+    if (requests.length <= FEW_REQUESTS) this.#requests.readNow();
+    const exchange = await exchanging;
     const answers = exchange.kind === 'not-sent' ? [] : exchange.messages;
     const outcomes = new Map<number, RequestOutcome<Request>>();
     for (const answer of answers) {
