@@ -10,7 +10,7 @@ import {
   encodeArpProbe,
   encodeArpRequest,
 } from '../../src/iface/wire/arp-codec.ts';
-import { requestFrame, unicastProbeFrame } from '../../src/iface/wire/frames.ts';
+import { requestFrame, routineProbeFrame, unicastProbeFrame } from '../../src/iface/wire/frames.ts';
 import { encodeNaAnnouncement, encodeNsProbe, type NdMessage } from '../../src/iface/wire/nd-codec.ts';
 import { claimOf } from '../../src/iface/wire/wire-claims.ts';
 import type { Ip } from '../../src/lib/ip.ts';
@@ -98,6 +98,10 @@ test(
     wire.watch(nic, OUR_MAC);
     other.ip('addr add 192.0.2.10/32 dev peer0 noprefixroute');
     other.ip('addr add 2001:db8::10/128 dev peer0 nodad noprefixroute');
+    // The kernel joins the solicited-node groups of new addresses later, in a work queue (addrconf_dad_begin()).
+    const isJoined = (group: string) =>
+      other.ip('-6 maddr show dev peer0').split(/\s+/).includes(`ff02::1:ff00:${group}`);
+    await waitFor(() => ['2', '10'].every(isJoined), { describe: 'the groups of both addresses' });
     const ours = '2001:db8::1' as Ip;
     const asked = ['192.0.2.10', '192.0.2.2', '2001:db8::10', '2001:db8::2'] as unknown as readonly Ip[];
     const ask = (ips: readonly Ip[]) =>
@@ -355,6 +359,27 @@ test('a request after a pause in which none came has not waited', OPTIONS, async
   sender.send(LOOKUP);
   while (arpOf(heard).length < 3) await nextTurn(undefined, { signal: t.signal });
   assert.equal(arpOf(heard)[2]?.hasWaited, false);
+});
+
+test('a routine probe is answered by the kernel that has the address', OPTIONS, async (t) => {
+  const { nic } = await makeCable(t);
+  const { wire, heard } = open(t);
+  wire.watch(nic, OUR_MAC);
+  wire.send(nic, [routineProbeFrame(OUR_MAC, '192.0.2.2' as Ip)]);
+  await waitFor(() => claims(heard).includes(`${THEIR_MAC} has 192.0.2.2`), { describe: 'the answer' });
+});
+
+test('routine probes of other hosts are not heard, and other frames with padding are', OPTIONS, async (t) => {
+  const { heard, sender } = listening(t);
+  const padded = (frame: Uint8Array, padding = '') =>
+    Buffer.concat([frame, Buffer.from(padding), Buffer.alloc(18)], 60);
+  const routine = routineProbeFrame(THEIR_MAC, '192.0.2.70' as Ip);
+  sender.send(routine);
+  sender.send(padded(routine));
+  sender.send(padded(encodeArpProbe(THEIR_MAC, '192.0.2.71' as Ip)));
+  sender.send(padded(encodeArpAnnouncement(THEIR_MAC, '192.0.2.72' as Ip, 'request'), 'lbd?'));
+  await waitFor(() => claims(heard).includes(`${THEIR_MAC} has 192.0.2.72`), { describe: 'the last frame' });
+  assert.deepEqual(claims(arpOf(heard)), [`${THEIR_MAC} wants 192.0.2.71`, `${THEIR_MAC} has 192.0.2.72`]);
 });
 
 test('a storm of requests does not displace an announcement', OPTIONS, async (t) => {

@@ -53,6 +53,7 @@ export class FakeHost {
     readonly to: Mac | undefined;
     /** The second form of an announcement whose first form left before. */
     readonly isRest?: true;
+    readonly isRoutine?: true;
   }[] = [];
   /** When each ARP frame was sent. */
   readonly arpSentAt: Instant[] = [];
@@ -258,11 +259,13 @@ export class FakeHost {
     return { ok: true, request };
   }
 
-  #send({ frame, ip, ifIndex, to, form = 'first' }: Extract<Effect, { kind: 'send' }>): readonly Event[] {
+  #send(effect: Extract<Effect, { kind: 'send' }>): readonly Event[] {
+    const { frame, ip, ifIndex, to, form = 'first', isRoutine } = effect;
     if (!this.sends) return [unsent(frame, ip)];
     const arpFrames = familyOf(ip) === 'v4' ? frameCount({ ip, form }) : 0;
     for (let sent = 0; sent < arpFrames; sent++) this.arpSentAt.push(this.now);
-    this.frames.push({ at: this.now, frame, ip, to, ...(form === 'second' && { isRest: true as const }) });
+    const marks = { ...(form === 'second' && { isRest: true as const }), ...(isRoutine && { isRoutine }) };
+    this.frames.push({ at: this.now, frame, ip, to, ...marks });
     const mac = this.neighbours.get(ip);
     if (frame !== 'probe' || mac === undefined || (to !== undefined && to !== mac)) return [];
     const claim = { ip, mac, kind: 'has', isReply: true } as const;

@@ -28,7 +28,7 @@ import { kernelKey, toAddressRequest } from '../programming/address-request.ts';
 import { anchorsFor, idleAnchors, isBesideAnchor } from '../programming/anchor.ts';
 import type { AddressRequest, AddressStatus, IfIndex, KernelAddress, KernelRoute } from '../types.ts';
 import { isVirtualLink } from '../virtual/virtual-link.ts';
-import { probeFrame, requestFrame, unicastProbeFrame } from '../wire/frames.ts';
+import { probeFrame, requestFrame, routineProbeFrame, unicastProbeFrame } from '../wire/frames.ts';
 import { Stations } from '../wire/stations.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
 import { AddressWriter } from './address-writer.ts';
@@ -292,10 +292,11 @@ export class LocalDriver {
       this.#tell({ kind: 'announcements-unsent', frames: unsent.announcements });
   }
 
-  #collectFrame(batches: FrameBatches, { frame: kind, ifIndex, ip, to, form }: Frame): void {
+  #collectFrame(batches: FrameBatches, { frame: kind, ifIndex, ip, to, form, isRoutine }: Frame): void {
     const nic = this.#nics.find((known) => known.ifIndex === ifIndex);
     if (kind === 'announce') return batches.announce(nic, ip, form);
     if (nic === undefined) return;
+    if (isRoutine) return batches.probe(nic, ip, routineProbeFrame(nic.mac, ip));
     const frame =
       to === undefined
         ? probeFrame(nic.mac, ip)

@@ -13,6 +13,7 @@ import {
   TO_INDEX,
 } from '../../sys/sockets/bpf.ts';
 import { ARPOP_REQUEST, type ArpMessage, decodeArp } from '../wire/arp-codec.ts';
+import { ROUTINE_MARK } from '../wire/frames.ts';
 import { decodeNd, type NdMessage } from '../wire/nd-codec.ts';
 import {
   type FrameProtocol,
@@ -49,11 +50,22 @@ const ARP_LOOKUPS: FrameProtocol<ArpMessage> = {
   canWait: true,
 };
 
-/** A lookup is a request that is no probe (sender 0.0.0.0) and no announcement (sender and target are the same). */
+/**
+ * A lookup is a request that is no probe (sender 0.0.0.0) and no announcement (sender and target are the same). Routine probes of
+ * other hosts are dropped.
+ */
 function arpFilter(keep: { readonly lookups: number; readonly others: number }): Uint8Array {
   const [operation, senderIp, targetIp, length] = [20, 28, 38, 42];
   return assemble([
     ...NOT_OTHERS,
+    [LOAD_LENGTH, 0, 0, 0],
+    [JUMP_AT_LEAST, 0, 5, length + 4],
+    [LOAD_WORD, 0, 0, senderIp],
+    [JUMP_EQUAL, 0, 3, 0],
+    [LOAD_WORD, 0, 0, length],
+    [JUMP_EQUAL, 0, 1, ROUTINE_MARK],
+    [RETURN, 0, 0, DROP],
+
     [LOAD_LENGTH, 0, 0, 0],
     [JUMP_AT_LEAST, 0, 8, length],
     [LOAD_HALF, 0, 0, operation],

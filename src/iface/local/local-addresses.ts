@@ -563,8 +563,10 @@ export class LocalAddresses {
     if (round.presumed.some((ip) => this.#probeAhead.has(ip)))
       this.#effects.push({ kind: 'evidence-changed', isSilence: true });
     for (const served of round.served) this.#report({ kind: 'still-served', ...served });
-    for (const { ip, ifIndex, to } of [...checked, ...round.frames, ...this.#held.askOthers(now)])
+    for (const { ip, ifIndex, to } of [...checked, ...round.frames])
       this.#effects.push({ kind: 'send', frame: 'probe', ip, ifIndex, to });
+    for (const { ip, ifIndex } of this.#held.askOthers(now))
+      this.#effects.push({ kind: 'send', frame: 'probe', ip, ifIndex, to: undefined, isRoutine: true });
     for (const { ip, ifIndex, form } of announcements)
       this.#effects.push({ kind: 'send', frame: 'announce', ip, ifIndex, to: undefined, form });
   }

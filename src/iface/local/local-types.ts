@@ -119,6 +119,8 @@ export type Effect =
       readonly ifIndex: IfIndex;
       /** Send the probe to this MAC alone; undefined asks the whole segment. */
       readonly to: Mac | undefined;
+      /** A probe for an address that this host holds. Other hosts need not hear it. */
+      readonly isRoutine?: true;
       /** For announcements only. */
       readonly form?: Announcement['form'];
     }

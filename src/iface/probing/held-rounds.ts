@@ -12,8 +12,10 @@ import type { ProbeFrame } from './probing.ts';
  * that can wait.
  */
 export const ROUND_MS = 9_500;
-/** Of one NIC and family. Slower than `FramePace` allows, so that other frames find room. */
-const BETWEEN_MS = 235;
+/** Probes leave in steps, several at once: on an idle host, a wake-up costs more than its frames. Steps are at least this far apart. */
+const STEP_MS = 950;
+/** Of one NIC and family. Fewer than `FramePace` allows, so that other frames find room. */
+const MOST_PER_STEP = 4;
 /** A round that had to wait longer does not catch up with more than this. */
 const BEHIND_MS = 2_000;
 
@@ -21,11 +23,15 @@ type Round = {
   readonly ifIndex: IfIndex;
   /** The next one to ask for comes first. */
   readonly ips: Set<Ip>;
-  /** When the next question is due. After a wait for other frames, the round catches up. */
+  /** When the next step is due. After a wait for other frames, the round catches up. */
   dueAt: Instant;
   /** Not before this, although it is due. */
   notBefore: Instant;
+  /** Frames of a step that waits for room for the others. */
+  sent: number;
 };
+
+type MayAsk = (ip: Ip, ifIndex: IfIndex) => boolean | undefined;
 
 export class HeldRounds {
   readonly #rounds = new Map<string, Round>();
@@ -39,7 +45,13 @@ export class HeldRounds {
   join(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     const key = keyOf(ip, ifIndex);
     const firstAt = after(now, ROUND_MS);
-    const round = this.#rounds.get(key) ?? { ifIndex, ips: new Set(), dueAt: firstAt, notBefore: now };
+    const round = this.#rounds.get(key) ?? {
+      ifIndex,
+      ips: new Set(),
+      dueAt: firstAt,
+      notBefore: now,
+      sent: 0,
+    };
     this.#rounds.set(key, round);
     round.ips.delete(ip);
     round.ips.add(ip);
@@ -49,31 +61,43 @@ export class HeldRounds {
   /** How long the longest round takes. */
   get longestMs(): number {
     let longest = ROUND_MS;
-    for (const round of this.#rounds.values()) longest = Math.max(longest, round.ips.size * pauseMs(round));
+    for (const round of this.#rounds.values()) longest = Math.max(longest, stepsOf(round) * STEP_MS);
     return longest;
   }
 
   /** The probes that are due. `mayAsk` tells of an address whether lbd asks for it now; undefined: it is not held there any more. */
-  advance(now: Instant, mayAsk: (ip: Ip, ifIndex: IfIndex) => boolean | undefined): readonly ProbeFrame[] {
+  advance(now: Instant, mayAsk: MayAsk): readonly ProbeFrame[] {
     const frames: ProbeFrame[] = [];
     for (const [key, round] of this.#rounds) {
       if (latest(round.dueAt, round.notBefore) > now) continue;
-      const { ifIndex } = round;
-      const ip = nextOf(round, mayAsk);
+      for (const ip of this.#step(round, now, mayAsk)) frames.push({ ip, ifIndex: round.ifIndex });
       if (round.ips.size === 0) this.#rounds.delete(key);
-      if (ip !== undefined) {
-        if (!this.#pace.take('round', ifIndex, ip, now)) {
-          round.notBefore = this.#pace.readyAt('round', ifIndex, ip);
-          continue;
-        }
-        round.ips.delete(ip);
-        round.ips.add(ip);
-        frames.push({ ip, ifIndex });
-      }
-      round.dueAt = after(latest(round.dueAt, after(now, -BEHIND_MS)), pauseMs(round));
-      round.notBefore = after(now, BETWEEN_MS / 2);
     }
     return frames;
+  }
+
+  /** Takes the addresses of the step that is due, as far as there is room for their frames. */
+  #step(round: Round, now: Instant, mayAsk: MayAsk): readonly Ip[] {
+    const { ips, ifIndex } = round;
+    const asked: Ip[] = [];
+    // Each address that has had its turn goes to the end of the set, where the loop would find it again.
+    for (const ip of ips.values().take(ips.size)) {
+      if (round.sent >= framesPerStep(round)) break;
+      const may = mayAsk(ip, ifIndex);
+      if (may === true && !this.#pace.take('round', ifIndex, ip, now)) {
+        round.notBefore = this.#pace.readyAt('round', ifIndex, ip);
+        return asked;
+      }
+      ips.delete(ip);
+      if (may !== undefined) ips.add(ip);
+      if (may !== true) continue;
+      asked.push(ip);
+      round.sent += 1;
+    }
+    round.sent = 0;
+    round.dueAt = after(latest(round.dueAt, after(now, -BEHIND_MS)), pauseMs(round));
+    round.notBefore = after(now, STEP_MS / 2);
+    return asked;
   }
 
   deadline(): Instant {
@@ -84,20 +108,16 @@ export class HeldRounds {
   }
 }
 
-function pauseMs({ ips }: Round): number {
-  return Math.max(BETWEEN_MS, ROUND_MS / Math.max(1, ips.size));
+function framesPerStep({ ips }: Round): number {
+  return Math.min(MOST_PER_STEP, Math.max(1, Math.ceil((ips.size * STEP_MS) / ROUND_MS)));
 }
 
-/** Removes addresses that are not held any more, and passes over those for which lbd does not ask. */
-function nextOf(round: Round, mayAsk: (ip: Ip, ifIndex: IfIndex) => boolean | undefined): Ip | undefined {
-  const { ips, ifIndex } = round;
-  for (const ip of [...ips]) {
-    const may = mayAsk(ip, ifIndex);
-    if (may === true) return ip;
-    ips.delete(ip);
-    if (may === false) ips.add(ip);
-  }
-  return undefined;
+function stepsOf(round: Round): number {
+  return Math.max(1, Math.ceil(round.ips.size / framesPerStep(round)));
+}
+
+function pauseMs(round: Round): number {
+  return Math.max(STEP_MS, ROUND_MS / stepsOf(round));
 }
 
 function keyOf(ip: Ip, ifIndex: IfIndex): string {

@@ -1,3 +1,4 @@
+import { ByteWriter } from '../../lib/bytes.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { encodeArpAnnouncement, encodeArpProbe, encodeArpRequest } from './arp-codec.ts';
@@ -6,6 +7,19 @@ import { encodeNaAnnouncement, encodeNsProbe, encodeNsRequest } from './nd-codec
 /** Asks whether anybody has `ip`, without claiming it: an ARP probe (RFC 5227 1.1) or a DAD solicitation (RFC 4862 5.4). */
 export function probeFrame(mac: Mac, ip: Ip): Uint8Array {
   return familyOf(ip) === 'v4' ? encodeArpProbe(mac, ip) : encodeNsProbe(mac, ip);
+}
+
+/** "lbd?" in the padding of an ARP frame, which other stations ignore. */
+export const ROUTINE_MARK = 0x6c62_643f;
+
+/**
+ * A probe for an address that this host holds. Its mark lets the kernels of the other hosts drop it before it wakes their lbd
+ * (`io/wire.ts`). IPv6 needs no mark, because a NIC takes only solicitations for its own groups.
+ */
+export function routineProbeFrame(mac: Mac, ip: Ip): Uint8Array {
+  const probe = probeFrame(mac, ip);
+  if (familyOf(ip) === 'v6') return probe;
+  return new ByteWriter(probe.length + 4).bytes(probe).u32(ROUTINE_MARK).finish();
 }
 
 /**

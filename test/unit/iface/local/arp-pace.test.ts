@@ -207,6 +207,24 @@ test('a machine that takes one of 40 addresses of a host is shown within 10 s, a
   assert.equal(host.machine.lease.roundMs, 40 * 237.5);
 });
 
+test('each of up to 40 addresses is asked for every 9.5 s, in at most ten steps of routine probes', () => {
+  for (const count of [1, 7, 11, 23, 39, 40]) {
+    const host = new FakeHost().start();
+    const ips = POOL.slice(0, count);
+    host.planCandidates(
+      ips.map((ip) => ({ ip, services: [] })),
+      [],
+    );
+    host.advance(300_000);
+    host.frames.length = 0;
+    host.advance(9_500);
+    const probes = host.frames.filter(({ frame }) => frame === 'probe');
+    assert.deepEqual(new Set(probes.map(({ ip }) => ip)), new Set(ips));
+    assert.ok(probes.every(({ isRoutine }) => isRoutine));
+    assert.ok(new Set(probes.map(({ at }) => at)).size <= 10, `${count} addresses`);
+  }
+});
+
 test('a round over more addresses takes longer, as status says', () => {
   const host = new FakeHost().start();
   const ips = POOL.slice(0, 80);
@@ -216,7 +234,7 @@ test('a round over more addresses takes longer, as status says', () => {
   );
   host.advance(300_000);
   const { roundMs } = host.machine.lease;
-  assert.equal(roundMs, 80 * 235);
+  assert.equal(roundMs, 80 * 237.5);
   host.frames.length = 0;
   host.advance(roundMs + 1_000);
   const asked = new Set(host.frames.flatMap(({ ip, frame }) => (frame === 'probe' ? [ip] : [])));
