@@ -225,7 +225,8 @@ function buildExecutable(stamp) {
 
 /**
  * Writes what V8 compiles of the file, so that the executable need not compile it. `isWhole`: also the functions in it, which V8
- * otherwise compiles at their first call. The daemon calls most of them: it is ready a fifth sooner, and takes 6 MB more.
+ * otherwise compiles at their first call. The daemon calls most of them: it is ready a fifth sooner. src/sys/collect-garbage.ts
+ * drops the others after the start.
  */
 function writeCodeCache(file, isWhole) {
   // V8 accepts a cache only with the flags that it had when the cache was written.

@@ -5,22 +5,25 @@ import { loadNative } from './native.ts';
 /** The function that `--expose-gc` adds (v8/src/extensions/gc-extension.cc). */
 type Collect = (options: { readonly type: 'major' }) => void;
 
-/** Below this size, a collection is not worth its pause: 30 MB of anonymous memory before and after. */
-const HEAP_WORTH_IT_BYTES = 32e6;
+/** V8's default: it drops the bytecode of a function that has not run during so many collections. */
+const BYTECODE_AGE = 6;
 /** Above this size, heartbeats would be late: the pause is about 0.7 ms per MB. V8 collects larger heaps in steps. */
 const HEAP_LIMIT_BYTES = 50e6;
 
 /**
  * Collects all garbage now. JavaScript stops for 20 ms with a heap of 30 MB, and for twice as long on a busy host. V8
  * returns the free pages to the system some seconds later; without this call it would keep them for future use.
+ *
+ * It also drops the bytecode of functions that have hardly run, 7 MB: the executable brings that of all functions, to start sooner.
  */
 export function collectGarbage(): void {
-  const { heapTotal, heapUsed } = process.memoryUsage();
-  if (heapTotal < HEAP_WORTH_IT_BYTES || heapUsed > HEAP_LIMIT_BYTES) return;
+  if (process.memoryUsage().heapUsed > HEAP_LIMIT_BYTES) return;
   setFlagsFromString('--expose-gc');
   // `gc()` exists only in contexts made after the flag was set, so make a new one.
   const collect = runInNewContext('gc') as Collect;
+  setFlagsFromString('--bytecode-old-age=0');
   collect({ type: 'major' });
+  setFlagsFromString(`--bytecode-old-age=${BYTECODE_AGE}`);
 }
 
 /** After this much processor time between two looks, there is garbage worth a collection. */

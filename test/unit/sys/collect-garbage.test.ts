@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { runInThisContext } from 'node:vm';
 import { burstWatch, collectGarbage } from '../../../src/sys/collect-garbage.ts';
 
-/** More than a heap that is too small to be worth a collection. */
 const HELD_MB = 24;
 
 /** Creates objects of about that total size. They are garbage unless the caller keeps them. */
@@ -14,13 +14,17 @@ function heapMb(): number {
   return process.memoryUsage().heapUsed / 1e6;
 }
 
-test('collectGarbage() skips a small heap, as hosts that started together would pause at the same time', () => {
-  let dropped = objects(4);
-  const before = heapMb();
-  assert.ok(process.memoryUsage().heapTotal < 32e6 && dropped.length > 0);
-  dropped = [];
+test('collectGarbage() drops the bytecode of functions that ran once, and they still work', () => {
+  const body = `return [${Array.from({ length: 200 }, (_, index) => `n + ${index}`)}].length`;
+  const functions = runInThisContext(`[${Array(5_000).fill(`(n) => { ${body} }`)}]`) as ((
+    n: number,
+  ) => number)[];
   collectGarbage();
-  assert.ok(heapMb() >= before - 1, `${before} MB before, ${heapMb()} MB after`);
+  const before = heapMb();
+  for (const each of functions) each(1);
+  collectGarbage();
+  assert.ok(heapMb() < before + 3, `${before} MB before, ${heapMb()} MB after`);
+  assert.equal(functions[0]?.(1), 200);
 });
 
 test('collectGarbage() frees unreferenced objects, unless the heap is so large that the pause would be too long', () => {

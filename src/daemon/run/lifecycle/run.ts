@@ -20,6 +20,8 @@ import { createLogger, type DaemonLogger } from './logger.ts';
 const SUMMARY_EVERY_S = 5;
 /** By then lbd has listed and set up everything, and the memory that this took is garbage. */
 const STARTED_MS = 4_000;
+/** Hosts that started together should not pause for their collections at the same time. */
+const SPREAD_MS = 1_000;
 /** This long after a collection, most of what was collected is free memory. */
 const COLLECTED_MS = 1_000;
 /** The last writes after a burst of work are done, and what they needed can go as well. */
@@ -156,7 +158,7 @@ function keepAlive(daemon: Daemon, notify: ServiceNotifier): () => void {
     setTimeout(returnFreeMemory, afterMs + COLLECTED_MS).unref();
     setTimeout(returnFreeMemory, afterMs + AT_REST_MS).unref();
   };
-  clean(STARTED_MS);
+  clean(STARTED_MS + Math.random() * SPREAD_MS);
   const isBurstOver = burstWatch(threadCpuMs());
   const stopTelling = pollEvery(SUMMARY_EVERY_S, () => {
     tell();
