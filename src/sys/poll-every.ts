@@ -8,6 +8,8 @@ const EARLY_MS = 100;
  * polls run in its wake-up.
  */
 const LATE_MS = 10;
+/** The same after polls in another wake-up, whose period may be a little longer, as that of routine probes is. */
+const LATER_MS = 70;
 
 /** Shared by the whole process, so that all entries use one timer. */
 const looks = new Set<Look>();
@@ -23,7 +25,7 @@ let polledAtMs = 0;
 export function pollEvery(everyS: number, look: () => void): () => void {
   const entry = { everyS, look };
   looks.add(entry);
-  if (timer === undefined) wait();
+  if (timer === undefined) wait(LATE_MS);
   return () => {
     looks.delete(entry);
     if (looks.size > 0) return;
@@ -34,17 +36,17 @@ export function pollEvery(everyS: number, look: () => void): () => void {
 
 /** Call it when JavaScript runs anyway: does the polls that are due soon, which saves a wake-up. */
 export function pollWhileAwake(): void {
-  if (timer !== undefined && performance.now() - polledAtMs >= PERIOD_MS - EARLY_MS) poll();
+  if (timer !== undefined && performance.now() - polledAtMs >= PERIOD_MS - EARLY_MS) poll(LATER_MS);
 }
 
-function wait(): void {
+function wait(lateMs: number): void {
   clearTimeout(timer);
   polledAtMs = performance.now();
-  timer = setTimeout(poll, PERIOD_MS + LATE_MS).unref();
+  timer = setTimeout(() => poll(LATE_MS), PERIOD_MS + lateMs).unref();
 }
 
-function poll(): void {
-  wait();
+function poll(lateMs: number): void {
+  wait(lateMs);
   rounds += 1;
   for (const entry of [...looks]) if (looks.has(entry) && rounds % entry.everyS === 0) entry.look();
 }

@@ -11,11 +11,16 @@ import type { ProbeFrame } from './probing.ts';
  * Each NIC and family has a round of its own. A round takes ROUND_MS, and longer when there are more addresses than frames
  * that can wait.
  */
-export const ROUND_MS = 9_500;
-/** Probes leave in steps, several at once: on an idle host, a wake-up costs more than its frames. Steps are at least this far apart. */
-const STEP_MS = 950;
-/** Of one NIC and family. Fewer than `FramePace` allows, so that other frames find room. */
-const MOST_PER_STEP = 4;
+
+/**
+ * Probes leave in steps, several at once: on an idle host, a wake-up costs more than its frames. Unless a round catches up, its steps
+ * are at least this far apart, so no second has two of them.
+ */
+const STEP_MS = 1_055;
+/** A probe may wait a second for other frames, and a machine is still found within 10 s. */
+const ROUND_MS = 8 * STEP_MS;
+/** Of one NIC and family. It leaves room for nine urgent frames below the limit of a switch port. */
+const MOST_PER_STEP = 5;
 /** A round that had to wait longer does not catch up with more than this. */
 const BEHIND_MS = 2_000;
 
@@ -27,7 +32,7 @@ type Round = {
   dueAt: Instant;
   /** Not before this, although it is due. */
   notBefore: Instant;
-  /** Frames of a step that waits for room for the others. */
+  /** Frames of the present step that have left. */
   sent: number;
 };
 

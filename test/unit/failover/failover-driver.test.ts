@@ -344,6 +344,17 @@ test('an address that another host claimed just before the take-over is probed b
   assert.ok(!asked.includes(Y), 'others stand for it');
 });
 
+test('a routine probe leaves with its mark, and another probe without', (t) => {
+  const kernel = new OldKernel(t);
+  kernel.driver.start();
+  const probe = { frame: 'probe', ip: X, ifIndex: ETH0, to: undefined } as const;
+  kernel.driver.send([{ ...probe, isRoutine: true }, probe]);
+  assert.deepEqual(
+    kernel.frames.map((frame) => Buffer.from(frame).toString('latin1', 42)),
+    ['lbd?', ''],
+  );
+});
+
 test('askReference() broadcasts ARP requests from the host’s own address', (t) => {
   const kernel = new OldKernel(t);
   kernel.driver.start();

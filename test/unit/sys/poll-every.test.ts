@@ -45,7 +45,7 @@ test('pollWhileAwake() does the polls that are due soon, and the next ones a who
   pollWhileAwake();
   pollWhileAwake();
   assert.equal(polls, 1);
-  pass(1_000);
+  pass(1_060);
   assert.equal(polls, 1);
   pass(10);
   assert.equal(polls, 2);

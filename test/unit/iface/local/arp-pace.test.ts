@@ -204,11 +204,11 @@ test('a machine that takes one of 40 addresses of a host is shown within 10 s, a
   host.arpSentAt.length = 0;
   host.advance(60_000);
   assert.ok(mostInASecond(host) < PORT_LIMIT, `${mostInASecond(host)} frames`);
-  assert.equal(host.machine.lease.roundMs, 40 * 237.5);
+  assert.equal(host.machine.lease.roundMs, 8_440);
 });
 
-test('each of up to 40 addresses is asked for every 9.5 s, in at most ten steps of routine probes', () => {
-  for (const count of [1, 7, 11, 23, 39, 40]) {
+test('each of up to 40 addresses is asked for every 8.5 s, in steps that leave room for nine urgent frames', () => {
+  for (const count of [1, 7, 11, 23, 30, 39, 40]) {
     const host = new FakeHost().start();
     const ips = POOL.slice(0, count);
     host.planCandidates(
@@ -217,11 +217,14 @@ test('each of up to 40 addresses is asked for every 9.5 s, in at most ten steps 
     );
     host.advance(300_000);
     host.frames.length = 0;
-    host.advance(9_500);
+    host.advance(8_440);
     const probes = host.frames.filter(({ frame }) => frame === 'probe');
     assert.deepEqual(new Set(probes.map(({ ip }) => ip)), new Set(ips));
     assert.ok(probes.every(({ isRoutine }) => isRoutine));
-    assert.ok(new Set(probes.map(({ at }) => at)).size <= 10, `${count} addresses`);
+    assert.ok(new Set(probes.map(({ at }) => at)).size <= 8, `${count} addresses`);
+    host.arpSentAt.length = 0;
+    host.advance(30_000);
+    assert.ok(mostInASecond(host) + 9 <= PORT_LIMIT, `${mostInASecond(host)} frames for ${count} addresses`);
   }
 });
 
@@ -234,7 +237,7 @@ test('a round over more addresses takes longer, as status says', () => {
   );
   host.advance(300_000);
   const { roundMs } = host.machine.lease;
-  assert.equal(roundMs, 80 * 237.5);
+  assert.equal(roundMs, 2 * 8_440);
   host.frames.length = 0;
   host.advance(roundMs + 1_000);
   const asked = new Set(host.frames.flatMap(({ ip, frame }) => (frame === 'probe' ? [ip] : [])));
