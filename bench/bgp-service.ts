@@ -103,10 +103,18 @@ export class RoutedCluster {
       await router.ipBatch([`addr add ${GATEWAY}/24 dev eth0`]);
       await RoutingDaemon.startBird(router, routerConfig(router));
       const monitor = await RouteMonitor.start(router);
-      const daemons = await Promise.all(lab.hosts.map((host) => lab.startLbd(host, BGP + POOL, { binary })));
+      const daemons: Lbd[] = [];
+      // The first host allocates in every lab: the API server notifies hosts in the order in which they connected.
+      for (const host of lab.hosts) {
+        const started = await lab.startLbd(host, BGP + POOL, { binary });
+        await started.waitForStatus(({ kubernetes }) => kubernetes.allocator.holder !== undefined, {
+          describe: 'an allocator',
+        });
+        daemons.push(started);
+      }
       const [lbd] = daemons;
       if (lbd === undefined) throw new Error('there is no lbd');
-      await lbd.waitForLog('bfd.session.up', {}, 20_000);
+      await Promise.all(daemons.map((each) => each.waitForLog('bfd.session.up', {}, 20_000)));
       return new RoutedCluster(lab, lbd, monitor);
     } catch (error) {
       await lab.close();

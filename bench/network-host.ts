@@ -55,7 +55,7 @@ const rtnetlink = new Rtnetlink({
 });
 const wire = new Wire({
   logger: SILENT_LOGGER,
-  onFrame: (ifIndex, message, at) => failover.claimHeard(ifIndex, claimOf(message), at),
+  onFrame: (ifIndex, message, at, hasWaited) => failover.claimHeard(ifIndex, claimOf(message), at, hasWaited),
 });
 const managedAddresses = new ManagedAddresses({ file: '/run/lab-addresses.json', logger: SILENT_LOGGER });
 const lifetimeMs = command === 'program' ? ADDED_LIFETIME_MS : LIFETIME_MS;

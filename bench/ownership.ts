@@ -3,9 +3,11 @@ import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { SeenByClients } from '../test/support/clients/clients.ts';
 import { failuresOf, HttpLoad } from '../test/support/clients/http-requests.ts';
+import type { Prober } from '../test/support/clients/prober.ts';
+import type { Answer, TimeWindow } from '../test/support/clients/prober-log.ts';
 import { Cluster, macOf } from '../test/support/cluster.ts';
 import { labTimeMs } from '../test/support/lab/lab-time.ts';
-import { onNic } from '../test/support/scenario.ts';
+import { BINARY, onNic } from '../test/support/scenario.ts';
 import { storedService } from '../test/support/stored-service.ts';
 import { type Figures, IS_TRIAL, median, sized } from './harness.ts';
 import { type VrrpFault, VrrpHosts } from './keepalived.ts';
@@ -279,6 +281,20 @@ async function drain(cluster: Cluster, record: Record): Promise<void> {
   record('drain: requests failed, under way at the switch', total('atSwitch'), '', undefined);
 }
 
+/** From the first frame of the new owner, whose first answer is `taken`, to the last answer of the former one. */
+export function overlapOf(
+  prober: Prober,
+  ip: string,
+  formerMac: string,
+  taken: Answer,
+): Required<TimeWindow> {
+  const announced = prober.seen(ip, 'arp-announcement').find(({ mac }) => mac === taken.mac);
+  return {
+    fromMs: Math.min(announced?.atMs ?? taken.atMs, taken.atMs),
+    toMs: prober.answers(ip).findLast(({ mac }) => mac === formerMac)?.atMs ?? taken.atMs,
+  };
+}
+
 type HandOver = {
   readonly found: SeenByClients;
   /** From the request to drain until another host answered. */
@@ -290,7 +306,7 @@ type HandOver = {
 };
 
 /** Drains the owner of `ip` until another host answers for it, and a little longer. */
-export async function drainOwner(cluster: Cluster, ip: string): Promise<HandOver> {
+async function drainOwner(cluster: Cluster, ip: string): Promise<HandOver> {
   const owner = await cluster.ownerOf(ip);
   const clients = await cluster.watch(ip, PROBE);
   const load = await HttpLoad.start(cluster.client, ip);
@@ -302,11 +318,7 @@ export async function drainOwner(cluster: Cluster, ip: string): Promise<HandOver
   await sleep(700);
   const requests = await load.stop();
   const found = await clients.stop(fromMs);
-  const announced = clients.prober.seen(ip, 'arp-announcement').find(({ mac }) => mac === taken.mac);
-  const overlap = {
-    fromMs: Math.min(announced?.atMs ?? taken.atMs, taken.atMs),
-    toMs: clients.lastOf(macOf(owner)) ?? taken.atMs,
-  };
+  const overlap = overlapOf(clients.prober, ip, macOf(owner), taken);
   const { atSwitch, others } = failuresOf(requests, overlap);
   await cluster.undrain(owner);
   await sleep(300);
@@ -382,8 +394,21 @@ type Idle = { readonly hosts: number; readonly services: number; readonly mostPe
 
 /** Measures idle hosts with an operator's usual settings: encrypted gossip and the default lifetime. */
 async function idle(record: Record, { hosts, services, mostPercent }: Idle): Promise<void> {
+  const cluster = await startServingCluster(hosts, services, BINARY);
+  try {
+    await sleep(WARM_UP_MS);
+    const name = `${hosts} hosts idle, ${services} Services`;
+    await measureIdle(cluster, mostPercent, (figure, ...rest) => record(`${name}: ${figure}`, ...rest));
+  } finally {
+    await cluster.close();
+  }
+}
+
+/** Starts hosts with encrypted gossip. Resolves when the address of each Service has an owner. */
+export async function startServingCluster(hosts: number, services: number, binary: string): Promise<Cluster> {
   const cluster = await Cluster.start({
     hosts,
+    binary,
     pool: ['10.77.64.0/18'],
     segments: { lan: { v4: '10.77.0.0/16' } },
     gossip: (host) => `${cluster.seeds(host)}\nkey_file = "${KEYS}"`,
@@ -403,11 +428,10 @@ async function idle(record: Record, { hosts, services, mostPercent }: Idle): Pro
         ({ election }) => election?.owners.filter(({ owner }) => owner !== undefined).length === services,
         { describe: `an owner for ${services} addresses`, timeoutMs: 180_000 },
       );
-    await sleep(WARM_UP_MS);
-    const name = `${hosts} hosts idle, ${services} Services`;
-    await measureIdle(cluster, mostPercent, (figure, ...rest) => record(`${name}: ${figure}`, ...rest));
-  } finally {
+    return cluster;
+  } catch (error) {
     await cluster.close();
+    throw error;
   }
 }
 

@@ -1,30 +1,33 @@
 import { join } from 'node:path';
-import { Cluster } from '../test/support/cluster.ts';
+import { Prober } from '../test/support/clients/prober.ts';
+import { Cluster, macOf } from '../test/support/cluster.ts';
 import { createLab } from '../test/support/lab/lab.ts';
-import { besideReleased } from './beside-released.ts';
+import { labTimeMs } from '../test/support/lab/lab-time.ts';
+import { sleep } from '../test/support/wait.ts';
+import { besideReleased, isAsked } from './beside-released.ts';
 import { MOST_ROUTES, startSession, timeMs } from './bgp.ts';
 import { RoutedCluster } from './bgp-service.ts';
 import { createWideLab, startWithServices, timeColdStart } from './first-light.ts';
 import { type Figures, IS_TRIAL, sized } from './harness.ts';
-import { cutOwnerOff, drainOwner, killOwner } from './ownership.ts';
-import { cpuShare } from './process-figures.ts';
+import { cutOwnerOff, killOwner, overlapOf } from './ownership.ts';
 import { POOL, timeService } from './service-times.ts';
 
 /**
  * Compares the present lbd with the released one in what `first-light`, `ownership` and `bgp` measure. `ROUNDS`: measurements
- * per figure (default 20; a quarter of that for slow ones, three times as many for new Services). `PARTS=services,routes`: only these parts.
+ * per figure (default 20; a quarter of that for slow ones, three times as many for new Services and drains). `PARTS=services,routes`: only these parts; `takeovers` and `idle` are parts, too.
  */
 
 const ROUNDS = Number(process.env['ROUNDS'] ?? sized(20, 1));
 const SLOW_ROUNDS = Math.ceil(ROUNDS / 4);
 /** The first measurements do not count, because connections and compiled code of all processes are still cold. */
 const QUICK = { skipped: sized(3, 0), rounds: ROUNDS };
-/** Times of single new Services spread by a third of their median. With 20 rounds, two equal versions differ by more than a tenth. */
+/** Times of single new Services and drains spread by a third of their median. With 20 rounds, two equal versions differ by more than a tenth. */
 const MANY = { ...QUICK, rounds: sized(3 * ROUNDS, 1) };
 const SLOW = { rounds: SLOW_ROUNDS };
 /** After lbd was killed, the kernel answers for this long, and no other host takes over before. */
 const LIFETIME = '[local]\nlifetime = "4s"';
-const IDLE_MS = 3_000;
+/** By then the hosts have told each other of the move, and lbd's work does not disturb the other lab. */
+const AFTER_DRAIN_MS = 200;
 const SERVICES_AT_START = sized(1_000, 2);
 
 /** As `first-light` has it. */
@@ -32,19 +35,13 @@ const FIRST_ANSWER = 'creation sent → first ARP answer';
 
 const PARTS: Readonly<Record<string, (figures: Figures) => Promise<void>>> = {
   services,
-  takeovers,
   routes,
   speaker,
   starts,
 };
 
 export async function run(figures: Figures): Promise<void> {
-  const asked = process.env['PARTS']?.split(',');
-  for (const [name, part] of Object.entries(PARTS)) {
-    // The trial of `ownership` lets hosts fail in the same way.
-    if (IS_TRIAL && name === 'takeovers') continue;
-    if (asked === undefined || asked.includes(name)) await part(figures);
-  }
+  for (const [name, part] of Object.entries(PARTS)) if (isAsked(name)) await part(figures);
 }
 
 async function startCluster(binary: string): Promise<Cluster> {
@@ -81,28 +78,33 @@ function services(figures: Figures): Promise<void> {
 
 async function startServing(binary: string) {
   const cluster = await startCluster(binary);
-  await cluster.startWebServers();
   const { ip } = await cluster.serve({ name: 'web' });
   return { cluster, ip, close: () => cluster.close() };
 }
 
-function takeovers(figures: Figures): Promise<void> {
-  return besideReleased(figures, startServing, [
-    {
-      ...QUICK,
-      measure: async ({ cluster, ip }) => {
-        const { tookMs, overlap } = await drainOwner(cluster, ip);
-        return { 'drain → another host answers': tookMs, 'drain: both answering': overlap.ms };
-      },
-    },
-    {
-      ...SLOW,
-      measure: async ({ cluster }) => {
-        const shares = await Promise.all(cluster.pids.map((pid) => cpuShare(pid, IDLE_MS)));
-        const ms = IDLE_MS * shares.reduce((sum, share) => sum + share, 0);
-        return { [`three idle hosts: processor time in ${IDLE_MS / 1_000} s`]: ms };
-      },
-    },
+/** Without the HTTP clients of `ownership`: on two processors, the times would mostly tell how long lbd waited for one. */
+async function timeDrain(cluster: Cluster, ip: string) {
+  const owner = await cluster.ownerOf(ip);
+  await using prober = await Prober.start(cluster.lab.host('judge'), { addresses: [ip], intervalMs: 1 });
+  await prober.firstAnswer(ip);
+  const fromMs = labTimeMs();
+  await cluster.drain(owner);
+  const taken = await prober.firstAnswer(ip, { notOf: macOf(owner), sinceMs: fromMs });
+  await prober.firstAnswer(ip, { sinceMs: labTimeMs() });
+  const overlap = overlapOf(prober, ip, macOf(owner), taken);
+  await cluster.undrain(owner);
+  await sleep(AFTER_DRAIN_MS);
+  return {
+    'drain → another host answers': taken.atMs - fromMs,
+    'drain: both answering': overlap.toMs - overlap.fromMs,
+  };
+}
+
+export async function runTakeovers(figures: Figures): Promise<void> {
+  // The trial of `ownership` lets hosts fail in the same way.
+  if (IS_TRIAL || !isAsked('takeovers')) return;
+  await besideReleased(figures, startServing, [
+    { ...MANY, measure: ({ cluster, ip }) => timeDrain(cluster, ip) },
     {
       ...SLOW,
       measure: async ({ cluster, ip }) => ({
