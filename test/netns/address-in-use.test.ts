@@ -124,6 +124,13 @@ describe('addresses that other machines take', { skip: SKIP }, () => {
       assert.ok(await shown(scenario.host, ip), 'kept');
       assert.equal(addressOf(await lbd.status(), ip)?.repairs, 0);
     }
+    await waitFor(
+      () => lbd.notifications.received.some(({ text }) => text.startsWith('STATUS=38 of 40 addresses held')),
+      {
+        describe: 'the two conflicts in the line for systemd',
+        timeoutMs: 10_000,
+      },
+    );
     assert.doesNotMatch((await lbd.lbctl(['status'], { mayFail: true })).stdout, /each address is checked/);
     for (let index = 40; index < 46; index++) await scenario.api.createService({ name: `web-${index}` });
     await lbd.waitForStatus(({ conflictCheckMs = 0 }) => conflictCheckMs > 10_000, {

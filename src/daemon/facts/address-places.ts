@@ -99,6 +99,8 @@ export class AddressPlaces {
   #linkName: string | undefined;
   /** The API server was away at some time in this run. */
   #hadNoServer = false;
+  /** What counts of the other members, as of this version of the member list. */
+  #members: { readonly version: number; readonly text: string } | undefined;
 
   constructor(options: AddressPlacesOptions) {
     this.#options = options;
@@ -273,20 +275,21 @@ export class AddressPlaces {
   }
 
   #textOf(election: Election | undefined, unsure: Readonly<Record<Family, string | undefined>>): string {
-    const subnets = new Set(otherSubnets(election).map(formatPrefix));
-    const others = election === undefined ? [] : otherMembers(election, this.#options.config.host.name);
-    const hosts = others
-      .map(({ unready, ...facts }) => JSON.stringify({ ...facts, unready: unready.list }))
-      .sort();
     const lacking = this.#options.lacking().map(formatPrefix).join();
-    return JSON.stringify([
-      lacking,
-      unsure.v4,
-      unsure.v6,
-      this.#options.isDrained(),
-      [...subnets].sort(),
-      hosts,
-    ]);
+    const own = JSON.stringify([lacking, unsure.v4, unsure.v6, this.#options.isDrained()]);
+    return election === undefined ? own : own + this.#membersText(election);
+  }
+
+  #membersText(election: Election): string {
+    const { version } = election.swim;
+    if (this.#members?.version === version) return this.#members.text;
+    const subnets = new Set(otherSubnets(election).map(formatPrefix));
+    const others = otherMembers(election, this.#options.config.host.name);
+    const hosts = others.map(({ unready, ...facts }) => JSON.stringify({ ...facts, unready: unready.list }));
+    const text = JSON.stringify([[...subnets].sort(), hosts.sort()]);
+    // Why a member is gone can change without a new version.
+    if (others.every(({ isUsable }) => isUsable)) this.#members = { version, text };
+    return text;
   }
 
   #save(now: Instant): void {

@@ -110,7 +110,10 @@ export type DocumentSources = {
     | Pick<GossipService, 'status' | 'drainStatus' | 'figures' | 'election' | 'keyProblem' | 'seed'>
     | undefined;
   readonly drain: Pick<HostDrain, 'isDraining' | 'problem'>;
-  readonly local: Pick<LocalDriver, 'host' | 'statuses' | 'roundMs' | 'lastRenewedAt' | 'lifetimeMs'>;
+  readonly local: Pick<
+    LocalDriver,
+    'host' | 'statuses' | 'counts' | 'roundMs' | 'lastRenewedAt' | 'lifetimeMs'
+  >;
   readonly localService: Pick<LocalService, 'addresses'>;
   readonly virtual: Pick<VirtualService, 'addresses' | 'present' | 'linkStatus'>;
   readonly places: Pick<AddressPlaces, 'withoutReserved'>;
@@ -151,20 +154,19 @@ export class HostDocuments {
 
   /** One line for `systemctl status`. */
   summary(): string {
-    const { localService, virtual, reconciler } = this.#daemon;
-    const local = localService.addresses();
+    const { virtual, reconciler } = this.#daemon;
+    const local = this.#daemon.local.counts();
+    const unserved = reconciler.addressPlan?.unserved.length ?? 0;
     const routed = reconciler.addressPlan ? virtualOf(reconciler.addressPlan) : [];
     const present = virtual.present();
-    const held =
-      local.filter(({ state }) => state === 'held').length +
-      routed.filter(({ ip }) => present.has(ip)).length;
+    const held = local.held + routed.filter(({ ip }) => present.has(ip)).length;
     const { reachable, isConfigured } = this.#daemon.cluster;
     const api = reachable
       ? 'API server reachable'
       : isConfigured
         ? 'API server NOT reachable'
         : 'no cluster yet';
-    return `${held} of ${local.length + routed.length} addresses held; ${api}`;
+    return `${held} of ${local.all + unserved + routed.length} addresses held; ${api}`;
   }
 
   addresses(): readonly AddressStatus[] {

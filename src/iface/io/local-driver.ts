@@ -13,7 +13,7 @@ import { type AddressKey, addressKey, type ObservedChanges } from '../host/obser
 import { ownAddress } from '../host/own-address.ts';
 import { FrameBatches } from '../local/frame-batches.ts';
 import type { LocalAddresses } from '../local/local-addresses.ts';
-import { addressStatuses, interfaceName, wireVerdict } from '../local/local-status.ts';
+import { addressStatuses, heldCount, interfaceName, wireVerdict } from '../local/local-status.ts';
 import type {
   AddressReport,
   Frame,
@@ -217,6 +217,11 @@ export class LocalDriver {
 
   statuses(): readonly AddressStatus[] {
     return addressStatuses(this.#machine, bootTimeMs(), (mac) => this.#stations.nameOf(mac));
+  }
+
+  /** The number of `statuses()`, and of those that are `held`. */
+  counts(): { readonly all: number; readonly held: number } {
+    return { all: this.#machine.entries().size, held: heldCount(this.#machine) };
   }
 
   /** NICs that carry local addresses, or may have to. */

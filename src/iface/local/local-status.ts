@@ -39,6 +39,14 @@ export function addressStatuses(
   return [...local.entries()].map(([ip, entry]) => addressStatus(local, ip, entry, nameOf, now));
 }
 
+/** How many of `addressStatuses()` are `held`, without the work of making them. */
+export function heldCount(local: LocalAddresses): number {
+  let count = 0;
+  for (const entry of local.entries().values())
+    if (entry.status === 'held' && !isRivalThere(entry)) count += 1;
+  return count;
+}
+
 /** The name of another machine, by its MAC. */
 type NameOf = (mac: Mac) => string;
 

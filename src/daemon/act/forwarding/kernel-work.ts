@@ -42,11 +42,10 @@ export class KernelWork {
   lookNow(): void {
     if (this.#isQueued || !this.#isOpen) return;
     this.#isQueued = true;
-    const follow = (): Promise<void> => {
+    void this.do(() => {
       this.#isQueued = false;
       return this.#follow();
-    };
-    setImmediate(() => void this.do(follow));
+    });
   }
 
   async #followNow(): Promise<void> {

@@ -149,11 +149,11 @@ export class NeedsService {
     this.#look();
   }
 
+  /** Leaves out the needs of the cluster: to find them, lbd reads all Services, and a change of these causes a plan anyway. */
   #look(): void {
-    this.list();
-    const [ofThis, ofOthers] = this.#told;
-    if (ofThis === this.#ofThis && ofOthers === this.#ofOthers) return;
-    this.#told = [this.#ofThis, this.#ofOthers];
+    const [ofThis, ofOthers] = [this.#needsOfThis(), this.#options.others()];
+    if (ofThis === this.#told[0] && ofOthers === this.#told[1]) return;
+    this.#told = [ofThis, ofOthers];
     this.#options.onChange();
   }
 

@@ -110,7 +110,7 @@ export class RequestSocket {
 
   /**
    * Reads the answers to the last send without waiting for the event loop, which may have a plan to make first. Only once in a
-   * turn: otherwise requests that follow from answers could keep the event loop.
+   * turn: otherwise requests that follow from answers could keep the event loop busy.
    */
   readNow(): void {
     if (this.#hasRead) return;

@@ -45,7 +45,7 @@ import { type Exchange, RequestSocket } from './request-socket.ts';
 const NOTIFICATION_BUFFER_BYTES = 16 * 1024 * 1024;
 /** Limit of one send. The event loop stands still while the kernel works on it. */
 const SEND_LIMIT_BYTES = 32 * 1024;
-/** The answers to so many requests are handled in the same turn of the event loop: an announcement may wait for them. */
+/** Up to this many requests, lbd tries to read the answers at once (`readNow()`): an announcement may wait for them. */
 const FEW_REQUESTS = 16;
 const DUMP_ATTEMPTS = 5;
 /** Least time between resynchronisations and between route dumps, so that they never use up the CPU. */

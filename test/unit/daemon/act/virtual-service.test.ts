@@ -189,7 +189,14 @@ test('a host that gossips adds no virtual address before it has an election and 
   const members = new Map<string, unknown>();
   shown.election = {
     ownership: { inspect: () => ({ settling: { isSettled: true } }) },
-    swim: { members: () => members, member: () => undefined, silence: () => undefined },
+    swim: {
+      members: () => members,
+      member: () => undefined,
+      silence: () => undefined,
+      get version() {
+        return members.size;
+      },
+    },
     persistent: () => ({ memberCount: 3, claims: [{ ip: '203.0.113.9', owner: 'h2', epoch: 1 }] }),
   };
   assert.equal(state(), unknown, 'nobody is heard, and there were others');

@@ -232,7 +232,8 @@ class ToldHost {
         allocator: { holder: isAllocator ? 'h1' : 'h2', self: isAllocator, error: undefined },
       }),
     };
-    const local = { statuses: () => this.#held(), lifetimeMs: () => 30_000, roundMs: () => 0 };
+    const counts = () => ({ all: this.#held().length, held: this.#held().length });
+    const local = { statuses: () => this.#held(), counts, lifetimeMs: () => 30_000, roundMs: () => 0 };
     if (situation.hasForeignLink) this.#kernel.addLink('kube-lb0', 'bridge', '02:00:00:00:01:00');
     const virtual = {
       addresses: () => this.#virtual.statuses(this.#kernel, now),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { KernelWork } from '../../../../../src/daemon/act/forwarding/kernel-work.ts';
 
 const WORK_MS = 40;
@@ -43,13 +43,12 @@ test('a change during the work is followed after it', async () => {
   assert.deepEqual(followed, ['first', 'second']);
 });
 
-test('urgent changes of one turn are followed once, and a later one again', async () => {
+test('urgent changes that come together are followed once, and a later one again', async () => {
   let rounds = 0;
   const work = new KernelWork(async () => void rounds++, assert.fail);
   work.open();
   for (const expected of [1, 2]) {
     for (let host = 0; host < 100; host++) work.lookNow();
-    await nextTurn();
     await work.do(async () => {});
     assert.equal(rounds, expected);
   }
