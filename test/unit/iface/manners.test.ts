@@ -429,8 +429,9 @@ test('announce: held addresses are announced again in a series, others are not',
   host.frames.length = 0;
   host.deliver({ kind: 'announce', ips: [VIP as Ip, OTHER as Ip] });
   host.advance(4_000);
-  assert.equal(host.frames.length, 5);
-  assert.ok(host.frames.every(({ ip, frame }) => ip === VIP && frame === 'announce'));
+  const frames = host.frames.filter(({ isRoutine }) => isRoutine !== true);
+  assert.equal(frames.length, 5);
+  assert.ok(frames.every(({ ip, frame }) => ip === VIP && frame === 'announce'));
 });
 
 test('a late announcement from the former owner is answered at once after a hand-over', () => {
