@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { Ip } from '../../src/lib/ip.ts';
+import { GATEWAY_IP, GATEWAY_MAC, NIC_INDEX } from './support/lan-plan.ts';
 import {
   type Cluster,
   clusterAtRest,
@@ -73,6 +74,22 @@ describe('of two hosts, the owner that is cut off', () => {
       assert.ok(percentile(stale, 1) <= 100, spread(stale));
     });
   }
+
+  test('lets go at once when the cut heals, also if it hears the gateway before the other host', () => {
+    forSeeds(seeds(200, 5), (seed) => {
+      const host = { isolation: 'auto', reference: true } as const;
+      const cluster = clusterAtRest({ seed, hosts: 2, addresses: 4, gateway: true, host });
+      const { world, ips } = cluster;
+      world.measure();
+      const owner = ownerOf(world, cluster.first);
+      world.lan.setPort(owner.port, { up: false });
+      world.run(10_000);
+      world.lan.setPort(owner.port, { up: true });
+      owner.process?.claimHeard(NIC_INDEX, { ip: GATEWAY_IP, mac: GATEWAY_MAC, kind: 'has' });
+      world.run(6_000);
+      assert.ok(longest(cluster, ips, 'longestDoubleMs') <= 30);
+    });
+  });
 });
 
 /** An owner's port fails while its carrier stays up, and works again after 0 to 30 s. Returns what others owned. */

@@ -160,6 +160,11 @@ export class ProbeEscalation {
       this.#reference();
     }
     this.strangers(1, sessions, now);
+    this.former(now);
+  }
+
+  /** Sends an urgent heartbeat to one of the members that died or were cut off. */
+  former(now: Instant): void {
     const former = this.#former[Math.floor(this.#random() * this.#former.length)];
     if (former !== undefined) this.#urge(former, now);
   }

@@ -290,6 +290,8 @@ export class SegmentWatch {
   #askForClaims(now: Instant): void {
     this.#probeEscalation.sendAll(this.#sessions, true, now);
     this.#probeEscalation.strangers(1, this.#sessions, now);
+    // After a long cut this host believes all others dead, and one of them may have its addresses by now.
+    if (this.#sessions.length === 0) this.#probeEscalation.former(now);
   }
 
   #isolate(): void {
