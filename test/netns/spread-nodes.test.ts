@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { isDeepStrictEqual } from 'node:util';
 import type { Explanation } from '../../src/daemon/types.ts';
 import { LongConnections } from '../support/clients/long-connections.ts';
 import { Starvation } from '../support/clients/starvation.ts';
@@ -205,9 +206,13 @@ describe('two hosts with lbd in front of nodes without it', { skip: SKIP }, () =
       const [address] = (JSON.parse(text) as Explanation).addresses;
       return { client: address?.client?.[0]?.host, shares: address?.sharing?.hosts };
     };
-    const [first, second] = await Promise.all(cluster.hosts.map(explain));
-    assert.ok(NODES.includes(first?.client ?? ''), JSON.stringify(first));
-    assert.deepEqual(first, second);
+    const ofOwner = await explain(owner);
+    assert.ok(NODES.includes(ofOwner.client ?? ''), JSON.stringify(ofOwner));
+    // The other host learns of the Service and of its owner a moment later.
+    for (const host of cluster.hosts)
+      await waitFor(async () => isDeepStrictEqual(await explain(host), ofOwner), {
+        describe: `${host.name} to say ${JSON.stringify(ofOwner)}`,
+      });
     const { stdout } = await cluster.lbd(owner).lbctl(['explain', ip]);
     assert.match(stdout, /^ {2}n2 +node +lbd does not run there; gets \d+ % of new connections$/m);
     assert.match(stdout, /^ {2}far +node +.*; gets no connections: it has no address in the subnet/m);
