@@ -382,6 +382,21 @@ test('routine probes of other hosts are not heard, and other frames with padding
   assert.deepEqual(claims(arpOf(heard)), [`${THEIR_MAC} wants 192.0.2.71`, `${THEIR_MAC} has 192.0.2.72`]);
 });
 
+test('a NIC that goes down keeps its sockets, so it hears as soon as it is up again', OPTIONS, async (t) => {
+  const { wire, heard, sender } = listening(t);
+  // Without timers, a closed socket would stay closed.
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  ip('link set nic0 down');
+  await nextTurn();
+  await nextTurn();
+  ip('link set nic0 up');
+  assert.doesNotMatch(wire.send(indexOf('nic0'), [LOOKUP]).error ?? '', /broke/);
+  while (arpOf(heard).length === 0) {
+    sender.sendMany([{ bytes: encodeArpProbe(THEIR_MAC, '192.0.2.70' as Ip) }]);
+    await nextTurn(undefined, { signal: t.signal });
+  }
+});
+
 test('a storm of requests does not displace an announcement', OPTIONS, async (t) => {
   const { heard, sender } = listening(t);
   // More than the socket holds.
