@@ -1,10 +1,8 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { SeenByClients } from '../test/support/clients/clients.ts';
+import { overlapOf, type SeenByClients } from '../test/support/clients/clients.ts';
 import { failuresOf, HttpLoad } from '../test/support/clients/http-requests.ts';
-import type { Prober } from '../test/support/clients/prober.ts';
-import type { Answer, TimeWindow } from '../test/support/clients/prober-log.ts';
 import { Cluster, macOf } from '../test/support/cluster.ts';
 import { labTimeMs } from '../test/support/lab/lab-time.ts';
 import { BINARY, onNic } from '../test/support/scenario.ts';
@@ -279,20 +277,6 @@ async function drain(cluster: Cluster, record: Record): Promise<void> {
     `of ${total('answered')}`,
   );
   record('drain: requests failed, under way at the switch', total('atSwitch'), '', undefined);
-}
-
-/** From the first frame of the new owner, whose first answer is `taken`, to the last answer of the former one. */
-export function overlapOf(
-  prober: Prober,
-  ip: string,
-  formerMac: string,
-  taken: Answer,
-): Required<TimeWindow> {
-  const announced = prober.seen(ip, 'arp-announcement').find(({ mac }) => mac === taken.mac);
-  return {
-    fromMs: Math.min(announced?.atMs ?? taken.atMs, taken.atMs),
-    toMs: prober.answers(ip).findLast(({ mac }) => mac === formerMac)?.atMs ?? taken.atMs,
-  };
 }
 
 type HandOver = {

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { overlapOf } from '../test/support/clients/clients.ts';
 import { Prober } from '../test/support/clients/prober.ts';
 import { Cluster, macOf } from '../test/support/cluster.ts';
 import { createLab } from '../test/support/lab/lab.ts';
@@ -8,8 +9,8 @@ import { besideReleased, isAsked } from './beside-released.ts';
 import { MOST_ROUTES, startSession, timeMs } from './bgp.ts';
 import { RoutedCluster } from './bgp-service.ts';
 import { createWideLab, startWithServices, timeColdStart } from './first-light.ts';
-import { type Figures, IS_TRIAL, sized } from './harness.ts';
-import { cutOwnerOff, killOwner, overlapOf } from './ownership.ts';
+import { type Figures, sized } from './harness.ts';
+import { cutOwnerOff, killOwner } from './ownership.ts';
 import { POOL, timeService } from './service-times.ts';
 
 /**
@@ -24,6 +25,8 @@ const QUICK = { skipped: sized(3, 0), rounds: ROUNDS };
 /** Times of single new Services and drains spread by a third of their median. With 20 rounds, two equal versions differ by more than a tenth. */
 const MANY = { ...QUICK, rounds: sized(3 * ROUNDS, 1) };
 const SLOW = { rounds: SLOW_ROUNDS };
+/** None in a trial: that of `ownership` lets hosts fail in the same way. */
+const FAILURES = { rounds: sized(SLOW_ROUNDS, 0) };
 /** After lbd was killed, the kernel answers for this long, and no other host takes over before. */
 const LIFETIME = '[local]\nlifetime = "4s"';
 /** By then the hosts have told each other of the move, and lbd's work does not disturb the other lab. */
@@ -101,18 +104,17 @@ async function timeDrain(cluster: Cluster, ip: string) {
 }
 
 export async function runTakeovers(figures: Figures): Promise<void> {
-  // The trial of `ownership` lets hosts fail in the same way.
-  if (IS_TRIAL || !isAsked('takeovers')) return;
+  if (!isAsked('takeovers')) return;
   await besideReleased(figures, startServing, [
     { ...MANY, measure: ({ cluster, ip }) => timeDrain(cluster, ip) },
     {
-      ...SLOW,
+      ...FAILURES,
       measure: async ({ cluster, ip }) => ({
         'host cut off: gap of ARP answers': (await cutOwnerOff(cluster, ip)).found.gap.ms,
       }),
     },
     {
-      ...SLOW,
+      ...FAILURES,
       measure: async ({ cluster, ip }) => ({
         'lbd killed: gap of ARP answers': (await killOwner(cluster, ip)).gap.ms,
       }),

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, type TestContext, test } from 'node:test';
+import { overlapOf } from '../support/clients/clients.ts';
 import { failuresOf, HttpLoad } from '../support/clients/http-requests.ts';
 import { Cluster, macOf } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
@@ -41,11 +42,7 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
     await sleep(300);
     const requests = await load.stop();
     const { gap, excuseMs, losses } = await clients.stop(fromMs);
-    const announced = clients.prober.seen(ip, 'arp-announcement').find(({ mac }) => mac === taken.mac);
-    const overlap = {
-      fromMs: Math.min(announced?.atMs ?? taken.atMs, taken.atMs),
-      toMs: clients.lastOf(macOf(owner)) ?? taken.atMs,
-    };
+    const overlap = overlapOf(clients.prober, ip, macOf(owner), taken);
     const overlapMs = overlap.toMs - overlap.fromMs;
     const overlapExcuseMs = clients.excuseMs(overlap);
     const failures = failuresOf(requests, overlap);

@@ -137,3 +137,17 @@ export function doubleWithin({ doubleMs, doubleExcuseMs }: SeenByClients, limitM
   const text = `two answered for ${doubleMs} ms, ${doubleExcuseMs} ms of them excused`;
   assert.ok(doubleMs <= limitMs + doubleExcuseMs, text);
 }
+
+/** From the first frame of the new owner, whose first answer is `taken`, to the last answer of the former one. */
+export function overlapOf(
+  prober: Prober,
+  ip: string,
+  formerMac: string,
+  taken: Answer,
+): Required<TimeWindow> {
+  const announced = prober.seen(ip, 'arp-announcement').find(({ mac }) => mac === taken.mac);
+  return {
+    fromMs: Math.min(announced?.atMs ?? taken.atMs, taken.atMs),
+    toMs: prober.answers(ip).findLast(({ mac }) => mac === formerMac)?.atMs ?? taken.atMs,
+  };
+}
