@@ -14,7 +14,7 @@ const HEAP_LIMIT_BYTES = 50e6;
  * Collects all garbage now. JavaScript stops for 20 ms with a heap of 30 MB, and for twice as long on a busy host. V8
  * returns the free pages to the system some seconds later; without this call it would keep them for future use.
  *
- * It also drops the bytecode of functions that have hardly run, 7 MB: the executable brings that of all functions, to start sooner.
+ * It also drops the bytecode of functions that have hardly run, about 7 MB. The executable loads all bytecode to start sooner.
  */
 export function collectGarbage(): void {
   if (process.memoryUsage().heapUsed > HEAP_LIMIT_BYTES) return;

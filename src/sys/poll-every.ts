@@ -8,7 +8,7 @@ const EARLY_MS = 100;
  * polls run in its wake-up.
  */
 const LATE_MS = 10;
-/** The same after polls in another wake-up, whose period may be a little longer, as that of routine probes is. */
+/** Replaces `LATE_MS` after a poll in another timer's wake-up. That timer may have a longer period: routine probes have 1,055 ms. */
 const LATER_MS = 70;
 
 /** Shared by the whole process, so that all entries use one timer. */

@@ -205,7 +205,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   ): void {
     let lastAt = Number.NEGATIVE_INFINITY;
     let hasWaited = wasPaused;
-    // The event loop reads what has queued before it runs this.
+    // Queued frames are read before this callback runs. If there were none, the next frame has not waited.
     if (wasPaused) setImmediate(() => (hasWaited &&= lastAt !== Number.NEGATIVE_INFINITY));
     const onDatagrams = (datagrams: readonly Datagram[]): void => {
       const at = bootTimeMs();

@@ -85,7 +85,7 @@ export class HeldRounds {
   #step(round: Round, now: Instant, mayAsk: MayAsk): readonly Ip[] {
     const { ips, ifIndex } = round;
     const asked: Ip[] = [];
-    // Each address that has had its turn goes to the end of the set, where the loop would find it again.
+    // The loop moves addresses to the end of the set. `take()` keeps it from visiting them twice.
     for (const ip of ips.values().take(ips.size)) {
       if (round.sent >= framesPerStep(round)) break;
       const may = mayAsk(ip, ifIndex);

@@ -149,7 +149,7 @@ export class NeedsService {
     this.#look();
   }
 
-  /** Leaves out the needs of the cluster: to find them, lbd reads all Services, and a change of these causes a plan anyway. */
+  /** Skips the needs of the cluster. Finding them means reading all Services, and each change of a Service causes a plan anyway. */
   #look(): void {
     const [ofThis, ofOthers] = [this.#needsOfThis(), this.#options.others()];
     if (ofThis === this.#told[0] && ofOthers === this.#told[1]) return;
