@@ -50,6 +50,9 @@ describe('what others change on a host', { skip: SKIP }, () => {
     lab = await VirtualLab.start({ hosts: { h1: {} }, others: { twin: {} } });
     h1 = lab.host('h1');
     twin = lab.host('twin');
+    // `ip addr change` gives the twin addresses of Services. lbd must not find it answering for them.
+    await lab.lab.segment().disconnect(twin);
+    for (const host of [h1, twin]) await host.ipBatch(['link add ext0 type bridge', 'link set ext0 up']);
     lbd = await lab.startLbd(h1, TOML);
     for (const [index, addresses] of SERVICES.entries()) await lab.serve(`web-${index}`, addresses);
     for (const ip of SERVICES.flat()) await held(lbd, ip);
@@ -120,7 +123,6 @@ describe('what others change on a host', { skip: SKIP }, () => {
   test(`lbd repairs its own settings, and never touches others, during ${ROUNDS * CHANGES_PER_ROUND} random changes`, async (context) => {
     context.diagnostic(`seed ${SEED}; LBD_TEST_SEED=${SEED} repeats it`);
     const random = seededRandom(SEED);
-    for (const host of [h1, twin]) await host.ipBatch(['link add ext0 type bridge', 'link set ext0 up']);
     // The twin gets its own link, so that the changes of other programs have the same target there.
     await restoreLink(twin);
     for (const host of [h1, twin]) await anchor(host);
@@ -132,23 +134,15 @@ describe('what others change on a host', { skip: SKIP }, () => {
       const changes = burst(random, CHANGES_PER_ROUND);
       await Promise.all([carryOut(h1, changes), carryOut(twin, changes)]);
       const fromMs = performance.now();
-      const look = async () => {
-        const seen = await dump(h1);
-        return isWhole(seen) && seen;
-      };
-      const repaired = await waitFor(look, {
-        describe: `ours to be back after round ${round}: ${changes.lines.join('; ')}`,
-        timeoutMs: 5_000,
-        everyMs: 10,
-      });
+      const what = `seed ${SEED}, round ${round}, after ${changes.lines.join('; ')}`;
+      const repaired = await untilWhole(h1, what);
       slowestMs = Math.max(slowestMs, performance.now() - fromMs);
       if (changes.breaksLink) await restoreLink(twin);
-      const what = () => `round ${round}, after ${changes.lines.join('; ')}`;
-      assert.deepEqual(foreign(repaired, h1), foreign(await dump(twin), twin), what());
+      assert.deepEqual(foreign(repaired, h1), foreign(await dump(twin), twin), what);
       if (changes.breaksLink) for (const host of [h1, twin]) await anchor(host);
       const asked = await trace(tracer);
       requests += asked.length;
-      for (const { text } of asked) assert.ok(isOurs(text), `lbd asked: ${text}; ${what()}`);
+      for (const { text } of asked) assert.ok(isOurs(text), `lbd asked: ${text}; ${what}`);
     }
     const { virtual } = await lbd.status();
     context.diagnostic(
@@ -167,7 +161,7 @@ describe('what others change on a host', { skip: SKIP }, () => {
       const repairs = addresses.find(({ ip }) => ip === '10.77.0.200')?.repairs ?? 0;
       return { local: repairs, virtual: virtual?.repairs ?? 0 };
     };
-    await waitFor(async () => isWhole(await dump(h1)), { describe: 'all to be there' });
+    await untilWhole(h1, 'before the deletions');
     const before = await counted();
     const undo = [
       `ip addr del ${besideAnchor('10.77.0.200')} dev eth0`,
@@ -182,7 +176,17 @@ describe('what others change on a host', { skip: SKIP }, () => {
     context.diagnostic(`${local} repairs of the local address, ${virtual} of the virtual one and the route`);
     assert.ok(local >= 1 && local <= LOCAL_REPAIRS_MAX, `${local} of the local address`);
     assert.ok(virtual >= 2 && virtual <= VIRTUAL_REPAIRS_MAX, `${virtual} of virtual ones`);
-    await waitFor(async () => isWhole(await dump(h1)), { describe: 'all to be back', timeoutMs: 2_000 });
+    await untilWhole(h1, 'after the deletions', 2_000);
+  });
+
+  test('lbd restores a route of the local table also when it renews the address during the pause of its repairs', async () => {
+    await lbd.reload(`${TOML}\n[local]\nlifetime = "3s"\n`);
+    await lbd.waitForLog('config.reloaded');
+    // The pause grows to a second, and lbd renews the address each second.
+    for (let round = 0; round < LOCAL_REPAIRS_MAX; round++) {
+      await h1.run(['ip', 'route', 'delete', 'local', '10.77.0.202', 'dev', 'eth0', 'table', 'local']);
+      await untilWhole(h1, `after deletion ${round}`);
+    }
   });
 });
 
@@ -273,25 +277,39 @@ async function dump(host: LabHost): Promise<Dump> {
   };
 }
 
-/** Whether all settings of lbd are in place. */
-function isWhole({ addresses, routes, sysctls }: Dump): boolean {
-  const own = addresses.filter((line) => OURS.some((address) => line.includes(` ${address} `)));
-  if (own.length !== OURS.length) return false;
-  const areRight = own.every((line) => {
-    if (line.startsWith(LINK))
-      return (
-        line.includes('valid_lft forever') &&
-        (line.includes('inet6')
-          ? line.includes('preferred_lft 0sec') || line.includes('preferred_lft finite')
-          : true)
-      );
-    return line.includes('noprefixroute') && line.includes('valid_lft finite');
+/** The settings of lbd that are missing or wrong. */
+function faultsIn({ addresses, routes, sysctls }: Dump): readonly string[] {
+  const isRight = (line: string) =>
+    line.startsWith(LINK)
+      ? line.includes('valid_lft forever') &&
+        (!line.includes('inet6') || line.includes('preferred_lft finite'))
+      : line.includes('noprefixroute') && line.includes('valid_lft finite');
+  const wrong = OURS.flatMap((address) => {
+    const lines = addresses.filter((line) => line.includes(` ${address} `));
+    return lines.length === 1 && lines.every(isRight) ? [] : [`${address} is [${lines.join()}]`];
   });
-  const areTheHosts = OURS.every((address) =>
-    routes.some((line) => line.startsWith(`local ${ipOf(address)} dev `)),
+  const wanted = [
+    ...OURS.map((address) => `local ${ipOf(address)} dev `),
+    ...ROUTES.map((route) => `${route} dev ${LINK}`),
+  ];
+  const missing = wanted.filter((route) => !routes.some((line) => line.startsWith(route)));
+  const arp = sysctls.slice(-OWN_SYSCTLS.length).join(' ');
+  return [...wrong, ...missing.map((route) => `no ${route}`), ...(arp === '1 2' ? [] : [`sysctls ${arp}`])];
+}
+
+/** Waits until all settings of lbd are in place. `when` ends the message of a failure. */
+async function untilWhole(host: LabHost, when: string, timeoutMs = 5_000): Promise<Dump> {
+  let faults: readonly string[] = [];
+  const look = async () => {
+    const seen = await dump(host);
+    faults = faultsIn(seen);
+    return faults.length === 0 && seen;
+  };
+  return waitFor(look, { describe: 'the settings of lbd', timeoutMs, everyMs: 10 }).catch(
+    (cause: unknown) => {
+      throw new Error(`${faults.join('; ')}; ${when}`, { cause });
+    },
   );
-  const own4 = routes.filter((line) => ROUTES.some((route) => line.startsWith(`${route} dev ${LINK}`)));
-  return areRight && areTheHosts && own4.length >= ROUTES.length && sysctls.slice(-2).join(' ') === '1 2';
 }
 
 /**

@@ -35,7 +35,7 @@ import { AddressWriter } from './address-writer.ts';
 import { DampedLinks } from './damped-links.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
 import type { Rtnetlink } from './netlink/rtnetlink.ts';
-import { failure, goneSince, named } from './program-outcomes.ts';
+import { failure, faultyAfter, named } from './program-outcomes.ts';
 import { allowPromotions } from './promotion.ts';
 import type { Wire } from './wire.ts';
 
@@ -387,7 +387,11 @@ export class LocalDriver {
     this.#isProgramming = false;
     // This may lead to the next batch at once.
     this.#tell({ kind: 'programmed', outcomes, sentAt });
-    this.#addressesChanged([], goneSince(outcomes, this.#options.rtnetlink.observed().addresses));
+    const { broken, gone } = faultyAfter(outcomes, this.#options.rtnetlink.observed().addresses);
+    this.#addressesChanged(
+      broken.filter((address) => this.#isOurs(address)),
+      gone,
+    );
     if (this.#isProgramming) return;
     const waiting = this.#whenIdle;
     this.#whenIdle = [];

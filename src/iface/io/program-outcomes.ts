@@ -1,6 +1,7 @@
 import type { Observed } from '../host/observed.ts';
 import type { Outcome, Program } from '../local/local-types.ts';
-import { kernelKey } from '../programming/address-request.ts';
+import { kernelKey, mustBeReadded } from '../programming/address-request.ts';
+import type { KernelAddress } from '../types.ts';
 import type { RequestOutcome } from './netlink/rtnetlink.ts';
 
 /** Interprets the kernel's answers to requests for local addresses. */
@@ -23,14 +24,20 @@ export function failure(request: Program, errno: string, message: string): Extra
 }
 
 /**
- * Returns the addresses that the kernel added or renewed and has removed since: a link may go at any time. The kernel
- * reported that before its answer.
+ * Returns the addresses that the kernel added or renewed, and that are gone or broken all the same. A link may go at any time,
+ * and a renewal does not restore a deleted route. The kernel reported both before its answer.
  */
-export function goneSince(
+export function faultyAfter(
   outcomes: readonly Outcome[],
   addresses: Observed['addresses'],
-): readonly Program[] {
-  return outcomes.flatMap(({ ok, request }) =>
-    ok && request.op !== 'remove' && !addresses.has(kernelKey(request)) ? [request] : [],
-  );
+): { readonly broken: readonly KernelAddress[]; readonly gone: readonly Program[] } {
+  const broken: KernelAddress[] = [];
+  const gone: Program[] = [];
+  for (const { ok, request } of outcomes) {
+    if (!ok || request.op === 'remove') continue;
+    const address = addresses.get(kernelKey(request));
+    if (address === undefined) gone.push(request);
+    else if (mustBeReadded(address)) broken.push(address);
+  }
+  return { broken, gone };
 }

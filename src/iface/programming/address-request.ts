@@ -8,7 +8,7 @@ import {
   RT_SCOPE_UNIVERSE,
 } from '../netlink/netlink-constants.ts';
 import { type AddressRequest, type KernelAddress, LBD_PROTOCOL } from '../types.ts';
-import { peerOf } from './anchor.ts';
+import { hasLostAnchor, peerOf } from './anchor.ts';
 
 /** Identifies a local address in `Observed.addresses`. */
 export function kernelKey(program: Program): AddressKey {
@@ -57,4 +57,9 @@ export function toAddressRequest(program: Program): AddressRequest {
 export function isAltered({ ip, flags, preferredSeconds, hasLostTag }: KernelAddress): boolean {
   if (hasLostTag === true) return true;
   return familyOf(ip) === 'v6' && (preferredSeconds !== 0 || (flags & IFA_F_NOPREFIXROUTE) === 0);
+}
+
+/** Whether only removing the address and adding it anew repairs it. */
+export function mustBeReadded(address: KernelAddress): boolean {
+  return address.hasLostRoute === true || hasLostAnchor(address);
 }

@@ -3,8 +3,7 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { type AddressKey, addressKey } from '../host/observed.ts';
 import type { Effect, Program, Target } from '../local/local-types.ts';
 import type { KernelAddress } from '../types.ts';
-import { isAltered } from './address-request.ts';
-import { hasLostAnchor } from './anchor.ts';
+import { isAltered, mustBeReadded } from './address-request.ts';
 import { type Adopted, KernelAddresses } from './kernel-addresses.ts';
 import { retryAfterRefusal } from './refusal-pace.ts';
 
@@ -61,14 +60,13 @@ export class KernelRequests {
     const { ip, ifIndex, prefixLength, validSeconds } = address;
     if (this.#isLeaving(address)) return;
     const validUntil = after(now, validSeconds * 1000);
-    const mustBeReadded = address.hasLostRoute === true || hasLostAnchor(address);
     this.#present.set({
       ip,
       ifIndex,
       prefixLength,
       validUntil,
       isAltered: isAltered(address),
-      mustBeReadded,
+      mustBeReadded: mustBeReadded(address),
     });
   }
 
