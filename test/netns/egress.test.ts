@@ -115,7 +115,7 @@ function testsWith(mode: FlannelMode): void {
     const [, ...ports] = (await servers.waitForLine(/^8003 /)).split(' ').map(Number);
     assert.deepEqual((await servers.waitForLine(/^8004 /)).split(' ').map(Number), [8_004, ...ports]);
     const used = new Set(ports.map((port) => port - (port % 1_024)));
-    assert.ok(used.size > 1 && used.isSubsetOf(blocks), ports.join());
+    assert.ok(used.size > 1 && used.isSubsetOf(blocks), `used ${[...used]} of ${[...blocks]}`);
   });
 
   test('the owner dies: only connections of its own pods end', async () => {

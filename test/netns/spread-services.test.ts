@@ -47,6 +47,14 @@ async function explainedShares(host: LabHost, ip: string) {
   return { obstacle, hosts: hosts.toSorted((one, other) => (one.name < other.name ? -1 : 1)) };
 }
 
+/** Whether the kernel of the host passes connections to the address on. */
+async function sharesOut(host: LabHost, ip: string): Promise<boolean> {
+  const { stdout } = await host.run(['nft', 'list', 'set', 'netdev', 'lbd', 'addresses-v4'], {
+    mayFail: true,
+  });
+  return stdout.includes(`${ip} `);
+}
+
 function shared(owner: LabHost, count: number): Promise<unknown> {
   return waitFor(async () => (await sharesOn(owner)).size === count, {
     describe: `shares for ${count} hosts`,
@@ -76,6 +84,11 @@ describe('Services whose address all hosts serve together', { skip: SKIP }, () =
   async function serve(name: string, spec: Record<string, unknown>, rules?: (ip: string) => ServiceRules) {
     const { ip, owner } = await cluster.serve({ name, spec });
     await nodes.serve({ [ip]: 'Local' }, rules?.(ip));
+    // The owner may have shares for the addresses of earlier tests already.
+    await waitFor(() => sharesOut(owner, ip), {
+      describe: `${owner.name} to share ${ip} out`,
+      timeoutMs: 20_000,
+    });
     await shared(owner, 3);
     return { ip, owner };
   }
@@ -251,14 +264,10 @@ describe('Services whose address all hosts serve together', { skip: SKIP }, () =
 
   test('when lbd hangs, the kernel ends sharing soon after the lifetime of the address', async () => {
     const { ip, owner } = await serve('hangs', {});
-    const timeoutOf = async () => {
-      const { stdout } = await owner.run(['nft', 'list', 'set', 'netdev', 'lbd', 'addresses-v4']);
-      return stdout.includes(ip);
-    };
     cluster.lbd(owner).process.kill('SIGSTOP');
     await cluster.ownerOf(ip, { but: [owner] });
-    assert.equal(await timeoutOf(), true, 'clients learn late of the new owner');
-    await waitFor(async () => !(await timeoutOf()), {
+    assert.equal(await sharesOut(owner, ip), true, 'clients learn late of the new owner');
+    await waitFor(async () => !(await sharesOut(owner, ip)), {
       describe: 'the end of sharing',
       timeoutMs: LIFETIME_S * 1_000 + 6_000,
     });

@@ -229,12 +229,15 @@ export class EgressLab {
       });
       return new Set(stdout.matchAll(/goto from-(\d+)/g).map(([, block]) => Number(block)));
     };
-    await waitFor(async () => (await blocks()).size === count, {
+    const look = async () => {
+      const found = await blocks();
+      return found.size === count && found;
+    };
+    return waitFor(look, {
       describe: `${count} blocks of ports on ${host.name}`,
       timeoutMs: 60_000,
       everyMs: 500,
     });
-    return blocks();
   }
 
   /** Connections of the host's pod to the server outside. */
