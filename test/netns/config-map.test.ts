@@ -5,7 +5,7 @@ import { after, before, describe, test } from 'node:test';
 import { load } from 'js-yaml';
 import type { StatusDocument } from '../../src/daemon/types.ts';
 import { LBD_RULES } from '../support/apiserver/types.ts';
-import { Cluster } from '../support/cluster.ts';
+import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
 import { addressesOf } from '../support/lab/lab-api.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { type Lbd, lbdCommand } from '../support/lab/lab-lbd.ts';
@@ -55,9 +55,15 @@ describe('ten hosts with one configuration in a ConfigMap', { skip: SKIP }, () =
 
   /** The files of a host have no pool. */
   function toml(host: LabHost): string {
-    return [CONFIG_MAP, '[gossip]', cluster.seeds(host), 'insecure = true', 'drain_on_stop = false', ''].join(
-      '\n',
-    );
+    return [
+      CONFIG_MAP,
+      '[gossip]',
+      cluster.seeds(host),
+      'insecure = true',
+      SLOW_TIMERS,
+      'drain_on_stop = false',
+      '',
+    ].join('\n');
   }
 
   function start(host: LabHost, kubeconfig?: string): Promise<Lbd> {

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { describe, type TestContext, test } from 'node:test';
 import type { StatusDocument } from '../../src/daemon/types.ts';
 import { HttpLoad, longestSilence } from '../support/clients/http-requests.ts';
-import { Cluster } from '../support/cluster.ts';
+import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { LabProcess } from '../support/lab/lab-process.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
@@ -76,7 +76,7 @@ describe('the address of a control plane comes to lbd with less than a second wi
 });
 
 async function changeOver(context: TestContext, former: Former, isSameHost: boolean): Promise<void> {
-  const cluster = await Cluster.start({ hosts: 3, toml: TOML });
+  const cluster = await Cluster.start({ hosts: 3, toml: TOML, gossip: SLOW_TIMERS });
   context.after(() => cluster.close());
   for (const host of cluster.hosts) await ApiEndpoint.start(host);
   await former.start(cluster.hosts);

@@ -3,7 +3,7 @@ import { after, before, describe, test } from 'node:test';
 import { gapWithin } from '../support/clients/clients.ts';
 import { Prober } from '../support/clients/prober.ts';
 import { Starvation } from '../support/clients/starvation.ts';
-import { Cluster } from '../support/cluster.ts';
+import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
 import { addressesOf, type ServiceObject } from '../support/lab/lab-api.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
 import { SKIP } from '../support/scenario.ts';
@@ -18,7 +18,7 @@ describe('with every address of the pool in use', { skip: SKIP }, () => {
   let cluster: Cluster;
 
   before(async () => {
-    cluster = await Cluster.start({ hosts: 3, pool: ['10.77.0.240-10.77.0.247'] });
+    cluster = await Cluster.start({ hosts: 3, pool: ['10.77.0.240-10.77.0.247'], gossip: SLOW_TIMERS });
     await cluster.createNodes();
     await cluster.lab.api.expect(
       'PATCH',

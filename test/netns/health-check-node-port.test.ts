@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Prober } from '../support/clients/prober.ts';
-import { Cluster } from '../support/cluster.ts';
+import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
 import { setEndpoints } from '../support/endpoints.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { onNic, SKIP } from '../support/scenario.ts';
@@ -15,7 +15,7 @@ describe('healthCheckNodePort', { skip: SKIP }, () => {
   const checked = '[kubernetes]\nhealth_check_node_ports = true';
 
   before(async () => {
-    cluster = await Cluster.start({ hosts: 2, toml: checked });
+    cluster = await Cluster.start({ hosts: 2, toml: checked, gossip: SLOW_TIMERS });
     await cluster.startAll();
   });
   after(() => cluster?.close());

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { Cluster } from '../support/cluster.ts';
+import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { NO_RELEASED, releasedBinary } from '../support/released.ts';
 import { SKIP } from '../support/scenario.ts';
@@ -19,7 +19,7 @@ describe('a host that needs addresses of a pool', { skip: SKIP || NO_RELEASED },
   let old: LabHost;
 
   before(async () => {
-    cluster = await Cluster.start({ hosts: 3, pool: ['198.51.100.0/30'] });
+    cluster = await Cluster.start({ hosts: 3, pool: ['198.51.100.0/30'], gossip: SLOW_TIMERS });
     const [h1, h2, h3] = cluster.hosts;
     assert.ok(h1 && h2 && h3);
     [allocator, other, old] = [h1, h2, h3];

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { CONFIRM_MS } from '../../src/daemon/facts/yielding-nodes.ts';
-import { Cluster, macOf } from '../support/cluster.ts';
+import { Cluster, macOf, SLOW_TIMERS } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
 import { onNic, SKIP } from '../support/scenario.ts';
@@ -21,7 +21,7 @@ describe('changes to Nodes', { skip: SKIP, concurrency: true }, () => {
     let cluster: Cluster;
 
     before(async () => {
-      cluster = await Cluster.start({ hosts: 3 });
+      cluster = await Cluster.start({ hosts: 3, gossip: SLOW_TIMERS });
       await cluster.createNodes();
       await cluster.startAll();
     });
@@ -62,7 +62,7 @@ describe('changes to Nodes', { skip: SKIP, concurrency: true }, () => {
     let cluster: Cluster;
 
     before(async () => {
-      cluster = await Cluster.start({ hosts: 3, gossip: 'exclude_not_ready = true' });
+      cluster = await Cluster.start({ hosts: 3, gossip: `${SLOW_TIMERS}\nexclude_not_ready = true` });
       await cluster.createNodes();
       await cluster.setReady(cluster.hosts, true);
       await cluster.startAll();

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Explanation, MembersDocument, StatusDocument } from '../../src/daemon/types.ts';
-import { Cluster } from '../support/cluster.ts';
+import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { RunResult } from '../support/lab/lab-process.ts';
 import { onNic, SKIP } from '../support/scenario.ts';
@@ -19,8 +19,7 @@ describe('commands among three hosts', { skip: SKIP }, () => {
   let first: LabHost;
 
   before(async () => {
-    // The tests check output, not speed. The "wan" profile keeps hosts from being declared dead on a busy machine.
-    cluster = await Cluster.start({ hosts: 3, toml: METRICS, gossip: 'profile = "wan"' });
+    cluster = await Cluster.start({ hosts: 3, toml: METRICS, gossip: SLOW_TIMERS });
     await cluster.createNodes();
     await cluster.startAll();
     first = cluster.hosts[0] ?? assert.fail();

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ALLOCATED } from '../../src/kube/types.ts';
-import { Cluster } from '../support/cluster.ts';
+import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
 import { addressesOf } from '../support/lab/lab-api.ts';
 import { NO_FAULTS } from '../support/lab/lab-api-server.ts';
 import { lbdCommand } from '../support/lab/lab-lbd.ts';
@@ -13,7 +13,7 @@ const NEW = '2001:db8:2:';
 test('Services have their host part with each new prefix at once, without the API server, and the old address until that prefix has gone', {
   skip: SKIP || NO_FAULTS,
 }, async () => {
-  const cluster = await Cluster.start({ hosts: 2, pool: ['::1:0/112'] });
+  const cluster = await Cluster.start({ hosts: 2, pool: ['::1:0/112'], gossip: SLOW_TIMERS });
   await using lab = cluster.lab;
   const { api } = lab;
   const onAll = (command: (own: string) => string) =>
@@ -59,7 +59,7 @@ test('Services have their host part with each new prefix at once, without the AP
 test('a host with an IPv6 network of its own: addresses of Services stay as they are, and the others name it in their status', {
   skip: SKIP,
 }, async () => {
-  const cluster = await Cluster.start({ hosts: 2, pool: ['::1:0/112'] });
+  const cluster = await Cluster.start({ hosts: 2, pool: ['::1:0/112'], gossip: SLOW_TIMERS });
   await using lab = cluster.lab;
   const { hosts } = cluster;
   for (const [index, host] of hosts.entries())

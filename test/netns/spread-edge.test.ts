@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Cluster } from '../support/cluster.ts';
+import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
 import { SKIP } from '../support/scenario.ts';
 import { Nodes } from '../support/stand-ins/kube-proxy.ts';
 import { waitFor } from '../support/wait.ts';
@@ -22,7 +22,7 @@ const ADDRESSES = 6;
 test('a host that is no node passes the first connections on, whenever an address moves to it', {
   skip: SKIP,
 }, async (context) => {
-  const cluster = await Cluster.start({ hosts: 3, toml: '[local]\nspread = true\n' });
+  const cluster = await Cluster.start({ hosts: 3, toml: '[local]\nspread = true\n', gossip: SLOW_TIMERS });
   try {
     const [edge, ...others] = cluster.hosts;
     assert.ok(edge);

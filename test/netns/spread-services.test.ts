@@ -3,7 +3,7 @@ import { after, before, describe, test } from 'node:test';
 import type { Explanation } from '../../src/daemon/types.ts';
 import { Datagrams } from '../support/clients/datagrams.ts';
 import { LongConnections } from '../support/clients/long-connections.ts';
-import { aliveMembers, Cluster } from '../support/cluster.ts';
+import { aliveMembers, Cluster, SLOW_TIMERS } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { NO_RELEASED, releasedBinary } from '../support/released.ts';
 import { SKIP } from '../support/scenario.ts';
@@ -68,7 +68,11 @@ describe('Services whose address all hosts serve together', { skip: SKIP }, () =
   const clients = Array.from({ length: CLIENTS }, (_, index) => `10.77.0.${101 + index}`);
 
   before(async () => {
-    cluster = await Cluster.start({ hosts: 3, toml: TOML, gossip: 'exclude_not_ready = true' });
+    cluster = await Cluster.start({
+      hosts: 3,
+      toml: TOML,
+      gossip: `${SLOW_TIMERS}\nexclude_not_ready = true`,
+    });
     nodes = await Nodes.start(cluster.hosts);
     await cluster.client.ipBatch(clients.map((ip) => `addr add ${ip}/24 dev eth0`));
     await cluster.createNodes();
@@ -280,7 +284,7 @@ test('hosts share nothing until the last one is upgraded, and its upgrade loses 
   skip: SKIP || NO_RELEASED,
 }, async (context) => {
   ServiceManager.build();
-  const cluster = await Cluster.start({ hosts: 3, toml: '[local]\nspread = true\n' });
+  const cluster = await Cluster.start({ hosts: 3, toml: '[local]\nspread = true\n', gossip: SLOW_TIMERS });
   try {
     const nodes = await Nodes.start(cluster.hosts);
     const [old, ...others] = cluster.hosts;

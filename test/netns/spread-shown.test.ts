@@ -5,7 +5,7 @@ import { after, before, describe, test } from 'node:test';
 import type { Explanation } from '../../src/daemon/types.ts';
 import { parseKeys } from '../../src/election/io/sealing/key-ring.ts';
 import { LongConnections } from '../support/clients/long-connections.ts';
-import { Cluster } from '../support/cluster.ts';
+import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { POOL, SKIP } from '../support/scenario.ts';
 import { Nodes } from '../support/stand-ins/kube-proxy.ts';
@@ -66,7 +66,7 @@ describe('what people see of an address that hosts serve together', { skip: SKIP
       pool: [...POOL, 'fd77::200-fd77::220'],
       // The first host has twice the weight of each of the others.
       gossip: (host) =>
-        `${cluster.seeds(host)}\nkey_file = "${KEYS}"\nweight = ${host === cluster.hosts[0] ? 200 : 100}`,
+        `${cluster.seeds(host)}\n${SLOW_TIMERS}\nkey_file = "${KEYS}"\nweight = ${host === cluster.hosts[0] ? 200 : 100}`,
     });
     const [first = assert.fail(), ...others] = cluster.hosts;
     keys = await cluster.writeKeys(first, KEYS);

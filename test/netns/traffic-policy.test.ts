@@ -3,7 +3,7 @@ import { after, afterEach, before, describe, test } from 'node:test';
 import { followedAfterMs, HttpLoad } from '../support/clients/http-requests.ts';
 import { Prober } from '../support/clients/prober.ts';
 import { Starvation } from '../support/clients/starvation.ts';
-import { Cluster } from '../support/cluster.ts';
+import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
 import { setEndpoints } from '../support/endpoints.ts';
 import { addressesOf } from '../support/lab/lab-api.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
@@ -25,7 +25,11 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
   let h3: LabHost;
 
   before(async () => {
-    cluster = await Cluster.start({ hosts: 3, pool: ['10.77.0.200-10.77.0.220', 'fd77::200-fd77::220'] });
+    cluster = await Cluster.start({
+      hosts: 3,
+      pool: ['10.77.0.200-10.77.0.220', 'fd77::200-fd77::220'],
+      gossip: SLOW_TIMERS,
+    });
     [h1, h2, h3] = cluster.hosts as [LabHost, LabHost, LabHost];
     await Promise.all([cluster.startAll(), cluster.startWebServers()]);
   });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { Prober } from '../support/clients/prober.ts';
-import { Cluster, macOf } from '../support/cluster.ts';
+import { Cluster, macOf, SLOW_TIMERS } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
 import { held, inState, SKIP } from '../support/scenario.ts';
@@ -34,7 +34,11 @@ describe('two hosts that gossip', { skip: SKIP }, () => {
   let cluster: Cluster;
 
   before(async () => {
-    cluster = await Cluster.start({ hosts: 2, pool: ['10.77.0.200/29', 'fd77::200-fd77::207'] });
+    cluster = await Cluster.start({
+      hosts: 2,
+      pool: ['10.77.0.200/29', 'fd77::200-fd77::207'],
+      gossip: SLOW_TIMERS,
+    });
     await cluster.startAll();
   });
   after(() => cluster?.close());

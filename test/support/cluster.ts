@@ -28,6 +28,12 @@ const FORWARDING = { 'net.ipv4.ip_forward': '1' };
  */
 const NO_DRAIN = 'drain_on_stop = false';
 
+/**
+ * A line of `[gossip]` for tests that do not time a failover. With the default timers, a host that waits 200 ms for a processor
+ * counts as dead, and its addresses move.
+ */
+export const SLOW_TIMERS = 'profile = "wan"';
+
 export type ClusterOptions = {
   readonly hosts: number;
   readonly pool?: readonly string[];
