@@ -90,6 +90,25 @@ describe('of two hosts, the owner that is cut off', () => {
       assert.ok(longest(cluster, ips, 'longestDoubleMs') <= 30);
     });
   });
+
+  test('lets go at once when the cut heals, also if the cluster had more hosts that are dead', () => {
+    forSeeds(seeds(200, 5), (seed) => {
+      const host = { isolation: 'hold', reference: true } as const;
+      const cluster = clusterAtRest({ seed, hosts: 6, addresses: 4, gateway: true, host });
+      const { world, ips } = cluster;
+      const owner = ownerOf(world, cluster.first);
+      for (const dead of world.hosts.filter((other) => other !== owner).slice(1)) dead.powerOff();
+      world.run(15_000);
+      world.measure();
+      world.lan.setPort(owner.port, { up: false });
+      world.run(10_000);
+      world.lan.setPort(owner.port, { up: true });
+      owner.process?.claimHeard(NIC_INDEX, { ip: GATEWAY_IP, mac: GATEWAY_MAC, kind: 'has' });
+      world.run(6_000);
+      const doubleMs = longest(cluster, ips, 'longestDoubleMs');
+      assert.ok(doubleMs <= 30, `${doubleMs} ms`);
+    });
+  });
 });
 
 /** An owner's port fails while its carrier stays up, and works again after 0 to 30 s. Returns what others owned. */

@@ -8,7 +8,7 @@ import type { NeighbourSession } from './neighbour-session.ts';
 import type { Ring } from './ring.ts';
 import { ASKS_PER_SLOT, SEGMENT_ASKS } from './watch-timing.ts';
 
-/** Limit of dead members that this host probes while isolated; the oldest is dropped first. */
+/** Limit of dead members that this host probes during and after an isolation; the oldest is dropped first. */
 const FORMER_LIMIT = 16;
 /**
  * How often this host asks for the pulse key of a neighbour whose pulse it does not hear. That one may
@@ -160,13 +160,13 @@ export class ProbeEscalation {
       this.#reference();
     }
     this.strangers(1, sessions, now);
-    this.former(now);
-  }
-
-  /** Sends an urgent heartbeat to one of the members that died or were cut off. */
-  former(now: Instant): void {
     const former = this.#former[Math.floor(this.#random() * this.#former.length)];
     if (former !== undefined) this.#urge(former, now);
+  }
+
+  /** Sends an urgent heartbeat to each of the members that died or were cut off. */
+  allFormer(now: Instant): void {
+    for (const former of this.#former) this.#urge(former, now);
   }
 
   /** While isolated, between two ticks. */

@@ -291,7 +291,7 @@ export class SegmentWatch {
     this.#probeEscalation.sendAll(this.#sessions, true, now);
     this.#probeEscalation.strangers(1, this.#sessions, now);
     // After a long cut this host believes all others dead, and one of them may have its addresses by now.
-    if (this.#sessions.length === 0) this.#probeEscalation.former(now);
+    if (this.#sessions.length === 0) this.#probeEscalation.allFormer(now);
   }
 
   #isolate(): void {
