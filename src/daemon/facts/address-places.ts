@@ -287,7 +287,7 @@ export class AddressPlaces {
     const others = otherMembers(election, this.#options.config.host.name);
     const hosts = others.map(({ unready, ...facts }) => JSON.stringify({ ...facts, unready: unready.list }));
     const text = JSON.stringify([[...subnets].sort(), hosts.sort()]);
-    // Why a member is gone can change without a new version.
+    // Do not cache while a member is gone: the reason can change without a new version.
     if (others.every(({ isUsable }) => isUsable)) this.#members = { version, text };
     return text;
   }

@@ -14,10 +14,10 @@ import type { ProbeFrame } from './probing.ts';
 
 /**
  * Probes leave in steps, several at once: on an idle host, a wake-up costs more than its frames. Unless a round catches up, its steps
- * are at least this far apart, so no second has two of them.
+ * are at least this far apart. `FramePace` lets no more than one full step leave in a second.
  */
 const STEP_MS = 1_055;
-/** A probe may wait a second for other frames, and a machine is still found within 10 s. */
+/** Leaves a second for delays, so that lbd finds a machine within 10 s. */
 const ROUND_MS = 8 * STEP_MS;
 /** Of one NIC and family. It leaves room for nine urgent frames below the limit of a switch port. */
 const MOST_PER_STEP = 5;

@@ -28,7 +28,7 @@ export type FrameNeed = 'wanted' | 'round' | 'repeat' | 'spare' | 'reminder';
 /** A frame may leave while fewer than `all` frames, and fewer than `own` of its need, have left in the last second. */
 const SHARES: Readonly<Record<FrameNeed, { readonly all: number; readonly own: number }>> = {
   wanted: { all: ROOM, own: ROOM },
-  round: { all: 9, own: 9 },
+  round: { all: 9, own: 5 },
   repeat: { all: 8, own: 8 },
   spare: { all: 7, own: 5 },
   reminder: { all: 5, own: 5 },

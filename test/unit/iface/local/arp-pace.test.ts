@@ -16,7 +16,7 @@ const AHEAD = 8;
 const POOL = Array.from({ length: 100 }, (_, index) => ipFromNumber('v4', BigInt(0xc000020a + index)));
 
 /** The most ARP frames that left in any second. */
-function mostInASecond({ arpSentAt }: FakeHost): number {
+function mostInASecond({ arpSentAt }: Pick<FakeHost, 'arpSentAt'>): number {
   let most = 0;
   let from = 0;
   for (const [index, at] of arpSentAt.entries()) {
@@ -224,8 +224,18 @@ test('each of up to 40 addresses is asked for every 8.5 s, in steps that leave r
     assert.ok(new Set(probes.map(({ at }) => at)).size <= 8, `${count} addresses`);
     host.arpSentAt.length = 0;
     host.advance(30_000);
-    assert.ok(mostInASecond(host) + 9 <= PORT_LIMIT, `${mostInASecond(host)} frames for ${count} addresses`);
+    assert.ok(mostInASecond(host) + 9 < PORT_LIMIT, `${mostInASecond(host)} frames for ${count} addresses`);
   }
+});
+
+test('a round that catches up after other frames sends no more than five probes in a second', () => {
+  const host = new FakeHost().start();
+  const services = (count: number) => POOL.slice(0, count).map((ip) => ({ ip, services: [] }));
+  host.planCandidates(services(37), []).advance(300_000);
+  host.frames.length = 0;
+  host.planCandidates(services(40), []).advance(30_000);
+  const arpSentAt = host.frames.flatMap(({ at, isRoutine }) => (isRoutine ? [at] : []));
+  assert.equal(mostInASecond({ arpSentAt }), 5);
 });
 
 test('a round over more addresses takes longer, as status says', () => {
