@@ -323,7 +323,10 @@ describe('what people see of an address that hosts serve together', { skip: SKIP
     await waitFor(async () => (await explain(other, ip)).sharing?.obstacle?.includes('Calico'), {
       describe: 'the reason why the owner serves alone',
     });
-    assert.deepEqual([...(await newConnections(owner)).keys()], []);
+    // The owner tells the others before it changes its rules.
+    await waitFor(async () => (await newConnections(owner)).size === 0, {
+      describe: 'the end of all shares',
+    });
     for (const host of [owner, other]) await host.ipBatch(['link delete ebpf0']);
     await shared(ip, owner, 3);
   });
