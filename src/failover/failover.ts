@@ -195,7 +195,8 @@ export class Failover {
       case 'time-passed':
         // The election goes first: it may forbid to renew the addresses that are due.
         if (earliest(dueAt, this.#electionDeadline()) <= this.#now) this.#elect(TIME_PASSED, this.#now);
-        if (event.readSince !== undefined && this.#localDueAt <= event.readSince)
+        if (event.readSince === undefined) return;
+        if (this.#localDueAt <= event.readSince || this.local.hasEarlyWork(event.readSince))
           this.#order(TIME_PASSED, latest(this.#localAt, event.readSince));
         return;
       case 'stopped':

@@ -139,7 +139,7 @@ describe('addresses that other machines take', { skip: SKIP }, () => {
     });
     assert.match(
       (await lbd.lbctl(['status'], { mayFail: true })).stdout,
-      /^ {2}conflicts +each address is checked every 1\ds$/m,
+      /^ {2}conflicts +each address is checked every (19|21)s$/m,
     );
   });
 });

@@ -140,6 +140,11 @@ export class HeldAddresses {
     });
   }
 
+  /** From when on `askOthers()` has questions. It may be before `checkedAt`. */
+  get askOthersAt(): Instant {
+    return this.#rounds.readyAt;
+  }
+
   /** How long it takes to ask for each held address once. */
   get roundMs(): number {
     return this.#rounds.longestMs;

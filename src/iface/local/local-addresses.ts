@@ -138,6 +138,11 @@ export class LocalAddresses {
     return this.#held;
   }
 
+  /** Whether `time-passed` has work now that would otherwise need a wake-up of its own. */
+  hasEarlyWork(now: Instant): boolean {
+    return this.#held.askOthersAt <= now;
+  }
+
   /** Whether a queued request is still valid. One that is not must not reach the kernel (safety rule 4). */
   isMeant(request: Program): boolean {
     if (request.op === 'remove') return true;

@@ -8,8 +8,8 @@ import type { ProbeFrame } from './probing.ts';
  * Asks for the addresses that this host holds, one after the other and again and again, whether another machine has taken one:
  * nobody else notices, because a machine that takes an address need not announce it.
  *
- * Each NIC and family has a round of its own. A round takes ROUND_MS, and longer when there are more addresses than frames
- * that can wait.
+ * Each NIC and family has a round of its own. A round takes ROUND_MS. One with too many addresses for that is a long round: it has
+ * no time to keep, so it sends half as many frames, and sends them when lbd is awake anyway.
  */
 
 /**
@@ -21,6 +21,8 @@ const STEP_MS = 1_055;
 const ROUND_MS = 8 * STEP_MS;
 /** Of one NIC and family. It leaves room for nine urgent frames below the limit of a switch port. */
 const MOST_PER_STEP = 5;
+/** Between the steps of a long round. Each may leave up to STEP_MS early. */
+const LONG_STEP_MS = 2 * STEP_MS;
 /** A round that had to wait longer does not catch up with more than this. */
 const BEHIND_MS = 2_000;
 
@@ -66,7 +68,8 @@ export class HeldRounds {
   /** How long the longest round takes. */
   get longestMs(): number {
     let longest = ROUND_MS;
-    for (const round of this.#rounds.values()) longest = Math.max(longest, stepsOf(round) * STEP_MS);
+    for (const round of this.#rounds.values())
+      if (isLong(round)) longest = Math.max(longest, stepsOf(round) * LONG_STEP_MS);
     return longest;
   }
 
@@ -74,7 +77,7 @@ export class HeldRounds {
   advance(now: Instant, mayAsk: MayAsk): readonly ProbeFrame[] {
     const frames: ProbeFrame[] = [];
     for (const [key, round] of this.#rounds) {
-      if (latest(round.dueAt, round.notBefore) > now) continue;
+      if (stepFrom(round) > now) continue;
       for (const ip of this.#step(round, now, mayAsk)) frames.push({ ip, ifIndex: round.ifIndex });
       if (round.ips.size === 0) this.#rounds.delete(key);
     }
@@ -111,6 +114,21 @@ export class HeldRounds {
       first = earliest(first, latest(dueAt, notBefore));
     return first;
   }
+
+  /** From when on `advance()` has a step to take. It may be before the deadline. */
+  get readyAt(): Instant {
+    let first: Instant = NEVER;
+    for (const round of this.#rounds.values()) first = earliest(first, stepFrom(round));
+    return first;
+  }
+}
+
+function isLong({ ips }: Round): boolean {
+  return ips.size * STEP_MS > MOST_PER_STEP * ROUND_MS;
+}
+
+function stepFrom(round: Round): Instant {
+  return latest(after(round.dueAt, isLong(round) ? -STEP_MS : 0), round.notBefore);
 }
 
 function framesPerStep({ ips }: Round): number {
@@ -122,7 +140,7 @@ function stepsOf(round: Round): number {
 }
 
 function pauseMs(round: Round): number {
-  return Math.max(STEP_MS, ROUND_MS / stepsOf(round));
+  return isLong(round) ? LONG_STEP_MS : Math.max(STEP_MS, ROUND_MS / stepsOf(round));
 }
 
 function keyOf(ip: Ip, ifIndex: IfIndex): string {

@@ -393,3 +393,18 @@ test('after a farewell the election hears nothing more, and the addresses stay',
   );
   assert.equal(host.state(X), 'held');
 });
+
+test('routine probes for more than 40 addresses need no wake-up of their own', () => {
+  const host = new Host();
+  host.want(...Array.from({ length: 50 }, (_, index) => `192.0.2.${100 + index}` as Ip));
+  host.run(300_000);
+  let probes = 0;
+  // One round, while something else wakes the host each second.
+  for (let second = 0; second < 21; second++) {
+    const effects = host.run(1_000).tell({ kind: 'time-passed', readSince: host.now });
+    const frames = effects.flatMap((effect) => (effect.kind === 'frames' ? effect.frames : []));
+    probes += frames.filter(({ isRoutine }) => isRoutine).length;
+  }
+  // The wake-ups of two renewals may take a step each.
+  assert.ok(probes >= 40 && probes <= 55, `${probes} probes`);
+});

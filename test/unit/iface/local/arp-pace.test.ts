@@ -247,7 +247,7 @@ test('a round over more addresses takes longer, as status says', () => {
   );
   host.advance(300_000);
   const { roundMs } = host.machine.lease;
-  assert.equal(roundMs, 2 * 8_440);
+  assert.equal(roundMs, 4 * 8_440);
   host.frames.length = 0;
   host.advance(roundMs + 1_000);
   const asked = new Set(host.frames.flatMap(({ ip, frame }) => (frame === 'probe' ? [ip] : [])));
