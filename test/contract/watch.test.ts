@@ -26,7 +26,7 @@ async function read(stream: WatchStream, count: number): Promise<string[]> {
   while (out.length < count) {
     const event = await stream.nextChange();
     if (event === undefined) break;
-    out.push(`${event.type} ${nameOf(event.object)}`);
+    out.push(`${event.type} ${event.type === 'ERROR' ? at(event.object, 'message') : nameOf(event.object)}`);
   }
   return out;
 }
@@ -70,6 +70,8 @@ contract('watches', (context) => {
     const { admin } = context();
     const { path } = await start(context());
     created(await admin.post(path, service('a')));
+    // The latest revision is then not that of a Service.
+    await context().namespace();
     for (const query of ['', '?resourceVersion=0']) {
       const stream = await admin.watch(`${path}${query}`);
       assert.deepEqual(await read(stream, 1), ['ADDED a']);

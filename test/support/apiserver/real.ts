@@ -100,7 +100,10 @@ class RealApiServer implements ApiTarget {
       // the data is thrown away: durability would only cost the test machine's disk time
       '--unsafe-no-fsync',
     ];
-    this.children.push(new Child(kubernetesProgram('etcd'), flags, join(this.home, 'etcd.log')));
+    // A watch without a revision waits up to 3 s until the cache of kube-apiserver has the latest one. An old etcd tells that
+    // revision only at this interval. It is a variable because newer versions refuse the flag.
+    const env = { ...process.env, ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL: '500ms' };
+    this.children.push(new Child(kubernetesProgram('etcd'), flags, join(this.home, 'etcd.log'), env));
     await this.until(async () => (await fetch(`${client}/health`)).ok);
     return client;
   }
@@ -246,12 +249,12 @@ class Child {
   /** How it ended; undefined while it runs. */
   exit: string | undefined;
 
-  constructor(command: string, parameters: readonly string[], logPath: string) {
+  constructor(command: string, parameters: readonly string[], logPath: string, env = process.env) {
     this.command = command;
     this.logPath = logPath;
     mkdirSync(join(logPath, '..'), { recursive: true });
     const log = createWriteStream(logPath);
-    this.process = spawn(command, parameters, { stdio: ['ignore', 'pipe', 'pipe'] });
+    this.process = spawn(command, parameters, { env, stdio: ['ignore', 'pipe', 'pipe'] });
     this.process.stdout?.pipe(log, { end: false });
     this.process.stderr?.pipe(log, { end: false });
     // it must not outlive this process, also when that ends while starting
