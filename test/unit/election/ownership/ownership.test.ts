@@ -238,6 +238,21 @@ test('a returning host leaves what others took while it was isolated, and takes 
   assert.ok(cluster.now > returnedAt);
 });
 
+test('the hold-down of a returning host ends a moment after the last awaited member is back', () => {
+  const cluster = settled(2);
+  const [host, other] = [cluster.host(0), cluster.host(1)];
+  const mayTake = () => host.ownership.inspect().settling.mayTake([SEGMENT]);
+  cluster.do(host, () => host.ownership.isolated(SEGMENT, cluster.now));
+  cluster.tell(host, other, { state: 'dead' });
+  cluster.do(host, () => host.ownership.returned(SEGMENT, Number.POSITIVE_INFINITY, cluster.now));
+  cluster.run(1_000);
+  cluster.tell(host, other, { state: 'alive' });
+  cluster.run(SETTINGS.returnSettleMs - 1);
+  assert.equal(mayTake(), false);
+  cluster.run(1);
+  assert.equal(mayTake(), true);
+});
+
 /** All ports of a switch fail and return, one after the other, in random order. */
 function rebootSwitch(cluster: Cluster, downMs: number, overMs: number): void {
   for (const host of cluster.hosts) cluster.unplug(host);
