@@ -140,6 +140,11 @@ export class HeldAddresses {
     });
   }
 
+  /** Takes an address that is not wanted any more out of the round of `askOthers()`. */
+  forget(ip: Ip): void {
+    this.#rounds.leave(ip);
+  }
+
   /** From when on `askOthers()` has questions. It may be before `checkedAt`. */
   get askOthersAt(): Instant {
     return this.#rounds.readyAt;

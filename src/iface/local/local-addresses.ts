@@ -533,6 +533,7 @@ export class LocalAddresses {
     this.#addressStates.delete(ip);
     this.#wakeAt.cancel(ip);
     this.#announcing.stop(ip);
+    this.#held.forget(ip);
     this.#questions.forget(ip);
   }
 

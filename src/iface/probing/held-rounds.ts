@@ -8,8 +8,8 @@ import type { ProbeFrame } from './probing.ts';
  * Asks for the addresses that this host holds, one after the other and again and again, whether another machine has taken one:
  * nobody else notices, because a machine that takes an address need not announce it.
  *
- * Each NIC and family has a round of its own. A round takes ROUND_MS. One with too many addresses for that is a long round: it has
- * no time to keep, so it sends half as many frames, and sends them when lbd is awake anyway.
+ * Each NIC and family has a round of its own. A round takes ROUND_MS. One with too many addresses for that is a long round. It
+ * cannot end within 10 s anyway, so it sends half as many frames, and sends them when lbd is awake for something else.
  */
 
 /**
@@ -63,6 +63,11 @@ export class HeldRounds {
     round.ips.delete(ip);
     round.ips.add(ip);
     round.dueAt = earliest(round.dueAt, after(now, pauseMs(round)));
+  }
+
+  /** This host holds `ip` no longer. */
+  leave(ip: Ip): void {
+    for (const { ips } of this.#rounds.values()) ips.delete(ip);
   }
 
   /** How long the longest round takes. */

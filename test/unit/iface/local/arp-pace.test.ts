@@ -238,6 +238,15 @@ test('a round that catches up after other frames sends no more than five probes 
   assert.equal(mostInASecond({ arpSentAt }), 5);
 });
 
+test('addresses that a host has released do not make its round longer', () => {
+  const host = new FakeHost().start();
+  const services = (count: number) => POOL.slice(0, count).map((ip) => ({ ip, services: [] }));
+  host.planCandidates(services(80), []).advance(300_000);
+  host.frames.length = 0;
+  host.planCandidates(services(40), []).advance(10_000);
+  assert.equal(new Set(host.frames.flatMap(({ ip, isRoutine }) => (isRoutine ? [ip] : []))).size, 40);
+});
+
 test('a round over more addresses takes longer, as status says', () => {
   const host = new FakeHost().start();
   const ips = POOL.slice(0, 80);
