@@ -70,7 +70,7 @@ contract('watches', (context) => {
     const { admin } = context();
     const { path } = await start(context());
     created(await admin.post(path, service('a')));
-    // The latest revision is then not that of a Service.
+    // Make a write of another resource the latest one.
     await context().namespace();
     for (const query of ['', '?resourceVersion=0']) {
       const stream = await admin.watch(`${path}${query}`);

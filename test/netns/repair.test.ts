@@ -298,18 +298,14 @@ function faultsIn({ addresses, routes, sysctls }: Dump): readonly string[] {
 }
 
 /** Waits until all settings of lbd are in place. `when` ends the message of a failure. */
-async function untilWhole(host: LabHost, when: string, timeoutMs = 5_000): Promise<Dump> {
-  let faults: readonly string[] = [];
+function untilWhole(host: LabHost, when: string, timeoutMs = 5_000): Promise<Dump> {
   const look = async () => {
     const seen = await dump(host);
-    faults = faultsIn(seen);
-    return faults.length === 0 && seen;
+    const faults = faultsIn(seen);
+    if (faults.length > 0) throw new Error(`${faults.join('; ')}; ${when}`);
+    return seen;
   };
-  return waitFor(look, { describe: 'the settings of lbd', timeoutMs, everyMs: 10 }).catch(
-    (cause: unknown) => {
-      throw new Error(`${faults.join('; ')}; ${when}`, { cause });
-    },
-  );
+  return waitFor(look, { describe: 'the settings of lbd', timeoutMs, everyMs: 10 });
 }
 
 /**

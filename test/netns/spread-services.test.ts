@@ -49,9 +49,7 @@ async function explainedShares(host: LabHost, ip: string) {
 
 /** Whether the kernel of the host passes connections to the address on. */
 async function sharesOut(host: LabHost, ip: string): Promise<boolean> {
-  const { stdout } = await host.run(['nft', 'list', 'set', 'netdev', 'lbd', 'addresses-v4'], {
-    mayFail: true,
-  });
+  const { stdout } = await host.run(['nft', 'list', 'set', 'netdev', 'lbd', 'addresses-v4']);
   return stdout.includes(`${ip} `);
 }
 

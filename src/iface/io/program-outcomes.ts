@@ -24,7 +24,7 @@ export function failure(request: Program, errno: string, message: string): Extra
 }
 
 /**
- * Returns the addresses that the kernel added or renewed, and that are gone or broken all the same. A link may go at any time,
+ * Returns the addresses that are gone or broken although the kernel added or renewed them. A link may go at any time,
  * and a renewal does not restore a deleted route. The kernel reported both before its answer.
  */
 export function faultyAfter(

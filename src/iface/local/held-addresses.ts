@@ -145,7 +145,7 @@ export class HeldAddresses {
     this.#rounds.leave(ip);
   }
 
-  /** From when on `askOthers()` has questions. It may be before `checkedAt`. */
+  /** The earliest time at which `askOthers()` returns probes. It may be before `checkedAt`. */
   get askOthersAt(): Instant {
     return this.#rounds.readyAt;
   }

@@ -120,7 +120,7 @@ export class HeldRounds {
     return first;
   }
 
-  /** From when on `advance()` has a step to take. It may be before the deadline. */
+  /** The earliest time at which `advance()` takes a step. It may be before the deadline. */
   get readyAt(): Instant {
     let first: Instant = NEVER;
     for (const round of this.#rounds.values()) first = earliest(first, stepFrom(round));
@@ -145,7 +145,7 @@ function stepsOf(round: Round): number {
 }
 
 function pauseMs(round: Round): number {
-  return isLong(round) ? LONG_STEP_MS : Math.max(STEP_MS, ROUND_MS / stepsOf(round));
+  return isLong(round) ? LONG_STEP_MS : ROUND_MS / stepsOf(round);
 }
 
 function keyOf(ip: Ip, ifIndex: IfIndex): string {

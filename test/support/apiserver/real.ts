@@ -101,7 +101,7 @@ class RealApiServer implements ApiTarget {
       '--unsafe-no-fsync',
     ];
     // A watch without a revision waits up to 3 s until the cache of kube-apiserver has the latest one. An old etcd tells that
-    // revision only at this interval. It is a variable because newer versions refuse the flag.
+    // revision only at this interval. Use the variable: an etcd that does not know the flag would not start.
     const env = { ...process.env, ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL: '500ms' };
     this.children.push(new Child(kubernetesProgram('etcd'), flags, join(this.home, 'etcd.log'), env));
     await this.until(async () => (await fetch(`${client}/health`)).ok);

@@ -34,9 +34,14 @@ function candidates(used: number, waiting = 0): readonly Candidate[] {
   });
 }
 
+/** The first `count` addresses of the pool, as addresses of Services. */
+function firstOfPool(count: number) {
+  return POOL.slice(0, count).map((ip) => ({ ip, services: [] }));
+}
+
 /** Services take the next two addresses as soon as probes have found them free. */
 function takeTwo(host: FakeHost, used: number): void {
-  const held = POOL.slice(0, used).map((ip) => ({ ip, services: [] }));
+  const held = firstOfPool(used);
   const wanted = POOL.slice(used, used + 2);
   host.planCandidates(held, candidates(used, 2));
   for (let ms = 0; !wanted.every((ip) => wireVerdict(host.machine, ip, host.now).kind === 'usable'); ms++) {
@@ -230,20 +235,18 @@ test('each of up to 40 addresses is asked for every 8.5 s, in steps that leave r
 
 test('a round that catches up after other frames sends no more than five probes in a second', () => {
   const host = new FakeHost().start();
-  const services = (count: number) => POOL.slice(0, count).map((ip) => ({ ip, services: [] }));
-  host.planCandidates(services(37), []).advance(300_000);
+  host.planCandidates(firstOfPool(37), []).advance(300_000);
   host.frames.length = 0;
-  host.planCandidates(services(40), []).advance(30_000);
+  host.planCandidates(firstOfPool(40), []).advance(30_000);
   const arpSentAt = host.frames.flatMap(({ at, isRoutine }) => (isRoutine ? [at] : []));
   assert.equal(mostInASecond({ arpSentAt }), 5);
 });
 
 test('addresses that a host has released do not make its round longer', () => {
   const host = new FakeHost().start();
-  const services = (count: number) => POOL.slice(0, count).map((ip) => ({ ip, services: [] }));
-  host.planCandidates(services(80), []).advance(300_000);
+  host.planCandidates(firstOfPool(80), []).advance(300_000);
   host.frames.length = 0;
-  host.planCandidates(services(40), []).advance(10_000);
+  host.planCandidates(firstOfPool(40), []).advance(10_000);
   assert.equal(new Set(host.frames.flatMap(({ ip, isRoutine }) => (isRoutine ? [ip] : []))).size, 40);
 });
 
