@@ -73,8 +73,8 @@ export class Allocator {
   readonly #options: AllocatorOptions;
   /** Bounded by the Services: an attempt goes when its Service goes. */
   readonly #attempts = new Map<ServiceKey, Attempt>();
-  /** Services that changed, and need another write, while a write was under way. */
-  readonly #skipped = new Set<ServiceKey>();
+  /** Services that changed during a write, also by that write. Only a plan after its answer ends the attempt. */
+  readonly #overtaken = new Set<ServiceKey>();
   /** Services whose pause ended early because the API server answered again: once until a write succeeds. */
   readonly #hurried = new Set<ServiceKey>();
   readonly #reservations = new Map<ServiceKey, Reservation>();
@@ -137,13 +137,12 @@ export class Allocator {
       if ((until < now && !this.#attempts.has(key)) || services.get(key)?.uid !== uid)
         this.#gifts.delete(key);
     for (const [key, attempt] of this.#attempts) {
+      const service = services.get(key);
       if (attempt.state === 'writing') {
         // If the watch shows no further change after the answer, nothing else asks for a plan.
-        const next = wanted.get(key);
-        if (next !== undefined && next.service !== attempt.write.service) this.#skipped.add(key);
+        if (service?.resourceVersion !== attempt.write.service.resourceVersion) this.#overtaken.add(key);
         continue;
       }
-      const service = services.get(key);
       if (!mayAllocate || service?.uid !== attempt.write.service.uid) this.#forget(key);
       else if (this.#attemptOn(service) !== undefined) {
         // The reservation makes the plan see this write as done. So the plan lists it only if it decided otherwise since.
@@ -239,9 +238,9 @@ export class Allocator {
     else this.#answered(write, outcome);
     if (outcome.kind === 'written') this.#hurried.delete(service.key);
     // After a successful write the store has the new status and reports the change itself.
-    const wasSkipped = this.#skipped.delete(service.key);
+    const wasOvertaken = this.#overtaken.delete(service.key);
     if (outcome.kind === 'written') this.#tell(write);
-    if (outcome.kind !== 'written' || wasSkipped) this.#options.onChange();
+    if (outcome.kind !== 'written' || wasOvertaken) this.#options.onChange();
   }
 
   #retryLater(write: StatusWrite, failures: number, outcome: Failed): void {
@@ -296,7 +295,7 @@ export class Allocator {
     clearTimeout(this.#attempts.get(key)?.timer);
     this.#attempts.delete(key);
     this.#reservations.delete(key);
-    this.#skipped.delete(key);
+    this.#overtaken.delete(key);
     this.#hurried.delete(key);
   }
 

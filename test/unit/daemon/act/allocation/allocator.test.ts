@@ -136,6 +136,15 @@ test('a Service that changes during a write is planned again after it, even with
   assert.equal(bench.changes, 1);
 });
 
+test('a write is over when the watch shows it before its answer, so conditions can follow', async () => {
+  const web = service('web');
+  const bench = new AllocatorBench().put(web).plan();
+  bench.put(written(web, ['192.0.2.10'])).plan();
+  await bench.write(0).answer({ kind: 'written' });
+  assert.equal(bench.allocator.isBusyWith(web.key), false);
+  assert.deepEqual(bench.said(), ['web=192.0.2.10']);
+});
+
 test('the allocator retries a failed write after 0.5 s, then doubles the pause up to 30 s', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new AllocatorBench().put(A).plan();
