@@ -2,7 +2,7 @@ import { selectsNamespaces } from '../../config/pool-rules.ts';
 import type { Config } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
 import type { LocalDriver } from '../../iface/io/local-driver.ts';
-import type { Candidate, DesiredAddress } from '../../iface/types.ts';
+import type { DesiredAddress } from '../../iface/types.ts';
 import { type Allocated, type Outlook, prepareAllocation } from '../../ipam/allocate.ts';
 import { Ledger, type ReadonlyLedger } from '../../ipam/ledger.ts';
 import { compilePools } from '../../ipam/pools.ts';
@@ -386,8 +386,6 @@ export class Reconciler {
     // The first list has come meanwhile and asked for another plan. This one is of the cache, which may lack a Service whose
     // address this host holds.
     if (!this.#isRunning || cluster.synced() !== isListed) return;
-    const { probeAhead, validForMs } = outlook();
-    schedule.within(Math.min(validForMs, hostPool?.validForMs ?? validForMs));
     const services = cluster.services();
     // Learn only when the Nodes are known: a status may name the address of a Node, which is not the Service's.
     if (isListed && cluster.endpointsSynced()) {
@@ -401,7 +399,7 @@ export class Reconciler {
     });
     const held = this.#heldBy(basis, plan.desired);
     if (held !== undefined) {
-      const addressPlan = yield* this.#decide(held, basis === 'before' ? [] : probeAhead);
+      const addressPlan = yield* this.#decide(held, () => (basis === 'before' ? [] : outlook().probeAhead));
       for (const part of this.#options.parts()) {
         if (part.prepare !== undefined) yield* part.prepare(addressPlan);
         yield;
@@ -412,6 +410,8 @@ export class Reconciler {
       yield;
       if (!this.#isRunning) return;
     }
+    const { validForMs } = outlook();
+    schedule.within(Math.min(validForMs, hostPool?.validForMs ?? validForMs));
     this.conditions.look();
     if (!mayAllocate) return this.events.notAllocating();
     this.events.allocated(this.allocations, services);
@@ -458,7 +458,7 @@ export class Reconciler {
   }
 
   /** Makes the address plan, in steps. */
-  *#decide(claimed: readonly DesiredAddress[], candidates: readonly Candidate[]): Steps<AddressPlan> {
+  *#decide(claimed: readonly DesiredAddress[], candidates: AddressPlan['candidates']): Steps<AddressPlan> {
     const { cluster, places, health, checks } = this.#options;
     const statics = this.#statics;
     for (const ip of statics.keys()) this.#everStatic.add(ip);

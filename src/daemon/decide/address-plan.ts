@@ -62,8 +62,8 @@ export type AddressPlan = {
   readonly isComplete: boolean;
   /** Whether `wanted` goes by the endpoints that the API server has listed. Before, any host may have any address. */
   readonly endpointsSynced: boolean;
-  /** Free addresses that the next Services would get. */
-  readonly candidates: readonly Candidate[];
+  /** Free addresses that the next Services would get. The first call searches for them, so routers need not wait for that. */
+  readonly candidates: () => readonly Candidate[];
   /** This host is the allocator. */
   readonly isAllocator: boolean;
   /** An operator asked this host to serve nothing. */
@@ -215,7 +215,8 @@ export function localHere({ addresses }: AddressPlan): readonly DesiredAddress[]
 
 /** What the failover learns of the plan. The allocator probes all candidates, another host those that it would own. */
 export function plannedEvent(plan: AddressPlan, election: Election | undefined) {
-  const { elected, candidates, isAllocator } = plan;
+  const { elected, isAllocator } = plan;
+  const candidates = plan.candidates();
   const ownership = election?.ownership.inspect();
   const isOwn = ({ ip }: Candidate) => ownership?.eligibility.heirToBe(ip) === ownership?.name;
   return {

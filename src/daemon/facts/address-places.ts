@@ -152,8 +152,6 @@ export class AddressPlaces {
     this.lacking = this.#options.lacking();
     this.#lastFacts = this.#textOf(election, unsure);
     this.#classifier.update(this.#options.host(), otherSubnets(election), now, needed, served);
-    // At once: lbd may end before the next look, and then serves by what the record says.
-    this.#save(now);
     return {
       // Without gossip and API server, this host does not know of any other that could forward traffic already.
       isBooting: this.#options.forwarding.isBooting && (election !== undefined || !this.#hadNoServer),
@@ -161,6 +159,11 @@ export class AddressPlaces {
       unsure,
       placeOf: (ip) => this.#placeOf(ip),
     };
+  }
+
+  /** Saves before the plan adds addresses: lbd may end before the next look, and then serves by what the record says. */
+  plan(): void {
+    this.#save(bootTimeMs());
   }
 
   /** Forgets what it knew of all other addresses. */

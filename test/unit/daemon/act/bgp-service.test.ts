@@ -52,7 +52,7 @@ function planOf(addresses: readonly PlannedAddress[], change: Partial<AddressPla
     elected: NOTHING_WANTED,
     isComplete: true,
     endpointsSynced: true,
-    candidates: [],
+    candidates: () => [],
     isAllocator: false,
     isDrained: false,
     unserved: [],

@@ -122,7 +122,7 @@ function setUp(
         others: undefined,
         services: new Map(),
         gossips,
-        candidates: [],
+        candidates: () => [],
         isAllocator: true,
         ...known,
         ...places.kinds(known),

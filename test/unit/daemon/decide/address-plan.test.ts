@@ -23,7 +23,7 @@ function planOf(input: Partial<AddressPlanInput>) {
       services: new Map(),
       endpointsSynced: true,
       isComplete: true,
-      candidates: [],
+      candidates: () => [],
       isAllocator: true,
       gossips: false,
       others: undefined,

@@ -53,7 +53,7 @@ function input(
         { ip: IP, services: [web.key] },
       ],
       withheld: [],
-      candidates: [],
+      candidates: () => [],
       isAllocator: true,
       isComplete: true,
       gossips: true,
