@@ -58,10 +58,10 @@ export class SysctlGuard {
   #interfaces: readonly string[] = [];
   #findings: readonly SysctlFinding[] = [];
   /**
-   * The values that `check()` read last; undefined for one that it could not read. No map at all while
+   * The values that `check()` read last, by path; undefined for one that it could not read. No map at all while
    * something has to be corrected.
    */
-  #held: ReadonlyMap<SysctlPlace, number | undefined> | undefined;
+  #held: ReadonlyMap<string, number | undefined> | undefined;
   #stopLooking: () => void = () => {};
   readonly #watch: SysctlWatch;
   /** The timer of `checkSoon()`. */
@@ -113,7 +113,7 @@ export class SysctlGuard {
     this.#checkedAtMs = performance.now();
     this.#calmLooks = 0;
     // First, so that lbd misses no write from now on.
-    this.#watch.follow(this.#places().map((place) => sysctlPath({ family: 'ipv4', ...place }, this.#root)));
+    this.#watch.follow(this.#places().map((place) => this.#pathOf(place)));
     const plan = this.#plan();
     const writes = this.#enforce ? plan.writes : [];
     for (const write of writes) this.#put(write);
@@ -158,10 +158,10 @@ export class SysctlGuard {
   }
 
   #plan(): ReturnType<typeof planSysctls> {
-    const held = new Map<SysctlPlace, number | undefined>();
+    const held = new Map<string, number | undefined>();
     const plan = planSysctls(this.#interfaces, (place) => {
       const reading = this.#read(place);
-      held.set(place, reading.kind === 'value' ? reading.value : undefined);
+      held.set(this.#pathOf(place), reading.kind === 'value' ? reading.value : undefined);
       return reading;
     });
     this.#held = plan.writes.length === 0 ? held : undefined;
@@ -176,11 +176,13 @@ export class SysctlGuard {
 
   #isAsBefore(): boolean {
     if (this.#held === undefined) return false;
-    for (const [place, value] of this.#held) {
-      const reading = this.#read(place);
-      if (reading.kind !== 'value' || reading.value !== value) return false;
-    }
+    for (const [path, value] of this.#held)
+      if (value === undefined || this.#watch.read(path) !== value) return false;
     return true;
+  }
+
+  #pathOf(place: SysctlPlace): string {
+    return sysctlPath({ family: 'ipv4', ...place }, this.#root);
   }
 
   #places(): readonly SysctlPlace[] {

@@ -1,4 +1,4 @@
-import { type FSWatcher, statSync, watch } from 'node:fs';
+import { closeSync, type FSWatcher, openSync, readSync, statSync, watch } from 'node:fs';
 import { errorText } from '../../lib/errors.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 
@@ -8,8 +8,8 @@ import type { Logger } from '../../lib/log/logger.ts';
  *
  * Some writes go unnoticed. Each PID namespace has a procfs with its own inodes, so lbd does not notice a container
  * that writes through its own /proc. When the kernel drops an inode from its cache, as it does when a NIC goes, the
- * file comes back with another inode. So lbd also reads the files every second, and `follow()` checks whether the
- * inodes are still the same.
+ * file comes back with another inode. So lbd also reads the files every second (`read()`), and `follow()` checks whether
+ * the inodes are still the same.
  */
 export class SysctlWatch {
   readonly #onWrite: () => void;
@@ -25,16 +25,27 @@ export class SysctlWatch {
   /** Watches these files, by their present inodes, and no others. A file that is absent is not watched. */
   follow(paths: readonly string[]): void {
     const wanted = new Set(paths);
-    for (const [path, { watcher }] of this.#watched) {
-      if (wanted.has(path)) continue;
-      watcher.close();
-      this.#watched.delete(path);
-    }
+    for (const path of this.#watched.keys()) if (!wanted.has(path)) this.#forget(path);
     let failure: string | undefined;
     for (const path of wanted) failure = this.#followOne(path) ?? failure;
     if (failure !== undefined && failure !== this.#failure)
       this.#logger.warn({ error: failure }, 'sysctl.not-watched');
     this.#failure = failure;
+  }
+
+  /** The number in a watched file; undefined if that fails, as it does when the NIC has gone. The file stays open for the next call. */
+  read(path: string): number | undefined {
+    const known = this.#watched.get(path);
+    if (known === undefined) return undefined;
+    try {
+      known.fd ??= openSync(path, 'r');
+      const length = readSync(known.fd, BUFFER, 0, BUFFER.length, 0);
+      return Number.parseInt(BUFFER.toString('latin1', 0, length), 10);
+    } catch {
+      // The caller reads the file by its path then, and reports that error. A NIC that comes back has new files.
+      this.#forget(path);
+      return undefined;
+    }
   }
 
   close(): void {
@@ -47,8 +58,7 @@ export class SysctlWatch {
       const inode = statSync(path, { throwIfNoEntry: false })?.ino;
       const known = this.#watched.get(path);
       if (known?.inode === inode) return undefined;
-      known?.watcher.close();
-      this.#watched.delete(path);
+      this.#forget(path);
       if (inode === undefined) return undefined;
       const watcher = watch(path, { persistent: false }, () => this.#onWrite());
       watcher.on('error', () => watcher.close());
@@ -58,6 +68,15 @@ export class SysctlWatch {
       return errorText(thrown);
     }
   }
+
+  #forget(path: string): void {
+    const known = this.#watched.get(path);
+    known?.watcher.close();
+    if (known?.fd !== undefined) closeSync(known.fd);
+    this.#watched.delete(path);
+  }
 }
 
-type Watched = { readonly inode: number; readonly watcher: FSWatcher };
+type Watched = { readonly inode: number; readonly watcher: FSWatcher; fd?: number };
+
+const BUFFER = Buffer.alloc(16);
