@@ -12,6 +12,9 @@ const NO_WORSE = 1.1;
  */
 const LABS = Number(process.env['LABS'] ?? sized(6, 1));
 
+/** The same for idle labs, which all run at once. */
+const IDLE_LABS = Number(process.env['LABS'] ?? sized(3, 1));
+
 /** Values by the name of the figure: milliseconds, unless the name has another unit. */
 type Times = Readonly<Record<string, number>>;
 
@@ -33,14 +36,15 @@ export function isAsked(part: string): boolean {
   return process.env['PARTS']?.split(',').includes(part) ?? true;
 }
 
-/** Starts subjects with the executable of each version, and measures both. */
+/** Starts subjects with the executable of each version, and measures both. `repeats` multiplies labs and rounds. */
 export async function besideReleased<Subject extends Closable>(
   figures: Figures,
   start: (binary: string) => Promise<Subject>,
   comparisons: readonly Comparison<Subject>[],
+  repeats = 1,
 ): Promise<void> {
   const versions = newVersions();
-  for (let lab = 0; lab < LABS; lab++) {
+  for (let lab = 0; lab < LABS * repeats; lab++) {
     await withSubjects(inTurn(versions, lab), start, async (running) => {
       for (const comparison of comparisons) await compare(running, comparison);
     });
@@ -48,14 +52,15 @@ export async function besideReleased<Subject extends Closable>(
   recordRatios(figures, versions);
 }
 
-/** The same for what idle subjects need. These do not disturb each other, so both are measured at the same time. */
+/** The same for what idle subjects need. These do not disturb each other, so all are measured at the same time. */
 export async function atRestBesideReleased<Subject extends Closable>(
   figures: Figures,
   start: (binary: string) => Promise<Subject>,
   { skipped = 0, rounds, measure }: Comparison<Subject>,
 ): Promise<void> {
   const versions = newVersions();
-  await withSubjects(versions, start, async (running) => {
+  const labs = Array.from({ length: IDLE_LABS }, (_, lab) => inTurn(versions, lab)).flat();
+  await withSubjects(labs, start, async (running) => {
     for (let index = 0; index < skipped + rounds; index++) {
       const measuring = running.map(async ([version, subject]) => {
         const found = await measure(subject, index);

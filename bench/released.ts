@@ -27,6 +27,8 @@ const MANY = { ...QUICK, rounds: sized(3 * ROUNDS, 1) };
 const SLOW = { rounds: SLOW_ROUNDS };
 /** None in a trial: that of `ownership` lets hosts fail in the same way. */
 const FAILURES = { rounds: sized(SLOW_ROUNDS, 0) };
+/** Times of routes differ most from lab to lab, and their labs start quickly. */
+const BGP_REPEATS = sized(3, 1);
 /** After lbd was killed, the kernel answers for this long, and no other host takes over before. */
 const LIFETIME = '[local]\nlifetime = "4s"';
 /** By then the hosts have told each other of the move, and lbd's work does not disturb the other lab. */
@@ -123,26 +125,31 @@ export async function runTakeovers(figures: Figures): Promise<void> {
 }
 
 function routes(figures: Figures): Promise<void> {
-  return besideReleased(figures, (binary) => RoutedCluster.start(binary), [
-    {
-      ...MANY,
-      measure: async (cluster, index) => {
-        const { first, last, unserved, deleted } = await cluster.timeService(index);
-        return {
-          'Service created, route from the first of three hosts': first,
-          'Service created, route from the last of three hosts': last,
-          ...(unserved === undefined ? {} : { 'last endpoint gone, route withdrawn': unserved }),
-          ...(deleted === undefined ? {} : { 'Service deleted, route withdrawn': deleted }),
-        };
+  return besideReleased(
+    figures,
+    (binary) => RoutedCluster.start(binary),
+    [
+      {
+        ...MANY,
+        measure: async (cluster, index) => {
+          const { first, last, unserved, deleted } = await cluster.timeService(index);
+          return {
+            'Service created, route from the first of three hosts': first,
+            'Service created, route from the last of three hosts': last,
+            ...(unserved === undefined ? {} : { 'last endpoint gone, route withdrawn': unserved }),
+            ...(deleted === undefined ? {} : { 'Service deleted, route withdrawn': deleted }),
+          };
+        },
       },
-    },
-    {
-      ...SLOW,
-      measure: async (cluster) => ({
-        'host cut off with bfd = "100ms", route gone': await cluster.timeCut(),
-      }),
-    },
-  ]);
+      {
+        ...SLOW,
+        measure: async (cluster) => ({
+          'host cut off with bfd = "100ms", route gone': await cluster.timeCut(),
+        }),
+      },
+    ],
+    BGP_REPEATS,
+  );
 }
 
 function speaker(figures: Figures): Promise<void> {
@@ -152,15 +159,20 @@ function speaker(figures: Figures): Promise<void> {
     return { ...(await startSession(lab, program)), close: () => lab.close() };
   };
   const count = MOST_ROUTES.toLocaleString('en');
-  return besideReleased(figures, start, [
-    {
-      ...QUICK,
-      measure: async ({ receiver, sender }) => ({
-        [`${count} routes told`]: await timeMs(receiver, sender, MOST_ROUTES),
-        [`${count} routes withdrawn`]: await timeMs(receiver, sender, 0),
-      }),
-    },
-  ]);
+  return besideReleased(
+    figures,
+    start,
+    [
+      {
+        ...QUICK,
+        measure: async ({ receiver, sender }) => ({
+          [`${count} routes told`]: await timeMs(receiver, sender, MOST_ROUTES),
+          [`${count} routes withdrawn`]: await timeMs(receiver, sender, 0),
+        }),
+      },
+    ],
+    BGP_REPEATS,
+  );
 }
 
 function starts(figures: Figures): Promise<void> {
