@@ -161,7 +161,7 @@ export class AddressPlaces {
     };
   }
 
-  /** Saves before the plan adds addresses: lbd may end before the next look, and then serves by what the record says. */
+  /** Saves at once: lbd may end before the next look, and then serves by what the record says. */
   plan(): void {
     this.#save(bootTimeMs());
   }

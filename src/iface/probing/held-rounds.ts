@@ -9,7 +9,7 @@ import type { ProbeFrame } from './probing.ts';
  * nobody else notices, because a machine that takes an address need not announce it.
  *
  * Each NIC and family has a round of its own. A round takes ROUND_MS. One with too many addresses for that is a long round. It
- * cannot end within 10 s anyway, so it sends half as many frames, and sends them when lbd is awake for something else.
+ * sends half as many frames in a second, and sends them when lbd is awake for something else.
  */
 
 /**

@@ -83,6 +83,14 @@ test('the status of a new Service is sent before lbd looks for the next free add
   assert.ok(wire.judged.size > 1);
 });
 
+test('the first parts get the plan before lbd looks for the next free addresses', (t) => {
+  const { reconciler, rest, plans, wire } = started(t, {});
+  reconciler.plan();
+  for (const _ of rest()) if (plans.length > 0) break;
+  assert.equal(wire.judged.size, 0);
+  assert.equal(plans[0]?.candidates()[0]?.ip, '192.0.2.0');
+});
+
 test('a plan goes on after the answers of the kernel when a part waits for them', (t) => {
   const { reconciler, follow } = started(t, {});
   reconciler.plan();
@@ -194,6 +202,8 @@ function started(
 ): {
   readonly reconciler: Reconciler;
   readonly follow: () => readonly unknown[];
+  /** The steps that `follow()` does. */
+  readonly rest: () => Iterable<unknown>;
   readonly plans: readonly AddressPlan[];
   /** How often the reconciler asked for a plan. */
   readonly asked: () => number;
@@ -304,5 +314,5 @@ function started(
   });
   t.after(() => reconciler.close());
   reconciler.start();
-  return { reconciler, follow: () => Array.from(rest), plans, asked: () => asked, wire };
+  return { reconciler, follow: () => Array.from(rest), rest: () => rest, plans, asked: () => asked, wire };
 }

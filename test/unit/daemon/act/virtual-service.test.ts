@@ -128,6 +128,7 @@ function setUp(
         ...places.kinds(known),
       }),
     );
+    places.plan();
     service.plan(planned);
     return planned;
   };
@@ -159,6 +160,13 @@ test('the service records the subnets and NICs of this run for the next one', as
     chosen: {},
     forwarding: { hasProxy: false },
   });
+});
+
+test('a plan saves a new subnet without waiting for the next look', async (t) => {
+  const { places, isLocal, file } = setUp(t, { format: 1, subnets: [], nics: [] });
+  places.close();
+  isLocal();
+  await waitFor(() => readFileSync(file, 'utf8').includes('10.0.0.0/24'), { describe: 'the subnet' });
 });
 
 test('nicsToGuard() returns NICs of an earlier run as long as they have no IPv4 subnet', (t) => {
