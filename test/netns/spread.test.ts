@@ -71,7 +71,7 @@ const DNS_SERVER = `require('node:net')
 async function sharesOf(cluster: Cluster, ip: string): Promise<ReadonlyMap<string, number>> {
   const owner = await cluster.ownerOf(ip);
   const { stdout } = await owner.run(['nft', 'list', 'table', 'netdev', 'lbd'], { mayFail: true });
-  // Other addresses of the owner may have other hosts: those of a new subnet get a share only after their trial.
+  // The owner has a map for each set of hosts. In a new subnet, hosts get a share only after their trial.
   const index = new RegExp(`\\s${RegExp.escape(ip)} \\. \\w+ \\. \\d+ : goto \\w+s-(\\d+)`).exec(stdout)?.[1];
   const buckets = new RegExp(`map hosts-${index} \\{[^}]*\\}[^}]*\\}`).exec(stdout)?.[0] ?? '';
   const chains = new Set([...buckets.matchAll(/goto ([\w.-]+)/g)].map(([, chain = '']) => chain));

@@ -62,7 +62,7 @@ export type AddressPlan = {
   readonly isComplete: boolean;
   /** Whether `wanted` goes by the endpoints that the API server has listed. Before, any host may have any address. */
   readonly endpointsSynced: boolean;
-  /** Free addresses that the next Services would get. The first call searches for them, so routers need not wait for that. */
+  /** Free addresses that the next Services would get. A function, so that lbd tells routers before it searches. */
   readonly candidates: () => readonly Candidate[];
   /** This host is the allocator. */
   readonly isAllocator: boolean;

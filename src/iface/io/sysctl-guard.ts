@@ -18,7 +18,7 @@ import { SysctlWatch } from './sysctl-watch.ts';
 /**
  * Keeps the ARP sysctls of the watched NICs as `sysctl-plan.ts` wants them. rtnetlink does not report when they
  * change (RTM_NEWNETCONF covers forwarding and similar settings, not ARP). `SysctlWatch` notices most writes. For the
- * others, lbd reads the files every second: 0.5 ms for ten NICs. lbd does not restore the old values when it stops,
+ * others, lbd reads the files every second. lbd does not restore the old values when it stops,
  * see docs/internals/repairs.md.
  */
 const LOOK_EVERY_S = 1;

@@ -1,4 +1,4 @@
-import { closeSync, type FSWatcher, openSync, readSync, statSync, watch } from 'node:fs';
+import { closeSync, type FSWatcher, openSync, readFileSync, readSync, statSync, watch } from 'node:fs';
 import { errorText } from '../../lib/errors.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 
@@ -33,11 +33,11 @@ export class SysctlWatch {
     this.#failure = failure;
   }
 
-  /** The number in a watched file; undefined if that fails, as it does when the NIC has gone. The file stays open for the next call. */
+  /** The number in the file; undefined if that fails, as it does when the NIC has gone. A watched file stays open for the next call. */
   read(path: string): number | undefined {
     const known = this.#watched.get(path);
-    if (known === undefined) return undefined;
     try {
+      if (known === undefined) return Number.parseInt(readFileSync(path, 'latin1'), 10);
       known.fd ??= openSync(path, 'r');
       const length = readSync(known.fd, BUFFER, 0, BUFFER.length, 0);
       return Number.parseInt(BUFFER.toString('latin1', 0, length), 10);

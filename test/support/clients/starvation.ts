@@ -25,13 +25,15 @@ export class Starvation {
     this.#look();
   }
 
-  /** The longest wait of any of the processes. */
-  longestIn(window: TimeWindow): number {
+  /** The longest wait of any of the processes, or of those in `pids`. */
+  longestIn(window: TimeWindow, pids?: readonly number[]): number {
     const { fromMs = 0, toMs = Number.POSITIVE_INFINITY } = window;
     const first = this.#looks.findLast(({ atMs }) => atMs <= fromMs) ?? this.#looks[0];
     const last = this.#looks.find(({ atMs }) => atMs >= toMs) ?? this.#looks.at(-1);
     if (first === undefined || last === undefined) return 0;
-    const waits = [...last.waitedMs].map(([pid, ms]) => ms - (first.waitedMs.get(pid) ?? ms));
+    const waits = [...last.waitedMs]
+      .filter(([pid]) => pids?.includes(pid) ?? true)
+      .map(([pid, ms]) => ms - (first.waitedMs.get(pid) ?? ms));
     return Math.max(0, ...waits);
   }
 

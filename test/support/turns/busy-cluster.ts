@@ -67,12 +67,14 @@ export async function keepClusterBusy(size: Pick<ClusterSize, 'services' | 'node
   for (const host of hosts) await host.spawn(['sh', '-c', SCRAPES]);
   const starvation = new Starvation(() => cluster.pids);
   const clockMs = Date.now() - labTimeMs();
-  /** Whether the host would have been heard in time if this machine had enough processors for all of lbd. */
-  const isExcused = ({ event, time, silence }: LogLine): boolean => {
+  /** Whether the host would have been heard in time if its lbd and that of the judge had not waited for a processor. */
+  const isExcused = (judge: LabHost, { event, time, silence, name }: LogLine): boolean => {
     if (event !== 'gossip.verdict') return false;
     const { silentMs } = silence as { readonly silentMs: number };
     const toMs = Date.parse(String(time)) - clockMs;
-    return silentMs - starvation.longestIn({ fromMs: toMs - silentMs, toMs }) < SILENCE_MS;
+    const both = hosts.filter((host) => host === judge || host.name === name);
+    const pids = both.map((host) => cluster.lbd(host).pid);
+    return silentMs - starvation.longestIn({ fromMs: toMs - silentMs, toMs }, pids) < SILENCE_MS;
   };
   const logged = hosts.map((host) => cluster.lbd(host).logs.length);
   for (let round = 0; round < ROUNDS; round++) {
@@ -93,7 +95,7 @@ export async function keepClusterBusy(size: Pick<ClusterSize, 'services' | 'node
       .flatMap((line) => (WRONG.includes(line.event ?? '') ? [{ host, line }] : [])),
   );
   const calledDead = wrong.flatMap(({ host, line }) =>
-    isExcused(line) ? [] : [`${host.name}: ${JSON.stringify(line)}`],
+    isExcused(host, line) ? [] : [`${host.name}: ${JSON.stringify(line)}`],
   );
   const moved = new Set<string>();
   for (const host of hosts) {

@@ -73,7 +73,7 @@ export class Allocator {
   readonly #options: AllocatorOptions;
   /** Bounded by the Services: an attempt goes when its Service goes. */
   readonly #attempts = new Map<ServiceKey, Attempt>();
-  /** Services whose version changed while a write was under way. They need a plan after its answer, which ends the attempt. */
+  /** Services whose version changed while a write was under way. After its answer, one more plan has to end the attempt. */
   readonly #overtaken = new Set<ServiceKey>();
   /** Services whose pause ended early because the API server answered again: once until a write succeeds. */
   readonly #hurried = new Set<ServiceKey>();

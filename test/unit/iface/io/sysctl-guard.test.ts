@@ -1,5 +1,14 @@
 import assert from 'node:assert/strict';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
@@ -169,4 +178,23 @@ test('unchanged values are only read; every 30 s the guard checks whether the fi
   host.set('eth0', 0, 2);
   assert.equal(looks(1), 3);
   assert.equal(host.get('eth0'), '1 2');
+});
+
+test('the guard keeps the files of its NICs open, and closes them when it no longer watches the NIC', (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const host = new Host(t);
+  const openFiles = () =>
+    readdirSync('/proc/self/fd')
+      .map((fd) => `/proc/self/fd/${fd}`)
+      .filter((path) => existsSync(path) && readlinkSync(path).startsWith(host.root)).length;
+  host.set('all', 0, 0);
+  for (const nic of ['eth0', 'eth1']) host.set(nic, 1, 2);
+  const guard = host.guard();
+  guard.watch(['eth0', 'eth1']);
+  for (let look = 0; look < 3; look++) t.mock.timers.tick(1_010);
+  assert.equal(openFiles(), 6);
+  guard.watch(['eth0']);
+  assert.equal(openFiles(), 4);
+  guard.close();
+  assert.equal(openFiles(), 0);
 });
