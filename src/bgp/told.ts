@@ -183,7 +183,8 @@ export class Told {
           if (told.family !== family) continue;
           if (this.#wantedOf(this.#plan.routes.get(key), key, family) !== undefined) continue;
           withdrawn.push(key);
-          destinations.add(prefixOfKey(key));
+          if (family === 'v4') destinations.addV4(key);
+          else destinations.add(prefixOfKey(key));
           if (destinations.isFull) yield encodeWithdrawal(family, destinations.take());
         }
       } finally {

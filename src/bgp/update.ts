@@ -26,6 +26,7 @@ const AFIS: Readonly<Record<Family, number>> = { v4: AFI_IPV4, v6: AFI_IPV6 };
 const LENGTHS_BYTES = 4;
 /** Flags, type and extended length of an attribute. */
 const ATTRIBUTE_HEADER_BYTES = 4;
+const ZERO = '0'.charCodeAt(0);
 
 /** Destinations of one family in wire format: for each, the prefix length in bits and then as many bytes as it needs. */
 export class Destinations {
@@ -44,6 +45,23 @@ export class Destinations {
     // Write the whole address. The next destination overwrites the bytes that do not belong to the prefix.
     writeIp(this.#bytes, this.#length + 1, network);
     this.#length += 1 + ((length + 7) >> 3);
+  }
+
+  /** The same for the text of an IPv4 prefix, as `formatPrefix()` writes it. It makes no objects: there may be 100,000. */
+  addV4(text: string): void {
+    let at = this.#length + 1;
+    let value = 0;
+    for (let index = 0; index < text.length; index++) {
+      const digit = text.charCodeAt(index) - ZERO;
+      // "." and "/" come before the digits in ASCII.
+      if (digit >= 0) value = value * 10 + digit;
+      else {
+        this.#bytes[at++] = value;
+        value = 0;
+      }
+    }
+    this.#bytes[this.#length] = value;
+    this.#length += 1 + ((value + 7) >> 3);
   }
 
   get isEmpty(): boolean {

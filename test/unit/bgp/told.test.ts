@@ -3,7 +3,7 @@ import { describe, test } from 'node:test';
 import fc from 'fast-check';
 import { type Link, Told } from '../../../src/bgp/told.ts';
 import type { Asn, Route, RouteAttributes, Session } from '../../../src/bgp/types.ts';
-import { formatPrefix, type Ip, ipFromNumber } from '../../../src/lib/ip.ts';
+import { formatPrefix, type Ip, ipFromNumber, prefixOf } from '../../../src/lib/ip.ts';
 import { BgpReceiver } from '../../support/bgp/bgp-receiver.ts';
 import { PLAIN } from './support.ts';
 
@@ -71,6 +71,18 @@ describe('Told', () => {
     want(told, table());
     want(told, table(route('v4', 1, COLOURED)));
     assert.equal(flush(told, router), 0);
+  });
+
+  test('withdraws IPv4 prefixes of every length', () => {
+    const [told, router] = [new Told(), new BgpReceiver()];
+    const prefixes = Array.from({ length: 33 }, (_, length) => prefixOf('203.0.113.255' as Ip, length));
+    want(told, table(route('v4', 1), ...prefixes.map((prefix) => ({ prefix, attributes: PLAIN }))));
+    told.begin(LINK);
+    flush(told, router);
+    assert.equal(router.routes.size, 34);
+    want(told, table(route('v4', 1)));
+    flush(told, router);
+    assert.deepEqual([...router.routes.keys()], ['203.0.113.1/32']);
   });
 
   test('continues the session of an earlier lbd without sending anything', () => {
