@@ -27,8 +27,8 @@ const MANY = { ...QUICK, rounds: sized(3 * ROUNDS, 1) };
 const SLOW = { rounds: SLOW_ROUNDS };
 /** None in a trial: that of `ownership` lets hosts fail in the same way. */
 const FAILURES = { rounds: sized(SLOW_ROUNDS, 0) };
-/** Times of routes differ most from lab to lab, and their labs start quickly. */
-const BGP_REPEATS = sized(3, 1);
+/** Times of a few milliseconds differ most from lab to lab, and these labs start quickly. */
+const REPEATS = { services: sized(2, 1), bgp: sized(3, 1) };
 /** After lbd was killed, the kernel answers for this long, and no other host takes over before. */
 const LIFETIME = '[local]\nlifetime = "4s"';
 /** By then the hosts have told each other of the move, and lbd's work does not disturb the other lab. */
@@ -63,22 +63,27 @@ async function startCluster(binary: string): Promise<Cluster> {
 }
 
 function services(figures: Figures): Promise<void> {
-  return besideReleased(figures, startCluster, [
-    {
-      ...MANY,
-      measure: async ({ lab }, index) => {
-        const { toStatus, toAnswer } = await timeService(lab, 'chosen', index);
-        return { [FIRST_ANSWER]: toAnswer, 'created → status written': toStatus };
+  return besideReleased(
+    figures,
+    startCluster,
+    [
+      {
+        ...MANY,
+        measure: async ({ lab }, index) => {
+          const { toStatus, toAnswer } = await timeService(lab, 'chosen', index);
+          return { [FIRST_ANSWER]: toAnswer, 'created → status written': toStatus };
+        },
       },
-    },
-    {
-      ...QUICK,
-      measure: async ({ lab }, index) => {
-        const { toAnswer } = await timeService(lab, 'named', index);
-        return { [`${FIRST_ANSWER}, the Service names its address`]: toAnswer };
+      {
+        ...QUICK,
+        measure: async ({ lab }, index) => {
+          const { toAnswer } = await timeService(lab, 'named', index);
+          return { [`${FIRST_ANSWER}, the Service names its address`]: toAnswer };
+        },
       },
-    },
-  ]);
+    ],
+    REPEATS.services,
+  );
 }
 
 async function startServing(binary: string) {
@@ -148,7 +153,7 @@ function routes(figures: Figures): Promise<void> {
         }),
       },
     ],
-    BGP_REPEATS,
+    REPEATS.bgp,
   );
 }
 
@@ -171,7 +176,7 @@ function speaker(figures: Figures): Promise<void> {
         }),
       },
     ],
-    BGP_REPEATS,
+    REPEATS.bgp,
   );
 }
 
