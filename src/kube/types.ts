@@ -128,6 +128,9 @@ export type ServiceChange = {
   readonly isOfConditions?: boolean;
 };
 
+/** `endpoints`: only those of one Service changed, and no allocation depends on them. Undefined: anything may have. */
+export type ClusterChange = ServiceChange | 'endpoints' | undefined;
+
 export type ServicePort = {
   readonly protocol: string;
   readonly port: number;

@@ -27,10 +27,12 @@ const LONGEST_PAUSE_MS = 0x7fff_ffff;
  * changes, so that there are fewer.
  */
 export class PlanSchedule {
-  readonly #plan: () => void;
+  readonly #plan: (isForEndpoints: boolean) => void;
   readonly #clock: () => Instant;
   readonly #cpuMs: () => number;
   #isDue = false;
+  /** Since the last plan began, nothing but endpoints has asked for another one. */
+  #isForEndpoints = false;
   #later: NodeJS.Timeout | undefined;
   #last: NodeJS.Timeout | undefined;
   #rest: Iterator<unknown> | undefined;
@@ -46,7 +48,7 @@ export class PlanSchedule {
   #spentMs = 0;
 
   /** `cpuMs`: the processor time that this thread has used. On a busy host the clock would count other programs. */
-  constructor(plan: () => void, clock: () => Instant, cpuMs: () => number = clock) {
+  constructor(plan: (isForEndpoints: boolean) => void, clock: () => Instant, cpuMs: () => number = clock) {
     this.#plan = plan;
     this.#clock = clock;
     this.#cpuMs = cpuMs;
@@ -55,6 +57,12 @@ export class PlanSchedule {
 
   /** Something changed that may give this host work: plan at the end of this turn, or after the pause. */
   soon(): void {
+    this.#isForEndpoints = false;
+    this.soonForEndpoints();
+  }
+
+  /** The same after a change of endpoints, which needs no new allocation. */
+  soonForEndpoints(): void {
     if (this.#isDue) return;
     this.#isDue = true;
     this.#wait();
@@ -63,7 +71,7 @@ export class PlanSchedule {
   #wait(): void {
     const { pauseMs } = this;
     const plan = () => {
-      if (this.#isDue && !this.#isHalfway) this.now();
+      if (this.#isDue && !this.#isHalfway) this.#start(this.#isForEndpoints);
     };
     if (pauseMs < SHORTEST_PAUSE_MS) inOwnTurn(plan);
     else setTimeout(() => inOwnTurn(plan), pauseMs);
@@ -71,6 +79,7 @@ export class PlanSchedule {
 
   /** Something changed that gives this host nothing to do at once: plan within `LATER_MS`. */
   later(): void {
+    this.#isForEndpoints = false;
     if (!this.#isDue) this.#later ??= setTimeout(() => this.soon(), LATER_MS);
   }
 
@@ -82,10 +91,15 @@ export class PlanSchedule {
   }
 
   now(): void {
+    this.#start(false);
+  }
+
+  #start(isForEndpoints: boolean): void {
     this.#isDue = false;
+    this.#isForEndpoints = true;
     clearTimeout(this.#later);
     this.#later = undefined;
-    this.#timed(this.#plan);
+    this.#timed(() => this.#plan(isForEndpoints));
   }
 
   /**

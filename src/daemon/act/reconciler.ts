@@ -10,6 +10,7 @@ import type { Allocation, PoolUsage, Verdict } from '../../ipam/types.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { StatusChange } from '../../kube/status-patch.ts';
 import {
+  type ClusterChange,
   HOST_ADDRESS,
   HOST_PART,
   type Service,
@@ -116,7 +117,10 @@ export type ReconcilerOptions = {
   readonly egress?: () => ReturnType<typeof egressOf>;
   readonly checks?: Pick<CheckService, 'told' | 'untaken'>;
   /** Its owner makes it call `plan()`. */
-  readonly schedule: Pick<PlanSchedule, 'soon' | 'later' | 'within' | 'begin' | 'isLate' | 'finish'>;
+  readonly schedule: Pick<
+    PlanSchedule,
+    'soon' | 'soonForEndpoints' | 'later' | 'within' | 'begin' | 'isLate' | 'finish'
+  >;
   /** They carry the plan out on this host, one after the other. The event loop may have a turn in between. */
   readonly parts: () => Iterable<Pick<Part, 'prepare' | 'plan' | 'awaitsKernel'>>;
   readonly logger: Logger;
@@ -130,6 +134,12 @@ type Circumstances = {
   readonly mayAllocate: boolean;
   /** Whether the Service is not any more as it was then. Another plan follows. */
   readonly hasChanged: (service: Service) => boolean;
+};
+
+/** The result of the first half of a plan. */
+type Decided = Pick<Circumstances, 'isListed' | 'mayAllocate'> & {
+  readonly plan: Plan;
+  readonly outlook: () => Outlook;
 };
 
 /**
@@ -155,6 +165,8 @@ export class Reconciler {
   readonly #wantedConditions = new WantedConditions();
   #isRunning = false;
   #outlook: (() => Outlook) | undefined;
+  /** The last allocation, once this host has carried it out. */
+  #followed: Decided | undefined;
   /** The last allocation is complete, and every Service has all that it asks for. */
   #isSettled = false;
   /** Free addresses that the last plan found blocked. */
@@ -227,8 +239,8 @@ export class Reconciler {
     this.conditions.close();
   }
 
-  /** The cluster changed. `change`: only this Service did. */
-  clusterChanged(change: ServiceChange | undefined): void {
+  clusterChanged(change: ClusterChange): void {
+    if (change === 'endpoints') return this.#options.schedule.soonForEndpoints();
     const key = change?.after?.key;
     if (change?.isOfConditions && key !== undefined && !this.allocator.isBusyWith(key))
       this.conditions.look();
@@ -263,8 +275,12 @@ export class Reconciler {
     return isWaitedFor(change, { isAllocator, loadBalancerClass, compat, mayTake, mayProbe });
   }
 
-  plan(): void {
+  /** `isForEndpoints`: nothing else has changed since the last plan, so its allocation still holds. */
+  plan(isForEndpoints = false): void {
     if (!this.#isRunning) return;
+    if (isForEndpoints && this.#followed !== undefined)
+      return this.#options.schedule.finish(this.#follow(this.#followed), false);
+    this.#followed = undefined;
     this.#isSettled = false;
     const { cluster, hostAddresses, hostPool, prefixPool, registers, needs, schedule, now } = this.#options;
     const needed = needs.list();
@@ -362,7 +378,7 @@ export class Reconciler {
     // thousands, so they have turns of their own.
     const refusals = [...(mayAllocate ? plan.refusals : []), ...registers.waiting()];
     void inTurns(this.events.refused(refusals));
-    schedule.finish(this.#follow(plan, outlook, mayAllocate, isListed), hasSent);
+    schedule.finish(this.#follow({ plan, outlook, mayAllocate, isListed }), hasSent);
   }
 
   /**
@@ -377,11 +393,9 @@ export class Reconciler {
     return verdict.kind === 'blocked' ? verdict.reason : undefined;
   }
 
-  /**
-   * Carries the plan out on this host and writes its Events, in steps. `isListed`: the plan is of Services that the API server
-   * listed.
-   */
-  *#follow(plan: Plan, outlook: () => Outlook, mayAllocate: boolean, isListed: boolean): Iterable<unknown> {
+  /** Carries the plan out on this host and writes its Events, in steps. */
+  *#follow(decided: Decided): Iterable<unknown> {
+    const { plan, outlook, mayAllocate, isListed } = decided;
     const { cluster, hostAddresses, hostPool, schedule, election, now } = this.#options;
     // The first list has come meanwhile and asked for another plan. This one is of the cache, which may lack a Service whose
     // address this host holds.
@@ -410,8 +424,12 @@ export class Reconciler {
       yield;
       if (!this.#isRunning) return;
     }
-    const { validForMs } = outlook();
-    schedule.within(Math.min(validForMs, hostPool?.validForMs ?? validForMs));
+    // Only once for an allocation: each call starts the time anew.
+    if (this.#followed !== decided) {
+      const { validForMs } = outlook();
+      schedule.within(Math.min(validForMs, hostPool?.validForMs ?? validForMs));
+    }
+    this.#followed = decided;
     this.conditions.look();
     if (!mayAllocate) return this.events.notAllocating();
     this.events.allocated(this.allocations, services);

@@ -150,7 +150,7 @@ export class Daemon {
   /** Undefined when the configuration names no ConfigMap. */
   readonly #configMap: ConfigMapService | undefined;
   #lock: HostLock | undefined;
-  readonly #schedule = new PlanSchedule(() => this.#reconciler.plan(), bootTimeMs, threadCpuMs);
+  readonly #schedule = new PlanSchedule((only) => this.#reconciler.plan(only), bootTimeMs, threadCpuMs);
 
   constructor(options: DaemonOptions) {
     const { source, logger } = options;

@@ -17,13 +17,13 @@ import type { AnyNote } from '../events.ts';
 import { endpointSliceItem, nodeItem, serviceItem, uidOf } from '../objects.ts';
 import { isOfConditions, type StatusChange } from '../status-patch.ts';
 import type {
+  ClusterChange,
   EndpointSlice,
   NamespaceLabels,
   Node,
   NodeName,
   ReflectorStatus,
   Service,
-  ServiceChange,
   ServiceKey,
 } from '../types.ts';
 import { concernsService } from '../watch/endpoint-changes.ts';
@@ -73,10 +73,10 @@ export type KubeClusterOptions = {
   readonly node?: string;
   readonly logger: Logger;
   /**
-   * Called when the result of `services()`, `endpointSlices()`, `nodes()`, `isAllocator()` or `synced()` changed. `change`:
-   * only this Service changed; without it, anything may have. It may be called several times in one turn of the event loop.
+   * Called when the result of `services()`, `endpointSlices()`, `nodes()`, `isAllocator()` or `synced()` changed.
+   * It may be called several times in one turn of the event loop.
    */
-  readonly onChange: (change?: ServiceChange) => void;
+  readonly onChange: (change: ClusterChange) => void;
   /** Called when the API server answers again after a failure, or the kubeconfig changed: what waits may try again. */
   readonly onRecovered: () => void;
   /** Called when the result of `configMap()` may have changed, before `onChange`. */
@@ -207,7 +207,9 @@ export class KubeCluster {
       convert: (raw) => endpointSliceItem(raw, options.node),
       cached: [],
       notify: (change) => {
-        if (change === undefined || concernsService(change, this.services())) notify();
+        // Only the slice of the API servers has `addresses`. The allocation needs them: no Service may get one.
+        if (change === undefined || (change.after ?? change.before)?.addresses !== undefined) notify();
+        else if (concernsService(change, this.services())) this.#notify('endpoints');
       },
     });
     this.#nodes = new ReflectorShell({
@@ -499,7 +501,7 @@ export class KubeCluster {
     return [this.#services, this.#endpointSlices, this.#nodes, ...this.#namespaces.reflectors, ...configMap];
   }
 
-  #notify(change?: ServiceChange): void {
+  #notify(change?: ClusterChange): void {
     if (!this.#stopped) this.#options.onChange(change);
   }
 

@@ -6,7 +6,7 @@ import { ApiClient, type ApiRequest } from '../../../src/kube/io/api-client.ts';
 import { KubeCluster, type KubeClusterOptions } from '../../../src/kube/io/cluster.ts';
 import { Credentials } from '../../../src/kube/io/credentials/credentials.ts';
 import { serviceKey } from '../../../src/kube/objects.ts';
-import type { Service } from '../../../src/kube/types.ts';
+import type { ClusterChange, Service } from '../../../src/kube/types.ts';
 import type { Compat } from '../../../src/lib/compat.ts';
 import type { Logger } from '../../../src/lib/log/logger.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
@@ -127,10 +127,18 @@ const WAIT_MS = 60_000;
 
 export class TestCluster {
   readonly view: KubeCluster;
+  /** What `onChange` was last called with. */
+  lastChange: ClusterChange;
   #waiting: (() => void)[] = [];
 
   constructor(options: Omit<KubeClusterOptions, 'onChange'>) {
-    this.view = new KubeCluster({ ...options, onChange: () => this.#wake() });
+    this.view = new KubeCluster({
+      ...options,
+      onChange: (change) => {
+        this.lastChange = change;
+        this.#wake();
+      },
+    });
   }
 
   /** Resolves at the first change after which `condition` holds (or now); rejects with `what` after `ms`. */

@@ -45,6 +45,27 @@ test('all changes in one turn of the event loop make one plan', async () => {
   assert.equal(plans, 1);
 });
 
+test('a plan is for endpoints only if nothing else has asked for one since the last plan began', async () => {
+  const kinds: boolean[] = [];
+  const schedule = new PlanSchedule(
+    (isForEndpoints) => kinds.push(isForEndpoints),
+    () => instant(0),
+  );
+  const planAfter = async (...calls: readonly ('soon' | 'later' | 'soonForEndpoints')[]) => {
+    for (const call of calls) schedule[call]();
+    await ownTurn();
+    return kinds.splice(0);
+  };
+  assert.deepEqual(await planAfter('soonForEndpoints'), [false], 'the first plan');
+  assert.deepEqual(await planAfter('soonForEndpoints'), [true]);
+  assert.deepEqual(await planAfter('soonForEndpoints', 'soon'), [false]);
+  assert.deepEqual(await planAfter('soon', 'soonForEndpoints'), [false]);
+  assert.deepEqual(await planAfter('later', 'soonForEndpoints'), [false]);
+  assert.deepEqual(await planAfter('soonForEndpoints'), [true]);
+  schedule.now();
+  assert.deepEqual(kinds, [false]);
+});
+
 test('single plans need no pause, and a burst of plans uses an eighth of the time', () => {
   let now = instant(0);
   const schedule = new PlanSchedule(

@@ -91,6 +91,20 @@ test('the first parts get the plan before lbd looks for the next free addresses'
   assert.equal(plans[0]?.candidates()[0]?.ip, '192.0.2.0');
 });
 
+test('a plan for endpoints uses the last allocation, if that was carried out, and keeps its time limit', (t) => {
+  const { reconciler, follow, plans, counts } = started(t, {});
+  reconciler.plan();
+  follow();
+  reconciler.plan(true);
+  follow();
+  assert.equal(plans.length, 2);
+  assert.deepEqual(counts, { allocations: 1, timers: 1 });
+  reconciler.plan();
+  reconciler.plan(true);
+  follow();
+  assert.deepEqual(counts, { allocations: 3, timers: 2 });
+});
+
 test('a plan goes on after the answers of the kernel when a part waits for them', (t) => {
   const { reconciler, follow } = started(t, {});
   reconciler.plan();
@@ -205,6 +219,8 @@ function started(
   /** The steps that `follow()` does. */
   readonly rest: () => Iterable<unknown>;
   readonly plans: readonly AddressPlan[];
+  /** How often the reconciler allocated, and set the time of the next plan. */
+  readonly counts: { readonly allocations: number; readonly timers: number };
   /** How often the reconciler asked for a plan. */
   readonly asked: () => number;
   /** Addresses for which a machine answers, silent ones of hosts that are off, and those that lbd asked about. */
@@ -216,6 +232,7 @@ function started(
     wire.judged.add(ip);
     return wire.blocked.has(ip) ? ({ kind: 'blocked', reason: 'a machine has it' } as const) : usable();
   };
+  const counts = { allocations: 0, timers: 0 };
   let rest: Iterable<unknown> = [];
   const plans: AddressPlan[] = [];
   const former = new FormerAddresses();
@@ -294,12 +311,14 @@ function started(
     health: undefined,
     schedule: {
       soon: () => void asked++,
+      soonForEndpoints: () => {},
       later: () => {},
-      within: () => {},
+      within: () => void counts.timers++,
       get isLate() {
         return meanwhile !== undefined;
       },
       begin: (work, then) => {
+        counts.allocations++;
         const result = resultOf(work);
         if (after === 'plan') meanwhile?.();
         then(result);
@@ -314,5 +333,13 @@ function started(
   });
   t.after(() => reconciler.close());
   reconciler.start();
-  return { reconciler, follow: () => Array.from(rest), rest: () => rest, plans, asked: () => asked, wire };
+  return {
+    reconciler,
+    follow: () => Array.from(rest),
+    rest: () => rest,
+    counts,
+    plans,
+    asked: () => asked,
+    wire,
+  };
 }

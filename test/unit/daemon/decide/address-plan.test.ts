@@ -9,6 +9,8 @@ import type { Ip } from '../../../../src/lib/ip.ts';
 import { resultOf } from '../../../../src/lib/steps.ts';
 import { prefix } from '../../iface/virtual-kernel.ts';
 
+const noCandidates = () => [];
+
 const LOCAL = '10.0.0.9' as Ip;
 const VIRTUAL = '203.0.113.9' as Ip;
 const WITHHELD = '10.0.0.1' as Ip;
@@ -23,7 +25,7 @@ function planOf(input: Partial<AddressPlanInput>) {
       services: new Map(),
       endpointsSynced: true,
       isComplete: true,
-      candidates: () => [],
+      candidates: noCandidates,
       isAllocator: true,
       gossips: false,
       others: undefined,

@@ -293,6 +293,7 @@ class ToldHost {
       },
       schedule: {
         soon: () => {},
+        soonForEndpoints: () => {},
         later: () => {},
         within: () => {},
         begin: (work, then) => then(resultOf(work)),

@@ -58,6 +58,21 @@ describe('KubeCluster', () => {
     assert.equal(cluster.view.status().error, undefined);
   });
 
+  it('tells that only endpoints changed, unless they are those of the API servers', async () => {
+    harness.api.load([serviceObject('web')]);
+    const cluster = harness.cluster();
+    await cluster.ready();
+    const changeBy = async (name: string) => {
+      const metadata = { name, namespace: 'default', labels: { 'kubernetes.io/service-name': name } };
+      const slice = { apiVersion: 'discovery.k8s.io/v1', kind: 'EndpointSlice', addressType: 'IPv4' };
+      harness.api.load([{ ...slice, metadata, endpoints: [{ addresses: ['10.0.0.1'] }] }]);
+      await cluster.until(() => cluster.view.endpointSlices().has(`default/${name}`), `the slice ${name}`);
+      return cluster.lastChange;
+    };
+    assert.equal(await changeBy('web'), 'endpoints');
+    assert.equal(await changeBy('kubernetes'), undefined);
+  });
+
   it('names the clock of a host for which the certificate is not valid yet, and goes on when it is', async () => {
     harness.api.renewCertificate(new Date(Date.now() + 86_400_000));
     const cluster = harness.cluster();
