@@ -47,7 +47,7 @@ export class Destinations {
     this.#length += 1 + ((length + 7) >> 3);
   }
 
-  /** The same for the text of an IPv4 prefix, as `formatPrefix()` writes it. It makes no objects: there may be 100,000. */
+  /** The same for the text of an IPv4 prefix, as `formatPrefix()` writes it. It makes no objects: there may be 100,000 routes. */
   addV4(text: string): void {
     let at = this.#length + 1;
     let value = 0;
@@ -73,7 +73,7 @@ export class Destinations {
     return this.#length + this.#longestBytes > this.#bytes.length;
   }
 
-  /** Removes all destinations. Use the returned bytes before the next call of `add()`. */
+  /** Removes all destinations. Use the returned bytes before you add the next destination. */
   take(): Uint8Array {
     const taken = this.#bytes.subarray(0, this.#length);
     this.#length = 0;

@@ -140,12 +140,14 @@ type Circumstances = {
 type Decided = Pick<Circumstances, 'isListed' | 'mayAllocate'> & {
   readonly plan: Plan;
   readonly outlook: () => Outlook;
+  /** The parts of this host have carried it out. */
+  isFollowed: boolean;
 };
 
 /**
  * Reconciles the cluster and this host with the Services. Each plan starts from the latest snapshots. It allocates addresses,
  * writes statuses, decides where each address belongs, lets the parts of the daemon carry that out, and writes conditions and
- * Events, in this order. The simulation has models in place of the parts.
+ * Events, in this order. When only endpoints changed, it reuses the last allocation. The simulation has models in place of the parts.
  */
 export class Reconciler {
   readonly allocator: Allocator;
@@ -165,8 +167,8 @@ export class Reconciler {
   readonly #wantedConditions = new WantedConditions();
   #isRunning = false;
   #outlook: (() => Outlook) | undefined;
-  /** The last allocation, once this host has carried it out. */
-  #followed: Decided | undefined;
+  /** Undefined while the first half of a plan runs. */
+  #decided: Decided | undefined;
   /** The last allocation is complete, and every Service has all that it asks for. */
   #isSettled = false;
   /** Free addresses that the last plan found blocked. */
@@ -278,9 +280,9 @@ export class Reconciler {
   /** `isForEndpoints`: nothing else has changed since the last plan, so its allocation still holds. */
   plan(isForEndpoints = false): void {
     if (!this.#isRunning) return;
-    if (isForEndpoints && this.#followed !== undefined)
-      return this.#options.schedule.finish(this.#follow(this.#followed), false);
-    this.#followed = undefined;
+    if (isForEndpoints && this.#decided?.isFollowed === true)
+      return this.#options.schedule.finish(this.#follow(this.#decided), false);
+    this.#decided = undefined;
     this.#isSettled = false;
     const { cluster, hostAddresses, hostPool, prefixPool, registers, needs, schedule, now } = this.#options;
     const needed = needs.list();
@@ -378,7 +380,8 @@ export class Reconciler {
     // thousands, so they have turns of their own.
     const refusals = [...(mayAllocate ? plan.refusals : []), ...registers.waiting()];
     void inTurns(this.events.refused(refusals));
-    schedule.finish(this.#follow({ plan, outlook, mayAllocate, isListed }), hasSent);
+    this.#decided = { plan, outlook, mayAllocate, isListed, isFollowed: false };
+    schedule.finish(this.#follow(this.#decided), hasSent);
   }
 
   /**
@@ -424,12 +427,12 @@ export class Reconciler {
       yield;
       if (!this.#isRunning) return;
     }
-    // Only once for an allocation: each call starts the time anew.
-    if (this.#followed !== decided) {
+    // Set the timer once for each allocation: `within()` restarts it.
+    if (!decided.isFollowed) {
       const { validForMs } = outlook();
       schedule.within(Math.min(validForMs, hostPool?.validForMs ?? validForMs));
     }
-    this.#followed = decided;
+    decided.isFollowed = true;
     this.conditions.look();
     if (!mayAllocate) return this.events.notAllocating();
     this.events.allocated(this.allocations, services);

@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { KERNEL_FIRST } from '../../../../src/daemon/act/plan-schedule.ts';
 import { Reconciler, type ReconcilerOptions } from '../../../../src/daemon/act/reconciler.ts';
-import type { AddressPlan } from '../../../../src/daemon/decide/address-plan.ts';
+import { type AddressPlan, localHere } from '../../../../src/daemon/decide/address-plan.ts';
 import { NeededAddresses } from '../../../../src/daemon/facts/needs/needed-addresses.ts';
 import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../../src/ipam/former-addresses.ts';
 import type { AnyNote } from '../../../../src/kube/events.ts';
-import type { Service, ServiceKey } from '../../../../src/kube/types.ts';
+import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { resultOf } from '../../../../src/lib/steps.ts';
@@ -92,17 +92,41 @@ test('the first parts get the plan before lbd looks for the next free addresses'
 });
 
 test('a plan for endpoints uses the last allocation, if that was carried out, and keeps its time limit', (t) => {
-  const { reconciler, follow, plans, counts } = started(t, {});
+  const web = { ...service('web', { status: ['192.0.2.1'] }), externalTrafficPolicy: 'Local' } as const;
+  const slices = new Map<string, EndpointSlice>();
+  const cluster = { services: () => new Map([[web.key, web]]), endpointSlices: () => slices };
+  const { reconciler, follow, plans, counts } = started(t, cluster);
   reconciler.plan();
   follow();
-  reconciler.plan(true);
+  const endpoints = [{ node: 'n1' as NodeName, ready: true, serving: true, terminating: false }];
+  slices.set('default/web-1', {
+    namespace: 'default',
+    name: 'web-1',
+    service: web.key,
+    addressType: 'IPv4',
+    endpoints,
+  });
+  reconciler.clusterChanged('endpoints');
   follow();
-  assert.equal(plans.length, 2);
+  assert.deepEqual(
+    plans.map((plan) => localHere(plan).length),
+    [0, 1],
+  );
   assert.deepEqual(counts, { allocations: 1, timers: 1 });
   reconciler.plan();
   reconciler.plan(true);
   follow();
   assert.deepEqual(counts, { allocations: 3, timers: 2 });
+});
+
+test('a plan for endpoints never uses an allocation that a newer one has replaced', (t) => {
+  const { reconciler, rest, counts } = started(t, {});
+  reconciler.plan();
+  const older = rest();
+  reconciler.plan();
+  Array.from(older);
+  reconciler.plan(true);
+  assert.equal(counts.allocations, 3);
 });
 
 test('a plan goes on after the answers of the kernel when a part waits for them', (t) => {
@@ -236,7 +260,7 @@ function started(
   let rest: Iterable<unknown> = [];
   const plans: AddressPlan[] = [];
   const former = new FormerAddresses();
-  const reconciler = new Reconciler({
+  const reconciler: Reconciler = new Reconciler({
     config: () => ({
       host: { name: 'h1', node: 'n1' },
       pools: POOLS,
@@ -311,7 +335,7 @@ function started(
     health: undefined,
     schedule: {
       soon: () => void asked++,
-      soonForEndpoints: () => {},
+      soonForEndpoints: () => reconciler.plan(true),
       later: () => {},
       within: () => void counts.timers++,
       get isLate() {
