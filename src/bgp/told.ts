@@ -140,12 +140,14 @@ export class Told {
   *#announce(session: Session, kept: Record<Family, number>): Generator<Uint8Array, boolean> {
     const drafts = new Map<string, Draft>();
     const room = { v4: this.maxPrefixes - this.#counts.v4, v6: this.maxPrefixes - this.#counts.v6 };
+    // A new session has no route yet. Looking each one up among those that were just sent takes long.
+    const isEmpty = this.#told.size === 0;
     let isWaiting = false;
     for (const [key, route] of this.#plan.routes) {
       const family = familyOf(route.prefix.network);
       const common = this.#wantedOf(route, key, family);
       if (common === undefined) continue;
-      const told = this.#told.get(key);
+      const told = isEmpty ? undefined : this.#told.get(key);
       if (told === undefined && room[family] <= 0) {
         isWaiting = true;
         continue;
