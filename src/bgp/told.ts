@@ -140,7 +140,7 @@ export class Told {
   *#announce(session: Session, kept: Record<Family, number>): Generator<Uint8Array, boolean> {
     const drafts = new Map<string, Draft>();
     const room = { v4: this.maxPrefixes - this.#counts.v4, v6: this.maxPrefixes - this.#counts.v6 };
-    // A new session has no route yet. Looking each one up among those that were just sent takes long.
+    // Skip the lookups if the peer has no route yet, as in a new session.
     const isEmpty = this.#told.size === 0;
     let isWaiting = false;
     for (const [key, route] of this.#plan.routes) {

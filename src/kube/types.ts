@@ -128,7 +128,7 @@ export type ServiceChange = {
   readonly isOfConditions?: boolean;
 };
 
-/** `endpoints`: only those of one Service changed, and no allocation depends on them. Undefined: anything may have. */
+/** `endpoints`: only the endpoints of a Service changed, which needs no new allocation. Undefined: anything may have changed. */
 export type ClusterChange = ServiceChange | 'endpoints' | undefined;
 
 export type ServicePort = {

@@ -161,7 +161,7 @@ export class AddressPlaces {
     };
   }
 
-  /** Saves at once: lbd may end before the next look, and then serves by what the record says. */
+  /** Saves the record now: lbd may end before the next look, and the next lbd relies on it. */
   plan(): void {
     this.#save(bootTimeMs());
   }

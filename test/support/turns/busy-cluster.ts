@@ -67,7 +67,7 @@ export async function keepClusterBusy(size: Pick<ClusterSize, 'services' | 'node
   for (const host of hosts) await host.spawn(['sh', '-c', SCRAPES]);
   const starvation = new Starvation(() => cluster.pids);
   const clockMs = Date.now() - labTimeMs();
-  /** Whether the host would have been heard in time if its lbd and that of the judge had not waited for a processor. */
+  /** Whether a wait for a processor explains the silence. Only waits of the silent host and of `judge` count. */
   const isExcused = (judge: LabHost, { event, time, silence, name }: LogLine): boolean => {
     if (event !== 'gossip.verdict') return false;
     const { silentMs } = silence as { readonly silentMs: number };
