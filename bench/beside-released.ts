@@ -15,8 +15,8 @@ const LABS = Number(process.env['LABS'] ?? sized(6, 1));
 /** The same for idle labs, which all run at once. */
 const IDLE_LABS = Number(process.env['LABS'] ?? sized(3, 1));
 
-/** Values by the name of the figure: milliseconds, unless the name has another unit. */
-type Times = Readonly<Record<string, number>>;
+/** One value or several by the name of the figure: milliseconds, unless the name has another unit. */
+export type Times = Readonly<Record<string, number | readonly number[]>>;
 
 export type Comparison<Subject> = {
   /** Measurements at the start of each lab that do not count. */

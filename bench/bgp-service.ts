@@ -64,7 +64,7 @@ async function timeServices(figures: Figures, cluster: RoutedCluster): Promise<v
 
 async function timeCuts(figures: Figures, cluster: RoutedCluster): Promise<void> {
   const times: number[] = [];
-  for (let round = 0; round < CUTS; round++) times.push(await cluster.timeCut());
+  for (let round = 0; round < CUTS; round++) times.push(...(await cluster.timeCuts()));
   record(figures, 'host cut off with bfd = "100ms", route gone', times, 'ms', 400);
 }
 
@@ -83,7 +83,7 @@ export class RoutedCluster {
   readonly lab: VirtualLab;
   readonly lbd: Lbd;
   readonly #monitor: RouteMonitor;
-  /** When the host of `timeCut()` could advertise its route again; undefined before the first cut. */
+  /** When the hosts of `timeCuts()` could advertise their routes again; undefined before the first cut. */
   #connectedAtMs: number | undefined;
 
   private constructor(lab: VirtualLab, lbd: Lbd, monitor: RouteMonitor) {
@@ -143,24 +143,32 @@ export class RoutedCluster {
     };
   }
 
-  /** Disconnects the only host that serves an address. Resolves with the milliseconds until the router has no route to it. */
-  async timeCut(): Promise<number> {
-    const [, , host] = this.lab.hosts;
-    if (host === undefined) throw new Error('there is no third host');
-    const ip = '203.0.113.250';
-    const { api } = this.lab.lab;
-    if (this.#connectedAtMs === undefined) {
-      await setEndpoints(api, 'cut', [host]);
-      await this.lab.serve('cut', [ip], { externalTrafficPolicy: 'Local' });
+  /**
+   * Disconnects all hosts, of which each is the only one that serves an address. Resolves with the milliseconds until the router has
+   * no route to each address. They differ by up to an interval of BFD, by when the last packet of the host left.
+   */
+  async timeCuts(): Promise<readonly number[]> {
+    const { hosts, lab } = this.lab;
+    const ipOf = (index: number) => `203.0.113.${250 + index}`;
+    for (const [index, host] of hosts.entries()) {
+      if (this.#connectedAtMs === undefined) {
+        await setEndpoints(lab.api, `cut-${index}`, [host]);
+        await this.lab.serve(`cut-${index}`, [ipOf(index)], { externalTrafficPolicy: 'Local' });
+      }
+      await this.#monitor.hops(ipOf(index), 1, this.#connectedAtMs ?? 0);
+      await this.#monitor.bfdIsUp(host);
     }
-    await this.#monitor.hops(ip, 1, this.#connectedAtMs ?? 0);
-    await this.#monitor.bfdIsUp(host);
-    const fromMs = labTimeMs();
-    await this.lab.lab.segment().disconnect(host);
-    const goneMs = (await this.#monitor.gone(ip, fromMs)) - fromMs;
+    const cutAtMs: number[] = [];
+    for (const host of hosts) {
+      cutAtMs.push(labTimeMs());
+      await lab.segment().disconnect(host);
+    }
+    const times = await Promise.all(
+      cutAtMs.map(async (fromMs, index) => (await this.#monitor.gone(ipOf(index), fromMs)) - fromMs),
+    );
     this.#connectedAtMs = labTimeMs();
-    await this.lab.lab.segment().connect(host);
-    return goneMs;
+    for (const host of hosts) await lab.segment().connect(host);
+    return times;
   }
 
   close(): Promise<void> {

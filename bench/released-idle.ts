@@ -1,5 +1,5 @@
 import { sleep } from '../test/support/wait.ts';
-import { atRestBesideReleased, isAsked } from './beside-released.ts';
+import { atRestBesideReleased, isAsked, type Times } from './beside-released.ts';
 import { RoutedCluster } from './bgp-service.ts';
 import { createWideLab, startWithServices } from './first-light.ts';
 import { type Figures, sized } from './harness.ts';
@@ -14,7 +14,11 @@ const WINDOW_MS = sized(10_000, 10);
 /** As in `ownership`, the first two minutes do not count: V8 still compiles. */
 const WINDOWS = { skipped: sized(12, 0), rounds: Number(process.env['ROUNDS'] ?? sized(15, 1)) };
 
-type Hosts = { readonly name: string; readonly pids: readonly number[] };
+/** Single hosts of the same version differ by a fifth for as long as they run. Each lab has as many of them as its cluster has hosts. */
+const SINGLE_HOSTS = sized(3, 1);
+
+/** `samples`: the processes whose figures are added, for each sample. */
+type Hosts = { readonly name: string; readonly samples: readonly (readonly number[])[] };
 
 export async function run(figures: Figures): Promise<void> {
   if (!isAsked('idle')) return;
@@ -29,23 +33,29 @@ async function start(binary: string) {
   const close = (lab: { close(): Promise<void> }) => lab.close();
   const cluster = labs.adopt(await startServingCluster(3, SERVICES, binary), close);
   const names = Array.from({ length: SERVICES }, (_, index) => `web-${index}`);
-  const { lbd } = await startWithServices(labs.use(await createWideLab()), names, binary);
+  const singles: number[][] = [];
+  while (singles.length < SINGLE_HOSTS) {
+    const { lbd } = await startWithServices(labs.use(await createWideLab()), names, binary);
+    singles.push([lbd.pid]);
+  }
   const routed = labs.adopt(await RoutedCluster.start(binary), close);
   const all: readonly Hosts[] = [
-    { name: `three idle hosts, ${SERVICES} Services`, pids: cluster.pids },
-    { name: `one idle host, ${SERVICES} Services`, pids: [lbd.pid] },
-    { name: 'an idle host with BGP and BFD', pids: [routed.lbd.pid] },
+    { name: `three idle hosts, ${SERVICES} Services`, samples: [cluster.pids] },
+    { name: `one idle host, ${SERVICES} Services`, samples: singles },
+    { name: 'an idle host with BGP and BFD', samples: [[routed.lbd.pid]] },
   ];
   const started = labs.move();
   return { all, close: () => started.disposeAsync() };
 }
 
-async function measure({ name, pids }: Hosts): Promise<Readonly<Record<string, number>>> {
-  const total = (of: (pid: number) => number) => pids.reduce((sum, pid) => sum + of(pid), 0);
-  const before = total(cpuSeconds);
+async function measure({ name, samples }: Hosts): Promise<Times> {
+  const totals = (of: (pid: number) => number) =>
+    samples.map((pids) => pids.reduce((sum, pid) => sum + of(pid), 0));
+  const before = totals(cpuSeconds);
   await sleep(WINDOW_MS);
+  const usedMs = totals(cpuSeconds).map((seconds, index) => 1_000 * (seconds - (before[index] ?? 0)));
   return {
-    [`${name}: processor time in ${WINDOW_MS / 1_000} s`]: 1_000 * (total(cpuSeconds) - before),
-    [`${name}: anonymous memory in MB`]: total((pid) => memoryOf(pid).anonymousMb),
+    [`${name}: processor time in ${WINDOW_MS / 1_000} s`]: usedMs,
+    [`${name}: anonymous memory in MB`]: totals((pid) => memoryOf(pid).anonymousMb),
   };
 }

@@ -147,9 +147,9 @@ function routes(figures: Figures): Promise<void> {
         },
       },
       {
-        ...SLOW,
+        rounds: Math.ceil(ROUNDS / 2),
         measure: async (cluster) => ({
-          'host cut off with bfd = "100ms", route gone': await cluster.timeCut(),
+          'host cut off with bfd = "100ms", route gone': await cluster.timeCuts(),
         }),
       },
     ],
