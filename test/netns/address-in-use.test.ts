@@ -63,39 +63,53 @@ describe('addresses that other machines take', { skip: SKIP }, () => {
     );
   });
 
-  test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when it gets ten Services at once`, async (context) => {
-    const before = framesOfHost(/who-has 10\.77\.0\.215 /).length;
-    const lbd = await scenario.startLbd({ pool: POOL });
-    await probed(AHEAD - 2, before);
-    const from = labTimeMs();
-    const countedFrom = Date.now() - 1_000;
-    const names = Array.from({ length: 10 }, (_, index) => `web-${index}`);
-    await Promise.all(names.map((name) => scenario.api.createService({ name })));
-    await lbd.waitForStatus(
-      ({ addresses }) => addresses.filter(({ state }) => state === 'held').length === 10,
-      {
-        describe: 'ten addresses',
-      },
-    );
-    const heldMs = labTimeMs() - from;
-    await lbd.waitForStatus(({ addresses }) => addresses.every(({ announcements }) => announcements === 5), {
-      describe: 'five announcements of each address',
-      timeoutMs: 60_000,
+  for (const { that, wish } of [
+    { that: '', wish: () => ({}) },
+    {
+      that: ' that name their address',
+      wish: (index: number) => ({ annotations: { 'lbd.io/addresses': `10.77.0.${230 + index}` } }),
+    },
+  ]) {
+    test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when it gets ten Services at once${that}`, async (context) => {
+      const before = framesOfHost(/who-has 10\.77\.0\.215 /).length;
+      const lbd = await scenario.startLbd({ pool: POOL });
+      await probed(AHEAD - 2, before);
+      const from = labTimeMs();
+      const countedFrom = Date.now() - 1_000;
+      const names = Array.from({ length: 10 }, (_, index) => `web-${index}`);
+      await Promise.all(names.map((name, index) => scenario.api.createService({ name, ...wish(index) })));
+      await lbd.waitForStatus(
+        ({ addresses }) => addresses.filter(({ state }) => state === 'held').length === 10,
+        {
+          describe: 'ten addresses',
+        },
+      );
+      const heldMs = labTimeMs() - from;
+      await lbd.waitForStatus(
+        ({ addresses }) => addresses.every(({ announcements }) => announcements === 5),
+        {
+          describe: 'five announcements of each address',
+          timeoutMs: 60_000,
+        },
+      );
+      // The lbd of another test may have ended shortly before this one began.
+      const times = framesOfHost().filter((at) => at >= countedFrom);
+      const most = Math.max(
+        ...times.map((at) => times.filter((other) => other >= at && other < at + 1_000).length),
+      );
+      context.diagnostic(`held after ${heldMs.toFixed(0)} ms, at most ${most} frames in a second`);
+      assert.ok(times.length >= 10 * (1 + 2 * 5));
+      const first = times.find((at) => times.filter((o) => o >= at && o < at + 1_000).length === most) ?? 0;
+      const worst = capture.lines.filter(({ text }) => {
+        const at = Number(text.split(' ')[0]) * 1_000;
+        return at >= first && at < first + 1_000;
+      });
+      assert.ok(
+        most < PORT_LIMIT,
+        `${most} frames in a second:\n${worst.map(({ text }) => text).join('\n')}`,
+      );
     });
-    // The lbd of another test may have ended shortly before this one began.
-    const times = framesOfHost().filter((at) => at >= countedFrom);
-    const most = Math.max(
-      ...times.map((at) => times.filter((other) => other >= at && other < at + 1_000).length),
-    );
-    context.diagnostic(`held after ${heldMs.toFixed(0)} ms, at most ${most} frames in a second`);
-    assert.ok(times.length >= 10 * (1 + 2 * 5));
-    const first = times.find((at) => times.filter((o) => o >= at && o < at + 1_000).length === most) ?? 0;
-    const worst = capture.lines.filter(({ text }) => {
-      const at = Number(text.split(' ')[0]) * 1_000;
-      return at >= first && at < first + 1_000;
-    });
-    assert.ok(most < PORT_LIMIT, `${most} frames in a second:\n${worst.map(({ text }) => text).join('\n')}`);
-  });
+  }
 
   test('a machine that takes one of 40 addresses is shown within 10 s, and the host keeps the address', async (context) => {
     const lbd = await scenario.startLbd({ pool: POOL });

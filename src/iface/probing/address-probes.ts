@@ -176,7 +176,8 @@ export class AddressProbes {
    */
   answeredLate(ip: Ip, ifIndex: IfIndex, mac: Mac, now: Instant): boolean {
     const takenAt = this.#entitled.get(ip)?.takenAt;
-    if (takenAt === undefined || now > after(takenAt, LATE_ANSWER_MS)) return false;
+    if (takenAt === undefined) return false;
+    if (now > after(takenAt, LATE_ANSWER_MS) && !this.probing.isConfirming(ip)) return false;
     this.probing.answered(ip, ifIndex, mac, now, this.#conflictPauseMs(ip, true));
     return true;
   }

@@ -2,7 +2,7 @@ import type { Ip } from '../../lib/ip.ts';
 import { earliest, type Instant, instant, NEVER } from '../../lib/time.ts';
 import type { NicSelection } from '../host/nic-selection.ts';
 import type { Candidate, IfIndex, WireEvidence } from '../types.ts';
-import { AHEAD, type Pace, type Probing } from './probing.ts';
+import { AHEAD, type Pace, type Probing, WAITED_FOR } from './probing.ts';
 
 /** The pace of the question for an address that a Service waits for. */
 type PaceFor = (ip: Ip, ifIndex: IfIndex, now: Instant) => Pace;
@@ -85,9 +85,11 @@ export class ProbeAhead {
     const isDue = this.#probing.isDue(ip, now);
     const isWaitedFor = this.#wanted.get(ip) === 'now';
     const isUrgent = isWaitedFor || this.#movedUp.has(ip);
-    if (isUrgent && (known === undefined || (known.kind === 'answered' && isDue)))
-      this.#probing.request(ip, ifIndex, now, isWaitedFor ? this.#paceFor(ip, ifIndex, now) : AHEAD);
-    else if (isDue && !this.#probing.requestSpare(ip, ifIndex, now)) this.#isWaiting = true;
+    if (isUrgent && (known === undefined || (known.kind === 'answered' && isDue))) {
+      const pace = this.#paceFor(ip, ifIndex, now);
+      const wasInUse = known !== undefined || pace !== WAITED_FOR;
+      this.#probing.request(ip, ifIndex, now, isWaitedFor ? pace : AHEAD, wasInUse ? 'all' : 'first');
+    } else if (isDue && !this.#probing.requestSpare(ip, ifIndex, now)) this.#isWaiting = true;
   }
 
   deadline(): Instant {

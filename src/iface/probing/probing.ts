@@ -23,6 +23,10 @@ import { FramePace } from '../wire/frame-pace.ts';
  * Silence that is some seconds old does not show a machine that has come since. So lbd asks once more when a Service gets the
  * address, with one probe, for which nothing waits (`confirm()`).
  *
+ * Three probes for each of several new Services would exceed the ARP limit of a switch port. So for an address that no station is
+ * known to have had, lbd skips the second and third probe when there is no room for them. It listens as long as for three, and
+ * asks once more a second later.
+ *
  * A member that answers for the address of a deleted Service has not heard of the deletion yet, and removes the address
  * when it does. lbd asks again after RELEASE_FIRST_RETRY_MS, then after pauses that double.
  */
@@ -64,7 +68,9 @@ export const RELEASE_MS = 1_000;
 const CONFIRM_AFTER_MS = 100;
 /** An answer to the one probe counts for this long. */
 const CONFIRMING_MS = 1_000;
-/** So many of them wait for their turn at most. For others, silence counts as it is. */
+/** After skipped probes, lbd asks once more this much later (PROBE_MIN of RFC 5227). */
+const AFTER_SKIPPED_MS = 1_000;
+/** So many confirmations wait for their turn at most. For others, silence counts as it is. */
 const CONFIRMATIONS_LIMIT = 64;
 /** A machine that has the address usually answers the one probe within this time. */
 export const ANSWER_MS = 5;
@@ -83,12 +89,16 @@ export function probeBudget(): TokenBucket {
 /** Evidence counts only for the NIC on which lbd found it. */
 type Known = WireEvidence & { readonly ifIndex: IfIndex };
 
+/** Which probes of a question cannot wait for the limit of the port. `none`: nobody waits for the answer. */
+export type Urgency = 'all' | 'first' | 'none';
+
 type Question = {
   readonly ifIndex: IfIndex;
   pace: Pace;
+  /** Probes whose turn is over, also skipped ones. */
   sent: number;
-  /** Nobody waits for the answer. */
-  isSpare: boolean;
+  urgency: Urgency;
+  hasSkipped: boolean;
   isPresumedFree: boolean;
 };
 
@@ -112,8 +122,8 @@ export class Probing {
   readonly #due = new Alarms<Ip>();
   readonly #ends = new Alarms<Ip>();
   readonly #evidence = new Map<Ip, Known>();
-  /** Addresses to ask for once more, when there is room for a frame. */
-  readonly #unconfirmed = new Map<Ip, IfIndex>();
+  /** Addresses to ask for once more, from `at` on, when there is room for a frame. */
+  readonly #unconfirmed = new Map<Ip, { readonly ifIndex: IfIndex; readonly at: Instant }>();
   /** When lbd asked for them once more, oldest first. Bounded by CONFIRMING_MS and the budget. */
   readonly #confirmed = new Map<Ip, Instant>();
   readonly #budget: TokenBucket;
@@ -125,10 +135,12 @@ export class Probing {
   }
 
   /** Starts asking for `ip`, unless that is under way. */
-  request(ip: Ip, ifIndex: IfIndex, now: Instant, pace = AHEAD): void {
+  request(ip: Ip, ifIndex: IfIndex, now: Instant, pace = AHEAD, urgency: Urgency = 'all'): void {
     const question = this.#questions.get(ip);
-    if (question?.ifIndex === ifIndex) return this.#hurry(ip, question, pace, now);
-    this.#ask(ip, { ifIndex, pace, sent: 0, isSpare: false, isPresumedFree: false }, now);
+    if (urgency === 'first' && pace === WAITED_FOR && question?.pace !== WAITED_FOR)
+      this.#pace.serviceWaits(ifIndex, ip, now);
+    if (question?.ifIndex === ifIndex) return this.#hurry(ip, question, { pace, urgency }, now);
+    this.#ask(ip, { ifIndex, pace, sent: 0, urgency }, now);
   }
 
   /**
@@ -138,7 +150,7 @@ export class Probing {
   requestSpare(ip: Ip, ifIndex: IfIndex, now: Instant): boolean {
     if (this.isBusy) return false;
     const sent = this.evidence(ip, now)?.kind === 'silent' ? PROBE_COUNT - 1 : 0;
-    this.#ask(ip, { ifIndex, pace: AHEAD, sent, isSpare: true, isPresumedFree: false }, now);
+    this.#ask(ip, { ifIndex, pace: AHEAD, sent, urgency: 'none' }, now);
     return true;
   }
 
@@ -146,8 +158,11 @@ export class Probing {
   confirm(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     const known = this.#evidence.get(ip);
     if (known?.kind !== 'silent' || now < after(known.at, CONFIRM_AFTER_MS)) return;
-    if (this.isConfirming(ip) || this.isAsking(ip) || this.#unconfirmed.size >= CONFIRMATIONS_LIMIT) return;
-    this.#unconfirmed.set(ip, ifIndex);
+    if (!this.isConfirming(ip) && !this.isAsking(ip)) this.#askOnceMore(ip, ifIndex, now);
+  }
+
+  #askOnceMore(ip: Ip, ifIndex: IfIndex, at: Instant): void {
+    if (this.#unconfirmed.size < CONFIRMATIONS_LIMIT) this.#unconfirmed.set(ip, { ifIndex, at });
   }
 
   /** Whether lbd asks for `ip` once more, and an answer still counts. */
@@ -165,16 +180,22 @@ export class Probing {
     return this.#questions.size > 0;
   }
 
-  #ask(ip: Ip, question: Question, now: Instant): void {
-    this.#questions.set(ip, question);
+  #ask(ip: Ip, question: Omit<Question, 'hasSkipped' | 'isPresumedFree'>, now: Instant): void {
+    const { ifIndex, pace, sent, urgency } = question;
+    this.#questions.set(ip, { ifIndex, pace, sent, urgency, hasSkipped: false, isPresumedFree: false });
     this.#due.set(ip, now);
   }
 
   /** Somebody waits for the answer now. The rest of the question goes at the quicker pace, and not as spare frames. */
-  #hurry(ip: Ip, question: Question, pace: Pace, now: Instant): void {
+  #hurry(
+    ip: Ip,
+    question: Question,
+    { pace, urgency }: Pick<Question, 'pace' | 'urgency'>,
+    now: Instant,
+  ): void {
     const isQuicker = pace.intervalMs < question.pace.intervalMs;
-    if (!question.isSpare && !isQuicker) return;
-    question.isSpare = false;
+    if (question.urgency !== 'none' && !isQuicker) return;
+    if (question.urgency !== 'all') question.urgency = urgency;
     if (isQuicker) question.pace = pace;
     const { intervalMs, presumeMs } = question.pace;
     const nextAt = question.sent === 0 ? now : after(now, intervalMs);
@@ -193,6 +214,8 @@ export class Probing {
     const question = this.#questions.get(ip);
     if (question === undefined || question.sent === 0) return;
     question.sent -= 1;
+    // The lost probe may be the only one so far.
+    if (question.urgency === 'first') question.urgency = 'all';
     question.isPresumedFree = false;
     const endAt = this.#ends.get(ip);
     if (endAt === NEVER) return;
@@ -232,8 +255,8 @@ export class Probing {
       this.#confirmed.delete(ip);
     }
     const frames: ProbeFrame[] = [];
-    for (const [ip, ifIndex] of this.#unconfirmed) {
-      if (!this.#pace.take('wanted', ifIndex, ip, now)) continue;
+    for (const [ip, { ifIndex, at }] of this.#unconfirmed) {
+      if (now < at || !this.#pace.take('wanted', ifIndex, ip, now)) continue;
       this.#unconfirmed.delete(ip);
       this.#confirmed.set(ip, now);
       frames.push({ ifIndex, ip });
@@ -323,14 +346,14 @@ export class Probing {
         this.#stopAsking(ip);
         continue;
       }
-      const { ifIndex, isSpare } = question;
-      if (isSpare && !this.#pace.take('spare', ifIndex, ip, now)) {
+      const { ifIndex } = question;
+      if (question.urgency === 'none' && !this.#pace.take('spare', ifIndex, ip, now)) {
         this.#due.set(ip, this.#pace.readyAt('spare', ifIndex, ip));
         continue;
       }
       if (this.#budget.take(1, now) === 0) break;
-      if (!isSpare) this.#pace.sent(ifIndex, ip, now);
-      frames.push({ ifIndex, ip });
+      if (this.#leaves(ip, question, now)) frames.push({ ifIndex, ip });
+      else question.hasSkipped = true;
       question.sent += 1;
       const { intervalMs, presumeMs } = question.pace;
       if (question.sent < PROBE_COUNT) this.#due.set(ip, after(now, intervalMs));
@@ -342,10 +365,19 @@ export class Probing {
     return { frames, presumed, concluded };
   }
 
+  /** Counts the next probe of the question for the limit of the port. Returns false if it is to be skipped. */
+  #leaves(ip: Ip, { ifIndex, urgency, sent }: Question, now: Instant): boolean {
+    if (urgency === 'none') return true;
+    if (urgency === 'first' && sent > 0 && !this.#pace.isOpen(ifIndex, ip, now))
+      return !this.#pace.isReserved(ifIndex, ip, now) && this.#pace.take('wanted', ifIndex, ip, now);
+    this.#pace.sent(ifIndex, ip, now);
+    return true;
+  }
+
   deadline(): Instant {
     let confirmAt: Instant = NEVER;
-    for (const [ip, ifIndex] of this.#unconfirmed)
-      confirmAt = earliest(confirmAt, this.#pace.readyAt('wanted', ifIndex, ip));
+    for (const [ip, { ifIndex, at }] of this.#unconfirmed)
+      confirmAt = earliest(confirmAt, latest(at, this.#pace.readyAt('wanted', ifIndex, ip)));
     return earliest(this.#ends.first(), latest(this.#due.first(), this.#budget.readyAt(1)), confirmAt);
   }
 
@@ -370,6 +402,7 @@ export class Probing {
       this.#stopAsking(ip);
       if (question === undefined) continue;
       this.#remember(ip, { kind: 'silent', at: now, ifIndex: question.ifIndex });
+      if (question.hasSkipped) this.#askOnceMore(ip, question.ifIndex, after(now, AFTER_SKIPPED_MS));
       concluded.push(ip);
     }
     return { presumed, concluded };

@@ -17,11 +17,16 @@ import type { IfIndex } from '../types.ts';
  * The last four leave room for urgent frames. When urgent frames alone exceed the limit, the port has none, or is off: then
  * nothing waits for it (`isOpen()`).
  *
+ * Services often come in a batch, and each needs an urgent probe unless lbd probed its address ahead. When a second Service
+ * follows the first, frames that can wait leave room for the probes of ten (`serviceWaits()`).
+ *
  * IPv6 frames have a count of their own, because switches count ARP.
  */
 export const PORT_LIMIT = 14;
 /** Frames that can wait leave only while fewer than this have left in the last second. */
 const ROOM = 12;
+/** In the first second of a batch of new Services, so many frames that can wait may leave. */
+const BESIDE_BATCH = 4;
 
 export type FrameNeed = 'wanted' | 'round' | 'repeat' | 'spare' | 'reminder';
 
@@ -46,8 +51,13 @@ const LONG_AGO = instant(Number.NEGATIVE_INFINITY);
 type Lane = {
   readonly all: Recent;
   readonly urgent: Recent;
+  readonly paced: Recent;
   readonly needs: Readonly<Record<FrameNeed, Recent>>;
   openUntil: Instant;
+  /** When the first and the last Service of a batch came. A second without a new one ends the batch. */
+  batch: { readonly from: Instant; readonly to: Instant };
+  /** Until then, BESIDE_BATCH counts. */
+  reservedUntil: Instant;
 };
 
 /** Bounded by the NICs that lbd has used. */
@@ -60,18 +70,28 @@ export class FramePace {
     const isFree = now < lane.openUntil && now >= lane.needs[need].below(SHARES[need].own);
     if (!isFree && this.readyAt(need, ifIndex, ip) > now) return false;
     lane.all.add(now);
+    lane.paced.add(now);
     lane.needs[need].add(now);
     return true;
   }
 
   /** When `take()` grants a frame at the latest, if no other leaves before. */
   readyAt(need: FrameNeed, ifIndex: IfIndex, ip: Ip): Instant {
-    const { all, needs } = this.#lane(ifIndex, ip);
-    const share = SHARES[need];
-    const roomAt = all.below(share.all);
-    if (need === 'wanted') return roomAt;
-    const waitedUntil = latest(after(needs[need].last, LONGEST_WAIT_MS), all.below(BELOW_AFTER_WAIT));
-    return latest(needs[need].below(share.own), earliest(roomAt, waitedUntil));
+    const lane = this.#lane(ifIndex, ip);
+    return latest(shareFreeAt(lane, need), earliest(lane.reservedUntil, lane.paced.below(BESIDE_BATCH)));
+  }
+
+  /** A new Service waits for an urgent probe. More Services may follow. */
+  serviceWaits(ifIndex: IfIndex, ip: Ip, now: Instant): void {
+    const lane = this.#lane(ifIndex, ip);
+    const isBatch = now < after(lane.batch.to, WINDOW_MS);
+    lane.batch = { from: isBatch ? lane.batch.from : now, to: now };
+    if (isBatch) lane.reservedUntil = after(lane.batch.from, WINDOW_MS);
+  }
+
+  /** Whether the room is reserved for the first probes of a batch. */
+  isReserved(ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
+    return now < this.#lane(ifIndex, ip).reservedUntil;
   }
 
   /** An urgent frame has left. */
@@ -98,10 +118,27 @@ export class FramePace {
       spare: new Recent(),
       reminder: new Recent(),
     };
-    const lane = { all: new Recent(), urgent: new Recent(), needs, openUntil: LONG_AGO };
+    const lane = {
+      all: new Recent(),
+      urgent: new Recent(),
+      paced: new Recent(),
+      needs,
+      openUntil: LONG_AGO,
+      batch: { from: LONG_AGO, to: LONG_AGO },
+      reservedUntil: LONG_AGO,
+    };
     this.#lanes.set(key, lane);
     return lane;
   }
+}
+
+/** When the share of `need` has room for a frame. */
+function shareFreeAt({ all, needs }: Lane, need: FrameNeed): Instant {
+  const share = SHARES[need];
+  const roomAt = all.below(share.all);
+  if (need === 'wanted') return roomAt;
+  const waitedUntil = latest(after(needs[need].last, LONGEST_WAIT_MS), all.below(BELOW_AFTER_WAIT));
+  return latest(needs[need].below(share.own), earliest(roomAt, waitedUntil));
 }
 
 /** When the last PORT_LIMIT frames left. */

@@ -162,6 +162,84 @@ test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when ten Se
   }
 });
 
+/** Services that name these addresses come `gapMs` apart. Returns after how many milliseconds each address was held. */
+function nameInTurn(host: FakeHost, ips: readonly Ip[], gapMs: number): readonly number[] {
+  const from = host.now;
+  const heldMs = new Map<Ip, number>();
+  const given = new Set<Ip>();
+  for (let ms = 0; heldMs.size < ips.length; ms++) {
+    assert.ok(ms < ips.length * gapMs + 200, 'a Service waits for too long');
+    const named = ips.filter((_, index) => index * gapMs <= ms);
+    for (const ip of named) if (wireVerdict(host.machine, ip, host.now).kind === 'usable') given.add(ip);
+    const waiting = named.flatMap((ip) => (given.has(ip) ? [] : [{ ip, need: 'now' } as const]));
+    const desired = [...given].map((ip) => ({ ip, services: [] }));
+    host.planCandidates(desired, [...waiting, ...candidates(0)]).advance(1);
+    for (const [index, ip] of ips.entries())
+      if (!heldMs.has(ip) && host.status(ip) === 'held') heldMs.set(ip, host.now - from - index * gapMs);
+  }
+  return [...heldMs.values()];
+}
+
+const NAMED = POOL.slice(50, 60);
+
+function idleHost(): FakeHost {
+  return new FakeHost().start().planCandidates([], candidates(0)).advance(30_000);
+}
+
+function probesFor(host: FakeHost, ip: Ip): number {
+  return host.frames.filter((each) => each.ip === ip && each.frame === 'probe' && !each.isRoutine).length;
+}
+
+for (const gapMs of [0, 3, 10, 30, 60, 100, 150, 300, 700]) {
+  test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when ten Services name their address, ${gapMs} ms apart`, () => {
+    const [aloneMs = 0] = nameInTurn(idleHost(), NAMED.slice(0, 1), 0);
+    const host = idleHost();
+    const heldMs = nameInTurn(host, NAMED, gapMs);
+    assert.ok(
+      Math.max(...heldMs) <= aloneMs,
+      `held after ${heldMs.join(', ')} ms, one alone after ${aloneMs}`,
+    );
+    for (const ip of NAMED) assert.ok(probesFor(host, ip) >= 1, `${ip} is held without a probe`);
+    host.advance(4_000);
+    for (const ip of NAMED) {
+      assert.ok(probesFor(host, ip) >= 2, `one probe only for ${ip}`);
+      assert.ok(host.machine.announcements(ip).announcements >= 1, `${ip} is not announced`);
+    }
+    host.advance(60_000);
+    assert.ok(mostInASecond(host) < PORT_LIMIT, `${mostInASecond(host)} frames`);
+  });
+}
+
+test('each named address gets three probes when it comes alone, or when the first probes exceed the limit anyway', () => {
+  for (const ips of [NAMED.slice(0, 1), POOL.slice(50, 70)]) {
+    const host = idleHost();
+    nameInTurn(host, ips, 0);
+    for (const ip of ips) assert.equal(probesFor(host, ip), 3, `${ip}, one of ${ips.length}`);
+  }
+});
+
+test('a machine that missed the only probe for a named address gets it back when lbd asks once more', () => {
+  const host = idleHost();
+  nameInTurn(host, NAMED, 0);
+  const ip = NAMED.at(-1) as Ip;
+  assert.equal(probesFor(host, ip), 1);
+  host.neighbours.set(ip, NEIGHBOUR);
+  host.advance(4_000);
+  assert.equal(host.status(ip), 'conflict');
+  assert.equal(host.holds(ip), false);
+});
+
+test('a probe that the NIC did not send is repeated, also when there is no room', () => {
+  const host = idleHost();
+  const ip = NAMED.at(-1) as Ip;
+  const waiting = NAMED.map((each) => ({ ip: each, need: 'now' }) as const);
+  host.planCandidates([], waiting).advance(10);
+  host.deliver({ kind: 'probes-unsent', ips: [ip] });
+  const before = probesFor(host, ip);
+  host.advance(10);
+  assert.ok(probesFor(host, ip) > before);
+});
+
 test('a machine that came since the last probe keeps its address: the host of the Service does not take it', () => {
   const host = new FakeHost().start().planCandidates([], AHEAD_16.slice(0, 8)).advance(10_000);
   const [ip] = POOL as [Ip];
