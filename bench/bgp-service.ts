@@ -29,8 +29,8 @@ export async function timeRouters(figures: Figures): Promise<void> {
   const cluster = await RoutedCluster.start();
   try {
     await timeServices(figures, cluster);
-    await timeCuts(figures, cluster);
     await timeIdle(figures, cluster);
+    await timeCuts(figures, cluster);
   } finally {
     await cluster.close();
   }

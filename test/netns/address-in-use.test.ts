@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, beforeEach, describe, test } from 'node:test';
+import { Cluster, macOf, SLOW_TIMERS } from '../support/cluster.ts';
+import type { LabHost } from '../support/lab/lab-host.ts';
 import type { LabProcess } from '../support/lab/lab-process.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
 import { addressOf, held, inState, Scenario, SKIP, shown, VIP } from '../support/scenario.ts';
@@ -156,4 +158,43 @@ describe('addresses that other machines take', { skip: SKIP }, () => {
       /^ {2}conflicts +each address is checked every (19|21)s$/m,
     );
   });
+});
+
+test('a new Service passes over addresses that a machine took since the last probe, whichever host would own them', {
+  skip: SKIP,
+}, async (context) => {
+  const cluster = await Cluster.start({ hosts: 3, pool: POOL, gossip: SLOW_TIMERS });
+  context.after(() => cluster.close());
+  const capture = await cluster.client.spawn(['tcpdump', '-i', 'eth0', '-l', '-tnle', 'arp']);
+  await capture.waitForLine(/listening on/);
+  await cluster.startAll();
+  const [first] = cluster.hosts as [LabHost];
+  const { kubernetes } = await cluster
+    .lbd(first)
+    .waitForStatus((status) => status.kubernetes.allocator.holder !== undefined, {
+      describe: 'an allocator',
+    });
+  const allocator = cluster.lab.host(kubernetes.allocator.holder ?? '');
+  await waitFor(
+    () =>
+      capture.lines.some(
+        ({ text }) => text.startsWith(macOf(allocator)) && text.includes('who-has 10.77.0.206 '),
+      ),
+    {
+      describe: 'probes up to 10.77.0.206',
+      timeoutMs: 30_000,
+    },
+  );
+  await cluster.lab
+    .host('judge')
+    .ipBatch([0, 1, 2].map((index) => `addr add 10.77.0.${200 + index}/32 dev eth0`));
+  await cluster.lab.api.createService({ name: 'web' });
+  await cluster.lab.api.waitForService(
+    'web',
+    ({ status }) => status?.loadBalancer?.ingress?.[0]?.ip === '10.77.0.203',
+  );
+  await cluster.ownerOf('10.77.0.203');
+  await capture.waitForLine(/Reply 10\.77\.0\.203 is-at/);
+  const announced = capture.lines.filter(({ text }) => /Reply 10\.77\.0\.20[0-2] is-at/.test(text));
+  assert.deepEqual(announced, [], 'no host announces an address of the other machine');
 });

@@ -185,9 +185,10 @@ export class LocalAddresses {
     return this.#questions.probing.isPresumedFree(ip);
   }
 
-  /** Whether another machine has `ip`, which this host may take because nobody had it lately. */
+  /** Whether another machine has `ip`, which this host may take, or has just given to a Service, because nobody had it lately. */
   isTakenByOther(ip: Ip): boolean {
     const entry = this.#addressStates.get(ip);
+    if (entry === undefined) return this.#questions.probing.isRefuted(ip);
     if (entry?.status !== 'conflict' || this.#questions.isLeftOver(entry.mac)) return false;
     return (this.desired(ip)?.entry ?? FIRST).kind === 'first';
   }
@@ -330,10 +331,13 @@ export class LocalAddresses {
       const isFormerOwner = grant?.kind === 'hand-over' && now <= grant.until;
       return this.#held.rivalHeard(ip, entry, { mac, isMember: member !== undefined, isFormerOwner }, now);
     }
+    // The owner may add the address before it hears the other machine as well. That machine still has it.
+    if (member !== undefined && this.#questions.probing.isRefuted(ip)) return;
     const before = this.evidence(ip, now);
     const isGiven = this.#questions.probing.isConfirming(ip);
     const ownMac = this.#nicAssignment.macOf(ifIndex);
     if (!this.#questions.heard(claim, ifIndex, ownMac, member === 'ended', now)) return;
+    if (member === undefined && claim.isReply) this.#questions.probing.refute(ip);
     const isReleased = member !== undefined && entry === undefined;
     if (isReleased) this.#probeAhead.memberAnswered(ip, before, now);
     if ((before?.kind !== 'answered' || isReleased) && (isGiven || this.#probeAhead.has(ip)))

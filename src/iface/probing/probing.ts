@@ -12,7 +12,8 @@ import { FramePace } from '../wire/frame-pace.ts';
  *
  * lbd probes for the next candidates before a Service needs them (`AHEAD`, 150 ms). It probes for an address that a Service
  * names while the Service waits (`WAITED_FOR`, 40 ms), unless a station was heard to have it lately. A station that answers
- * within LATE_ANSWER_MS after lbd took the address gets it back. lbd reports later answers as a conflict.
+ * within LATE_ANSWER_MS after lbd took the address gets it back, and so does one that answers while lbd asks once more. lbd reports
+ * later answers as a conflict.
  *
  *   (nothing) ──request──► asking ──3 probes, silence──► presumed free ──more silence──► silent, for EVIDENCE_FRESH_MS
  *                            └──────────────an answer──────────┴──► answered, asked again every CONFLICT_RETRY_MS
@@ -25,7 +26,7 @@ import { FramePace } from '../wire/frame-pace.ts';
  *
  * Three probes for each of several new Services would exceed the ARP limit of a switch port. So for an address that no station is
  * known to have had, lbd skips the second and third probe when there is no room for them. It listens as long as for three, and
- * asks once more a second later.
+ * asks once more after a second, when there is room.
  *
  * A member that answers for the address of a deleted Service has not heard of the deletion yet, and removes the address
  * when it does. lbd asks again after RELEASE_FIRST_RETRY_MS, then after pauses that double.
@@ -89,7 +90,10 @@ export function probeBudget(): TokenBucket {
 /** Evidence counts only for the NIC on which lbd found it. */
 type Known = WireEvidence & { readonly ifIndex: IfIndex };
 
-/** Which probes of a question cannot wait for the limit of the port. `none`: nobody waits for the answer. */
+/**
+ * Which probes of a question leave whatever the limit of the port says. `first`: the others are skipped when there is no room.
+ * `none`: all wait for room, because nobody waits for the answer.
+ */
 export type Urgency = 'all' | 'first' | 'none';
 
 type Question = {
@@ -98,6 +102,8 @@ type Question = {
   /** Probes whose turn is over, also skipped ones. */
   sent: number;
   urgency: Urgency;
+  /** At least one probe has left. */
+  hasProbed: boolean;
   hasSkipped: boolean;
   isPresumedFree: boolean;
 };
@@ -126,6 +132,8 @@ export class Probing {
   readonly #unconfirmed = new Map<Ip, { readonly ifIndex: IfIndex; readonly at: Instant }>();
   /** When lbd asked for them once more, oldest first. Bounded by CONFIRMING_MS and the budget. */
   readonly #confirmed = new Map<Ip, Instant>();
+  /** Those of `#confirmed` for which a machine outside the cluster has replied. */
+  readonly #refuted = new Set<Ip>();
   readonly #budget: TokenBucket;
   readonly #pace: FramePace;
 
@@ -158,11 +166,12 @@ export class Probing {
   confirm(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     const known = this.#evidence.get(ip);
     if (known?.kind !== 'silent' || now < after(known.at, CONFIRM_AFTER_MS)) return;
-    if (!this.isConfirming(ip) && !this.isAsking(ip)) this.#askOnceMore(ip, ifIndex, now);
+    if (!this.#confirmed.has(ip) && !this.isAsking(ip)) this.#askOnceMore(ip, ifIndex, now);
   }
 
   #askOnceMore(ip: Ip, ifIndex: IfIndex, at: Instant): void {
-    if (this.#unconfirmed.size < CONFIRMATIONS_LIMIT) this.#unconfirmed.set(ip, { ifIndex, at });
+    if (this.#unconfirmed.has(ip) || this.#unconfirmed.size < CONFIRMATIONS_LIMIT)
+      this.#unconfirmed.set(ip, { ifIndex, at });
   }
 
   /** Whether lbd asks for `ip` once more, and an answer still counts. */
@@ -170,19 +179,31 @@ export class Probing {
     return this.#unconfirmed.has(ip) || this.#confirmed.has(ip);
   }
 
-  /** When the answer to the one probe for `ip` is probably here; `now` when lbd sent none. */
+  /** A machine outside the cluster has replied for `ip`. */
+  refute(ip: Ip): void {
+    if (this.#confirmed.has(ip)) this.#refuted.add(ip);
+  }
+
+  /** Whether a machine outside the cluster has just replied when lbd asked for `ip` once more. */
+  isRefuted(ip: Ip): boolean {
+    return this.#refuted.has(ip);
+  }
+
+  /**
+   * When the answer to the one probe for `ip` is probably read; `now` when lbd sent none. Always later than `now` otherwise: the answer
+   * may still be in its socket, and lbd reads sockets before a deadline.
+   */
   confirmedAt(ip: Ip, now: Instant): Instant {
     const sentAt = this.#confirmed.get(ip);
-    return sentAt === undefined ? now : latest(now, after(sentAt, ANSWER_MS));
+    return sentAt === undefined ? now : latest(after(now, 1), after(sentAt, ANSWER_MS));
   }
 
   get isBusy(): boolean {
     return this.#questions.size > 0;
   }
 
-  #ask(ip: Ip, question: Omit<Question, 'hasSkipped' | 'isPresumedFree'>, now: Instant): void {
-    const { ifIndex, pace, sent, urgency } = question;
-    this.#questions.set(ip, { ifIndex, pace, sent, urgency, hasSkipped: false, isPresumedFree: false });
+  #ask(ip: Ip, question: Pick<Question, 'ifIndex' | 'pace' | 'sent' | 'urgency'>, now: Instant): void {
+    this.#questions.set(ip, { hasProbed: false, hasSkipped: false, isPresumedFree: false, ...question });
     this.#due.set(ip, now);
   }
 
@@ -215,7 +236,7 @@ export class Probing {
     if (question === undefined || question.sent === 0) return;
     question.sent -= 1;
     // The lost probe may be the only one so far.
-    if (question.urgency === 'first') question.urgency = 'all';
+    question.hasProbed = false;
     question.isPresumedFree = false;
     const endAt = this.#ends.get(ip);
     if (endAt === NEVER) return;
@@ -229,6 +250,7 @@ export class Probing {
     if (question === undefined) return;
     question.pace = pace ?? question.pace;
     question.sent = 0;
+    question.hasProbed = false;
     question.isPresumedFree = false;
     this.#ends.cancel(ip);
     this.#due.set(ip, at);
@@ -253,10 +275,11 @@ export class Probing {
     for (const [ip, sentAt] of this.#confirmed) {
       if (now < after(sentAt, CONFIRMING_MS)) break;
       this.#confirmed.delete(ip);
+      this.#refuted.delete(ip);
     }
     const frames: ProbeFrame[] = [];
     for (const [ip, { ifIndex, at }] of this.#unconfirmed) {
-      if (now < at || !this.#pace.take('wanted', ifIndex, ip, now)) continue;
+      if (now < at || !this.#pace.take('check', ifIndex, ip, now)) continue;
       this.#unconfirmed.delete(ip);
       this.#confirmed.set(ip, now);
       frames.push({ ifIndex, ip });
@@ -352,8 +375,10 @@ export class Probing {
         continue;
       }
       if (this.#budget.take(1, now) === 0) break;
-      if (this.#leaves(ip, question, now)) frames.push({ ifIndex, ip });
-      else question.hasSkipped = true;
+      if (this.#leaves(ip, question, now)) {
+        frames.push({ ifIndex, ip });
+        question.hasProbed = true;
+      } else question.hasSkipped = true;
       question.sent += 1;
       const { intervalMs, presumeMs } = question.pace;
       if (question.sent < PROBE_COUNT) this.#due.set(ip, after(now, intervalMs));
@@ -366,9 +391,9 @@ export class Probing {
   }
 
   /** Counts the next probe of the question for the limit of the port. Returns false if it is to be skipped. */
-  #leaves(ip: Ip, { ifIndex, urgency, sent }: Question, now: Instant): boolean {
+  #leaves(ip: Ip, { ifIndex, urgency, hasProbed }: Question, now: Instant): boolean {
     if (urgency === 'none') return true;
-    if (urgency === 'first' && sent > 0 && !this.#pace.isOpen(ifIndex, ip, now))
+    if (urgency === 'first' && hasProbed && !this.#pace.isOpen(ifIndex, ip, now))
       return !this.#pace.isReserved(ifIndex, ip, now) && this.#pace.take('wanted', ifIndex, ip, now);
     this.#pace.sent(ifIndex, ip, now);
     return true;
@@ -377,7 +402,7 @@ export class Probing {
   deadline(): Instant {
     let confirmAt: Instant = NEVER;
     for (const [ip, { ifIndex, at }] of this.#unconfirmed)
-      confirmAt = earliest(confirmAt, latest(at, this.#pace.readyAt('wanted', ifIndex, ip)));
+      confirmAt = earliest(confirmAt, latest(at, this.#pace.readyAt('check', ifIndex, ip)));
     return earliest(this.#ends.first(), latest(this.#due.first(), this.#budget.readyAt(1)), confirmAt);
   }
 

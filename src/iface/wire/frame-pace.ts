@@ -8,7 +8,8 @@ import type { IfIndex } from '../types.ts';
  * MAC of others.
  *
  *   urgent     never waits: a client or a Service waits for it. Report it with `sent()`
- *   wanted     waits only for the limit: it asks once more for a new address, or announces it
+ *   check      waits only for the limit: it asks once more for the address of a new Service
+ *   wanted     announces a new address, or repeats a probe for it
  *   round      asks whether another machine has taken an address that this host holds
  *   repeat     announces an address again
  *   spare      asks for addresses that no Service has yet
@@ -18,20 +19,21 @@ import type { IfIndex } from '../types.ts';
  * nothing waits for it (`isOpen()`).
  *
  * Services often come in a batch, and each needs an urgent probe unless lbd probed its address ahead. When a second Service
- * follows the first, frames that can wait leave room for the probes of ten (`serviceWaits()`).
+ * follows the first, the last five leave room for the probes of ten (`serviceWaits()`).
  *
  * IPv6 frames have a count of their own, because switches count ARP.
  */
 export const PORT_LIMIT = 14;
 /** Frames that can wait leave only while fewer than this have left in the last second. */
 const ROOM = 12;
-/** In the first second of a batch of new Services, so many frames that can wait may leave. */
+/** In the first second of a batch of new Services, at most this many frames leave beside their probes. */
 const BESIDE_BATCH = 4;
 
-export type FrameNeed = 'wanted' | 'round' | 'repeat' | 'spare' | 'reminder';
+export type FrameNeed = 'check' | 'wanted' | 'round' | 'repeat' | 'spare' | 'reminder';
 
 /** A frame may leave while fewer than `all` frames, and fewer than `own` of its need, have left in the last second. */
 const SHARES: Readonly<Record<FrameNeed, { readonly all: number; readonly own: number }>> = {
+  check: { all: ROOM, own: ROOM },
   wanted: { all: ROOM, own: ROOM },
   round: { all: 9, own: 5 },
   repeat: { all: 8, own: 8 },
@@ -51,12 +53,13 @@ const LONG_AGO = instant(Number.NEGATIVE_INFINITY);
 type Lane = {
   readonly all: Recent;
   readonly urgent: Recent;
+  /** All but urgent frames and checks. */
   readonly paced: Recent;
   readonly needs: Readonly<Record<FrameNeed, Recent>>;
   openUntil: Instant;
   /** When the first and the last Service of a batch came. A second without a new one ends the batch. */
   batch: { readonly from: Instant; readonly to: Instant };
-  /** Until then, BESIDE_BATCH counts. */
+  /** Until then, BESIDE_BATCH applies. */
   reservedUntil: Instant;
 };
 
@@ -70,7 +73,7 @@ export class FramePace {
     const isFree = now < lane.openUntil && now >= lane.needs[need].below(SHARES[need].own);
     if (!isFree && this.readyAt(need, ifIndex, ip) > now) return false;
     lane.all.add(now);
-    lane.paced.add(now);
+    if (need !== 'check') lane.paced.add(now);
     lane.needs[need].add(now);
     return true;
   }
@@ -78,6 +81,7 @@ export class FramePace {
   /** When `take()` grants a frame at the latest, if no other leaves before. */
   readyAt(need: FrameNeed, ifIndex: IfIndex, ip: Ip): Instant {
     const lane = this.#lane(ifIndex, ip);
+    if (need === 'check') return lane.all.below(ROOM);
     return latest(shareFreeAt(lane, need), earliest(lane.reservedUntil, lane.paced.below(BESIDE_BATCH)));
   }
 
@@ -112,6 +116,7 @@ export class FramePace {
     const known = this.#lanes.get(key);
     if (known !== undefined) return known;
     const needs = {
+      check: new Recent(),
       wanted: new Recent(),
       round: new Recent(),
       repeat: new Recent(),

@@ -167,7 +167,10 @@ export class Allocator {
   #give({ service, addresses, isRestored }: StatusWrite): readonly Ip[] {
     if (isRestored) return [];
     const added = addresses.filter((ip) => service.ingress.every((entry) => entry.ip !== ip));
-    if (added.length > 0) this.#gifts.set(service.key, { uid: service.uid, addresses: added, until: NEVER });
+    if (added.length === 0) return added;
+    // An address that this write replaces stays new: the Service must not go back to it if a machine has answered for it.
+    const replaced = this.#gifts.get(service.key)?.addresses.filter((ip) => !addresses.includes(ip)) ?? [];
+    this.#gifts.set(service.key, { uid: service.uid, addresses: [...replaced, ...added], until: NEVER });
     return added;
   }
 

@@ -343,3 +343,21 @@ test('a round over more addresses takes longer, as status says', () => {
   const asked = new Set(host.frames.flatMap(({ ip, frame }) => (frame === 'probe' ? [ip] : [])));
   assert.equal(asked.size, ips.length);
 });
+
+test('the allocator finds the machine that came since the last probe, also when another host is to own the address', () => {
+  const host = idleHost();
+  const [taken, free] = POOL as [Ip, Ip];
+  host.neighbours.set(taken, NEIGHBOUR);
+  host.deliver({ kind: 'given', ips: [taken, free] });
+  host.advance(5);
+  assert.deepEqual([host.machine.isTakenByOther(taken), host.machine.isTakenByOther(free)], [true, false]);
+});
+
+test('a batch of named addresses does not delay the probe for an address that a Service gets meanwhile', () => {
+  const host = idleHost();
+  nameInTurn(host, NAMED.slice(0, 4), 0);
+  const [ip] = POOL as [Ip];
+  const before = probesFor(host.advance(20), ip);
+  host.deliver({ kind: 'given', ips: [ip] });
+  assert.equal(probesFor(host, ip), before + 1);
+});

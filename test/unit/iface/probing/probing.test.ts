@@ -272,3 +272,11 @@ test('one more probe is sent when the host was paused during the probes, as it m
   assert.equal(probing.evidence(X, wokeAt), undefined);
   assert.deepEqual(drain(probing, after(wokeAt, AHEAD.intervalMs)).at(-1)?.concluded, [X]);
 });
+
+test('the only probe that renews old silence is not skipped in a batch of new Services', () => {
+  const probing = silent();
+  const now = after(T0, EVIDENCE_FRESH_MS);
+  assert.ok(probing.requestSpare(X, ETH0, now));
+  for (const ip of [Y, X]) probing.request(ip, ETH0, now, WAITED_FOR, 'first');
+  assert.ok(drain(probing, now).some(({ at, probes }) => at === 0 && probes.includes(`${X} on ${ETH0}`)));
+});

@@ -60,6 +60,31 @@ for (const { when, isWritten } of [
   });
 }
 
+test('a new Service never goes back to an address that a machine answered for, whenever the answers come', async () => {
+  const ips = ['192.0.2.10', '192.0.2.11', '192.0.2.12'] as Ip[];
+  // A bit for each address: the machine answers before the status is written.
+  for (let order = 0; order < 4; order++) {
+    const bench = new AllocatorBench().put(A).plan();
+    for (const [index, ip] of ips.entries()) {
+      const answer = () => {
+        if (ip !== ips.at(-1)) bench.taken.add(ip);
+        bench.plan();
+      };
+      const isEarly = (order & (1 << index)) !== 0;
+      if (isEarly) answer();
+      bench.put({ ...written(A, [ip]), resourceVersion: `${10 + index}` });
+      await bench.write(index).answer({ kind: 'written' });
+      bench.plan();
+      if (!isEarly) answer();
+    }
+    assert.deepEqual(
+      bench.said(),
+      ips.map((ip) => `a=${ip}`),
+      `order ${order}`,
+    );
+  }
+});
+
 test('a Service keeps an address that a machine takes later', async () => {
   const bench = new AllocatorBench()
     .put(A)
