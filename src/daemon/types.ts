@@ -319,6 +319,8 @@ export type OwnerStatus = {
   readonly heir: string | undefined;
   /** Why the address is not where it should be, or why its owner has it although it serves only what no other host may. */
   readonly reason: string | undefined;
+  /** Another host owns it and does not hold it, because a machine outside the cluster answers for it. */
+  readonly isInConflict?: true;
   /** How many other hosts serve its connections, too ([local] spread). Absent when the owner serves them alone. */
   readonly otherSharers?: number;
 };

@@ -1,6 +1,7 @@
 import { Election } from '../election/election.ts';
 import type { ElectionEvent } from '../election/election-types.ts';
 import type { Answered, MemberName, SegmentKey } from '../election/types.ts';
+import { MAX_CONFLICTS } from '../election/wire/unready.ts';
 import { LocalAddresses } from '../iface/local/local-addresses.ts';
 import type {
   Frame,
@@ -70,6 +71,8 @@ export class Failover {
   /** Segments where renewals are forbidden now. The addresses are told only of changes. */
   readonly #forbidden = new Map<SegmentKey, OwnSegment>();
   #isStopped = false;
+  /** Addresses that this host does not hold because machines outside the cluster answer for them, oldest first. */
+  readonly #conflicts = new Set<Ip>();
   /** When the election wants `time-passed`; undefined when that may have changed. */
   #electionDueAt: Instant | undefined;
   /** When the addresses want `time-passed`. */
@@ -245,8 +248,16 @@ export class Failover {
     this.#announceSelf(this.#member);
   }
 
-  #announceSelf({ own, lifetimeMs, unready }: Member): void {
-    this.#elect({ kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready) }, this.#now);
+  #announceSelf(member: Member): void {
+    this.#elect(this.#metaChanged(member), this.#now);
+  }
+
+  #metaChanged({ own, lifetimeMs, unready }: Member): ElectionEvent {
+    return { kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready, this.#toldConflicts()) };
+  }
+
+  #toldConflicts(): readonly Ip[] {
+    return this.#conflicts.values().take(MAX_CONFLICTS).toArray();
   }
 
   // --- the election -----------------------------------------------------------------------------------------------
@@ -357,7 +368,9 @@ export class Failover {
     }
     this.#localDueAt = this.local.deadline();
     this.#noteLifetime();
-    if (changes.length > 0) this.#news.push({ kind: 'local-changed', changes });
+    if (changes.length === 0) return;
+    this.#news.push({ kind: 'local-changed', changes });
+    this.#noteConflicts(changes);
   }
 
   /**
@@ -369,7 +382,19 @@ export class Failover {
     const { lifetimeMs } = this.local.lease;
     if (member === undefined || lifetimeMs === member.lifetimeMs) return;
     member.lifetimeMs = lifetimeMs;
-    this.#news.push({ kind: 'meta-changed', meta: memberMeta(member.own, lifetimeMs, member.unready) });
+    this.#news.push(this.#metaChanged(member));
+  }
+
+  /** Tells the other hosts of conflicts, so that they do not call these addresses announced. */
+  #noteConflicts(changes: readonly (readonly [Ip, unknown])[]): void {
+    const before = this.#toldConflicts().join();
+    for (const [ip] of changes) {
+      const entry = this.local.entries().get(ip);
+      if (entry?.status === 'conflict' && this.memberWith(entry.mac) === undefined) this.#conflicts.add(ip);
+      else this.#conflicts.delete(ip);
+    }
+    if (this.#member !== undefined && this.#toldConflicts().join() !== before)
+      this.#news.push(this.#metaChanged(this.#member));
   }
 
   /** Events of a late turn may come before answers that wait in a socket, so they do not end a question by silence. */

@@ -1,7 +1,7 @@
 import type { AddressState, EgressState, MemberMeta, SegmentKey, SpreadState } from '../election/types.ts';
 import { metaBytes } from '../election/wire/codec.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS } from '../election/wire/message.ts';
-import { toldStates, toldUnready } from '../election/wire/unready.ts';
+import { toldStates, toldUnready, withConflicts } from '../election/wire/unready.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
 import { type OtherAddress, withOthers } from './other-addresses.ts';
 import type { OwnSegment } from './own-segments.ts';
@@ -19,8 +19,24 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
   readonly egress?: EgressState | undefined;
 };
 
-/** Adds the kernel lifetime of its addresses and those that it is not ready for, and keeps the whole within its limit. */
-export function memberMeta(own: OwnMeta, lifetimeMs: number, unreadyFor: Iterable<Ip> = []): MemberMeta {
+/**
+ * Adds the kernel lifetime of its addresses, those that it is not ready for, and those that other machines answer for. Keeps the whole
+ * within its limit.
+ */
+export function memberMeta(
+  own: OwnMeta,
+  lifetimeMs: number,
+  unreadyFor: Iterable<Ip> = [],
+  conflicts: readonly Ip[] = [],
+): MemberMeta {
+  const meta = withoutConflicts(own, lifetimeMs, unreadyFor);
+  const unready = withConflicts(meta.unready, conflicts);
+  return unready === undefined || metaBytes({ ...meta, unready }) > MAX_META_BYTES
+    ? meta
+    : { ...meta, unready };
+}
+
+function withoutConflicts(own: OwnMeta, lifetimeMs: number, unreadyFor: Iterable<Ip>): MemberMeta {
   const { segments, others, states, spread, egress, needed = [], ...rest } = own;
   const told = toldStates(states ?? [], spread, egress);
   const unready = toldUnready(unreadyFor, told);

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, beforeEach, describe, test } from 'node:test';
+import { ANNOUNCED } from '../../src/kube/types.ts';
 import { Cluster, macOf, SLOW_TIMERS } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { LabProcess } from '../support/lab/lab-process.ts';
@@ -197,4 +198,52 @@ test('a new Service passes over addresses that a machine took since the last pro
   await capture.waitForLine(/Reply 10\.77\.0\.203 is-at/);
   const announced = capture.lines.filter(({ text }) => /Reply 10\.77\.0\.20[0-2] is-at/.test(text));
   assert.deepEqual(announced, [], 'no host announces an address of the other machine');
+});
+
+test('no host and no condition calls an address announced while its owner leaves it to another machine', {
+  skip: SKIP,
+}, async (context) => {
+  const cluster = await Cluster.start({ hosts: 3, pool: POOL, gossip: SLOW_TIMERS });
+  context.after(() => cluster.close());
+  const { api } = cluster.lab;
+  const machine = cluster.lab.host('judge');
+  // As after a migration. Two hosts own these, so at least one of them is not the allocator.
+  const ips = ['10.77.0.200', '10.77.0.201', '10.77.0.202'];
+  await machine.ipBatch(ips.map((ip) => `addr add ${ip}/32 dev eth0`));
+  for (const [index, ip] of ips.entries()) {
+    await api.createService({ name: `web-${index}` });
+    const status = { loadBalancer: { ingress: [{ ip }] } };
+    await api.expect(
+      'PATCH',
+      `/api/v1/namespaces/default/services/web-${index}/status`,
+      { status },
+      'application/merge-patch+json',
+    );
+  }
+  const allSay = async (state: string, conflicts: number) => {
+    for (const host of cluster.hosts) {
+      await cluster
+        .lbd(host)
+        .waitForStatus(
+          ({ services, problems }) =>
+            services.filter((each) => each.state === state).length === ips.length &&
+            problems.filter(({ code }) => code === 'address-conflict').length === conflicts,
+          { describe: `${conflicts} conflicts in the status of ${host.name}`, timeoutMs: 60_000 },
+        );
+    }
+    const isSaid = async (index: number) => {
+      const { status } = await api.getService(`web-${index}`);
+      const isTrue = status?.conditions?.find(({ type }) => type === ANNOUNCED)?.status === 'True';
+      return isTrue === (state === 'announced');
+    };
+    for (const index of ips.keys())
+      await waitFor(() => isSaid(index), {
+        describe: `the condition of a Service that is ${state}`,
+        timeoutMs: 30_000,
+      });
+  };
+  await cluster.startAll();
+  await allSay('allocated', ips.length);
+  await machine.ipBatch(ips.map((ip) => `addr del ${ip}/32 dev eth0`));
+  await allSay('announced', 0);
 });

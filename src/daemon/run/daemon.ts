@@ -763,6 +763,7 @@ export class Daemon {
       },
       onMembers: () => {
         this.#spreading.membersChanged();
+        this.#reconciler.conditions.look();
         this.#egress.look();
       },
       onMoves: (moves) => {

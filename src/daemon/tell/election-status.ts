@@ -13,6 +13,7 @@ import { segmentKey } from '../../election/segment-key.ts';
 import type { Member, MemberMeta, MemberName, Refusal } from '../../election/types.ts';
 import type { PeerView } from '../../election/watch/watch-types.ts';
 import { addressesOf } from '../../election/ways.ts';
+import { hasConflict } from '../../election/wire/unready.ts';
 import { formatPrefix, type Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { ElectionOverview, MemberStatus, OwnerStatus, RefusedSender } from '../types.ts';
@@ -122,7 +123,7 @@ export function ownerStatuses(
     if (place.groups.length === 0) return [];
     if (index >= thorough) return [withoutHeir(state, place, now)];
     const view = viewAddress(state, ip);
-    return view === undefined ? [] : [toOwnerStatus(view, now, whyNobody)];
+    return view === undefined ? [] : [toOwnerStatus(state, view, now, whyNobody)];
   });
 }
 
@@ -158,7 +159,7 @@ function withoutHeir(state: OwnershipState, place: Place, now: Instant): OwnerSt
   const { member, isGone } = state.standings.of(owner);
   const serves = member !== undefined && !isGone && state.eligibility.reaches(owner, place);
   return serves
-    ? { ...known, state: 'theirs', reason: undefined }
+    ? withConflict(state, { ...known, state: 'theirs', reason: undefined })
     : { ...known, state: 'orphaned', reason: NOT_LOOKED_INTO };
 }
 
@@ -176,7 +177,7 @@ export function homelessAddresses(election: Election, now: Instant): readonly Ow
   return unowned.flatMap((ip) => {
     const view = viewAddress(state, ip);
     if (view === undefined) return [{ ...UNOWNED, ip, reason: NO_SUBNET }];
-    return view.state === 'nobody' ? [toOwnerStatus(view, now, whyNobody)] : [];
+    return view.state === 'nobody' ? [toOwnerStatus(state, view, now, whyNobody)] : [];
   });
 }
 
@@ -184,7 +185,7 @@ export function homelessAddresses(election: Election, now: Instant): readonly Ow
 export function ownerStatus(election: Election, ip: Ip, now: Instant): OwnerStatus | undefined {
   const state = election.ownership.inspect();
   const view = viewAddress(state, ip);
-  return view && toOwnerStatus(view, now, nobodyReasons(state));
+  return view && toOwnerStatus(state, view, now, nobodyReasons(state));
 }
 
 /** The role of each member for an address, the owner first. */
@@ -212,6 +213,7 @@ function nobodyReasons(state: OwnershipState): (ip: Ip) => string | undefined {
 }
 
 function toOwnerStatus(
+  ownership: OwnershipState,
   view: AddressView,
   now: Instant,
   whyNobody: (ip: Ip) => string | undefined,
@@ -220,7 +222,16 @@ function toOwnerStatus(
   const detail = state === 'nobody' ? whyNobody(ip) : undefined;
   const reason = detail === undefined ? view.reason : `${view.reason}: ${detail}`;
   const sinceMs = view.since === undefined ? undefined : Math.round(now - view.since);
-  return { ip, state, owner, epoch, sinceMs, heir, reason };
+  return withConflict(ownership, { ip, state, owner, epoch, sinceMs, heir, reason });
+}
+
+/** Adds that another owner does not hold the address, if it says so. */
+function withConflict(state: OwnershipState, status: OwnerStatus): OwnerStatus {
+  const { ip, owner } = status;
+  const meta = status.state === 'theirs' ? state.members().get(owner as MemberName)?.meta : undefined;
+  if (meta === undefined || !hasConflict(meta, ip)) return status;
+  const reason = `another machine answers for it, so ${owner} does not; "lbctl status" there names the machine`;
+  return { ...status, reason, isInConflict: true };
 }
 
 function memberStatus(

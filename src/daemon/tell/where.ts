@@ -36,7 +36,7 @@ const NO_OTHER_KNOWN = 'no other host is known yet that serves it';
 /** The kinds of problems of addresses that do not answer. */
 export type SilenceCode = Extract<
   ProblemCode,
-  'address-unowned' | 'address-moving' | 'address-without-subnet' | 'address-not-here'
+  'address-unowned' | 'address-moving' | 'address-without-subnet' | 'address-not-here' | 'address-conflict'
 >;
 
 type Known<T> = { readonly get: (ip: Ip) => T | undefined };
@@ -48,7 +48,7 @@ export type WhereFacts = {
   /** What this host has. */
   readonly addresses: Known<Pick<AddressStatus, 'state' | 'reason'>>;
   /** Undefined on a host that does not gossip. */
-  readonly owners: Known<Pick<OwnerStatus, 'state' | 'owner' | 'reason'>> | undefined;
+  readonly owners: Known<Pick<OwnerStatus, 'state' | 'owner' | 'reason' | 'isInConflict'>> | undefined;
   readonly unserved: readonly UnservedService[];
   /** For an address of a host that the Service has by a pool with `addresses = ["host"]`. */
   readonly ofHost?: ((ip: Ip, service: ServiceKey) => Where | undefined) | undefined;
@@ -90,6 +90,7 @@ function whereIsAddress(ip: Ip, facts: WhereFacts): Where {
   const [planned, own, owner] = [facts.planned?.get(ip), facts.addresses.get(ip), facts.owners?.get(ip)];
   const problem = problemOf(planned, own, owner);
   if (planned?.kind === 'virtual') return whereIsVirtual(planned, problem, facts);
+  if (owner?.isInConflict) return { reason: owner.reason ?? '', problem: 'address-conflict' };
   if (owner?.state === 'theirs') return { place: `on ${owner.owner}` };
   if (own?.state === 'held') return { place: `on ${facts.host}` };
   if (own !== undefined) return { reason: own.reason ?? owner?.reason ?? `${ip} is ${own.state}`, problem };
@@ -126,7 +127,7 @@ export function areLeftToOthers(places: readonly Where[]): boolean {
 
 export const NO_SUBNET = 'no host has a NIC that is up in its subnet';
 
-/** `addressProblems()` tells of conflicts and of addresses that the kernel refuses. */
+/** `addressProblems()` tells of this host's conflicts, and of addresses that the kernel refuses. */
 function problemOf(
   planned: PlannedAddress | undefined,
   own: Pick<AddressStatus, 'state'> | undefined,

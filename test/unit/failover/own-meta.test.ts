@@ -3,6 +3,7 @@ import { test } from 'node:test';
 import type { SegmentKey } from '../../../src/election/types.ts';
 import { metaBytes } from '../../../src/election/wire/codec.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS } from '../../../src/election/wire/message.ts';
+import { hasConflict, MAX_CONFLICTS } from '../../../src/election/wire/unready.ts';
 import { memberMeta, type OwnMeta } from '../../../src/failover/own-meta.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import { type Ip, parsePrefix } from '../../../src/lib/ip.ts';
@@ -35,4 +36,26 @@ test('memberMeta() tells as many needed addresses as a member can announce', () 
   const unready = Array.from({ length: 64 }, (_, index) => `10.1.0.${index}` as Ip);
   const long = memberMeta({ ...OWN, node: 'n'.repeat(253), needed }, 30_000, unready);
   assert.ok((long.needed?.length ?? 0) > 0 && metaBytes(long) <= MAX_META_BYTES);
+});
+
+test('memberMeta() tells conflicts as far as there is room, and displaces no address that the host is not ready for', () => {
+  const ips = (net: number, length: number) =>
+    Array.from({ length }, (_, index) => `10.${net}.0.${index}` as Ip);
+  const conflicts = ips(2, 100);
+  for (const [count, told] of [
+    [0, MAX_CONFLICTS],
+    [60, 2],
+    [62, 0],
+    [64, 0],
+    [65, 0],
+  ] as const) {
+    const { unready = [] } = memberMeta(OWN, 30_000, ips(1, count));
+    const meta = memberMeta(OWN, 30_000, ips(1, count), conflicts);
+    assert.deepEqual(
+      conflicts.filter((ip) => hasConflict(meta, ip)),
+      conflicts.slice(0, told),
+    );
+    if (unready === 'all' || meta.unready === 'all') assert.equal(meta.unready, unready);
+    else assert.ok(new Set(meta.unready).isSupersetOf(new Set(unready)));
+  }
 });
