@@ -44,7 +44,7 @@ export type MemberMeta = {
    */
   readonly others?: readonly Pick<Segment, 'ip' | 'mac'>[];
   /**
-   * Single addresses of pools on which it lives, such as that of its router: free for no Service. With all addresses above at most
+   * Single addresses on which it lives, such as that of its router: free for no Service. With all addresses above at most
    * MAX_SEGMENTS; what does not fit is left out.
    */
   readonly needed?: readonly Ip[];

@@ -11,6 +11,8 @@ import { SKIP } from '../support/scenario.ts';
  */
 const ROUTER = '198.51.100.1';
 const NAME_SERVER = '198.51.100.2';
+/** In no pool at first. */
+const SECOND_NAME_SERVER = '198.51.101.0';
 
 describe('a host that needs addresses of a pool', { skip: SKIP || NO_RELEASED }, () => {
   let cluster: Cluster;
@@ -24,7 +26,11 @@ describe('a host that needs addresses of a pool', { skip: SKIP || NO_RELEASED },
     assert.ok(h1 && h2 && h3);
     [allocator, other, old] = [h1, h2, h3];
     await other.ipBatch([`route add 192.0.2.0/24 via ${ROUTER} dev eth0 onlink`]);
-    await other.writeFile('/etc/resolv.conf', `nameserver ${NAME_SERVER}\n`, 0o644);
+    await other.writeFile(
+      '/etc/resolv.conf',
+      `nameserver ${NAME_SERVER}\nnameserver ${SECOND_NAME_SERVER}\n`,
+      0o644,
+    );
     // The first host to start allocates.
     const lbd = await cluster.startLbd(allocator);
     await lbd.waitForStatus(({ kubernetes }) => kubernetes.allocator.holder === allocator.name, {
@@ -70,5 +76,13 @@ describe('a host that needs addresses of a pool', { skip: SKIP || NO_RELEASED },
       ['alive', 'alive', 'alive'],
     );
     assert.deepEqual(election?.traffic?.refused ?? {}, {});
+  });
+
+  test('keeps an address of a pool that the allocator gets first', async () => {
+    const { api } = cluster.lab;
+    await api.createService({ name: 'waiting' });
+    const toml = cluster.toml(allocator).replace('"198.51.100.0/30"', `$&, "${SECOND_NAME_SERVER}/31"`);
+    await cluster.lbd(allocator).reload(toml);
+    assert.deepEqual((await api.waitForAddresses('waiting')).addresses, ['198.51.101.1']);
   });
 });

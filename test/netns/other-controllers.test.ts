@@ -1,10 +1,20 @@
 import assert from 'node:assert/strict';
 import { after, before, beforeEach, describe, test } from 'node:test';
+import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
+import type { LabApi } from '../support/lab/lab-api.ts';
+import { NO_RELEASED, releasedBinary } from '../support/released.ts';
 import { held, inState, onNic, Scenario, SKIP, shown } from '../support/scenario.ts';
 import { waitFor } from '../support/wait.ts';
 
 /** In no pool of lbd. */
 const ELSEWHERE = '10.77.0.240';
+
+/** Writes the status as another controller does. */
+async function writeStatus(api: LabApi, name: string, ip: string): Promise<void> {
+  const path = `/api/v1/namespaces/default/services/${name}/status?fieldManager=cloud-controller`;
+  const patch = { status: { loadBalancer: { ingress: [{ ip }] } } };
+  await api.expect('PATCH', path, patch, 'application/merge-patch+json');
+}
 
 /** Another controller serves Services without a class, too. */
 describe('Services of other controllers', { skip: SKIP }, () => {
@@ -16,13 +26,6 @@ describe('Services of other controllers', { skip: SKIP }, () => {
   after(() => scenario?.close());
   beforeEach(() => scenario.reset());
 
-  /** Writes the status as another controller does. */
-  async function writeStatus(name: string, ip: string): Promise<void> {
-    const path = `/api/v1/namespaces/default/services/${name}/status?fieldManager=cloud-controller`;
-    const patch = { status: { loadBalancer: { ingress: [{ ip }] } } };
-    await scenario.api.expect('PATCH', path, patch, 'application/merge-patch+json');
-  }
-
   /** lbd sees the changes of Services in their order, so it has decided about all older ones when this one has its address. */
   async function isDecided(name: string): Promise<string> {
     return scenario.serve({ name });
@@ -30,7 +33,7 @@ describe('Services of other controllers', { skip: SKIP }, () => {
 
   test('stay alone while their machine is silent', async () => {
     await scenario.api.createService({ name: 'theirs' });
-    await writeStatus('theirs', ELSEWHERE);
+    await writeStatus(scenario.api, 'theirs', ELSEWHERE);
     const lbd = await scenario.startLbd();
     const own = await isDecided('ours');
     await held(lbd, own);
@@ -53,7 +56,7 @@ describe('Services of other controllers', { skip: SKIP }, () => {
 
   test('keep their addresses when pools are removed: those that lbd gave, and those that it took over', async () => {
     await scenario.api.createService({ name: 'migrated' });
-    await writeStatus('migrated', '10.77.0.205');
+    await writeStatus(scenario.api, 'migrated', '10.77.0.205');
     const lbd = await scenario.startLbd();
     const given = await isDecided('given');
     await held(lbd, given);
@@ -72,4 +75,35 @@ describe('Services of other controllers', { skip: SKIP }, () => {
     const next = await scenario.startLbd({ pool: ['10.77.0.100-10.77.0.110'] });
     for (const ip of [given, '10.77.0.205']) await inState(next, ip, 'held', 10_000);
   });
+});
+
+test('after an upgrade, all hosts leave an address alone that the released version recorded while another machine has it', {
+  skip: SKIP || NO_RELEASED,
+}, async (context) => {
+  const cluster = await Cluster.start({ hosts: 3, gossip: SLOW_TIMERS });
+  context.after(() => cluster.close());
+  const { hosts, lab } = cluster;
+  await lab.host('judge').ipBatch([`addr add ${ELSEWHERE}/32 dev eth0`]);
+  await lab.api.createService({ name: 'theirs' });
+  await writeStatus(lab.api, 'theirs', ELSEWHERE);
+  const old = await Promise.all(hosts.map((host) => cluster.startLbd(host, { binary: releasedBinary() })));
+  await cluster.joined();
+  const isFound = async () =>
+    (await Promise.all(old.map((lbd) => lbd.status()))).some(
+      ({ addresses }) => addresses[0]?.state === 'conflict',
+    );
+  await waitFor(isFound, { describe: 'the conflict on the owner', timeoutMs: 30_000 });
+  await Promise.all(old.map((lbd) => lbd.stop()));
+  for (const host of hosts)
+    assert.match((await host.run(['cat', '/var/lib/lbd/former-addresses.json'])).stdout, /theirs/);
+  await cluster.startAll();
+  await cluster.serve({ name: 'ours' });
+  for (const host of hosts) {
+    await cluster
+      .lbd(host)
+      .waitForStatus(({ services }) => services.map(({ name }) => name).join() === 'default/ours', {
+        describe: `only lbd's Service on ${host.name}`,
+        timeoutMs: 60_000,
+      });
+  }
 });

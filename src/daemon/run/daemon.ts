@@ -470,7 +470,7 @@ export class Daemon {
         return { gateways: host().gateways, others };
       },
       dhcpServers: () => this.#leases.servers(),
-      others: () => memberNeeds.of(this.#gossip?.election),
+      others: () => memberNeeds.of(this.#gossip?.election, bootTimeMs()),
       onChange: () => {
         this.#gossip?.announce();
         onChange();
@@ -747,7 +747,7 @@ export class Daemon {
       drain: this.#drain,
       isBooting: () => this.#forwarding.isBooting,
       nodes: () => this.#cluster.nodes().values(),
-      needed: () => this.#needs.inPools(this.#prefixPool.known),
+      needed: () => this.#needs.forOthers(this.#prefixPool.known),
       states: () => this.#spreading.states,
       spread: () => this.#spreading.told,
       egress: () => this.#egress.told,

@@ -201,7 +201,7 @@ export class LocalDriver {
     this.#tell({ kind: 'given', ips });
   }
 
-  /** Whether another machine has the address, which this host may take, or has just given to a Service, because nobody had it lately. */
+  /** Whether another machine has the address, which this host may take or has just given to a Service. */
   isTakenByOther(ip: Ip): boolean {
     return this.#machine.isTakenByOther(ip);
   }

@@ -185,12 +185,15 @@ export class LocalAddresses {
     return this.#questions.probing.isPresumedFree(ip);
   }
 
-  /** Whether another machine has `ip`, which this host may take, or has just given to a Service, because nobody had it lately. */
+  /**
+   * Whether another machine has `ip`, which this host may take or has just given to a Service. A member counts only if nobody had the
+   * address lately.
+   */
   isTakenByOther(ip: Ip): boolean {
     const entry = this.#addressStates.get(ip);
     if (entry === undefined) return this.#questions.probing.isRefuted(ip);
     if (entry?.status !== 'conflict' || this.#questions.isLeftOver(entry.mac)) return false;
-    return (this.desired(ip)?.entry ?? FIRST).kind === 'first';
+    return !this.#questions.isMember(entry.mac) || (this.desired(ip)?.entry ?? FIRST).kind === 'first';
   }
 
   /** State of an address that waits until its last owner stops answering. */

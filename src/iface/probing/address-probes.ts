@@ -112,7 +112,7 @@ export class AddressProbes {
     const known = this.probing.evidence(ip, now);
     if (known?.kind === 'answered' && known.releasingSince === undefined) return AHEAD;
     const mac = this.#hearing?.overheard?.stationOf(ip, ifIndex, now);
-    return mac === undefined || this.#hearing?.memberOf?.(mac) !== undefined ? WAITED_FOR : AHEAD;
+    return mac === undefined || this.isMember(mac) ? WAITED_FOR : AHEAD;
   }
 
   /**
@@ -186,7 +186,11 @@ export class AddressProbes {
   isFoundTaken(ip: Ip, now: Instant): boolean {
     if (mannerOf(this.#entitled.get(ip), now) !== 'first') return false;
     const known = this.probing.isConfirming(ip) ? this.probing.evidence(ip, now) : undefined;
-    return known?.kind === 'answered' && this.#hearing?.memberOf?.(known.mac) === undefined;
+    return known?.kind === 'answered' && !this.isMember(known.mac);
+  }
+
+  isMember(mac: Mac): boolean {
+    return this.#hearing?.memberOf?.(mac) !== undefined;
   }
 
   /** Whether the station is a member whose lbd has stopped, and which may still have addresses of lbd. */
@@ -215,7 +219,7 @@ export class AddressProbes {
       if (manner === 'first' || now <= after(known.at, RECENT_MS)) return FREE;
     }
     if (known?.kind === 'answered' && now < known.retryAt && !this.probing.isAsking(ip)) {
-      if (entitled !== undefined && this.#hearing?.memberOf?.(known.mac) !== undefined)
+      if (entitled !== undefined && this.isMember(known.mac))
         this.#nicPolls.join(ip, ifIndex, known.mac, now);
       return known;
     }

@@ -16,7 +16,7 @@ export class Provenance {
   readonly #former: () => Pick<FormerAddresses, 'of' | 'disown'>;
   readonly #isAnswered: (ip: Ip) => boolean;
 
-  /** `isAnswered`: another machine has the address, which this host may take because nobody owns it. */
+  /** `isAnswered`: another machine has the address, which this host may take. Other hosts find that out in turn, when each tries to take it. */
   constructor(former: () => Pick<FormerAddresses, 'of' | 'disown'>, isAnswered: (ip: Ip) => boolean) {
     this.#former = former;
     this.#isAnswered = isAnswered;

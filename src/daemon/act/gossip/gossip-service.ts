@@ -64,7 +64,7 @@ export type GossipServiceOptions = {
   readonly isBooting: () => boolean;
   /** The Nodes of the cluster, as far as known. */
   readonly nodes: () => Iterable<Pick<Node, 'internalIps'>>;
-  /** The addresses of pools on which this host lives. Call `announce()` when they change. */
+  /** Addresses on which this host lives, the most important first. Call `announce()` when they change. */
   readonly needed: () => readonly Ip[];
   /** What this host says of each [[address]] that it may have. */
   readonly states: () => ReadonlyMap<string, AddressState>;

@@ -44,7 +44,7 @@ export type GossipOptions = {
   readonly drained: boolean;
   /** Whether this host cannot forward traffic yet since its boot. Call `announce()` when that changes. */
   readonly isBooting: () => boolean;
-  /** The addresses of pools on which this host lives. Call `announce()` when they change. */
+  /** Addresses on which this host lives, the most important first. Call `announce()` when they change. */
   readonly needed: () => readonly Ip[];
   /** What this host says of each [[address]] that it may have. Call `announce()` when that changes. */
   readonly states: () => ReadonlyMap<string, AddressState>;

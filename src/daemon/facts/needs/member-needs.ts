@@ -1,13 +1,22 @@
 import type { Election } from '../../../election/election.ts';
 import type { NeededAddress } from '../../../ipam/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import { alone } from './needed-addresses.ts';
+
+/** A need counts for this long after the last host stopped telling it. An lbd that starts has not read the files of its host yet. */
+export const NEED_KEPT_MS = 30_000;
+
+/** `until`: NEVER while a host tells it. */
+type Told = { readonly host: string; readonly until: Instant };
 
 /** Finds the addresses that the other hosts need, by what they tell in gossip. */
 export class MemberNeeds {
   readonly #self: string;
   #version: number | undefined;
-  #text = '';
+  #told: ReadonlyMap<Ip, Told> = new Map();
+  /** When the first of them ends. */
+  #validUntil: Instant = NEVER;
   #needs: readonly NeededAddress[] = [];
 
   /** `self`: this host, whose own needs are left out. */
@@ -17,25 +26,42 @@ export class MemberNeeds {
 
   /**
    * The same array while nothing changes. Undefined for a moment after the start: this host has heard no other one yet, and there
-   * may be some. A member that does not answer still counts, because it needs its router when it is back. None without gossip.
+   * may be some. A member that is dead or has left still counts, because it needs its router when it is back. None without gossip.
    */
-  of(election: Pick<Election, 'swim' | 'ownership'> | undefined): readonly NeededAddress[] | undefined {
+  of(
+    election: Pick<Election, 'swim' | 'ownership'> | undefined,
+    now: Instant,
+  ): readonly NeededAddress[] | undefined {
     if (election === undefined) return this.#needs;
     const { swim, ownership } = election;
     const members = swim.members();
     if (members.size < 2 && !ownership.inspect().settling.isSettled) return undefined;
-    if (swim.version === this.#version) return this.#needs;
+    if (swim.version === this.#version && now < this.#validUntil) return this.#needs;
     this.#version = swim.version;
-    const users = new Map<Ip, string>();
-    for (const { name, state, meta } of members.values()) {
-      if (name === this.#self || state === 'left') continue;
+    const told = new Map<Ip, Told>();
+    for (const { name, meta } of members.values()) {
+      if (name === this.#self) continue;
       // Most hosts need the same addresses. Name one host, always the same one.
-      for (const ip of meta.needed ?? []) if (name < (users.get(ip) ?? '\u{10ffff}')) users.set(ip, name);
+      for (const ip of meta.needed ?? [])
+        if (name < (told.get(ip)?.host ?? '\u{10ffff}')) told.set(ip, { host: name, until: NEVER });
     }
-    const text = JSON.stringify([...users].sort());
-    if (text !== this.#text) this.#needs = Array.from(users, ([ip, name]) => needOf(ip, name));
-    this.#text = text;
+    this.#keepWithdrawn(told, now);
+    const isSame =
+      told.size === this.#told.size &&
+      told.entries().every(([ip, { host }]) => this.#told.get(ip)?.host === host);
+    if (!isSame) this.#needs = Array.from(told, ([ip, { host }]) => needOf(ip, host));
+    this.#told = told;
     return this.#needs;
+  }
+
+  #keepWithdrawn(told: Map<Ip, Told>, now: Instant): void {
+    this.#validUntil = NEVER;
+    for (const [ip, known] of this.#told) {
+      const until = earliest(known.until, after(now, NEED_KEPT_MS));
+      if (told.has(ip) || until <= now) continue;
+      told.set(ip, { host: known.host, until });
+      this.#validUntil = earliest(this.#validUntil, until);
+    }
   }
 }
 

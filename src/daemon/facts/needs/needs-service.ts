@@ -30,6 +30,8 @@ const REFRESH_EVERY_S = 60;
 const HURRY_MS = 10 * 60_000;
 /** New Services wait at most this long for the first answers. A name server may be away. */
 const FIRST_WAIT_MS = 3_000;
+/** Each makes this host's entry in gossip longer. Overflow: other hosts learn of the others when this host has their pool. */
+const MOST_OUTSIDE_POOLS = 6;
 
 export type NeedsServiceOptions = {
   readonly config: () => TalkingConfig;
@@ -115,11 +117,22 @@ export class NeedsService {
     return this.#list;
   }
 
-  /** The addresses of these pools on which this host lives, for the other hosts. */
-  inPools(pools: readonly Pick<PoolConfig, 'ranges'>[]): readonly Ip[] {
+  /**
+   * The addresses on which this host lives, for the other hosts. Those in these pools come first. Some of its routers and servers follow:
+   * another host may get a pool that has them before this one does. Addresses of names are left out there, because they change often.
+   */
+  forOthers(pools: readonly Pick<PoolConfig, 'ranges'>[]): readonly Ip[] {
     const ranges = pools.flatMap((pool) => pool.ranges);
     const own = new Set(this.#needsOfThis().map(({ prefix }) => prefix.network));
-    return [...own].filter((ip) => ranges.some((range) => rangeContains(range, ip))).sort(compareIps);
+    const isInPool = (ip: Ip) => ranges.some((range) => rangeContains(range, ip));
+    const { gateways, others } = this.#options.routers();
+    const machines = new Set([
+      ...gateways,
+      ...this.#files.flatMap(({ host }) => parseIp(host) ?? []),
+      ...others,
+    ]);
+    const outside = [...machines].filter((ip) => own.has(ip) && !isInPool(ip)).slice(0, MOST_OUTSIDE_POOLS);
+    return [...[...own].filter(isInPool).sort(compareIps), ...outside.sort(compareIps)];
   }
 
   /** The files of the host and the names were not read yet, which takes 3 s at most. */

@@ -1,7 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { MemberNeeds } from '../../../../../src/daemon/facts/needs/member-needs.ts';
+import { MemberNeeds, NEED_KEPT_MS } from '../../../../../src/daemon/facts/needs/member-needs.ts';
 import type { Member, MemberState } from '../../../../../src/election/types.ts';
+import { instant } from '../../../../../src/lib/time.ts';
+
+const NOW = instant(0);
 
 type Told = { readonly state?: MemberState; readonly needed?: readonly string[] };
 
@@ -19,7 +22,7 @@ function electionWith(told: Record<string, Told>, isSettled = true) {
   } as unknown as Parameters<MemberNeeds['of']>[0];
 }
 
-test('of() has the needs of all other members that have not left, once each, and is the same array until they change', () => {
+test('of() has the needs of all other members, once each, and is the same array until they change', () => {
   const needs = new MemberNeeds('h1');
   const told = {
     h1: { needed: ['192.0.2.1'] },
@@ -28,18 +31,30 @@ test('of() has the needs of all other members that have not left, once each, and
     h4: { state: 'left', needed: ['192.0.2.4'] },
     old: {},
   } as const;
-  const found = needs.of(electionWith(told));
+  const found = needs.of(electionWith(told), NOW);
   assert.deepEqual(
     found?.map(({ prefix, why }) => `${prefix.network} is ${why}`),
-    ['192.0.2.2 is an address that the host h2 needs', '192.0.2.3 is an address that the host h3 needs'],
+    [
+      '192.0.2.2 is an address that the host h2 needs',
+      '192.0.2.3 is an address that the host h3 needs',
+      '192.0.2.4 is an address that the host h4 needs',
+    ],
   );
-  assert.equal(needs.of(electionWith({ ...told, h5: {} })), found);
-  assert.deepEqual(needs.of(electionWith({ h1: {}, h2: {} })), []);
+  assert.equal(needs.of(electionWith({ ...told, h5: {} }), NOW), found);
 });
 
 test('of() is undefined until a host that hears no other one has waited for some, and empty without gossip', () => {
   const needs = new MemberNeeds('h1');
-  assert.equal(needs.of(electionWith({ h1: {} }, false)), undefined);
-  assert.deepEqual(needs.of(electionWith({ h1: {} })), []);
-  assert.deepEqual(needs.of(undefined), []);
+  assert.equal(needs.of(electionWith({ h1: {} }, false), NOW), undefined);
+  assert.deepEqual(needs.of(electionWith({ h1: {} }), NOW), []);
+  assert.deepEqual(needs.of(undefined, NOW), []);
+});
+
+test('of() keeps a need for a while when its host stops telling it, as after a restart of lbd', () => {
+  const needs = new MemberNeeds('h1');
+  const found = needs.of(electionWith({ h1: {}, h2: { needed: ['192.0.2.2'] } }), NOW);
+  assert.equal(needs.of(electionWith({ h1: {}, h2: {} }), instant(1_000)), found);
+  const later = electionWith({ h1: {}, h2: {}, h3: {} });
+  assert.equal(needs.of(later, instant(NEED_KEPT_MS)), found);
+  assert.deepEqual(needs.of(later, instant(NEED_KEPT_MS + 1_000)), []);
 });

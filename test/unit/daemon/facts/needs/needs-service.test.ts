@@ -162,10 +162,12 @@ test('the list has what other hosts need, and free addresses wait until this hos
   }
 });
 
-test('inPools() has what this host itself needs, as far as pools have it', async () => {
+test('forOthers() has what this host itself needs in pools, and then the servers that its files name', async () => {
   const others = [{ prefix: alone(ip('192.0.2.4')), why: 'an address that the host h2 needs' }];
   const { needs } = serviceWith({ 'seed.example': ['192.0.2.3'] }, () => others);
   await needs.refresh();
   const pools = [pool('a', ['192.0.2.2-192.0.2.9']), pool('b', ['198.51.100.0/24'])];
-  assert.deepEqual(needs.inPools(pools), ['192.0.2.2', '192.0.2.3']);
+  assert.deepEqual(needs.forOthers(pools), ['192.0.2.2', '192.0.2.3']);
+  assert.deepEqual(needs.forOthers([pool('a', ['192.0.2.3/32'])]), ['192.0.2.3', '192.0.2.2']);
+  assert.deepEqual(needs.forOthers([]), ['192.0.2.2']);
 });
