@@ -160,9 +160,10 @@ function keyRefusal({ from, member = from }: RefusedSender): Problem {
   return problem('key-refused', `${member} refuses this host's key: ${COMPARE_KEYS}`);
 }
 
-function slowness({ healthScore, segments }: ElectionStatus): readonly Problem[] {
-  // A host that is cut off gets no answers, so its score says nothing about its speed.
-  if (healthScore < UNHEALTHY_SCORE || segments.some(({ isolated }) => isolated)) return [];
+function slowness({ healthScore, segments, refusedBy }: ElectionStatus): readonly Problem[] {
+  // A host that is cut off, or whose key others refuse, gets no answers. So its score says nothing about its speed.
+  const isUnanswered = refusedBy !== undefined || segments.some(({ isolated }) => isolated);
+  if (healthScore < UNHEALTHY_SCORE || isUnanswered) return [];
   const text = `this host answers others too slowly (health score ${healthScore} of 8): it waits longer before it declares another host dead`;
   return [problem('host-slow', text)];
 }

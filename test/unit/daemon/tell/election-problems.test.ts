@@ -203,3 +203,11 @@ test('memberOfMac() finds the member that has the MAC address in a conflict mess
   assert.equal(memberOfMac('the kernel refuses it', election), undefined);
   assert.equal(memberOfMac('02:00:00:00:00:03 claims it too', undefined), undefined);
 });
+
+test('a host whose key others refuse is not called slow', () => {
+  const election = electionWith({ healthScore: 5, refusedBy: [{ why: 'key', from: '192.0.2.9' }] });
+  assert.deepEqual(
+    electionProblems({ ...WELL, ...election }).map(({ code }) => code),
+    ['key-refused'],
+  );
+});

@@ -478,6 +478,9 @@ test('a host learns that another one refuses its key, until that one accepts it'
   alice.watch(bob);
   await alice.event('opened');
   assert.deepEqual([...alice.transport.refusing], []);
+  alice.send(nack(alice, 1), bob);
+  await bob.message('nack');
+  assert.deepEqual(bob.transport.refusals(60_000), [], 'the warning ends with its cause');
 });
 
 test('refusals() has every sender, up to a limit for each reason', async () => {
