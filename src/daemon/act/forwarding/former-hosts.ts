@@ -47,6 +47,8 @@ export class FormerHosts {
   #claimList: readonly Claim[] = [];
   /** Moves and claims that the history does not have yet. */
   readonly #news = new Map<Ip, MemberName[]>();
+  /** Addresses whose owner was no known member in their subnet. After a start, claims may come before members. */
+  readonly #ofUnknown = new Set<Ip>();
   /** What the kernel has. */
   readonly #placed = new Map<Ip, Placed>();
   /** Addresses whose elements may have to change. */
@@ -109,6 +111,12 @@ export class FormerHosts {
     this.#lookAt(this.#answers.update(lives, now));
     // The list stays the same until a claim changes.
     if (claims !== this.#claimList) this.#learnClaims(claims);
+    for (const ip of this.#ofUnknown) {
+      const owner = this.#claims.get(ip)?.owner;
+      if (owner !== undefined && this.#hostOf(ip, owner) === undefined) continue;
+      this.#ofUnknown.delete(ip);
+      if (owner !== undefined) this.#note(ip, owner);
+    }
   }
 
   /** NICs changed, or the time of former owners may be over. */
@@ -239,10 +247,15 @@ export class FormerHosts {
   }
 
   #owned(ip: Ip, name: MemberName, now: Instant): void {
+    const host = this.#hostOf(ip, name);
+    if (host === undefined) this.#ofUnknown.add(ip);
+    else this.#history.owned(ip, host, now);
+  }
+
+  #hostOf(ip: Ip, name: MemberName): Host | undefined {
+    if (name === this.#self) return 'here';
     const member = this.#members.get(name);
-    const isNear = ({ subnet }: Segment): boolean => prefixContains(subnet, ip);
-    const host = name === this.#self ? 'here' : member && segmentsOf(member).find(isNear)?.ip;
-    if (host !== undefined) this.#history.owned(ip, host, now);
+    return member && segmentsOf(member).find(({ subnet }) => prefixContains(subnet, ip))?.ip;
   }
 
   #use(host: Ip, change: 1 | -1): void {

@@ -178,3 +178,14 @@ test('a restarted lbd goes on with what the kernel has', () => {
   }
   assert.deepEqual(cluster.wayOf(undefined), [H3, H2, H1]);
 });
+
+test('the rule for an address comes when its owner becomes known, as after a start of lbd', () => {
+  const host = new FormerHosts(H2, () => NIC);
+  const sources = { silence: () => undefined, claims: [{ ip: VIP, owner: H1, epoch: 1 }] };
+  host.update({ ...sources, members: new Map() }, instant(0));
+  assert.deepEqual(host.takeChanges(instant(0))?.added, []);
+  host.update({ ...sources, members: new Map([[H1, member(H1)]]) }, instant(1));
+  assert.deepEqual(host.takeChanges(instant(1))?.added, [
+    { map: 'last-host', ip: VIP, ifIndex: NIC, host: ipOf(H1) },
+  ]);
+});
