@@ -212,8 +212,10 @@ export class HostAddresses {
     for (const [ip, known] of addresses) {
       if (present.has(ip)) continue;
       const wasThere = known.goneAt === undefined;
-      const wasForService = known.isLate || (wasThere && isBeside(known) && hadService(ip));
-      if (wasForService && hasOther(known, told)) this.#drop(source, ip);
+      const wasBeside = wasThere && isBeside(known) && hadService(ip) && hasOther(known, told);
+      // A host that has lost all its own addresses gets them back, also one that a Service had first.
+      const wasTyped = known.isLate && told.some(({ isMain }) => isMain);
+      if (wasBeside || wasTyped) this.#drop(source, ip);
       else if (wasThere) this.#put(source, { ...known, goneAt: now });
     }
   }

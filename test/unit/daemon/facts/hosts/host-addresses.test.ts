@@ -233,3 +233,14 @@ test('an address stays its first host’s for a week unless another address repl
     }),
   );
 });
+
+test('an address that a Service had first is free when it is removed from a NIC that has no other one', () => {
+  const view = new View();
+  const own = member('n1', [A]);
+  view.hear([], [own]);
+  view.services.add(C);
+  view.hear([], [{ ...own, addresses: [...own.addresses, { ip: C, nic: 'a spare NIC', isMain: true }] }]);
+  assert.equal(view.owner(C), 'n1?');
+  view.hear([], [{ ...own, addresses: [...own.addresses] }]);
+  assert.equal(view.owner(C), undefined);
+});
