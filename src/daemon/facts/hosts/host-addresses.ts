@@ -212,12 +212,19 @@ export class HostAddresses {
     for (const [ip, known] of addresses) {
       if (present.has(ip)) continue;
       const wasThere = known.goneAt === undefined;
-      const wasBeside = wasThere && isBeside(known) && hadService(ip) && hasOther(known, told);
-      // A host that has lost all its own addresses gets them back, also one that a Service had first.
-      const wasTyped = known.isLate && told.some(({ isMain }) => isMain);
-      if (wasBeside || wasTyped) this.#drop(source, ip);
+      const wasForService = known.isLate || (wasThere && isBeside(known) && hadService(ip));
+      if ((wasForService && hasOther(known, told)) || this.#wasTyped(known, told)) this.#drop(source, ip);
       else if (wasThere) this.#put(source, { ...known, goneAt: now });
     }
+  }
+
+  /**
+   * Whether somebody only typed the address of a Service on a NIC that has no other one of its family. An address that the Node lists
+   * may come back, and so may the host's own address on a NIC that has lost all.
+   */
+  #wasTyped({ ip, nic, node, isLate, isMain }: KnownAddress, told: readonly ToldAddress[]): boolean {
+    const isOfNode = this.#sources.node.get(node)?.addresses.has(ip) === true;
+    return isLate && !isOfNode && told.some((other) => other.isMain && (!isMain || other.nic === nic));
   }
 
   #leave(source: KnownSource, now: Instant): void {

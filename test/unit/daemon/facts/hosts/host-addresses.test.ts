@@ -234,13 +234,29 @@ test('an address stays its first host’s for a week unless another address repl
   );
 });
 
-test('an address that a Service had first is free when it is removed from a NIC that has no other one', () => {
+for (const { what, isMain, ofNode, after } of [
+  { what: 'is free', isMain: false, ofNode: [A], after: undefined },
+  { what: 'stays with the host if it was its own in a subnet', isMain: true, ofNode: [A], after: 'n1' },
+  { what: 'stays with the host if its Node lists it', isMain: false, ofNode: [A, C], after: 'n1' },
+]) {
+  test(`an address that a Service had first goes from a NIC that has no other one, and ${what}`, () => {
+    const view = new View();
+    const own = member('n1', [A]);
+    const nodes = [node('n1', ...ofNode)];
+    view.services.add(C);
+    view.hear(nodes, [{ ...own, addresses: [...own.addresses, { ip: C, nic: 'a second NIC', isMain }] }]);
+    assert.notEqual(view.owner(C), undefined);
+    view.hear(nodes, [{ ...own, addresses: [...own.addresses] }]);
+    assert.equal(view.owner(C)?.replace('?', ''), after);
+  });
+}
+
+test('an IPv6 address that a Service had first is free when it is removed from a NIC that keeps its IPv4 address', () => {
   const view = new View();
-  const own = member('n1', [A]);
-  view.hear([], [own]);
-  view.services.add(C);
-  view.hear([], [{ ...own, addresses: [...own.addresses, { ip: C, nic: 'a spare NIC', isMain: true }] }]);
-  assert.equal(view.owner(C), 'n1?');
-  view.hear([], [{ ...own, addresses: [...own.addresses] }]);
-  assert.equal(view.owner(C), undefined);
+  const typed = 'fd00::200' as Ip;
+  view.services.add(typed);
+  view.hear([node('n1', A)], [member('n1', [A, typed])]);
+  assert.equal(view.owner(typed), 'n1?');
+  view.hear([node('n1', A)], [member('n1', [A])]);
+  assert.equal(view.owner(typed), undefined);
 });
