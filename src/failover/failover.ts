@@ -16,6 +16,7 @@ import { ProgramQueue } from '../iface/programming/program-queue.ts';
 import type { IfIndex, WireMember } from '../iface/types.ts';
 import { RecentClaims } from '../iface/wire/recent-claims.ts';
 import type { WireClaim } from '../iface/wire/wire-claims.ts';
+import { isSameList } from '../lib/comparison.ts';
 import { type Ip, prefixContains } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../lib/time.ts';
@@ -39,6 +40,8 @@ import type { ClaimEvent, Effect, Event, JoinOptions, MemberEvent, Moment } from
 
 /** Only `time-passed` takes the addresses past their deadline. For other events, their time stops this much before it. */
 const BEFORE_DEADLINE_MS = 0.001;
+/** Each change makes all hosts look at this host's claims, and thousands of conflicts end at once in a migration. */
+const CONFLICTS_PAUSE_MS = 1_000;
 const TIME_PASSED = { kind: 'time-passed' } as const;
 const NOTHING: readonly Effect[] = [];
 
@@ -73,6 +76,7 @@ export class Failover {
   #isStopped = false;
   /** Addresses that this host does not hold because machines outside the cluster answer for them, oldest first. */
   readonly #conflicts = new Set<Ip>();
+  #toldConflicts: { readonly ips: readonly Ip[]; readonly at: Instant } = { ips: [], at: instant(0) };
   /** When the election wants `time-passed`; undefined when that may have changed. */
   #electionDueAt: Instant | undefined;
   /** When the addresses want `time-passed`. */
@@ -162,6 +166,7 @@ export class Failover {
     if (pulses !== undefined)
       this.#elect({ kind: 'pulses', dueAt: pulses.dueAt, heard: pulses.heard }, pulses.readAt);
     this.#handle(event, arrivedAt, dueAt);
+    this.#tellConflicts();
     this.#tellNews();
     return this.#takeEffects();
   }
@@ -253,11 +258,7 @@ export class Failover {
   }
 
   #metaChanged({ own, lifetimeMs, unready }: Member): ElectionEvent {
-    return { kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready, this.#toldConflicts()) };
-  }
-
-  #toldConflicts(): readonly Ip[] {
-    return this.#conflicts.values().take(MAX_CONFLICTS).toArray();
+    return { kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready, this.#toldConflicts.ips) };
   }
 
   // --- the election -----------------------------------------------------------------------------------------------
@@ -385,16 +386,22 @@ export class Failover {
     this.#news.push(this.#metaChanged(member));
   }
 
-  /** Tells the other hosts of conflicts, so that they do not call these addresses announced. */
   #noteConflicts(changes: readonly (readonly [Ip, unknown])[]): void {
-    const before = this.#toldConflicts().join();
     for (const [ip] of changes) {
       const entry = this.local.entries().get(ip);
       if (entry?.status === 'conflict' && this.memberWith(entry.mac) === undefined) this.#conflicts.add(ip);
       else this.#conflicts.delete(ip);
     }
-    if (this.#member !== undefined && this.#toldConflicts().join() !== before)
-      this.#news.push(this.#metaChanged(this.#member));
+  }
+
+  /** Tells the other hosts of conflicts, so that they do not call these addresses announced. Heartbeats cause the next look. */
+  #tellConflicts(): void {
+    const { ips: before, at } = this.#toldConflicts;
+    if (this.#member === undefined || before.length + this.#conflicts.size === 0) return;
+    if (this.#now < after(at, CONFLICTS_PAUSE_MS)) return;
+    const ips = this.#conflicts.values().take(MAX_CONFLICTS).toArray();
+    this.#toldConflicts = { ips, at: this.#now };
+    if (!isSameList(ips, before)) this.#news.push(this.#metaChanged(this.#member));
   }
 
   /** Events of a late turn may come before answers that wait in a socket, so they do not end a question by silence. */

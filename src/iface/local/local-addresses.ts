@@ -5,7 +5,7 @@ import { after, earliest, type Instant, instant, NEVER } from '../../lib/time.ts
 import type { HostView, NicSelection } from '../host/nic-selection.ts';
 import { AddressProbes, FIRST } from '../probing/address-probes.ts';
 import { ProbeAhead } from '../probing/probe-ahead.ts';
-import { probeBudget } from '../probing/probing.ts';
+import { CONFLICT_RETRY_MS, probeBudget } from '../probing/probing.ts';
 import { isIn } from '../probing/resume-checks.ts';
 import type { Hearing, TakeOverState } from '../probing/take-over.ts';
 import { samePlace } from '../programming/kernel-addresses.ts';
@@ -334,13 +334,18 @@ export class LocalAddresses {
       const isFormerOwner = grant?.kind === 'hand-over' && now <= grant.until;
       return this.#held.rivalHeard(ip, entry, { mac, isMember: member !== undefined, isFormerOwner }, now);
     }
-    // The owner may add the address before it hears the other machine as well. That machine still has it.
-    if (member !== undefined && this.#questions.probing.isRefuted(ip)) return;
+    const { probing } = this.#questions;
+    // The owner may announce the address before the other machine is heard, or after. That machine has it in both cases.
+    if (member !== undefined && probing.isRefuted(ip)) return;
+    if (member === undefined && claim.isReply && probing.refute(ip) && entry === undefined) {
+      probing.answered(ip, ifIndex, mac, now, CONFLICT_RETRY_MS);
+      this.#effects.push({ kind: 'evidence-changed' });
+      return;
+    }
     const before = this.evidence(ip, now);
-    const isGiven = this.#questions.probing.isConfirming(ip);
+    const isGiven = probing.isConfirming(ip);
     const ownMac = this.#nicAssignment.macOf(ifIndex);
     if (!this.#questions.heard(claim, ifIndex, ownMac, member === 'ended', now)) return;
-    if (member === undefined && claim.isReply) this.#questions.probing.refute(ip);
     const isReleased = member !== undefined && entry === undefined;
     if (isReleased) this.#probeAhead.memberAnswered(ip, before, now);
     if ((before?.kind !== 'answered' || isReleased) && (isGiven || this.#probeAhead.has(ip)))

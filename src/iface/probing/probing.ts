@@ -165,7 +165,9 @@ export class Probing {
   /** A Service gets `ip` because the wire was silent: asks once more, unless that was a moment ago. */
   confirm(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     const known = this.#evidence.get(ip);
-    if (known?.kind !== 'silent' || now < after(known.at, CONFIRM_AFTER_MS)) return;
+    // In a batch there is room for one probe for each address.
+    const freshMs = this.#pace.isReserved(ifIndex, ip, now) ? AFTER_SKIPPED_MS : CONFIRM_AFTER_MS;
+    if (known?.kind !== 'silent' || now < after(known.at, freshMs)) return;
     if (!this.#confirmed.has(ip) && !this.isAsking(ip)) this.#askOnceMore(ip, ifIndex, now);
   }
 
@@ -179,9 +181,10 @@ export class Probing {
     return this.#unconfirmed.has(ip) || this.#confirmed.has(ip);
   }
 
-  /** A machine outside the cluster has replied for `ip`. */
-  refute(ip: Ip): void {
+  /** A machine outside the cluster has replied for `ip`. Returns whether lbd has just asked for it once more. */
+  refute(ip: Ip): boolean {
     if (this.#confirmed.has(ip)) this.#refuted.add(ip);
+    return this.#refuted.has(ip);
   }
 
   /** Whether a machine outside the cluster has just replied when lbd asked for `ip` once more. */

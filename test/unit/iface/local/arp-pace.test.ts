@@ -4,6 +4,7 @@ import { wireVerdict } from '../../../../src/iface/local/local-status.ts';
 import { ANSWER_MS } from '../../../../src/iface/probing/probing.ts';
 import type { Candidate } from '../../../../src/iface/types.ts';
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
+import type { Mac } from '../../../../src/lib/mac.ts';
 import { after } from '../../../../src/lib/time.ts';
 import { ETH0, FakeHost, NEIGHBOUR } from '../../../support/fake-host.ts';
 
@@ -163,16 +164,18 @@ test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when ten Se
 });
 
 /** Services that name these addresses come `gapMs` apart. Returns after how many milliseconds each address was held. */
-function nameInTurn(host: FakeHost, ips: readonly Ip[], gapMs: number): readonly number[] {
+function nameInTurn(host: FakeHost, ips: readonly Ip[], gapMs: number, writeMs = 0): readonly number[] {
   const from = host.now;
   const heldMs = new Map<Ip, number>();
-  const given = new Set<Ip>();
+  const given = new Map<Ip, number>();
   for (let ms = 0; heldMs.size < ips.length; ms++) {
-    assert.ok(ms < ips.length * gapMs + 200, 'a Service waits for too long');
+    assert.ok(ms < ips.length * gapMs + writeMs + 200, 'a Service waits for too long');
     const named = ips.filter((_, index) => index * gapMs <= ms);
-    for (const ip of named) if (wireVerdict(host.machine, ip, host.now).kind === 'usable') given.add(ip);
+    for (const ip of named)
+      if (!given.has(ip) && wireVerdict(host.machine, ip, host.now).kind === 'usable')
+        given.set(ip, ms + writeMs);
     const waiting = named.flatMap((ip) => (given.has(ip) ? [] : [{ ip, need: 'now' } as const]));
-    const desired = [...given].map((ip) => ({ ip, services: [] }));
+    const desired = [...given].flatMap(([ip, atMs]) => (atMs <= ms ? [{ ip, services: [] }] : []));
     host.planCandidates(desired, [...waiting, ...candidates(0)]).advance(1);
     for (const [index, ip] of ips.entries())
       if (!heldMs.has(ip) && host.status(ip) === 'held') heldMs.set(ip, host.now - from - index * gapMs);
@@ -361,3 +364,46 @@ test('a batch of named addresses does not delay the probe for an address that a 
   host.deliver({ kind: 'given', ips: [ip] });
   assert.equal(probesFor(host, ip), before + 1);
 });
+
+test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when statuses of ten named addresses are written slowly`, () => {
+  for (const gapMs of [0, 30, 90]) {
+    const host = idleHost();
+    nameInTurn(host, NAMED, gapMs, 150);
+    assert.ok(
+      mostInASecond(host.advance(60_000)) < PORT_LIMIT,
+      `${mostInASecond(host)} frames, ${gapMs} ms apart`,
+    );
+  }
+});
+
+for (const order of [
+  ['machine', 'owner'],
+  ['owner', 'machine'],
+]) {
+  test(`the allocator finds a new address taken when it hears the ${order.join(', then the ')}`, () => {
+    const host = idleHost();
+    const [ip] = POOL as [Ip];
+    host.deliver({ kind: 'given', ips: [ip] });
+    host.planCandidates([], candidates(1));
+    for (const who of order) {
+      const before = host.evidenceChanges;
+      const heard = { kind: 'claim-heard', ifIndex: ETH0 } as const;
+      if (who === 'owner')
+        host.deliver({
+          ...heard,
+          claim: { ip, mac: '02:00:00:00:00:77' as Mac, kind: 'has' },
+          member: 'runs',
+        });
+      else {
+        host.deliver({
+          ...heard,
+          claim: { ip, mac: NEIGHBOUR, kind: 'has', isReply: true },
+          member: undefined,
+        });
+        assert.ok(host.evidenceChanges > before, 'the allocator decides again');
+      }
+    }
+    assert.ok(host.machine.isTakenByOther(ip));
+    assert.equal(wireVerdict(host.machine, ip, host.now).kind, 'blocked');
+  });
+}
