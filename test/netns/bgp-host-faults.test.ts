@@ -36,7 +36,7 @@ describe('a fault of a router or of the host:', { skip: SKIP || NO_ROUTING, conc
     const sysctls = ROUTER_SYSCTLS;
     const beside = { nics: { eth0: { addresses: ['10.77.0.14/24', 'fd77::14/64', `${SECOND_SOURCE}/24`] } } };
     lab = await VirtualLab.start({
-      hosts: { network: {}, still: {}, beside, alone: {}, unread: {}, allocator: {} },
+      hosts: { network: {}, still: {}, beside, alone: {}, unread: {}, allocator: {}, late: {} },
       others: { first: { sysctls }, second: { sysctls }, frr: { sysctls }, deaf: { sysctls } },
     });
     [first, second, frr] = await Promise.all([
@@ -100,6 +100,24 @@ ${POOL}`;
   }
 
   const isUp = ({ state }: BgpPeerStatus) => state === 'established';
+
+  test('BFD starts when the route to a router comes after lbd, and a former gateway takes new settings', async () => {
+    const host = lab.host('late');
+    await host.ipBatch([
+      `route replace default via ${first.host.ip}`,
+      `route add unreachable ${frr.host.ip}/32`,
+    ]);
+    const lbd = await lab.startLbd(host, toml('', 'bfd = "1s"'));
+    await serve(host);
+    await learn(host, [first]);
+    await host.ipBatch([`route del unreachable ${frr.host.ip}/32`]);
+    await peer(host, 'core', ({ bfd }) => bfd?.state === 'up');
+    await host.ipBatch([`route replace default via ${second.host.ip}`]);
+    await learn(host, [first, second, frr]);
+    await lbd.reload(toml('hold_time = "60s"', 'bfd = "1s"'));
+    await peer(host, `gateway ${first.host.ip}`, isUp);
+    await learn(host, [first, second, frr]);
+  });
 
   describe('the network', { concurrency: 1 }, () => {
     let host: LabHost;

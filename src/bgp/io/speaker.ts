@@ -259,22 +259,33 @@ export class Speaker {
   #formerGateways(wanted: ReadonlyMap<string, PeerTarget>): ReadonlyMap<string, PeerTarget> {
     const now = bootTimeMs();
     const former = new Map(this.#inheritedGateways(wanted));
-    for (const [key, { target, session, upAt }] of this.#peers) {
+    for (const { target: known, session, upAt } of this.#peers.values()) {
+      const target = isGateway(known.config) ? this.#withPresentSettings(known) : undefined;
+      if (target === undefined) continue;
       const { config, address, nic, ruleName } = target;
-      const isConfigured = this.#config?.peers.some((peer) => isDeepStrictEqual(peer, config)) === true;
       const seenAt = lastUp(session, upAt);
       // A router has one session with this host, also when its settings changed.
       const isWanted = [...wanted.values()].some((each) => each.address === address && each.nic === nic);
-      if (isWanted || !isGateway(config) || !isConfigured || seenAt === undefined) continue;
+      if (isWanted || seenAt === undefined) continue;
       const hasOther = [...wanted].some(
         ([other, each]) => isDeepStrictEqual(each.config, config) && isEstablished(this.#peers.get(other)),
       );
       const name = ruleName === address ? ruleName : `${ruleName} ${address}`;
-      if (!hasOther || now <= after(seenAt, config.holdTimeMs)) former.set(key, { ...target, name });
+      if (!hasOther || now <= after(seenAt, config.holdTimeMs))
+        former.set(this.#sessionKey(target), { ...target, name });
     }
     const holdTimes = [...former.values()].map(({ config }) => config.holdTimeMs);
     this.#formerTimer.set(former.size === 0 ? NEVER : after(now, Math.max(...holdTimes)));
     return former;
+  }
+
+  /** A gateway as the configuration has it after a reload; undefined when no `[[bgp.peer]]` is for a gateway with its ASN any more. */
+  #withPresentSettings(target: PeerTarget): PeerTarget | undefined {
+    if (this.#config === undefined || this.#host === undefined) return undefined;
+    if (this.#config.peers.some((peer) => isDeepStrictEqual(peer, target.config))) return target;
+    const gateways = [{ ip: target.address, nic: target.nic ?? '' }];
+    const { targets } = peersOf(this.#config, { ...this.#host, gateways, ipv6Gateways: gateways });
+    return targets.find((each) => isGateway(each.config) && each.config.asn === target.config.asn);
   }
 
   /** The former gateways with which the previous lbd had a session that no session here has continued yet. */
@@ -473,7 +484,10 @@ export class Speaker {
       isAway: (own) => this.#isAway(own),
       logger,
       random,
-      onChange,
+      onChange: () => {
+        this.#startMissingBfd(key);
+        onChange();
+      },
       onTold,
       inherited: inherited === undefined || fd === undefined ? undefined : { fd, remains: inherited },
     });
@@ -568,6 +582,13 @@ export class Speaker {
       }
       return peer.bfd === undefined ? [] : [{ ...peer.bfd, intervalMs: config.bfdMs }];
     });
+  }
+
+  /** Without a route to the peer, BFD had no source address. The session that has come up since has one. */
+  #startMissingBfd(key: string): void {
+    const peer = this.#peers.get(key);
+    if (peer?.target.config.bfdMs !== undefined && peer.bfd === undefined && isEstablished(peer))
+      this.#bfd.set(this.#bfdTargets(), this.#remainingBfd);
   }
 
   #bfdChanged(key: string, change: BfdChange): void {
