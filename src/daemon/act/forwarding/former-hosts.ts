@@ -208,10 +208,14 @@ export class FormerHosts {
     return host && (this.#stations.get(host)?.name ?? host);
   }
 
-  /** Addresses that this host had and others have now. */
+  /** Addresses that this host may have had, and does not own now. After a stop, lbd knows only which ones have moved at all. */
   left(now: Instant): ReadonlySet<Ip> {
     const hasLeft = (ip: Ip): boolean => this.#history.ownersOf(ip, now).indexOf('here') > 0;
-    return new Set(Iterator.from(this.#history.addresses()).filter(hasLeft));
+    const moved = this.#claimList.filter(({ owner, epoch }) => epoch > 1 && owner !== this.#self);
+    return new Set([
+      ...Iterator.from(this.#history.addresses()).filter(hasLeft),
+      ...moved.map(({ ip }) => ip),
+    ]);
   }
 
   #learnClaims(claims: readonly Claim[]): void {

@@ -87,7 +87,7 @@ test('after a refusal, only a minute and a reload have the kernel try the table 
   await kept.close();
 });
 
-test('connections() counts those to an address that left a moment ago', async () => {
+test('connections() counts those to an address that left a moment ago, or before lbd was stopped', async () => {
   const ip = '10.0.0.7' as Ip;
   const subnet = { network: '10.0.0.0', length: 24 };
   const segments = [{ subnet, ip: '10.0.0.2', mac: '02:00:00:00:00:02' }];
@@ -97,15 +97,18 @@ test('connections() counts those to an address that left a moment ago', async ()
     swim: { members: () => members, silence: () => undefined },
     ownership: { claims: () => ({ list: () => claims }) },
   } as unknown as Election;
-  const kept = keptWith({
-    election: () => election,
-    countConnections: async (addresses) => (addresses.has(ip) ? 150 : 0),
-  });
+  const countConnections = async (addresses: ReadonlySet<Ip>) => (addresses.has(ip) ? 150 : 0);
+  const kept = keptWith({ election: () => election, countConnections });
   await kept.start();
   assert.equal(await kept.connections(), 0);
   claims = [{ ip, owner: 'h2', epoch: 2 }];
   assert.equal(await kept.connections(), 150);
   await kept.close();
+  // After a stop, the next lbd has no rules that tell which addresses this host had.
+  const next = keptWith({ election: () => election, countConnections });
+  await next.start();
+  assert.equal(await next.connections(), 150);
+  await next.close();
 });
 
 const IP = '10.0.0.7' as Ip;
