@@ -114,7 +114,12 @@ ${POOL}`;
     await peer(host, 'core', ({ bfd }) => bfd?.state === 'up');
     await host.ipBatch([`route replace default via ${second.host.ip}`]);
     await learn(host, [first, second, frr]);
+    const { sessions } = await first.heard(host);
     await lbd.reload(toml('hold_time = "60s"', 'bfd = "1s"'));
+    await waitFor(async () => (await first.heard(host)).sessions > sessions, {
+      describe: 'a session with the new hold time',
+      timeoutMs: 20_000,
+    });
     await peer(host, `gateway ${first.host.ip}`, isUp);
     await learn(host, [first, second, frr]);
   });

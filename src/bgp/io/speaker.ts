@@ -259,8 +259,10 @@ export class Speaker {
   #formerGateways(wanted: ReadonlyMap<string, PeerTarget>): ReadonlyMap<string, PeerTarget> {
     const now = bootTimeMs();
     const former = new Map(this.#inheritedGateways(wanted));
-    for (const { target: known, session, upAt } of this.#peers.values()) {
-      const target = isGateway(known.config) ? this.#withPresentSettings(known) : undefined;
+    for (const { target: known, session, upAt, isFormer } of this.#peers.values()) {
+      const isConfigured = this.#config?.peers.some((peer) => isDeepStrictEqual(peer, known.config)) === true;
+      if (!isGateway(known.config) || !(isConfigured || isFormer)) continue;
+      const target = isConfigured ? known : this.#withPresentSettings(known);
       if (target === undefined) continue;
       const { config, address, nic, ruleName } = target;
       const seenAt = lastUp(session, upAt);
@@ -279,13 +281,15 @@ export class Speaker {
     return former;
   }
 
-  /** A gateway as the configuration has it after a reload; undefined when no `[[bgp.peer]]` is for a gateway with its ASN any more. */
+  /** A former gateway with the settings after a reload; undefined when no `[[bgp.peer]]` has its `gateway` and `asn` any more. */
   #withPresentSettings(target: PeerTarget): PeerTarget | undefined {
     if (this.#config === undefined || this.#host === undefined) return undefined;
-    if (this.#config.peers.some((peer) => isDeepStrictEqual(peer, target.config))) return target;
+    const { gateway, asn } = target.config;
     const gateways = [{ ip: target.address, nic: target.nic ?? '' }];
     const { targets } = peersOf(this.#config, { ...this.#host, gateways, ipv6Gateways: gateways });
-    return targets.find((each) => isGateway(each.config) && each.config.asn === target.config.asn);
+    return targets.find(
+      ({ config }) => isGateway(config) && config.gateway === gateway && config.asn === asn,
+    );
   }
 
   /** The former gateways with which the previous lbd had a session that no session here has continued yet. */
