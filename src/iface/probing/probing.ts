@@ -165,10 +165,11 @@ export class Probing {
   /** A Service gets `ip` because the wire was silent: asks once more, unless that was a moment ago. */
   confirm(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     const known = this.#evidence.get(ip);
-    // In a batch there is room for one probe for each address.
-    const freshMs = this.#pace.isReserved(ifIndex, ip, now) ? AFTER_SKIPPED_MS : CONFIRM_AFTER_MS;
-    if (known?.kind !== 'silent' || now < after(known.at, freshMs)) return;
-    if (!this.#confirmed.has(ip) && !this.isAsking(ip)) this.#askOnceMore(ip, ifIndex, now);
+    if (known?.kind !== 'silent' || now < after(known.at, CONFIRM_AFTER_MS)) return;
+    if (this.#confirmed.has(ip) || this.isAsking(ip)) return;
+    // In a batch there is room for one probe a second for each address.
+    const isReserved = this.#pace.isReserved(ifIndex, ip, now);
+    this.#askOnceMore(ip, ifIndex, isReserved ? latest(now, after(known.at, AFTER_SKIPPED_MS)) : now);
   }
 
   #askOnceMore(ip: Ip, ifIndex: IfIndex, at: Instant): void {
