@@ -319,6 +319,7 @@ export class Daemon {
       send: (ifIndex, frame) => this.#wire.send(ifIndex, [frame]),
       driver: new FormerHostDriver(store.socket),
       countConnections,
+      ranBefore: () => this.#forwarding.wasAble,
       served: () => this.#spreading.elsewhere,
       onAnswers: () => {
         this.#spreading.look();

@@ -49,6 +49,8 @@ export class FormerHosts {
   readonly #news = new Map<Ip, MemberName[]>();
   /** Addresses whose owner was no known member in their subnet. After a start, claims may come before members. */
   readonly #ofUnknown = new Set<Ip>();
+  /** Addresses that an earlier lbd may have had here; undefined until the first claims tell which there are. */
+  #maybeHad: ReadonlySet<Ip> | undefined = new Set();
   /** What the kernel has. */
   readonly #placed = new Map<Ip, Placed>();
   /** Addresses whose elements may have to change. */
@@ -208,18 +210,23 @@ export class FormerHosts {
     return host && (this.#stations.get(host)?.name ?? host);
   }
 
-  /** Addresses that this host may have had, and does not own now. After a stop, lbd knows only which ones have moved at all. */
+  /** An earlier lbd ran since the boot and left no rules. So this host may have had any address of the first claims. */
+  doubtHistory(): void {
+    this.#maybeHad = undefined;
+  }
+
+  /** Addresses that this host had, or may have had, and others have now. */
   left(now: Instant): ReadonlySet<Ip> {
-    const hasLeft = (ip: Ip): boolean => this.#history.ownersOf(ip, now).indexOf('here') > 0;
-    const moved = this.#claimList.filter(({ owner, epoch }) => epoch > 1 && owner !== this.#self);
-    return new Set([
-      ...Iterator.from(this.#history.addresses()).filter(hasLeft),
-      ...moved.map(({ ip }) => ip),
-    ]);
+    const hasLeft = (ip: Ip): boolean => {
+      const at = this.#history.ownersOf(ip, now).indexOf('here');
+      return at > 0 || (at < 0 && this.#maybeHad?.has(ip) === true);
+    };
+    return new Set(Iterator.from(this.#history.addresses()).filter(hasLeft));
   }
 
   #learnClaims(claims: readonly Claim[]): void {
     this.#claimList = claims;
+    if (claims.length > 0) this.#maybeHad ??= new Set(claims.map(({ ip }) => ip));
     for (const claim of claims) {
       const { ip, owner } = claim;
       // Fast path: few claims change at a time, and the others are the same objects.

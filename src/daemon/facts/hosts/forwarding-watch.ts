@@ -32,6 +32,7 @@ export type RememberedForwarding = { readonly boot?: string | undefined; readonl
 export class ForwardingWatch {
   readonly #options: ForwardingWatchOptions;
   #isAble = false;
+  #wasAble = false;
   #hasProxy = false;
   /** When kube-proxy last answered, or lbd began to ask. */
   #answeredAt: Instant;
@@ -47,7 +48,13 @@ export class ForwardingWatch {
   /** Call this before `start()`. */
   restore({ boot, hasProxy }: RememberedForwarding): void {
     this.#hasProxy = hasProxy;
-    this.#isAble = boot !== undefined && boot === this.#options.boot;
+    this.#wasAble = boot !== undefined && boot === this.#options.boot;
+    this.#isAble = this.#wasAble;
+  }
+
+  /** Whether an earlier lbd found since the boot that this host can forward. */
+  get wasAble(): boolean {
+    return this.#wasAble;
   }
 
   remembered(): RememberedForwarding {

@@ -104,11 +104,13 @@ test('connections() counts those to an address that left a moment ago, or before
   claims = [{ ip, owner: 'h2', epoch: 2 }];
   assert.equal(await kept.connections(), 150);
   await kept.close();
-  // After a stop, the next lbd has no rules that tell which addresses this host had.
-  const next = keptWith({ election: () => election, countConnections });
-  await next.start();
-  assert.equal(await next.connections(), 150);
-  await next.close();
+  // After a stop, the next lbd has no rules that tell which addresses this host had. After a boot it had none.
+  for (const ranBefore of [true, false]) {
+    const next = keptWith({ election: () => election, countConnections, ranBefore: () => ranBefore });
+    await next.start();
+    assert.equal(await next.connections(), ranBefore ? 150 : 0);
+    await next.close();
+  }
 });
 
 const IP = '10.0.0.7' as Ip;
