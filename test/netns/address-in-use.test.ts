@@ -77,6 +77,12 @@ describe('addresses that other machines take', { skip: SKIP }, () => {
       const before = framesOfHost(/who-has 10\.77\.0\.215 /).length;
       const lbd = await scenario.startLbd({ pool: POOL });
       await probed(AHEAD - 2, before);
+      // Probes for named addresses cannot wait. They add to the frames of the second before (docs/switches.md).
+      const isQuiet = () =>
+        framesOfHost(/who-has 10\.77\.0\.215 /).length >= before + 3 &&
+        Date.now() > Math.max(...framesOfHost()) + 1_000;
+      if (that !== '')
+        await waitFor(isQuiet, { describe: 'the end of the probes for free addresses', timeoutMs: 30_000 });
       const from = labTimeMs();
       const countedFrom = Date.now() - 1_000;
       const names = Array.from({ length: 10 }, (_, index) => `web-${index}`);
