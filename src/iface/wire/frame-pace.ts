@@ -18,8 +18,8 @@ import type { IfIndex } from '../types.ts';
  * The last four leave room for urgent frames. When urgent frames alone exceed the limit, the port has none, or is off: then
  * nothing waits for it (`isOpen()`).
  *
- * Services often come in a batch, and each needs an urgent probe unless lbd probed its address ahead. When a second Service
- * follows the first, the last five leave room for the probes of ten (`serviceWaits()`).
+ * Services often come in a batch, and each needs an urgent probe unless lbd probed its address ahead. For a second, other
+ * frames leave room for the probes of ten (`serviceWaits()`): the last four from the first Service on, `wanted` from the second.
  *
  * IPv6 frames have a count of their own, because switches count ARP.
  */
@@ -59,7 +59,7 @@ type Lane = {
   openUntil: Instant;
   /** When the first and the last Service of a batch came. A second without a new one ends the batch. */
   batch: { readonly from: Instant; readonly to: Instant };
-  /** Until then, BESIDE_BATCH applies. */
+  /** Until then, BESIDE_BATCH applies to `wanted` frames, too. */
   reservedUntil: Instant;
 };
 
@@ -82,7 +82,9 @@ export class FramePace {
   readyAt(need: FrameNeed, ifIndex: IfIndex, ip: Ip): Instant {
     const lane = this.#lane(ifIndex, ip);
     if (need === 'check') return lane.all.below(ROOM);
-    return latest(shareFreeAt(lane, need), earliest(lane.reservedUntil, lane.paced.below(BESIDE_BATCH)));
+    // The first Service may stay alone: its own probes and its announcement leave as usual.
+    const reservedUntil = need === 'wanted' ? lane.reservedUntil : after(lane.batch.from, WINDOW_MS);
+    return latest(shareFreeAt(lane, need), earliest(reservedUntil, lane.paced.below(BESIDE_BATCH)));
   }
 
   /** A new Service waits for an urgent probe. More Services may follow. */

@@ -407,3 +407,17 @@ for (const order of [
     assert.equal(wireVerdict(host.machine, ip, host.now).kind, 'blocked');
   });
 }
+
+test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when nine named addresses follow the first one later`, () => {
+  for (const laterMs of [70, 200, 600, 900]) {
+    const host = idleHost();
+    const [first, ...others] = NAMED as [Ip, ...Ip[]];
+    nameInTurn(host, [first], 0);
+    const waiting = others.map((ip) => ({ ip, need: 'now' }) as const);
+    host.advance(laterMs).planCandidates([{ ip: first, services: [] }], [...waiting, ...candidates(0)]);
+    assert.ok(
+      mostInASecond(host.advance(10_000)) < PORT_LIMIT,
+      `${mostInASecond(host)} frames, ${laterMs} ms later`,
+    );
+  }
+});
