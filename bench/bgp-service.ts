@@ -144,7 +144,7 @@ export class RoutedCluster {
   }
 
   /**
-   * Disconnects all hosts, of which each is the only one that serves an address. Resolves with the milliseconds until the router has
+   * Disconnects all hosts. Each serves one address alone. Resolves with the milliseconds until the router has
    * no route to each address. They differ by up to an interval of BFD, by when the last packet of the host left.
    */
   async timeCuts(): Promise<readonly number[]> {

@@ -14,7 +14,7 @@ const WINDOW_MS = sized(10_000, 10);
 /** As in `ownership`, the first two minutes do not count: V8 still compiles. */
 const WINDOWS = { skipped: sized(12, 0), rounds: Number(process.env['ROUNDS'] ?? sized(15, 1)) };
 
-/** Single hosts of the same version differ by a fifth for as long as they run. Each lab has as many of them as its cluster has hosts. */
+/** The processor time of single hosts varies, so each lab has several. */
 const SINGLE_HOSTS = sized(3, 1);
 
 /** `samples`: the processes whose figures are added, for each sample. */

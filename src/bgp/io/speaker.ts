@@ -283,23 +283,24 @@ export class Speaker {
 
   /** A former gateway with the settings after a reload; undefined when no `[[bgp.peer]]` has its `gateway` and `asn` any more. */
   #withPresentSettings(target: PeerTarget): PeerTarget | undefined {
-    if (this.#config === undefined || this.#host === undefined) return undefined;
     const { gateway, asn } = target.config;
-    const gateways = [{ ip: target.address, nic: target.nic ?? '' }];
+    const targets = this.#gatewayTargets([{ ip: target.address, nic: target.nic ?? '' }]);
+    return targets.find(({ config }) => config.gateway === gateway && config.asn === asn);
+  }
+
+  /** The peers that the configuration makes of these gateways. */
+  #gatewayTargets(gateways: readonly Gateway[]): readonly PeerTarget[] {
+    if (this.#config === undefined || this.#host === undefined) return [];
     const { targets } = peersOf(this.#config, { ...this.#host, gateways, ipv6Gateways: gateways });
-    return targets.find(
-      ({ config }) => isGateway(config) && config.gateway === gateway && config.asn === asn,
-    );
+    return targets.filter(({ config }) => isGateway(config));
   }
 
   /** The former gateways with which the previous lbd had a session that no session here has continued yet. */
   #inheritedGateways(wanted: ReadonlyMap<string, PeerTarget>): readonly (readonly [string, PeerTarget])[] {
-    const { formerGateways: gateways } = this.#options.remains;
-    if (this.#config === undefined || this.#host === undefined || this.#remains.size === 0) return [];
-    const { targets } = peersOf(this.#config, { ...this.#host, gateways, ipv6Gateways: gateways });
-    return targets
+    if (this.#remains.size === 0) return [];
+    return this.#gatewayTargets(this.#options.remains.formerGateways)
       .map((target) => [this.#sessionKey(target), target] as const)
-      .filter(([key, { config }]) => isGateway(config) && this.#remains.has(key) && !wanted.has(key));
+      .filter(([key]) => this.#remains.has(key) && !wanted.has(key));
   }
 
   /** Whether this host still has the peer, and only a NIC is down or an address is away. That ends no session. */

@@ -192,7 +192,7 @@ export class LocalAddresses {
   isTakenByOther(ip: Ip): boolean {
     const entry = this.#addressStates.get(ip);
     if (entry === undefined) return this.#questions.probing.isRefuted(ip);
-    if (entry?.status !== 'conflict' || this.#questions.isLeftOver(entry.mac)) return false;
+    if (entry.status !== 'conflict' || this.#questions.isLeftOver(entry.mac)) return false;
     return !this.#questions.isMember(entry.mac) || (this.desired(ip)?.entry ?? FIRST).kind === 'first';
   }
 

@@ -91,7 +91,7 @@ export function probeBudget(): TokenBucket {
 type Known = WireEvidence & { readonly ifIndex: IfIndex };
 
 /**
- * Which probes of a question leave whatever the limit of the port says. `first`: the others are skipped when there is no room.
+ * Which probes of a question ignore the limit of the port. `first`: the other two are skipped when there is no room.
  * `none`: all wait for room, because nobody waits for the answer.
  */
 export type Urgency = 'all' | 'first' | 'none';
@@ -194,8 +194,8 @@ export class Probing {
   }
 
   /**
-   * When the answer to the one probe for `ip` is probably read; `now` when lbd sent none. Always later than `now` otherwise: the answer
-   * may still be in its socket, and lbd reads sockets before a deadline.
+   * When lbd has probably read the answer to the one probe for `ip`; `now` if it sent none. After a probe the result is always in
+   * the future, so that lbd reads its sockets first.
    */
   confirmedAt(ip: Ip, now: Instant): Instant {
     const sentAt = this.#confirmed.get(ip);

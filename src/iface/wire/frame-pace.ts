@@ -18,8 +18,8 @@ import type { IfIndex } from '../types.ts';
  * The last four leave room for urgent frames. When urgent frames alone exceed the limit, the port has none, or is off: then
  * nothing waits for it (`isOpen()`).
  *
- * Services often come in a batch, and each needs an urgent probe unless lbd probed its address ahead. For a second, other
- * frames leave room for the probes of ten (`serviceWaits()`): the last four from the first Service on, `wanted` from the second.
+ * Services often come in a batch, and each needs an urgent probe unless lbd probed its address ahead. So other frames leave
+ * room for ten such probes for one second (`serviceWaits()`). `wanted` frames do so only once a second Service has come.
  *
  * IPv6 frames have a count of their own, because switches count ARP.
  */

@@ -30,7 +30,7 @@ const REFRESH_EVERY_S = 60;
 const HURRY_MS = 10 * 60_000;
 /** New Services wait at most this long for the first answers. A name server may be away. */
 const FIRST_WAIT_MS = 3_000;
-/** Each makes this host's entry in gossip longer. Overflow: other hosts learn of the others when this host has their pool. */
+/** Limit of needs in no pool that this host gossips. It gossips a further one as soon as one of its pools has it. */
 const MOST_OUTSIDE_POOLS = 6;
 
 export type NeedsServiceOptions = {

@@ -269,7 +269,7 @@ export class Transport {
   #deliver(body: Uint8Array, { ip, port, localIp, at }: Origin): void {
     const decoded = decodeMessage(body);
     if (!decoded.ok) return this.#refuse(`malformed-${decoded.error.code}`, ip);
-    // The sender's key is right by now.
+    // The packet was sealed with a known key: end the warning about this sender.
     this.#refusals.get('key')?.delete(ip);
     const segment = localIp === undefined ? undefined : this.#segmentOf.get(localIp);
     this.#options.onMessage(decoded.value, { from: { ip, port }, segment, connection: undefined }, at);
