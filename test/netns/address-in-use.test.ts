@@ -66,10 +66,11 @@ describe('addresses that other machines take', { skip: SKIP }, () => {
     );
   });
 
-  for (const { that, wish } of [
-    { that: '', wish: () => ({}) },
+  for (const { that, isNamed, wish } of [
+    { that: '', isNamed: false, wish: () => ({}) },
     {
       that: ' that name their address',
+      isNamed: true,
       wish: (index: number) => ({ annotations: { 'lbd.io/addresses': `10.77.0.${230 + index}` } }),
     },
   ]) {
@@ -81,7 +82,7 @@ describe('addresses that other machines take', { skip: SKIP }, () => {
       const isQuiet = () =>
         framesOfHost(/who-has 10\.77\.0\.215 /).length >= before + 3 &&
         Date.now() > Math.max(...framesOfHost()) + 1_000;
-      if (that !== '')
+      if (isNamed)
         await waitFor(isQuiet, { describe: 'the end of the probes for free addresses', timeoutMs: 30_000 });
       const from = labTimeMs();
       const countedFrom = Date.now() - 1_000;

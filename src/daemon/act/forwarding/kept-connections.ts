@@ -42,8 +42,8 @@ export type KeptConnectionsOptions = {
   readonly proxy: () => EbpfProxy | undefined;
   /** Addresses of other hosts whose connections this one serves as well. */
   readonly served: () => ReadonlySet<Ip>;
-  /** Whether an earlier lbd ran on this host since its boot. */
-  readonly ranBefore?: () => boolean;
+  /** Whether an earlier lbd ran on this host since its boot, and could forward traffic. */
+  readonly ranBefore: () => boolean;
   /** A host has fallen silent, or answers again. */
   readonly onAnswers: () => void;
   readonly logger: Logger;
@@ -87,7 +87,7 @@ export class KeptConnections implements Part {
     const { isHeld, now } = this.#options;
     const elements = await this.#driver.elements().catch((): readonly Element[] => []);
     this.#formers.restore(elements, isHeld, now());
-    if (elements.length === 0 && this.#options.ranBefore?.() === true) this.#formers.doubtHistory();
+    if (elements.length === 0 && this.#options.ranBefore()) this.#formers.doubtHistory();
     this.#work.open();
     this.#stopCounting = pollEvery(COUNT_EVERY_S, () => void this.#work.do(() => this.#count()));
   }

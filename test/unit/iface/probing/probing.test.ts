@@ -280,3 +280,16 @@ test('the only probe that renews old silence is not skipped in a batch of new Se
   for (const ip of [Y, X]) probing.request(ip, ETH0, now, WAITED_FOR, 'first');
   assert.ok(drain(probing, now).some(({ at, probes }) => at === 0 && probes.includes(`${X} on ${ETH0}`)));
 });
+
+test('a batch of new Services delays the probe that confirms recent silence, and does not drop it', () => {
+  const probing = new Probing();
+  probing.trust(X, ETH0, T0);
+  const now = after(T0, 600);
+  for (const ip of [Y, '192.0.2.12' as Ip]) probing.request(ip, ETH0, now, WAITED_FOR, 'first');
+  probing.confirm(X, ETH0, now);
+  const rounds = drain(probing, now).filter(({ probes }) => probes.includes(`${X} on ${ETH0}`));
+  assert.deepEqual(
+    rounds.map(({ at }) => at),
+    [400],
+  );
+});

@@ -36,6 +36,7 @@ function keptWith(options: Partial<KeptConnectionsOptions>): KeptConnections {
     send: () => {},
     driver: DRIVER,
     countConnections: async () => 0,
+    ranBefore: () => false,
     proxy: () => undefined,
     served: () => new Set(),
     onAnswers: () => {},
