@@ -6,7 +6,10 @@ import type { Logger } from '../../lib/log/logger.ts';
 import { makeDirectory } from './directory.ts';
 import { replaceStateFile } from './state-file.ts';
 
+/** After writing a large file, pause this many times as long as the write took, to spare slow disks. */
 const REST_FACTOR = 50;
+/** In characters. When a smaller file takes long, the disk was busy with something else, and a pause only keeps the file stale. */
+const LARGE_FILE = 64 * 1_024;
 /** Pause after a failed write, such as on a full disk. */
 const RETRY_MS = 30_000;
 
@@ -24,8 +27,6 @@ export type StateFileWriterOptions = {
   readonly text: () => string | Promise<string>;
   /** The file is written this long after a change, together with later changes. */
   readonly delayMs: number;
-  /** The pause after a write is this many times as long as the write took, for large files on slow disks. Default: 50. */
-  readonly restFactor?: number;
   readonly logger: Logger;
   /** The log events are this name with `.failed` and `.recovered` behind it. */
   readonly event: WriterEvent;
@@ -82,14 +83,15 @@ export class StateFileWriter {
   }
 
   async #attempt(): Promise<void> {
-    const { path, logger, event, restFactor = REST_FACTOR } = this.#options;
+    const { path, logger, event } = this.#options;
     const startedMs = performance.now();
     try {
       await this.#replace();
       if (this.#problem !== undefined) logger.info({ file: path }, `${event}.recovered`);
       this.#problem = undefined;
       const endedMs = performance.now();
-      this.#restUntilMs = endedMs + (endedMs - startedMs) * restFactor;
+      const isLarge = this.#written.length > LARGE_FILE;
+      this.#restUntilMs = isLarge ? endedMs + (endedMs - startedMs) * REST_FACTOR : 0;
     } catch (error) {
       this.#fail(`cannot write ${path}: ${errorText(error)}`);
     }

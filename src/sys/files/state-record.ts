@@ -46,7 +46,7 @@ export class StateRecord<Value> extends RememberedFile<Value> {
       bytesMax,
       read: (file) => read(readRecord(file)),
       text,
-      ...(isWrittenAtOnce === true ? { delayMs: 0, restFactor: 0 } : { delayMs: DELAY_MS }),
+      delayMs: isWrittenAtOnce === true ? 0 : DELAY_MS,
       logger,
       event: `state.${name}`,
       onIgnored: (file, error) => logger.warn({ file, error }, `state.${name}-ignored`),
