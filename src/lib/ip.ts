@@ -104,9 +104,14 @@ export function parsePrefix(text: string): Result<Prefix, string> {
 
 /** The subnet of the given length that holds `ip`. */
 export function prefixOf(ip: Ip, length: number): Prefix {
-  const family = familyOf(ip);
-  const hostBits = BigInt(FAMILY_BITS[family] - length);
-  return { network: ipFromNumber(family, (ipToNumber(ip) >> hostBits) << hostBits), length };
+  if (familyOf(ip) === 'v4') return { network: v4FromNumber(v4Network(ip, length)), length };
+  const hostBits = BigInt(FAMILY_BITS.v6 - length);
+  return { network: ipFromNumber('v6', (ipToNumber(ip) >> hostBits) << hostBits), length };
+}
+
+/** Without 128-bit arithmetic, because lbd matches thousands of addresses against subnets in one turn. */
+function v4Network(ip: Ip, length: number): number {
+  return length === 0 ? 0 : (v4ToNumber(ip) & (-1 << (FAMILY_BITS.v4 - length))) >>> 0;
 }
 
 export function formatPrefix(prefix: Prefix): string {
@@ -120,7 +125,8 @@ export function isSamePrefix(left: Prefix, right: Prefix): boolean {
 export function prefixContains(prefix: Prefix, ip: Ip): boolean {
   const family = familyOf(ip);
   if (family !== familyOf(prefix.network)) return false;
-  const hostBits = BigInt(FAMILY_BITS[family] - prefix.length);
+  if (family === 'v4') return v4Network(ip, prefix.length) === v4Network(prefix.network, prefix.length);
+  const hostBits = BigInt(FAMILY_BITS.v6 - prefix.length);
   return ipToNumber(ip) >> hostBits === ipToNumber(prefix.network) >> hostBits;
 }
 
@@ -139,7 +145,7 @@ export function prefixRange(prefix: Prefix): IpRange {
 /** The v4 subnet's all-ones address (RFC 919), or undefined where there is none (v6, /31 and /32: RFC 3021). */
 export function broadcastOf(prefix: Prefix): Ip | undefined {
   if (familyOf(prefix.network) === 'v6' || prefix.length >= 31) return undefined;
-  return prefixRange(prefix).last;
+  return v4FromNumber((v4ToNumber(prefix.network) | (-1 >>> prefix.length)) >>> 0);
 }
 
 /** The fewest prefixes that have exactly the addresses of the range, ascending. */

@@ -1,21 +1,39 @@
 /** How long one turn of the event loop works before others have theirs. */
 const TURN_MS = 10;
+/** A turn in which timers and sockets took this much processor time is full. */
+const FULL_TURN_MS = 15;
 
 /** Work that waits for a turn of its own, the next first. */
 const waiting: (() => void)[] = [];
+/** The processor time of the thread when the next work began to wait. Undefined when it has let a turn pass already. */
+let waitsFromMs: number | undefined;
 
 /**
  * Calls `work` in a turn of the event loop that has no other long work, soon: several pieces in one turn would delay heartbeats by
  * their sum.
  */
 export function inOwnTurn(work: () => void): void {
-  if (waiting.push(work) === 1) setImmediate(takeNext);
+  if (waiting.push(work) > 1) return;
+  waitsFromMs = threadMs();
+  setImmediate(takeNext);
 }
 
 function takeNext(): void {
+  // Let one full turn pass, but no more: the work must not starve.
+  if (waitsFromMs !== undefined && threadMs() - waitsFromMs > FULL_TURN_MS) {
+    waitsFromMs = undefined;
+    setImmediate(takeNext);
+    return;
+  }
   const work = waiting.shift();
   if (waiting.length > 0) setImmediate(takeNext);
   work?.();
+  if (waiting.length > 0) waitsFromMs = threadMs();
+}
+
+function threadMs(): number {
+  const { user, system } = process.threadCpuUsage();
+  return (user + system) / 1_000;
 }
 
 /** Resolves in a turn of the event loop that has no other long work. */

@@ -302,7 +302,10 @@ export class Probing {
 
   /** Perhaps nobody there heard this host. Forgets the silence that it found, and starts open questions again. */
   doubt(isThere: (ifIndex: IfIndex, ip: Ip) => boolean, now: Instant): void {
-    for (const [ip, { ifIndex }] of this.#questions) if (isThere(ifIndex, ip)) this.restart(ip, now);
+    for (const [ip, { ifIndex, sent }] of this.#questions) {
+      const isAtStart = sent === 0 && this.#due.get(ip) <= now;
+      if (!isAtStart && isThere(ifIndex, ip)) this.restart(ip, now);
+    }
     for (const [ip, { kind, ifIndex }] of this.#evidence)
       if (kind === 'silent' && isThere(ifIndex, ip)) this.#evidence.delete(ip);
   }

@@ -54,3 +54,21 @@ test('inOwnTurn() does one piece of work in each turn, in their order', async ()
   }
   assert.deepEqual(seen, ['first', 'first,second', 'first,second,third']);
 });
+
+test('inOwnTurn() lets one full turn pass, but not a second one', async () => {
+  const fillTurn = () => {
+    const before = process.threadCpuUsage();
+    for (let used = { user: 0, system: 0 }; used.user + used.system < 25_000; )
+      used = process.threadCpuUsage(before);
+  };
+  let isDone = false;
+  inOwnTurn(() => {
+    isDone = true;
+  });
+  fillTurn();
+  await turn();
+  assert.equal(isDone, false);
+  fillTurn();
+  await turn();
+  assert.equal(isDone, true);
+});
