@@ -1,7 +1,14 @@
-import type { AddressState, EgressState, MemberMeta, SegmentKey, SpreadState } from '../election/types.ts';
+import type {
+  AddressState,
+  EgressState,
+  MemberMeta,
+  Outage,
+  SegmentKey,
+  SpreadState,
+} from '../election/types.ts';
 import { metaBytes } from '../election/wire/codec.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS } from '../election/wire/message.ts';
-import { toldStates, toldUnready, withConflicts } from '../election/wire/unready.ts';
+import { toldStates, toldUnready, withConflicts, withOutage } from '../election/wire/unready.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
 import { type OtherAddress, withOthers } from './other-addresses.ts';
 import type { OwnSegment } from './own-segments.ts';
@@ -17,26 +24,28 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
   readonly spread?: SpreadState | undefined;
   /** Undefined when its pods leave with the address of their node. */
   readonly egress?: EgressState | undefined;
+  readonly outage?: Outage | undefined;
 };
 
 /**
- * Adds the kernel lifetime of its addresses, those that it is not ready for, and those that other machines answer for. Keeps the whole
- * within its limit.
+ * Adds the kernel lifetime of its addresses, those that it is not ready for, those that other machines answer for, and its
+ * outage. Keeps the whole within its limit.
  */
 export function memberMeta(
-  own: OwnMeta,
+  { outage, ...own }: OwnMeta,
   lifetimeMs: number,
   unreadyFor: Iterable<Ip> = [],
   conflicts: readonly Ip[] = [],
 ): MemberMeta {
-  const meta = withoutConflicts(own, lifetimeMs, unreadyFor);
-  const unready = withConflicts(meta.unready, conflicts);
+  const meta = decisiveMeta(own, lifetimeMs, unreadyFor);
+  const unready = withConflicts(withOutage(meta.unready, outage), conflicts);
   return unready === undefined || metaBytes({ ...meta, unready }) > MAX_META_BYTES
     ? meta
     : { ...meta, unready };
 }
 
-function withoutConflicts(own: OwnMeta, lifetimeMs: number, unreadyFor: Iterable<Ip>): MemberMeta {
+/** What other hosts decide by. */
+function decisiveMeta(own: OwnMeta, lifetimeMs: number, unreadyFor: Iterable<Ip>): MemberMeta {
   const { segments, others, states, spread, egress, needed = [], ...rest } = own;
   const told = toldStates(states ?? [], spread, egress);
   const unready = toldUnready(unreadyFor, told);

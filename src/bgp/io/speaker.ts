@@ -348,6 +348,12 @@ export class Speaker {
     for (const { session } of this.#peers.values()) session.linkUp();
   }
 
+  /** Whether there are peers, and no session is established. */
+  get isUnconnected(): boolean {
+    if (this.#peers.size === 0) return this.problems().length > 0;
+    return this.#peers.values().every(({ session }) => session.state.status !== 'established');
+  }
+
   peers(): readonly PeerView[] {
     const rivals = this.#rivals();
     return [...this.#peers.values()].map((peer) => {

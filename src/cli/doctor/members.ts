@@ -30,17 +30,27 @@ export function diagnoseMembers(
     const member = others.find(({ name }) => name === reach.name);
     return member === undefined ? [] : reachFindings(member, reach);
   });
+  // Status takes a member with a blocked port for dead.
+  const blocked = reached.filter(isBlocked).map(({ name }) => `${name} is dead`);
+  const unrefuted = told.filter(({ text }) => !blocked.some((words) => text.startsWith(words)));
   const count = plural(others.length, 'other host');
   const which = reached.length < others.length ? `${reached.length} of them asked and` : 'each';
   const summary = others.length === 0 ? 'no other host' : `${count}, ${which} reached by UDP and TCP`;
-  return { title, summary, findings: mostUrgentFirst([...measured, ...told, ...apart(members, others)]) };
+  return {
+    title,
+    summary,
+    findings: mostUrgentFirst([...measured, ...unrefuted, ...apart(members, others)]),
+  };
+}
+
+/** The member answers ping, but not on its port. A host without lbd refuses the connection. */
+function isBlocked({ packets, tcp }: Reach): boolean {
+  return (packets === 'whole' || packets === 'lost') && tcp !== undefined && !tcp.includes('ECONNREFUSED');
 }
 
 function reachFindings({ name, state, endpoint }: MemberStatus, reach: Reach): readonly Finding[] {
   if (state !== 'alive') {
-    // It answers ping, but not on this port. A host without lbd refuses the connection.
-    const isThere = reach.packets === 'whole' || reach.packets === 'lost';
-    if (!isThere || reach.tcp === undefined || reach.tcp.includes('ECONNREFUSED')) return [];
+    if (!isBlocked(reach)) return [];
     const text = `port ${endpoint.port} of ${name} is blocked: the host answers ping, but not there (${reach.tcp})`;
     return [finding('error', text, 'nft list ruleset')];
   }

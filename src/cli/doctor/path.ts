@@ -87,7 +87,8 @@ export function diagnoseOwner(address: AddressExplanation, { host, gossips, serv
   if (why !== undefined && services.every(({ isLeftToOthers }) => isLeftToOthers === true))
     return { title, summary: '', findings: [finding('unseen', `which host has ${ip}: ${why}`)] };
   // A host that cannot tell yet knows others that serve a virtual address.
-  if (why !== undefined && (hosts === undefined || local?.state === 'held'))
+  const isElsewhere = hosts !== undefined && address.members.some(({ role }) => role === 'owner');
+  if (why !== undefined && (!isElsewhere || local?.state === 'held'))
     return { title, summary: '', findings: [finding('error', why, `lbctl explain ${ip}`)] };
   if (isVirtual(address)) return well(`virtual, on ${hosts ?? 'other hosts'}`);
   if (!gossips || owner === undefined) return well(`${host}, which works alone`);

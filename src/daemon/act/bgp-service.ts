@@ -272,6 +272,11 @@ export class BgpService implements Part {
     return [...known, ...(this.#speaker?.problems().map(unreachablePeer) ?? [])];
   }
 
+  /** Whether this host has peers, and no session with any of them. */
+  get lacksRouter(): boolean {
+    return this.#speaker?.isUnconnected === true;
+  }
+
   /** Leaves every session open for the next lbd, without a message to the router. Resolves when the next lbd can take over. */
   async handOver(): Promise<void> {
     this.#lookNoMore();

@@ -33,10 +33,11 @@ import { isWaitedFor } from '../decide/waited-for.ts';
 import { type UnservedService, wantedAddresses } from '../decide/wanted.ts';
 import type { AddressPlaces } from '../facts/address-places.ts';
 import type { EndpointsOf } from '../facts/endpoint-counts.ts';
-import { otherMembers, otherNodes } from '../facts/host-facts.ts';
+import { otherMembers, otherNodes, unheardNodes } from '../facts/host-facts.ts';
 import type { FormerAddressFile } from '../facts/hosts/former-address-file.ts';
 import type { HostAddressService } from '../facts/hosts/host-address-service.ts';
 import type { NodeWatch } from '../facts/hosts/node-watch.ts';
+import type { OutageWatch } from '../facts/hosts/outage-watch.ts';
 import { machineAt, outsideAggregates } from '../facts/needs/needed-addresses.ts';
 import { NeedsInPools } from '../facts/needs/needs-in-pools.ts';
 import type { NeedsService } from '../facts/needs/needs-service.ts';
@@ -92,7 +93,8 @@ export type ReconcilerOptions = {
   readonly endpointsOf: () => EndpointsOf | undefined;
   /** Undefined on a host that does not gossip. */
   readonly election: () => Election | undefined;
-  readonly local: Pick<LocalDriver, 'state' | 'statuses' | 'given' | 'verdict' | 'isTakenByOther'>;
+  readonly local: Pick<LocalDriver, 'state' | 'statuses' | 'given' | 'verdict' | 'isTakenByOther'> &
+    Partial<Pick<LocalDriver, 'isStillServed'>>;
   readonly virtual: Pick<VirtualService, 'present'>;
   readonly places: Pick<AddressPlaces, 'isVirtual' | 'kinds'>;
   readonly hostAddresses: Omit<
@@ -115,6 +117,7 @@ export type ReconcilerOptions = {
   readonly health: Pick<HealthCheckService, 'checked'> | undefined;
   /** Tells how pods of Services leave the cluster. */
   readonly egress?: () => ReturnType<typeof egressOf>;
+  readonly outages?: Pick<OutageWatch, 'outage'>;
   readonly checks?: Pick<CheckService, 'told' | 'untaken'>;
   /** Its owner makes it call `plan()`. */
   readonly schedule: Pick<
@@ -538,6 +541,7 @@ export class Reconciler {
       withheld,
       wanted: untaken ? { ...checked, unready: new Map([...(checked.unready ?? []), ...untaken]) } : checked,
       states: checks?.told(),
+      outage: this.#options.outages?.outage,
       host: host.name,
       node: host.node,
       others: election ? otherMembers(election, host.name) : otherNodes(nodes, host.node),
@@ -572,6 +576,7 @@ export class Reconciler {
     const { host, bgp } = config();
     const services = cluster.services();
     const present = virtual.present();
+    const unheard = election === undefined ? new Set() : unheardNodes(election, host.name);
     const facts = {
       host: host.name,
       bgp: bgp && { services, endpointsOf: this.#options.endpointsOf() },
@@ -580,6 +585,9 @@ export class Reconciler {
       owners: election && answeringHosts(election, now()),
       unserved: unservedServices,
       ofHost: this.#options.hostPool?.whereIs,
+      mayBeUnheard: (ip: Ip) =>
+        local.isStillServed?.(ip) === true ||
+        (unheard.size > 0 && addressPlan.wanted.addresses.get(ip)?.nodes?.isDisjointFrom(unheard) !== true),
     };
     const whereOf = (ip: Ip, { key }: Service) => whereIs(ip, key, facts);
     const egress = this.#options.egress?.();

@@ -117,6 +117,11 @@ export class VirtualService implements Part {
     return this.#driver.statuses();
   }
 
+  /** Whether the link is needed, and lbd cannot have it. */
+  get lacksLink(): boolean {
+    return this.#driver.lacksLink;
+  }
+
   linkStatus(): VirtualLinkStatus {
     const status = this.#driver.linkStatus();
     if (!this.#hasCalico || (status.type === undefined && !this.#mayNeedLink())) return status;

@@ -1,8 +1,8 @@
 import type { Election } from '../../election/election.ts';
 import type { HostFacts } from '../../election/ownership/obstacle.ts';
-import type { AddressState, Wanted, WantedAddress } from '../../election/types.ts';
+import type { AddressState, Outage, Wanted, WantedAddress } from '../../election/types.ts';
 import { hashText } from '../../election/wire/rank.ts';
-import { toldStates } from '../../election/wire/unready.ts';
+import { toldOutage, toldStates } from '../../election/wire/unready.ts';
 import type { AddressStatus, Candidate, DesiredAddress } from '../../iface/types.ts';
 import type { DesiredVirtual } from '../../iface/virtual/virtual-types.ts';
 import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
@@ -39,6 +39,7 @@ const PLANNED: Comparison<PlannedAddress> = {
   reason: isSame,
   isDrained: isSame,
   others: isSame,
+  outage: isSame,
   route: isSamePrefix,
   services: isSameList,
 };
@@ -108,6 +109,8 @@ export type AddressPlanInput = Pick<
     readonly isBooting: boolean;
     /** What this host says of each [[address]] that it may have. */
     readonly states?: ReadonlyMap<string, AddressState> | undefined;
+    /** Why no traffic to virtual addresses reaches this host. */
+    readonly outage?: Outage | undefined;
     /** Undefined while lbd cannot know them. */
     readonly others: readonly HostFacts[] | undefined;
     /** Undefined for a local address. */
@@ -191,7 +194,11 @@ function* withoutVirtual(wanted: Wanted, virtual: readonly PlannedAddress[]): St
 function hostsOf(input: AddressPlanInput): EligibleHosts {
   const { host, node, isDrained, isBooting, others, wanted, states = [] } = input;
   const { excludedNodes, yieldingNodes = new Map(), unready = new Map<Ip, string>() } = wanted;
-  const hashes = new Set([...unready.keys().map(hashText), ...toldStates(states)]);
+  const hashes = new Set([
+    ...unready.keys().map(hashText),
+    ...toldStates(states),
+    ...toldOutage(input.outage),
+  ]);
   const self = {
     name: host,
     node,

@@ -1,3 +1,4 @@
+import type { Election } from '../../election/election.ts';
 import type { NodeRules } from '../../election/ownership/obstacle.ts';
 import type { Member } from '../../election/types.ts';
 import type { Node, NodeName } from '../../kube/types.ts';
@@ -50,6 +51,16 @@ export function nodesWithoutLbd({ addresses, nodes, members, rules }: NodeFacts)
     const isLast = isIn(ended) || rules.yieldingNodes.has(name);
     return [{ name, ips, isExcluded: isExcluded(name), isLast }];
   });
+}
+
+/** The same by what the election knows. Without gossip there are none. */
+export function nodesBeside(
+  election: Election | undefined,
+  known: Pick<NodeFacts, 'addresses' | 'nodes'>,
+): readonly NodeWithoutLbd[] {
+  if (election === undefined) return [];
+  const { rules } = election.ownership.inspect().eligibility;
+  return nodesWithoutLbd({ ...known, members: election.swim.members().values(), rules });
 }
 
 /** The address by which the node is reached in the subnet. */

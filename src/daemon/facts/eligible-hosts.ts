@@ -9,6 +9,7 @@ import {
   obstacleOf,
   type Reluctance,
 } from '../../election/ownership/obstacle.ts';
+import { outageOf } from '../../election/wire/unready.ts';
 
 /** The hosts as one plan sees them. A snapshot: what explains an address later is what decided about it. */
 export type HostsFacts = {
@@ -28,11 +29,15 @@ export class EligibleHosts {
   readonly #found = new Map<Reluctance, boolean>();
   /** The same for `isServedByOthers()`. */
   #doOthersServe: boolean | undefined;
+  /** The same for `isInOutage()`. */
+  #areAllOut: boolean | undefined;
+  readonly #hasOutage: boolean;
 
   constructor(facts: HostsFacts) {
     this.facts = facts;
     this.#all = [facts.self, ...(facts.others ?? [])];
     this.#byNode = Map.groupBy(this.#all, ({ node }) => node);
+    this.#hasOutage = this.#all.some(({ unready }) => outageOf(unready) !== undefined);
   }
 
   /** Whether another host may soon take addresses of drained hosts: when it has booted and can forward traffic. */
@@ -55,6 +60,17 @@ export class EligibleHosts {
     if (needsCertainHosts(address)) return this.#someNear(address, serves);
     this.#doOthersServe ??= others.some(serves);
     return this.#doOthersServe;
+  }
+
+  /** Whether there are hosts that serve the address, and each of them has an outage. */
+  isInOutage(address: AddressFacts): boolean {
+    if (!this.#hasOutage || this.facts.others === undefined) return false;
+    const serves = (host: HostFacts) => this.#obstacle(host, address) === undefined;
+    const works = (host: HostFacts) => outageOf(host.unready) === undefined && serves(host);
+    const areAllOut = () => !this.#someNear(address, works) && this.#someNear(address, serves);
+    if (needsCertainHosts(address)) return areAllOut();
+    this.#areAllOut ??= areAllOut();
+    return this.#areAllOut;
   }
 
   /** Each host with what speaks against it, for people who ask. `isNear`: only those with an endpoint of a bound address. */

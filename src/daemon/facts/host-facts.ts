@@ -32,6 +32,23 @@ export function otherMembers(election: Election, self: string): readonly HostFac
   ];
 }
 
+/**
+ * The nodes of members that count as gone and may well serve: gossip with them is refused, or this host hears none of several, which
+ * points to a fault here.
+ */
+export function unheardNodes({ swim, ownership }: Election, self: string): ReadonlySet<string> {
+  const { refusal } = ownership.inspect();
+  const others = [...swim.members().values()].filter(({ name, state }) => name !== self && state !== 'left');
+  const gone = others.filter((member) => !isUsable(member, swim.silence(member.name) !== undefined));
+  const isCutOff = gone.length > 1 && gone.length === others.length;
+  const unheard = gone.filter(
+    (member) =>
+      refusal(member) !== undefined ||
+      (isCutOff && (swim.silence(member.name)?.why ?? 'silent') === 'silent'),
+  );
+  return new Set(unheard.map(({ meta }) => meta.node));
+}
+
 /** An IPv6 network of another host. */
 export type OtherNetwork = { readonly host: string; readonly network: Prefix };
 

@@ -58,7 +58,7 @@ import { ReportLog } from '../act/report-log.ts';
 import { VirtualService } from '../act/virtual-service.ts';
 import { namesOf, usersOf } from '../decide/address-plan.ts';
 import { isForEgress } from '../decide/egress-pods.ts';
-import { type NodeWithoutLbd, nodesWithoutLbd } from '../decide/nodes-without-lbd.ts';
+import { nodesBeside } from '../decide/nodes-without-lbd.ts';
 import { isShared } from '../decide/spread-ports.ts';
 import { staticAddresses } from '../decide/static-addresses.ts';
 import { AddressPlaces } from '../facts/address-places.ts';
@@ -69,6 +69,7 @@ import { FormerAddressFile } from '../facts/hosts/former-address-file.ts';
 import { ForwardingWatch } from '../facts/hosts/forwarding-watch.ts';
 import { HostAddressService } from '../facts/hosts/host-address-service.ts';
 import { NodeWatch } from '../facts/hosts/node-watch.ts';
+import { OutageWatch } from '../facts/hosts/outage-watch.ts';
 import { MemberNeeds } from '../facts/needs/member-needs.ts';
 import { NeedsService } from '../facts/needs/needs-service.ts';
 import { ConfigMapService } from './config-map/config-map-service.ts';
@@ -126,6 +127,7 @@ export class Daemon {
   readonly #cluster: KubeCluster;
   readonly #nodeWatch: NodeWatch;
   readonly #forwarding: ForwardingWatch;
+  readonly #outages: OutageWatch;
   readonly #former: FormerAddressFile;
   readonly #needs: NeedsService;
   readonly #leases: LeaseService;
@@ -172,6 +174,10 @@ export class Daemon {
             logger,
           });
     const onChange = () => this.#schedule.soon();
+    const onOwnChange = () => {
+      this.#gossip?.announce();
+      onChange();
+    };
     const managedAddresses = new ManagedAddresses({ file: addressRecord(config.state.directory), logger });
     this.#managedAddresses = managedAddresses;
     this.#rtnetlink = new Rtnetlink({
@@ -260,10 +266,7 @@ export class Daemon {
       askRules: () => askProxyRules(KUBE_PROXY_METRICS),
       node: () => this.#cluster.nodes().get(config.host.node as NodeName),
       logger,
-      onChange: () => {
-        this.#gossip?.announce();
-        onChange();
-      },
+      onChange: onOwnChange,
       onProxy: () => this.#spreading.look(),
     });
     const bypass = new AggregateBypass({
@@ -328,7 +331,8 @@ export class Daemon {
     });
     this.#plainNodes = new PlainNodes({
       ...common,
-      known: () => this.#nodesWithoutLbd(),
+      known: () =>
+        nodesBeside(common.election(), { addresses: this.#hostAddresses.ofNodes(), nodes: common.nodes() }),
       send: (ifIndex, frame) => this.#wire.send(ifIndex, [frame]),
       connect: connected,
       onChange: () => this.#spreading.look(),
@@ -373,6 +377,12 @@ export class Daemon {
       cluster: () => this.#cluster,
       endpointsOf,
       logger,
+    });
+    this.#outages = new OutageWatch({
+      lacksLink: () => this.#virtual.lacksLink,
+      lacksRouter: () => this.#bgp.lacksRouter,
+      now: bootTimeMs,
+      onChange: onOwnChange,
     });
     this.#sourceRouting = sourceRoutingOf(
       () => this.#config,
@@ -472,10 +482,7 @@ export class Daemon {
       },
       dhcpServers: () => this.#leases.servers(),
       others: () => memberNeeds.of(this.#gossip?.election, bootTimeMs()),
-      onChange: () => {
-        this.#gossip?.announce();
-        onChange();
-      },
+      onChange: onOwnChange,
     });
     const sources = {
       ...common,
@@ -500,6 +507,7 @@ export class Daemon {
       ...sources,
       isShared: (ip, users) => isShared(ip, users, this.#config),
       egress: () => this.#egress.explain(),
+      outages: this.#outages,
       reassignments: this.#reassignments,
       endpointsOf,
       schedule: this.#schedule,
@@ -661,8 +669,7 @@ export class Daemon {
     // Withdraw routes before addresses go, so that routers stop sending traffic here first.
     if (!isRestarting) this.#bgp.end(`lbd stops on ${this.#config.host.name}`);
     this.#reconciler.close();
-    this.#needs.close();
-    this.#forwarding.close();
+    for (const each of [this.#needs, this.#forwarding, this.#outages]) each.close();
     if (addresses === 'remove') await Promise.all(this.#parts.map((part) => part.removeAll?.()));
     if (!isRestarting) await this.#spreading.leave();
     await this.#gossip?.close(why ?? 'restarting');
@@ -709,17 +716,6 @@ export class Daemon {
     return otherHostNames(this.#config.host, this.#cluster.nodes(), this.#gossip?.election);
   }
 
-  #nodesWithoutLbd(): readonly NodeWithoutLbd[] {
-    const election = this.#gossip?.election;
-    if (election === undefined) return [];
-    return nodesWithoutLbd({
-      addresses: this.#hostAddresses.ofNodes(),
-      nodes: this.#cluster.nodesSynced() ? this.#cluster.nodes() : undefined,
-      members: election.swim.members().values(),
-      rules: election.ownership.inspect().eligibility.rules,
-    });
-  }
-
   #forget(ip: Ip): string | undefined {
     const reason = this.#hostAddresses.forget(ip);
     this.#schedule.soon();
@@ -752,6 +748,7 @@ export class Daemon {
       states: () => this.#spreading.states,
       spread: () => this.#spreading.told,
       egress: () => this.#egress.told,
+      outage: () => this.#outages.outage,
       isNeeded: (name) => this.#egress.needs(name),
       logger: this.#options.logger,
       servicesOf: (ips) => usersOf(ips, this.#reconciler.addressPlan),

@@ -54,6 +54,8 @@ export type WhereFacts = {
   readonly ofHost?: ((ip: Ip, service: ServiceKey) => Where | undefined) | undefined;
   /** Undefined without `[bgp]`: then other programs tell routers of virtual addresses, whether they have endpoints or not. */
   readonly bgp?: EndpointFacts | undefined;
+  /** Whether a host may answer for the address although gossip counts it as gone. */
+  readonly mayBeUnheard?: ((ip: Ip) => boolean) | undefined;
 };
 
 /** Why BGP tells no router of a virtual address that hosts have; undefined when it does, and without `[bgp]`. */
@@ -72,7 +74,10 @@ export function whereIs(ip: Ip, service: ServiceKey, facts: WhereFacts): Where {
   if (passedOver !== undefined) return { reason: passedOver.reason, isForOthers: true };
   const ofHost = facts.ofHost?.(ip, service);
   if (ofHost !== undefined) return ofHost;
-  return whereIsAddress(ip, facts);
+  const found = whereIsAddress(ip, facts);
+  const isLost =
+    found.place === undefined && found.problem !== undefined && found.problem !== 'address-conflict';
+  return isLost && facts.mayBeUnheard?.(ip) === true ? { ...found, isUnknown: true } : found;
 }
 
 export type SilentAddress = { readonly ip: Ip; readonly reason: string; readonly problem: SilenceCode };
@@ -102,15 +107,17 @@ function whereIsAddress(ip: Ip, facts: WhereFacts): Where {
 }
 
 function whereIsVirtual(planned: PlannedAddress, problem: SilenceCode | undefined, facts: WhereFacts): Where {
-  const { ip, standing, others } = planned;
+  const { ip, standing, others, outage } = planned;
   const own = facts.addresses.get(ip);
   const isHere = own?.state === 'held';
   const reason = own?.reason ?? planned.reason ?? `${ip} is ${own?.state ?? 'adding'}`;
   if (!isHere) {
     if (others === 'none') return { reason, problem };
     // What keeps it off this host, such as the link of another program, may keep it off the others as well.
-    if (others === undefined || standing === 'here') return { reason, isUnknown: true, problem };
+    const isUnknown = others === undefined || standing === 'here';
+    if (isUnknown && outage === undefined) return { reason, isUnknown, problem };
   }
+  if (outage !== undefined) return { reason: outage, problem };
   const idle = whyIdle(planned, facts);
   if (idle !== undefined) return { reason: idle, isIdle: true };
   if (isHere || others === 'serve') return { place: BY_ROUTING };
@@ -133,8 +140,8 @@ function problemOf(
   own: Pick<AddressStatus, 'state'> | undefined,
   owner: Pick<OwnerStatus, 'state'> | undefined,
 ): SilenceCode | undefined {
-  if ((planned !== undefined && isWithoutHost(planned)) || owner?.state === 'nobody')
-    return 'address-unowned';
+  const isLost = planned !== undefined && (isWithoutHost(planned) || planned.outage !== undefined);
+  if (isLost || owner?.state === 'nobody') return 'address-unowned';
   if (owner?.state === 'orphaned' || owner?.state === 'free') return 'address-moving';
   const isNotHere = own?.state === 'no-interface' || own?.state === 'foreign' || own?.state === 'unserved';
   return isNotHere ? 'address-not-here' : undefined;
@@ -145,7 +152,7 @@ function isWithoutHost({ standing, others }: PlannedAddress): boolean {
   return others === 'none' && standing !== 'here';
 }
 
-/** The addresses that no host may have now, without those that the election shares out. Events and the metric go by this list. */
+/** The addresses that no host may have or can serve now, without those that the election shares out. Events and the metric go by this list. */
 export function homelessIn(
   plan: AddressPlan | undefined,
   virtual: { readonly present: () => ReadonlySet<Ip> },
@@ -153,7 +160,10 @@ export function homelessIn(
   if (plan === undefined) return [];
   // This host goes on serving a kept address that it has. There are few of them.
   const stays = ({ ip, standing }: PlannedAddress) => standing === 'kept' && virtual.present().has(ip);
-  return [...plan.unserved, ...plan.addresses.filter((address) => isWithoutHost(address) && !stays(address))];
+  const homeless = plan.addresses
+    .filter((address) => (isWithoutHost(address) && !stays(address)) || address.outage !== undefined)
+    .map(({ ip, reason, outage }) => ({ ip, reason: outage ?? reason }));
+  return [...plan.unserved, ...homeless];
 }
 
 const NOT_SILENT = { families: new Set<Family>(), text: undefined };

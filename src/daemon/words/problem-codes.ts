@@ -217,7 +217,7 @@ export const PROBLEM_KINDS = {
     severity: 'error',
     topic: 'Addresses',
     lines: ['{address} has no owner: {reason}'],
-    meaning: 'No host may have the address, so nobody answers for it.',
+    meaning: 'No host may have the address, or no traffic reaches those that may. So nobody answers for it.',
     action:
       'The line says what speaks against the first hosts: excluded, no endpoint of the Service there, no NIC in the subnet. Where no node has a usable endpoint, `kubectl -n NAMESPACE get pods,endpointslices` shows whether the Service has pods and which are ready.',
     remedy: 'lbctl explain {address}',

@@ -206,6 +206,12 @@ export class LocalDriver {
     return this.#machine.isTakenByOther(ip);
   }
 
+  /** Whether this host waits to take `ip` over, because its former owner still answers. */
+  isStillServed(ip: Ip): boolean {
+    const { servedSince, fabricUntil } = this.#machine.takeOver(ip) ?? {};
+    return servedSince !== undefined && fabricUntil === undefined;
+  }
+
   /** How long it takes to ask for every held address once whether another machine has it. */
   roundMs(): number {
     return this.#machine.lease.roundMs;

@@ -120,6 +120,10 @@ export class VirtualDriver {
     return this.#machine.statuses(this.#options.rtnetlink.observed(), bootTimeMs());
   }
 
+  get lacksLink(): boolean {
+    return this.#machine.lacksLink;
+  }
+
   linkStatus(): VirtualLinkStatus {
     return this.#machine.linkStatus(this.#options.rtnetlink.observed());
   }

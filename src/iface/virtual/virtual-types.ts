@@ -29,6 +29,8 @@ export type DesiredVirtual = {
   readonly reason: string | undefined;
   /** Whether other hosts serve it, for texts; absent while it is `unknown`, or `kept` for a reason that they have, too. */
   readonly others?: 'serve' | 'none' | 'unknown';
+  /** Why no traffic reaches the hosts that serve it, for texts; absent if it reaches one. */
+  readonly outage?: string | undefined;
   /** It is `elsewhere` only because this host is drained. */
   readonly isDrained?: true;
 };

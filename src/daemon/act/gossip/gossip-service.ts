@@ -10,6 +10,7 @@ import type {
   EgressState,
   Endpoint,
   MemberName,
+  Outage,
   SpreadState,
 } from '../../../election/types.ts';
 import type { FailoverDriver } from '../../../failover/io/failover-driver.ts';
@@ -72,6 +73,8 @@ export type GossipServiceOptions = {
   readonly spread: () => SpreadState | undefined;
   /** What this host says of pods that leave with the address of their Service. Call `announce()` when that changes. */
   readonly egress: () => EgressState | undefined;
+  /** Call `announce()` when it changes. */
+  readonly outage: () => Outage | undefined;
   readonly isNeeded: GossipOptions['isNeeded'];
   readonly logger: Logger;
   readonly servicesOf: MoveLogOptions['servicesOf'];
@@ -131,6 +134,7 @@ export class GossipService {
       states: options.states,
       spread: options.spread,
       egress: options.egress,
+      outage: options.outage,
       isNeeded: options.isNeeded,
       random: Math.random,
       restored: this.#state.load(),

@@ -9,6 +9,7 @@ import type {
   EgressState,
   MemberMeta,
   MemberName,
+  Outage,
   PersistentState,
   Segment,
   SegmentKey,
@@ -52,6 +53,7 @@ export type GossipOptions = {
   readonly spread: () => SpreadState | undefined;
   /** What this host says of pods that leave with the address of their Service. */
   readonly egress: () => EgressState | undefined;
+  readonly outage: () => Outage | undefined;
   readonly isNeeded?: ElectionOptions['isNeeded'];
   readonly settings: ElectionOptions['settings'];
   readonly isolation: ElectionOptions['isolation'];
@@ -321,6 +323,7 @@ export class Gossip {
       states,
       spread: this.#options.spread(),
       egress: this.#options.egress(),
+      outage: this.#options.outage(),
     };
   }
 

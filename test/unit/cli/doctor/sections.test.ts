@@ -337,7 +337,7 @@ test('diagnoseMembers() has what status says, and what separates two hosts', () 
   assert.equal(diagnosed([{ ...reach, tcp: 'connect ECONNREFUSED 192.0.2.2:7946' }], dead, told), asTold);
   assert.equal(
     diagnosed([{ ...reach, tcp: 'no answer within 1.5 s' }], dead, told),
-    `ERROR Members port 7946 of edge-2 is blocked: the host answers ping, but not there (no answer within 1.5 s)\n nft list ruleset\n${asTold}`,
+    `ERROR Members port 7946 of edge-2 is blocked: the host answers ping, but not there (no answer within 1.5 s)\n nft list ruleset`,
   );
   const apart = member('edge-2', { segments: ['198.51.100.0/24'] });
   assert.match(diagnosed([reach], apart), /no other host has a NIC in 192\.0\.2\.0\/24/);

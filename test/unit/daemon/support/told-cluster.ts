@@ -23,8 +23,9 @@ import {
 import type { Explanation, StatusDocument } from '../../../../src/daemon/types.ts';
 import { unservedStatus } from '../../../../src/daemon/words/unserved-status.ts';
 import type { Election } from '../../../../src/election/election.ts';
-import type { MemberMeta, MemberName, SegmentKey, Silence } from '../../../../src/election/types.ts';
+import type { MemberMeta, MemberName, Outage, SegmentKey, Silence } from '../../../../src/election/types.ts';
 import type { MemberUpdate } from '../../../../src/election/wire/message.ts';
+import { toldOutage } from '../../../../src/election/wire/unready.ts';
 import { hasLbdTag, viewHost } from '../../../../src/iface/host/nic-selection.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import { VirtualAddresses } from '../../../../src/iface/virtual/virtual-addresses.ts';
@@ -75,6 +76,10 @@ export type Situation = {
   readonly silent?: Readonly<Record<string, Silence['why']>>;
   /** Hosts that refuse the gossip key of h1. */
   readonly refusing?: readonly string[];
+  /** Hosts that say that no traffic to virtual addresses reaches them. */
+  readonly outages?: Readonly<Record<string, Outage>>;
+  /** The former owner still answers for the local address, so h1 waits with the takeover. */
+  readonly isStillServed?: true;
   /** Addresses that other hosts have as their own, and whose each one is. */
   readonly ofHosts?: Readonly<Record<string, string>>;
   /** The addresses of h1; default: one in the subnet. */
@@ -160,6 +165,7 @@ class ToldHost {
   readonly documents: HostDocuments;
   readonly #situation: Situation;
   readonly #now = bootTimeMs();
+  readonly #startedAt = after(this.#now, -STARTED_AGO_MS);
   readonly #election: Election;
   readonly #kernel = new VirtualKernel();
   readonly #virtual = new VirtualAddresses({
@@ -253,7 +259,9 @@ class ToldHost {
         given: () => {},
         verdict,
         isTakenByOther: () => false,
+        isStillServed: (ip) => situation.isStillServed === true && places.of(ip) === undefined,
       },
+      outages: { outage: situation.outages?.['h1'] },
       virtual,
       places: {
         isVirtual: (ip) => places.of(ip) !== undefined,
@@ -368,7 +376,7 @@ class ToldHost {
   /** The election knows the other hosts since lbd started, which is some seconds ago. */
   #elect(): Election {
     const { drained = [], refusing = [], ownAddresses, hasNoSubnet = false } = this.#situation;
-    const now = after(this.#now, -STARTED_AGO_MS);
+    const now = this.#startedAt;
     const meta = metaOf('h1', drained);
     const hasSubnet = ownAddresses === undefined && !hasNoSubnet;
     const election = oneElection({
@@ -385,7 +393,7 @@ class ToldHost {
   }
 
   #hear(election: Election, now: Instant): void {
-    const { drained = [], silent = {}, owners = {}, hasNoSubnet } = this.#situation;
+    const { drained = [], silent = {}, owners = {}, outages = {}, hasNoSubnet } = this.#situation;
     const members = OTHERS.map((name): MemberUpdate => {
       const why = silent[name];
       const silence = why && { why, silentMs: 3_000, leaseLeftMs: 20_000 };
@@ -396,7 +404,11 @@ class ToldHost {
         name: name as MemberName,
         incarnation: 1,
         state,
-        meta: { ...metaOf(name, drained), ...(hasNoSubnet ? { segments: [] } : {}) },
+        meta: {
+          ...metaOf(name, drained),
+          ...(hasNoSubnet ? { segments: [] } : {}),
+          ...(outages[name] && { unready: toldOutage(outages[name]) }),
+        },
         by,
         silence,
       };
@@ -406,7 +418,9 @@ class ToldHost {
       owner: owner as MemberName,
       epoch: 3,
     }));
-    for (const name of OTHERS.filter((each) => silent[each] === undefined)) {
+    const speaking = OTHERS.filter((each) => silent[each] === undefined);
+    // When all are silent, h1 has heard the last of them at the start.
+    for (const name of speaking.length === 0 && now === this.#startedAt ? OTHERS : speaking) {
       const message = {
         kind: 'state',
         from: name as MemberName,

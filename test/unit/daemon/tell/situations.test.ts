@@ -69,6 +69,8 @@ const NO_ENDPOINT = 'no endpoint is ready, so nobody answers';
 const NO_SLICE = 'it has no EndpointSlice, so lbd tells no router of it';
 const NO_ADDRESS = 'this host has no IPv4 address yet, so its subnets are not known';
 const NEEDED = `this host needs it: ${FAR} is a router`;
+const NO_SESSION = 'none of its BGP sessions is up';
+const NO_LINK = 'it cannot make its interface for virtual addresses';
 const TO_NODES = 'lbd leaves it to other Nodes, and cannot know without [gossip] whether they serve it';
 
 const TABLE: Readonly<Record<string, Row>> = {
@@ -234,6 +236,38 @@ const TABLE: Readonly<Record<string, Row>> = {
     situation: { ...WELL, excluded: ['h1'], endpoints: { near: ALL, far: [] }, toml: BGP },
     near: { hosts: ['h2'] },
     far: { idle: 'no endpoint is ready, so lbd tells no router of it' },
+  },
+  'one host has no BGP session': {
+    situation: { ...WELL, outages: { h2: 'no-router' }, toml: BGP },
+    near: { hosts: ['h2'] },
+    far: { hosts: ['h1', 'h3'] },
+  },
+  'no host has a BGP session': {
+    situation: { ...WELL, outages: { h1: 'no-router', h2: 'no-router', h3: 'no-router' }, toml: BGP },
+    near: { hosts: ['h2'] },
+    far: {
+      nobody: `no eligible host can serve it: ${ALL.map((host) => `${host}: ${NO_SESSION}`).join('; ')}`,
+    },
+  },
+  'the only host with a pod cannot make kube-lb0': {
+    situation: {
+      ...WELL,
+      services: LOCAL,
+      endpoints: { near: ALL, far: ['h3'] },
+      outages: { h3: 'no-link' },
+    },
+    near: { hosts: ['h2'] },
+    far: { nobody: `no eligible host can serve it: h3: ${NO_LINK}` },
+  },
+  'this host has no BGP session, and there is no gossip': {
+    situation: { ...WELL, outages: { h1: 'no-router' }, toml: BGP, isAlone: true },
+    near: { hosts: [], owner: 'h1' },
+    far: { hosts: [] },
+  },
+  'the only host has no BGP session': {
+    situation: { ...WELL, outages: { h1: 'no-router' }, toml: BGP, isAlone: true, excluded: ['h2', 'h3'] },
+    near: { hosts: [], owner: 'h1' },
+    far: { nobody: `no eligible host can serve it: h1: ${NO_SESSION}` },
   },
   'the owner is dead': {
     situation: { ...WELL, owners: { [NEAR]: 'h3' }, silent: { h3: 'silent' } },
@@ -465,6 +499,34 @@ test('no text says that a host serves an address that its kernel does not have',
     const answer = answerOf(told, 'far', FAR);
     assert.deepEqual([answer.states, answer.condition, answer.hosts], [['allocated'], condition, hosts]);
     assert.match(answer.whys.join(), /^kube-lb0 is a bridge that lbd did not make/);
+  }
+});
+
+test('the allocator leaves the condition as it is while a host that it does not hear may answer', async (t) => {
+  const onH3: Situation = {
+    services: LOCAL,
+    endpoints: { near: ['h3'], far: ['h3'] },
+    owners: { [NEAR]: 'h3' },
+  };
+  const lost = [NEAR, FAR].map((ip) => `No host answers for ${ip}`);
+  const cases: Readonly<Record<string, readonly [Partial<Situation>, readonly string[]]>> = {
+    'h3 is dead': [{ silent: { h3: 'silent' } }, lost],
+    'h3 has another key': [{ silent: { h3: 'process-gone' }, refusing: ['h3'] }, [BEFORE, BEFORE]],
+    'h2 has another key': [{ silent: { h2: 'process-gone', h3: 'process-gone' }, refusing: ['h2'] }, lost],
+    'h1 hears nobody': [{ silent: { h2: 'silent', h3: 'silent' } }, [BEFORE, BEFORE]],
+    'lbd ended on the others': [{ silent: { h2: 'process-gone', h3: 'process-gone' } }, lost],
+    'h3 answers on the wire': [
+      { silent: { h3: 'silent' }, isStillServed: true },
+      [BEFORE, `No host answers for ${FAR}`],
+    ],
+  };
+  for (const [name, [fault, messages]] of Object.entries(cases)) {
+    const { conditions } = await tell(t, { ...onH3, ...fault });
+    assert.deepEqual(
+      ['near', 'far'].map((each) => conditions[each]?.[ANNOUNCED]?.message),
+      messages,
+      name,
+    );
   }
 });
 

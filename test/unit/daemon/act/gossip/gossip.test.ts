@@ -66,6 +66,7 @@ function gossipOn(nics: () => readonly Nic[]): {
     states: () => new Map(),
     spread: () => undefined,
     egress: () => undefined,
+    outage: () => undefined,
     settings: PROFILES.lan,
     isolation: 'auto',
     random: () => 0.5,

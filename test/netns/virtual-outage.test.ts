@@ -1,0 +1,59 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { OUTAGE_AFTER_MS } from '../../src/daemon/facts/hosts/outage-watch.ts';
+import { ANNOUNCED } from '../../src/kube/types.ts';
+import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
+import { SKIP } from '../support/scenario.ts';
+import { waitFor } from '../support/wait.ts';
+
+const WITHIN_MS = OUTAGE_AFTER_MS + 20_000;
+
+test('a routed address is not announced while no traffic reaches the only host with a pod', {
+  skip: SKIP,
+}, async (t) => {
+  const cluster = await Cluster.start({ hosts: 3, pool: ['203.0.113.0/28'], gossip: SLOW_TIMERS });
+  t.after(() => cluster.close());
+  const [well, unrouted, linkless] = cluster.hosts;
+  assert.ok(well && unrouted && linkless);
+  const { api } = cluster.lab;
+  await cluster.createNodes();
+  const allocator = await cluster.startLbd(well);
+  await allocator.waitForStatus(({ kubernetes }) => kubernetes.allocator.self, { describe: 'the allocator' });
+  await linkless.ipBatch(['link add kube-lb0 type veth peer name other0']);
+  // No router listens there.
+  const bgp = `[bgp]\nasn = 64512\n[[bgp.peer]]\naddress = "${cluster.client.ip}"\n`;
+  await Promise.all([
+    cluster.startLbd(unrouted, { toml: cluster.toml(unrouted) + bgp }),
+    cluster.startLbd(linkless),
+  ]);
+  await cluster.joined();
+  const condition = (name: string, status: string) =>
+    waitFor(
+      async () =>
+        (await api.getService(name)).status?.conditions?.some(
+          (each) => each.type === ANNOUNCED && each.status === status,
+        ),
+      { describe: `${ANNOUNCED} of ${name} to be ${status}`, timeoutMs: WITHIN_MS },
+    );
+  const causes = [
+    [unrouted, 'none of its BGP sessions is up'],
+    [linkless, 'it cannot make its interface for virtual addresses'],
+  ] as const;
+  for (const [host] of causes) {
+    await cluster.setEndpoints(host.name, cluster.hosts);
+    await api.createService({ name: host.name, spec: { externalTrafficPolicy: 'Local' } });
+    await condition(host.name, 'True');
+    await cluster.setEndpoints(host.name, [host]);
+  }
+
+  for (const [{ name }, cause] of causes) {
+    await condition(name, 'False');
+    const { services } = await allocator.status();
+    const { state, reason } = services.find((each) => each.name === `default/${name}`) ?? {};
+    assert.deepEqual([state, reason], ['allocated', `no eligible host can serve it: ${name}: ${cause}`]);
+  }
+
+  await cluster.lbd(unrouted).reload(cluster.toml(unrouted));
+  await linkless.ipBatch(['link del kube-lb0']);
+  for (const [{ name }] of causes) await condition(name, 'True');
+});

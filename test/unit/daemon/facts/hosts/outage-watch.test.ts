@@ -1,0 +1,45 @@
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import { OUTAGE_AFTER_MS, OutageWatch } from '../../../../../src/daemon/facts/hosts/outage-watch.ts';
+import { instant } from '../../../../../src/lib/time.ts';
+
+function setUp(t: TestContext) {
+  const host = { lacksLink: false, lacksRouter: false, nowMs: 0, changes: 0 };
+  const watch = new OutageWatch({
+    lacksLink: () => host.lacksLink,
+    lacksRouter: () => host.lacksRouter,
+    now: () => instant(host.nowMs),
+    onChange: () => {
+      host.changes += 1;
+    },
+  });
+  t.after(() => watch.close());
+  const outageAfter = (ms: number) => {
+    watch.look();
+    host.nowMs += ms;
+    watch.look();
+    return watch.outage;
+  };
+  return { host, outageAfter };
+}
+
+test('a fault is an outage when it has lasted, and until it ends', (t) => {
+  const { host, outageAfter } = setUp(t);
+  host.lacksRouter = true;
+  assert.equal(outageAfter(OUTAGE_AFTER_MS - 1), undefined);
+  assert.equal(outageAfter(1), 'no-router');
+  host.lacksLink = true;
+  assert.equal(outageAfter(0), 'no-link');
+  Object.assign(host, { lacksLink: false, lacksRouter: false });
+  assert.equal(outageAfter(0), undefined);
+  assert.equal(host.changes, 3);
+});
+
+test('short faults do not add up', (t) => {
+  const { host, outageAfter } = setUp(t);
+  for (const lacksRouter of [true, false, true]) {
+    host.lacksRouter = lacksRouter;
+    assert.equal(outageAfter(OUTAGE_AFTER_MS - 1), undefined);
+  }
+  assert.equal(host.changes, 0);
+});
