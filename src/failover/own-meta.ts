@@ -38,10 +38,12 @@ export function memberMeta(
   conflicts: readonly Ip[] = [],
 ): MemberMeta {
   const meta = decisiveMeta(own, lifetimeMs, unreadyFor);
-  const unready = withConflicts(withOutage(meta.unready, outage), conflicts);
-  return unready === undefined || metaBytes({ ...meta, unready }) > MAX_META_BYTES
-    ? meta
-    : { ...meta, unready };
+  const withFitting = (told: MemberMeta, unready: MemberMeta['unready']): MemberMeta =>
+    unready === undefined || unready === told.unready || metaBytes({ ...told, unready }) > MAX_META_BYTES
+      ? told
+      : { ...told, unready };
+  const told = withFitting(meta, withConflicts(meta.unready, conflicts));
+  return withFitting(told, withOutage(told.unready, outage));
 }
 
 /** What other hosts decide by. */

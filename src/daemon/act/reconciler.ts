@@ -32,7 +32,7 @@ import { type StaticAddresses, staticAddresses, withStatic } from '../decide/sta
 import { isWaitedFor } from '../decide/waited-for.ts';
 import { type UnservedService, wantedAddresses } from '../decide/wanted.ts';
 import type { AddressPlaces } from '../facts/address-places.ts';
-import type { EndpointsOf } from '../facts/endpoint-counts.ts';
+import type { EndpointFacts, EndpointsOf } from '../facts/endpoint-counts.ts';
 import { otherMembers, otherNodes, unheardNodes } from '../facts/host-facts.ts';
 import type { FormerAddressFile } from '../facts/hosts/former-address-file.ts';
 import type { HostAddressService } from '../facts/hosts/host-address-service.ts';
@@ -93,8 +93,10 @@ export type ReconcilerOptions = {
   readonly endpointsOf: () => EndpointsOf | undefined;
   /** Undefined on a host that does not gossip. */
   readonly election: () => Election | undefined;
-  readonly local: Pick<LocalDriver, 'state' | 'statuses' | 'given' | 'verdict' | 'isTakenByOther'> &
-    Partial<Pick<LocalDriver, 'isStillServed'>>;
+  readonly local: Pick<
+    LocalDriver,
+    'state' | 'statuses' | 'given' | 'verdict' | 'isTakenByOther' | 'isStillServed'
+  >;
   readonly virtual: Pick<VirtualService, 'present'>;
   readonly places: Pick<AddressPlaces, 'isVirtual' | 'kinds'>;
   readonly hostAddresses: Omit<
@@ -445,7 +447,7 @@ export class Reconciler {
     const elected = election();
     const homeless = [
       ...(elected ? homelessAddresses(elected, now()) : []),
-      ...homelessIn(this.addressPlan, this.#options.virtual),
+      ...homelessIn(this.addressPlan, this.#options.virtual, this.#bgpFacts()),
     ];
     this.events.unserved([
       ...homelessOf(homeless, plan.desired, services),
@@ -573,21 +575,25 @@ export class Reconciler {
     const isReady = cluster.isAllocator() && cluster.nodesAnswered() && cluster.endpointsSynced();
     if (!isReady || addressPlan?.isAllocator !== true) return undefined;
     if (election?.ownership.inspect().settling.isSettled === false) return undefined;
-    const { host, bgp } = config();
+    const { host } = config();
     const services = cluster.services();
     const present = virtual.present();
-    const unheard = election === undefined ? new Set() : unheardNodes(election, host.name);
+    const unheard =
+      election &&
+      unheardNodes(election, host.name, cluster.nodes()).difference(addressPlan.wanted.excludedNodes);
     const facts = {
       host: host.name,
-      bgp: bgp && { services, endpointsOf: this.#options.endpointsOf() },
+      bgp: this.#bgpFacts(),
       planned: new Map(addressPlan.addresses.map((address) => [address.ip, address])),
       addresses: { get: (ip: Ip) => (present.has(ip) || local.state(ip) === 'held' ? HELD : undefined) },
       owners: election && answeringHosts(election, now()),
       unserved: unservedServices,
       ofHost: this.#options.hostPool?.whereIs,
       mayBeUnheard: (ip: Ip) =>
-        local.isStillServed?.(ip) === true ||
-        (unheard.size > 0 && addressPlan.wanted.addresses.get(ip)?.nodes?.isDisjointFrom(unheard) !== true),
+        local.isStillServed(ip) ||
+        (unheard !== undefined &&
+          unheard.size > 0 &&
+          addressPlan.wanted.addresses.get(ip)?.nodes?.isDisjointFrom(unheard) !== true),
     };
     const whereOf = (ip: Ip, { key }: Service) => whereIs(ip, key, facts);
     const egress = this.#options.egress?.();
@@ -605,6 +611,11 @@ export class Reconciler {
               egressCondition(service, egress?.(service)),
             ),
     };
+  }
+
+  #bgpFacts(): EndpointFacts | undefined {
+    const { config, cluster, endpointsOf } = this.#options;
+    return config().bgp && { services: cluster.services(), endpointsOf: endpointsOf() };
   }
 
   #originOf: OriginOf = (service, ips) => {

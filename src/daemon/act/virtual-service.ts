@@ -117,7 +117,7 @@ export class VirtualService implements Part {
     return this.#driver.statuses();
   }
 
-  /** Whether the link is needed, and lbd cannot have it. */
+  /** Whether another link has the name of lbd's, or the kernel refuses to make it. */
   get lacksLink(): boolean {
     return this.#driver.lacksLink;
   }

@@ -53,8 +53,8 @@ export function nodesWithoutLbd({ addresses, nodes, members, rules }: NodeFacts)
   });
 }
 
-/** The same by what the election knows. Without gossip there are none. */
-export function nodesBeside(
+/** The nodes on which the election knows no running lbd. Empty without gossip. */
+export function nodesOutsideGossip(
   election: Election | undefined,
   known: Pick<NodeFacts, 'addresses' | 'nodes'>,
 ): readonly NodeWithoutLbd[] {

@@ -33,10 +33,14 @@ export function otherMembers(election: Election, self: string): readonly HostFac
 }
 
 /**
- * The nodes of members that count as gone and may well serve: gossip with them is refused, or this host hears none of several, which
- * points to a fault here.
+ * The nodes of members that count as gone and may still serve. Either gossip with them is refused, or there are at least two other hosts
+ * and all are silent, which points to a fault of this host. Leaves out Nodes that the API server shows as not ready.
  */
-export function unheardNodes({ swim, ownership }: Election, self: string): ReadonlySet<string> {
+export function unheardNodes(
+  { swim, ownership }: Election,
+  self: string,
+  nodes: ReadonlyMap<string, Pick<Node, 'ready'>>,
+): ReadonlySet<string> {
   const { refusal } = ownership.inspect();
   const others = [...swim.members().values()].filter(({ name, state }) => name !== self && state !== 'left');
   const gone = others.filter((member) => !isUsable(member, swim.silence(member.name) !== undefined));
@@ -46,7 +50,7 @@ export function unheardNodes({ swim, ownership }: Election, self: string): Reado
       refusal(member) !== undefined ||
       (isCutOff && (swim.silence(member.name)?.why ?? 'silent') === 'silent'),
   );
-  return new Set(unheard.map(({ meta }) => meta.node));
+  return new Set(unheard.map(({ meta }) => meta.node).filter((node) => nodes.get(node)?.ready !== false));
 }
 
 /** An IPv6 network of another host. */

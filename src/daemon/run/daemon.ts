@@ -58,7 +58,7 @@ import { ReportLog } from '../act/report-log.ts';
 import { VirtualService } from '../act/virtual-service.ts';
 import { namesOf, usersOf } from '../decide/address-plan.ts';
 import { isForEgress } from '../decide/egress-pods.ts';
-import { nodesBeside } from '../decide/nodes-without-lbd.ts';
+import { nodesOutsideGossip } from '../decide/nodes-without-lbd.ts';
 import { isShared } from '../decide/spread-ports.ts';
 import { staticAddresses } from '../decide/static-addresses.ts';
 import { AddressPlaces } from '../facts/address-places.ts';
@@ -332,7 +332,10 @@ export class Daemon {
     this.#plainNodes = new PlainNodes({
       ...common,
       known: () =>
-        nodesBeside(common.election(), { addresses: this.#hostAddresses.ofNodes(), nodes: common.nodes() }),
+        nodesOutsideGossip(common.election(), {
+          addresses: this.#hostAddresses.ofNodes(),
+          nodes: common.nodes(),
+        }),
       send: (ifIndex, frame) => this.#wire.send(ifIndex, [frame]),
       connect: connected,
       onChange: () => this.#spreading.look(),

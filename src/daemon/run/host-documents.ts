@@ -290,8 +290,8 @@ export class HostDocuments {
 
   /** What tells where each address answers. */
   #where(addresses: ReadonlyMap<Ip, AddressStatus>, owners: Whereabouts['owners']): Whereabouts {
-    const { reconciler, cluster } = this.#daemon;
-    const { host, bgp } = this.#daemon.config();
+    const { reconciler } = this.#daemon;
+    const { host } = this.#daemon.config();
     const endpoints = this.#daemon.endpointsOf();
     return {
       host: host.name,
@@ -302,8 +302,13 @@ export class HostDocuments {
       ofHost: this.#daemon.hostPool?.whereIs,
       unwritten: reconciler.allocator.errors(),
       endpoints,
-      bgp: bgp && { services: cluster.services(), endpointsOf: endpoints },
+      bgp: this.#bgpFacts(),
     };
+  }
+
+  #bgpFacts(): Whereabouts['bgp'] {
+    const { config, cluster, endpointsOf } = this.#daemon;
+    return config().bgp && { services: cluster.services(), endpointsOf: endpointsOf() };
   }
 
   /** Throws `ControlRefusal` for an unknown subject. */
@@ -440,7 +445,7 @@ export class HostDocuments {
       lifetimeMs: local.lifetimeMs(),
       renewalAgeMs: renewedAt === undefined ? undefined : bootTimeMs() - renewedAt,
       routers: this.#daemon.config().bgp && bgp.peers(),
-      gossip: gossip?.figures(homelessIn(addressPlan, virtual).length),
+      gossip: gossip?.figures(homelessIn(addressPlan, virtual, this.#bgpFacts()).length),
       passedPackets: this.#daemon.kept.packets,
       shared: this.#daemon.spreading.passed,
       egress: this.#daemon.egress,

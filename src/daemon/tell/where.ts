@@ -76,7 +76,7 @@ export function whereIs(ip: Ip, service: ServiceKey, facts: WhereFacts): Where {
   if (ofHost !== undefined) return ofHost;
   const found = whereIsAddress(ip, facts);
   const isLost =
-    found.place === undefined && found.problem !== undefined && found.problem !== 'address-conflict';
+    found.place === undefined && (found.problem === 'address-unowned' || found.problem === 'address-moving');
   return isLost && facts.mayBeUnheard?.(ip) === true ? { ...found, isUnknown: true } : found;
 }
 
@@ -117,9 +117,9 @@ function whereIsVirtual(planned: PlannedAddress, problem: SilenceCode | undefine
     const isUnknown = others === undefined || standing === 'here';
     if (isUnknown && outage === undefined) return { reason, isUnknown, problem };
   }
-  if (outage !== undefined) return { reason: outage, problem };
   const idle = whyIdle(planned, facts);
   if (idle !== undefined) return { reason: idle, isIdle: true };
+  if (outage !== undefined) return { reason: outage, problem };
   if (isHere || others === 'serve') return { place: BY_ROUTING };
   // With gossip, this host only has to hear of the others.
   if (facts.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_KNOWN}`, isUnknown: true };
@@ -156,12 +156,15 @@ function isWithoutHost({ standing, others }: PlannedAddress): boolean {
 export function homelessIn(
   plan: AddressPlan | undefined,
   virtual: { readonly present: () => ReadonlySet<Ip> },
+  bgp: WhereFacts['bgp'],
 ): readonly Pick<AddressStatus, 'ip' | 'reason'>[] {
   if (plan === undefined) return [];
   // This host goes on serving a kept address that it has. There are few of them.
   const stays = ({ ip, standing }: PlannedAddress) => standing === 'kept' && virtual.present().has(ip);
+  const isOut = (address: PlannedAddress) =>
+    address.outage !== undefined && whyIdle(address, { bgp }) === undefined;
   const homeless = plan.addresses
-    .filter((address) => (isWithoutHost(address) && !stays(address)) || address.outage !== undefined)
+    .filter((address) => (isWithoutHost(address) && !stays(address)) || isOut(address))
     .map(({ ip, reason, outage }) => ({ ip, reason: outage ?? reason }));
   return [...plan.unserved, ...homeless];
 }

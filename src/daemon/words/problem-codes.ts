@@ -219,7 +219,7 @@ export const PROBLEM_KINDS = {
     lines: ['{address} has no owner: {reason}'],
     meaning: 'No host may have the address, or no traffic reaches those that may. So nobody answers for it.',
     action:
-      'The line says what speaks against the first hosts: excluded, no endpoint of the Service there, no NIC in the subnet. Where no node has a usable endpoint, `kubectl -n NAMESPACE get pods,endpointslices` shows whether the Service has pods and which are ready.',
+      'The line says what speaks against the first hosts: excluded, no endpoint of the Service there, no NIC in the subnet. Where no node has a usable endpoint, `kubectl -n NAMESPACE get pods,endpointslices` shows whether the Service has pods and which are ready. Where a host has no BGP session or no `kube-lb0`, `lbctl status` on that host says why.',
     remedy: 'lbctl explain {address}',
   },
   'address-moving': {

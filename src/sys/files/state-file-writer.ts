@@ -25,7 +25,7 @@ export type StateFileWriterOptions = {
   readonly path: string;
   /** Returns the text to write. Called right before each write. */
   readonly text: () => string | Promise<string>;
-  /** The file is written this long after a change, together with later changes. */
+  /** The file is written this long after a change, together with later changes. With 0, the writer never pauses. */
   readonly delayMs: number;
   readonly logger: Logger;
   /** The log events are this name with `.failed` and `.recovered` behind it. */
@@ -83,15 +83,15 @@ export class StateFileWriter {
   }
 
   async #attempt(): Promise<void> {
-    const { path, logger, event } = this.#options;
+    const { path, logger, event, delayMs } = this.#options;
     const startedMs = performance.now();
     try {
       await this.#replace();
       if (this.#problem !== undefined) logger.info({ file: path }, `${event}.recovered`);
       this.#problem = undefined;
       const endedMs = performance.now();
-      const isLarge = this.#written.length > LARGE_FILE;
-      this.#restUntilMs = isLarge ? endedMs + (endedMs - startedMs) * REST_FACTOR : 0;
+      const rests = delayMs > 0 && this.#written.length > LARGE_FILE;
+      this.#restUntilMs = rests ? endedMs + (endedMs - startedMs) * REST_FACTOR : 0;
     } catch (error) {
       this.#fail(`cannot write ${path}: ${errorText(error)}`);
     }

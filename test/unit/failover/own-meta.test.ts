@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { SegmentKey } from '../../../src/election/types.ts';
 import { metaBytes } from '../../../src/election/wire/codec.ts';
-import { MAX_META_BYTES, MAX_SEGMENTS } from '../../../src/election/wire/message.ts';
-import { hasConflict, MAX_CONFLICTS } from '../../../src/election/wire/unready.ts';
+import { MAX_META_BYTES, MAX_SEGMENTS, MAX_UNREADY } from '../../../src/election/wire/message.ts';
+import { hasConflict, MAX_CONFLICTS, outageOf, unreadyOf } from '../../../src/election/wire/unready.ts';
 import { memberMeta, type OwnMeta } from '../../../src/failover/own-meta.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import { type Ip, parsePrefix } from '../../../src/lib/ip.ts';
@@ -58,4 +58,22 @@ test('memberMeta() tells conflicts as far as there is room, and displaces no add
     if (unready === 'all' || meta.unready === 'all') assert.equal(meta.unready, unready);
     else assert.ok(new Set(meta.unready).isSupersetOf(new Set(unready)));
   }
+});
+
+test('memberMeta() tells an outage if there is room, and displaces nothing', () => {
+  const told = new Set<unknown>();
+  for (let count = 0; count <= MAX_UNREADY + 1; count++) {
+    const ips = Array.from({ length: count }, (_, index) => `10.1.${index >> 8}.${index & 255}` as Ip);
+    const conflicts = ['10.2.0.1' as Ip];
+    const without = unreadyOf(memberMeta(OWN, 30_000, ips, conflicts));
+    const meta = memberMeta({ ...OWN, outage: 'no-router' }, 30_000, ips, conflicts);
+    const { hashes = new Set() } = unreadyOf(meta);
+    assert.ok(
+      without.list === 'all' ? meta.unready === 'all' : without.hashes?.isSubsetOf(hashes),
+      `${count}`,
+    );
+    assert.ok(metaBytes(meta) <= MAX_META_BYTES && hashes.size <= MAX_UNREADY);
+    told.add(outageOf(unreadyOf(meta)));
+  }
+  assert.deepEqual([...told], ['no-router', undefined]);
 });

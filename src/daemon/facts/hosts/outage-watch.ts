@@ -7,7 +7,7 @@ export const OUTAGE_AFTER_MS = 10_000;
 const LOOK_EVERY_S = 1;
 
 export type OutageWatchOptions = {
-  /** Whether lbd needs its link for virtual addresses and cannot have it. */
+  /** Whether lbd cannot make its link for virtual addresses. */
   readonly lacksLink: () => boolean;
   /** Whether `[bgp]` names routers for this host, and none of them is connected. */
   readonly lacksRouter: () => boolean;

@@ -294,6 +294,7 @@ function started(
       given: () => {},
       verdict,
       isTakenByOther: () => false,
+      isStillServed: () => false,
     },
     virtual: { present: () => new Set() },
     places: {

@@ -277,7 +277,7 @@ test('planAddresses() adds no address that this host needs itself, and keeps it 
 test('an address that its only host needs is homeless, unless the host has it already', () => {
   const plan = input({ needHere: () => 'it is a router', others: [] });
   const homeless = (...present: readonly Ip[]) =>
-    homelessIn(plan, { present: () => new Set(present) }).map(({ ip }) => ip);
+    homelessIn(plan, { present: () => new Set(present) }, undefined).map(({ ip }) => ip);
   assert.deepEqual([homeless(), homeless(IP)], [[IP], []]);
 });
 
@@ -294,7 +294,7 @@ test('a virtual address that no host serves is nowhere in the condition, the pro
   const web = service('web');
   assert.equal(placeOf(plan, web.key), undefined);
   assert.deepEqual(
-    homelessIn(plan, { present: () => new Set() }).map(({ ip }) => ip),
+    homelessIn(plan, { present: () => new Set() }, undefined).map(({ ip }) => ip),
     [IP],
   );
   assert.deepEqual(

@@ -71,6 +71,7 @@ export type Situation = {
   readonly excluded?: readonly string[];
   /** Hosts whose Node has the label that kubeadm gives to control plane nodes. */
   readonly labelled?: readonly string[];
+  readonly notReady?: readonly string[];
   readonly drained?: readonly string[];
   /** Hosts that are silent, and why. */
   readonly silent?: Readonly<Record<string, Silence['why']>>;
@@ -502,13 +503,13 @@ function metaOf(name: string, drained: readonly string[]): MemberMeta {
   };
 }
 
-function nodeOf(name: string, { excluded = [], labelled = [] }: Situation): Node {
+function nodeOf(name: string, { excluded = [], labelled = [], notReady = [] }: Situation): Node {
   return {
     name: name as NodeName,
     isExcluded: labelled.includes(name),
     internalIps: [],
     externalIps: [],
-    ready: true,
+    ready: !notReady.includes(name),
     networkUnavailable: excluded.includes(name),
     isOutOfService: false,
   };

@@ -249,6 +249,16 @@ const TABLE: Readonly<Record<string, Row>> = {
       nobody: `no eligible host can serve it: ${ALL.map((host) => `${host}: ${NO_SESSION}`).join('; ')}`,
     },
   },
+  'no host has a BGP session, and no endpoint is ready': {
+    situation: {
+      ...WELL,
+      endpoints: { near: ALL, far: [] },
+      outages: { h1: 'no-router', h2: 'no-router', h3: 'no-router' },
+      toml: BGP,
+    },
+    near: { hosts: ['h2'] },
+    far: { idle: 'no endpoint is ready, so lbd tells no router of it' },
+  },
   'the only host with a pod cannot make kube-lb0': {
     situation: {
       ...WELL,
@@ -514,6 +524,11 @@ test('the allocator leaves the condition as it is while a host that it does not 
     'h3 has another key': [{ silent: { h3: 'process-gone' }, refusing: ['h3'] }, [BEFORE, BEFORE]],
     'h2 has another key': [{ silent: { h2: 'process-gone', h3: 'process-gone' }, refusing: ['h2'] }, lost],
     'h1 hears nobody': [{ silent: { h2: 'silent', h3: 'silent' } }, [BEFORE, BEFORE]],
+    'the others lost power': [{ silent: { h2: 'silent', h3: 'silent' }, notReady: ['h2', 'h3'] }, lost],
+    'h3 has another key, and all are excluded': [
+      { services: SERVICES, silent: { h3: 'process-gone' }, refusing: ['h3'], excluded: ALL },
+      lost,
+    ],
     'lbd ended on the others': [{ silent: { h2: 'process-gone', h3: 'process-gone' } }, lost],
     'h3 answers on the wire': [
       { silent: { h3: 'silent' }, isStillServed: true },

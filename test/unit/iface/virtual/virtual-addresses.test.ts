@@ -252,6 +252,16 @@ test('a link of the same name that lbd did not create is left alone, and reporte
   }
 });
 
+test('the link of another program is no obstacle once it is gone, also while this host serves nothing', () => {
+  const host = new Host();
+  host.kernel.addLink('kube-lb0', 'bridge', '02:00:00:00:01:00');
+  host.want();
+  assert.equal(host.machine.lacksLink, true);
+  host.kernel.deleteLink(host.kernel.linkOf('kube-lb0')?.index ?? assert.fail());
+  host.settle();
+  assert.equal(host.machine.lacksLink, false);
+});
+
 test('type = "auto" creates a bridge when the kernel has no dummy device, and status says why', () => {
   const host = new Host();
   host.kernel.missing.add('dummy');

@@ -33,7 +33,7 @@ async function pauseAfter(t: TestContext, length: number): Promise<unknown> {
   });
   const pauses = () =>
     timers.mock.calls
-      .filter(({ stack }) => stack.stack?.includes('StateFileWriter.changed'))
+      .filter(({ stack }) => stack.stack?.includes('/state-file-writer.ts'))
       .map((call) => call.arguments[1]);
   writer.changed();
   await waitFor(() => pauses().length >= 2, { describe: 'the timer of the second write' });
