@@ -129,6 +129,8 @@ describe('three hosts on a bad network', { skip: SKIP }, () => {
     const status = await cluster.lbd(owner).status();
     assert.equal(addressOf(status, ip)?.state, 'conflict');
     assert.match(addressOf(status, ip)?.reason ?? '', new RegExp(macOf(stranger)));
+    const service = status.services.find(({ name }) => name === 'default/foreign');
+    assert.equal(service?.state, 'announced', 'as other hosts and the condition say');
     const events = await waitFor(
       async () => (await cluster.lab.api.eventsOf('foreign')).filter((text) => /^AddressConflict/.test(text)),
       { describe: 'an Event' },

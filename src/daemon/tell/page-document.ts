@@ -1,8 +1,9 @@
 import type { AddressStatus } from '../../iface/types.ts';
-import type { Ip } from '../../lib/ip.ts';
+import { type Ip, parseIp } from '../../lib/ip.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
 import type { EventMemory, LatestEvent } from '../facts/event-memory.ts';
 import type { OwnerStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
+import type { ProblemCode } from '../words/problem-codes.ts';
 import { reasonOf, stateOf } from '../words/service-reason.ts';
 import { silenceWords } from '../words/silence-words.ts';
 
@@ -172,12 +173,14 @@ export class PageContent {
       owner?.reason ??
       (first && reasonOf(first, ip));
     const more = services.length - SERVICES_MAX;
+    const state = troubled === undefined ? 'announced' : stateOf(troubled, ip, local?.state);
+    const isUnserved = local?.kind === 'virtual' && state !== 'announced' && !services.some(isWell);
     return {
       ...(ip && { ip }),
       services: services.slice(0, SERVICES_MAX).map(({ name }) => cut(name)),
       ...(more > 0 && { moreServices: more }),
-      state: troubled === undefined ? 'announced' : stateOf(troubled, ip, local?.state),
-      ...this.#whereabouts(local, owner),
+      state,
+      ...(isUnserved ? {} : this.#whereabouts(local, owner)),
       ...(reason !== undefined && { reason: cut(reason) }),
       ...(troubled?.isIdle && { isIdle: true }),
       ...(troubled?.isLeftToOthers && { isLeftToOthers: true }),
@@ -256,6 +259,9 @@ function urgencyOf({ services }: Entry): number {
   return services.some(({ reason }) => reason !== undefined) ? 1 : 0;
 }
 
+/** Problems of a pool or a Service that name an address as well. */
+const ADDRESS_CODES: ReadonlySet<string> = new Set<ProblemCode>(['pool-skips', 'service-refused']);
+
 function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
   const rows: PageProblem[] = [];
   for (const each of problems) {
@@ -264,8 +270,12 @@ function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
     const rest = /^… and (\d+ more)/.exec(text)?.[1];
     // The remedy ends with the name, as in `lbctl explain 192.0.2.10`.
     const name = remedy.slice(remedy.lastIndexOf(' ') + 1);
-    const found = name !== '' && text.includes(name) ? { subject: name } : {};
-    const cause = `${code} ${cut(name === '' ? text : text.replaceAll(name, '…'))}`;
+    const [address] = ADDRESS_CODES.has(code)
+      ? text.split(/:? /).filter((word) => parseIp(word) !== undefined)
+      : [];
+    const names = [name, address ?? ''].filter((word) => word !== '' && text.includes(word));
+    const found = names.length > 0 ? { subject: names.join(' ') } : {};
+    const cause = `${code} ${cut(names.reduce((masked, word) => masked.replaceAll(word, '…'), text))}`;
     const isRest = rest !== undefined && last !== undefined && last.code === each.code;
     const told = isRest ? { cause: last.cause, subject: rest } : { cause, ...found };
     rows.push({ ...each, text: cut(text), ...told });

@@ -46,7 +46,9 @@ export type WhereFacts = {
   /** What the last plan decided; undefined until there is one. */
   readonly planned: Known<PlannedAddress> | undefined;
   /** What this host has. */
-  readonly addresses: Known<Pick<AddressStatus, 'state' | 'reason'>>;
+  readonly addresses: Known<
+    Pick<AddressStatus, 'state' | 'reason'> & Partial<Pick<AddressStatus, 'heldSinceMs'>>
+  >;
   /** Undefined on a host that does not gossip. */
   readonly owners: Known<Pick<OwnerStatus, 'state' | 'owner' | 'reason' | 'isInConflict'>> | undefined;
   readonly unserved: readonly UnservedService[];
@@ -97,7 +99,8 @@ function whereIsAddress(ip: Ip, facts: WhereFacts): Where {
   if (planned?.kind === 'virtual') return whereIsVirtual(planned, problem, facts);
   if (owner?.isInConflict) return { reason: owner.reason ?? '', problem: 'address-conflict' };
   if (owner?.state === 'theirs') return { place: `on ${owner.owner}` };
-  if (own?.state === 'held') return { place: `on ${facts.host}` };
+  // This host also answers for an address that it defends against another machine.
+  if (own?.state === 'held' || own?.heldSinceMs !== undefined) return { place: `on ${facts.host}` };
   if (own !== undefined) return { reason: own.reason ?? owner?.reason ?? `${ip} is ${own.state}`, problem };
   if (facts.planned === undefined)
     return { reason: 'waits until the API server has listed the Services and Nodes' };

@@ -134,6 +134,24 @@ test('problems that differ only in their subject have one cause', () => {
   assert.equal(rows[1]?.text, '192.0.2.2 has no owner: all hosts are drained');
 });
 
+test('one machine that has several addresses is one cause for pools, and one for Services', () => {
+  const problems = ['192.0.2.1', '192.0.2.2'].flatMap((address, index) => {
+    const [why, name] = [`02:00:00:00:00:07 answers for ${address} on eth0`, `a/web-${index}`];
+    return [
+      problem('pool-skips', `pool "lan" skips ${address}: ${why}`, { pool: 'lan' }),
+      problem('service-refused', `${name} has no address: ${why}`, { service: name }),
+    ];
+  });
+  const causes = Map.groupBy(page({ problems }).problems.rows, ({ cause }) => cause);
+  assert.deepEqual(
+    [...causes.values()].map((alike) => alike.map(({ subject }) => subject)),
+    [
+      ['lan 192.0.2.1', 'lan 192.0.2.2'],
+      ['a/web-0 192.0.2.1', 'a/web-1 192.0.2.2'],
+    ],
+  );
+});
+
 test('Services that nobody serves are counted though there is no problem', () => {
   const { services, addresses } = page({
     services: [

@@ -4,6 +4,7 @@ import { otherProblems } from '../../../../src/cli/doctor/doctor.ts';
 import { renderDiagnoses, toldOf } from '../../../../src/cli/doctor/findings.ts';
 import { diagnoseMembers } from '../../../../src/cli/doctor/members.ts';
 import { diagnoseOwner } from '../../../../src/cli/doctor/path.ts';
+import { renderExplanation } from '../../../../src/cli/render/render-explain.ts';
 import { renderStatus } from '../../../../src/cli/render/render-status.ts';
 import { plainPaint } from '../../../../src/cli/render/table.ts';
 import { PageContent } from '../../../../src/daemon/tell/page-document.ts';
@@ -510,6 +511,17 @@ test('no text says that a host serves an address that its kernel does not have',
     assert.deepEqual([answer.states, answer.condition, answer.hosts], [['allocated'], condition, hosts]);
     assert.match(answer.whys.join(), /^kube-lb0 is a bridge that lbd did not make/);
   }
+});
+
+test('no text names an owner of a routed address that no traffic reaches', async (t) => {
+  const outages = { h1: 'no-router', h2: 'no-router', h3: 'no-router' } as const;
+  const told = await tell(t, { ...WELL, outages, toml: BGP });
+  const explained = renderExplanation(told.explain('far'), plainPaint);
+  assert.match(explained, /^ {2}owner +nobody /m);
+  assert.doesNotMatch(explained, /announced/);
+  const { rows } = new PageContent(told.status, { latest: () => [] }).document([]).addresses;
+  const { state, isVirtual, sinceMs } = rows.find(({ ip }) => ip === FAR) ?? {};
+  assert.deepEqual([state, isVirtual, sinceMs], ['allocated', undefined, undefined]);
 });
 
 test('the allocator leaves the condition as it is while a host that it does not hear may answer', async (t) => {
