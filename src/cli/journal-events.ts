@@ -65,9 +65,11 @@ export async function journalEvents(
     `--until=@${Math.ceil(untilMs / 1_000)}`,
     `--since=@${Math.floor(fromMs / 1_000)}`,
   ];
-  const { text, cut } = isBeside
-    ? await runBounded('journalctl', args, LIMITS, env)
-    : runBoundedSync('journalctl', args, LIMITS, env);
+  const run = isBeside ? runBounded : runBoundedSync;
+  const { text, cut } = await run('journalctl', args, LIMITS, env);
+  // --output=json implies --quiet, which hides "No journal files were found." (systemd 252). With --header, journalctl prints
+  // that complaint and no output, so `run` throws.
+  if (text === '') await run('journalctl', ['--no-pager', '--system', '--header'], LIMITS, env);
   const lines = text.trimEnd().split('\n');
   const thisBoot = currentBoot();
   const events = lines.flatMap((line) => eventOf(recordOf(line), thisBoot) ?? []);

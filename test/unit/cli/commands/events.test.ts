@@ -314,6 +314,36 @@ test('lbctl events shows the journal when lbd is dead, and says so', async (t) =
   assert.equal(none.stdout(), '');
 });
 
+/** journalctl of systemd 252 on a host without journal files: it complains only when the output is not JSON. */
+const NO_FILES = 'case "$*" in *--output=json*) ;; *) echo "No journal files were found." >&2 ;; esac';
+
+test('lbctl events says that older events are unknown when the host has no journal files', async (t) => {
+  const { socket } = await daemonWith(t, []);
+  const io = ioWith(t, NO_FILES);
+  assert.equal(await lbctl(['-s', socket, 'events', '--since=1d', 'node9'], io), 0);
+  assert.match(
+    io.stdout(),
+    /^lbd remembers no events about node9 since (.*)\nlbd remembers nothing before \1; as root: journalctl -u lbd\n$/,
+  );
+});
+
+test('lbctl events fails when lbd is dead and the host has no journal files', async (t) => {
+  const io = ioWith(t, NO_FILES);
+  assert.equal(await lbctl(['-s', `${temporaryDirectory(t)}/lbd.sock`, 'events'], io), 1);
+  assert.equal(io.stdout(), '');
+  assert.match(io.stderr(), /lbd is not running here/);
+});
+
+test('lbctl events trusts a journal that has files but no events of lbd', async (t) => {
+  const { socket } = await daemonWith(t, []);
+  const io = ioWith(
+    t,
+    'case "$*" in *--header*) echo "File path: /run/log/journal/1/system.journal" ;; esac',
+  );
+  assert.equal(await lbctl(['-s', socket, 'events', '--since=1d'], io), 0);
+  assert.match(io.stdout(), /^lbd and the journal have no events since [\d-]+ [\d:]+\n$/);
+});
+
 test('reading events from the journal does not block other commands', async (context) => {
   const io = { ...ioWith(context), isBeside: true };
   let hasTurned = false;
