@@ -25,10 +25,18 @@ export function bashCompletion({ name, pages }: Program): string {
   return `# bash completion for ${name}
 
 _${name}() {
-  local cur=\${COMP_WORDS[COMP_CWORD]} prev=\${COMP_WORDS[COMP_CWORD - 1]} path='' words='' files='' names='' i
-  for ((i = 1; i < COMP_CWORD; i++)); do
-    case "$path \${COMP_WORDS[i]}" in
-    ${commands.join(' | ')}) path="$path \${COMP_WORDS[i]}" ;;
+  local line=\${COMP_LINE:0:COMP_POINT} kept cur prev='' path='' words='' files='' names='' typed
+  # bash also splits words at ":" and "=", and replaces only the last part, $2. In fd77::2, it keeps "fd77::".
+  line=\${line%"$2"}
+  kept=\${line##*[[:space:]]}
+  kept=\${kept#--*=}
+  line=\${line%"$kept"}
+  kept=\${kept//[\\"\\']/}
+  cur=$kept$2
+  read -ra typed <<<"\${line%=}"
+  for prev in "\${typed[@]:1}"; do
+    case "$path $prev" in
+    ${commands.join(' | ')}) path="$path $prev" ;;
     esac
   done
   case "$path $prev" in
@@ -41,6 +49,7 @@ ${words.map((line) => `  ${line}`).join('\n')}
   esac
   [[ -z $names || $cur == -* ]] || words+=" $($names 2>/dev/null)"
   mapfile -t COMPREPLY < <(compgen -W "$words" -- "$cur"; [[ -z $files || $cur == -* ]] || compgen -f -- "$cur")
+  COMPREPLY=("\${COMPREPLY[@]#"$kept"}")
   [[ -z $files ]] || compopt -o filenames 2>/dev/null
 }
 
@@ -76,11 +85,13 @@ function zshFunction(name: string, page: CommandPage): string {
     return `${start}  _arguments -s ${[...options, ...values].join(' ')}\n}\n`;
   }
   const children = page.children.map((child) => `    ${child}) ${zshName(name, [...page.path, child])} ;;`);
+  const command = `'1:command:(${page.children.join(' ')})'`;
   return `${start}  local line state
-  _arguments -s -C ${options.join(' ')} '1:command:(${page.children.join(' ')})' '*::argument:->rest'
+  _arguments -s -C ${options.join(' ')} ${command} '*::argument:->rest'
   [[ $state == rest ]] || return
   case $line[1] in
 ${children.join('\n')}
+    help) _arguments ${command} ;;
   esac
 }
 `;
@@ -110,7 +121,9 @@ function zshOption(option: Option, listing: string | undefined): string {
     value === undefined
       ? ''
       : `:${value}:${isFile(value) ? '_files' : listing === undefined ? '' : zshNames(listing)}`;
-  const all = flags.length > 1 ? `'(${flags.join(' ')})'{${flags.join(',')}}` : shellWord(flags.join());
+  // With "=" after the flag, zsh takes the value from the same word or from the next.
+  const forms = flags.map((flag) => (value !== undefined && flag === option.long ? `${flag}=` : flag));
+  const all = flags.length > 1 ? `'(${flags.join(' ')})'{${forms.join(',')}}` : shellWord(forms.join());
   return `${all}${shellWord(`${label}${argument}`)}`;
 }
 

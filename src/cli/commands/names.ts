@@ -17,11 +17,17 @@ export async function showNames(socket: string, kinds: readonly NameKind[], io: 
 }
 
 const NAMES: Readonly<Record<NameKind, (socket: string) => Promise<readonly string[]>>> = {
-  services: async (socket) => (await statusOf(socket)).services.map(({ name }) => name),
+  services: async (socket) => withBareNames((await statusOf(socket)).services.map(({ name }) => name)),
   addresses: async (socket) => (await statusOf(socket)).services.flatMap(({ addresses }) => addresses),
   pools: async (socket) => (await fetchPools(socket, undefined)).pools.map(({ name }) => name),
   hosts: async (socket) => (await fetchMembers(socket)).election.members.map(({ name }) => name),
 };
+
+/** Adds `web` to `default/web`, unless another namespace has a Service of that name. */
+function withBareNames(keys: readonly string[]): readonly string[] {
+  const byName = Map.groupBy(keys, (key) => key.slice(key.indexOf('/') + 1));
+  return [...keys, ...[...byName].flatMap(([name, named]) => (named.length === 1 ? [name] : []))];
+}
 
 async function statusOf(socket: string) {
   return asStatusDocument(await fetchStatus(socket));

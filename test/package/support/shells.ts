@@ -16,10 +16,11 @@ const BASH = `
   for name in lbd lbctl; do source "$1/usr/share/bash-completion/completions/$name"; done
   shift
   for line; do
-    read -ra COMP_WORDS <<<"$line"
+    # As bash does with its default COMP_WORDBREAKS.
+    read -ra COMP_WORDS < <(sed -E 's/[:=]+/ & /g' <<<"$line")
     [[ $line != *' ' ]] || COMP_WORDS+=('')
-    COMP_CWORD=$((\${#COMP_WORDS[@]} - 1)) COMPREPLY=()
-    "_\${COMP_WORDS[0]}"
+    COMP_CWORD=$((\${#COMP_WORDS[@]} - 1)) COMP_LINE=$line COMP_POINT=\${#line} COMPREPLY=()
+    "_\${COMP_WORDS[0]}" "\${COMP_WORDS[0]}" "\${line##*[ :=]}" "\${COMP_WORDS[-2]}"
     echo "\${COMPREPLY[@]}"
   done`;
 
@@ -49,14 +50,15 @@ const FISH = `
   for name in lbd lbctl; source $argv[1]/usr/share/fish/vendor_completions.d/$name.fish; end
   for line in $argv[2..]; echo (complete -C $line | string replace -r '\\t.*' ''); end`;
 
-/** The words that the shell offers at the end of each line, file names being those in `directory`. */
+/** The words that the shell offers at the end of each line, file names being those in `directory`. `lbctl` is a script. */
 export function completed(
   shell: Shell,
   tree: string,
   directory: string,
   lines: readonly string[],
+  lbctl = NAMES,
 ): readonly (readonly string[])[] {
-  const output = outputOf(shell, tree, directory, lines);
+  const output = outputOf(shell, tree, directory, lines, lbctl);
   const offered = output
     .split('\n')
     .slice(0, -1)
@@ -65,10 +67,16 @@ export function completed(
   return offered;
 }
 
-function outputOf(shell: Shell, tree: string, directory: string, lines: readonly string[]): string {
+function outputOf(
+  shell: Shell,
+  tree: string,
+  directory: string,
+  lines: readonly string[],
+  lbctl: string,
+): string {
   const programs = `${directory}-programs`;
   mkdirSync(programs, { recursive: true });
-  writeFileSync(join(programs, 'lbctl'), NAMES, { mode: 0o755 });
+  writeFileSync(join(programs, 'lbctl'), lbctl, { mode: 0o755 });
   const run = (args: readonly string[]): string =>
     execFileSync(shell, args, {
       cwd: directory,

@@ -187,9 +187,21 @@ test('lbctl names lists what completions offer, and nothing when lbd does not an
   });
   const [answered, silent] = [testIo(), testIo()];
   assert.equal(await lbctl(['-s', socket, 'names', 'services', 'addresses', 'pools', 'hosts'], answered), 0);
-  assert.equal(answered.stdout(), 'a/web\n192.0.2.10\noffice\nedge-2\n');
+  assert.equal(answered.stdout(), 'a/web\nweb\n192.0.2.10\noffice\nedge-2\n');
   assert.equal(await lbctl(['-s', '/nonexistent/lbd.sock', 'names', 'services'], silent), 0);
   assert.equal(silent.stdout() + silent.stderr(), '');
+});
+
+test('lbctl names lists the bare name of a Service only when no other namespace has it', async (context) => {
+  const services = ['a/web', 'a/shop', 'b/shop'].map(
+    (name) => ({ name, addresses: [], state: 'announced', reason: undefined }) as const,
+  );
+  const socket = await listen(context, (_, response) => {
+    response.end(JSON.stringify(statusDocument({ services })));
+  });
+  const io = testIo();
+  assert.equal(await lbctl(['-s', socket, 'names', 'services'], io), 0);
+  assert.equal(io.stdout(), 'a/web\na/shop\nb/shop\nweb\n');
 });
 
 test('lbctl --help and --version end with status 0', async () => {
