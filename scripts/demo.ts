@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs';
+import { dirname } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { Clients } from '../test/support/clients/clients.ts';
 import { setEndpoints } from '../test/support/endpoints.ts';
@@ -244,9 +245,12 @@ function watch(lab: Lab, address: string): Promise<Clients> {
 
 async function keep(lab: Lab): Promise<void> {
   process.stdout.write('\nThe lab stays up. Enter a host with:\n');
-  for (const host of lab.hosts) process.stdout.write(`  ${host.name.padEnd(8)}${host.enterCommand}\n`);
+  // Without a program, nsenter starts a login shell, and /etc/profile resets PATH.
+  const shell = `env PATH="${dirname(LBCTL)}:$PATH" bash`;
+  for (const host of lab.hosts)
+    process.stdout.write(`  ${host.name.padEnd(8)}${host.enterCommand} ${shell}\n`);
   process.stdout.write(
-    `On api, kubectl needs KUBECONFIG=/run/lab/apiserver/admin.kubeconfig. On the nodes, lbctl is ${LBCTL}.\n` +
+    'On api, kubectl needs KUBECONFIG=/run/lab/apiserver/admin.kubeconfig.\n' +
       'docs/demo.md says what to try. Ctrl-C ends the lab.\n',
   );
   // This timer keeps the process alive, and with it the lab.

@@ -14,7 +14,6 @@ import { waitFor } from '../support/wait.ts';
  */
 
 const DEMO = fileURLToPath(new URL('../../scripts/demo.ts', import.meta.url));
-const BUILD = fileURLToPath(new URL('../../build', import.meta.url));
 const PAGE = fileURLToPath(new URL('../../docs/demo.md', import.meta.url));
 const LIMIT_MS = 90_000;
 
@@ -74,14 +73,12 @@ async function goOn(stdout: string): Promise<void> {
   assert.ok(typed.length > 0);
   const type = (host: string, lines: readonly string[]) => {
     const [, enter = ''] = new RegExp(`^ {2}${host} +(nsenter .*)$`, 'm').exec(stdout) ?? [];
-    const env = { ...process.env, PATH: `${BUILD}:${process.env['PATH']}` };
-    const argv = [...enter.split(' '), 'sh', '-ec', lines.join('\n')];
-    return spawnSync(argv[0] ?? '', argv.slice(1), { encoding: 'utf8', env, timeout: LIMIT_MS });
+    const input = ['set -e', ...lines].join('\n');
+    return spawnSync('sh', ['-c', enter], { input, encoding: 'utf8', timeout: LIMIT_MS });
   };
-  const { pid } = JSON.parse(type('node1', ['lbctl status --json']).stdout).lbd;
   for (const [host, commands] of Map.groupBy(typed, (each) => each.host)) {
     if (host === 'router' && !existsSync(BIRD)) continue;
-    const lines = commands.map(({ command }) => command.replace(/^kill -HUP \d+$/, `kill -HUP ${pid}`));
+    const lines = commands.map(({ command }) => command);
     // A person types slower than a new address is announced.
     const works = () => type(host, lines).status === 0;
     if (host === 'client') await waitFor(works, { describe: lines.join('; '), timeoutMs: 10_000 });
