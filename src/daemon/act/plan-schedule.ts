@@ -1,10 +1,18 @@
-import type { Instant } from '../../lib/time.ts';
+import { after, type Instant, instant } from '../../lib/time.ts';
+import { TokenBucket } from '../../lib/token-bucket.ts';
 import { inOwnTurn } from '../../sys/in-turns.ts';
 
 /** Planning up to this long causes no pause, so that a single new Service does not wait after the previous plan. */
 const FREE_MS = 20;
 /** During a burst, the pauses are this many times as long as the plans. */
 const PAUSES = 7;
+/** More changes of Services than these are a flood. A new Service changes twice before it has its address. */
+const FLOOD_CHANGES = 100;
+const FLOOD_CHANGES_PER_S = 40;
+/** In a flood, plans begin this far apart. */
+const FLOOD_GAP_MS = 500;
+/** A flood is over when no change has exceeded the limit for this long. */
+const FLOOD_ENDS_MS = 1_000;
 /** The delay of a plan for which no Service waits. By then a new Service usually has its address: one plan covers both. */
 const LATER_MS = 50;
 /** After this time, a plan goes on in another turn of the event loop, so that other work is not delayed. */
@@ -24,7 +32,8 @@ const LONGEST_PAUSE_MS = 0x7fff_ffff;
  * plan have left for the kernel and the API server. A plan in the same turn would delay them.
  *
  * During a burst of changes to thousands of Services, pauses limit planning to an eighth of the time: each plan covers more
- * changes, so that there are fewer.
+ * changes, so that there are fewer. While Services change in a flood, plans are further apart even if they are short. Then claims,
+ * probes and requests to the kernel go in batches too, which saves more than the plans themselves.
  */
 export class PlanSchedule {
   readonly #plan: (isForEndpoints: boolean) => void;
@@ -46,6 +55,10 @@ export class PlanSchedule {
   #endedAt: Instant;
   /** Processor time spent on plans, less the share of the time between them. */
   #spentMs = 0;
+  readonly #changes = new TokenBucket(FLOOD_CHANGES_PER_S, FLOOD_CHANGES);
+  #floodEndsAt = instant(0);
+  /** When the last plan began. */
+  #plannedAt = instant(0);
 
   /** `cpuMs`: the processor time that this thread has used. On a busy host the clock would count other programs. */
   constructor(plan: (isForEndpoints: boolean) => void, clock: () => Instant, cpuMs: () => number = clock) {
@@ -53,6 +66,12 @@ export class PlanSchedule {
     this.#clock = clock;
     this.#cpuMs = cpuMs;
     this.#startedAt = this.#endedAt = clock();
+  }
+
+  /** Counts a change of a Service. Call it before asking for the plan. */
+  serviceChanged(): void {
+    const now = this.#clock();
+    if (this.#changes.take(1, now) === 0) this.#floodEndsAt = after(now, FLOOD_ENDS_MS);
   }
 
   /** Something changed that may give this host work: plan at the end of this turn, or after the pause. */
@@ -95,6 +114,7 @@ export class PlanSchedule {
   }
 
   #start(isForEndpoints: boolean): void {
+    this.#plannedAt = this.#clock();
     this.#isDue = false;
     this.#isForEndpoints = true;
     clearTimeout(this.#later);
@@ -183,6 +203,13 @@ export class PlanSchedule {
 
   /** How long the next plan has to wait. */
   get pauseMs(): number {
-    return Math.max(0, (this.#spentMs - FREE_MS) * PAUSES - (this.#clock() - this.#endedAt));
+    const ownMs = (this.#spentMs - FREE_MS) * PAUSES - (this.#clock() - this.#endedAt);
+    return Math.max(this.floodPauseMs, ownMs);
+  }
+
+  /** How long the next plan has to wait because of a flood. */
+  get floodPauseMs(): number {
+    const now = this.#clock();
+    return now < this.#floodEndsAt ? Math.max(0, this.#plannedAt + FLOOD_GAP_MS - now) : 0;
   }
 }

@@ -124,7 +124,15 @@ export type ReconcilerOptions = {
   /** Its owner makes it call `plan()`. */
   readonly schedule: Pick<
     PlanSchedule,
-    'soon' | 'soonForEndpoints' | 'later' | 'within' | 'begin' | 'isLate' | 'finish'
+    | 'serviceChanged'
+    | 'floodPauseMs'
+    | 'soon'
+    | 'soonForEndpoints'
+    | 'later'
+    | 'within'
+    | 'begin'
+    | 'isLate'
+    | 'finish'
   >;
   /** They carry the plan out on this host, one after the other. The event loop may have a turn in between. */
   readonly parts: () => Iterable<Pick<Part, 'prepare' | 'plan' | 'awaitsKernel'>>;
@@ -200,6 +208,7 @@ export class Reconciler {
       logger,
       now,
       // After the request has left: the frame must not delay the status.
+      floodPauseMs: () => options.schedule.floodPauseMs,
       onGiven: (ips) => {
         const local = ips.filter((ip) => !options.places.isVirtual(ip));
         if (local.length > 0) setImmediate(() => options.local.given(local));
@@ -250,8 +259,9 @@ export class Reconciler {
     if (change === 'endpoints') return this.#options.schedule.soonForEndpoints();
     const key = change?.after?.key;
     if (change?.isOfConditions && key !== undefined && !this.allocator.isBusyWith(key))
-      this.conditions.look();
-    else if (this.#isWaitedFor(change)) this.#options.schedule.soon();
+      return this.conditions.look();
+    if (change !== undefined) this.#options.schedule.serviceChanged();
+    if (this.#isWaitedFor(change)) this.#options.schedule.soon();
     else this.#options.schedule.later();
   }
 

@@ -46,6 +46,8 @@ export type AllocatorOptions = {
   readonly event: (note: EventNote) => void;
   readonly logger: Logger;
   readonly now: () => Instant;
+  /** How long the next plan waits because of a flood of changes. Only a plan can replace a new address. */
+  readonly floodPauseMs: () => number;
   /** Services get these addresses by a write that is on its way. */
   readonly onGiven: (ips: readonly Ip[]) => void;
   /** A write failed or can be tried again: make a new plan. */
@@ -233,7 +235,7 @@ export class Allocator {
     const outcome = await this.#options.writeStatus(write);
     const gift = this.#gifts.get(service.key);
     // A write that failed may be in the status all the same, and others may know the address long before this host does.
-    const newMs = outcome.kind === 'written' ? NEW_MS : 0;
+    const newMs = outcome.kind === 'written' ? NEW_MS + this.#options.floodPauseMs() : 0;
     if (gift !== undefined)
       this.#gifts.set(service.key, { ...gift, until: after(this.#options.now(), newMs) });
     if (this.#attempts.get(service.key)?.write !== write) return;

@@ -66,6 +66,29 @@ test('a plan is for endpoints only if nothing else has asked for one since the l
   assert.deepEqual(kinds, [false]);
 });
 
+test('plans are half a second apart during a flood of changes, and only then', () => {
+  let now = instant(1_000);
+  const schedule = new PlanSchedule(
+    () => {},
+    () => now,
+  );
+  const pauseAfter = (changes: number) => {
+    for (let change = 0; change < changes; change++) schedule.serviceChanged();
+    schedule.now();
+    return schedule.pauseMs;
+  };
+  assert.equal(pauseAfter(100), 0, 'fifty new Services at once');
+  for (let second = 0; second < 10; second++) {
+    now = after(now, 1_000);
+    assert.equal(pauseAfter(40), 0, 'twenty a second');
+  }
+  assert.equal(pauseAfter(1), 500);
+  now = after(now, 200);
+  assert.equal(schedule.pauseMs, 300);
+  now = after(now, 800);
+  assert.equal(pauseAfter(1), 0, 'the flood is over');
+});
+
 test('single plans need no pause, and a burst of plans uses an eighth of the time', () => {
   let now = instant(0);
   const schedule = new PlanSchedule(

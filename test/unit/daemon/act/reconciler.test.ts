@@ -52,6 +52,17 @@ test('silence for a free address asks for a plan while a Service lacks an addres
   assert.equal(asksFor([served], true), 2);
 });
 
+test('changes of Services count towards a flood, but not those of endpoints or of conditions', (t) => {
+  const host = started(t, {});
+  const web = service('web', { status: ['192.0.2.1'] });
+  host.reconciler.clusterChanged(undefined);
+  host.reconciler.clusterChanged('endpoints');
+  host.reconciler.clusterChanged({ before: web, after: web, isOfConditions: true });
+  assert.equal(host.changes(), 0);
+  host.reconciler.clusterChanged({ before: undefined, after: web });
+  assert.equal(host.changes(), 1);
+});
+
 test('silence asks for a plan when a blocked address is free again', (t) => {
   const { reconciler, follow, asked, wire } = started(t, {});
   wire.blocked.add('192.0.2.1' as Ip);
@@ -247,10 +258,12 @@ function started(
   readonly counts: { readonly allocations: number; readonly timers: number };
   /** How often the reconciler asked for a plan. */
   readonly asked: () => number;
+  readonly changes: () => number;
   /** Addresses for which a machine answers, silent ones of hosts that are off, and those that lbd asked about. */
   readonly wire: Readonly<Record<'blocked' | 'ofAbsentHosts' | 'judged', Set<Ip>>>;
 } {
   let asked = 0;
+  let changes = 0;
   const wire = { blocked: new Set<Ip>(), ofAbsentHosts: new Set<Ip>(), judged: new Set<Ip>() };
   const verdict = (ip: Ip) => {
     wire.judged.add(ip);
@@ -337,6 +350,8 @@ function started(
     schedule: {
       soon: () => void asked++,
       soonForEndpoints: () => reconciler.plan(true),
+      serviceChanged: () => void changes++,
+      floodPauseMs: 0,
       later: () => {},
       within: () => void counts.timers++,
       get isLate() {
@@ -365,6 +380,7 @@ function started(
     counts,
     plans,
     asked: () => asked,
+    changes: () => changes,
     wire,
   };
 }

@@ -303,6 +303,8 @@ class ToldHost {
       schedule: {
         soon: () => {},
         soonForEndpoints: () => {},
+        serviceChanged: () => {},
+        floodPauseMs: 0,
         later: () => {},
         within: () => {},
         begin: (work, then) => then(resultOf(work)),
