@@ -366,11 +366,19 @@ async function changeServices(record: Record, lab: Lab, lbd: Lbd): Promise<void>
 const BURST_HOSTS = 3;
 const AFTERWARDS_MS = sized(60_000, 100);
 
+/** Has the file read from disk, as after a boot. A file that was just built is cached in pieces of up to 2 MB, and VmRSS counts each whole. */
+function uncache(file: string): void {
+  execFileSync('sync', [file]);
+  execFileSync('dd', [`if=${file}`, 'iflag=nocache', 'count=0', 'status=none']);
+}
+
 /** Measures what three hosts need while all Services are created at once, and in the minute after that. */
 async function createBurst(record: Record): Promise<void> {
+  const binary = process.env['LBD_BINARY'] ?? BINARY;
+  if (!IS_TRIAL) uncache(binary);
   const cluster = await Cluster.start({
     hosts: BURST_HOSTS,
-    binary: process.env['LBD_BINARY'] ?? BINARY,
+    binary,
     pool: ['10.77.64.0/18'],
     segments: { lan: { v4: '10.77.0.0/16' } },
   });
