@@ -177,13 +177,16 @@ describe('allocation', { skip: SKIP, concurrency: 1 }, () => {
       const [holder] = await pair.roles();
       const names = Array.from({ length: 300 }, (_, index) => `burst-${index}`);
       const startedMs = labTimeMs();
-      const created = Promise.all(names.map((name) => pair.lab.api.createService({ name })));
+      const create = (some: readonly string[]) =>
+        Promise.all(some.map((name) => pair.lab.api.createService({ name })));
+      const created = create(names.slice(0, -20));
       await waitFor(() => holder.logs.filter(({ event }) => event === 'service.allocated').length > 20, {
         describe: 'the burst to be under way',
         timeoutMs: 30_000,
       });
       await holder.stop('SIGTERM', 10_000);
-      await created;
+      // One plan may have covered all the others.
+      await Promise.all([created, create(names.slice(-20))]);
       await eachOnce(pair.lab, names);
       const byHost = pair.daemons.map(
         (lbd) => lbd.logs.filter(({ event }) => event === 'service.allocated').length,

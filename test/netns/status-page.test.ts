@@ -81,7 +81,9 @@ describe('the status page in a browser', { skip: SKIP || NO_BROWSER }, () => {
 
   test('a Service that nobody serves stands at the top of a page without problems', async () => {
     await openStandIn('7474', '');
-    await browser.until(says('#verdict', '1 Service not announced'));
+    await browser.until(says('#verdict', '2 Services not announced'));
+    await browser.until(says('#addresses', 'a/routed'));
+    assert.equal(await browser.evaluate(says('#addresses', 'several hosts')), false);
   });
 
   test('a takeover shows with its cause while the page is open', async () => {

@@ -4,7 +4,7 @@ import { problem } from '../../src/daemon/words/problem.ts';
 import type { Ip } from '../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../src/lib/log/logger.ts';
 import { electionStatus, member, owner } from '../unit/cli/support/election-status.ts';
-import { ip, statusDocument } from '../unit/cli/support/status-document.ts';
+import { ADDRESS, ip, statusDocument } from '../unit/cli/support/status-document.ts';
 
 /**
  * `markup-page.ts PORT MARKUP`: serves a status page on 127.0.0.1 in which every text is MARKUP, also texts that lbd normally
@@ -13,6 +13,7 @@ import { ip, statusDocument } from '../unit/cli/support/status-document.ts';
 
 const [port = '', markup = ''] = process.argv.slice(2);
 const address = ip('192.0.2.10');
+const routed = ip('203.0.113.1');
 const problems = [
   { severity: 'error' as const, text: `${markup}problem`, code: 'x', remedy: `${markup}remedy` },
   ...['192.0.2.10', '192.0.2.11'].map((each) =>
@@ -24,7 +25,9 @@ const status = statusDocument({
   problems: markup === '' ? [] : problems,
   services: [
     { name: `${markup}service`, addresses: [address], state: 'allocated', reason: `${markup}reason` },
+    { name: 'a/routed', addresses: [routed], state: 'allocated', reason: 'no router' },
   ],
+  addresses: [{ ...ADDRESS, ip: routed, kind: 'virtual' }],
   election: electionStatus({
     members: [member(`${markup}member`, { version: `${markup}version`, drift: `${markup}drift` })],
     owners: [owner(address, { owner: `${markup}owner`, heir: `${markup}heir` })],

@@ -6,10 +6,11 @@ import { inOwnTurn } from '../../sys/in-turns.ts';
 const FREE_MS = 20;
 /** During a burst, the pauses are this many times as long as the plans. */
 const PAUSES = 7;
-/** More changes of Services than these are a flood. A new Service changes twice before it has its address. */
+/** More changes of Services at once are a flood. A new Service changes twice before it has its address. */
 const FLOOD_CHANGES = 100;
+/** A higher steady rate is a flood, too. */
 const FLOOD_CHANGES_PER_S = 40;
-/** In a flood, plans begin this far apart. */
+/** In a flood, `later()` waits until the last plan is this old. */
 const FLOOD_GAP_MS = 500;
 /** A flood is over when no change has exceeded the limit for this long. */
 const FLOOD_ENDS_MS = 1_000;
@@ -32,8 +33,8 @@ const LONGEST_PAUSE_MS = 0x7fff_ffff;
  * plan have left for the kernel and the API server. A plan in the same turn would delay them.
  *
  * During a burst of changes to thousands of Services, pauses limit planning to an eighth of the time: each plan covers more
- * changes, so that there are fewer. While Services change in a flood, plans are further apart even if they are short. Then claims,
- * probes and requests to the kernel go in batches too, which saves more than the plans themselves.
+ * changes, so that there are fewer. While Services change in a flood, the plans for them are further apart even if they are short.
+ * Then claims, probes and requests to the kernel go in batches too, which saves more than the plans themselves.
  */
 export class PlanSchedule {
   readonly #plan: (isForEndpoints: boolean) => void;
@@ -74,6 +75,11 @@ export class PlanSchedule {
     if (this.#changes.take(1, now) === 0) this.#floodEndsAt = after(now, FLOOD_ENDS_MS);
   }
 
+  /** Whether so many Services change that their plans should wait: ask for them with `later()`. */
+  get isFlooded(): boolean {
+    return this.#clock() < this.#floodEndsAt;
+  }
+
   /** Something changed that may give this host work: plan at the end of this turn, or after the pause. */
   soon(): void {
     this.#isForEndpoints = false;
@@ -96,10 +102,12 @@ export class PlanSchedule {
     else setTimeout(() => inOwnTurn(plan), pauseMs);
   }
 
-  /** Something changed that gives this host nothing to do at once: plan within `LATER_MS`. */
+  /** Something changed that gives this host nothing to do at once: plan within `LATER_MS`, or with the next batch of a flood. */
   later(): void {
     this.#isForEndpoints = false;
-    if (!this.#isDue) this.#later ??= setTimeout(() => this.soon(), LATER_MS);
+    if (this.#isDue || this.#later !== undefined) return;
+    const gapMs = this.isFlooded ? this.#plannedAt + FLOOD_GAP_MS - this.#clock() : 0;
+    this.#later = setTimeout(() => this.soon(), Math.max(LATER_MS, gapMs));
   }
 
   /** Plan after this time even if nothing changes. Replaces the time of the last call; infinity for none. */
@@ -203,13 +211,6 @@ export class PlanSchedule {
 
   /** How long the next plan has to wait. */
   get pauseMs(): number {
-    const ownMs = (this.#spentMs - FREE_MS) * PAUSES - (this.#clock() - this.#endedAt);
-    return Math.max(this.floodPauseMs, ownMs);
-  }
-
-  /** How long the next plan has to wait because of a flood. */
-  get floodPauseMs(): number {
-    const now = this.#clock();
-    return now < this.#floodEndsAt ? Math.max(0, this.#plannedAt + FLOOD_GAP_MS - now) : 0;
+    return Math.max(0, (this.#spentMs - FREE_MS) * PAUSES - (this.#clock() - this.#endedAt));
   }
 }

@@ -125,7 +125,7 @@ export type ReconcilerOptions = {
   readonly schedule: Pick<
     PlanSchedule,
     | 'serviceChanged'
-    | 'floodPauseMs'
+    | 'isFlooded'
     | 'soon'
     | 'soonForEndpoints'
     | 'later'
@@ -191,7 +191,7 @@ export class Reconciler {
 
   constructor(options: ReconcilerOptions) {
     this.#options = options;
-    const { cluster, schedule, logger, now } = options;
+    const { cluster, logger, now } = options;
     this.#provenance = new Provenance(
       () => options.former.addresses,
       (ip) => options.local.isTakenByOther(ip),
@@ -208,12 +208,11 @@ export class Reconciler {
       logger,
       now,
       // After the request has left: the frame must not delay the status.
-      floodPauseMs: () => options.schedule.floodPauseMs,
       onGiven: (ips) => {
         const local = ips.filter((ip) => !options.places.isVirtual(ip));
         if (local.length > 0) setImmediate(() => options.local.given(local));
       },
-      onChange: () => schedule.soon(),
+      onChange: () => this.addressesChanged(),
     });
     this.conditions = new ConditionWriter({
       source: () => this.#conditionSource(),
@@ -256,19 +255,28 @@ export class Reconciler {
   }
 
   clusterChanged(change: ClusterChange): void {
-    if (change === 'endpoints') return this.#options.schedule.soonForEndpoints();
+    const { schedule } = this.#options;
+    if (change === 'endpoints') return schedule.isFlooded ? schedule.later() : schedule.soonForEndpoints();
     const key = change?.after?.key;
     if (change?.isOfConditions && key !== undefined && !this.allocator.isBusyWith(key))
       return this.conditions.look();
-    if (change !== undefined) this.#options.schedule.serviceChanged();
-    if (this.#isWaitedFor(change)) this.#options.schedule.soon();
-    else this.#options.schedule.later();
+    if (change !== undefined) schedule.serviceChanged();
+    if (schedule.isFlooded) this.addressesChanged();
+    else if (this.#isWaitedFor(change)) schedule.soon();
+    else schedule.later();
   }
 
   /** Probes found an address free. Asks for a plan only if a Service may wait for it, or if the address was blocked. */
   silenceFound(): void {
     const isFreed = (ip: Ip) => this.#verdict(ip).kind !== 'blocked';
-    if (!this.#isSettled || this.#blocked.values().some(isFreed)) this.#options.schedule.soon();
+    if (!this.#isSettled || this.#blocked.values().some(isFreed)) this.addressesChanged();
+  }
+
+  /** Owners, probes or statuses of addresses changed. In a flood the plan waits, unless it must replace an address that is taken. */
+  addressesChanged(): void {
+    const { schedule, local } = this.#options;
+    if (schedule.isFlooded && !this.allocator.gaveLately((ip) => local.isTakenByOther(ip))) schedule.later();
+    else schedule.soon();
   }
 
   #verdict(ip: Ip): Verdict {

@@ -216,7 +216,7 @@ export class Daemon {
         endConnections(ips.filter((ip) => this.#reconciler.wasStatic(ip)));
       },
       onSilence: () => this.#reconciler.silenceFound(),
-      onChange,
+      onChange: () => this.#reconciler.addressesChanged(),
     });
     this.#local = this.#failover.local;
     this.#wireQuestions = wireQuestions(config.host.name, this.#wire, this.#failover, {

@@ -173,14 +173,12 @@ export class PageContent {
       owner?.reason ??
       (first && reasonOf(first, ip));
     const more = services.length - SERVICES_MAX;
-    const state = troubled === undefined ? 'announced' : stateOf(troubled, ip, local?.state);
-    const isUnserved = local?.kind === 'virtual' && state !== 'announced' && !services.some(isWell);
     return {
       ...(ip && { ip }),
       services: services.slice(0, SERVICES_MAX).map(({ name }) => cut(name)),
       ...(more > 0 && { moreServices: more }),
-      state,
-      ...(isUnserved ? {} : this.#whereabouts(local, owner)),
+      state: troubled === undefined ? 'announced' : stateOf(troubled, ip, local?.state),
+      ...this.#whereabouts(local, owner),
       ...(reason !== undefined && { reason: cut(reason) }),
       ...(troubled?.isIdle && { isIdle: true }),
       ...(troubled?.isLeftToOthers && { isLeftToOthers: true }),

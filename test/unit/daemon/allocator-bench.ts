@@ -37,7 +37,6 @@ export class AllocatorBench {
   latest: Plan = { desired: [], writes: [], refusals: [] };
   changes = 0;
   now = instant(0);
-  floodPauseMs = 0;
   /** The addresses of new Services that lbd asks for once more. */
   readonly given: Ip[] = [];
   /** Addresses that another machine answers for. */
@@ -48,7 +47,6 @@ export class AllocatorBench {
     this.allocator = new Allocator({
       logger,
       now: () => this.now,
-      floodPauseMs: () => this.floodPauseMs,
       onGiven: (ips) => void this.given.push(...ips),
       event: (note) => void this.events.push(note),
       onChange: () => {

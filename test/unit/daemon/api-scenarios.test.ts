@@ -32,7 +32,6 @@ class AllocatingHost {
       logger: SILENT_LOGGER,
       now: () => instant(0),
       onGiven: () => {},
-      floodPauseMs: () => 0,
       event: () => {},
       onChange: () => this.#plan(),
       writeStatus: async (write) => {

@@ -46,8 +46,6 @@ export type AllocatorOptions = {
   readonly event: (note: EventNote) => void;
   readonly logger: Logger;
   readonly now: () => Instant;
-  /** How long the next plan waits because of a flood of changes. Only a plan can replace a new address. */
-  readonly floodPauseMs: () => number;
   /** Services get these addresses by a write that is on its way. */
   readonly onGiven: (ips: readonly Ip[]) => void;
   /** A write failed or can be tried again: make a new plan. */
@@ -104,6 +102,11 @@ export class Allocator {
     const gift = this.#gifts.get(service.key);
     if (gift?.uid !== service.uid || !gift.addresses.includes(ip)) return false;
     return this.#options.now() <= gift.until || this.isReserved(service);
+  }
+
+  /** Whether one of the addresses that this host gave a moment ago fits. */
+  gaveLately(fits: (ip: Ip) => boolean): boolean {
+    return this.#gifts.values().some(({ addresses }) => addresses.some(fits));
   }
 
   /** Whether a write for the Service is under way or waits: it needs the newest version of the Service. */
@@ -235,7 +238,7 @@ export class Allocator {
     const outcome = await this.#options.writeStatus(write);
     const gift = this.#gifts.get(service.key);
     // A write that failed may be in the status all the same, and others may know the address long before this host does.
-    const newMs = outcome.kind === 'written' ? NEW_MS + this.#options.floodPauseMs() : 0;
+    const newMs = outcome.kind === 'written' ? NEW_MS : 0;
     if (gift !== undefined)
       this.#gifts.set(service.key, { ...gift, until: after(this.#options.now(), newMs) });
     if (this.#attempts.get(service.key)?.write !== write) return;

@@ -66,27 +66,45 @@ test('a plan is for endpoints only if nothing else has asked for one since the l
   assert.deepEqual(kinds, [false]);
 });
 
-test('plans are half a second apart during a flood of changes, and only then', () => {
+test('more than 100 changes of Services at once, or 40 a second, are a flood', () => {
   let now = instant(1_000);
   const schedule = new PlanSchedule(
     () => {},
     () => now,
   );
-  const pauseAfter = (changes: number) => {
+  const floods = (changes: number) => {
     for (let change = 0; change < changes; change++) schedule.serviceChanged();
-    schedule.now();
-    return schedule.pauseMs;
+    return schedule.isFlooded;
   };
-  assert.equal(pauseAfter(100), 0, 'fifty new Services at once');
+  assert.equal(floods(100), false);
   for (let second = 0; second < 10; second++) {
     now = after(now, 1_000);
-    assert.equal(pauseAfter(40), 0, 'twenty a second');
+    assert.equal(floods(40), false);
   }
-  assert.equal(pauseAfter(1), 500);
-  now = after(now, 200);
-  assert.equal(schedule.pauseMs, 300);
-  now = after(now, 800);
-  assert.equal(pauseAfter(1), 0, 'the flood is over');
+  assert.equal(floods(1), true);
+  now = after(now, 1_000);
+  assert.equal(floods(1), false, 'the flood is over');
+});
+
+test('in a flood, later() waits half a second after the last plan, and soon() does not wait', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  let plans = 0;
+  const schedule = new PlanSchedule(
+    () => (plans += 1),
+    () => instant(1_000),
+  );
+  const plansAfter = async (ms: number) => {
+    t.mock.timers.tick(ms);
+    await ownTurn();
+    return plans;
+  };
+  for (let change = 0; change <= 100; change++) schedule.serviceChanged();
+  schedule.now();
+  schedule.later();
+  assert.deepEqual([await plansAfter(499), await plansAfter(1)], [1, 2]);
+  schedule.later();
+  schedule.soon();
+  assert.deepEqual([await plansAfter(0), await plansAfter(500)], [3, 3]);
 });
 
 test('single plans need no pause, and a burst of plans uses an eighth of the time', () => {

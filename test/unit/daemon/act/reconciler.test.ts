@@ -58,9 +58,33 @@ test('changes of Services count towards a flood, but not those of endpoints or o
   host.reconciler.clusterChanged(undefined);
   host.reconciler.clusterChanged('endpoints');
   host.reconciler.clusterChanged({ before: web, after: web, isOfConditions: true });
-  assert.equal(host.changes(), 0);
+  assert.equal(host.flood.changes, 0);
   host.reconciler.clusterChanged({ before: undefined, after: web });
-  assert.equal(host.changes(), 1);
+  assert.equal(host.flood.changes, 1);
+});
+
+test('in a flood, only a new address that a machine has taken asks for a plan at once', (t) => {
+  const web = service('web');
+  const host = started(t, {
+    services: () => new Map([[web.key, web]]),
+    isAllocator: () => true,
+    mayAllocate: () => true,
+    writeStatus: () => new Promise(() => {}),
+  });
+  host.reconciler.plan();
+  host.flood.isOn = true;
+  const change = () => {
+    host.reconciler.clusterChanged({ before: undefined, after: web });
+    host.reconciler.addressesChanged();
+  };
+  change();
+  host.reconciler.clusterChanged('endpoints');
+  assert.deepEqual([host.asked(), host.counts.allocations], [0, 1]);
+  const [allocation] = host.reconciler.allocations;
+  assert.equal(allocation?.kind, 'assign');
+  for (const ip of allocation.addresses) host.wire.blocked.add(ip);
+  change();
+  assert.equal(host.asked(), 2);
 });
 
 test('silence asks for a plan when a blocked address is free again', (t) => {
@@ -258,12 +282,12 @@ function started(
   readonly counts: { readonly allocations: number; readonly timers: number };
   /** How often the reconciler asked for a plan. */
   readonly asked: () => number;
-  readonly changes: () => number;
+  readonly flood: { readonly changes: number; isOn: boolean };
   /** Addresses for which a machine answers, silent ones of hosts that are off, and those that lbd asked about. */
   readonly wire: Readonly<Record<'blocked' | 'ofAbsentHosts' | 'judged', Set<Ip>>>;
 } {
   let asked = 0;
-  let changes = 0;
+  const flood = { changes: 0, isOn: false };
   const wire = { blocked: new Set<Ip>(), ofAbsentHosts: new Set<Ip>(), judged: new Set<Ip>() };
   const verdict = (ip: Ip) => {
     wire.judged.add(ip);
@@ -306,7 +330,7 @@ function started(
       statuses: () => [],
       given: () => {},
       verdict,
-      isTakenByOther: () => false,
+      isTakenByOther: (ip) => wire.blocked.has(ip),
       isStillServed: () => false,
     },
     virtual: { present: () => new Set() },
@@ -350,8 +374,10 @@ function started(
     schedule: {
       soon: () => void asked++,
       soonForEndpoints: () => reconciler.plan(true),
-      serviceChanged: () => void changes++,
-      floodPauseMs: 0,
+      serviceChanged: () => void flood.changes++,
+      get isFlooded() {
+        return flood.isOn;
+      },
       later: () => {},
       within: () => void counts.timers++,
       get isLate() {
@@ -380,7 +406,7 @@ function started(
     counts,
     plans,
     asked: () => asked,
-    changes: () => changes,
+    flood,
     wire,
   };
 }

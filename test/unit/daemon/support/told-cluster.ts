@@ -304,7 +304,7 @@ class ToldHost {
         soon: () => {},
         soonForEndpoints: () => {},
         serviceChanged: () => {},
-        floodPauseMs: 0,
+        isFlooded: false,
         later: () => {},
         within: () => {},
         begin: (work, then) => then(resultOf(work)),

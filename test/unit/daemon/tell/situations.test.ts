@@ -513,15 +513,12 @@ test('no text says that a host serves an address that its kernel does not have',
   }
 });
 
-test('no text names an owner of a routed address that no traffic reaches', async (t) => {
+test('explain names no owner of a routed address that no traffic reaches', async (t) => {
   const outages = { h1: 'no-router', h2: 'no-router', h3: 'no-router' } as const;
   const told = await tell(t, { ...WELL, outages, toml: BGP });
   const explained = renderExplanation(told.explain('far'), plainPaint);
   assert.match(explained, /^ {2}owner +nobody /m);
   assert.doesNotMatch(explained, /announced/);
-  const { rows } = new PageContent(told.status, { latest: () => [] }).document([]).addresses;
-  const { state, isVirtual, sinceMs } = rows.find(({ ip }) => ip === FAR) ?? {};
-  assert.deepEqual([state, isVirtual, sinceMs], ['allocated', undefined, undefined]);
 });
 
 test('the allocator leaves the condition as it is while a host that it does not hear may answer', async (t) => {

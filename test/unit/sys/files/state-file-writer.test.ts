@@ -9,7 +9,7 @@ import { StateFileWriter } from '../../../../src/sys/files/state-file-writer.ts'
 import { waitFor } from '../../../support/wait.ts';
 
 /** How long the writer waits with the next change after a write of `length` characters that took 200 ms. */
-async function pauseAfter(t: TestContext, length: number): Promise<unknown> {
+async function pauseAfter(t: TestContext, length: number, delayMs = 7): Promise<unknown> {
   const directory = mkdtempSync(join(tmpdir(), 'lbd-writer-'));
   let nowMs = 0;
   t.mock.method(performance, 'now', () => nowMs);
@@ -23,7 +23,7 @@ async function pauseAfter(t: TestContext, length: number): Promise<unknown> {
       nowMs = 200;
       return 'x'.repeat(length);
     },
-    delayMs: 7,
+    delayMs,
     logger: SILENT_LOGGER,
     event: 'state.nodes',
   });
@@ -46,4 +46,8 @@ test('a slow write of a small file does not delay the next one', async (t) => {
 
 test('after a large file, the writer pauses 50 times as long as the write took', async (t) => {
   assert.equal(await pauseAfter(t, 100_000), 10_000);
+});
+
+test('a large file that is to be written at once has no pause', async (t) => {
+  assert.equal(await pauseAfter(t, 100_000, 0), 0);
 });

@@ -85,18 +85,6 @@ test('a new Service never goes back to an address that a machine answered for, w
   }
 });
 
-test('a new Service gets another address when a machine answers, also if a flood delays the next plan', async () => {
-  const bench = new AllocatorBench()
-    .put(A)
-    .plan()
-    .put(written(A, ['192.0.2.10']));
-  bench.floodPauseMs = 500;
-  await bench.write(0).answer({ kind: 'written' });
-  bench.taken.add('192.0.2.10' as Ip);
-  bench.now = instant(510);
-  assert.deepEqual(bench.plan().said(), ['a=192.0.2.10', 'a=192.0.2.11']);
-});
-
 test('a Service keeps an address that a machine takes later', async () => {
   const bench = new AllocatorBench()
     .put(A)
