@@ -198,10 +198,10 @@ const SUITES: readonly Suite[] = [
     fileLimitMs: 1_200_000,
     obstacle: none,
   },
-  // The others wait for events most of the time, so there are two more than processors while these have time for it.
+  // The others wait for events most of the time, so there is one more than processors while these have time for it.
   {
     directory: 'netns',
-    concurrency: availableParallelism() + 2,
+    concurrency: availableParallelism() + 1,
     kind: 'patient',
     needsSpareTime: true,
     fileLimitMs: 1_200_000,
