@@ -42,6 +42,8 @@ const FORWARDING_MS = 200;
 const LEAVING_MS = 5_000;
 /** EndpointSlices are listed at the same time as Services; a busy API server takes a while. */
 const ENDPOINTS_WAIT_MS = 30_000;
+/** Without the record of the previous lbd, routers get no routes for at most this long. Meanwhile they keep those that they had. */
+const NO_RECORD_WAIT_MS = 5_000;
 const SAVE_DELAY_MS = 500;
 /** Enough for 100 peers that all have the same 100,000 routes. */
 const REMAINS_BYTES_MAX = 64 * 1024 * 1024;
@@ -130,6 +132,8 @@ export class BgpService implements Part {
   #carried: ReadonlyMap<Ip, string> = new Map();
   /** Addresses that get no more traffic once their route is withdrawn, and how long they wait for that. */
   readonly #leaving = new Map<Ip, Leaving>();
+  /** Set when the record of the previous lbd is damaged: until when lbd waits for Services and endpoints before it tells routers. */
+  #silentUntil: Instant | undefined;
   #servicesKnownAt: Instant | undefined;
   /** When this drained host stops serving; undefined when it is not drained. */
   #leavesAt: Instant | undefined;
@@ -145,7 +149,9 @@ export class BgpService implements Part {
     this.#config = config.bgp;
     this.#descriptors = store.descriptors;
     const path = runtimeFile(environment, 'bgp.json');
-    this.#remains = path === undefined ? NO_REMAINS : readRemains(path, logger);
+    const remains = path === undefined ? NO_REMAINS : readRemains(path, logger);
+    this.#remains = remains ?? NO_REMAINS;
+    this.#silentUntil = remains === undefined ? after(bootTimeMs(), NO_RECORD_WAIT_MS) : undefined;
     this.#file =
       path === undefined
         ? undefined
@@ -391,7 +397,7 @@ export class BgpService implements Part {
     clearTimeout(this.#updating);
     this.#updating = undefined;
     const [speaker, plan] = [this.#speaker, this.#plan];
-    if (speaker === undefined || plan === undefined) return;
+    if (speaker === undefined || plan === undefined || this.#staysSilent(plan)) return;
     const startedMs = threadCpuMs();
     if (!plan.isDrained) this.#leavesAt = undefined;
     else this.#leavesAt ??= after(bootTimeMs(), LEAVING_MS);
@@ -415,6 +421,15 @@ export class BgpService implements Part {
     this.#releaseLeaving();
     if (wasResuming && !this.#isResuming) this.#options.onRemovable();
     this.#last = { tookMs: threadCpuMs() - startedMs, at: bootTimeMs() };
+  }
+
+  /** End-of-RIB after an incomplete plan would make routers drop routes that the previous lbd told them. */
+  #staysSilent({ isComplete, endpointsSynced, isDrained }: AddressPlan): boolean {
+    if (this.#silentUntil === undefined) return false;
+    if (isDrained || (isComplete && endpointsSynced) || bootTimeMs() >= this.#silentUntil)
+      this.#silentUntil = undefined;
+    else this.#certaintyTimer.set(this.#silentUntil);
+    return this.#silentUntil !== undefined;
   }
 
   #factsOf({ addresses }: AddressPlan, isLeaving: boolean, held: ReadonlySet<Ip>): RoutingFacts {
@@ -500,11 +515,14 @@ type Leaving = {
   isWithdrawn: boolean;
 };
 
-function readRemains(path: string, logger: Logger): Remains {
+/** Undefined when there is a file that lbd cannot use. */
+function readRemains(path: string, logger: Logger): Remains | undefined {
   try {
-    return parseRemains(readStateFile(path, REMAINS_BYTES_MAX));
+    const remains = parseRemains(readStateFile(path, REMAINS_BYTES_MAX));
+    return remains === NO_REMAINS ? undefined : remains;
   } catch (error) {
-    if (!isAbsent(error)) logger.warn({ file: path, error: errorText(error) }, 'bgp.state.unreadable');
-    return NO_REMAINS;
+    if (isAbsent(error)) return NO_REMAINS;
+    logger.warn({ file: path, error: errorText(error) }, 'bgp.state.unreadable');
+    return undefined;
   }
 }

@@ -62,9 +62,13 @@ function planOf(addresses: readonly PlannedAddress[], change: Partial<AddressPla
 }
 
 /** The service on a host with one address in its kernel, and the BGP sessions that an earlier lbd left. */
-function setUp(t: TestContext, bgp: BgpConfig, peers: readonly PeerRemains[] = []) {
+function setUp(t: TestContext, bgp: BgpConfig, peers: readonly PeerRemains[] | 'damaged' = []) {
   const directory = mkdtempSync(join(tmpdir(), 'lbd-bgp-'));
-  if (peers.length > 0) writeFileSync(join(directory, 'bgp.json'), formatRemains({ ...NO_REMAINS, peers }));
+  if (peers.length > 0)
+    writeFileSync(
+      join(directory, 'bgp.json'),
+      peers === 'damaged' ? '{' : formatRemains({ ...NO_REMAINS, peers }),
+    );
   const web = service('web');
   const held = new Set<Ip>([IP]);
   const shown = { hasEndpoints: true, endpoints: 1, removable: 0, blockMs: 0 };
@@ -243,6 +247,22 @@ test('after a restart without the API server, a new router gets the routes and a
   Object.assign(shown, { hasEndpoints: true, endpoints: 0 });
   for (const plan of plans) bgp.plan(plan);
   await Promise.all([known, fresh].map((router) => router.has([])));
+});
+
+test('with a damaged record, routers get nothing until the endpoints are known, or for five seconds', async (t) => {
+  const start = async () => {
+    const router = await routerOf(t);
+    const { service: bgp } = setUp(t, configOf(router.port), 'damaged');
+    bgp.start();
+    await waitFor(() => bgp.peers()[0]?.state === 'established', { describe: 'the session' });
+    bgp.plan(planOf([planned(IP)], { endpointsSynced: false }));
+    assert.equal(bgp.peers()[0]?.told.v4, 0);
+    return bgp;
+  };
+  const [informed, uninformed] = await Promise.all([start(), start()]);
+  informed.plan(planOf([planned(IP)]));
+  assert.equal(informed.peers()[0]?.told.v4, 1);
+  await waitFor(() => uninformed.peers()[0]?.told.v4 === 1, { describe: 'the route', timeoutMs: 15_000 });
 });
 
 test('a reload that removes [bgp] ends the sessions, and one that adds it again opens new ones', async (t) => {
