@@ -30,10 +30,12 @@ for own in sys.argv[2:]:
     except OSError: print('no')
 `;
 
-/** New connections that the owner has given to each host that has a share. */
-async function sharesOn(owner: LabHost): Promise<ReadonlyMap<string, number>> {
+/** New connections that the owner has given to each host that has a share of the address. */
+async function sharesOn(owner: LabHost, ip: string): Promise<ReadonlyMap<string, number>> {
   const { stdout } = await owner.run(['nft', 'list', 'table', 'netdev', 'lbd'], { mayFail: true });
-  const buckets = stdout.match(/map hosts-\d+ \{[^}]*\}[^}]*\}/g)?.join() ?? '';
+  // The owner may have other addresses with other hosts.
+  const index = new RegExp(`${ip} \\. tcp \\. \\d+ : goto \\w+-(\\d+)`).exec(stdout)?.[1];
+  const buckets = new RegExp(`map hosts-${index} \\{[^}]*\\}[^}]*\\}`).exec(stdout)?.[0] ?? '';
   const chains = new Set([...buckets.matchAll(/goto ([\w.-]+)/g)].map(([, chain = '']) => chain));
   const counted = stdout.matchAll(/chain ([\w.-]+) \{\s+tcp flags syn.*counter packets (\d+)/g);
   return new Map([...counted].flatMap(([, name = '', n]) => (chains.has(name) ? [[name, Number(n)]] : [])));
@@ -53,8 +55,8 @@ async function sharesOut(host: LabHost, ip: string): Promise<boolean> {
   return stdout.includes(`${ip} `);
 }
 
-function shared(owner: LabHost, count: number): Promise<unknown> {
-  return waitFor(async () => (await sharesOn(owner)).size === count, {
+function shared(owner: LabHost, ip: string, count: number): Promise<unknown> {
+  return waitFor(async () => (await sharesOn(owner, ip)).size === count, {
     describe: `shares for ${count} hosts`,
     timeoutMs: 20_000,
   });
@@ -91,7 +93,7 @@ describe('Services whose address all hosts serve together', { skip: SKIP }, () =
       describe: `${owner.name} to share ${ip} out`,
       timeoutMs: 20_000,
     });
-    await shared(owner, 3);
+    await shared(owner, ip, 3);
     return { ip, owner };
   }
 
@@ -155,11 +157,11 @@ describe('Services whose address all hosts serve together', { skip: SKIP }, () =
     for (const host of cluster.hosts) proxies.set(host, await HealthServer.start(host, service));
     const owner = await cluster.ownerOf(ip);
     await nodes.serve({ [ip]: 'Local' });
-    await shared(owner, 3);
+    await shared(owner, ip, 3);
     const connections = await LongConnections.open(cluster.client, ip, COUNT);
     const left = cluster.others(owner)[0] ?? assert.fail();
     const loses = (why: string, timeoutMs = 20_000) =>
-      waitFor(async () => !(await sharesOn(owner)).has(`to-${left.ip}`), {
+      waitFor(async () => !(await sharesOn(owner, ip)).has(`to-${left.ip}`), {
         describe: `no share ${why}`,
         timeoutMs,
       });
@@ -167,12 +169,12 @@ describe('Services whose address all hosts serve together', { skip: SKIP }, () =
     await cluster.setEndpoints('endpoints', [owner, ...cluster.others(owner).slice(1)]);
     await loses('without an endpoint');
     await cluster.setEndpoints('endpoints', cluster.hosts);
-    await shared(owner, 3);
+    await shared(owner, ip, 3);
 
     await proxies.get(left)?.answer(503);
     await loses('while kube-proxy is not ready');
     await proxies.get(left)?.answer(200);
-    await shared(owner, 3);
+    await shared(owner, ip, 3);
     const outcome = await connections.close();
     assert.equal(outcome.alive, COUNT, JSON.stringify(outcome));
 
@@ -180,7 +182,7 @@ describe('Services whose address all hosts serve together', { skip: SKIP }, () =
     // lbd believes it after 30 s.
     await loses('while its Node does not work', 60_000);
     await cluster.setReady([left], true);
-    await shared(owner, 3);
+    await shared(owner, ip, 3);
 
     const others = await LongConnections.open(cluster.client, ip, COUNT);
     await cluster.setEndpoints('endpoints', cluster.others(owner));
@@ -257,7 +259,7 @@ describe('Services whose address all hosts serve together', { skip: SKIP }, () =
         describe: `the same shares on all hosts: ${before}`,
         timeoutMs: 20_000,
       });
-      for (const ip of [bound, free]) assert.equal((await sharesOn(await cluster.ownerOf(ip))).size, 2);
+      for (const ip of [bound, free]) assert.equal((await sharesOn(await cluster.ownerOf(ip), ip)).size, 2);
       await apiServer.fault('clear');
       await setOut(false);
       await cluster.joined();
@@ -321,12 +323,12 @@ test('hosts share nothing until the last one is upgraded, and its upgrade loses 
     await cluster.client.ipBatch(clients.map((ip) => `addr add ${ip}/24 dev eth0`));
     const connections = await Promise.all(ips.map((ip) => LongConnections.open(cluster.client, ip, COUNT)));
     const datagrams = await Promise.all(ips.map((ip) => Datagrams.start(cluster.client, ip, clients)));
-    for (const host of others) assert.equal((await sharesOn(host)).size, 0);
+    for (const host of others) for (const ip of ips) assert.equal((await sharesOn(host, ip)).size, 0);
     await manager.upgrade(toml);
     for (const ip of ips) {
       const owner = await cluster.ownerOf(ip);
       assert.equal(owner, owners.get(ip));
-      await shared(owner, 3);
+      await shared(owner, ip, 3);
     }
     for (const each of datagrams) {
       const { sent, lost } = await each.stop();
@@ -360,7 +362,7 @@ test('among more hosts than a packet can visit, connections that the owner serve
       { metadata: { annotations } },
       'application/merge-patch+json',
     );
-    await shared(owner, cluster.hosts.length);
+    await shared(owner, ip, cluster.hosts.length);
     // Only an answer after the last change of the shares shows that a connection is found.
     await sleep(1_000);
     const outcome = await connections.close();

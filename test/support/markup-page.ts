@@ -4,7 +4,8 @@ import { problem } from '../../src/daemon/words/problem.ts';
 import type { Ip } from '../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../src/lib/log/logger.ts';
 import { electionStatus, member, owner } from '../unit/cli/support/election-status.ts';
-import { ADDRESS, ip, statusDocument } from '../unit/cli/support/status-document.ts';
+import { ip, statusDocument } from '../unit/cli/support/status-document.ts';
+import { held } from '../unit/daemon/support/metric-sources.ts';
 
 /**
  * `markup-page.ts PORT MARKUP`: serves a status page on 127.0.0.1 in which every text is MARKUP, also texts that lbd normally
@@ -27,7 +28,7 @@ const status = statusDocument({
     { name: `${markup}service`, addresses: [address], state: 'allocated', reason: `${markup}reason` },
     { name: 'a/routed', addresses: [routed], state: 'allocated', reason: 'no router' },
   ],
-  addresses: [{ ...ADDRESS, ip: routed, kind: 'virtual' }],
+  addresses: [{ ...held(routed, 0), kind: 'virtual' }],
   election: electionStatus({
     members: [member(`${markup}member`, { version: `${markup}version`, drift: `${markup}drift` })],
     owners: [owner(address, { owner: `${markup}owner`, heir: `${markup}heir` })],
