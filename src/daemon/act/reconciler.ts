@@ -68,6 +68,8 @@ const PROBE_AHEAD_COUNT = 16;
 const MOST_CHOICES = 32;
 /** How long one turn of the event loop reads Services. After a start or a reload, reading all may take several turns. */
 const READING_MS = 5;
+/** In a flood, look this often for new addresses that machines have taken. There may be thousands of new ones. */
+const TAKEN_LOOK_MS = 50;
 
 export type ReconcilerOptions = {
   readonly config: () => Pick<Config, 'host' | 'pools' | 'gossip' | 'addresses'> &
@@ -188,6 +190,7 @@ export class Reconciler {
   #blocked: ReadonlySet<Ip> = new Set();
   /** Addresses that were in [[address]] since lbd started. */
   readonly #everStatic = new Set<Ip>();
+  #takenTimer: NodeJS.Timeout | undefined;
 
   constructor(options: ReconcilerOptions) {
     this.#options = options;
@@ -250,6 +253,7 @@ export class Reconciler {
 
   close(): void {
     this.#isRunning = false;
+    clearTimeout(this.#takenTimer);
     this.allocator.close();
     this.conditions.close();
   }
@@ -275,8 +279,12 @@ export class Reconciler {
   /** Owners, probes or statuses of addresses changed. In a flood the plan waits, unless it must replace an address that is taken. */
   addressesChanged(): void {
     const { schedule, local } = this.#options;
-    if (schedule.isFlooded && !this.allocator.gaveLately((ip) => local.isTakenByOther(ip))) schedule.later();
-    else schedule.soon();
+    if (!schedule.isFlooded) return schedule.soon();
+    schedule.later();
+    this.#takenTimer ??= setTimeout(() => {
+      this.#takenTimer = undefined;
+      if (this.allocator.gaveLately((ip) => local.isTakenByOther(ip))) schedule.soon();
+    }, TAKEN_LOOK_MS);
   }
 
   #verdict(ip: Ip): Verdict {

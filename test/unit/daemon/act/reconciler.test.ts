@@ -63,7 +63,8 @@ test('changes of Services count towards a flood, but not those of endpoints or o
   assert.equal(host.flood.changes, 1);
 });
 
-test('in a flood, only a new address that a machine has taken asks for a plan at once', (t) => {
+test('in a flood, only a new address that a machine has taken asks for an early plan', (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
   const web = service('web');
   const host = started(t, {
     services: () => new Map([[web.key, web]]),
@@ -76,6 +77,7 @@ test('in a flood, only a new address that a machine has taken asks for a plan at
   const change = () => {
     host.reconciler.clusterChanged({ before: undefined, after: web });
     host.reconciler.addressesChanged();
+    t.mock.timers.tick(50);
   };
   change();
   host.reconciler.clusterChanged('endpoints');
@@ -84,7 +86,7 @@ test('in a flood, only a new address that a machine has taken asks for a plan at
   assert.equal(allocation?.kind, 'assign');
   for (const ip of allocation.addresses) host.wire.blocked.add(ip);
   change();
-  assert.equal(host.asked(), 2);
+  assert.equal(host.asked(), 1, 'one look for both changes');
 });
 
 test('silence asks for a plan when a blocked address is free again', (t) => {
