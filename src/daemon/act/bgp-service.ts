@@ -42,8 +42,8 @@ const FORWARDING_MS = 200;
 const LEAVING_MS = 5_000;
 /** EndpointSlices are listed at the same time as Services; a busy API server takes a while. */
 const ENDPOINTS_WAIT_MS = 30_000;
-/** Without the record of the previous lbd, routers get no routes for at most this long. Meanwhile they keep those that they had. */
-const NO_RECORD_WAIT_MS = 5_000;
+/** If the record of the previous lbd is unusable, routers get no routes for at most this long after the first plan. */
+const BAD_RECORD_WAIT_MS = 5_000;
 const SAVE_DELAY_MS = 500;
 /** Enough for 100 peers that all have the same 100,000 routes. */
 const REMAINS_BYTES_MAX = 64 * 1024 * 1024;
@@ -132,7 +132,8 @@ export class BgpService implements Part {
   #carried: ReadonlyMap<Ip, string> = new Map();
   /** Addresses that get no more traffic once their route is withdrawn, and how long they wait for that. */
   readonly #leaving = new Map<Ip, Leaving>();
-  /** Set when the record of the previous lbd is damaged: until when lbd waits for Services and endpoints before it tells routers. */
+  /** The record of the previous lbd is unusable, and this one waits for Services and endpoints before it tells routers. */
+  #isSilent: boolean;
   #silentUntil: Instant | undefined;
   #servicesKnownAt: Instant | undefined;
   /** When this drained host stops serving; undefined when it is not drained. */
@@ -151,7 +152,7 @@ export class BgpService implements Part {
     const path = runtimeFile(environment, 'bgp.json');
     const remains = path === undefined ? NO_REMAINS : readRemains(path, logger);
     this.#remains = remains ?? NO_REMAINS;
-    this.#silentUntil = remains === undefined ? after(bootTimeMs(), NO_RECORD_WAIT_MS) : undefined;
+    this.#isSilent = remains === undefined;
     this.#file =
       path === undefined
         ? undefined
@@ -243,7 +244,7 @@ export class BgpService implements Part {
 
   /** Whether routers should no longer send traffic for `ip` here, by what this host told them. */
   mayRemove(ip: Ip): boolean {
-    return !this.#isResuming && !this.#carried.has(ip) && !this.#leaving.has(ip);
+    return !this.#isResuming && !this.#isSilent && !this.#carried.has(ip) && !this.#leaving.has(ip);
   }
 
   /** Undefined without `[bgp]`. `placeOf` gives the file and line of a rule. */
@@ -314,6 +315,7 @@ export class BgpService implements Part {
     this.#discovery?.close();
     this.#discovery = undefined;
     this.#isResuming = false;
+    this.#isSilent = false;
     this.#addresses = [];
     this.#carried = new Map();
     this.#leaving.clear();
@@ -397,7 +399,10 @@ export class BgpService implements Part {
     clearTimeout(this.#updating);
     this.#updating = undefined;
     const [speaker, plan] = [this.#speaker, this.#plan];
-    if (speaker === undefined || plan === undefined || this.#staysSilent(plan)) return;
+    if (speaker === undefined || plan === undefined) return;
+    const wasSilent = this.#isSilent;
+    this.#isSilent &&= this.#staysSilent(plan);
+    if (this.#isSilent) return;
     const startedMs = threadCpuMs();
     if (!plan.isDrained) this.#leavesAt = undefined;
     else this.#leavesAt ??= after(bootTimeMs(), LEAVING_MS);
@@ -419,17 +424,16 @@ export class BgpService implements Part {
     }
     this.#tell(speaker, plan);
     this.#releaseLeaving();
-    if (wasResuming && !this.#isResuming) this.#options.onRemovable();
+    if (wasSilent || (wasResuming && !this.#isResuming)) this.#options.onRemovable();
     this.#last = { tookMs: threadCpuMs() - startedMs, at: bootTimeMs() };
   }
 
   /** End-of-RIB after an incomplete plan would make routers drop routes that the previous lbd told them. */
   #staysSilent({ isComplete, endpointsSynced, isDrained }: AddressPlan): boolean {
-    if (this.#silentUntil === undefined) return false;
-    if (isDrained || (isComplete && endpointsSynced) || bootTimeMs() >= this.#silentUntil)
-      this.#silentUntil = undefined;
-    else this.#certaintyTimer.set(this.#silentUntil);
-    return this.#silentUntil !== undefined;
+    if (isDrained || (isComplete && endpointsSynced)) return false;
+    this.#silentUntil ??= after(bootTimeMs(), BAD_RECORD_WAIT_MS);
+    this.#certaintyTimer.set(this.#silentUntil);
+    return bootTimeMs() < this.#silentUntil;
   }
 
   #factsOf({ addresses }: AddressPlan, isLeaving: boolean, held: ReadonlySet<Ip>): RoutingFacts {
@@ -519,7 +523,8 @@ type Leaving = {
 function readRemains(path: string, logger: Logger): Remains | undefined {
   try {
     const remains = parseRemains(readStateFile(path, REMAINS_BYTES_MAX));
-    return remains === NO_REMAINS ? undefined : remains;
+    if (remains === NO_REMAINS) throw new Error('it is damaged, or has another format');
+    return remains;
   } catch (error) {
     if (isAbsent(error)) return NO_REMAINS;
     logger.warn({ file: path, error: errorText(error) }, 'bgp.state.unreadable');

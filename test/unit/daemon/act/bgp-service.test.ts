@@ -256,7 +256,7 @@ test('with a damaged record, routers get nothing until the endpoints are known, 
     bgp.start();
     await waitFor(() => bgp.peers()[0]?.state === 'established', { describe: 'the session' });
     bgp.plan(planOf([planned(IP)], { endpointsSynced: false }));
-    assert.equal(bgp.peers()[0]?.told.v4, 0);
+    assert.deepEqual([bgp.peers()[0]?.told.v4, bgp.mayRemove(IP)], [0, false]);
     return bgp;
   };
   const [informed, uninformed] = await Promise.all([start(), start()]);
