@@ -94,6 +94,8 @@ export type PageAddress = {
   readonly reason?: string;
   /** As in `ServiceStatus`: this state is normal. */
   readonly isIdle?: true;
+  /** It is virtual, and none of its Services is announced. */
+  readonly isUnserved?: true;
   readonly isLeftToOthers?: true;
 };
 
@@ -173,6 +175,9 @@ export class PageContent {
       owner?.reason ??
       (first && reasonOf(first, ip));
     const more = services.length - SERVICES_MAX;
+    const isUnserved =
+      local?.kind === 'virtual' &&
+      services.every((each) => !isWell(each) && stateOf(each, ip, local.state) !== 'announced');
     return {
       ...(ip && { ip }),
       services: services.slice(0, SERVICES_MAX).map(({ name }) => cut(name)),
@@ -180,6 +185,7 @@ export class PageContent {
       state: troubled === undefined ? 'announced' : stateOf(troubled, ip, local?.state),
       ...this.#whereabouts(local, owner),
       ...(reason !== undefined && { reason: cut(reason) }),
+      ...(isUnserved && { isUnserved }),
       ...(troubled?.isIdle && { isIdle: true }),
       ...(troubled?.isLeftToOthers && { isLeftToOthers: true }),
     };

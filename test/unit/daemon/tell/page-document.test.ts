@@ -134,6 +134,14 @@ test('problems that differ only in their subject have one cause', () => {
   assert.equal(rows[1]?.text, '192.0.2.2 has no owner: all hosts are drained');
 });
 
+test('a virtual address is unserved only if none of its Services is announced', () => {
+  const addresses = [held('192.0.2.10', { kind: 'virtual' })];
+  const lost = service('a/lost', { state: 'allocated' });
+  const isUnserved = (...services: readonly ServiceStatus[]) =>
+    page({ services, addresses }).addresses.rows[0]?.isUnserved;
+  assert.deepEqual([isUnserved(lost), isUnserved(lost, service('a/good'))], [true, undefined]);
+});
+
 test('one machine that has several addresses is one cause for pools, and one for Services', () => {
   const problems = ['192.0.2.1', '192.0.2.2'].flatMap((address, index) => {
     const [why, name] = [`02:00:00:00:00:07 answers for ${address} on eth0`, `a/web-${index}`];
