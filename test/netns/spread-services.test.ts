@@ -161,10 +161,16 @@ describe('Services whose address all hosts serve together', { skip: SKIP }, () =
     const connections = await LongConnections.open(cluster.client, ip, COUNT);
     const left = cluster.others(owner)[0] ?? assert.fail();
     const loses = (why: string, timeoutMs = 20_000) =>
-      waitFor(async () => !(await sharesOn(owner, ip)).has(`to-${left.ip}`), {
-        describe: `no share ${why}`,
-        timeoutMs,
-      });
+      waitFor(
+        async () => {
+          const shares = await sharesOn(owner, ip);
+          return shares.size === 2 && !shares.has(`to-${left.ip}`);
+        },
+        {
+          describe: `no share ${why}`,
+          timeoutMs,
+        },
+      );
 
     await cluster.setEndpoints('endpoints', [owner, ...cluster.others(owner).slice(1)]);
     await loses('without an endpoint');

@@ -6,7 +6,7 @@ import { inOwnTurn } from '../../sys/in-turns.ts';
 const FREE_MS = 20;
 /** During a burst, the pauses are this many times as long as the plans. */
 const PAUSES = 7;
-/** More changes of Services at once are a flood. A new Service changes twice before it has its address. */
+/** More than this many changes of Services at once are a flood. A new Service changes twice before it has its address. */
 const FLOOD_CHANGES = 100;
 /** A higher steady rate is a flood, too. */
 const FLOOD_CHANGES_PER_S = 40;

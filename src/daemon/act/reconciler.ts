@@ -276,14 +276,14 @@ export class Reconciler {
     if (!this.#isSettled || this.#blocked.values().some(isFreed)) this.addressesChanged();
   }
 
-  /** Owners, probes or statuses of addresses changed. In a flood the plan waits, unless it must replace an address that is taken. */
+  /** NICs changed, or owners, probes or statuses of addresses. In a flood the plan waits, unless it must replace an address that is taken. */
   addressesChanged(): void {
     const { schedule, local } = this.#options;
     if (!schedule.isFlooded) return schedule.soon();
     schedule.later();
     this.#takenTimer ??= setTimeout(() => {
       this.#takenTimer = undefined;
-      if (this.allocator.gaveLately((ip) => local.isTakenByOther(ip))) schedule.soon();
+      if (this.allocator.noteTaken((ip) => local.isTakenByOther(ip))) schedule.soon();
     }, TAKEN_LOOK_MS);
   }
 

@@ -65,7 +65,13 @@ type Attempt = {
  * New addresses of a Service. A machine that answers for one of them keeps it until `until`, and as long as lbd knows no newer
  * version of the Service than the one to which it gave them.
  */
-type Gift = { readonly uid: string; readonly addresses: readonly Ip[]; readonly until: Instant };
+type Gift = {
+  readonly uid: string;
+  readonly addresses: readonly Ip[];
+  readonly until: Instant;
+  /** Those for which a machine answered before `until`, while the next plan had to wait. */
+  readonly taken?: readonly Ip[];
+};
 
 type Reservation = { readonly base: Service; readonly write: StatusWrite; readonly service: Service };
 
@@ -101,12 +107,21 @@ export class Allocator {
   isNew(service: Service, ip: Ip): boolean {
     const gift = this.#gifts.get(service.key);
     if (gift?.uid !== service.uid || !gift.addresses.includes(ip)) return false;
-    return this.#options.now() <= gift.until || this.isReserved(service);
+    return this.#options.now() <= gift.until || gift.taken?.includes(ip) === true || this.isReserved(service);
   }
 
-  /** Whether one of the addresses that this host gave a moment ago fits. */
-  gaveLately(fits: (ip: Ip) => boolean): boolean {
-    return this.#gifts.values().some(({ addresses }) => addresses.some(fits));
+  /** Notes which new addresses are taken: they stay new until a plan has replaced them. Returns whether it found another one. */
+  noteTaken(isTaken: (ip: Ip) => boolean): boolean {
+    const now = this.#options.now();
+    let isNews = false;
+    for (const [key, gift] of this.#gifts) {
+      const { addresses, until, taken = [] } = gift;
+      const found = now > until ? [] : addresses.filter((ip) => !taken.includes(ip) && isTaken(ip));
+      if (found.length === 0) continue;
+      this.#gifts.set(key, { ...gift, taken: [...taken, ...found] });
+      isNews = true;
+    }
+    return isNews;
   }
 
   /** Whether a write for the Service is under way or waits: it needs the newest version of the Service. */

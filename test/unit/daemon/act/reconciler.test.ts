@@ -81,7 +81,7 @@ test('in a flood, only a new address that a machine has taken asks for an early 
   };
   change();
   host.reconciler.clusterChanged('endpoints');
-  assert.deepEqual([host.asked(), host.counts.allocations], [0, 1]);
+  assert.deepEqual([host.asked(), host.flood.delayed], [0, 3]);
   const [allocation] = host.reconciler.allocations;
   assert.equal(allocation?.kind, 'assign');
   for (const ip of allocation.addresses) host.wire.blocked.add(ip);
@@ -284,12 +284,12 @@ function started(
   readonly counts: { readonly allocations: number; readonly timers: number };
   /** How often the reconciler asked for a plan. */
   readonly asked: () => number;
-  readonly flood: { readonly changes: number; isOn: boolean };
+  readonly flood: { readonly changes: number; readonly delayed: number; isOn: boolean };
   /** Addresses for which a machine answers, silent ones of hosts that are off, and those that lbd asked about. */
   readonly wire: Readonly<Record<'blocked' | 'ofAbsentHosts' | 'judged', Set<Ip>>>;
 } {
   let asked = 0;
-  const flood = { changes: 0, isOn: false };
+  const flood = { changes: 0, delayed: 0, isOn: false };
   const wire = { blocked: new Set<Ip>(), ofAbsentHosts: new Set<Ip>(), judged: new Set<Ip>() };
   const verdict = (ip: Ip) => {
     wire.judged.add(ip);
@@ -380,7 +380,7 @@ function started(
       get isFlooded() {
         return flood.isOn;
       },
-      later: () => {},
+      later: () => void flood.delayed++,
       within: () => void counts.timers++,
       get isLate() {
         return meanwhile !== undefined;

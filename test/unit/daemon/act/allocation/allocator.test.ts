@@ -85,6 +85,25 @@ test('a new Service never goes back to an address that a machine answered for, w
   }
 });
 
+test('a late plan replaces an address if noteTaken() found it taken while it was new', async () => {
+  for (const [foundAtMs, isReplaced] of [
+    [50, true],
+    [300, false],
+  ] as const) {
+    const bench = new AllocatorBench()
+      .put(A)
+      .plan()
+      .put(written(A, ['192.0.2.10']));
+    await bench.write(0).answer({ kind: 'written' });
+    bench.taken.add('192.0.2.10' as Ip);
+    bench.now = instant(foundAtMs);
+    const note = () => bench.allocator.noteTaken((ip) => bench.taken.has(ip));
+    assert.deepEqual([note(), note()], [isReplaced, false]);
+    bench.now = instant(1_000);
+    assert.deepEqual(bench.plan().said(), ['a=192.0.2.10', ...(isReplaced ? ['a=192.0.2.11'] : [])]);
+  }
+});
+
 test('a Service keeps an address that a machine takes later', async () => {
   const bench = new AllocatorBench()
     .put(A)
