@@ -82,7 +82,7 @@ describe('changes to Nodes', { skip: SKIP, concurrency: true }, () => {
       const [missing, ...unready] = cluster.hosts as [LabHost, LabHost, LabHost];
       const { api } = cluster.lab;
       await cluster.setReady(unready, false);
-      await cluster.lab.apiServer.fault('omit', 'nodes', missing.name, cluster.hosts.length);
+      await cluster.lab.apiServer.fault('omit', 'nodes', missing.name);
       await cluster.lab.apiServer.fault('failWatches');
       await Promise.all(
         cluster.hosts.map((host) =>
@@ -97,6 +97,7 @@ describe('changes to Nodes', { skip: SKIP, concurrency: true }, () => {
             ),
         ),
       );
+      await cluster.lab.apiServer.fault('clear');
       await sleep(DECIDED_MS);
       for (const { ip, owner } of served) assert.deepEqual(await cluster.holders(ip), [owner]);
       for (let index = 0; index < served.length; index++) {

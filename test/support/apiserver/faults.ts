@@ -78,7 +78,7 @@ export class Faults {
   pageLimit = Number.POSITIVE_INFINITY;
   /** How far the `Date` of its answers is ahead of this machine's clock. */
   clockAheadMs = 0;
-  private readonly omitted: { readonly resource: string; readonly name: string; left: number }[] = [];
+  private omitted: { readonly resource: string; readonly name: string }[] = [];
 
   constructor(host: FaultHost) {
     this.host = host;
@@ -97,16 +97,14 @@ export class Faults {
     return { delayMs, error: undefined, effect: 'serve' };
   }
 
-  /** Removes the object from the next lists of that resource, as if the server were behind or restored from an old backup. */
-  omit(resource: string, name: string, times: number): void {
-    this.omitted.push({ resource, name, left: times });
+  /** Removes the object from lists until clear(), as if the server were behind or restored from an old backup. */
+  omit(resource: string, name: string): void {
+    this.omitted.push({ resource, name });
   }
 
   /** Called by the server for every list: names of the objects to leave out. */
-  takeOmitted(resource: string): readonly string[] {
-    const hit = this.omitted.filter((one) => one.left > 0 && one.resource === resource);
-    for (const one of hit) one.left -= 1;
-    return hit.map(({ name }) => name);
+  omittedFrom(resource: string): readonly string[] {
+    return this.omitted.filter((one) => one.resource === resource).map(({ name }) => name);
   }
 
   /** Gives smaller pages than asked for, as a server may. */
@@ -157,6 +155,7 @@ export class Faults {
   /** Ends every fault: requests are served again, connections accepted, silence broken. */
   async clear(): Promise<void> {
     this.injected = [];
+    this.omitted = [];
     this.pageLimit = Number.POSITIVE_INFINITY;
     this.clockAheadMs = 0;
     this.host.setStalled(false);

@@ -174,7 +174,7 @@ export class Handler {
         const { pageLimit } = this.parts.faults;
         if (Number(query.get('limit') ?? 0) > pageLimit) query.set('limit', String(pageLimit));
         const result = await listEntries(cluster, resource, path.namespace, query);
-        const omitted = this.parts.faults.takeOmitted(resource.plural);
+        const omitted = this.parts.faults.omittedFrom(resource.plural);
         const entries = result.entries.filter(({ object }) => !omitted.includes(object.metadata.name));
         this.answer(call, 200, listText(resource, entries, result.metadata, view, include));
         return;
