@@ -84,6 +84,7 @@ export class Election {
       members: () => this.#swim.members(),
       silence: (member) => this.#swim.silence(member),
       refusal: options.refusal,
+      lacksRules: options.lacksRules,
       isHeard: (member) => heardAt(member) !== undefined,
       broadcast: (update) => this.#swim.broadcast(update, this.#now),
       restored: restored?.claims ?? [],

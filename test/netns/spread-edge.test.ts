@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { LongConnections } from '../support/clients/long-connections.ts';
 import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
+import type { LabHost } from '../support/lab/lab-host.ts';
 import { SKIP } from '../support/scenario.ts';
 import { Nodes } from '../support/stand-ins/kube-proxy.ts';
 import { waitFor } from '../support/wait.ts';
@@ -18,6 +20,12 @@ while not select.select([sys.stdin], [], [], 0.003)[0]:
 print(count, 'connections', flush=True)
 `;
 const ADDRESSES = 6;
+const CONNECTIONS = 10;
+
+async function hasRules(host: LabHost, ips: readonly string[]): Promise<boolean> {
+  const { stdout } = await host.run(['nft', 'list', 'table', 'netdev', 'lbd'], { mayFail: true });
+  return ips.every((ip) => stdout.includes(`${ip} . tcp . 80`));
+}
 
 test('a host that is no node passes the first connections on, whenever an address moves to it', {
   skip: SKIP,
@@ -36,11 +44,7 @@ test('a host that is no node passes the first connections on, whenever an addres
     await nodes.serve(Object.fromEntries(ips.map((ip) => [ip, 'Cluster'])));
     assert.ok(served.some(({ owner }) => owner === edge));
     // The rules for a new Service follow a moment after its address, as those of kube-proxy do.
-    const hasRules = async () => {
-      const { stdout } = await edge.run(['nft', 'list', 'table', 'netdev', 'lbd'], { mayFail: true });
-      return ips.every((ip) => stdout.includes(`${ip} . tcp . 80`));
-    };
-    await waitFor(hasRules, { describe: `rules for all addresses on ${edge.name}` });
+    await waitFor(() => hasRules(edge, ips), { describe: `rules for all addresses on ${edge.name}` });
     const client = await cluster.client.spawn(['python3', '-c', CONNECT, ...ips]);
     // Addresses move to the edge, away from it, and back.
     for (const host of [...others, edge]) {
@@ -51,6 +55,32 @@ test('a host that is no node passes the first connections on, whenever an addres
     await client.exit;
     context.diagnostic(client.stdout);
     assert.match(client.stdout, /^\d+ connections\n$/);
+  } finally {
+    await cluster.close();
+  }
+});
+
+test('a host that is no node and has just started takes an address over only with its rules', {
+  skip: SKIP,
+}, async () => {
+  const toml = '[local]\nspread = true\n';
+  const cluster = await Cluster.start({ hosts: 2, toml, gossip: SLOW_TIMERS, others: ['n1'] });
+  try {
+    const [owner, heir] = cluster.hosts;
+    assert.ok(owner && heir);
+    const node = cluster.lab.host('n1');
+    await cluster.createNodes([node]);
+    const proxies = await Nodes.start([node]);
+    await cluster.startLbd(owner);
+    const { ip } = await cluster.serve({ name: 'web' });
+    await proxies.serve({ [ip]: 'Local' });
+    await waitFor(() => hasRules(owner, [ip]), { describe: `the rules of ${owner.name}` });
+    const connections = await LongConnections.open(cluster.client, ip, CONNECTIONS);
+    // A drained host offers its addresses as soon as another host appears.
+    await Promise.all([cluster.drain(owner), cluster.startLbd(heir)]);
+    await waitFor(() => hasRules(heir, [ip]), { describe: `the rules of ${heir.name}` });
+    const outcome = await connections.close();
+    assert.equal(outcome.alive, CONNECTIONS, JSON.stringify(outcome));
   } finally {
     await cluster.close();
   }

@@ -753,6 +753,7 @@ export class Daemon {
       egress: () => this.#egress.told,
       outage: () => this.#outages.outage,
       isNeeded: (name) => this.#egress.needs(name),
+      lacksRules: (ip) => this.#spreading.lacksRules(ip),
       logger: this.#options.logger,
       servicesOf: (ips) => usersOf(ips, this.#reconciler.addressPlan),
       onChange: () => this.#schedule.soon(),

@@ -132,6 +132,8 @@ export class Spreading implements Part {
   #plan: AddressPlan | undefined;
   #proxy: EbpfProxy | undefined;
   #ports: ReadonlyMap<Ip, readonly SpreadPort[]> = new Map();
+  /** The addresses that the first rules will be for. */
+  #awaited: ReadonlyMap<Ip, unknown> = new Map();
   #shared: ReadonlyMap<Ip, SpreadAddress> = new Map();
   #refused: ReadonlyMap<Ip, SpreadRefusal> = new Map();
   #said: ReadonlySet<SpreadRefusal> = new Set();
@@ -202,6 +204,12 @@ export class Spreading implements Part {
     });
   }
 
+  /** Whether this host is no node and has not written its first rules yet. It would reset all connections to the address. */
+  lacksRules(ip: Ip): boolean {
+    if (this.#search !== 'never' || this.#problem !== undefined || this.#options.isNode()) return false;
+    return this.#termsOf(ip).needsNode && (this.#plan === undefined || this.#awaited.has(ip));
+  }
+
   get #self(): MemberName {
     return this.#config.host.name as MemberName;
   }
@@ -220,7 +228,10 @@ export class Spreading implements Part {
 
   plan(plan: AddressPlan): void {
     this.#plan = plan;
-    this.#refused = spreadRefusals(plan.addresses, this.#options.services(), this.#config);
+    const { services, isNode } = this.#options;
+    this.#refused = spreadRefusals(plan.addresses, services(), this.#config);
+    const isWaiting = this.#search === 'never' && !isNode();
+    this.#awaited = isWaiting ? spreadPorts(plan.addresses, services(), this.#config) : new Map();
     this.#say();
     this.look();
   }
@@ -317,6 +328,8 @@ export class Spreading implements Part {
     const election = electionOf();
     // The rules of the previous lbd stay until this one knows as much.
     if (election === undefined || this.#plan === undefined) return;
+    // The first rules of other hosts depend on whether this one is a node.
+    this.#tell();
     if (!election.ownership.inspect().settling.isSettled) return this.#timer.set(after(now(), LOOK_AGAIN_MS));
     this.#ports = spreadPorts(this.#plan.addresses, services(), this.#config);
     this.#proxy = this.#options.proxy();

@@ -76,6 +76,7 @@ export type GossipServiceOptions = {
   /** Call `announce()` when it changes. */
   readonly outage: () => Outage | undefined;
   readonly isNeeded: GossipOptions['isNeeded'];
+  readonly lacksRules: GossipOptions['lacksRules'];
   readonly logger: Logger;
   readonly servicesOf: MoveLogOptions['servicesOf'];
   readonly onChange: () => void;
@@ -136,6 +137,7 @@ export class GossipService {
       egress: options.egress,
       outage: options.outage,
       isNeeded: options.isNeeded,
+      lacksRules: options.lacksRules,
       random: Math.random,
       restored: this.#state.load(),
       addresses: [...addressesOf(options.daemon.pools), ...failover.local.statuses().map(({ ip }) => ip)],

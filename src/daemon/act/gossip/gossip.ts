@@ -55,6 +55,7 @@ export type GossipOptions = {
   readonly egress: () => EgressState | undefined;
   readonly outage: () => Outage | undefined;
   readonly isNeeded?: ElectionOptions['isNeeded'];
+  readonly lacksRules?: ElectionOptions['lacksRules'];
   readonly settings: ElectionOptions['settings'];
   readonly isolation: ElectionOptions['isolation'];
   readonly random: ElectionOptions['random'];
@@ -146,6 +147,7 @@ export class Gossip {
         pulseKey,
         refusal: (member) => refusalOf(member, this.refusing(), this.refusals()),
         isNeeded: options.isNeeded,
+        lacksRules: options.lacksRules,
       },
       shell,
     );
