@@ -31,6 +31,8 @@ const RECHECK_MS = 5_000;
 
 /** A machine that answers for an address this soon after the status was written keeps it, and the Service gets another one. */
 const NEW_MS = 250;
+/** How long a plan has to replace such an address. After that, the Service keeps it. */
+const REPLACE_MS = 5_000;
 
 export type WriteOutcome =
   | { readonly kind: 'written' }
@@ -70,7 +72,7 @@ type Gift = {
   readonly addresses: readonly Ip[];
   readonly until: Instant;
   /** Those for which a machine answered before `until`, while the next plan had to wait. */
-  readonly taken?: readonly Ip[];
+  readonly taken?: { readonly ips: readonly Ip[]; readonly until: Instant };
 };
 
 type Reservation = { readonly base: Service; readonly write: StatusWrite; readonly service: Service };
@@ -107,18 +109,22 @@ export class Allocator {
   isNew(service: Service, ip: Ip): boolean {
     const gift = this.#gifts.get(service.key);
     if (gift?.uid !== service.uid || !gift.addresses.includes(ip)) return false;
-    return this.#options.now() <= gift.until || gift.taken?.includes(ip) === true || this.isReserved(service);
+    const now = this.#options.now();
+    const { until, taken } = gift;
+    return (
+      now <= until || (taken?.ips.includes(ip) === true && now <= taken.until) || this.isReserved(service)
+    );
   }
 
-  /** Notes which new addresses are taken: they stay new until a plan has replaced them. Returns whether it found another one. */
+  /** Notes which new addresses are taken: they stay new for REPLACE_MS. Returns whether it found another one. */
   noteTaken(isTaken: (ip: Ip) => boolean): boolean {
     const now = this.#options.now();
     let isNews = false;
     for (const [key, gift] of this.#gifts) {
-      const { addresses, until, taken = [] } = gift;
-      const found = now > until ? [] : addresses.filter((ip) => !taken.includes(ip) && isTaken(ip));
+      const known = gift.taken?.ips ?? [];
+      const found = now > gift.until ? [] : gift.addresses.filter((ip) => !known.includes(ip) && isTaken(ip));
       if (found.length === 0) continue;
-      this.#gifts.set(key, { ...gift, taken: [...taken, ...found] });
+      this.#gifts.set(key, { ...gift, taken: { ips: [...known, ...found], until: after(now, REPLACE_MS) } });
       isNews = true;
     }
     return isNews;
@@ -153,9 +159,10 @@ export class Allocator {
     };
     const wanted = new Map(writes.map((write) => [write.service.key, write]));
     const now = this.#options.now();
-    for (const [key, { uid, until }] of this.#gifts)
-      if ((until < now && !this.#attempts.has(key)) || services.get(key)?.uid !== uid)
-        this.#gifts.delete(key);
+    for (const [key, { uid, until, taken }] of this.#gifts) {
+      const isOver = until < now && (taken === undefined || taken.until < now) && !this.#attempts.has(key);
+      if (isOver || services.get(key)?.uid !== uid) this.#gifts.delete(key);
+    }
     for (const [key, attempt] of this.#attempts) {
       const service = services.get(key);
       if (attempt.state === 'writing') {

@@ -104,6 +104,26 @@ test('a late plan replaces an address if noteTaken() found it taken while it was
   }
 });
 
+test('a taken address stays new over a plan that was made before the machine answered, but not for good', async () => {
+  for (const [planAtMs, isReplaced] of [
+    [400, true],
+    [6_000, false],
+  ] as const) {
+    const wrote = written(A, ['192.0.2.10']);
+    const bench = new AllocatorBench().put(A).plan().put(wrote);
+    await bench.write(0).answer({ kind: 'written' });
+    bench.plan();
+    bench.taken.add('192.0.2.10' as Ip);
+    bench.allocator.noteTaken((ip) => bench.taken.has(ip));
+    bench.now = instant(300);
+    bench.allocator.carryOut([], new Map([[wrote.key, wrote]]), true);
+    bench.now = instant(planAtMs);
+    assert.deepEqual(bench.plan().said(), ['a=192.0.2.10', ...(isReplaced ? ['a=192.0.2.11'] : [])]);
+    // The replaced address stays new, so the Service does not go back to it.
+    assert.equal(bench.allocator.isNew(wrote, '192.0.2.10' as Ip), isReplaced);
+  }
+});
+
 test('a Service keeps an address that a machine takes later', async () => {
   const bench = new AllocatorBench()
     .put(A)
