@@ -14,13 +14,15 @@ export function bashCompletion({ name, pages }: Program): string {
       const action = isFile(value ?? '')
         ? 'files=1'
         : bashNames(listingNames(name, page.path, option)) || ':';
-      return value === undefined ? [] : [`    ${flags.join(' | ')}) ${action} ;;`];
+      if (value === undefined) return [];
+      // A value that may be left out has no dash in front: a word with one is the next option.
+      const or = option.optional ? `[[ $cur == -* ]] && words=${shellWord(wordsOf(page))} || ` : '';
+      return [`    ${flags.join(' | ')}) ${or}${action} ;;`];
     }),
   );
   const words = pages.map((page) => {
-    const offered = [...page.children, ...choicesOf(page), ...page.options.flatMap(flagsOf)].join(' ');
     const more = [takesFile(page) ? 'files=1' : '', bashNames(listingNames(name, page.path))].filter(Boolean);
-    return `    ${shellWord(pathKey(page.path))}) ${[`words=${shellWord(offered)}`, ...more].join(' ')} ;;`;
+    return `    ${shellWord(pathKey(page.path))}) ${[`words=${shellWord(wordsOf(page))}`, ...more].join(' ')} ;;`;
   });
   return `# bash completion for ${name}
 
@@ -55,6 +57,10 @@ ${words.map((line) => `  ${line}`).join('\n')}
 
 complete -F _${name} ${name}
 `;
+}
+
+function wordsOf(page: CommandPage): string {
+  return [...page.children, ...choicesOf(page), ...page.options.flatMap(flagsOf)].join(' ');
 }
 
 function bashNames(listing: string | undefined): string {
@@ -120,7 +126,7 @@ function zshOption(option: Option, listing: string | undefined): string {
   const argument =
     value === undefined
       ? ''
-      : `:${value}:${isFile(value) ? '_files' : listing === undefined ? '' : zshNames(listing)}`;
+      : `${option.optional ? '::' : ':'}${value}:${isFile(value) ? '_files' : listing === undefined ? '' : zshNames(listing)}`;
   // With "=" after the flag, zsh takes the value from the same word or from the next.
   const forms = flags.map((flag) => (value !== undefined && flag === option.long ? `${flag}=` : flag));
   const all = flags.length > 1 ? `'(${flags.join(' ')})'{${forms.join(',')}}` : shellWord(forms.join());

@@ -57,6 +57,13 @@ for (const shell of ['bash', 'zsh'] as const) {
     });
   });
 
+  test(`${shell} completes an option after one whose value may be left out`, options, (t) => {
+    assertOffers(t, shell, {
+      'lbctl status --watch --js': ['--json'],
+      'lbctl config show --file fi': ['file.toml'],
+    });
+  });
+
   test(`${shell} completes a command after "help"`, options, (t) => {
     assertOffers(t, shell, { 'lbctl help expl': ['explain'], 'lbctl config help ch': ['check'] });
   });
