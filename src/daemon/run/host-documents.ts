@@ -329,7 +329,9 @@ export class HostDocuments {
         const planned = where.planned?.get(ip);
         const idle = planned && whyIdle(planned, where);
         const failure = own.state === 'no-interface' || own.state === 'failed' ? own.reason : undefined;
-        return isSure ? membersOfVirtual(ip, reconciler.addressPlan, idle, failure) : [];
+        return isSure
+          ? membersOfVirtual(ip, reconciler.addressPlan, idle, { failure, isHeld: own.state === 'held' })
+          : [];
       }
       return election === undefined ? [] : membersOf(election, ip);
     };

@@ -89,6 +89,8 @@ export type Situation = {
   readonly hasNoSubnet?: true;
   /** A router of h1, which the other hosts do not know. */
   readonly router?: Ip;
+  /** h1 has the virtual addresses from before, also those that it would not add now. */
+  readonly hadVirtual?: true;
   /** h1 has a kube-lb0 that another program made. */
   readonly hasForeignLink?: true;
   /** What the allocator knows of free addresses. */
@@ -446,7 +448,17 @@ class ToldHost {
       { kind: 'local-changed', changes: [...election.grants().keys()].map((ip) => [ip, 'held'] as const) },
       now,
     );
-    this.#virtual.want(virtualOf(plan), plan.isComplete);
+    if (this.#situation.hadVirtual)
+      this.#addVirtual(
+        virtualOf(plan).map((each) => ({ ...each, standing: 'here' })),
+        true,
+      );
+    this.#addVirtual(virtualOf(plan), plan.isComplete);
+  }
+
+  #addVirtual(addresses: AddressPlan['addresses'], isComplete: boolean): void {
+    const now = this.#now;
+    this.#virtual.want(addresses, isComplete);
     for (let requests = this.#virtual.requests(this.#kernel, now); requests.length > 0; ) {
       this.#virtual.answered(this.#kernel.apply(requests), now);
       requests = this.#virtual.requests(this.#kernel, now);

@@ -521,6 +521,19 @@ test('explain names no owner of a routed address that no traffic reaches', async
   assert.doesNotMatch(explained, /announced/);
 });
 
+test('explain names a host that goes on serving a routed address that it would not add', async (t) => {
+  const onlyHere = { services: LOCAL, endpoints: { near: ALL, far: ['h1'] } };
+  const told = await tell(t, { ...WELL, ...onlyHere, router: FAR, hadVirtual: true });
+  const { states, hosts } = answerOf(told, 'far', FAR);
+  assert.deepEqual([states, hosts], [['announced'], ['h1']]);
+  const explained = renderExplanation(told.explain('far'), plainPaint);
+  assert.doesNotMatch(explained, /nobody/);
+  assert.match(
+    explained,
+    /serves it: it had the address before, but would not add it now \(this host needs it/,
+  );
+});
+
 test('the allocator leaves the condition as it is while a host that it does not hear may answer', async (t) => {
   const onH3: Situation = {
     services: LOCAL,
