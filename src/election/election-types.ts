@@ -36,7 +36,7 @@ export type ElectionOptions = {
   readonly refusal?: ((member: Member) => Refusal | undefined) | undefined;
   /** Whether this host passes packets on to a member, also when that has been dead for long. Then the election does not forget it. */
   readonly isNeeded?: ((name: MemberName) => boolean) | undefined;
-  /** Whether this host would reset connections to the address for now. Then it declines a hand-over, and the owner asks again. */
+  /** Whether this host would reset connections to the address for now. Then it declines offers. An owner that must give the address away offers it again. */
   readonly lacksRules?: ((ip: Ip) => boolean) | undefined;
   readonly now: Instant;
 };

@@ -94,7 +94,7 @@ export type PageAddress = {
   readonly reason?: string;
   /** As in `ServiceStatus`: this state is normal. */
   readonly isIdle?: true;
-  /** It is virtual, and none of its Services is announced. */
+  /** It is virtual, and none of its Services is announced, idle or left to other hosts. */
   readonly isUnserved?: true;
   readonly isLeftToOthers?: true;
 };

@@ -252,16 +252,18 @@ test('after a restart without the API server, a new router gets the routes and a
 test('with a damaged record, routers get nothing until the endpoints are known, or for five seconds', async (t) => {
   const start = async () => {
     const router = await routerOf(t);
-    const { service: bgp } = setUp(t, configOf(router.port), 'damaged');
+    const { service: bgp, shown } = setUp(t, configOf(router.port), 'damaged');
     bgp.start();
     await waitFor(() => bgp.peers()[0]?.state === 'established', { describe: 'the session' });
     bgp.plan(planOf([planned(IP)], { endpointsSynced: false }));
     assert.deepEqual([bgp.peers()[0]?.told.v4, bgp.mayRemove(IP)], [0, false]);
-    return bgp;
+    return { bgp, shown };
   };
-  const [informed, uninformed] = await Promise.all([start(), start()]);
+  const [{ bgp: informed, shown }, { bgp: uninformed }] = await Promise.all([start(), start()]);
+  const before = shown.removable;
   informed.plan(planOf([planned(IP)]));
   assert.equal(informed.peers()[0]?.told.v4, 1);
+  assert.ok(shown.removable > before, 'addresses that waited may go now');
   await waitFor(() => uninformed.peers()[0]?.told.v4 === 1, { describe: 'the route', timeoutMs: 15_000 });
 });
 

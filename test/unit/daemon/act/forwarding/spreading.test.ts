@@ -40,6 +40,7 @@ test('a reason against sharing is logged when it comes up, not at each plan', ()
   const spreading = new Spreading({
     config: { local: {}, pools: [], gossip: undefined } as unknown as Config,
     services: () => new Map([[KEY, service('web', { status: [IP], annotations })]]),
+    isNode: () => true,
     driver: driver(false),
     logger: { ...SILENT_LOGGER, warn: (fields, event) => logged.push([event, fields['reason']]) },
   } as Partial<SpreadingOptions> as SpreadingOptions);
@@ -219,6 +220,38 @@ test('a host that is no node has the rules for an address before it takes it ove
       [`${IP} 80`],
     );
   }
+});
+
+test('a host says that it is no node before it knows the others, and lacks rules until it has written them', async () => {
+  const told = Promise.withResolvers<void>();
+  const unsettled = { ownership: { inspect: () => ({ settling: { isSettled: false } }) } } as Election;
+  const done = async () => undefined;
+  const starting = new Spreading({
+    config: {
+      host: { name: nameOf(0) },
+      local: { spread: true },
+      pools: [],
+      gossip: {},
+    } as unknown as Config,
+    election: () => unsettled,
+    host: () => HOST,
+    services: () => new Map([[KEY, service('web', { status: [IP] })]]),
+    isNode: () => false,
+    states: () => new Map(),
+    announce: told.resolve,
+    endpoints: { known: undefined, learn: () => {}, close: done },
+    tried: tried(),
+    nodes: { silent: [], close: () => {} } as unknown as SpreadingOptions['nodes'],
+    driver: { ...driver(false), serve: done, close: done },
+    now: () => instant(0),
+  } as Partial<SpreadingOptions> as SpreadingOptions);
+  starting.plan({ addresses: [{ ip: IP, kind: 'local', services: [KEY] }] } as unknown as AddressPlan);
+  starting.start();
+  await told.promise;
+  await starting.close();
+  assert.equal(starting.told?.isNode, false);
+  assert.deepEqual([starting.lacksRules(IP), starting.lacksRules(OTHER_IP)], [true, false]);
+  assert.equal((await workOfHeir({})).spreading.lacksRules(IP), false);
 });
 
 test('a host that is no node asks nodes with lbd, too, whether it is cut off', async () => {
