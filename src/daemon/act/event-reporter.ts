@@ -45,19 +45,32 @@ export class EventReporter {
     }
   }
 
-  /** Takes all Services with an address that does not serve them now. */
-  unserved(addresses: readonly UnservingAddress[]): void {
+  /** Takes all Services with an address that does not serve them now. If the caller stops early, the next call writes the rest. */
+  *unserved(addresses: readonly UnservingAddress[]): Steps<void> {
     const known = new Map<string, string>();
+    const news: { readonly key: string; readonly note: string; readonly service: Service }[] = [];
     for (const { ip, note, services } of addresses) {
-      for (const { namespace, name, uid } of services) {
-        const key = `${uid} ${ip}`;
-        known.set(key, note);
-        if (this.#unserved.get(key) === note) continue;
-        const service = { namespace, name, uid };
-        this.#write({ service, type: 'Warning', reason: 'NoEligibleHost', action: 'Announce', note });
+      for (const service of services) {
+        const key = `${service.uid} ${ip}`;
+        if (this.#unserved.get(key) === note) known.set(key, note);
+        else news.push({ key, note, service });
       }
     }
     this.#unserved = known;
+    // The queue would drop all but the last.
+    for (const { key, note } of news.slice(0, -QUEUE_LIMIT)) known.set(key, note);
+    for (const { key, note, service } of news.slice(-QUEUE_LIMIT)) {
+      const { namespace, name, uid } = service;
+      known.set(key, note);
+      this.#write({
+        service: { namespace, name, uid },
+        type: 'Warning',
+        reason: 'NoEligibleHost',
+        action: 'Announce',
+        note,
+      });
+      yield;
+    }
   }
 
   /** Takes all Services that have an address now. A Service that disappeared since the last call has released its addresses. */

@@ -475,7 +475,9 @@ export class Reconciler {
       ...(elected ? homelessAddresses(elected, now()) : []),
       ...homelessIn(this.addressPlan, this.#options.virtual, this.#bgpFacts()),
     ];
-    this.events.unserved([
+    yield;
+    if (!this.#isRunning) return;
+    yield* this.events.unserved([
       ...homelessOf(homeless, plan.desired, services),
       ...withoutTrafficOf(this.unservedServices, services),
     ]);

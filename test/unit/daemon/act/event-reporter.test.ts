@@ -209,15 +209,28 @@ test('unserved() emits one event per reason while an address does not serve a Se
   const told = new Told();
   const services = [service('a'), service('b')];
   const note = (name: string, text: string) => `${name}: Warning NoEligibleHost: ${text}`;
-  told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]);
+  resultOf(told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]));
   assert.deepEqual(told.take(), [note('a', 'no endpoint'), note('b', 'no endpoint')]);
-  told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]);
+  resultOf(told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]));
   assert.deepEqual(told.take(), []);
-  told.reporter.unserved([{ ip: X, note: 'all are drained', services: services.slice(0, 1) }]);
+  resultOf(told.reporter.unserved([{ ip: X, note: 'all are drained', services: services.slice(0, 1) }]));
   assert.deepEqual(told.take(), [note('a', 'all are drained')]);
-  told.reporter.unserved([]);
-  told.reporter.unserved([{ ip: X, note: 'no endpoint', services: services.slice(0, 1) }]);
+  resultOf(told.reporter.unserved([]));
+  resultOf(told.reporter.unserved([{ ip: X, note: 'no endpoint', services: services.slice(0, 1) }]));
   assert.deepEqual(told.take(), [note('a', 'no endpoint')]);
+});
+
+test('unserved() emits one event a step, only the last of thousands, and the rest after an early stop', () => {
+  const told = new Told();
+  const names = Array.from({ length: 2 * QUEUE_LIMIT }, (_, index) => `s${index}`);
+  const addresses = [{ ip: X, note: 'no endpoint', services: names.map((name) => service(name)) }];
+  const [first, ...rest] = names
+    .slice(QUEUE_LIMIT)
+    .map((name) => `${name}: Warning NoEligibleHost: no endpoint`);
+  told.reporter.unserved(addresses).next();
+  assert.deepEqual(told.take(), [first]);
+  resultOf(told.reporter.unserved(addresses));
+  assert.deepEqual(told.take(), rest);
 });
 
 test('homelessOf() and withoutTrafficOf() give each Service the reason why its address does not serve it', () => {
