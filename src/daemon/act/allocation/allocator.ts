@@ -31,7 +31,7 @@ const RECHECK_MS = 5_000;
 
 /** A machine that answers for an address this soon after the status was written keeps it, and the Service gets another one. */
 const NEW_MS = 250;
-/** How long a plan has to replace such an address. After that, the Service keeps it. */
+/** Plans may replace such an address for this long, and so may the first plan after that. Then the Service keeps it. */
 const REPLACE_MS = 5_000;
 
 export type WriteOutcome =
@@ -109,14 +109,12 @@ export class Allocator {
   isNew(service: Service, ip: Ip): boolean {
     const gift = this.#gifts.get(service.key);
     if (gift?.uid !== service.uid || !gift.addresses.includes(ip)) return false;
-    const now = this.#options.now();
-    const { until, taken } = gift;
     return (
-      now <= until || (taken?.ips.includes(ip) === true && now <= taken.until) || this.isReserved(service)
+      this.#options.now() <= gift.until || gift.taken?.ips.includes(ip) === true || this.isReserved(service)
     );
   }
 
-  /** Notes which new addresses are taken: they stay new for REPLACE_MS. Returns whether it found another one. */
+  /** Notes which new addresses are taken: they stay new for at least REPLACE_MS. Returns whether it found another one. */
   noteTaken(isTaken: (ip: Ip) => boolean): boolean {
     const now = this.#options.now();
     let isNews = false;

@@ -99,7 +99,7 @@ test('a late plan replaces an address if noteTaken() found it taken while it was
     bench.now = instant(foundAtMs);
     const note = () => bench.allocator.noteTaken((ip) => bench.taken.has(ip));
     assert.deepEqual([note(), note()], [isReplaced, false]);
-    bench.now = instant(1_000);
+    bench.now = instant(10_000);
     assert.deepEqual(bench.plan().said(), ['a=192.0.2.10', ...(isReplaced ? ['a=192.0.2.11'] : [])]);
   }
 });
@@ -115,7 +115,7 @@ test('a taken address stays new over a plan that was made before the machine ans
     bench.plan();
     bench.taken.add('192.0.2.10' as Ip);
     bench.allocator.noteTaken((ip) => bench.taken.has(ip));
-    bench.now = instant(300);
+    bench.now = instant(planAtMs - 100);
     bench.allocator.carryOut([], new Map([[wrote.key, wrote]]), true);
     bench.now = instant(planAtMs);
     assert.deepEqual(bench.plan().said(), ['a=192.0.2.10', ...(isReplaced ? ['a=192.0.2.11'] : [])]);
