@@ -15,7 +15,7 @@ export function bashCompletion({ name, pages }: Program): string {
         ? 'files=1'
         : bashNames(listingNames(name, page.path, option)) || ':';
       if (value === undefined) return [];
-      // A value that may be left out has no dash in front: a word with one is the next option.
+      // If the value is optional, a word that starts with a dash is the next option.
       const or = option.optional ? `[[ $cur == -* ]] && words=${shellWord(wordsOf(page))} || ` : '';
       return [`    ${flags.join(' | ')}) ${or}${action} ;;`];
     }),
