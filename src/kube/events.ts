@@ -21,6 +21,8 @@ const SERIES_MS = 60_000;
 const AGAIN_MS = 10_000;
 const BURST = 25;
 const RATE_PER_S = 5;
+/** A backlog is written in groups of this size. An Event alone takes much more processor time, because caches are cold. */
+const GROUP = 20;
 /** events.k8s.io/v1 allows 1,024 bytes. */
 const LONGEST_NOTE = 1_000;
 
@@ -163,7 +165,9 @@ export function takeEvent(queue: EventQueue, now: Instant): EventWrite | undefin
 export function eventsDeadline(queue: EventQueue, now: Instant): Instant {
   refill(queue, now);
   if (queue.waiting.length === 0) return queue.dueAt;
-  return queue.tokens >= 1 ? now : after(now, ((1 - queue.tokens) * 1_000) / RATE_PER_S);
+  if (queue.tokens >= 1) return now;
+  const lacking = Math.min(GROUP, queue.waiting.length) - queue.tokens;
+  return after(now, (lacking * 1_000) / RATE_PER_S);
 }
 
 /** Remembers the name under which an Event was written, so that repetitions can be counted in it. */

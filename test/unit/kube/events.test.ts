@@ -108,10 +108,21 @@ describe('EventQueue', () => {
       return taken;
     };
     assert.equal(take(0), 25);
-    assert.equal(eventsDeadline(queue, instant(0)), 200);
     assert.equal(take(1_000), 5);
     assert.equal(take(3_000), 10);
     assert.equal(eventsDeadline(queue, instant(3_000)), NEVER);
+  });
+
+  it('writes a backlog in groups of 20, and its end as soon as the rate allows', () => {
+    const queue = emptyEventQueue(instant(0));
+    for (let index = 0; index < 66; index++) offerEvent(queue, note(`${index}`), instant(0));
+    const groups: string[] = [];
+    for (let at = instant(0); at !== NEVER; at = eventsDeadline(queue, at)) {
+      let taken = 0;
+      while (takeEvent(queue, at) !== undefined) taken++;
+      groups.push(`${taken} at ${at}`);
+    }
+    assert.deepEqual(groups, ['25 at 0', '20 at 4000', '20 at 8000', '1 at 8200']);
   });
 
   it('remembers a bounded number of notes', () => {
