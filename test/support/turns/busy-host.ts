@@ -54,16 +54,18 @@ export async function findLongTurns(size: Size, limitMs: number): Promise<readon
   await lab.startApiServer('api');
   const host = lab.host('node1');
   const { services, waiting, slices, nodes } = objectsOf(size);
-  for (const objects of [nodes, services, waiting, slices]) await load(lab, objects);
+  await Promise.all([
+    load(lab, [...nodes, ...services, ...waiting, ...slices]),
+    host.run(['ip', '-batch', '-'], {
+      stdin: daemonRoutes(size.routes, lab.host('api').ip).join('\n'),
+      timeoutMs: COMMAND_MS,
+    }),
+  ]);
   if (size.sockets > 0) {
     const holder = await host.spawn([process.execPath, SOCKETS, String(size.sockets)]);
     await holder.waitForLine((line) => line === 'open', { timeoutMs: 60_000, describe: 'the sockets' });
   }
   await lab.host('api').ipBatch(OTHER_ROUTERS.map((ip) => `addr add ${ip}/16 dev eth0`));
-  await host.run(['ip', '-batch', '-'], {
-    stdin: daemonRoutes(size.routes, lab.host('api').ip).join('\n'),
-    timeoutMs: COMMAND_MS,
-  });
   const register = await host.spawn([
     process.execPath,
     REGISTER,
@@ -93,7 +95,8 @@ export async function findLongTurns(size: Size, limitMs: number): Promise<readon
   };
   const get = (path: string) =>
     host.run(['curl', '-sfo', '/dev/null', `http://127.0.0.1:${METRICS_PORT}${path}`]);
-  await during('the first lists', async () => {});
+  // lbd is almost idle while it waits for its seed. Only then does it allocate.
+  await during('the first lists', () => lbd.waitForLog('service.allocated', {}, COMMAND_MS));
   await during('/metrics', () => get('/metrics'));
   if (size.inputs === 'start') return found;
   await during('changed Services', () => load(lab, services.slice(0, CHANGES).map(withLabel)));

@@ -120,7 +120,12 @@ function withStatus(ip: string, object: ApiObject): ApiObject {
     status: {
       loadBalancer: { ingress: [{ ip, ipMode: 'VIP' }] },
       conditions: [
-        { ...common, type: ALLOCATED, reason: 'TakenOver', message },
+        {
+          ...common,
+          type: ALLOCATED,
+          reason: unmet === undefined ? 'TakenOver' : 'AnnotationIgnored',
+          message,
+        },
         { ...common, type: ANNOUNCED, reason: 'Announced', message: `${ip} ${place}` },
       ],
     },
