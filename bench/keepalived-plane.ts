@@ -70,6 +70,8 @@ export class KeepalivedPlane implements Plane {
       },
       { describe: `only ${first?.name} to have ${this.#vip}`, timeoutMs: 90_000 },
     );
+    // After a cut, the client may keep the MAC of a host that gave the address up, for most of a minute.
+    await this.client.run(['ip', 'neigh', 'flush', 'dev', 'eth0']);
   }
 
   close(): Promise<void> {
