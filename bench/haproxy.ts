@@ -6,6 +6,7 @@ import type { LabProcess } from '../test/support/lab/lab-process.ts';
 import { pidFiles, startKeepalived, vrrpConfig } from '../test/support/stand-ins/keepalived.ts';
 import { startPodServer } from '../test/support/stand-ins/kube-proxy.ts';
 import { waitFor } from '../test/support/wait.ts';
+import { sized } from './harness.ts';
 import type { Restart, SharingHosts } from './spread-faults.ts';
 
 /** Why the comparison is left out; false when HAProxy is installed. */
@@ -121,7 +122,9 @@ export class HaproxyHosts implements SharingHosts {
 
   async #startKeepalived(host: LabHost): Promise<void> {
     const priority = 100 - this.hosts.indexOf(host);
-    const conf = vrrpConfig(host, priority, { address: `${VIP}/24`, advertS: 1 });
+    // A start takes three intervals. Among several hosts, a short one would move the address whenever the machine is busy.
+    const advertS = this.hosts.length === 1 ? sized(1, 0.1) : 1;
+    const conf = vrrpConfig(host, priority, { address: `${VIP}/24`, advertS });
     this.#running.set(host, await startKeepalived(host, conf));
   }
 }

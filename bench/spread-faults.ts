@@ -69,6 +69,8 @@ export type SharingHosts = {
 
 type Fault = {
   readonly name: string;
+  /** `make test` runs only these: together they use all that `SharingHosts` and a `Fault` can do. */
+  readonly isInTrial?: true;
   /** For hosts that share the connections. */
   readonly atMost?: number;
   /** `host`: the owner, or with `isOther` another host. */
@@ -92,10 +94,11 @@ const dead = {
 const FAULTS: readonly Fault[] = [
   { name: 'the owner is drained', ...drained },
   { name: 'another host is drained', isOther: true, ...drained },
-  { name: 'the owner dies', ...dead },
+  { name: 'the owner dies', isInTrial: true, ...dead },
   { name: 'another host dies', isOther: true, ...dead },
   {
     name: 'a drained host comes back',
+    isInTrial: true,
     isOther: true,
     atMost: 0,
     prepare: (all, host) => all.drain(host),
@@ -105,6 +108,7 @@ const FAULTS: readonly Fault[] = [
 
 const FAULTS_ALONE: readonly Fault[] = RESTARTS.map((how) => ({
   name: how,
+  isInTrial: true,
   atMost: 0,
   begin: (all, host) => all.restart(host, how),
 }));
@@ -130,7 +134,8 @@ async function measure(
 ): Promise<void> {
   const all = await start();
   try {
-    for (const fault of all.hosts.length === 1 ? FAULTS_ALONE : FAULTS) {
+    const faults = all.hosts.length === 1 ? FAULTS_ALONE : FAULTS;
+    for (const fault of faults.filter(({ isInTrial = false }) => isInTrial || !IS_TRIAL)) {
       await all.settled();
       const owner = await all.owner();
       const faulty = fault.isOther === true ? all.hosts.find((host) => host !== owner) : owner;
