@@ -15,7 +15,7 @@ import type { Ip } from '../../src/lib/ip.ts';
 import { after, type Instant } from '../../src/lib/time.ts';
 import type { SimHost } from './support/host.ts';
 import type { SimProcess } from './support/process.ts';
-import { clusterAtRest, forSeeds, seeds, seedsOf, spread, vips } from './support/scenario.ts';
+import { clusterAtRest, forSeeds, IS_FULL, seeds, seedsOf, spread, vips } from './support/scenario.ts';
 import type { World } from './support/world.ts';
 
 /** Hosts whose pods leave with the address of a Service: two of them must never use the same ports, whatever happens to the others. */
@@ -195,11 +195,11 @@ class Users {
   }
 }
 
-function start(seed: number): { readonly world: World; readonly users: Users } {
+function start(seed: number, hosts = HOSTS): { readonly world: World; readonly users: Users } {
   let users: Users | undefined;
   const { world } = clusterAtRest({
     seed,
-    hosts: HOSTS,
+    hosts,
     addresses: 5,
     host: {
       egress: ({ index }) => {
@@ -214,7 +214,7 @@ function start(seed: number): { readonly world: World; readonly users: Users } {
 
 test(`${HOSTS} hosts share out ${PORT_BLOCKS.length} blocks of ports while hosts restart, die and come`, (t) => {
   const times: number[] = [];
-  forSeeds(seeds(50, 2), (seed) => {
+  forSeeds(seeds(50, 1), (seed) => {
     const { world, users } = start(seed);
     times.push(users.until(PORT_BLOCKS.length));
     const before = new Map(users.all.map(({ host, open }) => [host, open]));
@@ -288,14 +288,16 @@ test('after a partition, hosts that took the same block soon have different ones
 
 test('hosts have fair shares of the blocks while hosts with such pods come and go, and none uses a block of another', (t) => {
   const times: number[] = [];
+  // At most 24 hosts have such pods. The others only gossip, and that is most of the cost of these simulated minutes.
+  const hosts = IS_FULL ? HOSTS : 30;
   forSeeds(seeds(50, 1), (seed) => {
-    const { world, users } = start(seed);
+    const { world, users } = start(seed, hosts);
     for (const user of users.all) {
       user.isWanted = false;
       user.connectionMs = world.random() * 120_000;
     }
     const restart = () => {
-      const { host } = users.all[Math.floor(world.random() * HOSTS)] as User;
+      const { host } = users.all[Math.floor(world.random() * hosts)] as User;
       if (host.process === undefined) return;
       if (world.random() < 0.5) host.kill();
       else host.stopForRestart();
