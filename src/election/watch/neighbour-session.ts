@@ -1,5 +1,5 @@
 import { assert } from '../../lib/assert.ts';
-import { after, type Instant, NEVER } from '../../lib/time.ts';
+import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { PulseKey, SegmentKey, Silence } from '../types.ts';
 import { leaseEndBy, type ToldLease } from '../wire/lease.ts';
 import type { Farewell } from '../wire/message.ts';
@@ -128,6 +128,11 @@ export class NeighbourSession {
     return isWell && this.isPulsing && connection !== 'verifying' && now >= tcpUntil;
   }
 
+  /** When to connect to it; NEVER while there is a connection, or while it does not answer. */
+  get connectAt(): Instant {
+    return this.connection === 'closed' && this.armed && this.phase !== 'judged' ? this.openAt : NEVER;
+  }
+
   get sentSeq(): number {
     return this.#sentSeq;
   }
@@ -234,7 +239,7 @@ export class NeighbourSession {
 
   /** When this host has to act on it next; it probes after `nudgeAfterMs` of silence. */
   deadline(nudgeAfterMs: number): Instant {
-    let at: Instant = this.verifyUntil;
+    let at = earliest(this.verifyUntil, this.connectAt);
     if (this.phase === 'quiet' && this.isPulsing && this.excusedUntil === undefined) return at;
     if (this.phase !== 'quiet') at = this.askAt < at ? this.askAt : at;
     else if (this.excusedUntil !== undefined) at = this.excusedUntil < at ? this.excusedUntil : at;

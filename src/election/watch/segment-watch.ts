@@ -360,7 +360,6 @@ export class SegmentWatch {
     for (const session of this.#sessions) {
       const isWaitedFor = session.isPulsing && !this.#isInformed(session, now);
       if (!isTakingOver) this.#probeEscalation.send(session, pressing || !session.armed || isWaitedFor, now);
-      this.#connections.maintain(session, now);
     }
     if (isTakingOver) this.askWhoHears(now);
     if (!this.isolated) return this.#listenForAnswers(now);
@@ -390,6 +389,7 @@ export class SegmentWatch {
     // Decide this here, not in `remove()`, and not in the step that noticed a pause: this message or a queued one may
     // name another member on this segment.
     if (this.#hasLeft && now > this.#wokeAt) this.leftAlone();
+    for (const session of this.#sessions) this.#connections.maintain(session, now);
     if (!this.isolated) for (const session of this.#sessions) this.#attend(session, now);
     const due = this.#segmentHealth.isolation.advance(now);
     if (due === 'isolated') this.#isolate();

@@ -28,8 +28,7 @@ export class WatchConnections {
 
   /** closed → opening, when it is time. */
   maintain(session: NeighbourSession, now: Instant): void {
-    const { connection, armed, openAt, phase } = session;
-    if (connection !== 'closed' || !armed || now < openAt || phase === 'judged') return;
+    if (now < session.connectAt) return;
     session.connection = 'opening';
     this.#connect(session);
   }

@@ -29,6 +29,19 @@ test('Watch sends almost no heartbeats while it hears pulses and there is no new
   }
 });
 
+test('Watch opens a connection that has ended within 1.5 s, also while heartbeats pause', () => {
+  for (let seed = 1; seed <= 10; seed++) {
+    const network = settled({ hosts: 3, seed });
+    const host = network.host(1);
+    network.cutConnection(host, network.host(2), 'timeout');
+    network.run(10);
+    assert.ok(host.watch.peers().some(({ connected }) => !connected));
+    network.run(1_500);
+    assert.ok(host.watch.peers().every(({ connected }) => connected));
+    assert.deepEqual(network.events, []);
+  }
+});
+
 test('Watch sends heartbeats at the normal rate when there are no pulses', () => {
   const network = new Network({ hosts: 3, seed: 3 });
   network.run(2_000);
@@ -121,7 +134,8 @@ test('Watch keeps sending heartbeats while it probes a neighbour, or asks whethe
   const watchers = [cut, ...network.host(0).watch.neighbours(STORAGE)];
   for (const { name, watch } of network.hosts) assert.equal(watch.isCalm, !watchers.includes(name), name);
   network.passes = () => true;
-  network.run(3_000);
+  // A neighbour that asked over TCP gets heartbeats for 5 s more.
+  network.run(5_200);
   assert.ok(network.hosts.every(({ watch }) => watch.isCalm));
   const host = network.host(1);
   host.watch.doubtAll(network.clock(host));
