@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { mkdirSync } from 'node:fs';
+import { mkdirSync, renameSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Lab } from '../lab/lab.ts';
@@ -34,7 +34,10 @@ export class ServiceManager {
   /** Compiles the program that simulates systemd. Call it once per test file, before any start. */
   static build(): void {
     mkdirSync(dirname(PROGRAM), { recursive: true });
-    execFileSync(process.env['CC'] ?? 'cc', ['-O1', '-Wall', '-Wextra', '-Werror', '-o', PROGRAM, SOURCE]);
+    // Another process may compile or use it at the same time.
+    const output = `${PROGRAM}.${process.pid}`;
+    execFileSync(process.env['CC'] ?? 'cc', ['-O1', '-Wall', '-Wextra', '-Werror', '-o', output, SOURCE]);
+    renameSync(output, PROGRAM);
   }
 
   /** Resolves when lbd is ready. `binary`: as in LbdOptions. */
