@@ -20,6 +20,8 @@ type Suite = {
   readonly directory: string;
   /** Names of the files. Default: all files of the directory that no suite before this one has. */
   readonly files?: readonly string[];
+  /** In the place of `files`: those whose text matches. */
+  readonly text?: RegExp;
   readonly concurrency: number;
   /**
    * The most files that one process runs, one after the other. Default: 1. Most of a short file's processor time is the start of
@@ -30,11 +32,12 @@ type Suite = {
    * What runs at the same time. Default: no other suite.
    * - `patient`: tests that wait for events. They measure no times, or only such that other tests do not change much: many
    *   seconds, or without the time for which a process waited for a processor. All suites of this kind share one queue.
+   * - `light`: patient tests that hardly use a processor. One runs at a time, beside the patient ones.
    * - `measuring`: tests that need a processor at once. One runs at a time, beside the timeless ones.
    * - `timeless`: tests of files, and those with a simulated clock. They run beside the measuring and the patient ones, at the
    *   lowest priority.
    */
-  readonly kind?: 'measuring' | 'patient' | 'timeless';
+  readonly kind?: 'light' | 'measuring' | 'patient' | 'timeless';
   readonly fileLimitMs: number;
   /** Whether more files than processors run only while the processors have time left. */
   readonly needsSpareTime?: boolean;
@@ -155,8 +158,10 @@ const OWN_NETWORK = `--import=${join(ROOT, 'scripts/own-network.mjs')}`;
 const LOWEST_PRIORITY = `--import=${join(ROOT, 'scripts/lowest-priority.mjs')}`;
 
 const SUITES: readonly Suite[] = [
+  // Files that wait for something, or read a clock.
   {
     directory: 'unit',
+    text: /\b(?:async|await|child_process|hrtime)\b|(?:performance|Date)\.now|[cC]puUsage/,
     concurrency: availableParallelism(),
     filesAtOnce: 24,
     flags: [OWN_NETWORK],
@@ -191,12 +196,30 @@ const SUITES: readonly Suite[] = [
     obstacle: namespacesObstacle,
   },
   {
+    directory: 'unit',
+    concurrency: availableParallelism(),
+    filesAtOnce: 24,
+    kind: 'timeless',
+    flags: [OWN_NETWORK, LOWEST_PRIORITY],
+    fileLimitMs: 600_000,
+    obstacle: none,
+  },
+  {
     directory: 'package',
     concurrency: availableParallelism(),
     kind: 'timeless',
     flags: [LOWEST_PRIORITY],
     fileLimitMs: 1_200_000,
     obstacle: none,
+  },
+  // Labs that wait for leases, probes and timers, and use less than a quarter of a processor.
+  {
+    directory: 'netns',
+    files: ['address-in-use', 'dhcp', 'two-clusters', 'virtual-outage'],
+    concurrency: 1,
+    kind: 'light',
+    fileLimitMs: 1_200_000,
+    obstacle: namespacesObstacle,
   },
   // The others wait for events most of the time, so there is one more than processors while these have time for it.
   {
@@ -263,7 +286,8 @@ async function main(only: RegExp | undefined): Promise<number> {
   const names = byPath.length === 0 ? only : undefined;
   const candidates = names === undefined ? byPath : filesThatName(names, files);
   const total = emptyOutcome();
-  const chosen = SUITES.filter((suite) => candidates.some((file) => suiteOf(file) === suite));
+  const filesOf = Map.groupBy(candidates, suiteOf);
+  const chosen = SUITES.filter((suite) => filesOf.has(suite));
   const spans = new Map<string, Span>();
   const usages: Usage[] = [];
   let countedMs = endedCpuMs();
@@ -279,7 +303,7 @@ async function main(only: RegExp | undefined): Promise<number> {
     }
   };
   const runSuites = (suites: readonly Suite[]): Promise<void> => {
-    const jobs = suites.flatMap((suite) => jobsOf(suite, candidates, total));
+    const jobs = suites.flatMap((suite) => jobsOf(suite, filesOf.get(suite) ?? [], total));
     return runAll(jobs, Math.max(0, ...suites.map(({ concurrency }) => concurrency)), runJob);
   };
 
@@ -287,7 +311,7 @@ async function main(only: RegExp | undefined): Promise<number> {
   for (const suite of ofKind(undefined)) await runSuites([suite]);
   const timeless = runSuites(ofKind('timeless'));
   await runSuites(ofKind('measuring'));
-  await Promise.all([runSuites(ofKind('patient')), timeless]);
+  await Promise.all([runSuites(ofKind('patient')), runSuites(ofKind('light')), timeless]);
 
   const [first, second] = chosen;
   if (names === undefined && first !== undefined && second === undefined)
@@ -311,14 +335,15 @@ function refuseStrays(files: readonly string[]): void {
 
 function suiteOf(file: string): Suite | undefined {
   return SUITES.find(
-    ({ directory, files }) =>
-      file.startsWith(`test/${directory}/`) && (files?.includes(basename(file, '.test.ts')) ?? true),
+    ({ directory, files, text }) =>
+      file.startsWith(`test/${directory}/`) &&
+      (files?.includes(basename(file, '.test.ts')) ?? true) &&
+      (text?.test(readFileSync(join(ROOT, file), 'utf8')) ?? true),
   );
 }
 
 /** The suite's files, largest first: they probably take longest, so parallel runs end at about the same time. */
-function jobsOf(suite: Suite, candidates: readonly string[], total: Outcome): readonly Job[] {
-  const files = candidates.filter((file) => suiteOf(file) === suite);
+function jobsOf(suite: Suite, files: readonly string[], total: Outcome): readonly Job[] {
   const obstacle = suite.obstacle();
   if (obstacle !== undefined) {
     for (const file of files) total.skips.push({ title: file, reason: obstacle });

@@ -25,7 +25,13 @@ describe('scripts/run-tests.ts', { concurrency: true }, () => {
     const root = join(directory, name);
     await mkdir(join(root, 'scripts'), { recursive: true });
     const scripts = join(import.meta.dirname, '../../../scripts');
-    for (const script of ['run-tests.ts', 'shared-test-process.ts', 'simulation-flags.ts', 'own-network.mjs'])
+    for (const script of [
+      'run-tests.ts',
+      'shared-test-process.ts',
+      'simulation-flags.ts',
+      'own-network.mjs',
+      'lowest-priority.mjs',
+    ])
       await copyFile(join(scripts, script), join(root, 'scripts', script));
     for (const [file, content] of Object.entries(files)) {
       await mkdir(join(root, dirname(file)), { recursive: true });
