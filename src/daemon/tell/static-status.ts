@@ -67,7 +67,7 @@ function explainStatic(
   const where = hosts.length === 0 ? 'a host' : `one of the hosts ${hosts.join(', ')}`;
   const rule = check === undefined ? `${where} has it` : `${where} has it where ${check.text} answers`;
   const allocation = `it is in [[address]] of the configuration: ${rule}`;
-  const ready = members.filter(({ role }) => role !== 'ineligible').length;
+  const ready = members.filter(({ role, isFailing }) => role !== 'ineligible' && !isFailing).length;
   const port = { protocol: 'TCP', port: check?.port ?? 0 };
   const traffic = check && { ports: [port], endpoints: members.length, ready };
   return {

@@ -23,9 +23,16 @@ import {
 import type { Explanation, StatusDocument } from '../../../../src/daemon/types.ts';
 import { unservedStatus } from '../../../../src/daemon/words/unserved-status.ts';
 import type { Election } from '../../../../src/election/election.ts';
-import type { MemberMeta, MemberName, Outage, SegmentKey, Silence } from '../../../../src/election/types.ts';
+import type {
+  AddressState,
+  MemberMeta,
+  MemberName,
+  Outage,
+  SegmentKey,
+  Silence,
+} from '../../../../src/election/types.ts';
 import type { MemberUpdate } from '../../../../src/election/wire/message.ts';
-import { toldOutage } from '../../../../src/election/wire/unready.ts';
+import { toldOutage, toldStates, toldUnready } from '../../../../src/election/wire/unready.ts';
 import { hasLbdTag, viewHost } from '../../../../src/iface/host/nic-selection.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import { VirtualAddresses } from '../../../../src/iface/virtual/virtual-addresses.ts';
@@ -97,6 +104,8 @@ export type Situation = {
   readonly verdict?: (ip: Ip) => Verdict;
   /** There is no [gossip], so h1 knows the other hosts only by their Nodes. */
   readonly isAlone?: true;
+  /** Hosts on which the check of each [[address]] fails. */
+  readonly failing?: readonly string[];
   /** Other tables of the configuration. */
   readonly toml?: string;
 };
@@ -299,7 +308,7 @@ class ToldHost {
       nodeWatch: { look: () => new Map() },
       health: undefined,
       checks: {
-        told: () => new Map((config.addresses ?? []).map(({ name }) => [name, 'able'])),
+        told: () => statesOf('h1', situation),
         untaken: () => new Map(),
       },
       schedule: {
@@ -382,7 +391,7 @@ class ToldHost {
   #elect(): Election {
     const { drained = [], refusing = [], ownAddresses, hasNoSubnet = false } = this.#situation;
     const now = this.#startedAt;
-    const meta = metaOf('h1', drained);
+    const meta = { ...metaOf('h1', drained), ...saidBy('h1', this.#situation) };
     const hasSubnet = ownAddresses === undefined && !hasNoSubnet;
     const election = oneElection({
       name: 'h1' as MemberName,
@@ -398,7 +407,7 @@ class ToldHost {
   }
 
   #hear(election: Election, now: Instant): void {
-    const { drained = [], silent = {}, owners = {}, outages = {}, hasNoSubnet } = this.#situation;
+    const { drained = [], silent = {}, owners = {}, hasNoSubnet } = this.#situation;
     const members = OTHERS.map((name): MemberUpdate => {
       const why = silent[name];
       const silence = why && { why, silentMs: 3_000, leaseLeftMs: 20_000 };
@@ -412,7 +421,7 @@ class ToldHost {
         meta: {
           ...metaOf(name, drained),
           ...(hasNoSubnet ? { segments: [] } : {}),
-          ...(outages[name] && { unready: toldOutage(outages[name]) }),
+          ...saidBy(name, this.#situation),
         },
         by,
         silence,
@@ -515,6 +524,17 @@ function metaOf(name: string, drained: readonly string[]): MemberMeta {
     configDigest: '00000000',
     lifetimeMs: 30_000,
   };
+}
+
+/** What a host says of the only [[address]], `api`. */
+function statesOf(name: string, { toml = '', failing = [] }: Situation): ReadonlyMap<string, AddressState> {
+  return new Map(toml.includes('[[address]]') ? [['api', failing.includes(name) ? 'unable' : 'able']] : []);
+}
+
+function saidBy(name: string, situation: Situation): Pick<MemberMeta, 'unready'> {
+  const words = [...toldStates(statesOf(name, situation)), ...toldOutage(situation.outages?.[name])];
+  const unready = toldUnready([], words);
+  return unready === undefined ? {} : { unready };
 }
 
 function nodeOf(name: string, { excluded = [], labelled = [], notReady = [] }: Situation): Node {

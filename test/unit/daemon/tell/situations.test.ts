@@ -580,6 +580,25 @@ test('an [[address]] needs no EndpointSlice, and every text calls it announced',
   );
 });
 
+test('explain names the host that keeps an [[address]] whose check fails everywhere, and counts none as ready', async (t) => {
+  const explained = async (ip: Ip, more: Partial<Situation>) => {
+    const toml = `[[address]]\nname = "api"\nv4 = "${ip}"\ncheck = "tcp://127.0.0.1:6443"\n`;
+    const told = await tell(t, { services: [], endpoints: {}, toml, owners: { [NEAR]: 'h1' }, ...more });
+    const { services, addresses } = told.explain('api');
+    const roles = Object.fromEntries(addresses[0]?.members.map(({ name, role }) => [name, role]) ?? []);
+    return { role: roles['h1'], ready: services[0]?.traffic?.ready };
+  };
+  for (const ip of [FAR, NEAR]) {
+    assert.deepEqual(
+      await explained(ip, { failing: ALL, hadVirtual: true }),
+      { role: 'owner', ready: 0 },
+      ip,
+    );
+    assert.deepEqual(await explained(ip, { failing: ['h2'] }), { role: 'owner', ready: 2 }, ip);
+  }
+  assert.deepEqual(await explained(FAR, { failing: ALL }), { role: 'ineligible', ready: 0 });
+});
+
 /** The addresses on the status page, which are also those of `lbctl status`. */
 function rowsOf({ status }: Told) {
   const { rows } = new PageContent(status, { latest: () => [] }).document([]).addresses;
