@@ -70,14 +70,8 @@ describe('hosts of the released version and of this one', { skip: SKIP || NO_REL
     assert.doesNotMatch(stdout, new RegExp(` ${ip}/32 `), 'its former place');
     assertReadsAll(host);
     const after = await documentsOf(host);
-    // The released version remarks on Services without any EndpointSlice. Nothing is known of their endpoints.
-    const gone = new Set(['.services.[].reason']);
     for (const [name, paths] of before)
-      assert.deepEqual(
-        [...paths.difference(after.get(name) ?? new Set()).difference(gone)],
-        [],
-        `missing in ${name}`,
-      );
+      assert.deepEqual([...paths.difference(after.get(name) ?? new Set())], [], `missing in ${name}`);
   });
 
   test("they accept each other's configuration as equal", async () => {

@@ -31,6 +31,7 @@ export type Where =
 
 export const BY_ROUTING = 'by routing';
 const LEFT_TO_NODES = 'lbd leaves it to other Nodes, and cannot know without [gossip] whether they serve it';
+const NO_SLICE = 'it has no EndpointSlice';
 const NO_OTHER_KNOWN = 'no other host is known yet that serves it';
 
 /** The kinds of problems of addresses that do not answer. */
@@ -68,7 +69,7 @@ export function whyIdle(
   if (bgp === undefined || hasEndpoints(address, bgp) !== false) return undefined;
   const services = address.services as readonly ServiceKey[];
   const hasSlice = services.some((key) => bgp.endpointsOf?.(key, familyOf(address.ip)) !== undefined);
-  return `${hasSlice ? 'no endpoint is ready' : 'it has no EndpointSlice'}, so lbd tells no router of it`;
+  return `${hasSlice ? 'no endpoint is ready' : NO_SLICE}, so lbd tells no router of it`;
 }
 
 export function whereIs(ip: Ip, service: ServiceKey, facts: WhereFacts): Where {
@@ -180,10 +181,14 @@ export function withoutEndpoints(
   addresses: readonly Ip[],
   endpoints: EndpointsOf | undefined,
 ): { readonly families: ReadonlySet<Family>; readonly text: string | undefined } {
+  if (endpoints === undefined) return NOT_SILENT;
   // Fast path: most of thousands of Services.
-  if (addresses.every((ip) => endpoints?.(service, familyOf(ip))?.anywhere !== 0)) return NOT_SILENT;
+  if (addresses.every((ip) => (endpoints(service, familyOf(ip))?.anywhere ?? 0) > 0)) return NOT_SILENT;
   const families = [...new Set(addresses.map(familyOf))];
-  const silent = families.filter((family) => endpoints?.(service, family)?.anywhere === 0);
+  // Only the fact: a program on the hosts may answer for such a Service.
+  if (families.every((family) => endpoints(service, family) === undefined))
+    return { families: new Set(families), text: NO_SLICE };
+  const silent = families.filter((family) => endpoints(service, family)?.anywhere === 0);
   const which =
     silent.length === families.length ? '' : `${silent.map((each) => FAMILY_NAMES[each]).join()} `;
   const text = silent.length === 0 ? undefined : `no ${which}endpoint is ready, so nobody answers`;

@@ -67,7 +67,8 @@ const LAST = `this host: it is drained, ${ALONE}`;
 const DRAINED = 'WARNING this host is drained: until "lbctl undrain" it serves only what no other host can';
 const ON_H3 = 'its externalTrafficPolicy is Local, and its endpoints are not on this node, but on h3';
 const NO_ENDPOINT = 'no endpoint is ready, so nobody answers';
-const NO_SLICE = 'it has no EndpointSlice, so lbd tells no router of it';
+const WITHOUT_SLICE = 'it has no EndpointSlice';
+const NO_SLICE = `${WITHOUT_SLICE}, so lbd tells no router of it`;
 const NO_ADDRESS = 'this host has no IPv4 address yet, so its subnets are not known';
 const NEEDED = `this host needs it: ${FAR} is a router`;
 const NO_SESSION = 'none of its BGP sessions is up';
@@ -215,12 +216,12 @@ const TABLE: Readonly<Record<string, Row>> = {
   },
   'there is no EndpointSlice': {
     situation: { ...WELL, endpoints: {} },
-    near: { hosts: ['h2'] },
-    far: { hosts: ALL },
+    near: { hosts: ['h2'], remark: WITHOUT_SLICE },
+    far: { hosts: ALL, remark: WITHOUT_SLICE },
   },
   'there is no EndpointSlice, and routers learn of addresses by BGP': {
     situation: { ...WELL, endpoints: {}, toml: BGP },
-    near: { hosts: ['h2'] },
+    near: { hosts: ['h2'], remark: WITHOUT_SLICE },
     far: { idle: NO_SLICE },
   },
   'no endpoint is ready': {
