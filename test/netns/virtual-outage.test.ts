@@ -4,6 +4,7 @@ import { OUTAGE_AFTER_MS } from '../../src/daemon/facts/hosts/outage-watch.ts';
 import { ANNOUNCED } from '../../src/kube/types.ts';
 import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
 import { SKIP } from '../support/scenario.ts';
+import { ServiceManager } from '../support/stand-ins/service-manager.ts';
 import { waitFor } from '../support/wait.ts';
 
 const WITHIN_MS = OUTAGE_AFTER_MS + 20_000;
@@ -22,11 +23,14 @@ test('a routed address is not announced while no traffic reaches the only host w
   await linkless.ipBatch(['link add kube-lb0 type veth peer name other0']);
   // No router listens there.
   const bgp = `[bgp]\nasn = 64512\n[[bgp.peer]]\naddress = "${cluster.client.ip}"\n`;
-  await Promise.all([
-    cluster.startLbd(unrouted, { toml: cluster.toml(unrouted) + bgp }),
+  ServiceManager.build();
+  const [manager] = await Promise.all([
+    ServiceManager.start(cluster.lab, unrouted, cluster.toml(unrouted) + bgp),
     cluster.startLbd(linkless),
   ]);
-  await cluster.joined();
+  await allocator.waitForStatus((status) => status.election?.members.length === 3, {
+    describe: 'all hosts',
+  });
   const condition = (name: string, status: string) =>
     waitFor(
       async () =>
@@ -53,7 +57,22 @@ test('a routed address is not announced while no traffic reaches the only host w
     assert.deepEqual([state, reason], ['allocated', `no eligible host can serve it: ${name}: ${cause}`]);
   }
 
-  await cluster.lbd(unrouted).reload(cluster.toml(unrouted));
+  await manager.restart();
+  await waitFor(
+    () =>
+      manager.logs.filter(({ event, member }) => event === 'gossip.joined' && member === well.name).length ===
+      2,
+    { describe: 'the next lbd to join the allocator' },
+  );
+  // A new Service makes the allocator plan with what that lbd says.
+  await cluster.setEndpoints('later', [unrouted]);
+  await api.createService({ name: 'later', spec: { externalTrafficPolicy: 'Local' } });
+  await allocator.waitForStatus(
+    ({ services }) => services.find(({ name }) => name === 'default/later')?.reason?.endsWith(causes[0][1]),
+    { describe: 'the outage to go on', timeoutMs: OUTAGE_AFTER_MS / 2 },
+  );
+
+  await manager.upgrade(cluster.toml(unrouted));
   await linkless.ipBatch(['link del kube-lb0']);
   for (const [{ name }] of causes) await condition(name, 'True');
 });

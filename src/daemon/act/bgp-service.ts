@@ -94,6 +94,8 @@ const MANY_ADDRESSES = 1_000;
  */
 export class BgpService implements Part {
   readonly problemCode = 'router-unknown';
+  /** Whether the previous lbd left a record without any session. */
+  readonly lackedRouter: boolean;
   readonly #options: BgpServiceOptions;
   /** The state that the previous lbd left, until the first speaker takes it. */
   #remains: Remains;
@@ -153,6 +155,7 @@ export class BgpService implements Part {
     const remains = path === undefined ? NO_REMAINS : readRemains(path, logger);
     this.#remains = remains ?? NO_REMAINS;
     this.#isSilent = remains === undefined;
+    this.lackedRouter = remains !== NO_REMAINS && remains?.peers.length === 0;
     this.#file =
       path === undefined
         ? undefined

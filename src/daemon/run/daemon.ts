@@ -383,7 +383,7 @@ export class Daemon {
     });
     this.#outages = new OutageWatch({
       lacksLink: () => this.#virtual.lacksLink,
-      lacksRouter: () => this.#bgp.lacksRouter,
+      bgp: () => this.#bgp,
       now: bootTimeMs,
       onChange: onOwnChange,
     });

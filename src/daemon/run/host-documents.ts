@@ -203,6 +203,7 @@ export class HostDocuments {
     const sources = {
       nics: this.#daemon.nics.troubles(),
       kubernetes,
+      awaitsList: cluster.isConfigured && addressPlan?.isComplete !== true,
       unwritten: allocator.failures(),
       overwritten: allocator.overwritten(),
       unservedServices,

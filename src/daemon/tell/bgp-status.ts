@@ -96,17 +96,19 @@ function attributeTexts(attributes: RouteAttributes): readonly string[] {
   ];
 }
 
-/** A router without a session counts as a problem once lbd has run for this long. */
+/** A router without a session counts as an error once lbd has run for this long. */
 const PATIENCE_MS = 10_000;
 
 /** Problems for an operator to look at. `uptimeMs` is the uptime of lbd. */
 export function bgpProblems(peers: readonly BgpPeerStatus[], uptimeMs: number): readonly Problem[] {
+  const hasSession = peers.some(({ state }) => state === 'established');
   const sessions = peers.flatMap(({ name, address, state, reason }) => {
     const who = address === undefined || address === name ? name : `${name} (${address})`;
     if (state === 'established')
       return reason === undefined ? [] : [problem('bgp-routes', `BGP: ${who}: ${reason}`)];
-    if (uptimeMs < PATIENCE_MS) return [];
-    return [problem('bgp-session', `BGP: ${who} is not connected: ${reason ?? 'no answer yet'}`)];
+    const why = reason ?? 'no answer yet';
+    if (uptimeMs >= PATIENCE_MS) return [problem('bgp-session', `BGP: ${who} is not connected: ${why}`)];
+    return hasSession ? [] : [problem('bgp-starting', `BGP: no session is up yet: ${who}: ${why}`)];
   });
   const unwatched = peers.flatMap(({ name, bfd }) =>
     bfd?.problem === undefined ? [] : [problem('bfd-off', `BFD: ${name} is not watched: ${bfd.problem}`)],

@@ -138,6 +138,8 @@ export type ProblemSources = {
   /** Problems of NICs. They come first, because others may follow from them. */
   readonly nics?: readonly Problem[];
   readonly kubernetes: Kubernetes;
+  /** There is a cluster, and lbd has no plan from its list of Services yet. */
+  readonly awaitsList?: boolean;
   readonly unwritten: readonly UnwrittenStatus[];
   /** Services whose status another controller changed lately. */
   readonly overwritten: readonly ServiceKey[];
@@ -199,9 +201,12 @@ function kubernetesProblems(sources: ProblemSources): readonly Problem[] {
   // While the API server does not answer, every request fails: only the cause is an error.
   const isAway = !kubernetes.reachable && kubernetes.error !== undefined;
   const leaseError = isAway ? undefined : allocator.error;
+  const errors = apiErrors(kubernetes);
+  const waits = sources.awaitsList === true && errors.length === 0 && !fromCache;
   return [
-    ...apiErrors(kubernetes).map((error) => problem(kind, `Kubernetes API: ${error}`)),
+    ...errors.map((error) => problem(kind, `Kubernetes API: ${error}`)),
     ...(fromCache ? [problem('services-cached', CACHED)] : []),
+    ...(waits ? [problem('services-unknown', NOT_LISTED)] : []),
     ...reflectors.flatMap(missingObjects),
     ...(token === undefined ? [] : tokenProblems(token)),
     ...(certificate?.isLate === true ? [certificateProblem(certificate)] : []),
@@ -224,6 +229,7 @@ function missingObjects({ doubt, resource }: Kubernetes['reflectors'][number]): 
   return [problem('objects-missing', text)];
 }
 
+const NOT_LISTED = 'lbd waits until the API server has listed the Services and Nodes';
 const CACHED = 'the API server has not answered since start: serving the last known Services';
 
 function virtualProblems(virtual: VirtualLinkStatus | undefined): readonly Problem[] {

@@ -1,4 +1,5 @@
 import type { ProblemKind } from './problem-kind.ts';
+import { ROUTER_PROBLEM_KINDS } from './router-problem-codes.ts';
 
 /**
  * Every problem that `lbctl status` and the alerts name, by its code. docs/troubleshooting.md is made from this table, and a
@@ -442,6 +443,15 @@ export const PROBLEM_KINDS = {
       '401: make a new kubeconfig with `lbctl kubeconfig`. 403: grant the verb in the line. 429: it is overloaded.',
     remedy: 'lbd check',
   },
+  'services-unknown': {
+    severity: 'warning',
+    topic: 'Kubernetes',
+    lines: ['lbd waits until the API server has listed the Services and Nodes'],
+    meaning: 'lbd has just started, and cannot tell yet which addresses are served.',
+    action:
+      'Wait: usually that takes less than a second. If the API server does not answer, an error follows.',
+    remedy: 'lbctl status --watch',
+  },
   'services-cached': {
     severity: 'warning',
     topic: 'Kubernetes',
@@ -629,54 +639,7 @@ export const PROBLEM_KINDS = {
     remedy: 'lbctl keys list',
   },
 
-  'bgp-session': {
-    severity: 'error',
-    topic: 'Routers',
-    lines: ['BGP: {router} is not connected: {reason}'],
-    meaning: 'This host has no session with the router, so the router sends it nothing.',
-    action:
-      'The reason begins with what the router said, if it said anything. Compare ASN, address and password on both sides. Some routers, such as Junos, refuse a hold time below 20 s: set a longer `hold_time`.',
-    remedy: 'lbctl bgp',
-  },
-  'bgp-routes': {
-    severity: 'error',
-    topic: 'Routers',
-    lines: ['BGP: {router}: {reason}'],
-    meaning: 'The session is up, and the router does not get all its routes.',
-    action: 'The reason names the family or the limit. Compare both ends.',
-    remedy: 'lbctl bgp routes',
-  },
-  'bfd-off': {
-    severity: 'warning',
-    topic: 'Routers',
-    lines: ['BFD: {router} is not watched: {reason}'],
-    meaning:
-      'BFD does not run with this router, which notices a dead host only when the hold time of BGP ends.',
-    action:
-      'Turn BFD on at the router and let UDP port 3784 (4784 over several hops) through the firewall, or remove `bfd` here.',
-    remedy: 'lbctl bgp',
-  },
-  'router-unknown': {
-    severity: 'warning',
-    topic: 'Routers',
-    lines: ['BGP: {reason}'],
-    meaning: 'lbd looks for the router at the other end of a NIC, and finds none or several.',
-    action: 'See that the router advertises itself on that link (IPv6 router advertisements).',
-    remedy: 'lbctl bgp',
-  },
-  'source-routing': {
-    severity: 'warning',
-    topic: 'Routers',
-    lines: [
-      'source routing: no gateway of {nic} is known for {subnet}, so answers leave by the default route of the host: {advice}',
-      'source routing: cannot {reason}',
-    ],
-    meaning:
-      'Answers to clients may leave by another NIC than the one on which the question came. Or this host does not reach other machines in an aggregate of a pool, or packets for its free addresses go to and fro until their TTL ends.',
-    action:
-      'Name the gateway in `[[interface]] gateways`. To drop packets, the kernel needs the modules `nf_tables`, `nft_fib_ipv4` and `nft_fib_ipv6`.',
-    remedy: 'ip rule',
-  },
+  ...ROUTER_PROBLEM_KINDS,
 
   'lbd-down': {
     severity: 'error',

@@ -9,8 +9,12 @@ const LOOK_EVERY_S = 1;
 export type OutageWatchOptions = {
   /** Whether lbd cannot make its link for virtual addresses. */
   readonly lacksLink: () => boolean;
-  /** Whether `[bgp]` names routers for this host, and none of them is connected. */
-  readonly lacksRouter: () => boolean;
+  readonly bgp: () => {
+    /** Whether `[bgp]` names routers for this host, and none of them is connected. */
+    readonly lacksRouter: boolean;
+    /** Whether the previous lbd had no session either when it ended. */
+    readonly lackedRouter: boolean;
+  };
   readonly now: () => Instant;
   readonly onChange: () => void;
 };
@@ -21,23 +25,29 @@ export class OutageWatch {
   readonly #stopLooking = pollEvery(LOOK_EVERY_S, () => this.look());
   #faultSince: Instant | undefined;
   #outage: Outage | undefined;
+  #hasLooked = false;
 
   constructor(options: OutageWatchOptions) {
     this.#options = options;
   }
 
   get outage(): Outage | undefined {
+    // A restart does not end an outage: the address would count as announced again for a while.
+    const { lacksRouter, lackedRouter } = this.#hasLooked ? {} : this.#options.bgp();
+    if (lacksRouter && lackedRouter) this.#outage = 'no-router';
     return this.#outage;
   }
 
   look(): void {
-    const { lacksLink, lacksRouter, onChange } = this.#options;
+    const { lacksLink, bgp, onChange } = this.#options;
     const now = this.#options.now();
-    const fault = lacksLink() ? 'no-link' : lacksRouter() ? 'no-router' : undefined;
+    const fault = lacksLink() ? 'no-link' : bgp().lacksRouter ? 'no-router' : undefined;
     this.#faultSince = fault && (this.#faultSince ?? now);
     const hasLasted = this.#faultSince !== undefined && now >= after(this.#faultSince, OUTAGE_AFTER_MS);
-    const outage = hasLasted ? fault : undefined;
-    if (outage === this.#outage) return;
+    const before = this.outage;
+    this.#hasLooked = true;
+    const outage = hasLasted || before !== undefined ? fault : undefined;
+    if (outage === before) return;
     this.#outage = outage;
     onChange();
   }

@@ -20,7 +20,7 @@ import {
   homelessAddresses,
   ownerStatuses,
 } from '../../../../src/daemon/tell/election-status.ts';
-import type { Explanation, StatusDocument } from '../../../../src/daemon/types.ts';
+import type { BgpPeerStatus, Explanation, StatusDocument } from '../../../../src/daemon/types.ts';
 import { unservedStatus } from '../../../../src/daemon/words/unserved-status.ts';
 import type { Election } from '../../../../src/election/election.ts';
 import type {
@@ -104,6 +104,10 @@ export type Situation = {
   readonly verdict?: (ip: Ip) => Verdict;
   /** There is no [gossip], so h1 knows the other hosts only by their Nodes. */
   readonly isAlone?: true;
+  /** The API server has neither answered nor failed since lbd started. */
+  readonly isUnanswered?: true;
+  /** The BGP peers of h1. */
+  readonly peers?: readonly BgpPeerStatus[];
   /** Hosts on which the check of each [[address]] fails. */
   readonly failing?: readonly string[];
   /** Other tables of the configuration. */
@@ -229,7 +233,7 @@ class ToldHost {
       nodes: () => nodes,
       namespaceLabels: () => undefined,
       nodesSteadySince: () => after(now, -60_000),
-      synced: () => true,
+      synced: () => situation.isUnanswered !== true,
       isServedWithoutNodes: () => false,
       endpointsSynced: () => true,
       nodesAnswered: () => true,
@@ -354,7 +358,7 @@ class ToldHost {
       virtual,
       places: { withoutReserved: (pools) => pools },
       nics: { troubles: () => [] },
-      bgp: { peers: () => [], routeOf: () => undefined, document: () => assert.fail() },
+      bgp: { peers: () => situation.peers ?? [], routeOf: () => undefined, document: () => assert.fail() },
       kept: { packets: 0, formerHostOf: () => undefined, loss: undefined },
       spreading: {
         shared: new Map(),

@@ -12,7 +12,9 @@ import { NO_SUBNET } from '../../../../src/daemon/tell/where.ts';
 import { ALLOCATED, ANNOUNCED, type Conditions, type Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { service } from '../../ipam/fixtures.ts';
+import { metricSources } from '../support/metric-sources.ts';
 import { type Situation, type Told, tell } from '../support/told-cluster.ts';
+import { toldProblems } from '../support/told-problems.ts';
 
 /**
  * The tellers agree: a row for each situation, and everything that lbd says of it. `near` has a local address, `far` a virtual
@@ -496,6 +498,25 @@ test('a host that cannot tell yet does not say that others serve what it may not
   const nobody =
     'no host is eligible now: its externalTrafficPolicy is Local, and no node has a usable endpoint';
   assert.deepEqual(answerOf(idle, 'far', FAR), expected({ nobody }, FAR, ''));
+});
+
+test('a host that has just started is not ok until it knows the Services, and a router knows it', async (t) => {
+  const [up = assert.fail()] = metricSources().routers ?? [];
+  const down = { ...up, name: 'other', state: 'connecting', reason: undefined } as const;
+  const waits = 'warning: BGP: no session is up yet: other (10.0.0.1)';
+  const cases: readonly (readonly [Partial<Situation>, readonly string[]])[] = [
+    [
+      { isUnanswered: true, services: [] },
+      ['warning: lbd waits until the API server has listed the Services and Nodes'],
+    ],
+    [{ toml: BGP, peers: [down] }, [`${waits}: no answer yet`]],
+    [{ toml: BGP, peers: [{ ...down, reason: 'it refuses' }] }, [`${waits}: it refuses`]],
+    [{ toml: BGP, peers: [down, up] }, []],
+  ];
+  for (const [start, problems] of cases) {
+    const told = await tell(t, { ...WELL, ...start });
+    assert.deepEqual(toldProblems(told.status.problems), problems);
+  }
 });
 
 test('no text says that a host serves an address that its kernel does not have', async (t) => {

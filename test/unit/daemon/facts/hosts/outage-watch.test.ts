@@ -4,10 +4,10 @@ import { OUTAGE_AFTER_MS, OutageWatch } from '../../../../../src/daemon/facts/ho
 import { instant } from '../../../../../src/lib/time.ts';
 
 function setUp(t: TestContext) {
-  const host = { lacksLink: false, lacksRouter: false, nowMs: 0, changes: 0 };
+  const host = { lacksLink: false, lacksRouter: false, lackedRouter: false, nowMs: 0, changes: 0 };
   const watch = new OutageWatch({
     lacksLink: () => host.lacksLink,
-    lacksRouter: () => host.lacksRouter,
+    bgp: () => host,
     now: () => instant(host.nowMs),
     onChange: () => {
       host.changes += 1;
@@ -20,7 +20,7 @@ function setUp(t: TestContext) {
     watch.look();
     return watch.outage;
   };
-  return { host, outageAfter };
+  return { host, watch, outageAfter };
 }
 
 test('a fault is an outage when it has lasted, and until it ends', (t) => {
@@ -42,4 +42,15 @@ test('short faults do not add up', (t) => {
     assert.equal(outageAfter(OUTAGE_AFTER_MS - 1), undefined);
   }
   assert.equal(host.changes, 0);
+});
+
+test('an outage goes on over a restart, and a later fault has to last again', (t) => {
+  const { host, watch, outageAfter } = setUp(t);
+  Object.assign(host, { lacksRouter: true, lackedRouter: true });
+  assert.equal(watch.outage, 'no-router', 'before the first look');
+  assert.equal(outageAfter(0), 'no-router');
+  for (const lacksRouter of [false, true]) {
+    host.lacksRouter = lacksRouter;
+    assert.equal(outageAfter(0), undefined);
+  }
 });
