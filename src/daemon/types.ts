@@ -321,6 +321,8 @@ export type OwnerStatus = {
   readonly reason: string | undefined;
   /** Another host owns it and does not hold it, because a machine outside the cluster answers for it. */
   readonly isInConflict?: true;
+  /** Another host holds it, and defends it against a machine outside the cluster. */
+  readonly isDefended?: true;
   /** How many other hosts serve its connections, too ([local] spread). Absent when the owner serves them alone. */
   readonly otherSharers?: number;
 };

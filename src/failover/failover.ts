@@ -76,7 +76,11 @@ export class Failover {
   #isStopped = false;
   /** Addresses that this host does not hold because machines outside the cluster answer for them, oldest first. */
   readonly #conflicts = new Set<Ip>();
-  #toldConflicts: { readonly ips: readonly Ip[]; readonly at: Instant } = { ips: [], at: instant(0) };
+  #toldConflicts: { readonly ips: readonly Ip[]; readonly defended: readonly Ip[]; readonly at: Instant } = {
+    ips: [],
+    defended: [],
+    at: instant(0),
+  };
   /** When the election wants `time-passed`; undefined when that may have changed. */
   #electionDueAt: Instant | undefined;
   /** When the addresses want `time-passed`. */
@@ -258,7 +262,8 @@ export class Failover {
   }
 
   #metaChanged({ own, lifetimeMs, unready }: Member): ElectionEvent {
-    return { kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready, this.#toldConflicts.ips) };
+    const { ips, defended } = this.#toldConflicts;
+    return { kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready, ips, defended) };
   }
 
   // --- the election -----------------------------------------------------------------------------------------------
@@ -394,14 +399,21 @@ export class Failover {
     }
   }
 
-  /** Tells the other hosts of conflicts, so that they do not call these addresses announced. Heartbeats cause the next look. */
+  /** Tells the other hosts of conflicts, so that status shows them there, too. Heartbeats cause the next look. */
   #tellConflicts(): void {
-    const { ips: before, at } = this.#toldConflicts;
-    if (this.#member === undefined || before.length + this.#conflicts.size === 0) return;
-    if (this.#now < after(at, CONFLICTS_PAUSE_MS)) return;
+    const before = this.#toldConflicts;
+    const { defence } = this.local;
+    const hasAny = before.ips.length + before.defended.length + this.#conflicts.size > 0 || defence.hasRivals;
+    if (this.#member === undefined || !hasAny) return;
+    if (this.#now < after(before.at, CONFLICTS_PAUSE_MS)) return;
     const ips = this.#conflicts.values().take(MAX_CONFLICTS).toArray();
-    this.#toldConflicts = { ips, at: this.#now };
-    if (!isSameList(ips, before)) this.#news.push(this.#metaChanged(this.#member));
+    const defended = defence
+      .defended()
+      .take(MAX_CONFLICTS - ips.length)
+      .toArray();
+    this.#toldConflicts = { ips, defended, at: this.#now };
+    if (!isSameList(ips, before.ips) || !isSameList(defended, before.defended))
+      this.#news.push(this.#metaChanged(this.#member));
   }
 
   /** Events of a late turn may come before answers that wait in a socket, so they do not end a question by silence. */

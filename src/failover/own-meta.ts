@@ -28,7 +28,7 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
 };
 
 /**
- * Adds the kernel lifetime of its addresses, those that it is not ready for, those that other machines answer for, and its
+ * Adds the kernel lifetime of its addresses, those that it is not ready for, those that other machines answer for or claim, and its
  * outage. Keeps the whole within its limit.
  */
 export function memberMeta(
@@ -36,13 +36,14 @@ export function memberMeta(
   lifetimeMs: number,
   unreadyFor: Iterable<Ip> = [],
   conflicts: readonly Ip[] = [],
+  defended: readonly Ip[] = [],
 ): MemberMeta {
   const meta = decisiveMeta(own, lifetimeMs, unreadyFor);
   const withFitting = (told: MemberMeta, unready: MemberMeta['unready']): MemberMeta =>
     unready === undefined || unready === told.unready || metaBytes({ ...told, unready }) > MAX_META_BYTES
       ? told
       : { ...told, unready };
-  const told = withFitting(meta, withConflicts(meta.unready, conflicts));
+  const told = withFitting(meta, withConflicts(meta.unready, conflicts, defended));
   return withFitting(told, withOutage(told.unready, outage));
 }
 

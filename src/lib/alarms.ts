@@ -23,6 +23,11 @@ export class Alarms<Key> {
     return this.#current.get(key)?.at ?? NEVER;
   }
 
+  /** The keys that have an alarm. */
+  keys(): IteratorObject<Key> {
+    return this.#current.keys();
+  }
+
   has(key: Key): boolean {
     return this.#current.has(key);
   }

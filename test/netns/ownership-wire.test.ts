@@ -131,6 +131,14 @@ describe('three hosts on a bad network', { skip: SKIP }, () => {
     assert.match(addressOf(status, ip)?.reason ?? '', new RegExp(macOf(stranger)));
     const service = status.services.find(({ name }) => name === 'default/foreign');
     assert.equal(service?.state, 'announced', 'as other hosts and the condition say');
+    for (const host of cluster.others(owner)) {
+      const { problems } = await cluster.lbd(host).status();
+      const conflict = `${ip}: conflict: another machine claims it too; ${owner.name} keeps it`;
+      assert.ok(
+        problems.some(({ text }) => text.startsWith(conflict)),
+        JSON.stringify(problems),
+      );
+    }
     const events = await waitFor(
       async () => (await cluster.lab.api.eventsOf('foreign')).filter((text) => /^AddressConflict/.test(text)),
       { describe: 'an Event' },

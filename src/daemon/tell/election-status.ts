@@ -13,7 +13,7 @@ import { segmentKey } from '../../election/segment-key.ts';
 import type { Member, MemberMeta, MemberName, Refusal } from '../../election/types.ts';
 import type { PeerView } from '../../election/watch/watch-types.ts';
 import { addressesOf } from '../../election/ways.ts';
-import { hasConflict } from '../../election/wire/unready.ts';
+import { defends, hasConflict } from '../../election/wire/unready.ts';
 import { formatPrefix, type Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { ElectionOverview, MemberStatus, OwnerStatus, RefusedSender } from '../types.ts';
@@ -225,13 +225,21 @@ function toOwnerStatus(
   return withConflict(ownership, { ip, state, owner, epoch, sinceMs, heir, reason });
 }
 
-/** Adds that another owner does not hold the address, if it says so. */
+/** Adds that another owner does not hold the address, or has to defend it, if it says so. */
 function withConflict(state: OwnershipState, status: OwnerStatus): OwnerStatus {
   const { ip, owner } = status;
   const meta = status.state === 'theirs' ? state.members().get(owner as MemberName)?.meta : undefined;
-  if (meta === undefined || !hasConflict(meta, ip)) return status;
-  const reason = `another machine answers for it, so ${owner} does not; "lbctl status" there names the machine`;
-  return { ...status, reason, isInConflict: true };
+  if (meta === undefined) return status;
+  const more = '"lbctl status" there names the machine';
+  if (hasConflict(meta, ip))
+    return {
+      ...status,
+      reason: `another machine answers for it, so ${owner} does not; ${more}`,
+      isInConflict: true,
+    };
+  if (!defends(meta, ip)) return status;
+  const reason = `another machine claims it too; ${owner} keeps it and defends it; ${more}`;
+  return { ...status, reason, isDefended: true };
 }
 
 function memberStatus(

@@ -242,12 +242,16 @@ function virtualProblems(virtual: VirtualLinkStatus | undefined): readonly Probl
 
 function addressProblems({ addresses, election }: ProblemSources): readonly Problem[] {
   const unwell = addresses.filter(({ state }) => state === 'conflict' || state === 'failed');
+  const defended = election?.owners.filter(({ isDefended }) => isDefended) ?? [];
   const disputed = addresses.filter((address) => address.disputed !== undefined);
   return [
     ...problemList(unwell, ({ ip, state, reason = '' }) => {
       const text = `${ip}: ${state}: ${withMember(reason, election)}`;
       return problem(state === 'conflict' ? 'address-conflict' : 'address-failed', text, { address: ip });
     }),
+    ...problemList(defended, ({ ip, reason }) =>
+      problem('address-conflict', `${ip}: conflict: ${reason}`, { address: ip }),
+    ),
     ...problemList(disputed, ({ ip, disputed: text = '' }) =>
       problem('address-disputed', `${ip}: ${withMember(text, election)}`, { address: ip }),
     ),

@@ -155,6 +155,19 @@ export class HeldAddresses {
     return this.#rounds.longestMs;
   }
 
+  /** False when `defended()` is surely empty. Cheap enough for each step. */
+  get hasRivals(): boolean {
+    return this.#rivals.size > 0;
+  }
+
+  /** The held addresses that machines outside the cluster claim, too. */
+  defended(): IteratorObject<Ip> {
+    return this.#rivals.keys().filter((ip) => {
+      const entry = this.#parts.entries.get(ip);
+      return entry?.status === 'held' && isRivalThere(entry);
+    });
+  }
+
   /** Asks each rival, by unicast, whether it still has the address, and announces the address when it has let go. */
   #askRivals(now: Instant): readonly ProbeFrame[] {
     const { entries, probeBudget, announcing } = this.#parts;

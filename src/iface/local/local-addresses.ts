@@ -133,6 +133,10 @@ export class LocalAddresses {
     return localState(this.#addressStates.get(ip));
   }
 
+  get defence(): Pick<HeldAddresses, 'hasRivals' | 'defended'> {
+    return this.#held;
+  }
+
   /** How long lbd's addresses stay in the kernel. */
   get lease(): Pick<HeldAddresses, 'lifetimeMs' | 'leaseLeftMs' | 'lastRenewedAt' | 'roundMs'> {
     return this.#held;

@@ -5,6 +5,7 @@ import type { ElectionEvent } from '../../../src/election/election-types.ts';
 import { segmentKey } from '../../../src/election/segment-key.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type { MemberName, SegmentKey, Wanted } from '../../../src/election/types.ts';
+import { defends, hasConflict } from '../../../src/election/wire/unready.ts';
 import { Failover } from '../../../src/failover/failover.ts';
 import type { OwnMeta } from '../../../src/failover/own-meta.ts';
 import type { Effect, Event, Moment } from '../../../src/failover/types.ts';
@@ -407,4 +408,20 @@ test('routine probes for more than 40 addresses need no wake-up of their own', (
   }
   // The wake-ups of two renewals may take a step each.
   assert.ok(probes >= 40 && probes <= 55, `${probes} probes`);
+});
+
+test('the other hosts hear that this one defends an address, until the other machine lets go', () => {
+  const { host, election } = alone(X, Y);
+  const told = () => {
+    const { meta } = election.swim.member('h0' as MemberName) ?? assert.fail();
+    return [defends(meta, X), defends(meta, Y), hasConflict(meta, X)];
+  };
+  // The second claim comes too soon for another report.
+  for (let round = 0; round < 2; round++) {
+    host.tell({ kind: 'claim-heard', ifIndex: ETH0, claim: { ip: X, mac: STRANGER, kind: 'has' } });
+    host.run(2_000);
+    assert.deepEqual(told(), [true, false, false]);
+    host.run(30_000);
+    assert.deepEqual(told(), [false, false, false]);
+  }
 });

@@ -32,7 +32,7 @@ import type {
   Silence,
 } from '../../../../src/election/types.ts';
 import type { MemberUpdate } from '../../../../src/election/wire/message.ts';
-import { toldOutage, toldStates, toldUnready } from '../../../../src/election/wire/unready.ts';
+import { toldOutage, toldStates, toldUnready, withConflicts } from '../../../../src/election/wire/unready.ts';
 import { hasLbdTag, viewHost } from '../../../../src/iface/host/nic-selection.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import { VirtualAddresses } from '../../../../src/iface/virtual/virtual-addresses.ts';
@@ -108,6 +108,8 @@ export type Situation = {
   readonly isUnanswered?: true;
   /** The BGP peers of h1. */
   readonly peers?: readonly BgpPeerStatus[];
+  /** The owner defends the local address against a machine outside the cluster. */
+  readonly isDefended?: true;
   /** Hosts on which the check of each [[address]] fails. */
   readonly failing?: readonly string[];
   /** Other tables of the configuration. */
@@ -537,7 +539,10 @@ function statesOf(name: string, { toml = '', failing = [] }: Situation): Readonl
 
 function saidBy(name: string, situation: Situation): Pick<MemberMeta, 'unready'> {
   const words = [...toldStates(statesOf(name, situation)), ...toldOutage(situation.outages?.[name])];
-  const unready = toldUnready([], words);
+  const owned = Object.entries(situation.owners ?? {}).flatMap(([ip, owner]) =>
+    owner === name ? [ip as Ip] : [],
+  );
+  const unready = withConflicts(toldUnready([], words), [], situation.isDefended ? owned : []);
   return unready === undefined ? {} : { unready };
 }
 

@@ -519,6 +519,19 @@ test('a host that has just started is not ok until it knows the Services, and a 
   }
 });
 
+test('an address that another host defends is announced, and a conflict', async (t) => {
+  const told = await tell(t, { ...WELL, isDefended: true });
+  const why =
+    'another machine claims it too; h2 keeps it and defends it; "lbctl status" there names the machine';
+  assert.deepEqual(toldProblems(told.status.problems), [`error: ${NEAR}: conflict: ${why}`]);
+  assert.deepEqual(
+    rowsOf(told).find(([ip]) => ip === NEAR),
+    [NEAR, 'announced', why],
+  );
+  assert.ok(renderExplanation(told.explain('near'), plainPaint).includes(why));
+  assert.equal(told.conditions['near']?.[ANNOUNCED]?.message, `${NEAR} on h2`);
+});
+
 test('no text says that a host serves an address that its kernel does not have', async (t) => {
   const nobody = `No host answers for ${FAR}`;
   const cases: readonly (readonly [Partial<Situation>, string, readonly string[]])[] = [
