@@ -45,13 +45,15 @@ export type Remains = {
   readonly routers: ReadonlyMap<string, Ip>;
   /** Peers that were gateways of this host before another one replaced them. */
   readonly formerGateways: readonly Gateway[];
+  /** Routers may have routes that `peers` lacks: the record before this one was damaged, and they were told nothing since. */
+  readonly isIncomplete?: boolean | undefined;
 };
 
 export const NO_REMAINS: Remains = { peers: [], bfd: [], routers: new Map(), formerGateways: [] };
 
 const FORMAT = 1;
 /** Writes attributes once for all routes that share them, and a list of routes once for all peers that have the same. */
-export function formatRemains({ peers, bfd, routers, formerGateways }: Remains): string {
+export function formatRemains({ peers, bfd, routers, formerGateways, isIncomplete }: Remains): string {
   const attributes = new Index<RouteAttributes>();
   const tables = new Index<readonly (readonly [string, number])[]>();
   const written = peers.map(({ told, unfinished, ...rest }) => ({
@@ -72,6 +74,7 @@ export function formatRemains({ peers, bfd, routers, formerGateways }: Remains):
     bfd: sessions,
     routers: [...routers].map(([nic, ip]) => ({ nic, ip })),
     formerGateways,
+    ...(isIncomplete && { isIncomplete }),
   };
   return `${JSON.stringify(document)}\n`;
 }
@@ -90,6 +93,7 @@ export function parseRemains(written: string): Remains {
       bfd: list(toBfd),
       routers: (routers) => new Map(list(GATEWAY)(routers).map(({ nic, ip }) => [nic, ip])),
       formerGateways: (gateways = []) => list(GATEWAY)(gateways),
+      isIncomplete: optional(flag),
     })(document);
   } catch {
     // The file is damaged or has another format: routers get all routes anew.

@@ -75,8 +75,12 @@ export class Told {
     this.#endsOfRib = link.session.families;
   }
 
-  /** Continues a session in which the peer already got `routes` and End-of-RIB. */
+  /**
+   * Continues a session in which the peer already got `routes` and End-of-RIB. Without routes, the earlier lbd may have waited for a
+   * plan, so End-of-RIB follows. A second one does no harm.
+   */
   resume(link: Link, routes: readonly Route[]): void {
+    if (routes.length === 0) return this.begin(link);
     this.end();
     this.#setLink(link);
     for (const { prefix, attributes } of routes) {

@@ -154,14 +154,18 @@ export class BgpService implements Part {
     const path = runtimeFile(environment, 'bgp.json');
     const remains = path === undefined ? NO_REMAINS : readRemains(path, logger);
     this.#remains = remains ?? NO_REMAINS;
-    this.#isSilent = remains === undefined;
+    this.#isSilent = remains === undefined || remains.isIncomplete === true;
     this.lackedRouter = remains !== NO_REMAINS && remains?.peers.length === 0;
     this.#file =
       path === undefined
         ? undefined
         : new StateFileWriter({
             path,
-            text: () => formatRemains(this.#handedOver ?? this.#speaker?.remains() ?? NO_REMAINS),
+            text: () =>
+              formatRemains({
+                ...(this.#handedOver ?? this.#speaker?.remains() ?? NO_REMAINS),
+                isIncomplete: this.#isSilent,
+              }),
             delayMs: SAVE_DELAY_MS,
             logger,
             event: 'bgp.state',
@@ -406,6 +410,7 @@ export class BgpService implements Part {
     const wasSilent = this.#isSilent;
     this.#isSilent &&= this.#staysSilent(plan);
     if (this.#isSilent) return;
+    if (wasSilent) this.#file?.changed();
     const startedMs = threadCpuMs();
     if (!plan.isDrained) this.#leavesAt = undefined;
     else this.#leavesAt ??= after(bootTimeMs(), LEAVING_MS);

@@ -93,6 +93,14 @@ describe('Told', () => {
     assert.deepEqual(told.counts, { v4: 2, v6: 0 });
   });
 
+  test('sends End-of-RIB in a continued session in which the earlier lbd has told nothing', () => {
+    const [told, router] = [new Told(), new BgpReceiver()];
+    told.resume(LINK, []);
+    want(told, table(route('v4', 1)));
+    flush(told, router);
+    assert.deepEqual([router.routes.size, router.endsOfRib], [1, LINK.session.families]);
+  });
+
   test('fills each message with as many routes as fit', () => {
     const [told, router] = [new Told(), new BgpReceiver()];
     told.begin(LINK);

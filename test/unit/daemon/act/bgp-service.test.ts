@@ -62,8 +62,12 @@ function planOf(addresses: readonly PlannedAddress[], change: Partial<AddressPla
 }
 
 /** The service on a host with one address in its kernel, and the BGP sessions that an earlier lbd left. */
-function setUp(t: TestContext, bgp: BgpConfig, peers: readonly PeerRemains[] | 'damaged' = []) {
-  const directory = mkdtempSync(join(tmpdir(), 'lbd-bgp-'));
+function setUp(
+  t: TestContext,
+  bgp: BgpConfig,
+  peers: readonly PeerRemains[] | 'damaged' = [],
+  directory = mkdtempSync(join(tmpdir(), 'lbd-bgp-')),
+) {
   if (peers.length > 0)
     writeFileSync(
       join(directory, 'bgp.json'),
@@ -108,7 +112,7 @@ function setUp(t: TestContext, bgp: BgpConfig, peers: readonly PeerRemains[] | '
     await bgpService.close();
     rmSync(directory, { recursive: true, force: true });
   });
-  return { service: bgpService, shown, held };
+  return { service: bgpService, shown, held, directory };
 }
 
 async function routerOf(t: TestContext): Promise<OneRouter> {
@@ -265,6 +269,32 @@ test('with a damaged record, routers get nothing until the endpoints are known, 
   assert.equal(informed.peers()[0]?.told.v4, 1);
   assert.ok(shown.removable > before, 'addresses that waited may go now');
   await waitFor(() => uninformed.peers()[0]?.told.v4 === 1, { describe: 'the route', timeoutMs: 15_000 });
+});
+
+test('a restart during the wait after a damaged record waits again, and one after the wait does not', async (t) => {
+  const router = await routerOf(t);
+  const config = configOf(router.port);
+  const first = setUp(t, config, 'damaged');
+  const established = (bgp: BgpService) => {
+    bgp.start();
+    return waitFor(() => bgp.peers()[0]?.state === 'established', { describe: 'the session' });
+  };
+  const restart = async (before: BgpService) => {
+    await before.handOver();
+    const { service: bgp } = setUp(t, config, [], first.directory);
+    await established(bgp);
+    return bgp;
+  };
+  await established(first.service);
+  const second = await restart(first.service);
+  // Any UPDATE would come with End-of-RIB.
+  second.plan(planOf([planned(IP)], { isComplete: false }));
+  assert.deepEqual([second.peers()[0]?.told.v4, second.mayRemove(IP)], [0, false]);
+  second.plan(planOf([planned(IP)]));
+  await router.has(['203.0.113.9/32']);
+  const third = await restart(second);
+  third.plan(planOf([planned(IP)], { isComplete: false }));
+  await waitFor(() => third.peers()[0]?.told.v4 === 1, { describe: 'the route', timeoutMs: 2_000 });
 });
 
 test('a reload that removes [bgp] ends the sessions, and one that adds it again opens new ones', async (t) => {
