@@ -13,10 +13,8 @@ import type { UnservedService } from '../decide/wanted.ts';
 export class EventReporter {
   readonly #write: (note: EventNote) => void;
   readonly #host: string;
-  /** The last refusal of each Service, by uid and reason. Bounded by the Services that are refused now. */
-  #refusals: ReadonlyMap<string, string> = new Map();
-  /** The last reason why an address does not serve a Service, by uid and address. */
-  #unserved: ReadonlyMap<string, string> = new Map();
+  readonly #refusals = new LastingEvents();
+  readonly #unserved = new LastingEvents();
   /** Bounded by the Services. */
   #allocated = new Map<
     ServiceKey,
@@ -28,49 +26,20 @@ export class EventReporter {
     this.#host = host;
   }
 
-  /** Takes all refusals that hold now. */
-  *refused(notes: readonly EventNote[]): Steps<void> {
-    const known = new Map<string, string>();
-    const news: EventNote[] = [];
-    for (const note of notes) {
-      const key = `${note.service.uid} ${note.reason}`;
-      if (this.#refusals.get(key) !== note.note) news.push(note);
-      known.set(key, note.note);
-    }
-    this.#refusals = known;
-    // After a start there may be thousands. The queue would drop all but the last.
-    for (const note of news.slice(-QUEUE_LIMIT)) {
-      this.#write(note);
-      yield;
-    }
+  /** How many Events were left out since the start, because more arose at once than can wait. */
+  get skipped(): number {
+    return this.#refusals.skipped + this.#unserved.skipped;
   }
 
-  /** Takes all Services with an address that does not serve them now. If the caller stops early, the next call writes the rest. */
-  *unserved(addresses: readonly UnservingAddress[]): Steps<void> {
-    const known = new Map<string, string>();
-    const news: { readonly key: string; readonly note: string; readonly service: Service }[] = [];
-    for (const { ip, note, services } of addresses) {
-      for (const service of services) {
-        const key = `${service.uid} ${ip}`;
-        if (this.#unserved.get(key) === note) known.set(key, note);
-        else news.push({ key, note, service });
-      }
-    }
-    this.#unserved = known;
-    // The queue would drop all but the last.
-    for (const { key, note } of news.slice(0, -QUEUE_LIMIT)) known.set(key, note);
-    for (const { key, note, service } of news.slice(-QUEUE_LIMIT)) {
-      const { namespace, name, uid } = service;
-      known.set(key, note);
-      this.#write({
-        service: { namespace, name, uid },
-        type: 'Warning',
-        reason: 'NoEligibleHost',
-        action: 'Announce',
-        note,
-      });
-      yield;
-    }
+  /** Takes all refusals that hold now. */
+  refused(notes: readonly EventNote[]): Steps<void> {
+    const keyed = notes.values().map((note) => [`${note.service.uid} ${note.reason}`, note] as const);
+    return this.#refusals.write(keyed, this.#write);
+  }
+
+  /** Takes all Services with an address that does not serve them now. */
+  unserved(addresses: readonly UnservingAddress[]): Steps<void> {
+    return this.#unserved.write(unservedNotes(addresses), this.#write);
   }
 
   /** Takes all Services that have an address now. A Service that disappeared since the last call has released its addresses. */
@@ -93,7 +62,7 @@ export class EventReporter {
   /** Another host is the allocator now, and writes these Events. */
   notAllocating(): void {
     this.#allocated.clear();
-    this.#unserved = new Map();
+    this.#unserved.forget();
   }
 
   /** Something happened to an address that `services` use. `entry` says how this host got an address that it holds now. */
@@ -102,6 +71,50 @@ export class EventReporter {
     if (told === undefined) return;
     for (const { namespace, name, uid } of services)
       this.#write({ service: { namespace, name, uid }, ...told });
+  }
+}
+
+/** An Event, and what it is about: it replaces an earlier one with the same key. */
+type KeyedNote = readonly [key: string, note: EventNote];
+
+/** Events about states that last. Each is written when its state begins, and when its text changes. */
+class LastingEvents {
+  skipped = 0;
+  /** The text for each key. Bounded by the states that hold now. */
+  #known: ReadonlyMap<string, string> = new Map();
+  /** At most QUEUE_LIMIT. After a start there may be thousands, and the queue would drop all but the last. */
+  #unwritten: EventNote[] = [];
+
+  /** Takes all that hold now, and writes one a step. If the caller stops early, the next call writes the rest. */
+  *write(notes: Iterable<KeyedNote>, write: (note: EventNote) => void): Steps<void> {
+    const known = new Map<string, string>();
+    for (const [key, note] of notes) {
+      if (this.#known.get(key) !== note.note) this.#unwritten.push(note);
+      known.set(key, note.note);
+    }
+    this.#known = known;
+    this.skipped += this.#unwritten.splice(0, this.#unwritten.length - QUEUE_LIMIT).length;
+    for (let note = this.#unwritten.shift(); note !== undefined; note = this.#unwritten.shift()) {
+      write(note);
+      yield;
+    }
+  }
+
+  forget(): void {
+    this.#known = new Map();
+    this.#unwritten = [];
+  }
+}
+
+function* unservedNotes(addresses: readonly UnservingAddress[]): Iterable<KeyedNote> {
+  for (const { ip, note, services } of addresses) {
+    for (const { namespace, name, uid } of services) {
+      const service = { namespace, name, uid };
+      yield [
+        `${uid} ${ip}`,
+        { service, type: 'Warning', reason: 'NoEligibleHost', action: 'Announce', note },
+      ];
+    }
   }
 }
 

@@ -434,6 +434,7 @@ export class HostDocuments {
     return {
       lbd: LBD,
       kubernetes,
+      skippedEvents: this.#daemon.reconciler.events.skipped,
       isReloaded: origin.isReloaded && gossip?.keyProblem === undefined,
       allocations: asAllocated(allocations, cluster.services(), kubernetes.allocator.self),
       pools,

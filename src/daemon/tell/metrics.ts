@@ -25,6 +25,7 @@ export type MetricSources = {
   readonly lbd: StatusDocument['lbd'];
   readonly runtime: RuntimeFigures;
   readonly kubernetes: StatusDocument['kubernetes'];
+  readonly skippedEvents: number;
   readonly isReloaded: boolean;
   readonly allocations: readonly Pick<Allocation, 'kind'>[];
   readonly pools: readonly PoolStatus[];
@@ -145,7 +146,7 @@ function processMetrics({ lbd, runtime, isReloaded, problems }: MetricSources): 
   ];
 }
 
-function kubernetesMetrics({ kubernetes, allocations }: MetricSources): readonly Metric[] {
+function kubernetesMetrics({ kubernetes, allocations, skippedEvents }: MetricSources): readonly Metric[] {
   const { reflectors, reachable, fromCache, allocator, token } = kubernetes;
   const silent = reflectors.flatMap(({ resource, silentMs }) =>
     silentMs === undefined ? [] : [[resource, silentMs / 1000] as const],
@@ -183,6 +184,12 @@ function kubernetesMetrics({ kubernetes, allocations }: MetricSources): readonly
       'Full lists after the first one, by resource.',
       'resource',
       reflectors.map(({ resource, relists }) => [resource, relists]),
+    ),
+    metric(
+      'counter',
+      'lbd_kubernetes_events_skipped_total',
+      'Events about refused or unserved Services that lbd did not write, because more than 256 arose at once.',
+      skippedEvents,
     ),
     metric(
       'gauge',

@@ -49,6 +49,17 @@ test('refused() emits the last events of thousands, because no more can wait', (
   resultOf(told.reporter.refused(names.map((name) => refusal(name, 'exhausted'))));
   const expected = names.slice(QUEUE_LIMIT).map((name) => `${name}: Warning AllocationFailed: exhausted`);
   assert.deepEqual(told.take(), expected);
+  assert.equal(told.reporter.skipped, QUEUE_LIMIT);
+});
+
+test('refused() emits each event once when the next plan comes before its last step', () => {
+  const told = new Told();
+  const notes = ['a', 'b', 'c'].map((name) => refusal(name, 'exhausted'));
+  const first = told.reporter.refused(notes);
+  first.next();
+  resultOf(told.reporter.refused(notes.slice(0, 2)));
+  resultOf(first);
+  assert.deepEqual(told.notes, notes);
 });
 
 test('refused() emits another event when the reason changes or the refusal returns', () => {
@@ -231,6 +242,7 @@ test('unserved() emits one event a step, only the last of thousands, and the res
   assert.deepEqual(told.take(), [first]);
   resultOf(told.reporter.unserved(addresses));
   assert.deepEqual(told.take(), rest);
+  assert.equal(told.reporter.skipped, QUEUE_LIMIT);
 });
 
 test('homelessOf() and withoutTrafficOf() give each Service the reason why its address does not serve it', () => {

@@ -74,6 +74,7 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
       lagMaxSeconds: 0.02,
     },
     kubernetes: { ...kubernetes, token: TOKEN },
+    skippedEvents: 3,
     isReloaded: true,
     problems: (['error', 'warning', 'warning'] as const).map((severity) => ({ severity })),
     routers: [
