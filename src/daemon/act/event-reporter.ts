@@ -83,19 +83,20 @@ class LastingEvents {
   /** The text for each key. Bounded by the states that hold now. */
   #known: ReadonlyMap<string, string> = new Map();
   /** At most QUEUE_LIMIT. After a start there may be thousands, and the queue would drop all but the last. */
-  #unwritten: EventNote[] = [];
+  #unwritten: KeyedNote[] = [];
 
-  /** Takes all that hold now, and writes one a step. If the caller stops early, the next call writes the rest. */
+  /** Takes all that hold now, and writes one a step. If the caller stops early, the next call writes those that still hold. */
   *write(notes: Iterable<KeyedNote>, write: (note: EventNote) => void): Steps<void> {
     const known = new Map<string, string>();
     for (const [key, note] of notes) {
-      if (this.#known.get(key) !== note.note) this.#unwritten.push(note);
+      if (this.#known.get(key) !== note.note) this.#unwritten.push([key, note]);
       known.set(key, note.note);
     }
     this.#known = known;
+    this.#unwritten = this.#unwritten.filter(([key, { note }]) => known.get(key) === note);
     this.skipped += this.#unwritten.splice(0, this.#unwritten.length - QUEUE_LIMIT).length;
-    for (let note = this.#unwritten.shift(); note !== undefined; note = this.#unwritten.shift()) {
-      write(note);
+    for (let next = this.#unwritten.shift(); next !== undefined; next = this.#unwritten.shift()) {
+      write(next[1]);
       yield;
     }
   }

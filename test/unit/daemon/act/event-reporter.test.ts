@@ -59,7 +59,7 @@ test('refused() emits each event once when the next plan comes before its last s
   first.next();
   resultOf(told.reporter.refused(notes.slice(0, 2)));
   resultOf(first);
-  assert.deepEqual(told.notes, notes);
+  assert.deepEqual(told.notes, notes.slice(0, 2), 'the third refusal is over');
 });
 
 test('refused() emits another event when the reason changes or the refusal returns', () => {
