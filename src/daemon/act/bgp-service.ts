@@ -96,6 +96,7 @@ export class BgpService implements Part {
   readonly problemCode = 'router-unknown';
   /** Whether the previous lbd left a record without any session. */
   readonly lackedRouter: boolean;
+  isStarted = false;
   readonly #options: BgpServiceOptions;
   /** The state that the previous lbd left, until the first speaker takes it. */
   #remains: Remains;
@@ -176,6 +177,7 @@ export class BgpService implements Part {
   start(): void {
     const { descriptors, drop } = this.#options.store;
     this.#updateSpeaker();
+    this.isStarted = true;
     // Remove the descriptors from the store: one that stays there would keep its connection open after this process dies.
     for (const name of descriptors.keys()) drop(name);
     // Without [bgp] no speaker took them.

@@ -10,6 +10,7 @@ export type OutageWatchOptions = {
   /** Whether lbd cannot make its link for virtual addresses. */
   readonly lacksLink: () => boolean;
   readonly bgp: () => {
+    readonly isStarted: boolean;
     /** Whether `[bgp]` names routers for this host, and none of them is connected. */
     readonly lacksRouter: boolean;
     /** Whether the previous lbd had no session either when it ended. */
@@ -25,6 +26,7 @@ export class OutageWatch {
   readonly #stopLooking = pollEvery(LOOK_EVERY_S, () => this.look());
   #faultSince: Instant | undefined;
   #outage: Outage | undefined;
+  /** Whether there was a look since BGP started. */
   #hasLooked = false;
 
   constructor(options: OutageWatchOptions) {
@@ -45,7 +47,7 @@ export class OutageWatch {
     this.#faultSince = fault && (this.#faultSince ?? now);
     const hasLasted = this.#faultSince !== undefined && now >= after(this.#faultSince, OUTAGE_AFTER_MS);
     const before = this.outage;
-    this.#hasLooked = true;
+    this.#hasLooked = bgp().isStarted;
     const outage = hasLasted || before !== undefined ? fault : undefined;
     if (outage === before) return;
     this.#outage = outage;

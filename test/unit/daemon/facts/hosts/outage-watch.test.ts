@@ -4,7 +4,14 @@ import { OUTAGE_AFTER_MS, OutageWatch } from '../../../../../src/daemon/facts/ho
 import { instant } from '../../../../../src/lib/time.ts';
 
 function setUp(t: TestContext) {
-  const host = { lacksLink: false, lacksRouter: false, lackedRouter: false, nowMs: 0, changes: 0 };
+  const host = {
+    isStarted: true,
+    lacksLink: false,
+    lacksRouter: false,
+    lackedRouter: false,
+    nowMs: 0,
+    changes: 0,
+  };
   const watch = new OutageWatch({
     lacksLink: () => host.lacksLink,
     bgp: () => host,
@@ -46,8 +53,10 @@ test('short faults do not add up', (t) => {
 
 test('an outage goes on over a restart, and a later fault has to last again', (t) => {
   const { host, watch, outageAfter } = setUp(t);
-  Object.assign(host, { lacksRouter: true, lackedRouter: true });
-  assert.equal(watch.outage, 'no-router', 'before the first look');
+  Object.assign(host, { isStarted: false, lackedRouter: true });
+  assert.equal(outageAfter(0), undefined, 'during a slow start');
+  Object.assign(host, { isStarted: true, lacksRouter: true });
+  assert.equal(watch.outage, 'no-router', 'before the next look');
   assert.equal(outageAfter(0), 'no-router');
   for (const lacksRouter of [false, true]) {
     host.lacksRouter = lacksRouter;
