@@ -45,7 +45,7 @@ export type Remains = {
   readonly routers: ReadonlyMap<string, Ip>;
   /** Peers that were gateways of this host before another one replaced them. */
   readonly formerGateways: readonly Gateway[];
-  /** Routers may have routes that `peers` lacks: the record before this one was damaged, and they were told nothing since. */
+  /** The previous record was damaged, and lbd has sent no routes since. So routers may have routes that `peers` lacks. */
   readonly isIncomplete?: boolean | undefined;
 };
 

@@ -42,7 +42,13 @@ import type { HostAddressService } from '../facts/hosts/host-address-service.ts'
 import type { NodeWatch } from '../facts/hosts/node-watch.ts';
 import { ownNodeProblem } from '../facts/hosts/own-node.ts';
 import type { NeedsService } from '../facts/needs/needs-service.ts';
-import { bgpProblems, type PlaceOfSetting, placeOfRule, placeOfSetting } from '../tell/bgp-status.ts';
+import {
+  bgpProblems,
+  type PlaceOfSetting,
+  placeOfRule,
+  placeOfSetting,
+  START_MS,
+} from '../tell/bgp-status.ts';
 import { egressProblems } from '../tell/egress.ts';
 import { closedSubnets, membersOf, ownerStatus } from '../tell/election-status.ts';
 import { explain, trafficOf } from '../tell/explain.ts';
@@ -142,14 +148,15 @@ const AT_ONCE = 500;
 /** What lbctl, the status page and Prometheus read of this host, made from its parts as they are now. */
 export class HostDocuments {
   readonly #daemon: DocumentSources;
-  readonly #startedAt = bootTimeMs();
+  readonly #startedAt: number;
   /** File and line of a `[[bgp.advertise]]` rule. */
   readonly #placeOfRule = (rule: number) => placeOfRule(this.#daemon.origin.listing(), rule);
   readonly #placeOfSetting: PlaceOfSetting = (peer, setting) =>
     placeOfSetting(this.#daemon.origin.listing(), peer, setting);
 
-  constructor(daemon: DocumentSources) {
+  constructor(daemon: DocumentSources, startedAt = bootTimeMs()) {
     this.#daemon = daemon;
+    this.#startedAt = startedAt;
   }
 
   /** One line for `systemctl status`. */
@@ -203,7 +210,7 @@ export class HostDocuments {
     const sources = {
       nics: this.#daemon.nics.troubles(),
       kubernetes,
-      awaitsList: cluster.isConfigured && addressPlan?.isComplete !== true,
+      awaitsList: cluster.isConfigured && addressPlan?.isComplete !== true && uptimeMs >= START_MS,
       unwritten: allocator.failures(),
       overwritten: allocator.overwritten(),
       unservedServices,

@@ -98,6 +98,8 @@ function attributeTexts(attributes: RouteAttributes): readonly string[] {
 
 /** A router without a session counts as an error once lbd has run for this long. */
 const PATIENCE_MS = 10_000;
+/** A healthy lbd has its sessions and its Services within this time after its start, so status does not warn before. */
+export const START_MS = 2_000;
 
 /** Problems for an operator to look at. `uptimeMs` is the uptime of lbd. */
 export function bgpProblems(peers: readonly BgpPeerStatus[], uptimeMs: number): readonly Problem[] {
@@ -108,7 +110,8 @@ export function bgpProblems(peers: readonly BgpPeerStatus[], uptimeMs: number): 
       return reason === undefined ? [] : [problem('bgp-routes', `BGP: ${who}: ${reason}`)];
     const why = reason ?? 'no answer yet';
     if (uptimeMs >= PATIENCE_MS) return [problem('bgp-session', `BGP: ${who} is not connected: ${why}`)];
-    return hasSession ? [] : [problem('bgp-starting', `BGP: no session is up yet: ${who}: ${why}`)];
+    if (hasSession || uptimeMs < START_MS) return [];
+    return [problem('bgp-starting', `BGP: no session is up yet: ${who}: ${why}`)];
   });
   const unwatched = peers.flatMap(({ name, bfd }) =>
     bfd?.problem === undefined ? [] : [problem('bfd-off', `BFD: ${name} is not watched: ${bfd.problem}`)],

@@ -138,7 +138,7 @@ export type ProblemSources = {
   /** Problems of NICs. They come first, because others may follow from them. */
   readonly nics?: readonly Problem[];
   readonly kubernetes: Kubernetes;
-  /** There is a cluster, and lbd has no plan from its list of Services yet. */
+  /** There is a cluster, and its list of Services is late. */
   readonly awaitsList?: boolean;
   readonly unwritten: readonly UnwrittenStatus[];
   /** Services whose status another controller changed lately. */

@@ -447,9 +447,9 @@ export const PROBLEM_KINDS = {
     severity: 'warning',
     topic: 'Kubernetes',
     lines: ['lbd waits until the API server has listed the Services and Nodes'],
-    meaning: 'lbd has just started, and cannot tell yet which addresses are served.',
+    meaning: 'lbd started more than 2 s ago, and cannot tell yet which addresses are served.',
     action:
-      'Wait: usually that takes less than a second. If the API server does not answer, an error follows.',
+      'Wait: the lists of a large cluster take some seconds. If the API server does not answer, an error follows.',
     remedy: 'lbctl status --watch',
   },
   'services-cached': {

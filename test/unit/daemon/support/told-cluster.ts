@@ -106,6 +106,8 @@ export type Situation = {
   readonly isAlone?: true;
   /** The API server has neither answered nor failed since lbd started. */
   readonly isUnanswered?: true;
+  /** How long lbd has run, for its status. Default: 0. */
+  readonly uptimeMs?: number;
   /** The BGP peers of h1. */
   readonly peers?: readonly BgpPeerStatus[];
   /** The owner defends the local address against a machine outside the cluster. */
@@ -334,7 +336,7 @@ class ToldHost {
       logger: SILENT_LOGGER,
       now: () => now,
     });
-    this.documents = new HostDocuments({
+    const sources: ConstructorParameters<typeof HostDocuments>[0] = {
       config: () => config,
       origin: new ConfigOrigin('lbd.toml', { digest: 'd', warnings: [], listing: () => assert.fail() }),
       reconciler: this.reconciler,
@@ -384,7 +386,8 @@ class ToldHost {
       health: undefined,
       rtnetlink: { counters: () => metricSources().netlink },
       wire: { counters: () => metricSources().wire },
-    });
+    };
+    this.documents = new HostDocuments(sources, after(bootTimeMs(), -(situation.uptimeMs ?? 0)));
   }
 
   plan(): void {

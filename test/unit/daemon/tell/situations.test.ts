@@ -500,7 +500,7 @@ test('a host that cannot tell yet does not say that others serve what it may not
   assert.deepEqual(answerOf(idle, 'far', FAR), expected({ nobody }, FAR, ''));
 });
 
-test('a host that has just started is not ok until it knows the Services, and a router knows it', async (t) => {
+test('from 2 s after its start, a host is not ok until it knows the Services, and a router knows it', async (t) => {
   const [up = assert.fail()] = metricSources().routers ?? [];
   const down = { ...up, name: 'other', state: 'connecting', reason: undefined } as const;
   const waits = 'warning: BGP: no session is up yet: other (10.0.0.1)';
@@ -514,7 +514,7 @@ test('a host that has just started is not ok until it knows the Services, and a 
     [{ toml: BGP, peers: [down, up] }, []],
   ];
   for (const [start, problems] of cases) {
-    const told = await tell(t, { ...WELL, ...start });
+    const told = await tell(t, { ...WELL, ...start, uptimeMs: 2_000 });
     assert.deepEqual(toldProblems(told.status.problems), problems);
   }
 });
@@ -530,6 +530,11 @@ test('an address that another host defends is announced, and a conflict', async 
   );
   assert.ok(renderExplanation(told.explain('near'), plainPaint).includes(why));
   assert.equal(told.conditions['near']?.[ANNOUNCED]?.message, `${NEAR} on h2`);
+});
+
+test('a host that started a moment ago does not warn that it waits for the Services', async (t) => {
+  const told = await tell(t, { ...WELL, isUnanswered: true, services: [] });
+  assert.deepEqual(toldProblems(told.status.problems), []);
 });
 
 test('no text says that a host serves an address that its kernel does not have', async (t) => {
