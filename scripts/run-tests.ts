@@ -212,10 +212,21 @@ const SUITES: readonly Suite[] = [
     fileLimitMs: 1_200_000,
     obstacle: none,
   },
-  // Labs that wait for leases, probes and timers, and use less than a quarter of a processor.
+  // Labs that wait for leases, probes and timers, and use less than a third of a processor.
   {
     directory: 'netns',
-    files: ['address-in-use', 'dhcp', 'two-clusters', 'virtual-outage'],
+    files: [
+      'address-in-use',
+      'announcements',
+      'bgp-faults',
+      'boots',
+      'dhcp',
+      'interfaces-kinds',
+      'router-discovery',
+      'setup',
+      'two-clusters',
+      'virtual-outage',
+    ],
     concurrency: 1,
     kind: 'light',
     fileLimitMs: 1_200_000,
