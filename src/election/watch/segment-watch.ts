@@ -245,7 +245,7 @@ export class SegmentWatch {
     session.ackedSeq = beat.ackSeq;
     if (beat.ackSeq === session.urgentSeq) session.measured(now - session.urgentAt);
     if (session.connection === 'verifying' && beat.ackSeq >= session.verifySeq)
-      this.#connections.answered(session, now);
+      this.#connections.closeForNow(session, now);
     this.#segmentHealth.told(beat, knownSeq, session.member, now);
   }
 
@@ -294,9 +294,9 @@ export class SegmentWatch {
     if (this.#sessions.length === 0) this.#probeEscalation.allFormer(now);
   }
 
-  #isolate(): void {
+  #isolate(now: Instant): void {
     for (const session of this.#sessions)
-      if (session.connection === 'verifying') this.#connections.close(session, NEVER);
+      if (session.connection === 'verifying') this.#connections.closeForNow(session, now);
     this.#segmentHealth.isolated();
   }
 
@@ -392,7 +392,7 @@ export class SegmentWatch {
     for (const session of this.#sessions) this.#connections.maintain(session, now);
     if (!this.isolated) for (const session of this.#sessions) this.#attend(session, now);
     const due = this.#segmentHealth.isolation.advance(now);
-    if (due === 'isolated') this.#isolate();
+    if (due === 'isolated') this.#isolate(now);
     else if (due === 'ask') this.#probeEscalation.anybody(this.#sessions, now);
     else if (due === 'seek') this.#probeEscalation.seek(this.#sessions, now);
     else if (due === 'greet') this.#heartbeatSender.push({ kind: 'ask-reference', segment: this.key });
@@ -501,7 +501,7 @@ export class SegmentWatch {
       session.verifyUntil = after(now, this.#timing.everyMs);
       return;
     }
-    this.#connections.answered(session, now);
+    this.#connections.closeForNow(session, now);
     if (session.phase === 'judged') return;
     const { lastHeardAt, leaseEndsAt } = session;
     this.#judge(session, { why: 'process-gone', lastHeardAt, leaseEndsAt }, now);

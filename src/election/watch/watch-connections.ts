@@ -71,8 +71,8 @@ export class WatchConnections {
     return 'verify';
   }
 
-  /** verifying → closed: it lives, as its heartbeats say. */
-  answered(session: NeighbourSession, now: Instant): void {
+  /** verifying → closed, until the next attempt: the check is over. */
+  closeForNow(session: NeighbourSession, now: Instant): void {
     this.close(session, after(now, OPEN_RETRY_MS));
   }
 

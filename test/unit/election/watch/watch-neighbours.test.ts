@@ -63,6 +63,21 @@ test('Watch judges nobody when only a watch connection ends, and opens a new one
   }
 });
 
+test('Watch connects again to a neighbour that ended just before this host became isolated', () => {
+  const network = settled({ hosts: 2 });
+  const [host, other] = [network.host(0), network.host(1)];
+  network.killProcess(other);
+  host.watch.doubtAll(network.clock(host));
+  network.run(280);
+  assert.ok(host.watch.isIsolated(DATA));
+  network.restart(other);
+  network.run(3_000);
+  assert.deepEqual(
+    host.watch.peers().map(({ connected }) => connected),
+    [true],
+  );
+});
+
 test('Watch of a paused host judges a process that ended meanwhile only after it is confirmed', () => {
   const network = settled({ hosts: 5 });
   const sleeper = network.host(1);
