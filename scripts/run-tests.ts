@@ -161,7 +161,7 @@ const SUITES: readonly Suite[] = [
   // Files that wait for something, or read a clock.
   {
     directory: 'unit',
-    text: /\b(?:async|await|child_process|hrtime)\b|(?:performance|Date)\.now|[cC]puUsage/,
+    text: /\b(?:async|await|child_process|hrtime)\b|(?:performance|Date)\.now|[cC]pu(?:Usage|Ms)/,
     concurrency: availableParallelism(),
     filesAtOnce: 24,
     flags: [OWN_NETWORK],
