@@ -66,13 +66,11 @@ describe('what others change on a host', { skip: SKIP }, () => {
     const [address = ''] = OURS.filter((text) => text.startsWith('10.77.0.'));
     for (let round = 0; round < 12; round++) {
       ip.write(`addr del ${address} dev eth0\n`);
-      await waitFor(() => stamps(monitor, address).length === 2 * (round + 1), { describe: 'it to be back' });
+      await waitFor(() => absences(monitor, address).length > round, { describe: 'it to be back' });
       // Without this pause, lbd would delay its next repair.
       await sleep(300);
     }
-    const times = stamps(monitor, address);
-    const gaps = times.flatMap((at, index) => (index % 2 === 0 ? [(times[index + 1] ?? at) - at] : []));
-    gaps.sort((left, right) => left - right);
+    const gaps = absences(monitor, address).toSorted((left, right) => left - right);
     const median = gaps[Math.floor(gaps.length / 2)] ?? 0;
     context.diagnostic(
       `back after ${gaps.map((ms) => ms.toFixed(1)).join(', ')} ms; median ${median.toFixed(1)}`,
@@ -190,9 +188,13 @@ describe('what others change on a host', { skip: SKIP }, () => {
   });
 });
 
-/** The times at which the address was removed and added, in ms. */
-function stamps(monitor: LabProcess, address: string): readonly number[] {
-  return monitor.lines.filter(({ text }) => text.includes(` ${address} `)).map(({ text }) => stampOf(text));
+/** How long the address was missing after each deletion, in ms. The monitor also shows renewals, which do not count. */
+function absences(monitor: LabProcess, address: string): readonly number[] {
+  const lines = monitor.lines.filter(({ text }) => text.includes(` ${address} `));
+  return lines.flatMap(({ text }, index) => {
+    const next = lines[index + 1];
+    return text.includes('Deleted') && next !== undefined ? [stampOf(next.text) - stampOf(text)] : [];
+  });
 }
 
 /** The time of `[2026-11-23T17:12:55.123456] …` in ms. */
