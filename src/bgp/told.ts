@@ -76,8 +76,8 @@ export class Told {
   }
 
   /**
-   * Continues a session in which the peer already got `routes` and End-of-RIB. Without routes, the earlier lbd may have waited for a
-   * plan, so End-of-RIB follows. A second one does no harm.
+   * Continues a session in which the peer already got `routes` and End-of-RIB. If `routes` is empty, the previous lbd may not have
+   * sent End-of-RIB yet. So this one sends it; a second End-of-RIB does no harm.
    */
   resume(link: Link, routes: readonly Route[]): void {
     if (routes.length === 0) return this.begin(link);

@@ -21,7 +21,7 @@ const SERIES_MS = 60_000;
 const AGAIN_MS = 10_000;
 const BURST = 25;
 const RATE_PER_S = 5;
-/** A backlog is written in groups of this size. An Event alone takes much more processor time, because caches are cold. */
+/** A backlog is written in groups of this size. That wakes the process less often, at the same rate of Events. */
 const GROUP = 20;
 /** events.k8s.io/v1 allows 1,024 bytes. */
 const LONGEST_NOTE = 1_000;

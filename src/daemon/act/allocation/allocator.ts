@@ -31,7 +31,7 @@ const RECHECK_MS = 5_000;
 
 /** A machine that answers for an address this soon after the status was written keeps it, and the Service gets another one. */
 const NEW_MS = 250;
-/** Plans may replace such an address for this long, and so may the first plan after that. Then the Service keeps it. */
+/** Plans may replace such an address up to and including the first plan after this time. Then the Service keeps it. */
 const REPLACE_MS = 5_000;
 
 export type WriteOutcome =
