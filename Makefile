@@ -1,8 +1,9 @@
 # Every target sets up what it needs (scripts/setup.sh) and is quick when there is nothing to set up.
 #
 #   make demo [ARGS=--keep]    the whole of lbd in a lab of network namespaces (root)
-#   make test [ONLY=pattern]   every test of this machine; ONLY filters by file path, else by test name
-#   make vm-test [ONLY=file]   all tests of the package on machines in emulation, within 20 min; `make test` has the shortest
+#   make test [ONLY=pattern]   unit tests, simulation, contract tests, the binary and labs (root); ONLY filters by path, else by test name
+#   make test-all [ONLY=pattern]   the same, plus slow labs, emulated machines and a real cluster
+#   make vm-test [ONLY=file]   only the emulated machines
 #   make sim-full [ONLY=file]  the simulation with as many seeds as its figures ask for: an hour or two
 #   make check                 types, lint and format, import floors and style, dead code
 #   make soak [SECONDS=60] [SEED=n]   the simulation and edits of pools with random seeds, or with one again
@@ -24,7 +25,7 @@ export PATH := $(CURDIR)/node_modules/.bin:$(PATH):/usr/sbin:/sbin
 NODE := node_modules/.bin/node
 BIN := node_modules/.bin
 
-.PHONY: help setup setup-tests setup-kubernetes demo test vm-test sim-full check check-types check-lint check-floors check-dead bench soak fuzz binary deb apt-repo release format clean
+.PHONY: help setup setup-tests setup-all setup-kubernetes demo test test-all vm-test sim-full check check-types check-lint check-floors check-dead bench soak fuzz binary deb apt-repo release format clean
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -52,14 +53,20 @@ demo: binary
 setup-tests:
 	@scripts/setup.sh tests
 
+setup-all: setup-kubernetes
+	@scripts/setup.sh all
+
 setup-kubernetes: setup
 	@scripts/setup.sh kubernetes
 
 test: setup-tests binary
 	@$(NODE) scripts/run-tests.ts $(if $(ONLY),'$(ONLY)')
 
-vm-test: setup-tests binary
-	@LBD_VM=all LBD_BOUNDS=count $(NODE) scripts/run-tests.ts 'test/vm/.*$(ONLY)'
+test-all: setup-all binary
+	@LBD_TESTS=all $(NODE) scripts/run-tests.ts $(if $(ONLY),'$(ONLY)')
+
+vm-test: setup-all binary
+	@LBD_TESTS=all $(NODE) scripts/run-tests.ts 'test/vm/.*$(ONLY)'
 
 sim-full: setup
 	@LBD_SIM=full $(NODE) scripts/run-tests.ts 'test/sim/.*$(ONLY)'
@@ -70,7 +77,7 @@ soak: setup
 fuzz: setup
 	@FUZZ_PACKETS='$(or $(PACKETS),10000000)' $(NODE) bench/run.ts decoders gossip-wire
 
-bench: setup-tests binary
+bench: setup-all binary
 	@ONLY='$(ONLY)' $(NODE) bench/run.ts $(if $(ONLY),'$(ONLY)')
 
 check: setup

@@ -4,6 +4,7 @@ import { Cluster } from '../test/support/cluster.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
 import { labTimeMs } from '../test/support/lab/lab-time.ts';
 import { ApiEndpoint } from '../test/support/stand-ins/api-endpoint.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { sleep, waitFor } from '../test/support/wait.ts';
 import { type Figures, IS_TRIAL, median, sized } from './harness.ts';
 import { KeepalivedPlane } from './keepalived-plane.ts';
@@ -196,7 +197,7 @@ async function withPlane(
 }
 
 async function startLbd(): Promise<Plane> {
-  const cluster = await Cluster.start({ hosts: 3, toml: TOML });
+  const cluster = await Cluster.start({ timers: DEFAULT_TIMERS, hosts: 3, toml: TOML });
   const { hosts, client } = cluster;
   const segment = cluster.lab.segment();
   await Promise.all(hosts.map((host) => cluster.startLbd(host, { kubeconfig: null })));
@@ -277,7 +278,7 @@ async function idleShare(isChecked: boolean): Promise<number> {
     const check = isChecked ? 'check = "https://:6443/readyz"\n' : '';
     return `[[address]]\nname = "a-${index}"\nv4 = "10.99.${index >> 8}.${index & 255}"\n${check}`;
   });
-  const cluster = await Cluster.start({ hosts: 1, toml: tables.join('\n') });
+  const cluster = await Cluster.start({ timers: DEFAULT_TIMERS, hosts: 1, toml: tables.join('\n') });
   try {
     const [host] = cluster.hosts;
     if (host === undefined) throw new Error('no host');

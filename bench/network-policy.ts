@@ -3,6 +3,7 @@ import { followedAfterMs, HttpLoad } from '../test/support/clients/http-requests
 import { Cluster } from '../test/support/cluster.ts';
 import { setEndpoints } from '../test/support/endpoints.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { type Figures, median, percentile, sized } from './harness.ts';
 
 /**
@@ -16,7 +17,7 @@ const ROUNDS = Number(process.env['ROUNDS'] ?? sized(20, 1));
 const FOLLOWS_MS = 100;
 
 export async function run(figures: Figures): Promise<void> {
-  const cluster = await Cluster.start({ hosts: 3 });
+  const cluster = await Cluster.start({ timers: DEFAULT_TIMERS, hosts: 3 });
   try {
     await Promise.all([cluster.startAll(), cluster.startWebServers()]);
     const moves = await movesOf(cluster);

@@ -4,6 +4,7 @@ import { Prober } from '../test/support/clients/prober.ts';
 import { Cluster, macOf } from '../test/support/cluster.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
 import { labTimeMs } from '../test/support/lab/lab-time.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { waitFor } from '../test/support/wait.ts';
 import { type Figures, IS_TRIAL, median } from './harness.ts';
 
@@ -29,7 +30,7 @@ export async function run(figures: Figures): Promise<void> {
 }
 
 async function takeOver(figures: Figures, count: number): Promise<void> {
-  const cluster = await Cluster.start({ hosts: 2, pool: [POOL], toml: LIFETIME });
+  const cluster = await Cluster.start({ timers: DEFAULT_TIMERS, hosts: 2, pool: [POOL], toml: LIFETIME });
   try {
     const [first, second] = cluster.hosts as [LabHost, LabHost];
     await cluster.startLbd(first);

@@ -9,6 +9,7 @@ import type { ServiceObject } from '../test/support/lab/lab-api.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
 import type { Lbd } from '../test/support/lab/lab-lbd.ts';
 import type { LabProcess } from '../test/support/lab/lab-process.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { waitFor } from '../test/support/wait.ts';
 import { createServices } from './first-light.ts';
 import { type Figures, IS_TRIAL, median, sized } from './harness.ts';
@@ -191,6 +192,7 @@ const OPEN_PAGES = `
 
 async function readPage(record: Record): Promise<void> {
   const cluster = await Cluster.start({
+    timers: DEFAULT_TIMERS,
     hosts: PAGE_HOSTS,
     toml: METRICS,
     binary: BINARY,
@@ -257,7 +259,7 @@ function openPages(cluster: Cluster, hosts: readonly LabHost[]): Promise<LabProc
 
 /** Measures the gap when an owner is cut off, in turns with and without open pages, `lbctl events` and `lbctl doctor`. */
 async function compareTakeovers(record: Record): Promise<void> {
-  const cluster = await Cluster.start({ hosts: 3, toml: METRICS, binary: BINARY });
+  const cluster = await Cluster.start({ timers: DEFAULT_TIMERS, hosts: 3, toml: METRICS, binary: BINARY });
   try {
     await cluster.startAll();
     const { ip } = await cluster.serve({ name: 'web' });
@@ -377,6 +379,7 @@ async function createBurst(record: Record): Promise<void> {
   const binary = process.env['LBD_BINARY'] ?? BINARY;
   if (!IS_TRIAL) uncache(binary);
   const cluster = await Cluster.start({
+    timers: DEFAULT_TIMERS,
     hosts: BURST_HOSTS,
     binary,
     pool: ['10.77.64.0/18'],

@@ -3,6 +3,7 @@ import { LongConnections } from '../test/support/clients/long-connections.ts';
 import { Cluster } from '../test/support/cluster.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
 import { Nodes } from '../test/support/stand-ins/kube-proxy.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { type Figures, sized } from './harness.ts';
 
 /**
@@ -15,7 +16,7 @@ const CONNECTIONS = sized(150, 5);
 const AFTER_MS = 1_500;
 
 export async function run(figures: Figures): Promise<void> {
-  const cluster = await Cluster.start({ hosts: 3, gossip: 'drain_on_stop = true' });
+  const cluster = await Cluster.start({ timers: DEFAULT_TIMERS, hosts: 3, gossip: 'drain_on_stop = true' });
   try {
     const nodes = await Nodes.start(cluster.hosts);
     await cluster.startAll();

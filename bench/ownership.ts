@@ -7,6 +7,7 @@ import { Cluster, macOf } from '../test/support/cluster.ts';
 import { labTimeMs } from '../test/support/lab/lab-time.ts';
 import { BINARY, onNic } from '../test/support/scenario.ts';
 import { storedService } from '../test/support/stored-service.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { type Figures, IS_TRIAL, median, sized } from './harness.ts';
 import { type VrrpFault, VrrpHosts } from './keepalived.ts';
 import { carriedBy, cpuShare, memoryOf, sleepsOf } from './process-figures.ts';
@@ -88,7 +89,11 @@ type Record = (
 ) => void;
 
 async function withCluster(hosts: number, use: (cluster: Cluster) => Promise<void>): Promise<void> {
-  const cluster = await Cluster.start({ hosts, toml: `[local]\nlifetime = "${LIFETIME_MS / 1_000}s"` });
+  const cluster = await Cluster.start({
+    timers: DEFAULT_TIMERS,
+    hosts,
+    toml: `[local]\nlifetime = "${LIFETIME_MS / 1_000}s"`,
+  });
   try {
     await cluster.startAll();
     await use(cluster);
@@ -391,6 +396,7 @@ async function idle(record: Record, { hosts, services, mostPercent }: Idle): Pro
 /** Starts hosts with encrypted gossip. Resolves when the address of each Service has an owner. */
 export async function startServingCluster(hosts: number, services: number, binary: string): Promise<Cluster> {
   const cluster = await Cluster.start({
+    timers: DEFAULT_TIMERS,
     hosts,
     binary,
     pool: ['10.77.64.0/18'],

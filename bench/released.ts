@@ -4,6 +4,7 @@ import { Prober } from '../test/support/clients/prober.ts';
 import { Cluster, macOf } from '../test/support/cluster.ts';
 import { createLab } from '../test/support/lab/lab.ts';
 import { labTimeMs } from '../test/support/lab/lab-time.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { sleep } from '../test/support/wait.ts';
 import { besideReleased, isAsked } from './beside-released.ts';
 import { MOST_ROUTES, startSession, timeMs } from './bgp.ts';
@@ -50,7 +51,13 @@ export async function run(figures: Figures): Promise<void> {
 }
 
 async function startCluster(binary: string): Promise<Cluster> {
-  const cluster = await Cluster.start({ hosts: 3, pool: [POOL], binary, toml: LIFETIME });
+  const cluster = await Cluster.start({
+    timers: DEFAULT_TIMERS,
+    hosts: 3,
+    pool: [POOL],
+    binary,
+    toml: LIFETIME,
+  });
   // The same host allocates with both versions: the API server notifies hosts in the order in which they connected.
   for (const host of cluster.hosts) {
     const lbd = await cluster.startLbd(host);

@@ -2,6 +2,7 @@ import { fileURLToPath } from 'node:url';
 import { Prober } from '../test/support/clients/prober.ts';
 import { Cluster } from '../test/support/cluster.ts';
 import { createLab, type Lab } from '../test/support/lab/lab.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { type Figures, median, percentile, sized } from './harness.ts';
 
 /**
@@ -40,7 +41,7 @@ export async function timeServices(figures: Figures): Promise<void> {
     });
     await timeBoth(figures, lab, 'one host', { status: 12, answer: 16 });
   }
-  const cluster = await Cluster.start({ hosts: 3, pool: [POOL] });
+  const cluster = await Cluster.start({ timers: DEFAULT_TIMERS, hosts: 3, pool: [POOL] });
   try {
     await cluster.startAll();
     await timeBoth(figures, cluster.lab, 'three hosts', { answer: 16 });

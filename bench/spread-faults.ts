@@ -9,6 +9,7 @@ import { NO_RELEASED, releasedBinary } from '../test/support/released.ts';
 import { Nodes } from '../test/support/stand-ins/kube-proxy.ts';
 import { ServiceManager } from '../test/support/stand-ins/service-manager.ts';
 import { storedService } from '../test/support/stored-service.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { unixRequest } from '../test/support/unix-http.ts';
 import { waitFor } from '../test/support/wait.ts';
 import { HaproxyHosts, NO_HAPROXY } from './haproxy.ts';
@@ -181,6 +182,7 @@ function waitMs(requests: readonly HttpRequest[], sinceMs: number): number {
  */
 async function startLbd(size: number, services: number, isShared: boolean): Promise<SharingHosts> {
   const cluster = await Cluster.start({
+    timers: DEFAULT_TIMERS,
     hosts: size,
     toml: `[local]\nspread = ${isShared}\n`,
     pool: [POOL],

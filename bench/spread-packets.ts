@@ -2,6 +2,7 @@ import type { Explanation } from '../src/daemon/types.ts';
 import { Cluster } from '../test/support/cluster.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
 import { Nodes } from '../test/support/stand-ins/kube-proxy.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { waitFor } from '../test/support/wait.ts';
 import { type Figures, median, sized } from './harness.ts';
 
@@ -36,7 +37,7 @@ function dropAt(device: string, port: number): string {
 }
 
 export async function run(figures: Figures): Promise<void> {
-  const cluster = await Cluster.start({ hosts: 2, toml: '[local]\nspread = true\n' });
+  const cluster = await Cluster.start({ timers: DEFAULT_TIMERS, hosts: 2, toml: '[local]\nspread = true\n' });
   try {
     const nodes = await Nodes.start(cluster.hosts);
     await cluster.startAll();

@@ -2,6 +2,7 @@ import type { Explanation } from '../src/daemon/types.ts';
 import { Cluster } from '../test/support/cluster.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
 import { Nodes } from '../test/support/stand-ins/kube-proxy.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { waitFor } from '../test/support/wait.ts';
 import { type Figures, median, sized } from './harness.ts';
 import { type RequestTimes, requestTimes } from './request-times.ts';
@@ -17,7 +18,7 @@ const PORTS = sized(24, 12);
 const FIRST_PORT = 20_000;
 
 export async function run(figures: Figures): Promise<void> {
-  const cluster = await Cluster.start({ hosts: 3, toml: '[local]\nspread = true\n' });
+  const cluster = await Cluster.start({ timers: DEFAULT_TIMERS, hosts: 3, toml: '[local]\nspread = true\n' });
   try {
     const nodes = await Nodes.start(cluster.hosts);
     await cluster.startAll();

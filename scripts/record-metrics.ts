@@ -4,6 +4,7 @@ import { Cluster } from '../test/support/cluster.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
 import { lbdCommand } from '../test/support/lab/lab-lbd.ts';
 import { BINARY } from '../test/support/scenario.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { waitFor } from '../test/support/wait.ts';
 
 /**
@@ -41,7 +42,7 @@ async function samples(host: LabHost): Promise<readonly string[]> {
   return stdout.split('\n').filter((line) => line !== '' && !line.startsWith('#'));
 }
 
-const cluster = await Cluster.start({ hosts: 3, toml: CONFIG, others: ['router'] });
+const cluster = await Cluster.start({ timers: DEFAULT_TIMERS, hosts: 3, toml: CONFIG, others: ['router'] });
 try {
   const [first] = cluster.hosts;
   if (first === undefined) throw new Error('the lab has no hosts');

@@ -3,7 +3,8 @@
 # checks whether it is needed, so a run with nothing to do takes a fraction of a second.
 #
 #   setup.sh          installs what every target needs; fails when something cannot be installed
-#   setup.sh tests    also installs what single tests and benchmarks need; tests without it are skipped, and say why
+#   setup.sh tests    also installs what `make test` needs; tests without it are skipped, and say why
+#   setup.sh all      the same for `make test-all` and `make bench`
 #   setup.sh kubernetes  also installs a real API server and kube-proxy for tests, with micromamba
 #   setup.sh release  also installs what builds packages for other distributions and processors
 set -euo pipefail
@@ -62,9 +63,19 @@ qemu-user-static qemu-aarch64-static
 LIST
 }
 
-# Packages for single tests and benchmarks: emulated machines (test/vm), Debian's checks of the package, shells for its
-# completions, routing daemons, a browser, and programs that benchmarks compare lbd with.
+# Packages for `make test`: one router, one DHCP server, and the tool with which kube-proxy and CNIs write their rules.
 missing_test_packages() {
+  missing_of <<'LIST'
+bird2 bird
+dnsmasq-base dnsmasq
+iptables iptables
+LIST
+}
+
+# Packages for `make test-all` and benchmarks: emulated machines, the real cluster, Debian's checks of the package, shells for its
+# completions, further routing daemons, a browser, and programs that benchmarks compare lbd with.
+missing_heavy_packages() {
+  missing_test_packages
   missing_release_packages
   missing_of <<'LIST'
 qemu-system-x86 qemu-system-x86_64
@@ -86,15 +97,12 @@ man-db man
 prometheus promtool
 zsh zsh
 fish fish
-bird2 bird
 frr /usr/lib/frr/zebra
 gobgpd gobgpd
 exabgp exabgp
 keepalived keepalived
 haproxy haproxy
-dnsmasq-base dnsmasq
 etcd-server etcd
-iptables iptables
 chromium chromium
 LIST
 }
@@ -115,9 +123,10 @@ install_packages() {
   apt_install $missing
 }
 
+# The argument is the function that lists the missing packages.
 install_test_packages() {
   local missing
-  missing=$(missing_test_packages | tr '\n' ' ')
+  missing=$("$1" | tr '\n' ' ')
   if [[ -z $missing || $(id -u) != 0 ]] || ! command -v apt-get >/dev/null; then return 0; fi
   say "installing Debian packages for tests: $missing"
   # shellcheck disable=SC2086 # one word each
@@ -233,8 +242,9 @@ mkdir -p .cache
   install_packages 8>&-
 ) 8>.cache/packages.lock
 case ${1-} in
-  tests)
-    install_test_packages
+  tests) install_test_packages missing_test_packages ;;
+  all)
+    install_test_packages missing_heavy_packages
     (
       flock 8
       unpack_dhcp_servers 8>&-

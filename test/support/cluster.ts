@@ -9,8 +9,9 @@ import type { LabHost } from './lab/lab-host.ts';
 import { type Lbd, type LbdOptions, lbdCommand } from './lab/lab-lbd.ts';
 import type { HostOptions } from './lab/lab-topology.ts';
 import { BINARY, POOL, shown } from './scenario.ts';
+import { PATIENT_TIMERS } from './timers.ts';
 import { unixRequest } from './unix-http.ts';
-import { waitFor } from './wait.ts';
+import { TIMEOUT_MS, waitFor } from './wait.ts';
 
 /**
  * Several hosts with lbd and gossip, an API server and a client, for tests and benches of ownership. The hosts are h1, h2,
@@ -28,12 +29,6 @@ const FORWARDING = { 'net.ipv4.ip_forward': '1' };
  */
 const NO_DRAIN = 'drain_on_stop = false';
 
-/**
- * A line of `[gossip]` for tests that do not time a failover. With the default timers, a host that waits 200 ms for a processor
- * counts as dead, and its addresses move.
- */
-export const SLOW_TIMERS = 'profile = "wan"';
-
 export type ClusterOptions = {
   readonly hosts: number;
   readonly pool?: readonly string[];
@@ -44,6 +39,8 @@ export type ClusterOptions = {
    * as seeds.
    */
   readonly gossip?: string | ((host: LabHost) => string);
+  /** Lines of `[gossip]` from timers.ts. Default: `PATIENT_TIMERS`. */
+  readonly timers?: string;
   /** Whether there is a gateway that answers, as on most networks. Default true. */
   readonly gateway?: boolean;
   /** As in LabOptions; the network `lan` has to hold 10.77.0.0/24. */
@@ -105,6 +102,7 @@ export class Cluster {
       this.#options.toml ?? '',
       '[gossip]',
       lines.includes('drain_on_stop') ? lines : `${lines}\n${NO_DRAIN}`,
+      this.#options.timers ?? PATIENT_TIMERS,
       '[[pool]]',
       'name = "default"',
       `addresses = ${pool}`,
@@ -145,7 +143,7 @@ export class Cluster {
   }
 
   /** Waits until each of the hosts sees exactly `names` alive. */
-  async joined(hosts: readonly LabHost[] = this.hosts, timeoutMs = 15_000): Promise<void> {
+  async joined(hosts: readonly LabHost[] = this.hosts, timeoutMs = TIMEOUT_MS): Promise<void> {
     const names = hosts.map((host) => host.name).sort();
     await Promise.all(
       hosts.map((host) =>
@@ -158,7 +156,7 @@ export class Cluster {
   }
 
   /** Waits until all hosts name the same owner, with the same epoch, for every address. */
-  async settled(timeoutMs = 10_000, everyMs?: number): Promise<void> {
+  async settled(timeoutMs = TIMEOUT_MS, everyMs?: number): Promise<void> {
     const views = () =>
       Promise.all(
         this.hosts.map(async (host) => {
@@ -204,7 +202,7 @@ export class Cluster {
         const holders = (await this.holders(ip)).filter((host) => options.but?.includes(host) !== true);
         return holders.length === 1 ? holders[0] : undefined;
       },
-      { describe: `one host with ${ip}`, timeoutMs: options.timeoutMs ?? 15_000 },
+      { describe: `one host with ${ip}`, timeoutMs: options.timeoutMs ?? TIMEOUT_MS },
     );
   }
 
@@ -216,11 +214,8 @@ export class Cluster {
   }
 
   /** Records what clients see of the address, from now on. */
-  watch(ip: string, options: Omit<ClientsOptions, 'daemons'> = {}): Promise<Clients> {
-    return Clients.start({ prober: this.lab.host('judge'), pings: this.client }, ip, {
-      ...options,
-      daemons: () => this.pids,
-    });
+  watch(ip: string, options: ClientsOptions = {}): Promise<Clients> {
+    return Clients.start({ prober: this.lab.host('judge'), pings: this.client }, ip, options);
   }
 
   /** Starts a web server on each host that has none yet. It answers with the host's name. */
@@ -239,11 +234,11 @@ export class Cluster {
     return stdout;
   }
 
-  /** Drains the host; resolves when it has no address left. Throws when that takes longer than 10 s. */
+  /** Drains the host; resolves when it has no address left. */
   async drain(host: LabHost): Promise<void> {
     const done = async () => JSON.parse(await this.#control(host, 'GET', '/v1/drain')).done as boolean;
     await this.#control(host, 'POST', '/v1/drain');
-    await waitFor(done, { describe: `${host.name} to be drained`, everyMs: 50, timeoutMs: 10_000 });
+    await waitFor(done, { describe: `${host.name} to be drained`, everyMs: 50 });
   }
 
   async undrain(host: LabHost): Promise<void> {

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
-/** Real programs of Kubernetes. scripts/setup.sh tests installs them, where it can. */
+/** Real programs of Kubernetes. `make setup-kubernetes` installs them, where it can. */
 
 const INSTALLED = join(import.meta.dirname, '../../.cache/kubernetes/bin');
 

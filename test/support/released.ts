@@ -6,7 +6,7 @@ import { join } from 'node:path';
  * The released version, built from source for comparison with the present one. During an upgrade, hosts of both versions
  * share a cluster, and configurations for the released version must still work.
  */
-const RELEASED = 'f07af1c86b6691c9c1bd79adb548e20e1b514201';
+const RELEASED = '4329bb10b4e982d5fa86c2a1148dc4db139df04f';
 
 const ROOT = join(import.meta.dirname, '../..');
 

@@ -10,7 +10,7 @@ import type { LabApi, NewService } from './lab/lab-api.ts';
 import type { LabHost } from './lab/lab-host.ts';
 import { type Lbd, type LbdOptions, lbdCommand } from './lab/lab-lbd.ts';
 import type { RunResult } from './lab/lab-process.ts';
-import { waitFor } from './wait.ts';
+import { TIMEOUT_MS, waitFor } from './wait.ts';
 
 /**
  * The whole daemon on one host of a lab, with an API server, a client, and a rival host that takes addresses. Used by the
@@ -126,7 +126,7 @@ export class Scenario {
   }
 
   /** Waits until an Event about the Service matches. */
-  event(service: string, match: RegExp, timeoutMs = 5_000): Promise<string> {
+  event(service: string, match: RegExp, timeoutMs = TIMEOUT_MS): Promise<string> {
     return waitFor(async () => (await this.api.eventsOf(service)).find((text) => match.test(text)), {
       describe: `an Event of ${service} like ${match}`,
       timeoutMs,
@@ -216,7 +216,7 @@ export async function onNic(
   host: LabHost,
   ip: string,
   isThere = true,
-  timeoutMs = 5_000,
+  timeoutMs = TIMEOUT_MS,
   nic = 'eth0',
 ): Promise<void> {
   await waitFor(async () => ((await shown(host, ip, nic)) !== undefined) === isThere, {
@@ -238,7 +238,7 @@ export async function inState(
   lbd: Lbd,
   ip: string,
   state: AddressStatus['state'],
-  timeoutMs = 5_000,
+  timeoutMs = TIMEOUT_MS,
 ): Promise<AddressStatus> {
   const status = await lbd.waitForStatus((document) => addressOf(document, ip)?.state === state, {
     describe: `${ip} to be ${state}`,

@@ -1,5 +1,6 @@
 import { request } from 'node:http';
 import { LbdError } from '../../src/lib/errors.ts';
+import { TIMEOUT_MS } from './wait.ts';
 
 export type UnixAnswer = { readonly code: number; readonly text: string };
 
@@ -9,7 +10,7 @@ export function unixRequest(
   method: string,
   path: string,
   body?: unknown,
-  timeoutMs = 5_000,
+  timeoutMs = TIMEOUT_MS,
 ): Promise<UnixAnswer> {
   return new Promise((resolve, reject) => {
     const outgoing = request({ socketPath, method, path, agent: false, timeout: timeoutMs }, (response) => {

@@ -1,15 +1,17 @@
 import { errorText, LbdError } from '../../src/lib/errors.ts';
 
 export type WaitOptions = {
-  /** Time limit; after it, the wait fails. */
+  /** Default: `TIMEOUT_MS`. Name one only if it has to be longer. */
   readonly timeoutMs?: number;
-  /** Default: a tenth of the time that it has waited, from 10 to 100 ms. A look into a lab costs processor time of all tests. */
+  /** Default: a tenth of the time that it has waited, from 10 to 100 ms. Polling a lab takes CPU time from all tests. */
   readonly everyMs?: number;
-  /** What the caller waits for. The error message reads "waited 5000 ms for <describe>". */
+  /** What the caller waits for. The error message reads "waited 60000 ms for <describe>". */
   readonly describe: string;
 };
 
-const DEFAULT_TIMEOUT_MS = 5_000;
+/** How long a test waits for anything. It only ends a test that has failed, so a busy machine must never reach it. */
+export const TIMEOUT_MS = 60_000;
+
 const SHORTEST_INTERVAL_MS = 10;
 const LONGEST_INTERVAL_MS = 100;
 const LONGEST_TEXT = 2_000;
@@ -22,7 +24,7 @@ export async function waitFor<T>(
   probe: () => T | undefined | null | false | Promise<T | undefined | null | false>,
   options: WaitOptions,
 ): Promise<T> {
-  const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
+  const timeoutMs = options.timeoutMs ?? TIMEOUT_MS;
   const startedAt = performance.now();
   const deadline = startedAt + timeoutMs;
   let last = 'nothing';

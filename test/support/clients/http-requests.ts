@@ -12,7 +12,7 @@ const SERVER = `require('node:http')
 /** Answers with the name of the host, on all its present and future addresses. */
 export async function startWebServer(host: LabHost): Promise<void> {
   const server = await host.spawn(favoured([process.execPath, '-e', SERVER]));
-  await server.waitForLine(/listening/, { timeoutMs: 20_000 });
+  await server.waitForLine(/listening/);
 }
 
 /** One request. Times are `labTimeMs`. */

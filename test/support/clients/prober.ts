@@ -4,7 +4,7 @@ import type { LabHost } from '../lab/lab-host.ts';
 import { favoured, type LabProcess } from '../lab/lab-process.ts';
 import { labTimeMs } from '../lab/lab-time.ts';
 import { firstOfFamily, linkLocal } from '../lab/lab-topology.ts';
-import { waitFor, within } from '../wait.ts';
+import { TIMEOUT_MS, waitFor, within } from '../wait.ts';
 import {
   type Answer,
   type Duplicates,
@@ -93,8 +93,6 @@ export type AnswerWait = {
 };
 
 const AGENT = fileURLToPath(new URL('prober-agent.ts', import.meta.url));
-const START_TIMEOUT_MS = 60_000;
-const WAIT_TIMEOUT_MS = 30_000;
 /** A MAC that misses this many requests, over at least this time, has stopped answering. */
 const PAUSE_PROBES = 5;
 const LEAST_PAUSE_MS = 20;
@@ -132,7 +130,7 @@ export class Prober {
     // With more processor time than others. Otherwise a busy machine would cause gaps that no client sees.
     const agent = await host.spawn(favoured([process.execPath, AGENT, JSON.stringify(task)]));
     const prober = new Prober(agent, task.intervalMs);
-    await agent.waitForLine(/"started"/, { timeoutMs: START_TIMEOUT_MS });
+    await agent.waitForLine(/"started"/, { timeoutMs: TIMEOUT_MS });
     return prober;
   }
 
@@ -163,7 +161,7 @@ export class Prober {
       const who = options.mac === undefined ? '' : ` of ${options.mac}`;
       return await within(
         promise,
-        options.timeoutMs ?? WAIT_TIMEOUT_MS,
+        options.timeoutMs ?? TIMEOUT_MS,
         () => `an answer${who} for ${ip}; so far: ${JSON.stringify(this.macs(ip))} ${this.#complaints()}`,
       );
     } finally {
@@ -179,7 +177,7 @@ export class Prober {
     const quietMs = options.quietMs ?? this.#pauseMs;
     const startedAtMs = labTimeMs();
     await waitFor(() => labTimeMs() - Math.max(this.answers(ip).at(-1)?.atMs ?? 0, startedAtMs) > quietMs, {
-      timeoutMs: options.timeoutMs ?? WAIT_TIMEOUT_MS,
+      timeoutMs: options.timeoutMs ?? TIMEOUT_MS,
       describe: `${quietMs} ms without an answer for ${ip}`,
     });
     return this.answers(ip).at(-1)?.atMs;

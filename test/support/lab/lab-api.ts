@@ -6,7 +6,7 @@ import type { LabProcess } from './lab-process.ts';
 
 const START_TIMEOUT_MS = 60_000;
 const REQUEST_TIMEOUT_MS = 60_000;
-const WAIT_TIMEOUT_MS = 30_000;
+const WAIT_TIMEOUT_MS = 60_000;
 
 export type AgentRequest = {
   readonly id: number;

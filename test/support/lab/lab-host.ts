@@ -91,7 +91,7 @@ export class LabHost {
         const listens = new RegExp(`^\\S+ 0 +${inside} +(?!0+ )`, 'm');
         return listens.test(await readFile(`${proc}/net/netlink`, 'utf8'));
       },
-      { describe: `\`${argv.join(' ')}\` to follow the kernel`, timeoutMs: 30_000 },
+      { describe: `\`${argv.join(' ')}\` to follow the kernel` },
     );
     return monitor;
   }

@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 import type { StatusDocument } from '../../../src/daemon/types.ts';
 import { LbdError } from '../../../src/lib/errors.ts';
 import { unixRequest } from '../unix-http.ts';
-import { type WaitOptions, waitFor } from '../wait.ts';
+import { TIMEOUT_MS, type WaitOptions, waitFor } from '../wait.ts';
 import type { LabHost } from './lab-host.ts';
 import { keepLog } from './lab-logs.ts';
 import { NotifySocket } from './lab-notify.ts';
@@ -18,7 +18,6 @@ import {
 import { labTimeMs } from './lab-time.ts';
 
 const MAIN = fileURLToPath(new URL('../../../src/main.ts', import.meta.url));
-const READY_TIMEOUT_MS = 60_000;
 const SOCKET = '/run/lbd/lbd.sock';
 
 export type LbdOptions = {
@@ -125,7 +124,7 @@ export class Lbd {
     ended.catch(() => {});
     const ready = await this.notifications.waitFor(
       /^READY=1$/,
-      READY_TIMEOUT_MS,
+      TIMEOUT_MS,
       ended,
       () => `READY=1 of lbd on ${this.host.name}:\n${this.output}`,
     );
@@ -150,7 +149,7 @@ export class Lbd {
   async waitForLog(
     event: string,
     fields: Readonly<Record<string, unknown>> = {},
-    timeoutMs = 5_000,
+    timeoutMs = TIMEOUT_MS,
   ): Promise<LogLine> {
     const matches = (text: string) => {
       const line = parseLogLine(text)?.[0];

@@ -5,7 +5,7 @@ import { dirname } from 'node:path';
 import type { Readable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
 import { LbdError } from '../../../src/lib/errors.ts';
-import { sleep, within } from '../wait.ts';
+import { sleep, TIMEOUT_MS, within } from '../wait.ts';
 import { SOURCE_ENVIRONMENT } from './lab-source.ts';
 
 /** Processes inside the namespaces of a lab. */
@@ -15,7 +15,7 @@ export type RunOptions = {
   readonly cwd?: string;
   /** Written to the command's standard input, which is then closed. */
   readonly stdin?: string;
-  /** Default 30 s; after that, the command is killed and the call fails. */
+  /** Default: `TIMEOUT_MS`. After that, the command is killed and the call fails. */
   readonly timeoutMs?: number;
   /** Resolve with any exit status. By default, any but 0 throws. */
   readonly mayFail?: boolean;
@@ -30,7 +30,7 @@ export type OutputStream = 'stdout' | 'stderr';
 export type OutputLine = { readonly text: string; readonly stream: OutputStream };
 
 export type LineWait = {
-  /** Default 30 s, in which any program starts on a busy machine. */
+  /** Default: `TIMEOUT_MS`. */
   readonly timeoutMs?: number;
   readonly stream?: OutputStream;
   /** What the caller waits for, for the error message. */
@@ -66,8 +66,6 @@ export type Entrance = {
   readonly env: Readonly<Record<string, string>>;
 };
 
-const RUN_TIMEOUT_MS = 30_000;
-const LINE_TIMEOUT_MS = 30_000;
 const LAST_OUTPUT_MS = 200;
 const MAX_CAPTURED_CHARACTERS = 64 * 1024 * 1024;
 
@@ -193,7 +191,7 @@ export class LabProcess {
     try {
       return await within(
         Promise.race([promise, ended]),
-        options.timeoutMs ?? LINE_TIMEOUT_MS,
+        options.timeoutMs ?? TIMEOUT_MS,
         () => `${what} of \`${this.argv.join(' ')}\` on ${this.place}: ${this.#tail()}`,
       );
     } finally {
@@ -220,7 +218,7 @@ export class LabProcess {
   }
 
   /** Sends `signal` and waits for the end; throws, with SIGKILL sent, when it takes longer than `timeoutMs`. */
-  async stop(signal: NodeJS.Signals = 'SIGTERM', timeoutMs = 5_000): Promise<ExitStatus> {
+  async stop(signal: NodeJS.Signals = 'SIGTERM', timeoutMs = TIMEOUT_MS): Promise<ExitStatus> {
     this.kill(signal);
     try {
       return await within(
@@ -295,7 +293,7 @@ export async function runInside(
   options: RunOptions = {},
 ): Promise<RunResult> {
   const child = await LabProcess.start(entrance, argv, { ...options, stdin: options.stdin ?? '' });
-  const timeoutMs = options.timeoutMs ?? RUN_TIMEOUT_MS;
+  const timeoutMs = options.timeoutMs ?? TIMEOUT_MS;
   const timer = setTimeout(() => child.kill('SIGKILL'), timeoutMs);
   const startedAt = performance.now();
   const status = await child.exit.finally(() => clearTimeout(timer));

@@ -7,6 +7,7 @@ import type { LabHost } from '../lab/lab-host.ts';
 import type { LogLine } from '../lab/lab-lbd.ts';
 import { labTimeMs } from '../lab/lab-time.ts';
 import { POOL } from '../scenario.ts';
+import { DEFAULT_TIMERS } from '../timers.ts';
 import { waitFor } from '../wait.ts';
 import { type ClusterSize, load, objectsOf, withLabel } from './many-objects.ts';
 
@@ -40,6 +41,7 @@ export type BusyResult = {
 
 export async function keepClusterBusy(size: Pick<ClusterSize, 'services' | 'nodes'>): Promise<BusyResult> {
   const cluster = await Cluster.start({
+    timers: DEFAULT_TIMERS,
     hosts: 3,
     toml: '[metrics]\nlisten = "127.0.0.1:7472"\nstatus_page = true',
     pool: [...POOL, '10.78.0.0/16'],

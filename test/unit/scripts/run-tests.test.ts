@@ -1,11 +1,17 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { copyFile, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { cp, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { availableParallelism, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 
-/** The output of a run with one test file: for failures without a message from node:test, and for time limits. */
+const RUNNER = [
+  'scripts/run-tests.ts',
+  'scripts/tests',
+  'scripts/simulation-flags.ts',
+  'test/support/level.ts',
+];
+
 describe('scripts/run-tests.ts', { concurrency: true }, () => {
   let directory: string;
 
@@ -23,21 +29,13 @@ describe('scripts/run-tests.ts', { concurrency: true }, () => {
     environment: Readonly<Record<string, string>> = {},
   ): Promise<Printed> {
     const root = join(directory, name);
-    await mkdir(join(root, 'scripts'), { recursive: true });
-    const scripts = join(import.meta.dirname, '../../../scripts');
-    for (const script of [
-      'run-tests.ts',
-      'shared-test-process.ts',
-      'simulation-flags.ts',
-      'own-network.mjs',
-      'lowest-priority.mjs',
-    ])
-      await copyFile(join(scripts, script), join(root, 'scripts', script));
+    for (const path of RUNNER)
+      await cp(join(import.meta.dirname, '../../..', path), join(root, path), { recursive: true });
     for (const [file, content] of Object.entries(files)) {
       await mkdir(join(root, dirname(file)), { recursive: true });
       await writeFile(join(root, file), `import { after, test } from 'node:test';\n${content}\n`);
     }
-    const { NODE_TEST_CONTEXT: _, LBD_BOUNDS: __, ...inherited } = process.env;
+    const { NODE_TEST_CONTEXT: _, LBD_TESTS: __, ...inherited } = process.env;
     const env = { ...inherited, ...environment };
     return new Promise((resolve) => {
       execFile(process.execPath, ['scripts/run-tests.ts'], { cwd: root, env }, (error, stdout) => {
@@ -101,50 +99,34 @@ describe('scripts/run-tests.ts', { concurrency: true }, () => {
     );
     assert.match(stdout, /^FAILED fails\n {2}at test\/unit\/b1\.test\.ts:2\n.*Error: wrong/m);
     assert.match(stdout, new RegExp(`^${count - 2} passed, 2 failed, 0 skipped$`, 'm'));
-    assert.match(stdout, /^the run took .* processor time of each suite.*:\n +\d+\.\d s {2}test\/unit$/m);
+    assert.match(stdout, /^the run took .* CPU time of each suite.*:\n +\d+\.\d s {2}test\/unit$/m);
   });
 
-  test('measures a suite with its preparation, also when a file has only tests that cannot run', async () => {
-    const { stdout } = await runOfTree('bounds-skipped', {
-      'test/vm/support/prepare.ts': 'setTimeout(() => {}, 1_000);',
-      'test/vm/short.test.ts': "test('passes', () => {});",
-      'test/vm/long.test.ts': "test('is left out', { skip: 'needs a tool' }, () => {});",
+  const LEVELS = {
+    'test/unit/a.test.ts': "test('is light', () => {});",
+    'test/vm/support/prepare.ts': "console.log('prepared');",
+    'test/vm/b.test.ts': "test('is heavy', () => {});",
+  };
+
+  test('leaves out heavy suites and their preparation by default', async () => {
+    const { code, stdout } = await runOfTree('light', LEVELS);
+    assert.equal(code, 0, stdout);
+    assert.doesNotMatch(stdout, /prepared|test\/vm/);
+    assert.match(stdout, /^1 passed, 0 failed, 0 skipped$/m);
+  });
+
+  test('prepares and runs heavy suites after the others with LBD_TESTS=all', async () => {
+    const { code, stdout } = await runOfTree('all', LEVELS, { LBD_TESTS: 'all' });
+    assert.equal(code, 0, stdout);
+    assert.match(stdout, /^test\/unit\/a.test.ts: 1 passed.*\nprepared\ntest\/vm\/b.test.ts: 1 passed/);
+    assert.match(stdout, /^2 passed, 0 failed, 0 skipped$/m);
+  });
+
+  test('fails for a test file that belongs to no suite', async () => {
+    const { code } = await runOfTree('stray', {
+      ...LEVELS,
+      'test/other/c.test.ts': "test('is lost', () => {});",
     });
-    const [, prepared] = /^test\/vm\/support\/prepare\.ts: ([\d.]+) s$/m.exec(stdout) ?? [];
-    const [, all] = /^ {2}test\/vm without long\.test\.ts: ([\d.]+) s of 1200\.0 s$/m.exec(stdout) ?? [];
-    assert.ok(Number(all) >= Number(prepared), stdout);
+    assert.equal(code, 1);
   });
-
-  const CLOCKS = [
-    { clock: 'a normal clock', times: 1, missed: false },
-    { clock: 'a clock that runs too fast', times: 100_000, missed: true },
-  ] as const;
-  for (const { clock, times, missed } of CLOCKS) {
-    for (const counts of [true, false]) {
-      const fails = missed && counts;
-      test(`${fails ? 'fails' : 'passes'} with ${clock} when bounds ${counts ? 'count' : 'are only shown'}`, async () => {
-        const fast = `const now = performance.now.bind(performance); performance.now = () => now() * ${times};`;
-        const { code, stdout } = await runOfTree(
-          `bounds-${times}-${counts}`,
-          { 'test/vm/short.test.ts': "test('passes', () => {});" },
-          {
-            NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(fast)}`,
-            ...(counts ? { LBD_BOUNDS: 'count' } : {}),
-          },
-        );
-        assert.match(
-          stdout,
-          missed ? /^ {2}test\/vm\/short\.test\.ts: [\d.]+ s of 120\.0 s OVER$/m : /s of 120\.0 s$/m,
-        );
-        assert.equal(code, fails ? 1 : 0, stdout);
-        const failures = [...stdout.matchAll(/^ {2}(\S+): took [\d.]+ s, expected at most ([\d.]+) s$/gm)];
-        const shown = failures.map(([, place, bound]) => [place, bound]);
-        const both = [
-          ['test/vm/short.test.ts', '120.0'],
-          ['test/vm', '1200.0'],
-        ];
-        assert.deepEqual(shown, fails ? both : []);
-      });
-    }
-  }
 });

@@ -1,4 +1,4 @@
-// Gives a process a network of its own, with nothing but loopback: `node --import=./scripts/own-network.mjs`. Tests of commands
+// Gives a process a network of its own, with nothing but loopback: `node --import=./scripts/tests/own-network.mjs`. Tests of commands
 // run lbd and lbctl, which must not find NICs, addresses or sockets of the machine. Without root, the process keeps its network.
 
 import { env, execArgv, execPath, execve, getuid } from 'node:process';

@@ -1,0 +1,119 @@
+import { spawnSync } from 'node:child_process';
+import { existsSync, readFileSync, statSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
+import { join } from 'node:path';
+import { SIMULATION_FLAGS } from '../simulation-flags.ts';
+
+/** The test files of one directory. CONTRIBUTING.md says which test belongs where. */
+export type Suite = {
+  readonly directory: string;
+  /** Only `make test-all` runs it, and nothing runs beside it. */
+  readonly isHeavy?: boolean;
+  /** How many of its processes run at the same time. */
+  readonly concurrency: number;
+  /** A process that finishes no file within this time is killed. */
+  readonly fileLimitMs: number;
+  /** How many files share a process. Default: 1. A short file spends most of its CPU time on starting Node. */
+  readonly filesPerProcess?: number;
+  /** Node flags for the test processes. */
+  readonly flags?: readonly string[];
+  /** Whether to print measured values (`t.diagnostic()`). */
+  readonly printsFigures?: boolean;
+  /** A script that runs once before the tests, outside of their time limits. */
+  readonly preparation?: string;
+  /** Returns why the suite cannot run on this machine, or undefined if it can. */
+  readonly obstacle?: () => string | undefined;
+};
+
+/** Test files to run in one process. */
+export type Job = { readonly suite: Suite; readonly files: readonly string[] };
+
+export const ROOT = join(import.meta.dirname, '../..');
+
+const CPUS = availableParallelism();
+const MINUTE_MS = 60_000;
+
+/** For tests that run lbd's commands outside of a lab. */
+const OWN_NETWORK = `--import=${join(import.meta.dirname, 'own-network.mjs')}`;
+
+/** Matches test files that change or measure something for their whole process, and so cannot share it. */
+const CHANGES_PROCESS =
+  /process\.(?:chdir|exit|on|memoryUsage|cpuUsage)\(|process\.env\b[^;\n=]* = |setFlagsFromString/;
+
+/** In the order in which they start. Labs mostly wait, so they come first and the other suites use the CPU time that is left. */
+export const SUITES: readonly Suite[] = [
+  { directory: 'test/netns', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS, obstacle: namespacesObstacle },
+  {
+    directory: 'test/sim',
+    concurrency: CPUS,
+    // `make sim-full` takes an hour or two.
+    fileLimitMs: (process.env['LBD_SIM'] === 'full' ? 720 : 20) * MINUTE_MS,
+    flags: SIMULATION_FLAGS,
+  },
+  { directory: 'test/contract', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS },
+  { directory: 'test/binary', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS, flags: [OWN_NETWORK] },
+  { directory: 'test/package', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS },
+  {
+    directory: 'test/unit',
+    concurrency: CPUS,
+    fileLimitMs: 20 * MINUTE_MS,
+    filesPerProcess: 24,
+    flags: [OWN_NETWORK],
+  },
+  {
+    directory: 'test/slow',
+    isHeavy: true,
+    concurrency: CPUS,
+    fileLimitMs: 40 * MINUTE_MS,
+    obstacle: namespacesObstacle,
+  },
+  {
+    directory: 'test/vm',
+    isHeavy: true,
+    concurrency: 2,
+    fileLimitMs: 40 * MINUTE_MS,
+    printsFigures: true,
+    preparation: 'test/vm/support/prepare.ts',
+  },
+  {
+    directory: 'test/cluster',
+    isHeavy: true,
+    concurrency: 1,
+    fileLimitMs: 60 * MINUTE_MS,
+    printsFigures: true,
+    preparation: 'test/cluster/support/prepare.ts',
+  },
+];
+
+export function suiteOf(file: string): Suite | undefined {
+  return SUITES.find(({ directory }) => file.startsWith(`${directory}/`));
+}
+
+/** Divides files of the suite into processes. The largest come first, so that parallel processes finish at about the same time. */
+export function jobsOf(suite: Suite, files: readonly string[]): readonly Job[] {
+  const bytesOf = (file: string): number => statSync(join(ROOT, file)).size;
+  const sorted = files.toSorted((a, b) => bytesOf(b) - bytesOf(a));
+  const { filesPerProcess = 1, concurrency } = suite;
+  const isAlone = (file: string): boolean =>
+    filesPerProcess === 1 ||
+    // The addon has threads, and state that belongs to the process.
+    file.startsWith('test/unit/sys/') ||
+    CHANGES_PROCESS.test(readFileSync(join(ROOT, file), 'utf8'));
+  const shared = sorted.filter((file) => !isAlone(file));
+  const count = Math.max(concurrency, Math.ceil(shared.length / filesPerProcess));
+  // Each process gets large and small files.
+  const groups = Map.groupBy(shared.entries(), ([index]) => index % count);
+  return [
+    ...groups.values().map((group) => ({ suite, files: group.map(([, file]) => file) })),
+    ...sorted.filter(isAlone).map((file) => ({ suite, files: [file] })),
+  ];
+}
+
+/** Even root may lack the capability, for example in a container. */
+function namespacesObstacle(): string | undefined {
+  if (process.getuid?.() !== 0) return 'needs root, to make network namespaces';
+  if (!existsSync('/proc/self/ns/net')) return 'needs a kernel with network namespaces';
+  const made = spawnSync('unshare', ['--net', '--mount', 'ip', 'link', 'add', 'probe', 'type', 'veth']);
+  if (made.status === 0) return undefined;
+  return `needs to make network namespaces: ${String(made.error ?? made.stderr).trim()}`;
+}
