@@ -8,6 +8,9 @@ import { join } from 'node:path';
  */
 const RELEASED = '4329bb10b4e982d5fa86c2a1148dc4db139df04f';
 
+/** Earlier releases, which may still run on some hosts of a cluster. */
+export const OLDER_RELEASES = { f07af1c8: 'f07af1c86b6691c9c1bd79adb548e20e1b514201' } as const;
+
 const ROOT = join(import.meta.dirname, '../..');
 
 /** Why it cannot run here; false when it can. A clone without history lacks its commit. */
