@@ -5,17 +5,17 @@ import { type Figures, sized } from './harness.ts';
 const SIZE = { services: sized(10_000, 10), nodes: sized(1_000, 2) };
 
 export async function run(figures: Figures): Promise<void> {
-  const { calledDead, excused, moved } = await keepClusterBusy(SIZE);
+  const { calledDead, moved } = await keepClusterBusy(SIZE);
   for (const line of calledDead) process.stderr.write(`${line}\n`);
-  const record = (name: string, value: number, more = '') =>
+  const record = (name: string, value: number) =>
     figures.record({
       bench: 'busy',
       case: name,
       value,
       unit: '',
       target: { atMost: 0 },
-      against: `with ${SIZE.services} Services${more}`,
+      against: `with ${SIZE.services} Services`,
     });
-  record('hosts called dead', calledDead.length, `; ${excused} more while lbd waited for a processor`);
+  record('hosts called dead', calledDead.length);
   record('addresses moved', moved.length);
 }

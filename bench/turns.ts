@@ -1,5 +1,5 @@
 import { findLongTurns } from '../test/support/turns/busy-host.ts';
-import { type Figures, IS_TRIAL, sized } from './harness.ts';
+import { type Figures, sized } from './harness.ts';
 
 /**
  * Finds the turns of the event loop that take more than 50 ms of processor time, with as much as lbd is built for. Hosts that
@@ -19,8 +19,7 @@ const SIZE = {
 const LIMIT_MS = Number(process.env['LIMIT_MS'] ?? 50);
 
 export async function run(figures: Figures): Promise<void> {
-  // `test/netns/turns.test.ts` has all inputs.
-  const found = await findLongTurns(IS_TRIAL ? { ...SIZE, inputs: 'start' } : SIZE, LIMIT_MS);
+  const found = await findLongTurns(SIZE, LIMIT_MS);
   /** The longest turn of each input, by the innermost function. */
   const longest = new Map<string, number>();
   for (const { during, cpuMs, functions } of found) {

@@ -1,11 +1,8 @@
 import assert from 'node:assert/strict';
 import { fileURLToPath } from 'node:url';
 import type { MadeUpRouter } from '../bgp/bgp-router.ts';
-import { Starvation } from '../clients/starvation.ts';
 import { Cluster } from '../cluster.ts';
 import type { LabHost } from '../lab/lab-host.ts';
-import type { LogLine } from '../lab/lab-lbd.ts';
-import { labTimeMs } from '../lab/lab-time.ts';
 import { POOL } from '../scenario.ts';
 import { DEFAULT_TIMERS } from '../timers.ts';
 import { waitFor } from '../wait.ts';
@@ -28,14 +25,10 @@ const SCRAPES =
   'while :; do for path in metrics status.json; do curl -so /dev/null http://127.0.0.1:7472/$path; done; sleep 0.2; done';
 /** What lbd logs when it takes another host for dead, or itself for cut off. */
 const WRONG = ['gossip.died', 'gossip.verdict', 'gossip.isolated'];
-/** Between two heartbeats are 50 ms, and a turn of the event loop may take as long on each host. */
-const SILENCE_MS = 150;
 
 export type BusyResult = {
   /** What hosts logged when they took another one for dead, or themselves for cut off. */
   readonly calledDead: readonly string[];
-  /** How many more verdicts came only because an lbd waited for a processor of this machine. */
-  readonly excused: number;
   readonly moved: readonly string[];
 };
 
@@ -56,7 +49,7 @@ export async function keepClusterBusy(size: Pick<ClusterSize, 'services' | 'node
   for (const objects of [nodes, services, slices]) await load(lab, objects);
   await cluster.startAll();
   for (let index = 0; index < LOCAL_SERVICES; index++) await cluster.serve({ name: `local-${index}` });
-  await cluster.settled(60_000);
+  await cluster.settled();
   const ownersAt = async (host: LabHost) => {
     const { election } = await cluster.lbd(host).status();
     return election?.owners.map(({ ip, owner, epoch }) => `${ip} ${owner} ${epoch}`).sort();
@@ -67,17 +60,6 @@ export async function keepClusterBusy(size: Pick<ClusterSize, 'services' | 'node
   assert.ok(before && before.length >= LOCAL_SERVICES);
   const router = lab.host('judge');
   for (const host of hosts) await host.spawn(['sh', '-c', SCRAPES]);
-  const starvation = new Starvation(() => cluster.pids);
-  const clockMs = Date.now() - labTimeMs();
-  /** Whether a wait for a processor explains the silence. Only waits of the silent host and of `judge` count. */
-  const isExcused = (judge: LabHost, { event, time, silence, name }: LogLine): boolean => {
-    if (event !== 'gossip.verdict') return false;
-    const { silentMs } = silence as { readonly silentMs: number };
-    const toMs = Date.parse(String(time)) - clockMs;
-    const both = hosts.filter((host) => host === judge || host.name === name);
-    const pids = both.map((host) => cluster.lbd(host).pid);
-    return silentMs - starvation.longestIn({ fromMs: toMs - silentMs, toMs }, pids) < SILENCE_MS;
-  };
   const logged = hosts.map((host) => cluster.lbd(host).logs.length);
   for (let round = 0; round < ROUNDS; round++) {
     const program = await router.spawn([process.execPath, ROUTER, JSON.stringify(ROUTERS)]);
@@ -89,24 +71,19 @@ export async function keepClusterBusy(size: Pick<ClusterSize, 'services' | 'node
     await program.waitForLine(/"routes"/, { timeoutMs: ROUTES_MS, describe: 'the routes of all hosts' });
     await program.stop('SIGKILL');
   }
-  starvation.stop();
-  const wrong = hosts.flatMap((host, index) =>
+  const calledDead = hosts.flatMap((host, index) =>
     cluster
       .lbd(host)
       .logs.slice(logged[index])
-      .flatMap((line) => (WRONG.includes(line.event ?? '') ? [{ host, line }] : [])),
-  );
-  const calledDead = wrong.flatMap(({ host, line }) =>
-    isExcused(host, line) ? [] : [`${host.name}: ${JSON.stringify(line)}`],
+      .flatMap((line) => (WRONG.includes(line.event ?? '') ? [`${host.name}: ${JSON.stringify(line)}`] : [])),
   );
   const moved = new Set<string>();
   for (const host of hosts) {
     const after = await waitFor(() => ownersAt(host), {
       describe: `the status of ${host.name}`,
-      timeoutMs: 30_000,
     });
     for (const owner of new Set(before).symmetricDifference(new Set(after)))
       moved.add(owner.split(' ')[0] ?? '');
   }
-  return { calledDead, excused: wrong.length - calledDead.length, moved: [...moved] };
+  return { calledDead, moved: [...moved] };
 }

@@ -15,8 +15,6 @@ export type Size = ClusterSize & {
   readonly sockets: number;
   /** Routes of a routing daemon on the host. */
   readonly routes: number;
-  /** `start`: only the first lists and a scrape after them. Default: everything. */
-  readonly inputs?: 'start';
 };
 
 /** `during`: the input that lbd got. */
@@ -63,7 +61,7 @@ export async function findLongTurns(size: Size, limitMs: number): Promise<readon
   ]);
   if (size.sockets > 0) {
     const holder = await host.spawn([process.execPath, SOCKETS, String(size.sockets)]);
-    await holder.waitForLine((line) => line === 'open', { timeoutMs: 60_000, describe: 'the sockets' });
+    await holder.waitForLine((line) => line === 'open', { describe: 'the sockets' });
   }
   await lab.host('api').ipBatch(OTHER_ROUTERS.map((ip) => `addr add ${ip}/16 dev eth0`));
   const register = await host.spawn([
@@ -98,7 +96,6 @@ export async function findLongTurns(size: Size, limitMs: number): Promise<readon
   // lbd is almost idle while it waits for its seed. Only then does it allocate.
   await during('the first lists', () => lbd.waitForLog('service.allocated', {}, COMMAND_MS));
   await during('/metrics', () => get('/metrics'));
-  if (size.inputs === 'start') return found;
   await during('changed Services', () => load(lab, services.slice(0, CHANGES).map(withLabel)));
   await during('changed EndpointSlices', () => load(lab, slices.slice(0, CHANGES).map(withLabel)));
   await during('changed Nodes', () => load(lab, nodes.slice(0, CHANGES).map(withLabel)));
@@ -108,7 +105,7 @@ export async function findLongTurns(size: Size, limitMs: number): Promise<readon
     await during(`lbctl ${command}`, () =>
       lbd.lbctl(command.split(' '), { mayFail: true, timeoutMs: COMMAND_MS }),
     );
-  await during('a ConfigMap', () => load(lab, [configMapOf(size.services / SERVICES_IN_POOL)]));
+  await during('a ConfigMap', () => load(lab, [configMapOf(Math.ceil(size.services / SERVICES_IN_POOL))]));
   for (const fault of ['asks', 'floods'] as const) {
     const routers: readonly MadeUpRouter[] = [
       { port: 179, asn: 64_513, routerId: '10.0.0.1', holdTimeS: 90, fault },

@@ -1,14 +1,12 @@
 import { writeSync } from 'node:fs';
 import { console as inspectorConsole, type Profiler, Session } from 'node:inspector';
 import { busyFunctions, type LongTurn } from './busy-functions.ts';
-import { slowdown } from './processor-speed.ts';
 
 /**
  * Preloaded into lbd (`node --import`), this reports each turn of its event loop that takes more processor time than
  * $LBD_TURN_MS: one JSON line of the type `LongTurn` on stderr.
  *
- * It counts processor time of the main thread, because the machine may be busy, leaves out that of the garbage collector,
- * and counts less while the processor is slow.
+ * It counts processor time of the main thread, because the machine may be busy, and leaves out that of the garbage collector.
  * A timer shows where turns begin, so what is measured may be up to `TICK_MS` more than one turn. The kernel of a virtual
  * machine also counts time in which the machine itself stood still; then the profiler found no work.
  */
@@ -45,8 +43,7 @@ function tick(): void {
 function report(profile: Profiler.Profile, cpuMs: number, now: number): void {
   if (cpuMs <= LIMIT_MS) return;
   const { functions, samples, collectorShare } = busyFunctions(profile, turn.fromUs, now);
-  const usedMs = Math.min(cpuMs * (1 - collectorShare), (samples * SAMPLE_US) / 1_000);
-  const ownMs = usedMs / slowdown();
+  const ownMs = Math.min(cpuMs * (1 - collectorShare), (samples * SAMPLE_US) / 1_000);
   if (ownMs <= LIMIT_MS) return;
   const found: LongTurn = {
     event: 'turn.long',
