@@ -12,22 +12,26 @@ import { collectMetrics } from '../../../src/daemon/tell/metrics.ts';
 import type { Metric } from '../../../src/daemon/tell/metrics-text.ts';
 import { NO_RELEASED, releasedTree } from '../../support/released.ts';
 import { metricSources } from '../daemon/support/metric-sources.ts';
+import { loadReleased } from './releases.ts';
 
-/** The documented interface of the released version. Later versions may add to it, but rename or drop nothing. */
+/**
+ * The documented interface of the released version. Later versions may add to it, but rename or drop nothing. Each release passed
+ * this test against the one before it, so older releases need no check.
+ */
 describe('the interface of the released version still exists', { skip: NO_RELEASED }, () => {
   test('every key of lbd.toml, with its default', async () => {
-    const { configJsonSchema: released } = await load<
+    const { configJsonSchema: released } = await loadReleased<
       typeof import('../../../src/config/schema/json-schema.ts')
     >('src/config/schema/json-schema.ts');
     const keys = schemaKeys(released());
     assert.ok(keys.size > 30, `only ${keys.size} keys were found`);
-    assertKept(keys.difference(CHANGED_DEFAULTS), schemaKeys(configJsonSchema()));
+    assertKept(keys, schemaKeys(configJsonSchema()));
   });
 
   test('every command, argument and option', async () => {
     const io = { env: {}, out: () => {}, err: () => {}, colour: false, columns: 80 } as never;
-    const lbd = await load<typeof import('../../../src/cli/lbd.ts')>('src/cli/lbd.ts');
-    const lbctl = await load<typeof import('../../../src/cli/lbctl.ts')>('src/cli/lbctl.ts');
+    const lbd = await loadReleased<typeof import('../../../src/cli/lbd.ts')>('src/cli/lbd.ts');
+    const lbctl = await loadReleased<typeof import('../../../src/cli/lbctl.ts')>('src/cli/lbctl.ts');
     assertKept(commandWords(lbd.lbdProgram(io)), commandWords(lbdProgram(io)));
     assertKept(commandWords(lbctl.lbctlProgram(io)), commandWords(lbctlProgram(io)));
   });
@@ -46,9 +50,8 @@ describe('the interface of the released version still exists', { skip: NO_RELEAS
   });
 
   test('every label of the metrics, with its values', async () => {
-    // Where its file was.
-    const released = await load<{ readonly collectMetrics: typeof collectMetrics }>(
-      'src/daemon/metrics/metrics.ts',
+    const released = await loadReleased<{ readonly collectMetrics: typeof collectMetrics }>(
+      'src/daemon/tell/metrics.ts',
     );
     const kubernetes = { ...metricSources().kubernetes, reflectors: [REFLECTOR] };
     const sources = metricSources({ allocations: [{ kind: 'settled' }], kubernetes });
@@ -79,9 +82,6 @@ describe('the interface of the released version still exists', { skip: NO_RELEAS
     });
   }
 });
-
-/** `true`, written out, means what it meant. Left out, labelled hosts now serve what no other host may. */
-const CHANGED_DEFAULTS: ReadonlySet<string> = new Set(['gossip.exclude_labelled_nodes = true']);
 
 const ROOT = join(import.meta.dirname, '../../..');
 
@@ -142,10 +142,6 @@ function labelsOf(all: readonly Metric[]): ReadonlySet<string> {
     ),
   );
   return new Set(labels);
-}
-
-async function load<Module>(path: string): Promise<Module> {
-  return (await import(join(releasedTree(), path))) as Module;
 }
 
 function assertKept(released: ReadonlySet<string>, today: ReadonlySet<string>): void {

@@ -1,0 +1,121 @@
+import { cpSync, globSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import type { MemberName } from '../../src/election/types.ts';
+import type { KernelAddress } from '../../src/iface/types.ts';
+import { SILENT_LOGGER } from '../../src/lib/log/logger.ts';
+import type { MadeUpRouter } from './bgp/bgp-router.ts';
+import { Cluster } from './cluster.ts';
+import { startDhcpServer } from './dhcp-servers.ts';
+import { releasedBinary, releasedTree } from './released.ts';
+import { sleep } from './wait.ts';
+
+/**
+ * Runs a release in a lab and stores the files that it leaves on one host: `node test/support/write-released-state.ts COMMIT`, as root.
+ * `state-COMMIT` gets the state directory, and `state-COMMIT/run` the runtime directory. test/unit/released/state.test.ts reads them.
+ */
+
+const [, , commit = ''] = process.argv;
+const target = join(import.meta.dirname, `../fixtures/state-${commit.slice(0, 8)}`);
+const ROUTER = fileURLToPath(new URL('./bgp/bgp-router.ts', import.meta.url));
+const ROUTERS: readonly MadeUpRouter[] = [{ port: 179, asn: 65_000, routerId: '10.0.0.1', holdTimeS: 90 }];
+/** lbd writes a file up to a second after a change, and has no event for it. */
+const WRITTEN_MS = 5_000;
+/** f07af1c8 has no ConfigMap, DHCP or `spread`. */
+const isRecent = !commit.startsWith('f07af1c8');
+
+const cluster = await Cluster.start({
+  hosts: 2,
+  pool: ['10.77.0.200-10.77.0.220', 'fd77::200-fd77::220', '203.0.113.0/28'],
+  binary: releasedBinary(commit),
+});
+await using lab = cluster.lab;
+const { api } = lab;
+const [host, router] = [lab.host('h1'), lab.host('judge')];
+const bgpRouter = await router.spawn([process.execPath, ROUTER, JSON.stringify(ROUTERS)]);
+await bgpRouter.waitForLine(/listening/);
+await startDhcpServer(router, 'dnsmasq', { range: '10.77.0.150-10.77.0.169', leaseS: 3_600 });
+await cluster.createNodes([...cluster.hosts, { name: 'worker', ip: '10.77.0.99' }]);
+await cluster.setReady(cluster.hosts, true);
+await api.expect('POST', '/api/v1/namespaces/kube-system/configmaps', {
+  apiVersion: 'v1',
+  kind: 'ConfigMap',
+  metadata: { name: 'lbd' },
+  data: {
+    'lbd.toml':
+      '[[pool]]\nname = "dhcp"\naddresses = ["10.77.0.150-10.77.0.169"]\nipam = "dhcp"\nauto_assign = false\n',
+  },
+});
+const more = `${isRecent ? '[kubernetes]\nconfig_map = "kube-system/lbd"\n[local]\nspread = true' : ''}
+[bgp]
+asn = 64512
+[[bgp.peer]]
+address = "${router.ip}"
+bfd = "1s"
+[[bgp.advertise]]
+communities = ["65000:1", "65000:2:3"]
+med = 7
+`;
+for (const each of cluster.hosts)
+  await cluster.startLbd(each, {
+    toml: `${more}${cluster.toml(each)}`,
+    env: { RUNTIME_DIRECTORY: '/run/lbd' },
+  });
+await cluster.joined();
+
+const dualStack = { ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualStack' };
+await cluster.serve({
+  name: 'local',
+  annotations: { 'lbd.io/addresses': '10.77.0.200,fd77::200' },
+  spec: dualStack,
+});
+await cluster.serve({
+  name: 'deleted',
+  annotations: { 'lbd.io/pool': 'default', 'lbd.io/addresses': '10.77.0.201' },
+});
+await api.expect('DELETE', '/api/v1/namespaces/default/services/deleted');
+await api.createService({ name: 'routed', annotations: { 'lbd.io/addresses': '203.0.113.1' } });
+await cluster.setEndpoints('routed', cluster.hosts);
+if (isRecent) {
+  await cluster.serve({ name: 'leased', annotations: { 'lbd.io/pool': 'dhcp' } });
+  const annotations = { 'lbd.io/addresses': '10.77.0.210' };
+  await api.createService({ name: 'spread', annotations, spec: { externalTrafficPolicy: 'Local' } });
+  await cluster.setEndpoints('spread', cluster.hosts);
+}
+await bgpRouter.waitForLine(/"up"/);
+await sleep(2 * WRITTEN_MS);
+rmSync(target, { recursive: true, force: true });
+mkdirSync(join(target, 'run'), { recursive: true });
+for (const name of readdirSync(host.outside('/run/lbd')).filter((each) => each.endsWith('.json')))
+  cpSync(host.outside(`/run/lbd/${name}`), join(target, 'run', name));
+await cluster.deleteNodes(cluster.others(host));
+await cluster.lbd(host).lbctl(['drain'], { mayFail: true });
+await sleep(WRITTEN_MS);
+for (const name of readdirSync(host.outside('/var/lib/lbd')).filter((each) => each !== 'host-lock'))
+  cpSync(host.outside(`/var/lib/lbd/${name}`), join(target, name));
+
+// lbd writes these only on a kernel before 5.18, after a failed start, and with kube-proxy.
+const { ManagedAddresses } =
+  await load<typeof import('../../src/iface/io/managed-addresses.ts')>('managed-addresses.ts');
+const address = { ifIndex: 2, ip: '10.77.0.200', prefixLength: 24 } as KernelAddress;
+new ManagedAddresses({
+  file: join(target, 'addresses.json'),
+  logger: SILENT_LOGGER,
+  kernelTags: false,
+}).claim([address]);
+const { afterFailedStart } =
+  await load<typeof import('../../src/daemon/run/lifecycle/failed-start.ts')>('failed-start.ts');
+await afterFailedStart('no pool', [], { RUNTIME_DIRECTORY: join(target, 'run') });
+if (isRecent) {
+  const { TrialRecord } =
+    await load<typeof import('../../src/daemon/act/forwarding/trial-record.ts')>('trial-record.ts');
+  const trials = new TrialRecord(target, SILENT_LOGGER);
+  trials.save(['h2' as MemberName]);
+  await trials.close();
+}
+
+/** The release's module with this file name, in whichever directory. */
+function load<Module>(name: string): Promise<Module> {
+  const [path = name] = globSync(join(releasedTree(commit), 'src/**', name));
+  return import(path);
+}

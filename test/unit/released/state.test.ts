@@ -1,0 +1,145 @@
+import assert from 'node:assert/strict';
+import { cpSync, globSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, type TestContext, test } from 'node:test';
+import { formatRemains, parseRemains } from '../../../src/bgp/remains.ts';
+import { TrialRecord } from '../../../src/daemon/act/forwarding/trial-record.ts';
+import { DrainFile } from '../../../src/daemon/act/gossip/drain-file.ts';
+import { loadSysctlsBefore } from '../../../src/daemon/act/network/sysctl-record.ts';
+import { EndpointRecord } from '../../../src/daemon/facts/hosts/endpoint-record.ts';
+import { FormerAddressFile, formerText } from '../../../src/daemon/facts/hosts/former-address-file.ts';
+import { hostAddressRecord } from '../../../src/daemon/facts/hosts/host-address-record.ts';
+import { nodeRecord } from '../../../src/daemon/facts/hosts/node-watch.ts';
+import { SubnetRecord } from '../../../src/daemon/facts/subnet-record.ts';
+import { beforeStart } from '../../../src/daemon/run/lifecycle/crash-loop.ts';
+import { afterFailedStart } from '../../../src/daemon/run/lifecycle/failed-start.ts';
+import { gossipStateFile, stateText } from '../../../src/election/io/state-file.ts';
+import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';
+import type { KernelAddress } from '../../../src/iface/types.ts';
+import { identityFields, NO_CLUSTER } from '../../../src/kube/cluster-identity.ts';
+import { savedConfigMap } from '../../../src/kube/io/config-map-file.ts';
+import { serviceCacheFile } from '../../../src/kube/io/service-cache-file.ts';
+import { cacheText } from '../../../src/kube/watch/service-cache.ts';
+import { formatPrefix } from '../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
+import { resultOf } from '../../../src/lib/steps.ts';
+import { instant } from '../../../src/lib/time.ts';
+import { StoredTimes } from '../../../src/sys/files/stored-times.ts';
+import { temporaryDirectory } from '../cli/support/fake-daemon.ts';
+
+/** The files that releases left on a host. test/support/write-released-state.ts adds those of another release. */
+const FIXTURES = join(import.meta.dirname, '../../fixtures');
+
+/** Members that describe the file or its writer, and no state. */
+const HEADER = ['format', 'version', 'fields', 'clock'];
+
+/** After all fixtures were written. With this clock, an instant equals its time of day. */
+const NOW = instant(Date.UTC(2100, 0));
+const times = new StoredTimes({ wallClock: () => NOW, boot: 'another boot' });
+const logger = {
+  ...SILENT_LOGGER,
+  warn: (fields: object, event: string) => assert.fail(`${event} ${JSON.stringify(fields)}`),
+};
+const unused = (): never => assert.fail('nothing is written');
+
+type Stored = Readonly<Record<string, unknown>>;
+type Opened = { readonly directory: string; readonly stored: Stored; readonly t: TestContext };
+
+/** For each file: opens it as lbd does, and returns what lbd has read, in the form of the file. */
+const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
+  'addresses.json': ({ directory, stored }) => {
+    // The file counts for one boot.
+    const file = join(directory, 'addresses.json');
+    const bootId = readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
+    writeFileSync(file, JSON.stringify({ ...stored, bootId }));
+    const managed = new ManagedAddresses({ file, logger, kernelTags: false });
+    const isOurs = managed.isOurs({ ifIndex: 2, ip: '10.77.0.200', prefixLength: 24 } as KernelAddress);
+    return { bootId: stored['bootId'], addresses: isOurs ? ['2 10.77.0.200/24'] : [] };
+  },
+  'config-map.json': ({ directory, stored: { server, authorities, cluster } }) => {
+    const saved = savedConfigMap(directory, 'kube-system/lbd', { path: '/nonexistent', context: undefined });
+    return { server, authorities, cluster, ...saved };
+  },
+  'endpoints.json': ({ directory }) => {
+    const { endpoints, yielding } = new EndpointRecord(directory, logger).known ?? assert.fail();
+    return {
+      addresses: [...endpoints].map(([ip, nodes]) => ({ ip, nodes: nodes && [...nodes] })),
+      yielding: [...yielding].map(([node, reason]) => ({ node, reason })),
+    };
+  },
+  'former-addresses.json': ({ directory }) =>
+    JSON.parse(formerText(new FormerAddressFile(directory, logger, () => NOW, times).addresses.all())),
+  'gossip.json': ({ directory }) =>
+    JSON.parse(stateText(gossipStateFile({ directory, state: unused, logger }).load() ?? assert.fail())),
+  'host-addresses.json': ({ directory }) =>
+    hostAddressRecord({ directory, logger, remembered: unused, now: () => NOW, times }).load(),
+  'nodes.json': ({ directory }) => {
+    const { nodes, cluster } =
+      nodeRecord({ directory, cluster: unused, nodes: unused, logger }).load() ?? assert.fail();
+    const entries = nodes.map(({ name, isDeleted }) => [name, isDeleted ? 'deleted' : 'there']);
+    return { ...identityFields(cluster), nodes: Object.fromEntries(entries) };
+  },
+  'services.json': ({ directory, stored }) => {
+    const own = { ...NO_CLUSTER, server: String(stored['server']) };
+    const { services, cluster } =
+      serviceCacheFile({ directory, cluster: () => own, services: unused, logger }).load() ?? assert.fail();
+    return JSON.parse(
+      resultOf(
+        cacheText(
+          services.flatMap(({ value }) => value ?? []),
+          cluster,
+        ),
+      ).text,
+    );
+  },
+  'subnets.json': ({ directory }) => {
+    const read = new SubnetRecord({ directory, logger, times }).load(NOW);
+    return {
+      ...read,
+      subnets: read.subnets.map(({ subnet, goneAt }) => [formatPrefix(subnet), goneAt ?? null]),
+    };
+  },
+  'sysctls.json': ({ directory }) => Object.fromEntries(loadSysctlsBefore(directory)),
+  'trials.json': ({ directory }) => ({ owners: new TrialRecord(directory, logger).owners }),
+  'run/bgp.json': ({ directory }) =>
+    JSON.parse(formatRemains(parseRemains(readFileSync(join(directory, 'run/bgp.json'), 'utf8')))),
+  'run/failed-start.json': async ({ directory, t }) => {
+    t.mock.timers.enable({ apis: ['setTimeout'] });
+    const paused = afterFailedStart('no pool', [], { RUNTIME_DIRECTORY: join(directory, 'run') });
+    t.mock.timers.runAll();
+    await paused;
+    const counted = documentOf(directory, 'run/failed-start.json');
+    return { ...counted, times: Number(counted['times']) - 1 };
+  },
+  'run/starts.json': async ({ directory, stored }) => {
+    const options = { watched: [], lifetimeMs: 0, nowMs: Number(stored[0]) + 1, onPause: unused };
+    await beforeStart(options, { RUNTIME_DIRECTORY: join(directory, 'run') });
+    return { ...documentOf(directory, 'run/starts.json') };
+  },
+};
+
+function documentOf(directory: string, name: string): Stored {
+  return JSON.parse(readFileSync(join(directory, name), 'utf8'));
+}
+
+for (const release of ['04aa40e', 'f07af1c8', '4329bb10']) {
+  describe(`the state of the release ${release}`, () => {
+    const fixture = join(FIXTURES, `state-${release}`);
+    const names = globSync('**/*.json', { cwd: fixture }).sort();
+    assert.ok(names.length > 0, `${fixture} is empty`);
+
+    for (const name of names) {
+      test(`lbd reads all of ${name}`, async (t) => {
+        const directory = temporaryDirectory(t);
+        cpSync(fixture, directory, { recursive: true });
+        const stored = documentOf(directory, name);
+        const read = READERS[name] ?? assert.fail(`READERS lacks ${name}`);
+        const state = Object.fromEntries(Object.entries(stored).filter(([key]) => !HEADER.includes(key)));
+        assert.partialDeepStrictEqual(await read({ directory, stored, t }), state);
+      });
+    }
+
+    if (release !== '04aa40e')
+      test('a drained host stays drained', () => assert.ok(new DrainFile(fixture, logger).isSet));
+  });
+}
