@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import fc from 'fast-check';
 import {
   type BfdEffect,
   type BfdEvent,
@@ -11,6 +10,7 @@ import {
 } from '../../../src/bgp/bfd.ts';
 import { type BfdPacket, decodeBfd, encodeBfd } from '../../../src/bgp/bfd-codec.ts';
 import { seededRandom } from '../../../src/lib/prng.ts';
+import { fc } from '../fast-check.ts';
 import { fromHex, hex } from './support.ts';
 
 /** One end of a session, with a model of the native thread: it repeats packets, compares them and checks deadlines. */

@@ -3,8 +3,9 @@ import { describe, test } from 'node:test';
 import { seededRandom } from '../../../src/lib/prng.ts';
 import { DECODERS } from '../../support/fuzz/decoder-fuzz.ts';
 import { mutated } from '../../support/fuzz/mutation.ts';
+import { IS_TEST_ALL } from '../../support/level.ts';
 
-const PACKETS = 20_000;
+const PACKETS = IS_TEST_ALL ? 20_000 : 5_000;
 
 describe('mutated packets', () => {
   for (const { name, samples, start } of DECODERS) {

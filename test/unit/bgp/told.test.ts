@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import fc from 'fast-check';
 import { type Link, Told } from '../../../src/bgp/told.ts';
 import type { Asn, Route, RouteAttributes, Session } from '../../../src/bgp/types.ts';
 import { formatPrefix, type Ip, ipFromNumber, prefixOf } from '../../../src/lib/ip.ts';
 import { BgpReceiver } from '../../support/bgp/bgp-receiver.ts';
+import { fc } from '../fast-check.ts';
 import { PLAIN } from './support.ts';
 
 const SESSION: Session = {

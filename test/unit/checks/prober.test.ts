@@ -9,6 +9,7 @@ import type { CheckAnswer } from '../../../src/checks/check-state.ts';
 import { Prober, type ProberOptions } from '../../../src/checks/io/prober.ts';
 import { parseCheck } from '../../../src/config/check-url.ts';
 import { CertificateAuthority } from '../../support/apiserver/certificates.ts';
+import { TIMEOUT_MS } from '../../support/wait.ts';
 
 /** Answers in their order; `next()` waits for one. */
 class Answers {
@@ -19,10 +20,6 @@ class Answers {
   add(answer: CheckAnswer): void {
     this.#all.push({ answer, at: performance.now() });
     this.#wake.resolve();
-  }
-
-  get count(): number {
-    return this.#all.length;
   }
 
   async next(): Promise<CheckAnswer & { readonly at: number }> {
@@ -36,12 +33,16 @@ class Answers {
   }
 }
 
-function probe(t: TestContext, url: string, identify?: ProberOptions['identify']): Answers {
+/** After the first request, only an event makes the prober send another one. */
+const NO_INTERVAL = { everyMs: () => 3_600_000 };
+const WAITS = { timeout: TIMEOUT_MS };
+
+function probe(t: TestContext, url: string, options: Partial<ProberOptions> = {}): Answers {
   const check = parseCheck(url);
   assert.ok(check.ok);
   const answers = new Answers();
   const onAnswer = (answer: CheckAnswer) => answers.add(answer);
-  const prober = new Prober({ check: check.value, onAnswer, ...(identify && { identify }) });
+  const prober = new Prober({ check: check.value, onAnswer, ...options });
   t.after(() => prober.close());
   return answers;
 }
@@ -72,27 +73,26 @@ describe('Prober', () => {
     });
   }
 
-  test('learns at once that a server has ended, by its closed connection', async (t) => {
+  test('learns at once that a server has ended, by its closed connection', WAITS, async (t) => {
     const { server, port } = await serving(t, (_request, response) => response.end('ok'));
-    const answers = probe(t, `http://:${port}/`);
+    const answers = probe(t, `http://:${port}/`, NO_INTERVAL);
     assert.equal((await answers.next()).verdict, 'good');
     server.close();
     server.closeAllConnections();
-    const endedAt = performance.now();
-    const { verdict, reason, at } = await answers.next();
+    const { verdict, reason } = await answers.next();
     assert.equal(verdict, 'ending');
     assert.equal(reason, `nothing listens on port ${port}`);
-    assert.ok(at - endedAt < 500, `${at - endedAt} ms`);
   });
 
   for (const scheme of ['http', 'https', 'tcp']) {
     test(`asks once a second by ${scheme} while nothing listens`, async (t) => {
       const { server, port } = await serving(t, () => {});
       server.close();
+      const startedAt = performance.now();
       const answers = probe(t, `${scheme}://:${port}`);
       await answers.next();
-      await new Promise((resolve) => setTimeout(resolve, 1_500));
-      assert.ok(answers.count <= 2, `${answers.count} answers`);
+      const { at } = await answers.next();
+      assert.ok(at - startedAt > 950, `${at - startedAt} ms`);
     });
   }
 
@@ -111,11 +111,11 @@ describe('Prober', () => {
     assert.ok(asked <= 5, `${asked} requests`);
   });
 
-  test('connects for a tcp check, and learns at once that nobody listens any more', async (t) => {
+  test('connects for a tcp check, and learns at once that nobody listens any more', WAITS, async (t) => {
     const sockets: { destroy(): void }[] = [];
     const server = createTcpServer((socket) => sockets.push(socket)).listen(0, '127.0.0.1');
     await once(server, 'listening');
-    const answers = probe(t, `tcp://:${(server.address() as AddressInfo).port}`);
+    const answers = probe(t, `tcp://:${(server.address() as AddressInfo).port}`, NO_INTERVAL);
     assert.equal((await answers.next()).verdict, 'good');
     server.close();
     for (const socket of sockets) socket.destroy();
@@ -177,7 +177,7 @@ test('Prober asks again as lbd after a 401, but only a server with the right cer
     t.after(() => agent.destroy());
     const identity = { agent, headers: { authorization: 'Bearer token' } };
     seen.clear();
-    return await probe(t, `https://:${port}/readyz`, async () => identity).next();
+    return await probe(t, `https://:${port}/readyz`, { identify: async () => identity }).next();
   };
   const strange = CertificateAuthority.create('another');
   assert.equal((await ask(strange.certPem, '10.0.0.100')).verdict, 'good');

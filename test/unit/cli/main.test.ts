@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { closeSync, openSync } from 'node:fs';
 import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
+import { TIMEOUT_MS } from '../../support/wait.ts';
 import { fakeDaemon } from './support/fake-daemon.ts';
 import { statusDocument } from './support/status-document.ts';
 
@@ -75,7 +76,7 @@ test('lbctl version loads no library except the command line parser, and a faili
 });
 
 test('lbctl status ends without an error when the reader closes the pipe', {
-  timeout: 20_000,
+  timeout: TIMEOUT_MS,
 }, async (context) => {
   const services = Array.from({ length: 20_000 }, (_, index) => ({
     name: `namespace/service-${index}`,

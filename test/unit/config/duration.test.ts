@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import {
   formatDuration,
   formatFineDuration,
@@ -8,6 +7,7 @@ import {
   parseFineDuration,
 } from '../../../src/config/duration.ts';
 import { fail, ok } from '../../../src/lib/result.ts';
+import { fc } from '../fast-check.ts';
 
 test('parseDuration() reads days, hours, minutes and seconds in this order', () => {
   const cases: readonly (readonly [string, number])[] = [

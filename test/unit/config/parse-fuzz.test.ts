@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { parseConfig } from '../../../src/config/parse.ts';
 import { formatProblem } from '../../../src/config/problem.ts';
+import { fc, runs } from '../fast-check.ts';
 
 const EXAMPLE = readFileSync(new URL('../../../etc/lbd.toml.example', import.meta.url), 'utf8').replaceAll(
   /^#(?=\S)/gm,
@@ -31,7 +31,7 @@ function checkAnswer(text: string): void {
 }
 
 test('parseConfig() never throws on random text', () => {
-  fc.assert(fc.property(fc.string({ unit: 'binary', maxLength: 200 }), checkAnswer), { numRuns: 500 });
+  fc.assert(fc.property(fc.string({ unit: 'binary', maxLength: 200 }), checkAnswer), { numRuns: runs(500) });
 });
 
 test('parseConfig() never throws on random TOML', () => {
@@ -71,7 +71,7 @@ test('parseConfig() never throws on random TOML', () => {
     fc.tuple(key, key, value).map(([table, name, one]) => `${table}.${name} = ${one}`),
   );
   const document = fc.array(line, { maxLength: 8 }).map((lines) => lines.join('\n'));
-  fc.assert(fc.property(document, checkAnswer), { numRuns: 1_000 });
+  fc.assert(fc.property(document, checkAnswer), { numRuns: runs(1_000) });
 });
 
 test('parseConfig() never throws on a valid file with some characters changed', () => {
@@ -85,5 +85,5 @@ test('parseConfig() never throws on a valid file with some characters changed', 
     for (const { at, remove, insert } of edits) text = text.slice(0, at) + insert + text.slice(at + remove);
     return text;
   });
-  fc.assert(fc.property(edited, checkAnswer), { numRuns: 300 });
+  fc.assert(fc.property(edited, checkAnswer), { numRuns: runs(300) });
 });

@@ -491,7 +491,7 @@ test('parseConfig() refuses a metrics.listen that is not an IP address with a po
   }
 });
 
-test('parseConfig() takes linear time, also when it looks for suggestions', { timeout: 60_000 }, () => {
+test('parseConfig() takes linear time, also when it looks for suggestions', () => {
   const unknown = Array.from({ length: 20_000 }, (_, index) => `adresse${index} = 1\n`).join('');
   assert.equal(refusal(unknown).length, 101);
   const context = (text: string) => `${POOL}[kubernetes]\ncontext = "${text}"\n`;

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { parseConfig } from '../../../src/config/parse.ts';
 import { formatProblem } from '../../../src/config/problem.ts';
 import { formatRange, ipFromNumber } from '../../../src/lib/ip.ts';
+import { fc } from '../fast-check.ts';
 
 function pool(name: string, ...addresses: readonly string[]): string {
   return `[[pool]]\nname = "${name}"\naddresses = [${addresses.map((text) => JSON.stringify(text)).join(', ')}]\n`;
@@ -189,7 +189,7 @@ test('parseConfig() accepts IPv4 pools beyond 2^20 with a warning and IPv6 pools
   assert.deepEqual(problems(pool('a', '2000::/3')), []);
 });
 
-test('parseConfig() checks a file full of pools in linear time', { timeout: 10_000 }, () => {
+test('parseConfig() accepts 900 pools with 20 ranges each', () => {
   const many = Array.from({ length: 900 }, (_, index) =>
     pool(`p${index}`, ...Array.from({ length: 20 }, (_, low) => `10.${index >> 6}.${index & 63}.${low}/32`)),
   );

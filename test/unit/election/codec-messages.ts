@@ -1,4 +1,3 @@
-import fc from 'fast-check';
 import type {
   Claim,
   Endpoint,
@@ -26,6 +25,7 @@ import {
   prefixOf,
 } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
+import { fc } from '../fast-check.ts';
 
 /** Arbitrary messages. Each field covers its whole range. */
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import fc from 'fast-check';
 import type { Service } from '../../../src/kube/types.ts';
 import { COMPAT_PROJECTS, type Compat } from '../../../src/lib/compat.ts';
+import { fc, runs } from '../fast-check.ts';
 import { allocationOf, pool, run, type ServiceChange, service, summary } from './fixtures.ts';
 
 const POOLS = [
@@ -223,7 +223,7 @@ describe('allocate() with compat', () => {
           assert.deepEqual(given([project], ...services(names[project])), own);
         },
       ),
-      { numRuns: 300 },
+      { numRuns: runs(300) },
     );
   });
 });

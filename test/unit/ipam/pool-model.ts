@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
 import type { PoolConfig, PoolRules } from '../../../src/config/types.ts';
 import { renumberingsOf, targetsOf } from '../../../src/daemon/act/allocation/reassign-targets.ts';
 import type { AllocationResult } from '../../../src/ipam/allocate.ts';
@@ -11,6 +10,7 @@ import { familyOf, type Ip, ipFromNumber, ipToNumber, rangeContains } from '../.
 import { type Labels, parseLabelSelector, selects } from '../../../src/lib/label-selector.ts';
 import { matchesAny } from '../../../src/lib/text/glob.ts';
 import { after, type Instant, instant } from '../../../src/lib/time.ts';
+import { fc } from '../fast-check.ts';
 import { applied, pool, range, run, service } from './fixtures.ts';
 
 /**

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import fc from 'fast-check';
 import type { PoolConfig } from '../../../src/config/types.ts';
 import type { AllocationResult } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
 import type { Allocation, Verdict } from '../../../src/ipam/types.ts';
 import type { Service } from '../../../src/kube/types.ts';
 import { type Ip, parseIp, rangeContains } from '../../../src/lib/ip.ts';
+import { fc, runs } from '../fast-check.ts';
 import { applied, pool, run, service } from './fixtures.ts';
 
 // Use small pools, few names and few ports, so that collisions are frequent.
@@ -152,7 +152,7 @@ describe('allocate(), for any snapshot', () => {
         assertFreshIsFit(POOLS, result, services, verdict);
         assert.equal(new Set(result.allocations.map((each) => each.service)).size, result.allocations.length);
       }),
-      { numRuns: 1_000 },
+      { numRuns: runs(1_000) },
     );
   });
 
@@ -168,7 +168,7 @@ describe('allocate(), for any snapshot', () => {
           for (const ip of given(allocation)) assert(!ofHosts.has(ip), `${allocation.service} has ${ip}`);
         assertNobodyCollides(services, result);
       }),
-      { numRuns: 500 },
+      { numRuns: runs(500) },
     );
   });
 
@@ -183,7 +183,7 @@ describe('allocate(), for any snapshot', () => {
         assert.deepEqual(byService(again), byService(first));
         assert.deepEqual([again.usage, again.probeAhead], [first.usage, first.probeAhead]);
       }),
-      { numRuns: 500 },
+      { numRuns: runs(500) },
     );
   });
 
@@ -200,7 +200,7 @@ describe('allocate(), for any snapshot', () => {
         }
         assert.fail('still something to write');
       }),
-      { numRuns: 1_000 },
+      { numRuns: runs(1_000) },
     );
   });
 
@@ -218,7 +218,7 @@ describe('allocate(), for any snapshot', () => {
           assert.deepEqual(now.addresses, allocation.addresses);
         }
       }),
-      { numRuns: 500 },
+      { numRuns: runs(500) },
     );
   });
 
@@ -241,7 +241,7 @@ describe('allocate(), for any snapshot', () => {
           assert.deepEqual(current, allocation.addresses, `${allocation.service} had it`);
         }
       }),
-      { numRuns: 1_000 },
+      { numRuns: runs(1_000) },
     );
   });
 
@@ -265,7 +265,7 @@ describe('allocate(), for any snapshot', () => {
           if (plain.kind === 'settled' && plain.unmet === undefined) assert.deepEqual(allocation, plain);
         }
       }),
-      { numRuns: 1_000 },
+      { numRuns: runs(1_000) },
     );
   });
 
@@ -282,7 +282,7 @@ describe('allocate(), for any snapshot', () => {
           assert.deepEqual(given(now), allocation.addresses);
         }
       }),
-      { numRuns: 500 },
+      { numRuns: runs(500) },
     );
   });
 });
@@ -388,7 +388,7 @@ describe('allocate(), in a cluster that users keep changing', () => {
           }
         }
       }),
-      { numRuns: 500 },
+      { numRuns: runs(500) },
     );
   });
 });

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import {
   grantedToken,
   isRenewalDue,
@@ -12,6 +11,7 @@ import {
   tokenRequestPath,
   tokenStatus,
 } from '../../../src/kube/account-token.ts';
+import { fc } from '../fast-check.ts';
 
 const HOUR_S = 3_600;
 const CLAIMS = {

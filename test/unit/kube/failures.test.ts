@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import fc from 'fast-check';
 import { failureText, httpFailure, otherFailure } from '../../../src/kube/api-failure.ts';
 import { backoffMs } from '../../../src/kube/backoff.ts';
 import { isOfConditions, patchVerdict, statusPatch } from '../../../src/kube/status-patch.ts';
 import type { Service, ServiceChange } from '../../../src/kube/types.ts';
 import { compareResourceVersions, isNotNewer } from '../../../src/kube/watch/resource-version.ts';
 import { parseIp } from '../../../src/lib/ip.ts';
+import { fc } from '../fast-check.ts';
 
 describe('failureText()', () => {
   it('names the verb, the resource, the answer and the remedy', () => {

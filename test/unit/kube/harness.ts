@@ -14,6 +14,7 @@ import { seededRandom } from '../../../src/lib/prng.ts';
 import { type Instant, instant } from '../../../src/lib/time.ts';
 import { type ApiServer, type ApiServerOptions, startApiServer } from '../../support/apiserver/server.ts';
 import { type CredentialForm, LBD_RULES } from '../../support/apiserver/types.ts';
+import { TIMEOUT_MS } from '../../support/wait.ts';
 
 export function now(): Instant {
   return instant(performance.now());
@@ -123,8 +124,6 @@ export type ClusterOptions = {
   readonly verifyTimeoutMs?: number;
 };
 
-const WAIT_MS = 60_000;
-
 export class TestCluster {
   readonly view: KubeCluster;
   /** What `onChange` was last called with. */
@@ -141,12 +140,13 @@ export class TestCluster {
     });
   }
 
-  /** Resolves at the first change after which `condition` holds (or now); rejects with `what` after `ms`. */
-  async until(condition: () => boolean, what: string, ms = WAIT_MS): Promise<void> {
-    const late = now() + ms;
+  /** Resolves at the first change after which `condition` holds (or now); rejects with `what` after the timeout. */
+  async until(condition: () => boolean, what: string): Promise<void> {
+    const late = now() + TIMEOUT_MS;
     while (!condition()) {
       const left = late - now();
-      if (left <= 0) throw new Error(`waited ${ms} ms until ${what}; ${JSON.stringify(this.view.status())}`);
+      if (left <= 0)
+        throw new Error(`waited ${TIMEOUT_MS} ms until ${what}; ${JSON.stringify(this.view.status())}`);
       let timer: NodeJS.Timeout | undefined;
       await new Promise<void>((resolve) => {
         this.#waiting.push(resolve);
@@ -168,8 +168,8 @@ export class TestCluster {
     return this.view.services().get(serviceKey('default', name));
   }
 
-  async appears(name: string, ms = WAIT_MS): Promise<Service> {
-    await this.until(() => this.service(name) !== undefined, `service ${name} is known`, ms);
+  async appears(name: string): Promise<Service> {
+    await this.until(() => this.service(name) !== undefined, `service ${name} is known`);
     const service = this.service(name);
     if (service === undefined) throw new Error(`service ${name} went again`);
     return service;

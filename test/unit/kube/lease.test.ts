@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import fc from 'fast-check';
 import { httpFailure, otherFailure } from '../../../src/kube/api-failure.ts';
 import {
   holdsLease,
@@ -19,6 +18,7 @@ import {
 } from '../../../src/kube/lease.ts';
 import { seededRandom } from '../../../src/lib/prng.ts';
 import { instant, NEVER } from '../../../src/lib/time.ts';
+import { fc } from '../fast-check.ts';
 
 function record(holder: string, resourceVersion: number, extra: Partial<LeaseRecord> = {}): LeaseRecord {
   return {

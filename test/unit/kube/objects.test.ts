@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import fc from 'fast-check';
 import { endpointSliceItem, namespaceItem, nodeItem, serviceItem } from '../../../src/kube/objects.ts';
 import { epochMsOf } from '../../../src/kube/raw.ts';
 import { MOST_UNKNOWN_ANNOTATIONS } from '../../../src/kube/types.ts';
+import { fc } from '../fast-check.ts';
 
 const SERVICE = {
   metadata: {

@@ -62,7 +62,13 @@ function virtualTime(t: TestContext) {
       const until = performance.now() + LEAST_STEP_MS;
       for (let round = 0; round < ROUNDS_OF_A_STEP || performance.now() < until; round++)
         await nextLoopRound();
+      while (isThreadPoolBusy()) await nextLoopRound();
     }
   };
   return { now: (): Instant => now, pass };
+}
+
+/** Other threads may wait for a CPU while this one lets minutes of virtual time pass. */
+function isThreadPoolBusy(): boolean {
+  return process.getActiveResourcesInfo().some((kind) => /^(?:FSReq|CloseReq|GetAddrInfo)/.test(kind));
 }

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { Alarms } from '../../../src/lib/alarms.ts';
 import { type Instant, instant, NEVER } from '../../../src/lib/time.ts';
+import { fc } from '../fast-check.ts';
 
 test('takeDue() returns the due keys, the earliest first, and those of one instant in the order in which they were set', () => {
   const alarms = new Alarms<string>();

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { AssertionFailure } from '../../../src/lib/assert.ts';
 import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts';
+import { fc } from '../fast-check.ts';
 
 const READS = {
   u8: 1,

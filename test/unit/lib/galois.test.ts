@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { divide, multiply } from '../../../src/lib/galois.ts';
+import { fc } from '../fast-check.ts';
 
 const number = fc.nat(0xffff);
 

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { AssertionFailure } from '../../../src/lib/assert.ts';
 import {
   broadcastOf,
@@ -31,6 +30,7 @@ import {
   rangesOverlap,
   unusableReason,
 } from '../../../src/lib/ip.ts';
+import { fc, runs } from '../fast-check.ts';
 
 function ip(text: string): Ip {
   const parsed = parseIp(text);
@@ -132,7 +132,7 @@ test('parseIp() never throws, and its result parses to itself, for any text', ()
       const parsed = parseIp(input);
       if (parsed !== undefined) assert.equal(parseIp(parsed), parsed);
     }),
-    { numRuns: 500 },
+    { numRuns: runs(500) },
   );
 });
 
@@ -151,7 +151,7 @@ test('property: ipFromNumber(ipToNumber()) and ipFromBytes(ipToBytes()) give the
       assert.equal(bytes.length * 8, FAMILY_BITS[familyOf(address)]);
       assert.equal(ipFromBytes(bytes), address);
     }),
-    { numRuns: 300 },
+    { numRuns: runs(300) },
   );
 });
 
@@ -192,7 +192,7 @@ test('property: bytes and text of an address agree with its number, wherever its
       assert.ok(address !== undefined);
       assert.deepEqual(ipToBytes(address), bytes);
     }),
-    { numRuns: 5_000 },
+    { numRuns: runs(5_000) },
   );
 });
 
@@ -210,7 +210,7 @@ test('property: compareIps() orders by number, v4 before v6', () => {
       if (familyOf(left) !== familyOf(right)) assert.equal(order, familyOf(left) === 'v4' ? -1 : 1);
       else assert.equal(order, ipToNumber(left) < ipToNumber(right) ? -1 : left === right ? 0 : 1);
     }),
-    { numRuns: 300 },
+    { numRuns: runs(300) },
   );
 });
 
@@ -254,7 +254,7 @@ test('property: an address is in its own prefix, and the range of a prefix holds
       assert.equal(rangeSize({ first, last }), 1n << BigInt(FAMILY_BITS[familyOf(address)] - length));
       assert.equal(prefixContains(subnet, other), rangeContains({ first, last }, other));
     }),
-    { numRuns: 300 },
+    { numRuns: runs(300) },
   );
 });
 
@@ -331,7 +331,7 @@ test('property: two ranges overlap exactly when an end of one is in the other', 
       assert.equal(rangesOverlap(right, left), expected);
       assert.ok(rangesOverlap(left, left));
     }),
-    { numRuns: 300 },
+    { numRuns: runs(300) },
   );
 });
 

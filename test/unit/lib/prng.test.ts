@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { seededRandom } from '../../../src/lib/prng.ts';
+import { fc } from '../fast-check.ts';
 
 test('seededRandom() gives the same sequence for the same seed, within [0, 1)', () => {
   fc.assert(

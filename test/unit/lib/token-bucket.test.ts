@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { after, instant } from '../../../src/lib/time.ts';
 import { TokenBucket } from '../../../src/lib/token-bucket.ts';
+import { fc, runs } from '../fast-check.ts';
 
 /** The uptime of a host after three years, when the clock's fractions are coarsest. */
 const LONG_UP_MS = 1e11;
@@ -84,6 +84,6 @@ test('property: the tokens are available at the instant of readyAt(), also on a 
         assert.equal(bucket.take(1, now), 1);
       }
     }),
-    { numRuns: 300 },
+    { numRuns: runs(300) },
   );
 });

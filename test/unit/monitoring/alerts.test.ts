@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { programs } from '../../../scripts/debian/commands.ts';
+import { IS_TEST_ALL } from '../../support/level.ts';
 import { type RuleTest, SKIP, testRules } from './promtool.ts';
 import { RULES, RULES_FILE } from './rules.ts';
 
@@ -447,38 +448,43 @@ function testsOf(alert: string, { firing, alsoFiring = [], quiet }: AlertCases):
   return [...fires, ...silent];
 }
 
-test('every alert fires once for its incident, and is quiet when something like it is normal', {
-  skip: SKIP,
-}, () => {
-  assert.deepEqual(
-    RULES.map(({ alert }) => alert),
-    Object.keys(CASES),
-  );
-  const { LbdHostDrained, ...others } = CASES;
-  const tests = Object.entries(others).flatMap(([alert, cases]) => testsOf(alert, cases));
-  assert.equal(testRules([RULES_FILE], tests), '');
-  assert.equal(testRules([RULES_FILE], testsOf('LbdHostDrained', LbdHostDrained), '1h'), '');
-});
+if (IS_TEST_ALL)
+  test('every alert fires once for its incident, and is quiet when something like it is normal', {
+    skip: SKIP,
+  }, () => {
+    assert.deepEqual(
+      RULES.map(({ alert }) => alert),
+      Object.keys(CASES),
+    );
+    const { LbdHostDrained, ...others } = CASES;
+    const tests = Object.entries(others).flatMap(([alert, cases]) => testsOf(alert, cases));
+    assert.equal(testRules([RULES_FILE], tests), '');
+    assert.equal(testRules([RULES_FILE], testsOf('LbdHostDrained', LbdHostDrained), '1h'), '');
+  });
 
-test('an alert keeps the label of its cluster, and names only the hosts there', { skip: SKIP }, () => {
-  const alert = 'LbdUdpBlocked';
-  const firing = (cluster: string, hosts: string) => {
-    const { exp_labels, exp_annotations } = expected(alert, { ...CASES[alert].firing, labels: { cluster } });
-    return { exp_labels, exp_annotations: { ...exp_annotations, hosts } };
-  };
-  const test: RuleTest = {
-    name: 'two clusters',
-    interval: '1m',
-    input_series: [
-      ...inputSeries({ 'lbd_members_udp_lost@h1': '1x9', 'lbd_members_udp_lost@h2': '1x9' }, 'a'),
-      ...inputSeries({ 'lbd_members_udp_lost@h1': '0x9', 'lbd_members_udp_lost@h7': '2x9' }, 'b'),
-    ],
-    alert_rule_test: [
-      { eval_time: '6m', alertname: alert, exp_alerts: [firing('a', 'h1, h2'), firing('b', 'h7')] },
-    ],
-  };
-  assert.equal(testRules([RULES_FILE], [test]), '');
-});
+if (IS_TEST_ALL)
+  test('an alert keeps the label of its cluster, and names only the hosts there', { skip: SKIP }, () => {
+    const alert = 'LbdUdpBlocked';
+    const firing = (cluster: string, hosts: string) => {
+      const { exp_labels, exp_annotations } = expected(alert, {
+        ...CASES[alert].firing,
+        labels: { cluster },
+      });
+      return { exp_labels, exp_annotations: { ...exp_annotations, hosts } };
+    };
+    const test: RuleTest = {
+      name: 'two clusters',
+      interval: '1m',
+      input_series: [
+        ...inputSeries({ 'lbd_members_udp_lost@h1': '1x9', 'lbd_members_udp_lost@h2': '1x9' }, 'a'),
+        ...inputSeries({ 'lbd_members_udp_lost@h1': '0x9', 'lbd_members_udp_lost@h7': '2x9' }, 'b'),
+      ],
+      alert_rule_test: [
+        { eval_time: '6m', alertname: alert, exp_alerts: [firing('a', 'h1, h2'), firing('b', 'h7')] },
+      ],
+    };
+    assert.equal(testRules([RULES_FILE], [test]), '');
+  });
 
 test('docs/monitoring.md lists every alert, and no other', () => {
   const page = readFileSync(new URL('../../../docs/monitoring.md', import.meta.url), 'utf8');

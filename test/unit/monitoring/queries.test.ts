@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { collectMetrics } from '../../../src/daemon/tell/metrics.ts';
 import { SILENCE_WORDS } from '../../../src/election/wire/silence.ts';
+import { IS_TEST_ALL } from '../../support/level.ts';
 import { metricSources } from '../daemon/support/metric-sources.ts';
 import { checkQueries, SKIP } from './promtool.ts';
 import { DASHBOARD, groupingOf, QUERIES, selectorsOf } from './queries.ts';
@@ -70,6 +71,7 @@ test('the dashboard needs no plugin', () => {
   );
 });
 
-test('Prometheus can read every query of the alerts and the dashboard', { skip: SKIP }, () => {
-  assert.equal(checkQueries(QUERIES.map(({ text }) => text)), '');
-});
+if (IS_TEST_ALL)
+  test('Prometheus can read every query of the alerts and the dashboard', { skip: SKIP }, () => {
+    assert.equal(checkQueries(QUERIES.map(({ text }) => text)), '');
+  });

@@ -6,6 +6,7 @@ import { programs } from '../../../scripts/debian/commands.ts';
 import { bashCompletion, zshCompletion } from '../../../scripts/debian/completions.ts';
 import { skipWithout } from '../../package/support/built.ts';
 import { completed, type Shell } from '../../package/support/shells.ts';
+import { IS_TEST_ALL } from '../../support/level.ts';
 import { temporaryDirectory } from '../cli/support/fake-daemon.ts';
 
 const LBCTL = `#!/bin/sh
@@ -44,7 +45,7 @@ test('bash completes an IPv6 address with the part after the last colon typed', 
   });
 });
 
-for (const shell of ['bash', 'zsh'] as const) {
+for (const shell of IS_TEST_ALL ? (['bash', 'zsh'] as const) : (['bash'] as const)) {
   const options = { skip: skipWithout(shell) };
 
   test(`${shell} completes the value of an option after "=" as after a space`, options, (t) => {

@@ -3,6 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
 import { type Commit, treeVersion, versionOf } from '../../../scripts/version.ts';
 import { skipWithout } from '../../package/support/built.ts';
+import { IS_TEST_ALL } from '../../support/level.ts';
 
 const COMMIT: Commit = { hash: 'f07af1c8d2', epoch: Date.UTC(2026, 11, 22, 0, 15, 0) / 1_000 };
 const LATER: Commit = { hash: '0123456789', epoch: COMMIT.epoch + 1 };
@@ -46,9 +47,10 @@ test('dpkg orders the versions of commits by time, between two releases', () => 
     execFileSync('dpkg', ['--compare-versions', before, 'lt', after]);
 });
 
-test('rpm orders them in the same way', { skip: skipWithout('rpm') }, () => {
-  for (const [before, after] of successions()) {
-    const compared = `%{lua:print(rpm.vercmp('${before}', '${after}'))}`;
-    assert.equal(execFileSync('rpm', ['--eval', compared], { encoding: 'utf8' }).trim(), '-1', after);
-  }
-});
+if (IS_TEST_ALL)
+  test('rpm orders them in the same way', { skip: skipWithout('rpm') }, () => {
+    for (const [before, after] of successions()) {
+      const compared = `%{lua:print(rpm.vercmp('${before}', '${after}'))}`;
+      assert.equal(execFileSync('rpm', ['--eval', compared], { encoding: 'utf8' }).trim(), '-1', after);
+    }
+  });

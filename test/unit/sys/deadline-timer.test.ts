@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
+import { setImmediate as turn } from 'node:timers/promises';
 import { after, NEVER } from '../../../src/lib/time.ts';
 import { bootTimeMs } from '../../../src/sys/clock.ts';
 import { DeadlineTimer } from '../../../src/sys/deadline-timer.ts';
+import { stopClocks } from '../stop-clocks.ts';
 
 /** Keeps the event loop until timers of 1 ms that were just set are due. They then fire one after the other, in one turn. */
 function letTimersComeDue(): void {
@@ -44,16 +46,23 @@ describe('DeadlineTimer', () => {
     assert.equal(woken, 0);
   });
 
-  test('it wakes once for each instant that passed, also when it is set again before the wake', async () => {
-    const late = await wakes(2, (timer) => {
-      const now = bootTimeMs();
-      timer.set(now);
-      // Runs after the timer in the same turn of the event loop, like the callback of a packet that waited in a socket.
-      setTimeout(() => timer.set(after(now, 15)), 0);
-      setTimeout(() => timer.set(after(now, 25)), 5);
-      letTimersComeDue();
-    });
-    assert.equal(late.length, 2, 'once for each instant that came');
+  test('it wakes once for each instant that passed, also when it is set again before the wake', async (t) => {
+    stopClocks(t, 'boot');
+    t.mock.timers.enable({ apis: ['setTimeout'] });
+    let woken = 0;
+    const timer = new DeadlineTimer(() => (woken += 1));
+    const wokenAfter = async (ms: number) => {
+      t.mock.timers.tick(ms);
+      await turn();
+      return woken;
+    };
+    timer.set(bootTimeMs());
+    t.mock.timers.tick(1);
+    // After the timer and in the same turn of the event loop, like the callback of a packet that waited in a socket.
+    timer.set(after(bootTimeMs(), 15));
+    assert.equal(await wokenAfter(5), 1);
+    timer.set(after(bootTimeMs(), 25));
+    assert.deepEqual([await wokenAfter(24), await wokenAfter(2), await wokenAfter(1_000)], [1, 2, 2]);
   });
 
   test('it does not wake when it is closed between its instant and its wake', async () => {

@@ -2,13 +2,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { inOwnTurn, inTurns } from '../../../src/sys/in-turns.ts';
+import { stopClocks } from '../stop-clocks.ts';
 
-test('inTurns() does short work in the next turn, and long work in turns between which others have theirs', async () => {
+test('inTurns() does short work in the next turn, and long work in turns between which others have theirs', async (t) => {
+  const clock = stopClocks(t, 'cpu', 'performance');
   const done: number[] = [];
   function* work(stepMs: number): Generator<void> {
     for (let step = 0; step < 4; step++) {
-      const until = performance.now() + stepMs;
-      while (performance.now() < until);
+      clock.advance(stepMs);
       done.push(step);
       yield;
     }
@@ -26,10 +27,10 @@ test('inTurns() does short work in the next turn, and long work in turns between
   assert.deepEqual(seen, [1, 2, 3, 4]);
 });
 
-test('inTurns() resolves with the result of the work, and rejects when it fails in a later turn', async () => {
+test('inTurns() resolves with the result of the work, and rejects when it fails in a later turn', async (t) => {
+  const clock = stopClocks(t, 'cpu', 'performance');
   function* work(end: () => number): Generator<void, number> {
-    const until = performance.now() + 11;
-    while (performance.now() < until);
+    clock.advance(11);
     yield;
     return end();
   }
@@ -40,7 +41,8 @@ test('inTurns() resolves with the result of the work, and rejects when it fails 
   await assert.rejects(inTurns(work(fail)), /^Error: no$/);
 });
 
-test('inOwnTurn() does one piece of work in each turn, in their order', async () => {
+test('inOwnTurn() does one piece of work in each turn, in their order', async (t) => {
+  stopClocks(t, 'cpu', 'performance');
   const done: string[] = [];
   inOwnTurn(() => {
     done.push('first');
@@ -55,12 +57,9 @@ test('inOwnTurn() does one piece of work in each turn, in their order', async ()
   assert.deepEqual(seen, ['first', 'first,second', 'first,second,third']);
 });
 
-test('inOwnTurn() lets one full turn pass, but not a second one', async () => {
-  const fillTurn = () => {
-    const before = process.threadCpuUsage();
-    for (let used = { user: 0, system: 0 }; used.user + used.system < 25_000; )
-      used = process.threadCpuUsage(before);
-  };
+test('inOwnTurn() lets one full turn pass, but not a second one', async (t) => {
+  const clock = stopClocks(t, 'cpu', 'performance');
+  const fillTurn = () => clock.advance(25);
   let isDone = false;
   inOwnTurn(() => {
     isDone = true;

@@ -7,12 +7,15 @@ import fc from 'fast-check';
 import { AF_UNIX, SOCK_DGRAM } from '../../../src/sys/constants.ts';
 import type { BfdHandle, SocketHandle } from '../../../src/sys/native.ts';
 import { isSystemError } from '../../../src/sys/system-error.ts';
+import { IS_TEST_ALL } from '../../support/level.ts';
 import { native, nextLoopRound, openDescriptors, uniqueName, unixAddress } from './support.ts';
 
 type AnyFunction = (...values: unknown[]) => unknown;
 
 /** An emulated machine needs a minute for some hundreds. */
-const RUNS = Number(process.env['LBD_TEST_RUNS'] ?? 2000);
+const RUNS = Number(process.env['LBD_TEST_RUNS'] ?? (IS_TEST_ALL ? 2_000 : 100));
+// As in ../fast-check.ts, which emulated machines do not get.
+fc.configureGlobal({ seed: Number(process.env['LBD_SEED'] ?? 1) });
 
 /** The addon without its types, so that the tests can pass any value. */
 const untyped = native as unknown as Readonly<Record<string, AnyFunction>>;

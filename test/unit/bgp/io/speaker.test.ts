@@ -9,7 +9,7 @@ import type { BgpConfig, BgpPeerConfig } from '../../../../src/config/types.ts';
 import { LbdError } from '../../../../src/lib/errors.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
-import { waitFor, within } from '../../../support/wait.ts';
+import { TIMEOUT_MS, waitFor, within } from '../../../support/wait.ts';
 import { frame } from '../support.ts';
 
 const LOOPBACK = '127.0.0.1' as Ip;
@@ -168,13 +168,13 @@ describe('Speaker', () => {
       const connected = once(ipv4, 'connection');
       speaker.update(config, hostWith(LOOPBACK));
       await connected;
+      const fromMs = performance.now();
       speaker.update(config, hostWith());
       assert.deepEqual(peers(), [LOOPBACK]);
       const replaced = once(ipv6, 'connection');
-      const fromMs = performance.now();
       speaker.update(config, hostWith(LOOPBACK6));
       assert.deepEqual(peers(), [LOOPBACK]);
-      await within(replaced, 5 * HOLD_MS, () => 'a connection to the IPv6 gateway');
+      await within(replaced, TIMEOUT_MS, () => 'a connection to the IPv6 gateway');
       const waitedMs = performance.now() - fromMs;
       // A timer counts from the begin of the event loop's turn.
       assert.ok(waitedMs > HOLD_MS / 2, `${waitedMs} ms`);

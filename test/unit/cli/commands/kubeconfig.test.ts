@@ -64,7 +64,7 @@ test('lbctl kubeconfig creates the account and roles, and writes a kubeconfig th
     config: { kubeconfig: output, context: undefined, leaseNamespace: 'kube-system' },
     stateDirectory: directory,
     isOffline: false,
-    timeoutMs: 5_000,
+    timeoutMs: 60_000,
   });
   assert.ok(kubeconfig.kind === 'usable' && asked?.kind === 'answers', JSON.stringify({ kubeconfig, asked }));
   assert.equal(kubeconfig.token?.account, 'kube-system/lbd');

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect as connectPlain } from 'node:net';
 import { after, before, mock, test } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises';
 import { connect, getCACertificates, setDefaultCACertificates } from 'node:tls';
 import { formatCode, newCode, readCode } from '../../../../src/cli/invite/code.ts';
 import { acceptInvitation, type Guest, Invitation } from '../../../../src/cli/invite/exchange.ts';
@@ -74,7 +74,7 @@ async function inviteOne(validMs: number, guests = 1) {
 }
 
 test('a host that got the text and did not join is told as a guest, and keeps its place', async () => {
-  const { single, told, guest } = await inviteOne(20_000);
+  const { single, told, guest } = await inviteOne(600_000);
   const finished = single.finish();
   const refuse = async () => {
     throw new LbdError('test', 'no room');
@@ -86,7 +86,7 @@ test('a host that got the text and did not join is told as a guest, and keeps it
 });
 
 test('a host with the name of the inviting one or of an earlier guest gets nothing, and uses no place', async () => {
-  const { single, told, guest } = await inviteOne(20_000, 2);
+  const { single, told, guest } = await inviteOne(600_000, 2);
   const finished = single.finish();
   const sameName = (name: string) => ({
     code: 'invite.same-name',
@@ -107,7 +107,7 @@ test('a host with the name of the inviting one or of an earlier guest gets nothi
 });
 
 test('a host that got the text and did not join may come again with its name', async () => {
-  const { single, told, guest } = await inviteOne(20_000, 2);
+  const { single, told, guest } = await inviteOne(600_000, 2);
   const finished = single.finish();
   await assert.rejects(acceptInvitation(guest, () => Promise.reject(new LbdError('test', 'no room'))));
   assert.equal(await join('h5', guest.port), 'keys');
@@ -164,7 +164,7 @@ test('the keys of a connection come from an ephemeral exchange of TLS 1.3', asyn
   socket.destroy();
 });
 
-test('the code is for so many hosts, and the place of one that got no text is free again', async () => {
+test('the code is for so many hosts, and the place of one that got no text is free again', async (t) => {
   const told: string[] = [];
   const small = await Invitation.open({
     ip: HERE,
@@ -183,11 +183,14 @@ test('the code is for so many hosts, and the place of one that got no text is fr
     timeoutMs: 2_000,
   });
   const { port } = small;
-  const finished = small.finish();
+  t.mock.timers.enable({ apis: ['setTimeout'] });
   // It knows the code and says nothing.
   const psk = { psk: Buffer.from(code), identity: 'lbd-invite' };
   const silent = connect({ host: HERE, port, pskCallback: () => psk });
-  await once(silent, 'close');
+  silent.resume();
+  // The server starts its timer at an unknown moment after the handshake.
+  for (; !silent.closed; await turn()) t.mock.timers.tick(2_000);
+  const finished = small.finish();
   await assert.rejects(join('h1', port), /ended too early/);
   assert.equal(await join('h2', port), 'h2');
   assert.deepEqual(await finished, { served: 1, joined: 1 });

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import {
   colourPaint,
   dispensable,
@@ -9,6 +8,7 @@ import {
   renderTable,
   wrap,
 } from '../../../../src/cli/render/table.ts';
+import { fc } from '../../fast-check.ts';
 
 test('renderTable() aligns columns and leaves no space at the end of a line', () => {
   const lines = renderTable(

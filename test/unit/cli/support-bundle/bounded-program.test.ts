@@ -15,9 +15,9 @@ for (const runProgram of [runBounded, runBoundedSync]) {
   });
 
   test(`${name}() ends a program at its limit of time, and keeps what it wrote`, async () => {
-    // The child keeps the pipe open after its parent was ended.
-    const { text, cut } = await run('echo first; printf half; sleep 3 & wait', { timeoutMs: 1_000 });
-    assert.deepEqual({ text, cut }, { text: 'first\n', cut: 'after 1 s' });
+    // The child keeps the pipe open after its parent was ended. The limit gives a busy machine time to start the shell.
+    const { text, cut } = await run('echo first; printf half; sleep 10 & wait', { timeoutMs: 4_000 });
+    assert.deepEqual({ text, cut }, { text: 'first\n', cut: 'after 4 s' });
     await assert.rejects(
       run('exec sleep 600', { timeoutMs: 100 }),
       /^LbdError: \/bin\/sh: gave no answer: ended after 0\.1 s$/,
@@ -28,7 +28,7 @@ for (const runProgram of [runBounded, runBoundedSync]) {
     await assert.rejects(run('echo no permission >&2; exit 1'), /sh: no permission$/);
     await assert.rejects(run('exit 3'), /sh: ended with status 3$/);
     await assert.rejects(
-      async () => runProgram('no-such-program', [], { timeoutMs: 1_000, maxBytes: 1 }, {}),
+      async () => runProgram('no-such-program', [], { timeoutMs: 60_000, maxBytes: 1 }, {}),
       /is not installed$/,
     );
     assert.deepEqual(await run('true'), { text: '', cut: undefined });

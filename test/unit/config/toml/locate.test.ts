@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { createLocator, lineAndColumn } from '../../../../src/config/toml/locate.ts';
+import { fc } from '../../fast-check.ts';
 
 const DOCUMENT = `# a comment
 top = 1

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { parseConfigFiles } from '../../../../src/config/parse.ts';
 import { formatProblem } from '../../../../src/config/problem.ts';
 import { createLocator } from '../../../../src/config/toml/locate.ts';
 import { mergeLayers } from '../../../../src/config/toml/merge.ts';
 import { parseToml } from '../../../../src/config/toml/syntax.ts';
+import { fc } from '../../fast-check.ts';
 
 const DEFAULTS = { hostName: 'edge' };
 

@@ -20,6 +20,7 @@ import { waitFor } from '../../../support/wait.ts';
 import { PLAIN } from '../../bgp/support.ts';
 import { prefix } from '../../iface/virtual-kernel.ts';
 import { service } from '../../ipam/fixtures.ts';
+import { stopClocks } from '../../stop-clocks.ts';
 
 const IP = '203.0.113.9' as Ip;
 const LOOPBACK = '127.0.0.1' as Ip;
@@ -75,7 +76,7 @@ function setUp(
     );
   const web = service('web');
   const held = new Set<Ip>([IP]);
-  const shown = { hasEndpoints: true, endpoints: 1, removable: 0, blockMs: 0 };
+  const shown = { hasEndpoints: true, endpoints: 1, removable: 0, onUpdate: () => {} };
   const bgpService = new BgpService({
     config: { bgp, host: { name: 'h1', node: 'h1' } } as unknown as Config,
     store: { descriptors: new Map(), keep: () => true, drop() {} },
@@ -97,7 +98,7 @@ function setUp(
     virtualHeld: () => held,
     poolOf: () => 'public',
     services: () => {
-      for (const until = performance.now() + shown.blockMs; performance.now() < until; );
+      shown.onUpdate();
       return new Map<ServiceKey, Service>([[web.key, web]]);
     },
     endpointsOf: () => (shown.hasEndpoints ? () => ({ here: 0, anywhere: shown.endpoints }) : undefined),
@@ -161,7 +162,6 @@ test('a router that reads nothing delays the removal of an address by a second, 
   bgp.plan(planOf([]));
   await waitFor(() => bgp.mayRemove(IP), {
     describe: 'the address to be free to go',
-    timeoutMs: 2 * WITHDRAWAL_LIMIT_MS,
   });
   const waitedMs = performance.now() - fromMs;
   assert.ok(waitedMs >= WITHDRAWAL_LIMIT_MS, `${waitedMs} ms`);
@@ -169,6 +169,7 @@ test('a router that reads nothing delays the removal of an address by a second, 
 });
 
 test('the route of a local address is withdrawn in the same turn as its Service is deleted', async (t) => {
+  stopClocks(t, 'boot', 'cpu');
   const router = await routerOf(t);
   const { service: bgp } = setUp(t, configOf(router.port));
   bgp.start();
@@ -181,6 +182,7 @@ test('the route of a local address is withdrawn in the same turn as its Service 
 });
 
 test('the route of a new address is told in the same turn as the kernel reports the address', async (t) => {
+  stopClocks(t, 'boot', 'cpu');
   const router = await routerOf(t);
   const { service: bgp, held } = setUp(t, configOf(router.port));
   const added = '203.0.113.10' as Ip;
@@ -254,6 +256,7 @@ test('after a restart without the API server, a new router gets the routes and a
 });
 
 test('with a damaged record, routers get nothing until the endpoints are known, or for five seconds', async (t) => {
+  const clock = stopClocks(t, 'boot', 'cpu');
   const start = async () => {
     const router = await routerOf(t);
     const { service: bgp, shown } = setUp(t, configOf(router.port), 'damaged');
@@ -268,10 +271,14 @@ test('with a damaged record, routers get nothing until the endpoints are known, 
   informed.plan(planOf([planned(IP)]));
   assert.equal(informed.peers()[0]?.told.v4, 1);
   assert.ok(shown.removable > before, 'addresses that waited may go now');
-  await waitFor(() => uninformed.peers()[0]?.told.v4 === 1, { describe: 'the route', timeoutMs: 15_000 });
+  assert.equal(uninformed.peers()[0]?.told.v4, 0);
+  clock.advance(5_000);
+  await waitFor(() => uninformed.peers()[0]?.told.v4 === 1, { describe: 'the route' });
 });
 
 test('a restart during the wait after a damaged record waits again, and one after the wait does not', async (t) => {
+  // No wait ends by itself.
+  stopClocks(t, 'boot', 'cpu');
   const router = await routerOf(t);
   const config = configOf(router.port);
   const first = setUp(t, config, 'damaged');
@@ -294,7 +301,7 @@ test('a restart during the wait after a damaged record waits again, and one afte
   await router.has(['203.0.113.9/32']);
   const third = await restart(second);
   third.plan(planOf([planned(IP)], { isComplete: false }));
-  await waitFor(() => third.peers()[0]?.told.v4 === 1, { describe: 'the route', timeoutMs: 2_000 });
+  await waitFor(() => third.peers()[0]?.told.v4 === 1, { describe: 'the route' });
 });
 
 test('a reload that removes [bgp] ends the sessions, and one that adds it again opens new ones', async (t) => {
@@ -334,6 +341,7 @@ test('a service that has ended opens no session, whatever plan or configuration 
 });
 
 test('a drained host stops serving, also when its time ends during an update, and asks routers to avoid what stays', async (t) => {
+  const clock = stopClocks(t, 'boot', 'cpu');
   const router = await routerOf(t);
   const { service: bgp, shown, held } = setUp(t, configOf(router.port));
   const staying = '203.0.113.8' as Ip;
@@ -346,11 +354,12 @@ test('a drained host stops serving, also when its time ends during an update, an
   const leaving = planned(IP, { standing: 'elsewhere', isDrained: true });
   const drained = planOf([leaving, planned(staying)], { isDrained: true });
   bgp.plan(drained);
-  await new Promise((resolve) => setTimeout(resolve, LEAVING_MS - 100));
-  assert.ok(!bgp.mayRemove(IP), 'it still serves');
-  shown.blockMs = 200;
+  clock.advance(LEAVING_MS - 100);
   bgp.plan(drained);
-  shown.blockMs = 0;
+  assert.ok(!bgp.mayRemove(IP), 'it still serves');
+  shown.onUpdate = () => clock.advance(200);
+  bgp.plan(drained);
+  shown.onUpdate = () => {};
   // lbd sends announcements before withdrawals, so the router has the last attributes by now.
   await router.has(['203.0.113.8/32']);
   assert.equal(communities(), GRACEFUL_SHUTDOWN.toString(16), 'for as long as the drain lasts');

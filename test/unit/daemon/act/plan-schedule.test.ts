@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { beforeEach, type TestContext, test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { KERNEL_FIRST, PlanSchedule } from '../../../../src/daemon/act/plan-schedule.ts';
 import { after, instant } from '../../../../src/lib/time.ts';
 import { ownTurn } from '../../../../src/sys/in-turns.ts';
+import { stopClocks } from '../../stop-clocks.ts';
 
 function* steps(...all: readonly (() => unknown)[]): Iterable<void> {
   for (const step of all) {
@@ -11,6 +12,9 @@ function* steps(...all: readonly (() => unknown)[]): Iterable<void> {
     yield;
   }
 }
+
+// These tests count turns of the event loop, and work that takes long gets more of them.
+beforeEach((t) => void stopClocks(t as TestContext, 'cpu'));
 
 test('a plan’s kernel requests are sent before the next plan runs, even when that plan is already scheduled', async () => {
   const done: string[] = [];

@@ -23,6 +23,7 @@ import { resultOf } from '../../../../src/lib/steps.ts';
 import { waitFor } from '../../../support/wait.ts';
 import { foreignAddress, prefix } from '../../iface/virtual-kernel.ts';
 import { pool } from '../../ipam/fixtures.ts';
+import { stopClocks } from '../../stop-clocks.ts';
 
 const IP = '203.0.113.1' as Ip;
 
@@ -138,10 +139,13 @@ function setUp(
 }
 
 test('an address in a subnet from before a restart stays local until its hour is over, then the service reports a change', async (t) => {
-  const goneAt = Date.now() - LINGER_MS + 1_500;
+  const clock = stopClocks(t, 'boot');
+  t.mock.timers.enable({ apis: ['Date'], now: Date.now() });
+  const goneAt = Date.now() - LINGER_MS + 100;
   const { isLocal, counts } = setUp(t, { format: 1, subnets: [['203.0.113.0/24', goneAt]], nics: [] });
   assert.ok(isLocal());
   assert.equal(counts.changes, 0);
+  clock.advance(101);
   await waitFor(() => counts.changes > 0, { describe: 'the news that the hour is over' });
   assert.ok(!isLocal());
 });

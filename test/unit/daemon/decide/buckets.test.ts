@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { type SearchedHost, searchOf, sharesOf } from '../../../../src/daemon/decide/buckets.ts';
 import type { MemberName, SearchRole } from '../../../../src/election/types.ts';
 import { BUCKETS } from '../../../../src/iface/netfilter/spread-table.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import { fc, runs } from '../../fast-check.ts';
 
 const PASSES_MAX = 8;
 
@@ -151,6 +151,6 @@ test('among 100 hosts, a search soon finds the host that had the bucket before h
       );
       assert.ok(passes !== undefined, `${PASSES_MAX} passes do not find it`);
     }),
-    { numRuns: 15 },
+    { numRuns: runs(15) },
   );
 });

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { afterEach, beforeEach, mock, test } from 'node:test';
+import { beforeEach, type TestContext, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { WriteOutcome } from '../../../../src/daemon/act/allocation/allocator.ts';
 import { ConditionWriter } from '../../../../src/daemon/act/condition-writer.ts';
@@ -16,13 +16,12 @@ import {
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { instant } from '../../../../src/lib/time.ts';
 import { allocationOf, pool, run, service } from '../../ipam/fixtures.ts';
+import { stopClocks } from '../../stop-clocks.ts';
 
 const POOLS = [pool('p', ['192.0.2.0/24'])];
 
 // A look is done in one turn of the event loop, however busy this machine is.
-beforeEach(() => void mock.method(performance, 'now', () => 0));
-// Files that run in the same process measure time.
-afterEach(() => mock.restoreAll());
+beforeEach((t) => void stopClocks(t as TestContext, 'cpu', 'performance'));
 
 /** The writer with the real allocation. Writes succeed at once and change `store`, unless `outcome` says otherwise. */
 class Bench {

@@ -5,7 +5,6 @@ import { readFileSync } from 'node:fs';
 import { createConnection } from 'node:net';
 import { type TestContext, test } from 'node:test';
 import { RuntimeMonitor } from '../../../../src/daemon/facts/runtime-figures.ts';
-
 import { type MetricsLimits, MetricsServer } from '../../../../src/daemon/run/metrics/metrics-server.ts';
 import { Announcements, atMostEvery } from '../../../../src/daemon/run/metrics/metrics-service.ts';
 import { collectMetrics, type MetricSources } from '../../../../src/daemon/tell/metrics.ts';
@@ -17,6 +16,7 @@ import {
 } from '../../../../src/daemon/tell/metrics-text.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
+import { IS_TEST_ALL } from '../../../support/level.ts';
 import { waitFor } from '../../../support/wait.ts';
 import { held, metricSources, X } from '../support/metric-sources.ts';
 
@@ -170,14 +170,15 @@ test('docs/monitoring.md names every metric with its type and its help, and no o
   assert.deepEqual(documented, all.map(({ name, type, help }) => `${name} ${type} ${help}`).sort());
 });
 
-test('promtool accepts the metrics without a warning', (t) => {
-  const found = spawnSync('promtool', ['check', 'metrics'], {
-    input: formatMetrics(collectMetrics(metricSources())),
-    encoding: 'utf8',
+if (IS_TEST_ALL)
+  test('promtool accepts the metrics without a warning', (t) => {
+    const found = spawnSync('promtool', ['check', 'metrics'], {
+      input: formatMetrics(collectMetrics(metricSources())),
+      encoding: 'utf8',
+    });
+    if (found.error !== undefined) return t.skip('promtool is not installed (Debian package prometheus)');
+    assert.deepEqual([found.status, found.stderr], [0, '']);
   });
-  if (found.error !== undefined) return t.skip('promtool is not installed (Debian package prometheus)');
-  assert.deepEqual([found.status, found.stderr], [0, '']);
-});
 
 test('the total of Announcements never falls when addresses leave and return', () => {
   const counted = new Announcements();
@@ -198,18 +199,20 @@ test('RuntimeMonitor measures how long the event loop was blocked', async (t) =>
   await new Promise((resolve) => setImmediate(resolve));
   await new Promise((resolve) => setTimeout(resolve, 50));
   const figures = monitor.figures();
-  assert.ok(figures.lagMaxSeconds > 0.05 && figures.lagMaxSeconds < 5, `${figures.lagMaxSeconds} s`);
+  assert.ok(figures.lagMaxSeconds > 0.05 && figures.lagMaxSeconds < 3_600, `${figures.lagMaxSeconds} s`);
   assert.ok(figures.residentBytes > 1e6 && figures.cpuSeconds > 0);
   assert.ok(Math.abs(figures.startedAtSeconds - Date.now() / 1000) < 3600);
 });
 
-async function serving(t: TestContext, limits?: MetricsLimits): Promise<{ url: string; port: number }> {
+const PATIENT: MetricsLimits = { connections: 16, requestTimeoutMs: 60_000, idleTimeoutMs: 60_000 };
+
+async function serving(t: TestContext): Promise<{ url: string; port: number }> {
   const server = new MetricsServer({
     ip: '127.0.0.1' as Ip,
     port: 0,
     paths: { '/metrics': () => ({ status: 200, type: METRICS_CONTENT_TYPE, body: 'x 1\n' }) },
     logger: SILENT_LOGGER,
-    ...(limits === undefined ? {} : { limits }),
+    limits: PATIENT,
   });
   const port = await server.listen();
   t.after(() => server.close());
@@ -217,8 +220,7 @@ async function serving(t: TestContext, limits?: MetricsLimits): Promise<{ url: s
 }
 
 test('MetricsServer answers GET of its paths and nothing else', async (t) => {
-  const limits = { connections: 16, requestTimeoutMs: 5_000, idleTimeoutMs: 5_000 };
-  const { url } = await serving(t, limits);
+  const { url } = await serving(t);
   const answer = await fetch(`${url}/metrics`);
   assert.equal(answer.status, 200);
   assert.match(answer.headers.get('content-type') ?? '', /^text\/plain; version=0\.0\.4/);

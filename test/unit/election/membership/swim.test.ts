@@ -3,14 +3,10 @@ import { test } from 'node:test';
 import { PACKET_OVERHEAD_BYTES } from '../../../../src/election/io/sealing/sealer.ts';
 import { decodeMessage, encodeMessage } from '../../../../src/election/wire/codec.ts';
 import { MAX_PACKET_BYTES } from '../../../../src/election/wire/message.ts';
+import { IS_TEST_ALL } from '../../../support/level.ts';
 import { SwimNetwork } from '../swim-network.ts';
 
 /** Real members on a virtual network. Each scenario prints the time it took, because the documentation promises it. */
-
-function cpuSeconds(): number {
-  const { user, system } = process.cpuUsage();
-  return (user + system) / 1e6;
-}
 
 test('ten hosts that know one seed know each other within a second', (t) => {
   const network = new SwimNetwork(1);
@@ -74,29 +70,30 @@ test('the remaining host of two declares the other dead', () => {
   assert.ok(tookMs <= 5_000, `${tookMs}`);
 });
 
-test('1,000 members agree on a death that two watchers judged within 3.0 s', (t) => {
-  const network = new SwimNetwork(8);
-  network.keepReports = false;
-  const before = cpuSeconds();
-  const hosts = network.joined(1_000);
-  const [victim] = hosts;
-  assert.ok(victim !== undefined);
-  assert.ok(network.converged(hosts.slice(0, 10)));
-  network.run(4_000);
-  const diedAt = network.now;
-  victim.up = false;
-  network.run(210);
-  for (const watcher of [hosts[300], hosts[700]]) {
-    assert.ok(watcher !== undefined);
-    const silence = network.silence(diedAt);
-    const { swim, name } = watcher;
-    network.act(watcher, () => swim.judge(victim.name, victim.swim.incarnation, silence, name, network.now));
-  }
-  const tookMs = 210 + network.runUntil(() => network.allHold(victim, 'dead'), 5_000, 10);
-  const heap = Math.round(process.memoryUsage().heapUsed / 1e6);
-  t.diagnostic(`agreed after ${tookMs} ms, ${(cpuSeconds() - before).toFixed(1)} s of CPU, heap ${heap} MB`);
-  assert.ok(tookMs <= 3_000, `${tookMs}`);
-});
+if (IS_TEST_ALL)
+  test('1,000 members agree on a death that two watchers judged within 3.0 s', (t) => {
+    const network = new SwimNetwork(8);
+    network.keepReports = false;
+    const hosts = network.joined(1_000);
+    const [victim] = hosts;
+    assert.ok(victim !== undefined);
+    assert.ok(network.converged(hosts.slice(0, 10)));
+    network.run(4_000);
+    const diedAt = network.now;
+    victim.up = false;
+    network.run(210);
+    for (const watcher of [hosts[300], hosts[700]]) {
+      assert.ok(watcher !== undefined);
+      const silence = network.silence(diedAt);
+      const { swim, name } = watcher;
+      network.act(watcher, () =>
+        swim.judge(victim.name, victim.swim.incarnation, silence, name, network.now),
+      );
+    }
+    const tookMs = 210 + network.runUntil(() => network.allHold(victim, 'dead'), 5_000, 10);
+    t.diagnostic(`agreed after ${tookMs} ms`);
+    assert.ok(tookMs <= 3_000, `${tookMs}`);
+  });
 
 test('a wrong verdict is refuted before any host is declared dead', () => {
   const network = new SwimNetwork(9);

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { CLAIM_LIMIT, Claims, MAX_EPOCH, WANTED_LIMIT } from '../../../../src/election/ownership/claims.ts';
 import type { Claim, MemberName } from '../../../../src/election/types.ts';
 import { winsTie } from '../../../../src/election/wire/rank.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import { fc } from '../../fast-check.ts';
 import { address } from '../ownership-cluster.ts';
 
 const [A, B, C] = ['a', 'b', 'c'] as readonly string[] as readonly [MemberName, MemberName, MemberName];

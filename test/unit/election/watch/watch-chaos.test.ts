@@ -1,12 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../../../src/lib/prng.ts';
+import { IS_TEST_ALL } from '../../../support/level.ts';
 import { DATA, type Host, Network, STORAGE } from '../watch-network.ts';
 
 /** Injects faults of every kind, singly and together, then stops. Checks the rules during the faults and afterwards. */
 
 const ROUNDS = 12;
-const SEEDS = Array.from({ length: 20 }, (_, seed) => seed * 48_271 + 11);
+const SEEDS = Array.from({ length: IS_TEST_ALL ? 20 : 6 }, (_, seed) => seed * 48_271 + 11);
 
 type Fault = (network: Network, host: Host, other: Host, forMs: number) => void;
 

@@ -10,11 +10,13 @@ import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
 import { type Instant, instant } from '../../../../src/lib/time.ts';
+import { IS_TEST_ALL } from '../../../support/level.ts';
 
 /** One host, and healthy peers that answer without delay over a network that loses packets. */
 
 const SEGMENT = '10.0.0.0/24' as SegmentKey;
 const SELF = 'self' as MemberName;
+const WINDOWS = IS_TEST_ALL ? 40_000 : 10_000;
 const LAN = PROFILES.lan;
 
 function memberOf(name: MemberName, index: number): Member {
@@ -196,7 +198,7 @@ test('Watch judges a healthy neighbour as often as the formula says', () => {
     [0.6, 1],
     [0.75, 2],
   ] as const) {
-    const measured = frequency({ settings: LAN, peers: k + 1, loss, only: true }, 40_000);
+    const measured = frequency({ settings: LAN, peers: k + 1, loss, only: true }, WINDOWS);
     assertNear(measured, verdictOdds(loss, k), `loss ${loss}, ${k} others`);
   }
 });
@@ -207,7 +209,7 @@ test('Watch declares itself isolated among healthy neighbours as often as the fo
     [0.7, 1],
     [0.75, 2],
   ] as const) {
-    const measured = frequency({ settings: LAN, peers, loss, only: false }, 40_000);
+    const measured = frequency({ settings: LAN, peers, loss, only: false }, WINDOWS);
     assertNear(measured, isolationOdds(loss, peers), `loss ${loss}, ${peers} peers`);
   }
 });

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import type { Claim, MemberMeta, MemberName, SegmentKey } from '../../../../src/election/types.ts';
 import {
   decodeMessage,
@@ -20,6 +19,7 @@ import {
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
+import { fc, runs } from '../../fast-check.ts';
 import { message, meta, update } from '../codec-messages.ts';
 
 const ALICE = 'alice' as MemberName;
@@ -75,7 +75,7 @@ test('decodeMessage() returns the message that encodeMessage() was given', () =>
       if (encoded === undefined) return;
       assert.deepEqual(decodeMessage(encoded), { ok: true, value: structuredClone(original) });
     }),
-    { numRuns: 500 },
+    { numRuns: runs(500) },
   );
 });
 
@@ -225,7 +225,7 @@ test('decodeMessage() never throws on mutated messages, and accepts only the can
   const random = seededRandom(20_260_729);
   const samples = fc.sample(message, { numRuns: 200, seed: 7 }).filter(withMeasuredMetas).map(encodeMessage);
   let accepted = 0;
-  for (let count = 0; count < 100_000; count++) {
+  for (let count = 0; count < runs(100_000); count++) {
     const sample = samples[Math.floor(random() * samples.length)] ?? new Uint8Array(0);
     const mutated = mutate(sample, random);
     const decoded = decodeMessage(mutated);
@@ -234,7 +234,7 @@ test('decodeMessage() never throws on mutated messages, and accepts only the can
     if (count % 16 === 0) assert.deepEqual(encodeMessage(decoded.value), mutated);
   }
   // Half of the bytes of a packet are addresses and names, where any value is valid.
-  assert.ok(accepted > 1_000 && accepted < 90_000, `${accepted} accepted`);
+  assert.ok(accepted > runs(1_000) && accepted < runs(90_000), `${accepted} accepted`);
 });
 
 function mutate(sample: Uint8Array, random: () => number): Uint8Array {

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { Eligibility } from '../../../../src/election/ownership/eligibility.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
 import { draw, hashText, winsTie } from '../../../../src/election/wire/rank.ts';
 import { toldStates, toldUnready } from '../../../../src/election/wire/unready.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import { fc } from '../../fast-check.ts';
 import { address, metaOf } from '../ownership-cluster.ts';
 
 const ADDRESSES = Array.from({ length: 10_000 }, (_, index) => address(index));

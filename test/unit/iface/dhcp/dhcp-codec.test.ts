@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { type DhcpAnswer, decodeDhcp, encodeDhcp } from '../../../../src/iface/dhcp/dhcp-codec.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
+import { fc, runs } from '../../fast-check.ts';
 import * as frames from '../frame-vectors.ts';
 import { bytes, hex } from '../frames.ts';
 import { ANSWERS, CLIENT, SERVER } from './dhcp-vectors.ts';
@@ -129,6 +129,6 @@ test('decodeDhcp() never throws on a mutated answer', () => {
       if (result.ok) assert.ok(result.value.leaseMs >= 0);
       else assert.ok(result.error.offset <= frame.length);
     }),
-    { numRuns: 5_000 },
+    { numRuns: runs(5_000) },
   );
 });

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import type { DhcpAnswer } from '../../../../src/iface/dhcp/dhcp-codec.ts';
 import {
   initialLease,
@@ -13,6 +12,7 @@ import {
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { after, type Instant, instant } from '../../../../src/lib/time.ts';
+import { fc } from '../../fast-check.ts';
 
 const SERVER = '10.8.0.2' as Ip;
 const OWN = '10.8.0.150' as Ip;

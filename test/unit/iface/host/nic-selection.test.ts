@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { NicNames } from '../../../../src/iface/host/nic-names.ts';
 import type { PoolNicRules } from '../../../../src/iface/host/nic-rules.ts';
 import {
@@ -22,6 +21,7 @@ import {
 } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { defaultRoute, ETH0, ETH1, kernelAddress, link } from '../../../support/fake-host.ts';
+import { fc } from '../../fast-check.ts';
 
 const UP = 0x1 | 0x10000;
 const LOOPBACK = 0x8;

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import type { HostView, Nic } from '../../../../src/iface/host/nic-selection.ts';
 import { EMPTY_HOST, selectNic } from '../../../../src/iface/host/nic-selection.ts';
 import { blockedAddresses, placeRange } from '../../../../src/iface/host/range-placement.ts';
@@ -16,6 +15,7 @@ import {
   rangeSize,
 } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
+import { fc } from '../../fast-check.ts';
 
 function range(text: string): IpRange {
   const parsed = parseRange(text);

@@ -18,8 +18,8 @@ import { sleep, waitFor } from '../../../support/wait.ts';
 import { temporaryDirectory } from '../../cli/support/fake-daemon.ts';
 import { prefix } from '../virtual-kernel.ts';
 
-/** Longer than the pause after a look that failed. */
-const FAULT_MS = 2_500;
+/** Shorter than the pause after a failed attempt. */
+const FAULT_MS = 300;
 
 /** A kernel that keeps rules and routes and refuses the requests that the test selects. */
 class Kernel {
@@ -114,13 +114,18 @@ for (const kind of ADDING) {
       ERRNOS.map(async (errno) => {
         const { driver, kernel, warnings, want } = start();
         kernel.refused = { kind, errno };
+        const startedAt = performance.now();
+        const requests = () => kernel.asked.filter((each) => each === kind).length;
         want(true);
         await sleep(FAULT_MS);
+        const before = requests();
+        await waitFor(() => requests() > before, { describe: 'another attempt' });
         const problem = driver.problems().join();
         assert.equal(problem, `source routing: cannot ${kind}: ${errno}: as told`);
         assert.equal(warnings.length, 1, JSON.stringify(warnings));
-        const count = kernel.asked.filter((each) => each === kind).length;
-        assert.ok(count >= 2 && count <= 8, `${count} requests for ${errno}`);
+        // Each attempt has two requests at most.
+        const attempts = 2 + Math.floor((performance.now() - startedAt) / 1_000);
+        assert.ok(requests() <= 2 * attempts, `${requests()} requests for ${errno}`);
         kernel.refused = undefined;
         await waitFor(() => driver.problems().length === 0, { describe: 'an end of it' });
         assert.deepEqual([kernel.rules.length, kernel.routes.length, driver.repairs], [2, 1, 0]);
@@ -140,7 +145,7 @@ for (const kind of REMOVING) {
         await waitFor(() => kernel.rules.length === 2, { describe: 'the rules' });
         kernel.refused = { kind, errno };
         want(false);
-        await sleep(FAULT_MS);
+        await waitFor(() => driver.problems().length > 0, { describe: 'the problem' });
         assert.match(driver.problems().join(), new RegExp(`^source routing: cannot ${kind}: ${errno}`));
         kernel.refused = undefined;
         await waitFor(() => driver.problems().length === 0, { describe: 'an end of it' });

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
 import { DEFEND_INTERVAL_MS, MEMBER_SHOWN_MS } from '../../../../src/iface/local/address-defence.ts';
 import { ANNOUNCE_AT_MS } from '../../../../src/iface/local/announcing.ts';
@@ -9,6 +8,7 @@ import { addressStatuses, wireVerdict } from '../../../../src/iface/local/local-
 import { CONFLICT_RETRY_MS } from '../../../../src/iface/probing/probing.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { defaultRoute, ETH0, ETH1, FakeHost, link, NEIGHBOUR } from '../../../support/fake-host.ts';
+import { fc, runs } from '../../fast-check.ts';
 
 const VIP = '192.0.2.10';
 
@@ -606,7 +606,7 @@ test('property: lbd holds only wanted addresses, adds them only after silence, a
       const ours = [...host.kernel.values()].filter(hasLbdTag).map(({ ip }) => ip as string);
       assert.deepEqual(ours.sort(), [...wanted].sort());
     }),
-    { numRuns: 300 },
+    { numRuns: runs(300) },
   );
 });
 

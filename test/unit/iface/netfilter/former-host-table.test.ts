@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import {
   addElements,
   deleteElements,
@@ -14,6 +13,7 @@ import {
 } from '../../../../src/iface/netfilter/netfilter-message.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import { fc } from '../../fast-check.ts';
 
 /** What Linux 6.18 answered to a dump of a map with one element, and then the end of the dump. */
 const DUMPED = Uint8Array.fromHex(

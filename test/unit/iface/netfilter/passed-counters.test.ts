@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { PassedSum, passedIn } from '../../../../src/iface/netfilter/passed-counters.ts';
+import { fc } from '../../fast-check.ts';
 
 /** The two rules of the chain `to-10.0.0.2`, as Linux 6.18 lists them: the one for new connections, and that for all packets. */
 const FIRST_PACKETS = Uint8Array.fromHex(

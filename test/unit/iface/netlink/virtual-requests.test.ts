@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { decodeDatagram } from '../../../../src/iface/netlink/netlink-codec.ts';
 import { writeRequests } from '../../../../src/iface/netlink/netlink-requests.ts';
 import type { IfIndex, KernelRequest, Link } from '../../../../src/iface/types.ts';
@@ -9,6 +8,7 @@ import { ByteWriter } from '../../../../src/lib/bytes.ts';
 import type { Family, Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { link } from '../../../support/fake-host.ts';
+import { fc } from '../../fast-check.ts';
 
 function written(requests: readonly KernelRequest[]): Uint8Array {
   const writer = new ByteWriter(4096);

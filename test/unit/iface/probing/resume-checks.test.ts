@@ -7,6 +7,7 @@ import { TAKE_OVER_PROBES } from '../../../../src/iface/probing/take-over-group.
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { after } from '../../../../src/lib/time.ts';
 import { ETH0, FakeHost, NEIGHBOUR } from '../../../support/fake-host.ts';
+import { IS_TEST_ALL } from '../../../support/level.ts';
 
 /** After a pause or a network cut, lbd probes held addresses before it renews them (safety rule 3). */
 const VIP = '192.0.2.10';
@@ -147,13 +148,16 @@ test('thousands of addresses are probed within the frame budget of the NIC', () 
   const host = new FakeHost();
   host.putHostAddress(ETH0, '10.0.0.2' as Ip, 16);
   host.start();
-  const ips = Array.from({ length: 2_000 }, (_, index) => `10.0.${1 + (index >> 8)}.${index & 255}`);
+  const ips = Array.from(
+    { length: IS_TEST_ALL ? 2_000 : 1_000 },
+    (_, index) => `10.0.${1 + (index >> 8)}.${index & 255}`,
+  );
   host.grant(RETURN, ...ips).advance(8_000);
   paused(host).advance(5);
   hearMember(host, ips[0] ?? VIP);
   host.advance(1_000);
   assert.equal(new Set(probed(host)).size, ips.length);
-  for (const { at } of host.frames) {
+  for (const at of new Set(host.frames.map((frame) => frame.at))) {
     const within = host.frames.filter((frame) => frame.at >= at && frame.at < at + 100).length;
     assert.ok(within <= 256 + 500 + 5, `${within} within 100 ms`);
   }

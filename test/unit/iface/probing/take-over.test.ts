@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import type { MemberName, Predecessor } from '../../../../src/election/types.ts';
 import type { ProbeFrame } from '../../../../src/iface/probing/probing.ts';
 import { SAMPLES, type StillServed, TakeOvers, YIELD_MS } from '../../../../src/iface/probing/take-over.ts';
@@ -12,6 +11,7 @@ import type { Mac } from '../../../../src/lib/mac.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
 import { after, type Instant, instant, NEVER } from '../../../../src/lib/time.ts';
 import { ETH0, ETH1 } from '../../../support/fake-host.ts';
+import { fc, runs } from '../../fast-check.ts';
 
 const T0 = instant(100_000);
 const X = '192.0.2.10' as Ip;
@@ -772,6 +772,6 @@ test('property: an address is never free before the floor or while its owner ans
         assert.ok(took <= cutMs + 150, `${took} ms`);
       },
     ),
-    { numRuns: 5_000 },
+    { numRuns: runs(5_000) },
   );
 });

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
 import { IFF_UP } from '../../../../src/iface/netlink/netlink-constants.ts';
 import type { IfIndex, KernelAddress, Link } from '../../../../src/iface/types.ts';
@@ -9,6 +8,7 @@ import { isVirtualLink } from '../../../../src/iface/virtual/virtual-link.ts';
 import type { DesiredVirtual, VirtualSettings } from '../../../../src/iface/virtual/virtual-types.ts';
 import { FAMILY_BITS, familyOf, formatPrefix, type Ip, prefixOf } from '../../../../src/lib/ip.ts';
 import type { Instant } from '../../../../src/lib/time.ts';
+import { fc, runs } from '../../fast-check.ts';
 import { foreignAddress, VirtualKernel } from '../virtual-kernel.ts';
 
 /**
@@ -252,7 +252,7 @@ test('property: the kernel reaches the wanted state whatever others change, and 
       }
       world.converge();
     }),
-    { numRuns: 2_000 },
+    { numRuns: runs(2_000) },
   );
 });
 
@@ -279,6 +279,6 @@ test('property: lbd itself never causes a gap for an address that stays wanted',
         before = wish;
       }
     }),
-    { numRuns: 500 },
+    { numRuns: runs(500) },
   );
 });

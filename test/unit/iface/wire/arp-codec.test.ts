@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { MAC_BROADCAST, MAC_ZERO, macFromBytes, macToBytes, parseMac } from '../../../../src/iface/mac.ts';
 import {
   type ArpMessage,
@@ -13,6 +12,7 @@ import {
 import { claimOf } from '../../../../src/iface/wire/wire-claims.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
+import { fc, runs } from '../../fast-check.ts';
 import * as vectors from '../frame-vectors.ts';
 
 const ONE = '02:00:00:00:00:01' as Mac;
@@ -144,7 +144,7 @@ test('decodeArp() never throws on a mutated frame, and the encoder restores each
       if (result.ok) assert.deepEqual(encodeArp(result.value), frame.slice(0, 42));
       else assert.ok(result.error.offset <= frame.length);
     }),
-    { numRuns: 5_000 },
+    { numRuns: runs(5_000) },
   );
 });
 

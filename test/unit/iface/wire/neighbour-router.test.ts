@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import {
   initialNeighbour,
   type NeighbourEffect,
@@ -12,6 +11,7 @@ import {
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import { fc, runs } from '../../fast-check.ts';
 
 const [ONE, TWO, THREE] = ['fe80::1', 'fe80::2', 'fe80::3'] as unknown as readonly [Ip, Ip, Ip];
 
@@ -150,6 +150,6 @@ test('property: the number of routers is bounded, the rate limits hold, and no t
       assert.ok(gaps('advertise').every((gap) => gap >= 2.999));
       assert.ok(gaps('solicit').every((gap) => gap >= 0.999));
     }),
-    { numRuns: 500 },
+    { numRuns: runs(500) },
   );
 });

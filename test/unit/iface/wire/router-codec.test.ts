@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import {
   decodeRouterMessage,
   encodeRouterAdvertisement,
@@ -9,6 +8,7 @@ import {
 } from '../../../../src/iface/wire/router-codec.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
+import { fc, runs } from '../../fast-check.ts';
 import * as vectors from '../frame-vectors.ts';
 import { bytes, hex, withChecksum } from '../frames.ts';
 
@@ -143,6 +143,6 @@ test('decodeRouterMessage() never throws on a mutated vector', () => {
       // With the checksum repaired the options are reached as well.
       if (frame.length > 60) decodeRouterMessage(withChecksum(frame));
     }),
-    { numRuns: 5_000 },
+    { numRuns: runs(5_000) },
   );
 });

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import {
   LEFTOVER_MS,
   type RegisterChanges,
@@ -18,6 +17,7 @@ import type { Service, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { after, type Instant, instant } from '../../../../src/lib/time.ts';
 import { finished } from '../../../support/finished.ts';
+import { fc, runs } from '../../fast-check.ts';
 import { ip, pool, run, service, withWritten } from '../fixtures.ts';
 
 /** lbd and another client at one register, in any order of their steps, with lbd killed between any two. */
@@ -197,7 +197,7 @@ test('an address is recorded before its status, given once, and in the end the r
           `${name} has one`,
         );
     }),
-    { numRuns: 1_000 },
+    { numRuns: runs(1_000) },
   );
 });
 

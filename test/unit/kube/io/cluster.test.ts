@@ -5,6 +5,7 @@ import { recordOf, wholeListOf } from '../../../../src/kube/raw.ts';
 import type { StatusChange } from '../../../../src/kube/status-patch.ts';
 import { ALLOCATED, ANNOUNCED, type NodeName, type Service } from '../../../../src/kube/types.ts';
 import { type Ip, parseIp } from '../../../../src/lib/ip.ts';
+import { earliest, instant, NEVER } from '../../../../src/lib/time.ts';
 import { LBD_RULES } from '../../../support/apiserver/types.ts';
 import { Harness, now, serviceObject, type TestCluster } from '../harness.ts';
 
@@ -366,17 +367,20 @@ describe('the allocator', () => {
   it('hands over on a clean stop, at once to a host that has heard of it', async () => {
     const first = harness.cluster({ hostName: 'host-a' });
     await first.ready();
-    const second = harness.cluster({ hostName: 'host-b' });
+    let stopsAt = NEVER;
+    const second = harness.cluster({ hostName: 'host-b', now: () => earliest(now(), stopsAt) });
     await second.until(() => second.view.status().allocator.holder === 'host-a', 'the holder is seen');
     await first.until(() => first.view.mayAllocate(), 'host-a may allocate');
     const uid = first.view.allocatorUid();
     assert.deepEqual([typeof uid, second.view.allocatorUid()], ['string', undefined]);
-    const started = now();
+    // For host-b, only 2 s pass from here on: less than the time between its regular reads of the Lease.
+    stopsAt = now();
     await first.view.stop();
     assert.equal(first.view.isAllocator(), false);
     second.view.missed('host-a');
+    stopsAt = instant(stopsAt + 2_000);
     await second.until(() => second.view.isAllocator(), 'host-b allocates');
-    assert.ok(now() - started < 2_000, `${now() - started} ms`);
+    stopsAt = NEVER;
     await second.until(() => second.view.mayAllocate(), 'host-b may allocate');
     assert.deepEqual([first.view.allocatorUid(), second.view.allocatorUid()], [undefined, uid]);
   });
@@ -385,7 +389,7 @@ describe('the allocator', () => {
     const first = harness.cluster({ hostName: 'host-a', isOutvoted: () => true });
     await first.ready();
     const second = harness.cluster({ hostName: 'host-b' });
-    await second.until(() => second.view.mayAllocate(), 'host-b allocates', 20_000);
+    await second.until(() => second.view.mayAllocate(), 'host-b allocates');
     assert.equal(first.view.isAllocator(), false);
   });
 
@@ -615,7 +619,7 @@ describe('a connection that dies without a word', () => {
     assert.match(cluster.view.status().error ?? '', /no answer within/);
     harness.api.faults.resume();
     harness.loadService('web');
-    await cluster.appears('web', 30_000);
+    await cluster.appears('web');
   });
 
   it('is not reported for a quiet but healthy connection', async () => {
@@ -623,7 +627,7 @@ describe('a connection that dies without a word', () => {
     await cluster.ready();
     const { relists } = cluster.view.status().reflectors[0] ?? {};
     const opened = watchesOpened();
-    await cluster.until(() => watchesOpened() >= opened + 3, 'it was verified three times', 20_000);
+    await cluster.until(() => watchesOpened() >= opened + 3, 'it was verified three times');
     const log = harness.logged.filter((line) => /dead|failed/.test(line));
     assert.deepEqual(log, []);
     assert.equal(cluster.view.status().reflectors[0]?.relists, relists);

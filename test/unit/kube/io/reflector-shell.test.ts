@@ -27,7 +27,7 @@ test('an error within a watch is told without the token of lbd', async (t) => {
     convert: namespaceItem,
     cached: [],
     logger: SILENT_LOGGER,
-    random: Math.random,
+    random: () => 0.5,
     now: bootTimeMs,
     recovered: () => {},
     notify: () => {},

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import fc from 'fast-check';
 import { LINE_TOO_LONG, LineSplitter } from '../../../../src/kube/watch/line-splitter.ts';
+import { fc } from '../../fast-check.ts';
 
 describe('LineSplitter', () => {
   it('returns the same lines however the stream is split, also inside a UTF-8 sequence', () => {

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import fc from 'fast-check';
 import { type ApiFailure, httpFailure, otherFailure } from '../../../../src/kube/api-failure.ts';
 import type { Item } from '../../../../src/kube/objects.ts';
 import type { DoubtRule } from '../../../../src/kube/watch/object-store.ts';
@@ -19,6 +18,7 @@ import type {
 } from '../../../../src/kube/watch/reflector-types.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
 import { instant, NEVER } from '../../../../src/lib/time.ts';
+import { fc, runs } from '../../fast-check.ts';
 
 type Value = { readonly text: string };
 
@@ -841,7 +841,7 @@ describe('any interleaving of pages, events, 410s, drops, replays and own writes
         assert.deepEqual(seen, truth);
         assert.equal(driver.phase, 'watching');
       }),
-      { numRuns: 1_000 },
+      { numRuns: runs(1_000) },
     );
   });
 });

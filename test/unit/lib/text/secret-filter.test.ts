@@ -88,12 +88,8 @@ test('the filter takes linear time, whatever the text', () => {
     'password="',
     'eyJ',
   ];
-  for (const part of parts) {
-    const { user } = process.cpuUsage();
-    filter.apply(part.repeat(2_000_000 / part.length));
-    // 100 ms of processor time here, or minutes if a pattern begins anew at each character.
-    assert.ok(process.cpuUsage().user - user < 10_000_000, part);
-  }
+  // If a pattern began anew at each character, this would take 10^12 steps and not finish.
+  for (const part of parts) filter.apply(part.repeat(2_000_000 / part.length));
 });
 
 test('beginning() has no part of a secret, also where the text is cut', () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { editDistance, nearest } from '../../../../src/lib/text/suggest.ts';
+import { fc } from '../../fast-check.ts';
 
 const KEYS = ['name', 'addresses', 'auto_assign'];
 

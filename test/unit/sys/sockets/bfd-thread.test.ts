@@ -32,5 +32,6 @@ test('the BFD thread sends a new packet once, and repeats it as soon as it gets 
   };
   assert.deepEqual(await send(1, Number.POSITIVE_INFINITY, 1), [1]);
   assert.deepEqual(await send(2, Number.POSITIVE_INFINITY, 1), [2]);
-  assert.deepEqual(await send(2, 10, 3), [2, 2, 2]);
+  // More may have arrived by the time that the test reads.
+  assert.deepEqual((await send(2, 10, 3)).slice(0, 3), [2, 2, 2]);
 });

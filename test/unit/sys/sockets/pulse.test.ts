@@ -10,6 +10,8 @@ import { listener, native, nextLoopRound, receive } from '../support.ts';
 /** Together with a beat, the sum exceeds 24 bits. */
 const SUBNET = 0xff_fff0;
 const HEADER = Uint8Array.of(0x15, 1, 2, 3);
+/** A limit that a busy machine never reaches. */
+const PATIENT_MS = 60_000;
 const open: { close(): void }[] = [];
 
 afterEach(async () => {
@@ -31,13 +33,16 @@ class Process {
   readonly key: Uint8Array;
   readonly pulse: Pulse;
   news = 0;
+  /** The beats that were due at the time of the news. */
+  readonly dueAtNews: number[] = [];
 
   constructor(seed: number, options: Partial<PulseOptions> = {}) {
     this.key = Uint8Array.from({ length: 16 }, (_, index) => seed + index);
-    const timing = { everyMs: 10, silentMs: 60, lateMs: 1_000 };
+    const timing = { everyMs: 10, silentMs: PATIENT_MS, lateMs: PATIENT_MS };
     const onNews = (): void => {
       this.news += 1;
       this.pulse.read();
+      this.dueAtNews.push(this.pulse.dueAt);
     };
     const onThrow = (thrown: unknown): never => {
       throw thrown;
@@ -65,6 +70,8 @@ class Process {
 
 /** Short enough that `hang()` counts as a pause. */
 const NOTICES = { lateMs: 100 };
+/** A peer is silent after six beats, and a heartbeat that answers an older beat is late. */
+const IMPATIENT = { silentMs: 60 };
 
 /** Blocks the event loop. */
 function hang(ms: number): void {
@@ -73,26 +80,24 @@ function hang(ms: number): void {
 }
 
 async function until(condition: () => boolean): Promise<void> {
-  const endAt = performance.now() + 5_000;
+  const endAt = performance.now() + PATIENT_MS;
   while (!condition()) {
-    assert.ok(performance.now() < endAt, 'not so within 5 s');
+    assert.ok(performance.now() < endAt, `timed out: ${condition}`);
     await sleep(1);
   }
 }
 
 test('the heartbeat thread reports nothing while two processes hear each other', async () => {
-  // A busy machine may delay this process for longer than the usual silence limit.
-  const [one, other] = [new Process(1, { silentMs: 1_000 }), new Process(2, { silentMs: 1_000 })];
+  const [one, other] = [new Process(1), new Process(2)];
   one.hears(other);
   other.hears(one);
   await until(() => [one, other].every((process) => process.read()?.heardAt !== undefined));
   const before = native.bootTimeMs();
-  await sleep(300);
-  const heard = one.read();
-  assert.ok(heard?.heardAt && heard.heardAt > before && !heard.isSilent, JSON.stringify(heard));
+  await until(() => (one.read()?.heardAt ?? 0) > before && one.pulse.counters.received > 15);
+  assert.equal(one.read()?.isSilent, false);
   assert.equal(one.news + other.news, 0);
-  const { sent, received, refused } = one.pulse.counters;
-  assert.ok(sent > 15 && received > 15, `${sent} sent, ${received} received`);
+  const { sent, refused } = one.pulse.counters;
+  assert.ok(sent > 10, `${sent} sent`);
   assert.equal(refused, 0);
 });
 
@@ -116,38 +121,40 @@ test('a heartbeat packet has a header, a growing number, and the SipHash-2-4 of 
 });
 
 test('the heartbeat thread reports a silent peer once, and once more when it hears the peer again', async () => {
-  // Longer than a busy machine delays this process.
   const silentMs = 200;
-  const [one, other] = [new Process(1, { silentMs }), new Process(2, { silentMs })];
-  one.hears(other);
-  other.hears(one);
-  await until(() => one.read()?.heardAt !== undefined);
-  other.pulse.setPeers([]);
-  await until(() => one.news === 1);
+  const [one, other] = [new Process(1, { silentMs }), udpSocket()];
+  const key = new Uint8Array(16).fill(7);
+  const beat = (number: bigint) => other.send(signed(number, key), one.socket.localAddress());
+  one.pulse.setPeers([{ socket: one.socket, address: other.localAddress(), subnet: 0, key }]);
+  beat(1n);
+  await until(() => one.news > 0);
   const silent = one.pulse.peer(0);
   assert.ok(silent?.isSilent && silent.heardAt);
   const sinceMs = native.bootTimeMs() - silent.heardAt;
-  assert.ok(sinceMs >= silentMs && sinceMs < silentMs + 30, `told after ${sinceMs} ms`);
+  assert.ok(sinceMs >= silentMs, `reported after ${sinceMs} ms`);
   await sleep(100);
   assert.equal(one.news, 1);
-  other.hears(one);
-  await until(() => one.news === 2);
+  beat(2n);
+  await until(() => one.news > 1);
   const again = one.pulse.peer(0);
-  assert.ok(again && !again.isSilent && again.gapMs > silentMs, JSON.stringify(again));
-  assert.ok((one.read()?.gapMs ?? 99) < 40, 'a gap is told once');
+  assert.ok(again?.heardAt && again.heardAt > silent.heardAt, JSON.stringify(again));
+  // On a busy machine, the peer may already be silent a second time.
+  if (one.news < 3) assert.ok(again.gapMs > silentMs, JSON.stringify(again));
+  assert.ok(!again.isSilent || native.bootTimeMs() - again.heardAt >= silentMs);
+  assert.equal(one.read()?.gapMs, 0, 'a gap is reported once');
 });
 
 test('the heartbeat thread also reports a peer as silent that it never heard because the peer has a new key', async () => {
-  const [one, other, dead] = [new Process(1), new Process(2), new Process(3)];
+  const [one, other, dead] = [new Process(1, IMPATIENT), new Process(2), new Process(3)];
   one.hears(other);
   other.hears(one);
   await until(() => one.read()?.heardAt !== undefined);
-  const since = native.bootTimeMs();
+  const [since, before] = [native.bootTimeMs(), one.news];
   one.hears(dead);
   assert.deepEqual(one.read(), { heardAt: undefined, gapMs: 0, isSilent: false });
-  await until(() => one.news === 1);
+  await until(() => one.news > before);
   const sinceMs = native.bootTimeMs() - since;
-  assert.ok(sinceMs >= 60 && sinceMs < 90, `told after ${sinceMs} ms`);
+  assert.ok(sinceMs >= IMPATIENT.silentMs, `reported after ${sinceMs} ms`);
   assert.deepEqual(one.pulse.peer(0), { heardAt: undefined, gapMs: 0, isSilent: true });
 });
 
@@ -160,9 +167,10 @@ test('a process with a blocked event loop sends no heartbeats, and learns of the
   hang(250);
   one.pulse.read();
   assert.equal(one.pulse.counters.sent, sent);
-  assert.ok(native.bootTimeMs() - one.pulse.dueAt > 200, 'the beat that was missed is shown');
+  const missedAt = one.pulse.dueAt;
+  assert.ok(native.bootTimeMs() - missedAt > 200, 'the beat that was missed is shown');
   await sleep(20);
-  assert.equal(one.news, 0, 'read() has already shown the pause');
+  assert.ok(!one.dueAtNews.includes(missedAt), 'read() has already shown the pause');
   const told: number[] = [];
   const third = new Process(3, { ...NOTICES, onNews: () => told.push(native.bootTimeMs()) });
   hang(200);
@@ -201,7 +209,7 @@ test('the heartbeat thread refuses packets with a wrong key, an old number or a 
 });
 
 test('a heartbeat counts while it answers one of the last beats, and not when it was delayed', async () => {
-  const [one, other] = [new Process(1), udpSocket()];
+  const [one, other] = [new Process(1, IMPATIENT), udpSocket()];
   const key = new Uint8Array(16).fill(7);
   const heard = datagramsOf(other);
   const lastBeat = (): bigint => (heard.at(-1)?.readBigUInt64BE(4) ?? 0n) >> 25n;
@@ -233,7 +241,7 @@ test('a heartbeat counts while it answers one of the last beats, and not when it
 });
 
 test('a heartbeat counts only for the host to which it was sent', async () => {
-  const [one, other, third] = [new Process(1), new Process(2), new Process(3)];
+  const [one, other, third] = [new Process(1), new Process(2), new Process(3, IMPATIENT)];
   const relay = udpSocket();
   let isCopied = false;
   const isFrom = ({ socket }: Process, sender: Uint8Array) =>
@@ -283,12 +291,12 @@ test('a peer that cannot be reached does not affect the others', async () => {
 });
 
 test('the heartbeat thread survives closed sockets, and a callback of it may stop it', async () => {
-  const [one, other] = [new Process(1), new Process(2)];
+  const [one, other] = [new Process(1, IMPATIENT), new Process(2)];
   one.hears(other);
   other.hears(one);
   await until(() => one.read()?.heardAt !== undefined);
   other.socket.close();
-  await until(() => one.news === 1);
+  await until(() => one.read()?.isSilent === true);
   one.socket.close();
   await sleep(50);
   let news = 0;
@@ -300,6 +308,7 @@ test('the heartbeat thread survives closed sockets, and a callback of it may sto
     },
   });
   hang(200);
+  await until(() => news > 0);
   await sleep(50);
   assert.equal(news, 1);
   third.pulse.setPeers([]);

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import fc from 'fast-check';
 import { AF_INET, AF_UNIX, ETH_P_ARP, ETH_P_IPV6, SOCK_DGRAM } from '../../../../src/sys/constants.ts';
 import {
   parseSockaddrInet6,
@@ -13,6 +12,7 @@ import {
   sockaddrUnix,
 } from '../../../../src/sys/sockets/sockaddr.ts';
 import { ethernetProtocol, RawSocket } from '../../../../src/sys/sockets/socket.ts';
+import { fc } from '../../fast-check.ts';
 
 const hex = (bytes: Uint8Array | undefined): string => Buffer.from(bytes ?? []).toString('hex');
 

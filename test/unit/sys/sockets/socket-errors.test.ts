@@ -249,8 +249,14 @@ describe('successful calls', () => {
   });
 
   it('bootTimeMs() follows /proc/uptime, realTimeMs() the wall clock', () => {
-    const uptimeMs = Number(readFileSync('/proc/uptime', 'utf8').split(' ')[0]) * 1000;
-    assert.ok(Math.abs(native.bootTimeMs() - uptimeMs) < 1000);
-    assert.ok(Math.abs(native.realTimeMs() - Date.now()) < 1000);
+    const uptimeMs = () => Number(readFileSync('/proc/uptime', 'utf8').split(' ')[0]) * 1000;
+    for (const [reference, clock] of [
+      [uptimeMs, () => native.bootTimeMs()],
+      [Date.now, () => native.realTimeMs()],
+    ] as const) {
+      const [before, value, after] = [reference(), clock(), reference()];
+      // /proc/uptime has a resolution of 10 ms.
+      assert.ok(value > before - 20 && value < after + 20, `${value} is not between ${before} and ${after}`);
+    }
   });
 });

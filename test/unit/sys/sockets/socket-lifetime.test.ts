@@ -19,7 +19,7 @@ function runProgram(source: string): { status: number | null; stdout: string; st
   const preamble = `import { unixPair } from '${SUPPORT}';\n`;
   const result = spawnSync(process.execPath, ['--input-type=module', '--eval', preamble + source], {
     encoding: 'utf8',
-    timeout: 30_000,
+    timeout: 120_000,
   });
   return { status: result.status, stdout: result.stdout, stderr: result.stderr };
 }

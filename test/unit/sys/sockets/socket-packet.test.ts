@@ -21,7 +21,7 @@ const PREAMBLE = `
 /** Runs a program in a new network namespace, where only `lo` exists (interface index 1). */
 function runInNamespace(program: string): void {
   const node = [process.execPath, '--input-type=module', '--eval', PREAMBLE + program];
-  const result = spawnSync('unshare', ['--net', ...node], { encoding: 'utf8', timeout: 30_000 });
+  const result = spawnSync('unshare', ['--net', ...node], { encoding: 'utf8', timeout: 120_000 });
   assert.equal(result.status, 0, result.stderr + result.stdout);
 }
 
@@ -45,7 +45,7 @@ describe('sockets that need privilege', { skip }, () => {
       assert.equal(received.length, 3);
       for (const datagram of received) {
         assert.deepEqual(datagram.bytes, frame);
-        assert.ok(Math.abs(datagram.timestampMs - native.realTimeMs()) < 10_000);
+        assert.ok(Math.abs(datagram.timestampMs - native.realTimeMs()) < 60_000);
         const from = parseSockaddrPacket(datagram.sender);
         assert.deepEqual([from.ifIndex, from.protocol, from.packetType], [1, c.ETH_P_ARP, c.PACKET_HOST]);
       }

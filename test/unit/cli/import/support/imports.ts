@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { convert, renderLeftovers } from '../../../../../src/cli/import/import.ts';
 import { Leftovers } from '../../../../../src/cli/import/leftovers.ts';
 import type { Project } from '../../../../../src/cli/import/project.ts';
@@ -10,6 +9,7 @@ import type { PoolTable } from '../../../../../src/cli/import/types.ts';
 import { parseConfig } from '../../../../../src/config/parse.ts';
 import { configJsonSchema } from '../../../../../src/config/schema/json-schema.ts';
 import { parseToml } from '../../../../../src/config/toml/syntax.ts';
+import { fc } from '../../../fast-check.ts';
 
 export type ImportCase = {
   readonly title: string;

@@ -77,7 +77,7 @@ class Cluster {
       assert.deepEqual(this.records(), expected);
       return true;
     };
-    await waitFor(isRight, { describe: 'the records', timeoutMs: 10_000 });
+    await waitFor(isRight, { describe: 'the records' });
   }
 
   planSoon(): void {
@@ -155,7 +155,7 @@ test('a Service gets an address that nobody has in NetBox, and it is recorded fi
     '192.0.2.5 shop/api',
     '192.0.2.8 default/old',
   ]);
-  await waitFor(async () => cluster.addressOf('new'), { describe: 'the status', timeoutMs: 5_000 });
+  await waitFor(async () => cluster.addressOf('new'), { describe: 'the status' });
   assert.deepEqual(
     ['new', 'old', 'printer'].map((name) => cluster.addressOf(name)),
     ['192.0.2.4', '192.0.2.8', '192.0.2.1'],
@@ -215,7 +215,6 @@ test('lbd killed at any request records each address once and changes none', asy
     cluster.set(service('a'), service('b', { createdAt: 1 }), service('c', { status: ['192.0.2.7'] }));
     await waitFor(async () => cluster.addressOf('a') && cluster.addressOf('b'), {
       describe: `addresses after a kill at request ${at}`,
-      timeoutMs: 5_000,
     });
     await cluster.until(['192.0.2.1 default/a', '192.0.2.2 default/b', '192.0.2.7 default/c']);
     assert.deepEqual([cluster.addressOf('a'), cluster.addressOf('b')], ['192.0.2.1', '192.0.2.2']);
@@ -234,7 +233,7 @@ for (const isUnique of [true, false]) {
     };
     cluster.set(service('a'));
     await cluster.until(['192.0.2.1 camera', '192.0.2.2 default/a']);
-    await waitFor(async () => cluster.addressOf('a'), { describe: 'the status', timeoutMs: 5_000 });
+    await waitFor(async () => cluster.addressOf('a'), { describe: 'the status' });
     assert.equal(cluster.addressOf('a'), '192.0.2.2');
   });
 }
@@ -245,7 +244,7 @@ test('while NetBox refuses the token, addresses stay and new Services wait with 
   cluster.set(service('old', { status: ['192.0.2.8'] }), service('new'));
   const [problem = ''] = await waitFor(
     async () => (cluster.registers.problems().length > 0 ? cluster.registers.problems() : undefined),
-    { describe: 'the problem', timeoutMs: 5_000 },
+    { describe: 'the problem' },
   );
   assert.match(
     problem,
@@ -256,7 +255,7 @@ test('while NetBox refuses the token, addresses stay and new Services wait with 
   assert.deepEqual([cluster.addressOf('old'), cluster.addressOf('new')], ['192.0.2.8', undefined]);
   cluster.netbox.failure = undefined;
   await cluster.until(['192.0.2.1 default/new', '192.0.2.8 default/old']);
-  await waitFor(async () => cluster.addressOf('new'), { describe: 'the status', timeoutMs: 5_000 });
+  await waitFor(async () => cluster.addressOf('new'), { describe: 'the status' });
   assert.deepEqual([cluster.registers.problems(), cluster.registers.waiting()], [[], []]);
 });
 
@@ -266,7 +265,7 @@ test('a required custom field holds up one Service after one try, and its Event 
   cluster.set(service('new'));
   const [event] = await waitFor(
     async () => (cluster.registers.waiting().length > 0 ? cluster.registers.waiting() : undefined),
-    { describe: 'the Event', timeoutMs: 5_000 },
+    { describe: 'the Event' },
   );
   assert.match(
     event?.note ?? '',
@@ -290,7 +289,7 @@ test('records that NetBox does not let lbd change hold up no new Service', async
   ];
   const annotations = { 'external-dns.alpha.kubernetes.io/hostname': 'old.example' };
   cluster.set(service('old', { status: ['192.0.2.2'], annotations }), service('new'));
-  await waitFor(async () => cluster.addressOf('new'), { describe: 'the status', timeoutMs: 5_000 });
+  await waitFor(async () => cluster.addressOf('new'), { describe: 'the status' });
   assert.deepEqual(cluster.records(), [
     '192.0.2.1 default/gone',
     '192.0.2.2 default/old',
@@ -298,7 +297,7 @@ test('records that NetBox does not let lbd change hold up no new Service', async
   ]);
   const isTold = () =>
     cluster.registers.problems().some((each) => each.includes('192.0.2.2: address: Cannot'));
-  await waitFor(async () => isTold() || undefined, { describe: 'the reason', timeoutMs: 5_000 });
+  await waitFor(async () => isTold() || undefined, { describe: 'the reason' });
   assert.deepEqual(cluster.registers.waiting(), []);
 });
 
@@ -313,10 +312,10 @@ test('records at which NetBox fails hold up no new Service', async (context) => 
   const [old, first] = [service('old', { status: ['192.0.2.2'], annotations }), service('first')];
   cluster.set(old, first);
   const failures = () => cluster.registers.problems().filter((each) => each.includes('answered by 500'));
-  await waitFor(() => failures().length === 2 || undefined, { describe: 'the reasons', timeoutMs: 5_000 });
+  await waitFor(() => failures().length === 2 || undefined, { describe: 'the reasons' });
   const before = netbox.requests.length;
   cluster.set(...cluster.services.values(), service('second', { createdAt: 9 }));
-  await waitFor(() => cluster.addressOf('second'), { describe: 'the status', timeoutMs: 5_000 });
+  await waitFor(() => cluster.addressOf('second'), { describe: 'the status' });
   assert.deepEqual(
     netbox.requests.slice(before).filter((each) => /PATCH|DELETE/.test(each)),
     [],
@@ -331,7 +330,6 @@ test('a full register refuses a Service and says how many addresses it has', asy
   cluster.set(service('a'));
   await waitFor(async () => cluster.registers.objection('192.0.2.1' as never, undefined), {
     describe: 'the records',
-    timeoutMs: 5_000,
   });
   assert.deepEqual(
     cluster.registers.taken().map(({ ip, reason }) => `${ip}: ${reason}`),
@@ -357,7 +355,7 @@ test('Services that come while others are being recorded change no record', asyn
     cluster.set(...cluster.services.values(), ...batch('second', 2));
   };
   const isDone = () => cluster.services.values().every(({ ingress }) => ingress.length === 1);
-  await waitFor(async () => isDone() || undefined, { describe: 'all statuses', timeoutMs: 10_000 });
+  await waitFor(async () => isDone() || undefined, { describe: 'all statuses' });
   assert.equal(cluster.services.size, 100);
   assert.deepEqual(
     cluster.netbox.requests.filter((request) => request.startsWith('PATCH')),
@@ -365,13 +363,14 @@ test('Services that come while others are being recorded change no record', asyn
   );
 });
 
-test('1,000 Services get addresses through a register that takes 50 ms a call within 10 s', async (context) => {
+test('1,000 Services get addresses through a slow register with at most 200 requests', async (context) => {
   const cluster = await Cluster.create(context, 'addresses = ["10.0.0.0/20"]');
   cluster.netbox.delayMs = 50;
-  const startedAt = performance.now();
   cluster.set(...Array.from({ length: 1_000 }, (_, index) => service(`s${index}`)));
   const isDone = () => cluster.services.values().every(({ ingress }) => ingress.length === 1);
-  await waitFor(async () => isDone() || undefined, { describe: 'all statuses', timeoutMs: 20_000 });
-  assert.ok(performance.now() - startedAt < 10_000, `${performance.now() - startedAt} ms`);
+  await waitFor(async () => isDone() || undefined, { describe: 'all statuses' });
+  const { length } = cluster.netbox.requests;
+  // So they take 10 s at most, even one after the other.
+  assert.ok(length <= 200, `${length} requests`);
   assert.equal(new Set(cluster.records()).size, 1_000);
 });

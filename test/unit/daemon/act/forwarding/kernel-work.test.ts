@@ -1,26 +1,31 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { setImmediate as turn } from 'node:timers/promises';
 import { KernelWork } from '../../../../../src/daemon/act/forwarding/kernel-work.ts';
+import { stopClocks } from '../../../stop-clocks.ts';
 
 const WORK_MS = 40;
 
-test('while something changes all the time, lbd follows for at most a quarter of the time', async () => {
+test('while something changes all the time, lbd follows for at most a quarter of the time', async (t) => {
+  const clock = stopClocks(t, 'performance');
+  t.mock.timers.enable({ apis: ['setTimeout'] });
   let rounds = 0;
-  const startedAt = performance.now();
-  const ended = Promise.withResolvers<void>();
   const work = new KernelWork(async () => {
     rounds += 1;
-    await sleep(WORK_MS);
-    if (rounds === 4) ended.resolve();
+    clock.advance(WORK_MS);
   }, assert.fail);
+  const roundsAfter = async (ms: number) => {
+    work.look();
+    t.mock.timers.tick(ms);
+    await turn();
+    await turn();
+    return rounds;
+  };
   work.open();
-  const changes = setInterval(() => work.look(), 1);
-  await ended.promise;
-  clearInterval(changes);
+  assert.equal(await roundsAfter(0), 1);
+  for (const done of [1, 2, 3])
+    assert.deepEqual([await roundsAfter(3 * WORK_MS - 1), await roundsAfter(1)], [done, done + 1]);
   await work.close();
-  // Three pauses, each three times as long as the work.
-  assert.ok(performance.now() - startedAt >= 4 * WORK_MS + 3 * 3 * WORK_MS - 5);
 });
 
 test('a change during the work is followed after it', async () => {

@@ -5,6 +5,7 @@ import { EMPTY_HOST } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { bootTimeMs } from '../../../../../src/sys/clock.ts';
+import { TIMEOUT_MS } from '../../../../support/wait.ts';
 import { macOf, metaOf, SUBNET } from '../../../election/ownership-cluster.ts';
 
 const [SELF, NODE, WITH_LBD] = [0, 1, 2].map((index) => metaOf(index).endpoint.ip) as [Ip, Ip, Ip];
@@ -19,7 +20,7 @@ const HOST = {
 const TARGET_AT = 38;
 
 test('the only node without lbd is out when it dies, because a node with lbd still answers', {
-  timeout: 20_000,
+  timeout: TIMEOUT_MS,
 }, async () => {
   const there = new Set([NODE, WITH_LBD]);
   let changed = Promise.withResolvers<void>();

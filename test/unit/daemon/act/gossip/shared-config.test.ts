@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { parseConfig } from '../../../../../src/config/parse.ts';
 import type { Config } from '../../../../../src/config/types.ts';
 import {
@@ -9,6 +8,7 @@ import {
   sharedConfig,
   sharedDigest,
 } from '../../../../../src/daemon/act/gossip/shared-config.ts';
+import { fc, runs } from '../../../fast-check.ts';
 
 type Pools = Readonly<Record<string, string>>;
 
@@ -105,7 +105,7 @@ test('describeDrift() names any one or two of many pools that differ or are miss
         assert.equal(/ differs?$/.test(named), missing < changes.length, named);
       },
     ),
-    { seed: 1 },
+    { seed: 1, numRuns: runs(100) },
   );
 });
 
@@ -192,7 +192,7 @@ test('describeDrift() names differences in virtual addresses: the link, its rout
 
 test('describeDrift() reports more than two differences without names, and never names a wrong one', () => {
   const several = 'several things differ';
-  for (let index = 0; index < 100; index++) {
+  for (let index = 0; index < runs(100); index++) {
     const two = { ...POOLS, default: `10.0.${index}.0/24`, edge: `10.1.${index}.0/24` };
     assert.equal(drift(two), 'pool "default" and pool "edge" differ');
     assert.equal(drift({ ...two, six: `fd00:${index}::/64` }), several);

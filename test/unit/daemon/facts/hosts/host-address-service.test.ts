@@ -249,7 +249,7 @@ test('the service notices a new secondary address of a member without a plan', a
   const { facts, start, changes } = setUp(t);
   const service = start();
   facts.election = electionWith([VIP]);
-  await waitFor(() => changes.length > 0, { describe: 'a change', timeoutMs: 5_000 });
+  await waitFor(() => changes.length > 0, { describe: 'a change' });
   assert.equal(service.verdict(VIP)?.kind, 'blocked');
   assert.equal(service.hostOf(VIP), undefined, 'a Service may have it there');
 });

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import {
   ADDRESSES_MAX,
   FORGET_MS,
@@ -10,6 +9,7 @@ import {
 } from '../../../../../src/daemon/facts/hosts/host-addresses.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { type Instant, instant } from '../../../../../src/lib/time.ts';
+import { fc } from '../../../fast-check.ts';
 
 const [A, B, C] = ['10.0.0.11', '10.0.0.12', '10.0.0.200'] as Ip[] as [Ip, Ip, Ip];
 

@@ -285,7 +285,8 @@ test('the server disconnects clients that never finish their request, and serves
     await closed(socket);
   });
   await Promise.all(gone);
-  assert.equal((await ask(path, '/v1/status')).code, 200);
+  // On a busy machine, the short timeout may hit this client too.
+  await waitFor(async () => (await ask(path, '/v1/status')).code === 200, { describe: 'an answer' });
 });
 
 test('the server disconnects a client that never reads its response, and serves others', async (t) => {
@@ -294,12 +295,13 @@ test('the server disconnects a client that never reads its response, and serves 
   const socket = await connect(t, path);
   socket.pause();
   socket.write('GET /v1/status HTTP/1.1\r\nHost: x\r\n\r\n');
-  const answer = await waitFor(() => ask(path, '/v1/status'), { describe: 'room for another client' });
-  assert.equal(answer.code, 200);
+  await waitFor(async () => (await ask(path, '/v1/status')).code === 200, {
+    describe: 'room for another client',
+  });
 });
 
 test('the server closes the connection after an invalid request', async (t) => {
-  const path = await listening(t, STATUS, { limits: QUICK });
+  const path = await listening(t, STATUS);
   const garbage = [
     Buffer.from('\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03'),
     Buffer.from('GET\0/ HTTP/1.1\r\n\r\n'),
@@ -451,7 +453,7 @@ test('the server refuses a command with a body of any size and does not run it',
       runs += 1;
     },
   };
-  const path = await listening(t, STATUS, { commands, limits: QUICK });
+  const path = await listening(t, STATUS, { commands });
   const short = await post(path, '/v1/drain', '{"force":true}');
   assert.deepEqual(
     [short.code, JSON.parse(short.body)],

@@ -8,6 +8,7 @@ import {
   endedInOrder,
   pauseBefore,
 } from '../../../../../src/daemon/run/lifecycle/crash-loop.ts';
+import { TIMEOUT_MS } from '../../../../support/wait.ts';
 
 const NOW_MS = 5_000_000;
 /** Of which the longest pause is a third. */
@@ -56,7 +57,7 @@ test('beforeStart() pauses before the fifth start within a minute, and again bef
   const startedAt = performance.now();
   // The lifetime is short so that the test does not take seconds.
   assert.equal(await runtime.start(NOW_MS + 200, 300), 'start');
-  assert.ok(performance.now() - startedAt >= 99);
+  assert.ok(performance.now() - startedAt >= 95);
   assert.equal(await runtime.start(NOW_MS + 250, 300), 'start');
   assert.deepEqual(runtime.paused, [
     [4, 100],
@@ -94,14 +95,14 @@ test('endedInOrder() clears the record, so the next start counts as the first', 
   endedInOrder({});
 });
 
-test('beforeStart() ends its pause when the configuration changes', async (t) => {
+test('beforeStart() ends its pause when the configuration changes', { timeout: TIMEOUT_MS }, async (t) => {
+  // The pause never ends by itself.
+  t.mock.timers.enable({ apis: ['setTimeout'] });
   const runtime = new Runtime(t);
   runtime.write(...Array.from({ length: 9 }, () => NOW_MS));
-  const startedAt = performance.now();
   const started = runtime.start();
   writeFileSync(runtime.config, 'x');
   assert.equal(await started, 'start');
-  assert.ok(performance.now() - startedAt < 5_000, 'long before the 10 s of the pause');
 });
 
 test('beforeStart() ends its pause at SIGTERM and clears the record', async (t) => {

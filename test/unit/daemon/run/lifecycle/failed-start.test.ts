@@ -3,13 +3,17 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
+import { setImmediate as turn } from 'node:timers/promises';
 import {
   afterFailedStart,
   forgetFailedStarts,
   pauseAfter,
 } from '../../../../../src/daemon/run/lifecycle/failed-start.ts';
+import { TIMEOUT_MS } from '../../../../support/wait.ts';
 
 const FAILURE = 'lbd.toml:3: pool: expected at least one';
+/** With mocked timers, a pause that should not happen never ends. */
+const WAITS = { timeout: TIMEOUT_MS };
 
 class Runtime {
   readonly directory = mkdtempSync(join(tmpdir(), 'lbd-failed-start-'));
@@ -41,18 +45,22 @@ test('pauseAfter() is nothing for a first failure, then doubles from 1 s to 10 s
   assert.deepEqual(times.map(pauseAfter), [0, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000]);
 });
 
-test('afterFailedStart() returns at once for a new failure, and pauses when the previous start failed the same way', async (t) => {
-  const runtime = new Runtime(t);
-  const startedAt = performance.now();
-  assert.equal(await runtime.fail(), 'failed');
-  assert.equal(await runtime.fail('another one'), 'failed');
-  assert.equal(await runtime.fail(), 'failed');
-  const quickMs = performance.now() - startedAt;
-  assert.ok(quickMs < 500, `three new failures took ${quickMs} ms`);
-  assert.equal(await runtime.fail(), 'failed');
-  const pausedMs = performance.now() - startedAt - quickMs;
-  assert.ok(pausedMs >= 990 && pausedMs < 1_900, `the second in a row took ${pausedMs} ms`);
-});
+test(
+  'afterFailedStart() returns at once for a new failure, and pauses when the previous start failed the same way',
+  WAITS,
+  async (t) => {
+    t.mock.timers.enable({ apis: ['setTimeout'] });
+    const runtime = new Runtime(t);
+    assert.equal(await runtime.fail(), 'failed');
+    assert.equal(await runtime.fail('another one'), 'failed');
+    assert.equal(await runtime.fail(), 'failed');
+    const paused = runtime.fail();
+    t.mock.timers.tick(999);
+    assert.equal(await Promise.race([paused, turn('still paused')]), 'still paused');
+    t.mock.timers.tick(1);
+    assert.equal(await paused, 'failed');
+  },
+);
 
 test('afterFailedStart() does not pause without a service manager that restarts lbd', async (t) => {
   const runtime = new Runtime(t);
@@ -65,14 +73,13 @@ for (const [what, change] of [
   ['the file is gone', (runtime: Runtime) => rmSync(runtime.config)],
   ['a drop-in is added', (runtime: Runtime) => writeFileSync(join(runtime.dropIns, 'a.toml'), '')],
 ] as const) {
-  test(`afterFailedStart() ends its pause when ${what}`, async (t) => {
+  test(`afterFailedStart() ends its pause when ${what}`, WAITS, async (t) => {
+    t.mock.timers.enable({ apis: ['setTimeout'] });
     const runtime = new Runtime(t);
     await runtime.failOften();
-    const startedAt = performance.now();
     const ended = runtime.fail();
     change(runtime);
     assert.equal(await ended, 'failed');
-    assert.ok(performance.now() - startedAt < 2_000, 'long before the 10 s of the pause');
   });
 }
 

@@ -31,7 +31,7 @@ function checked(
 ): Promise<AccessReport> {
   const {
     isOffline = false,
-    timeoutMs = 5_000,
+    timeoutMs = 60_000,
     leaseNamespace = 'kube-system',
     configMap,
     ...rest

@@ -3,6 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
+import { setImmediate as turn } from 'node:timers/promises';
 import { ExecPlugin, type ExecPluginOptions } from '../../../../../src/kube/io/credentials/exec-plugin.ts';
 import { plainWords } from '../../../../../src/kube/io/plain-words.ts';
 import { waitFor } from '../../../../support/wait.ts';
@@ -62,8 +63,13 @@ describe('ExecPlugin', () => {
 
   test('kills a plugin that gives no answer in time, with all its child processes', async (t) => {
     const file = scratchFile(t);
-    const message = await failing(`sleep 300 & echo $! $$ >${file}; wait`, { timeoutMs: 300 });
-    assert.equal(message, 'the exec plugin gave no answer within 0.3 s');
+    writeFileSync(file, '');
+    t.mock.timers.enable({ apis: ['setTimeout'] });
+    const failed = failing(`sleep 300 & echo $! $$ >${file}; wait`, { timeoutMs: 300 });
+    while (!readFileSync(file, 'utf8').endsWith('\n')) await turn();
+    t.mock.timers.tick(300);
+    t.mock.timers.reset();
+    assert.equal(await failed, 'the exec plugin gave no answer within 0.3 s');
     const pids = readFileSync(file, 'utf8').trim().split(' ');
     assert.equal(pids.length, 2);
     await waitFor(() => !pids.some(runs), { describe: 'the end of both processes' });

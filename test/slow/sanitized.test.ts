@@ -1,13 +1,12 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { describe, it } from 'node:test';
-import { fileURLToPath } from 'node:url';
-import { ADDON_TESTS } from './addon-tests.ts';
+import { ADDON_TESTS } from '../unit/sys/addon-tests.ts';
 
-const here = dirname(fileURLToPath(import.meta.url));
-const root = join(here, '..', '..', '..');
+const root = join(import.meta.dirname, '../..');
+const ownNetwork = `--import=${join(root, 'scripts/tests/own-network.mjs')}`;
 const addon = join(root, 'build', 'native-asan', 'lbd_sys.node');
 
 /** The path of gcc's AddressSanitizer library, undefined when it has none. */
@@ -30,9 +29,9 @@ describe('the addon under AddressSanitizer and UndefinedBehaviorSanitizer', { sk
       // Run the file without the test runner, whose child processes would be instrumented as well.
       const environment = { ...process.env };
       delete environment['NODE_TEST_CONTEXT'];
-      const run = spawnSync(process.execPath, [join(here, file)], {
+      const run = spawnSync(process.execPath, [ownNetwork, join(root, 'test/unit/sys', file)], {
         encoding: 'utf8',
-        timeout: 300_000,
+        timeout: 900_000,
         env: {
           ...environment,
           LBD_TEST_ADDON: addon,

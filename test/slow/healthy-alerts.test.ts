@@ -1,12 +1,18 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { type RuleTest, SKIP, testRules } from './promtool.ts';
-import { ALERT_QUERIES, DOCUMENTED_QUERIES, PANEL_QUERIES, QUERIES, selectorsOf } from './queries.ts';
+import { type RuleTest, SKIP, testRules } from '../unit/monitoring/promtool.ts';
+import {
+  ALERT_QUERIES,
+  DOCUMENTED_QUERIES,
+  PANEL_QUERIES,
+  QUERIES,
+  selectorsOf,
+} from '../unit/monitoring/queries.ts';
 
 /** What three healthy hosts told (scripts/record-metrics.ts), as promtool reads it: unchanged for 25 hours. */
 function recorded(): RuleTest['input_series'] {
-  const text = readFileSync(new URL('three-hosts.txt', import.meta.url), 'utf8');
+  const text = readFileSync(new URL('../unit/monitoring/three-hosts.txt', import.meta.url), 'utf8');
   return text.split(/^# /m).flatMap((section) => {
     const [host, ...samples] = section.trim().split('\n');
     if (host === undefined || host === '') return [];
