@@ -3,6 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { EgressLab, type EgressLabOptions, inPod } from '../test/support/egress-lab.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
 import { favoured } from '../test/support/lab/lab-process.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { type Figures, median, sized } from './harness.ts';
 import { ANY_PORT, requestTimes } from './request-times.ts';
 
@@ -41,7 +42,7 @@ export async function run(figures: Figures): Promise<void> {
 }
 
 async function withLab(options: EgressLabOptions, act: (lab: EgressLab) => Promise<void>): Promise<void> {
-  const lab = await EgressLab.start(options);
+  const lab = await EgressLab.start({ ...options, timers: DEFAULT_TIMERS });
   try {
     await lab.cluster.client.ipBatch(
       [MASQUERADED, BY_OWNER].map((address) => `addr add ${address}/24 dev eth0`),
@@ -143,7 +144,7 @@ async function outcomeOf(
   );
   await act();
   await sleep(AFTER_MS);
-  const outcomes = await Promise.all(opened.map((each) => each.close()));
+  const outcomes = await Promise.all(opened.map((each) => each.closeNow()));
   return {
     lost: CONNECTIONS - outcomes.reduce((sum, { alive }) => sum + alive, 0),
     longestMs: Math.max(...outcomes.map(({ longestMs }) => longestMs)),

@@ -56,7 +56,7 @@ export class HaproxyHosts implements SharingHosts {
         }
         return holders.length === 1 ? holders[0] : undefined;
       },
-      { describe: `one host with ${VIP}`, timeoutMs: 30_000 },
+      { describe: `one host with ${VIP}` },
     );
   }
 
@@ -98,7 +98,6 @@ export class HaproxyHosts implements SharingHosts {
     };
     await waitFor(async () => (await Promise.all(this.hosts.map(isWell))).every(Boolean), {
       describe: 'all servers to be up',
-      timeoutMs: 30_000,
     });
     await this.owner();
     // A client may know the MAC of the host that had the address in between.

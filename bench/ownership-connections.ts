@@ -25,7 +25,7 @@ export async function run(figures: Figures): Promise<void> {
     const moves: readonly Move[] = [
       { name: 'drain', atMost: 0, act: (owner) => cluster.drain(owner) },
       { name: 'hand-over', atMost: 0, act: (owner) => cluster.rebalance(owner) },
-      { name: 'stop of lbd', atMost: 0, act: (owner) => cluster.lbd(owner).stop('SIGTERM', 10_000) },
+      { name: 'stop of lbd', atMost: 0, act: (owner) => cluster.lbd(owner).stop('SIGTERM') },
       { name: 'host cut off', atMost: undefined, act: (owner) => cluster.lab.segment().disconnect(owner) },
     ];
     for (const { name, atMost, act } of moves) {
@@ -34,7 +34,7 @@ export async function run(figures: Figures): Promise<void> {
       await act(owner);
       await cluster.ownerOf(ip, { but: [owner] });
       await sleep(AFTER_MS);
-      const { alive } = await connections.close();
+      const { alive } = await connections.closeNow();
       figures.record({
         bench: 'ownership',
         case: `${name}: connections lost`,

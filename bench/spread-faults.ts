@@ -6,6 +6,7 @@ import { Cluster } from '../test/support/cluster.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
 import { labTimeMs } from '../test/support/lab/lab-time.ts';
 import { NO_RELEASED, releasedBinary } from '../test/support/released.ts';
+import { sharesOn } from '../test/support/spread-lab.ts';
 import { Nodes } from '../test/support/stand-ins/kube-proxy.ts';
 import { ServiceManager } from '../test/support/stand-ins/service-manager.ts';
 import { storedService } from '../test/support/stored-service.ts';
@@ -125,6 +126,40 @@ export async function run(figures: Figures): Promise<void> {
     else
       await measure(figures, `${size} hosts, keepalived and HAProxy`, () => HaproxyHosts.start(size), false);
   }
+  if (HOSTS === undefined) await measureDeadNode(figures);
+}
+
+/** One host with lbd in front of three nodes without it: how long a dead node keeps its share. */
+async function measureDeadNode(figures: Figures): Promise<void> {
+  const names = ['n1', 'n2', 'n3'];
+  const toml = '[local]\nspread = true\n';
+  const cluster = await Cluster.start({ timers: DEFAULT_TIMERS, hosts: 1, toml, others: names });
+  try {
+    const nodes = names.map((name) => cluster.lab.host(name));
+    await cluster.createNodes(nodes);
+    await cluster.setReady(nodes, true);
+    await cluster.startAll();
+    const { ip, owner } = await cluster.serve({ name: 'measured' });
+    const untilSharedBy = (count: number) =>
+      waitFor(async () => (await sharesOn(owner, ip)).size === count, {
+        describe: `shares for ${count} nodes`,
+        everyMs: 10,
+      });
+    await untilSharedBy(nodes.length);
+    await cluster.lab.segment().disconnect(cluster.lab.host('n2'));
+    const fromMs = labTimeMs();
+    await untilSharedBy(nodes.length - 1);
+    figures.record({
+      bench: 'spread-faults',
+      case: 'a node without lbd dies: it loses its share',
+      value: labTimeMs() - fromMs,
+      unit: 'ms',
+      target: { atMost: 1_000 },
+      against: '',
+    });
+  } finally {
+    await cluster.close();
+  }
 }
 
 async function measure(
@@ -149,7 +184,7 @@ async function measure(
       await fault.begin(all, faulty);
       await sleep(AFTER_MS);
       const requests = await load.stop();
-      const { alive } = await connections.close();
+      const { alive } = await connections.closeNow();
       await fault.end?.(all, faulty);
       const record = (what: string, value: number, unit: string, atMost?: number) =>
         figures.record({

@@ -91,6 +91,6 @@ async function clientsOf(cluster: Cluster, owner: LabHost, ip: string) {
       const passed = own[hosts.findIndex((host) => host !== undefined && host !== owner.name)];
       return served === undefined || passed === undefined ? undefined : { served, passed };
     },
-    { describe: 'a share for each host', timeoutMs: 20_000 },
+    { describe: 'a share for each host' },
   );
 }

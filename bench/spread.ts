@@ -41,7 +41,6 @@ async function shared(cluster: Cluster, owner: LabHost, ip: string): Promise<voi
   const hosts = async () => (await explain(cluster, owner, ip))?.sharing?.hosts ?? [];
   await waitFor(async () => (await hosts()).filter(({ share }) => share > 0).length === 3, {
     describe: 'a share for each host',
-    timeoutMs: 20_000,
   });
 }
 

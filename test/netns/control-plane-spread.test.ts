@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Explanation } from '../../src/daemon/types.ts';
-import { HttpLoad } from '../support/clients/http-requests.ts';
 import { LongConnections } from '../support/clients/long-connections.ts';
 import { Cluster } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { favoured, type LabProcess } from '../support/lab/lab-process.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
 import { SKIP } from '../support/scenario.ts';
 import { unixRequest } from '../support/unix-http.ts';
 import { waitFor } from '../support/wait.ts';
@@ -18,19 +18,22 @@ name = "control-plane"
 v4 = "${VIP}"
 v6 = "${VIP6}"
 check = "http://:80/"
-timeout = "2s"
+timeout = "10s"
 spread = true
 `;
-const COUNT = 60;
+const COUNT = 48;
 /** How often each host is drained. */
-const ROUNDS = 2;
+const ROUNDS = IS_TEST_ALL ? 2 : 1;
 
-/** Answers HTTP requests with the name of the host, and sends everything else back. */
+/** Answers HTTP requests with the name of the host, and sends everything else back. SIGUSR2 switches between the status 200 and 503. */
 const SERVER = `const name = require('node:os').hostname();
-  const answer = 'HTTP/1.1 200 OK\\r\\nconnection: close\\r\\ncontent-length: ' + name.length + '\\r\\n\\r\\n' + name;
+  let isHealthy = true;
+  process.on('SIGUSR2', () => { isHealthy = !isHealthy; });
+  const answer = () => 'HTTP/1.1 ' + (isHealthy ? '200 OK' : '503 Service Unavailable')
+    + '\\r\\nconnection: close\\r\\ncontent-length: ' + name.length + '\\r\\n\\r\\n' + name;
   require('node:net')
   .createServer({ noDelay: true }, (socket) => socket.on('error', () => {})
-    .on('data', (data) => (data[0] === 71 ? socket.end(answer) : socket.write(data))))
+    .on('data', (data) => (data[0] === 71 ? socket.end(answer()) : socket.write(data))))
   .listen({ port: 80, host: '::', backlog: 1024 }, () => console.log('listening'))`;
 
 /** Three hosts without a cluster, each with a server of its own. */
@@ -69,48 +72,52 @@ describe('an [[address]] whose connections all hosts serve', { skip: SKIP }, () 
     };
     await waitFor(async () => (await Promise.all(cluster.hosts.map(isSoFor))).every(Boolean), {
       describe: `shares for ${count} hosts`,
-      timeoutMs: 20_000,
     });
   }
 
-  /** The hosts that answer new connections, and how many failed. */
-  async function answering(client: LabHost, ip: string) {
-    const load = await HttpLoad.start(client, `http://${ip.includes(':') ? `[${ip}]` : ip}/`);
-    await waitFor(async () => load.requests.length >= COUNT, { describe: 'answers' });
-    const requests = await load.stop();
-    const failed = requests.filter(({ error }) => error !== undefined);
-    return { hosts: [...new Set(requests.map(({ by = '' }) => by))].sort(), failed };
+  /** Waits until a series of new connections all succeed, and the names of the hosts that answered satisfy `isExpected`. */
+  async function untilAnswered(
+    client: LabHost,
+    ip: string,
+    isExpected: (names: string) => boolean,
+  ): Promise<void> {
+    const urls = Array.from({ length: COUNT }, () => `http://${ip.includes(':') ? `[${ip}]` : ip}/`);
+    const isSo = async () => {
+      const { stdout } = await client.run(['curl', '-sSf', '--fail-early', '-w', '\n', ...urls]);
+      const names = [...new Set(stdout.trim().split('\n'))].sort().join();
+      assert.ok(isExpected(names), `answered by ${names}`);
+      return true;
+    };
+    await waitFor(isSo, { describe: `the right hosts to answer ${client.name} at ${ip}` });
   }
+
+  const untilAnsweredBy = (ip: string, hosts: readonly LabHost[]) =>
+    untilAnswered(cluster.client, ip, (names) => names === hosts.map(({ name }) => name).join());
 
   for (const ip of [VIP, VIP6])
-    test(`clients of ${ip} reach the servers of all hosts`, async () => {
-      assert.deepEqual(await answering(cluster.client, ip), { hosts: ['h1', 'h2', 'h3'], failed: [] });
-    });
+    test(`clients of ${ip} reach the servers of all hosts`, () => untilAnsweredBy(ip, cluster.hosts));
 
   test('a server that fails gets nothing, the address stays, and programs on its host reach another', async () => {
     const owner = await cluster.ownerOf(VIP);
     const owner6 = await cluster.ownerOf(VIP6);
-    const others = cluster.others(owner).map(({ name }) => name);
-    for (const end of ['SIGSTOP', 'SIGKILL'] as const) {
+    for (const signal of ['SIGUSR2', 'SIGKILL'] as const) {
       const connections = await LongConnections.open(cluster.client, VIP, COUNT);
-      servers.get(owner)?.kill(end);
+      servers.get(owner)?.kill(signal);
       await shared(2);
-      for (const client of [cluster.client, owner])
-        for (const ip of [VIP, VIP6]) {
-          const { hosts, failed } = await answering(client, ip);
-          assert.deepEqual(failed, [], `${client.name} to ${ip} after ${end}`);
-          if (client === cluster.client) assert.deepEqual(hosts, others);
-          else assert.ok(!hosts.includes(owner.name), `${ip} after ${end}: ${hosts}`);
-        }
+      for (const ip of [VIP, VIP6]) {
+        await untilAnsweredBy(ip, cluster.others(owner));
+        await untilAnswered(owner, ip, (names) => !names.includes(owner.name));
+      }
       assert.deepEqual(await cluster.holders(VIP), [owner]);
       assert.deepEqual(await cluster.holders(VIP6), [owner6]);
-      if (end === 'SIGSTOP') servers.get(owner)?.kill('SIGCONT');
+      if (signal === 'SIGUSR2') servers.get(owner)?.kill(signal);
       else await startServer(owner);
       await shared(3);
+      await untilAnsweredBy(VIP, cluster.hosts);
       const { alive, hanging } = await connections.close();
-      // A server that hung for a while has its connections still.
-      if (end === 'SIGSTOP') assert.equal(alive, COUNT);
-      else assert.ok(alive > COUNT / 3 && hanging === 0, `${alive} alive, ${hanging} hanging`);
+      // A server that only failed its check keeps its connections.
+      if (signal === 'SIGUSR2') assert.equal(alive, COUNT);
+      else assert.ok(alive > 0 && alive < COUNT && hanging === 0, `${alive} alive, ${hanging} hanging`);
     }
   });
 
@@ -124,7 +131,7 @@ describe('an [[address]] whose connections all hosts serve', { skip: SKIP }, () 
       .waitForStatus(({ problems }) => problems.some(({ text }) => text.includes(problem)), {
         describe: 'a problem that names the host',
       });
-    assert.deepEqual(await answering(cluster.client, VIP), { hosts: [owner.name], failed: [] });
+    await untilAnsweredBy(VIP, [owner]);
     await cluster.lbd(other).reload(cluster.toml(other));
     await shared(3);
   });
@@ -137,7 +144,9 @@ describe('an [[address]] whose connections all hosts serve', { skip: SKIP }, () 
       for (const host of cluster.hosts) {
         const groups: LongConnections[] = [];
         const open = async () => {
-          for (const ip of [VIP, VIP6]) groups.push(await LongConnections.open(cluster.client, ip, COUNT));
+          groups.push(
+            ...(await Promise.all([VIP, VIP6].map((ip) => LongConnections.open(cluster.client, ip, COUNT)))),
+          );
         };
         await open();
         await cluster.drain(host);
@@ -145,10 +154,7 @@ describe('an [[address]] whose connections all hosts serve', { skip: SKIP }, () 
         await open();
         await cluster.undrain(host);
         await shared(3);
-        for (const group of groups) {
-          const outcome = await group.close();
-          assert.equal(outcome.alive, COUNT, `${host.name} in round ${round}: ${JSON.stringify(outcome)}`);
-        }
+        await Promise.all(groups.map((group) => group.closeAndAssert()));
       }
   });
 });

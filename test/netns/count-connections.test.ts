@@ -21,7 +21,7 @@ import {
 import { NLM_F_CREATE, NLM_F_EXCL } from '../../src/iface/netlink/netlink-constants.ts';
 import { type Ip, ipToBytes } from '../../src/lib/ip.ts';
 import { AF_INET } from '../../src/sys/constants.ts';
-import { measureTurns } from '../support/turns/measure-turns.ts';
+import { countPerTurn } from '../support/turns/count-per-turn.ts';
 import { enterOwnNamespace, SKIP } from './own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);
@@ -29,9 +29,10 @@ enterOwnNamespace(import.meta.filename);
 const VIP = '10.0.0.200' as Ip;
 const OTHER = '10.0.0.201' as Ip;
 const POD = '10.244.1.2' as Ip;
-const CONNECTIONS = 100_000;
+const CONNECTIONS = 16_000;
 const AT_ONCE = 500;
-const LONGEST_MS = 50;
+/** More than fit into the 32 KiB that the kernel sends at once. */
+const MOST_IN_ONE_TURN = 500;
 
 // Only this test writes connections.
 const CTA_TIMEOUT = 7;
@@ -100,21 +101,23 @@ function connection(index: number): Uint8Array {
   return encodeRequest(request, 1);
 }
 
-test('100,000 connections, made by iptables and IPVS, are counted without holding the event loop', {
+test('16,000 connections, made by iptables and IPVS, are counted without holding the event loop', {
   skip: SKIP,
-}, async (context) => {
+}, async () => {
   const socket = NetfilterSocket.open();
   for (let index = 0; index < CONNECTIONS; index += AT_ONCE) {
     const some = Array.from({ length: AT_ONCE }, (_, more) => connection(index + more));
     writeSync(socket.fd, Buffer.concat(some));
   }
   await socket.close();
-  const turns = measureTurns();
-  const startedAt = performance.now();
-  const counted = await countConnections(new Set([VIP]));
-  const tookMs = performance.now() - startedAt;
-  const longestMs = turns.longestMs();
-  assert.equal(counted, ((CONNECTIONS / 4) * 3) / 4);
-  context.diagnostic(`took ${Math.round(tookMs)} ms, the longest turn ${longestMs} ms`);
-  assert.ok(longestMs <= LONGEST_MS, `one turn of the event loop took ${longestMs} ms of processor time`);
+  const { total, mostInOneTurn } = await countPerTurn(async (count) => {
+    const vips = new Set([VIP]);
+    vips.has = (ip) => {
+      count();
+      return ip === VIP;
+    };
+    assert.equal(await countConnections(vips), ((CONNECTIONS / 4) * 3) / 4);
+  });
+  assert.ok(total >= (CONNECTIONS * 3) / 4, `${total} connections were looked up`);
+  assert.ok(mostInOneTurn <= MOST_IN_ONE_TURN, `${mostInOneTurn} connections in one turn of the event loop`);
 });

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { drainOwner } from '../support/clients/follow-owner.ts';
 import { EgressLab } from '../support/egress-lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { firstOfFamily } from '../support/lab/lab-topology.ts';
 import { POOL, SKIP } from '../support/scenario.ts';
-import { waitFor } from '../support/wait.ts';
 
 /**
  * Nodes with two NICs, whose default route is over the first, and a server with an address behind each:
@@ -45,11 +45,8 @@ describe('pods on nodes with two NICs', { skip: SKIP }, () => {
   });
   after(() => lab?.close());
 
-  const explained = async (name: string): Promise<string> => {
-    const [host] = lab.cluster.hosts;
-    assert.ok(host);
-    return (await lab.cluster.lbd(host).lbctl(['explain', `default/${name}`])).stdout;
-  };
+  const untilExplained = (name: string, pattern: RegExp) =>
+    lab.untilExplained(lab.cluster.lab.host('h1'), name, pattern);
 
   test('an address on the second NIC: what leaves there has it, and the rest that of the node', async () => {
     const { cluster } = lab;
@@ -57,29 +54,21 @@ describe('pods on nodes with two NICs', { skip: SKIP }, () => {
       annotations: { 'lbd.io/addresses': ON_SAN },
     });
     assert.equal(ip, ON_SAN);
+    await lab.untilSeenAs(ip, cluster.hosts, { server: onSan });
     for (const host of cluster.hosts) {
-      await waitFor(async () => (await lab.seen(host, 'tcp', { server: onSan }))?.ip === ip, {
-        describe: `the pod on ${host.name} to leave with ${ip}`,
-        timeoutMs: 20_000,
-      });
       assert.equal((await lab.seen(host, 'udp', { server: onSan }))?.ip, ip, `${host.name} by UDP`);
       assert.equal((await lab.seen(host, 'tcp', { server: BY_ROUTE }))?.ip, ip, host.name);
       assert.equal((await lab.seen(host, 'tcp', { server: BY_DEFAULT }))?.ip, host.ip, host.name);
     }
-    assert.match(
-      await explained('san'),
+    await untilExplained(
+      'san',
       /pods on h1 leave with another address: the default route of this host leads over another NIC than that of the address, so only/,
     );
     const opened = await Promise.all(cluster.hosts.map((host) => lab.connections(host, COUNT, BY_ROUTE)));
-    await cluster.drain(owner);
-    for (const host of cluster.hosts)
-      assert.equal(
-        (await lab.seen(host, 'tcp', { server: BY_ROUTE }))?.ip,
-        ip,
-        `${host.name} after the move`,
-      );
+    await drainOwner(cluster, ip, owner);
+    await lab.untilSeenAs(ip, cluster.hosts, { server: BY_ROUTE });
+    for (const each of opened) await each.closeAndAssert();
     await cluster.undrain(owner);
-    for (const each of opened) assert.equal((await each.close()).alive, COUNT);
   });
 
   test('an address on the first NIC: machines behind the second one see the node, as they may have no way back', async () => {
@@ -88,12 +77,7 @@ describe('pods on nodes with two NICs', { skip: SKIP }, () => {
     assert.ok(host);
     await lab.stopServing();
     // Until lbd knows that the Service before is gone, new connections would leave with its address.
-    await waitFor(
-      async () => (await lab.seen(host, 'tcp', { server: onSan }))?.ip === addressOn(host, 'eth1'),
-      {
-        describe: `the pod on ${host.name} to leave with the address of its node`,
-      },
-    );
+    await lab.untilSeenAs(addressOn(host, 'eth1'), [host], { server: onSan });
     const early = await lab.connections(host, COUNT, onSan);
     const { ip } = await lab.serve('lan');
     await lab.untilSeenAs(ip);
@@ -103,12 +87,7 @@ describe('pods on nodes with two NICs', { skip: SKIP }, () => {
         assert.equal((await lab.seen(each, 'tcp', { server }))?.ip, addressOn(each, 'eth1'), each.name);
     }
     // h1 learns by gossip what the other hosts do.
-    await waitFor(
-      async () => (await explained('lan')).includes('pods on h1, h2, h3 leave with its address'),
-      {
-        describe: 'h1 to name all hosts',
-      },
-    );
+    await untilExplained('lan', /pods on h1, h2, h3 leave with its address/);
     assert.equal((await early.close()).alive, COUNT, 'connections that keep their address go on');
   });
 
@@ -118,19 +97,11 @@ describe('pods on nodes with two NICs', { skip: SKIP }, () => {
     assert.ok(host);
     const own = `${addressOn(host, 'eth1')}/24`;
     await host.ipBatch([`addr del ${own} dev eth1`]);
-    const { ip, owner } = await lab.serve('apart', cluster.hosts, {
+    const { ip } = await lab.serve('apart', cluster.hosts, {
       annotations: { 'lbd.io/addresses': ON_SAN },
     });
-    await waitFor(async () => (await lab.seen(owner, 'tcp', { server: BY_ROUTE }))?.ip === ip, {
-      describe: `the pod on ${owner.name} to leave with ${ip}`,
-      timeoutMs: 20_000,
-    });
-    await waitFor(
-      async () => (await explained('apart')).includes('this host is not in the subnet of the address'),
-      {
-        describe: 'the reason',
-      },
-    );
+    await lab.untilSeenAs(ip, cluster.others(host), { server: BY_ROUTE });
+    await untilExplained('apart', /this host is not in the subnet of the address/);
     assert.equal((await lab.seen(host, 'tcp', { server: BY_DEFAULT }))?.ip, host.ip);
     await host.ipBatch([`addr add ${own} dev eth1`]);
   });

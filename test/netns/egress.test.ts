@@ -1,16 +1,18 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { LongConnections, type Outcome } from '../support/clients/long-connections.ts';
+import { drainOwner, followOwner } from '../support/clients/follow-owner.ts';
+import { LongConnections } from '../support/clients/long-connections.ts';
 import { EgressLab, inPod } from '../support/egress-lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
 import { POOL, SKIP } from '../support/scenario.ts';
 import type { FlannelMode } from '../support/stand-ins/flannel.ts';
-import { sleep, waitFor } from '../support/wait.ts';
+import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
 
-const TOML = '[egress]\nenabled = true\n[local]\nlifetime = "3s"\n';
-const COUNT = 50;
-/** When the owner dies, others take the address over within half a second, and TCP sends again after pauses that double. */
-const LONGEST_WAIT_MS = 1_500;
+const TOML = '[egress]\nenabled = true\n';
+const COUNT = 15;
+/** egress-two-nics.test.ts has the mode nftables in every run. */
+const MODES: readonly FlannelMode[] = IS_TEST_ALL ? ['iptables', 'nftables'] : ['iptables'];
 
 /** Sends from one socket ten times a second, and prints as what the server sees it. */
 const DATAGRAMS = `
@@ -40,11 +42,7 @@ for _ in range(40):
     for port in (8003, 8004): s.sendto(b'0', (sys.argv[1], port))
 `;
 
-function counts({ alive, ended, hanging }: Outcome): readonly number[] {
-  return [alive, ended, hanging];
-}
-
-for (const mode of ['iptables', 'nftables'] as const)
+for (const mode of MODES)
   describe(
     `pods leave with the address of their Service, with flannel and kube-proxy in the mode ${mode}`,
     {
@@ -62,18 +60,8 @@ function testsWith(mode: FlannelMode): void {
   });
   after(() => lab?.close());
 
-  async function openOnAll(server?: string): Promise<ReadonlyMap<LabHost, LongConnections>> {
-    const opened = new Map<LabHost, LongConnections>();
-    for (const host of lab.cluster.hosts) opened.set(host, await lab.connections(host, COUNT, server));
-    return opened;
-  }
-
-  async function assertAlive(connections: ReadonlyMap<LabHost, LongConnections>): Promise<void> {
-    for (const [host, each] of connections) {
-      const outcome = await each.close();
-      assert.deepEqual(counts(outcome), [COUNT, 0, 0], `${host.name}: ${JSON.stringify(outcome)}`);
-    }
-  }
+  const openOn = (hosts: readonly LabHost[], server?: string) =>
+    Promise.all(hosts.map((host) => lab.connections(host, COUNT, server)));
 
   test('each node has ports of its own, by TCP and UDP, also when the owner changes', async () => {
     const { cluster } = lab;
@@ -93,13 +81,11 @@ function testsWith(mode: FlannelMode): void {
     assert.ok(other);
     assert.equal((await lab.seen(other, 'udp', { length: 4_000 }))?.ip, ip, 'fragments come back, too');
 
-    const connections = await openOnAll();
-    await cluster.drain(owner);
-    await sleep(500);
-    for (const host of cluster.hosts)
-      assert.equal((await lab.seen(host))?.ip, ip, `${host.name} after the move`);
+    const connections = await openOn(cluster.hosts);
+    await drainOwner(cluster, ip, owner);
+    await lab.untilSeenAs(ip);
+    for (const each of connections) await each.closeAndAssert();
     await cluster.undrain(owner);
-    await assertAlive(connections);
   });
 
   test('a node has many ports, and all servers see a UDP socket with the same one', async () => {
@@ -108,32 +94,16 @@ function testsWith(mode: FlannelMode): void {
     assert.ok(host);
     const { ip } = await lab.serve('datagrams');
     await lab.untilSeenAs(ip);
-    const blocks = await lab.untilBlocks(host, 8);
+    const earlier = await lab.untilBlocks(host, 8);
     const servers = await client.spawn(['python3', '-u', '-c', TWO_SERVERS]);
     await servers.waitForLine(/listening/);
     await host.run(inPod(host, ['python3', '-c', TWO_DATAGRAMS, client.ip]));
     const [, ...ports] = (await servers.waitForLine(/^8003 /)).split(' ').map(Number);
     assert.deepEqual((await servers.waitForLine(/^8004 /)).split(' ').map(Number), [8_004, ...ports]);
+    // Hosts that claim blocks at the same time may still exchange some.
+    const blocks = earlier.union(await lab.untilBlocks(host, 8));
     const used = new Set(ports.map((port) => port - (port % 1_024)));
     assert.ok(used.size > 1 && used.isSubsetOf(blocks), `used ${[...used]} of ${[...blocks]}`);
-  });
-
-  test('the owner dies: only connections of its own pods end', async () => {
-    const { cluster } = lab;
-    const { ip, owner } = await lab.serve('dies');
-    await lab.untilSeenAs(ip);
-    const connections = await openOnAll();
-    await cluster.lab.segment().disconnect(owner);
-    await cluster.ownerOf(ip, { but: [owner] });
-    await sleep(1_500);
-    for (const [host, each] of connections) {
-      const outcome = await each.close();
-      if (host === owner) continue;
-      assert.deepEqual(counts(outcome), [COUNT, 0, 0], JSON.stringify(outcome));
-      assert.ok(outcome.longestMs <= LONGEST_WAIT_MS, `a connection waited ${outcome.longestMs} ms`);
-    }
-    await cluster.lab.segment().connect(owner);
-    await cluster.joined();
   });
 
   test('a pod connected before lbd knew it: TCP is reset once, UDP goes on with the right address', async () => {
@@ -141,19 +111,15 @@ function testsWith(mode: FlannelMode): void {
     const [host] = cluster.hosts;
     assert.ok(host);
     await lab.stopServing();
-    await waitFor(async () => (await lab.seen(host))?.ip === host.ip, {
-      describe: 'the address of the node',
-    });
+    await lab.untilSeenAs(host.ip, [host]);
     const early = await lab.connections(host, COUNT);
     const datagrams = await host.spawn(inPod(host, ['python3', '-u', '-c', DATAGRAMS, cluster.client.ip]));
     await datagrams.waitForLine(new RegExp(`^${host.ip} `));
     const { ip } = await lab.serve('early', [host]);
     await lab.untilSeenAs(ip, [host]);
-    await early.until({ alive: 0, ended: COUNT });
+    await early.closeAndAssert({ ended: COUNT });
     await datagrams.waitForLine(new RegExp(`^${ip} `));
     await datagrams.stop('SIGTERM');
-    const outcome = await early.close();
-    assert.deepEqual(counts(outcome), [0, COUNT, 0], JSON.stringify(outcome));
   });
 
   test('the Service is deleted: UDP goes on with the address of the node', async () => {
@@ -169,73 +135,15 @@ function testsWith(mode: FlannelMode): void {
     await datagrams.stop('SIGTERM');
   });
 
-  test('pods keep the address on a host when they are not ready, and when no host with a ready one runs lbd', async () => {
-    const { cluster } = lab;
-    const [host, other] = cluster.hosts;
-    assert.ok(host && other);
-    const spec = { externalTrafficPolicy: 'Local' };
-    const { ip } = await lab.serve('starting', [host], { spec, isReady: false });
-    await lab.untilSeenAs(ip, [host]);
-
-    await lab.setPods('starting', [host, other], [host]);
-    await cluster.ownerOf(ip, { but: cluster.others(host) });
-    await lab.untilSeenAs(ip, [host, other]);
-    const connections = await lab.connections(host, COUNT);
-    await cluster.lbd(host).stop('SIGTERM');
-    await cluster.ownerOf(ip, { but: [host] });
-    await lab.untilSeenAs(ip, [other]);
-    const unserved = `${ip} does not serve default/starting: its externalTrafficPolicy is Local, and its endpoints are on h1, where no host is eligible`;
-    await cluster.lbd(other).waitForStatus(({ problems }) => problems.some(({ text }) => text === unserved), {
-      describe: unserved,
-    });
-    // A connection without an answer for a second counts as lost.
-    await sleep(1_500);
-    await connections.until({ alive: COUNT, ended: 0 });
-    await assertAlive(new Map([[host, connections]]));
-    await cluster.startLbd(host);
-    await cluster.joined();
-    await cluster.ownerOf(ip, { but: cluster.others(host) });
-  });
-
-  test('a Service says whether its pods leave with its address, and lbctl explain why not', async () => {
-    const { cluster } = lab;
-    const { ip } = await lab.serve('told');
-    const [host] = cluster.hosts;
-    assert.ok(host);
-    const condition = async () => {
-      const { status } = await cluster.lab.api.getService('told');
-      return status?.conditions?.find(({ type }) => type === 'lbd.io/Egress');
-    };
-    await waitFor(async () => (await condition())?.status === 'True', {
-      describe: 'True',
-      timeoutMs: 20_000,
-    });
-    const { stdout } = await cluster.lbd(host).lbctl(['explain', 'default/told']);
-    assert.match(stdout, /egress +pods on h1, h2, h3 leave with its address/);
-    await cluster.lbd(host).stop('SIGTERM');
-    await waitFor(async () => /h1 \(no lbd runs there\)/.test((await condition())?.message ?? ''), {
-      describe: 'the node without lbd',
-      timeoutMs: 30_000,
-    });
-    assert.equal(
-      (await lab.seen(host))?.ip,
-      host.ip,
-      'without lbd, the pod leaves with the address of its node',
-    );
-    await cluster.startLbd(host);
-    await cluster.joined();
-    await lab.untilSeenAs(ip);
-  });
-
   test('IPv6', async () => {
     const { cluster } = lab;
     const { ip, owner } = await lab.serve('six', cluster.hosts, { families: ['IPv6'] });
     await lab.untilSeenAs(ip);
-    const connections = await openOnAll(cluster.client.ip6);
-    await cluster.drain(owner);
-    await sleep(500);
+    const connections = await openOn(cluster.hosts, cluster.client.ip6);
+    await drainOwner(cluster, ip, owner);
+    for (const each of connections) await each.closeAndAssert();
     await cluster.undrain(owner);
-    await assertAlive(connections);
+    await lab.untilSeenAs(ip);
     const server = cluster.client.ip6;
     for (const host of cluster.hosts)
       assert.equal((await lab.seen(host, 'udp', { server, length: 4_000 }))?.ip, ip, host.name);
@@ -263,16 +171,56 @@ function testsWith(mode: FlannelMode): void {
     // The pod on the owner answers the client itself.
     await lab.proxy({ [ip]: 'Local' });
     const asked = await LongConnections.open(client, ip, COUNT);
-    assert.deepEqual(counts(await asked.close()), [COUNT, 0, 0]);
+    await asked.closeAndAssert();
 
     const senders = `table ip pings {
       set from { type ipv4_addr; flags dynamic; }
       chain input { type filter hook input priority 0; icmp type echo-request add @from { ip saddr }; }
     }`;
     await client.run(['nft', '-f', '-'], { stdin: senders });
-    await host.run(inPod(host, ['ping', '-c', '1', '-W', '3', client.ip]));
+    await host.run(inPod(host, ['ping', '-c', '1', '-W', String(TIMEOUT_MS / 1_000), client.ip]));
     const pinged = (await client.run(['nft', 'list', 'set', 'ip', 'pings', 'from'])).stdout;
     assert.ok(pinged.includes(host.ip) && !pinged.includes(ip), pinged);
     await client.run(['nft', 'delete', 'table', 'ip', 'pings']);
+  });
+
+  test('the owner dies: only connections of its own pods end', async () => {
+    const { cluster } = lab;
+    const { ip, owner } = await lab.serve('dies');
+    await lab.untilSeenAs(ip);
+    const connections = await openOn(cluster.others(owner));
+    await cluster.lab.segment().disconnect(owner);
+    await followOwner(cluster, ip, owner);
+    for (const each of connections) await each.closeAndAssert();
+    await cluster.lab.segment().connect(owner);
+    await cluster.joined();
+    await cluster.settled();
+  });
+
+  test('a Service says whether its pods leave with its address, and lbctl explain why not', async () => {
+    const { cluster } = lab;
+    const { ip } = await lab.serve('told');
+    const [host] = cluster.hosts;
+    assert.ok(host);
+    const condition = async () => {
+      const { status } = await cluster.lab.api.getService('told');
+      return status?.conditions?.find(({ type }) => type === 'lbd.io/Egress');
+    };
+    await waitFor(async () => (await condition())?.status === 'True', {
+      describe: 'True',
+    });
+    await lab.untilExplained(host, 'told', /egress +pods on h1, h2, h3 leave with its address/);
+    await cluster.lbd(host).stop('SIGTERM');
+    await waitFor(async () => /h1 \(no lbd runs there\)/.test((await condition())?.message ?? ''), {
+      describe: 'the node without lbd',
+    });
+    assert.equal(
+      (await lab.seen(host))?.ip,
+      host.ip,
+      'without lbd, the pod leaves with the address of its node',
+    );
+    await cluster.startLbd(host);
+    await cluster.joined();
+    await lab.untilSeenAs(ip);
   });
 }

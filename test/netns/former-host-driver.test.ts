@@ -7,7 +7,7 @@ import { dumpElements, type Element, type MapName } from '../../src/iface/netfil
 import { encodeRequest } from '../../src/iface/netfilter/netfilter-message.ts';
 import type { IfIndex } from '../../src/iface/types.ts';
 import type { Ip } from '../../src/lib/ip.ts';
-import { measureTurns } from '../support/turns/measure-turns.ts';
+import { countPerTurn } from '../support/turns/count-per-turn.ts';
 import { enterOwnNamespace, indexOf, ip, run, SKIP } from './own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);
@@ -81,13 +81,21 @@ test('an answer that nobody read is not taken for the answer to a later request'
   await next.close();
 });
 
-test('20,000 elements are written without holding the event loop', { skip: SKIP }, async (context) => {
+test('20,000 elements are written without holding the event loop', { skip: SKIP }, async () => {
   const driver = new FormerHostDriver(NO_STORE);
   const elements = manyElements(20_000);
-  const turns = measureTurns();
-  assert.equal(await driver.change([], elements), undefined);
-  const longestMs = turns.longestMs();
-  context.diagnostic(`the longest turn took ${longestMs} ms`);
-  assert.ok(longestMs <= 50, `one turn of the event loop took ${longestMs} ms of processor time`);
+  const { total, mostInOneTurn } = await countPerTurn(async (count) => {
+    // Only the encoder reads `host`.
+    const counting = elements.map(({ host, ...key }) => ({
+      ...key,
+      get host() {
+        count();
+        return host;
+      },
+    }));
+    assert.equal(await driver.change([], counting), undefined);
+  });
+  assert.equal(total, elements.length);
+  assert.ok(mostInOneTurn <= 2_000, `${mostInOneTurn} elements in one turn of the event loop`);
   await driver.close();
 });

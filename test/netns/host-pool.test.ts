@@ -49,23 +49,19 @@ describe('with addresses = ["host"] on the only host', { skip: SKIP }, () => {
   const given = (name: string, ip: string) =>
     cluster.lab.api.waitForService(name, (service) => addressesOf(service).join() === ip, {
       describe: `the address ${ip}`,
-      timeoutMs: 10_000,
     });
 
   const refused = (name: string, reason: RegExp) =>
     waitFor(async () => (await cluster.lab.api.eventsOf(name)).find((text) => reason.test(text)), {
       describe: `an Event of ${name} with ${reason}`,
-      timeoutMs: 10_000,
     });
 
   const onNics = async () => (await host.run(['ip', '-br', 'addr'])).stdout;
 
   /** What a client gets back from port 80. */
   const echoed = async (ip: string) => {
-    const script = `exec 3<>/dev/tcp/${ip}/80 && echo hello >&3 && read -t 3 text <&3 && echo "$text"`;
-    return (
-      await cluster.client.run(['timeout', '5', 'bash', '-c', script], { mayFail: true })
-    ).stdout.trim();
+    const script = `exec 3<>/dev/tcp/${ip}/80 && echo hello >&3 && read text <&3 && echo "$text"`;
+    return (await cluster.client.run(['bash', '-c', script])).stdout.trim();
   };
 
   test('Services share the address of the host, and lbd puts nothing on a NIC', async () => {
@@ -79,7 +75,11 @@ describe('with addresses = ["host"] on the only host', { skip: SKIP }, () => {
       status?.conditions?.find(({ type }) => type === ANNOUNCED)?.message === `${host.ip} on h1`;
     const { object } = await cluster.lab.api.waitForService('web', isTold);
     assert.equal(object.status?.conditions?.find(({ type }) => type === ALLOCATED)?.reason, 'HostAddress');
-    const { services, problems } = await cluster.lbd(host).status();
+    const { services, problems } = await cluster
+      .lbd(host)
+      .waitForStatus((status) => status.services.filter(({ state }) => state === 'announced').length === 2, {
+        describe: 'two announced Services',
+      });
     // Their order depends on whether lbd listed them or heard of each.
     assert.deepEqual(services.map(({ name, state }) => `${name} ${state}`).sort(), [
       'default/api announced',
@@ -125,7 +125,6 @@ describe('with addresses = ["host"] on the only host', { skip: SKIP }, () => {
     const has = (ip: string) =>
       waitFor(async () => addressesOf(await api.getService('api')).join() === ip, {
         describe: `the address "${ip}"`,
-        timeoutMs: 10_000,
       });
     await api.deleteService('host-port');
     for (const [port, reason] of [
@@ -143,6 +142,8 @@ describe('with addresses = ["host"] on the only host', { skip: SKIP }, () => {
   test('while there is a second host, new Services get no address, and the others keep theirs', async () => {
     const { api } = cluster.lab;
     await api.expect('POST', '/api/v1/nodes', { apiVersion: 'v1', kind: 'Node', metadata: { name: 'h2' } });
+    // Nodes and Services have separate watches. A new reason for a waiting Service shows that lbd knows the Node.
+    await refused('ssh', /the cluster has other hosts/);
     await create('late', 83);
     await refused('late', /no other host can take over, and the cluster has other hosts, such as h2/);
     assert.deepEqual(addressesOf(await api.getService('web')), [host.ip]);

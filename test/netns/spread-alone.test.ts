@@ -17,6 +17,7 @@ describe('an address that its owner serves alone, although hosts are to share it
   test('without [gossip], every command and the log say so', async () => {
     const { lbd, ip } = await scenario.startWithService({}, SHARED);
     const reason = 'this host has no [gossip], so it knows no other one';
+    await lbd.waitForLog('spread.unavailable', { reason });
     const said = (text: string, beginning: string) =>
       assert.ok(text.includes(`${beginning} alone: ${reason}`), text);
     said(
@@ -29,6 +30,5 @@ describe('an address that its owner serves alone, although hosts are to share it
     );
     const { stdout: explained } = await lbd.lbctl(['explain', ip]);
     assert.ok(explained.includes(`the owner serves all connections: ${reason}`), explained);
-    assert.ok(lbd.logs.some((line) => line.event === 'spread.unavailable' && line['reason'] === reason));
   });
 });

@@ -1,11 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { followOwner } from '../support/clients/follow-owner.ts';
 import { LongConnections } from '../support/clients/long-connections.ts';
-import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
+import { Cluster } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { SKIP } from '../support/scenario.ts';
+import { isSpreading } from '../support/spread-lab.ts';
 import { Nodes } from '../support/stand-ins/kube-proxy.ts';
-import { waitFor } from '../support/wait.ts';
+import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
 
 /** Connects to one address after the other until its input ends, and prints what failed. */
 const CONNECT = `
@@ -14,9 +16,10 @@ count = 0
 while not select.select([sys.stdin], [], [], 0.003)[0]:
     ip = sys.argv[1 + count % (len(sys.argv) - 1)]; count += 1
     try:
-        s = socket.create_connection((ip, 80), 2); s.settimeout(2); s.sendall(b'x'); s.recv(1); s.close()
+        s = socket.create_connection((ip, 80), ${TIMEOUT_MS / 1_000}); s.sendall(b'x'); s.recv(1); s.close()
     except OSError as error:
         print(ip, error, flush=True)
+    if count == len(sys.argv): print('started', flush=True)
 print(count, 'connections', flush=True)
 `;
 const ADDRESSES = 6;
@@ -30,7 +33,7 @@ async function hasRules(host: LabHost, ips: readonly string[]): Promise<boolean>
 test('a host that is no node passes the first connections on, whenever an address moves to it', {
   skip: SKIP,
 }, async (context) => {
-  const cluster = await Cluster.start({ hosts: 3, toml: '[local]\nspread = true\n', gossip: SLOW_TIMERS });
+  const cluster = await Cluster.start({ hosts: 3, toml: '[local]\nspread = true\n' });
   try {
     const [edge, ...others] = cluster.hosts;
     assert.ok(edge);
@@ -45,16 +48,21 @@ test('a host that is no node passes the first connections on, whenever an addres
     assert.ok(served.some(({ owner }) => owner === edge));
     // The rules for a new Service follow a moment after its address, as those of kube-proxy do.
     await waitFor(() => hasRules(edge, ips), { describe: `rules for all addresses on ${edge.name}` });
+    for (const { ip, owner } of served)
+      await waitFor(() => isSpreading(owner, ip), {
+        describe: `${owner.name} to pass on connections to ${ip}`,
+      });
     const client = await cluster.client.spawn(['python3', '-c', CONNECT, ...ips]);
+    await client.waitForLine(/^started$/);
     // Addresses move to the edge, away from it, and back.
     for (const host of [...others, edge]) {
       await cluster.drain(host);
       await cluster.undrain(host);
     }
     client.endInput();
-    await client.exit;
+    await client.waitForLine(/connections$/);
     context.diagnostic(client.stdout);
-    assert.match(client.stdout, /^\d+ connections\n$/);
+    assert.match(client.stdout, /^started\n\d+ connections\n$/);
   } finally {
     await cluster.close();
   }
@@ -64,7 +72,7 @@ test('a host that is no node and has just started takes an address over only wit
   skip: SKIP,
 }, async () => {
   const toml = '[local]\nspread = true\n';
-  const cluster = await Cluster.start({ hosts: 2, toml, gossip: SLOW_TIMERS, others: ['n1'] });
+  const cluster = await Cluster.start({ hosts: 2, toml, others: ['n1'] });
   try {
     const [owner, heir] = cluster.hosts;
     assert.ok(owner && heir);
@@ -74,13 +82,13 @@ test('a host that is no node and has just started takes an address over only wit
     await cluster.startLbd(owner);
     const { ip } = await cluster.serve({ name: 'web' });
     await proxies.serve({ [ip]: 'Local' });
-    await waitFor(() => hasRules(owner, [ip]), { describe: `the rules of ${owner.name}` });
+    await waitFor(() => isSpreading(owner, ip), { describe: `the rules of ${owner.name}` });
     const connections = await LongConnections.open(cluster.client, ip, CONNECTIONS);
     // A drained host offers its addresses as soon as another host appears.
     await Promise.all([cluster.drain(owner), cluster.startLbd(heir)]);
     await waitFor(() => hasRules(heir, [ip]), { describe: `the rules of ${heir.name}` });
-    const outcome = await connections.close();
-    assert.equal(outcome.alive, CONNECTIONS, JSON.stringify(outcome));
+    await followOwner(cluster, ip, owner);
+    await connections.closeAndAssert();
   } finally {
     await cluster.close();
   }

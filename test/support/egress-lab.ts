@@ -1,11 +1,13 @@
+import assert from 'node:assert/strict';
 import { LongConnections } from './clients/long-connections.ts';
 import { Cluster, type ClusterOptions } from './cluster.ts';
 import type { ProxyMode } from './kube-proxy.ts';
 import type { LabHost } from './lab/lab-host.ts';
 import { favoured, type LabProcess } from './lab/lab-process.ts';
+import { listed } from './spread-lab.ts';
 import { type FlannelMode, startFlannel } from './stand-ins/flannel.ts';
 import { Nodes, type Policy } from './stand-ins/kube-proxy.ts';
-import { waitFor } from './wait.ts';
+import { TIMEOUT_MS, waitFor } from './wait.ts';
 
 /** Nodes with a pod each, with the rules of flannel and kube-proxy, and a server outside the cluster. */
 
@@ -27,23 +29,26 @@ net.createServer((socket) => {
 `;
 
 /**
- * Asks that server, once for each line: a number for the answer, `tcp` or `udp`, the server, and the length of the answer by UDP. One
- * process asks for all of a pod, because its start takes longer than many questions.
+ * Asks that server, once for each line: a number for the answer, `tcp` or `udp`, the server, the length of the answer by UDP, and a
+ * timeout in seconds. One process asks for all of a pod, because its start takes longer than many questions.
  */
 const ASK = `
 import socket, sys
 for line in sys.stdin:
-  number, kind, server, length = line.split()
+  number, kind, server, length, timeout = line.split()
   family = socket.AF_INET6 if ':' in server else socket.AF_INET
   answer = ''
   try:
     with socket.socket(family, socket.SOCK_STREAM if kind == 'tcp' else socket.SOCK_DGRAM) as s:
-      s.settimeout(3); s.connect((server, 8000))
+      s.settimeout(float(timeout)); s.connect((server, 8000))
       if kind == 'udp': s.send(length.encode())
       answer = s.recv(9000).decode().strip()
   except OSError: pass
   print(number, answer, flush=True)
 `;
+
+/** While rules change, the answer to a connection may never arrive. So a poll gives up after this time, and tries another one. */
+const ATTEMPT_MS = 1_000;
 
 const PODS = { v4: '10.244.0.0/16', v6: 'fd24::/16' } as const;
 const CONTROLLER = 'endpointslice-controller.k8s.io';
@@ -63,7 +68,7 @@ export class EgressLab {
   readonly #mode: FlannelMode;
   readonly #askers = new Map<LabHost, Promise<LabProcess>>();
   #asked = 0;
-  #served: string | undefined;
+  #served: { readonly name: string; readonly ip: string } | undefined;
 
   private constructor(cluster: Cluster, nodes: Nodes, mode: FlannelMode) {
     this.cluster = cluster;
@@ -123,7 +128,6 @@ export class EgressLab {
     } = {},
   ): Promise<{ readonly ip: string; readonly owner: LabHost }> {
     await this.stopServing();
-    this.#served = name;
     await this.setPods(name, hosts, isReady ? hosts : [], families);
     const selector = { app: name };
     const served = await this.cluster.serve({
@@ -131,6 +135,7 @@ export class EgressLab {
       annotations: { 'lbd.io/egress': 'true', ...annotations },
       spec: { selector, ipFamilies: families, ...spec },
     });
+    this.#served = { name, ip: served.ip };
     const policy = spec['externalTrafficPolicy'] === 'Local' ? 'Local' : 'Cluster';
     await this.proxy({ [served.ip]: policy });
     return served;
@@ -141,9 +146,20 @@ export class EgressLab {
     return this.#mode === 'iptables' ? this.nodes.serveByIptables(addresses) : this.nodes.serve(addresses);
   }
 
+  /** Resolves when no host uses the VIP any more. The next Service may get it, and must not be mistaken for this one. */
   async stopServing(): Promise<void> {
-    if (this.#served !== undefined) await this.cluster.lab.api.deleteService(this.#served);
+    if (this.#served === undefined) return;
+    const { name, ip } = this.#served;
     this.#served = undefined;
+    await this.cluster.lab.api.deleteService(name);
+    const pods = `map ${ip.includes(':') ? 'ip6' : 'ip'} lbd-egress pods`;
+    for (const host of this.cluster.hosts)
+      await waitFor(async () => !(await listed(host, pods)).includes(ip), {
+        describe: `no pod on ${host.name} to leave with ${ip}`,
+      });
+    await waitFor(async () => (await this.cluster.holders(ip)).length === 0, {
+      describe: `no host with ${ip}`,
+    });
   }
 
   /** What the controller of EndpointSlices writes. `ready`: the hosts whose pods are. */
@@ -194,31 +210,47 @@ export class EgressLab {
   async seen(
     host: LabHost,
     kind: 'tcp' | 'udp' = 'tcp',
-    { length = 0, server = this.cluster.client.ip } = {},
+    { length = 0, server = this.cluster.client.ip, timeoutMs = TIMEOUT_MS } = {},
   ): Promise<Seen | undefined> {
     const asker = this.#askers.get(host) ?? host.spawn(inPod(host, ['python3', '-c', ASK]));
     this.#askers.set(host, asker);
     this.#asked += 1;
     const number = `${this.#asked} `;
-    (await asker).write(`${number}${kind} ${server} ${length}\n`);
+    (await asker).write(`${number}${kind} ${server} ${length} ${timeoutMs / 1_000}\n`);
     const answer = await (await asker).waitForLine((line) => line.startsWith(number));
     const [, ip = '', port = ''] = answer.split(' ');
     return ip === '' ? undefined : { ip, port: Number(port) };
   }
 
-  /** Waits until pods of these hosts leave with the address. */
+  /** Waits until the server sees new connections of these hosts' pods with the address. */
   async untilSeenAs(
     ip: string,
     hosts: readonly LabHost[] = this.cluster.hosts,
-    timeoutMs = 20_000,
+    {
+      server = ip.includes(':') ? this.cluster.client.ip6 : this.cluster.client.ip,
+      timeoutMs = TIMEOUT_MS,
+    } = {},
   ): Promise<void> {
-    const server = ip.includes(':') ? this.cluster.client.ip6 : this.cluster.client.ip;
     for (const host of hosts)
-      await waitFor(async () => (await this.seen(host, 'tcp', { server }))?.ip === ip, {
-        describe: `the pod on ${host.name} to leave with ${ip}`,
-        timeoutMs,
-        everyMs: 200,
-      });
+      await waitFor(
+        async () => (await this.seen(host, 'tcp', { server, timeoutMs: ATTEMPT_MS }))?.ip === ip,
+        {
+          describe: `the pod on ${host.name} to leave with ${ip}`,
+          timeoutMs,
+        },
+      );
+  }
+
+  /** Waits until `lbctl explain` on the host says this of the Service. */
+  async untilExplained(host: LabHost, service: string, pattern: RegExp): Promise<void> {
+    await waitFor(
+      async () => {
+        const { stdout } = await this.cluster.lbd(host).lbctl(['explain', `default/${service}`]);
+        assert.match(stdout, pattern);
+        return true;
+      },
+      { describe: `lbctl explain on ${host.name} to match ${pattern}`, everyMs: 250 },
+    );
   }
 
   /** The blocks of ports with which new connections of the host's pods leave, once there are so many. */
@@ -235,8 +267,6 @@ export class EgressLab {
     };
     return waitFor(look, {
       describe: `${count} blocks of ports on ${host.name}`,
-      timeoutMs: 60_000,
-      everyMs: 500,
     });
   }
 

@@ -20,8 +20,6 @@ export type ServedAddress = {
 const KUBECONFIG = '/run/lab/apiserver/admin.kubeconfig';
 const CONFIGURATION = '/etc/kube-proxy.yaml';
 const PODS = '10.244.0.0/16,fd24::/16';
-const START_TIMEOUT_MS = 60_000;
-const RULES_TIMEOUT_MS = 30_000;
 
 type Port = { readonly name?: string; readonly protocol: string };
 
@@ -75,7 +73,6 @@ export class KubeProxies {
     };
     await waitFor(wrote, {
       describe: `the rules of kube-proxy on ${host.name}`,
-      timeoutMs: START_TIMEOUT_MS,
       everyMs: 200,
     });
   }
@@ -122,7 +119,6 @@ export class KubeProxies {
       this.#hosts.map((host) =>
         waitFor(() => wroteRules(host, family, changedAtS), {
           describe: `the rules for ${ip} on ${host.name}`,
-          timeoutMs: RULES_TIMEOUT_MS,
           everyMs: 200,
         }),
       ),

@@ -1,21 +1,43 @@
-import { connect, type Socket } from 'node:net';
+import { connect } from 'node:net';
+import { createInterface } from 'node:readline';
 import { labTimeMs } from '../lab/lab-time.ts';
 
 /**
- * A program for a host of the lab: `node long-connections-program.ts <ip> <connections>`. Each connection sends a byte, waits for its echo,
- * and sends the next one. Prints `connected` when all have begun, and at SIGINT a JSON line for each connection. After the line
- * `ALIVE ENDED SILENT_MS` of its input, it prints `so it is` when so many connections have ended, and so many have had an answer within that time.
+ * A program for a host of the lab: `node long-connections-program.ts <ip> <connections>`. Each connection sends a byte, waits for its
+ * echo, and sends the next one. It prints `connected` when all have had an echo. Each line of its input is a `Question`, which it answers
+ * with a line `<id> <Report[]>`.
  */
+
+/** Answered when at least `ended` connections have ended and at most `hanging` have no fresh echo, or after `withinMs`. */
+export type Question = {
+  readonly id: number;
+  readonly ended: number;
+  readonly hanging: number;
+  readonly withinMs: number;
+};
+
+export type Report = {
+  readonly endedBy?: string | undefined;
+  /** A byte that was sent after the question has come back. */
+  readonly isFresh: boolean;
+  readonly silentMs: number;
+  readonly longestMs: number;
+};
+
+type State = { endedBy?: string; sent: number; echoed: number; heardAt: number; longestMs: number };
 
 const [ip = '', count = '1'] = process.argv.slice(2);
 const PAUSE_MS = 40;
-
-type State = { endedBy?: string; heardAt: number; longestMs: number; readonly socket: Socket };
+const POLL_MS = 10;
 
 function open(): Promise<State> {
   return new Promise((resolve, reject) => {
     const socket = connect({ host: ip, port: 80, noDelay: true });
-    const state: State = { heardAt: labTimeMs(), longestMs: 0, socket };
+    const state: State = { sent: 0, echoed: 0, heardAt: labTimeMs(), longestMs: 0 };
+    const send = (): void => {
+      state.sent += 1;
+      socket.write('x');
+    };
     socket.once('error', reject);
     socket.on('error', (error: NodeJS.ErrnoException) => {
       state.endedBy ??= error.code ?? error.message;
@@ -23,37 +45,40 @@ function open(): Promise<State> {
     socket.on('close', () => {
       state.endedBy ??= 'closed';
     });
-    socket.on('connect', () => socket.write('x'));
+    socket.on('connect', send);
     socket.on('data', () => {
       const now = labTimeMs();
+      state.echoed += 1;
       state.longestMs = Math.max(state.longestMs, now - state.heardAt);
       state.heardAt = now;
       resolve(state);
-      setTimeout(() => socket.write('x'), PAUSE_MS);
+      setTimeout(send, PAUSE_MS);
     });
   });
 }
 
+function answer(states: readonly State[], { id, ended, hanging, withinMs }: Question): void {
+  const deadline = labTimeMs() + withinMs;
+  const sentBefore = states.map(({ sent }) => sent);
+  const poll = (): void => {
+    const now = labTimeMs();
+    const reports = states.map(
+      ({ endedBy, echoed, heardAt, longestMs }, index): Report => ({
+        endedBy,
+        isFresh: echoed > (sentBefore[index] ?? 0),
+        silentMs: now - heardAt,
+        longestMs,
+      }),
+    );
+    const open = reports.filter(({ endedBy }) => endedBy === undefined);
+    const waiting = open.filter(({ isFresh }) => !isFresh);
+    const isDone = reports.length - open.length >= ended && waiting.length <= hanging;
+    if (isDone || now >= deadline) process.stdout.write(`${id} ${JSON.stringify(reports)}\n`);
+    else setTimeout(poll, POLL_MS);
+  };
+  poll();
+}
+
 const states = await Promise.all(Array.from({ length: Number(count) }, open));
-// Connections that have ended do not keep the process alive.
-setInterval(() => {}, 60_000);
-process.stdin.on('data', (line) => {
-  const [alive, ended, silentMs = 0] = String(line).split(' ').map(Number);
-  const timer = setInterval(() => {
-    const open = states.filter(({ endedBy }) => endedBy === undefined);
-    const heard = open.filter(({ heardAt }) => labTimeMs() - heardAt < silentMs);
-    if (heard.length !== alive || states.length - open.length !== ended) return;
-    clearInterval(timer);
-    process.stdout.write('so it is\n');
-  }, PAUSE_MS);
-});
-process.once('SIGINT', () => {
-  const now = labTimeMs();
-  for (const { endedBy, heardAt, longestMs } of states) {
-    const silentMs = now - heardAt;
-    process.stdout.write(`${JSON.stringify({ endedBy, silentMs, longestMs })}\n`);
-  }
-  process.exit();
-});
-// Last, because the test may send the signal at once.
 process.stdout.write('connected\n');
+for await (const line of createInterface({ input: process.stdin })) answer(states, JSON.parse(line));

@@ -144,6 +144,12 @@ export class Nodes {
     return { served, hanging };
   }
 
+  /** Resets the connections that the pods still have, so that `connectionsOn()` counts only later ones. */
+  async resetConnections(): Promise<void> {
+    for (const host of this.#hosts)
+      await host.run(['ip', 'netns', 'exec', `pod-${host.name}`, 'ss', '-Ktn', 'state', 'established']);
+  }
+
   async #startPod(host: LabHost, number: number): Promise<void> {
     const pod = `pod-${host.name}`;
     const files = '/proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv6/conf/all/forwarding';

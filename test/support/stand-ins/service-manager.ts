@@ -13,7 +13,6 @@ import { waitFor } from '../wait.ts';
 
 const SOURCE = fileURLToPath(new URL('service-manager.c', import.meta.url));
 const PROGRAM = fileURLToPath(new URL('../../../build/test/service-manager', import.meta.url));
-const START_TIMEOUT_MS = 30_000;
 
 let relays = 0;
 
@@ -89,6 +88,27 @@ export class ServiceManager {
     await this.#untilReady(before);
   }
 
+  /** As `restart()`, and waits until the new lbd has replaced this nftables table, such as `ip lbd`. */
+  async restartUntilRules(table: string, how: 'restart' | 'kill' = 'restart'): Promise<void> {
+    const handle = async () => {
+      const { stdout } = await this.host.run([
+        'nft',
+        '--handle',
+        '--terse',
+        'list',
+        'table',
+        ...table.split(' '),
+      ]);
+      return /^table .*handle (\d+)/m.exec(stdout)?.[1];
+    };
+    const before = await waitFor(handle, { describe: `the table ${table} on ${this.host.name}` });
+    await this.restart(how);
+    await waitFor(async () => (await handle()) !== before, {
+      describe: `a new table ${table} on ${this.host.name} after a ${how}`,
+      everyMs: 200,
+    });
+  }
+
   /** Restarts lbd as the version under test, with this configuration. */
   async upgrade(toml: string): Promise<void> {
     await install(this.host, toml, BINARY);
@@ -123,7 +143,6 @@ export class ServiceManager {
     try {
       await waitFor(() => this.#readyCount() > before, {
         describe: `lbd on ${this.host.name} to be ready`,
-        timeoutMs: START_TIMEOUT_MS,
         everyMs: 5,
       });
     } catch (error) {

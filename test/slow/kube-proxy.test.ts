@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { followOwner } from '../support/clients/follow-owner.ts';
 import { LongConnections } from '../support/clients/long-connections.ts';
 import { EgressLab } from '../support/egress-lab.ts';
 import type { ProxyMode } from '../support/kube-proxy.ts';
@@ -45,14 +46,9 @@ describe('beside kube-proxy', {
         const answer = await lab.cluster.client.run(argv, { mayFail: true });
         return answer.code === 0 ? answer.stdout : undefined;
       },
-      { describe: `an answer of ${ip}`, timeoutMs: 30_000 },
+      { describe: `an answer of ${ip}` },
     );
     return { host: stdout.slice(-2), client: /^client: ::ffff:(\S+)/m.exec(stdout)?.[1] };
-  }
-
-  async function assertAlive(connections: LongConnections): Promise<void> {
-    const outcome = await connections.close();
-    assert.equal(outcome.alive, COUNT, JSON.stringify(outcome));
   }
 
   for (const mode of MODES) {
@@ -63,9 +59,9 @@ describe('beside kube-proxy', {
       const connections = await LongConnections.open(cluster.client, ip, COUNT);
       const { stdout } = await cluster.lbd(owner).lbctl(['drain', '--wait']);
       assert.match(stdout, /^this host is drained/);
-      await cluster.ownerOf(ip, { but: [owner] });
+      await followOwner(cluster, ip, owner);
       await lab.untilSeenAs(ip);
-      await assertAlive(connections);
+      await connections.closeAndAssert();
       await cluster.undrain(owner);
     });
 
@@ -88,11 +84,11 @@ describe('beside kube-proxy', {
         assert.equal(client, cluster.client.ip);
         return hosts.add(host).size === 3;
       };
-      await waitFor(all, { describe: 'answers of all hosts', timeoutMs: 30_000 });
+      await waitFor(all, { describe: 'answers of all hosts' });
       const connections = await LongConnections.open(cluster.client, ip, COUNT);
       await cluster.drain(owner);
-      await cluster.ownerOf(ip, { but: [owner] });
-      await assertAlive(connections);
+      await followOwner(cluster, ip, owner);
+      await connections.closeAndAssert();
       await cluster.undrain(owner);
     });
   }
@@ -112,7 +108,7 @@ describe('beside kube-proxy', {
       /has booted and cannot forward traffic yet/.test((await lbd.lbctl(['explain', ip])).stdout);
     await waitFor(waits, { describe: 'the reason' });
     const started = nodes.proxies.start(owner, 'nftables');
-    await lbd.waitForLog('host.forwards', {}, 60_000);
+    await lbd.waitForLog('host.forwards');
     for (const family of ['ip', 'ip6']) {
       const { stdout } = await owner.run(['nft', 'list', 'map', family, 'kube-proxy', 'service-ips']);
       assert.match(stdout, /default\/boot\/tcp/);
