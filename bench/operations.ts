@@ -9,6 +9,7 @@ import type { ServiceObject } from '../test/support/lab/lab-api.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
 import type { Lbd } from '../test/support/lab/lab-lbd.ts';
 import type { LabProcess } from '../test/support/lab/lab-process.ts';
+import { held, inState } from '../test/support/scenario.ts';
 import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { waitFor } from '../test/support/wait.ts';
 import { createServices } from './first-light.ts';
@@ -18,16 +19,27 @@ import { cpuSeconds, cpuShare, mainThreadMs, memoryOf } from './process-figures.
 
 /**
  * Measures the commands and pages that operators use, and how much they delay a takeover. `PARTS` (default all): `commands`,
- * `page`, `takeover`, `changes`, `burst`. `ROUNDS`: takeovers of each kind.
+ * `page`, `takeover`, `changes`, `burst`, `config-map`, `conflict`.
+ * `ROUNDS`: takeovers of each kind.
  */
 
 const BENCH = 'operations';
-const PARTS = process.env['PARTS']?.split(',') ?? ['commands', 'page', 'takeover', 'changes', 'burst'];
+const PARTS = process.env['PARTS']?.split(',') ?? [
+  'commands',
+  'page',
+  'takeover',
+  'changes',
+  'burst',
+  'config-map',
+  'conflict',
+];
 const ROUNDS = Number(process.env['ROUNDS'] ?? sized(20, 1));
 const BINARY = fileURLToPath(new URL('../build/lbd', import.meta.url));
 const LBCTL = fileURLToPath(new URL('../build/lbctl', import.meta.url));
 const SOCKET = '/run/lbd/lbd.sock';
 const SERVICES = sized(1_000, 2);
+/** With more VIPs, a round of conflict checks takes longer than 10 s. */
+const WATCHED_VIPS = sized(40, 2);
 const COMMAND_ROUNDS = sized(15, 1);
 const SETTLE_MS = sized(5_000, 100);
 const METRICS = '[metrics]\nlisten = "0.0.0.0:7472"\nstatus_page = true\n';
@@ -58,6 +70,56 @@ export async function run(figures: Figures): Promise<void> {
   if (PARTS.includes('takeover')) await compareTakeovers(record);
   if (PARTS.includes('changes')) await withServices(SERVICES, (lab, lbd) => changeServices(record, lab, lbd));
   if (PARTS.includes('burst')) await createBurst(record);
+  if (PARTS.includes('config-map')) await applyConfigMap(record);
+  if (PARTS.includes('conflict'))
+    await withServices(WATCHED_VIPS, (lab, lbd) => noticeConflict(record, lab, lbd));
+}
+
+/** Measures the time from the first to the last host that applies a ConfigMap. */
+async function applyConfigMap(record: Record): Promise<void> {
+  const cluster = await Cluster.start({
+    timers: DEFAULT_TIMERS,
+    hosts: sized(10, 2),
+    toml: '[kubernetes]\nconfig_map = "kube-system/lbd"\n',
+    binary: BINARY,
+  });
+  await using lab = cluster.lab;
+  await cluster.startAll();
+  const daemons = cluster.hosts.map((host) => cluster.lbd(host));
+  for (const lbd of daemons)
+    await lbd.waitForStatus(({ problems }) => problems.some(({ code }) => code === 'config-map-missing'), {
+      describe: 'the watch of the ConfigMap',
+    });
+  await lab.api.expect('POST', '/api/v1/namespaces/kube-system/configmaps', {
+    apiVersion: 'v1',
+    kind: 'ConfigMap',
+    metadata: { name: 'lbd' },
+    data: { 'lbd.toml': '[[pool]]\nname = "more"\naddresses = ["10.77.0.230-10.77.0.239"]\n' },
+  });
+  const lines = await Promise.all(daemons.map((lbd) => lbd.waitForLog('config-map.taken')));
+  const times = lines.map(({ time }) => Date.parse(String(time)));
+  record(
+    `ConfigMap applied, first to last of ${daemons.length} hosts`,
+    Math.max(...times) - Math.min(...times),
+    'ms',
+    1_000,
+  );
+}
+
+/** Measures how soon lbd reports a machine that has added a VIP without announcing it. */
+async function noticeConflict(record: Record, lab: Lab, lbd: Lbd): Promise<void> {
+  const { addresses } = await lab.api.waitForAddresses(`web-${WATCHED_VIPS - 1}`);
+  const [ip = ''] = addresses;
+  await held(lbd, ip);
+  await lab.host('api').ipBatch([`addr add ${ip}/32 dev eth0`]);
+  const startedAt = performance.now();
+  await inState(lbd, ip, 'conflict');
+  record(
+    `conflict on one of ${WATCHED_VIPS} VIPs reported`,
+    (performance.now() - startedAt) / 1_000,
+    's',
+    10,
+  );
 }
 
 /**

@@ -9,7 +9,7 @@ import type { Lbd } from '../test/support/lab/lab-lbd.ts';
 import { labTimeMs } from '../test/support/lab/lab-time.ts';
 import type { HostOptions } from '../test/support/lab/lab-topology.ts';
 import { BIRD, RoutingDaemon } from '../test/support/routing.ts';
-import { shown } from '../test/support/scenario.ts';
+import { onNic, shown } from '../test/support/scenario.ts';
 import { sleep, waitFor } from '../test/support/wait.ts';
 
 /**
@@ -18,6 +18,9 @@ import { sleep, waitFor } from '../test/support/wait.ts';
  * the address, and another host takes over. If BIRD is installed, the Service then gets an address outside the subnet,
  * which a router learns by BGP. The real binary, the real configuration file, the real daemon. `--keep` leaves the lab up
  * until it is interrupted.
+ *
+ * lbd has its default timers, so on a busy machine hosts take each other for dead now and then, and a VIP may move at any time.
+ * No step may depend on which host has the VIP, or on the first attempt of a client.
  */
 
 const BINARY = fileURLToPath(new URL('../build/lbd', import.meta.url));
@@ -65,11 +68,21 @@ class Stage {
     process.stdout.write(`\n[${seconds} s] ${text}\n`);
   }
 
-  /** Runs a command on a host and prints it as if a user had typed it there. */
-  async type(host: LabHost, argv: readonly string[]): Promise<string> {
-    const result = await host.run(argv[0] === 'lbctl' ? [LBCTL, ...argv.slice(1)] : argv);
-    process.stdout.write(`${host.name}# ${argv.join(' ')}\n${result.stdout}`);
-    return result.stdout;
+  /**
+   * Runs a command on a host until it succeeds with the expected output, and prints that run as if a user had typed it there.
+   * Resolves with the output.
+   */
+  async type(host: LabHost, argv: readonly string[], expected = /^/): Promise<string> {
+    const command = `${host.name}# ${argv.join(' ')}`;
+    const { stdout } = await waitFor(
+      async () => {
+        const result = await host.run(argv[0] === 'lbctl' ? [LBCTL, ...argv.slice(1)] : argv);
+        return expected.test(result.stdout) && result;
+      },
+      { describe: `${expected} from ${command}` },
+    );
+    process.stdout.write(`${command}\n${stdout}`);
+    return stdout;
   }
 
   async kubectl(lab: Lab, ...args: readonly string[]): Promise<void> {
@@ -91,23 +104,23 @@ async function show(lab: Lab, stage: Stage): Promise<void> {
   await stage.kubectl(lab, 'create', 'service', 'loadbalancer', 'web', '--tcp=80:80');
   const [address] = (await lab.api.waitForAddresses('web')).addresses;
   if (address === undefined) throw new Error('the Service got no address');
-  const owner = await holder(nodes, address);
   await stage.kubectl(lab, 'get', 'svc', 'web');
+  const firstOwner = await holder(nodes, address);
 
-  stage.say(`It is on the NIC of ${owner.name}, with a lifetime that lbd renews`);
-  await stage.type(owner, ['ip', '-4', 'addr', 'show', 'dev', 'eth0']);
+  stage.say(`It is on the NIC of ${firstOwner.name}, with a lifetime that lbd renews`);
+  await stage.type(firstOwner, ['ip', '-4', 'addr', 'show', 'dev', 'eth0']);
 
   stage.say('A client on the same segment reaches it');
   const client = lab.host('client');
   await stage.type(client, ['curl', '-s', `http://${address}/`]);
 
-  const heir = await failOver(lab, stage, nodes, { address, owner, daemons });
+  const { owner, heir } = await failOver(lab, stage, nodes, address);
   await stage.type(client, ['curl', '-s', `http://${address}/`]);
   await stage.type(heir, ['lbctl', 'status']);
   await stage.type(heir, ['lbctl', 'members']);
   await comeBack(lab, stage, { address, owner, heir, daemons });
 
-  const last = (await tellRouter(lab, stage, daemons)) ?? address;
+  const last = (await tellRouter(lab, stage, { address, daemons })) ?? address;
 
   if (process.argv.includes('--keep')) return keep(lab);
   stage.say('The Service is deleted, and its address is gone');
@@ -136,7 +149,7 @@ async function startHosts(lab: Lab, nodes: readonly LabHost[]): Promise<Readonly
 async function allAlive(lbd: Lbd): Promise<void> {
   await lbd.waitForStatus(
     ({ election }) => election?.members.filter(({ state }) => state === 'alive').length === NODES.length,
-    { describe: `all hosts alive as ${lbd.host.name} sees it`, timeoutMs: 10_000 },
+    { describe: `all hosts alive as ${lbd.host.name} sees it` },
   );
 }
 
@@ -147,30 +160,33 @@ function holder(nodes: readonly LabHost[], address: string): Promise<LabHost> {
       for (const node of nodes) if ((await shown(node, address)) !== undefined) return node;
       return undefined;
     },
-    { describe: `a host with ${address}`, timeoutMs: 10_000 },
+    { describe: `a host with ${address}` },
   );
 }
 
 type Scene = {
   readonly address: string;
   readonly owner: LabHost;
+  readonly heir: LabHost;
   readonly daemons: ReadonlyMap<LabHost, Lbd>;
 };
 
-/** Disconnects the owner while the address is watched; resolves with the host that took over. */
+/** Disconnects the owner while the address is watched; resolves with it and with the host that took over. */
 async function failOver(
   lab: Lab,
   stage: Stage,
   nodes: readonly LabHost[],
-  { address, owner }: Scene,
-): Promise<LabHost> {
-  const { mac } = owner.nic('eth0');
+  address: string,
+): Promise<{ readonly owner: LabHost; readonly heir: LabHost }> {
   const clients = await watch(lab, address);
+  const owner = await holder(nodes, address);
+  const { mac } = owner.nic('eth0');
   stage.say(`${owner.name} is cut off: its switch port goes dead, its carrier stays`);
   const fromMs = labTimeMs();
   await lab.segment().disconnect(owner);
   const taken = await clients.firstOther(mac, fromMs);
   await sleep(500);
+  await clients.prober.firstAnswer(address, { sinceMs: labTimeMs() });
   const { gap, losses } = await clients.stop(fromMs);
   const pings = losses.reduce((sum, loss) => sum + loss.pings, 0);
   const heir = nodes.find((node) => node.nic('eth0').mac === taken.mac);
@@ -179,21 +195,18 @@ async function failOver(
     `Nobody answered ARP for ${address} for ${Math.round(gap.ms)} ms (asked every 2 ms); then ${heir.name} did.\n` +
       `The client lost ${pings} pings of one every 10 ms.\n`,
   );
-  return heir;
+  return { owner, heir };
 }
 
 /** Connects the former owner again while the address is watched. */
-async function comeBack(
-  lab: Lab,
-  stage: Stage,
-  { address, owner, heir, daemons }: Scene & { readonly heir: LabHost },
-): Promise<void> {
+async function comeBack(lab: Lab, stage: Stage, { address, owner, heir, daemons }: Scene): Promise<void> {
   const clients = await watch(lab, address);
   stage.say(`${owner.name} is back: it has let go of the address, and ${heir.name} keeps it`);
   const fromMs = labTimeMs();
   await lab.segment().connect(owner);
   for (const lbd of daemons.values()) await allAlive(lbd);
   await sleep(500);
+  await clients.prober.firstAnswer(address, { sinceMs: labTimeMs() });
   const { doubleMs, losses } = await clients.stop(fromMs);
   const pings = losses.reduce((sum, loss) => sum + loss.pings, 0);
   process.stdout.write(
@@ -205,7 +218,7 @@ async function comeBack(
 async function tellRouter(
   lab: Lab,
   stage: Stage,
-  daemons: ReadonlyMap<LabHost, Lbd>,
+  { address: former, daemons }: Pick<Scene, 'address' | 'daemons'>,
 ): Promise<string | undefined> {
   if (!existsSync(BIRD)) {
     stage.say('No router is shown: this needs BIRD (apt install bird2)');
@@ -224,16 +237,14 @@ async function tellRouter(
   }
   await stage.kubectl(lab, 'annotate', 'svc', 'web', 'lbd.io/pool=public');
   const routes = ['ip', 'route', 'show', 'proto', 'bird'];
-  const routed = await waitFor(
-    async () => {
-      const { stdout } = await router.run(routes);
-      return stdout.split(' via ').length > nodes.length ? stdout : undefined;
-    },
-    { describe: 'the router to send to every host', timeoutMs: 10_000 },
-  );
+  const viaEach = new RegExp(`(\\tnexthop via .*\\n){${nodes.length}}`);
+  await waitFor(async () => viaEach.test((await router.run(routes)).stdout), {
+    describe: 'the router to send to every host',
+  });
+  for (const node of nodes) await onNic(node, former, false);
   await stage.kubectl(lab, 'get', 'svc', 'web');
-  await stage.type(first, ['lbctl', 'bgp']);
-  await stage.type(router, routes);
+  await stage.type(first, ['lbctl', 'bgp'], / established .* 1 v4/);
+  const routed = await stage.type(router, routes, viaEach);
   const [address = ''] = routed.split(' ');
   await stage.type(client, ['curl', '-s', `http://${address}/`]);
   return address;

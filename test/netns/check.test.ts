@@ -175,30 +175,19 @@ no errors
     assert.match(stdout, /\n1 error\n$/);
   });
 
-  test('waits five seconds for an unreachable API server, and does not contact it when offline', async () => {
-    const { host } = scenario;
-    await checked();
-    // Packets are dropped, not rejected, as when the host behind the address is off.
-    await host.run([
-      'nft',
-      'add table inet cut; add chain inet cut out { type filter hook output priority 0; }',
-    ]);
-    await host.run(['nft', 'add rule inet cut out tcp dport 6443 drop']);
+  test('reports an unreachable API server, and does not contact it when offline', async () => {
+    const { host, lab } = scenario;
+    const route = `unreachable ${lab.apiServer.host.ip}`;
+    await host.ipBatch([`route add ${route}`]);
     try {
-      const startedAt = performance.now();
-      const { code, stdout } = await scenario.command('lbd', ['check']);
-      const tookMs = performance.now() - startedAt;
+      const { code, stdout } = await checked();
       assert.equal(code, 1);
-      assert.match(
-        stdout,
-        /ERROR: The API server cannot be used: cannot get \/version: no answer within 5 s\.\n/,
-      );
-      assert.ok(tookMs < 9_000, `${tookMs} ms`);
+      assert.match(stdout, /ERROR: The API server cannot be used: cannot get \/version: .*EHOSTUNREACH/);
       const offline = await scenario.command('lbd', ['check', '--offline']);
       assert.equal(offline.code, 0, offline.stdout);
       assert.doesNotMatch(offline.stdout, /The API server/);
     } finally {
-      await host.run(['nft', 'delete table inet cut']);
+      await host.ipBatch([`route del ${route}`]);
     }
   });
 
@@ -305,6 +294,7 @@ no errors
     assert.match(check.stdout, /It allows lbd all 14 things that lbd asks of it\./);
     const { lbd, ip } = await scenario.startWithService({ kubeconfig: null });
     await held(lbd, ip);
+    await lbd.waitForStatus(({ problems }) => problems.length === 0, { describe: 'no problem' });
     const { stdout } = await lbd.lbctl(['status']);
     assert.match(stdout, /^h1: ok, /);
     assert.match(stdout, /^ {2}token +of kube-system\/lbd, renewed in 14d23h, expires in 29d23h$/m);

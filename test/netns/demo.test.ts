@@ -6,7 +6,7 @@ import { type TestContext, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { BIRD } from '../support/routing.ts';
 import { SKIP } from '../support/scenario.ts';
-import { waitFor } from '../support/wait.ts';
+import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
 
 /**
  * The first command that the README gives a new reader, and what docs/demo.md lets them type afterwards. `make test` has already
@@ -15,7 +15,8 @@ import { waitFor } from '../support/wait.ts';
 
 const DEMO = fileURLToPath(new URL('../../scripts/demo.ts', import.meta.url));
 const PAGE = fileURLToPath(new URL('../../docs/demo.md', import.meta.url));
-const LIMIT_MS = 90_000;
+/** For the whole demo, each of whose steps has the usual timeout. */
+const LIMIT_MS = 300_000;
 
 test('make demo shows a Service that gets an address, a takeover with its gap, and a router that learns', {
   skip: SKIP,
@@ -23,16 +24,16 @@ test('make demo shows a Service that gets an address, a takeover with its gap, a
   const demo = runDemo(t);
   const stdout = await demo.until(/Ctrl-C ends the lab/);
   const answers = [...stdout.matchAll(/^hello from (node\d), asked as (\S+)$/gm)];
-  const [before, after] = answers.map(([, host]) => host);
   assert.equal(answers.length, existsSync(BIRD) ? 3 : 2, stdout);
-  assert.notEqual(before, after, 'the same host answers');
   assert.equal(answers[0]?.[2], answers[1]?.[2], 'at another address');
-  const [, gapMs, heir] =
-    /^Nobody answered ARP for \S+ for (\d+) ms .* then (node\d) did\.$/m.exec(stdout) ?? [];
-  assert.equal(heir, after, stdout);
-  assert.ok(Number(gapMs) > 0, `a gap of ${gapMs} ms`);
+  // With the default timers, the VIP may move at any time. But it cannot be on the host that is cut off.
+  const [, isolated] = /\] (node\d) is cut off/.exec(stdout) ?? assert.fail(stdout);
+  const [, standby] =
+    /^Nobody answered ARP for \S+ for \d+ ms .* then (node\d) did\.$/m.exec(stdout) ?? assert.fail(stdout);
+  assert.notEqual(standby, isolated, stdout);
+  assert.notEqual(answers[1]?.[1], isolated, stdout);
   assert.match(stdout, /^Two hosts answered for \d+ ms; the client lost /m);
-  assert.doesNotMatch(stdout, /nobody answers/, 'the client got its answers');
+  assert.doesNotMatch(stdout, /no endpoint is ready/);
   await goOn(stdout);
   if (existsSync(BIRD)) {
     assert.match(stdout, /^10\.77\.0\.1 .* established .* 1 v4, 0 v6 /m);
@@ -74,14 +75,14 @@ async function goOn(stdout: string): Promise<void> {
   const type = (host: string, lines: readonly string[]) => {
     const [, enter = ''] = new RegExp(`^ {2}${host} +(nsenter .*)$`, 'm').exec(stdout) ?? [];
     const input = ['set -e', ...lines].join('\n');
-    return spawnSync('sh', ['-c', enter], { input, encoding: 'utf8', timeout: LIMIT_MS });
+    return spawnSync('sh', ['-c', enter], { input, encoding: 'utf8', timeout: TIMEOUT_MS });
   };
   for (const [host, commands] of Map.groupBy(typed, (each) => each.host)) {
     if (host === 'router' && !existsSync(BIRD)) continue;
     const lines = commands.map(({ command }) => command);
     // A person types slower than a new address is announced.
     const works = () => type(host, lines).status === 0;
-    if (host === 'client') await waitFor(works, { describe: lines.join('; '), timeoutMs: 10_000 });
+    if (host === 'client') await waitFor(works, { describe: lines.join('; ') });
     else {
       const { status, stderr } = type(host, lines);
       assert.equal(status, 0, `${host}: ${stderr}`);

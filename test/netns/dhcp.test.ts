@@ -1,75 +1,52 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Cluster } from '../support/cluster.ts';
+import { confirmations, dhcpCluster, explains, RANGE, startWithDhcp } from '../support/dhcp-cluster.ts';
 import { DHCP_SERVERS, type DhcpServerName, lacksServer, startDhcpServer } from '../support/dhcp-servers.ts';
 import { addressesOf } from '../support/lab/lab-api.ts';
-import { NO_FAULTS } from '../support/lab/lab-api-server.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { lbdCommand } from '../support/lab/lab-lbd.ts';
-import type { LabProcess } from '../support/lab/lab-process.ts';
-import { BINARY, held, inState, onNic, SKIP } from '../support/scenario.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
+import { BINARY, held, onNic, SKIP } from '../support/scenario.ts';
 import { waitFor } from '../support/wait.ts';
 
-/** Addresses by DHCP, with each server of Debian. The lab's host `router` runs it. */
+/** Addresses by DHCP, from dnsmasq; in `make test-all`, from each server of Debian. Short leases are in test/slow/dhcp.test.ts. */
 
-const SUBNET = '10.77.0.0/24';
-const RANGE = '10.77.0.150-10.77.0.169';
-const OTHER_RANGE = '10.77.0.170-10.77.0.189';
 const HOUR_S = 3_600;
-/** lbd renews after 5 s. */
-const SHORT_S = 10;
+const SERVERS: readonly DhcpServerName[] = IS_TEST_ALL ? ['dnsmasq', 'udhcpd', 'dhcpd', 'kea'] : ['dnsmasq'];
 
-async function clusterOf(hosts: number, more = ''): Promise<Cluster> {
-  const cluster = await Cluster.start({ hosts, pool: [SUBNET], others: ['router', 'rival'] });
-  for (const host of cluster.hosts) await start(cluster, host, more);
-  await cluster.joined();
-  return cluster;
-}
-
-function start(cluster: Cluster, host: LabHost, more = ''): Promise<unknown> {
-  return cluster.startLbd(host, { toml: `${cluster.toml(host)}ipam = "dhcp"\n${more}` });
-}
-
-function confirmed(server: LabProcess, name: DhcpServerName, ip: string): Promise<string> {
-  return server.waitForLine(DHCP_SERVERS[name].confirms(ip), { timeoutMs: 30_000 });
-}
-
-/** How often the server has confirmed the address. */
-function confirmations(server: LabProcess, name: DhcpServerName, ip: string): number {
-  return server.lines.filter(({ text }) => DHCP_SERVERS[name].confirms(ip).test(text)).length;
-}
-
-async function explained(cluster: Cluster, host: LabHost, service: string): Promise<string> {
-  return (await cluster.lbd(host).lbctl(['explain', service])).stdout;
-}
-
-for (const name of ['dnsmasq', 'udhcpd', 'dhcpd', 'kea'] as const) {
+for (const name of SERVERS) {
   test(`${name} gives each Service an address, which an heir and a server without memory keep`, {
     skip: SKIP || lacksServer(name),
   }, async () => {
-    const cluster = await clusterOf(2);
+    const cluster = await dhcpCluster(2);
     await using _lab = cluster.lab;
+    await Promise.all(cluster.hosts.map((host) => startWithDhcp(cluster, host)));
+    await cluster.joined();
     const router = cluster.lab.host('router');
     const server = await startDhcpServer(router, name, { range: RANGE, leaseS: HOUR_S });
-    // A host asks without a client identifier, as many do. No Service may get its lease.
-    const own = ['busybox', 'udhcpc', '-i', 'eth0', '-C', '-n', '-q', '-s', '/bin/true'];
-    const asked = await Promise.all(cluster.hosts.map((host) => host.run(own)));
-    const ofHosts = asked.map(({ stdout, stderr }) => /lease of (\S+)/.exec(stdout + stderr)?.[1]);
+    const ofHosts = IS_TEST_ALL ? await Promise.all(cluster.hosts.map(leaseOfHost)) : [];
     const web = await cluster.serve({ name: 'web' });
     const free = ['10.77.0.167', '10.77.0.168', '10.77.0.169', '10.77.0.166'];
     const wish = free.find((ip) => ip !== web.ip && !ofHosts.includes(ip)) ?? '';
     const api = await cluster.serve({ name: 'api', annotations: { 'lbd.io/addresses': wish } });
     assert.equal(api.ip, wish);
     assert.match(web.ip, /^10\.77\.0\.1[56]\d$/);
-    assert.equal(new Set([...ofHosts, web.ip, wish]).size, 4);
-    const text = await explained(cluster, web.owner, 'web');
-    assert.match(
-      text,
+    assert.equal(
+      new Set([...ofHosts, web.ip, wish]).size,
+      ofHosts.length + 2,
+      'no Service has the lease of a host',
+    );
+    const lbd = cluster.lbd(web.owner);
+    await explains(
+      lbd,
+      'web',
       /DHCP +MAC 02(:[0-9a-f]{2}){5}, host name lbd-default-web; \S+ gave it 10\.77\.0\.\d+/,
     );
-
-    const { stdout } = await cluster.lbd(web.owner).lbctl(['explain', router.ip]);
-    assert.ok(stdout.includes(`${router.ip} is the DHCP server of an address that a Service has`), stdout);
+    await explains(
+      lbd,
+      router.ip,
+      new RegExp(`${router.ip} is the DHCP server of an address that a Service has`),
+    );
 
     const [heir] = cluster.others(web.owner);
     assert.ok(heir !== undefined);
@@ -77,158 +54,50 @@ for (const name of ['dnsmasq', 'udhcpd', 'dhcpd', 'kea'] as const) {
     for (const host of [web.owner, heir]) {
       const before = confirmations(server, name, web.ip);
       await cluster.drain(host);
+      await cluster.ownerOf(web.ip, { but: [host] });
       await waitFor(() => confirmations(server, name, web.ip) > before, {
         describe: `a request of the host after ${host.name}`,
-        timeoutMs: 10_000,
       });
       await cluster.undrain(host);
     }
     await web.owner.powerOff();
-    await onNic(heir, web.ip, true, 30_000);
-    await waitFor(async () => (await explained(cluster, heir, 'web')).includes(`gave it ${web.ip}`), {
-      describe: `a lease of ${heir.name}`,
-      timeoutMs: 10_000,
-    });
+    await onNic(heir, web.ip, true);
+    await explains(cluster.lbd(heir), 'web', new RegExp(`gave it ${web.ip}`));
 
     await server.stop('SIGKILL');
     const forgetful = await startDhcpServer(router, name, { range: RANGE, leaseS: HOUR_S });
     await cluster.lbd(heir).stop('SIGKILL');
-    await start(cluster, heir);
-    await confirmed(forgetful, name, web.ip);
-    await held(cluster.lbd(heir), web.ip, 20_000);
+    await startWithDhcp(cluster, heir);
+    await forgetful.waitForLine(DHCP_SERVERS[name].confirms(web.ip));
+    await held(cluster.lbd(heir), web.ip);
     assert.deepEqual(addressesOf(await cluster.lab.api.getService('web')), [web.ip]);
   });
 }
 
-const WITH_UDHCPD = { skip: SKIP || lacksServer('udhcpd') };
-
-/** The DHCP client of the host, which has its port. */
-const CLIENT = `
-import signal, socket
-s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM); s.bind(('', 68)); print('bound', flush=True); signal.pause()
-`;
-
-test('the owner renews at half time and an heir at once, while the API server is away and port 68 is in use', {
-  skip: WITH_UDHCPD.skip || NO_FAULTS,
-}, async () => {
-  const cluster = await Cluster.start({ hosts: 2, pool: [SUBNET], others: ['router'] });
-  await using lab = cluster.lab;
-  const [h1, h2] = cluster.hosts;
-  assert.ok(h1 !== undefined && h2 !== undefined);
-  const server = await startDhcpServer(lab.host('router'), 'udhcpd', { range: RANGE, leaseS: SHORT_S });
-  for (const host of cluster.hosts) await (await host.spawn(['python3', '-c', CLIENT])).waitForLine(/bound/);
-  // The first host is the allocator and the owner.
-  await start(cluster, h1);
-  const { ip } = await cluster.serve({ name: 'web' });
-  await start(cluster, h2);
-  await cluster.joined();
-  await cluster
-    .lbd(h2)
-    .waitForStatus(({ services }) => services.some(({ addresses }) => addresses.length > 0), {
-      describe: 'the Service on h2',
-    });
-  await lab.apiServer.fault('refuseConnections');
-  const more = async (what: string, times: number) => {
-    const before = confirmations(server, 'udhcpd', ip);
-    await waitFor(async () => confirmations(server, 'udhcpd', ip) >= before + times, {
-      describe: what,
-      timeoutMs: 30_000,
-    });
-  };
-  await more('two renewals by the owner', 2);
-  await h1.powerOff();
-  await onNic(h2, ip, true, 30_000);
-  await more('two renewals by the heir', 2);
-});
-
-test(
-  'a Service keeps its address while the server is silent, gets the one that the server gives instead beside it, and leaves the old one to another machine',
-  WITH_UDHCPD,
-  async () => {
-    const cluster = await clusterOf(1);
-    await using lab = cluster.lab;
-    const [host] = cluster.hosts;
-    assert.ok(host !== undefined);
-    let lbd = cluster.lbd(host);
-    const router = lab.host('router');
-
-    // No server answers: new Services wait, and say so.
-    await lab.api.createService({ name: 'web' });
-    const waits = /AllocationFailed.*waits for an address from DHCP: no DHCP server answers on eth0/;
-    await waitFor(async () => (await lab.api.eventsOf('web')).find((text) => waits.test(text)), {
-      describe: 'the Event of the Service',
-      timeoutMs: 20_000,
-    });
-    const first = await startDhcpServer(router, 'udhcpd', { range: RANGE, leaseS: SHORT_S });
-    const [old = ''] = (await lab.api.waitForAddresses('web', { timeoutMs: 30_000 })).addresses;
-    await held(lbd, old);
-
-    await first.stop('SIGKILL');
-    const isOver = async () => /which ended \d+s ago/.test(await explained(cluster, host, 'web'));
-    await waitFor(isOver, { describe: 'the end of the lease', timeoutMs: 30_000, everyMs: 500 });
-    const silent = `default/web keeps ${old}: no DHCP server answers on eth0`;
-    const untilSilent = async () => {
-      await lbd.waitForStatus(({ problems }) => problems.some(({ text }) => text === silent), {
-        describe: silent,
-        timeoutMs: 30_000,
-      });
-      await held(lbd, old);
-    };
-    await untilSilent();
-    const rival = lab.host('rival');
-    const takes = async () => {
-      await rival.ipBatch([`addr add ${old}/32 dev eth0`]);
-      await rival.spawn(['arping', '-q', '-c', '1', '-i', 'eth0', '-S', old, '-U', old]);
-      await inState(lbd, old, 'conflict', 10_000);
-      await onNic(host, old, false);
-    };
-    await takes();
-    await rival.ipBatch([`addr del ${old}/32 dev eth0`]);
-
-    // The next lbd does not know when the lease ended.
-    await lbd.stop('SIGKILL');
-    await start(cluster, host);
-    lbd = cluster.lbd(host);
-    await untilSilent();
-    await takes();
-    await rival.ipBatch([`addr del ${old}/32 dev eth0`]);
-    await held(lbd, old, 60_000);
-
-    await startDhcpServer(router, 'udhcpd', { range: OTHER_RANGE, leaseS: SHORT_S });
-    const { addresses: both } = await lab.api.waitForAddresses('web', { count: 2, timeoutMs: 120_000 });
-    assert.match(both[0] ?? '', /^10\.77\.0\.1[78]\d$/);
-    assert.equal(both[1], old);
-    await held(lbd, both[0] ?? '', 10_000);
-    await held(lbd, old);
-
-    await takes();
-    await held(lbd, both[0] ?? '');
-  },
-);
+const WITH_DNSMASQ = { skip: SKIP || lacksServer('dnsmasq') };
 
 test(
   'a pool gives no more than max_leases, and a deleted Service gives its lease back',
-  WITH_UDHCPD,
+  WITH_DNSMASQ,
   async () => {
-    const cluster = await clusterOf(1, 'max_leases = 1\n');
+    const cluster = await dhcpCluster(1);
     await using lab = cluster.lab;
     const [host] = cluster.hosts;
     assert.ok(host !== undefined);
     // One address: nobody else gets it before the lease is back.
     const range = '10.77.0.150-10.77.0.150';
-    const server = await startDhcpServer(lab.host('router'), 'udhcpd', { range, leaseS: HOUR_S });
+    const server = await startDhcpServer(lab.host('router'), 'dnsmasq', { range, leaseS: HOUR_S });
+    const lbd = await startWithDhcp(cluster, host, 'max_leases = 1\n');
     const { ip } = await cluster.serve({ name: 'web' });
-    const lbd = cluster.lbd(host);
 
     // The Service keeps its address when the pool is no longer one with DHCP. So lbd must not give the lease back.
     await lbd.reload(cluster.toml(host));
-    const isForgotten = async () => !(await explained(cluster, host, 'web')).includes('DHCP');
-    await waitFor(isForgotten, { describe: 'a pool without DHCP', timeoutMs: 10_000 });
-    const before = confirmations(server, 'udhcpd', ip);
+    const isForgotten = async () => !(await lbd.lbctl(['explain', 'web'])).stdout.includes('DHCP');
+    await waitFor(isForgotten, { describe: 'a pool without DHCP' });
+    const before = confirmations(server, 'dnsmasq', ip);
     await lbd.reload(`${cluster.toml(host)}ipam = "dhcp"\nmax_leases = 1\n`);
-    await waitFor(() => confirmations(server, 'udhcpd', ip) > before, {
+    await waitFor(() => confirmations(server, 'dnsmasq', ip) > before, {
       describe: 'the lease again',
-      timeoutMs: 10_000,
     });
     assert.ok(!lbd.logs.some(({ event }) => event === 'dhcp.released'));
 
@@ -236,23 +105,39 @@ test(
     const refused = /AllocationFailed.*gives no more addresses by DHCP: max_leases is 1/;
     await waitFor(async () => (await lab.api.eventsOf('api')).find((text) => refused.test(text)), {
       describe: 'the Event of the second Service',
-      timeoutMs: 10_000,
     });
     await lab.api.deleteService('web');
     await lbd.waitForLog('dhcp.released', { service: 'default/web', address: ip });
-    assert.deepEqual((await lab.api.waitForAddresses('api', { timeoutMs: 30_000 })).addresses, [ip]);
+    assert.deepEqual((await lab.api.waitForAddresses('api')).addresses, [ip]);
   },
 );
 
-test('lbd check says what a DHCP server offers, and takes nothing', WITH_UDHCPD, async () => {
-  const cluster = await clusterOf(1);
+test('lbd check says what a DHCP server offers, and takes nothing', WITH_DNSMASQ, async () => {
+  const cluster = await dhcpCluster(1);
   await using lab = cluster.lab;
   const [host] = cluster.hosts;
   assert.ok(host !== undefined);
+  await startWithDhcp(cluster, host);
   const check = async () =>
     (await host.run([...lbdCommand('lbd', BINARY), 'check'], { mayFail: true })).stdout;
   assert.match(await check(), /Pool "default": no DHCP server answers on eth0/);
-  const server = await startDhcpServer(lab.host('router'), 'udhcpd', { range: RANGE, leaseS: HOUR_S });
+  const server = await startDhcpServer(lab.host('router'), 'dnsmasq', { range: RANGE, leaseS: HOUR_S });
   assert.match(await check(), /Pool "default": a DHCP server answers on eth0, and offers 10\.77\.0\.1[56]\d/);
-  assert.ok(!server.lines.some(({ text }) => text.includes('sending ACK')));
+  assert.ok(!server.lines.some(({ text }) => text.includes('DHCPACK')));
 });
+
+/** Gets a lease for the host itself. It asks without a client identifier, as many hosts do. */
+async function leaseOfHost(host: LabHost): Promise<string | undefined> {
+  const { stdout, stderr } = await host.run([
+    'busybox',
+    'udhcpc',
+    '-i',
+    'eth0',
+    '-C',
+    '-n',
+    '-q',
+    '-s',
+    '/bin/true',
+  ]);
+  return /lease of (\S+)/.exec(stdout + stderr)?.[1];
+}

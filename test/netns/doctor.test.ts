@@ -2,18 +2,18 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { StatusDocument } from '../../src/daemon/types.ts';
 import { accessRules, DEFAULT_ACCESS } from '../../src/kube/permissions.ts';
-import { Cluster } from '../support/cluster.ts';
+import type { Cluster } from '../support/cluster.ts';
+import { doctor, doctorLab, finds, sees, undo } from '../support/doctor-lab.ts';
 import { NO_FAULTS } from '../support/lab/lab-api-server.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
-import { lbdCommand } from '../support/lab/lab-lbd.ts';
-import { BINARY, SKIP } from '../support/scenario.ts';
+import { SKIP } from '../support/scenario.ts';
 
 /**
- * `lbctl doctor` with twenty faults, one after the other in one lab: its first finding names each. The order saves time: a
- * fault whose traces last comes after those that it would hide.
+ * `lbctl doctor` with many faults, one after the other in one lab: its first finding names each. The order saves time: a
+ * fault whose traces last comes after those that it would hide. Faults that gossip takes seconds to notice are in
+ * test/slow/doctor.test.ts.
  */
 
-const KEYS = '/etc/lbd/gossip.key';
 const KUBECONFIG = '/etc/lbd/kubeconfig';
 const STATE = '/var/lib/lbd';
 const SERVICE_GROUP = 4_001;
@@ -25,58 +25,17 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
   let h1: LabHost;
   let h2: LabHost;
   let h3: LabHost;
-  let keys: string;
   let kubeconfig: string;
 
   before(async () => {
-    cluster = await Cluster.start({
-      hosts: 3,
-      gossip: (host) => `${cluster.seeds(host)}\nkey_file = "${KEYS}"`,
-    });
-    [h1, h2, h3] = cluster.hosts as [LabHost, LabHost, LabHost];
-    keys = await cluster.writeKeys(h1, KEYS);
-    for (const host of [h2, h3]) await host.writeFile(KEYS, keys);
+    ({ cluster, h1, h2, h3 } = await doctorLab());
     kubeconfig = await cluster.lab.kubeconfig();
     // In the lab, this file is a link to the machine's own.
     await h1.run(['unlink', '/etc/group']);
     await h1.writeFile('/etc/group', `root:x:0:\nlbd:x:${SERVICE_GROUP}:\n`, 0o644);
-    await Promise.all([cluster.createNodes(), cluster.startLbd(h1), cluster.startLbd(h2)]);
+    await Promise.all([cluster.startLbd(h1), cluster.startLbd(h2)]);
   });
   after(() => cluster?.close());
-
-  async function doctor(
-    host: LabHost,
-    args: readonly string[] = [],
-  ): Promise<{ readonly text: string; readonly code: number }> {
-    const command = [...lbdCommand('lbctl', BINARY), 'doctor', ...args];
-    const { stdout, stderr, code } = await host.run(command, { mayFail: true });
-    assert.equal(stderr, '');
-    return { text: stdout, code: code ?? -1 };
-  }
-
-  /** The first finding has to match. On a busy machine the API server may be too slow for doctor. The exit status is 1 with an error. */
-  async function finds(host: LabHost, expected: RegExp, args: readonly string[] = []): Promise<void> {
-    const { text, code } = await doctor(host, args);
-    const first = text.split('\n').find((line) => !/^(?:ok|not asked|not seen) /.test(line)) ?? '';
-    assert.match(first, expected, text);
-    assert.equal(code, /^ERROR/m.test(text) ? 1 : 0, text);
-  }
-
-  /** Ends a fault, also after a failure, so that the next test does not see it. */
-  function undo(end: () => Promise<unknown>): AsyncDisposable {
-    return { [Symbol.asyncDispose]: async () => void (await end()) };
-  }
-
-  function sees(host: LabHost, describe: string, predicate: (status: StatusDocument) => unknown) {
-    return cluster
-      .lbd(host)
-      .waitForStatus(predicate, { describe: `${host.name} to see ${describe}`, timeoutMs: 60_000 });
-  }
-
-  async function restart(host: LabHost, toml = cluster.toml(host)): Promise<void> {
-    await cluster.lbd(host).stop('SIGKILL');
-    await cluster.startLbd(host, { toml });
-  }
 
   test('lbd dead', async () => {
     await h3.writeFile('/etc/lbd.toml', cluster.toml(h3));
@@ -86,7 +45,7 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
 
   test('port taken', async () => {
     const other = await h3.spawn([process.execPath, '-e', TAKE_PORT]);
-    await other.waitForLine(/bound/, { timeoutMs: 20_000 });
+    await other.waitForLine(/bound/);
     await using _other = undo(() => other.stop('SIGKILL'));
     await finds(h3, /^ERROR +Service +lbd is not running: node \(pid \d+\) has UDP port 7946/);
   });
@@ -98,40 +57,42 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     const { owner } = await cluster.serve({ name: 'web' });
     await cluster.startWebServers([owner]);
     await cluster.settled();
+    await sees(
+      cluster.lbd(h1),
+      'a Service without a remark',
+      ({ services, problems }) =>
+        services[0]?.state === 'announced' &&
+        services[0].reason === undefined &&
+        problems.every(({ code }) => code === 'host-slow'),
+    );
     const addresses = async () =>
       (await h1.run(['ip', '-o', 'address', 'show', 'dev', 'eth0'])).stdout.match(/inet6? \S+/g);
     const before = await addresses();
     for (const args of [[], ['default/web']]) {
-      const { text, code } = await doctor(h1, args);
+      const text = await doctor(h1, args);
       assert.match(text, /^(?:ok .+\n)+$/, text);
-      assert.equal(code, 0);
     }
     assert.deepEqual(await addresses(), before);
   });
 
   test('members of the group lbd see as much as root, except files that they may not read', async () => {
     await h1.run(['sh', '-c', `chgrp ${SERVICE_GROUP} ${KUBECONFIG} && chmod 640 ${KUBECONFIG}`]);
-    const user = ['setpriv', '--reuid=65534', '--regid=65534', `--groups=${SERVICE_GROUP}`];
-    const { stdout, code } = await h1.run([...user, ...lbdCommand('lbctl', BINARY), 'doctor'], {
-      mayFail: true,
-    });
+    const user = ['--reuid=65534', '--regid=65534', `--groups=${SERVICE_GROUP}`];
+    const stdout = await doctor(h1, [], user);
     // The lab's configuration is for root only.
     const [hidden, ...others] = stdout.split('\n').filter((line) => !line.startsWith('ok '));
     assert.match(hidden ?? '', /^not seen +Configuration +whether \/etc\/lbd\.toml is valid/, stdout);
     assert.deepEqual(others, [''], stdout);
-    assert.equal(code, 0);
   });
 
   test('a user who may not ask lbd is told so, which is no error', async () => {
     await h1.run(['chmod', '644', '/etc/lbd.toml']);
-    const user = ['setpriv', '--reuid=65534', '--regid=65534', '--clear-groups'];
-    const command = [...user, ...lbdCommand('lbctl', BINARY), 'doctor'];
-    const { stdout, stderr, code } = await h1.run(command, { mayFail: true });
-    assert.equal(stderr, '');
+    const user = ['--reuid=65534', '--regid=65534', '--clear-groups'];
+    const stdout = await doctor(h1, [], user);
     assert.match(stdout, /^not seen +Service +no access to \/run\/lbd\/lbd\.sock/, stdout);
     assert.match(stdout, /^not seen +API server +\/etc\/lbd\/kubeconfig/m);
     assert.match(stdout, /^not asked +Members, Wire: lbd cannot be asked$/m);
-    assert.equal(code, 0, stdout);
+    assert.doesNotMatch(stdout, /^ERROR/m);
   });
 
   test('foreign machine answers', async () => {
@@ -156,7 +117,11 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
 
   test('no ready endpoint', async () => {
     await cluster.setEndpoints('web', []);
-    const { services } = await sees(h1, 'that no endpoint is ready', (status) => status.services[0]?.reason);
+    const { services } = await sees(
+      cluster.lbd(h1),
+      'that no endpoint is ready',
+      (status) => status.services[0]?.reason,
+    );
     assert.equal(services[0]?.reason, 'no endpoint is ready, so nobody answers');
     assert.equal(services[0]?.state, 'announced');
     await finds(h1, /^ERROR +Endpoints +default\/web has none/, ['default/web']);
@@ -213,8 +178,8 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
       );
       for (const host of cluster.hosts) await cluster.lbd(host).reload(cluster.toml(host) + more);
       for (const [index, host] of cluster.hosts.entries())
-        await sees(host, 'the new pools', ({ config }) => config.digest !== digests[index]);
-      await sees(h1, 'the same on all hosts', ({ election }) =>
+        await sees(cluster.lbd(host), 'the new pools', ({ config }) => config.digest !== digests[index]);
+      await sees(cluster.lbd(h1), 'the same on all hosts', ({ election }) =>
         election?.members.every(({ drift }) => drift === undefined),
       );
     };
@@ -240,85 +205,12 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     const all = (isDrained: boolean) => (status: StatusDocument) =>
       status.election?.members.every(({ drained }) => drained === isDrained);
     for (const host of cluster.hosts) await cluster.lbd(host).lbctl(['drain']);
-    await sees(h1, 'all drained', all(true));
+    await sees(cluster.lbd(h1), 'all drained', all(true));
     await using _end = undo(async () => {
       for (const host of cluster.hosts) await cluster.undrain(host);
-      await sees(h1, 'none drained', all(false));
+      await sees(cluster.lbd(h1), 'none drained', all(false));
     });
     await finds(h1, /^WARNING +Members +this host is drained/);
-  });
-
-  test('UDP blocked', async () => {
-    const match = 'udp dport 7946';
-    await using _from = await cluster.lab.segment().drop({ from: h3, match });
-    await using _to = await cluster.lab.segment().drop({ to: h3, match });
-    await sees(h1, 'no UDP of h3', ({ election }) =>
-      election?.members.some(({ name, udpLost }) => name === 'h3' && udpLost),
-    );
-    await finds(h1, /^WARNING +Members +h3 is heard over TCP only: UDP port 7946 is blocked/);
-  });
-
-  test('port of gossip blocked', async () => {
-    const drops = ['udp', 'tcp'].flatMap((protocol) => {
-      const match = `${protocol} dport 7946`;
-      return [
-        { from: h3, match },
-        { to: h3, match },
-      ];
-    });
-    await using end = new AsyncDisposableStack();
-    for (const drop of drops) end.use(await cluster.lab.segment().drop(drop));
-    await sees(h1, 'h3 dead', ({ election }) =>
-      election?.members.some(({ name, state }) => name === 'h3' && state === 'dead'),
-    );
-    await finds(h1, /^ERROR +Members +port 7946 of h3 is blocked: the host answers ping, but not there/);
-  });
-
-  test('configurations differ', async () => {
-    await restart(h3, cluster.toml(h3).replace('10.77.0.220', '10.77.0.219'));
-    await sees(h1, 'another configuration', ({ election }) =>
-      election?.members.some(({ drift }) => drift !== undefined),
-    );
-    await finds(h1, /^WARNING +Configuration +h3 has another configuration/);
-  });
-
-  test('a key in use that the others do not have', async () => {
-    const added = await cluster.writeKeys(h3, KEYS);
-    await h3.writeFile(KEYS, `${added}${keys}`);
-    const before = new Map([h1, h3].map((host) => [host, cluster.lbd(host).logs.length]));
-    await cluster.lbd(h3).reload();
-    const gone = ({ election }: StatusDocument) =>
-      election?.members.every(({ isSelf, state }) => isSelf || state === 'dead');
-    await sees(h3, 'nobody', gone);
-    await sees(h1, 'h3 dead', ({ election }) =>
-      election?.members.some(({ name, state }) => name === 'h3' && state === 'dead'),
-    );
-    await finds(h1, /^WARNING +Members +lbd ignores h3: it has another key/);
-    await finds(h3, /^WARNING +Members +h\d refuses this host's key/);
-    for (const [host, cause, text] of [
-      [h1, 'refused', /^lbd ignores h3: it has another key: /],
-      [h3, 'refuses-key', /^h1 refuses this host's key: /],
-    ] as const) {
-      const lbd = cluster.lbd(host);
-      const { problems } = await lbd.status();
-      const died = lbd.logs.slice(before.get(host)).filter(({ event }) => event === 'gossip.died');
-      assert.deepEqual([...new Set(died.map((line) => line['cause']))], [cause], JSON.stringify(died));
-      assert.ok(
-        problems.some((problem) => text.test(problem.text)),
-        JSON.stringify(problems),
-      );
-      assert.deepEqual(
-        problems.filter(({ code }) => code === 'member-dead'),
-        [],
-      );
-    }
-  });
-
-  test('two hosts of one name', async () => {
-    await h3.writeFile(KEYS, keys);
-    await restart(h3, `[host]\nname = "h1"\n${cluster.toml(h3)}`);
-    await sees(h1, 'its name elsewhere', ({ election }) => election?.nameConflict);
-    await finds(h1, /^ERROR +Members +several hosts have the name h1/);
   });
 
   test('NIC down', async () => {

@@ -93,7 +93,7 @@ describe('addresses that belong to hosts', { skip: SKIP }, () => {
     await off.powerOn();
     const { client } = cluster;
     await waitFor(
-      async () => (await client.run(['ping', '-c1', '-W1', off.ip], { mayFail: true })).code === 0,
+      async () => (await client.run(['ping', '-c1', '-W60', off.ip], { mayFail: true })).code === 0,
       {
         describe: 'an answer of h1',
       },
@@ -152,7 +152,6 @@ describe('addresses that belong to hosts', { skip: SKIP }, () => {
         .lbd(host)
         .waitForStatus((status) => status.host.uptimeMs > TAKEN_BY_MS, {
           describe: 'the time in which it would take what its cache says',
-          timeoutMs: 2 * TAKEN_BY_MS,
         });
       assert.equal(kubernetes.fromCache, true);
       assert.ok(services.some(({ name }) => name === 'default/stuck'));

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
-import { FreshHost } from '../support/fresh-host.ts';
+import { FreshHost, untilAnswered } from '../support/fresh-host.ts';
 import { createLab, type Lab } from '../support/lab/lab.ts';
 import type { LabProcess } from '../support/lab/lab-process.ts';
 import { SKIP } from '../support/scenario.ts';
@@ -96,7 +96,7 @@ describe('lbctl invite', { skip: SKIP }, () => {
     await lab.api.createService({ name: 'web' });
     const { addresses } = await lab.api.waitForAddresses('web');
     const [address = ''] = addresses;
-    await lab.host('client').run(['ping', '-n', '-c', '1', '-w', '10', address]);
+    await untilAnswered(lab.host('client'), ['ping', '-n', '-c', '1', address]);
   });
 
   test('names a host that got the keys and did not join, also after many wrong codes', async () => {
@@ -192,6 +192,7 @@ describe('lbctl invite', { skip: SKIP }, () => {
       assert.match((await h1.lbctl(command.split(' '))).stdout, closed, command);
     const invite = await h1.spawnLbctl(['invite', '--port', '7950']);
     const code = await codeOf(invite);
+    await invite.waitForLine(/^firewalld/, { stream: 'stderr' });
     assert.match(
       invite.stderr,
       /^firewalld closes port 7950, .*: firewall-cmd --zone=public --add-port=7950\/tcp --timeout=10m\n$/,

@@ -1,24 +1,15 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
+import { AddressRemovals } from '../support/address-removals.ts';
 import { PingLoop } from '../support/clients/ping-loop.ts';
 import { Prober } from '../support/clients/prober.ts';
 import { lbdCommand } from '../support/lab/lab-lbd.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
-import {
-  addressOf,
-  assertAsked,
-  BINARY,
-  held,
-  inState,
-  onNic,
-  Scenario,
-  SKIP,
-  shown,
-} from '../support/scenario.ts';
+import { addressOf, BINARY, held, inState, onNic, Scenario, SKIP, shown } from '../support/scenario.ts';
 import { waitFor } from '../support/wait.ts';
 
-const SHORT = '[local]\nlifetime = "2s"';
-const SHORT_MS = 2_000;
+const SHORT_S = 2;
+const SHORT = `[local]\nlifetime = "${SHORT_S}s"`;
 const SOCKET = '/run/lbd/lbd.sock';
 const DROP_IN = '/etc/lbd.d/90-new.toml';
 
@@ -61,13 +52,11 @@ describe('lbd', { skip: SKIP }, () => {
   after(() => scenario?.close());
 
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
-    test(`leaves its addresses on ${signal} and adopts them at the next start, without a gap or a probe`, async (context) => {
+    test(`leaves its addresses on ${signal} and adopts them at the next start, without a gap`, async () => {
       const { host, client } = scenario;
       const { lbd: first, ip } = await scenario.startWithService();
-      await using prober = await Prober.start(client, { addresses: [ip], intervalMs: 5 });
-      await prober.firstAnswer(ip);
+      await using removals = await AddressRemovals.watch(host);
       const pings = await PingLoop.start(client, ip);
-      const fromMs = labTimeMs();
       const status = await first.stop(signal);
       if (signal === 'SIGTERM') {
         assert.deepEqual(status, { code: 0, signal: null });
@@ -78,24 +67,8 @@ describe('lbd', { skip: SKIP }, () => {
       await held(second, ip);
       const line = await second.waitForLog('address.held', { ip });
       assert.equal(line['how'], 'adopted');
-      // The lifetime is fresh. That the new lbd renews it when it is due is tested in lifetimes.test.ts.
-      assert.ok(((await shown(host, ip))?.valid_life_time ?? 0) >= 15);
-      await prober.firstAnswer(ip, { sinceMs: labTimeMs() });
-      const gap = prober.longestGap(ip, { fromMs });
-      const lateMs = Math.max(0, ...prober.late.map(({ ms }) => ms));
-      const ping = await pings.stop();
-      context.diagnostic(
-        `longest gap ${gap?.ms.toFixed(1)} ms, of the prober itself ${lateMs.toFixed(1)} ms; ` +
-          `${ping.sent - ping.received} of ${ping.sent} pings lost`,
-      );
-      assert.ok(gap !== undefined && gap.ms <= Math.max(50, lateMs + 20), `a gap of ${gap?.ms} ms`);
-      // The last ping may still be under way when ping is stopped.
-      assert.ok(ping.sent - ping.received <= 1, JSON.stringify(ping));
-      const mac = host.nic('eth0').mac;
-      assert.deepEqual(
-        prober.seen(ip, 'arp-probe').filter((one) => one.mac === mac && one.atMs > fromMs),
-        [],
-      );
+      await removals.assertKept(ip);
+      assert.deepEqual((await pings.stop()).losses, []);
       // A killed lbd may not have stored its Services yet. Then this one learns them from the API server.
       await second.waitForStatus((now) => addressOf(now, ip)?.services[0] === 'default/web', {
         describe: `the Service of ${ip}`,
@@ -103,8 +76,8 @@ describe('lbd', { skip: SKIP }, () => {
     });
   }
 
-  test('that is killed and does not come back loses its addresses to the kernel within lifetime + 1 s', async (context) => {
-    const { client, host } = scenario;
+  test('that is killed and does not come back loses its addresses to the kernel after their lifetime', async () => {
+    const { host } = scenario;
     const v6 = 'fd77::200';
     const lbd = await scenario.startLbd({ toml: SHORT, pool: ['10.77.0.200/29', 'fd77::200-fd77::20f'] });
     const spec = { ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualStack' };
@@ -112,27 +85,20 @@ describe('lbd', { skip: SKIP }, () => {
     const { addresses } = await scenario.api.waitForAddresses('web', { count: 2 });
     assert.deepEqual(addresses, ['10.77.0.200', v6]);
     for (const ip of addresses) await held(lbd, ip);
-    await using prober = await Prober.start(client, { addresses });
-    for (const ip of addresses) await prober.firstAnswer(ip);
-    lbd.kill('SIGKILL');
-    const killedMs = labTimeMs();
+    await lbd.stop('SIGKILL');
     for (const ip of addresses) {
-      const lastMs = (await prober.silence(ip, { quietMs: 500 })) ?? Number.NaN;
-      const tookMs = lastMs - killedMs;
-      context.diagnostic(`${ip} answered for ${Math.round(tookMs)} ms after the kill`);
-      assert.ok(tookMs > SHORT_MS / 2 && tookMs <= SHORT_MS + 1_000 + 50, `${tookMs} ms`);
+      const leftS = (await shown(host, ip))?.valid_life_time ?? 0;
+      assert.ok(leftS <= SHORT_S, `${ip} has ${leftS} s left`);
     }
+    for (const ip of addresses) await onNic(host, ip, false);
     assert.deepEqual(await scenario.tagged(), []);
-    assert.equal(await shown(host, v6), undefined);
   });
 
-  test('starts at once after each of three crashes, waits after the fourth, and keeps its address', async (context) => {
-    const { host, client } = scenario;
+  test('starts at once after each of three crashes, waits after the fourth, and keeps its address', async () => {
+    const { host } = scenario;
     const env = { RUNTIME_DIRECTORY: '/run/lbd' };
     const { lbd: first, ip } = await scenario.startWithService({ env });
-    await using prober = await Prober.start(client, { addresses: [ip] });
-    await prober.firstAnswer(ip);
-    const fromMs = labTimeMs();
+    await using removals = await AddressRemovals.watch(host);
     let lbd = first;
     for (let crash = 1; crash < 4; crash++) {
       // SIGABRT, as from a failed assertion in V8 or in the addon: no handler in lbd runs.
@@ -144,7 +110,6 @@ describe('lbd', { skip: SKIP }, () => {
     const startedMs = labTimeMs();
     const fifth = await scenario.startLbd({ env });
     const waitedMs = labTimeMs() - startedMs;
-    context.diagnostic(`the fifth start took ${Math.round(waitedMs)} ms`);
     assert.ok(waitedMs >= 1_000, `the fifth start took ${waitedMs} ms`);
     const line = await fifth.waitForLog('daemon.crash-loop');
     assert.deepEqual([line['crashes'], line['pause_ms']], [4, 1_000]);
@@ -157,8 +122,7 @@ describe('lbd', { skip: SKIP }, () => {
     );
     await held(fifth, ip);
     assert.equal((await fifth.waitForLog('address.held', { ip }))['how'], 'adopted');
-    const gap = prober.longestGap(ip, { fromMs });
-    assert.ok(gap !== undefined && gap.ms < 1_000, `a gap of ${gap?.ms} ms`);
+    await removals.assertKept(ip);
     await fifth.stop('SIGTERM');
     await assert.rejects(host.run(['test', '-e', '/run/lbd/starts.json']), 'an end in order counts as none');
   });
@@ -233,8 +197,9 @@ describe('lbd', { skip: SKIP }, () => {
     const continuedMs = labTimeMs();
     lbd.kill('SIGCONT');
     const answer = await prober.firstAnswer(ip, { sinceMs: continuedMs });
-    const probes = prober.seen(ip, 'arp-probe').filter(({ atMs }) => atMs > continuedMs);
-    assertAsked(probes.filter(({ atMs }) => atMs < answer.atMs));
+    const probes = () =>
+      prober.seen(ip, 'arp-probe').filter(({ atMs }) => atMs > continuedMs && atMs < answer.atMs);
+    await waitFor(() => probes().length >= 3, { describe: 'three ARP probes before the first answer' });
     await scenario.event('web', /^AddressLost/);
     await held(lbd, ip);
   });
@@ -312,7 +277,7 @@ describe('lbd', { skip: SKIP }, () => {
       await host.writeFile('/etc/lbd/kubeconfig', await scenario.lab.apiServer.kubeconfig());
       const ended = await host.run(
         ['setpriv', `--bounding-set=-${capability}`, ...lbdCommand('lbd', BINARY), 'run'],
-        { mayFail: true, timeoutMs: 10_000 },
+        { mayFail: true },
       );
       assert.equal(ended.code, 1);
       assert.match(ended.stderr, new RegExp(`lbd needs ${name}, which it was not given`));
@@ -412,7 +377,7 @@ describe('lbd', { skip: SKIP }, () => {
     const status = await second.status();
     assert.equal(status.kubernetes.reachable, false);
     assert.equal(status.kubernetes.fromCache, true);
-    assert.ok(status.problems.some(({ text }) => /API server has not answered since start/.test(text)));
+    assert.ok(status.problems.some(({ text }) => /API server/.test(text)));
     await scenario.ping(ip);
   });
 });

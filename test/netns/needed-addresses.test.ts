@@ -3,7 +3,7 @@ import { after, before, describe, test } from 'node:test';
 import { createLab, type Lab } from '../support/lab/lab.ts';
 import { addressesOf } from '../support/lab/lab-api.ts';
 import { type Lbd, lbdCommand } from '../support/lab/lab-lbd.ts';
-import { BINARY, SKIP } from '../support/scenario.ts';
+import { BINARY, held, SKIP } from '../support/scenario.ts';
 import { storedService } from '../support/stored-service.ts';
 
 /**
@@ -94,12 +94,12 @@ describe('a pool that holds what cluster and hosts live on', { skip: SKIP }, () 
       ['second', '198.51.100.7'],
     ] as const) {
       await lab.api.createService({ name });
-      assert.deepEqual((await lab.api.waitForAddresses(name, { timeoutMs: 10_000 })).addresses, [expected]);
+      assert.deepEqual((await lab.api.waitForAddresses(name)).addresses, [expected]);
     }
     await lab.api.createService({ name: 'third' });
     const { services, pools } = await lbd.waitForStatus(
       (status) => status.services.some(({ name, state }) => name === 'default/third' && state === 'refused'),
-      { describe: 'a Service without an address', timeoutMs: 10_000 },
+      { describe: 'a Service without an address' },
     );
     assert.match(JSON.stringify(services), /careless.*has no free address: 3 in use, /);
     assert.deepEqual(addressesOf(await lab.api.getService('dns')), [KEPT]);
@@ -122,7 +122,7 @@ describe('a pool that holds what cluster and hosts live on', { skip: SKIP }, () 
     const event = 'lbd.io/addresses asks for 198.51.100.3: 198.51.100.3 is a name server in /etc/resolv.conf';
     const { services } = await lbd.waitForStatus(
       (status) => status.services.some(({ name, state }) => name === 'default/asks' && state === 'refused'),
-      { describe: 'a refusal', timeoutMs: 10_000 },
+      { describe: 'a refusal' },
     );
     assert.equal(services.find(({ name }) => name === 'default/asks')?.reason, event);
   });
@@ -131,27 +131,28 @@ describe('a pool that holds what cluster and hosts live on', { skip: SKIP }, () 
     await lab.api.deleteService('dns');
     await lab.api.createService({ name: 'other' });
     await lab.api.createService({ name: 'dns' });
-    assert.deepEqual((await lab.api.waitForAddresses('dns', { timeoutMs: 10_000 })).addresses, [KEPT]);
+    assert.deepEqual((await lab.api.waitForAddresses('dns')).addresses, [KEPT]);
     assert.deepEqual(addressesOf(await lab.api.getService('other')), []);
   });
 
   test('a Gateway gets the address of a pool that its controller writes into spec.externalIPs', async () => {
     await lab.api.createService({ name: 'gateway', spec: { externalIPs: ['203.0.113.2'] } });
-    const { addresses } = await lab.api.waitForAddresses('gateway', { timeoutMs: 10_000 });
+    const { addresses } = await lab.api.waitForAddresses('gateway');
     assert.deepEqual(addresses, ['203.0.113.2']);
   });
 
   test('the host does not take the address of its router when another host gave it to a Service', async () => {
     await lab.apiServer.load([storedService('far', ['198.51.100.2'])], { checked: false });
     const { addresses } = await lbd.waitForStatus(
-      (status) => status.addresses.some(({ ip }) => ip === '198.51.100.2'),
-      { describe: 'the address of the router', timeoutMs: 10_000 },
+      (status) => status.addresses.some(({ ip, reason }) => ip === '198.51.100.2' && reason !== undefined),
+      { describe: 'the address of the router' },
     );
     const { state, reason } = addresses.find(({ ip }) => ip === '198.51.100.2') ?? {};
     assert.deepEqual(
       [state, reason],
       ['elsewhere', 'this host needs it: 198.51.100.2 is a router in [[bgp.peer]]'],
     );
+    await held(lbd, KEPT);
     const { stdout } = await lab.host('h1').run(['ip', '-o', 'address', 'show', 'dev', 'kube-lb0']);
     assert.match(stdout, /198\.51\.100\.6/, 'a name server may be a Service');
     assert.doesNotMatch(stdout, /198\.51\.100\.2\//);

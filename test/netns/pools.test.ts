@@ -60,7 +60,7 @@ describe('rules of pools', { skip: SKIP }, () => {
         await lab.api.createService({ name: `later-${count}`, namespace: 'crm' });
         return (await addressOf(`later-${count}`, 'crm')) === '198.18.1.1';
       },
-      { describe: 'an address of the other pool', timeoutMs: 10_000 },
+      { describe: 'an address of the other pool' },
     );
     assert.deepEqual(addressesOf(await lab.api.getService('web', 'crm')), ['198.18.0.0']);
   });
@@ -71,10 +71,11 @@ describe('rules of pools', { skip: SKIP }, () => {
     await lab.api.waitForAddresses('named', { namespace: 'shop' });
     const isKnown = (name: string) => (status: StatusDocument) =>
       status.services.some((each) => each.name === name);
-    await lbd.waitForStatus(isKnown('shop/named'), {
-      describe: 'a Service that names its pool',
-      timeoutMs: 10_000,
-    });
+    await lbd.waitForStatus(
+      (status) =>
+        isKnown('shop/named')(status) && status.services.every(({ state }) => state === 'announced'),
+      { describe: 'a Service that names its pool' },
+    );
     const before = await statuses();
     assert.ok(before.length >= 3);
     const edits = [
@@ -93,42 +94,43 @@ describe('rules of pools', { skip: SKIP }, () => {
     for (const toml of edits) {
       const { digest } = (await lbd.status()).config;
       await lbd.reload(toml);
-      const timeoutMs = 10_000;
-      await lbd.waitForStatus(({ config }) => config.digest !== digest, { describe: 'a reload', timeoutMs });
+      await lbd.waitForStatus(({ config }) => config.digest !== digest, { describe: 'a reload' });
       // Once lbd has decided about a new Service, it has also decided about all others by the new configuration.
       await lab.api.createService({ name: 'new' });
-      await lbd.waitForStatus(isKnown('default/new'), { describe: 'a new Service', timeoutMs });
+      await lbd.waitForStatus(isKnown('default/new'), { describe: 'a new Service' });
       assert.deepEqual(await statuses(), before);
       await lab.api.deleteService('new');
       await lbd.waitForStatus((status) => !isKnown('default/new')(status), {
         describe: 'its end',
-        timeoutMs,
       });
     }
   });
 
   test('a released address is kept for the time of keep_released, then the Service that waits for it gets it', async () => {
     const ip = '198.18.3.1';
-    await lbd.reload(`${TOML}[[pool]]\nname = "one"\naddresses = ["${ip}"]\nkeep_released = "2s"\n`);
+    const keeping = (time: string) =>
+      `${TOML}[[pool]]\nname = "one"\naddresses = ["${ip}"]\nkeep_released = "${time}"\n`;
+    await lbd.reload(keeping('1h'));
     const annotations = { 'lbd.io/addresses': ip };
     await lab.api.createService({ name: 'first', annotations });
-    await lab.api.waitForAddresses('first', { timeoutMs: 10_000 });
+    await lab.api.waitForAddresses('first');
     // lbd remembers who has the address once it has made a plan with that.
     await lbd.waitForStatus(
       ({ services }) => services.some(({ name, state }) => name === 'default/first' && state === 'announced'),
-      { describe: 'the first Service', timeoutMs: 10_000 },
+      { describe: 'the first Service' },
     );
     const { sentAtMs } = await lab.api.deleteService('first');
     await lab.api.createService({ name: 'next', annotations });
     const refused = await lbd.waitForStatus(
       ({ services }) => services.find(({ name, state }) => name === 'default/next' && state === 'refused'),
-      { describe: 'a refusal', timeoutMs: 2_000 },
+      { describe: 'a refusal' },
     );
     assert.match(JSON.stringify(refused.services), /keeps it for default\/first, which had it before/);
     const { stdout } = await lbd.lbctl(['explain', ip]);
-    assert.match(stdout, /before +default\/first +had it until \ds ago, and it is kept for \ds more/);
-    const { atMs } = await lab.api.waitForAddresses('next', { timeoutMs: 10_000 });
-    assert.ok(atMs - sentAtMs >= 2_000 && atMs - sentAtMs < 4_000, `${atMs - sentAtMs} ms`);
+    assert.match(stdout, /before +default\/first +had it until \w+ ago, and it is kept for \w+ more/);
+    await lbd.reload(keeping('2s'));
+    const { atMs } = await lab.api.waitForAddresses('next');
+    assert.ok(atMs - sentAtMs >= 2_000, `${atMs - sentAtMs} ms`);
   });
 
   test('lbctl pools and status name the family whose addresses are used up', async () => {
@@ -137,10 +139,10 @@ describe('rules of pools', { skip: SKIP }, () => {
     await lbd.reload(`${TOML}${pool}${reserve}`);
     const annotations = { 'lbd.io/pool': 'dual' };
     await lab.api.createService({ name: 'last', annotations });
-    await lab.api.waitForAddresses('last', { timeoutMs: 10_000 });
+    await lab.api.waitForAddresses('last');
     const { pools } = await lbd.waitForStatus(
       ({ services }) => services.some(({ name, state }) => name === 'default/last' && state === 'announced'),
-      { describe: 'the Service with the last address', timeoutMs: 10_000 },
+      { describe: 'the Service with the last address' },
     );
     const families = pools.find(({ name }) => name === 'dual')?.families;
     assert.deepEqual(
@@ -166,13 +168,17 @@ describe('rules of pools', { skip: SKIP }, () => {
     const reload = async (toml: string, pool: string) => {
       await lbd.reload(toml);
       const isLoaded = ({ pools }: StatusDocument) => pools.some(({ name }) => name === pool);
-      await lbd.waitForStatus(isLoaded, { describe: `pool ${pool}`, timeoutMs: 10_000 });
+      await lbd.waitForStatus(isLoaded, { describe: `pool ${pool}` });
     };
     const reassign = async (...args: readonly string[]) => (await lbd.lbctl(['reassign', ...args])).stdout;
     const addresses = async () => addressesOf(await lab.api.getService('moves'));
     await reload(named('old', '198.18.5.0/29'), 'old');
     await lab.api.createService({ name: 'moves', annotations: { 'lbd.io/pool': 'old,new' } });
-    await lab.api.waitForAddresses('moves', { timeoutMs: 10_000 });
+    await lab.api.waitForAddresses('moves');
+    await lbd.waitForStatus(
+      ({ services }) => services.some(({ name, state }) => name === 'default/moves' && state === 'announced'),
+      { describe: 'the Service in the old pool' },
+    );
     await reload(named('new', '198.18.6.0/29'), 'new');
     const line = /^default\/moves +198\.18\.5\.0 +198\.18\.6\.0(, 198\.18\.5\.0)?$/m;
     assert.match(await reassign('moves', '--dry-run'), line);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { FreshHost } from '../support/fresh-host.ts';
+import { FreshHost, untilAnswered } from '../support/fresh-host.ts';
 import { createLab } from '../support/lab/lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { Lbd } from '../support/lab/lab-lbd.ts';
@@ -53,8 +53,11 @@ test('the quick start of the README ends with an answer on a control plane node 
     else if (command === 'lbctl setup') {
       await finished(first, ['setup'], ENTER);
     } else {
-      if (command.startsWith('curl ')) await lab.api.waitForAddresses('web');
-      said = (await host.run(['bash', '-c', [...exports, command].join('\n')])).stdout;
+      const argv = ['bash', '-c', [...exports, command].join('\n')];
+      if (command.startsWith('curl ')) {
+        await lab.api.waitForAddresses('web');
+        said = await untilAnswered(host, argv);
+      } else await host.run(argv);
     }
   }
   assert.equal(said, SECOND);
@@ -71,10 +74,8 @@ test('the quick start of the README ends with an answer on a control plane node 
   // The label of the first host keeps addresses away from it, so another one answers now.
   await waitFor(async () => /^h[23]$/.test((await ownerOf(SECOND, first.lbd)) ?? ''), {
     describe: 'an owner without the label',
-    timeoutMs: 30_000,
   });
-  const answer = await lab.host('api').run(['curl', '-s', `http://${SECOND}/`]);
-  assert.equal(answer.stdout, SECOND);
+  assert.equal(await untilAnswered(lab.host('api'), ['curl', '-s', `http://${SECOND}/`]), SECOND);
 });
 
 test('docs/quick-start.md shows what lbctl setup and lbd check print', { skip: SKIP }, async () => {

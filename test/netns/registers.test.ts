@@ -37,7 +37,7 @@ test('a Service gets an address once the register has it, and waits while the re
   const register = await serve();
   const lbd = await lab.startLbd('h1', { binary: BINARY, toml: TOML });
   await lab.apiServer.load([storedService('first')]);
-  const { addresses } = await lab.api.waitForAddresses('first', { timeoutMs: 20_000 });
+  const { addresses } = await lab.api.waitForAddresses('first');
   assert.deepEqual(addresses, ['10.77.0.101']);
   assert.match(await h1.readFile(FILE), /^10\.77\.0\.101,web,edge-1\/[0-9a-f]{8},default\/first,/m);
   await onNic(h1, '10.77.0.101');
@@ -45,16 +45,19 @@ test('a Service gets an address once the register has it, and waits while the re
   register.kill('SIGKILL');
   await register.exit;
   await lab.apiServer.load([storedService('second')]);
-  const event = await waitFor(
-    async () => (await lab.api.eventsOf('second')).find((text) => text.startsWith('AllocationFailed')),
-    { describe: 'the Event of the second Service', timeoutMs: 20_000, everyMs: 100 },
-  );
-  assert.match(event, /waits for an address until it is recorded: csv does not answer/);
+  const waits = /^AllocationFailed.*waits for an address until it is recorded: csv does not answer/;
+  await waitFor(async () => (await lab.api.eventsOf('second')).some((text) => waits.test(text)), {
+    describe: 'the Event of the second Service',
+  });
+  await lbd.waitForStatus(({ problems }) => problems.some(({ text }) => text.includes('ECONNREFUSED')), {
+    describe: 'the refused connection',
+  });
   const { stdout } = await lbd.lbctl(['status'], { mayFail: true });
   assert.match(stdout, /New Services get no address of the pools with ipam = "csv": .*ECONNREFUSED/);
   await onNic(h1, '10.77.0.101');
 
   await serve();
-  const second = await lab.api.waitForAddresses('second', { timeoutMs: 60_000 });
+  // lbd retries after up to a minute.
+  const second = await lab.api.waitForAddresses('second', { timeoutMs: 120_000 });
   assert.deepEqual(second.addresses, ['10.77.0.102']);
 });

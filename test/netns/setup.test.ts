@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { FreshHost } from '../support/fresh-host.ts';
+import { FreshHost, untilAnswered } from '../support/fresh-host.ts';
 import { createLab, type Lab } from '../support/lab/lab.ts';
 import { held, SKIP } from '../support/scenario.ts';
 
@@ -115,7 +115,7 @@ Do this now [yes]: nothing is changed
 
     await lab.api.createService({ name: 'web' });
     await held(first.lbd, '10.77.0.241');
-    await lab.host('client').run(['ping', '-n', '-c', '1', '-W', '2', '10.77.0.241']);
+    await untilAnswered(lab.host('client'), ['ping', '-n', '-c', '1', '10.77.0.241']);
   });
 
   test('with everything in place it only checks, and restarts lbd for a changed configuration', async () => {

@@ -1,136 +1,63 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { fileURLToPath } from 'node:url';
+import type { PageDocument } from '../../src/daemon/tell/page-document.ts';
 import { Cluster } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { SKIP } from '../support/scenario.ts';
-import { Browser, NO_BROWSER } from '../support/stand-ins/browser.ts';
-import { alertFires, NO_PROMETHEUS, startPrometheus } from '../support/stand-ins/prometheus.ts';
 import { waitFor } from '../support/wait.ts';
 
 const METRICS = '[metrics]\nlisten = "0.0.0.0:7472"\nstatus_page = true\n';
-const MARKUP_PAGE = fileURLToPath(new URL('../support/markup-page.ts', import.meta.url));
-const MARKUP = '<img src=x onerror=alert(1)>';
 
-/** What a person sees who has the page open while things happen, and what Prometheus says meanwhile. */
-describe('the status page in a browser', { skip: SKIP || NO_BROWSER }, () => {
+/** What lbd serves on its metrics port. test/slow/status-page.test.ts reads it with a browser and with Prometheus. */
+describe('the metrics port', { skip: SKIP }, () => {
   let cluster: Cluster;
-  let browser: Browser;
   let ip: string;
   let owner: LabHost;
-  /** The host whose page is open. */
-  let asked: LabHost;
+  let standby: LabHost;
 
   before(async () => {
-    cluster = await Cluster.start({ hosts: 3, toml: METRICS });
-    const starting = Browser.start(cluster.client);
+    cluster = await Cluster.start({ hosts: 2, toml: METRICS });
     await cluster.startAll();
-    if (NO_PROMETHEUS === false)
-      await startPrometheus(
-        cluster.client,
-        cluster.hosts.map((host) => `${host.ip}:7472`),
-      );
     ({ ip, owner } = await cluster.serve({ name: 'web' }));
-    asked = cluster.others(owner)[0] ?? assert.fail();
-    browser = await starting;
+    standby = cluster.others(owner)[0] ?? assert.fail();
+    await cluster.settled();
   });
   after(() => cluster?.close());
 
-  /** An expression that is true when the row of the address names the host as its owner. */
-  const isOwner = (host: LabHost) =>
-    `[...document.querySelectorAll('#addresses tr')].some((row) =>
-      row.cells[0].textContent === '${ip}' && row.querySelector('.owner').textContent === '${host.name}')`;
-  const says = (part: string, text: string) =>
-    `document.querySelector('${part}').textContent.includes(${JSON.stringify(text)})`;
-
-  /** Waits until the first owner answers this on its own port. The HTTP status is at the end. */
-  const answers = async (path: string, expected: RegExp): Promise<void> => {
+  /** Waits until the host answers this on its own port. The HTTP status is at the end. */
+  async function answers(host: LabHost, path: string, expected: RegExp): Promise<void> {
     const ask = ['curl', '-sw', '%{http_code}', `http://127.0.0.1:7472${path}`];
-    const isThere = async () => expected.test((await owner.run(ask)).stdout);
-    await waitFor(isThere, { describe: `${path} to answer ${expected}`, timeoutMs: 15_000 });
-  };
+    const isThere = async () => expected.test((await host.run(ask)).stdout);
+    await waitFor(isThere, { describe: `${path} to answer ${expected}` });
+  }
 
-  const openStandIn = async (port: string, markup: string): Promise<void> => {
-    const page = await cluster.client.spawn([process.execPath, MARKUP_PAGE, port, markup]);
-    await page.waitForLine(/listening/, { timeoutMs: 20_000 });
-    await browser.open(`http://127.0.0.1:${port}/`);
-  };
-
-  test('markup in names and reasons is text', async () => {
-    await openStandIn('7473', MARKUP);
-    const parts = [
-      'host',
-      'problem',
-      'remedy',
-      'cause',
-      'service',
-      'reason',
-      'member',
-      'version',
-      'drift',
-      'owner',
-    ];
-    for (const part of [...parts, 'heir', 'peer', 'refusal', 'event'])
-      await browser.until(says('body', `${MARKUP}${part}`));
-    assert.equal(await browser.evaluate('document.images.length'), 0);
-    // Two addresses have no owner for one reason.
-    assert.equal(await browser.evaluate("document.querySelectorAll('#problems li').length"), 2);
-    await browser.until(says('#problems', 'The same: 192.0.2.11'));
-    assert.deepEqual(browser.complaints, []);
-  });
-
-  test('a Service that nobody serves stands at the top of a page without problems', async () => {
-    await openStandIn('7474', '');
-    await browser.until(says('#verdict', '2 Services not announced'));
-    await browser.until(says('#addresses', 'a/routed'));
-    assert.equal(await browser.evaluate(says('#addresses', 'several hosts')), false);
-  });
-
-  test('a takeover shows with its cause while the page is open', async () => {
-    await browser.open(`http://${asked.ip}:7472/`);
-    await browser.until(isOwner(owner));
-    await answers('/readyz', /^ok\n200$/);
-    await owner.linkDown();
-    const heir = await cluster.ownerOf(ip, { but: [owner] });
-    await browser.until(isOwner(heir));
-    await browser.until(says('#problems', owner.name));
-    await browser.until(says('#history', `${ip} moved from ${owner.name} to ${heir.name}`));
-    await browser.until(
-      "document.querySelector('#history').textContent.includes(new Date().toLocaleDateString())",
+  /** Waits until the page of the standby names this host as the owner. */
+  function pageWithOwner({ name }: LabHost): Promise<PageDocument> {
+    return waitFor(
+      async () => {
+        const { stdout } = await cluster.client.run(['curl', '-sf', `http://${standby.ip}:7472/status.json`]);
+        const page: PageDocument = JSON.parse(stdout);
+        return page.addresses.rows.some((row) => row.ip === ip && row.owner === name) && page;
+      },
+      { describe: `${name} as the owner on the status page` },
     );
-    assert.deepEqual(browser.complaints, []);
+  }
+
+  test('serves the status page, the metrics and the readiness', async () => {
+    await answers(standby, '/', /<!doctype html>.*status\.json.*200$/is);
+    assert.equal((await pageWithOwner(owner)).host, standby.name);
+    await answers(owner, '/metrics', /^lbd_pool_allocated_addresses\{pool="default"\} 1$/m);
+    await answers(owner, '/readyz', /^ok\n200$/);
   });
 
   test('the host without its NIC runs, and says that it does not serve what it should', async () => {
-    await answers('/readyz', /^this host is cut off from 10\.77\.0\.0\/24\n(.*\n)*503$/);
-    await answers('/healthz', /^ok\n200$/);
+    await owner.linkDown();
+    await answers(owner, '/readyz', /^this host is cut off from 10\.77\.0\.0\/24\n(.*\n)*503$/);
+    await answers(owner, '/healthz', /^ok\n200$/);
   });
 
-  test('Prometheus fires one alert for the host without its NIC, and names it', {
-    skip: NO_PROMETHEUS,
-  }, async () => {
-    await alertFires(cluster.client, 'LbdHostDead', `${owner.ip}:7472`);
-  });
-
-  test('the filter works by keyboard, and a phone needs no scrolling to the side', async () => {
-    await browser.send('Emulation.setDeviceMetricsOverride', {
-      width: 360,
-      height: 740,
-      deviceScaleFactor: 1,
-      mobile: true,
-    });
-    assert.equal(await browser.evaluate('document.documentElement.scrollWidth'), 360);
-    await browser.send('Input.dispatchKeyEvent', { type: 'keyDown', key: '/', text: '/' });
-    await browser.send('Input.insertText', { text: `WEB ${ip}` });
-    await browser.until("document.querySelectorAll('#addresses tr').length === 1");
-  });
-
-  test('when lbd stops answering, the page says since when, until lbd is back', async () => {
-    await cluster.lbd(asked).process.stop('SIGKILL');
-    await browser.until("document.body.classList.contains('old')");
-    const text = await browser.evaluate<string>("document.querySelector('#stale').textContent");
-    assert.match(text, /^lbd has not answered since \d\d:\d\d:\d\d/);
-    await cluster.startLbd(asked);
-    await browser.until("!document.body.classList.contains('old')");
+  test('the status page of the other host shows the failover', async () => {
+    await pageWithOwner(standby);
+    await answers(standby, '/status.json', new RegExp(`${ip} moved from ${owner.name} to ${standby.name}`));
   });
 });

@@ -2,6 +2,7 @@ import { existsSync, globSync } from 'node:fs';
 import { join } from 'node:path';
 import type { LabHost } from './lab/lab-host.ts';
 import type { LabProcess } from './lab/lab-process.ts';
+import { IS_TEST_ALL } from './level.ts';
 
 /**
  * The DHCP servers of Debian, each on a host of a lab. A server that is started again has forgotten its leases, as home routers
@@ -11,6 +12,7 @@ import type { LabProcess } from './lab/lab-process.ts';
 export type DhcpRange = {
   /** `10.77.0.150-10.77.0.199` */
   readonly range: string;
+  /** dnsmasq gives at least 120 s. */
   readonly leaseS: number;
 };
 
@@ -29,13 +31,15 @@ const UNPACKED = join(import.meta.dirname, '../../.cache/dhcp');
 const DIRECTORY = '/run/dhcp-server';
 const CONFIG = `${DIRECTORY}/conf`;
 const LEASES = `${DIRECTORY}/leases`;
+/** By default, dnsmasq pings an address for 3 s before it offers it. */
+const DNSMASQ_PING = IS_TEST_ALL ? '' : 'no-ping\n';
 
 export const DHCP_SERVERS = {
   dnsmasq: {
     program: '/usr/sbin/dnsmasq',
     package: 'dnsmasq-base',
     config: (first, last, leaseS) =>
-      `port=0\ninterface=eth0\ndhcp-authoritative\ndhcp-range=${first},${last},255.255.255.0,${leaseS}\ndhcp-leasefile=${LEASES}\n`,
+      `port=0\ninterface=eth0\ndhcp-authoritative\n${DNSMASQ_PING}dhcp-range=${first},${last},255.255.255.0,${leaseS}\ndhcp-leasefile=${LEASES}\n`,
     argv: ['--keep-in-foreground', '--user=root', `--conf-file=${CONFIG}`, '--pid-file=', '--log-facility=-'],
     started: /DHCP, IP range/,
     confirms: (ip) => new RegExp(`DHCPACK\\(eth0\\) ${ip} `),
@@ -105,6 +109,6 @@ export async function startDhcpServer(
   const libraries = globSync(join(UNPACKED, 'usr/lib/*-linux-gnu')).join(':');
   const env = { KEA_PIDFILE_DIR: DIRECTORY, KEA_LOCKFILE_DIR: DIRECTORY, LD_LIBRARY_PATH: libraries };
   const started = await host.spawn([programOf(server) ?? server.program, ...server.argv], { env });
-  await started.waitForLine(server.started, { timeoutMs: 20_000 });
+  await started.waitForLine(server.started);
   return started;
 }

@@ -5,9 +5,9 @@ import type { LabHost } from './lab/lab-host.ts';
 import { type Lbd, lbdCommand } from './lab/lab-lbd.ts';
 import type { LabProcess, RunResult } from './lab/lab-process.ts';
 import { BINARY } from './scenario.ts';
+import { waitFor } from './wait.ts';
 
 const SHIPPED = fileURLToPath(new URL('../../etc/lbd.toml.example', import.meta.url));
-const TIMEOUT_MS = 60_000;
 
 /**
  * A host of a lab on which the package was just installed. A stand-in for systemctl passes each start of lbd on to the test, which
@@ -54,14 +54,13 @@ export class FreshHost {
     return this.host.run(typed === undefined ? command : onTerminal, {
       env: this.#env,
       mayFail: true,
-      timeoutMs: TIMEOUT_MS,
       stdin: typed ?? stdin,
     });
   }
 
   /** Runs a line of the manual in a shell. */
   type(line: string): Promise<RunResult> {
-    return this.host.run(['bash', '-c', line], { env: this.#env, mayFail: true, timeoutMs: TIMEOUT_MS });
+    return this.host.run(['bash', '-c', line], { env: this.#env, mayFail: true });
   }
 
   /** Puts a program where commands of lbd find it before those of this machine. */
@@ -72,7 +71,7 @@ export class FreshHost {
   /** Resolves with what `lbd check` prints. */
   async check(): Promise<string> {
     const command = [...lbdCommand('lbd', BINARY), 'check'];
-    return (await this.host.run(command, { env: this.#env, timeoutMs: TIMEOUT_MS })).stdout;
+    return (await this.host.run(command, { env: this.#env })).stdout;
   }
 
   /** Starts a command of lbctl that waits for something. */
@@ -105,13 +104,24 @@ export class FreshHost {
   }
 
   async #asked(): Promise<string> {
-    const { stdout } = await this.host.run(['cat', `${this.#directory}/asked`], { timeoutMs: TIMEOUT_MS });
+    const { stdout } = await this.host.run(['cat', `${this.#directory}/asked`]);
     return stdout.trim();
   }
 
   async #answer(status: number): Promise<void> {
     await this.host.run(['sh', '-c', 'echo "$2" >"$1/answer"', 'sh', this.#directory, String(status)]);
   }
+}
+
+/**
+ * Runs a client's command until it succeeds; resolves with its output. `lbctl setup` leaves the default timers, with which a VIP
+ * may be without an owner for a moment whenever the machine is busy.
+ */
+export async function untilAnswered(client: LabHost, argv: readonly string[]): Promise<string> {
+  const { stdout } = await waitFor(() => client.run(argv), {
+    describe: `an answer to \`${argv.join(' ')}\``,
+  });
+  return stdout;
 }
 
 function script(directory: string): string {

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import type { LabHost } from '../lab/lab-host.ts';
 import type { LabProcess } from '../lab/lab-process.ts';
-import { waitFor, within } from '../wait.ts';
+import { TIMEOUT_MS, waitFor, within } from '../wait.ts';
 
 /** Headless Chromium on a host of a lab, driven over a pipe (Chrome DevTools Protocol). */
 
@@ -9,7 +9,7 @@ const CHROMIUM = '/usr/bin/chromium';
 /** Why tests with a browser cannot run here, or false. */
 export const NO_BROWSER: string | false = existsSync(CHROMIUM)
   ? false
-  : 'needs Chromium: scripts/setup.sh tests';
+  : 'needs Chromium: scripts/setup.sh all';
 
 const ARGUMENTS = [
   '--headless',
@@ -26,7 +26,6 @@ const ARGUMENTS = [
 ];
 /** Chromium reads messages from descriptor 3 and writes them to 4, each with a zero byte at its end. */
 const PIPED = '"$@" 3<&0 4>&1 </dev/null >/dev/null | stdbuf -o0 tr "\\0" "\\n"';
-const ANSWER_MS = 30_000;
 
 type Fields = Readonly<Record<string, unknown>>;
 type Message = {
@@ -75,7 +74,7 @@ export class Browser {
     this.#process.write(`${JSON.stringify({ id, method, params, ...session })}\0`);
     const { result, error } = await within(
       promise,
-      ANSWER_MS,
+      TIMEOUT_MS,
       () => `Chromium to answer ${method}: ${this.#process.stderr.slice(-500)}`,
     );
     if (error !== undefined) throw new Error(`${method}: ${error.message}`);
@@ -98,9 +97,9 @@ export class Browser {
   }
 
   /** Waits until the expression is true in the page. */
-  async until(expression: string, timeoutMs = 15_000): Promise<void> {
+  async until(expression: string): Promise<void> {
     const isTrue = async (): Promise<boolean> => this.evaluate(`Boolean(${expression})`);
-    await waitFor(isTrue, { describe: `${expression} in the page`, everyMs: 50, timeoutMs });
+    await waitFor(isTrue, { describe: `${expression} in the page` });
   }
 
   /** The page as it looks, as PNG. */

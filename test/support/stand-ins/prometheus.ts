@@ -47,5 +47,5 @@ export async function alertFires(host: LabHost, name: string, hosts: string): Pr
     if (alert?.state === 'firing' && alert.annotations['hosts'] === hosts && others.length === 0) return true;
     throw new Error(`alerts: ${stdout}`);
   };
-  await waitFor(fires, { describe: `${name} for ${hosts}`, everyMs: 200, timeoutMs: 30_000 });
+  await waitFor(fires, { describe: `${name} for ${hosts}`, everyMs: 200 });
 }
