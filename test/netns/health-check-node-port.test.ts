@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { Prober } from '../support/clients/prober.ts';
-import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
+import { Cluster } from '../support/cluster.ts';
+import { agreedClaims, eventually, hasEvent, hasProblem, onlyOn } from '../support/cluster-waits.ts';
 import { setEndpoints } from '../support/endpoints.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
+import { labTimeMs } from '../support/lab/lab-time.ts';
 import { onNic, SKIP } from '../support/scenario.ts';
 import { HealthServer } from '../support/stand-ins/health-server.ts';
-import { waitFor } from '../support/wait.ts';
 
 const LOCAL = { externalTrafficPolicy: 'Local' } as const;
 
@@ -15,7 +15,7 @@ describe('healthCheckNodePort', { skip: SKIP }, () => {
   const checked = '[kubernetes]\nhealth_check_node_ports = true';
 
   before(async () => {
-    cluster = await Cluster.start({ hosts: 2, toml: checked, gossip: SLOW_TIMERS });
+    cluster = await Cluster.start({ hosts: 2, toml: checked });
     await cluster.startAll();
   });
   after(() => cluster?.close());
@@ -29,53 +29,45 @@ describe('healthCheckNodePort', { skip: SKIP }, () => {
     const service = await api.getService('web');
     await setEndpoints(api, 'web', [h1, h2]);
     const notReady = /kube-proxy of its node h1 is not ready for the Service \(healthCheckNodePort\)/;
-    await waitFor(async () => notReady.test((await cluster.lbd(h2).lbctl(['explain', ip])).stdout), {
-      describe: 'h2 to know that kube-proxy on h1 does not answer',
-    });
+    const explained = async (host: LabHost) => (await cluster.lbd(host).lbctl(['explain', ip])).stdout;
+    await eventually('h2 to know that kube-proxy on h1 does not answer', async () =>
+      assert.match(await explained(h2), notReady),
+    );
     assert.deepEqual(await cluster.holders(ip), [], 'nobody answers on either host');
 
     const first = await HealthServer.start(h1, service);
     assert.equal(await cluster.ownerOf(ip), h1);
     const second = await HealthServer.start(h2, service);
-    await waitFor(async () => !/not ready/.test((await cluster.lbd(h1).lbctl(['explain', ip])).stdout), {
-      describe: 'h2 to be ready',
-    });
+    await eventually('h2 to be ready', async () => assert.doesNotMatch(await explained(h1), /not ready/));
     assert.deepEqual(await cluster.holders(ip), [h1]);
 
-    await using prober = await Prober.start(cluster.client, { addresses: [ip] });
-    const before = await prober.firstAnswer(ip);
+    const clients = await cluster.watch(ip, { probeMs: 20 });
+    const fromMs = labTimeMs();
     await first.answer(503);
-    assert.equal(await cluster.ownerOf(ip, { but: [h1] }), h2);
+    await onlyOn(cluster, ip, h2);
     const port = service.spec['healthCheckNodePort'];
     const problem = `kube-proxy is not ready here for default/web: its healthCheckNodePort 127.0.0.1:${port} answers 503`;
-    const { problems } = await cluster.lbd(h1).status();
-    assert.ok(
-      problems.some(({ text }) => text === problem),
-      JSON.stringify(problems),
-    );
+    await hasProblem(cluster.lbd(h1), problem);
     assert.match((await cluster.lbd(h1).lbctl(['status'])).stdout, /healthCheckNodePort .* answers 503/);
-    const gap = prober.longestGap(ip, { fromMs: before.atMs });
-    assert.ok((gap?.ms ?? 0) < 500, `${gap?.ms} ms without an answer`);
+    assert.deepEqual((await clients.stop(fromMs)).losses, []);
     await first.answer(200);
     await second.stop();
-    assert.equal(await cluster.ownerOf(ip, { but: [h2] }), h1);
-    await onNic(h2, ip, false);
-    assert.deepEqual([...new Set(prober.macs(ip).map(({ mac }) => mac))].length, 2);
+    await onlyOn(cluster, ip, h1);
 
     // After a restart, lbd finds the address on the same host.
-    const answers = prober.answers(ip).length;
+    const claims = await agreedClaims(cluster);
     await cluster.lbd(h1).stop('SIGTERM');
     await cluster.startLbd(h1);
     await cluster.joined();
+    assert.deepEqual(await agreedClaims(cluster), claims);
     assert.deepEqual(await cluster.holders(ip), [h1]);
-    assert.ok(prober.answers(ip).length > answers);
 
     await first.stop();
     await onNic(h1, ip, false);
-    const status = await cluster.lbd(h1).status();
-    assert.match(status.services[0]?.reason ?? '', /its endpoints are on h1, h2, where no host is eligible/);
-    await waitFor(async () => (await api.eventsOf('web')).some((text) => /^NoEligibleHost/.test(text)), {
-      describe: 'an Event',
-    });
+    const unserved = /its endpoints are on h1, h2, where no host is eligible/;
+    await cluster
+      .lbd(h1)
+      .waitForStatus(({ services }) => unserved.test(services[0]?.reason ?? ''), { describe: 'the reason' });
+    await hasEvent(api, 'web', 'NoEligibleHost');
   });
 });

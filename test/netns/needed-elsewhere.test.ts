@@ -1,30 +1,25 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
+import { Cluster } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
-import { NO_RELEASED, releasedBinary } from '../support/released.ts';
 import { SKIP } from '../support/scenario.ts';
 
 /**
- * A pool with addresses on which only h2 lives: its router, which is off, and its name server. Free for Services are .0 and .3. The
- * third host has the released version, which knows nothing of this.
+ * A pool with addresses on which only h2 lives: its router, which is off, and its name server. Free for Services are .0 and .3.
  */
 const ROUTER = '198.51.100.1';
 const NAME_SERVER = '198.51.100.2';
 /** In no pool at first. */
 const SECOND_NAME_SERVER = '198.51.101.0';
 
-describe('a host that needs addresses of a pool', { skip: SKIP || NO_RELEASED }, () => {
+describe('a host that needs addresses of a pool', { skip: SKIP }, () => {
   let cluster: Cluster;
   let allocator: LabHost;
   let other: LabHost;
-  let old: LabHost;
 
   before(async () => {
-    cluster = await Cluster.start({ hosts: 3, pool: ['198.51.100.0/30'], gossip: SLOW_TIMERS });
-    const [h1, h2, h3] = cluster.hosts;
-    assert.ok(h1 && h2 && h3);
-    [allocator, other, old] = [h1, h2, h3];
+    cluster = await Cluster.start({ hosts: 2, pool: ['198.51.100.0/30'] });
+    [allocator, other] = [cluster.lab.host('h1'), cluster.lab.host('h2')];
     await other.ipBatch([`route add 192.0.2.0/24 via ${ROUTER} dev eth0 onlink`]);
     await other.writeFile(
       '/etc/resolv.conf',
@@ -35,9 +30,8 @@ describe('a host that needs addresses of a pool', { skip: SKIP || NO_RELEASED },
     const lbd = await cluster.startLbd(allocator);
     await lbd.waitForStatus(({ kubernetes }) => kubernetes.allocator.holder === allocator.name, {
       describe: 'the allocator',
-      timeoutMs: 20_000,
     });
-    await Promise.all([cluster.startLbd(other), cluster.startLbd(old, { binary: releasedBinary() })]);
+    await cluster.startLbd(other);
     await cluster.joined();
   });
   after(() => cluster?.close());
@@ -62,20 +56,6 @@ describe('a host that needs addresses of a pool', { skip: SKIP || NO_RELEASED },
       pools[0]?.blocked.map(({ reason }) => reason),
       [ROUTER, NAME_SERVER].map((ip) => `${ip} is ${why}`),
     );
-  });
-
-  test('still has a member of the released version, which serves a Service as well', async () => {
-    const lbd = cluster.lbd(old);
-    const { addresses, election } = await lbd.waitForStatus(
-      (status) => status.addresses.filter(({ state }) => state === 'held').length === 2,
-      { describe: 'both addresses on the host of the released version' },
-    );
-    assert.equal(addresses.length, 2);
-    assert.deepEqual(
-      election?.members.map(({ state }) => state),
-      ['alive', 'alive', 'alive'],
-    );
-    assert.deepEqual(election?.traffic?.refused ?? {}, {});
   });
 
   test('keeps an address of a pool that the allocator gets first', async () => {

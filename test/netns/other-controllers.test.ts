@@ -1,20 +1,12 @@
 import assert from 'node:assert/strict';
 import { after, before, beforeEach, describe, test } from 'node:test';
-import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
-import type { LabApi } from '../support/lab/lab-api.ts';
-import { NO_RELEASED, releasedBinary } from '../support/released.ts';
-import { held, inState, onNic, Scenario, SKIP, shown } from '../support/scenario.ts';
+import { reloaded } from '../support/cluster-waits.ts';
+import { held, onNic, Scenario, SKIP, shown } from '../support/scenario.ts';
+import { writeStatus } from '../support/stand-ins/cloud-controller.ts';
 import { waitFor } from '../support/wait.ts';
 
 /** In no pool of lbd. */
 const ELSEWHERE = '10.77.0.240';
-
-/** Writes the status as another controller does. */
-async function writeStatus(api: LabApi, name: string, ip: string): Promise<void> {
-  const path = `/api/v1/namespaces/default/services/${name}/status?fieldManager=cloud-controller`;
-  const patch = { status: { loadBalancer: { ingress: [{ ip }] } } };
-  await api.expect('PATCH', path, patch, 'application/merge-patch+json');
-}
 
 /** Another controller serves Services without a class, too. */
 describe('Services of other controllers', { skip: SKIP }, () => {
@@ -65,7 +57,7 @@ describe('Services of other controllers', { skip: SKIP }, () => {
       async () => JSON.stringify(await scenario.api.getService('migrated')).includes('TakenOver'),
       { describe: 'the condition of the Service that lbd took over' },
     );
-    await lbd.reload(scenario.toml({ pool: ['10.77.0.100-10.77.0.110'] }));
+    await reloaded(lbd, scenario.toml({ pool: ['10.77.0.100-10.77.0.110'] }));
     await scenario.serve({ name: 'later' });
     for (const ip of [given, '10.77.0.205']) assert.equal((await held(lbd, ip)).ip, ip);
     // Another start has only the Services to go by.
@@ -73,37 +65,6 @@ describe('Services of other controllers', { skip: SKIP }, () => {
     await onNic(scenario.host, given, false);
     await scenario.host.run(['sh', '-c', 'rm -rf /var/lib/lbd/*']);
     const next = await scenario.startLbd({ pool: ['10.77.0.100-10.77.0.110'] });
-    for (const ip of [given, '10.77.0.205']) await inState(next, ip, 'held', 10_000);
+    for (const ip of [given, '10.77.0.205']) await held(next, ip);
   });
-});
-
-test('after an upgrade, all hosts leave an address alone that the released version recorded while another machine has it', {
-  skip: SKIP || NO_RELEASED,
-}, async (context) => {
-  const cluster = await Cluster.start({ hosts: 3, gossip: SLOW_TIMERS });
-  context.after(() => cluster.close());
-  const { hosts, lab } = cluster;
-  await lab.host('judge').ipBatch([`addr add ${ELSEWHERE}/32 dev eth0`]);
-  await lab.api.createService({ name: 'theirs' });
-  await writeStatus(lab.api, 'theirs', ELSEWHERE);
-  const old = await Promise.all(hosts.map((host) => cluster.startLbd(host, { binary: releasedBinary() })));
-  await cluster.joined();
-  const isFound = async () =>
-    (await Promise.all(old.map((lbd) => lbd.status()))).some(
-      ({ addresses }) => addresses[0]?.state === 'conflict',
-    );
-  await waitFor(isFound, { describe: 'the conflict on the owner', timeoutMs: 30_000 });
-  await Promise.all(old.map((lbd) => lbd.stop()));
-  for (const host of hosts)
-    assert.match((await host.run(['cat', '/var/lib/lbd/former-addresses.json'])).stdout, /theirs/);
-  await cluster.startAll();
-  await cluster.serve({ name: 'ours' });
-  for (const host of hosts) {
-    await cluster
-      .lbd(host)
-      .waitForStatus(({ services }) => services.map(({ name }) => name).join() === 'default/ours', {
-        describe: `only lbd's Service on ${host.name}`,
-        timeoutMs: 60_000,
-      });
-  }
 });

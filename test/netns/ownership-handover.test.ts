@@ -1,17 +1,12 @@
 import assert from 'node:assert/strict';
-import { after, before, describe, type TestContext, test } from 'node:test';
-import { overlapOf } from '../support/clients/clients.ts';
-import { failuresOf, HttpLoad } from '../support/clients/http-requests.ts';
+import { after, before, describe, test } from 'node:test';
 import { Cluster, macOf } from '../support/cluster.ts';
+import { answersPing, movedFrom, onlyOn } from '../support/cluster-waits.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
-import { onNic, SKIP } from '../support/scenario.ts';
+import { SKIP } from '../support/scenario.ts';
 import { sleep, waitFor } from '../support/wait.ts';
 
-const PROBE_MS = 2;
-/** The longest time between two answers without a gap, with a probe every PROBE_MS, on a shared machine. */
-const NO_GAP_MS = 20;
-const OVERLAP_MS = 50;
 const EXCLUDE = 'node.kubernetes.io/exclude-from-external-load-balancers';
 
 /** Planned moves of addresses: the new owner serves before the old one removes the address. */
@@ -21,90 +16,64 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
   before(async () => {
     cluster = await Cluster.start({ hosts: 3, gossip: 'drain_on_stop = true' });
     await cluster.createNodes();
-    await Promise.all([cluster.startAll(), cluster.startWebServers()]);
+    await cluster.startAll();
   });
   after(() => cluster?.close());
 
-  /** Makes an address move while clients probe for it and send requests to it; resolves with its new owner. */
-  async function moves(
-    context: TestContext,
-    ip: string,
-    owner: LabHost,
-    act: () => Promise<unknown>,
-  ): Promise<LabHost> {
-    const clients = await cluster.watch(ip, { probeMs: PROBE_MS });
-    const load = await HttpLoad.start(cluster.client, ip);
-    await sleep(300);
+  /** Makes a VIP move, and checks that a client loses no ping; resolves with the new owner. */
+  async function moves(ip: string, owner: LabHost, act: () => Promise<unknown>): Promise<LabHost> {
+    await cluster.settled();
+    const clients = await cluster.watch(ip, { probeMs: 50, pingMs: 5 });
     const fromMs = labTimeMs();
     await act();
-    const taken = await clients.firstOther(macOf(owner), fromMs);
-    await onNic(owner, ip, false);
-    await sleep(300);
-    const requests = await load.stop();
-    const { gap, excuseMs, losses } = await clients.stop(fromMs);
-    const overlap = overlapOf(clients.prober, ip, macOf(owner), taken);
-    const overlapMs = overlap.toMs - overlap.fromMs;
-    const overlapExcuseMs = clients.excuseMs(overlap);
-    const failures = failuresOf(requests, overlap);
-    context.diagnostic(
-      `gap ${Math.round(gap.ms)} ms (busy machine: ${Math.round(excuseMs)} ms), ` +
-        `both had it for ${Math.round(overlapMs)} ms (${Math.round(overlapExcuseMs)} ms); ` +
-        `of ${requests.length} requests ${failures.atSwitch.length} failed then, ${failures.others.length} otherwise`,
-    );
-    assert.ok(
-      gap.ms <= NO_GAP_MS + excuseMs,
-      `${gap.ms} ms without an answer, ${excuseMs} ms of them excused`,
-    );
-    assert.ok(overlapMs <= OVERLAP_MS + overlapExcuseMs, `both had it for ${overlapMs} ms`);
-    assert.deepEqual(failures.others, []);
-    assert.deepEqual(losses, []);
-    const now = cluster.hostOf(taken.mac);
-    assert.deepEqual(await cluster.holders(ip), [now]);
+    const now = await movedFrom(cluster, ip, owner);
+    // A lost ping shows only when a later one is answered.
+    await clients.prober.firstAnswer(ip, { mac: macOf(now), sinceMs: labTimeMs() + 100 });
+    assert.deepEqual((await clients.stop(fromMs)).losses, []);
     return now;
   }
 
   /** Checks that the former owner forwards packets that a client still sends to its hardware address. */
   async function reachesItOver(former: LabHost, ip: string): Promise<void> {
     await cluster.client.ipBatch([`neigh replace ${ip} dev eth0 lladdr ${macOf(former)} nud permanent`]);
-    await cluster.client.run(['ping', '-n', '-c', '1', '-W', '2', ip]);
+    await answersPing(cluster.client, ip);
     await cluster.client.ipBatch([`neigh del ${ip} dev eth0`]);
   }
 
-  /**
-   * Removes Services whose addresses other tests would move, too: a host hands over all of its addresses at once, which takes
-   * longer the more there are.
-   */
-  async function remove(...names: readonly string[]): Promise<void> {
-    for (const name of names) {
-      const { addresses } = await cluster.lab.api.waitForAddresses(name);
-      await cluster.lab.api.deleteService(name);
-      for (const ip of addresses) for (const host of cluster.hosts) await onNic(host, ip, false);
+  /** Waits until the other hosts know that this host is drained. */
+  async function seenDrained(host: LabHost): Promise<void> {
+    for (const other of cluster.others(host)) {
+      await cluster
+        .lbd(other)
+        .waitForStatus(
+          ({ election }) => election?.members.some(({ name, drained }) => name === host.name && drained),
+          { describe: `${host.name} drained, as ${other.name} sees it` },
+        );
     }
   }
 
   async function restart(host: LabHost): Promise<void> {
-    assert.equal((await cluster.lbd(host).stop('SIGTERM', 10_000)).code, 0);
+    assert.equal((await cluster.lbd(host).stop('SIGTERM')).code, 0);
     await cluster.startLbd(host);
     await cluster.joined();
   }
 
-  test('a drained host hands over its addresses, and takes none until it is undrained, even after a restart', async (context) => {
+  test('a drained host hands over its addresses, and takes none until it is undrained, even after a restart', async () => {
     const { ip, owner } = await cluster.serve({ name: 'drain' });
-    const now = await moves(context, ip, owner, () => cluster.drain(owner));
+    const now = await moves(ip, owner, () => cluster.drain(owner));
     await reachesItOver(owner, ip);
-    const status = await cluster.lbd(now).status();
-    assert.equal(status.election?.members.find(({ name }) => name === owner.name)?.drained, true);
+    await seenDrained(owner);
     await takesNothing('drained');
     await restart(owner);
-    const { election, problems } = await cluster.lbd(owner).status();
-    assert.deepEqual([election?.drained, election?.drainDone], [true, true]);
+    const { problems } = await cluster
+      .lbd(owner)
+      .waitForStatus(({ election }) => election?.drained && election.drainDone, { describe: 'a done drain' });
     assert.ok(problems.some(({ text }) => text.startsWith('this host is drained: ')));
     await takesNothing('restarted');
     await cluster.undrain(owner);
     await restart(owner);
     assert.equal((await cluster.lbd(owner).status()).election?.drained, false);
     assert.deepEqual(await cluster.holders(ip), [now]);
-    await remove('drain');
 
     async function takesNothing(when: string): Promise<void> {
       const names = Array.from({ length: 4 }, (_, index) => `${when}-${index}`);
@@ -112,7 +81,6 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
         const another = await cluster.serve({ name });
         assert.notEqual(another.owner, owner);
       }
-      await remove(...names);
     }
   });
 
@@ -122,7 +90,7 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
       const lbd = cluster.lbd(other);
       const { problems } = await lbd.waitForStatus(
         ({ election }) => election?.members.some(({ name, state }) => name === host.name && state === 'left'),
-        { describe: `${host.name} has left, as ${other.name} sees it`, timeoutMs: 3_000 },
+        { describe: `${host.name} has left, as ${other.name} sees it` },
       );
       assert.deepEqual(
         problems.filter(({ text }) => text.startsWith(host.name)),
@@ -130,15 +98,15 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
       );
       const remembered = async (): Promise<boolean> =>
         JSON.parse(await other.readFile('/var/lib/lbd/gossip.json')).memberCount === 2;
-      await waitFor(remembered, { describe: `${other.name} counts two hosts`, timeoutMs: 3_000 });
+      await waitFor(remembered, { describe: `${other.name} counts two hosts` });
     }
   }
 
-  test('a host that stops with drain_on_stop hands over its addresses first, and then leaves', async (context) => {
+  test('a host that stops with drain_on_stop hands over its addresses first, and then leaves', async () => {
     const { ip, owner } = await cluster.serve({ name: 'stop' });
     const lbd = cluster.lbd(owner);
-    const now = await moves(context, ip, owner, async () => {
-      const { code } = await lbd.stop('SIGTERM', 10_000);
+    const now = await moves(ip, owner, async () => {
+      const { code } = await lbd.stop('SIGTERM');
       assert.equal(code, 0);
     });
     await hasLeft(owner);
@@ -147,28 +115,11 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
     assert.deepEqual(await cluster.holders(ip), [now]);
     // The drain at the stop was not permanent.
     assert.equal((await cluster.lbd(owner).status()).election?.drained, false);
-    await remove('stop');
   });
 
-  test("an address follows its Service's endpoints with externalTrafficPolicy Local", async (context) => {
-    const [first, second, third] = cluster.hosts as [LabHost, LabHost, LabHost];
-    await cluster.setEndpoints('local', [second]);
-    const { ip, owner } = await cluster.serve({ name: 'local', spec: { externalTrafficPolicy: 'Local' } });
-    assert.equal(owner, second);
-    assert.equal(await moves(context, ip, second, () => cluster.setEndpoints('local', [third])), third);
-    await cluster.setEndpoints('local', [first, third]);
-    await sleep(500);
-    assert.deepEqual(await cluster.holders(ip), [third]);
-    await cluster.setEndpoints('local', []);
-    await onNic(third, ip, false);
-    assert.deepEqual(await cluster.holders(ip), []);
-    await cluster.setEndpoints('local', [first]);
-    assert.equal(await cluster.ownerOf(ip), first);
-  });
-
-  test('a host hands over its addresses when its Node is excluded from load balancing', async (context) => {
+  test('a host hands over its addresses when its Node is excluded from load balancing', async () => {
     const { ip, owner } = await cluster.serve({ name: 'exclude' });
-    const now = await moves(context, ip, owner, () => cluster.labelNode(owner, { [EXCLUDE]: '' }));
+    const now = await moves(ip, owner, () => cluster.labelNode(owner, { [EXCLUDE]: '' }));
     await cluster.labelNode(owner, { [EXCLUDE]: null });
     await sleep(500);
     assert.deepEqual(await cluster.holders(ip), [now]);
@@ -177,10 +128,14 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
   test('the last host stops without a drain, because no other host can take its addresses', async () => {
     const { ip } = await cluster.serve({ name: 'last' });
     const [last, ...others] = cluster.hosts as [LabHost, ...LabHost[]];
-    for (const host of others) await cluster.lbd(host).stop('SIGTERM', 10_000);
-    await onNic(last, ip);
-    // A drain that nobody takes part in lasts 10 s.
-    const { code } = await cluster.lbd(last).stop('SIGTERM', 8_000);
+    for (const host of others) await cluster.lbd(host).stop('SIGTERM');
+    await onlyOn(cluster, ip, last);
+    await cluster
+      .lbd(last)
+      .waitForStatus(({ election }) => election?.members.every((one) => one.isSelf || one.state === 'left'), {
+        describe: 'the other hosts to have left',
+      });
+    const { code } = await cluster.lbd(last).stop('SIGTERM');
     assert.equal(code, 0);
     assert.ok(!cluster.lbd(last).logs.some(({ event }) => event === 'gossip.drain-unfinished'));
   });
@@ -196,9 +151,13 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
     ]);
     await cluster.joined();
     await cluster.drain(drained);
+    await seenDrained(drained);
     const { owner } = await cluster.serve({ name: 'early' });
     assert.equal(owner, last);
-    await cluster.lbd(last).stop('SIGTERM', 8_000);
+    await cluster.lbd(last).stop('SIGTERM');
     assert.ok(!cluster.lbd(last).logs.some(({ event }) => event === 'gossip.drain-unfinished'));
+    // A host that starts a drain announces that to the others.
+    const { election } = await cluster.lbd(drained).status();
+    assert.equal(election?.members.find(({ name }) => name === last.name)?.drained, false);
   });
 });

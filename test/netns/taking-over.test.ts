@@ -7,8 +7,11 @@ import { macOf } from '../support/cluster.ts';
 import { createLab, type Lab } from '../support/lab/lab.ts';
 import { addressesOf } from '../support/lab/lab-api.ts';
 import { lbdCommand } from '../support/lab/lab-lbd.ts';
+import { favoured } from '../support/lab/lab-process.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
 import { BINARY, SKIP, shown } from '../support/scenario.ts';
 import { storedService } from '../support/stored-service.ts';
+import { PATIENT_TIMERS } from '../support/timers.ts';
 import { waitFor } from '../support/wait.ts';
 
 /** Clusters as other load balancers leave them, in which lbd starts with `compat`. */
@@ -60,7 +63,7 @@ describe('taking over a cluster', { skip: SKIP }, () => {
   });
   after(() => lab?.[Symbol.asyncDispose]());
 
-  for (const project of COMPAT_PROJECTS)
+  for (const project of IS_TEST_ALL ? COMPAT_PROJECTS : (['kube-vip'] as const))
     test(`of ${project} changes no address, also of Services that share one`, async (context) => {
       const [annotations, loadBalancerClass] = LEFT[project];
       const names = [80, 443].map((port) => `${project}-${port}`);
@@ -87,7 +90,7 @@ describe('taking over a cluster', { skip: SKIP }, () => {
       for (const name of [...names, 'new']) await lab.api.deleteService(name);
     });
 
-  test('by the steps of docs/migrating.md, hosts answer soon after the speakers of MetalLB end', async (context) => {
+  test('by the steps of docs/migrating.md, hosts answer after the speakers of MetalLB end', async (context) => {
     const ip = '10.77.0.105';
     const hosts = [lab.host('h1'), lab.host('h2')] as const;
     const [first] = hosts;
@@ -98,16 +101,16 @@ describe('taking over a cluster', { skip: SKIP }, () => {
     const [, compat = ''] = /^```toml\n(\[kubernetes\]\n[^`]+)```$/m.exec(PAGE) ?? [];
     await lab.apiServer.load([storedService('web', [ip])], { checked: false });
     const speakers = await Promise.all(
-      hosts.map((host) => host.spawn([process.execPath, SPEAKER, ip, macOf(host)])),
+      hosts.map((host) => host.spawn(favoured([process.execPath, SPEAKER, ip, macOf(host)]))),
     );
     for (const speaker of speakers) await speaker.waitForLine(/answering/);
     const seeds = JSON.stringify(hosts.map((host) => host.ip));
-    const gossip = `[gossip]\ninsecure = true\nport = 7947\nseeds = ${seeds}\n`;
+    const gossip = `[gossip]\ninsecure = true\nport = 7947\nseeds = ${seeds}\n${PATIENT_TIMERS}\n`;
     const daemons = await Promise.all(
       hosts.map((host) => lab.startLbd(host, { binary: BINARY, toml: `${imported}\n${compat}\n${gossip}` })),
     );
     context.after(() => Promise.all(daemons.map((lbd) => lbd.stop())));
-    await Promise.any(daemons.map((lbd) => lbd.waitForLog('address.conflict', { ip }, 20_000)));
+    await Promise.any(daemons.map((lbd) => lbd.waitForLog('address.conflict', { ip })));
     const holders = async () => (await Promise.all(hosts.map((host) => shown(host, ip)))).filter(Boolean);
     assert.deepEqual(await holders(), []);
     for (const speaker of speakers) speaker.kill('SIGKILL');

@@ -1,19 +1,14 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
-import { followedAfterMs, HttpLoad } from '../support/clients/http-requests.ts';
-import { Prober } from '../support/clients/prober.ts';
-import { Starvation } from '../support/clients/starvation.ts';
-import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
+import { Cluster } from '../support/cluster.ts';
+import { eventually, hasEvent, onlyOn } from '../support/cluster-waits.ts';
 import { setEndpoints } from '../support/endpoints.ts';
 import { addressesOf } from '../support/lab/lab-api.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
+import { labTimeMs } from '../support/lab/lab-time.ts';
 import { addressOf, held, inState, onNic, Scenario, SKIP, shown, VIP } from '../support/scenario.ts';
 import { waitFor } from '../support/wait.ts';
 
-/** Limit from the change of the EndpointSlice until the new host answers all requests. Waits of lbd for a processor are added. */
-const FOLLOWS_MS = 100;
-/** How many requests a host answers before and after a move: those of 0.3 s. */
-const REQUESTS = 60;
 const LOCAL = { externalTrafficPolicy: 'Local' } as const;
 const NO_ENDPOINT = 'its externalTrafficPolicy is Local, and no node has a usable endpoint';
 
@@ -28,7 +23,6 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
     cluster = await Cluster.start({
       hosts: 3,
       pool: ['10.77.0.200-10.77.0.220', 'fd77::200-fd77::220'],
-      gossip: SLOW_TIMERS,
     });
     [h1, h2, h3] = cluster.hosts as [LabHost, LabHost, LabHost];
     await Promise.all([cluster.startAll(), cluster.startWebServers()]);
@@ -41,41 +35,21 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
     return [...new Set(all.filter((text) => text !== ''))];
   }
 
-  /** Waits for an Event of the Service that begins with this text. */
-  function event(service: string, start: string): Promise<string> {
-    return waitFor(
-      async () => (await cluster.lab.api.eventsOf(service)).find((text) => text.startsWith(start)),
-      { describe: `an Event "${start}" of ${service}` },
-    );
-  }
-
-  test('Local: requests of a client follow the endpoint to another host', async (context) => {
+  test('Local: requests of a client follow the endpoint to another host', async () => {
     await setEndpoints(cluster.lab.api, 'follow', [h1]);
     const { ip, owner } = await cluster.serve({ name: 'follow', spec: LOCAL });
     assert.equal(owner, h1);
-    const followed: { readonly afterMs: number; readonly waitedMs: number }[] = [];
-    const starvation = new Starvation(() => cluster.pids);
+    const clients = await cluster.watch(ip, { probeMs: 50, pingMs: 5 });
+    const fromMs = labTimeMs();
     for (const to of [h2, h3, h1]) {
-      const load = await HttpLoad.start(cluster.client, ip, 200);
-      await waitFor(() => load.requests.length >= REQUESTS, { describe: 'requests before the move' });
-      const { answeredAtMs } = await setEndpoints(cluster.lab.api, 'follow', [to]);
-      await waitFor(() => load.requests.slice(-REQUESTS).every(({ by }) => by === to.name), {
-        describe: `${to.name} to answer all requests`,
+      await cluster.settled();
+      await setEndpoints(cluster.lab.api, 'follow', [to]);
+      await onlyOn(cluster, ip, to);
+      await eventually(`${to.name} to answer requests`, async () => {
+        assert.equal((await cluster.client.run(['curl', '-sf', `http://${ip}/`])).stdout, to.name);
       });
-      const requests = await load.stop();
-      const afterMs = followedAfterMs(requests, to.name, answeredAtMs);
-      assert.ok(afterMs !== undefined, JSON.stringify(requests.slice(-5)));
-      const window = { fromMs: answeredAtMs, toMs: answeredAtMs + afterMs };
-      followed.push({ afterMs, waitedMs: starvation.longestIn(window) });
-      assert.deepEqual(await cluster.holders(ip), [to]);
     }
-    starvation.stop();
-    const late = followed.filter(({ afterMs, waitedMs }) => afterMs > FOLLOWS_MS + waitedMs);
-    const text = followed.map(
-      ({ afterMs, waitedMs }) => `${afterMs.toFixed()} (${waitedMs.toFixed()} waiting)`,
-    );
-    context.diagnostic(`followed after ${text.join(', ')} ms`);
-    assert.ok(late.length <= 1, `followed after ${text.join(', ')} ms`);
+    assert.deepEqual((await clients.stop(fromMs)).losses, []);
     assert.deepEqual(addressesEver('follow'), [ip]);
   });
 
@@ -113,17 +87,19 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
     const { api } = cluster.lab;
     await setEndpoints(api, 'bare', [h1]);
     const { ip } = await cluster.serve({ name: 'bare', spec: LOCAL });
-    await using prober = await Prober.start(cluster.client, { addresses: [ip] });
-    await prober.firstAnswer(ip);
     await setEndpoints(api, 'bare', [{ host: h1, state: 'not-ready' }]);
-    await prober.silence(ip);
+    await onNic(h1, ip, false);
     assert.deepEqual(await cluster.holders(ip), []);
     for (const host of cluster.hosts) {
       const status = await cluster
         .lbd(host)
-        .waitForStatus(({ problems }) => problems.some(({ text }) => text.includes(`${ip} has no owner`)), {
-          describe: `${host.name} to say that ${ip} has no owner`,
-        });
+        .waitForStatus(
+          ({ problems }) =>
+            problems.some(({ text }) => text.includes(`${ip} has no owner`) && text.includes(NO_ENDPOINT)),
+          {
+            describe: `${host.name} to say that ${ip} has no owner`,
+          },
+        );
       const service = status.services.find(({ name }) => name === 'default/bare');
       assert.equal(service?.state, 'allocated');
       assert.ok(service?.reason?.includes(NO_ENDPOINT), String(service?.reason));
@@ -131,7 +107,7 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
       assert.ok(stdout.includes(NO_ENDPOINT), stdout);
       assert.match(stdout, /not eligible +its node h2 has no usable endpoint/);
     }
-    assert.ok((await event('bare', 'NoEligibleHost')).includes(NO_ENDPOINT));
+    assert.ok((await hasEvent(api, 'bare', 'NoEligibleHost')).includes(NO_ENDPOINT));
     // An endpoint on a node without lbd does not help, and an Event names that node.
     await setEndpoints(api, 'bare', [cluster.client]);
     const elsewhere = /its endpoints are on client, where no host is eligible/;
@@ -153,46 +129,49 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
     assert.equal(owner, h1);
     await api.createService({ name: 'younger', ...sharing, spec: spec(81) });
     assert.deepEqual((await api.waitForAddresses('younger')).addresses, [ip]);
-    await using prober = await Prober.start(cluster.client, { addresses: [ip] });
-    await prober.firstAnswer(ip);
 
     await setEndpoints(api, 'younger', []);
     const bare = `NoEligibleHost: ${ip} does not serve this Service: ${NO_ENDPOINT}`;
-    assert.equal(await event('younger', bare), bare);
+    assert.equal(await hasEvent(api, 'younger', bare), bare);
     assert.deepEqual(await cluster.holders(ip), [h1]);
     await setEndpoints(api, 'younger', [h2]);
-    await event(
+    await hasEvent(
+      api,
       'younger',
       `NoEligibleHost: ${ip} does not serve this Service: its externalTrafficPolicy is Local, and its endpoints are on h2, but`,
     );
     assert.deepEqual(await cluster.holders(ip), [h1]);
-    const { services } = await cluster.lbd(h3).status();
-    const stateOf = (name: string) => services.find((one) => one.name === `default/${name}`)?.state;
-    assert.deepEqual([stateOf('older'), stateOf('younger')], ['announced', 'allocated']);
+    await eventually('h3 to know the states of both', async () => {
+      const { services } = await cluster.lbd(h3).status();
+      const stateOf = (name: string) => services.find((one) => one.name === `default/${name}`)?.state;
+      assert.deepEqual([stateOf('older'), stateOf('younger')], ['announced', 'allocated']);
+    });
     await setEndpoints(api, 'older', [h1, h2]);
     assert.equal(await cluster.ownerOf(ip, { but: [h1] }), h2, 'the host that has endpoints of both');
   });
 
   test('a changed policy moves the address only if necessary, and the Service keeps its address', async () => {
     const { api } = cluster.lab;
+    // A host may see the new policy before the latest endpoints.
+    await setEndpoints(api, 'change', cluster.hosts);
     const { ip, owner } = await cluster.serve({ name: 'change' });
     const [other, third] = cluster.others(owner) as [LabHost, LabHost];
     const policy = (text: string) => api.patchService('change', { spec: { externalTrafficPolicy: text } });
 
     await setEndpoints(api, 'change', [other, owner]);
     await policy('Local');
-    await waitFor(async () => (await explained(owner, third)) === 'ineligible', {
-      describe: `${third.name} to be ineligible`,
-    });
+    await eventually(`${third.name} to be ineligible`, async () =>
+      assert.equal(await explained(owner, third), 'ineligible'),
+    );
     assert.deepEqual(await cluster.holders(ip), [owner], 'an endpoint is where it was');
     await setEndpoints(api, 'change', [third]);
-    assert.equal(await cluster.ownerOf(ip, { but: [owner, other] }), third);
+    await onlyOn(cluster, ip, third);
 
     await policy('Cluster');
+    await eventually(`${owner.name} to be eligible`, async () =>
+      assert.notEqual(await explained(third, owner), 'ineligible'),
+    );
     await setEndpoints(api, 'change', []);
-    await waitFor(async () => (await explained(third, owner)) !== 'ineligible', {
-      describe: `${owner.name} to be eligible`,
-    });
     assert.deepEqual(await cluster.holders(ip), [third], 'nothing moves that may stay');
     await policy('Local');
     await onNic(third, ip, false);

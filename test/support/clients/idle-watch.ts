@@ -30,8 +30,8 @@ export class IdleWatch {
   }
 
   /** Resolves with the lab time when the client noticed that the connection has ended. */
-  async ended(timeoutMs: number): Promise<number> {
-    await this.#program.waitForLine(/ended/, { timeoutMs });
+  async ended(): Promise<number> {
+    await this.#program.waitForLine(/ended/);
     return this.endedAtMs ?? labTimeMs();
   }
 }

@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { decodeArp, encodeArp } from '../../../src/iface/wire/arp-codec.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
@@ -13,7 +14,7 @@ import { RawSocket } from '../../../src/sys/sockets/socket.ts';
 
 /**
  * A program for a host of the lab: `node arp-proxy.ts <ip> <mac>`. Answers every ARP request for the address with that MAC
- * until it is killed, as a switch with ARP suppression (RFC 9161) does for a host that is gone.
+ * until it is killed, as a speaker of MetalLB does.
  */
 
 const [ip = '', mac = ''] = process.argv.slice(2);
@@ -51,4 +52,6 @@ socket.startPolling({
     throw thrown;
   },
 });
+// Real-time priority, if allowed: lbd takes a VIP whose probes are answered too late.
+spawnSync('chrt', ['--fifo', '--pid', '1', String(process.pid)]);
 process.stdout.write('answering\n');

@@ -14,8 +14,6 @@ export class ServiceLb {
   readonly #api: LabApi;
   /** Hosts with a ready pod, per Service. */
   readonly #ready = new Map<string, readonly LabHost[]>();
-  /** How often it changed a status. */
-  writes = 0;
 
   constructor(api: LabApi) {
     this.#api = api;
@@ -39,7 +37,6 @@ export class ServiceLb {
       { status: { loadBalancer: { ingress } } },
       'application/strategic-merge-patch+json',
     );
-    this.writes += 1;
   }
 
   async #addressesFor(service: string, families: readonly string[]): Promise<readonly string[]> {

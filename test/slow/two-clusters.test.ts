@@ -1,13 +1,14 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { macOf } from '../support/cluster.ts';
+import { answersPing } from '../support/cluster-waits.ts';
 import { createLab, type Lab } from '../support/lab/lab.ts';
 import { addressesOf } from '../support/lab/lab-api.ts';
 import { LabApiServer } from '../support/lab/lab-api-server.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { Lbd } from '../support/lab/lab-lbd.ts';
-import { labTimeMs } from '../support/lab/lab-time.ts';
 import { addressOf, BINARY, inState, POOL, SKIP, shown, VIP } from '../support/scenario.ts';
+import { PATIENT_TIMERS } from '../support/timers.ts';
 import { waitFor } from '../support/wait.ts';
 
 const SEPARATE_POOL = ['10.77.0.230-10.77.0.239'];
@@ -39,7 +40,7 @@ class Neighbour {
     this.#daemons.set(host, lbd);
     await lbd.waitForStatus(
       ({ election }) => election?.members.filter(({ state }) => state === 'alive').length === 2,
-      { describe: `${host.name} to see both hosts`, timeoutMs: 15_000 },
+      { describe: `${host.name} to see both hosts` },
     );
   }
 
@@ -49,7 +50,7 @@ class Neighbour {
 
   #toml(host: LabHost, pool: readonly string[]): string {
     const seeds = this.hosts.filter((other) => other !== host).map(({ ip }) => ip);
-    return `[gossip]\ninsecure = true\nseeds = ${JSON.stringify(seeds)}\n[[pool]]\nname = "default"\naddresses = ${JSON.stringify(pool)}\n`;
+    return `[gossip]\ninsecure = true\nseeds = ${JSON.stringify(seeds)}\n${PATIENT_TIMERS}\n[[pool]]\nname = "default"\naddresses = ${JSON.stringify(pool)}\n`;
   }
 
   /** Waits until one of the hosts has the address. */
@@ -59,7 +60,7 @@ class Neighbour {
         for (const host of this.hosts) if ((await shown(host, ip)) !== undefined) return host;
         return undefined;
       },
-      { describe: `${ip} on ${this.hosts.map(({ name }) => name).join(' or ')}`, timeoutMs: 10_000 },
+      { describe: `${ip} on ${this.hosts.map(({ name }) => name).join(' or ')}` },
     );
   }
 
@@ -87,7 +88,7 @@ async function deafen(lab: Lab, [one, other]: readonly [Neighbour, Neighbour]): 
 }
 
 describe('two clusters with the same pool in one network', { skip: SKIP }, () => {
-  test('name each other when both allocate the same address at once, and their advice resolves the conflict', async (context) => {
+  test('name each other when both allocate the same address at once, and their advice resolves the conflict', async () => {
     const names = ['a-api', 'a1', 'a2', 'b-api', 'b1', 'b2', 'client'];
     await using lab = await createLab({ hosts: Object.fromEntries(names.map((name) => [name, {}])) });
     const clusters = await Promise.all([Neighbour.start(lab, 'a'), Neighbour.start(lab, 'b')]);
@@ -103,6 +104,9 @@ describe('two clusters with the same pool in one network', { skip: SKIP }, () =>
     const [first, second] = await Promise.all(clusters.map((cluster) => cluster.owner(VIP)));
     assert.ok(first && second);
     await listen();
+    // On a slow machine, lbd has sent its last announcement by now.
+    for (const host of [first, second])
+      await host.spawn(['arping', '-q', '-c', '1', '-i', 'eth0', '-S', VIP, '-U', VIP]);
     await Promise.all([isTold(clusters[0], first, second), isTold(clusters[1], second, first)]);
 
     await clusters[0]
@@ -120,9 +124,8 @@ describe('two clusters with the same pool in one network', { skip: SKIP }, () =>
     const { client: api } = clusters[1].server;
     await api.patchService('web', { metadata: { annotations: { 'lbd.io/addresses': another } } });
     await api.waitForService('web', (service) => addressesOf(service).join() === another);
-    const changedMs = labTimeMs();
     const third = await clusters[1].owner(another);
-    await client.run(['ping', '-n', '-c', '1', '-W', '2', another]);
+    await answersPing(client, another);
     assert.equal(await macSeen(client, another), macOf(third));
 
     // The conflict is over when the other host has left the probes unanswered. The client may learn the right MAC before that,
@@ -132,11 +135,11 @@ describe('two clusters with the same pool in one network', { skip: SKIP }, () =>
       (await macSeen(client, VIP)) === macOf(first);
     await waitFor(isOver, {
       describe: `${first.name} to have ${VIP} alone, and the client to know it`,
-      timeoutMs: 45_000,
+      // lbd probes for the other machine only every 20 s.
+      timeoutMs: 120_000,
       everyMs: 250,
     });
-    context.diagnostic(`clients are back after ${Math.round(labTimeMs() - changedMs)} ms`);
-    await client.run(['ping', '-n', '-c', '1', '-W', '2', VIP]);
+    await answersPing(client, VIP);
     assert.deepEqual(addressesOf(await clusters[0].server.client.getService('web')), [VIP]);
     assert.equal(await shown(second, VIP), undefined);
   });

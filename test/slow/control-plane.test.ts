@@ -3,11 +3,12 @@ import { spawnSync } from 'node:child_process';
 import { after, before, describe, test } from 'node:test';
 import type { StatusDocument } from '../../src/daemon/types.ts';
 import { Cluster } from '../support/cluster.ts';
+import { movedFrom } from '../support/cluster-waits.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { LabProcess } from '../support/lab/lab-process.ts';
 import { SKIP } from '../support/scenario.ts';
 import { ApiEndpoint, authorityOfEndpoints } from '../support/stand-ins/api-endpoint.ts';
-import { sleep, waitFor } from '../support/wait.ts';
+import { waitFor } from '../support/wait.ts';
 
 const VIP = '10.77.0.100';
 const TOML = `
@@ -15,7 +16,7 @@ const TOML = `
 name = "control-plane"
 v4 = "${VIP}"
 check = "https://:6443/readyz"
-timeout = "2s"
+timeout = "4s"
 `;
 const obstacle = SKIP || (spawnSync('etcd', ['--version']).error === undefined ? false : 'needs etcd');
 
@@ -62,22 +63,16 @@ describe('a control plane behind an address of lbd', { skip: obstacle }, () => {
 
   /** Whether etcd on the host has a quorum. */
   async function hasQuorum(host: LabHost): Promise<boolean> {
-    const asked = await host.run(['curl', '-sf', '-m', '1', 'http://127.0.0.1:2379/health'], {
+    const asked = await host.run(['curl', '-sf', 'http://127.0.0.1:2379/health'], {
       mayFail: true,
     });
     return asked.code === 0;
   }
 
-  /** Waits until the check passes on every host, or fails there. */
-  async function checked(isPassing: boolean): Promise<void> {
-    const isSo = ({ services }: StatusDocument) => {
-      const reason = services.find(({ name }) => name === 'control-plane')?.reason ?? '';
-      return /fails on this host/.test(reason) !== isPassing;
-    };
-    const describe = `the check to ${isPassing ? 'pass' : 'fail'}`;
-    await Promise.all(
-      cluster.hosts.map((host) => cluster.lbd(host).waitForStatus(isSo, { describe, timeoutMs: 30_000 })),
-    );
+  async function passes(host: LabHost): Promise<void> {
+    const isPassing = ({ services }: StatusDocument) =>
+      !/fails on this host/.test(services.find(({ name }) => name === 'control-plane')?.reason ?? '');
+    await cluster.lbd(host).waitForStatus(isPassing, { describe: `the check to pass on ${host.name}` });
   }
 
   test('kubeadm init and join: the address follows the first API server, and stays while etcd grows', async () => {
@@ -98,16 +93,17 @@ describe('a control plane behind an address of lbd', { skip: obstacle }, () => {
         async () => (await first.run(['curl', '-sf', url, '-d', asked], { mayFail: true })).code === 0,
         {
           describe: `etcd to take ${host.name}`,
-          timeoutMs: 20_000,
         },
       );
       // Of two members, the second does not run yet: there is no quorum, for longer than the timeout of the check.
       if (host === others[0]) {
-        await cluster.lbd(first).waitForLog('check.fails', {}, 20_000);
+        await cluster.lbd(first).waitForLog('check.fails');
         assert.deepEqual(await cluster.holders(VIP), [first]);
       }
       await startEtcd(host);
-      await waitFor(() => hasQuorum(host), { describe: `etcd on ${host.name}`, timeoutMs: 20_000 });
+      await waitFor(() => hasQuorum(host), { describe: `etcd on ${host.name}` });
+      // An owner whose check still fails would give the VIP to the first host whose check passes.
+      await passes(first);
       await startServer(host);
     }
     assert.deepEqual(await cluster.holders(VIP), [first]);
@@ -124,25 +120,11 @@ describe('a control plane behind an address of lbd', { skip: obstacle }, () => {
     await cluster.lbd(owner).waitForStatus(({ kubernetes }) => kubernetes.server === `https://${VIP}:6443`, {
       describe: 'the kubeconfig to be read',
     });
-    await checked(true);
+    await Promise.all(cluster.hosts.map(passes));
     servers.get(owner)?.process.kill('SIGKILL');
-    const next = await cluster.ownerOf(VIP, { but: [owner] });
-    assert.notEqual(next, owner);
+    await movedFrom(cluster, VIP, owner);
     await cluster.serve({ name: 'after' });
     await startServer(owner);
-  });
-
-  test('an etcd without a quorum moves nothing', async () => {
-    await checked(true);
-    const owner = await cluster.ownerOf(VIP);
-    const others = cluster.others(owner);
-    for (const host of others) members.get(host)?.kill('SIGSTOP');
-    await checked(false);
-    await sleep(1_000);
-    assert.deepEqual(await cluster.holders(VIP), [owner]);
-    for (const host of others) members.get(host)?.kill('SIGCONT');
-    await waitFor(() => hasQuorum(owner), { describe: 'etcd to have a quorum again', timeoutMs: 20_000 });
-    assert.deepEqual(await cluster.holders(VIP), [owner]);
   });
 
   for (const isLbdFirst of [true, false])

@@ -1,0 +1,43 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { CONFIRM_MS } from '../../src/daemon/facts/yielding-nodes.ts';
+import { Cluster } from '../support/cluster.ts';
+import { agreedClaims, eventually, hasProblem, movedFrom } from '../support/cluster-waits.ts';
+import { labTimeMs } from '../support/lab/lab-time.ts';
+import { SKIP } from '../support/scenario.ts';
+import { sleep } from '../support/wait.ts';
+
+test('no address moves when all Nodes are deleted, and a host hands over without a gap when only its Node is', {
+  skip: SKIP,
+}, async (context) => {
+  const cluster = await Cluster.start({ hosts: 3 });
+  context.after(() => cluster.close());
+  await cluster.createNodes();
+  await cluster.startAll();
+  const { ip, owner } = await cluster.serve({ name: 'web' });
+  const claims = await agreedClaims(cluster);
+  const remembered = (state: string) =>
+    eventually(`all Nodes to be remembered as ${state}`, async () => {
+      for (const host of cluster.hosts) {
+        const { nodes } = JSON.parse(await host.readFile('/var/lib/lbd/nodes.json'));
+        assert.deepEqual(nodes, { h1: state, h2: state, h3: state });
+      }
+    });
+  await remembered('there');
+  await cluster.deleteNodes(cluster.hosts);
+  // lbd acts on a deleted Node only after this time.
+  await sleep(CONFIRM_MS);
+  await remembered('deleted');
+  await hasProblem(
+    cluster.lbd(owner),
+    new RegExp(`the Node ${owner.name} was deleted.* leaves its addresses to hosts whose Node is well$`),
+  );
+  assert.deepEqual(await agreedClaims(cluster), claims);
+
+  const clients = await cluster.watch(ip, { probeMs: 50, pingMs: 5 });
+  const fromMs = labTimeMs();
+  await cluster.createNodes(cluster.others(owner));
+  await movedFrom(cluster, ip, owner);
+  await clients.prober.firstAnswer(ip, { sinceMs: labTimeMs() + 100 });
+  assert.deepEqual((await clients.stop(fromMs)).losses, []);
+});
