@@ -5,6 +5,7 @@ import type { LabHost } from '../test/support/lab/lab-host.ts';
 import { labTimeMs } from '../test/support/lab/lab-time.ts';
 import { ApiEndpoint } from '../test/support/stand-ins/api-endpoint.ts';
 import { DEFAULT_TIMERS } from '../test/support/timers.ts';
+import * as migration from '../test/support/vip-migration.ts';
 import { sleep, waitFor } from '../test/support/wait.ts';
 import { type Figures, IS_TRIAL, median, sized } from './harness.ts';
 import { KeepalivedPlane } from './keepalived-plane.ts';
@@ -176,9 +177,33 @@ export async function run(figures: Figures): Promise<void> {
         record(`${name}, ${fault.name}: idle clients that noticed`, noticed, '', undefined, `of ${times}`);
       }
     });
+  for (const [name, former] of [
+    ['keepalived', migration.keepalived],
+    ['kube-vip', migration.kubeVip],
+  ] as const)
+    for (const isSameHost of IS_TRIAL ? [false] : [true, false]) {
+      const where = isSameHost ? 'the same' : 'another';
+      const silentMs = await migrationGapMs(former(), isSameHost);
+      record(`migration from ${name} to lbd on ${where} host: no answer`, silentMs, 'ms', 1_000);
+    }
   for (const isChecked of IS_TRIAL ? [true] : [false, true]) {
     const percent = 100 * (await idleShare(isChecked));
     record(`${CHECKS} addresses ${isChecked ? 'with' : 'without'} a check: processor`, percent, '%');
+  }
+}
+
+async function migrationGapMs(former: migration.Former, isSameHost: boolean): Promise<number> {
+  const cluster = await migration.startHosts(DEFAULT_TIMERS);
+  try {
+    await former.start(cluster.hosts);
+    await cluster.ownerOf(migration.VIP);
+    const load = await HttpLoad.start(cluster.client, `https://${migration.VIP}:6443/`, REQUESTS_PER_S);
+    const fromMs = labTimeMs();
+    await migration.migrate(cluster, former, isSameHost);
+    await sleep(500);
+    return longestSilence(await load.stop(), fromMs, 1_000 / REQUESTS_PER_S).ms;
+  } finally {
+    await cluster.close();
   }
 }
 

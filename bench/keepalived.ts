@@ -42,10 +42,7 @@ export class VrrpHosts {
     const [judge, client] = [this.#lab.host('judge'), this.#lab.host('client')];
     // After the last round, the client may still have the MAC of a host that gave the address up without an announcement.
     await client.run(['ip', 'neigh', 'flush', 'dev', 'eth0']);
-    const clients = await Clients.start({ prober: judge, pings: client }, VIP, {
-      ...probe,
-      daemons: () => [...this.#processes.values()].map(({ pid }) => pid),
-    });
+    const clients = await Clients.start({ prober: judge, pings: client }, VIP, probe);
     const { mac } = await clients.prober.firstAnswer(VIP, { sinceMs: labTimeMs() });
     const owner = this.#hosts.find((host) => host.nic('eth0').mac === mac);
     if (owner === undefined) throw new Error(`nobody has ${mac}`);

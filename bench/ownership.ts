@@ -2,8 +2,9 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { overlapOf, type SeenByClients } from '../test/support/clients/clients.ts';
-import { failuresOf, HttpLoad } from '../test/support/clients/http-requests.ts';
+import { failuresOf, followedAfterMs, HttpLoad } from '../test/support/clients/http-requests.ts';
 import { Cluster, macOf } from '../test/support/cluster.ts';
+import { setEndpoints } from '../test/support/endpoints.ts';
 import { labTimeMs } from '../test/support/lab/lab-time.ts';
 import { BINARY, onNic } from '../test/support/scenario.ts';
 import { storedService } from '../test/support/stored-service.ts';
@@ -41,6 +42,7 @@ export async function run(figures: Figures): Promise<void> {
     record('host cut off: median gap beside keepalived at 0.1 s', ratio, '', 1, 'median / median');
     await faults(cluster, record);
   });
+  await withCluster(3, (cluster) => follow(cluster, record));
   // 0.4 s in a minute. A trial measures that with `seven-hosts`.
   if (!IS_TRIAL) await idle(record, { hosts: 3, services: 1_000, mostPercent: 0.67 });
 }
@@ -120,8 +122,6 @@ function recordSeen(record: Record, name: string, seen: readonly SeenByClients[]
   record(`${name}: gap of a warm client, max`, Math.max(...warm), 'ms', bounds.max);
   const doubles = seen.map(({ doubleMs }) => doubleMs);
   record(`${name}: two answering, max`, Math.max(...doubles), 'ms', bounds.double);
-  const excused = Math.max(...seen.map(({ excuseMs }) => excuseMs));
-  record(`${name}: no processor for lbd or the prober, max`, excused, 'ms', undefined, 'within the gap');
 }
 
 // --- keepalived ------------------------------------------------------------------------------------------------------
@@ -261,7 +261,7 @@ async function drain(cluster: Cluster, record: Record): Promise<void> {
   const { ip } = await cluster.serve({ name: 'drain' });
   const handOvers = await rounds(() => drainOwner(cluster, ip));
   const seen = handOvers.map(({ found }) => found);
-  const overlaps = handOvers.map(({ overlap }) => overlap);
+  const overlaps = handOvers.map(({ overlapMs }) => overlapMs);
   const total = (key: 'answered' | 'atSwitch' | 'others') =>
     handOvers.reduce((sum, { requests }) => sum + requests[key], 0);
   const gaps = seen.map(({ gap }) => gap.ms);
@@ -270,10 +270,8 @@ async function drain(cluster: Cluster, record: Record): Promise<void> {
   record('drain: gap of ARP answers, max', Math.max(...gaps), 'ms', 0);
   const pings = seen.flatMap(({ losses }) => losses).reduce((sum, loss) => sum + loss.pings, 0);
   record('drain: pings lost', pings, '', 0, `one every ${PROBE.pingMs} ms`);
-  record('drain: both answering, median', median(overlaps.map(({ ms }) => ms)), 'ms', 50);
-  const longest = overlaps.reduce((one, other) => (other.ms > one.ms ? other : one));
-  const busy = `no processor for ${Math.round(longest.excuseMs)} ms around it`;
-  record('drain: both answering, max', longest.ms, 'ms', 50, busy);
+  record('drain: both answering, median', median(overlaps), 'ms', 50);
+  record('drain: both answering, max', Math.max(...overlaps), 'ms', 50);
   record(
     'drain: requests failed, begun outside the overlap',
     total('others'),
@@ -284,12 +282,29 @@ async function drain(cluster: Cluster, record: Record): Promise<void> {
   record('drain: requests failed, under way at the switch', total('atSwitch'), '', undefined);
 }
 
+/** From the change of the EndpointSlice until the new host answers all requests. */
+async function follow(cluster: Cluster, record: Record): Promise<void> {
+  await cluster.startWebServers();
+  await cluster.setEndpoints('follow', cluster.hosts);
+  const { ip } = await cluster.serve({ name: 'follow', spec: { externalTrafficPolicy: 'Local' } });
+  const times = await rounds(async () => {
+    const to = cluster.others(await cluster.ownerOf(ip)).slice(0, 1);
+    const load = await HttpLoad.start(cluster.client, ip);
+    await sleep(300);
+    const { answeredAtMs } = await setEndpoints(cluster.lab.api, 'follow', to);
+    const { name } = await cluster.ownerOf(ip, { but: cluster.hosts.filter((host) => !to.includes(host)) });
+    await sleep(500);
+    return followedAfterMs(await load.stop(), name, answeredAtMs) ?? Number.POSITIVE_INFINITY;
+  });
+  record('endpoint moved: requests follow, median', median(times), 'ms', 100, `${ROUNDS} times`);
+}
+
 type HandOver = {
   readonly found: SeenByClients;
   /** From the request to drain until another host answered. */
   readonly tookMs: number;
   /** How long both answered. */
-  readonly overlap: { readonly ms: number; readonly excuseMs: number };
+  readonly overlapMs: number;
   /** Numbers of HTTP requests: answered, failed under way at the switch, failed otherwise. */
   readonly requests: { readonly answered: number; readonly atSwitch: number; readonly others: number };
 };
@@ -314,7 +329,7 @@ async function drainOwner(cluster: Cluster, ip: string): Promise<HandOver> {
   return {
     found,
     tookMs: taken.atMs - fromMs,
-    overlap: { ms: overlap.toMs - overlap.fromMs, excuseMs: clients.excuseMs(overlap) },
+    overlapMs: overlap.toMs - overlap.fromMs,
     requests: {
       answered: requests.length - atSwitch.length - others.length,
       atSwitch: atSwitch.length,
@@ -370,12 +385,11 @@ async function undisturbed(
   const clients = await cluster.watch(ip, PROBE);
   const fromMs = labTimeMs();
   await act();
-  const { gap, doubleMs, excuseMs } = await clients.stop(fromMs);
+  const { gap, doubleMs } = await clients.stop(fromMs);
   const after = await epochs(cluster);
   const moved = [...before].filter(([key, owner]) => after.get(key) !== owner).length;
   record(`${name}: addresses moved`, moved, '', 0, `of ${before.size / cluster.hosts.length}`);
-  const busy = `no processor for ${Math.round(excuseMs)} ms of it`;
-  record(`${name}: gap of ARP answers`, gap.ms, 'ms', 50, busy);
+  record(`${name}: gap of ARP answers`, gap.ms, 'ms', 50);
   record(`${name}: two answering`, doubleMs, 'ms', 0);
 }
 
