@@ -5,7 +5,7 @@
 #   setup.sh          installs what every target needs; fails when something cannot be installed
 #   setup.sh tests    also installs what `make test` needs; tests without it are skipped, and say why
 #   setup.sh all      the same for `make test-all` and `make bench`
-#   setup.sh kubernetes  also installs a real API server and kube-proxy for tests, with micromamba
+#   setup.sh kubernetes  also installs the programs of Kubernetes for tests, with micromamba
 #   setup.sh release  also installs what builds packages for other distributions and processors
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -160,14 +160,14 @@ unpack_dhcp_servers() {
   rm -r "$directory/packages"
 }
 
-# Programs of Kubernetes that no Debian has, for tests with the real API server and kube-proxy. Tests find them in .cache/kubernetes.
+# Programs of Kubernetes that no Debian has, for the contract tests and the real cluster. Tests find them in .cache/kubernetes.
 install_kubernetes() {
   local server=1.34.3 etcd=3.4.16 directory=.cache/kubernetes
-  if ! command -v micromamba >/dev/null || compgen -G "$directory/conda-meta/kubernetes-server-$server-*" >/dev/null; then return 0; fi
-  say "installing kube-apiserver and kube-proxy $server for tests"
+  if ! command -v micromamba >/dev/null || compgen -G "$directory/conda-meta/kubernetes-client-$server-*" >/dev/null; then return 0; fi
+  say "installing Kubernetes $server for tests"
   rm -rf "$directory"
   timeout 300 micromamba create --yes --quiet --prefix "$directory" --override-channels --channel conda-forge \
-    "kubernetes-server=$server" "etcd=$etcd" >&2 || say 'they could not be installed (above): tests that need them are skipped'
+    "kubernetes-server=$server" "kubernetes-client=$server" "etcd=$etcd" >&2 || say 'they could not be installed (above): tests that need them are skipped'
 }
 
 install_release_packages() {

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 
 /** Real programs of Kubernetes. `make setup-kubernetes` installs them, where it can. */
 
-const INSTALLED = join(import.meta.dirname, '../../.cache/kubernetes/bin');
+export const INSTALLED = join(import.meta.dirname, '../../.cache/kubernetes/bin');
 
 /** Variables that name another program. */
 const VARIABLES = { 'kube-apiserver': 'KUBE_APISERVER', etcd: 'ETCD', 'kube-proxy': 'KUBE_PROXY' } as const;

@@ -1,0 +1,233 @@
+import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, describe, test } from 'node:test';
+import { labTimeMs } from '../support/lab/lab-time.ts';
+import { NO_RELEASED } from '../support/released.ts';
+import { RoutingDaemon } from '../support/routing.ts';
+import { deploy } from './support/app.ts';
+import {
+  configure,
+  installPackage,
+  inviteOthers,
+  joined,
+  settledOwner,
+  uploadPackage,
+  usePatientTimers,
+} from './support/lbd.ts';
+import type { Node } from './support/node.ts';
+import { RealCluster, until } from './support/real-cluster.ts';
+import { SKIP } from './support/requirements.ts';
+import { distinct, failed, Traffic } from './support/traffic.ts';
+import { assertHealthy } from './support/warnings.ts';
+
+const HELD = 10;
+const DUAL_STACK = { ipFamilyPolicy: 'RequireDualStack' };
+const BGP = '[bgp]\nasn = 64512\n\n[[bgp.peer]]\nasn = 64513\n';
+const ROUTED_POOL = '[[pool]]\nname = "routed"\naddresses = ["198.51.100.0/28"]\n';
+/** Answers each connection with the address of the client. */
+const MIRROR = `require('node:net').createServer((socket) => socket.on('error', () => {}).end(socket.remoteAddress))
+  .listen(7000, '0.0.0.0', () => console.log('listening'))`;
+
+/** A cluster that starts with the released version, is upgraded, and then gets the optional features one by one. */
+describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP || NO_RELEASED }, () => {
+  let cluster: RealCluster;
+  let workers: readonly Node[];
+  let v4: string;
+  let v6: string;
+
+  before(async () => {
+    cluster = await RealCluster.boot();
+    workers = cluster.others(cluster.first);
+    await cluster.kubeadm({ proxyMode: 'nftables', isDualStack: true });
+    await cluster.kubectl('taint node node1 node-role.kubernetes.io/control-plane-');
+    await uploadPackage(cluster.nodes, 'released');
+    await installPackage(cluster.first);
+    await cluster.first.type('lbctl setup --yes --addresses 10.0.0.200-10.0.0.209,fd00:10::200-fd00:10::209');
+    await inviteOthers(cluster);
+    await usePatientTimers(cluster);
+    [v4, v6 = ''] = await deploy(cluster, { name: 'steady', nodes: [cluster.first], spec: DUAL_STACK });
+  });
+  after(() => cluster?.close());
+
+  const owners = () => Promise.all([v4, v6].map(async (vip) => (await settledOwner(cluster, vip)).name));
+
+  /** Applies the text as the ConfigMap, and waits until all nodes have it. */
+  async function share(toml: string): Promise<void> {
+    const metadata = { namespace: 'kube-system', name: 'lbd' };
+    await cluster.apply({ apiVersion: 'v1', kind: 'ConfigMap', metadata, data: { 'lbd.toml': toml } });
+    const revision = createHash('sha256').update(toml).digest('hex').slice(0, 6);
+    for (const node of cluster.nodes)
+      await until(`revision ${revision} on all nodes, as ${node.name} sees it`, async () => {
+        const members = await node.type('lbctl members');
+        return members.split(revision).length > cluster.nodes.length;
+      });
+  }
+
+  test('an upgrade from the released version fails no connection and moves no VIP', async (context) => {
+    const before = await owners();
+    await uploadPackage(cluster.nodes, 'current');
+    using overV4 = await Traffic.start(cluster.client, v4, HELD);
+    using overV6 = await Traffic.start(cluster.client, v6, HELD);
+    for (const node of cluster.nodes) {
+      const pid = () => node.type('systemctl show --value -p MainPID lbd');
+      const former = await pid();
+      await installPackage(node);
+      assert.notEqual(await pid(), former);
+      await joined(cluster);
+    }
+    await Promise.all([overV4, overV6].map((traffic) => traffic.assertNoFailure(context)));
+    assert.deepEqual(await owners(), before);
+  });
+
+  test('lbctl drain of each worker fails no connection of either family', async (context) => {
+    using overV4 = await Traffic.start(cluster.client, v4, HELD);
+    using overV6 = await Traffic.start(cluster.client, v6, HELD);
+    for (const node of workers) {
+      await node.type('lbctl drain --wait');
+      assert.deepEqual([await node.has(v4), await node.has(v6)], [false, false]);
+      await node.type('lbctl undrain');
+      await owners();
+    }
+    await Promise.all([overV4, overV6].map((traffic) => traffic.assertNoFailure(context)));
+  });
+
+  test('when the owner of the IPv6 VIP loses its cable, another node answers all new connections', async (context) => {
+    const former = await settledOwner(cluster, v6);
+    using traffic = await Traffic.start(cluster.client, v6);
+    await cluster.lab.segment().carrierDown(former.host);
+    const sinceMs = labTimeMs();
+    await cluster.ownerOf(v6, former);
+    await traffic.assertNoFailure(context, sinceMs);
+    await cluster.lab.segment().carrierUp(former.host);
+    await joined(cluster);
+  });
+
+  test('a pool from the ConfigMap gives a Service its VIP', async () => {
+    await configure(cluster, 'config-map', '[kubernetes]\nconfig_map = "kube-system/lbd"\n');
+    await share('[[pool]]\nname = "second"\naddresses = ["10.0.0.220/32"]\n');
+    const [vip] = await deploy(cluster, {
+      name: 'second',
+      nodes: [cluster.first],
+      annotations: { 'lbd.io/pool': 'second' },
+    });
+    assert.equal(vip, '10.0.0.220');
+    await cluster.ownerOf(vip);
+    assert.match((await cluster.client.run(['curl', '-sf', `http://${vip}/`])).stdout, /^node=node1 /);
+    await cluster.kubectl('delete service second');
+  });
+
+  test('with egress, pods on every node connect from the VIP of their Service', async () => {
+    await share('[egress]\nenabled = true\n');
+    const [vip] = await deploy(cluster, { name: 'mail', nodes: cluster.nodes });
+    await (await cluster.remote.spawn([process.execPath, '-e', MIRROR])).waitForLine(/listening/);
+    const pods = (await cluster.kubectl('get pods -l app=mail -o name --sort-by .spec.nodeName'))
+      .trim()
+      .split('\n');
+    const sources = () =>
+      Promise.all(
+        pods.map((pod) =>
+          cluster.kubectl(`exec ${pod} -- bash -c 'cat </dev/tcp/${cluster.remote.ip}/7000'`),
+        ),
+      );
+    assert.deepEqual(
+      await sources(),
+      cluster.nodes.map(({ ip }) => ip),
+    );
+
+    await cluster.kubectl('annotate service mail lbd.io/egress=true');
+    await cluster.kubectl('wait --for=condition=lbd.io/Egress service/mail --timeout=10m');
+    assert.deepEqual(await sources(), [vip, vip, vip]);
+    await assertHealthy(cluster);
+  });
+
+  test('over BGP, BIRD spreads a Local Service over the nodes with pods, a restart fails no connection, and a drain moves the route', async (context) => {
+    const manual = readFileSync(join(import.meta.dirname, '../../docs/routers.md'), 'utf8');
+    const [, bird] = /^```bird\n(.*?)^```$/ms.exec(manual) ?? [];
+    await RoutingDaemon.startBird(cluster.router, `router id 10.0.0.1;\n${bird}`);
+    await share(`${BGP}\n${ROUTED_POOL}`);
+    const spec = { externalTrafficPolicy: 'Local' };
+    const [vip] = await deploy(cluster, {
+      name: 'routed',
+      nodes: workers,
+      spec,
+      annotations: { 'lbd.io/pool': 'routed' },
+    });
+    const routedTo = (nodes: readonly Node[]) =>
+      until(`a route to ${vip} by ${nodes.map(({ name }) => name)}`, async () => {
+        const { stdout } = await cluster.router.run(['ip', 'route', 'show', 'match', vip]);
+        return (
+          stdout
+            .match(/(?<=via )\S+/g)
+            ?.sort()
+            .join() === nodes.map(({ ip }) => ip).join()
+        );
+      });
+    await routedTo(workers);
+
+    using traffic = await Traffic.start(cluster.remote, vip, 4 * HELD);
+    for (const node of workers) {
+      await node.type('systemctl restart lbd');
+      await joined(cluster);
+    }
+    const { held } = await traffic.assertNoFailure(context);
+    assert.deepEqual(distinct(held, 'node'), ['node2', 'node3']);
+    assert.deepEqual(distinct(held, 'client'), [cluster.remote.ip]);
+
+    await cluster.node('node2').type('lbctl drain --wait');
+    await routedTo([cluster.node('node3')]);
+    using drained = await Traffic.start(cluster.remote, vip);
+    assert.deepEqual(distinct((await drained.assertNoFailure(context)).opened, 'node'), ['node3']);
+    await cluster.node('node2').type('lbctl undrain');
+    await routedTo(workers);
+    await assertHealthy(cluster);
+    await cluster.kubectl('delete service routed');
+  });
+
+  describe('with spread and a Local Service', () => {
+    let vip: string;
+
+    const spreadOwner = () =>
+      until(`both workers to serve ${vip}`, async () => {
+        const owner = await settledOwner(cluster, vip);
+        const { election } = await owner.status();
+        return election?.owners.find(({ ip }) => ip === vip)?.otherSharers === 1 && owner;
+      });
+
+    before(async () => {
+      await share('[local]\nspread = true\n');
+      [vip] = await deploy(cluster, {
+        name: 'spread',
+        nodes: workers,
+        spec: { externalTrafficPolicy: 'Local' },
+      });
+    });
+
+    test('pods on both workers see the client, and a drain of the owner fails no connection', async (context) => {
+      const owner = await spreadOwner();
+      using traffic = await Traffic.start(cluster.client, vip, 4 * HELD);
+      await owner.type('lbctl drain --wait');
+      const { held } = await traffic.assertNoFailure(context);
+      await owner.type('lbctl undrain');
+      assert.deepEqual(distinct(held, 'node'), ['node2', 'node3']);
+      assert.deepEqual(distinct(held, 'client'), [cluster.client.ip]);
+      await assertHealthy(cluster);
+    });
+
+    test('when the owner loses power, only the connections to its own pod fail', async () => {
+      const owner = await spreadOwner();
+      using traffic = await Traffic.start(cluster.client, vip, 4 * HELD);
+      await owner.losePower();
+      const sinceMs = labTimeMs();
+      await cluster.ownerOf(vip, owner);
+      const { opened, held } = await traffic.stop(sinceMs);
+      assert.deepEqual(failed(opened), []);
+      assert.deepEqual(distinct(held, 'node'), ['node2', 'node3']);
+      assert.deepEqual(
+        failed(held),
+        held.filter(({ node }) => node === owner.name),
+      );
+    });
+  });
+});

@@ -1,0 +1,66 @@
+import { randomUUID } from 'node:crypto';
+import type { LabHost } from '../../support/lab/lab-host.ts';
+
+/** The files that make a Debian system a node, before kubeadm runs. */
+
+export const POD_SUBNETS = { v4: '10.244.0.0/16', v6: 'fd00:244::/56' } as const;
+/** Any name does: containerd asks the lab's registry for all images. */
+export const IMAGE_REPOSITORY = 'images.test';
+
+/** The units of Kubernetes' own packages, and the masquerading that a CNI would set up. */
+const KUBELET_UNIT = `[Unit]
+Wants=network-online.target
+After=network-online.target containerd.service
+ConditionPathExists=/var/lib/kubelet/config.yaml
+
+[Service]
+EnvironmentFile=-/var/lib/kubelet/kubeadm-flags.env
+ExecStart=/usr/bin/kubelet --config=/var/lib/kubelet/config.yaml --kubeconfig=/etc/kubernetes/kubelet.conf \\
+  --bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf $KUBELET_KUBEADM_ARGS
+Restart=always
+RestartSec=1
+`;
+
+const MASQUERADE_UNIT = `[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=iptables -t nat -A POSTROUTING -s ${POD_SUBNETS.v4} ! -d ${POD_SUBNETS.v4} -j MASQUERADE
+ExecStart=ip6tables -t nat -A POSTROUTING -s ${POD_SUBNETS.v6} ! -d ${POD_SUBNETS.v6} -j MASQUERADE
+`;
+
+const CONTAINERD = `version = 2
+
+[plugins."io.containerd.grpc.v1.cri"]
+sandbox_image = "${IMAGE_REPOSITORY}/pause:3.10.1"
+restrict_oom_score_adj = true
+disable_apparmor = true
+disable_hugetlb_controller = true
+cni = { bin_dir = "/usr/lib/cni", conf_dir = "/etc/cni/net.d" }
+registry = { config_path = "/etc/containerd/registries" }
+containerd = { discard_unpacked_layers = true }
+`;
+
+/** By path. `registry` is the URL of the lab's registry. */
+export function nodeFiles(host: LabHost, registry: string): Readonly<Record<string, string>> {
+  const network = [
+    ...host.nic('eth0').addresses.map((address) => `Address=${address}`),
+    ...host.plan.gateways.map((gateway) => `Gateway=${gateway}`),
+  ];
+  return {
+    '/etc/hostname': `${host.name}\n`,
+    '/etc/hosts': `127.0.0.1 localhost\n::1 localhost\n${host.ip} ${host.name}\n`,
+    '/etc/machine-id': `${randomUUID().replaceAll('-', '')}\n`,
+    '/etc/resolv.conf': '',
+    '/etc/sysctl.d/kubernetes.conf': 'net.ipv4.ip_forward = 1\nnet.ipv6.conf.all.forwarding = 1\n',
+    '/etc/systemd/network/eth0.network': `[Match]\nName=eth0\n\n[Network]\nIPv6AcceptRA=no\n${network.join('\n')}\n`,
+    // The kernel's log and its audit setting belong to the machine.
+    '/etc/systemd/journald.conf.d/container.conf': '[Journal]\nReadKMsg=no\nAudit=\n',
+    '/etc/systemd/system/multi-user.target.d/node.conf': '[Unit]\nWants=kubelet.service masquerade.service\n',
+    '/etc/systemd/system/kubelet.service': KUBELET_UNIT,
+    '/etc/systemd/system/masquerade.service': MASQUERADE_UNIT,
+    // Without its modprobe, and with a score that needs no capability.
+    '/etc/systemd/system/containerd.service.d/container.conf': '[Service]\nExecStartPre=\nOOMScoreAdjust=0\n',
+    '/etc/containerd/config.toml': CONTAINERD,
+    '/etc/containerd/registries/_default/hosts.toml': `server = "${registry}"\n\n[host."${registry}"]\n`,
+  };
+}

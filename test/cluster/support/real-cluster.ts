@@ -1,0 +1,173 @@
+import { join } from 'node:path';
+import { createLab, type Lab } from '../../support/lab/lab.ts';
+import type { LabHost } from '../../support/lab/lab-host.ts';
+import type { RunOptions } from '../../support/lab/lab-process.ts';
+import { waitFor } from '../../support/wait.ts';
+import { type Cache, filledCache } from './cache.ts';
+import { Cgroups } from './cgroups.ts';
+import { initConfiguration, joinConfiguration, type KubeadmOptions, podNetworkFiles } from './kubeadm.ts';
+import { CLUSTER_TIMEOUT_MS, Node } from './node.ts';
+import { nodeFiles } from './node-files.ts';
+
+/**
+ * Three nodes with systemd, containerd, kubelet, kube-proxy and a CNI, in a lab. The LAN has the addresses of the manual.
+ *
+ *   node1 .11   node2 .12   node3 .13   client .15          lan: 10.0.0.0/24, fd00:10::/64
+ *                      router .1                            the gateway, with the image registry
+ *                      remote .16                           outside: 192.0.2.0/24
+ */
+
+const NAMES = ['node1', 'node2', 'node3'] as const;
+const GATEWAY = '10.0.0.1';
+const REGISTRY = join(import.meta.dirname, 'registry-program.ts');
+const KUBECONFIG = '/etc/kubernetes/admin.conf';
+const JOURNAL_LINES = 150;
+
+export class RealCluster {
+  readonly lab: Lab;
+  readonly client: LabHost;
+  readonly router: LabHost;
+  readonly remote: LabHost;
+  readonly #cache: Cache;
+  readonly #cgroups = new Cgroups();
+  readonly #nodes: Node[] = [];
+  #closed: Promise<void> | undefined;
+
+  private constructor(lab: Lab, cache: Cache) {
+    this.lab = lab;
+    this.client = lab.host('client');
+    this.router = lab.host('router');
+    this.remote = lab.host('remote');
+    this.#cache = cache;
+  }
+
+  /** Boots the nodes. They have neither Kubernetes nor lbd yet. */
+  static async boot(): Promise<RealCluster> {
+    const cache = filledCache();
+    const lab = await createLab({
+      segments: { lan: { v4: '10.0.0.0/24', v6: 'fd00:10::/64' }, outside: { v4: '192.0.2.0/24', v6: null } },
+      hosts: {
+        ...Object.fromEntries(NAMES.map((name) => [name, {}])),
+        router: {
+          nics: {
+            eth0: { addresses: [`${GATEWAY}/24`, 'fd00:10::1/64'] },
+            eth1: { segment: 'outside', addresses: ['192.0.2.1/24'] },
+          },
+          gateways: null,
+          sysctls: { 'net.ipv4.ip_forward': '1', 'net.ipv4.fib_multipath_hash_policy': '1' },
+        },
+        client: {},
+        remote: { nics: { eth0: { segment: 'outside' } } },
+      },
+    });
+    const cluster = new RealCluster(lab, cache);
+    try {
+      await cluster.#installNodes();
+      return cluster;
+    } catch (error) {
+      await cluster.close();
+      throw error;
+    }
+  }
+
+  get nodes(): readonly Node[] {
+    return this.#nodes;
+  }
+
+  /** The node on which `kubeadm init` runs, and kubectl. */
+  get first(): Node {
+    return this.node('node1');
+  }
+
+  node(name: string): Node {
+    const node = this.#nodes.find((candidate) => candidate.name === name);
+    if (node === undefined) throw new Error(`the cluster has no node ${name}`);
+    return node;
+  }
+
+  others(...nodes: readonly Node[]): readonly Node[] {
+    return this.#nodes.filter((other) => !nodes.includes(other));
+  }
+
+  /** Runs `kubeadm init` and `kubeadm join`, and sets up the pod network. Resolves when all nodes are ready. */
+  async kubeadm(options: KubeadmOptions): Promise<void> {
+    const { first } = this;
+    await first.writeFile('/root/kubeadm.yaml', initConfiguration(first, this.#cache.version, options));
+    await first.type('kubeadm init --config kubeadm.yaml --upload-certs');
+    // One after the other: etcd takes one new member at a time.
+    for (const node of this.others(first)) {
+      await node.writeFile('/root/kubeadm.yaml', joinConfiguration(node, first, options));
+      await node.type('kubeadm join --config kubeadm.yaml');
+    }
+    await this.#installPodNetwork();
+    await this.kubectl('wait --for=condition=Ready node --all --timeout=10m');
+    await this.kubectl('-n kube-system rollout status daemonset kube-proxy');
+  }
+
+  /** Types `kubectl ARGUMENTS` as the administrator, and resolves with the output. */
+  kubectl(args: string, options?: RunOptions): Promise<string> {
+    return this.first.type(`kubectl ${args}`, { env: { KUBECONFIG }, ...options });
+  }
+
+  async apply(...items: readonly object[]): Promise<void> {
+    await this.kubectl('apply -f -', { stdin: JSON.stringify({ apiVersion: 'v1', kind: 'List', items }) });
+  }
+
+  /** Waits until exactly one node has the VIP, and it is not `former`. */
+  ownerOf(vip: string, former?: Node): Promise<Node> {
+    return until(`one owner of ${vip}`, async () => {
+      const has = await Promise.all(this.#nodes.map((node) => node.has(vip)));
+      const [owner, second] = this.#nodes.filter((_, index) => has[index]);
+      return second === undefined && owner !== former && owner;
+    });
+  }
+
+  /** Removes everything but the cache. The test runner shows the journals if a test has failed. */
+  close(): Promise<void> {
+    this.#closed ??= this.#close();
+    return this.#closed;
+  }
+
+  async #close(): Promise<void> {
+    for (const node of this.#nodes) {
+      const journal = node.type(`journalctl --no-pager -o short-precise -u lbd -n ${JOURNAL_LINES}`);
+      console.error(await journal.catch(String));
+    }
+    await this.lab.close();
+    await this.#cgroups.remove();
+  }
+
+  async #installNodes(): Promise<void> {
+    const registry = await this.router.spawn([process.execPath, REGISTRY, this.#cache.images]);
+    await registry.waitForLine(/listening/);
+    const options = { lab: this.lab, cgroups: this.#cgroups, root: this.#cache.root };
+    const hosts = NAMES.map((name) => this.lab.host(name));
+    this.#nodes.push(
+      ...(await Promise.all(
+        hosts.map((host) => Node.install(host, nodeFiles(host, `http://${GATEWAY}:5000`), options)),
+      )),
+    );
+  }
+
+  async #installPodNetwork(): Promise<void> {
+    await this.kubectl('wait --for=jsonpath=.spec.podCIDR node --all --timeout=10m');
+    const all = await Promise.all(
+      this.#nodes.map(async (node) => ({
+        node,
+        subnets: JSON.parse(
+          await this.kubectl(`get node ${node.name} -o jsonpath={.spec.podCIDRs}`),
+        ) as string[],
+      })),
+    );
+    for (const own of all) {
+      for (const [path, text] of Object.entries(podNetworkFiles(own, all)))
+        await own.node.writeFile(path, text);
+      await own.node.type('networkctl reload');
+    }
+  }
+}
+
+/** `waitFor()` with the patience and the polling interval that suit a real cluster. */
+export function until<T>(describe: string, probe: () => Promise<T | undefined | false>): Promise<T> {
+  return waitFor(probe, { describe, timeoutMs: CLUSTER_TIMEOUT_MS, everyMs: 250 });
+}

@@ -1,0 +1,97 @@
+import assert from 'node:assert/strict';
+import type { StatusDocument } from '../../../src/daemon/types.ts';
+import { waitFor } from '../../support/wait.ts';
+import type { Node } from './node.ts';
+import type { RealCluster } from './real-cluster.ts';
+
+/** Looks for all warnings and errors that an operator could see. Those about a slow machine do not count. */
+
+const SLOW_MACHINE_PROBLEMS = ['host-paused', 'host-slow'];
+/** The same in `lbctl doctor`, whose findings have no code. */
+const SLOW_MACHINE_TEXT = /this host was paused|answers others too slowly/;
+const WARNING_PRIORITY = 4;
+/** What hosts log while one of them stalls. */
+const AFTER_A_STALL = [
+  'gossip.paused',
+  'gossip.suspected',
+  'gossip.died',
+  'gossip.verdict',
+  'gossip.isolated',
+  'gossip.superseded',
+  'address.waiting',
+  'address.still-served',
+];
+
+type Finding = { readonly severity: string; readonly text: string };
+type Doctor = { readonly sections: readonly { readonly findings?: readonly Finding[] }[] };
+type JournalEntry = {
+  readonly _HOSTNAME: string;
+  readonly PRIORITY: string;
+  readonly MESSAGE: string;
+  readonly LBD_EVENT?: string;
+};
+type Event = {
+  readonly reportingComponent?: string;
+  readonly type: string;
+  readonly reason: string;
+  readonly message: string;
+};
+
+/** Waits until `lbctl status`, `lbctl doctor` and `lbd check` are clean on each node. Fails with the warnings that stay. */
+export async function assertHealthy({ nodes }: RealCluster): Promise<void> {
+  for (const node of nodes) {
+    const isClean = async (): Promise<true> => {
+      assert.deepEqual(await currentWarnings(node), { status: [], doctor: [], check: [] });
+      return true;
+    };
+    await waitFor(isClean, { describe: `no warning on ${node.name}`, everyMs: 1_000 });
+  }
+}
+
+/** Fails for a warning in the journal of any node, or among lbd's Events. */
+export async function assertNoPastWarnings(cluster: RealCluster): Promise<void> {
+  const entries = (await Promise.all(cluster.nodes.map(journalOf))).flat();
+  assert.ok(
+    entries.some(({ LBD_EVENT }) => LBD_EVENT === 'daemon.started'),
+    'the journal has the events of lbd',
+  );
+  const excused = entries.some(({ LBD_EVENT }) => LBD_EVENT === 'gossip.paused') ? AFTER_A_STALL : [];
+  const journal = entries
+    .filter(
+      ({ PRIORITY, LBD_EVENT = '' }) => Number(PRIORITY) <= WARNING_PRIORITY && !excused.includes(LBD_EVENT),
+    )
+    .map((entry) => `${entry._HOSTNAME}: ${entry.MESSAGE}`);
+  const { items } = JSON.parse(await cluster.kubectl('get events -A -o json')) as { items: Event[] };
+  const own = items.filter(({ reportingComponent }) => reportingComponent === 'lbd.io/lbd');
+  assert.ok(own.length > 0, 'the cluster has Events of lbd');
+  const events = own
+    .filter(({ type }) => type === 'Warning')
+    .map(({ reason, message }) => `${reason}: ${message}`);
+  assert.deepEqual({ journal, events }, { journal: [], events: [] });
+}
+
+async function currentWarnings(node: Node): Promise<Record<string, readonly string[]>> {
+  const printed = async (...argv: string[]) => (await node.run(argv, { mayFail: true })).stdout;
+  const { problems } = JSON.parse(await printed('lbctl', 'status', '--json')) as StatusDocument;
+  const { sections } = JSON.parse(await printed('lbctl', 'doctor', '--json')) as Doctor;
+  const check = await printed('lbd', 'check');
+  assert.match(check, /^(no errors|\d+ error)/m);
+  return {
+    status: problems.filter(({ code = '' }) => !SLOW_MACHINE_PROBLEMS.includes(code)).map(({ text }) => text),
+    doctor: sections
+      .flatMap(({ findings = [] }) => findings)
+      .filter(
+        ({ severity, text }) => ['warning', 'error'].includes(severity) && !SLOW_MACHINE_TEXT.test(text),
+      )
+      .map(({ text }) => text),
+    check: check.match(/(WARNING|ERROR): .*/g) ?? [],
+  };
+}
+
+async function journalOf(node: Node): Promise<readonly JournalEntry[]> {
+  const lines = await node.type('journalctl -u lbd -o json');
+  return lines
+    .trim()
+    .split('\n')
+    .map((line) => JSON.parse(line));
+}
