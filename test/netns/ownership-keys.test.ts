@@ -101,7 +101,6 @@ describe('hosts with keys', { skip: SKIP }, () => {
 
   test('change their key in three steps, and no address moves', async () => {
     const { ip, owner } = await cluster.serve({ name: 'rotation' });
-    await cluster.settled();
     const clients = await cluster.watch(ip, { probeMs: 20 });
     const fromMs = labTimeMs();
     const [before] = JSON.parse((await lbctl('keys', 'list', KEYS, '--json')).stdout) as { id: string }[];
