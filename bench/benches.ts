@@ -1,6 +1,6 @@
 import type { Figures } from './harness.ts';
 
-/** Every benchmark. None takes more than ten minutes, and `make test` runs each once with the smallest numbers. */
+/** Every benchmark. None takes more than ten minutes, and `make test-all` runs each once with the smallest numbers. */
 export const BENCHES: Readonly<Record<string, () => Promise<{ run(figures: Figures): Promise<void> }>>> = {
   bgp: () => import('./bgp.ts'),
   busy: () => import('./busy.ts'),

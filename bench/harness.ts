@@ -2,7 +2,7 @@ import { plainPaint, renderTable } from '../src/cli/render/table.ts';
 
 /**
  * A trial runs each benchmark once with the smallest numbers, to see that it still works. Its figures say nothing about lbd, so
- * none counts as missed. `make test` does it.
+ * none counts as missed. `make test-all` does it.
  */
 export const IS_TRIAL = process.env['LBD_BENCH'] === 'trial';
 

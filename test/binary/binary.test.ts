@@ -16,6 +16,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { treeVersion } from '../../scripts/version.ts';
+import { TIMEOUT_MS } from '../support/wait.ts';
 
 const BUILD = join(import.meta.dirname, '../../build');
 const LBD = join(BUILD, 'lbd');
@@ -29,7 +30,7 @@ function ran(command: string, args: readonly string[], env: Readonly<Record<stri
   const { status, stdout, stderr, error } = spawnSync(command, args, {
     encoding: 'utf8',
     env: { PATH: process.env['PATH'], ...env },
-    timeout: 30_000,
+    timeout: TIMEOUT_MS,
   });
   assert.equal(error, undefined);
   return { status, out: stdout, err: stderr };

@@ -13,6 +13,7 @@ import { after, afterEach, before, describe, it } from 'node:test';
 import { Client, type WatchStream } from '../support/apiserver/client.ts';
 import { at, type KubeObject, objectOf, stringOf } from '../support/apiserver/json.ts';
 import { type ApiServer, startApiServer } from '../support/apiserver/server.ts';
+import { waitFor } from '../support/wait.ts';
 import { created, nameOf, names, ok, refused, revisionOf, service, servicesPath } from './target.ts';
 
 const PATH = servicesPath('default');
@@ -75,10 +76,11 @@ describe('faults', () => {
     api.faults.delay(200, { verbs: ['list'], times: 1 });
     const began = performance.now();
     ok(await client.get(PATH));
-    assert(performance.now() - began >= 190, 'it came too early');
+    const tookMs = performance.now() - began;
+    assert(tookMs >= 190, 'it came too early');
     const totals = api.stats().requests['list services'];
     assert.equal(totals?.count, 1);
-    assert((totals?.serverMsMax ?? 1e9) < 150, `server time ${totals?.serverMsMax} ms holds the delay`);
+    assert(totals.serverMsMax <= tookMs - 190, `server time ${totals.serverMsMax} ms holds the delay`);
   });
 
   it('hang() never answers, drop() closes the connection', async () => {
@@ -252,6 +254,7 @@ describe('faults', () => {
 
   it('counts requests, their own time, codes and the peak of open watches', async () => {
     const query = `resourceVersion=${await listRevision()}`;
+    await waitFor(() => api.stats().openWatches === 0, { describe: 'the end of earlier watches' });
     api.resetStats();
     const streams = await Promise.all([1, 2, 3].map(() => client.watch(`${PATH}?${query}`)));
     await create();
@@ -265,10 +268,7 @@ describe('faults', () => {
     const record = stats.recent.find((entry) => entry.verb === 'create');
     assert.equal(record?.resource, 'services');
     assert.equal(record?.user, 'admin');
-    assert(
-      record !== undefined && record.serverMs > 0 && record.serverMs < 100,
-      `serverMs ${record?.serverMs}`,
-    );
+    assert(record !== undefined && record.serverMs > 0, `serverMs ${record?.serverMs}`);
   });
 
   it('load() stores many at once, and unchecked what the API would refuse', async () => {

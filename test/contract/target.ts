@@ -1,6 +1,6 @@
 /**
- * Runs the same statements about the API against the stand-in, and against a real kube-apiserver where there is one
- * (`test/support/kubernetes-programs.ts`).
+ * Runs the same statements about the API against the stand-in, and in `make test-all` also against a real kube-apiserver
+ * (`test/support/kubernetes-programs.ts`), whose start takes seconds of CPU time for each file.
  */
 
 import assert from 'node:assert/strict';
@@ -11,6 +11,8 @@ import { startRealApiServer } from '../support/apiserver/real.ts';
 import { startApiServer } from '../support/apiserver/server.ts';
 import type { ApiTarget } from '../support/apiserver/types.ts';
 import { missingPrograms } from '../support/kubernetes-programs.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
+import { waitFor } from '../support/wait.ts';
 
 export interface Context {
   readonly target: ApiTarget;
@@ -46,7 +48,9 @@ class Kind {
 
 const KINDS: readonly Kind[] = [
   new Kind('stand-in', startApiServer),
-  new Kind('kube-apiserver', startRealApiServer, missingPrograms('kube-apiserver', 'etcd')),
+  ...(IS_TEST_ALL
+    ? [new Kind('kube-apiserver', startRealApiServer, missingPrograms('kube-apiserver', 'etcd'))]
+    : []),
 ];
 
 // Hooks of a contract do not run when its tests are left out by name.
@@ -142,15 +146,6 @@ export function invalidAt(answer: Answer, field: string): void {
 }
 
 /** Polls an assertion that another component makes true a moment later. */
-export async function eventually(check: () => Promise<void>, timeoutMs = 15_000): Promise<void> {
-  const deadline = Date.now() + timeoutMs;
-  for (;;) {
-    try {
-      await check();
-      return;
-    } catch (error) {
-      if (Date.now() > deadline) throw error;
-      await new Promise((resolve) => setTimeout(resolve, 50));
-    }
-  }
+export async function eventually(check: () => Promise<void>): Promise<void> {
+  await waitFor(() => check().then(() => true), { describe: 'an assertion to hold' });
 }

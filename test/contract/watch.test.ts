@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { it } from 'node:test';
 import type { WatchStream } from '../support/apiserver/client.ts';
 import { at } from '../support/apiserver/json.ts';
+import { waitFor } from '../support/wait.ts';
 import {
   type Context,
   contract,
@@ -144,16 +145,21 @@ contract('watches', (context) => {
   it('a bookmark comes after a change elsewhere, and carries only a revision', async () => {
     const { admin, namespace } = context();
     const { path, revision } = await start(context());
-    const stream = await admin.watch(
-      `${path}?resourceVersion=${revision}&timeoutSeconds=4&allowWatchBookmarks=true`,
+    // A server may end a watch without a bookmark, for example when the change came late. Then a client watches again.
+    const event = await waitFor(
+      async () => {
+        const stream = await admin.watch(
+          `${path}?resourceVersion=${revision}&timeoutSeconds=4&allowWatchBookmarks=true`,
+        );
+        created(await admin.post(servicesPath(await namespace()), service('elsewhere')));
+        return stream.next().finally(() => stream.close());
+      },
+      { describe: 'an event before the end of a watch' },
     );
-    created(await admin.post(servicesPath(await namespace()), service('elsewhere')));
-    const event = await stream.next();
-    assert.equal(event?.type, 'BOOKMARK');
-    assert.equal(event?.object['kind'], 'Service');
-    assert(Number(revisionOf(event?.object ?? {})) >= Number(revision), 'the bookmark goes back');
-    assert.equal(nameOf(event?.object), '');
-    stream.close();
+    assert.equal(event.type, 'BOOKMARK');
+    assert.equal(event.object['kind'], 'Service');
+    assert(Number(revisionOf(event.object)) >= Number(revision), 'the bookmark goes back');
+    assert.equal(nameOf(event.object), '');
   });
 
   it('without allowWatchBookmarks there are none', async () => {

@@ -1,9 +1,8 @@
-/** The contents of the Debian package, and the results of Debian's own checks. */
+/** The contents of the Debian package. test/slow/package-checks.test.ts has the tests that need further builds or Debian's tools. */
 
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
-import { createHash } from 'node:crypto';
-import { existsSync, globSync, mkdtempSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, globSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { gunzipSync } from 'node:zlib';
@@ -11,13 +10,12 @@ import { programs } from '../../scripts/debian/commands.ts';
 import { bundledPackages } from '../../scripts/debian/copyright.ts';
 import { treeVersion } from '../../scripts/version.ts';
 import { configJsonSchema } from '../../src/config/schema/json-schema.ts';
-import { OLDEST_GLIBC } from '../../src/sys/native-image.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
 import { buildPackage, EPOCH, ranAlone, scratchDirectory, skipWithout } from './support/built.ts';
-import { completed } from './support/shells.ts';
+import { completed, type Shell } from './support/shells.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
-const PACKAGE_MB = 45;
-const INSTALLED_MB = 160;
+const SHELLS: readonly Shell[] = IS_TEST_ALL ? ['bash', 'zsh', 'fish'] : ['bash'];
 const ARCHITECTURE = process.arch === 'arm64' ? 'arm64' : 'amd64';
 
 describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
@@ -26,7 +24,7 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
   let tree: string;
 
   before(() => {
-    deb = buildPackage(scratch.path);
+    deb = buildPackage(scratch.path, { compression: 'none' });
     tree = join(scratch.path, 'tree');
     execFileSync('dpkg-deb', ['-x', deb, tree]);
   });
@@ -44,11 +42,6 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
     assert.equal(fields, `Package: lbd\nVersion: ${version}\nArchitecture: ${ARCHITECTURE}\n`);
   });
 
-  test('is identical to the byte when built again in another directory and with another umask', () => {
-    const again = buildPackage(join(scratch.path, 'again'), { umask: 0o077 });
-    assert.equal(sha256(again), sha256(deb));
-  });
-
   test("has only files of root, none writable for others, newer than the package's date or set-uid", () => {
     const listing = execFileSync('dpkg-deb', ['-c', deb], {
       encoding: 'utf8',
@@ -59,15 +52,6 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
       assert.match(line, /^([d-]rw[x-]r-[x-]r-[x-]|lrwxrwxrwx) root\/root /);
       assert.ok(line.includes(date), `${line} is of ${date}`);
     }
-  });
-
-  test(`fits: at most ${PACKAGE_MB} MB, and ${INSTALLED_MB} MB installed`, () => {
-    // The released file is smaller: it is compressed with more effort.
-    const packed = statSync(buildPackage(join(scratch.path, 'packed'), { compression: 'zstd' })).size;
-    assert.ok(packed <= PACKAGE_MB * 1e6, `${packed} bytes`);
-    const kibibytes = Number(execFileSync('dpkg-deb', ['-f', deb, 'Installed-Size'], { encoding: 'utf8' }));
-    assert.ok(kibibytes > statSync(join(tree, 'usr/bin/lbd')).size / 1024);
-    assert.ok(kibibytes * 1024 <= INSTALLED_MB * 1e6, `${kibibytes} KiB`);
   });
 
   test('contains the executable under both names', () => {
@@ -136,20 +120,6 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
     assert.deepEqual(broken, []);
   });
 
-  test('names the place of the releases in its documentation, when that is known', () => {
-    const releases = 'https://releases.test/lbd';
-    const placed = buildPackage(join(scratch.path, 'placed'), { compression: 'none', releases });
-    execFileSync('dpkg-deb', ['-x', placed, join(scratch.path, 'placed/tree')]);
-    const doc = join(scratch.path, 'placed/tree/usr/share/doc/lbd');
-    const texts = globSync('**/*.{md,ign,yaml,yml}', { cwd: doc }).map((file) =>
-      readFileSync(join(doc, file), 'utf8'),
-    );
-    assert.ok(
-      texts.some((text) => text.includes(`curl -fsSo /usr/share/keyrings/lbd.gpg ${releases}/apt/lbd.gpg`)),
-    );
-    assert.ok(!texts.some((text) => text.includes('repository.example')));
-  });
-
   test('contains manuals that describe every command, every option and every key', () => {
     const { lbd, lbctl } = programs();
     for (const [file, { pages }] of [
@@ -179,17 +149,6 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
     for (const key of keys) assert.ok(config.includes(`\\fB${key.replaceAll('-', '\\-')}\\fR`), key);
   });
 
-  test('contains manuals that man(1) formats without a warning', { skip: skipWithout('man') }, () => {
-    for (const path of ['man8/lbd.8.gz', 'man1/lbctl.1.gz', 'man5/lbd.toml.5.gz']) {
-      const page = spawnSync('man', ['--warnings', '-l', join(tree, 'usr/share/man', path)], {
-        encoding: 'utf8',
-        env: { ...process.env, MANWIDTH: '80', LC_ALL: 'C.UTF-8' },
-      });
-      assert.equal(page.stderr, '', path);
-      assert.match(page.stdout, /\nSEE ALSO\n/);
-    }
-  });
-
   const completions: readonly (readonly [typed: string, expected: readonly string[]])[] = [
     ['lbctl st', ['status']],
     ['lbctl config ', ['check', 'show', '-h', '--help']],
@@ -211,7 +170,7 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
     });
   }
 
-  for (const shell of ['bash', 'zsh', 'fish'] as const) {
+  for (const shell of SHELLS) {
     test(`${shell} completes every command, option and fixed word of lbd and lbctl`, {
       skip: skipWithout(shell),
     }, () => {
@@ -236,7 +195,7 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
     });
   }
 
-  for (const shell of ['bash', 'zsh', 'fish'] as const) {
+  for (const shell of SHELLS) {
     test(`${shell} completes the names that lbctl lists`, { skip: skipWithout(shell) }, () => {
       const work = mkdtempSync(join(scratch.path, `names-${shell}-`));
       const offered = completed(shell, tree, work, [
@@ -250,15 +209,6 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
       assert.deepEqual(offered, [subjects, withHosts, ['names-pools'], ['names-pools']]);
     });
   }
-
-  test('contains completions that zsh and fish load without an error', {
-    skip: skipWithout('zsh', 'fish'),
-  }, () => {
-    for (const name of ['lbd', 'lbctl']) {
-      execFileSync('zsh', ['-n', join(tree, `usr/share/zsh/vendor-completions/_${name}`)]);
-      execFileSync('fish', ['-n', join(tree, `usr/share/fish/vendor_completions.d/${name}.fish`)]);
-    }
-  });
 
   test('lists every package in the executable, and Node.js with its libraries, in the format of CycloneDX', () => {
     const list = JSON.parse(inTree('usr/share/doc/lbd/lbd.cdx.json')) as SoftwareList;
@@ -288,41 +238,6 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
     assert.match(text, /^Files: node_modules\/node\/node_modules\/node-linux-\w+\/\*$/m);
     assert.match(text, /OpenSSL/);
   });
-
-  test('depends on the libraries that its executable links to', {
-    skip: skipWithout('dpkg-shlibdeps', 'objdump'),
-  }, () => {
-    const work = join(scratch.path, 'shlibdeps');
-    execFileSync('mkdir', ['-p', join(work, 'debian')]);
-    execFileSync('cp', [join(ROOT, 'packaging/deb/control'), join(work, 'debian/control')]);
-    execFileSync('sed', ['-i', '1i Source: lbd\\n', join(work, 'debian/control')]);
-    const computed = execFileSync('dpkg-shlibdeps', ['-O', join(tree, 'usr/bin/lbd')], {
-      cwd: work,
-      encoding: 'utf8',
-      stdio: ['ignore', 'pipe', 'ignore'],
-    });
-    const named = (text: string): readonly string[] =>
-      [...text.matchAll(/(?:^|[=\s,])((?:lib)[a-z0-9+-]+)/g)].map(([, name = '']) => name).sort();
-    const depends = execFileSync('dpkg-deb', ['-f', deb, 'Depends'], { encoding: 'utf8' });
-    assert.deepEqual(named(depends), named(computed));
-    assert.match(depends, /\bsystemd \(>= 249\)/);
-    // dpkg-shlibdeps does not see the addon, which needs a newer glibc than the executable around it.
-    assert.match(depends, new RegExp(`\\blibc6 \\(>= ${RegExp.escape(OLDEST_GLIBC)}\\)`));
-  });
-
-  test('has no lintian finding without an override that gives a reason', {
-    skip: skipWithout('lintian'),
-  }, () => {
-    const { stdout, status } = spawnSync('lintian', ['--allow-root', '--tag-display-limit', '0', deb], {
-      encoding: 'utf8',
-    });
-    assert.deepEqual({ stdout, status }, { stdout: '', status: 0 });
-    const lines = inTree('usr/share/lintian/overrides/lbd').trimEnd().split('\n');
-    const overrides = [...lines.entries()].filter(([, line]) => !line.startsWith('#'));
-    assert.ok(overrides.length > 0);
-    const unreasoned = overrides.filter(([index]) => lines[index - 1]?.startsWith('# ') !== true);
-    assert.deepEqual(unreasoned, []);
-  });
 });
 
 type SoftwareList = {
@@ -346,8 +261,4 @@ function commandSections(page: string): ReadonlyMap<string, string> {
   const chapter = page.split(/^\.SH /m).find((text) => text.startsWith('"COMMANDS"')) ?? '';
   const [, ...sections] = chapter.replaceAll('\\-', '-').split(/^\.SS /m);
   return new Map(sections.map((section) => [/^[a-z -]*[a-z]/.exec(section)?.[0] ?? '', section]));
-}
-
-function sha256(file: string): string {
-  return createHash('sha256').update(readFileSync(file)).digest('hex');
 }

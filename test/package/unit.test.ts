@@ -5,14 +5,17 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import { IS_TEST_ALL } from '../support/level.ts';
 import { scratchDirectory, skipWithout } from './support/built.ts';
 
 const UNITS = join(import.meta.dirname, '../../packaging/systemd');
+const NAMES = ['lbd.service', 'lbd-cleanup.service'];
 const LARGEST_EXPOSURE = 3.0;
 
 const skip = skipWithout('systemd-analyze');
 
-for (const name of ['lbd.service', 'lbd-cleanup.service']) {
+// `make test` does not install systemd.
+for (const name of IS_TEST_ALL ? NAMES : []) {
   test(`${name} has an exposure of at most ${LARGEST_EXPOSURE}`, { skip }, (context) => {
     const { stdout, stderr } = analyze('security', '--offline=true', '--no-pager', join(UNITS, name));
     const exposure = Number(/Overall exposure level for \S+: ([0-9.]+)/.exec(stdout)?.[1]);
@@ -39,7 +42,9 @@ for (const name of ['lbd.service', 'lbd-cleanup.service']) {
     const unexplained = open.flatMap((point) => wordsOf(point.name)).filter((word) => !words.has(word));
     assert.deepEqual(unexplained, []);
   });
+}
 
+for (const name of NAMES) {
   // systemd 252 creates both in the host's /tmp. A service with them does not start on a full or read-only disk.
   test(`${name} needs no writable /tmp of the host`, () => {
     assert.doesNotMatch(unit(name), /^Private(Devices|Tmp)=/m);
@@ -145,11 +150,11 @@ for (const [what, result, jobs, cleansUp] of CASES) {
 }
 
 test('ExecStopPost= soon ends without an action when lbd crashed and systemd does not respond', () => {
-  const startedAt = performance.now();
   const command = shellCommand('lbd.service', 'ExecStopPost');
-  const { stdout, status } = ranBeside({ systemctl: 'exec sleep 60' }, command, { SERVICE_RESULT: 'signal' });
+  // A command that waited for this answer would run the cleanup.
+  const systemctl = "sleep 60; echo '7 lbd.service stop running'";
+  const { stdout, status } = ranBeside({ systemctl }, command, { SERVICE_RESULT: 'signal' });
   assert.deepEqual({ stdout, status }, { stdout: '', status: 0 });
-  assert.ok(performance.now() - startedAt < 10_000);
 });
 
 /** Runs a shell command with the scripts of `commands` in its PATH, and with an lbd that only prints its arguments. */

@@ -2,6 +2,7 @@
 
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http';
 import { Agent, request as httpsRequest } from 'node:https';
+import { TIMEOUT_MS } from '../wait.ts';
 import type { JsonObject } from './json.ts';
 import type { ApiTarget } from './types.ts';
 
@@ -28,8 +29,6 @@ export interface WatchEvent {
 
 /** The parts of a server that a client needs. */
 export type ClientTarget = Pick<ApiTarget, 'url' | 'caPem' | 'tokenOf'>;
-
-const WATCH_EVENT_TIMEOUT_MS = 10_000;
 
 export class Client {
   private readonly target: ClientTarget;
@@ -162,7 +161,7 @@ export class WatchStream {
   }
 
   /** The next event; undefined when the stream ended. Throws when neither happens in time. */
-  async next(timeoutMs = WATCH_EVENT_TIMEOUT_MS): Promise<WatchEvent | undefined> {
+  async next(timeoutMs = TIMEOUT_MS): Promise<WatchEvent | undefined> {
     if (this.events.length === 0 && !this.ended) {
       await new Promise<void>((resolve, reject) => {
         const timer = setTimeout(() => reject(new Error(`no watch event within ${timeoutMs} ms`)), timeoutMs);

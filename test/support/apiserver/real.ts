@@ -14,7 +14,7 @@ import { Client } from './client.ts';
 import { kubeconfig, serverUrl } from './kubeconfig.ts';
 import { rbacObjects } from './rbac.ts';
 import { startTokenWebhook, type TokenWebhook } from './token-webhook.ts';
-import type { ApiTarget, KubeconfigOptions, UserOptions } from './types.ts';
+import type { ApiTarget, KubeconfigOptions, Rule, UserOptions } from './types.ts';
 import { Users } from './users.ts';
 
 export interface RealApiServerOptions {
@@ -182,13 +182,11 @@ class RealApiServer implements ApiTarget {
       const answer = await client.put(path, object);
       if (answer.code >= 300) throw new Error(`createUser ${name}: ${answer.code} ${answer.text}`);
     }
-    await this.untilRulesApply(name, options);
+    for (const rule of options.rules ?? []) await this.untilRuleApplies(name, rule);
   }
 
   /** The authorizer learns of new roles through a watch, a moment after they were written. */
-  private async untilRulesApply(name: string, options: UserOptions): Promise<void> {
-    const rule = options.rules?.at(-1);
-    if (rule === undefined) return;
+  private async untilRuleApplies(name: string, rule: Rule): Promise<void> {
     const client = new Client(this, name);
     const [resource = '', subresource] = (rule.resources.at(-1) ?? '').split('/');
     const resourceAttributes = {

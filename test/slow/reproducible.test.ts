@@ -7,7 +7,7 @@ import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symli
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { packageDate } from '../../scripts/debian/date.ts';
-import { roomyDirectory } from '../package/support/built.ts';
+import { ranAlone, roomyDirectory } from '../package/support/built.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 /** The sources that the build reads, and the prebuilt parts: dependencies, Node's headers, and Node without its symbols. */
@@ -21,7 +21,7 @@ test('a build of the same tree in another directory, time zone and umask gives t
   mkdirSync(join(tree, 'build'));
   for (const name of SHARED.filter((name) => existsSync(join(ROOT, name))))
     symlinkSync(join(ROOT, name), join(tree, name));
-  const version = execFileSync(join(ROOT, 'build/lbd'), ['version'], { encoding: 'utf8' });
+  const version = ranAlone(join(ROOT, 'build/lbd'), ['version']);
   const [, commit = ''] = /\(([0-9a-f]{12}|unknown)\)/.exec(version) ?? [];
   const date = String(packageDate(process.env));
   const before = process.umask(0o077);

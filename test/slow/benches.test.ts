@@ -11,7 +11,7 @@ const ROOT = join(import.meta.dirname, '../..');
 const NAMES = Object.keys(BENCHES);
 
 /** One round with the smallest numbers shows that a benchmark still runs. It judges no times. */
-describe('one round', { concurrency: 2, skip: SKIP }, () => {
+describe('one round', { skip: SKIP }, () => {
   for (const bench of NAMES) {
     // `network` runs `network-policy` as well.
     if (NAMES.some((other) => bench.startsWith(`${other}-`))) continue;
