@@ -24,6 +24,8 @@ const MEASURES_TIME = 'sockets/pulse.test.ts';
 /** Fewer random arguments. */
 const QUICKER = 'LBD_TEST_RUNS=20';
 const TIMEOUT_MS = 600_000;
+/** The tests of the addon, and what they import. */
+const SOURCES = ['{src/lib,src/sys,test/unit/sys}/**/*.ts', 'test/support/{wait,level}.ts'];
 
 describe('lbd for arm64 on a machine with pages of 16 KiB', {
   skip: SKIP_ARM64 || (await imageObstacle('trixie-arm64')),
@@ -100,7 +102,7 @@ function build(output: string): void {
 function packTests(output: string): void {
   // Strip the types here. In emulation, that takes seconds in each process and each worker.
   const stripped = join(output, 'stripped');
-  for (const file of globSync('{src/lib,src/sys,test/unit/sys}/**/*.ts', { cwd: ROOT })) {
+  for (const file of globSync(SOURCES, { cwd: ROOT })) {
     const target = join(stripped, asJs(file));
     mkdirSync(dirname(target), { recursive: true });
     writeFileSync(target, asJs(stripTypeScriptTypes(readFileSync(join(ROOT, file), 'utf8'))));

@@ -19,11 +19,9 @@ import { after, before, describe, test } from 'node:test';
 import { built, scratchDirectory, skipWithout } from '../package/support/built.ts';
 import { manualCommands } from '../package/support/manual.ts';
 import { minimalDebianObstacle, runIn, unpackMinimalDebian } from '../package/support/minimal-debian.ts';
-import { SKIP_LONG } from './support/requirements.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
-const obstacle =
-  SKIP_LONG || skipWithout('rpmbuild', 'dnf', 'createrepo_c', 'gpg') || minimalDebianObstacle();
+const obstacle = skipWithout('rpmbuild', 'dnf', 'createrepo_c', 'gpg') || minimalDebianObstacle();
 
 describe('the RPM package', { skip: obstacle }, () => {
   const scratch = scratchDirectory();

@@ -7,7 +7,6 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { buildPackage, scratchDirectory } from '../package/support/built.ts';
 import { minimalDebianObstacle, runIn, unpackMinimalDebian } from '../package/support/minimal-debian.ts';
-import { SKIP_LONG } from './support/requirements.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 const TOOLS = ['ansible-core', 'cloud-init', 'firewalld', 'ignition', 'python3-apt', 'ufw'];
@@ -20,7 +19,7 @@ case "$*" in
 esac
 `;
 
-describe('the examples', { skip: SKIP_LONG || minimalDebianObstacle() }, () => {
+describe('the examples', { skip: minimalDebianObstacle() }, () => {
   const scratch = scratchDirectory();
   const root = join(scratch.path, 'root');
   const run = (script: string): string => runIn(root, `export LC_ALL=C.UTF-8 HOME=/root; ${script}`);

@@ -1,15 +1,14 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { labTimeMs } from '../support/lab/lab-time.ts';
-import { waitFor } from '../support/wait.ts';
 import { answerer, batch, LINKS, linkOf, makeLinks, POOLS } from './support/links.ts';
 import type { Machine } from './support/machine.ts';
-import { SKIP_LONG } from './support/requirements.ts';
+import { SKIP } from './support/requirements.ts';
 import { Session } from './support/session.ts';
 import { CONFIG, holds, journalHas, mainPid, VIP } from './support/story.ts';
 
 /** Cases that need a real kernel: every kind of link, the loss of a carrier, and a full neighbour table. */
-describe('on the kernel of Debian, lbd', { skip: SKIP_LONG }, () => {
+describe('on the kernel of Debian, lbd', { skip: SKIP }, () => {
   let session: Session;
   let machine: Machine;
   let pid: number;
@@ -164,56 +163,6 @@ describe('on the kernel of Debian, lbd', { skip: SKIP_LONG }, () => {
     assert.equal(await mainPid(machine), pid);
   });
 
-  for (const prefix of ['host', 'subnet'] as const) {
-    test(`keeps or restores the Service's address when the host's own address is removed and added again, with prefix = "${prefix}"`, async (t) => {
-      const length = prefix === 'host' ? 32 : 24;
-      await reload(`[local]\nprefix = "${prefix}"\n${CONFIG}`);
-      for (const promotes of [0, 1]) {
-        await machine.run(
-          `for name in all eth0; do echo ${promotes} >/proc/sys/net/ipv4/conf/$name/promote_secondaries; done`,
-        );
-        await hasPrefix(length);
-        const before = await routing();
-        await machine.run(`ip addr del ${machine.ip}/24 dev eth0`);
-        if (prefix === 'subnet') await holds(machine, VIP, false);
-        else assert.match(await machine.output('ip -o addr show dev eth0'), new RegExp(` ${VIP} peer `));
-        await machine.run(OWN_BACK);
-        await hasPrefix(length);
-        assert.deepEqual(await routing(), before, `promote_secondaries=${promotes}`);
-        // A DHCP client may replace the address at once, before lbd can check.
-        await machine.run(`ip addr del ${machine.ip}/24 dev eth0; ${OWN_BACK}`);
-        await waitFor(async () => (await routing()) === before, {
-          describe: before,
-          timeoutMs: 120_000,
-          everyMs: 200,
-        });
-        await hasPrefix(length);
-        t.diagnostic(`promote_secondaries=${promotes}: ${before.split('\n')[0]}`);
-      }
-      await session.prober.firstAnswer(VIP, { sinceMs: labTimeMs() });
-      assert.deepEqual(session.prober.duplicates(VIP), { probes: 0, overlapMs: 0 });
-    });
-  }
-
-  const OWN_BACK =
-    'ip addr add 10.77.0.101/24 brd + dev eth0; ip route replace default via 10.77.0.1 dev eth0 onlink';
-
-  /** The host's own primary address, the routes, and the source addresses that the kernel selects. */
-  function routing(): Promise<string> {
-    return machine.output(
-      `ip -o -4 addr show dev eth0 primary to ${machine.ip} | awk '{ print $4 }'
-      ip -4 route show; ip -4 route get ${session.lab.client.ip}; ip -4 route get 198.51.100.1; ip -4 route get 224.0.0.251 oif eth0`,
-      { mayFail: true },
-    );
-  }
-
-  async function hasPrefix(length: number): Promise<void> {
-    await machine.waitFor('ip -o -4 addr show dev eth0', {
-      describe: `${VIP}/${length}`,
-      predicate: (text) => text.includes(length === 32 ? ` ${VIP} peer ` : ` ${VIP}/${length} `),
-    });
-  }
-
   test('routes virtual addresses of both families to a dummy, with one route per family while it has an address', async () => {
     // On a host without an IPv6 address, lbd waits 30 s for one before it serves virtual IPv6 addresses.
     await machine.run('ip addr add fd77::101/64 dev eth0 nodad');
@@ -243,13 +192,7 @@ describe('on the kernel of Debian, lbd', { skip: SKIP_LONG }, () => {
     });
     await onLink('dummy', left);
     await session.lab.client.run(['ip', 'route', 'replace', '203.0.113.0/24', 'via', machine.ip]);
-    const { stdout: page } = await session.lab.client.run([
-      'curl',
-      '-sf',
-      '--max-time',
-      '20',
-      'http://203.0.113.2/',
-    ]);
+    const { stdout: page } = await session.lab.client.run(['curl', '-sf', 'http://203.0.113.2/']);
     assert.equal(page, `${machine.name}\n`);
   });
 

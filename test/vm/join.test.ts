@@ -2,27 +2,27 @@ import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { Prober } from '../support/clients/prober.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
+import { waitFor } from '../support/wait.ts';
 import type { Machine } from './support/machine.ts';
 import { MachineLab } from './support/machine-lab.ts';
-import { buildRepository, INSTALL_COMMANDS, serveRepository } from './support/package.ts';
+import { buildRepository } from './support/package.ts';
 import { moreHostsCommands } from './support/readme.ts';
-import { SKIP_LONG } from './support/requirements.ts';
+import { SKIP } from './support/requirements.ts';
 import { makeControlPlane, PROBE_MS, seconds, serve, startWebServer } from './support/story.ts';
 
 const TYPE_TIMEOUT_MS = 600_000;
 
 /** The package, its unit and its files on hosts that join: `test/netns/invite.test.ts` has the same without systemd. */
-describe('three empty machines and a cluster', { skip: SKIP_LONG }, () => {
+describe('three machines with the package and a cluster', { skip: SKIP }, () => {
   let lab: MachineLab;
   let first: Machine;
   let others: readonly Machine[];
   let address: string;
 
   before(async () => {
-    lab = await MachineLab.start({ machines: ['m1', 'm2', 'm3'] });
+    lab = await MachineLab.start({ installed: await buildRepository('0.1.0'), machines: ['m1', 'm2', 'm3'] });
     first = lab.machine('m1');
     others = [lab.machine('m2'), lab.machine('m3')];
-    await serveRepository(lab.lab, await buildRepository('0.1.0'));
     await Promise.all([makeControlPlane(lab, first), ...lab.machines.map(startWebServer)]);
   });
   afterEach(async (t) => {
@@ -31,11 +31,9 @@ describe('three empty machines and a cluster', { skip: SKIP_LONG }, () => {
   });
   after(() => lab?.close());
 
-  test('have an address that answers after three commands on the first machine and two on each other one', async (t) => {
+  test('have an address that answers after two commands on the first machine and one on each other one', async (t) => {
     const startedAt = labTimeMs();
     const options = { timeoutMs: TYPE_TIMEOUT_MS };
-    await Promise.all(lab.machines.map((machine) => machine.type(INSTALL_COMMANDS, options)));
-    t.diagnostic(`apt install on three machines took ${seconds(startedAt)}`);
     await first.run('lbctl setup --yes', options);
 
     const { invite, join } = moreHostsCommands({ host: first.ip });
@@ -45,10 +43,13 @@ describe('three empty machines and a cluster', { skip: SKIP_LONG }, () => {
     await invited;
 
     address = await serve(lab);
-    const curl = ['curl', '-s', '--retry', '9', '--retry-all-errors', `http://${address}/`];
-    const page = await lab.client.run(curl, options);
+    // These hosts have the default timers, so the VIP may move at any time.
+    const page = await waitFor(() => lab.client.run(['curl', '-s', `http://${address}/`]), {
+      describe: `a page from ${address}`,
+      ...options,
+    });
     assert.match(page.stdout, /^m[123]\n$/);
-    t.diagnostic(`from nothing to an answer: ${seconds(startedAt)}`);
+    t.diagnostic(`from lbctl setup to an answer: ${seconds(startedAt)}`);
   });
 
   test('share keys that only lbd can read, and each has a token of its own', async () => {
@@ -65,7 +66,7 @@ describe('three empty machines and a cluster', { skip: SKIP_LONG }, () => {
     const { mac } = await prober.firstAnswer(address);
     const owner = lab.machines.find((machine) => machine.mac === mac);
     await owner?.powerCut();
-    const next = await prober.firstAnswer(address, { sinceMs: labTimeMs(), timeoutMs: 180_000 });
+    const next = await prober.firstAnswer(address, { sinceMs: labTimeMs(), notOf: mac, timeoutMs: 180_000 });
     assert.ok(lab.machines.some((machine) => machine !== owner && machine.mac === next.mac));
   });
 });

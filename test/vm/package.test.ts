@@ -12,12 +12,12 @@ import {
   type Repository,
   serveRepository,
 } from './support/package.ts';
-import { SKIP_LONG } from './support/requirements.ts';
+import { SKIP } from './support/requirements.ts';
 import { Session, Traffic } from './support/session.ts';
 import {
+  assertRemoved,
   CONFIG,
   changesSince,
-  holds,
   holdsBoth,
   mainPid,
   ROUTED,
@@ -28,7 +28,7 @@ import {
   VIP,
 } from './support/story.ts';
 
-const NO_OLDER = SKIP_LONG || olderObstacle();
+const NO_OLDER = SKIP || olderObstacle();
 const APT_TIMEOUT_MS = 300_000;
 
 /** The remains of a removed package: the configuration, lbd's state, its users and groups, and dpkg's records. */
@@ -45,7 +45,7 @@ const KEPT = [
 ];
 
 /** An older package with state and an edited configuration, through upgrade, removal and purge. */
-describe('the package', { skip: SKIP_LONG }, () => {
+describe('the package', { skip: SKIP }, () => {
   let session: Session;
   let machine: Machine;
   let current: Repository;
@@ -129,8 +129,8 @@ describe('the package', { skip: SKIP_LONG }, () => {
     const startedAt = labTimeMs();
     await machine.run('apt-get remove -y lbd', { timeoutMs: APT_TIMEOUT_MS });
     t.diagnostic(`apt-get remove took ${seconds(startedAt)}`);
-    await holds(machine, VIP, false, 1_000);
-    await holds(machine, ROUTED.ip, false, 1_000);
+    await assertRemoved(machine, VIP);
+    await assertRemoved(machine, ROUTED.ip);
     const { added, gone } = changesSince(untouched, await surveyed());
     assert.deepEqual(gone, []);
     assert.deepEqual(
@@ -147,8 +147,8 @@ describe('the package', { skip: SKIP_LONG }, () => {
     const startedAt = labTimeMs();
     await machine.run('apt-get purge -y lbd', { timeoutMs: APT_TIMEOUT_MS });
     t.diagnostic(`apt-get purge took ${seconds(startedAt)}`);
-    await holds(machine, VIP, false, 1_000);
-    await holds(machine, ROUTED.ip, false, 1_000);
+    await assertRemoved(machine, VIP);
+    await assertRemoved(machine, ROUTED.ip);
     assert.deepEqual(changesSince(untouched, await surveyed()), { added: [], gone: [] });
   });
 

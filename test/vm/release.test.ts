@@ -11,7 +11,7 @@ import { OLDEST_GLIBC } from '../../src/sys/native-image.ts';
 import { scratchDirectory, skipWithout } from '../package/support/built.ts';
 import { manualCommands } from '../package/support/manual.ts';
 import { makeKey } from '../package/support/signing-key.ts';
-import { SKIP_LONG } from './support/requirements.ts';
+import { SKIP } from './support/requirements.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 const ARM = join(ROOT, 'build/arm64');
@@ -27,7 +27,7 @@ const TOOLS = [
   'gpgv',
 ];
 
-describe('make release', { skip: SKIP_LONG || skipWithout(...TOOLS) }, () => {
+describe('make release', { skip: SKIP || skipWithout(...TOOLS) }, () => {
   const scratch = scratchDirectory();
   const release = join(scratch.path, 'release');
   const version = treeVersion();
@@ -132,8 +132,8 @@ describe('make release', { skip: SKIP_LONG || skipWithout(...TOOLS) }, () => {
     const lists = (): readonly string[] =>
       ['apt/Release', 'dnf/repodata/repomd.xml'].map((file) => readFileSync(join(release, file), 'utf8'));
     const listed = lists();
-    // Without this file lbd itself is built again, too.
-    for (const stamp of ['lbd.stamp', 'arm64/lbd.stamp']) rmSync(join(ROOT, 'build', stamp));
+    // Without this file lbd for arm64 is built again, too. test/slow/reproducible.test.ts does that for amd64.
+    rmSync(join(ARM, 'lbd.stamp'));
     make();
     assert.equal(readFileSync(inVersion('SHA256SUMS'), 'utf8'), before);
     assert.deepEqual(lists(), listed);

@@ -9,8 +9,9 @@ import { imageObstacle, type Suite } from './support/image.ts';
 import type { Machine } from './support/machine.ts';
 import { MachineLab } from './support/machine-lab.ts';
 import { REPOSITORY_URL, serveRepository } from './support/package.ts';
-import { SKIP_LONG } from './support/requirements.ts';
+import { SKIP } from './support/requirements.ts';
 import {
+  assertRemoved,
   changesSince,
   configure,
   holds,
@@ -29,10 +30,10 @@ const BLOCKS = { install: 0, olderSystemd: 1, upgrade: 2, remove: 3 } as const;
 
 type SoftwareList = { readonly metadata: { readonly component: { readonly version: string } } };
 
-const withoutTrixie = SKIP_LONG || (await imageObstacle('trixie'));
+const withoutTrixie = SKIP || (await imageObstacle('trixie'));
 
 describe('lbd on a machine with a read-only /usr', {
-  skip: SKIP_LONG || (await imageObstacle('bookworm')),
+  skip: SKIP || (await imageObstacle('bookworm')),
 }, () => {
   const releases = scratchDirectory();
   let lab: MachineLab;
@@ -118,7 +119,7 @@ describe('lbd on a machine with a read-only /usr', {
     await machine.run('systemctl stop lbd');
     await readyAgain(machine, pid);
     await machine.type(commandsOf('remove').split('\n').slice(0, 2));
-    await holds(machine, VIP, false, 1_000);
+    await assertRemoved(machine, VIP);
     const refused = await machine.run('systemctl start lbd', { mayFail: true });
     assert.match(refused.stderr, /masked/);
   });
@@ -126,7 +127,7 @@ describe('lbd on a machine with a read-only /usr', {
   test('the removal leaves nothing, also where lbctl setup has enabled the service', async () => {
     await machine.run('systemctl unmask lbd; systemctl enable --now lbd');
     await type('remove');
-    await holds(machine, VIP, false, 1_000);
+    await assertRemoved(machine, VIP);
     assert.deepEqual(changesSince(untouched, await survey(machine)), { added: [], gone: [] });
   });
 

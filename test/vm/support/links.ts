@@ -99,7 +99,7 @@ export function batch(ip: string, commands: readonly string[]): string {
 /** The MAC that answers ARP for `ip` on its segment, after an answer to a ping; undefined without one. */
 export async function answerer(machine: Machine, ip: string): Promise<string | undefined> {
   const text = await machine.output(
-    `ip -n far neigh flush to ${ip}; ip netns exec far ping -q -c 1 -W 5 ${ip} >/dev/null && ip -n far neigh show to ${ip}`,
+    `ip -n far neigh flush to ${ip}; ip netns exec far ping -q -c 1 -W 60 ${ip} >/dev/null && ip -n far neigh show to ${ip}`,
     { mayFail: true },
   );
   return / lladdr (\S+) /.exec(text)?.[1];

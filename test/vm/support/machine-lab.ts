@@ -16,8 +16,6 @@ export type MachineLabOptions = {
   readonly machines?: readonly string[];
   /** The lbd package to install with apt, without a configuration. Default: none. */
   readonly installed?: Repository;
-  /** The machines get a processor before those of other labs. */
-  readonly isUrgent?: boolean;
 };
 
 /** The host of the lab that a machine runs in. */
@@ -40,15 +38,13 @@ export class MachineLab {
   static async start(options: MachineLabOptions = {}): Promise<MachineLab> {
     const image = await imageOf(options.suite ?? 'bookworm');
     const saved = await savedMachine(image, options.installed);
-    const { machines: names = ['m1'], isUrgent = false } = options;
+    const { machines: names = ['m1'] } = options;
     const cabinets = names.map((name) => [name, CABINET]);
     const lab = await createLab({ hosts: { server: {}, client: {}, ...Object.fromEntries(cabinets) } });
     try {
       const [machines] = await Promise.all([
         Promise.all(
-          names.map((name, index) =>
-            Machine.wake(lab.host(name), saved, { ...optionsOf(lab, image, index), isUrgent }),
-          ),
+          names.map((name, index) => Machine.wake(lab.host(name), saved, optionsOf(lab, image, index))),
         ),
         lab.startApiServer('server'),
       ]);
@@ -62,8 +58,8 @@ export class MachineLab {
   }
 
   /** Creates the saved machine from which all machines of a suite start, unless it exists. */
-  static async prepare(suite: Suite): Promise<void> {
-    await savedMachine(await imageOf(suite), undefined);
+  static async prepare(suite: Suite, installed: Repository | undefined): Promise<void> {
+    await savedMachine(await imageOf(suite), installed);
   }
 
   machine(name = 'm1'): Machine {

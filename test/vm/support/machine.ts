@@ -22,8 +22,6 @@ export type MachineOptions = {
   readonly mac: string;
   /** The host of the lab that serves packages: `lab-server` in the machine's /etc/hosts. */
   readonly server: string;
-  /** Runs QEMU with normal priority, ahead of other machines. */
-  readonly isUrgent?: boolean;
 };
 
 export type MachineRunOptions = {
@@ -57,7 +55,7 @@ export const PROCESSORS: Readonly<
 
 type Answer = RunResult & { readonly answeredAtMs: number };
 
-/** Runs QEMU with low priority, so that other measurements on this machine come first. */
+/** Runs QEMU with low priority, so that the rest of the lab comes first. */
 const NICENESS = process.env['VM_NICE'] ?? '10';
 /**
  * The emulated machine's clock counts its instructions, 2 ns each, and follows real time only while the machine is idle. So
@@ -90,7 +88,7 @@ const SNAPSHOT = 'booted';
 const BOOT_TIMEOUT_MS = 240_000;
 const WAKE_TIMEOUT_MS = 180_000;
 const RUN_TIMEOUT_MS = 180_000;
-const WAIT_TIMEOUT_MS = 120_000;
+const WAIT_TIMEOUT_MS = 180_000;
 const CONSOLE_TAIL_CHARACTERS = 2_000;
 
 export class Machine {
@@ -230,8 +228,7 @@ export class Machine {
     this.#booted = Promise.withResolvers();
     this.#booted.promise.catch(() => {});
     const argv = [...this.#commandLine(kernelArguments), ...qemuArguments];
-    const niceness = this.#options.isUrgent === true ? '0' : NICENESS;
-    const qemu = await this.host.spawn(['env', HUGE_PAGES, 'nice', '-n', niceness, ...argv]);
+    const qemu = await this.host.spawn(['env', HUGE_PAGES, 'nice', '-n', NICENESS, ...argv]);
     this.#qemu = qemu;
     qemu.onLine((line, stream) => {
       if (stream === 'stdout') this.#take(line);

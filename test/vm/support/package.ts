@@ -27,7 +27,7 @@ export type Repository = {
 /** The URL of the repository for the lab's machines. */
 export const REPOSITORY_URL = `http://lab-server:${PORT}`;
 
-/** The README's commands for a fresh machine, without the first two: they install curl, which the machines have. life.ts types all. */
+/** The README's commands for a fresh machine, without the first two: they install curl, which the machines have. trixie.test.ts types all. */
 export const INSTALL_COMMANDS = readmeBlock('apt install lbd', { repository: REPOSITORY_URL }).slice(2);
 
 // The released package uses xz, which takes a minute to pack and 20 s to unpack in emulation. This one has the same files.

@@ -20,13 +20,9 @@ const TOOLS = [
 /** The reason why no machine can be booted here, or false. */
 export const SKIP: string | false = obstacle();
 
-/** The same for tests that `make test` leaves out because they take minutes. */
-export const SKIP_LONG: string | false =
-  SKIP !== false || process.env['LBD_VM'] === 'all' ? SKIP : 'takes minutes: make vm-test runs it';
-
 /** The same for an arm64 machine with an lbd that this machine builds. */
 export const SKIP_ARM64: string | false =
-  SKIP_LONG || skipWithout('qemu-system-aarch64', 'qemu-aarch64-static', 'aarch64-linux-gnu-gcc');
+  SKIP || skipWithout('qemu-system-aarch64', 'qemu-aarch64-static', 'aarch64-linux-gnu-gcc');
 
 function obstacle(): string | false {
   if (process.getuid?.() !== 0) return 'needs root: it makes namespaces, tap devices and a root file system';
@@ -37,7 +33,7 @@ function obstacle(): string | false {
     return `needs to make namespaces and tap devices: ${String(cable.error ?? cable.stderr).trim()}`;
   const missing = TOOLS.filter(([, command]) => !isCommand(command)).map(([name]) => name);
   if (missing.length === 0) return false;
-  return `needs Debian packages: apt-get install --no-install-recommends ${missing.join(' ')} (make test does it as root)`;
+  return `needs Debian packages: apt-get install --no-install-recommends ${missing.join(' ')} (make test-all does it as root)`;
 }
 
 function isCommand(command: string): boolean {

@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict';
 import { gunzipSync } from 'node:zlib';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -15,9 +16,10 @@ export const PROBE_MS = 100;
 export const ADMIN_KUBECONFIG = '/run/lab/apiserver/admin.kubeconfig';
 const CA = '/run/lab/apiserver/ca.crt';
 
-/** Long enough for an emulated machine on a busy host. Tests of durations measure them separately. */
+/** Long enough for an emulated machine on a busy host. */
 const TIMEOUT_MS = 180_000;
 
+/** Without `[gossip]`, the host is alone, and no failure detection runs that a slow machine could trip. */
 export const CONFIG = `[[pool]]
 name = "default"
 addresses = ["10.77.0.200-10.77.0.220"]
@@ -76,17 +78,21 @@ export async function holdsBoth(machine: Machine): Promise<void> {
 }
 
 /** Waits until the machine has the address on its NIC, or no longer has it. */
-export async function holds(
-  machine: Machine,
-  ip: string,
-  isThere = true,
-  timeoutMs = TIMEOUT_MS,
-): Promise<void> {
+export async function holds(machine: Machine, ip: string, isThere = true): Promise<void> {
   await machine.waitFor('ip -o addr show', {
     describe: `${ip} ${isThere ? 'on' : 'gone from'} the machine`,
-    predicate: (text) => (text.includes(` ${ip}/`) || text.includes(` ${ip} peer `)) === isThere,
-    timeoutMs,
+    predicate: (text) => listsAddress(text, ip) === isThere,
   });
+}
+
+/** Checks that the last command has removed the address. A wait would also accept an address whose lifetime expires. */
+export async function assertRemoved(machine: Machine, ip: string): Promise<void> {
+  const text = await machine.output('ip -o addr show');
+  assert.ok(!listsAddress(text, ip), `${machine.name} still has ${ip}:\n${text}`);
+}
+
+function listsAddress(text: string, ip: string): boolean {
+  return text.includes(` ${ip}/`) || text.includes(` ${ip} peer `);
 }
 
 /** The pid of the daemon, from systemd; 0 when it does not run. */
@@ -123,7 +129,7 @@ export async function watchAddresses(machine: Machine): Promise<() => Promise<re
  * and groups, links, addresses, routes and rules of all tables, packet filters, sysctls of the links, units, packages.
  */
 export async function survey(machine: Machine): Promise<ReadonlySet<string>> {
-  const packed = await machine.output(`{ ${SURVEY}\n} | gzip -1 | base64 -w 0`, { timeoutMs: 120_000 });
+  const packed = await machine.output(`{ ${SURVEY}\n} | gzip -1 | base64 -w 0`);
   return new Set(gunzipSync(Buffer.from(packed, 'base64')).toString().trimEnd().split('\n'));
 }
 
