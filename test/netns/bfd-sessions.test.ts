@@ -28,14 +28,15 @@ import {
 
 enterOwnNamespace(import.meta.filename);
 
-const OPTIONS = { skip: SKIP, timeout: 60_000 };
+const OPTIONS = { skip: SKIP };
 const ROUTER = '127.0.0.2' as Ip;
 const POLL: BfdPacket = {
   diagnostic: 0,
   status: 'down',
   isPoll: true,
   isFinal: false,
-  detectMultiplier: 3,
+  // lbd remembers the router for longer than a test waits.
+  detectMultiplier: 100,
   discriminator: 7,
   yourDiscriminator: 0,
   desiredTxMs: 1_000,

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import { after, afterEach, before, describe, test } from 'node:test';
-import type { BgpDocument } from '../../src/daemon/types.ts';
+import { peersOf } from '../support/bgp/daemon-peers.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
-import type { Lbd } from '../support/lab/lab-lbd.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
 import { expectLearnt, NO_ROUTING, type RouteProtocol, RoutingDaemon } from '../support/routing.ts';
 import { SKIP } from '../support/scenario.ts';
 import { VirtualLab } from '../support/virtual-lab.ts';
@@ -54,16 +54,15 @@ describe('a router with the configuration of docs/routers.md', { skip: SKIP || N
   async function expectRoutes(protocol: RouteProtocol, ownAsn = 64_512): Promise<void> {
     const toml = (await block('toml')).replace('asn = 64512', `asn = ${ownAsn}`);
     await lab.startLbd(hosts[0], toml + POOL);
-    const watched = await lab.startLbd(hosts[1], `${toml}bfd = "300ms"\n${POOL}`);
+    await lab.startLbd(hosts[1], `${toml}bfd = "1s"\n${POOL}`);
     await lab.setEndpoints('web', [hosts[0]]);
     await lab.serve('web', ['203.0.113.1', 'fd55::1']);
     await lab.setEndpoints('local', [hosts[1]]);
     await lab.serve('local', ['203.0.113.9'], { externalTrafficPolicy: 'Local' });
     const expected = ['203.0.113.0/24 via h1 h2', '203.0.113.9 via h2', 'fd55::/64 via h1 h2'];
     await expectLearnt(router, hosts, expected, protocol);
-    await waitFor(async () => (await peerOf(watched))?.bfd?.state === 'up', {
+    await waitFor(async () => (await peersOf(hosts[1]))[0]?.bfd?.state === 'up', {
       describe: 'BFD to be up',
-      timeoutMs: 15_000,
     });
   }
 
@@ -78,6 +77,45 @@ describe('a router with the configuration of docs/routers.md', { skip: SKIP || N
     await expectRoutes('bird', 64_513);
   });
 
+  test('BIRD has a session for each family with a host that names both default gateways', async () => {
+    const overIpv6 = (await block('bird'))
+      .replace(/^.*?(?=protocol bgp lbd)/s, '')
+      .replace(/^protocol kernel.*/ms, '')
+      .replace('protocol bgp lbd', 'protocol bgp lbd6')
+      .replace('"lbd"', '"six"')
+      .replace('10.77.0.0/24', 'fd77::/64');
+    daemon = await RoutingDaemon.startBird(router, `${await block('bird')}${overIpv6}`);
+    const peers = ['v4', 'v6'].map((family) => `[[bgp.peer]]\ngateway = "${family}"\nasn = 64513\n`);
+    await lab.startLbd(hosts[0], `[bgp]\nasn = 64512\n${peers.join('')}${POOL}`);
+    const sessions = async () =>
+      (await peersOf(hosts[0])).map(({ address, state }) => `${address} ${state}`).join();
+    const expected = `${GATEWAY} established,fd77::1 established`;
+    await waitFor(async () => (await sessions()) === expected, { describe: expected });
+  });
+
+  test('lbd goes on saying that BIRD has another ASN, and in which line the expected one is', async () => {
+    daemon = await RoutingDaemon.startBird(router, await block('bird'));
+    const toml = (await block('toml')).replace('asn = 64513', 'asn = 64999');
+    const line = toml.split('\n').findIndex((text) => text.startsWith('asn = 64999')) + 1;
+    await lab.startLbd(hosts[0], toml + POOL);
+    const cause = `the router has ASN 64513, expected 64999 (/etc/lbd.toml:${line})`;
+    let reasons = new Set<string>();
+    await waitFor(
+      async () => {
+        const { reason } = (await peersOf(hosts[0]))[0] ?? {};
+        if (reason !== undefined) reasons = reasons.add(reason);
+        return reason?.includes('since then');
+      },
+      { describe: 'BIRD to close a later connection' },
+    );
+    assert.deepEqual(
+      [...reasons].filter((reason) => !reason.startsWith(cause)),
+      [],
+    );
+  });
+
+  if (!IS_TEST_ALL) return;
+
   test('FRR learns the routes of all hosts', async () => {
     daemon = await RoutingDaemon.startFrr(router, await block('frr'), ['bgpd', 'bfdd']);
     await expectRoutes('bgp');
@@ -89,50 +127,4 @@ describe('a router with the configuration of docs/routers.md', { skip: SKIP || N
     daemon = await RoutingDaemon.startFrr(router, config, ['bgpd', 'bfdd']);
     await expectRoutes('bgp');
   });
-
-  test('BIRD has a session for each family with a host that names both default gateways', async () => {
-    const overIpv6 = (await block('bird'))
-      .replace(/^.*?(?=protocol bgp lbd)/s, '')
-      .replace(/^protocol kernel.*/ms, '')
-      .replace('protocol bgp lbd', 'protocol bgp lbd6')
-      .replace('"lbd"', '"six"')
-      .replace('10.77.0.0/24', 'fd77::/64');
-    daemon = await RoutingDaemon.startBird(router, `${await block('bird')}${overIpv6}`);
-    const peers = ['v4', 'v6'].map((family) => `[[bgp.peer]]\ngateway = "${family}"\nasn = 64513\n`);
-    const lbd = await lab.startLbd(hosts[0], `[bgp]\nasn = 64512\n${peers.join('')}${POOL}`);
-    const sessions = async () =>
-      (await peersOf(lbd)).map(({ address, state }) => `${address} ${state}`).join();
-    const expected = `${GATEWAY} established,fd77::1 established`;
-    await waitFor(async () => (await sessions()) === expected, { describe: expected, timeoutMs: 20_000 });
-  });
-
-  test('lbd goes on saying that BIRD has another ASN, and in which line the expected one is', async () => {
-    daemon = await RoutingDaemon.startBird(router, await block('bird'));
-    const toml = (await block('toml')).replace('asn = 64513', 'asn = 64999');
-    const line = toml.split('\n').findIndex((text) => text.startsWith('asn = 64999')) + 1;
-    const lbd = await lab.startLbd(hosts[0], toml + POOL);
-    const cause = `the router has ASN 64513, expected 64999 (/etc/lbd.toml:${line})`;
-    let reasons = new Set<string>();
-    await waitFor(
-      async () => {
-        const { reason } = (await peerOf(lbd)) ?? {};
-        if (reason !== undefined) reasons = reasons.add(reason);
-        return reason?.includes('since then');
-      },
-      { describe: 'BIRD to close a later connection', timeoutMs: 30_000, everyMs: 200 },
-    );
-    assert.deepEqual(
-      [...reasons].filter((reason) => !reason.startsWith(cause)),
-      [],
-    );
-  });
 });
-
-async function peersOf(lbd: Lbd): Promise<BgpDocument['peers']> {
-  const { stdout } = await lbd.lbctl(['bgp', '--json']);
-  return (JSON.parse(stdout) as BgpDocument).peers;
-}
-
-async function peerOf(lbd: Lbd): Promise<BgpDocument['peers'][number] | undefined> {
-  return (await peersOf(lbd))[0];
-}

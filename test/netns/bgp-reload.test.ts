@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { ROUTER_SYSCTLS, Witness } from '../support/bgp/bgp-witness.ts';
+import { PATIENT_HOLD, ROUTER_SYSCTLS, SECOND_KIND, Witness } from '../support/bgp/bgp-witness.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { Lbd } from '../support/lab/lab-lbd.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
@@ -16,9 +16,8 @@ const LOCAL = '10.77.0.200';
 const PASSWORD_FILE = '/etc/lbd/password';
 
 type Written = {
-  /** Additional lines for the peers `bird` (eBGP) and `frr` (iBGP). */
-  readonly bird?: string;
-  readonly frr?: string;
+  /** Lines for the iBGP peer; default: `PATIENT_HOLD`. */
+  readonly inside?: string;
   readonly morePeers?: readonly string[];
   /** [[bgp.advertise]] */
   readonly rules?: readonly string[];
@@ -29,19 +28,19 @@ describe('a reload of [bgp]', { skip: SKIP || NO_ROUTING }, () => {
   let lab: VirtualLab;
   let host: LabHost;
   let bird: Witness;
-  let frr: Witness;
+  let inside: Witness;
   /** The router with one session for each family. */
   let split: Witness;
   let lbd: Lbd;
 
   before(async () => {
     const sysctls = ROUTER_SYSCTLS;
-    const routers = { bird: { sysctls }, frr: { sysctls }, split: { sysctls } };
+    const routers = { bird: { sysctls }, inside: { sysctls }, split: { sysctls } };
     lab = await VirtualLab.start({ hosts: { h1: {} }, others: routers });
     host = lab.host('h1');
-    [bird, frr, split] = await Promise.all([
+    [bird, inside, split] = await Promise.all([
       Witness.start('bird', lab.host('bird')),
-      Witness.start('frr', lab.host('frr'), { internal: [host] }),
+      Witness.start(SECOND_KIND, lab.host('inside'), { internal: [host] }),
       Witness.start('bird', lab.host('split'), { splitWithPassword: 'first' }),
     ]);
     lbd = await lab.startLbd(host, POOL);
@@ -55,18 +54,18 @@ describe('a reload of [bgp]', { skip: SKIP || NO_ROUTING }, () => {
 
   const POOL = `[[pool]]\nname = "default"\naddresses = ["203.0.113.0/24", "fd55::/120", "${LOCAL}"]\n`;
 
-  function toml({ bird: toBird = '', frr: toFrr = '', morePeers = [], rules = [] }: Written): string {
+  function toml({ inside: toInside = PATIENT_HOLD, morePeers = [], rules = [] }: Written): string {
     return `[bgp]
 asn = 64512
 [[bgp.peer]]
 name = "bird"
 address = "${bird.host.ip}"
-${toBird}
+${PATIENT_HOLD}
 [[bgp.peer]]
-name = "frr"
-address = "${frr.host.ip}"
+name = "inside"
+address = "${inside.host.ip}"
 local_asn = 64513
-${toFrr}
+${toInside}
 ${morePeers.map((peer) => `[[bgp.peer]]\n${peer}`).join('\n')}
 ${rules.map((rule) => `[[bgp.advertise]]\n${rule}`).join('\n')}
 ${POOL}`;
@@ -83,14 +82,14 @@ ${POOL}`;
       if (expected.test(text)) return true;
       throw new Error(text);
     };
-    await waitFor(matches, { describe: `${router.kind} to have ${expected}`, everyMs: 50 });
+    await waitFor(matches, { describe: `${router.kind} to have ${expected}` });
   }
 
-  const sessions = async () => [(await bird.heard(host)).sessions, (await frr.heard(host)).sessions];
+  const sessions = async () => [(await bird.heardAll(host)).sessions, (await inside.heardAll(host)).sessions];
 
   test('starts the speaker when [bgp] is added, and both routers learn all routes', async () => {
     await lbd.reload(toml({}));
-    await Promise.all([learn(bird, WEB), learn(frr, WEB)]);
+    await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
     assert.deepEqual(await sessions(), [1, 1]);
   });
 
@@ -100,7 +99,7 @@ ${POOL}`;
         rules: [
           'hosts = ["other-*"]\nwithhold = true',
           'peers = ["bird"]\ncommunities = ["64512:100", "64512:1:2", "no-export"]\nmed = 50\nprepend = 2',
-          'peers = ["frr"]\nlocal_pref = 250',
+          'peers = ["inside"]\nlocal_pref = 250',
         ],
       }),
     );
@@ -109,33 +108,32 @@ ${POOL}`;
     await has(bird, /community: .*\(64512,100\)/);
     await has(bird, /community: .*\(65535,65281\)/);
     await has(bird, /large_community: \(64512, 1, 2\)/);
-    await has(frr, /localpref 250, valid, internal/);
-    await lbd.reload(toml({ rules: ['peers = ["frr"]\nwithhold = true'] }));
-    await learn(frr, []);
+    await has(inside, /localpref 250, valid, internal|local_pref: 250\n/);
+    await lbd.reload(toml({ rules: ['peers = ["inside"]\nwithhold = true'] }));
+    await learn(inside, []);
     await has(bird, /as_path: 64512\n(?![\s\S]*med)/);
     assert.deepEqual(await sessions(), [1, 1]);
   });
 
   test('leaves out the youngest Service when max_prefixes is exceeded, and lbctl status says so', async () => {
-    await lbd.reload(toml({ frr: 'max_prefixes = 2' }));
-    await Promise.all([learn(bird, WEB), learn(frr, WEB.slice(0, 2))]);
+    await lbd.reload(toml({ inside: `${PATIENT_HOLD}\nmax_prefixes = 2` }));
+    await Promise.all([learn(bird, WEB), learn(inside, WEB.slice(0, 2))]);
     const { stdout } = await lbd.lbctl(['status'], { mayFail: true });
     assert.match(
       stdout,
-      /BGP: frr .*: it takes at most 2 routes of a family \(max_prefixes\): 1 of the youngest/,
+      /BGP: inside .*: it takes at most 2 routes of a family \(max_prefixes\): 1 of the youngest/,
     );
     await lbd.reload(toml({}));
-    await learn(frr, WEB);
+    await learn(inside, WEB);
     assert.deepEqual(await sessions(), [1, 1]);
   });
 
   test('reconnects only the peer whose OPEN changes, and that router keeps its routes', async () => {
     const sinceMs = labTimeMs();
-    await lbd.reload(toml({ frr: 'hold_time = "12s"' }));
-    await waitFor(async () => (await sessions())[1] === 2, { describe: 'another session with FRR' });
-    await waitFor(async () => (await frr.heard(host)).endsOfRib === 4, { describe: 'all to be told again' });
+    await lbd.reload(toml({ inside: 'hold_time = "90s"' }));
+    await inside.heardAll(host, 2);
     assert.deepEqual(await sessions(), [1, 2]);
-    for (const ip of WEB) assert.deepEqual(frr.routes.lossesSince(ip, sinceMs), []);
+    for (const ip of WEB) assert.deepEqual(inside.routes.lossesSince(ip, sinceMs), []);
   });
 
   test("changes a password while a router's sessions, one for each family, are up", async () => {
@@ -150,11 +148,11 @@ ${POOL}`;
     };
     await host.writeFile(PASSWORD_FILE, 'first');
     const peers = [split.host.ip, split.host.ip6].map(
-      (address) => `address = "${address}"\npassword_file = "${PASSWORD_FILE}"`,
+      (address) => `address = "${address}"\npassword_file = "${PASSWORD_FILE}"\n${PATIENT_HOLD}`,
     );
     await lab.setEndpoints('six', [host]);
     await lab.serve('six', ['fd55::1'], { externalTrafficPolicy: 'Local' });
-    await lbd.reload(toml({ frr: 'hold_time = "12s"', morePeers: peers }));
+    await lbd.reload(toml({ inside: 'hold_time = "90s"', morePeers: peers }));
     await Promise.all([learn(split, WEB), split.routes.until('fd55::1', [host])]);
     assert.doesNotMatch((await lbd.lbctl(['status'], { mayFail: true })).stdout, /BGP: .* takes no/);
 
@@ -168,11 +166,10 @@ ${POOL}`;
 
   test('ends the sessions when [bgp] is removed, and routers receive the reason', async () => {
     await lbd.reload(POOL);
-    await Promise.all([learn(bird, []), learn(frr, [])]);
-    for (const router of [bird, frr])
-      assert.match(await router.log(), /"\[bgp\] was removed from the configuration"/);
+    await Promise.all([learn(bird, []), learn(inside, [])]);
+    for (const router of [bird, inside]) await router.logged(/"\[bgp\] was removed from the configuration"/);
     await lbd.reload(toml({}));
-    await Promise.all([learn(bird, WEB), learn(frr, WEB)]);
+    await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
   });
 
   test('lbctl says what stays during a drain without [gossip]: local addresses, and routes to the only endpoint', async () => {
@@ -185,9 +182,9 @@ ${POOL}`;
       `lbctl: no other host may have ${WEB.join(', ')} now; see "lbctl explain"\n` +
         'lbctl: 1 local address stays here: without [gossip] no other host would take over\n',
     );
-    await Promise.all([learn(bird, WEB), learn(frr, WEB)]);
+    await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
     await onNic(host, LOCAL);
     await lbd.lbctl(['undrain']);
-    await Promise.all([learn(bird, WEB), learn(frr, WEB)]);
+    await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
   });
 });

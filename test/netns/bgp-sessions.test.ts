@@ -4,19 +4,20 @@ import { startSpeaker, waitForStanding } from '../support/bgp/bgp-lab.ts';
 import { createLab, type Lab } from '../support/lab/lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { LabProcess } from '../support/lab/lab-process.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
 import { birdc, NO_ROUTING, RoutingDaemon, vtysh } from '../support/routing.ts';
 import { SKIP } from '../support/scenario.ts';
 import { waitFor } from '../support/wait.ts';
 
 /** Ordered by age, the oldest first. */
 const ROUTES = ['203.0.113.9/32', '203.0.113.8/32', '203.0.113.7/32', '2001:db8:5::9/128'];
-const DAEMONS = ['bird', 'frr'] as const;
-type Daemon = (typeof DAEMONS)[number];
+type Daemon = 'bird' | 'frr';
+const DAEMONS: readonly Daemon[] = IS_TEST_ALL ? ['bird', 'frr'] : ['bird'];
 
 /** For sessions that a test ends by silence. A busy machine may end the others, too, if they are as short. */
 const SOON = 'hold_time = "3s"';
 
-/** Sessions of one speaker with both daemons. Each has its own source address, by which a router tells them apart. */
+/** Sessions of one speaker with each daemon. Each has its own source address, by which a router tells them apart. */
 const KINDS = {
   ibgp: { source: '10.77.0.101', toml: 'local_asn = 64513' },
   password: { source: '10.77.0.102', toml: `password_file = "/etc/lbd/password"\n${SOON}` },
@@ -31,7 +32,7 @@ type Kind = keyof typeof KINDS;
 const FAR = '10.77.1.13';
 const FAR_BUT_STRICT = '10.77.1.14';
 
-describe('sessions with BIRD and FRR', { skip: SKIP || NO_ROUTING }, () => {
+describe('sessions with real routers', { skip: SKIP || NO_ROUTING }, () => {
   let lab: Lab;
   let speaker: LabProcess;
   let far: LabProcess;
@@ -72,7 +73,7 @@ describe('sessions with BIRD and FRR', { skip: SKIP || NO_ROUTING }, () => {
     await h1.writeFile('/etc/lbd/wrong', 'another');
     await Promise.all([
       RoutingDaemon.startBird(bird, birdConfig(bird, h3, 'secret')),
-      RoutingDaemon.startFrr(frr, frrConfig(frr, h3), ['bgpd']),
+      IS_TEST_ALL && RoutingDaemon.startFrr(frr, frrConfig(frr, h3), ['bgpd']),
     ]);
     const toBoth = (peer: (router: LabHost, name: Daemon) => string) =>
       `asn = 64512\n${DAEMONS.map((name) => peer(lab.host(name), name)).join('\n')}`;
@@ -95,9 +96,6 @@ ttl_security = true`,
       { addresses: [h3.ip6] },
     );
     for (const each of [speaker, far, v6]) each.write(`${JSON.stringify(ROUTES)}\n`);
-    // Their start is not what the time limits of the tests are for.
-    for (const each of [speaker, far, v6])
-      await waitForStanding(each, () => true, { describe: 'a speaker to answer', timeoutMs: 60_000 });
   });
   after(() => lab?.close());
 
@@ -114,19 +112,19 @@ ttl_security = true`,
     return vtysh(host, `show bgp ipv4 unicast neighbors ${neighbour} routes`);
   }
 
-  /** Resolves with the daemon's routes from this kind of session, once the first route is there. */
-  function told(daemon: Daemon, name: string, neighbour: string): Promise<string> {
+  /** Resolves with the daemon's routes from this kind of session, once `route` is there. */
+  function told(daemon: Daemon, name: string, neighbour: string, route = '203.0.113.9/32'): Promise<string> {
     return waitFor(
       async () => {
         const text = await routesAt(daemon, name, neighbour);
-        return text.includes('203.0.113.9/32') ? text : undefined;
+        return text.includes(route) ? text : undefined;
       },
-      { describe: `a route of ${name} at ${daemon}`, timeoutMs: 20_000, everyMs: 100 },
+      { describe: `a route of ${name} at ${daemon}` },
     );
   }
 
-  function toldOf(daemon: Daemon, kind: Kind): Promise<string> {
-    return told(daemon, kind, KINDS[kind].source);
+  function toldOf(daemon: Daemon, kind: Kind, route?: string): Promise<string> {
+    return told(daemon, kind, KINDS[kind].source, route);
   }
 
   for (const daemon of DAEMONS) {
@@ -142,13 +140,13 @@ ttl_security = true`,
       await waitForStanding(
         far,
         ({ peers }) => peers.some(({ name, reason }) => name === `${daemon}-strict` && reason !== undefined),
-        { describe: 'the strict session to fail', timeoutMs: 20_000 },
+        { describe: 'the strict session to fail' },
       );
       assert.doesNotMatch(await routesAt(daemon, 'strict', FAR_BUT_STRICT), /203\.0\.113/);
     });
 
     test(`${daemon}: a session works with TTL security on both sides`, async () => {
-      assert.match(await toldOf(daemon, 'near'), /203\.0\.113\.7\/32/);
+      await toldOf(daemon, 'near', '203.0.113.7/32');
     });
 
     test(`${daemon}: IPv4 routes have an IPv6 next hop`, async () => {
@@ -157,8 +155,7 @@ ttl_security = true`,
     });
 
     test(`${daemon}: the session stays up when max_prefixes leaves out the youngest Services`, async () => {
-      const text = await toldOf(daemon, 'limit');
-      assert.match(text, /203\.0\.113\.8\/32/);
+      const text = await toldOf(daemon, 'limit', '203.0.113.8/32');
       assert.doesNotMatch(text, /203\.0\.113\.7\/32/);
     });
 
@@ -169,7 +166,7 @@ ttl_security = true`,
         speaker,
         ({ peers }) =>
           peers.some((each) => each.name === `${daemon}-overfull` && reason.test(each.reason ?? '')),
-        { describe: `${reason}`, timeoutMs: 20_000 },
+        { describe: `${reason}` },
       );
     });
   }
@@ -182,7 +179,7 @@ ttl_security = true`,
         ({ peers }) =>
           peers.filter(({ name, status }) => name.endsWith(`-${kind}`) && (status === 'established') === isUp)
             .length === DAEMONS.length,
-        { describe: `${kind} to be ${isUp ? 'up' : 'down'}`, timeoutMs: 20_000 },
+        { describe: `${kind} to be ${isUp ? 'up' : 'down'}` },
       );
     const reload = () => {
       const toml = `asn = 64512\n${DAEMONS.map((name) => peersOfKinds(lab.host(name), name)).join('\n')}`;
@@ -198,12 +195,13 @@ ttl_security = true`,
     await statusIs('password', false);
     await bird.writeFile('/run/lab/hosts/bird/routing/bird.conf', birdConfig(bird, h3, 'changed'));
     await birdc(bird, 'configure');
-    await vtysh(
-      frr,
-      'configure terminal',
-      'router bgp 64513',
-      `neighbor ${KINDS.password.source} password changed`,
-    );
+    if (IS_TEST_ALL)
+      await vtysh(
+        frr,
+        'configure terminal',
+        'router bgp 64513',
+        `neighbor ${KINDS.password.source} password changed`,
+      );
     await statusIs('password', true);
   });
 });

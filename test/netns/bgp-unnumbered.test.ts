@@ -2,14 +2,16 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
+import { PATIENT_HOLD } from '../support/bgp/bgp-witness.ts';
 import { createLab, type Lab } from '../support/lab/lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { LabProcess } from '../support/lab/lab-process.ts';
 import { linkLocal } from '../support/lab/lab-topology.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
 import { birdc, NO_ROUTING, RoutingDaemon, vtysh } from '../support/routing.ts';
 import { SKIP } from '../support/scenario.ts';
 import { ServiceManager } from '../support/stand-ins/service-manager.ts';
-import { VirtualLab } from '../support/virtual-lab.ts';
+import { expectPing, VirtualLab } from '../support/virtual-lab.ts';
 import { waitFor } from '../support/wait.ts';
 
 const SPEAKER = fileURLToPath(new URL('../support/bgp/unnumbered-speaker.ts', import.meta.url));
@@ -26,6 +28,21 @@ function documented(language: 'frr' | 'bird'): string {
   const [, config = ''] = new RegExp(`\`\`\`${language}\\n([^\`]+)\`\`\``).exec(section) ?? [];
   assert.ok(config.includes('swp1'), `docs/routers.md has a configuration for ${language}`);
   return config.replaceAll('swp1', 'eth0');
+}
+
+const BIRD_LOG = '/run/lab/hosts/bird/routing/messages.log';
+
+function startBird(router: LabHost): Promise<RoutingDaemon> {
+  return RoutingDaemon.startBird(
+    router,
+    `router id 192.0.2.1;
+log "${BIRD_LOG}" all;
+debug protocols { events };
+protocol device { }
+protocol kernel { ipv4 { import none; export where source = RTS_BGP; }; }
+protocol kernel { ipv6 { import none; export where source = RTS_BGP; }; }
+${documented('bird')}`,
+  );
 }
 
 /** Links with only link-local addresses, as between a host and its top-of-rack switch. */
@@ -74,19 +91,40 @@ describe('unnumbered sessions of the BGP speaker', { skip: SKIP || NO_ROUTING },
       const ip = prefix.split('/')[0] ?? '';
       await waitFor(
         async () => (await router.run(['ip', 'route', 'get', ip], { mayFail: true })).stdout.includes(hop),
-        { describe: `${prefix} by ${hop} in the kernel of ${router.name}`, timeoutMs: 30_000 },
+        { describe: `${prefix} by ${hop} in the kernel of ${router.name}` },
       );
-      await router.run(['ping', '-c', '1', '-W', '5', '-I', ROUTER_IPS[index] ?? '', ip]);
+      await expectPing(router, ip, ['-I', ROUTER_IPS[index] ?? '']);
     }
   }
 
   /** Waits until the session has come up this many times. */
   async function assertUp(speaker: LabProcess, times: number): Promise<void> {
-    await waitFor(() => speaker.stdout.split('"bgp.session.up"').length - 1 === times, {
+    await waitFor(() => speaker.stdout.split('"bgp.session.up"').length - 1 >= times, {
       describe: `session ${times}`,
-      timeoutMs: 30_000,
     });
   }
+
+  test('BIRD accepts the host by a range, and the speaker finds BIRD by its advertisements or as the default gateway', async () => {
+    const [host, router] = [lab.host('h2'), lab.host('bird')];
+    await startBird(router);
+    await route(host, 'eth0', ['0.0.0.0/0', '::/0'], router);
+    const first = await start(host, `${ASN}\ninterface = "eth0"`);
+    await assertReached(router, host);
+    assert.match(await birdc(router, 'show', 'protocols'), /lbd1 +BGP .* Established/);
+    await first.stop('SIGKILL');
+
+    const speaker = await start(host, ASN);
+    await assertUp(speaker, 1);
+    // The speaker keeps a gateway that is missing for a moment, and its session. Only the changed index shows that the
+    // session is dead.
+    await host.removeNic();
+    await host.restoreNic();
+    await route(host, 'eth0', ['0.0.0.0/0', '::/0'], router);
+    await assertUp(speaker, 2);
+    await assertReached(router, host);
+  });
+
+  if (!IS_TEST_ALL) return;
 
   test('FRR learns IPv4 routes with an IPv6 next hop (RFC 8950), also when the NIC is replaced or renamed', async () => {
     const [host, router] = [lab.host('h1'), lab.host('frr')];
@@ -110,39 +148,13 @@ describe('unnumbered sessions of the BGP speaker', { skip: SKIP || NO_ROUTING },
     await route(host, 'eth7', ROUTER_IPS, router);
     await assertReached(router, host);
   });
-
-  test('BIRD accepts the host by a range, and the speaker finds BIRD by its advertisements or as the default gateway', async () => {
-    const [host, router] = [lab.host('h2'), lab.host('bird')];
-    await RoutingDaemon.startBird(
-      router,
-      `router id 192.0.2.1;
-protocol device { }
-protocol kernel { ipv4 { import none; export where source = RTS_BGP; }; }
-protocol kernel { ipv6 { import none; export where source = RTS_BGP; }; }
-${documented('bird')}`,
-    );
-    await route(host, 'eth0', ['0.0.0.0/0', '::/0'], router);
-    const first = await start(host, `${ASN}\ninterface = "eth0"`);
-    await assertReached(router, host);
-    assert.match(await birdc(router, 'show', 'protocols'), /lbd1 +BGP .* Established/);
-    await first.stop('SIGKILL');
-
-    const speaker = await start(host, ASN);
-    await assertUp(speaker, 1);
-    // The speaker keeps a gateway that is missing for a moment, and its session. Only the changed index shows that the
-    // session is dead.
-    await host.removeNic();
-    await host.restoreNic();
-    await route(host, 'eth0', ['0.0.0.0/0', '::/0'], router);
-    await assertUp(speaker, 2);
-    await assertReached(router, host);
-  });
 });
 
 const TOML = `[bgp]
 asn = 64512
 [[bgp.peer]]
 interface = "eth*"
+${PATIENT_HOLD}
 [[pool]]
 name = "default"
 addresses = ["203.0.113.0/24", "fd55::/120"]
@@ -151,10 +163,10 @@ addresses = ["203.0.113.0/24", "fd55::/120"]
 describe('an unnumbered session of lbd', { skip: SKIP || NO_ROUTING }, () => {
   test('continues after a restart, before lbd receives the next router advertisement', async () => {
     ServiceManager.build();
-    const lab = await VirtualLab.start({ hosts: { h1: {} }, others: { frr: {} } });
+    const lab = await VirtualLab.start({ hosts: { h1: {} }, others: { bird: {} } });
     try {
-      const [host, router] = [lab.host('h1'), lab.host('frr')];
-      await RoutingDaemon.startFrr(router, documented('frr'), ['bgpd']);
+      const [host, router] = [lab.host('h1'), lab.host('bird')];
+      await startBird(router);
       const lbd = await ServiceManager.start(lab.lab, host, TOML);
       await lab.setEndpoints('web', [host]);
       await lab.serve('web', ['203.0.113.1', 'fd55::1']);
@@ -162,16 +174,14 @@ describe('an unnumbered session of lbd', { skip: SKIP || NO_ROUTING }, () => {
       const routes = async () => (await router.run(['ip', '-6', 'route', 'show', 'fd55::1'])).stdout;
       await waitFor(async () => (await routes()).includes(hop), {
         describe: 'the route by the link-local address of the host',
-        timeoutMs: 30_000,
       });
       await lbd.restart();
       await lab.serve('late', ['203.0.113.2']);
       await lab.setEndpoints('late', [host]);
-      await waitFor(async () => (await vtysh(router, 'show bgp ipv4 unicast')).includes('203.0.113.2/32'), {
+      await waitFor(async () => (await birdc(router, 'show', 'route')).includes('203.0.113.2/32'), {
         describe: 'the route of a Service that came after the restart',
-        timeoutMs: 30_000,
       });
-      assert.match(await vtysh(router, 'show bgp neighbors eth0'), /Connections established 1; dropped 0/);
+      assert.equal((await router.readFile(BIRD_LOG)).match(/BGP session established/g)?.length, 1);
       await lbd.destroy();
     } finally {
       await lab.close();

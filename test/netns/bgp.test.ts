@@ -4,6 +4,7 @@ import { startSpeaker } from '../support/bgp/bgp-lab.ts';
 import { createLab, type Lab } from '../support/lab/lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { LabProcess } from '../support/lab/lab-process.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
 import { birdc, NO_ROUTING, RoutingDaemon, vtysh } from '../support/routing.ts';
 import { SKIP } from '../support/scenario.ts';
 import { waitFor } from '../support/wait.ts';
@@ -30,9 +31,9 @@ describe('the BGP speaker', { skip: SKIP || NO_ROUTING }, () => {
       router,
       `router id ${router.ip};
 protocol device { }
-protocol bfd { interface "*" { min rx interval 100 ms; min tx interval 100 ms; multiplier 3; }; }
+protocol bfd { interface "*" { min rx interval 900 ms; min tx interval 900 ms; multiplier 3; }; }
 protocol bgp h1 {
-  local as 64513; neighbor ${host.ip} as 64512; passive on; bfd on; password "secret";
+  local as 64513; neighbor ${host.ip} as 64512; passive on; bfd on; password "secret"; error wait time 1, 2;
   ipv4 { import all; export none; }; ipv6 { import all; export none; };
 }`,
     );
@@ -43,7 +44,8 @@ protocol bgp h1 {
       `asn = 64512
 [[peer]]
 asn = 64513
-bfd = "100ms"
+bfd = "900ms"
+hold_time = "240s"
 password_file = "/etc/lbd/tor.password"
 [[advertise]]
 communities = ["64512:100", "64512:1:2", "no-export"]
@@ -56,7 +58,7 @@ weight = "endpoints"`,
         const text = await birdc(router, 'show', 'route', 'all');
         return ROUTES.every((route) => text.includes(route)) ? text : undefined;
       },
-      { describe: 'the routes at BIRD', timeoutMs: 15_000 },
+      { describe: 'the routes at BIRD' },
     );
     const [, attributes = ''] = /203\.0\.113\.9\/32 +([\s\S]*?)(?=\n\S|$)/.exec(table) ?? [];
     for (const expected of [
@@ -74,23 +76,23 @@ weight = "endpoints"`,
     speaker.write(`${JSON.stringify(ROUTES.slice(0, 1))}\n`);
     await waitFor(async () => !(await birdc(router, 'show', 'route')).includes('203.0.113.0/24'), {
       describe: 'the withdrawal',
-      timeoutMs: 5_000,
     });
     // Interval and timeout are in the last two columns. Until both sides are up, BFD sends one packet a second (RFC 5880 6.8.3).
-    const isFast = /10\.77\.\S+ +eth0 +Up .* 0\.100 +0\.300/;
+    const isFast = /10\.77\.\S+ +eth0 +Up .* 0\.900 +2\.700/;
     await waitFor(async () => isFast.test(await birdc(router, 'show', 'bfd', 'sessions')), {
-      describe: 'BFD to be up with 100 ms',
-      timeoutMs: 15_000,
+      describe: 'BFD to be up with 900 ms',
     });
+    await speaker.waitForLine(/bfd\.session\.up/);
     await lab.segment().disconnect(host);
-    // Sooner than the hold time. It takes 3 s if the last packet of BIRD still promised only one a second.
-    await speaker.waitForLine(/bfd\.session\.down/, { timeoutMs: 5_000, describe: 'BFD to notice' });
+    // The hold time is longer than a test waits, so only BFD can end the session.
+    await speaker.waitForLine(/bfd\.session\.down/, { describe: 'BFD to notice' });
     await waitFor(async () => !(await birdc(router, 'show', 'route')).includes('203.0.113.9/32'), {
       describe: 'the route to go at BIRD',
-      timeoutMs: 3_000,
     });
     await speaker.stop('SIGKILL');
   });
+
+  if (!IS_TEST_ALL) return;
 
   test('sends FRR the link bandwidth, which FRR uses as the weight of a path', async () => {
     const [host, router] = [lab.host('h2'), lab.host('frr')];
@@ -113,7 +115,7 @@ weight = "endpoints"`,
         const text = await vtysh(router, 'show bgp ipv4 unicast 203.0.113.9', 'show bgp ipv6 unicast');
         return text.includes('64512') && text.includes('2001:db8:5::9/128') ? text : undefined;
       },
-      { describe: 'the routes at FRR', timeoutMs: 15_000 },
+      { describe: 'the routes at FRR' },
     );
     assert.match(shown, /LB:64512:3000000 \(24\.000 Mbps\)/);
     await speaker.stop('SIGKILL');

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { LongConnections } from '../support/clients/long-connections.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
 import {
   example,
   expectLearnt,
@@ -12,7 +13,7 @@ import {
 } from '../support/routing.ts';
 import { held, SKIP } from '../support/scenario.ts';
 import { Nodes } from '../support/stand-ins/kube-proxy.ts';
-import { expectOnLink, VirtualLab } from '../support/virtual-lab.ts';
+import { expectOnLink, expectPing, VirtualLab } from '../support/virtual-lab.ts';
 import { waitFor } from '../support/wait.ts';
 
 /**
@@ -67,6 +68,20 @@ type Case = {
   readonly toml?: string;
 };
 
+const FURTHER_CASES: readonly Case[] = [
+  {
+    name: 'FRR',
+    start: async (host, router) =>
+      RoutingDaemon.startFrr(host, await example('frr/bgp.conf', host, router), ['bgpd']),
+  },
+  {
+    name: 'BIRD',
+    start: async (host, router) =>
+      RoutingDaemon.startBird(host, await example('bird/bgp.conf', host, router)),
+    toml: '[virtual]\nprotocol = 108\n',
+  },
+];
+
 const CASES: readonly Case[] = [
   {
     name: 'lbd',
@@ -81,22 +96,12 @@ asn = 64513
 `,
   },
   {
-    name: 'FRR',
-    start: async (host, router) =>
-      RoutingDaemon.startFrr(host, await example('frr/bgp.conf', host, router), ['bgpd']),
-  },
-  {
-    name: 'BIRD',
-    start: async (host, router) =>
-      RoutingDaemon.startBird(host, await example('bird/bgp.conf', host, router)),
-    toml: '[virtual]\nprotocol = 108\n',
-  },
-  {
     name: 'BIRD by a table',
     start: async (host, router) =>
       RoutingDaemon.startBird(host, await example('bird/table.conf', host, router)),
     toml: '[virtual]\ntable = 1000\n',
   },
+  ...(IS_TEST_ALL ? FURTHER_CASES : []),
 ];
 
 describe('a host with aggregates that hold other machines', { skip: SKIP || NO_ROUTING }, () => {
@@ -169,7 +174,13 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
     const nodes = await Nodes.start([h1, lab.host('h2')]);
     await nodes.serve({ '10.79.2.3': 'Cluster', 'fd99:2::3': 'Cluster', [EXTERNAL]: 'Cluster' });
   });
-  afterEach(() => lab.reset());
+  afterEach(async () => {
+    await lab.reset();
+    // A killed lbd leaves its rules, and a killed BIRD its routes. The next test would mistake them for new ones.
+    await lab.command(h1, 'lbd', ['cleanup']);
+    for (const host of [router, lab.host('second')])
+      await host.run(['sh', '-c', 'ip -4 route flush proto bird; ip -6 route flush proto bird']);
+  });
   after(() => lab?.close());
 
   async function imported(): Promise<string> {
@@ -183,9 +194,14 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
     return stdout;
   }
 
-  async function reaches(from: LabHost, ip: string): Promise<void> {
-    const { code, stdout } = await from.run(['ping', '-n', '-c', '1', '-W', '2', ip], { mayFail: true });
-    assert.equal(code, 0, `${ip} from ${from.name}: ${stdout}`);
+  /** Waits until lbd has its rules for the free addresses of both families. */
+  async function untilDropping(): Promise<void> {
+    for (const [family, aggregate] of Object.entries({ ip: '10.79.2.0/24', ip6: 'fd99:2::/64' })) {
+      const table = ['nft', 'list', 'table', family, 'lbd-aggregates'];
+      await waitFor(async () => (await h1.run(table)).stdout.includes(aggregate), {
+        describe: `rules for ${aggregate}`,
+      });
+    }
   }
 
   for (const { name, start, toml = '' } of CASES) {
@@ -207,6 +223,16 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
           name: 'external',
           spec: { type: 'ClusterIP', externalIPs: [EXTERNAL] },
         });
+        const skipped = [
+          'pool "shop" skips 10.79.2.50: 10.79.2.50 is one of the externalIPs of default/external',
+          'pool "node" skips 10.79.4.11: 10.79.4.11 is an address of the host n4',
+        ];
+        await lbd.waitForStatus(
+          ({ problems }) => problems.map(({ text }) => text).join() === skipped.join(),
+          {
+            describe: `only these problems: ${skipped}`,
+          },
+        );
         const { reason } = await held(lbd, '10.79.1.3');
         assert.match(
           reason ?? '',
@@ -221,15 +247,16 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
           'fd99:2::/64 via h1',
           'fd99:3::/120 via h1',
         ]);
-        for (const from of [h1, pod]) for (const ip of [MACHINE, MACHINE6]) await reaches(from, ip);
-        for (const from of [h1, pod]) await reaches(from, '10.79.1.250');
+        for (const from of [h1, pod]) for (const ip of [MACHINE, MACHINE6]) await expectPing(from, ip);
+        for (const from of [h1, pod]) await expectPing(from, '10.79.1.250');
         for (const ip of ['10.79.2.3', 'fd99:2::3', '10.79.1.3', '10.79.3.3', 'fd99:3::3'])
-          await reaches(router, ip);
+          await expectPing(router, ip);
         // Half of the connections go to the pod on the other node. Its answers come back to h1, which sends them on to the client.
         for (const ip of ['10.79.2.3', 'fd99:2::3', EXTERNAL]) {
           const connections = await LongConnections.open(lab.host('machine'), ip, CONNECTIONS);
           assert.partialDeepStrictEqual(await connections.close(), { alive: CONNECTIONS }, ip);
         }
+        await untilDropping();
         for (const ip of FREE) {
           const { code, stdout } = await router.run(['ping', '-n', '-c', '1', '-W', '1', ip], {
             mayFail: true,
@@ -237,14 +264,6 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
           assert.notEqual(code, 0);
           assert.doesNotMatch(stdout, /exceeded|Redirect/i, `${ip} came back`);
         }
-        const { problems } = await lbd.status();
-        assert.deepEqual(
-          problems.map(({ text }) => text),
-          [
-            'pool "shop" skips 10.79.2.50: 10.79.2.50 is one of the externalIPs of default/external',
-            'pool "node" skips 10.79.4.11: 10.79.4.11 is an address of the host n4',
-          ],
-        );
       } finally {
         for (const daemon of daemons) await daemon.stop();
       }
@@ -261,7 +280,7 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
     await waitFor(async () => (await h1.run(table)).stdout.includes('"eth2"'), {
       describe: 'rules for eth2',
     });
-    await reaches(second, '10.79.2.3');
+    await expectPing(second, '10.79.2.3');
     const { stdout } = await second.run(['ping', '-n', '-c', '1', '-W', '1', '10.79.2.9'], { mayFail: true });
     // The other router would say so.
     assert.match(stdout, / 0 received, 100% packet loss/);
@@ -288,13 +307,14 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
         const routes = await learnt(second, []);
         return aggregates.every((prefix) => routes.some((route) => route.startsWith(prefix)));
       };
-      await waitFor(isTold, { describe: 'the aggregates on the second router', timeoutMs: 60_000 });
+      await waitFor(isTold, { describe: 'the aggregates on the second router' });
+      await untilDropping();
       for (const [index, ip] of FREE.entries()) {
         const ping = ['ping', '-n', '-c', '1', '-W', '1', '-I', CLIENTS[index] ?? '', ip];
         await second.run(ping, { mayFail: true });
       }
       // The host itself and its pods reach other machines there.
-      for (const from of [h1, pod]) for (const ip of [MACHINE, MACHINE6]) await reaches(from, ip);
+      for (const from of [h1, pod]) for (const ip of [MACHINE, MACHINE6]) await expectPing(from, ip);
       await capture.waitForLine(new RegExp(`> ${MACHINE6}: .*request`));
       const sentBack = capture.lines.filter(({ text }) => FREE.some((ip) => text.includes(` > ${ip}: `)));
       assert.deepEqual(sentBack, []);
@@ -310,8 +330,9 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
     const first = await lab.startLbd(h1, toml);
     await lab.serve('web', ['10.79.2.3', 'fd99:2::3']);
     await expectOnLink(h1, ['10.79.2.3/24', 'fd99:2::3/64']);
+    await waitFor(async () => (await rulesOf(h1)).length === 4, { describe: 'four rules' });
+    for (const ip of [MACHINE, MACHINE6, '10.79.2.3', 'fd99:2::3']) await expectPing(h1, ip);
     const before = await rulesOf(h1);
-    assert.equal(before.length, 4, before.join('\n'));
     const monitor = await h1.monitor(['ip', 'monitor', 'rule', 'route']);
     await first.stop('SIGTERM');
     const lbd = await lab.startLbd(h1, toml);
@@ -327,13 +348,13 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
 
     await h1.run(['ip', 'rule', 'delete', 'pref', '10793']);
     await lbd.waitForLog('source-routing.repaired');
-    assert.deepEqual(await rulesOf(h1), before);
+    await waitFor(async () => (await rulesOf(h1)).join() === before.join(), { describe: 'the same rules' });
     // The way to other machines follows the default route.
     await h1.run(['ip', 'route', 'replace', 'default', 'via', '10.77.0.1', 'src', h1.ip]);
     await waitFor(async () => (await copiesOf(h1)).includes(`src ${h1.ip}`), {
       describe: 'the same in the copy',
     });
-    await reaches(h1, MACHINE);
+    await expectPing(h1, MACHINE);
 
     const { stdout } = await lab.command(h1, 'lbd', ['check']);
     const said = stdout.replaceAll(/\s+/g, ' ');

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { Prober } from '../support/clients/prober.ts';
-import { Cluster, macOf, SLOW_TIMERS } from '../support/cluster.ts';
+import { Cluster, macOf } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
 import { held, inState, SKIP } from '../support/scenario.ts';
@@ -37,13 +37,12 @@ describe('two hosts that gossip', { skip: SKIP }, () => {
     cluster = await Cluster.start({
       hosts: 2,
       pool: ['10.77.0.200/29', 'fd77::200-fd77::207'],
-      gossip: SLOW_TIMERS,
     });
     await cluster.startAll();
   });
   after(() => cluster?.close());
 
-  test('one that starts without its own addresses does not treat addresses of the other as virtual, or answer for them', async (context) => {
+  test('one that starts without its own addresses does not treat addresses of the other as virtual, or answer for them', async () => {
     const spec = { ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualStack' };
     await cluster.lab.api.createService({ name: 'web', spec });
     const { addresses } = await cluster.lab.api.waitForAddresses('web', { count: 2 });
@@ -64,26 +63,42 @@ describe('two hosts that gossip', { skip: SKIP }, () => {
     await setSysctl(other, 'all/rp_filter', 0);
     await setSysctl(other, 'eth0/rp_filter', 0);
 
-    await using prober = await Prober.start(cluster.client, { addresses: [ip, ip6], intervalMs: 10 });
+    await using prober = await Prober.start(cluster.client, { addresses: [ip, ip6], intervalMs: 50 });
     for (const address of addresses) await prober.firstAnswer(address);
     const fromMs = labTimeMs();
-    await cluster.startLbd(other);
+    const late = await cluster.startLbd(other);
+    await late.waitForStatus(
+      (status) => status.addresses.filter(({ kind }) => kind === 'local').length === 2,
+      {
+        describe: 'both VIPs to count as layer 2 VIPs',
+      },
+    );
     await sleep(COLD_START_MS);
     assert.deepEqual(await textsOnLink(other), []);
-    assert.equal(await sysctl(other, 'eth0/arp_ignore'), 1, 'of the NIC that carried addresses before');
+    await waitFor(async () => (await sysctl(other, 'eth0/arp_ignore')) === 1, {
+      describe: 'arp_ignore on the NIC that carried VIPs before',
+    });
     // Even when the address is on this host, only the owner answers.
     await other.ipBatch([
       `link add probe0 type bridge`,
       'link set probe0 up',
       `addr add ${ip}/32 dev probe0`,
     ]);
-    await sleep(300);
+    const addedMs = labTimeMs();
+    await waitFor(
+      () =>
+        addresses.every(
+          (address) => prober.answers(address).filter(({ atMs }) => atMs > addedMs).length >= 5,
+        ),
+      {
+        describe: 'further answers',
+      },
+    );
     await other.ipBatch(['link del probe0']);
     const upMs = labTimeMs();
     for (const address of addresses) {
       const answers = prober.answers(address).filter(({ atMs }) => atMs > fromMs && atMs < upMs);
       const owners = new Set(answers.map(({ mac }) => mac));
-      context.diagnostic(`${address}: ${answers.length} answers of ${owners.size} host`);
       assert.deepEqual([...owners], [macOf(owner)]);
     }
     await other.linkUp();
@@ -124,8 +139,10 @@ describe('a host alone', { skip: SKIP }, () => {
 
     await host.ipBatch(['addr add 203.0.113.250/24 dev eth0']);
     const third = await lab.startLbd(host, POOL);
-    const { kind, interface: nic } = await held(third, '203.0.113.1');
-    assert.deepEqual([kind, nic], ['local', 'eth0']);
+    await third.waitForStatus(
+      ({ addresses: [vip] }) => vip?.state === 'held' && vip.kind === 'local' && vip.interface === 'eth0',
+      { describe: 'a layer 2 VIP on eth0' },
+    );
     await expectOnLink(host, []);
     assert.equal((await third.status()).kubernetes.reachable, false);
     await third.stop('SIGTERM');

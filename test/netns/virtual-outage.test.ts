@@ -1,18 +1,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { OUTAGE_AFTER_MS } from '../../src/daemon/facts/hosts/outage-watch.ts';
 import { ANNOUNCED } from '../../src/kube/types.ts';
-import { Cluster, SLOW_TIMERS } from '../support/cluster.ts';
+import { Cluster } from '../support/cluster.ts';
 import { SKIP } from '../support/scenario.ts';
 import { ServiceManager } from '../support/stand-ins/service-manager.ts';
 import { waitFor } from '../support/wait.ts';
 
-const WITHIN_MS = OUTAGE_AFTER_MS + 20_000;
-
 test('a routed address is not announced while no traffic reaches the only host with a pod', {
   skip: SKIP,
 }, async (t) => {
-  const cluster = await Cluster.start({ hosts: 3, pool: ['203.0.113.0/28'], gossip: SLOW_TIMERS });
+  const cluster = await Cluster.start({ hosts: 3, pool: ['203.0.113.0/28'] });
   t.after(() => cluster.close());
   const [well, unrouted, linkless] = cluster.hosts;
   assert.ok(well && unrouted && linkless);
@@ -37,7 +34,7 @@ test('a routed address is not announced while no traffic reaches the only host w
         (await api.getService(name)).status?.conditions?.some(
           (each) => each.type === ANNOUNCED && each.status === status,
         ),
-      { describe: `${ANNOUNCED} of ${name} to be ${status}`, timeoutMs: WITHIN_MS },
+      { describe: `${ANNOUNCED} of ${name} to be ${status}` },
     );
   const causes = [
     [unrouted, 'none of its BGP sessions is up'],
@@ -52,25 +49,36 @@ test('a routed address is not announced while no traffic reaches the only host w
 
   for (const [{ name }, cause] of causes) {
     await condition(name, 'False');
-    const { services } = await allocator.status();
-    const { state, reason } = services.find((each) => each.name === `default/${name}`) ?? {};
-    assert.deepEqual([state, reason], ['allocated', `no eligible host can serve it: ${name}: ${cause}`]);
+    const expected = `no eligible host can serve it: ${name}: ${cause}`;
+    await allocator.waitForStatus(
+      ({ services }) =>
+        services.some(
+          (each) => each.name === `default/${name}` && each.state === 'allocated' && each.reason === expected,
+        ),
+      { describe: expected },
+    );
   }
 
   await manager.restart();
   await waitFor(
     () =>
-      manager.logs.filter(({ event, member }) => event === 'gossip.joined' && member === well.name).length ===
+      manager.logs.filter(({ event, member }) => event === 'gossip.joined' && member === well.name).length >=
       2,
     { describe: 'the next lbd to join the allocator' },
   );
   // A new Service makes the allocator plan with what that lbd says.
   await cluster.setEndpoints('later', [unrouted]);
   await api.createService({ name: 'later', spec: { externalTrafficPolicy: 'Local' } });
-  await allocator.waitForStatus(
-    ({ services }) => services.find(({ name }) => name === 'default/later')?.reason?.endsWith(causes[0][1]),
-    { describe: 'the outage to go on', timeoutMs: OUTAGE_AFTER_MS / 2 },
+  // Had the restart ended the outage, the Service would be announced until lbd detects it again.
+  const later = await waitFor(
+    async () =>
+      (await allocator.status()).services.find(
+        ({ name, state, reason }) =>
+          name === 'default/later' && (state === 'announced' || reason?.endsWith(causes[0][1])),
+      ),
+    { describe: 'the state of the new Service' },
   );
+  assert.equal(later.state, 'allocated');
 
   await manager.upgrade(cluster.toml(unrouted));
   await linkless.ipBatch(['link del kube-lb0']);

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { LabHost } from '../support/lab/lab-host.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
 import { example, expectLearnt, NO_ROUTING, RoutingDaemon, routerConfig } from '../support/routing.ts';
 import { SKIP } from '../support/scenario.ts';
-import { expectOnLink, VirtualLab } from '../support/virtual-lab.ts';
+import { expectOnLink, expectPing, VirtualLab } from '../support/virtual-lab.ts';
 
 const POOL = `[[pool]]
 name = "default"
@@ -29,27 +30,25 @@ function frr(path: string, ...daemons: readonly string[]): Case['start'] {
     RoutingDaemon.startFrr(host, await example(`frr/${path}`, host, router), daemons);
 }
 
-/** The slowest case first. */
-const CASES: readonly Case[] = [
+/** Most of these wait for the timers of their protocol. */
+const FURTHER_CASES: readonly Case[] = [
   { name: 'FRR by OSPF', start: frr('ospf.conf', 'ospfd', 'ospf6d') },
   { name: 'FRR by RIP', start: frr('rip.conf', 'ripd', 'ripngd') },
   { name: 'BIRD by OSPF', start: bird('ospf.conf'), toml: OWN_ROUTES },
   { name: 'FRR by BGP', start: frr('bgp.conf', 'bgpd') },
   { name: 'BIRD by RIP', start: bird('rip.conf'), toml: OWN_ROUTES },
-  { name: 'BIRD by BGP', start: bird('bgp.conf'), toml: OWN_ROUTES },
-  { name: 'BIRD by BGP from a table', start: bird('table.conf'), toml: '[virtual]\ntable = 1000\n' },
 ];
 
-/** Each case mostly waits for the timers of its protocol, so several can run in parallel. */
-const AT_ONCE = 3;
+const CASES: readonly Case[] = [
+  { name: 'BIRD by BGP', start: bird('bgp.conf'), toml: OWN_ROUTES },
+  { name: 'BIRD by BGP from a table', start: bird('table.conf'), toml: '[virtual]\ntable = 1000\n' },
+  ...(IS_TEST_ALL ? FURTHER_CASES : []),
+];
 
 /** The examples in packaging/examples, on hosts that run lbd. The tests check the routes that a router learns. */
-describe('a router learns of virtual addresses from', {
-  skip: SKIP || NO_ROUTING,
-  concurrency: AT_ONCE,
-}, () => {
+describe('a router learns of virtual addresses from', { skip: SKIP || NO_ROUTING }, () => {
   for (const { name, start, toml = '' } of CASES) {
-    test(name, async (context) => {
+    test(name, async () => {
       const lab = await VirtualLab.start({
         hosts: { h1: {}, h2: {} },
         others: {
@@ -72,9 +71,9 @@ describe('a router learns of virtual addresses from', {
         await Promise.all(lab.hosts.map((host) => start(host, router)));
         await lab.serve('web', ['203.0.113.1', 'fd55::1']);
         const both = ['203.0.113.0/24 via h1 h2', 'fd55::/64 via h1 h2'];
-        const first = await learns(both);
+        await learns(both);
         for (const ip of ['203.0.113.1', 'fd55::1']) {
-          await router.run(['ping', '-n', '-c', '1', '-W', '2', ip]);
+          await expectPing(router, ip);
         }
         await lab.serve('dns', ['203.0.113.2', 'fd55::2']);
         await expectOnLink(h1, shownWith(toml, ['203.0.113.1', '203.0.113.2', 'fd55::1', 'fd55::2']));
@@ -88,7 +87,7 @@ describe('a router learns of virtual addresses from', {
         await lab.serve('local', ['203.0.113.9', 'fd55::9'], { externalTrafficPolicy: 'Local' });
         await learns([...both, '203.0.113.9 via h1', 'fd55::9 via h1']);
         await lab.setEndpoints('local', [h2]);
-        const followed = await learns([...both, '203.0.113.9 via h2', 'fd55::9 via h2']);
+        await learns([...both, '203.0.113.9 via h2', 'fd55::9 via h2']);
         await lab.lab.api.deleteService('local');
         await learns(both);
 
@@ -96,12 +95,7 @@ describe('a router learns of virtual addresses from', {
         await daemons[1]?.stop('SIGINT');
         await learns(['203.0.113.0/24 via h1', 'fd55::/64 via h1']);
         await lab.lab.api.deleteService('web');
-        const gone = await learns([]);
-        const figures = [
-          `learnt after ${first.toFixed(0)} ms`,
-          `followed an endpoint after ${followed.toFixed(0)} ms`,
-        ];
-        context.diagnostic([...figures, `gone after ${gone.toFixed(0)} ms`].join(', '));
+        await learns([]);
       } finally {
         await lab.close();
       }

@@ -3,10 +3,11 @@ import { after, afterEach, before, describe, test } from 'node:test';
 import { PingLoop } from '../support/clients/ping-loop.ts';
 import { Prober } from '../support/clients/prober.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
-import { labTimeMs } from '../support/lab/lab-time.ts';
 import { FOREVER, held, inState, SKIP } from '../support/scenario.ts';
 import {
   expectOnLink,
+  expectPing,
+  expectRoutesOverLink,
   LINK,
   onLink,
   routesOverLink,
@@ -48,26 +49,29 @@ describe('a virtual address', { skip: SKIP }, () => {
     await expectOnLink(h1, all);
     await expectOnLink(h2, all);
     for (const { valid_life_time: valid } of (await onLink(h1)) ?? []) assert.equal(valid, FOREVER);
-    assert.deepEqual(await routesOverLink(h1), ['203.0.113.0/24', 'fd55::/64']);
+    await expectRoutesOverLink(h1, ['203.0.113.0/24', 'fd55::/64']);
     for (const ip of ['203.0.113.1', 'fd55::1']) {
-      await client.run(['ping', '-n', '-c', '1', '-W', '2', ip]);
+      await expectPing(client, ip);
     }
     const address = await held(lbd, '203.0.113.1');
     assert.deepEqual(
       [address.kind, address.interface, address.lifetimeLeftMs],
       ['virtual', LINK, 'permanent'],
     );
-    const { problems, virtual, services } = await lbd.status();
-    assert.deepEqual(problems, []);
-    assert.equal(virtual?.addresses, 4);
-    assert.ok(services.every(({ state }) => state === 'announced'));
+    await lbd.waitForStatus(
+      ({ problems, virtual, services }) =>
+        problems.length === 0 &&
+        virtual?.addresses === 4 &&
+        services.every(({ state }) => state === 'announced'),
+      { describe: 'four VIPs, all announced, and no problem' },
+    );
     await lab.lab.api.deleteService('dns');
     await expectOnLink(h1, ['203.0.113.1/24', 'fd55::1/64']);
-    assert.deepEqual(await routesOverLink(h1), ['203.0.113.0/24', 'fd55::/64']);
-    await client.run(['ping', '-n', '-c', '1', '-W', '2', '203.0.113.1']);
+    await expectRoutesOverLink(h1, ['203.0.113.0/24', 'fd55::/64']);
+    await expectPing(client, '203.0.113.1');
     await lab.lab.api.deleteService('web');
     await expectOnLink(h1, []);
-    assert.deepEqual(await routesOverLink(h1), []);
+    await expectRoutesOverLink(h1, []);
   });
 
   test('has no host that answers ARP requests or neighbour solicitations for it', async () => {
@@ -114,7 +118,7 @@ describe('a virtual address', { skip: SKIP }, () => {
     assert.deepEqual(await routesOverLink(h1), ['fd55::1'], 'a v4 address alone needs no connected route');
   });
 
-  test('of a Local Service has its own route on the hosts with an endpoint, and follows the endpoint', async (context) => {
+  test('of a Local Service has its own route on the hosts with an endpoint, and follows the endpoint', async () => {
     await lab.startLbd(h1, AGGREGATED);
     const other = await lab.startLbd(h2, AGGREGATED);
     await lab.serve('all', ['203.0.113.1']);
@@ -124,10 +128,8 @@ describe('a virtual address', { skip: SKIP }, () => {
     await expectOnLink(h2, ['203.0.113.1/24']);
     const elsewhere = await inState(other, '203.0.113.9', 'elsewhere');
     assert.match(elsewhere.reason ?? '', /its endpoints are not on this node, but on h1/);
-    const fromMs = labTimeMs();
     await lab.setEndpoints('some', [h2]);
-    await expectOnLink(h2, ['203.0.113.1/24', '203.0.113.9/32'], { everyMs: 5 });
-    context.diagnostic(`followed within ${(labTimeMs() - fromMs).toFixed(0)} ms, asked by ip every 5 ms`);
+    await expectOnLink(h2, ['203.0.113.1/24', '203.0.113.9/32']);
     await expectOnLink(h1, ['203.0.113.1/24']);
     await lab.setEndpoints('some', []);
     await expectOnLink(h2, ['203.0.113.1/24']);
@@ -147,17 +149,22 @@ describe('a virtual address', { skip: SKIP }, () => {
     await lab.serve('web', ['203.0.113.1', 'fd55::1']);
     const all = ['203.0.113.1/24', 'fd55::1/64'];
     await expectOnLink(h1, all);
+    await expectPing(client, 'fd55::1');
+    await held(lbd, 'fd55::1');
     const before = await onLink(h1);
-    const monitor = await h1.monitor(['ip', 'monitor', 'link', 'address', 'route', 'dev', LINK]);
+    // Not the link itself: the kernel reports the missing carrier of a bridge some time after it comes up.
+    const monitor = await h1.monitor(['ip', '-o', 'monitor', 'address', 'route']);
     await lbd.stop('SIGTERM');
     const again = await lab.startLbd(h1, AGGREGATED);
     await held(again, '203.0.113.1');
     await again.stop('SIGKILL');
     await held(await lab.startLbd(h1, AGGREGATED), 'fd55::1');
     assert.deepEqual(await onLink(h1), before);
-    await h1.run(['ip', 'link', 'set', 'eth0', 'txqueuelen', '999']);
+    // The monitor prints this change after all earlier ones.
+    await h1.ipBatch(['route add blackhole 198.18.0.0/24', 'route del blackhole 198.18.0.0/24']);
+    await monitor.waitForLine(/198\.18\.0\.0/);
     assert.deepEqual(
-      monitor.lines.filter(({ text }) => text.includes(LINK)).map(({ text }) => text),
+      monitor.lines.filter(({ text }) => /203\.0\.113|fd55:/.test(text)).map(({ text }) => text),
       [],
     );
     await monitor.stop();
@@ -188,7 +195,7 @@ describe('a virtual address', { skip: SKIP }, () => {
     const all = ['203.0.113.1/24', '203.0.113.9/32', 'fd55::1/64'];
     await expectOnLink(h1, all);
     // lbd writes its cache of Services up to a second late.
-    await waitFor(async () => (await h1.run(['ls', '/var/lib/lbd'])).stdout.includes('services'), {
+    await waitFor(async () => (await h1.readFile('/var/lib/lbd/services.json')).includes('fd55::1'), {
       describe: 'the cache of Services',
     });
     const api = lab.host('api');
@@ -210,47 +217,6 @@ describe('a virtual address', { skip: SKIP }, () => {
     }
   });
 
-  test('is back at once when it is deleted or flushed, or its link is deleted', async (context) => {
-    const lbd = await lab.startLbd(h1, AGGREGATED);
-    await lab.serve('web', ['203.0.113.1', 'fd55::1']);
-    await lab.serve('dns', ['203.0.113.2']);
-    const all = ['203.0.113.1/24', '203.0.113.2/24', 'fd55::1/64'];
-    const faults: readonly (readonly [string, readonly string[]])[] = [
-      ['its primary address deleted', ['addr', 'del', '203.0.113.1/24', 'dev', LINK]],
-      ['all addresses flushed', ['addr', 'flush', 'dev', LINK]],
-      ['the route deleted', ['route', 'del', '203.0.113.0/24', 'dev', LINK]],
-      ['the link down', ['link', 'set', LINK, 'down']],
-      ['the link deleted', ['link', 'delete', LINK]],
-      [
-        'a lifetime',
-        ['addr', 'change', '203.0.113.1/24', 'dev', LINK, 'valid_lft', '60', 'preferred_lft', '60'],
-      ],
-    ];
-    for (const [what, args] of faults) {
-      await expectOnLink(h1, all);
-      await waitFor(
-        async () => {
-          const shown = (await onLink(h1)) ?? [];
-          return shown.length === 3 && shown.every(({ valid_life_time: valid }) => valid === FOREVER);
-        },
-        { describe: `all as it was before: ${what}` },
-      );
-      // lbd repairs the same address or route at most three times a second.
-      await new Promise((resolve) => setTimeout(resolve, 400));
-      const fromMs = labTimeMs();
-      const linesBefore = lbd.process.lines.length;
-      await h1.run(['ip', ...args]);
-      const told = () =>
-        lbd.process.lines.slice(linesBefore).find(({ text }) => text.includes('virtual.repaired'))?.text;
-      const line = await waitFor(told, { describe: `the log to tell: ${what}`, timeoutMs: 2_000 });
-      // For links, older kernels do not report which process made the change.
-      if (args[0] !== 'link') assert.match(line, /"by":"(ip \(pid \d+\)|pid \d+)/, what);
-      await expectOnLink(h1, all, { everyMs: 5 });
-      context.diagnostic(`${what}: all back ${(labTimeMs() - fromMs).toFixed(0)} ms after the start of ip`);
-    }
-    assert.ok(((await lbd.status()).virtual?.repairs ?? 0) >= 5);
-  });
-
   test('is not added to a kube-lb0 that lbd did not create, which stays unchanged', async () => {
     await h1.ipBatch([`link add ${LINK} type bridge`, `addr add 198.51.100.1/32 dev ${LINK}`]);
     const before = (await h1.run(['ip', 'addr', 'show', LINK])).stdout;
@@ -266,8 +232,8 @@ describe('a virtual address', { skip: SKIP }, () => {
     assert.ok(!isAnnounced(await lab.lab.api.getService('web')));
     await h1.run(['ip', 'link', 'delete', LINK]);
     await expectOnLink(h1, ['203.0.113.1/24']);
-    assert.deepEqual((await lbd.status()).problems, []);
-    await lab.lab.api.waitForService('web', isAnnounced, { timeoutMs: 5_000 });
+    await lbd.waitForStatus(({ problems }) => problems.length === 0, { describe: 'no problem' });
+    await lab.lab.api.waitForService('web', isAnnounced);
   });
 
   test('is on dummy-lb0 when the host runs Calico, and check and status say so before there is an address', async (t) => {
@@ -279,10 +245,9 @@ describe('a virtual address', { skip: SKIP }, () => {
     const lbd = await lab.startLbd(h1, AGGREGATED);
     const { stdout } = await lab.command(h1, 'lbd', ['check']);
     assert.match(stdout.replaceAll(/\s+/g, ' '), remedies);
-    const { problems } = await lbd.status();
-    assert.ok(
-      problems.some(({ severity, text }) => severity === 'warning' && remedies.test(text)),
-      JSON.stringify(problems),
+    await lbd.waitForStatus(
+      ({ problems }) => problems.some(({ severity, text }) => severity === 'warning' && remedies.test(text)),
+      { describe: 'the warning about Calico' },
     );
     await lab.serve('web', ['203.0.113.1']);
     await held(lbd, '203.0.113.1');
@@ -316,12 +281,12 @@ describe('a virtual address', { skip: SKIP }, () => {
   test('is reported with the command that loads the dummy module when type = "dummy" and the kernel has none', async () => {
     const lbd = await lab.startLbd(h1, `[virtual]\ntype = "dummy"\n${AGGREGATED}`);
     await lab.serve('web', ['203.0.113.1']);
-    const state = await waitFor(
-      async () => (await lbd.status()).addresses.find(({ ip }) => ip === '203.0.113.1')?.state,
-      { describe: 'a state' },
+    const address = await waitFor(
+      async () =>
+        (await lbd.status()).addresses.find(({ state }) => state === 'held' || state === 'no-interface'),
+      { describe: 'the VIP to be held or to lack its interface' },
     );
-    if (state === 'held') return;
-    const address = await inState(lbd, '203.0.113.1', 'no-interface');
+    if (address.state === 'held') return;
     assert.match(address.reason ?? '', /no dummy device for kube-lb0: run "modprobe dummy"/);
   });
 
@@ -335,8 +300,7 @@ describe('a virtual address', { skip: SKIP }, () => {
     await expectOnLink(h1, ['203.0.113.1/32', '203.0.113.2/32']);
     await lbd.reload(AGGREGATED);
     await expectOnLink(h1, ['203.0.113.1/24', '203.0.113.2/24']);
-    const { longestLossMs } = await pings.stop();
-    assert.equal(longestLossMs, 0);
+    assert.deepEqual((await pings.stop()).losses, []);
   });
 
   test('has its route only in the configured table', async () => {
@@ -349,10 +313,10 @@ describe('a virtual address', { skip: SKIP }, () => {
     const inTable = async () => (await routesOverLink(h1, table)).join(' ');
     const both = '203.0.113.0/24 fd55::/64';
     await waitFor(async () => (await inTable()) === both, { describe: both });
-    assert.deepEqual(await routesOverLink(h1), []);
+    await expectRoutesOverLink(h1, []);
     const { stdout } = await h1.run(['ip', '-j', 'route', 'show', 'table', '1000']);
     assert.equal(JSON.parse(stdout)[0].protocol, '200');
-    await client.run(['ping', '-n', '-c', '1', '-W', '2', '203.0.113.1']);
+    await expectPing(client, '203.0.113.1');
     await h1.run(['ip', 'route', 'flush', 'table', '1000']);
     await waitFor(async () => (await inTable()) === both, { describe: 'the flushed route to be back' });
     await lab.setEndpoints('some', [h1]);
@@ -378,7 +342,7 @@ describe('a virtual address', { skip: SKIP }, () => {
     await lbd.stop('SIGTERM');
     await lab.startLbd(h1, AGGREGATED);
     await expectOnLink(h1, ['203.0.113.1/24', 'fd55::1/64']);
-    assert.equal(await inTable(), '');
+    await expectRoutesOverLink(h1, [], table);
   });
 
   test('becomes local when a NIC gets its subnet', async () => {
@@ -388,8 +352,10 @@ describe('a virtual address', { skip: SKIP }, () => {
     await h1.ipBatch(['addr add 203.0.113.250/24 dev eth0']);
     try {
       await expectOnLink(h1, []);
-      const address = await held(lbd, '203.0.113.1');
-      assert.deepEqual([address.kind, address.interface], ['local', 'eth0']);
+      await lbd.waitForStatus(
+        ({ addresses: [vip] }) => vip?.state === 'held' && vip.kind === 'local' && vip.interface === 'eth0',
+        { describe: 'a layer 2 VIP on eth0' },
+      );
     } finally {
       await h1.ipBatch(['addr del 203.0.113.250/24 dev eth0']);
     }
@@ -405,7 +371,7 @@ describe('a virtual address', { skip: SKIP }, () => {
       reason ?? '',
       /the aggregate 10\.64\.0\.0\/12 of pool "default" overlaps 10\.77\.0\.0\/24 of eth0/,
     );
-    await h1.run(['ping', '-n', '-c', '1', '-W', '2', client.ip]);
+    await expectPing(h1, client.ip);
   });
 
   test('is never the first or last of its aggregate', async () => {

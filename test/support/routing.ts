@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises';
 import { fileURLToPath } from 'node:url';
 import type { LabHost } from './lab/lab-host.ts';
 import { favoured, type LabProcess } from './lab/lab-process.ts';
-import { labTimeMs } from './lab/lab-time.ts';
+import { IS_TEST_ALL } from './level.ts';
 import { waitFor } from './wait.ts';
 
 /** Routing daemons inside a lab: hosts use the shipped examples, and the router runs BIRD with all protocols. */
@@ -11,13 +11,12 @@ import { waitFor } from './wait.ts';
 const EXAMPLES = fileURLToPath(new URL('../../packaging/examples/', import.meta.url));
 export const BIRD = '/usr/sbin/bird';
 const FRR = '/usr/lib/frr';
-/** Long, because a busy machine starts them slowly. These times are not measured. */
-const START_TIMEOUT_MS = 30_000;
-const LEARN_TIMEOUT_MS = 60_000;
 
-/** Why these tests cannot run here, or false. */
+/** Why these tests cannot run here, or false. Only `make test-all` uses FRR. */
 export const NO_ROUTING: string | false =
-  existsSync(BIRD) && existsSync(`${FRR}/zebra`) ? false : 'needs the Debian packages bird2 and frr';
+  existsSync(BIRD) && (!IS_TEST_ALL || existsSync(`${FRR}/zebra`))
+    ? false
+    : `needs the Debian ${IS_TEST_ALL ? 'packages bird2 and frr' : 'package bird2'}`;
 
 /** The same for daemons that are used only in tests of the BGP speaker. */
 export const NO_OTHER_ROUTING: string | false =
@@ -35,12 +34,11 @@ export async function example(path: string, host: LabHost, router: LabHost): Pro
       .replaceAll('2001:db8::1', router.ip6)
       // OSPF and RIP find neighbours by timers: shorten these.
       .replaceAll(/\bhello(-interval)? 10\b/g, 'hello$1 1')
-      .replaceAll(/\bdead(-interval)? 40\b/g, 'dead$1 4')
+      .replaceAll(/\bdead(-interval)? 40\b/g, 'dead$1 20')
       .replaceAll(/( ip ospf| ipv6 ospf6) hello-interval 1$/gm, '$&\n$1 retransmit-interval 2')
       .replaceAll(/\bhello 1;/g, 'hello 1; retransmit 2;')
       .replaceAll('update time 30', 'update time 1')
-      .replaceAll('timeout time 180', 'timeout time 4')
-      .replaceAll('timers basic 30 180 120', 'timers basic 5 15 10')
+      .replaceAll('timers basic 30 180 120', 'timers basic 5 180 120')
   );
 }
 
@@ -85,7 +83,6 @@ export class RoutingDaemon {
     try {
       await waitFor(async () => (await host.run(['birdc', '-s', socket, 'show', 'status'])).stdout, {
         describe: `BIRD on ${host.name}`,
-        timeoutMs: START_TIMEOUT_MS,
       });
     } catch (cause) {
       throw new Error(`${cause}: ${bird.stderr}`, { cause });
@@ -115,7 +112,6 @@ export class RoutingDaemon {
       );
       await waitFor(async () => (await host.run(['ls', directory])).stdout.includes(`${name}.vty`), {
         describe: `${name} on ${host.name}`,
-        timeoutMs: START_TIMEOUT_MS,
       });
     }
     const { stdout, stderr } = await host.run(
@@ -136,7 +132,6 @@ export class RoutingDaemon {
     const daemon = await host.spawn(['gobgpd', '-t', 'toml', '-f', file, '--api-hosts', '127.0.0.1:50051']);
     await waitFor(async () => (await host.run(['gobgp', 'neighbor'])).stdout, {
       describe: `gobgpd on ${host.name}`,
-      timeoutMs: START_TIMEOUT_MS,
     });
     return new RoutingDaemon([daemon]);
   }
@@ -156,7 +151,6 @@ export class RoutingDaemon {
     const daemon = await host.spawn(['env', ...settings, 'exabgp', `${directory}/exabgp.conf`]);
     await waitFor(async () => (await host.run(['ss', '-Hltn', 'sport', '=', ':179'])).stdout, {
       describe: `exabgp on ${host.name}: ${daemon.stdout.slice(-500)}`,
-      timeoutMs: START_TIMEOUT_MS,
     });
     return new RoutingDaemon([daemon]);
   }
@@ -183,9 +177,9 @@ export function routerConfig(
     bgp(`${name}_v4`, ip, 'ipv4'),
     bgp(`${name}_v6`, ip6, 'ipv6'),
   ]);
-  const ospf = 'area 0 { interface "eth0" { hello 1; dead 4; wait 2; retransmit 2; priority 10; }; };';
+  const ospf = 'area 0 { interface "eth0" { hello 1; dead 20; wait 2; retransmit 2; priority 10; }; };';
   const rip = (version: string) =>
-    `interface "eth0" { ${version} update time 1; timeout time 9; garbage time 5; }; ecmp on;`;
+    `interface "eth0" { ${version} update time 1; timeout time 180; garbage time 5; }; ecmp on;`;
   return `
 log stderr all;
 router id ${router.ip};
@@ -229,14 +223,13 @@ export async function learnt(
   return merged(found).sort();
 }
 
-/** Waits until the router has exactly these routes; resolves with how long that took. */
+/** Waits until the router has exactly these routes. */
 export async function expectLearnt(
   router: LabHost,
   hosts: readonly LabHost[],
   expected: readonly string[],
   protocol?: RouteProtocol,
-): Promise<number> {
-  const fromMs = labTimeMs();
+): Promise<void> {
   let last: readonly string[] = [];
   const wanted = expected.toSorted().join(', ');
   try {
@@ -247,14 +240,11 @@ export async function expectLearnt(
       },
       {
         describe: `the router to have exactly ${wanted || 'nothing'}`,
-        timeoutMs: LEARN_TIMEOUT_MS,
-        everyMs: 10,
       },
     );
   } catch (error) {
     throw new Error(`${error}; it has ${last.join(', ') || 'nothing'}`, { cause: error });
   }
-  return labTimeMs() - fromMs;
 }
 
 type ShownRoute = {

@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict';
 import { createLab, type Lab } from './lab/lab.ts';
 import type { NewService } from './lab/lab-api.ts';
 import type { LabHost } from './lab/lab-host.ts';
@@ -5,7 +6,7 @@ import { type Lbd, type LbdOptions, lbdCommand } from './lab/lab-lbd.ts';
 import type { RunResult } from './lab/lab-process.ts';
 import type { HostOptions, SegmentOptions } from './lab/lab-topology.ts';
 import { BINARY, type ShownAddress } from './scenario.ts';
-import { type WaitOptions, waitFor } from './wait.ts';
+import { TIMEOUT_MS, type WaitOptions, waitFor } from './wait.ts';
 
 /**
  * Hosts with virtual addresses and an API server, for the tests of kube-lb0. All tests of a file share a lab; each starts
@@ -198,7 +199,7 @@ export async function expectOnLink(
         last = (await textsOnLink(host)).join(' ');
         return last === wanted;
       },
-      { describe: `${wanted || 'nothing'} on ${LINK} of ${host.name}`, timeoutMs: 5_000, ...options },
+      { describe: `${wanted || 'nothing'} on ${LINK} of ${host.name}`, ...options },
     );
   } catch (error) {
     throw new Error(`${error}; it has ${last || 'nothing'}`, { cause: error });
@@ -226,4 +227,24 @@ export async function routesOverLink(
     .filter(({ dev }) => dev === LINK)
     .map(({ dst }) => dst)
     .sort();
+}
+
+/** Waits until the routes over the link have exactly these destinations. */
+export async function expectRoutesOverLink(
+  host: LabHost,
+  expected: readonly string[],
+  args: readonly string[] = [],
+): Promise<void> {
+  await waitFor(
+    async () => {
+      assert.deepEqual(await routesOverLink(host, args), expected);
+      return true;
+    },
+    { describe: `the routes over ${LINK} of ${host.name}` },
+  );
+}
+
+/** Pings until there is an answer. An IPv6 address gets its local route a moment after `ip address` lists it. */
+export async function expectPing(from: LabHost, ip: string, args: readonly string[] = []): Promise<void> {
+  await from.run(['ping', '-n', '-c', '1', '-w', String(TIMEOUT_MS / 1_000), ...args, ip]);
 }

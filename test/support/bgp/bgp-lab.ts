@@ -1,7 +1,7 @@
 import { fileURLToPath } from 'node:url';
 import type { LabHost } from '../lab/lab-host.ts';
 import type { LabProcess } from '../lab/lab-process.ts';
-import { type WaitOptions, waitFor, within } from '../wait.ts';
+import { TIMEOUT_MS, type WaitOptions, waitFor, within } from '../wait.ts';
 import type { MadeUpRouter } from './bgp-router.ts';
 import type { SpeakerCommand, SpeakerHost, SpeakerStanding } from './bgp-speaker.ts';
 
@@ -41,14 +41,11 @@ export function waitForStanding(
   isExpected: (standing: SpeakerStanding) => boolean,
   options: WaitOptions,
 ): Promise<SpeakerStanding> {
-  return waitFor(
-    async () => {
-      const standing = await ask<SpeakerStanding>(speaker, 'standing', 'peers');
-      if (isExpected(standing)) return standing;
-      throw new Error(JSON.stringify(standing));
-    },
-    { everyMs: 100, ...options },
-  );
+  return waitFor(async () => {
+    const standing = await ask<SpeakerStanding>(speaker, 'standing', 'peers');
+    if (isExpected(standing)) return standing;
+    throw new Error(JSON.stringify(standing));
+  }, options);
 }
 
 /** Gives the speaker a command; resolves with the next line that has `key`. */
@@ -64,7 +61,11 @@ export async function ask<Answer>(
   });
   speaker.write(`${JSON.stringify(command)}\n`);
   try {
-    return await within(promise, 10_000, () => `an answer to ${JSON.stringify(command)}: ${speaker.stderr}`);
+    return await within(
+      promise,
+      TIMEOUT_MS,
+      () => `an answer to ${JSON.stringify(command)}: ${speaker.stderr}`,
+    );
   } finally {
     stop();
   }
@@ -74,6 +75,6 @@ export async function ask<Answer>(
 export async function startRouters(host: LabHost, routers: readonly MadeUpRouter[]): Promise<LabProcess> {
   const started = await host.spawn([process.execPath, ROUTERS, JSON.stringify(routers)]);
   for (const { port } of routers)
-    await started.waitForLine((line) => line.includes(`"listening","port":${port},`), { timeoutMs: 20_000 });
+    await started.waitForLine((line) => line.includes(`"listening","port":${port},`));
   return started;
 }

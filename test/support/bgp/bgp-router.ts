@@ -17,13 +17,11 @@ export type MadeUpRouter = {
   readonly routerId: string;
   readonly holdTimeS: number;
   readonly fault?: RouterFault;
-  /** After a session it closes each connection for this long, as FRR 10 does while it keeps the routes of a dynamic neighbour. */
-  readonly keepsRoutesMs?: number;
 };
 
 /** What a router does once the session is up. */
 export type RouterFault =
-  /** Resets the connection after ten seconds. */
+  /** Resets the connection at the End-of-RIB marker. */
   | 'resets'
   /** Sends a byte a second of one long UPDATE, and nothing else. */
   | 'drips'
@@ -45,12 +43,11 @@ export type RouterEvent = {
   readonly body?: string;
 };
 
-const RESET_MS = 10_000;
+/** The body of an UPDATE that marks the end of the initial IPv4 routes (RFC 4724). */
+const END_OF_RIB_BYTES = 4;
 const FLOOD_ROUTES = 1_000_000;
 const ROUTES_EACH_UPDATE = 800;
 
-/** Until when each router with `keepsRoutesMs` takes no session, by its port. */
-const refusesUntil = new Map<number, number>();
 let routes = 0;
 let changedAtMs = 0;
 let awaited: number | undefined;
@@ -66,8 +63,7 @@ function tellOfRoutes(): void {
 }
 
 function serve(router: MadeUpRouter, socket: Socket): void {
-  const { port, holdTimeS, fault, keepsRoutesMs } = router;
-  if (labTimeMs() < (refusesUntil.get(port) ?? 0)) return void socket.on('error', () => {}).destroy();
+  const { port, holdTimeS, fault } = router;
   const from = socket.remoteAddress;
   const tell = (event: RouterEvent['event'], more: Partial<RouterEvent> = {}) =>
     say({ event, port, atMs: labTimeMs(), from, ...more });
@@ -84,14 +80,16 @@ function serve(router: MadeUpRouter, socket: Socket): void {
         socket.write(openOf(router));
         socket.write(KEEPALIVE_MESSAGE);
         keepalives = setInterval(() => socket.write(KEEPALIVE_MESSAGE), (holdTimeS * 1_000) / 3);
-      } else if (type === 'update') own += changeOf(body);
-      else if (type === 'notification') tell('notification', { body: Buffer.from(body).toString('hex') });
+      } else if (type === 'update') {
+        own += changeOf(body);
+        if (fault === 'resets' && body.length === END_OF_RIB_BYTES) socket.resetAndDestroy();
+      } else if (type === 'notification') tell('notification', { body: Buffer.from(body).toString('hex') });
       else if (type === 'keepalive' && isUp) tell('keepalive');
       else if (type === 'keepalive') {
         isUp = true;
         tell('up');
         if (fault === 'drips') clearInterval(keepalives);
-        if (fault !== undefined) ending = FAULTS[fault](socket, () => tell('flooded'));
+        if (fault !== undefined && fault !== 'resets') ending = FAULTS[fault](socket, () => tell('flooded'));
       }
       return true;
     });
@@ -103,19 +101,16 @@ function serve(router: MadeUpRouter, socket: Socket): void {
   socket.on('error', () => {});
   socket.on('close', () => {
     clearInterval(keepalives);
-    if (isUp && keepsRoutesMs !== undefined) refusesUntil.set(port, labTimeMs() + keepsRoutesMs);
     ending?.();
     routes -= own;
-    tell('down');
+    tell('down', { routes: own });
   });
 }
 
 /** Each function starts a fault and returns a function that ends it, for when the connection closes. */
-const FAULTS: Readonly<Record<RouterFault, (socket: Socket, onDone: () => void) => () => void>> = {
-  resets: (socket) => {
-    const timer = setTimeout(() => socket.resetAndDestroy(), RESET_MS);
-    return () => clearTimeout(timer);
-  },
+const FAULTS: Readonly<
+  Record<Exclude<RouterFault, 'resets'>, (socket: Socket, onDone: () => void) => () => void>
+> = {
   drips: (socket) => {
     const update = updateOf(0);
     let sent = 0;

@@ -1,8 +1,9 @@
 import type { LabHost } from '../lab/lab-host.ts';
 import type { LabProcess } from '../lab/lab-process.ts';
 import { labTimeMs } from '../lab/lab-time.ts';
+import { IS_TEST_ALL } from '../level.ts';
 import { birdc, RoutingDaemon, vtysh } from '../routing.ts';
-import { waitFor, within } from '../wait.ts';
+import { TIMEOUT_MS, waitFor, within } from '../wait.ts';
 
 /**
  * A router in the lab for sessions with hosts that run lbd. It runs BIRD or FRR with the configuration from docs/routers.md,
@@ -11,8 +12,16 @@ import { waitFor, within } from '../wait.ts';
 
 export type RouterKind = 'bird' | 'frr';
 
+/** The daemon of the second router, in tests that have two. */
+export const SECOND_KIND: RouterKind = IS_TEST_ALL ? 'frr' : 'bird';
+
+/** A line of `[[bgp.peer]]`: neither a busy machine nor a slow restart of lbd ends such a session. */
+export const PATIENT_HOLD = 'hold_time = "120s"';
+
 export type WitnessOptions = {
-  /** Hosts in the AS of the router; FRR only. */
+  /** The router asks for a BFD packet only every 3 s, so it waits 9 s for a host, whatever interval lbd offers. */
+  readonly hasPatientBfd?: boolean;
+  /** Hosts in the AS of the router. */
   readonly internal?: readonly LabHost[];
   /** BIRD only: a session for each family, both with this password (TCP MD5). */
   readonly splitWithPassword?: string;
@@ -23,7 +32,7 @@ export type Heard = {
   readonly sessions: number;
   /** UPDATEs with routes. With BIRD: one per route, and only of the present session. */
   readonly updates: number;
-  /** End-of-RIB markers, which end the initial routes of a session. */
+  /** End-of-RIB markers of the newest session. Each ends the initial routes of a family. */
   readonly endsOfRib: number;
 };
 
@@ -73,15 +82,28 @@ export class Witness {
     return heardByBird(log, await birdc(this.host, 'show', 'protocols', 'all'), host);
   }
 
+  /** Resolves when the host has had at least so many sessions, and the newest has sent its initial routes of both families. */
+  heardAll(host: LabHost, sessions = 1): Promise<Heard> {
+    return waitFor(
+      async () => {
+        const heard = await this.heard(host);
+        if (heard.sessions >= sessions && heard.endsOfRib === 2) return heard;
+        throw new Error(JSON.stringify(heard));
+      },
+      { describe: `all routes of session ${sessions} of ${host.name} at ${this.host.name}` },
+    );
+  }
+
+  /** Resolves with the first line of the daemon's log, past or future, that matches. */
+  logged(match: RegExp): Promise<string> {
+    return waitFor(async () => (await this.log()).split('\n').find((line) => match.test(line)), {
+      describe: `${match} in the log of ${this.host.name}`,
+    });
+  }
+
   /** The daemon's log, with every message of every session. */
   log(): Promise<string> {
     return this.host.readFile(logOf(this.host));
-  }
-
-  /** FRR only: the times at which it logged this text about the host, in ms since 1970. */
-  async timesOf(host: LabHost, text: string): Promise<readonly number[]> {
-    const lines = (await this.log()).split('\n').filter((line) => isOf(line, host) && line.includes(text));
-    return lines.map((line) => Date.parse(`${line.slice(0, 23).replaceAll('/', '-').replace(' ', 'T')}Z`));
   }
 
   /** All information that the daemon has about a route. */
@@ -102,8 +124,6 @@ export class Witness {
     };
     await waitFor(isUp, {
       describe: `BFD of ${this.kind} with ${host.name}`,
-      timeoutMs: 20_000,
-      everyMs: 100,
     });
   }
 
@@ -122,49 +142,68 @@ function logOf(router: LabHost): string {
   return `/run/lab/hosts/${router.name}/routing/messages.log`;
 }
 
-function birdConfig(router: LabHost, { splitWithPassword: password }: WitnessOptions): string {
+function birdConfig(
+  router: LabHost,
+  { splitWithPassword: password, internal = [], hasPatientBfd = false }: WitnessOptions,
+): string {
   const [v4, v6] = ['ipv4', 'ipv6'].map((family) => `  ${family} { import filter from_lbd; export none; };`);
   const secret = password === undefined ? '' : `  password "${password}";\n`;
-  const session = (name: string, range: string, families: string) => `protocol bgp ${name} {
+  const session = (name: string, neighbour: string, families: string) => `protocol bgp ${name} {
   debug { states, events, packets };
   local as 64513;
-  neighbor range ${range} as 64512;
-  dynamic name "${name}";
+  ${neighbour}
   bfd on;
   error wait time 1, 10;
 ${secret}${families}
 }`;
+  const dynamic = (name: string, range: string, families = '') =>
+    session(name, `neighbor range ${range} as 64512; dynamic name "${name}";`, families);
+  const sessions = [
+    ...internal.map(({ ip }, index) =>
+      session(`inside${index}`, `neighbor ${ip} as 64513; direct; passive on;`, `${v4}\n${v6}`),
+    ),
+    ...(password === undefined
+      ? [dynamic('lbd', RANGE, `${v4}\n${v6}`)]
+      : [dynamic('lbd', RANGE, v4), dynamic('six', RANGE6, v6)]),
+  ];
+  const bfd = hasPatientBfd
+    ? 'min rx interval 3 s; multiplier 200;'
+    : 'min rx interval 100 ms; multiplier 3;';
   return `router id ${router.ip};
 log "${logOf(router)}" all;
 filter from_lbd {
-  if (65535, 0) ~ bgp_community then bgp_local_pref = 0;
+  if (65535, 0) ~ bgp_community then {
+    print from, " localpref ", bgp_local_pref, ", community graceful-shutdown";
+    bgp_local_pref = 0;
+  }
   accept;
 }
 protocol device { }
 protocol kernel { merge paths on; ipv4 { import none; export all; }; }
 protocol kernel { merge paths on; ipv6 { import none; export all; }; }
-protocol bfd { interface "*" { min rx interval 100 ms; min tx interval 100 ms; multiplier 3; }; }
-${
-  password === undefined
-    ? session('lbd', RANGE, `${v4}\n${v6}`)
-    : `${session('lbd', RANGE, v4 ?? '')}\n${session('six', RANGE6, v6 ?? '')}`
-}`;
+protocol bfd { interface "*" { min tx interval 100 ms; ${bfd} }; }
+${sessions.join('\n')}
+`;
 }
 
-function frrConfig(router: LabHost, { internal = [] }: WitnessOptions): string {
+function frrConfig(router: LabHost, { internal = [], hasPatientBfd = false }: WitnessOptions): string {
   const neighbours = internal.map(
-    ({ ip }) => ` neighbor ${ip} remote-as 64513\n neighbor ${ip} passive\n neighbor ${ip} bfd\n`,
+    ({ ip }) => ` neighbor ${ip} remote-as 64513\n neighbor ${ip} passive\n neighbor ${ip} bfd profile lab\n`,
   );
   return `log file ${logOf(router)}
 log timestamp precision 3
 debug bgp neighbor-events
 debug bgp updates in
+bfd
+ profile lab
+${hasPatientBfd ? '  receive-interval 3000\n  detect-multiplier 200\n' : ''} exit
+exit
 router bgp 64513
  bgp router-id ${router.ip}
  no bgp ebgp-requires-policy
  neighbor lbd peer-group
  neighbor lbd remote-as 64512
- neighbor lbd bfd
+ neighbor lbd bfd profile lab
  bgp listen range ${RANGE} peer-group lbd
 ${neighbours.join('')} address-family ipv6 unicast
   neighbor lbd activate
@@ -186,7 +225,7 @@ function heardByBird(log: string, protocols: string, host: LabHost): Heard {
     if (id !== undefined) hosts.set(name, id);
     else if (hosts.get(name) !== host.ip) continue;
     else if (message === 'Got END-OF-RIB') endsOfRib++;
-    else sessions++;
+    else [sessions, endsOfRib] = [sessions + 1, 0];
   }
   // The log may not have the OPEN of the newest session yet.
   const own = protocols.split('\n\n').filter((text) => /Neighbor ID: +(\S+)/.exec(text)?.[1] === host.ip);
@@ -201,17 +240,14 @@ function isOf(line: string, { ip }: LabHost): boolean {
 
 function heardByFrr(log: string, host: LabHost): Heard {
   const lines = log.split('\n').filter((line) => isOf(line, host));
-  const count = (text: string) => lines.filter((line) => line.includes(text)).length;
-  const endsOfRib = count('rcvd End-of-RIB');
+  const count = (text: string, from = 0) => lines.slice(from).filter((line) => line.includes(text)).length;
+  const [established, endOfRib] = ['went from OpenConfirm to Established', 'rcvd End-of-RIB'];
   return {
-    sessions: count('went from OpenConfirm to Established'),
-    updates: count('rcvd UPDATE wlen') - endsOfRib,
-    endsOfRib,
+    sessions: count(established),
+    updates: count('rcvd UPDATE wlen') - count(endOfRib),
+    endsOfRib: count(endOfRib, lines.findLastIndex((line) => line.includes(established)) + 1),
   };
 }
-
-/** Time that a change in the kernel needs at most to reach the test through `ip monitor`. */
-const MONITOR_LATE_MS = 100;
 
 /** Follows the routes in a router's kernel with `ip monitor`. */
 export class KernelRoutes {
@@ -242,17 +278,8 @@ export class KernelRoutes {
     );
   }
 
-  /** Whether the next hops of a route changed while the request was on its way. */
-  changedDuring(prefix: string, { at, ms }: { readonly at: number; readonly ms: number }): boolean {
-    const knownBy = at + ms + MONITOR_LATE_MS;
-    return this.#changes.some(
-      (change) => change.prefix === prefix && change.atMs >= at && change.atMs <= knownBy,
-    );
-  }
-
-  /** Resolves when the route goes over exactly these hosts, or is gone if `hosts` is empty. The result is the time this took. */
-  async until(prefix: string, hosts: readonly LabHost[], timeoutMs = 20_000): Promise<number> {
-    const fromMs = labTimeMs();
+  /** Resolves when the route goes over exactly these hosts, or is gone if `hosts` is empty. */
+  async until(prefix: string, hosts: readonly LabHost[]): Promise<void> {
     const wanted = hosts
       .map(({ ip, ip6 }) => (prefix.includes(':') ? ip6 : ip))
       .sort()
@@ -265,10 +292,9 @@ export class KernelRoutes {
     look();
     await within(
       promise,
-      timeoutMs,
+      TIMEOUT_MS,
       () => `${prefix} via ${wanted || 'nobody'}; it is via ${this.hops(prefix)}: ${this.#monitor.stdout}`,
     ).finally(() => this.#waiting.delete(look));
-    return labTimeMs() - fromMs;
   }
 
   #take(line: string): void {

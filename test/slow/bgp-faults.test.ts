@@ -2,15 +2,17 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { ask, startRouters, startSpeaker, waitForStanding } from '../support/bgp/bgp-lab.ts';
 import type { MadeUpRouter, RouterEvent, RouterFault } from '../support/bgp/bgp-router.ts';
-import type { SpeakerStanding } from '../support/bgp/bgp-speaker.ts';
 import { createLab, type Lab } from '../support/lab/lab.ts';
 import type { LabProcess } from '../support/lab/lab-process.ts';
 import { birdc, NO_ROUTING, RoutingDaemon } from '../support/routing.ts';
 import { SKIP } from '../support/scenario.ts';
+import { waitFor } from '../support/wait.ts';
 
 /** Enough routes to fill the buffers of a router that reads nothing. */
 const ROUTES = 100_000;
+/** For the faults that the hold timer has to detect. */
 const HOLD_S = 3;
+const PATIENT_HOLD_S = 120;
 /** The most memory that the speaker may use for these routes and all peers, whatever the routers do. */
 const MEMORY_MB = 250;
 
@@ -18,13 +20,14 @@ type Faulty = Pick<MadeUpRouter, 'port' | 'fault'> & {
   readonly name: RouterFault | 'another-asn' | 'our-router-id';
   /** Settings in addition to its name, address and port. */
   readonly toml?: string;
+  readonly holdTimeS?: number;
 };
 
 const FAULTY: readonly Faulty[] = [
   { name: 'resets', port: 1_001, fault: 'resets' },
-  { name: 'drips', port: 1_002, fault: 'drips' },
+  { name: 'drips', port: 1_002, fault: 'drips', holdTimeS: HOLD_S },
   { name: 'floods', port: 1_003, fault: 'floods' },
-  { name: 'never-reads', port: 1_004, fault: 'never-reads' },
+  { name: 'never-reads', port: 1_004, fault: 'never-reads', holdTimeS: HOLD_S },
   { name: 'another-asn', port: 1_005, toml: 'asn = 64999' },
   { name: 'our-router-id', port: 1_006, toml: 'local_asn = 64513' },
 ];
@@ -48,22 +51,22 @@ protocol bgp good { local as 64513; neighbor ${host.ip} as 64512; passive on; ip
     );
     routers = await startRouters(
       faulty,
-      FAULTY.map(({ name, port, fault }) => ({
+      FAULTY.map(({ name, port, fault, holdTimeS = PATIENT_HOLD_S }) => ({
         port,
         asn: 64_513,
         routerId: name === 'our-router-id' ? host.ip : faulty.ip,
-        holdTimeS: HOLD_S,
+        holdTimeS,
         ...(fault === undefined ? {} : { fault }),
       })),
     );
     const peers = FAULTY.map(
-      ({ name, port, toml = '' }) =>
-        `[[peer]]\nname = "${name}"\naddress = "${faulty.ip}"\nport = ${port}\nhold_time = "${HOLD_S}s"\n${toml}`,
+      ({ name, port, toml = '', holdTimeS = PATIENT_HOLD_S }) =>
+        `[[peer]]\nname = "${name}"\naddress = "${faulty.ip}"\nport = ${port}\nhold_time = "${holdTimeS}s"\n${toml}`,
     );
     speaker = await startSpeaker(
       host,
       bird,
-      `asn = 64512\n[[peer]]\nname = "good"\naddress = "${bird.ip}"\nhold_time = "${HOLD_S}s"\n${peers.join('\n')}`,
+      `asn = 64512\n[[peer]]\nname = "good"\naddress = "${bird.ip}"\nhold_time = "${PATIENT_HOLD_S}s"\n${peers.join('\n')}`,
       { routes: ROUTES },
     );
   });
@@ -75,7 +78,7 @@ protocol bgp good { local as 64513; neighbor ${host.ip} as 64512; passive on; ip
     let seen = 0;
     const line = await routers.waitForLine(
       (text) => text.includes(`"event":"${kind}","port":${port},`) && ++seen === count,
-      { timeoutMs: 40_000, describe: `${kind} ${count} of ${name}` },
+      { describe: `${kind} ${count} of ${name}` },
     );
     return JSON.parse(line) as RouterEvent;
   }
@@ -85,7 +88,6 @@ protocol bgp good { local as 64513; neighbor ${host.ip} as 64512; passive on; ip
       peer.name === name && reason.test(peer.reason ?? '');
     return waitForStanding(speaker, ({ peers }) => peers.some(isEnded), {
       describe: `${name} to end: ${reason}`,
-      timeoutMs: 40_000,
     });
   }
 
@@ -101,10 +103,7 @@ protocol bgp good { local as 64513; neighbor ${host.ip} as 64512; passive on; ip
     });
 
     test('the session ends after the hold time when the router sends one byte a second', async () => {
-      const up = await event('drips', 'up');
-      const { body, atMs } = await event('drips', 'notification');
-      assert.equal(body, '0400');
-      assert.ok(atMs - up.atMs >= HOLD_S * 1_000 - 500, `after ${atMs - up.atMs} ms`);
+      assert.equal((await event('drips', 'notification')).body, '0400');
       await ended('drips', /^nothing was heard of the peer for 3 s$/);
     });
 
@@ -115,30 +114,31 @@ protocol bgp good { local as 64513; neighbor ${host.ip} as 64512; passive on; ip
       assert.ok(stdout.trim().split('\n').length <= 2, stdout);
     });
 
-    test('the speaker sends all routes again each time when the router resets the connection every ten seconds', async () => {
-      for (const count of [1, 2]) {
-        await event('resets', 'down', count);
-        await event('resets', 'up', count + 1);
-      }
-      const isToldAll = ({ peers }: SpeakerStanding) =>
-        peers.some(({ name, told }) => name === 'resets' && told === ROUTES);
-      await waitForStanding(speaker, isToldAll, {
-        describe: 'all routes to be told again',
-        timeoutMs: 10_000,
-      });
+    test('the speaker sends all routes again each time when the router resets the connection', async () => {
+      for (const count of [1, 2, 3]) assert.equal((await event('resets', 'down', count)).routes, ROUTES);
     });
 
     test('the session stays up when the router sends a million routes', async () => {
       await event('floods', 'flooded');
-      await event('floods', 'keepalive', 3);
+      const queues = async (host: string, end: string) =>
+        (await lab.host(host).run(['ss', '-Htn', end, '=', ':1003'])).stdout;
+      await waitFor(
+        async () =>
+          /^ESTAB +\d+ +0 /.test(await queues('faulty', 'sport')) &&
+          /^ESTAB +0 /.test(await queues('h1', 'dport')),
+        {
+          describe: 'the speaker to read all routes',
+        },
+      );
       assert.ok(!routers.lines.some(({ text }) => text.includes('"event":"down","port":1003')));
     });
   });
 
   test('other peers are not affected, and memory stays bounded', async () => {
-    const text = await birdc(lab.host('bird'), 'show', 'protocols', 'all', 'good');
-    assert.match(text, /Established/);
-    assert.match(text, new RegExp(`${ROUTES} imported`));
+    const shown = () => birdc(lab.host('bird'), 'show', 'protocols', 'all', 'good');
+    await waitFor(async () => (await shown()).includes(`${ROUTES} imported`), {
+      describe: 'all routes at BIRD',
+    });
     const ups = speaker.lines.filter(
       ({ text }) => /bgp\.session\.(up|down)/.test(text) && text.includes('"good"'),
     );

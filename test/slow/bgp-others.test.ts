@@ -27,7 +27,7 @@ describe('a session with', { skip: SKIP || NO_OTHER_ROUTING }, () => {
   after(() => lab?.close());
 
   function wait(describe: string, isSo: () => Promise<boolean>): Promise<boolean> {
-    return waitFor(isSo, { describe, timeoutMs: 20_000, everyMs: 100 });
+    return waitFor(isSo, { describe });
   }
 
   test('gobgpd', async () => {
