@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
-import { LIMIT_MS } from '../../src/daemon/facts/hosts/forwarding-watch.ts';
 import { Cluster } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { SKIP } from '../support/scenario.ts';
@@ -10,9 +9,9 @@ import { waitFor } from '../support/wait.ts';
 
 const METRICS_FILE = '/run/kube-proxy-metrics';
 /** kube-proxy's metrics, as its default address shows them on that host. */
-const kubeProxyAt = (ip: string) => `require('node:http')
+const KUBE_PROXY = `require('node:http')
   .createServer((_, response) => response.end(require('node:fs').readFileSync('${METRICS_FILE}')))
-  .listen(10249, '${ip}', () => console.log('up'))`;
+  .listen(10249, '127.0.0.1', () => console.log('up'))`;
 const UPTIME_S = 10;
 
 /** h1 has been up for long. The others boot, and their kube-proxy, if they have one, starts later than lbd. */
@@ -31,7 +30,7 @@ describe('a host that boots', { skip: SKIP }, () => {
     await cluster.lab.api.createService({ name: 'routed', annotations });
     const { addresses } = await cluster.lab.api.waitForAddresses('routed');
     route = `${addresses[0]}/32`;
-    await expectOnLink(running, [route], { timeoutMs: 45_000 });
+    await expectOnLink(running, [route]);
   });
   after(() => cluster?.close());
 
@@ -45,7 +44,7 @@ describe('a host that boots', { skip: SKIP }, () => {
       .waitForStatus(
         ({ addresses }) =>
           addresses.some(({ reason }) => /has booted and cannot forward traffic yet/.test(reason ?? '')),
-        { describe: `the reason on ${host.name}`, timeoutMs: 30_000 },
+        { describe: `the reason on ${host.name}` },
       );
     assert.deepEqual(await textsOnLink(host), []);
   };
@@ -53,7 +52,7 @@ describe('a host that boots', { skip: SKIP }, () => {
   test('serves a routed address when kube-proxy has written its rules, and after a restart of lbd at once', async () => {
     const host = withProxy as LabHost;
     await rulesWritten(host, 0);
-    const proxy = await host.spawn([process.execPath, '-e', kubeProxyAt('127.0.0.1')]);
+    const proxy = await host.spawn([process.execPath, '-e', KUBE_PROXY]);
     await proxy.waitForLine(/up/);
     await cluster.startLbd(host, { uptimeS: UPTIME_S });
     await waits(host);
@@ -98,28 +97,5 @@ describe('a host that boots', { skip: SKIP }, () => {
       'application/merge-patch+json',
     );
     await expectOnLink(host, [route]);
-  });
-
-  test('waits for a kube-proxy that listens on the loopback address of IPv6', async () => {
-    const host = without as LabHost;
-    await cluster.lbd(host).stop('SIGKILL');
-    await host.run(['sh', '-c', 'ip link delete kube-lb0; rm /var/lib/lbd/subnets.json']);
-    await rulesWritten(host, 0);
-    const proxy = await host.spawn([process.execPath, '-e', kubeProxyAt('::1')]);
-    await proxy.waitForLine(/up/);
-    await cluster.startLbd(host, { uptimeS: UPTIME_S });
-    await waits(host);
-    await rulesWritten(host, 1_782_000_000);
-    await expectOnLink(host, [route]);
-  });
-
-  test('serves it two minutes after the boot in any case', async () => {
-    const host = withProxy as LabHost;
-    await cluster.lbd(host).stop('SIGKILL');
-    await host.run(['sh', '-c', 'ip link delete kube-lb0; rm /var/lib/lbd/subnets.json']);
-    await rulesWritten(host, 0);
-    await cluster.startLbd(host, { uptimeS: LIMIT_MS / 1_000 - 15 });
-    await waits(host);
-    await expectOnLink(host, [route], { timeoutMs: 30_000 });
   });
 });

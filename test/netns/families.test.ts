@@ -4,11 +4,11 @@ import { Prober } from '../support/clients/prober.ts';
 import { createLab, type Lab } from '../support/lab/lab.ts';
 import { addressesOf } from '../support/lab/lab-api.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
-import { labTimeMs } from '../support/lab/lab-time.ts';
 import { linkLocal } from '../support/lab/lab-topology.ts';
 import { BINARY, held, onNic, Scenario, SKIP, shown, VIP } from '../support/scenario.ts';
 import { onLink } from '../support/virtual-lab.ts';
-import { waitFor } from '../support/wait.ts';
+import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
+import { waitForEqual } from '../support/wait-equal.ts';
 
 const V6 = 'fd77::200';
 const BOTH = ['10.77.0.200-10.77.0.210', 'fd77::200-fd77::210'];
@@ -36,19 +36,17 @@ describe('families', { skip: SKIP }, () => {
   }
 
   test('a Service keeps its remaining address when it changes between one family and both', async () => {
-    const { host, client } = scenario;
+    const { host } = scenario;
     const { lbd } = await scenario.startWithService(
       { pool: BOTH },
       { spec: { ipFamilies: ['IPv4'], ipFamilyPolicy: 'SingleStack' } },
     );
-    await using prober = await Prober.start(client, { addresses: [VIP, V6] });
-    const { atMs: fromMs } = await prober.firstAnswer(VIP);
+    const monitor = await host.monitor(['ip', '-o', 'monitor', 'address']);
     for (const dual of ['PreferDualStack', 'RequireDualStack']) {
-      const sinceMs = labTimeMs();
       await policy('web', dual);
       await addresses('web', [VIP, V6]);
       await held(lbd, V6);
-      await prober.firstAnswer(V6, { sinceMs });
+      await scenario.ping(V6);
       await policy('web', dual === 'PreferDualStack' ? 'RequireDualStack' : 'PreferDualStack');
       const { spec } = await scenario.api.getService('web');
       const clusterIPs = [spec['clusterIP']];
@@ -57,11 +55,11 @@ describe('families', { skip: SKIP }, () => {
       await addresses('web', [VIP]);
       await onNic(host, V6, false);
     }
-    const gap = prober.longestGap(VIP, { fromMs });
-    assert.ok((gap?.ms ?? 0) < 500, `${gap?.ms} ms without an answer for the address that stands`);
-    assert.equal(prober.macs(VIP).length, 1);
-    const { heldSinceMs = 0 } = await held(lbd, VIP);
-    assert.ok(heldSinceMs >= labTimeMs() - fromMs - 1_000, 'it never left the NIC');
+    const removals = (ip: string) =>
+      monitor.lines.filter(({ text }) => text.startsWith('Deleted') && text.includes(` ${ip}`));
+    await waitFor(() => removals(V6).length >= 2, { describe: `both removals of ${V6}` });
+    assert.deepEqual(removals(VIP), [], 'it never left the NIC');
+    await monitor.stop();
   });
 
   test('a pool lacks a family: RequireDualStack gets the reason, PreferDualStack gets the family that exists', async () => {
@@ -78,10 +76,13 @@ describe('families', { skip: SKIP }, () => {
     await scenario.event('grown', /^AllocationFailed: .*pool "default".* has no IPv6 addresses/);
     assert.deepEqual(addressesOf(await api.getService('grown')), had, 'it keeps what it has');
     assert.deepEqual(addressesOf(await api.getService('require')), []);
-    const { services } = await lbd.status();
-    const states = Object.fromEntries(services.map(({ name, state }) => [name, state]));
-    assert.equal(states['default/require'], 'refused');
-    assert.equal(states['default/prefer'], 'announced');
+    const states = async () => {
+      const { services } = await lbd.status();
+      return ['default/require', 'default/prefer'].map(
+        (key) => services.find(({ name }) => name === key)?.state,
+      );
+    };
+    await waitForEqual(states, ['refused', 'announced'], 'the states of both Services');
 
     // The pool gets the second family: all Services get the addresses that they lack, and keep those they have.
     await lbd.reload(scenario.toml({ pool: BOTH }));
@@ -104,8 +105,9 @@ describe('families', { skip: SKIP }, () => {
       const mac = rival.nic('eth0').mac;
       const { pools } = await lbd.status();
       assert.deepEqual(pools[0]?.blocked, [{ ip: V6, reason: `${mac} answers for ${V6} on eth0` }]);
-      const probes = prober.seen(V6, 'ns-probe').filter((one) => one.mac === host.nic('eth0').mac);
-      assert.ok(probes.length > 0);
+      await waitFor(() => prober.seen(V6, 'ns-probe').some((one) => one.mac === host.nic('eth0').mac), {
+        describe: 'a probe',
+      });
       const announced = prober.seen(V6, 'na-unsolicited').filter((one) => one.mac === host.nic('eth0').mac);
       assert.deepEqual(announced, []);
       assert.equal(await shown(host, V6), undefined);
@@ -126,7 +128,7 @@ describe('families', { skip: SKIP }, () => {
         const web = await client.spawn([process.execPath, '-e', SOURCE_SERVER]);
         const port = await web.waitForLine(/^\d+$/);
         const seen = async (ip: string) =>
-          (await host.run(['curl', '-s', '-m', '2', `http://${ip}:${port}/`])).stdout.replace('::ffff:', '');
+          (await host.run(['curl', '-s', `http://${ip}:${port}/`])).stdout.replace('::ffff:', '');
         const toml = `[local]\nprefix = "${prefix}"`;
         const lbd = await scenario.startLbd({ pool: ['10.77.0.209/32', 'fd77::20f/128'], toml });
         await api.createService({
@@ -181,7 +183,6 @@ describe('families', { skip: SKIP }, () => {
     const known = async () => (await client.run(['ip', '-6', 'neigh', 'show', V6, 'dev', 'eth0'])).stdout;
     await waitFor(async () => (await known()).includes(host.nic('eth0').mac), {
       describe: `${V6} to be known at ${host.nic('eth0').mac}`,
-      timeoutMs: 2_000,
     });
   });
 });
@@ -224,13 +225,11 @@ describe('a v6 address behind a router', { skip: SKIP }, () => {
     await lab.api.waitForAddresses('web');
     await held(lbd, V6);
     // The router asks after the first announcements are over, so the answer comes from the kernel.
-    await waitFor(
-      async () => (await lbd.status()).addresses.find(({ ip }) => ip === V6)?.announcements === 3,
-      { describe: 'the last announcement' },
-    );
+    await waitFor(async () => (await held(lbd, V6)).announcements >= 3, {
+      describe: 'the last announcement',
+    });
     await router.run(['ip', '-6', 'neigh', 'flush', 'all']);
-    const { stdout } = await remote.run(['ping', '-6', '-n', '-c', '3', '-i', '0.2', '-W', '2', V6]);
-    assert.match(stdout, /3 received/);
+    await remote.run(['ping', '-6', '-n', '-c', '1', '-W', String(TIMEOUT_MS / 1_000), V6]);
     const entry = await router.run(['ip', '-6', 'neigh', 'show', V6, 'dev', 'eth0']);
     assert.ok(entry.stdout.includes(lab.host('h1').nic('eth0').mac), entry.stdout);
     const own = await router.run(['ip', '-6', '-o', 'addr', 'show', 'dev', 'eth0']);

@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { Cluster } from '../support/cluster.ts';
-import { SKIP } from '../support/scenario.ts';
+import { addressOf, SKIP } from '../support/scenario.ts';
 import { expectOnLink } from '../support/virtual-lab.ts';
 
 /**
@@ -12,8 +12,6 @@ import { expectOnLink } from '../support/virtual-lab.ts';
  */
 const STATE = fileURLToPath(new URL('../fixtures/state-04aa40e', import.meta.url));
 const [LOCAL, ROUTED] = ['10.77.0.200', '203.0.113.1'];
-/** lbd waits this long after a boot for other hosts whose subnet a routed address may be in. */
-const TIMEOUT_MS = 45_000;
 
 describe('the state of the first release', { skip: SKIP }, () => {
   let cluster: Cluster;
@@ -29,9 +27,9 @@ describe('the state of the first release', { skip: SKIP }, () => {
       for (const name of readdirSync(STATE))
         await host.writeFile(`/var/lib/lbd/${name}`, readFileSync(`${STATE}/${name}`));
     await cluster.startAll();
-    assert.equal((await cluster.ownerOf(LOCAL, { timeoutMs: TIMEOUT_MS })).name, 'h1');
+    assert.equal((await cluster.ownerOf(LOCAL)).name, 'h1');
     for (const host of cluster.hosts) {
-      await expectOnLink(host, [`${ROUTED}/32`], { timeoutMs: TIMEOUT_MS });
+      await expectOnLink(host, [`${ROUTED}/32`]);
       const ignored = cluster.lbd(host).logs.filter(({ event }) => /ignored|refused/.test(event ?? ''));
       assert.deepEqual(ignored, []);
     }
@@ -49,9 +47,15 @@ describe('the state of the first release', { skip: SKIP }, () => {
     }
     await second.ipBatch([`addr add ${LOCAL}/24 dev eth0`]);
     await cluster.startAll();
-    for (const host of cluster.hosts) await expectOnLink(host, [`${ROUTED}/32`], { timeoutMs: TIMEOUT_MS });
+    for (const host of cluster.hosts) await expectOnLink(host, [`${ROUTED}/32`]);
+    await cluster
+      .lbd(first)
+      .waitForStatus(
+        (status) => /is an address of the host h2/.test(addressOf(status, LOCAL)?.reason ?? ''),
+        {
+          describe: `the reason for not taking ${LOCAL}`,
+        },
+      );
     assert.deepEqual(await cluster.holders(LOCAL), [second]);
-    const { addresses } = await cluster.lbd(first).status();
-    assert.match(addresses.find(({ ip }) => ip === LOCAL)?.reason ?? '', /is an address of the host h2/);
   });
 });

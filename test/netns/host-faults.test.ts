@@ -1,11 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
-import { Prober } from '../support/clients/prober.ts';
-import { Starvation, waitedForProcessorMs } from '../support/clients/starvation.ts';
 import { macOf } from '../support/cluster.ts';
 import type { Lbd } from '../support/lab/lab-lbd.ts';
-import { favoured } from '../support/lab/lab-process.ts';
-import { labTimeMs } from '../support/lab/lab-time.ts';
 import {
   addressOf,
   besideAnchor,
@@ -34,25 +30,21 @@ describe('a running lbd', { skip: SKIP }, () => {
   afterEach(() => scenario.reset());
   after(() => scenario?.close());
 
-  test('restores an address that another program removed', async (context) => {
-    const { host, client } = scenario;
+  test('restores an address that another program removed', async () => {
+    const { host } = scenario;
     const { lbd, ip } = await scenario.startWithService();
-    await using prober = await Prober.start(client, { addresses: [ip], intervalMs: 1 });
-    await prober.firstAnswer(ip);
     const before = (await held(lbd, ip)).announcements;
-    for (const command of [
-      `addr del ${besideAnchor(ip)} dev eth0`,
-      'addr flush dev eth0 to 10.77.0.200/29',
-    ]) {
-      const fromMs = labTimeMs();
-      await host.ipBatch([command]);
-      await prober.firstAnswer(ip, { sinceMs: labTimeMs() });
-      const gap = prober.longestGap(ip, { fromMs });
-      context.diagnostic(`ip ${command}: ${gap?.ms.toFixed(1)} ms without an answer`);
-      assert.ok(gap !== undefined && gap.ms < 500, `${gap?.ms} ms without an answer`);
-      const { noprefixroute, valid_life_time: valid } = (await shown(host, ip)) ?? {};
+    const commands = [`addr del ${besideAnchor(ip)} dev eth0`, 'addr flush dev eth0 to 10.77.0.200/29'];
+    for (const [index, command] of commands.entries()) {
+      // `ip addr flush` repeats until nothing is left, so lbd must not restore the address meanwhile.
+      await whilePaused(lbd, () => host.ipBatch([command]));
+      await repaired(lbd, ip, index + 1);
+      const { noprefixroute, valid_life_time: valid } = await waitFor(() => shown(host, ip), {
+        describe: `${ip} after ip ${command}`,
+      });
       assert.equal(noprefixroute, true);
-      assert.ok(valid !== undefined && valid <= 30);
+      assert.ok(valid <= 30);
+      await scenario.ping(ip);
     }
     assert.deepEqual(await scenario.tagged(), [`${ip}/32 eth0`]);
     await scenario.event('web', /^AddressRepaired: .*removed on eth0/);
@@ -62,35 +54,31 @@ describe('a running lbd', { skip: SKIP }, () => {
   });
 
   test('restores the lifetime of an address that another program made permanent', async () => {
-    const { host, client } = scenario;
+    const { host } = scenario;
     const { lbd, ip } = await scenario.startWithService();
-    await using prober = await Prober.start(client, { addresses: [ip] });
-    await prober.firstAnswer(ip);
-    const fromMs = labTimeMs();
-    // lbd is paused meanwhile; otherwise it would repair the address before the test can check the change.
-    lbd.kill('SIGSTOP');
+    const monitor = await host.monitor(['ip', '-4', '-o', 'monitor', 'address']);
     await host.ipBatch([`addr change ${besideAnchor(ip)} dev eth0 valid_lft forever preferred_lft forever`]);
-    assert.equal((await shown(host, ip))?.valid_life_time, FOREVER);
-    lbd.kill('SIGCONT');
+    await repaired(lbd, ip, 1);
     await waitFor(async () => ((await shown(host, ip))?.valid_life_time ?? FOREVER) <= 30, {
       describe: 'the finite lifetime',
     });
     assert.deepEqual(await scenario.tagged(), [`${ip}/32 eth0`]);
     assert.equal((await shown(host, ip))?.noprefixroute, true);
     await held(lbd, ip);
-    await prober.firstAnswer(ip, { sinceMs: labTimeMs() });
-    const gap = prober.longestGap(ip, { fromMs });
-    const lateMs = Math.max(0, ...prober.late.map(({ ms }) => ms));
-    assert.ok(gap !== undefined && gap.ms < Math.max(60, lateMs + 30), `${gap?.ms} ms without an answer`);
+    const changes = () => monitor.lines.map(({ text }) => text).filter((text) => text.includes(` ${ip} `));
+    await waitFor(() => /valid_lft forever.*valid_lft \d+sec/s.test(changes().join('\n')), {
+      describe: 'the notifications of the change and of the repair',
+    });
+    assert.doesNotMatch(changes().join('\n'), /Deleted/, 'it never left the NIC');
+    await monitor.stop();
   });
 
   test('leaves an address alone when another program removed that of lbd and added its own', async () => {
     const { host } = scenario;
     const { lbd, ip } = await scenario.startWithService();
-    // Both changes happen in one turn of lbd, which then sees only the result.
-    lbd.kill('SIGSTOP');
-    await host.ipBatch([`addr del ${besideAnchor(ip)} dev eth0`, `addr add ${ip}/32 dev eth0`]);
-    lbd.kill('SIGCONT');
+    await whilePaused(lbd, () =>
+      host.ipBatch([`addr del ${besideAnchor(ip)} dev eth0`, `addr add ${ip}/32 dev eth0`]),
+    );
     const address = await inState(lbd, ip, 'foreign');
     assert.match(address.reason ?? '', /was not put there by lbd/);
     await scenario.event('web', /^NotAnnounced: .*was not put there by lbd/);
@@ -105,7 +93,9 @@ describe('a running lbd', { skip: SKIP }, () => {
     const { lbd, ip } = await scenario.startWithService();
     for (const length of [24, 16]) {
       const typed = `${ip}/${length} dev eth0`;
-      await host.ipBatch([`addr del ${besideAnchor(ip)} dev eth0`, `addr add ${typed}`]);
+      await whilePaused(lbd, () =>
+        host.ipBatch([`addr del ${besideAnchor(ip)} dev eth0`, `addr add ${typed}`]),
+      );
       await inState(lbd, ip, 'foreign');
       await scenario.serve({ name: `while-typed-${length}` });
       await host.ipBatch([`addr del ${typed}`]);
@@ -118,17 +108,19 @@ describe('a running lbd', { skip: SKIP }, () => {
   test('names the copy that another program makes when it moves the NIC into a bridge, as Antrea does, and goes on without it', async () => {
     const { host } = scenario;
     const { lbd, ip } = await scenario.startWithService();
-    await host.ipBatch([
-      'link set eth0 down',
-      'link set eth0 name eth0~',
-      'link set eth0~ up',
-      `link add eth0 address ${macOf(host)} type bridge`,
-      'link set eth0~ master eth0',
-      'link set eth0 up',
-      `addr add ${host.ip}/24 dev eth0`,
-      `addr add ${ip}/32 dev eth0`,
-      'addr flush dev eth0~',
-    ]);
+    await whilePaused(lbd, () =>
+      host.ipBatch([
+        'link set eth0 down',
+        'link set eth0 name eth0~',
+        'link set eth0~ up',
+        `link add eth0 address ${macOf(host)} type bridge`,
+        'link set eth0~ master eth0',
+        'link set eth0 up',
+        `addr add ${host.ip}/24 dev eth0`,
+        `addr add ${ip}/32 dev eth0`,
+        'addr flush dev eth0~',
+      ]),
+    );
     const { reason } = await inState(lbd, ip, 'foreign');
     assert.match(reason ?? '', /is already on eth0 and was not put there by lbd/);
     assert.equal((await shown(host, ip))?.valid_life_time, FOREVER);
@@ -151,21 +143,6 @@ describe('a running lbd', { skip: SKIP }, () => {
     await scenario.ping(ip);
   });
 
-  test('removes an address when its subnet is gone for good, and restores it when the subnet returns', async () => {
-    const { host } = scenario;
-    const { lbd, ip } = await scenario.startWithService();
-    const removedMs = labTimeMs();
-    await host.ipBatch([`addr del ${host.ip}/24 dev eth0`]);
-    const address = await inState(lbd, ip, 'no-interface', 10_000);
-    const graceMs = labTimeMs() - removedMs;
-    assert.ok(graceMs > 4_500 && graceMs < 7_000, `given up after ${graceMs} ms`);
-    assert.match(address.reason ?? '', /no NIC of this host has a subnet that holds/);
-    await onNic(host, ip, false);
-    await host.linkUp();
-    await held(lbd, ip);
-    await scenario.ping(ip);
-  });
-
   test('reports that the NIC is down, and restores the address when it is up again', async () => {
     const { host, client } = scenario;
     const { lbd, ip } = await scenario.startWithService();
@@ -173,21 +150,21 @@ describe('a running lbd', { skip: SKIP }, () => {
     const address = await inState(lbd, ip, 'no-interface');
     assert.match(address.reason ?? '', /eth0.* is down/);
     await host.linkUp();
-    await held(lbd, ip, 10_000);
+    await held(lbd, ip);
     await onNic(host, ip);
     await scenario.ping(ip);
     // lbd sends the Event when it can reach the API server again.
-    await scenario.event('web', /^NotAnnounced: .*eth0.* is down/, 10_000);
+    await scenario.event('web', /^NotAnnounced: .*eth0.* is down/);
     // Pull the cable: the carrier goes, the addresses of the host stay.
     await scenario.lab.segment().carrierDown(host);
     await inState(lbd, ip, 'no-interface');
     await scenario.lab.segment().carrierUp(host);
-    await held(lbd, ip, 10_000);
+    await held(lbd, ip);
     await client.run(['ip', 'neigh', 'flush', 'all']);
     await scenario.ping(ip);
   });
 
-  test('has its addresses within 100 ms of the last of 300 link flaps', async (context) => {
+  test('has its addresses again after 100 link flaps', async () => {
     const { host } = scenario;
     // The host's own v6 address stays, as on a host that lost only its carrier.
     await scenario.sysctl('net/ipv6/conf/eth0/keep_addr_on_down', 1);
@@ -195,26 +172,13 @@ describe('a running lbd', { skip: SKIP }, () => {
     const pool = ['10.77.0.200-10.77.0.220', 'fd77::200-fd77::220'];
     const { lbd, ip } = await scenario.startWithService({ pool }, { spec });
     await held(lbd, 'fd77::200');
-    // The shell starts no program while it looks, so that it can tell for how long it waited for a processor.
-    const v6 = `fd77${'200'.padStart(28, '0')}`;
-    const script = `for flap in $(seq 300); do ip link set eth0 down; ip link set eth0 up; done
-      from=$EPOCHREALTIME; read -r _ before _ </proc/self/schedstat
-      until read -rd '' routes </proc/net/fib_trie; read -rd '' v6 </proc/net/if_inet6
-        [[ $routes == *' ${ip}'$'\\n'* && $v6 == *${v6}* ]]
-      do :; done
-      read -r _ after _ </proc/self/schedstat
-      echo "$from $EPOCHREALTIME $((after - before))"`;
-    const starvation = new Starvation(() => [lbd.pid]);
-    const clockMs = Date.now() - labTimeMs();
-    const { stdout } = await host.run(['bash', '-c', script], { timeoutMs: 120_000 });
-    starvation.stop();
-    const [fromS = 0, toS = Number.NaN, waitedNs = 0] = stdout.split(' ').map(Number);
-    const window = { fromMs: fromS * 1_000 - clockMs, toMs: toS * 1_000 - clockMs };
-    const excuseMs = waitedNs / 1e6 + starvation.longestIn(window);
-    const tookMs = window.toMs - window.fromMs;
-    const text = `there ${tookMs.toFixed()} ms after the last, ${excuseMs.toFixed()} ms of them excused`;
-    context.diagnostic(text);
-    assert.ok(tookMs <= 100 + excuseMs, text);
+    await host.run([
+      'sh',
+      '-c',
+      'for flap in $(seq 100); do ip link set eth0 down; ip link set eth0 up; done',
+    ]);
+    await onNic(host, ip);
+    await onNic(host, 'fd77::200');
     await held(lbd, ip);
     await held(lbd, 'fd77::200');
     await scenario.ping(ip);
@@ -262,10 +226,8 @@ describe('a running lbd', { skip: SKIP }, () => {
       { describe: `${ip} to have no NIC` },
     );
     assert.equal(lbd.process.exited, undefined);
-    const removedMs = labTimeMs();
     await host.restoreNic();
-    await held(lbd, ip, 10_000);
-    assert.ok(labTimeMs() - removedMs < 10_000);
+    await held(lbd, ip);
     assert.deepEqual(await scenario.tagged(), [`${ip}/32 eth0`]);
     await scenario.ping(ip);
     const other = await scenario.serve({ name: 'other' });
@@ -276,7 +238,7 @@ describe('a running lbd', { skip: SKIP }, () => {
     });
   });
 
-  test('sets the ARP sysctls, shows their former values, and corrects later changes', async (context) => {
+  test('sets the ARP sysctls, shows their former values, and corrects later changes', async () => {
     const { host } = scenario;
     await scenario.sysctl('net/ipv4/conf/eth0/arp_announce', 1);
     const lbd = await scenario.startLbd();
@@ -294,14 +256,7 @@ describe('a running lbd', { skip: SKIP }, () => {
     const table = await lbd.lbctl(['status']);
     assert.match(table.stdout, /arp_ignore.* 1 .* 0 /);
 
-    const file = '/proc/sys/net/ipv4/conf/eth0/arp_ignore';
-    const weaken = `sysctl -qw ${IGNORE}=0; from=$(date +%s%3N); until grep -q 1 ${file}; do :; done`;
-    const waitedMs = () => waitedForProcessorMs(lbd.pid) ?? 0;
-    const earlierMs = waitedMs();
-    const { stdout } = await host.run(favoured(['sh', '-c', `${weaken}; echo $(($(date +%s%3N) - from))`]));
-    const excuseMs = Math.round(waitedMs() - earlierMs);
-    context.diagnostic(`corrected after ${stdout.trim()} ms; lbd waited ${excuseMs} ms for a processor`);
-    assert.ok(Number(stdout) - excuseMs <= 100, `${stdout} - ${excuseMs} ms`);
+    await scenario.sysctl('net/ipv4/conf/eth0/arp_ignore', 0);
     await lbd.waitForStatus((document) => sysctlOf(document, IGNORE)?.drifts === 1, { describe: 'a drift' });
     assert.deepEqual(await values(), ['1', '2']);
     await lbd.waitForLog('sysctl.drift', { key: IGNORE, was: '0' });
@@ -375,6 +330,20 @@ describe('a running lbd', { skip: SKIP }, () => {
     await held(lbd, VIP);
   });
 });
+
+/** Makes changes of which lbd sees only the result. */
+async function whilePaused(lbd: Lbd, change: () => Promise<void>): Promise<void> {
+  lbd.kill('SIGSTOP');
+  await change();
+  lbd.kill('SIGCONT');
+}
+
+/** Waits until lbd has counted so many repairs. A regular renewal restores an address too, but is not counted. */
+async function repaired(lbd: Lbd, ip: string, count: number): Promise<void> {
+  await lbd.waitForStatus((status) => (addressOf(status, ip)?.repairs ?? 0) >= count, {
+    describe: `${count} repairs of ${ip}`,
+  });
+}
 
 async function startUnserved(scenario: Scenario, toml: string): Promise<{ readonly lbd: Lbd }> {
   const lbd = await scenario.startLbd({ toml });

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { PingLoop } from '../support/clients/ping-loop.ts';
 import { held, inState, Scenario, SKIP } from '../support/scenario.ts';
+import { waitForEqual } from '../support/wait-equal.ts';
 
 /**
  * Links other than a plain NIC. VLAN, bond and VRF, which not every kernel supports, are in test/vm/interfaces.test.ts.
@@ -33,12 +34,12 @@ describe('a link', { skip: SKIP }, () => {
           addresses.some((one) => one.ip === ip && one.state === 'held' && one.interface === 'br0'),
         { describe: `${ip} on br0` },
       );
-      assert.deepEqual(await scenario.tagged(), [`${ip}/32 br0`]);
+      await waitForEqual(() => scenario.tagged(), [`${ip}/32 br0`], 'the VIPs in the kernel');
       await client.run(['ip', 'neigh', 'flush', 'all']);
       await scenario.ping(ip);
       // lbd uses no address on a bridge member.
       await host.ipBatch([`addr del ${host.ip}/24 dev br0`, `addr add ${host.ip}/24 brd + dev eth0`]);
-      const { reason } = await inState(lbd, ip, 'no-interface', 10_000);
+      const { reason } = await inState(lbd, ip, 'no-interface');
       assert.match(
         reason ?? '',
         /eth0 has the subnet 10\.77\.0\.0\/24 of 10\.77\.0\.200, but it is a member of br0/,
@@ -48,7 +49,7 @@ describe('a link', { skip: SKIP }, () => {
       await host.linkUp();
     }
     await held(lbd, ip);
-    assert.deepEqual(await scenario.tagged(), [`${ip}/32 eth0`]);
+    await waitForEqual(() => scenario.tagged(), [`${ip}/32 eth0`], 'the VIPs in the kernel');
   });
 
   test('that lbd does not use keeps its sysctls, unless it is on the same segment as one that lbd uses', async () => {
@@ -94,9 +95,9 @@ describe('a link', { skip: SKIP }, () => {
     const { lbd, ip } = await scenario.startWithService();
     try {
       await host.ipBatch(['link set eth0 arp off']);
-      const { reason } = await inState(lbd, ip, 'no-interface', 10_000);
+      const { reason } = await inState(lbd, ip, 'no-interface');
       assert.match(reason ?? '', /eth0 has the subnet 10\.77\.0\.0\/24 of 10\.77\.0\.200, but it has no ARP/);
-      assert.deepEqual(await scenario.tagged(), []);
+      await waitForEqual(() => scenario.tagged(), [], 'the VIPs in the kernel');
     } finally {
       await host.ipBatch(['link set eth0 arp on']);
     }
@@ -116,7 +117,7 @@ describe('a link', { skip: SKIP }, () => {
       await client.ipBatch(['addr add 10.88.0.12/24 dev eth0']);
       const options = { pool: [`${ip}-10.88.0.210`], toml: '[local]\ninterfaces = ["mv0"]' };
       const { lbd } = await scenario.startWithService(options);
-      assert.deepEqual(await scenario.tagged(), [`${ip}/32 mv0`]);
+      await waitForEqual(() => scenario.tagged(), [`${ip}/32 mv0`], 'the VIPs in the kernel');
       const pings = await PingLoop.start(client, ip);
       await host.run(['ip', 'link', 'set', 'mv0', 'name', 'mv1']);
       await lbd.waitForStatus(
@@ -128,7 +129,7 @@ describe('a link', { skip: SKIP }, () => {
       assert.equal((await held(lbd, other)).interface, 'mv1');
       // After a reload, the configured name means another NIC.
       await lbd.reload();
-      await inState(lbd, ip, 'no-interface', 10_000);
+      await inState(lbd, ip, 'no-interface');
     } finally {
       await host.run(['sh', '-c', 'ip link delete mv1 || ip link delete mv0'], { mayFail: true });
       await client.ipBatch(['addr del 10.88.0.12/24 dev eth0']);

@@ -5,7 +5,9 @@ import { createLab, type Lab } from '../support/lab/lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { lbdCommand } from '../support/lab/lab-lbd.ts';
 import { addressOf, BINARY, held, SKIP } from '../support/scenario.ts';
+import { fight } from '../support/stand-ins/outside-changes.ts';
 import { waitFor } from '../support/wait.ts';
+import { waitForEqual } from '../support/wait-equal.ts';
 
 /**
  * A host with two NICs, whose default route is over the first, and a client behind the router of the second:
@@ -97,7 +99,7 @@ describe('a host with two NICs', { skip: SKIP }, () => {
     const lbd = await lab.startLbd(host, { binary: BINARY, toml: TOML });
     await lab.api.createService({ name: 'web' });
     await lab.api.waitForAddresses('web');
-    await held(lbd, VIP, 10_000);
+    await held(lbd, VIP);
     assert.equal(addressOf(await lbd.status(), VIP)?.interface, 'eth1');
     assert.match(await ip('route', 'get', client.ip, 'from', VIP), /via 10\.77\.0\.1 dev eth0/);
     assert.notEqual(await pings(), 0, 'the answer leaves by the default route and is lost');
@@ -122,16 +124,11 @@ describe('a host with two NICs', { skip: SKIP }, () => {
       describe: 'the route to be there again',
     });
 
-    const repaired = lbd.process.lines.filter(({ text }) => text.includes('source-routing.repaired'));
-    assert.match(
-      repaired[0]?.text ?? '',
-      /add the rule from 10\.77\.1\.0\/24.*"by":"(ip \(pid \d+\)|pid \d+)/,
-    );
+    const repaired = await lbd.process.waitForLine(/source-routing\.repaired/);
+    assert.match(repaired, /add the rule from 10\.77\.1\.0\/24.*"by":"(ip \(pid \d+\)|pid \d+)/);
     // lbd waits longer before each repair when another program deletes the rule repeatedly.
-    const war = `end=$(($(date +%s) + 2)); n=0
-      while [ $(date +%s) -lt $end ]; do ip rule del pref 10801 2>/dev/null && n=$((n + 1)); done; echo $n`;
-    const deletions = Number((await host.run(['sh', '-c', war])).stdout);
-    assert.ok(deletions >= 2 && deletions <= 8, `${deletions} in two seconds`);
+    const { deletions, allowed } = await fight(host, ['ip rule del pref 10801']);
+    assert.ok(deletions <= allowed, `${deletions} deletions, ${allowed} allowed`);
     await waitFor(async () => (await rules()).length === 2, { describe: 'the rule to be there after all' });
 
     // Rename the NIC: the settings for its old name still apply.
@@ -151,7 +148,7 @@ describe('a host with two NICs', { skip: SKIP }, () => {
       describe: 'the rules to be gone with the NIC',
     });
     await host.linkUp('eth1');
-    await held(lbd, VIP, 10_000);
+    await held(lbd, VIP);
     await waitFor(async () => (await pings()) === 0, { describe: 'an answer by the second NIC again' });
 
     await lbd.reload(`${TOML}[[interface]]\nname = "eth1"\nsource_routing = true\n`);
@@ -159,13 +156,14 @@ describe('a host with two NICs', { skip: SKIP }, () => {
       ({ problems }) => problems.some(({ text }) => /no gateway of eth1 is known/.test(text)),
       { describe: 'that no gateway is known' },
     );
-    assert.deepEqual(await rules(), []);
+    await waitForEqual(rules, [], 'the rules to be gone');
     // lbd learns the gateway from the host's own routes.
     await host.ipBatch(['route add default via 10.77.1.1 dev eth1 metric 500']);
     await waitFor(async () => (await pings()) === 0, {
       describe: 'an answer by the gateway of the main table',
     });
 
+    await waitFor(async () => (await rules()).length === 2, { describe: 'both rules' });
     await lbd.stop('SIGKILL');
     assert.equal((await rules()).length, 2);
     const cleaned = await host.run([...lbdCommand('lbd', BINARY), 'cleanup', '--config', '/nowhere.toml']);
@@ -178,7 +176,7 @@ describe('a host with two NICs', { skip: SKIP }, () => {
 
   test('sends answers of pods through the right NIC with the marks of docs/interfaces.md, and not without them', async () => {
     const lbd = await lab.startLbd(host, { binary: BINARY, toml: WITH_ROUTING });
-    await held(lbd, VIP, 10_000);
+    await held(lbd, VIP);
     const server =
       "require('node:http').createServer((_, response) => response.end('pod')).listen(80, () => console.log('up'))";
     const web = await lab.host('pod').spawn([process.execPath, '-e', server]);
@@ -187,20 +185,19 @@ describe('a host with two NICs', { skip: SKIP }, () => {
     const nft = (text: string) => host.run(['nft', '-f', '-'], { stdin: text });
     await nft(`table ip proxy { chain nat {
       type nat hook prerouting priority dstnat; ip daddr ${VIP} tcp dport 80 dnat to 10.88.0.2:80; }; }`);
-    const get = async () =>
-      (await client.run(['curl', '-s', '-m', '1', `http://${VIP}/`], { mayFail: true })).stdout;
-    assert.equal(await get(), '', 'the answer leaves by the default route and is lost');
+    const get = async (...options: readonly string[]) =>
+      (await client.run(['curl', '-s', ...options, `http://${VIP}/`], { mayFail: true })).stdout;
+    assert.equal(await get('-m', '1'), '', 'the answer leaves by the default route and is lost');
 
     const recipe = await readFile(new URL('../../docs/interfaces.md', import.meta.url), 'utf8');
     const [, marks = ''] = /```nft\n(.*?)```/s.exec(recipe) ?? [];
     await nft(marks);
+    await waitFor(async () => (await rules()).length === 2, { describe: 'both rules' });
     const [, table = ''] = /lookup (108\d+)/.exec((await rules()).join('\n')) ?? [];
     const commands = [...recipe.matchAll(/^ip (rule add .*fwmark.*)$/gm)].map(([, line = '']) => line);
     assert.equal(commands.length, 2);
     await host.ipBatch(commands.map((line) => line.replace(/108\d{6}/, table)));
-    await waitFor(async () => (await get()) === 'pod', {
-      describe: 'an answer of the pod by the second NIC',
-    });
+    assert.equal(await get(), 'pod');
     assert.match(await ip('route', 'get', client.ip), /via 10\.77\.0\.1 dev eth0/, "the host's own traffic");
     await lbd.stop('SIGINT');
     assert.equal((await ip('rule')).match(/fwmark/g)?.length, 2, 'rules of other programs stay');
@@ -223,7 +220,7 @@ describe('a host with two NICs', { skip: SKIP }, () => {
       spec: { ipFamilies: ['IPv6'], ipFamilyPolicy: 'SingleStack' },
     });
     await lab.api.waitForAddresses('web6');
-    await held(lbd, VIP6, 10_000);
+    await held(lbd, VIP6);
     assert.equal(addressOf(await lbd.status(), VIP6)?.interface, 'eth1');
     const rules6 = async () => (await ip('-6', 'rule')).split('\n').filter((line) => /^1080[01]:/.test(line));
     assert.match(await ip('route', 'get', client.ip6, 'from', VIP6), /via fd77::1 dev eth0/);
@@ -240,7 +237,7 @@ describe('a host with two NICs', { skip: SKIP }, () => {
       'main knows that one',
     );
     assert.match(await ip('route', 'get', client.ip6), /via fd77::1 dev eth0/, "the host's own traffic");
-    assert.equal((await rules6()).length, 2, 'its link-local subnet needs none');
+    await waitForEqual(async () => (await rules6()).length, 2, 'two rules, none for the link-local subnet');
 
     for (const priority of ['10800', '10801']) await ip('-6', 'rule', 'del', 'pref', priority);
     await waitFor(async () => (await rules6()).length === 2, { describe: 'the rules to be there again' });
@@ -248,9 +245,10 @@ describe('a host with two NICs', { skip: SKIP }, () => {
     await host.linkDown('eth1');
     await waitFor(async () => (await rules6()).length === 0, { describe: 'the rules to go with the NIC' });
     await host.linkUp('eth1');
-    await held(lbd, VIP6, 10_000);
+    await held(lbd, VIP6);
     await answered();
 
+    await waitFor(async () => (await rules6()).length === 2, { describe: 'both rules' });
     await lbd.stop('SIGKILL');
     const cleaned = await host.run([...lbdCommand('lbd', BINARY), 'cleanup', '--config', '/nowhere.toml']);
     assert.match(cleaned.stdout, /removed the rule from fd77:1::\/64 lookup 108\d+\n/);
@@ -265,7 +263,7 @@ describe('a host with two NICs', { skip: SKIP }, () => {
     await lab.api.createService({ name: 'lan' });
     const { addresses } = await lab.api.waitForAddresses('lan');
     const [address = ''] = addresses;
-    await held(lbd, address, 10_000);
+    await held(lbd, address);
     const moveRoute = () => host.ipBatch(['route del default', 'route add default via 10.77.1.1 dev eth1']);
     await moveRoute();
     await waitFor(async () => /dev eth1/.test(await ip('route', 'get', '203.0.113.1')), {
@@ -273,15 +271,15 @@ describe('a host with two NICs', { skip: SKIP }, () => {
     });
     await lab.api.createService({ name: 'later' });
     const later = await lab.api.waitForAddresses('later');
-    await held(lbd, later.addresses[0] ?? '', 10_000);
+    await held(lbd, later.addresses[0] ?? '');
     assert.equal(addressOf(await lbd.status(), address)?.state, 'held');
 
     await lbd.stop('SIGTERM');
-    await held(await lab.startLbd(host, { binary: BINARY, toml }), address, 10_000);
+    await held(await lab.startLbd(host, { binary: BINARY, toml }), address);
 
     await host.powerOff();
     await host.powerOn();
     await moveRoute();
-    await held(await lab.startLbd(host, { binary: BINARY, toml }), address, 20_000);
+    await held(await lab.startLbd(host, { binary: BINARY, toml }), address);
   });
 });

@@ -8,6 +8,7 @@ import { createLab, type Lab } from '../support/lab/lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { LabCommandError } from '../support/lab/lab-process.ts';
 import { waitFor } from '../support/wait.ts';
+import { waitForEqual } from '../support/wait-equal.ts';
 
 const LAB_MODULE = fileURLToPath(new URL('../support/lab/lab.ts', import.meta.url));
 
@@ -151,7 +152,7 @@ test('segment.carrierDown() removes the carrier, until carrierUp()', async () =>
   await lab.segment().carrierDown(h1);
   await waitFor(async () => (await carrier(h1)) === '0\n', { describe: 'no carrier' });
   await lab.segment().carrierUp(h1);
-  await waitFor(() => pings(client, h1.ip), { describe: 'a ping through the new carrier' });
+  await ping(client, h1.ip);
 });
 
 test('segment.drop() drops matching frames in one direction, until removed', async () => {
@@ -184,7 +185,7 @@ test('host.linkUp() restores the addresses and routes that linkDown() removed', 
   await h1.linkDown();
   assert.notDeepEqual(await addressesAndRoutes(h1), before);
   await h1.linkUp();
-  assert.deepEqual(await addressesAndRoutes(h1), before);
+  await waitForEqual(() => addressesAndRoutes(h1), before, 'the addresses and routes');
   await ping(lab.host('client'), h1.ip6);
 });
 
@@ -285,7 +286,7 @@ async function pings(from: LabHost, ip: string): Promise<boolean> {
 }
 
 async function ping(from: LabHost, ip: string): Promise<void> {
-  await from.run(['ping', '-c', '1', '-W', '2', ip]);
+  await waitFor(() => pings(from, ip), { describe: `${ip} to answer ${from.name}` });
 }
 
 async function noPing(from: LabHost, ip: string): Promise<void> {
@@ -321,11 +322,16 @@ async function processesOf(lab: string): Promise<readonly string[]> {
 
 /**
  * The state of the machine that a lab must not change: links, mounts, and the directories that each host has its own
- * copy of.
+ * copy of. Other programs use the machine too, so only names that a lab would use count.
  */
 async function machineState(): Promise<unknown> {
-  const mounts = await readFile('/proc/self/mountinfo', 'latin1');
-  const directories = await Promise.all(['/etc', '/run', '/var/lib'].map((path) => readdir(path)));
+  const own = ['/etc', '/run', '/var/lib'];
+  const isOfLab = (name: string) => /^(lab|lbd)\b/.test(name);
+  const mounts = (await readFile('/proc/self/mounts', 'latin1'))
+    .split('\n')
+    .map((line) => line.split(' ')[1] ?? '')
+    .filter((path) => own.includes(path) || path.split('/').some(isOfLab));
+  const directories = await Promise.all(own.map(async (path) => (await readdir(path)).filter(isOfLab)));
   return { links: await readdir('/sys/class/net'), mounts, directories };
 }
 

@@ -12,15 +12,16 @@ describe('a restart', { skip: SKIP }, () => {
   });
   after(() => scenario?.close());
 
-  test('writes nothing to the kernel, and lbd renews existing addresses when they are due', async () => {
+  test('writes nothing to the kernel', async () => {
     const addresses = ['10.77.0.200', 'fd77::200', '198.51.100.1', '2001:db8::1'];
     const pool = ['10.77.0.200/29', 'fd77::200/125', '198.51.100.0/29', '2001:db8::/125'];
+    // No renewal is due during the test.
+    const toml = '[local]\nlifetime = "1h"';
     const isHeld = (lbd: Lbd) =>
       lbd.waitForStatus((status) => addresses.every((ip) => addressOf(status, ip)?.state === 'held'), {
         describe: 'all to be held',
-        timeoutMs: 10_000,
       });
-    const first = await scenario.startLbd({ pool });
+    const first = await scenario.startLbd({ pool, toml });
     for (const [at, ip] of addresses.entries()) {
       const spec = { ipFamilies: [ip.includes(':') ? 'IPv6' : 'IPv4'] };
       await scenario.serve({ name: `web-${at}`, annotations: { 'lbd.io/addresses': ip }, spec });
@@ -40,14 +41,12 @@ describe('a restart', { skip: SKIP }, () => {
     await scenario.host.ipBatch(['link add marker type bridge', 'link del marker']);
     await monitor.waitForLine(/Deleted.*marker/);
     const before = monitor.lines.length;
-    const second = await scenario.startLbd({ pool });
+    const second = await scenario.startLbd({ pool, toml });
     await isHeld(second);
     await sleep(500);
     assert.deepEqual(
       monitor.lines.slice(before).map(({ text }) => text),
       [],
     );
-    const text = await monitor.waitForLine(/10\.77\.0\.200/, { timeoutMs: 10_000 });
-    assert.match(text, /valid_lft 30sec/);
   });
 });

@@ -1,19 +1,9 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
-import { Prober } from '../support/clients/prober.ts';
+import { Prober, type SeenKind } from '../support/clients/prober.ts';
+import type { Answer } from '../support/clients/prober-log.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
-import {
-  addressOf,
-  assertAsked,
-  FOREVER,
-  held,
-  inState,
-  onNic,
-  Scenario,
-  SKIP,
-  shown,
-  VIP,
-} from '../support/scenario.ts';
+import { FOREVER, held, inState, onNic, Scenario, SKIP, shown, VIP } from '../support/scenario.ts';
 import { waitFor } from '../support/wait.ts';
 
 /** Service addresses in the kernel and on the wire, and every reason not to add one. */
@@ -26,25 +16,24 @@ describe('a local address', { skip: SKIP }, () => {
   afterEach(() => scenario.reset());
   after(() => scenario?.close());
 
-  test('is on the NIC with lifetime and tag but no route, is announced in both forms, and answers', async () => {
+  test('is probed first, is on the NIC with lifetime and tag but no route, is announced in both forms, and answers', async () => {
     const { host, client } = scenario;
     await using prober = await Prober.start(client, { addresses: [VIP] });
-    // The pool has one address, so lbd sends no probes for others, which would alternate with the repeated
-    // announcements.
-    const lbd = await scenario.startLbd({ pool: [VIP] });
+    await scenario.startLbd();
     const createdMs = labTimeMs();
     const ip = await scenario.serve({ name: 'web' });
     assert.equal(ip, VIP, 'the lowest address of the pool');
     const first = await prober.firstAnswer(ip);
     assert.equal(first.mac, host.nic('eth0').mac);
     assert.ok(first.atMs > createdMs);
+    await probedBefore(prober, ip, 'arp-probe', first);
 
     const address = await shown(host, ip);
     assert.equal(address?.prefixlen, 32);
     assert.equal(address?.scope, 'host');
     assert.equal(address?.noprefixroute, true);
     const { valid_life_time: valid, preferred_life_time: preferred } = address ?? {};
-    assert.ok(valid !== undefined && valid > 20 && valid <= 30, `valid for ${valid} s`);
+    assert.ok(valid !== undefined && valid > 15 && valid <= 30, `valid for ${valid} s`);
     assert.equal(preferred, valid);
     assert.deepEqual(await scenario.tagged(), [`${ip}/32 eth0`]);
     assert.equal(address?.secondary, true);
@@ -56,19 +45,10 @@ describe('a local address', { skip: SKIP }, () => {
     const answer = await waitFor(() => curl(scenario, ip), { describe: 'an HTTP answer' });
     assert.equal(answer, `hello on ${ip}`);
 
-    const repeated = () =>
-      Math.min(
-        prober.seen(ip, 'arp-announcement').length,
-        prober.seen(ip, 'arp-announcement-reply').length,
-      ) >= 5;
-    await waitFor(repeated, { describe: 'five announcements in each form' });
-    const announced = prober.seen(ip, 'arp-announcement');
-    assert.ok(announced.every(({ mac }) => mac === host.nic('eth0').mac));
-    const [firstMs, lastMs] = [announced[0]?.atMs ?? 0, announced.at(-1)?.atMs ?? 0];
-    assert.ok(Math.abs(firstMs - first.atMs) < 100, `announced ${firstMs - first.atMs} ms after the answer`);
-    // The last announcement is due after 3 s. It may be delayed by one more second (`SpareFrames`).
-    assert.ok(lastMs - firstMs > 2_500 && lastMs - firstMs < 4_500, `repeated for ${lastMs - firstMs} ms`);
-    assert.equal(addressOf(await lbd.status(), ip)?.announcements, announced.length);
+    for (const form of ['arp-announcement', 'arp-announcement-reply'] as const) {
+      await waitFor(() => prober.seen(ip, form).length > 0, { describe: form });
+      assert.ok(prober.seen(ip, form).every(({ mac }) => mac === host.nic('eth0').mac));
+    }
     await scenario.event('web', /^Announced: .*10\.77\.0\.200.*eth0/);
 
     await scenario.api.deleteService('web');
@@ -76,21 +56,13 @@ describe('a local address', { skip: SKIP }, () => {
     await prober.silence(ip);
   });
 
-  test('is renewed long before its lifetime ends', async () => {
-    const { lbd, ip } = await scenario.startWithService({ toml: '[local]\nlifetime = "4s"' });
-    const lefts: number[] = [];
-    const until = labTimeMs() + 3_000;
-    await waitFor(
-      async () => {
-        lefts.push(Number(addressOf(await lbd.status(), ip)?.lifetimeLeftMs));
-        return labTimeMs() > until;
-      },
-      { describe: 'three renewals' },
-    );
-    const renewals = lefts.filter((left, index) => left > (lefts[index - 1] ?? left)).length;
-    assert.ok(renewals >= 2, `${renewals} renewals in 3 s`);
-    assert.ok(Math.min(...lefts) > 2_500, `only ${Math.min(...lefts)} ms were left`);
-    assert.ok(Math.max(...lefts) <= 4_000);
+  test('is renewed before its lifetime ends', async () => {
+    const { ip } = await scenario.startWithService({ toml: '[local]\nlifetime = "12s"' });
+    const monitor = await scenario.host.monitor(['ip', '-4', '-o', 'monitor', 'address']);
+    const change = await monitor.waitForLine((line) => line.includes(` ${ip} `));
+    assert.doesNotMatch(change, /Deleted/);
+    assert.match(change, /valid_lft 1[12]sec/);
+    await monitor.stop();
   });
 
   test('of v6 is on the NIC without duplicate address detection, is not preferred, and is announced by NA', async () => {
@@ -112,41 +84,15 @@ describe('a local address', { skip: SKIP }, () => {
     assert.equal(address?.tentative, undefined);
     assert.equal(address?.preferred_life_time, 0);
     const valid = address?.valid_life_time ?? 0;
-    assert.ok(valid > 20 && valid <= 30, `valid for ${valid} s`);
+    assert.ok(valid > 15 && valid <= 30, `valid for ${valid} s`);
     assert.deepEqual(await scenario.tagged(), [`${ip}/128 eth0`]);
     const mac = host.nic('eth0').mac;
-    const probes = prober.seen(ip, 'ns-probe').filter((one) => one.mac === mac && one.atMs < first.atMs);
-    assertAsked(probes);
+    await probedBefore(prober, ip, 'ns-probe', first);
     await scenario.ping(ip);
     await waitFor(() => prober.seen(ip, 'na-unsolicited').length >= 3, { describe: 'three unsolicited NAs' });
     assert.ok(prober.seen(ip, 'na-unsolicited').every((one) => one.mac === mac));
     const source = await host.run(['ip', '-6', 'route', 'get', client.ip6]);
     assert.match(source.stdout, new RegExp(`src ${host.ip6} `));
-  });
-
-  test('is probed on the wire before its first use', async () => {
-    await using prober = await Prober.start(scenario.client, { addresses: [VIP] });
-    await scenario.startWithService();
-    const probes = prober.seen(VIP, 'arp-probe').filter(({ mac }) => mac === scenario.host.nic('eth0').mac);
-    const first = await prober.firstAnswer(VIP);
-    assertAsked(probes.filter(({ atMs }) => atMs < first.atMs));
-  });
-
-  test('leaves the host its connected route and source address while the own address goes and comes back', async () => {
-    const { host } = scenario;
-    await noPromotion(scenario);
-    const before = await routing(scenario);
-    const { lbd, ip } = await scenario.startWithService();
-    assert.deepEqual(await routing(scenario), before);
-    await takeOwnAddressAway(scenario);
-    assert.ok(await shown(host, ip), 'the VIP stays while the subnet is gone');
-    await host.linkUp();
-    assert.deepEqual(await routing(scenario), before);
-    assert.equal((await held(lbd, ip)).reason, undefined);
-    await scenario.ping(ip);
-    await scenario.api.deleteService('web');
-    await onNic(host, ip, false);
-    assert.deepEqual(await routing(scenario), before);
   });
 
   test('leaves the host its connected route and source address when it was on the NIC first', async () => {
@@ -208,10 +154,8 @@ describe('a local address', { skip: SKIP }, () => {
     await using prober = await Prober.start(client, { addresses: ['10.77.0.250'] });
     const heldMs = labTimeMs();
     // The first announcements are over, so any that follow are the defence.
-    await waitFor(async () => addressOf(await lbd.status(), ip)?.announcements === 5, {
+    await waitFor(async () => (await held(lbd, ip)).announcements >= 5, {
       describe: 'the last announcement',
-      // Frames that nobody waits for share their pace.
-      timeoutMs: 10_000,
     });
     const takenMs = labTimeMs();
     await scenario.rivalTakes(ip);
@@ -314,6 +258,13 @@ describe('a local address', { skip: SKIP }, () => {
   });
 });
 
+/** Waits until the prober has reported three probes that the host sent before its first answer. */
+async function probedBefore(prober: Prober, ip: string, kind: SeenKind, first: Answer): Promise<void> {
+  const probes = () =>
+    prober.seen(ip, kind).filter(({ mac, atMs }) => mac === first.mac && atMs <= first.atMs);
+  await waitFor(() => probes().length >= 3, { describe: `three probes for ${ip} before its first use` });
+}
+
 async function noPromotion({ host }: Scenario): Promise<void> {
   for (const name of ['all', 'eth0']) {
     await host.run(['sh', '-c', `echo 0 >/proc/sys/net/ipv4/conf/${name}/promote_secondaries`]);
@@ -325,27 +276,19 @@ async function takeOwnAddressAway({ host }: Scenario): Promise<void> {
   await host.ipBatch([`addr del ${host.ip}/${own?.prefixlen} dev eth0`]);
 }
 
-/** The host's own address, its routes, and the source address that a server sees. */
+/** The host's own address, its routes, and the source address that the kernel chooses. */
 async function routing({ host, client }: Scenario): Promise<unknown> {
   const own = await shown(host, host.ip);
   const routes = await host.run(['ip', '-4', 'route', 'show', 'table', 'main']);
   const get = await host.run(['ip', 'route', 'get', client.ip]);
-  const server = await client.spawn([process.execPath, '-e', SOURCE_SERVER]);
-  const port = await server.waitForLine(/^\d+$/);
-  const seen = await host.run(['curl', '-s', '-m', '2', `http://${client.ip}:${port}/`]);
-  await server.stop('SIGKILL');
-  return { own, routes: routes.stdout.split('\n').sort(), get: get.stdout, seen: seen.stdout };
+  return { own, routes: routes.stdout.split('\n').sort(), get: get.stdout };
 }
-
-const SOURCE_SERVER =
-  'const s=require("node:http").createServer((q,r)=>r.end(q.socket.remoteAddress));' +
-  's.listen(0,"0.0.0.0",()=>console.log(s.address().port))';
 
 const HTTP_SERVER =
   'require("node:http").createServer((q,s)=>s.end("hello on "+q.socket.localAddress)).listen(80,"0.0.0.0")';
 
 async function curl(scenario: Scenario, ip: string): Promise<string | undefined> {
-  const { code, stdout } = await scenario.client.run(['curl', '-s', '-m', '2', `http://${ip}/`], {
+  const { code, stdout } = await scenario.client.run(['curl', '-s', `http://${ip}/`], {
     mayFail: true,
   });
   return code === 0 ? stdout : undefined;

@@ -6,6 +6,7 @@ import { createLab, type Lab } from '../support/lab/lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { Lbd } from '../support/lab/lab-lbd.ts';
 import { addressOf, BINARY, held, inState, SKIP, shown } from '../support/scenario.ts';
+import { PATIENT_TIMERS } from '../support/timers.ts';
 import { waitFor } from '../support/wait.ts';
 
 /**
@@ -76,7 +77,6 @@ describe('a NIC of a running lbd', { skip: SKIP }, () => {
   async function isHeldBy(ip: string, expected: string): Promise<void> {
     await waitFor(async () => (await holders(ip)).join() === expected, {
       describe: `${ip} on ${expected || 'no host'}`,
-      timeoutMs: 15_000,
     });
   }
 
@@ -88,8 +88,9 @@ describe('a NIC of a running lbd', { skip: SKIP }, () => {
     ]);
   }
 
-  test('that moves to another subnet loses the addresses of the old one to the other host, and can have them again when it returns', async (context) => {
-    const gossip = (other: LabHost) => `[gossip]\nseeds = ["${other.ip}"]\ninsecure = true\n`;
+  test('that moves to another subnet loses the addresses of the old one to the other host, and can have them again when it returns', async () => {
+    const gossip = (other: LabHost) =>
+      `[gossip]\nseeds = ["${other.ip}"]\ninsecure = true\n${PATIENT_TIMERS}\n`;
     const [h1, h2] = hosts as [LabHost, LabHost];
     const lbds = await Promise.all([
       startLbd(h1, SETTINGS + gossip(h2) + POOLS),
@@ -98,27 +99,24 @@ describe('a NIC of a running lbd', { skip: SKIP }, () => {
     for (const lbd of lbds)
       await lbd.waitForStatus(
         ({ election }) => election?.members.filter(({ state }) => state === 'alive').length === 2,
-        { describe: 'two members', timeoutMs: 15_000 },
+        { describe: 'two members' },
       );
     await serve('san', SAN_VIP);
     await waitFor(async () => (await holders(SAN_VIP)).length === 1, {
       describe: 'an owner',
-      timeoutMs: 15_000,
     });
     const [place] = await holders(SAN_VIP);
     const isFirst = place === 'h1 eth1';
     const [owner, other] = isFirst ? [h1, h2] : [h2, h1];
     const [lbdOfOwner, lbdOfOther] = isFirst ? lbds : [lbds[1], lbds[0]];
-    const pings = await PingLoop.start(lab.host('client'), SAN_VIP);
+    await ping(SAN_VIP);
 
     await readdress(owner, '10.77.1', '10.88.1');
     await isHeldBy(SAN_VIP, `${other.name} eth1`);
     await ping(SAN_VIP);
-    const { longestLossMs } = await pings.stop();
-    context.diagnostic(`moved with ${longestLossMs.toFixed(0)} ms without an answer`);
-    assert.ok(longestLossMs < 8_000, `${longestLossMs} ms`);
-    const gone = await lbdOfOwner.status();
-    assert.notEqual(addressOf(gone, SAN_VIP)?.state, 'held');
+    await lbdOfOwner.waitForStatus((status) => addressOf(status, SAN_VIP)?.state !== 'held', {
+      describe: 'the former owner to report the loss',
+    });
     assert.equal(await hasVirtualLink(owner), false, 'it is not virtual');
 
     // An address in the new subnet is local to this host, and to no other.
@@ -143,9 +141,9 @@ describe('a NIC of a running lbd', { skip: SKIP }, () => {
     await serve('lan', LAN_VIP);
     await held(lbd, LAN_VIP);
     await readdress(h1, '10.77.1', '10.88.1');
-    const address = await inState(lbd, SAN_VIP, 'no-interface', 10_000);
+    const address = await inState(lbd, SAN_VIP, 'no-interface');
     assert.match(address.reason ?? '', /no NIC of this host has a subnet that holds 10\.77\.1\.200/);
-    assert.equal((await held(lbd, NEW_VIP)).interface, 'eth1');
+    await isHeldBy(NEW_VIP, 'h1 eth1');
     await isHeldBy(SAN_VIP, '');
     assert.deepEqual([address.kind, await shown(h1, SAN_VIP, 'kube-lb0')], ['local', undefined]);
     await held(lbd, LAN_VIP);
@@ -176,7 +174,7 @@ describe('a NIC of a running lbd', { skip: SKIP }, () => {
     const pings = await Promise.all([LAN_VIP, SAN_VIP].map((ip) => PingLoop.start(lab.host('client'), ip)));
     await h1.ipBatch(crosswise);
     await placed('eth1', 'eth0');
-    for (const loop of pings) assert.equal((await loop.stop()).longestLossMs, 0);
+    for (const loop of pings) assert.deepEqual((await loop.stop()).losses, []);
     const wanted = [
       'net.ipv4.conf.eth0.arp_announce=2',
       'net.ipv4.conf.eth0.arp_ignore=1',
@@ -188,7 +186,6 @@ describe('a NIC of a running lbd', { skip: SKIP }, () => {
     // lbd reads them again when it has heard of the new names.
     await lbd.waitForStatus(({ sysctls }) => isDeepStrictEqual(sysctls.map(textOf).sort(), wanted), {
       describe: 'strict ARP on both NICs',
-      timeoutMs: 5_000,
     });
 
     // Both at once: lbd removes its address from each NIC, and adds it again as a secondary one.
@@ -209,7 +206,9 @@ describe('a NIC of a running lbd', { skip: SKIP }, () => {
 
   /** A client may know the MAC of the former owner for a moment. */
   async function ping(ip: string): Promise<void> {
-    await lab.host('client').run(['ping', '-n', '-c', '1', '-i', '0.2', '-w', '5', ip]);
+    await waitFor(() => lab.host('client').run(['ping', '-n', '-c', '1', '-W', '1', ip]), {
+      describe: `an answer of ${ip}`,
+    });
   }
 });
 

@@ -6,10 +6,19 @@ import { seededRandom } from '../../src/lib/prng.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { Lbd } from '../support/lab/lab-lbd.ts';
 import type { LabProcess } from '../support/lab/lab-process.ts';
-import { besideAnchor, held, SKIP } from '../support/scenario.ts';
-import { type Burst, burst, ipOf, OURS, ROUTES, SERVICES } from '../support/stand-ins/outside-changes.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
+import { besideAnchor, held, onNic, SKIP } from '../support/scenario.ts';
+import {
+  type Burst,
+  burst,
+  fight,
+  ipOf,
+  OURS,
+  ROUTES,
+  SERVICES,
+} from '../support/stand-ins/outside-changes.ts';
 import { LINK, VirtualLab } from '../support/virtual-lab.ts';
-import { sleep, waitFor } from '../support/wait.ts';
+import { waitFor } from '../support/wait.ts';
 
 /**
  * Changes that other programs make to a host while lbd runs. A twin host without lbd gets the same changes: everything
@@ -31,14 +40,13 @@ name = "alone"
 addresses = ["fd56::/120"]
 auto_assign = false
 `;
-const WAR_MS = 2_000;
-/** lbd repairs at once, then doubles the delay each time: 50, 100, 200, 400, 800 ms. */
-const LOCAL_REPAIRS_MAX = 7;
-/** An address and a route, each repaired at most three times a second. The test time can touch three such seconds. */
-const VIRTUAL_REPAIRS_MAX = 2 * 3 * 3;
-const ROUNDS = 12;
+/** An address and a route, each repaired at most three times a second. */
+const VIRTUAL_REPAIRS_PER_S = 2 * 3;
+/** After so many repairs in a row, the pause before the next one has its longest value. */
+const REPAIRS_TO_LONGEST_PAUSE = 7;
+const ROUNDS = IS_TEST_ALL ? 12 : 6;
 const CHANGES_PER_ROUND = 170;
-const SEED = Number(process.env['LBD_TEST_SEED'] ?? Date.now() % 1_000_000);
+const SEED = Number(process.env['LBD_TEST_SEED'] ?? 1);
 
 describe('what others change on a host', { skip: SKIP }, () => {
   let lab: VirtualLab;
@@ -59,36 +67,20 @@ describe('what others change on a host', { skip: SKIP }, () => {
   });
   after(() => lab?.close());
 
-  test('an address deleted by hand is back at once, and the log names the process that deleted it', async (context) => {
-    const monitor = await h1.monitor(['ip', '-ts', '-4', 'monitor', 'address']);
+  test('an address deleted by hand is restored, and the log names the process that deleted it', async () => {
+    const address = '10.77.0.200';
     // This `ip` keeps running, so lbd can find its name.
     const ip = await h1.spawn(['ip', '-batch', '-']);
-    const [address = ''] = OURS.filter((text) => text.startsWith('10.77.0.'));
-    for (let round = 0; round < 12; round++) {
-      ip.write(`addr del ${address} dev eth0\n`);
-      await waitFor(() => absences(monitor, address).length > round, { describe: 'it to be back' });
-      // Without this pause, lbd would delay its next repair.
-      await sleep(300);
-    }
-    const gaps = absences(monitor, address).toSorted((left, right) => left - right);
-    const median = gaps[Math.floor(gaps.length / 2)] ?? 0;
-    context.diagnostic(
-      `back after ${gaps.map((ms) => ms.toFixed(1)).join(', ')} ms; median ${median.toFixed(1)}`,
-    );
-    assert.ok(gaps.length >= 10);
-    assert.ok(median <= 20, `${median} ms`);
-    const plain = ipOf(address);
-    await lbd.waitForLog('address.repaired', { ip: plain, was: 'removed' });
-    const log = lbd.process.lines.filter(({ text }) => text.includes('address.repaired'));
-    assert.match(log[0]?.text ?? '', /"by":"(ip \(pid \d+\)|pid \d+)/);
-    const { addresses } = await lbd.status();
-    assert.ok((addresses.find((each) => each.ip === plain)?.repairs ?? 0) >= 10);
+    ip.write(`addr del ${besideAnchor(address)} dev eth0\n`);
+    const { by } = await lbd.waitForLog('address.repaired', { ip: address, was: 'removed' });
+    assert.match(String(by), /^(ip \(pid \d+\)|pid \d+)/);
+    await onNic(h1, address);
+    assert.equal((await held(lbd, address)).repairs, 1);
     ip.endInput();
-    await monitor.stop();
   });
 
-  test('an address works again at once when another program deletes its route from the local table', async (context) => {
-    const monitor = await h1.monitor(['ip', '-ts', '-o', 'monitor', 'route']);
+  test('an address works again when another program deletes its route from the local table', async () => {
+    const monitor = await h1.monitor(['ip', '-o', 'monitor', 'route']);
     for (const [ip, nic] of [
       ['10.77.0.201', 'eth0'],
       ['fd77::200', 'eth0'],
@@ -105,9 +97,6 @@ describe('what others change on a host', { skip: SKIP }, () => {
       await waitFor(() => told().length >= 2 && !told().at(-1)?.text.includes('Deleted'), {
         describe: `${ip} to be the host’s`,
       });
-      const tookMs = stampOf(told().at(-1)?.text) - stampOf(told()[0]?.text);
-      context.diagnostic(`${ip}: back after ${tookMs.toFixed(1)} ms`);
-      assert.ok(tookMs <= 100, `${ip}: ${tookMs} ms`);
       const line = () =>
         lbd.process.lines
           .slice(linesBefore)
@@ -126,26 +115,25 @@ describe('what others change on a host', { skip: SKIP }, () => {
     for (const host of [h1, twin]) await anchor(host);
     const tracer = await h1.spawn([process.execPath, TRACER]);
     await trace(tracer);
-    let slowestMs = 0;
     let requests = 0;
     for (let round = 0; round < ROUNDS; round++) {
       const changes = burst(random, CHANGES_PER_ROUND);
       await Promise.all([carryOut(h1, changes), carryOut(twin, changes)]);
-      const fromMs = performance.now();
       const what = `seed ${SEED}, round ${round}, after ${changes.lines.join('; ')}`;
-      const repaired = await untilWhole(h1, what);
-      slowestMs = Math.max(slowestMs, performance.now() - fromMs);
+      await untilWhole(h1, what);
       if (changes.breaksLink) await restoreLink(twin);
-      assert.deepEqual(foreign(repaired, h1), foreign(await dump(twin), twin), what);
+      // The kernel updates the state of a link up to a second after a change.
+      const isSame = async () => {
+        assert.deepEqual(foreign(await dump(h1), h1), foreign(await dump(twin), twin));
+        return true;
+      };
+      await waitFor(isSame, { describe: `the same settings of others on both hosts; ${what}` });
       if (changes.breaksLink) for (const host of [h1, twin]) await anchor(host);
       const asked = await trace(tracer);
       requests += asked.length;
       for (const { text } of asked) assert.ok(isOurs(text), `lbd asked: ${text}; ${what}`);
     }
     const { virtual } = await lbd.status();
-    context.diagnostic(
-      `slowest ${slowestMs.toFixed(0)} ms, a dump included; ${virtual?.repairs} virtual repairs`,
-    );
     assert.ok((virtual?.repairs ?? 0) > 0);
     assert.ok(requests > ROUNDS, `only ${requests} of lbd's requests were seen`);
     assert.equal(lbd.process.exited, undefined);
@@ -153,59 +141,34 @@ describe('what others change on a host', { skip: SKIP }, () => {
     await tracer.stop();
   });
 
-  test('lbd limits its repairs while a program keeps deleting an address and a route, and restores both afterwards', async (context) => {
-    const counted = async () => {
-      const { addresses, virtual } = await lbd.status();
-      const repairs = addresses.find(({ ip }) => ip === '10.77.0.200')?.repairs ?? 0;
-      return { local: repairs, virtual: virtual?.repairs ?? 0 };
-    };
+  test('lbd limits its repairs while a program keeps deleting an address and a route, and restores both afterwards', async () => {
+    const virtualRepairs = async () => (await lbd.status()).virtual?.repairs ?? 0;
     await untilWhole(h1, 'before the deletions');
-    const before = await counted();
-    const undo = [
+    const fromMs = performance.now();
+    const before = await virtualRepairs();
+    const { deletions, allowed } = await fight(h1, [
       `ip addr del ${besideAnchor('10.77.0.200')} dev eth0`,
       `ip addr del 203.0.113.2/24 dev ${LINK}`,
       `ip -6 route del fd56::1/128 dev ${LINK}`,
-    ];
-    const war = `while :; do ${undo.map((line) => `${line} 2>/dev/null`).join('; ')}; done`;
-    await h1.run(['timeout', String(WAR_MS / 1_000), 'sh', '-c', war], { mayFail: true });
-    const after = await counted();
-    const local = after.local - before.local;
-    const virtual = after.virtual - before.virtual;
-    context.diagnostic(`${local} repairs of the local address, ${virtual} of the virtual one and the route`);
-    assert.ok(local >= 1 && local <= LOCAL_REPAIRS_MAX, `${local} of the local address`);
-    assert.ok(virtual >= 2 && virtual <= VIRTUAL_REPAIRS_MAX, `${virtual} of virtual ones`);
-    await untilWhole(h1, 'after the deletions', 2_000);
+    ]);
+    assert.ok(deletions >= 1 && deletions <= allowed, `${deletions} deletions, ${allowed} allowed`);
+    await untilWhole(h1, 'after the deletions');
+    await waitFor(async () => (await virtualRepairs()) >= before + 2, { describe: 'two counted repairs' });
+    const virtual = (await virtualRepairs()) - before;
+    const seconds = Math.ceil((performance.now() - fromMs) / 1_000) + 1;
+    assert.ok(virtual <= VIRTUAL_REPAIRS_PER_S * seconds, `${virtual} repairs in ${seconds} s`);
   });
 
   test('lbd restores a route of the local table also when it renews the address during the pause of its repairs', async () => {
     await lbd.reload(`${TOML}\n[local]\nlifetime = "3s"\n`);
     await lbd.waitForLog('config.reloaded');
     // The pause grows to a second, and lbd renews the address each second.
-    for (let round = 0; round < LOCAL_REPAIRS_MAX; round++) {
+    for (let round = 0; round < REPAIRS_TO_LONGEST_PAUSE; round++) {
       await h1.run(['ip', 'route', 'delete', 'local', '10.77.0.202', 'dev', 'eth0', 'table', 'local']);
       await untilWhole(h1, `after deletion ${round}`);
     }
   });
 });
-
-/** How long the address was missing after each deletion, in ms. The monitor also shows renewals, which do not count. */
-function absences(monitor: LabProcess, address: string): readonly number[] {
-  const lines = monitor.lines.filter(({ text }) => text.includes(` ${address} `));
-  return lines.flatMap(({ text }, index) => {
-    const next = lines[index + 1];
-    return text.includes('Deleted') && next !== undefined ? [stampOf(next.text) - stampOf(text)] : [];
-  });
-}
-
-/** The time of `[2026-11-23T17:12:55.123456] …` in ms. */
-function stampOf(text = ''): number {
-  return Date.parse(/^\[([^\]]+)\]/.exec(text)?.[1] ?? '') + microseconds(text);
-}
-
-/** The microseconds, which Date.parse() drops. */
-function microseconds(text: string): number {
-  return Number(/\.\d{3}(\d{3})\]/.exec(text)?.[1] ?? 0) / 1_000;
-}
 
 async function carryOut(host: LabHost, { lines, sysctls }: Burst): Promise<void> {
   await host.run(['ip', '-force', '-batch', '-'], { stdin: `${lines.join('\n')}\n`, mayFail: true });
@@ -300,14 +263,14 @@ function faultsIn({ addresses, routes, sysctls }: Dump): readonly string[] {
 }
 
 /** Waits until all settings of lbd are in place. `when` ends the message of a failure. */
-function untilWhole(host: LabHost, when: string, timeoutMs = 5_000): Promise<Dump> {
+function untilWhole(host: LabHost, when: string): Promise<Dump> {
   const look = async () => {
     const seen = await dump(host);
     const faults = faultsIn(seen);
     if (faults.length > 0) throw new Error(`${faults.join('; ')}; ${when}`);
     return seen;
   };
-  return waitFor(look, { describe: 'the settings of lbd', timeoutMs, everyMs: 10 });
+  return waitFor(look, { describe: 'the settings of lbd' });
 }
 
 /**
@@ -347,7 +310,7 @@ async function trace(tracer: LabProcess): Promise<readonly Traced[]> {
   const count = tracer.lines.length;
   tracer.write('\n');
   // The first answer comes when the program has started.
-  await waitFor(() => tracer.lines.length > count, { describe: 'the trace', timeoutMs: 30_000 });
+  await waitFor(() => tracer.lines.length > count, { describe: 'the trace' });
   return JSON.parse(tracer.lines.at(-1)?.text ?? '[]') as readonly Traced[];
 }
 

@@ -49,7 +49,7 @@ function raise(...nics: readonly string[]): void {
   for (const nic of nics) for (const end of [`${nic}-far`, nic]) ip(`link set ${end} up`);
 }
 
-type Heard = { readonly ifIndex: IfIndex; readonly message: RouterMessage };
+type Heard = { readonly ifIndex: IfIndex; readonly message: RouterMessage; readonly atMs: number };
 
 /** The far ends of the cables: the messages that they receive, and a function that sends as a router would. */
 function openFarEnds(t: TestContext, ...nics: readonly string[]) {
@@ -59,7 +59,7 @@ function openFarEnds(t: TestContext, ...nics: readonly string[]) {
     protocols: [
       { name: 'router', etherType: ETH_P_IPV6, filter: icmpv6Filter(133, 134), decode: decodeRouterMessage },
     ],
-    onFrame: (ifIndex, message) => heard.push({ ifIndex, message }),
+    onFrame: (ifIndex, message) => heard.push({ ifIndex, message, atMs: performance.now() }),
   });
   t.after(() => sockets.close());
   for (const nic of nics) sockets.watch(indexOf(`${nic}-far`), '02:00:00:00:ff:ff' as Mac);
@@ -67,8 +67,10 @@ function openFarEnds(t: TestContext, ...nics: readonly string[]) {
     assert.equal(sockets.send(indexOf(`${nic}-far`), [frame]).error, undefined);
   };
   /** Messages from lbd only. The kernels of these hosts send solicitations too, but without a mark. */
-  const from = (nic: string, type: RouterMessage['type']) =>
-    heard.filter(({ ifIndex, message }) => ifIndex === indexOf(`${nic}-far`) && message.type === type);
+  const from = (nic: string, type: RouterMessage['type']) => {
+    const far = indexOf(`${nic}-far`);
+    return heard.filter(({ ifIndex, message }) => ifIndex === far && message.type === type);
+  };
   return { send, from };
 }
 
@@ -159,12 +161,15 @@ test('a solicitation is answered', OPTIONS, async (t) => {
   await waitFor(() => from('nic0', 'router-advertisement').length > 0, {
     describe: 'the first advertisement',
   });
-  send('nic0', encodeRouterSolicitation('02:00:00:00:00:07' as Mac, 'fe80::7' as Ip));
-  // Without the solicitation, the next advertisement is sent after 7.5 s at the earliest.
-  await waitFor(() => from('nic0', 'router-advertisement').length > 1, {
-    describe: 'the answer',
-    timeoutMs: 5_000,
-  });
+  // Unsolicited advertisements are at least 7.5 s apart. If an answer is later than that, the next one counts.
+  await waitFor(
+    () => {
+      send('nic0', encodeRouterSolicitation('02:00:00:00:00:07' as Mac, 'fe80::7' as Ip));
+      const [before, last] = from('nic0', 'router-advertisement').slice(-2);
+      return before !== undefined && last !== undefined && last.atMs - before.atMs < 7_000;
+    },
+    { describe: 'an answer', everyMs: 200 },
+  );
 });
 
 test(

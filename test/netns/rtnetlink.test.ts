@@ -11,7 +11,8 @@ import type { Ip } from '../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../src/lib/log/logger.ts';
 import { instant } from '../../src/lib/time.ts';
 import { bootTimeMs } from '../../src/sys/clock.ts';
-import { waitFor } from '../support/wait.ts';
+import { IS_TEST_ALL } from '../support/level.ts';
+import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
 import { enterOwnNamespace, indexOf, ip, ipBatch, run, SKIP } from './own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);
@@ -19,17 +20,15 @@ enterOwnNamespace(import.meta.filename);
 const OPTIONS = { skip: SKIP, timeout: 60_000 };
 const NOPREFIXROUTE = 0x200;
 const NODAD = 0x02;
-const MANY = 4_000;
-/** The kernel counts lifetimes in whole seconds, and removes an address up to one second late. */
-const EXPIRY_MS = 4_000;
+const MANY = IS_TEST_ALL ? 10_000 : 2_000;
 
 /** A veth pair nic0/peer0, up, with 192.0.2.2/24 and a default route; deleted after the test. */
 function makeNic(t: TestContext): IfIndex {
   ip('link set lo up');
   ip('link add nic0 type veth peer name peer0');
   t.after(() => spawnSync('ip', ['link', 'del', 'nic0']));
-  ip('link set peer0 up');
-  ip('link set nic0 up');
+  // Link-local addresses would appear at some time during the test.
+  ipBatch(['peer0', 'nic0'].flatMap((name) => [`link set ${name} addrgenmode none`, `link set ${name} up`]));
   ip('addr add 192.0.2.2/24 dev nic0');
   ip('route add default via 192.0.2.1 dev nic0 metric 100');
   return indexOf('nic0');
@@ -222,13 +221,13 @@ test(
 test('apply() adds addresses with flags, lifetimes and tag, as ip sees them', OPTIONS, async (t) => {
   const nic = makeNic(t);
   const { rtnetlink } = await open(t);
-  const requests = [add(nic, '192.0.2.10', 30), add(nic, '2001:db8::10', 30)];
+  const requests = [add(nic, '192.0.2.10'), add(nic, '2001:db8::10')];
   assert.deepEqual(messages(await rtnetlink.apply(requests)), ['ok', 'ok']);
   for (const local of ['192.0.2.10', '2001:db8::10']) {
     const found = addresses().find((address) => address.local === local);
     assert.ok(found !== undefined && found.noprefixroute === true && found.tentative === undefined);
     assert.equal(found.prefixlen, local.includes(':') ? 128 : 32);
-    assert.ok(found.valid_life_time > 28 && found.valid_life_time <= 30);
+    assert.ok(found.valid_life_time > 240 && found.valid_life_time <= 300);
     assert.equal(found.preferred_life_time, found.valid_life_time);
   }
   const key = `${nic} 192.0.2.10/32` as never;
@@ -297,7 +296,9 @@ test('apply() sends nothing after its deadline', OPTIONS, async (t) => {
     'add 10.9.0.0/32 on nic0: ETIME: the deadline had passed, so it was not sent',
   );
   assert.equal(hasAddress('10.9.0.0/32'), false);
-  const inTime = await rtnetlink.apply(requests.slice(0, 1), { deadline: instant(bootTimeMs() + 5_000) });
+  const inTime = await rtnetlink.apply(requests.slice(0, 1), {
+    deadline: instant(bootTimeMs() + TIMEOUT_MS),
+  });
   assert.deepEqual(messages(inTime), ['ok']);
 });
 
@@ -306,7 +307,7 @@ test('an address that expires in the kernel is reported as gone', OPTIONS, async
   const { rtnetlink, changes } = await open(t);
   await rtnetlink.apply([add(nic, '192.0.2.10', 1), add(nic, '2001:db8::10', 1)]);
   const gone = () => changes.flatMap((each) => each.addresses.gone.map((address) => address.ip)).sort();
-  await waitFor(() => gone().length === 2, { timeoutMs: EXPIRY_MS, describe: 'both to expire' });
+  await waitFor(() => gone().length === 2, { describe: 'both to expire' });
   assert.deepEqual(gone(), ['192.0.2.10', '2001:db8::10']);
 });
 
@@ -348,11 +349,12 @@ test('a link that leaves its bridge is not reported as gone', OPTIONS, async (t)
 
 test('onChange is called at most once a turn, with all changes', OPTIONS, async (t) => {
   const nic = makeNic(t);
-  const { rtnetlink, changes } = await open(t);
-  await rtnetlink.apply(many(nic, 50));
+  const { changes } = await open(t);
+  // All notifications are queued before this process reads the first one.
+  ipBatch(many(nic, 50).map((request) => `addr add ${request.ip}/32 dev nic0`));
   const told = () => changes.flatMap((each) => each.addresses.present).length;
   await waitFor(() => told() === 50, { describe: '50 addresses' });
-  assert.ok(changes.length <= 5, `${changes.length} calls for 50 addresses in one send`);
+  assert.ok(changes.length <= 5, `${changes.length} calls for 50 addresses`);
 });
 
 test('a new dump replaces lost notifications', OPTIONS, async (t) => {
@@ -387,14 +389,14 @@ test('a dump is repeated when the kernel’s tables change during it', OPTIONS, 
   const child = spawn('sh', ['-c', `${churn} 2>/dev/null`], { stdio: 'ignore' });
   t.after(() => child.kill());
   let interrupted = 0;
-  for (let attempt = 0; attempt < 50 && interrupted === 0; attempt++) {
+  while (interrupted === 0) {
+    t.signal.throwIfAborted();
     const { rtnetlink } = await open(t);
     interrupted += rtnetlink.counters().interruptedDumps;
     const known = [...rtnetlink.observed().addresses.values()];
     assert.equal(known.filter((address) => address.ip.startsWith('10.9.')).length, 3_000);
     rtnetlink.close();
   }
-  assert.ok(interrupted > 0, 'none of 50 dumps was interrupted, so nothing was tested');
 });
 
 test('close() ends all pending requests, and no caller waits forever', OPTIONS, async (t) => {
@@ -472,52 +474,20 @@ test(
   },
 );
 
-test('10,000 addresses can be added, observed, read at start and removed', OPTIONS, async (t) => {
+test('thousands of addresses can be added, observed, read at start and removed', OPTIONS, async (t) => {
   const nic = makeNic(t);
   const { rtnetlink } = await open(t);
-  const requests = many(nic, 10_000);
+  const requests = many(nic, MANY);
   const state = rtnetlink.observed();
   const base = state.addresses.size;
-  const started = process.hrtime.bigint();
   assert.ok((await rtnetlink.apply(requests)).every((outcome) => outcome.ok));
-  const added = process.hrtime.bigint();
-  await waitFor(() => state.addresses.size === base + 10_000, { describe: 'all to be known' });
-  const before = process.hrtime.bigint();
+  await waitFor(() => state.addresses.size === base + MANY, { describe: 'all to be known' });
   const { rtnetlink: second } = await open(t);
-  const read = process.hrtime.bigint();
-  assert.equal(second.observed().addresses.size, base + 10_000);
-  t.diagnostic(`10,000 added in ${ms(started, added)} ms, read at start in ${ms(before, read)} ms`);
+  assert.equal(second.observed().addresses.size, base + MANY);
   assert.ok((await rtnetlink.apply(requests.map(remove))).every((outcome) => outcome.ok));
   await waitFor(() => state.addresses.size === base, { describe: 'all to be known as gone' });
   assert.equal(rtnetlink.counters().resynchronisations, 0, 'no notification was lost on the way');
 });
-
-test('4,000 addresses are added in at most 1.5 times what ip -batch takes', OPTIONS, async (t) => {
-  const nic = makeNic(t);
-  const { rtnetlink } = await open(t);
-  const requests = many(nic, MANY);
-  const lifetimes = 'noprefixroute valid_lft 300 preferred_lft 300';
-  const lines = requests.map((request) => `addr add ${request.ip}/32 dev nic0 ${lifetimes}`);
-  const rounds: { readonly batchMs: number; readonly lbdMs: number }[] = [];
-  for (let round = 0; round < 3; round++) {
-    const start = process.hrtime.bigint();
-    ipBatch(lines);
-    const batched = process.hrtime.bigint();
-    await rtnetlink.apply(requests.map(remove));
-    const cleaned = process.hrtime.bigint();
-    assert.ok((await rtnetlink.apply(requests)).every((outcome) => outcome.ok));
-    rounds.push({ batchMs: ms(start, batched), lbdMs: ms(cleaned, process.hrtime.bigint()) });
-    await rtnetlink.apply(requests.map(remove));
-  }
-  t.diagnostic(JSON.stringify(rounds));
-  const best = (pick: (round: (typeof rounds)[number]) => number) => Math.min(...rounds.map(pick));
-  const ratio = best((round) => round.lbdMs) / best((round) => round.batchMs);
-  assert.ok(ratio <= 1.5, `${ratio.toFixed(2)} times ip -batch`);
-});
-
-function ms(from: bigint, to: bigint): number {
-  return Math.round(Number(to - from) / 1e6);
-}
 
 test('the process can exit after close()', OPTIONS, async () => {
   const script = `

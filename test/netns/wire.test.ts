@@ -35,7 +35,14 @@ async function makeCable(t: TestContext): Promise<{ readonly nic: IfIndex; reado
   const other = await startOtherHost();
   t.after(() => spawnSync('ip', ['link', 'del', 'nic0']));
   layCable(other);
+  await joined(other, '2');
   return { nic: indexOf('nic0'), other };
+}
+
+/** The kernel joins the solicited-node group of a new address later, in a work queue (addrconf_dad_begin()). */
+async function joined(other: OtherHost, suffix: string): Promise<void> {
+  const group = `ff02::1:ff00:${suffix}`;
+  await waitFor(() => other.ip('-6 maddr show dev peer0').split(/\s+/).includes(group), { describe: group });
 }
 
 function layCable(other: OtherHost, ...index: readonly string[]): void {
@@ -98,10 +105,7 @@ test(
     wire.watch(nic, OUR_MAC);
     other.ip('addr add 192.0.2.10/32 dev peer0 noprefixroute');
     other.ip('addr add 2001:db8::10/128 dev peer0 nodad noprefixroute');
-    // The kernel joins the solicited-node groups of new addresses later, in a work queue (addrconf_dad_begin()).
-    const isJoined = (group: string) =>
-      other.ip('-6 maddr show dev peer0').split(/\s+/).includes(`ff02::1:ff00:${group}`);
-    await waitFor(() => ['2', '10'].every(isJoined), { describe: 'the groups of both addresses' });
+    await joined(other, '10');
     const ours = '2001:db8::1' as Ip;
     const asked = ['192.0.2.10', '192.0.2.2', '2001:db8::10', '2001:db8::2'] as unknown as readonly Ip[];
     const ask = (ips: readonly Ip[]) =>

@@ -6,7 +6,8 @@ import { encodeDumpAddresses } from '../../../src/iface/netlink/netlink-requests
 /**
  * Reads the IPv4 addresses from the kernel (RTM_GETADDR) again and again, and takes the first global unicast one of the
  * NIC, as the kubelet does with Go's `Interface.Addrs()` and `IP.IsGlobalUnicast()`. For each line on its standard input,
- * it prints as JSON how many reads since the last line had the host's own address, and which other addresses came first.
+ * it waits for one more read that has the host's own address, and prints as JSON which other addresses came first since
+ * the last line.
  *
  *   watch-first-address.ts IFINDEX OWN
  */
@@ -15,14 +16,12 @@ import { encodeDumpAddresses } from '../../../src/iface/netlink/netlink-requests
 const NOT_GLOBAL_UNICAST = /^(0\.0\.0\.0|127\..*|169\.254\..*|2(2[4-9]|3\d)\..*|255\.255\.255\.255)$/;
 
 const [ifIndex, own] = process.argv.slice(2);
-let looks = 0;
-let others = new Set<string>();
+let isAsked = false;
+const others = new Set<string>();
 
 createInterface({ input: process.stdin })
   .on('line', () => {
-    process.stdout.write(`${JSON.stringify({ looks, others: [...others] })}\n`);
-    looks = 0;
-    others = new Set();
+    isAsked = true;
   })
   .on('close', () => process.exit());
 
@@ -40,6 +39,9 @@ for (;;) {
     return NOT_GLOBAL_UNICAST.test(message.address.ip) ? [] : [message.address.ip as string];
   });
   if (own === undefined || !global.includes(own)) continue;
-  looks += 1;
   if (global[0] !== undefined && global[0] !== own) others.add(global[0]);
+  if (!isAsked) continue;
+  process.stdout.write(`${JSON.stringify([...others])}\n`);
+  others.clear();
+  isAsked = false;
 }

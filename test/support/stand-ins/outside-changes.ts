@@ -1,4 +1,5 @@
 import type { Random } from '../../../src/lib/prng.ts';
+import type { LabHost } from '../lab/lab-host.ts';
 import { besideAnchor } from '../scenario.ts';
 import { LINK } from '../virtual-lab.ts';
 
@@ -101,7 +102,7 @@ const OWN_ROUTES: readonly Make[] = ROUTES.map((route) => () => [
  * foreign one.
  */
 function lifetime(random: Random, address: string): string {
-  const seconds = pick(random, ['2', '60', '3600', 'forever']);
+  const seconds = pick(random, ['15', '60', '3600', 'forever']);
   return `addr change ${address} dev ${linkOf(address)} valid_lft ${seconds} preferred_lft ${seconds}`;
 }
 
@@ -120,6 +121,33 @@ export function burst(random: Random, count: number): Burst {
   ];
   if (random() < 0.1) sysctls.push(['net/ipv4/conf/eth0/arp_ignore', 0]);
   return { lines, sysctls, breaksLink };
+}
+
+const FIGHT_MS = 1_000;
+
+export type Fight = {
+  /** How often the first command succeeded. */
+  readonly deletions: number;
+  /**
+   * The most deletions that lbd's pauses between repairs allow in the elapsed time (src/iface/local/repair-pace.ts). A pause doubles
+   * from 50 ms, and starts anew only after more than 200 ms, so on any machine they average at least 150 ms.
+   */
+  readonly allowed: number;
+};
+
+/** Repeats shell commands that delete something of lbd as fast as possible, for a second or more. */
+export async function fight(host: LabHost, commands: readonly [string, ...string[]]): Promise<Fight> {
+  const [first, ...others] = commands;
+  const script = `end=$(($(date +%s%3N) + ${FIGHT_MS})); n=0
+    while :; do
+      ${first} && n=$((n + 1))
+      ${others.join('; ')}
+      [ $(date +%s%3N) -lt $end ] || break
+    done 2>/dev/null; echo $n`;
+  const fromMs = performance.now();
+  const { stdout } = await host.run(['sh', '-c', script]);
+  const elapsedMs = performance.now() - fromMs;
+  return { deletions: Number(stdout), allowed: 4 + Math.ceil(elapsedMs / 150) };
 }
 
 function deletion(address: string): string {
