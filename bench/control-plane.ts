@@ -1,4 +1,9 @@
-import { HttpLoad, type HttpRequest, longestSilence } from '../test/support/clients/http-requests.ts';
+import {
+  BENCH_TIMEOUT_MS,
+  HttpLoad,
+  type HttpRequest,
+  longestSilence,
+} from '../test/support/clients/http-requests.ts';
 import { IdleWatch } from '../test/support/clients/idle-watch.ts';
 import { Cluster } from '../test/support/cluster.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
@@ -197,7 +202,12 @@ async function migrationGapMs(former: migration.Former, isSameHost: boolean): Pr
   try {
     await former.start(cluster.hosts);
     await cluster.ownerOf(migration.VIP);
-    const load = await HttpLoad.start(cluster.client, `https://${migration.VIP}:6443/`, REQUESTS_PER_S);
+    const load = await HttpLoad.start(
+      cluster.client,
+      `https://${migration.VIP}:6443/`,
+      REQUESTS_PER_S,
+      BENCH_TIMEOUT_MS,
+    );
     const fromMs = labTimeMs();
     await migration.migrate(cluster, former, isSameHost);
     await sleep(500);
@@ -264,7 +274,7 @@ type Seen = {
 
 async function disturb(plane: Plane, servers: Servers, { begin, end, lasts }: Fault): Promise<Seen> {
   const { client, hosts } = plane;
-  const load = await HttpLoad.start(client, URL_OF_VIP, REQUESTS_PER_S);
+  const load = await HttpLoad.start(client, URL_OF_VIP, REQUESTS_PER_S, BENCH_TIMEOUT_MS);
   const answer = (isWanted: (request: HttpRequest) => boolean, describe: string) =>
     waitFor(async () => load.requests.find((request) => request.by !== undefined && isWanted(request)), {
       describe,

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { followedAfterMs, HttpLoad } from '../test/support/clients/http-requests.ts';
+import { BENCH_TIMEOUT_MS, followedAfterMs, HttpLoad } from '../test/support/clients/http-requests.ts';
 import { Cluster } from '../test/support/cluster.ts';
 import { setEndpoints } from '../test/support/endpoints.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
@@ -51,7 +51,7 @@ async function movesOf(cluster: Cluster): Promise<readonly Move[]> {
   const moves: Move[] = [];
   for (let round = 1; round <= ROUNDS; round++) {
     const to = cluster.hosts[round % cluster.hosts.length] as LabHost;
-    const load = await HttpLoad.start(cluster.client, ip, 200);
+    const load = await HttpLoad.start(cluster.client, ip, 200, BENCH_TIMEOUT_MS);
     await sleep(300 + 200 * Math.random());
     const { answeredAtMs } = await setEndpoints(api, 'follow', [to]);
     await sleep(1_500);

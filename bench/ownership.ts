@@ -2,7 +2,12 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { overlapOf, type SeenByClients } from '../test/support/clients/clients.ts';
-import { failuresOf, followedAfterMs, HttpLoad } from '../test/support/clients/http-requests.ts';
+import {
+  BENCH_TIMEOUT_MS,
+  failuresOf,
+  followedAfterMs,
+  HttpLoad,
+} from '../test/support/clients/http-requests.ts';
 import { Cluster, macOf } from '../test/support/cluster.ts';
 import { setEndpoints } from '../test/support/endpoints.ts';
 import { labTimeMs } from '../test/support/lab/lab-time.ts';
@@ -289,7 +294,7 @@ async function follow(cluster: Cluster, record: Record): Promise<void> {
   const { ip } = await cluster.serve({ name: 'follow', spec: { externalTrafficPolicy: 'Local' } });
   const times = await rounds(async () => {
     const to = cluster.others(await cluster.ownerOf(ip)).slice(0, 1);
-    const load = await HttpLoad.start(cluster.client, ip);
+    const load = await HttpLoad.start(cluster.client, ip, 200, BENCH_TIMEOUT_MS);
     await sleep(300);
     const { answeredAtMs } = await setEndpoints(cluster.lab.api, 'follow', to);
     const { name } = await cluster.ownerOf(ip, { but: cluster.hosts.filter((host) => !to.includes(host)) });
@@ -313,7 +318,7 @@ type HandOver = {
 async function drainOwner(cluster: Cluster, ip: string): Promise<HandOver> {
   const owner = await cluster.ownerOf(ip);
   const clients = await cluster.watch(ip, PROBE);
-  const load = await HttpLoad.start(cluster.client, ip);
+  const load = await HttpLoad.start(cluster.client, ip, 200, BENCH_TIMEOUT_MS);
   await sleep(500);
   const fromMs = labTimeMs();
   // The same as `lbctl drain --wait`, but without starting a process, which would disturb the measurement.

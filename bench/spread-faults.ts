@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Explanation } from '../src/daemon/types.ts';
-import { HttpLoad, type HttpRequest } from '../test/support/clients/http-requests.ts';
+import { BENCH_TIMEOUT_MS, HttpLoad, type HttpRequest } from '../test/support/clients/http-requests.ts';
 import { LongConnections } from '../test/support/clients/long-connections.ts';
 import { Cluster } from '../test/support/cluster.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
@@ -178,7 +178,7 @@ async function measure(
       if (faulty === undefined) throw new Error('expected two hosts or more');
       await fault.prepare?.(all, faulty);
       const connections = await LongConnections.open(all.client, all.ip, CONNECTIONS);
-      const load = await HttpLoad.start(all.client, `http://${all.ip}/`, REQUESTS_PER_S);
+      const load = await HttpLoad.start(all.client, `http://${all.ip}/`, REQUESTS_PER_S, BENCH_TIMEOUT_MS);
       await sleep(LATE_MS);
       const sinceMs = labTimeMs();
       await fault.begin(all, faulty);

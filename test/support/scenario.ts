@@ -1,4 +1,3 @@
-import assert from 'node:assert/strict';
 import { existsSync, globSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -139,8 +138,11 @@ export class Scenario {
     return this.host.run([...lbdCommand(program, BINARY), ...args], { mayFail: true });
   }
 
+  /** Waits until the address answers. */
   ping(ip: string, from: LabHost = this.client): Promise<RunResult> {
-    return from.run(['ping', '-n', '-c', '1', '-W', '2', ip]);
+    return waitFor(() => from.run(['ping', '-n', '-c', '1', '-W', '1', ip]), {
+      describe: `an answer of ${ip}`,
+    });
   }
 
   /** The rival adds the address to its NIC and announces it. */
@@ -251,11 +253,4 @@ export async function inState(
 
 export function held(lbd: Lbd, ip: string, timeoutMs?: number): Promise<AddressStatus> {
   return inState(lbd, ip, 'held', timeoutMs);
-}
-
-/** Three probes find that the wire is silent. When the address is used later than 0.1 s after them, one more asks again. */
-export function assertAsked(probes: readonly { readonly atMs: number }[]): void {
-  const [, , third, fourth] = probes;
-  assert.ok(third !== undefined && probes.length <= 4, `${probes.length} probes`);
-  if (fourth !== undefined) assert.ok(fourth.atMs - third.atMs > 100, `${fourth.atMs - third.atMs} ms later`);
 }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { StatusDocument } from '../../../src/daemon/types.ts';
-import { waitFor } from '../../support/wait.ts';
+import { waitForEqual } from '../../support/wait-equal.ts';
 import type { Node } from './node.ts';
 import type { RealCluster } from './real-cluster.ts';
 
@@ -39,13 +39,12 @@ type Event = {
 
 /** Waits until `lbctl status`, `lbctl doctor` and `lbd check` are clean on each node. Fails with the warnings that stay. */
 export async function assertHealthy({ nodes }: RealCluster): Promise<void> {
-  for (const node of nodes) {
-    const isClean = async (): Promise<true> => {
-      assert.deepEqual(await currentWarnings(node), { status: [], doctor: [], check: [] });
-      return true;
-    };
-    await waitFor(isClean, { describe: `no warning on ${node.name}`, everyMs: 1_000 });
-  }
+  for (const node of nodes)
+    await waitForEqual(
+      () => currentWarnings(node),
+      { status: [], doctor: [], check: [] },
+      `no warning on ${node.name}`,
+    );
 }
 
 /** Fails for a warning in the journal of any node, or among lbd's Events. */

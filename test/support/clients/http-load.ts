@@ -4,19 +4,19 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { labTimeMs } from '../lab/lab-time.ts';
 
 /**
- * A program for a host of the lab: `node http-load.ts <ip or URL> <requests per second>`. Sends each request on a new connection
+ * A program for a host of the lab: `node http-load.ts <ip or URL> <requests per second> <timeout in ms>`. Sends each request on a new connection
  * and prints a JSON line for it, `{"at": lab time in ms, "ms": …, "by"?: what was answered, "error"?: …}`, until SIGINT.
  */
 
-const [target = '', rate = '200'] = process.argv.slice(2);
+const [target = '', rate, timeout] = process.argv.slice(2);
 const url = new URL(
-  URL.canParse(target) ? target : `http://${target.includes(':') ? `[${target}]` : target}`,
+  target.includes('://') ? target : `http://${target.includes(':') ? `[${target}]` : target}`,
 );
 const ask = url.protocol === 'https:' ? requestHttps : request;
 // The certificates of the lab are signed by nobody.
 const OPTIONS = { agent: false, rejectUnauthorized: false } as const;
 const intervalMs = 1_000 / Number(rate);
-const TIMEOUT_MS = 2_000;
+const TIMEOUT_MS = Number(timeout);
 const LONGEST_ANSWER = 100;
 
 function once(): void {

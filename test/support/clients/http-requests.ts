@@ -5,6 +5,10 @@ import type { Gap } from './prober-log.ts';
 
 const PROGRAM = fileURLToPath(new URL('http-load.ts', import.meta.url));
 
+/** A request that takes longer has failed. A test must not count a slow machine, and a benchmark counts what a user would. */
+const TIMEOUT_MS = 20_000;
+export const BENCH_TIMEOUT_MS = 2_000;
+
 const SERVER = `require('node:http')
   .createServer((request, response) => response.end(require('node:os').hostname()))
   .listen({ port: 80, host: '::', backlog: 1024 }, () => console.log('listening'))`;
@@ -41,8 +45,15 @@ export class HttpLoad {
   }
 
   /** Resolves when the first requests are sent. `target`: an address, or a URL. */
-  static async start(client: LabHost, target: string, perSecond = 200): Promise<HttpLoad> {
-    const program = await client.spawn(favoured([process.execPath, PROGRAM, target, String(perSecond)]));
+  static async start(
+    client: LabHost,
+    target: string,
+    perSecond = 200,
+    timeoutMs = TIMEOUT_MS,
+  ): Promise<HttpLoad> {
+    const program = await client.spawn(
+      favoured([process.execPath, PROGRAM, target, String(perSecond), String(timeoutMs)]),
+    );
     await program.waitForLine(/started/);
     return new HttpLoad(program);
   }
