@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { FailoverDriver } from '../src/failover/io/failover-driver.ts';
 import { ManagedAddresses } from '../src/iface/io/managed-addresses.ts';
 import { Rtnetlink } from '../src/iface/io/netlink/rtnetlink.ts';
@@ -20,6 +21,7 @@ import { median } from './harness.ts';
  *   restart   takes over what an earlier process left: milliseconds from its first look at the kernel
  *   renew     processor time of one renewal of all, in milliseconds, for each of ROUNDS
  *   repair    how long a deleted address is missing, for each of ROUNDS
+ *   relink    how long after kube-lb0 was deleted its last address is back, for each of ROUNDS
  */
 const [command, familyName, localCount, virtualCount, rounds = '1'] = process.argv.slice(2);
 const family = familyName === 'v6' ? 'v6' : 'v4';
@@ -90,6 +92,7 @@ if (command === 'program') print(await program());
 else if (command === 'restart') print(await restart());
 else if (command === 'renew') print(await renew());
 else if (command === 'repair') print(await repair());
+else if (command === 'relink') print(await relink());
 else throw new Error(`no command "${command}"`);
 process.exit(0);
 
@@ -152,6 +155,21 @@ async function repair(): Promise<unknown> {
     await until(() => told.has(ip));
     if (round > 0) backMs.push(performance.now() - started);
     await quiet();
+  }
+  return { backMs: median(backMs) };
+}
+
+async function relink(): Promise<unknown> {
+  takeOver();
+  await until(() => heldVirtual() === virtual.length);
+  const backMs: number[] = [];
+  for (let round = 0; round < ROUNDS; round++) {
+    await quiet();
+    told.clear();
+    execFileSync('ip', ['link', 'delete', 'kube-lb0']);
+    const started = performance.now();
+    await until(() => virtual.every((ip) => told.has(ip)));
+    backMs.push(performance.now() - started);
   }
   return { backMs: median(backMs) };
 }

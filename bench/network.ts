@@ -36,6 +36,7 @@ export async function run(figures: Figures): Promise<void> {
   // The addresses of the last round still exist.
   await timeRestarts(figures, host, all);
   await timeRepairs(figures, host);
+  await timeLinkRepairs(figures, host);
 }
 
 export async function runV6(figures: Figures): Promise<void> {
@@ -175,6 +176,20 @@ async function timeRepairs(figures: Figures, host: LabHost): Promise<void> {
     value: backMs,
     unit: 'ms',
     target: { atMost: 20 },
+    against: '',
+  });
+}
+
+async function timeLinkRepairs(figures: Figures, host: LabHost): Promise<void> {
+  const counts = { family: 'v4', local: 0, virtual: 10 } as const;
+  await clear(host);
+  const { backMs } = await inside<{ backMs: number }>(host, 'relink', counts, PROGRAM_ROUNDS);
+  figures.record({
+    bench: BENCH,
+    case: `kube-lb0 with ${counts.virtual} routed VIPs deleted by hand: back, median of ${PROGRAM_ROUNDS}`,
+    value: backMs,
+    unit: 'ms',
+    target: { atMost: 100 },
     against: '',
   });
 }

@@ -63,12 +63,14 @@ qemu-user-static qemu-aarch64-static
 LIST
 }
 
-# Packages for `make test`: one router, one DHCP server, and the tool with which kube-proxy and CNIs write their rules.
+# Packages for `make test`: one router, one DHCP server, the tool with which kube-proxy and CNIs write their rules, and Python for
+# clients with special sockets.
 missing_test_packages() {
   missing_of <<'LIST'
 bird2 bird
 dnsmasq-base dnsmasq
 iptables iptables
+python3 python3
 LIST
 }
 

@@ -114,12 +114,12 @@ export class LabApiServer {
   /** Ends the server; its objects are lost. */
   async stop(signal: NodeJS.Signals = 'SIGTERM'): Promise<ExitStatus> {
     this.client.stop();
-    return this.process.stop(signal, 15_000);
+    return this.process.stop(signal);
   }
 
   async #admin(method: string, path: string, body?: unknown): Promise<string> {
     const socket = this.host.outside(`${this.#directory}/admin.sock`);
-    const answer = await unixRequest(socket, method, path, body, 30_000);
+    const answer = await unixRequest(socket, method, path, body);
     if (answer.code === 200) return answer.text;
     throw new LbdError(
       'lab.api-server',
