@@ -48,7 +48,7 @@ describe('a host that boots', () => {
   }
 
   test('gets no address while others can forward, and its share of a rebalance when it can', () => {
-    forSeeds(seeds(50, 2), (seed) => {
+    forSeeds(seeds(50, 2, 1), (seed) => {
       const { cluster, first, ready } = boot(seed);
       first.process?.command('rebalance');
       cluster.world.run(5_000);
@@ -61,7 +61,7 @@ describe('a host that boots', () => {
   });
 
   test('gets hardly any address in a cluster where some hosts have the released version, and each has one owner', () => {
-    forSeeds(seeds(50, 2), (seed) => {
+    forSeeds(seeds(50, 2, 1), (seed) => {
       const { cluster, first } = boot(seed, (index) => index % 2 === 1);
       const count = ownedBy(cluster, first).length;
       assert.ok(count <= LATER / HOSTS / 4, `${count} addresses`);
@@ -69,7 +69,7 @@ describe('a host that boots', () => {
   });
 
   test('gets the addresses of a drained host only when it can forward', () => {
-    forSeeds(seeds(50, 2), (seed) => {
+    forSeeds(seeds(50, 2, 1), (seed) => {
       const booting = new Set([0]);
       const host = { isBooting: (index: number) => booting.has(index) };
       const cluster = clusterAtRest({ seed, hosts: 2, addresses: BEFORE, host });
@@ -112,7 +112,7 @@ describe('a host that boots', () => {
   });
 
   test('serves its own addresses when all boot at once, and nothing moves when one can forward before the others', () => {
-    forSeeds(seeds(50, 2), (seed) => {
+    forSeeds(seeds(50, 2, 1), (seed) => {
       const booting = new Set<number>();
       const host = { isBooting: (index: number) => booting.has(index) };
       const cluster = clusterAtRest({ seed, hosts: HOSTS, addresses: BEFORE, host });

@@ -5,6 +5,7 @@ import { ApiServer, type ApiServerState } from './support/api-server.ts';
 import { chaos } from './support/chaos.ts';
 import { CheckRules } from './support/check-rules.ts';
 import {
+  byLevel,
   type Cluster,
   clusterAtRest,
   forSeeds,
@@ -51,9 +52,9 @@ function assertServed(cluster: Cluster, { longestWaitMs }: CheckRules): void {
 
 describe('an address with a check', () => {
   for (const { hosts, minutes, runs } of [
-    { hosts: 3, minutes: 60, runs: seeds(300, 5) },
-    { hosts: 10, minutes: 20, runs: seeds(300, 4) },
-    { hosts: 100, minutes: 2, runs: seeds(20, 1) },
+    { hosts: 3, minutes: byLevel(60, 60, 10), runs: seeds(300, 5) },
+    { hosts: 10, minutes: byLevel(20, 20, 5), runs: seeds(300, 4, 2) },
+    { hosts: byLevel(100, 100, 20), minutes: byLevel(2, 2, 1), runs: seeds(20, 1) },
   ]) {
     test(`moves ever more rarely while the API servers of ${hosts} hosts are slow`, (t) => {
       const counts: number[] = [];
@@ -114,7 +115,7 @@ describe('an address with a check', () => {
   });
 
   test('moves after the timeout again when all answers were good for ten minutes', () => {
-    forSeeds(seeds(50, 3), (seed) => {
+    forSeeds(seeds(50, 3, 1), (seed) => {
       const { cluster, servers, rules } = start(seed, 3);
       const { world, first } = cluster;
       const hang = (): number => {
@@ -163,7 +164,7 @@ describe('an address with a check', () => {
   });
 
   test('has one owner, whose check passes, after random faults of hosts, networks and API servers', () => {
-    forSeeds(seeds(1_000, 12), (seed) => {
+    forSeeds(seeds(1_000, 12, 2), (seed) => {
       const random = seededRandom(seed ^ 0x12_34_567);
       const servers: ApiServer[] = [];
       const server = (index: number): ApiServer => {

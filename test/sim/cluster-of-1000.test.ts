@@ -4,10 +4,10 @@ import type { MemberName } from '../../src/election/types.ts';
 import type { SimHost } from './support/host.ts';
 import { cutInTwo, type HealFigures } from './support/partition.ts';
 import {
+  byLevel,
   type Cluster,
   clusterAtRest,
   forSeeds,
-  IS_FULL,
   longest,
   mostMoves,
   percentile,
@@ -20,17 +20,18 @@ import type { World } from './support/world.ts';
 
 /**
  * Scenarios 1, 8 and the end of 9 with the largest supported cluster. In a cold start of 1,000 hosts, they read a million
- * records, which takes a minute of processor time. So the quick run has fewer hosts.
+ * records, which takes a minute of CPU time. So `make test` has fewer hosts.
  */
-const [HOSTS, PARTED_HOSTS] = IS_FULL ? [1_000, 1_000] : [250, 50];
+const [HOSTS, PARTED_HOSTS] = [byLevel(1_000, 1_000, 50), byLevel(1_000, 250, 20)];
+const ADDRESSES = byLevel(500, 500, 100);
 
 describe(`a cluster of ${HOSTS} hosts`, () => {
   test('declares no host dead while packets are lost, and agrees when one dies', (t) => {
     const durations: number[] = [];
     forSeeds(seeds(4, 1), (seed) => {
-      const cluster = clusterAtRest({ seed, hosts: HOSTS, addresses: 500, clients: 2 });
+      const cluster = clusterAtRest({ seed, hosts: HOSTS, addresses: ADDRESSES, clients: 2 });
       const { world } = cluster;
-      loseSome(cluster, IS_FULL ? 60_000 : 5_000);
+      loseSome(cluster, byLevel(60_000, 5_000, 5_000));
       for (const _ of times(10, 1)) {
         const victim = world.host(Math.floor(world.random() * world.hosts.length));
         victim.powerOff();
@@ -47,9 +48,9 @@ describe(`a cluster of ${HOSTS} hosts`, () => {
   test('merges after a partition, and moves no address when all hosts rejoin at once', (t) => {
     const figures: HealFigures = { healed: [], doubles: [] };
     forSeeds(seeds(2, 1), (seed) => {
-      const cluster = clusterAtRest({ seed, hosts: PARTED_HOSTS, addresses: 500, clients: 2 });
+      const cluster = clusterAtRest({ seed, hosts: PARTED_HOSTS, addresses: ADDRESSES, clients: 2 });
       const { world, ips } = cluster;
-      cutInTwo(cluster, IS_FULL ? 600_000 : 20_000, figures);
+      cutInTwo(cluster, byLevel(600_000, 20_000, 20_000), figures);
       world.run(5_000);
       world.measure();
       for (const host of world.hosts) host.stopForRestart();

@@ -20,7 +20,7 @@ import {
 /** Planned moves (make before break): drain, endpoints that move under externalTrafficPolicy Local, rebalance. */
 describe('a planned move', () => {
   for (const { hosts, addresses, loss, runs } of [
-    { hosts: 3, addresses: 1_010, loss: 0, runs: seeds(50, 2) },
+    { hosts: 3, addresses: 1_010, loss: 0, runs: seeds(50, 2, 1) },
     { hosts: 10, addresses: 30, loss: 0, runs: seeds(200, 10) },
     { hosts: 10, addresses: 30, loss: 0.05, runs: seeds(200, 10) },
   ]) {
@@ -104,7 +104,7 @@ describe('a planned move', () => {
     test(`to a host that joined, by ${how}`, (t) => {
       const durations: number[] = [];
       const overlaps: number[] = [];
-      forSeeds(seeds(100, 5), (seed) => {
+      forSeeds(seeds(100, 5, 2), (seed) => {
         const settings = { preempt: how === 'preempt' };
         const cluster = clusterAtRest({ seed, hosts: 5, addresses: 200, host: { settings } });
         const { world, ips } = cluster;

@@ -3,6 +3,7 @@ import { describe, test } from 'node:test';
 import { PROFILES } from '../../src/election/settings.ts';
 import type { SimHost } from './support/host.ts';
 import {
+  byLevel,
   clusterAtRest,
   forSeeds,
   longest,
@@ -16,11 +17,13 @@ import {
   times,
 } from './support/scenario.ts';
 
+const MANY_HOSTS = byLevel(100, 100, 30);
+
 /** Scenarios 2 and 3: an owner dies, and another host soon replaces it. */
 describe('an owner dies', () => {
   for (const { hosts, runs } of [
-    { hosts: 3, runs: seeds(1_000, 100) },
-    { hosts: 10, runs: seeds(1_000, 50) },
+    { hosts: 3, runs: seeds(1_000, 100, 20) },
+    { hosts: 10, runs: seeds(1_000, 50, 5) },
   ]) {
     test(`with its host, of ${hosts}: its addresses are answered again in time`, (t) => {
       const gaps: number[] = [];
@@ -127,12 +130,12 @@ describe('an owner dies', () => {
     });
   }
 
-  test('with its host, of 100, again and again: its addresses are answered again in time', (t) => {
+  test(`with its host, of ${MANY_HOSTS}, again and again: its addresses are answered again in time`, (t) => {
     const gaps: number[] = [];
     forSeeds(seeds(4, 1), (seed) => {
-      const cluster = clusterAtRest({ seed, hosts: 100, addresses: 100 });
+      const cluster = clusterAtRest({ seed, hosts: MANY_HOSTS, addresses: MANY_HOSTS });
       const { world, ips } = cluster;
-      for (const _ of times(250, 14)) {
+      for (const _ of times(250, 14, 5)) {
         const owner = ownerOf(world, ips[Math.floor(world.random() * ips.length)] ?? cluster.first);
         const owned = ownedBy(cluster, owner);
         world.measure();
@@ -151,11 +154,11 @@ describe('an owner dies', () => {
   });
 
   for (const { hosts, addresses, runs } of [
-    { hosts: 3, addresses: 1_010, runs: seeds(1_000, 2) },
-    { hosts: 10, addresses: 1_050, runs: seeds(1_000, 2) },
+    { hosts: 3, addresses: 1_010, runs: seeds(1_000, 2, 1) },
+    { hosts: 10, addresses: 1_050, runs: seeds(1_000, 2, 1) },
     // 11 s for each seed, with 1,000 gaps in it.
-    { hosts: 100, addresses: 1_250, runs: seeds(50, 1) },
-  ]) {
+    { hosts: 100, addresses: 1_250, runs: seeds(50, 1, 0) },
+  ].filter(({ runs }) => runs.length > 0)) {
     test(`with its host, of ${hosts}, and 1,000 addresses: the last one is answered in time`, (t) => {
       const gaps: number[] = [];
       // Nearly all addresses go to the first host.

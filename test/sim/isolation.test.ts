@@ -3,6 +3,7 @@ import { describe, test } from 'node:test';
 import type { Ip } from '../../src/lib/ip.ts';
 import { GATEWAY_IP, GATEWAY_MAC, NIC_INDEX } from './support/lan-plan.ts';
 import {
+  byLevel,
   type Cluster,
   clusterAtRest,
   comeBack,
@@ -26,25 +27,36 @@ const LET_GO_MS = 200;
 /** Long enough for the kernel to carry out the requests that waited for its lock. */
 const PAUSE_MS = 4;
 
-type Figures = { readonly letGo: number[]; readonly doubles: number[]; readonly stale: number[] };
+type Figures = {
+  readonly letGo: number[];
+  /** How long the isolated owner and another host both had a VIP in their kernels. No client sees that. */
+  readonly heldTwice: number[];
+  /** Only of cuts that outlast the failover. */
+  readonly gaps: number[];
+  readonly doubles: number[];
+  readonly stale: number[];
+};
 
 describe('an owner that is cut off', () => {
   for (const { hosts, runs, cuts } of [
-    { hosts: 3, runs: seeds(1_000, 34), cuts: times(1, 1) },
+    { hosts: 3, runs: seeds(1_000, 34, 10), cuts: times(1, 1) },
     { hosts: 10, runs: seeds(1_000, 17), cuts: times(1, 1) },
-    { hosts: 100, runs: seeds(4, 1), cuts: times(250, 3) },
+    { hosts: byLevel(100, 100, 30), runs: seeds(4, 1), cuts: times(250, 3, 2) },
   ]) {
     test(`from a cluster of ${hosts} releases its addresses in time, and returns without a second owner`, (t) => {
-      const figures: Figures = { letGo: [], doubles: [], stale: [] };
+      const figures: Figures = { letGo: [], heldTwice: [], gaps: [], doubles: [], stale: [] };
       forSeeds(runs, (seed) => {
         const cluster = clusterAtRest({ seed, hosts, addresses: hosts });
         for (const _ of cuts) cutOff(cluster, figures);
       });
-      const { letGo, doubles, stale } = figures;
+      const { letGo, heldTwice, gaps, doubles, stale } = figures;
       t.diagnostic(`let go after ${spread(letGo)}`);
+      t.diagnostic(`gap ${spread(gaps)}`);
       t.diagnostic(`two answered for ${spread(doubles)}`);
       t.diagnostic(`with an owner, and a warm cache that did not know it, for ${spread(stale)}`);
       assert.ok(percentile(letGo, 1) <= LET_GO_MS, spread(letGo));
+      assert.equal(percentile(heldTwice, 1), 0, 'the failover came before the release');
+      assert.ok(percentile(gaps, 0.99) <= 450, spread(gaps));
       assert.ok(percentile(doubles, 1) <= 50, spread(doubles));
       assert.ok(percentile(stale, 1) <= 100, spread(stale));
     });
@@ -58,18 +70,21 @@ describe('of two hosts, the owner that is cut off', () => {
     ['release', 'lets go in time'],
   ] as const) {
     test(`${what}, is replaced, and comes back without a second owner (isolation = "${isolation}")`, (t) => {
-      const figures: Figures = { letGo: [], doubles: [], stale: [] };
+      const figures: Figures = { letGo: [], heldTwice: [], gaps: [], doubles: [], stale: [] };
       forSeeds(seeds(1_000, 34), (seed) => {
         const host = { isolation, reference: true };
         const cluster = clusterAtRest({ seed, hosts: 2, addresses: 4, gateway: true, host });
         const others = cutOff(cluster, figures);
         assert.equal(mostMoves(cluster, others), 0, 'who was cut off took what the other one had');
       });
-      const { letGo, doubles, stale } = figures;
+      const { letGo, heldTwice, doubles, stale } = figures;
       if (isolation === 'release') t.diagnostic(`let go after ${spread(letGo)}`);
       t.diagnostic(`two answered for ${spread(doubles)}`);
       t.diagnostic(`with an owner, and a warm cache that did not know it, for ${spread(stale)}`);
-      if (isolation === 'release') assert.ok(percentile(letGo, 1) <= LET_GO_MS, spread(letGo));
+      if (isolation === 'release') {
+        assert.ok(percentile(letGo, 1) <= LET_GO_MS, spread(letGo));
+        assert.equal(percentile(heldTwice, 1), 0, 'the failover came before the release');
+      }
       assert.ok(percentile(doubles, 1) <= 50, spread(doubles));
       assert.ok(percentile(stale, 1) <= 100, spread(stale));
     });
@@ -112,7 +127,7 @@ describe('of two hosts, the owner that is cut off', () => {
 });
 
 /** An owner's port fails while its carrier stays up, and works again after 0 to 30 s. Returns what others owned. */
-function cutOff(cluster: Cluster, { letGo, doubles, stale }: Figures): readonly Ip[] {
+function cutOff(cluster: Cluster, { letGo, heldTwice, gaps, doubles, stale }: Figures): readonly Ip[] {
   const { world, ips } = cluster;
   world.measure();
   const owner = ownerOf(world, ips[Math.floor(world.random() * ips.length)] ?? cluster.first);
@@ -121,12 +136,20 @@ function cutOff(cluster: Cluster, { letGo, doubles, stale }: Figures): readonly 
   const cutMs = CUT_LIMIT_MS * world.random();
   world.lan.setPort(owner.port, { up: false });
   const isHolding = () => owned.some((ip) => owner.kernel.has(ip));
-  while (isHolding() && world.now - cutAt < cutMs) world.run(1);
+  const isHeldTwice = (ip: Ip) =>
+    owner.kernel.has(ip) && world.hosts.some((host) => host !== owner && host.kernel.has(ip));
+  let twiceMs = 0;
+  while (isHolding() && world.now - cutAt < cutMs) {
+    if (owned.some(isHeldTwice)) twiceMs += 1;
+    world.run(1);
+  }
+  heldTwice.push(twiceMs);
   // A host that still holds addresses after a long cut counts with the whole cut. A short cut may have left it no time.
   if (!isHolding() || cutMs > LET_GO_MS) letGo.push(world.now - cutAt);
   world.run(Math.max(0, cutAt + cutMs - world.now));
   if (cutMs > 1_000) {
     for (const ip of owned) assert.ok(world.client.isServed(ip), `${ip} is not served during the cut`);
+    gaps.push(longest(cluster, owned, 'longestGapMs'));
   }
   world.lan.setPort(owner.port, { up: true });
   world.run(6_000);
@@ -138,7 +161,7 @@ function cutOff(cluster: Cluster, { letGo, doubles, stale }: Figures): readonly 
 
 test('an heir that is cut off for a moment, just as it has taken many addresses, knows which of them it holds', () => {
   let taken = 0;
-  forSeeds(seeds(200, 4), (seed) => {
+  forSeeds(seeds(200, 4, 2), (seed) => {
     // With 100 addresses the kernel lifetime grows, which the others hear first. Each host has 95.
     const cluster = clusterAtRest({ seed, hosts: 3, addresses: 285, host: { lifetimeMs: 500 } });
     const { world, first } = cluster;
@@ -172,7 +195,7 @@ describe('a switch that reboots', () => {
   test('leaves every host with exactly the addresses that it had before', (t) => {
     const durations: number[] = [];
     const stale: number[] = [];
-    forSeeds(seeds(200, 7), (seed) => {
+    forSeeds(seeds(200, 7, 2), (seed) => {
       const cluster = clusterAtRest({ seed, hosts: 10, addresses: 30 });
       const { world, ips } = cluster;
       const owners = ownersOf(cluster);

@@ -1,15 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { clusterAtRest, longest, mostMoves, ownerOf, seeds } from './support/scenario.ts';
-
-const IS_FULL = seeds(2, 1).length === 2;
+import { byLevel, clusterAtRest, longest, mostMoves, ownerOf } from './support/scenario.ts';
 
 /** Scenario 4: packet loss causes no change. */
 describe('5 % loss', () => {
   for (const { hosts, minutes } of [
-    { hosts: 10, minutes: 60 },
-    { hosts: 100, minutes: IS_FULL ? 60 : 6 },
-    ...(IS_FULL ? [{ hosts: 1_000, minutes: 5 }] : []),
+    { hosts: 10, minutes: byLevel(60, 60, 5) },
+    { hosts: byLevel(100, 100, 30), minutes: byLevel(60, 6, 1) },
+    ...byLevel([{ hosts: 1_000, minutes: 5 }], [], []),
   ]) {
     test(`for ${minutes} min among ${hosts} hosts: no host is declared dead, no address moves`, (t) => {
       const lan = { loss: 0.05 };

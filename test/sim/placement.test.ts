@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import {
+  byLevel,
   clusterAtRest,
   forSeeds,
-  IS_FULL,
   isHeldByOne,
   longest,
   mostMoves,
@@ -13,8 +13,8 @@ import {
   seedsOf,
 } from './support/scenario.ts';
 
-/** Enough of both for statistics; the quick run needs a tenth of the processor time. */
-const [HOSTS, ADDRESSES] = IS_FULL ? [100, 10_000] : [20, 2_000];
+/** Enough of both for statistics; the smaller numbers need a tenth of the CPU time. */
+const [HOSTS, ADDRESSES] = [byLevel(100, 20, 10), byLevel(10_000, 2_000, 1_000)];
 
 /** Scenarios 9 and 11: how many addresses each host has, and which move when hosts join, leave and restart. */
 describe('addresses', () => {
@@ -43,7 +43,12 @@ describe('addresses', () => {
 
   test('go to a host of twice the weight twice as often', (t) => {
     const weight = (index: number) => (index === 3 ? 200 : 100);
-    const cluster = clusterAtRest({ seed: 2, hosts: 20, addresses: ADDRESSES, host: { weight } });
+    const cluster = clusterAtRest({
+      seed: 2,
+      hosts: byLevel(20, 20, 10),
+      addresses: ADDRESSES,
+      host: { weight },
+    });
     const heavy = ownedBy(cluster, cluster.world.host(3)).length;
     const fair = cluster.ips.length / (cluster.world.hosts.length + 1);
     t.diagnostic(`${(heavy / fair).toFixed(2)} times the share of the others`);
@@ -70,8 +75,8 @@ describe('addresses', () => {
   });
 
   test('stay where they are when every host rejoins at once', () => {
-    const hosts = IS_FULL ? 1_000 : 50;
-    const cluster = clusterAtRest({ seed: 3, hosts, addresses: 500 });
+    const hosts = byLevel(1_000, 50, 10);
+    const cluster = clusterAtRest({ seed: 3, hosts, addresses: byLevel(500, 500, 100) });
     const { world, ips } = cluster;
     for (const host of world.hosts) host.stopForRestart();
     world.run(200);

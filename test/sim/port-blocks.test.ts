@@ -15,11 +15,12 @@ import type { Ip } from '../../src/lib/ip.ts';
 import { after, type Instant } from '../../src/lib/time.ts';
 import type { SimHost } from './support/host.ts';
 import type { SimProcess } from './support/process.ts';
-import { clusterAtRest, forSeeds, IS_FULL, seeds, seedsOf, spread, vips } from './support/scenario.ts';
+import { byLevel, clusterAtRest, forSeeds, seeds, seedsOf, spread, vips } from './support/scenario.ts';
 import type { World } from './support/world.ts';
 
 /** Hosts whose pods leave with the address of a Service: two of them must never use the same ports, whatever happens to the others. */
 
+/** More than there are blocks. */
 const HOSTS = 100;
 const [ADDRESS = '' as Ip] = vips(1);
 const LOOK_MS = 50;
@@ -212,6 +213,24 @@ function start(seed: number, hosts = HOSTS): { readonly world: World; readonly u
   return { world, users };
 }
 
+/** A host with a block loses power. Its block rests, then another host gets it, and then the host returns. */
+function outlastDeadHost(world: World, users: Users): void {
+  const dead = users.all.find(({ open }) => open.length > 0) as User;
+  const [left = 0] = dead.open;
+  dead.host.powerOff();
+  users.run(REST_MS / 2, SLOW_LOOK_MS);
+  assert.equal(users.inUse, PORT_BLOCKS.length - 1, 'the block of a dead host rests');
+  users.run(REST_MS, SLOW_LOOK_MS);
+  assert.ok(
+    users.all.some(({ open }) => open.includes(left)),
+    'then another host gets it',
+  );
+  dead.host.powerOn();
+  dead.host.start(seedsOf(world));
+  users.run(10_000);
+  assert.equal(users.inUse, PORT_BLOCKS.length);
+}
+
 test(`${HOSTS} hosts share out ${PORT_BLOCKS.length} blocks of ports while hosts restart, die and come`, (t) => {
   const times: number[] = [];
   forSeeds(seeds(50, 1), (seed) => {
@@ -231,20 +250,8 @@ test(`${HOSTS} hosts share out ${PORT_BLOCKS.length} blocks of ports while hosts
     users.until(PORT_BLOCKS.length);
     for (const { host, open } of users.all)
       assert.deepEqual(open, before.get(host), `${host.name} keeps its block`);
-    const dead = users.all.find(({ open }) => open.length > 0) as User;
-    const [left = 0] = dead.open;
-    dead.host.powerOff();
-    users.run(REST_MS / 2, SLOW_LOOK_MS);
-    assert.equal(users.inUse, PORT_BLOCKS.length - 1, 'the block of a dead host rests');
-    users.run(REST_MS, SLOW_LOOK_MS);
-    assert.ok(
-      users.all.some(({ open }) => open.includes(left)),
-      'then another host gets it',
-    );
-    dead.host.powerOn();
-    dead.host.start(seedsOf(world));
-    users.run(10_000);
-    assert.equal(users.inUse, PORT_BLOCKS.length);
+    // These minutes take 15 s of CPU time. Unit tests of `PortBlocks` have the same rule.
+    if (byLevel(true, true, false)) outlastDeadHost(world, users);
     assert.equal(users.doubleMs, 0, 'two hosts use one block');
     assert.equal(users.unknownMs, 0, 'an owner does not know a block in use');
   });
@@ -253,15 +260,16 @@ test(`${HOSTS} hosts share out ${PORT_BLOCKS.length} blocks of ports while hosts
 
 test('after a partition, hosts that took the same block soon have different ones', (t) => {
   const times: number[] = [];
-  forSeeds(seeds(50, 2), (seed) => {
-    const { world, users } = start(seed);
+  const hosts = byLevel(HOSTS, HOSTS, 20);
+  forSeeds(seeds(50, 2, 1), (seed) => {
+    const { world, users } = start(seed, hosts);
     // Some hosts have blocks before, and more want one while they do not hear each other. A few hosts take several.
     const every = seed % 2 === 0 ? 20 : 4;
     for (const user of users.all) user.isWanted = user.host.index % every === 0;
-    users.until(HOSTS / every);
+    users.until(hosts / every);
     users.run(15_000);
     const before = users.all.map(({ open }) => open);
-    const cut = world.hosts.slice(HOSTS / 2);
+    const cut = world.hosts.slice(hosts / 2);
     for (const { port } of cut) world.lan.setPort(port, { group: 1 });
     users.run(20_000);
     for (const user of users.all) user.isWanted = user.host.index % (every / 2) === 0;
@@ -272,7 +280,7 @@ test('after a partition, hosts that took the same block soon have different ones
     users.run(5_000);
     users.doubleMs = 0;
     users.unknownMs = 0;
-    times.push(users.until((HOSTS / every) * 2));
+    times.push(users.until((hosts / every) * 2));
     users.run(10_000);
     for (const [index, blocks] of before.entries())
       if (blocks.length > 0)
@@ -289,7 +297,8 @@ test('after a partition, hosts that took the same block soon have different ones
 test('hosts have fair shares of the blocks while hosts with such pods come and go, and none uses a block of another', (t) => {
   const times: number[] = [];
   // At most 24 hosts have such pods. The others only gossip, and that is most of the cost of these simulated minutes.
-  const hosts = IS_FULL ? HOSTS : 30;
+  const hosts = byLevel(HOSTS, 30, 8);
+  const counts = hosts >= 24 ? [6, 24, 10] : [6, 8, 7];
   forSeeds(seeds(50, 1), (seed) => {
     const { world, users } = start(seed, hosts);
     for (const user of users.all) {
@@ -304,7 +313,7 @@ test('hosts have fair shares of the blocks while hosts with such pods come and g
       users.run(world.random() * 3_000);
       host.start(seedsOf(world));
     };
-    for (const count of [6, 24, 10]) {
+    for (const count of counts) {
       for (const user of users.all) user.isWanted = user.host.index < count;
       // So many blocks are free for hosts that come. The others have to wait.
       if (users.inUse < count) users.until(Math.min(count, users.inUse + SPARE));

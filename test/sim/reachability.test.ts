@@ -3,11 +3,11 @@ import { describe, test } from 'node:test';
 import type { SimHost } from './support/host.ts';
 import { cutInTwo, type HealFigures } from './support/partition.ts';
 import {
+  byLevel,
   type Cluster,
   clusterAtRest,
   forSeeds,
   haveTheirOwn,
-  IS_FULL,
   isHeldByOne,
   longest,
   mostMoves,
@@ -109,8 +109,8 @@ describe('a host that', () => {
 
 describe('a segment cut in two', () => {
   for (const { hosts, minutes, runs } of [
-    { hosts: 10, minutes: 10, runs: seeds(20, 1) },
-    { hosts: 100, minutes: IS_FULL ? 10 : 2, runs: seeds(3, 1) },
+    { hosts: 10, minutes: byLevel(10, 10, 3), runs: seeds(20, 1) },
+    { hosts: byLevel(100, 100, 20), minutes: byLevel(10, 2, 1), runs: seeds(3, 1) },
   ]) {
     test(`for ${minutes} min, with ${hosts} hosts, merges by itself: all hosts agree, and each address has one owner`, (t) => {
       const figures: HealFigures = { healed: [], doubles: [] };

@@ -3,14 +3,14 @@ import { after, before, mock, test } from 'node:test';
 import { pool } from '../unit/ipam/fixtures.ts';
 import { SimApi } from './support/api.ts';
 import { STRICT } from './support/invariants.ts';
-import { failureOf, IS_FULL, seeds, seedsOf } from './support/scenario.ts';
+import { byLevel, failureOf, seeds, seedsOf } from './support/scenario.ts';
 import { ServiceHost } from './support/service-host.ts';
 import { World } from './support/world.ts';
 
 /** The way of many Services from the API server to the wire: reflectors, allocation, the plan and the failover of each host. */
 
 const HOSTS = 3;
-const COUNT = IS_FULL ? 1_000 : 25;
+const COUNT = byLevel(1_000, 25, 25);
 const REPLACED_WITHIN_MS = 2_000;
 const DISTURBED_MS = 3_000;
 /** When most Services are missing from a list, lbd keeps their addresses for 30 s before it frees them. */

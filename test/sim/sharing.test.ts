@@ -8,12 +8,12 @@ import type { MemberName, SpreadState } from '../../src/election/types.ts';
 import { instant } from '../../src/lib/time.ts';
 import type { SimHost } from './support/host.ts';
 import { SUBNETS } from './support/lan-plan.ts';
-import { clusterAtRest, forSeeds, seeds, seedsOf, spread } from './support/scenario.ts';
+import { byLevel, clusterAtRest, forSeeds, seeds, seedsOf, spread } from './support/scenario.ts';
 import type { World } from './support/world.ts';
 
 /** Hosts that share addresses, as gossip has them on each host: all have to compute the same shares, and to find connections meanwhile. */
 
-const HOSTS = 100;
+const HOSTS = byLevel(100, 100, 20);
 const PASSES_MAX = 8;
 const TERMS = { settings: 'true', needsNode: true };
 const OWNER = 'owner' as MemberName;
@@ -85,7 +85,7 @@ function passes(world: World, from: SimHost, to: SimHost, bucket: number): numbe
 test(`${HOSTS} hosts soon agree on their shares when hosts are drained, return and die, and find connections meanwhile`, (t) => {
   const times: number[] = [];
   const counts: number[] = [];
-  forSeeds(seeds(50, 2), (seed) => {
+  forSeeds(seeds(50, 2, 1), (seed) => {
     const { world } = clusterAtRest({ seed, hosts: HOSTS, addresses: 10, host: { spread: SPREAD } });
     const any = () => world.hosts[Math.floor(world.random() * HOSTS)] as SimHost;
     const [changing, dying] = [any(), any()];

@@ -59,7 +59,7 @@ describe('a host with a network for management', () => {
   }
 
   test('keeps its addresses while only the management network fails, for one host or for all', () => {
-    forSeeds(seeds(100, 7), (seed) => {
+    forSeeds(seeds(100, 7, 4), (seed) => {
       const management = seed % 4 < 2 ? 'segment' : 'gossip';
       const cluster = clusterAtRest({ seed, hosts: 5, addresses: 10, management });
       const { world } = cluster;
@@ -75,7 +75,7 @@ describe('a host with a network for management', () => {
 
   test('has exactly its earlier addresses after the data switch rebooted', (t) => {
     const durations: number[] = [];
-    forSeeds(seeds(100, 7), (seed) => {
+    forSeeds(seeds(100, 7, 2), (seed) => {
       const management = seed % 2 === 0 ? 'segment' : 'gossip';
       const cluster = clusterAtRest({ seed, hosts: 8, addresses: 24, management });
       const { world, ips } = cluster;

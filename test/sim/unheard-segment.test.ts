@@ -85,7 +85,7 @@ describe('a segment on which a host never hears another one', () => {
   ] as const) {
     test(`does not prevent the take-over of a dead host's addresses after ${what}`, (t) => {
       const gaps: number[] = [];
-      forSeeds(seeds(200, 7), (seed) => {
+      forSeeds(seeds(200, 7, 2), (seed) => {
         const isDeadFromStart = seed % 2 === 0;
         const before = (world: World): void => setManagement(world, !isDeadFromStart);
         const hosts = 4 + (seed % 2);
@@ -132,7 +132,7 @@ describe('a segment on which a host never hears another one', () => {
 
   test('is reported to others, so that they do not wait for a host that cannot take addresses there', (t) => {
     const gaps: number[] = [];
-    forSeeds(seeds(200, 7), (seed) => {
+    forSeeds(seeds(200, 7, 2), (seed) => {
       const management = seed % 2 === 0 ? 'segment' : 'gossip';
       const cluster = clusterAtRest({ seed, hosts: 4, addresses: 24, management });
       const { world } = cluster;

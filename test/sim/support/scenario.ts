@@ -1,22 +1,32 @@
 import { type Ip, ipFromNumber } from '../../../src/lib/ip.ts';
+import { IS_TEST_ALL } from '../../support/level.ts';
 import type { SimHost } from './host.ts';
 import { World, type WorldOptions } from './world.ts';
 
 /** Shared parts of the scenarios: a cluster at rest, and the number of runs. */
 
-/** `LBD_SIM=full` runs as many seeds as the published figures need. The default is a smaller, fixed set. */
-export const IS_FULL = process.env['LBD_SIM'] === 'full';
+/** `LBD_SIM=full` runs as many seeds as the published figures need. */
+const IS_FULL = process.env['LBD_SIM'] === 'full';
 /** `LBD_SIM_SEED=7` runs that seed alone. A failure prints its seed. */
 const ONLY_SEED = process.env['LBD_SIM_SEED'];
+/** Enough for scenarios that choose a variant by `seed % 2` or `seed % 3`. */
+const QUICK_SEEDS = 3;
 
-export function seeds(full: number, quick: number): readonly number[] {
-  if (ONLY_SEED !== undefined) return [Number(ONLY_SEED)];
-  return Array.from({ length: IS_FULL ? full : quick }, (_, index) => index + 1);
+/** The value for this run: `full` in `make sim-full`, `all` in `make test-all`, `quick` in `make test`. */
+export function byLevel<Value>(full: Value, all: Value, quick: Value): Value {
+  if (IS_FULL) return full;
+  return IS_TEST_ALL ? all : quick;
 }
 
-/** The number of repetitions within one world. */
-export function times(full: number, quick: number): readonly undefined[] {
-  return Array.from({ length: IS_FULL ? full : quick }, () => undefined);
+/** The seeds from 1 on. The arguments are their number at each level of `byLevel()`. */
+export function seeds(full: number, all: number, quick = Math.min(all, QUICK_SEEDS)): readonly number[] {
+  if (ONLY_SEED !== undefined) return [Number(ONLY_SEED)];
+  return Array.from({ length: byLevel(full, all, quick) }, (_, index) => index + 1);
+}
+
+/** The repetitions within one world, at each level of `byLevel()`. */
+export function times(full: number, all: number, quick = all): readonly undefined[] {
+  return Array.from({ length: byLevel(full, all, quick) }, () => undefined);
 }
 
 /** Runs a scenario with each seed. A failure names the seed and how to repeat the run. */
