@@ -289,12 +289,18 @@ function refusalsOf(
   if (refusedLately.length === 0 && refusing.size === 0)
     return { refusedLately: undefined, refusedBy: undefined };
   const names = new Map<string, string>();
-  for (const member of election.swim.members().values())
-    for (const ip of addressesOf(member)) names.set(ip, member.name);
+  const refusers = new Set<string>(refusing);
+  for (const member of election.swim.members().values()) {
+    for (const ip of addressesOf(member)) {
+      names.set(ip, member.name);
+      // A host that exits closes a new connection just like one that refuses the key, and no later connection corrects that.
+      if (member.state === 'left') refusers.delete(ip);
+    }
+  }
   return {
     refusedLately: withNames(refusedLately, names),
     refusedBy: withNames(
-      [...refusing].map((from) => ({ why: 'key', from })),
+      [...refusers].map((from) => ({ why: 'key', from })),
       names,
     ),
   };

@@ -154,6 +154,22 @@ test('electionOverview() gives a refused key as the reason why a member seems de
   assert.deepEqual(seen({ refusedLately: [{ why: 'forged', from: ip }] })[0], undefined);
 });
 
+test('electionOverview() does not report that a host which has left refuses the key', () => {
+  const one = election();
+  one.step(
+    {
+      kind: 'message',
+      message: { kind: 'gossip', from: 'h1' as MemberName, updates: [{ ...update(1), state: 'left' }] },
+      from: meta(1).endpoint,
+      segment: undefined,
+      connection: undefined,
+    },
+    NOW,
+  );
+  const refusing = new Set([meta(1).endpoint.ip]);
+  assert.equal(electionOverview(one, { ...FACTS, refusing }).refusedBy, undefined);
+});
+
 test('closedSubnets() has the subnet of a NIC that is down, and until a host is heard there again', () => {
   const one = election();
   one.step(
