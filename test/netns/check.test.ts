@@ -121,9 +121,7 @@ no errors
       stdout,
       /WARNING: default: 192\.0\.2\.0\/24 \(256 addresses\) is virtual: in no subnet of this host/,
     );
-    // On a kernel without dummy devices, the check also warns about virtual addresses.
-    const warnings = stdout.includes('the kernel has no dummy device') ? 3 : 2;
-    assert.match(stdout, new RegExp(`\\nno errors, ${warnings} warnings\\n$`));
+    assert.match(stdout, /\nno errors, 2 warnings\n$/);
   });
 
   test('lists the BGP peers of this host, as "lbctl config check" does, and warns when routers share the gateway address', async () => {

@@ -82,9 +82,7 @@ function describeNewLink(
   if (module('bridge') === 'missing') {
     return error(`lbd cannot make ${name}: the kernel has neither dummy nor bridge; ${loadModule('dummy')}.`);
   }
-  return warning(
-    `They go on ${name}, a bridge without ports, as ${missing}; for one, ${loadModule(wanted)}.`,
-  );
+  return note(`They go on ${name}, a bridge without ports, as ${missing}; for one, ${loadModule(wanted)}.`);
 }
 
 /** Of each kind of remark; further aggregates are left out. */

@@ -36,7 +36,7 @@ test('describeVirtual() names the link that lbd creates, and the command to run 
   const without: Modules = { dummy: 'missing', bridge: 'present' };
   assert.equal(
     remark(POOL, without),
-    `warning: They go on kube-lb0, a bridge without ports, as the kernel has no dummy device; for one, ${run}.`,
+    `note: They go on kube-lb0, a bridge without ports, as the kernel has no dummy device; for one, ${run}.`,
   );
   assert.equal(
     remark(`[virtual]\ntype = "dummy"\n${POOL}`, without),
