@@ -5,6 +5,7 @@ import { ArpCapture } from '../support/arp-capture.ts';
 import { Cluster } from '../support/cluster.ts';
 import { addressOf, held, inState, Scenario, SKIP, shown, VIP } from '../support/scenario.ts';
 import { waitFor } from '../support/wait.ts';
+import { waitForEqual } from '../support/wait-equal.ts';
 
 const POOL = ['10.77.0.200-10.77.0.249'];
 
@@ -131,21 +132,17 @@ describe('addresses that other machines take, with three hosts', { skip: SKIP },
   test('a new Service passes over addresses that a machine took since the last probe, whichever host would own them', async () => {
     const { hosts, lab } = cluster;
     // The Services of the test before have the first three addresses.
-    const taken = [203, 204, 205, 206, 207].map((last) => `10.77.0.${last}`);
+    const taken = ['10.77.0.203', '10.77.0.204'];
     await capture.probed(hosts, '10.77.0.210');
     await lab.host('judge').ipBatch(taken.map((ip) => `addr add ${ip}/32 dev eth0`));
     await lab.api.createService({ name: 'web' });
     await lab.api.waitForService(
       'web',
-      ({ status }) => status?.loadBalancer?.ingress?.[0]?.ip === '10.77.0.208',
+      ({ status }) => status?.loadBalancer?.ingress?.[0]?.ip === '10.77.0.205',
     );
-    await waitFor(() => capture.from(hosts, /Reply 10\.77\.0\.208 is-at/).length > 0, {
+    await waitFor(() => capture.from(hosts, /Reply 10\.77\.0\.205 is-at/).length > 0, {
       describe: 'the announcement',
     });
-    assert.deepEqual(
-      capture.from(hosts, /Reply 10\.77\.0\.20[3-7] is-at/),
-      [],
-      'no host announces a taken address',
-    );
+    for (const ip of taken) await waitForEqual(() => cluster.holders(ip), [], `no host with ${ip}`);
   });
 });

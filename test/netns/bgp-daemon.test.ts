@@ -176,7 +176,7 @@ describe('three hosts with lbd and BIRD as their gateway', { skip: SKIP || NO_RO
     await lab.setEndpoints('secret', hosts);
     await lab.serve('secret', ['198.51.100.1']);
     await lab.serve('idle', ['203.0.113.7'], { externalTrafficPolicy: 'Local' });
-    const line = config.split('\n').indexOf('[[bgp.advertise]]') + 1;
+    const line = config.split('\n').indexOf('pools = ["hidden"]') + 1;
     const { peers } = await waitFor(
       async () => {
         const document = JSON.parse((await lbd.lbctl(['bgp', 'routes', '--json'])).stdout) as BgpDocument;

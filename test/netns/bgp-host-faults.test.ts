@@ -201,6 +201,17 @@ protocol bgp uplink { connect delay time 1; local ${host.ip} as 64512; neighbor 
         await router.heardAll(host, (before[index]?.sessions ?? 0) + 1);
     }
 
+    /** Waits until the record has the route, all three peers, and this router as the former gateway. */
+    async function recordedAsFormer(router: Witness): Promise<void> {
+      await waitFor(
+        async () => {
+          const { formerGateways } = JSON.parse(await waitForRecord(host, [vipOf(host)], 3));
+          return formerGateways[0]?.ip === router.host.ip;
+        },
+        { describe: `${router.host.name} as the former gateway in the record` },
+      );
+    }
+
     test('can be truncated: routers keep the routes when lbd is killed', async () => {
       const sinceMs = labTimeMs();
       const text = await waitForRecord(host, [vipOf(host)], 2);
@@ -213,13 +224,9 @@ protocol bgp uplink { connect delay time 1; local ${host.ip} as 64512; neighbor 
     test('names a former gateway: it stays a peer when lbd is restarted, and when it is killed', async () => {
       await host.ipBatch([`route replace default via ${first.host.ip}`]);
       await net.learn(host, [first, second, core]);
-      const recorded = () => waitForRecord(host, [vipOf(host)], 3);
-      await waitFor(async () => JSON.parse(await recorded()).formerGateways.length === 1, {
-        describe: 'the former gateway in the record',
-      });
       const sinceMs = labTimeMs();
       for (const how of ['restart', 'kill'] as const) {
-        await recorded();
+        await recordedAsFormer(second);
         await (how === 'kill' ? kill([first, second, core]) : service.restart());
         await waitFor(async () => (await peersOf(host)).filter(isUp).length === 3, {
           describe: 'sessions with both gateways and the core router',
@@ -233,7 +240,7 @@ protocol bgp uplink { connect delay time 1; local ${host.ip} as 64512; neighbor 
 
     test('is enough to restart lbd without the API server', async () => {
       const sinceMs = labTimeMs();
-      await waitForRecord(host, [vipOf(host)], 3);
+      await recordedAsFormer(first);
       const cut = await lab.lab.segment().drop({ from: host, match: 'tcp dport 6443' });
       await service.restart('kill');
       await waitFor(

@@ -68,10 +68,8 @@ describe('two hosts that gossip', { skip: SKIP }, () => {
     const fromMs = labTimeMs();
     const late = await cluster.startLbd(other);
     await late.waitForStatus(
-      (status) => status.addresses.filter(({ kind }) => kind === 'local').length === 2,
-      {
-        describe: 'both VIPs to count as layer 2 VIPs',
-      },
+      ({ problems }) => problems.filter(({ code }) => code === 'address-without-subnet').length === 2,
+      { describe: 'both VIPs to count as layer 2 VIPs whose subnet is missing' },
     );
     await sleep(COLD_START_MS);
     assert.deepEqual(await textsOnLink(other), []);
