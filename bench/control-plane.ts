@@ -63,7 +63,7 @@ type Servers = Map<LabHost, ApiEndpoint>;
 
 type Fault = {
   readonly name: string;
-  /** `make test` runs only these: together they use all that a `Plane` can do. */
+  /** `make test-all` runs only these: together they use all that a `Plane` can do. */
   readonly isInTrial?: true;
   /** After late answers, each further move takes twice as long. */
   readonly isOnce?: true;

@@ -71,7 +71,7 @@ export type SharingHosts = {
 
 type Fault = {
   readonly name: string;
-  /** `make test` runs only these: together they use all that `SharingHosts` and a `Fault` can do. */
+  /** `make test-all` runs only these: together they use all that `SharingHosts` and a `Fault` can do. */
   readonly isInTrial?: true;
   /** For hosts that share the connections. */
   readonly atMost?: number;

@@ -97,6 +97,7 @@ binutils objdump
 dpkg-dev dpkg-shlibdeps
 man-db man
 prometheus promtool
+systemd systemd-analyze
 zsh zsh
 fish fish
 frr /usr/lib/frr/zebra
