@@ -11,7 +11,7 @@ import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
 
 const TOML = '[egress]\nenabled = true\n';
 const COUNT = 15;
-/** egress-two-nics.test.ts has the mode nftables in every run. */
+/** test/slow/egress-two-nics.test.ts always uses the mode nftables. */
 const MODES: readonly FlannelMode[] = IS_TEST_ALL ? ['iptables', 'nftables'] : ['iptables'];
 
 /** Sends from one socket ten times a second, and prints as what the server sees it. */
