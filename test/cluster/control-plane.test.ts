@@ -9,7 +9,7 @@ import type { Node } from './support/node.ts';
 import { RealCluster, until } from './support/real-cluster.ts';
 import { SKIP } from './support/requirements.ts';
 import { Traffic } from './support/traffic.ts';
-import { assertHealthy } from './support/warnings.ts';
+import { assertHealthy, assertNoPastWarnings } from './support/warnings.ts';
 
 const VIP = '10.0.0.100';
 const POOL = '[[pool]]\nname = "default"\naddresses = ["10.0.0.200-10.0.0.209"]\n';
@@ -28,7 +28,7 @@ describe('three control plane nodes behind a VIP', { skip: SKIP }, () => {
     await cluster.first.type('lbctl keygen --out /etc/lbd/gossip.keys');
     const keys = await cluster.first.type('cat /etc/lbd/gossip.keys');
     for (const node of cluster.others(cluster.first))
-      await node.type('install -m 0640 -g lbd /dev/stdin /etc/lbd/gossip.keys', { stdin: keys });
+      await node.type('cat | install -m 0640 -g lbd /dev/stdin /etc/lbd/gossip.keys', { stdin: keys });
     for (const node of cluster.nodes) {
       await node.type('cat >>/etc/lbd.toml', { stdin: `\n${toml}\n${POOL}` });
       await node.writeFile('/etc/lbd.d/timers.toml', `[gossip]\n${PATIENT_TIMERS}\n`);
@@ -69,11 +69,13 @@ describe('three control plane nodes behind a VIP', { skip: SKIP }, () => {
   test('after lbctl kubeconfig, lbd serves Services without a restart', async (context) => {
     await cluster.kubectl('taint node --all node-role.kubernetes.io/control-plane-');
     for (const node of cluster.nodes) await node.type('lbctl kubeconfig');
+    const since = new Date();
     const [vip] = await deploy(cluster, { name: 'web', nodes: cluster.nodes });
     await settledOwner(cluster, vip);
     using traffic = await Traffic.start(cluster.client, vip, 10);
     await traffic.assertNoFailure(context);
     await assertHealthy(cluster);
+    await assertNoPastWarnings(cluster, since);
     for (const node of cluster.nodes)
       assert.equal(await node.type('journalctl LBD_EVENT=daemon.started -o cat | wc -l'), '1\n');
   });

@@ -15,7 +15,7 @@ import { machineState } from './support/machine-state.ts';
 import type { Node } from './support/node.ts';
 import { RealCluster, until } from './support/real-cluster.ts';
 import { SKIP } from './support/requirements.ts';
-import { distinct, Traffic } from './support/traffic.ts';
+import { distinct, failed, Traffic } from './support/traffic.ts';
 import { assertHealthy, assertNoPastWarnings } from './support/warnings.ts';
 
 const HELD = 10;
@@ -154,12 +154,14 @@ describe('a kubeadm cluster with kube-proxy in iptables mode', { skip: SKIP }, (
         assert.deepEqual(distinct(opened, 'node'), isLocal ? [owner.name] : ['node2', 'node3']);
       });
 
-      test(`kubectl drain of the owner fails no new connection (${externalTrafficPolicy})`, async (context) => {
+      test(`kubectl drain of the owner ends only the long connections to its pod (${externalTrafficPolicy})`, async () => {
         const drained = await settledOwner(cluster, vip);
-        using traffic = await Traffic.start(cluster.client, vip);
+        using traffic = await Traffic.start(cluster.client, vip, 2 * HELD);
         await cluster.kubectl(`drain ${drained.name} --ignore-daemonsets`);
-        const { opened } = await traffic.assertNoFailure(context);
+        const { opened, held } = await traffic.stop();
         await cluster.kubectl(`uncordon ${drained.name}`);
+        assert.deepEqual(failed(opened), []);
+        assert.deepEqual(distinct(failed(held), 'node'), [drained.name]);
         const [other] = cluster.others(cluster.first, drained);
         assert.equal(opened.at(-1)?.node, other?.name);
         // A node without pods can go on forwarding, but not for a Local Service.

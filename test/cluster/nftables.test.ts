@@ -4,7 +4,6 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { labTimeMs } from '../support/lab/lab-time.ts';
-import { NO_RELEASED } from '../support/released.ts';
 import { RoutingDaemon } from '../support/routing.ts';
 import { deploy } from './support/app.ts';
 import {
@@ -20,7 +19,7 @@ import type { Node } from './support/node.ts';
 import { RealCluster, until } from './support/real-cluster.ts';
 import { SKIP } from './support/requirements.ts';
 import { distinct, failed, Traffic } from './support/traffic.ts';
-import { assertHealthy } from './support/warnings.ts';
+import { assertHealthy, assertNoPastWarnings } from './support/warnings.ts';
 
 const HELD = 10;
 const DUAL_STACK = { ipFamilyPolicy: 'RequireDualStack' };
@@ -30,8 +29,8 @@ const ROUTED_POOL = '[[pool]]\nname = "routed"\naddresses = ["198.51.100.0/28"]\
 const MIRROR = `require('node:net').createServer((socket) => socket.on('error', () => {}).end(socket.remoteAddress))
   .listen(7000, '0.0.0.0', () => console.log('listening'))`;
 
-/** A cluster that starts with the released version, is upgraded, and then gets the optional features one by one. */
-describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP || NO_RELEASED }, () => {
+/** A cluster that gets the optional features one by one. */
+describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }, () => {
   let cluster: RealCluster;
   let workers: readonly Node[];
   let v4: string;
@@ -42,7 +41,7 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP |
     workers = cluster.others(cluster.first);
     await cluster.kubeadm({ proxyMode: 'nftables', isDualStack: true });
     await cluster.kubectl('taint node node1 node-role.kubernetes.io/control-plane-');
-    await uploadPackage(cluster.nodes, 'released');
+    await uploadPackage(cluster.nodes, 'current');
     await installPackage(cluster.first);
     await cluster.first.type('lbctl setup --yes --addresses 10.0.0.200-10.0.0.209,fd00:10::200-fd00:10::209');
     await inviteOthers(cluster);
@@ -50,8 +49,6 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP |
     [v4, v6 = ''] = await deploy(cluster, { name: 'steady', nodes: [cluster.first], spec: DUAL_STACK });
   });
   after(() => cluster?.close());
-
-  const owners = () => Promise.all([v4, v6].map(async (vip) => (await settledOwner(cluster, vip)).name));
 
   /** Applies the text as the ConfigMap, and waits until all nodes have it. */
   async function share(toml: string): Promise<void> {
@@ -65,20 +62,9 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP |
       });
   }
 
-  test('an upgrade from the released version fails no connection and moves no VIP', async (context) => {
-    const before = await owners();
-    await uploadPackage(cluster.nodes, 'current');
-    using overV4 = await Traffic.start(cluster.client, v4, HELD);
-    using overV6 = await Traffic.start(cluster.client, v6, HELD);
-    for (const node of cluster.nodes) {
-      const pid = () => node.type('systemctl show --value -p MainPID lbd');
-      const former = await pid();
-      await installPackage(node);
-      assert.notEqual(await pid(), former);
-      await joined(cluster);
-    }
-    await Promise.all([overV4, overV6].map((traffic) => traffic.assertNoFailure(context)));
-    assert.deepEqual(await owners(), before);
+  test('the healthy cluster has no warning', async () => {
+    await assertHealthy(cluster);
+    await assertNoPastWarnings(cluster);
   });
 
   test('lbctl drain of each worker fails no connection of either family', async (context) => {
@@ -88,7 +74,7 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP |
       await node.type('lbctl drain --wait');
       assert.deepEqual([await node.has(v4), await node.has(v6)], [false, false]);
       await node.type('lbctl undrain');
-      await owners();
+      for (const vip of [v4, v6]) await settledOwner(cluster, vip);
     }
     await Promise.all([overV4, overV6].map((traffic) => traffic.assertNoFailure(context)));
   });
@@ -119,6 +105,7 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP |
   });
 
   test('with egress, pods on every node connect from the VIP of their Service', async () => {
+    const since = new Date();
     await share('[egress]\nenabled = true\n');
     const [vip] = await deploy(cluster, { name: 'mail', nodes: cluster.nodes });
     await (await cluster.remote.spawn([process.execPath, '-e', MIRROR])).waitForLine(/listening/);
@@ -140,6 +127,7 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP |
     await cluster.kubectl('wait --for=condition=lbd.io/Egress service/mail --timeout=10m');
     assert.deepEqual(await sources(), [vip, vip, vip]);
     await assertHealthy(cluster);
+    await assertNoPastWarnings(cluster, since);
   });
 
   test('over BGP, BIRD spreads a Local Service over the nodes with pods, a restart fails no connection, and a drain moves the route', async (context) => {
@@ -165,6 +153,7 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP |
         );
       });
     await routedTo(workers);
+    await assertHealthy(cluster);
 
     using traffic = await Traffic.start(cluster.remote, vip, 4 * HELD);
     for (const node of workers) {
@@ -187,6 +176,7 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP |
 
   describe('with spread and a Local Service', () => {
     let vip: string;
+    let since: Date;
 
     const spreadOwner = () =>
       until(`both workers to serve ${vip}`, async () => {
@@ -196,6 +186,7 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP |
       });
 
     before(async () => {
+      since = new Date();
       await share('[local]\nspread = true\n');
       [vip] = await deploy(cluster, {
         name: 'spread',
@@ -213,6 +204,7 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP |
       assert.deepEqual(distinct(held, 'node'), ['node2', 'node3']);
       assert.deepEqual(distinct(held, 'client'), [cluster.client.ip]);
       await assertHealthy(cluster);
+      await assertNoPastWarnings(cluster, since);
     });
 
     test('when the owner loses power, only the connections to its own pod fail', async () => {

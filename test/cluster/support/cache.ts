@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { copyFileSync, existsSync, globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { copyFileSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { INSTALLED } from '../../support/kubernetes-programs.ts';
 import { buildImages } from './images.ts';
@@ -25,7 +25,8 @@ export function filledCache(): Cache {
     encoding: 'utf8',
   }).trim();
   const systems = cached('systems', [version, readFileSync(BUILD_SYSTEMS)], (directory) => {
-    execFileSync(BUILD_SYSTEMS, [directory], { stdio: 'inherit' });
+    // mmdebstrap mounts /dev and /proc. In a namespace of its own, an interruption cannot leave them mounted.
+    execFileSync('unshare', ['--mount', BUILD_SYSTEMS, directory], { stdio: 'inherit' });
     for (const program of ['kubeadm', 'kubelet', 'kubectl'])
       copyFileSync(join(INSTALLED, program), join(directory, 'root/usr/bin', program));
   });
@@ -46,9 +47,7 @@ function cached(
   const directory = join(CACHE, `${name}-${hash.slice(0, 12)}`);
   const done = join(directory, 'done');
   if (existsSync(done)) return directory;
-  // An interrupted mmdebstrap may have left /dev or /proc mounted.
-  for (const stale of globSync(join(CACHE, `${name}-*`)))
-    execFileSync('rm', ['-rf', '--one-file-system', stale]);
+  for (const stale of globSync(join(CACHE, `${name}-*`))) rmSync(stale, { recursive: true });
   mkdirSync(directory, { recursive: true });
   build(directory);
   writeFileSync(done, '');

@@ -12,8 +12,9 @@ const CONTROLLERS = ['cpu', 'cpuset', 'memory', 'pids'];
 /** Waits for the end of its input, and then removes the cgroups that the input named. A cgroup is busy while its processes exit. */
 const JANITOR = `for cgroup in $(cat); do
   for _ in $(seq 600); do find "$cgroup" -depth -type d -delete 2>/dev/null && break; sleep 0.1; done
-  [ ! -e "$cgroup" ] || exit 1
-done`;
+  [ ! -e "$cgroup" ] || status=1
+done
+exit $status`;
 
 /** One directory for each hierarchy, in which to make the cgroup of a node. */
 function parents(): readonly string[] {

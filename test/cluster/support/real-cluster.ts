@@ -133,8 +133,7 @@ export class RealCluster {
       const journal = node.type(`journalctl --no-pager -o short-precise -u lbd -n ${JOURNAL_LINES}`);
       console.error(await journal.catch(String));
     }
-    await this.lab.close();
-    await this.#cgroups.remove();
+    await this.lab.close().finally(() => this.#cgroups.remove());
   }
 
   async #installNodes(): Promise<void> {

@@ -26,11 +26,13 @@ type Finding = { readonly severity: string; readonly text: string };
 type Doctor = { readonly sections: readonly { readonly findings?: readonly Finding[] }[] };
 type JournalEntry = {
   readonly _HOSTNAME: string;
+  readonly __REALTIME_TIMESTAMP: string;
   readonly PRIORITY: string;
   readonly MESSAGE: string;
   readonly LBD_EVENT?: string;
 };
 type Event = {
+  readonly metadata: { readonly creationTimestamp: string };
   readonly reportingComponent?: string;
   readonly type: string;
   readonly reason: string;
@@ -47,8 +49,8 @@ export async function assertHealthy({ nodes }: RealCluster): Promise<void> {
     );
 }
 
-/** Fails for a warning in the journal of any node, or among lbd's Events. */
-export async function assertNoPastWarnings(cluster: RealCluster): Promise<void> {
+/** Fails for a warning in the journal of any node, or among lbd's Events. Those from before `since` do not count. */
+export async function assertNoPastWarnings(cluster: RealCluster, since = new Date(0)): Promise<void> {
   const entries = (await Promise.all(cluster.nodes.map(journalOf))).flat();
   assert.ok(
     entries.some(({ LBD_EVENT }) => LBD_EVENT === 'daemon.started'),
@@ -56,6 +58,7 @@ export async function assertNoPastWarnings(cluster: RealCluster): Promise<void> 
   );
   const excused = entries.some(({ LBD_EVENT }) => LBD_EVENT === 'gossip.paused') ? AFTER_A_STALL : [];
   const journal = entries
+    .filter((entry) => Number(entry.__REALTIME_TIMESTAMP) / 1000 >= since.getTime())
     .filter(
       ({ PRIORITY, LBD_EVENT = '' }) => Number(PRIORITY) <= WARNING_PRIORITY && !excused.includes(LBD_EVENT),
     )
@@ -64,7 +67,7 @@ export async function assertNoPastWarnings(cluster: RealCluster): Promise<void> 
   const own = items.filter(({ reportingComponent }) => reportingComponent === 'lbd.io/lbd');
   assert.ok(own.length > 0, 'the cluster has Events of lbd');
   const events = own
-    .filter(({ type }) => type === 'Warning')
+    .filter(({ type, metadata }) => type === 'Warning' && new Date(metadata.creationTimestamp) >= since)
     .map(({ reason, message }) => `${reason}: ${message}`);
   assert.deepEqual({ journal, events }, { journal: [], events: [] });
 }
