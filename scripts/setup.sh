@@ -3,7 +3,7 @@
 # checks whether it is needed, so a run with nothing to do takes a fraction of a second.
 #
 #   setup.sh          installs what every target needs; fails when something cannot be installed
-#   setup.sh tests    also installs what `make test` needs; tests without it are skipped, and say why
+#   setup.sh tests    also installs what `make test` needs
 #   setup.sh all      the same for `make test-all` and `make bench`
 #   setup.sh kubernetes  also installs the programs of Kubernetes for tests, with micromamba
 #   setup.sh release  also installs what builds packages for other distributions and processors
@@ -133,7 +133,7 @@ install_test_packages() {
   if [[ -z $missing || $(id -u) != 0 ]] || ! command -v apt-get >/dev/null; then return 0; fi
   say "installing Debian packages for tests: $missing"
   # shellcheck disable=SC2086 # one word each
-  apt_install $missing || say 'they could not be installed (above): tests that need them are skipped'
+  apt_install $missing
   # Disable the services that these packages bring. Tests start their own.
   if [[ -d /run/systemd/system ]]; then
     case " $missing" in *' bird2 '*) systemctl disable --now bird >&2 || true ;; esac

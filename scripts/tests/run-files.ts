@@ -143,10 +143,10 @@ function endedHow(
   error: Error | undefined,
 ): string {
   const what = running.length === 0 ? 'no test was running' : `still running: ${running.join(', ')}`;
-  if (overMs !== undefined) return `${file} itself (not ended after ${overMs / 1_000} s; ${what})`;
+  if (overMs !== undefined) return `${file} itself (still running after ${overMs / 1_000} s; ${what})`;
   if (!isProcessError(error)) return `${file} itself (outside of its tests)`;
   const how = error.signal === null ? `with status ${error.exitCode}` : `by ${error.signal}`;
-  return `${file} itself (it did not load, or its process ended ${how}; ${what})`;
+  return `${file} itself (it did not load, or its process exited ${how}; ${what})`;
 }
 
 /** Whether the error stands for the whole process of a test file. Its message is always "test failed", whatever the cause. */

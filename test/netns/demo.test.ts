@@ -26,7 +26,7 @@ test('make demo shows a Service that gets an address, a takeover with its gap, a
   const answers = [...stdout.matchAll(/^hello from (node\d), asked as (\S+)$/gm)];
   assert.equal(answers.length, existsSync(BIRD) ? 3 : 2, stdout);
   assert.equal(answers[0]?.[2], answers[1]?.[2], 'at another address');
-  // With the default timers, the VIP may move at any time. But it cannot be on the host that is cut off.
+  // With the default timers, the VIP may move at any time. But it cannot be on the isolated host.
   const [, isolated] = /\] (node\d) is cut off/.exec(stdout) ?? assert.fail(stdout);
   const [, standby] =
     /^Nobody answered ARP for \S+ for \d+ ms .* then (node\d) did\.$/m.exec(stdout) ?? assert.fail(stdout);

@@ -20,7 +20,7 @@ import { enterOwnNamespace, indexOf, ip, SKIP } from './own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);
 
-const OPTIONS = { skip: SKIP, timeout: 60_000 };
+const OPTIONS = { skip: SKIP };
 const X = '192.0.2.10' as Ip;
 
 function makeNic(t: TestContext): IfIndex {

@@ -34,7 +34,7 @@ describe('of two hosts', { skip: SKIP }, () => {
     assert.equal(await cluster.ownerOf(ip), now);
   });
 
-  test('the other takes over when the owner is cut off, and keeps the address when the first returns', async () => {
+  test('the other takes over when the owner is isolated, and keeps the address when the first returns', async () => {
     const { ip, owner } = await cluster.serve({ name: 'cut' });
     await cluster.settled();
     await cluster.lab.segment().disconnect(owner);

@@ -124,7 +124,7 @@ describe('of three hosts', { skip: SKIP }, () => {
     assert.deepEqual(await agreedClaims(cluster), claims);
   });
 
-  test('the owner is cut off: another takes over, the first lets go, and takes nothing back when it returns', async () => {
+  test('the owner is isolated: another takes over, the first releases the VIP, and takes nothing back when it returns', async () => {
     await during(async (owner, clients) => {
       await cluster.lab.segment().disconnect(owner);
       const next = await failover(owner, clients);
@@ -133,10 +133,15 @@ describe('of three hosts', { skip: SKIP }, () => {
     });
   });
 
-  test('the cable of the owner is pulled: another takes over, and the first lets go at once', async () => {
+  test('the cable of the owner is pulled: another takes over, and the first releases the VIP and names the cause', async () => {
     await during(async (owner, clients) => {
       await cluster.lab.segment().carrierDown(owner);
       const next = await failover(owner, clients);
+      await cluster
+        .lbd(owner)
+        .waitForStatus(({ problems }) => problems.some(({ code }) => code === 'nic-without-carrier'), {
+          describe: 'the lost carrier in the status',
+        });
       await cluster.lab.segment().carrierUp(owner);
       await staysOn(next);
     });

@@ -33,7 +33,7 @@ import {
 
 enterOwnNamespace(import.meta.filename);
 
-const OPTIONS = { skip: SKIP, timeout: 60_000 };
+const OPTIONS = { skip: SKIP };
 const MAC = '02:00:00:00:00:01' as Mac;
 const FRR = 'fe80::1b:d0ff:fe00:d';
 const BIRD = 'fe80::1b:d0ff:fe00:c';

@@ -17,7 +17,7 @@ import { enterOwnNamespace, indexOf, ip, ipBatch, run, SKIP } from './own-namesp
 
 enterOwnNamespace(import.meta.filename);
 
-const OPTIONS = { skip: SKIP, timeout: 60_000 };
+const OPTIONS = { skip: SKIP };
 const NOPREFIXROUTE = 0x200;
 const NODAD = 0x02;
 const MANY = IS_TEST_ALL ? 10_000 : 2_000;

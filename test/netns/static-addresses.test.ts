@@ -180,7 +180,12 @@ describe('the address of a control plane', { skip: SKIP }, () => {
     await owner.writeFile('/etc/lbd/kubeconfig', 'clusters: [');
     await cluster.startLbd(owner, { kubeconfig: null });
     await cluster.joined();
-    await sleep(2_000);
+    await cluster
+      .lbd(owner)
+      .waitForStatus(({ services }) => services.some(({ name }) => name === 'default/web'), {
+        describe: 'a plan from the saved Services',
+      });
+    await cluster.settled();
     assert.deepEqual(await cluster.holders(ip), [owner]);
   });
 });

@@ -11,7 +11,7 @@ import { enterOwnNamespace, ip, run, SKIP } from './own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);
 
-const OPTIONS = { skip: SKIP, timeout: 60_000 };
+const OPTIONS = { skip: SKIP };
 
 function makeNic(t: TestContext, name: string): void {
   ip(`link add name ${name} type veth peer name peer0`);

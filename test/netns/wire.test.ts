@@ -26,7 +26,7 @@ import { enterOwnNamespace, indexOf, ip, type OtherHost, SKIP, startOtherHost } 
 
 enterOwnNamespace(import.meta.filename);
 
-const OPTIONS = { skip: SKIP, timeout: 60_000 };
+const OPTIONS = { skip: SKIP };
 const OUR_MAC = '02:00:00:00:00:01' as Mac;
 const THEIR_MAC = '02:00:00:00:00:02' as Mac;
 

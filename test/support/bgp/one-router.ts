@@ -47,7 +47,6 @@ export class OneRouter {
     const wanted = routes.toSorted().join();
     await waitFor(() => [...this.routes().keys()].sort().join() === wanted, {
       describe: `the router to have ${wanted || 'nothing'}`,
-      timeoutMs: 10_000,
     });
   }
 

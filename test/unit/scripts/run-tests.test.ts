@@ -55,13 +55,13 @@ describe('scripts/run-tests.ts', { concurrency: true }, () => {
       'killed',
       "test('is killed', async () => { process.kill(process.pid, 'SIGKILL'); await new Promise(() => {}); });",
     );
-    assert.match(printed, /its process ended by SIGKILL; /);
+    assert.match(printed, /its process exited by SIGKILL; /);
     assert.match(printed, /^0 passed, 1 failed, 0 skipped$/m);
   });
 
   test('names the exit status of the process of a file', async () => {
     const printed = await runOf('status', "test('goes', () => { setTimeout(() => process.exit(3), 10); });");
-    assert.match(printed, /its process ended with status 3; no test was running\)/);
+    assert.match(printed, /its process exited with status 3; no test was running\)/);
   });
 
   test('prints an error that came after the test that began it', async () => {
@@ -95,7 +95,7 @@ describe('scripts/run-tests.ts', { concurrency: true }, () => {
     assert.equal(code, 1);
     assert.match(
       stdout,
-      /a0\.test\.ts itself \(.*its process ended by SIGKILL; .*\n {2}at test\/unit\/a0\.test\.ts:1$/m,
+      /a0\.test\.ts itself \(.*its process exited by SIGKILL; .*\n {2}at test\/unit\/a0\.test\.ts:1$/m,
     );
     assert.match(stdout, /^FAILED fails\n {2}at test\/unit\/b1\.test\.ts:2\n.*Error: wrong/m);
     assert.match(stdout, new RegExp(`^${count - 2} passed, 2 failed, 0 skipped$`, 'm'));

@@ -13,7 +13,6 @@ import { markOf } from '../../../../src/ipam/register/mark.ts';
 import type { WantedRecord } from '../../../../src/ipam/register/types.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 import { compareIps } from '../../../../src/lib/ip.ts';
-import { IS_TEST_ALL } from '../../../support/level.ts';
 import { ip, range } from '../fixtures.ts';
 
 const PAGE = readFileSync(new URL('../../../../docs/registers.md', import.meta.url), 'utf8');
@@ -24,58 +23,56 @@ function wanted(address: string, service: string): WantedRecord {
   return { ip: ip(address), service: service as ServiceKey, hostName: undefined, ...how };
 }
 
-// The example needs Python, which `make test` does not install.
-if (IS_TEST_ALL)
-  test('the example server of docs/registers.md keeps the records of lbd in its CSV file', async (t) => {
-    const directory = mkdtempSync(join(tmpdir(), 'lbd-register-'));
-    const [program, file, tokenFile] = ['register.py', 'addresses.csv', 'token'].map((name) =>
-      join(directory, name),
-    );
-    assert.ok(program !== undefined && file !== undefined && tokenFile !== undefined);
-    writeFileSync(program, /^```python\n([^`]+)```$/m.exec(PAGE)?.[1] ?? '');
-    writeFileSync(file, 'address,pool,owner,service,hostname\n192.0.2.1,web,"printer, 3rd floor",,\n');
-    writeFileSync(tokenFile, 'secret\n', { mode: 0o600 });
-    const server = spawn('python3', [program, file, '0'], {
-      env: { ...process.env, TOKEN: 'secret' },
-      stdio: ['ignore', 'pipe', 'ignore'],
-    });
-    const ended = once(server, 'exit');
-    const [line] = await once(createInterface({ input: server.stdout }), 'line');
-    const url = `http://127.0.0.1:${/\d+/.exec(String(line))?.[0]}`;
-    const mark = markOf('edge-1', '3f2a91c0-0000');
-    const register = new HttpRegister({ name: 'csv', type: 'http', url, owner: 'edge-1', tokenFile }, mark);
-    t.after(async () => {
-      register.close();
-      server.kill();
-      await ended;
-      rmSync(directory, { recursive: true });
-    });
-    const refused = await register.make([wanted('192.0.2.1', 'shop/web'), wanted('192.0.2.2', 'shop/web')]);
-    const reason = '"taken by printer, 3rd floor"';
-    assert.deepEqual(refused, [{ ip: '192.0.2.1', service: 'shop/web', reason, isAboutAddress: true }]);
-    await register.make([wanted('192.0.2.2', 'shop/web'), wanted('2001:db8::1', 'shop/web')]);
-    // The server writes them in the order in which the parallel requests came.
-    const records = (await register.read(POOLS)).records.toSorted((left, right) =>
-      compareIps(left.ip, right.ip),
-    );
-    assert.deepEqual(
-      records.map((record) => [record.ip, record.service, record.text]),
-      [
-        ['192.0.2.1', undefined, 'printer, 3rd floor'],
-        ['192.0.2.2', 'shop/web', 'edge-1/3f2a91c0 shop/web'],
-        ['2001:db8::1', 'shop/web', 'edge-1/3f2a91c0 shop/web'],
-      ],
-    );
-    const [printer, web, other] = records;
-    assert.ok(printer !== undefined && web !== undefined && other !== undefined);
-    await register.rename(web, wanted('192.0.2.2', 'shop/api'));
-    for (const record of [printer, other, other]) await register.remove(record);
-    assert.deepEqual(readFileSync(file, 'utf8').trim().split(/\r?\n/).sort(), [
-      '192.0.2.1,web,"printer, 3rd floor",,',
-      '192.0.2.2,web,edge-1/3f2a91c0,shop/api,',
-      'address,pool,owner,service,hostname',
-    ]);
+test('the example server of docs/registers.md keeps the records of lbd in its CSV file', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'lbd-register-'));
+  const [program, file, tokenFile] = ['register.py', 'addresses.csv', 'token'].map((name) =>
+    join(directory, name),
+  );
+  assert.ok(program !== undefined && file !== undefined && tokenFile !== undefined);
+  writeFileSync(program, /^```python\n([^`]+)```$/m.exec(PAGE)?.[1] ?? '');
+  writeFileSync(file, 'address,pool,owner,service,hostname\n192.0.2.1,web,"printer, 3rd floor",,\n');
+  writeFileSync(tokenFile, 'secret\n', { mode: 0o600 });
+  const server = spawn('python3', [program, file, '0'], {
+    env: { ...process.env, TOKEN: 'secret' },
+    stdio: ['ignore', 'pipe', 'ignore'],
   });
+  const ended = once(server, 'exit');
+  const [line] = await once(createInterface({ input: server.stdout }), 'line');
+  const url = `http://127.0.0.1:${/\d+/.exec(String(line))?.[0]}`;
+  const mark = markOf('edge-1', '3f2a91c0-0000');
+  const register = new HttpRegister({ name: 'csv', type: 'http', url, owner: 'edge-1', tokenFile }, mark);
+  t.after(async () => {
+    register.close();
+    server.kill();
+    await ended;
+    rmSync(directory, { recursive: true });
+  });
+  const refused = await register.make([wanted('192.0.2.1', 'shop/web'), wanted('192.0.2.2', 'shop/web')]);
+  const reason = '"taken by printer, 3rd floor"';
+  assert.deepEqual(refused, [{ ip: '192.0.2.1', service: 'shop/web', reason, isAboutAddress: true }]);
+  await register.make([wanted('192.0.2.2', 'shop/web'), wanted('2001:db8::1', 'shop/web')]);
+  // The server writes them in the order in which the parallel requests came.
+  const records = (await register.read(POOLS)).records.toSorted((left, right) =>
+    compareIps(left.ip, right.ip),
+  );
+  assert.deepEqual(
+    records.map((record) => [record.ip, record.service, record.text]),
+    [
+      ['192.0.2.1', undefined, 'printer, 3rd floor'],
+      ['192.0.2.2', 'shop/web', 'edge-1/3f2a91c0 shop/web'],
+      ['2001:db8::1', 'shop/web', 'edge-1/3f2a91c0 shop/web'],
+    ],
+  );
+  const [printer, web, other] = records;
+  assert.ok(printer !== undefined && web !== undefined && other !== undefined);
+  await register.rename(web, wanted('192.0.2.2', 'shop/api'));
+  for (const record of [printer, other, other]) await register.remove(record);
+  assert.deepEqual(readFileSync(file, 'utf8').trim().split(/\r?\n/).sort(), [
+    '192.0.2.1,web,"printer, 3rd floor",,',
+    '192.0.2.2,web,edge-1/3f2a91c0,shop/api,',
+    'address,pool,owner,service,hostname',
+  ]);
+});
 
 /** Reads two pools from a server that answers with `list` for each. */
 async function readFrom(list: readonly unknown[], t: TestContext) {
