@@ -35,6 +35,8 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
   let workers: readonly Node[];
   let v4: string;
   let v6: string;
+  /** The restarts for the timers are over. Peers log a warning for each. */
+  let configuredAt: Date;
 
   before(async () => {
     cluster = await RealCluster.boot();
@@ -46,6 +48,7 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
     await cluster.first.type('lbctl setup --yes --addresses 10.0.0.200-10.0.0.209,fd00:10::200-fd00:10::209');
     await inviteOthers(cluster);
     await usePatientTimers(cluster);
+    configuredAt = new Date();
     [v4, v6 = ''] = await deploy(cluster, { name: 'steady', nodes: [cluster.first], spec: DUAL_STACK });
   });
   after(() => cluster?.close());
@@ -64,7 +67,7 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
 
   test('the healthy cluster has no warning', async () => {
     await assertHealthy(cluster);
-    await assertNoPastWarnings(cluster);
+    await assertNoPastWarnings(cluster, configuredAt);
   });
 
   test('lbctl drain of each worker fails no connection of either family', async (context) => {
@@ -176,7 +179,6 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
 
   describe('with spread and a Local Service', () => {
     let vip: string;
-    let since: Date;
 
     const spreadOwner = () =>
       until(`both workers to serve ${vip}`, async () => {
@@ -186,7 +188,6 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
       });
 
     before(async () => {
-      since = new Date();
       await share('[local]\nspread = true\n');
       [vip] = await deploy(cluster, {
         name: 'spread',
@@ -197,6 +198,8 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
 
     test('pods on both workers see the client, and a drain of the owner fails no connection', async (context) => {
       const owner = await spreadOwner();
+      // Until its pods were ready, the Service had a warning for good reason.
+      const since = new Date();
       using traffic = await Traffic.start(cluster.client, vip, 4 * HELD);
       await owner.type('lbctl drain --wait');
       const { held } = await traffic.assertNoFailure(context);

@@ -202,7 +202,7 @@ describe('on the kernel of Debian, lbd', { skip: SKIP }, () => {
     );
     assert.match(
       await machine.output('lbd check --offline', { mayFail: true }),
-      /WARNING: .*no dummy.*run "modprobe dummy" \(and put "dummy" into \/etc\/modules-load\.d\/ for the next boot\)/,
+      /a bridge without ports, as the kernel has no dummy.*run "modprobe dummy" \(and put "dummy" into \/etc\/modules-load\.d\/ for the next boot\)/,
     );
     await machine.run('systemctl start lbd');
     const left = ROUTED.filter(({ service }) => service === 'two');
