@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { IS_TEST_ALL } from '../support/level.ts';
-import { example, expectLearnt, NO_ROUTING, RoutingDaemon, routerConfig } from '../support/routing.ts';
+import { example, expectLearnt, NO_ROUTING, RoutingDaemon, routerConfig, vtysh } from '../support/routing.ts';
 import { SKIP } from '../support/scenario.ts';
 import { expectOnLink, expectPing, VirtualLab } from '../support/virtual-lab.ts';
 
@@ -19,6 +19,8 @@ type Case = {
   readonly start: (host: LabHost, router: LabHost) => Promise<RoutingDaemon>;
   /** Configuration before the pool. */
   readonly toml?: string;
+  /** A further check of the first host, while it lacks a route that the other host advertises. */
+  readonly verify?: (host: LabHost) => Promise<void>;
 };
 
 function bird(path: string): Case['start'] {
@@ -30,10 +32,17 @@ function frr(path: string, ...daemons: readonly string[]): Case['start'] {
     RoutingDaemon.startFrr(host, await example(`frr/${path}`, host, router), daemons);
 }
 
+/** FRR would replace a route that it is about to withdraw by that of another host, and never send the withdrawal. */
+async function acceptsNoRipRoute(host: LabHost): Promise<void> {
+  const tables = await vtysh(host, 'show ip rip', 'show ipv6 ripng');
+  assert.match(tables, /^C\(r\) +203\.0\.113\.0\/24 /m);
+  assert.doesNotMatch(tables, /^R\(n\) /m);
+}
+
 /** Most of these wait for the timers of their protocol. */
 const FURTHER_CASES: readonly Case[] = [
   { name: 'FRR by OSPF', start: frr('ospf.conf', 'ospfd', 'ospf6d') },
-  { name: 'FRR by RIP', start: frr('rip.conf', 'ripd', 'ripngd') },
+  { name: 'FRR by RIP', start: frr('rip.conf', 'ripd', 'ripngd'), verify: acceptsNoRipRoute },
   { name: 'BIRD by OSPF', start: bird('ospf.conf'), toml: OWN_ROUTES },
   { name: 'FRR by BGP', start: frr('bgp.conf', 'bgpd') },
   { name: 'BIRD by RIP', start: bird('rip.conf'), toml: OWN_ROUTES },
@@ -47,7 +56,7 @@ const CASES: readonly Case[] = [
 
 /** The examples in packaging/examples, on hosts that run lbd. The tests check the routes that a router learns. */
 describe('a router learns of virtual addresses from', { skip: SKIP || NO_ROUTING }, () => {
-  for (const { name, start, toml = '' } of CASES) {
+  for (const { name, start, toml = '', verify } of CASES) {
     test(name, async () => {
       const lab = await VirtualLab.start({
         hosts: { h1: {}, h2: {} },
@@ -88,6 +97,7 @@ describe('a router learns of virtual addresses from', { skip: SKIP || NO_ROUTING
         await learns([...both, '203.0.113.9 via h1', 'fd55::9 via h1']);
         await lab.setEndpoints('local', [h2]);
         await learns([...both, '203.0.113.9 via h2', 'fd55::9 via h2']);
+        await verify?.(h1);
         await lab.lab.api.deleteService('local');
         await learns(both);
 
