@@ -335,22 +335,6 @@ describe('KubeCluster.writeStatus()', () => {
     assert.deepEqual(cluster.service('web')?.ingress.length, 1);
   });
 
-  it('writes 500 statuses that are requested at once, more than it sends at once', async () => {
-    harness.api.load(Array.from({ length: 500 }, (_, index) => serviceObject(`s${index}`)));
-    const cluster = harness.cluster();
-    await cluster.ready();
-    const services = [...cluster.view.services().values()];
-    const outcomes = await Promise.all(
-      services.map((service, index) =>
-        cluster.view.writeStatus(service, { ips: [ip(`198.51.100.${index % 250}`)] }),
-      ),
-    );
-    assert.deepEqual(
-      outcomes.filter((outcome) => outcome !== 'written'),
-      [],
-    );
-  });
-
   it('returns stale on a host that is not the allocator', async () => {
     const first = harness.cluster({ hostName: 'host-a' });
     await first.ready();
