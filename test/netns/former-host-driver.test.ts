@@ -1,9 +1,13 @@
 import assert from 'node:assert/strict';
 import { writeSync } from 'node:fs';
 import { test } from 'node:test';
-import { FormerHostDriver } from '../../src/iface/io/netfilter/former-host-driver.ts';
+import {
+  dumpElements,
+  type Element,
+  type MapName,
+} from '../../src/daemon/features/kept-connections/former-host-table.ts';
+import { FormerHostDriver } from '../../src/daemon/features/kept-connections/io/former-host-driver.ts';
 import type { SocketStore } from '../../src/iface/io/netfilter/table-socket.ts';
-import { dumpElements, type Element, type MapName } from '../../src/iface/netfilter/former-host-table.ts';
 import { encodeRequest } from '../../src/iface/netfilter/netfilter-message.ts';
 import type { IfIndex } from '../../src/iface/types.ts';
 import type { Ip } from '../../src/lib/ip.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
 import { test } from 'node:test';
-import { tryConnection } from '../../src/iface/io/netfilter/trial-connection.ts';
+import { tryConnection } from '../../src/daemon/features/forwarding/io/trial-connection.ts';
 import type { Ip } from '../../src/lib/ip.ts';
 import { enterOwnNamespace, ip, run, SKIP } from './own-namespace.ts';
 

@@ -7,7 +7,7 @@ import {
   REST_MS,
   SPARE,
   shareOf,
-} from '../../src/daemon/decide/port-blocks.ts';
+} from '../../src/daemon/features/egress/port-blocks.ts';
 import { PORT_BLOCKS } from '../../src/election/ownership/port-blocks.ts';
 import type { MemberName } from '../../src/election/types.ts';
 import { egressWord } from '../../src/election/wire/unready.ts';

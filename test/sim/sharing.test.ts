@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { FormerSharers } from '../../src/daemon/act/forwarding/former-sharers.ts';
-import { NearHosts, type Neighbour } from '../../src/daemon/act/forwarding/near-hosts.ts';
-import { searchOf, sharesOf } from '../../src/daemon/decide/buckets.ts';
-import { sharersOf } from '../../src/daemon/decide/spread-plan.ts';
+import { searchOf, sharesOf } from '../../src/daemon/features/spread/buckets.ts';
+import { FormerSharers } from '../../src/daemon/features/spread/former-sharers.ts';
+import { NearHosts, type Neighbour } from '../../src/daemon/features/spread/near-hosts.ts';
+import { sharersOf } from '../../src/daemon/features/spread/spread-plan.ts';
 import type { MemberName, SpreadState } from '../../src/election/types.ts';
 import { instant } from '../../src/lib/time.ts';
 import type { SimHost } from './support/host.ts';

@@ -108,7 +108,7 @@ const { afterFailedStart } =
 await afterFailedStart('no pool', [], { RUNTIME_DIRECTORY: join(target, 'run') });
 if (isRecent) {
   const { TrialRecord } =
-    await load<typeof import('../../src/daemon/act/forwarding/trial-record.ts')>('trial-record.ts');
+    await load<typeof import('../../src/daemon/features/spread/io/trial-record.ts')>('trial-record.ts');
   const trials = new TrialRecord(target, SILENT_LOGGER);
   trials.save(['h2' as MemberName]);
   await trials.close();

@@ -1,8 +1,8 @@
 import type { Config } from '../../config/types.ts';
-import { leaseIdentity } from '../../daemon/act/allocation/lease-identity.ts';
+import { DhcpClient } from '../../daemon/features/dhcp/io/dhcp-client.ts';
+import { leaseIdentity } from '../../daemon/features/dhcp/io/lease-identity.ts';
 import type { HostView, Nic } from '../../iface/host/nic-selection.ts';
 import { nicOfPool } from '../../iface/host/range-placement.ts';
-import { DhcpClient } from '../../iface/io/dhcp-client.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import { type Ip, rangeContains } from '../../lib/ip.ts';
 import { SILENT_LOGGER } from '../../lib/log/logger.ts';

@@ -15,14 +15,10 @@ import type { Steps } from '../../lib/steps.ts';
 import { ADDON, COMMIT, VERSION } from '../../lib/version.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import type { HostPool } from '../act/allocation/host-pool.ts';
-import type { LeaseService } from '../act/allocation/lease-service.ts';
 import type { PrefixPool } from '../act/allocation/prefix-pool.ts';
 import type { RegisterService } from '../act/allocation/register-service.ts';
 import type { BgpService } from '../act/bgp-service.ts';
 import type { CheckService } from '../act/check-service.ts';
-import type { Egress } from '../act/forwarding/egress.ts';
-import type { KeptConnections } from '../act/forwarding/kept-connections.ts';
-import type { Spreading } from '../act/forwarding/spreading.ts';
 import { type GossipService, SHOWN_HOMELESS } from '../act/gossip/gossip-service.ts';
 import type { HostDrain } from '../act/gossip/host-drain.ts';
 import type { HealthCheckService } from '../act/health-check-service.ts';
@@ -42,23 +38,11 @@ import type { HostAddressService } from '../facts/hosts/host-address-service.ts'
 import type { NodeWatch } from '../facts/hosts/node-watch.ts';
 import { ownNodeProblem } from '../facts/hosts/own-node.ts';
 import type { NeedsService } from '../facts/needs/needs-service.ts';
-import {
-  bgpProblems,
-  type PlaceOfSetting,
-  placeOfRule,
-  placeOfSetting,
-  START_MS,
-} from '../tell/bgp-status.ts';
-import { egressProblems } from '../tell/egress.ts';
-import { closedSubnets, membersOf, ownerStatus } from '../tell/election-status.ts';
-import { explain, trafficOf } from '../tell/explain.ts';
-import {
-  type PoolSources,
-  poolFigures,
-  poolsDocument,
-  prefixProblems,
-  withFigures,
-} from '../tell/pool-status.ts';
+import type { LeaseService } from '../features/dhcp/io/lease-service.ts';
+import type { Egress } from '../features/egress/io/egress.ts';
+import { egressProblems } from '../features/egress/status.ts';
+import type { KeptConnections } from '../features/kept-connections/io/kept-connections.ts';
+import type { Spreading } from '../features/spread/io/spreading.ts';
 import {
   type Client,
   clientStatuses,
@@ -68,7 +52,23 @@ import {
   sharingStatus,
   unsharedClient,
   withSharers,
-} from '../tell/sharing.ts';
+} from '../features/spread/status.ts';
+import {
+  bgpProblems,
+  type PlaceOfSetting,
+  placeOfRule,
+  placeOfSetting,
+  START_MS,
+} from '../tell/bgp-status.ts';
+import { closedSubnets, membersOf, ownerStatus } from '../tell/election-status.ts';
+import { explain, trafficOf } from '../tell/explain.ts';
+import {
+  type PoolSources,
+  poolFigures,
+  poolsDocument,
+  prefixProblems,
+  withFigures,
+} from '../tell/pool-status.ts';
 import { explainStatics, staticStatuses, withoutStatic } from '../tell/static-status.ts';
 import { asAllocated, findProblems, serviceStatuses, type Whereabouts } from '../tell/status.ts';
 import { homelessIn, type SilentAddress, silentAddresses, whyIdle } from '../tell/where.ts';

@@ -1,12 +1,12 @@
 import type { TransportCounters } from '../../election/io/transport/transport.ts';
 import type { FrameCounters } from '../../iface/io/frame-sockets.ts';
-import type { PortUse } from '../../iface/io/netfilter/leaving-connections.ts';
 import type { RtnetlinkCounters } from '../../iface/io/netlink/rtnetlink.ts';
-import type { Passed } from '../../iface/netfilter/passed-counters.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import type { Allocation, PoolUsage } from '../../ipam/types.ts';
 import type { GossipStatistics } from '../facts/gossip-statistics.ts';
 import type { RuntimeFigures } from '../facts/runtime-figures.ts';
+import type { PortUse } from '../features/egress/io/leaving-connections.ts';
+import type { Passed } from '../features/spread/nft/passed-counters.ts';
 import type {
   BgpPeerStatus,
   ElectionOverview,

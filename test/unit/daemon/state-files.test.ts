@@ -17,12 +17,12 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
-import { TrialRecord } from '../../../src/daemon/act/forwarding/trial-record.ts';
 import { DrainFile } from '../../../src/daemon/act/gossip/drain-file.ts';
 import { loadSysctlsBefore, saveSysctlsBefore } from '../../../src/daemon/act/network/sysctl-record.ts';
-import { EndpointRecord } from '../../../src/daemon/facts/hosts/endpoint-record.ts';
 import { nodeRecord } from '../../../src/daemon/facts/hosts/node-watch.ts';
 import { SubnetRecord } from '../../../src/daemon/facts/subnet-record.ts';
+import { EndpointRecord } from '../../../src/daemon/features/spread/io/endpoint-record.ts';
+import { TrialRecord } from '../../../src/daemon/features/spread/io/trial-record.ts';
 import { gossipStateFile } from '../../../src/election/io/state-file.ts';
 import type { MemberName } from '../../../src/election/types.ts';
 import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';

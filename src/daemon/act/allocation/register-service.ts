@@ -11,8 +11,8 @@ import { compareIps, type Ip, type IpRange } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import type { AddressPlan } from '../../decide/address-plan.ts';
+import type { LeaseService } from '../../features/dhcp/io/lease-service.ts';
 import type { Part } from '../part.ts';
-import type { LeaseService } from './lease-service.ts';
 import { RegisterLoop } from './register-loop.ts';
 
 export type RegisterServiceOptions = {

@@ -1,0 +1,221 @@
+import { MAC_BROADCAST, MAC_LENGTH, macFromBytes, macToBytes } from '../../../iface/mac.ts';
+import type { FrameProblem } from '../../../iface/wire/arp-codec.ts';
+import { ByteReader, ByteWriter } from '../../../lib/bytes.ts';
+import { type Ip, ipFromBytes, ipToBytes } from '../../../lib/ip.ts';
+import type { Mac } from '../../../lib/mac.ts';
+import { fail, ok, type Result } from '../../../lib/result.ts';
+import { ETH_P_IP, IPPROTO_UDP } from '../../../sys/constants.ts';
+
+/**
+ * DHCP for IPv4 over Ethernet (RFC 2131 2, options of RFC 2132), as a client needs it. Each frame goes to everybody, and each
+ * answer comes back the same way: the Service's address may be on no NIC yet, or on that of another host.
+ */
+
+const SERVER_PORT = 67;
+export const CLIENT_PORT = 68;
+const V4_UNSPECIFIED = '0.0.0.0' as Ip;
+const V4_BROADCAST = '255.255.255.255' as Ip;
+const ETHERNET_HEADER = 14;
+const IP_HEADER = 20;
+const UDP_HEADER = 8;
+const MORE_FRAGMENTS_AND_OFFSET = 0x3fff;
+
+const BOOTREQUEST = 1;
+const BOOTREPLY = 2;
+const HTYPE_ETHERNET = 1;
+const BROADCAST_FLAG = 0x8000;
+const MAGIC_COOKIE = 0x6382_5363;
+/** `chaddr` has 16 bytes, `sname` 64 and `file` 128. */
+const [CHADDR_LENGTH, NAMES_LENGTH] = [16, 192];
+/** BOOTP relays drop shorter messages (RFC 1542 2.1). */
+const SHORTEST_MESSAGE = 300;
+
+const OPTION_PAD = 0;
+const OPTION_SUBNET_MASK = 1;
+const OPTION_ROUTER = 3;
+const OPTION_HOST_NAME = 12;
+const OPTION_REQUESTED_ADDRESS = 50;
+const OPTION_LEASE_TIME = 51;
+const OPTION_MESSAGE_TYPE = 53;
+const OPTION_SERVER = 54;
+const OPTION_PARAMETERS = 55;
+const OPTION_CLIENT = 61;
+const OPTION_END = 255;
+
+const SENT_TYPES = { discover: 1, request: 3, decline: 4, release: 7 } as const;
+const ANSWER_TYPES: ReadonlyMap<number, DhcpAnswer['type']> = new Map([
+  [2, 'offer'],
+  [5, 'ack'],
+  [6, 'nak'],
+]);
+/** A lease without an end. */
+const INFINITE_S = 0xffff_ffff;
+
+/** By what a DHCP server knows a client. */
+export type DhcpIdentity = {
+  /** `chaddr`, and with its type before it also the client identifier. Not the sender of frames. */
+  readonly mac: Mac;
+  /** A label of DNS. Many routers answer for it. */
+  readonly hostName: string;
+};
+
+/** What lbd sends, without the identity. */
+export type DhcpQuestion = {
+  readonly type: keyof typeof SENT_TYPES;
+  readonly xid: number;
+  /** Option 50. For a release, the address goes into `ciaddr` (RFC 2131, table 5). */
+  readonly ip: Ip | undefined;
+  /** Option 54: the server whose offer lbd takes or whose lease it gives back. */
+  readonly server: Ip | undefined;
+};
+
+export type DhcpAnswer = {
+  readonly type: 'offer' | 'ack' | 'nak';
+  readonly ethernetSource: Mac;
+  readonly xid: number;
+  /** `chaddr`: the client that it is for. */
+  readonly client: Mac;
+  /** `0.0.0.0` in a refusal. */
+  readonly ip: Ip;
+  readonly server: Ip;
+  /** Infinity for ever; 0 in a refusal. */
+  readonly leaseMs: number;
+};
+
+export type DhcpProblem = 'truncated' | 'not-dhcp' | 'fragment' | 'other-client' | 'bad-option' | 'no-lease';
+
+type Decoded = Result<DhcpAnswer, FrameProblem<DhcpProblem>>;
+
+/**
+ * Reads one Ethernet frame with a server's answer. Total: never throws. Does not check the UDP checksum: a virtual NIC hands
+ * packets of its own machine over before it is computed. Does not read options in `sname` and `file` (option 52): a server puts
+ * some there only when it has more than fit, and lbd asks for few.
+ */
+export function decodeDhcp(frame: Uint8Array): Decoded {
+  const reader = new ByteReader(frame);
+  reader.skip(MAC_LENGTH);
+  const ethernetSource = macFromBytes(reader.bytes(MAC_LENGTH));
+  const etherType = reader.u16();
+  const header = reader.u8();
+  reader.skip(5);
+  const fragment = reader.u16();
+  reader.skip(1);
+  const protocol = reader.u8();
+  reader.skip(10);
+  if (reader.overrun || ethernetSource === undefined) return truncated(frame);
+  if (etherType !== ETH_P_IP || header >> 4 !== 4 || protocol !== IPPROTO_UDP)
+    return problem('not-dhcp', 12, `EtherType ${etherType}, protocol ${protocol}`);
+  if ((fragment & MORE_FRAGMENTS_AND_OFFSET) !== 0) return problem('fragment', 20, `${fragment}`);
+  reader.skip((header & 0xf) * 4 - IP_HEADER);
+  const [from, to] = [reader.u16(), reader.u16()];
+  const length = reader.u16() - UDP_HEADER;
+  reader.skip(2);
+  const bootpOffset = reader.offset;
+  const message = new ByteReader(reader.bytes(length));
+  if (reader.overrun) return truncated(frame);
+  if (from !== SERVER_PORT || to !== CLIENT_PORT) return problem('not-dhcp', 34, `port ${from} to ${to}`);
+  return decodeMessage(message, ethernetSource, bootpOffset);
+}
+
+function decodeMessage(reader: ByteReader, ethernetSource: Mac, start: number): Decoded {
+  const [operation, hardware, hardwareLength] = [reader.u8(), reader.u8(), reader.u8()];
+  reader.skip(1);
+  const xid = reader.u32();
+  reader.skip(8);
+  const ip = ipFromBytes(reader.bytes(4));
+  reader.skip(8);
+  const client = macFromBytes(reader.bytes(CHADDR_LENGTH).subarray(0, MAC_LENGTH));
+  reader.skip(NAMES_LENGTH);
+  const cookie = reader.u32();
+  if (reader.overrun || ip === undefined || client === undefined)
+    return problem('truncated', start + reader.offset, 'expected at least 240 bytes');
+  if (operation !== BOOTREPLY || cookie !== MAGIC_COOKIE)
+    return problem('not-dhcp', start, `operation ${operation}, cookie ${cookie}`);
+  if (hardware !== HTYPE_ETHERNET || hardwareLength !== MAC_LENGTH)
+    return problem('other-client', start + 1, `hardware type ${hardware}`);
+  const optionsOffset = start + reader.offset;
+  const options = readOptions(reader);
+  const type = ANSWER_TYPES.get(options?.get(OPTION_MESSAGE_TYPE)?.[0] ?? 0);
+  const server = ipFromBytes(options?.get(OPTION_SERVER) ?? new Uint8Array(0));
+  if (type === undefined || server?.includes('.') !== true)
+    return problem('bad-option', optionsOffset, 'no type of message, or no server');
+  const answer = { type, ethernetSource, xid, client, server };
+  if (type === 'nak') return ok({ ...answer, ip: V4_UNSPECIFIED, leaseMs: 0 });
+  const leaseS = new ByteReader(options?.get(OPTION_LEASE_TIME) ?? new Uint8Array(0)).u32();
+  if (leaseS === 0 || ip === V4_UNSPECIFIED)
+    return problem('no-lease', optionsOffset, `${ip} for ${leaseS} s`);
+  return ok({ ...answer, ip, leaseMs: leaseS === INFINITE_S ? Number.POSITIVE_INFINITY : leaseS * 1_000 });
+}
+
+/** The first value of each option; undefined when one is longer than what is left. At most 255 entries, as a code has one byte. */
+function readOptions(reader: ByteReader): ReadonlyMap<number, Uint8Array> | undefined {
+  const options = new Map<number, Uint8Array>();
+  while (reader.remaining > 0) {
+    const code = reader.u8();
+    if (code === OPTION_END) break;
+    if (code === OPTION_PAD) continue;
+    const value = reader.bytes(reader.u8());
+    if (reader.overrun) return undefined;
+    if (!options.has(code)) options.set(code, value);
+  }
+  return options;
+}
+
+function problem(code: DhcpProblem, offset: number, detail: string): Decoded {
+  return fail({ code, offset, detail });
+}
+
+function truncated(frame: Uint8Array): Decoded {
+  return problem('truncated', frame.length, `${frame.length} bytes`);
+}
+
+/** The whole frame. `sender`: the NIC's own MAC, because guarded ports of switches let no other one pass. */
+export function encodeDhcp(
+  sender: Mac,
+  { mac, hostName }: DhcpIdentity,
+  { type, xid, ip, server }: DhcpQuestion,
+): Uint8Array {
+  const isRelease = type === 'release';
+  const message = new ByteWriter(SHORTEST_MESSAGE);
+  message.u8(BOOTREQUEST).u8(HTYPE_ETHERNET).u8(MAC_LENGTH).u8(0).u32(xid).u16(0).u16(BROADCAST_FLAG);
+  message.bytes(ipToBytes(isRelease && ip !== undefined ? ip : V4_UNSPECIFIED)).zeros(12);
+  message.bytes(macToBytes(mac)).zeros(CHADDR_LENGTH - MAC_LENGTH + NAMES_LENGTH);
+  message.u32(MAGIC_COOKIE);
+  const option = (code: number, value: Uint8Array) => message.u8(code).u8(value.length).bytes(value);
+  option(OPTION_MESSAGE_TYPE, Uint8Array.of(SENT_TYPES[type]));
+  option(OPTION_CLIENT, Uint8Array.of(HTYPE_ETHERNET, ...macToBytes(mac)));
+  if (ip !== undefined && !isRelease) option(OPTION_REQUESTED_ADDRESS, ipToBytes(ip));
+  if (server !== undefined) option(OPTION_SERVER, ipToBytes(server));
+  if (type === 'discover' || type === 'request') {
+    option(OPTION_HOST_NAME, new TextEncoder().encode(hostName));
+    const wanted = [OPTION_SUBNET_MASK, OPTION_ROUTER, OPTION_LEASE_TIME, OPTION_SERVER];
+    option(OPTION_PARAMETERS, Uint8Array.from(wanted));
+  }
+  message.u8(OPTION_END).zeros(Math.max(0, SHORTEST_MESSAGE - message.length));
+  return broadcastFrame(sender, message.finish());
+}
+
+function broadcastFrame(sender: Mac, message: Uint8Array): Uint8Array {
+  const length = IP_HEADER + UDP_HEADER + message.length;
+  const ip = new ByteWriter(IP_HEADER).u8(0x45).u8(0).u16(length).u32(0).u8(64).u8(IPPROTO_UDP).u16(0);
+  const header = ip.bytes(ipToBytes(V4_UNSPECIFIED)).bytes(ipToBytes(V4_BROADCAST)).finish();
+  new DataView(header.buffer, header.byteOffset).setUint16(10, headerChecksum(header));
+  const writer = new ByteWriter(ETHERNET_HEADER + length);
+  writer.bytes(macToBytes(MAC_BROADCAST)).bytes(macToBytes(sender)).u16(ETH_P_IP).bytes(header);
+  // UDP over IPv4 may go without a checksum (RFC 768).
+  writer
+    .u16(CLIENT_PORT)
+    .u16(SERVER_PORT)
+    .u16(length - IP_HEADER)
+    .u16(0);
+  return writer.bytes(message).finish();
+}
+
+/** RFC 791 3.1, over a header whose checksum is 0. */
+function headerChecksum(header: Uint8Array): number {
+  const reader = new ByteReader(header);
+  let sum = 0;
+  while (reader.remaining > 0) sum += reader.u16();
+  while (sum > 0xffff) sum = (sum & 0xffff) + (sum >>> 16);
+  return ~sum & 0xffff;
+}

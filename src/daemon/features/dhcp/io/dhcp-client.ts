@@ -1,0 +1,235 @@
+import { type FrameProtocol, FrameSockets, NOT_OTHERS } from '../../../../iface/io/frame-sockets.ts';
+import type { IfIndex } from '../../../../iface/types.ts';
+import type { Ip } from '../../../../lib/ip.ts';
+import type { Logger } from '../../../../lib/log/logger.ts';
+import type { Mac } from '../../../../lib/mac.ts';
+import type { Random } from '../../../../lib/prng.ts';
+import { earliest, type Instant, NEVER } from '../../../../lib/time.ts';
+import { bootTimeMs } from '../../../../sys/clock.ts';
+import { ETH_P_IP, IPPROTO_UDP } from '../../../../sys/constants.ts';
+import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
+import {
+  assemble,
+  DROP,
+  INDEX_IP_HEADER,
+  JUMP_EQUAL,
+  JUMP_SET,
+  KEEP_ALL,
+  LOAD_BYTE,
+  LOAD_HALF,
+  LOAD_HALF_INDEXED,
+  RETURN,
+} from '../../../../sys/sockets/bpf.ts';
+import {
+  CLIENT_PORT,
+  type DhcpAnswer,
+  type DhcpIdentity,
+  type DhcpQuestion,
+  decodeDhcp,
+  encodeDhcp,
+} from '../dhcp-codec.ts';
+import {
+  type Grant,
+  initialLease,
+  type Lease,
+  type LeaseEvent,
+  type LeaseWish,
+  stepLease,
+} from '../lease.ts';
+
+/** Runs a DHCP client for each Service, on packet sockets: port 68 belongs to the host's own client. */
+
+export type WantedLease = {
+  /** The Service, for the log. */
+  readonly name: string;
+  readonly identity: DhcpIdentity;
+  /** The NIC on which to ask; undefined while there is none. */
+  readonly nic: { readonly ifIndex: IfIndex; readonly mac: Mac } | undefined;
+  readonly wish: LeaseWish;
+  /** Whether the Service can have another address. */
+  readonly isUsable: (ip: Ip) => boolean;
+};
+
+export type DhcpClientOptions = {
+  readonly logger: Logger;
+  readonly random: Random;
+  /** A lease came, ended or was refused, or no server answers. Not called from within `want()`. */
+  readonly onChange: () => void;
+};
+
+type Entry = {
+  wanted: WantedLease;
+  lease: Lease;
+  /** What `onChange` told of last. */
+  told: string;
+};
+
+const FRAGMENT_OFFSET = 0x1fff;
+/** IPv4 with UDP to port 68. Frames start at the Ethernet header. */
+const DHCP: FrameProtocol<DhcpAnswer> = {
+  name: 'dhcp',
+  etherType: ETH_P_IP,
+  filter: assemble([
+    ...NOT_OTHERS,
+    [LOAD_BYTE, 0, 0, 14 + 9],
+    [JUMP_EQUAL, 0, 6, IPPROTO_UDP],
+    [LOAD_HALF, 0, 0, 14 + 6],
+    [JUMP_SET, 4, 0, FRAGMENT_OFFSET],
+    [INDEX_IP_HEADER, 0, 0, 14],
+    [LOAD_HALF_INDEXED, 0, 0, 14 + 2],
+    [JUMP_EQUAL, 0, 1, CLIENT_PORT],
+    [RETURN, 0, 0, KEEP_ALL],
+    [RETURN, 0, 0, DROP],
+  ]),
+  decode: decodeDhcp,
+};
+
+export class DhcpClient {
+  readonly #options: DhcpClientOptions;
+  readonly #sockets: FrameSockets<DhcpAnswer>;
+  /** By the MAC in requests. Bounded by the caller. */
+  readonly #entries = new Map<Mac, Entry>();
+  #watched: ReadonlySet<IfIndex> = new Set();
+  readonly #timer = new DeadlineTimer(() => this.#timePassed());
+
+  constructor(options: DhcpClientOptions) {
+    this.#options = options;
+    this.#sockets = new FrameSockets({
+      logger: options.logger,
+      protocols: [DHCP],
+      onFrame: (ifIndex, answer) => this.#heard(ifIndex, answer),
+    });
+  }
+
+  /**
+   * Sets all leases that this host keeps. It forgets the others, and gives those back for which `isOver`: the Service does not have
+   * the address any more.
+   */
+  want(all: readonly WantedLease[], isOver: (name: string, ip: Ip) => boolean): void {
+    const wanted = new Map(all.map((each) => [each.identity.mac, each]));
+    // First, because another Service may have the address now.
+    for (const [mac, entry] of this.#entries) {
+      if (wanted.has(mac)) continue;
+      this.#entries.delete(mac);
+      const { granted } = entry.lease;
+      if (granted !== undefined && isOver(entry.wanted.name, granted.ip)) this.#release(entry, granted);
+    }
+    this.#watch(all);
+    const now = bootTimeMs();
+    for (const [mac, each] of wanted) {
+      const known = this.#entries.get(mac);
+      if (known === undefined || isForOther(known, each)) {
+        const lease = initialLease(now);
+        this.#entries.set(mac, { wanted: each, lease, told: summaryOf(lease, now) });
+      } else known.wanted = each;
+    }
+    this.#setTimer();
+  }
+
+  leaseOf(mac: Mac): Lease | undefined {
+    return this.#entries.get(mac)?.lease;
+  }
+
+  /** This host got the address of the lease. Asks for it now, also if this host kept the lease before. */
+  confirm(mac: Mac): void {
+    const entry = this.#entries.get(mac);
+    if (entry !== undefined) this.#tell([entry], { kind: 'moved-here' });
+  }
+
+  /** Another machine has the address of the lease. Asks for another one. */
+  decline(mac: Mac): void {
+    const entry = this.#entries.get(mac);
+    if (entry !== undefined) this.#step(entry, { kind: 'found-taken' });
+    this.#setTimer();
+  }
+
+  close(): void {
+    this.#timer.close();
+    this.#entries.clear();
+    this.#sockets.close();
+  }
+
+  #watch(all: readonly WantedLease[]): void {
+    const nics = new Map(all.flatMap(({ nic }) => (nic === undefined ? [] : [[nic.ifIndex, nic.mac]])));
+    for (const ifIndex of this.#watched) if (!nics.has(ifIndex)) this.#sockets.unwatch(ifIndex);
+    for (const [ifIndex, mac] of nics) this.#sockets.watch(ifIndex, mac);
+    this.#watched = new Set(nics.keys());
+  }
+
+  #heard(ifIndex: IfIndex, answer: DhcpAnswer): void {
+    const entry = this.#entries.get(answer.client);
+    if (entry?.lease.xid !== answer.xid || entry.wanted.nic?.ifIndex !== ifIndex) return;
+    this.#tell([entry], { kind: 'answered', answer });
+  }
+
+  #timePassed(): void {
+    this.#tell([...this.#entries.values()], { kind: 'time-passed' });
+  }
+
+  #tell(entries: readonly Entry[], event: LeaseEvent): void {
+    const changed = entries.filter((entry) => this.#step(entry, event));
+    this.#setTimer();
+    if (changed.length > 0) this.#options.onChange();
+  }
+
+  /** Returns whether the step changed what status and allocation need to know. */
+  #step(entry: Entry, event: LeaseEvent): boolean {
+    const { wish, isUsable } = entry.wanted;
+    const now = bootTimeMs();
+    const moment = { now, random: this.#options.random, wish, isUsable };
+    const { lease, send } = stepLease(entry.lease, event, moment);
+    if (send !== undefined) this.#send(entry, send);
+    this.#log(entry.wanted, entry.lease, lease);
+    entry.lease = lease;
+    const told = summaryOf(lease, now);
+    const isNews = told !== entry.told;
+    entry.told = told;
+    return isNews;
+  }
+
+  /** lbd asks again, so it drops what the NIC does not take now. */
+  #send({ wanted: { nic, identity } }: Entry, question: DhcpQuestion): void {
+    if (nic !== undefined) this.#sockets.send(nic.ifIndex, [encodeDhcp(nic.mac, identity, question)]);
+  }
+
+  #release(entry: Entry, { ip, server }: Grant): void {
+    this.#send(entry, { type: 'release', xid: entry.lease.xid, ip, server });
+    this.#options.logger.info({ service: entry.wanted.name, address: ip, server }, 'dhcp.released');
+  }
+
+  #log(
+    { name: service, wish }: WantedLease,
+    before: Lease,
+    { granted, denials, silences, instead }: Lease,
+  ): void {
+    const { logger } = this.#options;
+    const { ip: address, server } = granted ?? {};
+    const isNew = address !== before.granted?.ip || before.denials + before.silences > 0;
+    if (address !== undefined && isNew && denials + silences === 0)
+      logger.info({ service, address, server }, 'dhcp.leased');
+    const wanted = address ?? wish.ip;
+    if (denials > 0 && before.denials === 0)
+      logger.warn({ service, address: wanted, instead }, 'dhcp.refused');
+    if (silences > 0 && before.silences === 0) logger.warn({ service, address: wanted }, 'dhcp.silent');
+  }
+
+  #setTimer(): void {
+    const now = bootTimeMs();
+    let at = NEVER;
+    for (const { lease } of this.#entries.values()) {
+      const until = lease.granted?.until ?? NEVER;
+      at = earliest(at, lease.at, until > now ? until : NEVER);
+    }
+    this.#timer.set(at);
+  }
+}
+
+/** Whether the Service has another address now than the one that it had and the one of its lease. */
+function isForOther({ wanted, lease: { granted } }: Entry, { wish: { ip, hasIt } }: WantedLease): boolean {
+  return hasIt && granted !== undefined && ip !== granted.ip && ip !== wanted.wish.ip;
+}
+
+function summaryOf({ granted, denials, silences, instead }: Lease, now: Instant): string {
+  const isOver = granted !== undefined && granted.until <= now;
+  return [granted?.ip, granted?.server, isOver, denials > 0, silences > 0, instead].join();
+}

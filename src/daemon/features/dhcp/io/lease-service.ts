@@ -1,0 +1,242 @@
+import { includes } from '../../../../config/pool-rules.ts';
+import type { Config, PoolConfig } from '../../../../config/types.ts';
+import { type HostView, type Nic, selectNic } from '../../../../iface/host/nic-selection.ts';
+import { nicOfPool } from '../../../../iface/host/range-placement.ts';
+import type { DesiredAddress } from '../../../../iface/types.ts';
+import type { Renumberings } from '../../../../ipam/renumber.ts';
+import type { Allocation, Verdict } from '../../../../ipam/types.ts';
+import type { KubeCluster } from '../../../../kube/io/cluster.ts';
+import type { ServiceKey } from '../../../../kube/types.ts';
+import type { Ip } from '../../../../lib/ip.ts';
+import type { Logger } from '../../../../lib/log/logger.ts';
+import type { Random } from '../../../../lib/prng.ts';
+import { bootTimeMs } from '../../../../sys/clock.ts';
+import type { Part } from '../../../act/part.ts';
+import type { ServiceLease } from '../../../types.ts';
+import { listed } from '../../../words/problem.ts';
+import { isLost, type Lease } from '../lease.ts';
+import { type LeasePlan, type PlannedLease, planLeases } from '../leases.ts';
+import { DhcpClient, type WantedLease } from './dhcp-client.ts';
+import { leaseIdentity } from './lease-identity.ts';
+
+export type LeaseServiceOptions = {
+  readonly config: Config;
+  readonly cluster: Pick<KubeCluster, 'services' | 'servicesDoubted' | 'mayAllocate' | 'clusterUid'>;
+  readonly allocations: () => readonly Allocation[];
+  readonly host: () => HostView;
+  /** Whether this host has the address. */
+  readonly isHeld: (ip: Ip) => boolean;
+  /** Whether a Service can have the free address. */
+  readonly verdict: (ip: Ip) => Verdict;
+  readonly random: Random;
+  readonly onChange: () => void;
+  readonly logger: Logger;
+};
+
+type Kept = PlannedLease & Pick<WantedLease, 'identity'> & { readonly nic: Nic | undefined };
+
+/**
+ * The leases of pools with `ipam = "dhcp"`. The allocator gets them for new Services and keeps all. The owner of an address keeps
+ * its lease as well, which needs no API server.
+ */
+export class LeaseService implements Part {
+  readonly problemCode = 'dhcp';
+  readonly #options: LeaseServiceOptions;
+  readonly #client: DhcpClient;
+  #pools: readonly PoolConfig[];
+  #plan: LeasePlan | undefined;
+  /** What this host keeps, by Service. */
+  #kept: ReadonlyMap<ServiceKey, Kept> = new Map();
+
+  constructor(options: LeaseServiceOptions) {
+    const { config, logger, random, onChange } = options;
+    this.#options = options;
+    this.#pools = config.pools;
+    this.#client = new DhcpClient({ logger, random, onChange });
+  }
+
+  reconfigure({ pools }: Config): void {
+    this.#pools = pools;
+  }
+
+  plan(): void {
+    const { cluster, allocations } = this.#options;
+    const plan = planLeases({
+      pools: this.#pools,
+      allocations: allocations(),
+      services: cluster.services(),
+      isAllocator: cluster.mayAllocate(),
+    });
+    const isIdle = this.#plan === undefined && plan.leases.length === 0;
+    if (isIdle) return;
+    this.#plan = plan;
+    this.#keep(plan);
+    for (const { service, identity } of this.#kept.values()) {
+      const given = this.#newFor(service);
+      if (given !== undefined && this.#isBlocked(given)) this.#client.decline(identity.mac);
+    }
+  }
+
+  /** This host got or lost the address. An heir asks for its lease at once. */
+  moved(ip: Ip): void {
+    const lease = this.#plan?.leases.find(({ wish }) => wish.ip === ip);
+    if (this.#plan === undefined || lease === undefined) return;
+    this.#keep(this.#plan);
+    const kept = this.#kept.get(lease.service);
+    if (kept !== undefined && this.#options.isHeld(ip)) this.#client.confirm(kept.identity.mac);
+  }
+
+  #keep(plan: LeasePlan): void {
+    const { cluster, isHeld } = this.#options;
+    const uid = cluster.clusterUid();
+    const isAllocator = cluster.mayAllocate();
+    const kept =
+      uid === undefined
+        ? []
+        : plan.leases.flatMap((lease): readonly Kept[] => {
+            const { ip } = lease.wish;
+            if (!isAllocator && (ip === undefined || !isHeld(ip))) return [];
+            const nic = this.#nicFor(lease);
+            // Other hosts have a NIC there, and one of them has the address.
+            if (nic === undefined && lease.wish.hasIt) return [];
+            return [{ ...lease, nic, identity: leaseIdentity(uid, lease.service) }];
+          });
+    this.#kept = new Map(kept.map((lease) => [lease.service, lease]));
+    const mayRelease = isAllocator && !cluster.servicesDoubted();
+    this.#client.want(
+      kept.map((lease) => ({
+        ...lease,
+        name: lease.service,
+        isUsable: (ip) => this.#isUsable(ip, lease.pool),
+      })),
+      (service, ip) => mayRelease && !this.#isInUse(service, ip),
+    );
+  }
+
+  /** Those that gave Services the leases which this host keeps. */
+  servers(): ReadonlySet<Ip> {
+    return new Set(
+      [...this.#kept.keys()].flatMap((service) => this.#leaseOf(service)?.granted?.server ?? []),
+    );
+  }
+
+  /** The address that a server gave the Service, unless another machine turned out to have it. */
+  recordedFor(service: ServiceKey): readonly Ip[] {
+    const given = this.#leaseOf(service)?.granted?.ip;
+    if (given === undefined) return [];
+    return given === this.#newFor(service) && this.#isBlocked(given) ? [] : [given];
+  }
+
+  /** Services to which a server gives another address than they have. They get it beside the old one. */
+  renumberings(): Renumberings {
+    return new Map(
+      [...this.#kept.values()].flatMap(({ service, wish: { ip, hasIt } }) =>
+        hasIt && ip !== undefined && this.#newFor(service) !== undefined
+          ? [[service, { old: new Set([ip]), keepsOld: true }] as const]
+          : [],
+      ),
+    );
+  }
+
+  /** Marks the addresses to which their Services have no right any more: lbd leaves them to another machine that claims them. */
+  marked(addresses: readonly DesiredAddress[]): readonly DesiredAddress[] {
+    const lost = new Set(this.#plan?.former);
+    const now = bootTimeMs();
+    for (const { service, wish } of this.#kept.values()) {
+      const lease = this.#leaseOf(service);
+      if (wish.ip !== undefined && lease !== undefined && isLost(lease, wish.ip, now)) lost.add(wish.ip);
+    }
+    if (lost.size === 0) return addresses;
+    return addresses.map((address) => (lost.has(address.ip) ? { ...address, isLost: true } : address));
+  }
+
+  /** Why a Service waits for an address; undefined when that is not for want of a lease. */
+  obstacleOf(service: ServiceKey): string | undefined {
+    const kept = this.#kept.get(service);
+    return kept === undefined || kept.wish.hasIt ? undefined : this.#troubleOf(kept);
+  }
+
+  /** Undefined for a Service without an address from DHCP. */
+  explain(service: ServiceKey): ServiceLease | undefined {
+    const uid = this.#options.cluster.clusterUid();
+    if (uid === undefined || this.#plan?.leases.some((lease) => lease.service === service) !== true)
+      return undefined;
+    const kept = this.#kept.get(service);
+    const granted = this.#leaseOf(service)?.granted;
+    const trouble = kept && this.#troubleOf(kept);
+    return {
+      ...leaseIdentity(uid, service),
+      ...(granted && { ip: granted.ip, server: granted.server }),
+      ...(granted && Number.isFinite(granted.until) && { leftMs: Math.round(granted.until - bootTimeMs()) }),
+      ...(trouble === undefined ? {} : { problem: trouble }),
+    };
+  }
+
+  problems(): readonly string[] {
+    const troubles = [...this.#kept.values()].flatMap((kept) => {
+      const trouble = this.#troubleOf(kept);
+      const { ip, hasIt } = kept.wish;
+      return trouble === undefined
+        ? []
+        : [`${kept.service} ${hasIt ? `keeps ${ip}` : 'waits for an address'}: ${trouble}`];
+    });
+    const beyond = (this.#plan?.beyond ?? []).map(
+      ({ service, pool, wish }) =>
+        `${service} has no lease of ${wish.ip}: max_leases of pool "${pool}" is too low`,
+    );
+    return listed([...troubles, ...beyond]);
+  }
+
+  close(): void {
+    this.#client.close();
+  }
+
+  #leaseOf(service: ServiceKey): Lease | undefined {
+    const kept = this.#kept.get(service);
+    return kept && this.#client.leaseOf(kept.identity.mac);
+  }
+
+  /** A Service keeps its address when its pool is removed or gets no more leases. */
+  #isInUse(name: string, ip: Ip): boolean {
+    return this.#options.allocations().some((each) => {
+      const hasAddresses = each.kind !== 'refused' && each.kind !== 'release';
+      return each.service === name && hasAddresses && each.addresses.includes(ip);
+    });
+  }
+
+  /** The address of its lease, if the Service does not have it yet. */
+  #newFor(service: ServiceKey): Ip | undefined {
+    const { ip, hasIt } = this.#kept.get(service)?.wish ?? {};
+    const given = this.#leaseOf(service)?.granted?.ip;
+    return hasIt === true && given === ip ? undefined : given;
+  }
+
+  #troubleOf({ service, pool, nic, wish }: Kept): string | undefined {
+    if (nic === undefined) return `no NIC of this host is up in the subnet of pool "${pool}"`;
+    const lease = this.#leaseOf(service);
+    if (lease === undefined) return undefined;
+    const { granted, silences, denials, instead } = lease;
+    const ip = granted?.ip ?? wish.ip;
+    if (denials > 0) {
+      const offer = instead === undefined ? '' : `, and offers ${instead}`;
+      return `the DHCP server does not give it ${ip ?? `an address of pool "${pool}"`}${offer}`;
+    }
+    return silences > 0 ? `no DHCP server answers on ${nic.name}` : undefined;
+  }
+
+  #nicFor({ pool, wish: { ip } }: PlannedLease): Nic | undefined {
+    const host = this.#options.host();
+    const selection = ip === undefined ? undefined : selectNic(ip, host);
+    if (selection?.kind === 'nic') return selection.nic;
+    return nicOfPool(this.#pools.find(({ name }) => name === pool)?.ranges ?? [], host);
+  }
+
+  #isUsable(ip: Ip, pool: string): boolean {
+    const own = this.#pools.find(({ name }) => name === pool);
+    return own !== undefined && includes(own, ip) && !this.#isBlocked(ip);
+  }
+
+  #isBlocked(ip: Ip): boolean {
+    return this.#options.verdict(ip).kind === 'blocked';
+  }
+}

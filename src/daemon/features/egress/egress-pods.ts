@@ -1,0 +1,172 @@
+import type { Config } from '../../../config/types.ts';
+import type { EbpfProxy } from '../../../election/types.ts';
+import { hasCilium } from '../../../iface/host/ebpf-proxy.ts';
+import type { HostView } from '../../../iface/host/nic-selection.ts';
+import type { Observed } from '../../../iface/host/observed.ts';
+import { requestedEgress } from '../../../ipam/requests.ts';
+import type { EndpointSlice, Service, ServiceKey } from '../../../kube/types.ts';
+import type { Compat } from '../../../lib/compat.ts';
+import { type Family, familyOf, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
+import type { PlannedAddress } from '../../decide/address-plan.ts';
+import type { EgressNeighbour } from './egress-plan.ts';
+import type { EgressRefusal, EgressWhy } from './words.ts';
+
+/**
+ * Finds the pods on this host that leave the cluster with the address of their Service. Pure.
+ *
+ * A pod counts from its start to its end, ready or not: one that needs the network to become ready would never be.
+ */
+
+/** A Service with `lbd.io/egress`. */
+export type EgressService = {
+  readonly key: ServiceKey;
+  /** Its first address of each family. */
+  readonly addresses: ReadonlyMap<Family, PlannedAddress>;
+  /** Somebody other than Kubernetes names its endpoints, who could name any machine. */
+  readonly lacksSelector: boolean;
+};
+
+export type EgressPod = { readonly service: ServiceKey; readonly address: PlannedAddress };
+
+export type EgressPods = {
+  readonly pods: ReadonlyMap<Ip, EgressPod>;
+  readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
+};
+
+export type PodFacts = {
+  /** What serves Services on this host by eBPF, and passes by lbd's rules. */
+  readonly proxy: EbpfProxy | undefined;
+  readonly hasCilium: boolean;
+  /** Whether this host itself has the address, as for a pod with `hostNetwork`. */
+  readonly isOfHost: (ip: Ip) => boolean;
+  /** Whether this host sends packets to the address over a link for pods. */
+  readonly isRoutedHere: (ip: Ip) => boolean;
+  /** Whether the address belongs to the cluster, as far as lbd knows its networks. */
+  readonly isInside: (ip: Ip) => boolean;
+};
+
+/** `networks`: those of the cluster, as far as lbd knows them. */
+export function podFacts(
+  { routes, links }: Pick<Observed, 'routes' | 'links'>,
+  { ownAddresses }: Pick<HostView, 'ownAddresses'>,
+  neighbours: readonly Pick<EgressNeighbour, 'ways'>[],
+  networks: readonly Prefix[],
+  proxy: EbpfProxy | undefined,
+): PodFacts {
+  const outer = new Set([
+    ...neighbours.flatMap(({ ways }) => ways.map(({ ifIndex }) => ifIndex)),
+    ...routes.flatMap(({ gateway, ifIndex }) => (gateway === undefined ? [] : [ifIndex])),
+  ]);
+  return {
+    proxy,
+    hasCilium: hasCilium(links.values()),
+    isOfHost: (ip) => ownAddresses.has(ip),
+    isRoutedHere: (ip) => {
+      const [route] = routes
+        .filter(({ destination }) => destination.length > 0 && prefixContains(destination, ip))
+        .sort((left, right) => right.destination.length - left.destination.length);
+      return route?.ifIndex !== undefined && route.gateway === undefined && !outer.has(route.ifIndex);
+    },
+    isInside: (ip) => networks.length === 0 || networks.some((network) => prefixContains(network, ip)),
+  };
+}
+
+/** Until lbd knows the endpoints, those pods count that the kernel has. `leaving`: the address of each. */
+export function podsOfKernel(
+  leaving: ReadonlyMap<Ip, Ip>,
+  planned: readonly PlannedAddress[],
+): EgressPods['pods'] {
+  const known = new Map(planned.map((address) => [address.ip, address]));
+  const pods = [...leaving].flatMap(([pod, ip]): readonly (readonly [Ip, EgressPod])[] => {
+    const address = known.get(ip);
+    return address === undefined ? [] : [[pod, { service: address.services[0] as ServiceKey, address }]];
+  });
+  return new Map(pods);
+}
+
+/** Whether pods of the Service leave the cluster with its address, as far as the configuration says. */
+export function isForEgress(
+  service: Service | undefined,
+  {
+    egress,
+    gossip,
+    kubernetes,
+  }: {
+    readonly egress?: Config['egress'] | undefined;
+    readonly gossip?: Config['gossip'] | undefined;
+    readonly kubernetes: { readonly compat?: Compat | undefined };
+  },
+): boolean {
+  const isEnabled = egress !== undefined && gossip !== undefined;
+  return isEnabled && service !== undefined && requestedEgress(service, kubernetes.compat);
+}
+
+/** Whether a Service has only addresses of the host itself (`addresses = ["host"]`). Pods leave with these anyway. */
+export function hasHostAddress(
+  { ingress }: Pick<Service, 'ingress'>,
+  ownAddresses: HostView['ownAddresses'],
+): boolean {
+  return ingress.length > 0 && ingress.every(({ ip }) => ownAddresses.has(ip as Ip));
+}
+
+/** The oldest first: of several Services with one pod, it counts. */
+export function egressServices(
+  addresses: readonly PlannedAddress[],
+  services: ReadonlyMap<ServiceKey, Service>,
+  compat: Compat,
+  ownAddresses: HostView['ownAddresses'] = new Map(),
+): readonly EgressService[] {
+  const asking = services
+    .values()
+    .filter((service) => requestedEgress(service, compat) && !hasHostAddress(service, ownAddresses))
+    .toArray();
+  if (asking.length === 0) return [];
+  const planned = new Map(addresses.map((address) => [address.ip, address]));
+  return asking
+    .toSorted((left, right) => left.createdAt - right.createdAt || (left.key < right.key ? -1 : 1))
+    .map(({ key, ingress, hasSelector }) => {
+      const own = new Map<Family, PlannedAddress>();
+      for (const { ip } of ingress) {
+        const address = planned.get(ip as Ip);
+        if (address === undefined || !address.services.includes(key)) continue;
+        const family = familyOf(address.ip);
+        if (!own.has(family)) own.set(family, address);
+      }
+      return { key, addresses: own, lacksSelector: hasSelector !== true };
+    });
+}
+
+export function egressPods(
+  services: readonly EgressService[],
+  slices: Iterable<EndpointSlice>,
+  facts: PodFacts,
+): EgressPods {
+  const found = new Map<ServiceKey, Ip[]>(services.map(({ key }) => [key, []]));
+  for (const { service, pods = [] } of slices) if (service !== undefined) found.get(service)?.push(...pods);
+  const pods = new Map<Ip, EgressPod>();
+  const refused = new Map<ServiceKey, EgressRefusal>();
+  for (const { key, addresses, lacksSelector } of services) {
+    if (lacksSelector) refused.set(key, { why: 'no-selector' });
+    else
+      for (const ip of found.get(key) ?? []) {
+        const address = addresses.get(familyOf(ip));
+        const refusal = refusalOf(ip, facts);
+        const older = pods.get(ip);
+        if (refusal !== undefined) refused.set(key, { why: refusal });
+        else if (addresses.size === 0) refused.set(key, { why: 'no-address' });
+        // A Service with an address of one family leaves the other family alone.
+        else if (address !== undefined && older === undefined) pods.set(ip, { service: key, address });
+        else if (address !== undefined && older?.address.ip !== address.ip)
+          refused.set(key, { why: 'older-service' });
+      }
+  }
+  return { pods, refused };
+}
+
+function refusalOf(ip: Ip, facts: PodFacts): EgressWhy | undefined {
+  if (facts.isOfHost(ip)) return 'host-network';
+  if (facts.proxy !== undefined) return facts.proxy;
+  // Cilium routes the pods of all nodes alike, by a gateway on its own link, and its eBPF programs decide where packets go.
+  if (!facts.isRoutedHere(ip)) return facts.hasCilium ? 'cilium-routes' : 'not-routed';
+  return facts.isInside(ip) ? undefined : 'unknown-range';
+}

@@ -1,0 +1,426 @@
+import {
+  NF_ACCEPT,
+  NF_DROP,
+  NFT_CMP_EQ,
+  NFT_CMP_GT,
+  NFT_GOTO,
+  NFT_META_IIF,
+  NFT_META_OIF,
+  NFT_META_PRANDOM,
+  NFT_PAYLOAD_TRANSPORT_HEADER,
+  NFT_REG_1,
+  NFT_REG_2,
+  NFT_REG_3,
+  NFT_REG_4,
+  NFT_REG32_01,
+  NFT_SET_ELEM_INTERVAL_END,
+  NFT_SET_INTERVAL,
+  NFT_SET_TIMEOUT,
+  NFTA_SET_ELEM_FLAGS,
+} from '../../../iface/netfilter/netfilter-constants.ts';
+import {
+  type Attribute,
+  attributeAt,
+  type NetfilterMessage,
+  type NetfilterRequest,
+} from '../../../iface/netfilter/netfilter-message.ts';
+import {
+  bitwise,
+  compare,
+  counter,
+  immediate,
+  jumpBy,
+  lookup,
+  meta,
+  payload,
+  sourceNat,
+  u32Host,
+  verdict,
+} from '../../../iface/netfilter/nft-expressions.ts';
+import { elementsOfDump, NftTable, type SetElement, TYPE } from '../../../iface/netfilter/nft-table.ts';
+import {
+  addressOnNic,
+  destination,
+  destinationAndNic,
+  FAMILIES,
+  inState,
+  ofProtocol,
+  PASSED_TTL_MAX,
+  passOn,
+  STATE_INVALID,
+  STATE_NEW,
+  setTtl,
+  source,
+  ttlIs,
+} from '../../../iface/netfilter/passing-rules.ts';
+import type { IfIndex } from '../../../iface/types.ts';
+import { ByteReader } from '../../../lib/bytes.ts';
+import {
+  compareIps,
+  type Family,
+  familyOf,
+  type Ip,
+  ipFromBytes,
+  ipFromNumber,
+  ipToBytes,
+  ipToNumber,
+  type Prefix,
+  prefixesOf,
+  prefixRange,
+} from '../../../lib/ip.ts';
+import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
+import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
+import { keyRegister } from '../spread/nft/spread-table.ts';
+
+/**
+ * The table by which pods leave the cluster with the address of their Service: `nft list table ip lbd-egress`, and `ip6 lbd-egress`.
+ *
+ *   out      on the pod's node: SNAT to the Service's address, with a port of a block that only this host has, on NICs by which answers
+ *            find back. The masquerading of network plugins comes later and finds the connection done
+ *   back     on every host: passes answers on to the host that has the block of their port. After reassembly, before conntrack
+ *   stray    on the pod's node: drops answers to connections that are gone, or two hosts would pass them to each other
+ *
+ * Change the elements, and the table only for other blocks: the first packet of a connection decides for all others.
+ */
+
+export type EgressRules = {
+  /** The blocks of this host. */
+  readonly own: readonly number[];
+  /** Those of them from which new connections leave. */
+  readonly from: readonly number[];
+  /** The networks of the cluster. They do not overlap. */
+  readonly inside: readonly Prefix[];
+  /** The addresses with which pods of any host leave, each with the NICs on which answers come. */
+  readonly addresses: readonly { readonly ip: Ip; readonly ifIndex: IfIndex }[];
+  /** The hosts of the other blocks, for each NIC. */
+  readonly hosts: readonly { readonly block: number; readonly ifIndex: IfIndex; readonly host: Ip }[];
+  /** Blocks with a port of a Service, which has the packets to it at this address. */
+  readonly leftOut: readonly { readonly ip: Ip; readonly block: number }[];
+};
+
+/** `ifIndex`: only connections that leave by this NIC have the address. */
+export type LeavingPod = { readonly pod: Ip; readonly address: Ip; readonly ifIndex: IfIndex };
+
+/** The first port of a block is the port without these bits. */
+const BLOCK_MASK = Uint8Array.of((0x10000 - BLOCK_PORTS) >> 8, 0);
+const NOTHING = new Uint8Array(2);
+/** Each connection takes one of so many slots, and each block has almost as many of them as the others. A power of two. */
+const SLOTS = 32;
+
+const TABLES = {
+  v4: new NftTable(FAMILIES.v4.family, 'lbd-egress'),
+  v6: new NftTable(FAMILIES.v6.family, 'lbd-egress'),
+};
+/** NF_INET_POST_ROUTING; shortly before NF_IP_PRI_NAT_SRC. */
+const LEAVING = { number: 4, priority: 95, type: 'nat' } as const;
+/** NF_INET_PRE_ROUTING and NF_IP_PRI_RAW. */
+const BEFORE_CONNTRACK = { number: 0, priority: -300 };
+/** Shortly before NF_IP_PRI_MANGLE, where lbd passes on packets of connections that it does not know (`passing-rules.ts`). */
+const AFTER_CONNTRACK = { number: 0, priority: -151 };
+
+const PROTOCOLS = [IPPROTO_TCP, IPPROTO_UDP];
+const ICMP_BYTES = 8;
+/** Where the port is from which the packet came that an ICMP error quotes. */
+const QUOTED_PORT_AT = { v4: ICMP_BYTES + 20, v6: ICMP_BYTES + 40 } as const;
+
+export function* replaceEgressTable(
+  family: Family,
+  rules: EgressRules,
+  pods: readonly LeavingPod[],
+  timeoutMs: number,
+): Iterable<NetfilterRequest> {
+  const table = TABLES[family];
+  const { type, bytes } = FAMILIES[family];
+  const address = { key: [type], keyBytes: bytes };
+  const value = { type: [type], bytes };
+  yield* table.replace();
+  yield table.set('inside', { id: 1, ...address, flags: NFT_SET_INTERVAL });
+  const onNic = { key: [type, TYPE.nic], keyBytes: bytes + 4 };
+  yield table.set('pods', { id: 2, ...onNic, value, flags: NFT_SET_TIMEOUT });
+  yield table.set('addresses', { id: 3, ...onNic });
+  yield table.set('hosts', { id: 4, key: [TYPE.port, TYPE.nic], keyBytes: 8, value });
+  yield table.set('left-out', { id: 5, key: [type, TYPE.port], keyBytes: bytes + 4 });
+  yield table.set('own', { id: 6, key: [TYPE.port], keyBytes: 2 });
+  yield table.set('from', { id: 7, key: [TYPE.mark], keyBytes: 4, value: 'verdict' });
+  for (const block of rules.own) yield table.chain(chainOf(block));
+  yield* elementsOf(family, rules);
+  yield* podElements(family, pods, timeoutMs);
+  yield* outRules(family, rules.own);
+  yield* backRules(family);
+  yield* strayRules(family);
+}
+
+/** Replaces all elements but the pods. The kernel makes all changes at once, so no connection misses them. */
+export function* changeEgressRules(family: Family, rules: EgressRules): Iterable<NetfilterRequest> {
+  for (const set of ['inside', 'addresses', 'hosts', 'left-out', 'own', 'from'])
+    yield TABLES[family].empty(set);
+  yield* elementsOf(family, rules);
+}
+
+/** Sets how long the kernel goes on for these pods. Others leave with the address of the node from now on. */
+export function* renewPods(
+  family: Family,
+  pods: readonly LeavingPod[],
+  timeoutMs: number,
+): Iterable<NetfilterRequest> {
+  yield TABLES[family].empty('pods');
+  yield* podElements(family, pods, timeoutMs);
+}
+
+/** Asks for the pods that the kernel knows. */
+export function dumpPods(family: Family): NetfilterRequest {
+  return TABLES[family].dumpElements('pods');
+}
+
+/** The pods in a part of the answer. */
+export function podsIn(message: NetfilterMessage): readonly LeavingPod[] {
+  return elementsOfDump(message).flatMap(({ key, value }) => {
+    const [pod, address] = [ipFromBytes(key.subarray(0, value.length)), ipFromBytes(value)];
+    const ifIndex = new ByteReader(key.subarray(value.length)).u32Host() as IfIndex;
+    return pod === undefined || address === undefined ? [] : [{ pod, address, ifIndex }];
+  });
+}
+
+/** Asks to which hosts the kernel passes answers on. */
+export function dumpHosts(family: Family): NetfilterRequest {
+  return TABLES[family].dumpElements('hosts');
+}
+
+/** The hosts in a part of the answer. */
+export function hostsIn(message: NetfilterMessage): EgressRules['hosts'] {
+  return elementsOfDump(message).flatMap(({ key, value }) => {
+    const reader = new ByteReader(key);
+    const block = reader.u32() >>> 16;
+    const ifIndex = reader.u32Host() as IfIndex;
+    const host = ipFromBytes(value);
+    return host === undefined ? [] : [{ block, ifIndex, host }];
+  });
+}
+
+/** Asks for the networks of the cluster that the kernel knows. */
+export function dumpInside(family: Family): NetfilterRequest {
+  return TABLES[family].dumpElements('inside');
+}
+
+/** The first address of an interval, or the first one behind it. */
+export type Bound = { readonly ip: Ip; readonly isEnd: boolean };
+
+/** The ends of networks in a part of the answer. */
+export function boundsIn(message: NetfilterMessage): readonly Bound[] {
+  return elementsOfDump(message).flatMap(({ key, element }) => {
+    const ip = ipFromBytes(key);
+    const flags = attributeAt(element, NFTA_SET_ELEM_FLAGS)?.at(-1) ?? 0;
+    return ip === undefined ? [] : [{ ip, isEnd: (flags & NFT_SET_ELEM_INTERVAL_END) !== 0 }];
+  });
+}
+
+export function networksBetween(family: Family, bounds: readonly Bound[]): readonly Prefix[] {
+  const ascending = bounds.toSorted((left, right) => compareIps(left.ip, right.ip));
+  return ascending.flatMap(({ ip: first, isEnd }, index) => {
+    if (isEnd) return [];
+    const end = ascending[index + 1]?.ip;
+    // An interval up to the last address of all has no end.
+    const behind = end === undefined ? 1n << BigInt(8 * FAMILIES[family].bytes) : ipToNumber(end);
+    return prefixesOf({ first, last: ipFromNumber(family, behind - 1n) });
+  });
+}
+
+export function removeEgressTables(): readonly NetfilterRequest[] {
+  return [...TABLES.v4.remove(), ...TABLES.v6.remove()];
+}
+
+function* podElements(
+  family: Family,
+  pods: readonly LeavingPod[],
+  timeoutMs: number,
+): Iterable<NetfilterRequest> {
+  const own = pods.filter(({ pod }) => familyOf(pod) === family);
+  yield* TABLES[family].add(
+    'pods',
+    own.map(({ pod, address, ifIndex }) => ({
+      key: addressOnNic({ ip: pod, ifIndex }),
+      value: ipToBytes(address),
+      timeoutMs,
+    })),
+  );
+}
+
+function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequest> {
+  const { inside, addresses, hosts, leftOut, own, from } = rules;
+  const table = TABLES[family];
+  const isOf = ({ ip }: { readonly ip: Ip }): boolean => familyOf(ip) === family;
+  yield* table.add('inside', intervalsOf(inside.filter(({ network: ip }) => isOf({ ip }))));
+  yield* table.add(
+    'addresses',
+    addresses.filter(isOf).map((address) => ({ key: addressOnNic(address) })),
+  );
+  yield* table.add(
+    'hosts',
+    hosts
+      .filter(({ host: ip }) => isOf({ ip }))
+      .map(({ block, ifIndex, host }) => ({
+        key: Uint8Array.of(...portBytes(block), 0, 0, ...u32Host(ifIndex)),
+        value: ipToBytes(host),
+      })),
+  );
+  yield* table.add(
+    'left-out',
+    leftOut.filter(isOf).map(({ ip, block }) => ({
+      key: Uint8Array.of(...ipToBytes(ip), ...portBytes(block), 0, 0),
+    })),
+  );
+  yield* table.add(
+    'own',
+    own.map((block) => ({ key: portBytes(block) })),
+  );
+  const slots = Array.from({ length: SLOTS }, (_, slot) => ({ slot, block: from[slot % from.length] }));
+  yield* table.add(
+    'from',
+    slots.flatMap(({ slot, block }) =>
+      block === undefined ? [] : [{ key: u32Host(slot), value: chainOf(block) }],
+    ),
+  );
+}
+
+function chainOf(block: number): string {
+  return `from-${block}`;
+}
+
+/** An interval ends before the next element, so neighbours are joined. `prefixes` are ascending. */
+function intervalsOf(prefixes: readonly Prefix[]): readonly SetElement[] {
+  const elements: SetElement[] = [];
+  let end: bigint | undefined;
+  for (const prefix of prefixes) {
+    const { first, last } = prefixRange(prefix);
+    const family = familyOf(first);
+    if (end !== ipToNumber(first)) elements.push({ key: ipToBytes(first) });
+    else elements.pop();
+    end = ipToNumber(last) + 1n;
+    // An interval up to the last address of all has no end.
+    if (end < 1n << BigInt(8 * FAMILIES[family].bytes))
+      elements.push({ key: ipToBytes(ipFromNumber(family, end)), isEnd: true });
+  }
+  return elements;
+}
+
+function* outRules(family: Family, blocks: readonly number[]): Iterable<NetfilterRequest> {
+  const table = TABLES[family];
+  yield table.chain('out', LEAVING);
+  yield table.rule('out', 'stays in the cluster', [
+    payload(destination(family), NFT_REG_1),
+    lookup('inside', NFT_REG_1, undefined),
+    verdict(NF_ACCEPT),
+  ]);
+  for (const [protocol, number] of [
+    // The first packet finds no free port when the block is full. TCP repeats it, with another slot.
+    [IPPROTO_TCP, meta(NFT_META_PRANDOM, NFT_REG_1)],
+    // All servers see a socket with the same port, which STUN needs (RFC 4787, 4.1).
+    [IPPROTO_UDP, payload(SOURCE_PORT_END, NFT_REG_1)],
+  ] as const)
+    yield table.rule('out', undefined, [
+      ...ofProtocol(protocol),
+      number,
+      bitwise(NFT_REG_1, u32Host(SLOTS - 1), u32Host(0)),
+      jumpBy('from', NFT_REG_1),
+    ]);
+  for (const block of blocks)
+    yield table.rule(chainOf(block), undefined, [
+      payload(source(family), NFT_REG_1),
+      meta(NFT_META_OIF, keyRegister(family, 0)),
+      lookup('pods', NFT_REG_1, NFT_REG_2),
+      immediate(NFT_REG_3, portBytes(block)),
+      immediate(NFT_REG_4, portBytes(block + BLOCK_PORTS - 1)),
+      sourceNat(NFT_REG_2, FAMILIES[family].family, { first: NFT_REG_3, last: NFT_REG_4 }),
+    ]);
+}
+
+function* backRules(family: Family): Iterable<NetfilterRequest> {
+  const table = TABLES[family];
+  yield table.chain('back', BEFORE_CONNTRACK);
+  yield table.chain('answers');
+  yield table.rule('back', undefined, [...isToAddress(family), verdict(NFT_GOTO, 'answers')]);
+  yield* leftOutRules(family, 'answers');
+  for (const { port, expressions } of answersTo(family))
+    for (const { ttlAbove, change } of [
+      { ttlAbove: PASSED_TTL_MAX, change: setTtl(family, PASSED_TTL_MAX) },
+      // A host without lbd sends late answers back. The kernel lowers the TTL for the copy, so they end soon.
+      { ttlAbove: 1, change: [] },
+    ])
+      yield table.rule('answers', undefined, [
+        ...expressions,
+        ...ttlIs(family, NFT_CMP_GT, ttlAbove),
+        ...blockOf(port, NFT_REG_1),
+        meta(NFT_META_IIF, NFT_REG32_01),
+        lookup('hosts', NFT_REG_1, NFT_REG_3),
+        ...change,
+        ...passOn(),
+      ]);
+}
+
+function* strayRules(family: Family): Iterable<NetfilterRequest> {
+  const table = TABLES[family];
+  yield table.chain('stray', AFTER_CONNTRACK);
+  yield table.chain('strays');
+  yield table.rule('stray', undefined, [
+    ...inState(STATE_NEW | STATE_INVALID),
+    ...isToAddress(family),
+    verdict(NFT_GOTO, 'strays'),
+  ]);
+  yield* leftOutRules(family, 'strays');
+  for (const { port, expressions } of answersTo(family))
+    yield table.rule('strays', undefined, [
+      ...expressions,
+      ...blockOf(port, NFT_REG_1),
+      lookup('own', NFT_REG_1, undefined),
+      counter(),
+      verdict(NF_DROP),
+    ]);
+}
+
+function isToAddress(family: Family): readonly Attribute[] {
+  return [...destinationAndNic(family), lookup('addresses', NFT_REG_1, undefined)];
+}
+
+/** Packets to a port of a Service are for the Service. */
+function leftOutRules(family: Family, chain: string): readonly NetfilterRequest[] {
+  return PROTOCOLS.map((protocol) =>
+    TABLES[family].rule(chain, 'a Service has a port of this block', [
+      ...ofProtocol(protocol),
+      payload(destination(family), NFT_REG_1),
+      ...blockOf(PORT, keyRegister(family, 0)),
+      lookup('left-out', NFT_REG_1, undefined),
+      verdict(NF_ACCEPT),
+    ]),
+  );
+}
+
+const PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
+const SOURCE_PORT_END = { ...PORT, offset: 1, length: 1 };
+
+/** Answers to connections, and errors such as "fragmentation needed", each with where it has the port of the connection here. */
+function answersTo(family: Family) {
+  const { icmp } = FAMILIES[family];
+  return [
+    ...PROTOCOLS.map((protocol) => ({ port: PORT, expressions: ofProtocol(protocol) })),
+    ...ERROR_TYPES[family].map((errorType) => ({
+      port: { ...PORT, offset: QUOTED_PORT_AT[family] },
+      expressions: [
+        ...ofProtocol(icmp),
+        payload({ ...PORT, offset: 0, length: 1 }, NFT_REG_1),
+        compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(errorType)),
+      ],
+    })),
+  ];
+}
+
+/** Destination unreachable and time exceeded; for IPv6 packet too big as well (RFC 792, RFC 4443). */
+const ERROR_TYPES = { v4: [3, 11], v6: [1, 2, 3] } as const;
+
+/** Puts the first port of the block to which a port belongs into the register. */
+function blockOf(port: typeof PORT, register: number): readonly Attribute[] {
+  return [payload(port, register), bitwise(register, BLOCK_MASK, NOTHING)];
+}
+
+function portBytes(port: number): Uint8Array {
+  return Uint8Array.of(port >> 8, port & 0xff);
+}

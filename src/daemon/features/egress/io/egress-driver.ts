@@ -1,0 +1,85 @@
+import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
+import { inOrder, type NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+import type { Family, Prefix } from '../../../../lib/ip.ts';
+import {
+  type Bound,
+  boundsIn,
+  changeEgressRules,
+  dumpHosts,
+  dumpInside,
+  dumpPods,
+  type EgressRules,
+  hostsIn,
+  type LeavingPod,
+  networksBetween,
+  podsIn,
+  removeEgressTables,
+  renewPods,
+  replaceEgressTable,
+} from '../egress-table.ts';
+
+const FAMILIES: readonly Family[] = ['v4', 'v6'];
+
+export type EarlierEgress = Pick<EgressRules, 'inside' | 'hosts'> & { readonly pods: readonly LeavingPod[] };
+
+/**
+ * Has pods leave with the address of their Service. Pods have a timeout, so that no other pod gets the Service's address together with that
+ * of an earlier one when lbd hangs: the tables stay for as long as their socket.
+ */
+export class EgressDriver {
+  readonly #socket: TableSocket;
+  /** What the tables of this process have, as text; undefined: there are none, or nobody knows. */
+  #present: { readonly own: string; readonly rules: string } | undefined;
+
+  constructor(store: SocketStore) {
+    this.#socket = new TableSocket(store);
+  }
+
+  /** The kernel still has the rules of an earlier process. */
+  get hasEarlierRules(): boolean {
+    return this.#socket.hasEarlierTables;
+  }
+
+  /** What an earlier process left in the kernel. */
+  async earlier(): Promise<EarlierEgress> {
+    const [pods, inside, hosts]: [LeavingPod[], Prefix[], EgressRules['hosts'][number][]] = [[], [], []];
+    for (const family of FAMILIES) {
+      const bounds: Bound[] = [];
+      await this.#socket.ask(dumpPods(family), (part) => pods.push(...podsIn(part)));
+      await this.#socket.ask(dumpHosts(family), (part) => hosts.push(...hostsIn(part)));
+      await this.#socket.ask(dumpInside(family), (part) => bounds.push(...boundsIn(part)));
+      inside.push(...networksBetween(family, bounds));
+    }
+    return { pods, inside, hosts };
+  }
+
+  /** Resolves with the reason when the kernel refuses. One call at a time. */
+  async update(
+    rules: EgressRules,
+    pods: readonly LeavingPod[],
+    timeoutMs: number,
+  ): Promise<string | undefined> {
+    const wanted = { own: rules.own.join(), rules: JSON.stringify(rules) };
+    const present = this.#present;
+    this.#present = undefined;
+    const changes = FAMILIES.flatMap((family): readonly Iterable<NetfilterRequest>[] => {
+      if (present?.own !== wanted.own) return [replaceEgressTable(family, rules, pods, timeoutMs)];
+      const renewal = renewPods(family, pods, timeoutMs);
+      return present.rules === wanted.rules ? [renewal] : [changeEgressRules(family, rules), renewal];
+    });
+    const failure = await this.#socket.change(inOrder(...changes));
+    if (failure === undefined) this.#present = wanted;
+    return failure;
+  }
+
+  async remove(): Promise<undefined> {
+    this.#present = undefined;
+    await this.#socket.remove(removeEgressTables());
+  }
+
+  /** The tables stay as long as the service manager has the socket. */
+  async close(): Promise<void> {
+    this.#present = undefined;
+    await this.#socket.close();
+  }
+}

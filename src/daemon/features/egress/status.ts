@@ -1,0 +1,147 @@
+import type { MemberMeta } from '../../../election/types.ts';
+import { egressWord } from '../../../election/wire/unready.ts';
+import type { HostView } from '../../../iface/host/nic-selection.ts';
+import { requestedEgress } from '../../../ipam/requests.ts';
+import type { Condition, EndpointSlice, Service, ServiceKey } from '../../../kube/types.ts';
+import type { Compat } from '../../../lib/compat.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import type { Problem, ServiceEgress } from '../../types.ts';
+import { problem, problemList } from '../../words/problem.ts';
+import { hasHostAddress } from './egress-pods.ts';
+import type { PortUse } from './io/leaving-connections.ts';
+import { type EgressRefusal, egressReason } from './words.ts';
+
+/** Says whose pods leave the cluster with the address of their Service, and why others do not. Pure. */
+
+export type EgressFacts = {
+  readonly compat: Compat;
+  readonly slices: Iterable<EndpointSlice>;
+  /** The living hosts, this one among them. */
+  readonly members: Iterable<{ readonly name: string; readonly meta: Pick<MemberMeta, 'node' | 'unready'> }>;
+  /** This host, and why pods here leave with another address. `isEnabled`: it has `[egress] enabled = true`. */
+  readonly here: {
+    readonly node: string;
+    readonly isEnabled: boolean;
+    readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
+    /** What its kernel knows, as `knownTexts()`. */
+    readonly known: readonly string[];
+  };
+  /** The addresses with which pods of any host leave. */
+  readonly addresses: readonly Ip[];
+  /** This host's own. */
+  readonly ownAddresses: HostView['ownAddresses'];
+};
+
+/** For each Service that asks for it: the nodes with its pods. Undefined for others. */
+export function egressOf(facts: EgressFacts): (service: Service) => ServiceEgress | undefined {
+  const { compat, slices, members, here, addresses } = facts;
+  // Most clusters have no such Service, and there may be thousands of others.
+  let counts: ReadonlyMap<ServiceKey, ReadonlyMap<string, number>> | undefined;
+  const hosts = new Map(Iterator.from(members).map((member) => [member.meta.node, member]));
+  /** A host refuses no Service before it has decided about it. It tells of both together. */
+  const hasDecided = ({ ingress }: Service, knows: (text: string) => boolean): boolean => {
+    const own = addresses.filter((address) => ingress.some(({ ip }) => ip === address));
+    return own.length > 0 && (own.every(knows) || knows(addresses.join()));
+  };
+  const wordOf = (node: string, service: Service): Word => {
+    const { key, hasSelector } = service;
+    if (node === here.node) {
+      if (!here.isEnabled) return { reason: NOT_ENABLED };
+      const refusal = here.refused.get(key);
+      if (refusal !== undefined) return { reason: egressReason(refusal) };
+      return hasDecided(service, (text) => here.known.includes(text)) ? {} : UNDECIDED;
+    }
+    const host = hosts.get(node);
+    if (host === undefined) return { reason: 'no lbd runs there' };
+    const word = egressWord(host.meta);
+    if (word === undefined) return { reason: `${NOT_ENABLED}, or is older` };
+    if (hasSelector !== true) return { reason: egressReason({ why: 'no-selector' }) };
+    const isRefused = word.refuses(key);
+    if (isRefused === undefined)
+      return { reason: `"lbctl explain ${key}" there says whether they do`, isUnknown: true };
+    if (isRefused) return { reason: `"lbctl explain ${key}" there says why` };
+    return hasDecided(service, word.knows) ? {} : UNDECIDED;
+  };
+  return (service) => {
+    if (!requestedEgress(service, compat) || hasHostAddress(service, facts.ownAddresses)) return undefined;
+    counts ??= podCounts(slices);
+    const nodes = [...(counts.get(service.key) ?? [])].sort(([left], [right]) => (left < right ? -1 : 1));
+    return {
+      nodes: nodes.map(([node, pods]) => ({ node, pods, ...wordOf(node, service) })),
+    };
+  };
+}
+
+/** Why pods on a node leave with another address; empty: they do not. */
+type Word = Pick<ServiceEgress['nodes'][number], 'reason' | 'isUnknown'>;
+
+const UNDECIDED: Word = { reason: 'its lbd has not set that up yet' };
+const NOT_ENABLED = 'its lbd has no [egress] enabled = true';
+
+/** How many pods each Service has on each node. */
+function podCounts(slices: Iterable<EndpointSlice>): ReadonlyMap<ServiceKey, ReadonlyMap<string, number>> {
+  const counts = new Map<ServiceKey, Map<string, number>>();
+  for (const { service, endpoints } of slices) {
+    if (service === undefined) continue;
+    const ofService = counts.get(service) ?? new Map<string, number>();
+    counts.set(service, ofService);
+    for (const { node, count = 1 } of endpoints)
+      if (node !== undefined) ofService.set(node, (ofService.get(node) ?? 0) + count);
+  }
+  return counts;
+}
+
+/** The condition `lbd.io/Egress`; null: the Service needs none. */
+export function egressCondition(service: Service, egress: ServiceEgress | undefined): Condition | null {
+  if (egress === undefined || egress.nodes.length === 0) return null;
+  const others = egress.nodes.filter(({ reason }) => reason !== undefined);
+  if (others.length === 0) {
+    const ips = service.ingress.flatMap(({ ip }) => ip ?? []);
+    const first = ips.filter((ip) => ip === ips.find((other) => other.includes(':') === ip.includes(':')));
+    return { status: 'True', reason: 'ServiceAddress', message: `All pods leave with ${first.join(', ')}` };
+  }
+  const sure = others.filter(({ isUnknown }) => isUnknown !== true);
+  const listed = (nodes: ServiceEgress['nodes']): string =>
+    nodes.map(({ node, reason }) => `${node} (${reason})`).join(', ');
+  return sure.length === 0
+    ? {
+        status: 'Unknown',
+        reason: 'ManyServices',
+        message: `Pods may leave with another address on ${listed(others)}`,
+      }
+    : {
+        status: 'False',
+        reason: 'OtherAddress',
+        message: `Pods leave with another address on ${listed(sure)}`,
+      };
+}
+
+/** What `lbctl status` says of this host. */
+export function egressProblems({
+  refused,
+  fewPorts,
+}: {
+  readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
+  readonly fewPorts: FewPorts | undefined;
+}): readonly Problem[] {
+  const problems = problemList([...refused], ([service, refusal]) => {
+    const text = `leave with another address: ${egressReason(refusal)}`;
+    return problem('egress', `pods of ${service} on this host ${text}`, { service });
+  });
+  if (fewPorts === undefined) return problems;
+  const { service } = fewPorts;
+  return [
+    ...problems,
+    problem('egress', `pods of ${service} on this host ${useText(fewPorts)}`, { service }),
+  ];
+}
+
+/** The ports of a host towards one server are almost used up. */
+export type FewPorts = { readonly service: ServiceKey; readonly possible: number } & Pick<
+  PortUse,
+  'most' | 'server'
+>;
+
+export function useText({ most, server, possible }: Omit<FewPorts, 'service'>): string {
+  return `have ${most} connections to one port of ${server}, and at most ${possible} are possible`;
+}

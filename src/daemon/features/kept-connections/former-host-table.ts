@@ -1,0 +1,186 @@
+import {
+  NFT_CMP_GT,
+  NFT_CMP_GTE,
+  NFT_CMP_LTE,
+  NFT_GOTO,
+  NFT_MSG_DELSETELEM,
+  NFT_REG_1,
+  NFT_REG_3,
+  NFTA_COUNTER_PACKETS,
+  NFTA_EXPR_DATA,
+  NFTA_SET_DESC,
+  NFTA_SET_DESC_SIZE,
+  NFTA_SET_ELEM_EXPR,
+  NFTA_SET_EXPR,
+} from '../../../iface/netfilter/netfilter-constants.ts';
+import {
+  type Attribute,
+  countAt,
+  type NetfilterMessage,
+  type NetfilterRequest,
+} from '../../../iface/netfilter/netfilter-message.ts';
+import {
+  counter,
+  expressionBody,
+  lookup,
+  resetConnection,
+  verdict,
+} from '../../../iface/netfilter/nft-expressions.ts';
+import { elementsOfDump, NftTable, TYPE } from '../../../iface/netfilter/nft-table.ts';
+import {
+  AFTER_CONNTRACK,
+  addressOnNic,
+  destinationAndNic,
+  FAMILIES,
+  ofProtocol,
+  ofUnknownConnections,
+  PASSED_TTL_MAX,
+  PASSED_TTL_MIN,
+  passOn,
+  setTtl,
+  ttlIs,
+} from '../../../iface/netfilter/passing-rules.ts';
+import type { IfIndex } from '../../../iface/types.ts';
+import { ByteReader } from '../../../lib/bytes.ts';
+import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../../../lib/ip.ts';
+import { IPPROTO_TCP } from '../../../sys/constants.ts';
+
+/**
+ * lbd's table of nf_tables: `nft list table ip lbd`, and `ip6 lbd`. A TCP packet in the middle of a connection that conntrack does
+ * not know belongs to a connection that began on another host, before the address moved. The rules pass it there by its MAC, before
+ * kube-proxy takes it for a new connection:
+ *
+ *   from a client              to `last-host`, the last other host that had the address
+ *   from such a host, because
+ *   it does not know it either to `host-before`, the host that had the address before this one
+ *
+ * So each connection is found, however often its address has moved, and the last host resets one that nobody knows. Where hosts disagree
+ * on the order of owners, the packet's TTL ends it (`passing-rules.ts`).
+ */
+
+export const MAPS = ['last-host', 'host-before'] as const;
+export type MapName = (typeof MAPS)[number];
+
+/** Packets for `ip` that come in over that NIC go to `host`, an address of another host in the same subnet. */
+export type Element = {
+  readonly map: MapName;
+  readonly ip: Ip;
+  readonly ifIndex: IfIndex;
+  readonly host: Ip;
+};
+
+/** An element that the kernel has, and how many packets it has passed on. */
+export type CountedElement = Element & { readonly packets: number };
+
+/** Limit of each map. The election knows no more addresses (`CLAIM_LIMIT`). */
+const ELEMENTS_MAX = 65_536;
+
+const TABLE = 'lbd';
+const HOOK_CHAIN = 'prerouting';
+const PASS_CHAIN = 'unknown-connection';
+
+const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
+
+/** Replaces lbd's table of this family by one without elements, or creates it. */
+export function replaceTable(family: Family): readonly NetfilterRequest[] {
+  const table = TABLES[family];
+  const { type, bytes } = FAMILIES[family];
+  return [
+    ...table.replace(),
+    table.chain(HOOK_CHAIN, AFTER_CONNTRACK),
+    table.chain(PASS_CHAIN),
+    ...MAPS.map((map, index) =>
+      table.set(map, {
+        id: index + 1,
+        key: [type, TYPE.nic],
+        keyBytes: bytes + 4,
+        value: { type: [type], bytes },
+        more: [
+          [NFTA_SET_DESC, [[NFTA_SET_DESC_SIZE, ELEMENTS_MAX]]],
+          [NFTA_SET_EXPR, expressionBody('counter')],
+        ],
+      }),
+    ),
+    ...ofUnknownConnections(family).map(({ comment, expressions }) =>
+      table.rule(HOOK_CHAIN, comment, [...expressions, verdict(NFT_GOTO, PASS_CHAIN)]),
+    ),
+    table.rule(PASS_CHAIN, 'from a client', [
+      ...ttlIs(family, NFT_CMP_GT, PASSED_TTL_MAX),
+      ...findHost(family, 'last-host'),
+      ...setTtl(family, PASSED_TTL_MAX),
+      ...passOn(),
+    ]),
+    table.rule(PASS_CHAIN, 'from a host that does not know the connection either', [
+      ...ttlIs(family, NFT_CMP_GTE, PASSED_TTL_MIN),
+      ...findHost(family, 'host-before'),
+      ...passOn(),
+    ]),
+    table.rule(PASS_CHAIN, 'no host knows it', [
+      ...ttlIs(family, NFT_CMP_LTE, PASSED_TTL_MAX),
+      // Without a register, nft shows the condition.
+      ...destinationAndNic(family),
+      lookup('last-host', NFT_REG_1, undefined),
+      ...ofProtocol(IPPROTO_TCP),
+      counter(),
+      resetConnection(),
+    ]),
+  ];
+}
+
+export function removeTables(): readonly NetfilterRequest[] {
+  return [...TABLES.v4.remove(), ...TABLES.v6.remove()];
+}
+
+export function addElements(elements: readonly Element[]): Iterable<NetfilterRequest> {
+  return perMap(elements, (table, map, group) =>
+    table.add(
+      map,
+      Iterator.from(group).map((element) => ({ key: addressOnNic(element), value: ipToBytes(element.host) })),
+    ),
+  );
+}
+
+/** The kernel refuses the whole batch if it does not have one of them. */
+export function deleteElements(elements: readonly Element[]): Iterable<NetfilterRequest> {
+  return perMap(elements, (table, map, group) =>
+    table.add(
+      map,
+      Iterator.from(group).map((element) => ({ key: addressOnNic(element) })),
+      NFT_MSG_DELSETELEM,
+    ),
+  );
+}
+
+/** Asks for all elements of a map. The answer ends with `done`. */
+export function dumpElements(family: Family, map: MapName): NetfilterRequest {
+  return TABLES[family].dumpElements(map);
+}
+
+/** The elements in a part of the answer to `dumpElements()`. */
+export function elementsIn(map: MapName, message: NetfilterMessage): readonly CountedElement[] {
+  return elementsOfDump(message).flatMap(({ key, value, element }) => {
+    const host = ipFromBytes(value);
+    const reader = new ByteReader(key);
+    const ip = ipFromBytes(reader.bytes(key.length - 4));
+    const ifIndex = reader.u32Host() as IfIndex;
+    const packets = countAt(element, NFTA_SET_ELEM_EXPR, NFTA_EXPR_DATA, NFTA_COUNTER_PACKETS);
+    if (ip === undefined || host === undefined || reader.overrun) return [];
+    return [{ map, ip, ifIndex, host, packets }];
+  });
+}
+
+function* perMap(
+  elements: readonly Element[],
+  requestsOf: (table: NftTable, map: MapName, group: readonly Element[]) => Iterable<NetfilterRequest>,
+): Iterable<NetfilterRequest> {
+  const groups = Map.groupBy(elements, ({ map, ip }) => `${familyOf(ip)} ${map}`);
+  for (const group of groups.values()) {
+    const [first] = group;
+    if (first !== undefined) yield* requestsOf(TABLES[familyOf(first.ip)], first.map, group);
+  }
+}
+
+/** Puts the host that the map has for this packet into NFT_REG_3. */
+function findHost(family: Family, map: MapName): readonly Attribute[] {
+  return [...destinationAndNic(family), lookup(map, NFT_REG_1, NFT_REG_3)];
+}

@@ -1,0 +1,293 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import type { Config } from '../../../../config/types.ts';
+import type { Move } from '../../../../election/effects.ts';
+import type { Election } from '../../../../election/election.ts';
+import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
+import { type HostView, nicOf, selectNic } from '../../../../iface/host/nic-selection.ts';
+import type { SocketStore } from '../../../../iface/io/netfilter/table-socket.ts';
+import type { IfIndex } from '../../../../iface/types.ts';
+import type { WireClaim } from '../../../../iface/wire/wire-claims.ts';
+import type { Ip } from '../../../../lib/ip.ts';
+import type { Logger } from '../../../../lib/log/logger.ts';
+import type { Instant } from '../../../../lib/time.ts';
+import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
+import { pollEvery } from '../../../../sys/poll-every.ts';
+import type { DescriptorStore } from '../../../act/bgp-service.ts';
+import type { Part } from '../../../act/part.ts';
+import { type StaticAddresses, staticAddresses } from '../../../decide/static-addresses.ts';
+import { askHost, type SendFrame } from '../../forwarding/ask-host.ts';
+import { KernelWork } from '../../forwarding/io/kernel-work.ts';
+import { EBPF_PROXIES } from '../../spread/words.ts';
+import type { Element } from '../former-host-table.ts';
+import { FormerHosts } from '../former-hosts.ts';
+import type { countConnections } from './count-connections.ts';
+import type { FormerHostDriver } from './former-host-driver.ts';
+
+const SOCKET_NAME = 'netfilter';
+/** How often lbd reads which rules are used, and tries again after the kernel refused them. */
+const COUNT_EVERY_S = 60;
+const LOSS = 'a move of a local address ends its connections';
+
+export type KeptConnectionsOptions = {
+  readonly config: Config;
+  /** Undefined until the host gossips. */
+  readonly election: () => Election | undefined;
+  readonly host: () => HostView;
+  /** Whether this host has the local address. */
+  readonly isHeld: (ip: Ip) => boolean;
+  readonly send: SendFrame;
+  readonly driver: Pick<FormerHostDriver, 'elements' | 'change' | 'remove' | 'close'>;
+  readonly countConnections: typeof countConnections;
+  /** What serves Services on this host by eBPF. Then lbd's rules have no effect, and conntrack knows no connections. */
+  readonly proxy: () => EbpfProxy | undefined;
+  /** Addresses of other hosts whose connections this one serves as well. */
+  readonly served: () => ReadonlySet<Ip>;
+  /** Whether an earlier lbd ran on this host since its boot, and could forward traffic. */
+  readonly ranBefore: () => boolean;
+  /** A host has fallen silent, or answers again. */
+  readonly onAnswers: () => void;
+  readonly logger: Logger;
+  readonly now: () => Instant;
+};
+
+/** Keeps the connections to local addresses when these move: carries out in the kernel what `FormerHosts` decides. */
+export class KeptConnections implements Part {
+  readonly problemCode = 'connections-not-kept';
+  readonly #options: KeptConnectionsOptions;
+  readonly #driver: KeptConnectionsOptions['driver'];
+  readonly #formers: FormerHosts;
+  /** The NIC of each address, as long as the host stays the same. */
+  readonly #nics = new Map<Ip, IfIndex | undefined>();
+  #view: HostView | undefined;
+  #isWanted: boolean;
+  #statics: StaticAddresses;
+  readonly #work = new KernelWork(
+    () => this.#follow(),
+    (reason) => this.#failed(reason),
+  );
+  #problem: string | undefined;
+  #counting: Promise<number | undefined> | undefined;
+  /** Packets that were passed on to other hosts since this lbd started. */
+  #packets = 0;
+  readonly #usedAlso = new Map<string, ReadonlySet<Ip>>();
+  readonly #timer = new DeadlineTimer(() => this.#askHosts());
+  #stopCounting: () => void = () => {};
+
+  constructor(options: KeptConnectionsOptions) {
+    const { config, driver } = options;
+    this.#options = options;
+    this.#isWanted = isWanted(config);
+    this.#statics = staticAddresses(config.addresses);
+    this.#driver = driver;
+    this.#formers = new FormerHosts(config.host.name as MemberName, (ip) => this.#nicOf(ip));
+  }
+
+  /** Goes on with the rules of the previous lbd. Call it when lbd knows which addresses the kernel has. */
+  async start(): Promise<void> {
+    const { isHeld, now } = this.#options;
+    const elements = await this.#driver.elements().catch((): readonly Element[] => []);
+    this.#formers.restore(elements, isHeld, now());
+    if (elements.length === 0 && this.#options.ranBefore()) this.#formers.doubtHistory();
+    this.#work.open();
+    this.#stopCounting = pollEvery(COUNT_EVERY_S, () => void this.#work.do(() => this.#count()));
+  }
+
+  reconfigure(config: Config): void {
+    this.#isWanted = isWanted(config);
+    this.#statics = staticAddresses(config.addresses);
+    this.#view = undefined;
+    void this.#work.do(() => this.#carryOut());
+  }
+
+  plan(): void {
+    this.look();
+  }
+
+  /** Addresses went from one host to another. */
+  moved(moves: readonly Move[]): void {
+    this.#formers.moved(moves);
+    this.look();
+  }
+
+  /** Members, claims or the host itself may have changed. */
+  look(): void {
+    this.#work.look();
+  }
+
+  /** A station on the wire says that it has an address. */
+  heard(claim: WireClaim): void {
+    if (!this.#formers.heard(claim, this.#options.now())) return;
+    this.#options.onAnswers();
+    this.#timer.set(this.#formers.deadline());
+    // A takeover from that host may follow at once, and resets its connections if the rules are missing.
+    this.#work.lookNow();
+  }
+
+  /** Packets go to these hosts for other reasons, too: one is called `why`. */
+  useAlso(why: 'spread' | 'egress', hosts: ReadonlySet<Ip>): void {
+    this.#usedAlso.set(why, hosts);
+    this.#formers.useAlso(new Set([...this.#usedAlso.values()].flatMap((each) => [...each])));
+    this.#timer.set(this.#formers.deadline());
+  }
+
+  /** Whether a host of which gossip hears nothing is still there. */
+  answers(host: Ip): boolean {
+    return this.#formers.answers(host);
+  }
+
+  problems(): readonly string[] {
+    return this.#problem === undefined ? [] : [this.#problem];
+  }
+
+  /** Why the connections to a local address end when it moves; undefined when they go on, and when no other host could take one. */
+  get loss(): string | undefined {
+    const election = this.#options.election();
+    if (election === undefined || election.swim.members().size < 2) return undefined;
+    if (election.ownership.claims().size === 0) return undefined;
+    if (this.#problem !== undefined) return this.#problem;
+    const proxy = this.#options.proxy();
+    if (proxy !== undefined) return `${LOSS}: ${EBPF_PROXIES[proxy]}`;
+    return this.#isWanted ? undefined : `${LOSS}: [local] keep_connections is false`;
+  }
+
+  /** The host that serves the connections to `ip` that began before this host got it: its name, or its address if lbd ended there. */
+  formerHostOf(ip: Ip): string | undefined {
+    return this.#formers.formerHostOf(ip);
+  }
+
+  /**
+   * How many connections this host serves whose address is on another host now; undefined when lbd cannot tell. Several callers at a time
+   * get the same count.
+   */
+  connections(): Promise<number | undefined> {
+    this.#counting ??= this.#countConnections().finally(() => {
+      this.#counting = undefined;
+    });
+    return this.#counting;
+  }
+
+  async #countConnections(): Promise<number | undefined> {
+    const served = this.#options.served();
+    if (this.#problem !== undefined || this.#options.proxy() !== undefined) return undefined;
+    if (!this.#isWanted && served.size === 0) return undefined;
+    // An address may have left a moment ago, as at the end of a drain.
+    await this.#work.do(() => this.#follow());
+    const addresses = this.#formers.left(this.#options.now()).union(served);
+    return addresses.size === 0 ? 0 : this.#options.countConnections(addresses).catch(() => undefined);
+  }
+
+  /** How many packets this host passed on to others since lbd started here. */
+  get packets(): number {
+    return this.#packets;
+  }
+
+  /** Without a service manager that keeps the socket, the rules end here. */
+  async close(): Promise<void> {
+    this.#timer.close();
+    this.#stopCounting();
+    await this.#work.close();
+    await this.#driver.close();
+  }
+
+  /** After a refusal, the kernel would get the whole table again: only `#count()` and a reload do that. */
+  async #follow(): Promise<void> {
+    if (this.#problem === undefined) await this.#carryOut();
+  }
+
+  async #carryOut(): Promise<void> {
+    const { election: electionOf, host, now } = this.#options;
+    const election = electionOf();
+    if (!this.#isWanted) {
+      this.#formers.lost();
+      this.#problem = undefined;
+      await this.#driver.remove();
+    }
+    // The previous lbd's rules stay until this one has begun to gossip.
+    if (election === undefined) return;
+    if (host() !== this.#view) {
+      this.#view = host();
+      this.#nics.clear();
+      this.#formers.lookAgain();
+    }
+    const { swim, ownership } = election;
+    const claims = ownership.claims().list();
+    this.#formers.update({ members: swim.members(), silence: (name) => swim.silence(name), claims }, now());
+    // Also without rules of its own, lbd asks hosts to which it passes packets for other reasons.
+    if (this.#isWanted) await this.#change();
+    this.#timer.set(this.#formers.deadline());
+  }
+
+  async #change(): Promise<void> {
+    const removed: Element[] = [];
+    const added = new Map<string, Element>();
+    const keyOf = ({ map, ip, ifIndex, host }: Element) => `${map} ${ip} ${ifIndex} ${host}`;
+    for (;;) {
+      const changes = this.#formers.takeChanges(this.#options.now());
+      if (changes === undefined) break;
+      // An address may change again between two turns. The kernel refuses to remove an element that it never got.
+      for (const element of changes.removed) if (!added.delete(keyOf(element))) removed.push(element);
+      for (const element of changes.added) added.set(keyOf(element), element);
+      await nextTurn();
+    }
+    const failure = await this.#driver.change(removed, [...added.values()]);
+    if (failure === undefined) this.#problem = undefined;
+    else this.#failed(failure);
+  }
+
+  /** The next `#count()` tries again. */
+  #failed(reason: string): void {
+    this.#formers.lost();
+    if (this.#problem === undefined) this.#options.logger.warn({ reason }, 'connections.not-kept');
+    this.#problem = `${LOSS}: the kernel refuses the rules that keep them (${reason})`;
+  }
+
+  async #count(): Promise<void> {
+    if (this.#problem !== undefined) return this.#carryOut();
+    if (!this.#formers.isInUse) return;
+    this.#packets += this.#formers.counted(await this.#driver.elements(), this.#options.now());
+    this.#formers.lookAgain();
+    await this.#change();
+  }
+
+  /** Asks hosts whose lbd has ended whether they are still there. */
+  #askHosts(): void {
+    const { host, now, send } = this.#options;
+    const { ask, silent } = this.#formers.advance(now());
+    for (const { ip, mac } of ask) askHost(ip, mac, host(), send);
+    this.#timer.set(this.#formers.deadline());
+    if (this.#formers.hasChanges) this.look();
+    if (silent.size > 0) this.#options.onAnswers();
+  }
+
+  /** Undefined for an address of [[address]], whose connections end when it moves: what it is for may have ended. */
+  #nicOf(ip: Ip): IfIndex | undefined {
+    if (this.#statics.has(ip)) return undefined;
+    if (!this.#nics.has(ip)) this.#nics.set(ip, nicOf(selectNic(ip, this.#options.host())));
+    return this.#nics.get(ip);
+  }
+}
+
+/** The place of a socket that has rules, and the store without it. */
+export function socketStore(
+  store: DescriptorStore,
+  name = SOCKET_NAME,
+): {
+  readonly socket: SocketStore;
+  readonly others: DescriptorStore;
+} {
+  const { descriptors, keep, drop } = store;
+  const others = new Map([...descriptors].filter(([other]) => other !== name));
+  return {
+    socket: {
+      descriptor: descriptors.get(name),
+      keep: (fd) => keep(name, fd),
+      drop: () => drop(name),
+    },
+    others: { ...store, descriptors: others },
+  };
+}
+
+/** Without gossip, a host knows no other one. */
+function isWanted({ local, gossip }: Config): boolean {
+  return local.keepConnections && gossip !== undefined;
+}

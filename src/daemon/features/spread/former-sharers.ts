@@ -1,0 +1,45 @@
+import type { MemberName } from '../../../election/types.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import { after, type Instant } from '../../../lib/time.ts';
+import { KEPT_MS } from '../kept-connections/owner-history.ts';
+import type { Neighbour } from './near-hosts.ts';
+import { VISITED_MAX } from './spread-plan.ts';
+
+/** Limit of addresses with sharers of their own. Overflow: lbd searches only the present ones. */
+const SCOPES_MAX = 65_536;
+
+/** Remembers which hosts had a share, where there are more hosts than a packet can visit. */
+export class FormerSharers {
+  readonly #until = new Map<string, Map<MemberName, Instant>>();
+  /** Bounded by the shared addresses. */
+  readonly #loneHosts = new Map<Ip, MemberName>();
+
+  /** The hosts to search for a connection. `scope`: what has the same sharers at all times. */
+  searched(
+    scope: string,
+    hosts: readonly Neighbour[],
+    sharers: ReadonlySet<MemberName>,
+    now: Instant,
+  ): readonly Neighbour[] {
+    const known = this.#until.get(scope) ?? new Map<MemberName, Instant>();
+    for (const [name, until] of known) if (until <= now) known.delete(name);
+    for (const name of sharers) known.set(name, after(now, KEPT_MS));
+    if (this.#until.size < SCOPES_MAX || this.#until.has(scope)) this.#until.set(scope, known);
+    if (hosts.length <= VISITED_MAX) return hosts;
+    // A drained host keeps its connections until they end or somebody stops it, however long that takes.
+    return hosts.filter(({ ip, name, isDrained }) => ip === undefined || isDrained || known.has(name));
+  }
+
+  /** The host that served the address alone last. If lbd has not seen that, it was most likely the first owner that lbd has seen. */
+  loneHost(ip: Ip, owner: MemberName, sharers: ReadonlySet<MemberName>): MemberName {
+    const [only = owner] = sharers;
+    const host = sharers.size <= 1 ? only : (this.#loneHosts.get(ip) ?? owner);
+    this.#loneHosts.set(ip, host);
+    return host;
+  }
+
+  forget(ip: Ip): void {
+    this.#until.delete(ip);
+    this.#loneHosts.delete(ip);
+  }
+}

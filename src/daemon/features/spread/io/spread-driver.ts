@@ -1,0 +1,151 @@
+import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
+import {
+  inOrder,
+  type NetfilterMessage,
+  type NetfilterRequest,
+} from '../../../../iface/netfilter/netfilter-message.ts';
+import { type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import { changeNodePorts, type NodePort, removeNodePorts, replaceNodePorts } from '../nft/node-port-table.ts';
+import { type Passed, PassedSum, passedIn } from '../nft/passed-counters.ts';
+import { removeSearchTables, replaceSearchTables, type SearchRules } from '../nft/search-table.ts';
+import {
+  changeServers,
+  removeServerTables,
+  replaceServerTable,
+  type ServedAddress,
+} from '../nft/server-table.ts';
+import {
+  dumpSpreadTable,
+  removeSpreadTable,
+  renewAddresses,
+  replaceSpreadTable,
+  type SharedAddress,
+  type SpreadRules,
+} from '../nft/spread-table.ts';
+
+/**
+ * Has the kernel share out the traffic of addresses. Addresses have a timeout, so that sharing ends when lbd hangs: the tables stay for as
+ * long as their socket.
+ */
+export class SpreadDriver {
+  readonly #socket: TableSocket;
+  /** What the kernel has, as text; undefined while that is not known. */
+  #present: { readonly share: string; readonly search: string } | undefined;
+  /** The table is of this process, not of an earlier one. */
+  #isOwn = false;
+  readonly #passed = new PassedSum();
+  /** The servers in the kernel, as text, for each family whose table is of this process. */
+  readonly #served = new Map<Family, string>();
+  /** The same for the ports of nodes. */
+  readonly #reached = new Map<Family, string>();
+
+  constructor(store: SocketStore) {
+    this.#socket = new TableSocket(store);
+  }
+
+  /** The kernel still has the rules of an earlier process. */
+  get hasEarlierRules(): boolean {
+    return this.#socket.hasEarlierTables;
+  }
+
+  /** Resolves with the reason when the kernel refuses. One call at a time. */
+  async update(
+    share: SpreadRules,
+    search: SearchRules,
+    addresses: readonly SharedAddress[],
+  ): Promise<string | undefined> {
+    const wanted = { share: JSON.stringify(share), search: JSON.stringify(search) };
+    const isNew = wanted.share !== this.#present?.share;
+    // While the kernel replaces a table, a packet may pass by both. So leave those alone that stay the same, as in a drain.
+    const isSearchNew = wanted.search !== this.#present?.search;
+    this.#present = undefined;
+    // The counters go with the table. Misses only what comes in before the kernel has the new one.
+    if (isNew) await this.#count();
+    const sharing = isNew ? replaceSpreadTable(share, addresses) : renewAddresses(addresses);
+    const failure = await this.#socket.change(
+      isSearchNew ? inOrder(sharing, replaceSearchTables(search)) : sharing,
+    );
+    if (failure !== undefined) return failure;
+    this.#present = wanted;
+    if (isNew) this.#passed.restart();
+    this.#isOwn = true;
+    return undefined;
+  }
+
+  /** Keeps the rules as they are, also those of an earlier process, and these addresses in them. */
+  async renew(addresses: readonly SharedAddress[]): Promise<void> {
+    if (this.#socket.isOpen) await this.#socket.change(renewAddresses(addresses));
+  }
+
+  /** Has connections to these addresses reach a server, on whichever host they arrive. Resolves with the reason when the kernel refuses. */
+  async serve(addresses: readonly ServedAddress[]): Promise<string | undefined> {
+    return this.#place(this.#served, addresses, replaceServerTable, changeServers);
+  }
+
+  /** Has connections of this host to shared addresses reach a node. Resolves with the reason when the kernel refuses. */
+  async reach(ports: readonly NodePort[]): Promise<string | undefined> {
+    return this.#place(this.#reached, ports, replaceNodePorts, changeNodePorts);
+  }
+
+  /** Creates the table of each family when it is needed first, and then changes only its elements. */
+  async #place<Entry extends { readonly ip: Ip }>(
+    present: Map<Family, string>,
+    wanted: readonly Entry[],
+    replace: (family: Family, entries: readonly Entry[]) => Iterable<NetfilterRequest>,
+    change: (family: Family, entries: readonly Entry[]) => Iterable<NetfilterRequest>,
+  ): Promise<string | undefined> {
+    for (const family of ['v4', 'v6'] as const) {
+      const entries = wanted.filter(({ ip }) => familyOf(ip) === family);
+      const text = JSON.stringify(entries);
+      const before = present.get(family);
+      if (text === before || (before === undefined && entries.length === 0)) continue;
+      const changes = before === undefined ? replace : change;
+      const failure = await this.#socket.change(changes(family, entries));
+      if (failure !== undefined) return failure;
+      present.set(family, text);
+    }
+    return undefined;
+  }
+
+  /** What each chain of a host counted since the last call, also in tables that are gone. */
+  async takePassed(): Promise<ReadonlyMap<string, Passed>> {
+    await this.#count();
+    return this.#passed.take();
+  }
+
+  async remove(): Promise<void> {
+    if (!this.#socket.isOpen) return;
+    await this.#count();
+    this.#forget();
+    await this.#socket.remove([
+      ...removeSpreadTable(),
+      ...removeSearchTables(),
+      ...removeServerTables(),
+      ...removeNodePorts(),
+    ]);
+  }
+
+  /** The tables stay as long as the service manager has the socket. */
+  async close(): Promise<void> {
+    this.#forget();
+    await this.#socket.close();
+  }
+
+  #forget(): void {
+    this.#present = undefined;
+    this.#isOwn = false;
+    this.#served.clear();
+    this.#reached.clear();
+    this.#passed.restart();
+  }
+
+  async #count(): Promise<void> {
+    if (!this.#isOwn) return;
+    const count = (message: NetfilterMessage) => {
+      const counted = passedIn(message);
+      if (counted !== undefined) this.#passed.saw(counted.chain, counted.passed);
+    };
+    // Figures are no reason to keep hosts from their shares.
+    await this.#socket.ask(dumpSpreadTable(), count).catch(() => {});
+  }
+}

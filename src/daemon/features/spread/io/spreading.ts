@@ -1,0 +1,602 @@
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
+import type { Config } from '../../../../config/types.ts';
+import type { Election } from '../../../../election/election.ts';
+import type { Place } from '../../../../election/ownership/eligibility.ts';
+import { segmentKey } from '../../../../election/segment-key.ts';
+import type {
+  AddressState,
+  EbpfProxy,
+  MemberName,
+  SearchRole,
+  SpreadState,
+} from '../../../../election/types.ts';
+import { isEbpfProxy, type SpreadTerms } from '../../../../election/wire/unready.ts';
+import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
+import type { ObservedChanges } from '../../../../iface/host/observed.ts';
+import { ownAddress } from '../../../../iface/host/own-address.ts';
+import type { Service, ServiceKey } from '../../../../kube/types.ts';
+import { compareIps, type Ip, type Prefix, prefixContains } from '../../../../lib/ip.ts';
+import type { Logger } from '../../../../lib/log/logger.ts';
+import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
+import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
+import { pollEvery } from '../../../../sys/poll-every.ts';
+import type { Part } from '../../../act/part.ts';
+import type { AddressPlan } from '../../../decide/address-plan.ts';
+import { staticAddresses } from '../../../decide/static-addresses.ts';
+import { withoutShare } from '../../../decide/wanted.ts';
+import { KernelWork } from '../../forwarding/io/kernel-work.ts';
+import { Trials, type TrialsOptions } from '../../forwarding/io/trials.ts';
+import { type SharedOwner, thirdsIn } from '../../forwarding/trial-owners.ts';
+import { trialPorts } from '../../forwarding/trial-ports.ts';
+import { segmentsOf } from '../../kept-connections/former-hosts.ts';
+import type { KeptConnections } from '../../kept-connections/io/kept-connections.ts';
+import { KEPT_MS } from '../../kept-connections/owner-history.ts';
+import { FormerSharers } from '../former-sharers.ts';
+import { NearHosts, type Neighbour } from '../near-hosts.ts';
+import type { SharedAddress } from '../nft/spread-table.ts';
+import { nodePortsOf } from '../node-ports.ts';
+import {
+  limitSets,
+  type PlainNode,
+  type SpreadAddress,
+  SpreadPlanner,
+  sharersOf,
+  withPlainNodes,
+} from '../spread-plan.ts';
+import {
+  addressesOfLocalPolicy,
+  isSpreadConfigured,
+  type SpreadPort,
+  spreadPorts,
+  spreadRefusals,
+  spreadTerms,
+} from '../spread-ports.ts';
+import { serversOf, statesToTell } from '../static-servers.ts';
+import { SPREAD_REFUSALS, type SpreadRefusal } from '../words.ts';
+import type { EndpointRecord } from './endpoint-record.ts';
+import { PassedByHost } from './passed-by-host.ts';
+import type { PlainNodes } from './plain-nodes.ts';
+import type { SpreadDriver } from './spread-driver.ts';
+import type { TrialRecord } from './trial-record.ts';
+
+/** Some clients learn of a new owner late. Its address is shared out for so much longer on the host that had it. */
+const AFTERWARDS_MS = 5_000;
+/**
+ * When lbd ends for good, its rules end as well. So it tells the others before, in two steps, and after each they have this time to change
+ * their own rules. Clients learn of new owners meanwhile.
+ */
+const LEAVING_STEP_MS = 1_000;
+/** For permanent addresses: how long the kernel goes on without lbd. */
+const PERMANENT_MS = 60_000;
+const RENEWALS = 3;
+/** How often a host that starts looks whether it knows the others. */
+const LOOK_AGAIN_MS = 200;
+/** After a refusal by the kernel. */
+const AGAIN_MS = 60_000;
+/** Then the event loop has its turn. */
+const ADDRESSES_AT_ONCE = 250;
+const COUNT_EVERY_S = 10;
+/** In each subnet. One of them may die together with a node without lbd. */
+const WITNESSES = 2;
+
+export type SpreadingOptions = {
+  readonly config: Config;
+  /** Undefined until the host gossips. */
+  readonly election: () => Election | undefined;
+  readonly host: () => HostView;
+  readonly isHeld: (ip: Ip) => boolean;
+  /** The present kernel lifetime of local addresses; 0: they are permanent. */
+  readonly lifetimeMs: () => number;
+  readonly services: () => ReadonlyMap<ServiceKey, Service>;
+  /** Whether kube-proxy serves Services here. Other hosts ask this one, which knows it without the API server, too. */
+  readonly isNode: () => boolean;
+  /** Where addresses had endpoints, and which Nodes did not work, when this was last known. */
+  readonly endpoints: Pick<EndpointRecord, 'known' | 'learn' | 'close'>;
+  readonly tried: Pick<TrialRecord, 'owners' | 'save' | 'close'>;
+  /** What serves Services on this host by eBPF. */
+  readonly proxy: () => EbpfProxy | undefined;
+  /** The same number on all hosts, made of the gossip key. */
+  readonly seed: () => number;
+  /** Has gossip tell the others what is in `told`. */
+  readonly announce: () => void;
+  /** Whether the check of each [[address]] passes here. */
+  readonly states: () => ReadonlyMap<string, AddressState>;
+  readonly tryConnection: TrialsOptions['run'];
+  readonly kept: Pick<KeptConnections, 'useAlso' | 'answers'>;
+  readonly nodes: Pick<PlainNodes, 'update' | 'known' | 'isSettled' | 'silent' | 'in' | 'close'>;
+  readonly driver: Pick<
+    SpreadDriver,
+    'hasEarlierRules' | 'update' | 'renew' | 'serve' | 'reach' | 'remove' | 'close' | 'takePassed'
+  >;
+  readonly logger: Logger;
+  readonly now: () => Instant;
+};
+
+/** Has the hosts serve the connections to a local address together: tells the kernel what `SpreadPlanner` decides. */
+export class Spreading implements Part {
+  readonly problemCode = 'not-spread';
+  readonly #options: SpreadingOptions;
+  #planner = new SpreadPlanner();
+  readonly #former = new FormerSharers();
+  readonly #work = new KernelWork(
+    () => this.#follow(),
+    (reason) => this.#failed(reason),
+  );
+  readonly #timer = new DeadlineTimer(() => this.look());
+  readonly #passed: PassedByHost;
+  #stopCounting: () => void = () => {};
+  #config: Config;
+  #terms: ReturnType<typeof spreadTerms>;
+  /** The kernel serves connections to each shared [[address]] that others pass on to this host. */
+  #servesStatics = false;
+  #plan: AddressPlan | undefined;
+  #proxy: EbpfProxy | undefined;
+  #ports: ReadonlyMap<Ip, readonly SpreadPort[]> = new Map();
+  /** The addresses that the first rules will be for. */
+  #awaited: ReadonlyMap<Ip, unknown> = new Map();
+  #shared: ReadonlyMap<Ip, SpreadAddress> = new Map();
+  #refused: ReadonlyMap<Ip, SpreadRefusal> = new Map();
+  #said: ReadonlySet<SpreadRefusal> = new Set();
+  /** The addresses that hosts served together within a day. */
+  readonly #once = new Map<Ip, { readonly ports: readonly SpreadPort[]; readonly until: Instant }>();
+  /** Until when this host shares out the addresses that it has or had. */
+  readonly #until = new Map<Ip, Instant>();
+  readonly #trials: Trials;
+  #lastTold: string | undefined;
+  #search: SearchRole;
+  /** This host is no node, and the others know what that means for shared addresses. Undefined until that is known. */
+  #ownsForNodes: boolean | undefined;
+  /** The kernel shares addresses out by the rules of the previous lbd. */
+  #hasEarlierRules: boolean;
+  #problem: string | undefined;
+
+  constructor(options: SpreadingOptions) {
+    this.#options = options;
+    this.#config = options.config;
+    // The kernel keeps the rules while lbd restarts.
+    this.#hasEarlierRules = options.driver.hasEarlierRules;
+    this.#search = this.#hasEarlierRules ? 'passes-on' : 'never';
+    this.#terms = spreadTerms(options.config);
+    this.#trials = new Trials({
+      run: options.tryConnection,
+      onChange: () => this.#tell(),
+      onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'spread.blocked'),
+      now: options.now,
+      // After a boot, the host may be on another port of a switch.
+      earlier: this.#hasEarlierRules ? options.tried.owners : [],
+    });
+    this.#passed = new PassedByHost(options.driver);
+  }
+
+  /**
+   * What this host tells the others; undefined while no address is served by several hosts. A host that starts knows no Services yet, but
+   * its configuration or the rules of the previous lbd show that it takes part.
+   */
+  get told(): SpreadState | undefined {
+    const { services, statics } = this.#terms;
+    const isAsked = isSpreadConfigured(this.#config) || this.#ports.size > 0 || this.#hasEarlierRules;
+    const settings = [
+      ...(isAsked ? [services.settings] : []),
+      ...(this.#servesStatics ? [statics.settings] : []),
+    ];
+    const search = this.#search;
+    if (settings.length === 0 && search === 'never') return undefined;
+    const { triedBy, blockedBy } = this.#trials;
+    return {
+      settings,
+      isNode: this.#options.isNode(),
+      proxy: this.#proxy,
+      search,
+      triedBy,
+      blockedBy,
+      // A restart is no reason to hand addresses over.
+      ownsForNodes: this.#ownsForNodes ?? (this.#hasEarlierRules && !this.#options.isNode()),
+      silentNodes: this.#options.nodes.silent,
+    };
+  }
+
+  /** What this host tells the others of each [[address]]. */
+  get states(): ReadonlyMap<string, AddressState> {
+    const { states, isHeld } = this.#options;
+    return statesToTell(this.#config, states(), isHeld, (ip) => {
+      const sharers = this.#shared.get(ip)?.sharers ?? new Set();
+      return this.#problem === undefined && sharers.size > Number(sharers.has(this.#self));
+    });
+  }
+
+  /** Whether this host is no node and has not written its first rules yet. It would reset all connections to the address. */
+  lacksRules(ip: Ip): boolean {
+    if (this.#search !== 'never' || this.#problem !== undefined || this.#options.isNode()) return false;
+    return this.#termsOf(ip).needsNode && (this.#plan === undefined || this.#awaited.has(ip));
+  }
+
+  get #self(): MemberName {
+    return this.#config.host.name as MemberName;
+  }
+
+  start(): void {
+    this.#work.open();
+    this.look();
+    this.#stopCounting = pollEvery(COUNT_EVERY_S, () => void this.#work.do(() => this.#count()));
+  }
+
+  reconfigure(config: Config): void {
+    this.#config = config;
+    this.#terms = spreadTerms(config);
+    this.look();
+  }
+
+  plan(plan: AddressPlan): void {
+    this.#plan = plan;
+    const { services, isNode } = this.#options;
+    this.#refused = spreadRefusals(plan.addresses, services(), this.#config);
+    const isWaiting = this.#search === 'never' && !isNode();
+    this.#awaited = isWaiting ? spreadPorts(plan.addresses, services(), this.#config) : new Map();
+    this.#say();
+    this.look();
+  }
+
+  kernelChanged({ links }: ObservedChanges): void {
+    // The kernel removes the rules of a NIC with the NIC, and links of network plugins come and go.
+    if (links.present.length > 0 || links.gone.length > 0) this.look();
+  }
+
+  /** What other hosts say of themselves counts at once: whether they serve, and whether they pass packets on. */
+  membersChanged(): void {
+    if (this.#servesStatics || this.#once.size > 0) this.look();
+  }
+
+  /** Members, claims or the host itself may have changed. */
+  look(): void {
+    this.#work.look();
+  }
+
+  problems(): readonly string[] {
+    return this.#problem === undefined ? [] : [this.#problem];
+  }
+
+  /** The addresses that hosts are to serve together, on all hosts. */
+  get shared(): ReadonlyMap<Ip, SpreadAddress> {
+    return this.#shared;
+  }
+
+  /** This host, while nobody answers its trials. */
+  get unanswered(): ReadonlySet<MemberName> {
+    return new Set(this.#trials.isUnanswered ? [this.#self] : []);
+  }
+
+  /** Those that they cannot serve together. */
+  get refused(): ReadonlyMap<Ip, SpreadRefusal> {
+    return this.#refused;
+  }
+
+  /** Addresses of other hosts to which this one may have connections. */
+  get elsewhere(): ReadonlySet<Ip> {
+    return new Set(this.#once.keys().filter((ip) => !this.#options.isHeld(ip)));
+  }
+
+  get nodesWithoutLbd(): PlainNodes['known'] {
+    return this.#options.nodes.known;
+  }
+
+  /** What this host, as the owner, has given to each host. */
+  get passed(): PassedByHost['totals'] {
+    return this.#passed.totals;
+  }
+
+  /** Call it before gossip ends when no lbd follows. */
+  async leave(): Promise<void> {
+    const election = this.#options.election();
+    if (this.#search !== 'passes-on' || election === undefined || this.#othersNear(election).size === 0)
+      return;
+    for (const role of ['leaving', 'ended'] as const) {
+      this.#search = role;
+      this.#tell();
+      await sleep(LEAVING_STEP_MS);
+    }
+  }
+
+  async close(): Promise<void> {
+    this.#trials.close();
+    this.#timer.close();
+    this.#stopCounting();
+    await this.#work.close();
+    this.#options.nodes.close();
+    await this.#options.endpoints.close();
+    await this.#options.tried.close();
+    await this.#options.driver.close();
+  }
+
+  /** Logs each reason against sharing when it comes up. */
+  #say(): void {
+    const reasons = new Set(this.#refused.values());
+    if (this.#proxy !== undefined && this.#ports.size > 0) reasons.add(this.#proxy);
+    for (const reason of reasons.difference(this.#said))
+      this.#options.logger.warn({ reason: SPREAD_REFUSALS[reason] }, 'spread.unavailable');
+    this.#said = reasons;
+  }
+
+  async #count(): Promise<void> {
+    const members = this.#options.election()?.swim.members().values();
+    if (members !== undefined) await this.#passed.count(members, this.#options.nodes.known, this.#self);
+  }
+
+  async #follow(): Promise<void> {
+    const { election: electionOf, services, seed, kept, nodes, isNode, driver, now } = this.#options;
+    // Before this host gets an address, and before others pass connections to it on.
+    await this.#serve();
+    const election = electionOf();
+    // The rules of the previous lbd stay until this one knows as much.
+    if (election === undefined || this.#plan === undefined) return;
+    // The first rules of other hosts depend on whether this one is a node.
+    this.#tell();
+    if (!election.ownership.inspect().settling.isSettled) return this.#timer.set(after(now(), LOOK_AGAIN_MS));
+    this.#ports = spreadPorts(this.#plan.addresses, services(), this.#config);
+    this.#proxy = this.#options.proxy();
+    this.#say();
+    this.#tell();
+    this.#remember(now());
+    if (this.#once.size === 0) {
+      this.#trials.update(new Map());
+      kept.useAlso('spread', new Set());
+      nodes.close();
+      // Before the first list of Services, nobody knows what the addresses of this host are for.
+      if (!this.#plan.isComplete) return;
+      this.#problem = undefined;
+      this.#shared = new Map();
+      this.#search = 'never';
+      this.#hasEarlierRules = false;
+      this.#ownsForNodes = undefined;
+      this.#tell();
+      return driver.remove();
+    }
+    const held = this.#heldAddresses(now());
+    // Before this host leaves one of them out because it hears nothing of it.
+    kept.useAlso('spread', this.#othersNear(election));
+    const near = new NearHosts(election, this.#self, (ip) => kept.answers(ip), now());
+    nodes.update(!isNode(), this.#witnesses(near));
+    const { endpoints } = this.#options;
+    const { endpointsSynced } = this.#plan;
+    const knowsNodes = endpointsSynced || endpoints.known !== undefined;
+    // After a restart, a host that can only pass connections on does not know yet to which nodes. The previous lbd did.
+    if (this.#hasEarlierRules && !isNode() && !(knowsNodes && nodes.isSettled)) {
+      await driver.renew(held);
+      return this.#timer.set(after(now(), LOOK_AGAIN_MS));
+    }
+    this.#hasEarlierRules = false;
+    this.#ownsForNodes = knowsNodes && !isNode() && this.#proxy === undefined && this.#isKnownTo(near);
+    // After a restart without the API server, the election knows neither the endpoints of Services with the policy Local nor the state of Nodes.
+    const localPolicy = addressesOfLocalPolicy(this.#plan.addresses, services());
+    const unlisted = endpointsSynced ? new Set<Ip>() : localPolicy;
+    const yieldingNodes =
+      (endpointsSynced ? undefined : endpoints.known?.yielding) ?? new Map<string, string>();
+    const found: SpreadAddress[] = [];
+    for (const [index, [ip, { ports }]] of [...this.#once].entries()) {
+      const address = this.#address(ip, ports, election, near, {
+        isUnlisted: unlisted.has(ip),
+        yieldingNodes,
+      });
+      if (address !== undefined) found.push(address);
+      if (index % ADDRESSES_AT_ONCE === 0) await nextTurn();
+    }
+    if (endpointsSynced) {
+      const { wanted } = this.#plan;
+      const bound = [...this.#ports.keys()].filter((ip) => localPolicy.has(ip));
+      endpoints.learn({
+        endpoints: new Map(bound.map((ip) => [ip, wanted.addresses.get(ip)?.nodes])),
+        yielding: withoutShare(wanted),
+      });
+    }
+    const shared = new Map<Ip, SpreadAddress>();
+    const planner = new SpreadPlanner(this.#planner);
+    for (const [index, address] of limitSets(found).entries()) {
+      if (this.#ports.has(address.ip)) shared.set(address.ip, address);
+      planner.add(address);
+      if (index % ADDRESSES_AT_ONCE === 0) await nextTurn();
+    }
+    this.#planner = planner;
+    this.#shared = shared;
+    const refusal = await this.#serve();
+    this.#trials.update(this.#proxy === undefined ? this.#owners(election, near) : new Map());
+    const { share, search } = planner.finish(seed());
+    const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), shared.values());
+    const failure = (await driver.update(share, search, held)) ?? (await driver.reach(ports)) ?? refusal;
+    if (failure !== undefined) return this.#failed(failure);
+    this.#problem = undefined;
+    if (this.#search === 'never') this.#search = 'passes-on';
+    this.#tell();
+    this.#timer.set(
+      earliest(near.deadline, held.length > 0 ? after(now(), this.#timeoutMs / RENEWALS) : NEVER),
+    );
+  }
+
+  /** Resolves with the reason when the kernel refuses. */
+  async #serve(): Promise<string | undefined> {
+    const { host, states, driver } = this.#options;
+    const servers = serversOf(this.#config, this.#self, host(), states(), this.#shared);
+    const refusal = await driver.serve(servers);
+    this.#servesStatics = servers.length > 0 && refusal === undefined;
+    return refusal;
+  }
+
+  /** The addresses of the other hosts in the subnets of this one, whether lbd runs there or not. */
+  #othersNear({ swim }: Election): ReadonlySet<Ip> {
+    const subnets = this.#options.host().nics.flatMap((nic) => nic.subnets);
+    const others = [...swim.members().values()].filter(({ name }) => name !== this.#self);
+    const ips = others.flatMap((member) => segmentsOf(member).map(({ ip }) => ip));
+    return new Set(ips.filter((ip) => subnets.some((subnet) => prefixContains(subnet, ip))));
+  }
+
+  /** When one host serves an address alone again, connections to it are still on others. */
+  #remember(now: Instant): void {
+    for (const [ip, ports] of this.#ports) this.#once.set(ip, { ports, until: after(now, KEPT_MS) });
+    for (const [ip, { until }] of this.#once) {
+      if (until > now) continue;
+      this.#once.delete(ip);
+      this.#former.forget(ip);
+    }
+  }
+
+  /** Tells other hosts what has changed. */
+  #tell(): void {
+    const told = JSON.stringify([this.told, [...this.states]]);
+    if (told === this.#lastTold) return;
+    this.#lastTold = told;
+    this.#options.tried.save(this.#trials.triedBy);
+    this.#options.announce();
+  }
+
+  /** The other owners of shared addresses, by subnet, each with what a trial needs. */
+  #owners(election: Election, near: NearHosts): ReadonlyMap<string, SharedOwner> {
+    const host = this.#options.host();
+    const self = this.#self;
+    const claims = election.ownership.claims();
+    const firsts = new Map<string, { readonly name: MemberName; readonly as: Ip }>();
+    for (const [as, { subnet }] of this.#shared) {
+      const name = claims.get(as)?.owner;
+      if (name === undefined || name === self) continue;
+      const key = `${subnet} ${name}`;
+      const first = firsts.get(key);
+      if (first === undefined || compareIps(as, first.as) < 0) firsts.set(key, { name, as });
+    }
+    const owners = new Map<string, SharedOwner>();
+    for (const [key, { name, as }] of firsts) {
+      const selection = selectNic(as, host);
+      const from = selection.kind === 'nic' ? ownAddress(host, selection.nic, as) : undefined;
+      if (selection.kind !== 'nic' || from === undefined) continue;
+      const hosts = near.in(selection.subnet);
+      const word = hosts.find((one) => one.name === name && one.runs)?.wordTo(self, this.#termsOf(as));
+      // Such an owner has no rule for the answers, or the rule gets none.
+      if (word === undefined || word === 'other-settings' || isEbpfProxy(word)) continue;
+      const ports = trialPorts(hosts.map((one) => one.name)).get(self) ?? [];
+      const members = hosts.flatMap(({ ip, name: other, port, runs }) =>
+        ip === undefined || other === name || !runs ? [] : [{ ip, port }],
+      );
+      owners.set(key, { name, as, from, ports, thirds: thirdsIn(selection.subnet, members, host.gateways) });
+    }
+    return owners;
+  }
+
+  #address(
+    ip: Ip,
+    ports: readonly SpreadPort[],
+    election: Election,
+    near: NearHosts,
+    { isUnlisted, yieldingNodes }: Pick<SpreadAddress, 'yieldingNodes'> & { readonly isUnlisted: boolean },
+  ): SpreadAddress | undefined {
+    const selection = selectNic(ip, this.#options.host());
+    const { items, eligibility } = election.ownership.inspect();
+    const elected = items.get(ip)?.place;
+    if (selection.kind !== 'nic' || elected === undefined) return undefined;
+    const known = this.#options.endpoints.known?.endpoints;
+    const place = isUnlisted ? { ...elected, nodes: known?.get(ip) } : elected;
+    const isUnclear = isUnlisted && known?.has(ip) !== true;
+    const hosts = near.in(selection.subnet);
+    const owner = this.#ownerOf(ip, election, hosts);
+    const obstacles = near.obstacles(selection.subnet, owner, this.#termsOf(ip));
+    const serves = (host: MemberName) => obstacles.get(host) !== 'no-node';
+    const members = election.swim.members();
+    const yields = (host: MemberName) =>
+      place.rule === undefined && yieldingNodes.has(members.get(host)?.meta.node ?? '');
+    // An [[address]] needs rules on each host that serves it, and these may have ended with lbd.
+    const restarting =
+      place.rule === undefined
+        ? hosts.flatMap(({ name, restartsUntil }) => (restartsUntil === undefined ? [] : name))
+        : [];
+    const first = eligibility.sharers(place, (host) => serves(host) && !yields(host), restarting);
+    const able = first.size > 0 ? first : eligibility.sharers(place, serves, restarting);
+    const nodes =
+      obstacles.get(owner) === 'no-node' ? this.#nodesFor(place, selection.subnet, owner, hosts) : [];
+    // An address with the policy Local has sharers of its own.
+    const subnet = segmentKey(selection.subnet);
+    const scope = place.nodes === undefined ? subnet : ip;
+    const searched = this.#former.searched(scope, hosts, able, this.#options.now());
+    const sharers = withPlainNodes(sharersOf(able, obstacles, owner, !isUnclear), nodes);
+    const { ifIndex, name } = selection.nic;
+    return {
+      ip,
+      ports,
+      owner,
+      place,
+      yieldingNodes,
+      isUnclear,
+      nic: { ifIndex, name },
+      subnet,
+      isHere: this.#until.has(ip),
+      able,
+      sharers,
+      obstacles,
+      hosts,
+      searched,
+      loneHost: this.#former.loneHost(ip, owner, sharers),
+      nodes,
+    };
+  }
+
+  /**
+   * The owner, as the others know it. When it has died, a host that is no node plans as if it had the address already: it needs the rules before
+   * it gets the address.
+   */
+  #ownerOf(ip: Ip, { ownership }: Election, hosts: readonly Neighbour[]): MemberName {
+    const owner = ownership.claims().get(ip)?.owner ?? this.#self;
+    const runs = hosts.some((host) => host.name === owner && host.runs);
+    return runs || this.#options.isNode() ? owner : this.#self;
+  }
+
+  /** Whether no older lbd is in the subnets of this host. It would find an owner without an endpoint wrong. */
+  #isKnownTo(near: NearHosts): boolean {
+    const subnets = this.#options.host().nics.flatMap((nic) => nic.subnets);
+    return !subnets.some((subnet) => near.in(subnet).some(({ isOlder, runs }) => isOlder && runs));
+  }
+
+  /** Some nodes with lbd in each subnet of this host. */
+  #witnesses(near: NearHosts): readonly Ip[] {
+    const isNode = ({ runs, wordTo }: Neighbour): boolean =>
+      runs && !['no-node', 'other-settings'].includes(wordTo(this.#self, this.#terms.services) ?? '');
+    const subnets = this.#options.host().nics.flatMap((nic) => nic.subnets);
+    return subnets.flatMap((subnet) => {
+      const ips = near.in(subnet).flatMap((host) => (host.ip !== undefined && isNode(host) ? [host.ip] : []));
+      return ips.slice(0, WITNESSES);
+    });
+  }
+
+  /** The nodes without lbd that serve an address. Its owner decides which of them are there: it has to reach them. */
+  #nodesFor(
+    place: Place,
+    subnet: Prefix,
+    owner: MemberName,
+    hosts: readonly Neighbour[],
+  ): readonly PlainNode[] {
+    const ofOwner = owner === this.#self ? undefined : hosts.find(({ name }) => name === owner);
+    const near = this.#options.nodes.in(subnet, ofOwner?.lacksNode);
+    return near.filter(({ name }) => place.nodes === undefined || place.nodes.has(name));
+  }
+
+  #termsOf(ip: Ip): SpreadTerms {
+    return this.#terms[staticAddresses(this.#config.addresses).has(ip) ? 'statics' : 'services'];
+  }
+
+  get #timeoutMs(): number {
+    return (this.#options.lifetimeMs() || PERMANENT_MS) + AFTERWARDS_MS;
+  }
+
+  #heldAddresses(now: Instant): readonly SharedAddress[] {
+    const { isHeld, isNode } = this.#options;
+    // Without kube-proxy, this host would refuse connections to an address that it has just got: it needs the rules before.
+    const needsAll = !isNode();
+    const isShared = (ip: Ip): boolean => needsAll || isHeld(ip);
+    for (const ip of this.#ports.keys()) if (isShared(ip)) this.#until.set(ip, after(now, this.#timeoutMs));
+    for (const [ip, until] of this.#until) {
+      const last = after(now, AFTERWARDS_MS);
+      if (until <= now || !this.#ports.has(ip)) this.#until.delete(ip);
+      else if (until > last && !isShared(ip)) this.#until.set(ip, last);
+    }
+    return [...this.#until].map(([ip, until]) => ({ ip, timeoutMs: until - now }));
+  }
+
+  #failed(reason: string): void {
+    this.#timer.set(after(this.#options.now(), AGAIN_MS));
+    if (this.#problem === undefined) this.#options.logger.warn({ reason }, 'spread.refused');
+    this.#problem = `the owner of an address serves its connections alone: the kernel refuses the rules that share them out (${reason})`;
+  }
+}

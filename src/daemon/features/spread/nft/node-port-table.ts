@@ -1,0 +1,103 @@
+import {
+  NFT_CT_DST_IP,
+  NFT_CT_DST_IP6,
+  NFT_META_L4PROTO,
+  NFT_PAYLOAD_TRANSPORT_HEADER,
+  NFT_REG_1,
+  NFT_REG_3,
+  NFT_REG_4,
+  NFT_REG32_09,
+} from '../../../../iface/netfilter/netfilter-constants.ts';
+import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+import {
+  destinationNat,
+  lookup,
+  meta,
+  originalConntrack,
+  payload,
+  sourceNat,
+} from '../../../../iface/netfilter/nft-expressions.ts';
+import { NftTable, TYPE } from '../../../../iface/netfilter/nft-table.ts';
+import { destination, FAMILIES } from '../../../../iface/netfilter/passing-rules.ts';
+import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
+import { LEAVING, OF_THIS_HOST } from './server-table.ts';
+import { keyRegister, portKey } from './spread-table.ts';
+
+/**
+ * The table by which a host that is no node reaches shared addresses itself: `nft list table ip lbd-node-ports`, and `ip6 lbd-node-ports`. No
+ * kube-proxy serves them there, so its own connections go to the NodePort of a node.
+ */
+
+export type NodePort = {
+  readonly ip: Ip;
+  readonly protocol: number;
+  readonly port: number;
+  /** The own address of this host. On the owner, the source would be the shared address, which may move. */
+  readonly here: Ip;
+  readonly node: Ip;
+  readonly nodePort: number;
+};
+
+const TABLES = {
+  v4: new NftTable(FAMILIES.v4.family, 'lbd-node-ports'),
+  v6: new NftTable(FAMILIES.v6.family, 'lbd-node-ports'),
+};
+const NODE_PORTS = 'node-ports';
+const OWN_ADDRESS = 'own-address';
+
+export function* replaceNodePorts(family: Family, ports: readonly NodePort[]): Iterable<NetfilterRequest> {
+  const table = TABLES[family];
+  const { type, bytes, family: number } = FAMILIES[family];
+  // The register behind the address of the node.
+  const portRegister = family === 'v4' ? NFT_REG32_09 : NFT_REG_4;
+  yield* table.replace();
+  yield table.set(NODE_PORTS, {
+    id: 1,
+    key: [type, TYPE.protocol, TYPE.port],
+    keyBytes: bytes + 8,
+    value: { type: [type, TYPE.port], bytes: bytes + 4 },
+  });
+  yield table.set(OWN_ADDRESS, { id: 2, key: [type], keyBytes: bytes, value: { type: [type], bytes } });
+  yield* addNodePorts(family, ports);
+  yield table.chain('output', OF_THIS_HOST);
+  yield table.rule('output', undefined, [
+    payload(destination(family), NFT_REG_1),
+    meta(NFT_META_L4PROTO, keyRegister(family, 0)),
+    payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 1)),
+    lookup(NODE_PORTS, NFT_REG_1, NFT_REG_3),
+    destinationNat(NFT_REG_3, number, portRegister),
+  ]);
+  yield table.chain('postrouting', LEAVING);
+  yield table.rule('postrouting', 'answers have to come back also when the address moves', [
+    originalConntrack(family === 'v4' ? NFT_CT_DST_IP : NFT_CT_DST_IP6, NFT_REG_1),
+    lookup(OWN_ADDRESS, NFT_REG_1, NFT_REG_3),
+    sourceNat(NFT_REG_3, number),
+  ]);
+}
+
+/** Replaces the elements. The kernel makes all changes at once, so no connection misses them. */
+export function* changeNodePorts(family: Family, ports: readonly NodePort[]): Iterable<NetfilterRequest> {
+  yield TABLES[family].empty(NODE_PORTS);
+  yield TABLES[family].empty(OWN_ADDRESS);
+  yield* addNodePorts(family, ports);
+}
+
+export function removeNodePorts(): readonly NetfilterRequest[] {
+  return [...TABLES.v4.remove(), ...TABLES.v6.remove()];
+}
+
+function* addNodePorts(family: Family, ports: readonly NodePort[]): Iterable<NetfilterRequest> {
+  yield* TABLES[family].add(
+    NODE_PORTS,
+    ports.map(({ ip, protocol, port, node, nodePort }) => ({
+      key: portKey(ip, protocol, port),
+      value: Uint8Array.of(...ipToBytes(node), nodePort >> 8, nodePort & 0xff, 0, 0),
+    })),
+  );
+  yield* TABLES[family].add(
+    OWN_ADDRESS,
+    new Map(ports.map(({ ip, here }) => [ip, here]))
+      .entries()
+      .map(([ip, here]) => ({ key: ipToBytes(ip), value: ipToBytes(here) })),
+  );
+}

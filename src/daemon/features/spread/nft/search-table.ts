@@ -1,0 +1,175 @@
+import {
+  NFT_CMP_GT,
+  NFT_CMP_GTE,
+  NFT_CMP_LTE,
+  NFT_REG_1,
+  NFT_REG_3,
+} from '../../../../iface/netfilter/netfilter-constants.ts';
+import type { Attribute, NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+import {
+  counter,
+  jumpBy,
+  lookup,
+  resetConnection,
+  u32Host,
+} from '../../../../iface/netfilter/nft-expressions.ts';
+import { NftTable, type SetElement, TYPE } from '../../../../iface/netfilter/nft-table.ts';
+import {
+  AFTER_CONNTRACK,
+  addressOnNic,
+  destinationAndNic,
+  FAMILIES,
+  ofProtocol,
+  ofUnknownConnections,
+  PASSED_TTL_MAX,
+  PASSED_TTL_MIN,
+  passOn,
+  setTtl,
+  ttlIs,
+} from '../../../../iface/netfilter/passing-rules.ts';
+import type { IfIndex } from '../../../../iface/types.ts';
+import { type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
+import { IPPROTO_TCP } from '../../../../sys/constants.ts';
+import { bucketChains, chainBy } from './spread-table.ts';
+
+/**
+ * The tables by which a host finds the one that has a connection, when the hosts that share an address have changed: `nft list table ip
+ * lbd-spread`, and `ip6 lbd-spread`. Each bucket has an order of hosts. A packet that no conntrack knows goes from the first to the next, and
+ * the last one resets its connection.
+ */
+
+export type SearchOrder = {
+  readonly family: Family;
+  /** The same on all hosts. */
+  readonly seed: number;
+  /** For each bucket the first host other than this one; undefined: there is none. */
+  readonly first: readonly (Ip | undefined)[];
+  /** For each bucket the host after this one. */
+  readonly next: readonly (Ip | undefined)[];
+};
+
+export type SearchedAddress = {
+  readonly ip: Ip;
+  readonly ifIndex: IfIndex;
+  readonly by: 'connection' | 'client';
+  /** An index in `orders`. */
+  readonly order: number;
+  /** The host that is asked before those of the order; undefined: none. */
+  readonly lone: Ip | undefined;
+};
+
+export type SearchRules = {
+  readonly orders: readonly SearchOrder[];
+  readonly addresses: readonly SearchedAddress[];
+};
+
+const TABLES = {
+  v4: new NftTable(FAMILIES.v4.family, 'lbd-spread'),
+  v6: new NftTable(FAMILIES.v6.family, 'lbd-spread'),
+};
+/** With this TTL, a packet arrives at the host that served the address alone. So that host begins the search, whichever host it takes for the lone one. */
+const LONE_TTL = PASSED_TTL_MAX + 1;
+const HOOK_CHAIN = 'prerouting';
+/** Before the table `lbd`, which is for addresses that one host serves alone. */
+const HOOK = { ...AFTER_CONNTRACK, priority: AFTER_CONNTRACK.priority - 1 };
+
+export function removeSearchTables(): readonly NetfilterRequest[] {
+  return [...TABLES.v4.remove(), ...TABLES.v6.remove()];
+}
+
+/** Replaces the tables of both families. A family without an address has none. */
+export function* replaceSearchTables(rules: SearchRules): Iterable<NetfilterRequest> {
+  for (const family of ['v4', 'v6'] as const) {
+    const addresses = rules.addresses.filter(({ ip }) => familyOf(ip) === family);
+    if (addresses.length === 0) yield* TABLES[family].remove();
+    else yield* replaceTable(family, { ...rules, addresses });
+  }
+}
+
+function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iterable<NetfilterRequest> {
+  const table = TABLES[family];
+  const { type, bytes } = FAMILIES[family];
+  const byAddress = { key: [type, TYPE.nic], keyBytes: bytes + 4, value: 'verdict' } as const;
+  let id = 1;
+  yield* table.replace();
+  yield table.chain(HOOK_CHAIN, HOOK);
+  yield table.set('connections', { id: id++, ...byAddress });
+  yield table.set('errors', { id: id++, ...byAddress });
+  yield table.set('lone-hosts', { id: id++, ...byAddress, value: { type: [type], bytes } });
+  for (const { comment, isError, expressions } of ofUnknownConnections(family))
+    yield table.rule(HOOK_CHAIN, comment, [
+      ...expressions,
+      ...destinationAndNic(family),
+      jumpBy(isError ? 'errors' : 'connections', NFT_REG_1),
+    ]);
+  for (const [index, order] of orders.entries()) {
+    if (order.family !== family) continue;
+    for (const map of ['first', 'next'] as const) {
+      const name = `${map}-${index}`;
+      yield table.set(name, { id: id++, key: [TYPE.mark], keyBytes: 4, value: { type: [type], bytes } });
+      yield* table.add(name, elementsOf(order[map]));
+    }
+    for (const { chain, bucket } of bucketChains(family, index, order.seed)) {
+      yield table.chain(chain);
+      yield* rulesBy(table, chain, family, index, bucket);
+    }
+  }
+  const toElement =
+    (where: 'header' | 'quoted') =>
+    (address: SearchedAddress): SetElement => ({
+      key: addressOnNic(address),
+      value: chainBy(address.by, where, address.order),
+    });
+  yield* table.add('connections', Iterator.from(addresses).map(toElement('header')));
+  yield* table.add('errors', Iterator.from(addresses).map(toElement('quoted')));
+  yield* table.add(
+    'lone-hosts',
+    Iterator.from(addresses).flatMap((address) =>
+      address.lone === undefined ? [] : [{ key: addressOnNic(address), value: ipToBytes(address.lone) }],
+    ),
+  );
+}
+
+function rulesBy(
+  table: NftTable,
+  chain: string,
+  family: Family,
+  index: number,
+  bucket: readonly Attribute[],
+): readonly NetfilterRequest[] {
+  return [
+    table.rule(chain, 'first to the host that served the address alone', [
+      ...ttlIs(family, NFT_CMP_GT, LONE_TTL),
+      ...destinationAndNic(family),
+      lookup('lone-hosts', NFT_REG_1, NFT_REG_3),
+      ...setTtl(family, LONE_TTL + 1),
+      ...passOn(),
+    ]),
+    table.rule(chain, 'from a client, or from the owner', [
+      ...ttlIs(family, NFT_CMP_GT, PASSED_TTL_MAX),
+      ...bucket,
+      lookup(`first-${index}`, NFT_REG_1, NFT_REG_3),
+      ...setTtl(family, PASSED_TTL_MAX),
+      ...passOn(),
+    ]),
+    table.rule(chain, 'from a host that does not know the connection either', [
+      ...ttlIs(family, NFT_CMP_GTE, PASSED_TTL_MIN),
+      ...ttlIs(family, NFT_CMP_LTE, PASSED_TTL_MAX),
+      ...bucket,
+      lookup(`next-${index}`, NFT_REG_1, NFT_REG_3),
+      ...passOn(),
+    ]),
+    table.rule(chain, 'no host knows it', [
+      ...ttlIs(family, NFT_CMP_LTE, PASSED_TTL_MAX),
+      ...ofProtocol(IPPROTO_TCP),
+      counter(),
+      resetConnection(),
+    ]),
+  ];
+}
+
+function elementsOf(hosts: readonly (Ip | undefined)[]): readonly SetElement[] {
+  return hosts.flatMap((host, bucket) =>
+    host === undefined ? [] : [{ key: u32Host(bucket), value: ipToBytes(host) }],
+  );
+}

@@ -1,0 +1,454 @@
+import { macToBytes } from '../../../../iface/mac.ts';
+import {
+  NF_ACCEPT,
+  NFPROTO_NETDEV,
+  NFT_CMP_EQ,
+  NFT_CMP_NEQ,
+  NFT_GOTO,
+  NFT_META_L4PROTO,
+  NFT_META_PKTTYPE,
+  NFT_META_PROTOCOL,
+  NFT_PAYLOAD_LL_HEADER,
+  NFT_PAYLOAD_NETWORK_HEADER,
+  NFT_PAYLOAD_TRANSPORT_HEADER,
+  NFT_REG_1,
+  NFT_REG_2,
+  NFT_REG_3,
+  NFT_REG32_01,
+  NFT_REG32_05,
+  NFT_SET_TIMEOUT,
+} from '../../../../iface/netfilter/netfilter-constants.ts';
+import type { Attribute, NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+import {
+  bitwise,
+  compare,
+  counter,
+  forward,
+  hasBits,
+  hash,
+  immediate,
+  jumpBy,
+  lookup,
+  meta,
+  payload,
+  u32Host,
+  verdict,
+} from '../../../../iface/netfilter/nft-expressions.ts';
+import { NftTable, type SetElement, TYPE } from '../../../../iface/netfilter/nft-table.ts';
+import {
+  destination,
+  FAMILIES,
+  ofProtocol,
+  TCP_ACK,
+  TCP_SYN,
+  tcpFlags,
+} from '../../../../iface/netfilter/passing-rules.ts';
+import type { IfIndex } from '../../../../iface/types.ts';
+import { type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
+import type { Mac } from '../../../../lib/mac.ts';
+import { ETH_P_IP, ETH_P_IPV6, IPPROTO_TCP } from '../../../../sys/constants.ts';
+
+/**
+ * The table by which the owner of an address shares its traffic out among hosts: `nft list table netdev lbd`. It sees each frame of a NIC
+ * before routing and conntrack do.
+ *
+ *   chain eth0          frames to an address that is shared out
+ *   └─ v4               by address, protocol and port
+ *      └─ connections-0 the client's address and port give a bucket, and `hosts-0` has the host of each bucket
+ *         └─ to-10.0.0.12
+ *
+ * UDP, fragments and `sessionAffinity: ClientIP` go by the client's address alone (`clients-0`), and "fragmentation needed" by the client in
+ * the packet that it quotes (`connection-errors-0`). Frames from other hosts were passed on once already, so they stay here.
+ */
+
+/** A prime number, far above the number of hosts that share one address. */
+export const BUCKETS = 1021;
+
+/** Hosts that share the traffic of one or more addresses. */
+export type HostShares = {
+  readonly family: Family;
+  readonly ifIndex: IfIndex;
+  /** For each bucket the address of its host in the subnet; undefined: this host. */
+  readonly buckets: readonly (Ip | undefined)[];
+};
+
+export type SharedPort = {
+  readonly ip: Ip;
+  readonly protocol: number;
+  readonly port: number;
+  /** `client`: all connections of a client go to the same host. */
+  readonly by: 'connection' | 'client';
+  /** An index in `shares`. */
+  readonly shares: number;
+};
+
+export type SharedAddress = {
+  readonly ip: Ip;
+  /** How long the kernel goes on without lbd. */
+  readonly timeoutMs: number;
+};
+
+/** Packets to this port of an address are for a host that tries whether its own answers to clients arrive. */
+export type TrialPort = {
+  readonly ip: Ip;
+  readonly ifIndex: IfIndex;
+  readonly port: number;
+  readonly host: Ip;
+};
+
+export type SpreadRules = {
+  /** The same on all hosts, and unknown outside. */
+  readonly seed: number;
+  /** The NICs with such addresses. */
+  readonly nics: readonly { readonly ifIndex: IfIndex; readonly name: string }[];
+  /** The NICs of the other hosts. */
+  readonly macs: readonly Mac[];
+  readonly shares: readonly HostShares[];
+  readonly ports: readonly SharedPort[];
+  readonly trials: readonly TrialPort[];
+};
+
+const TABLE = new NftTable(NFPROTO_NETDEV, 'lbd');
+/** NF_NETDEV_INGRESS (linux/netfilter.h). */
+const INGRESS = { number: 0, priority: 0 };
+const MAC_BYTES = 6;
+const SOURCE_MAC_AT = 6;
+const PACKET_HOST = 0;
+const ICMP_BYTES = 8;
+const BOTH = ['v4', 'v6'] as const;
+
+/** `fragmentedAt`: where a fragment has the protocol of its packet. */
+const HEADERS = {
+  v4: {
+    etherType: ETH_P_IP,
+    bytes: 20,
+    protocolAt: 9,
+    fragmentedAt: 9,
+    hashBytes: 8,
+    portRegister: NFT_REG32_05,
+  },
+  v6: {
+    etherType: ETH_P_IPV6,
+    bytes: 40,
+    protocolAt: 6,
+    fragmentedAt: 40,
+    hashBytes: 20,
+    portRegister: NFT_REG_3,
+  },
+} as const;
+
+export function removeSpreadTable(): readonly NetfilterRequest[] {
+  return TABLE.remove();
+}
+
+/** Replaces the table. The kernel makes all changes at once, so no packet misses its rules. */
+export function* replaceSpreadTable(
+  rules: SpreadRules,
+  addresses: readonly SharedAddress[],
+): Iterable<NetfilterRequest> {
+  const { macs, nics, shares, ports, trials, seed } = rules;
+  yield* TABLE.replace();
+  let id = 1;
+  yield TABLE.set('hosts', { id: id++, key: [TYPE.mac], keyBytes: MAC_BYTES });
+  yield* TABLE.add(
+    'hosts',
+    macs.map((mac) => ({ key: macToBytes(mac) })),
+  );
+  for (const family of BOTH) {
+    const { type, bytes } = FAMILIES[family];
+    const verdicts = { value: 'verdict' } as const;
+    const flags = NFT_SET_TIMEOUT;
+    yield TABLE.set(`addresses-${family}`, { id: id++, key: [type], keyBytes: bytes, flags });
+    const byPort = { key: [type, TYPE.protocol, TYPE.port], keyBytes: bytes + 8, ...verdicts };
+    yield TABLE.set(`ports-${family}`, { id: id++, ...byPort });
+    const ofTrial = { key: [type, TYPE.port], keyBytes: bytes + 4, ...verdicts };
+    yield TABLE.set(`trials-${family}`, { id: id++, ...ofTrial });
+    const byProtocol = { key: [type, TYPE.protocol], keyBytes: bytes + 4, ...verdicts };
+    yield TABLE.set(`errors-${family}`, { id: id++, ...byProtocol });
+    yield TABLE.set(`fragments-${family}`, { id: id++, ...byProtocol });
+    yield TABLE.chain(family);
+    yield* rulesOf(family);
+  }
+  yield* addAddresses(addresses);
+  yield* hostChains([
+    ...shares.flatMap(({ family, ifIndex, buckets }) =>
+      [...new Set(buckets)].map((host) => ({ family, ifIndex, host })),
+    ),
+    ...trials.map(({ ip, ifIndex, host }) => ({ family: familyOf(ip), ifIndex, host })),
+  ]);
+  for (const [index, { family, buckets }] of shares.entries()) {
+    const [only, ...others] = new Set(buckets);
+    if (others.length === 0) {
+      for (const { chain } of bucketChains(family, index, seed)) {
+        yield TABLE.chain(chain);
+        yield TABLE.rule(chain, undefined, [verdict(NFT_GOTO, chainTo(only))]);
+      }
+      continue;
+    }
+    const map = `hosts-${index}`;
+    yield TABLE.set(map, { id: id++, key: [TYPE.mark], keyBytes: 4, value: 'verdict' });
+    yield* TABLE.add(
+      map,
+      buckets.map((host, bucket) => ({ key: u32Host(bucket), value: chainTo(host) })),
+    );
+    for (const { chain, bucket } of bucketChains(family, index, seed)) {
+      yield TABLE.chain(chain);
+      yield TABLE.rule(chain, undefined, [...isFamily(family), ...bucket, jumpBy(map, NFT_REG_1)]);
+    }
+  }
+  for (const family of BOTH) {
+    const own = ports.filter(({ ip }) => familyOf(ip) === family);
+    yield* TABLE.add(`ports-${family}`, Iterator.from(own).map(toPortElement));
+    const tried = trials.filter(({ ip }) => familyOf(ip) === family);
+    yield* TABLE.add(
+      `trials-${family}`,
+      tried.map(({ ip, port, host }) => ({
+        key: addressAndPort({ ip, port }),
+        value: chainTo(host),
+      })),
+    );
+    yield* TABLE.add(
+      `errors-${family}`,
+      toProtocolElements(own, ({ by, shares }) => chainBy(by, 'quoted', shares)),
+    );
+    // Without its port, a fragment of TCP may come to another host than its connection. That host searches for the whole packet.
+    yield* TABLE.add(
+      `fragments-${family}`,
+      toProtocolElements(own, ({ shares }) => chainBy('client', 'header', shares)),
+    );
+  }
+  for (const { name } of nics) yield* nicChain(name);
+}
+
+/** Sets how long the kernel goes on for each address. Others end at once. */
+export function* renewAddresses(addresses: readonly SharedAddress[]): Iterable<NetfilterRequest> {
+  for (const family of BOTH) yield TABLE.empty(`addresses-${family}`);
+  yield* addAddresses(addresses);
+}
+
+function* addAddresses(addresses: readonly SharedAddress[]): Iterable<NetfilterRequest> {
+  for (const family of BOTH)
+    yield* TABLE.add(
+      `addresses-${family}`,
+      addresses
+        .filter(({ ip }) => familyOf(ip) === family)
+        .map(({ ip, timeoutMs }) => ({ key: ipToBytes(ip), timeoutMs })),
+    );
+}
+
+function nicChain(name: string): readonly NetfilterRequest[] {
+  const ofHosts = { header: NFT_PAYLOAD_LL_HEADER, offset: SOURCE_MAC_AT, length: MAC_BYTES };
+  return [
+    TABLE.chain(name, { ...INGRESS, device: name }),
+    TABLE.rule(name, 'a switch that forgot a MAC floods: the frame is for another host', [
+      meta(NFT_META_PKTTYPE, NFT_REG_1),
+      compare(NFT_REG_1, NFT_CMP_NEQ, Uint8Array.of(PACKET_HOST)),
+      verdict(NF_ACCEPT),
+    ]),
+    ...BOTH.map((family) =>
+      TABLE.rule(name, 'a host tries whether its answers to clients arrive', [
+        ...isFamily(family),
+        ...ofProtocol(IPPROTO_TCP),
+        payload(destination(family), NFT_REG_1),
+        payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 0)),
+        jumpBy(`trials-${family}`, NFT_REG_1),
+      ]),
+    ),
+    TABLE.rule(name, 'passed on once already', [
+      payload(ofHosts, NFT_REG_1),
+      lookup('hosts', NFT_REG_1, undefined),
+      verdict(NF_ACCEPT),
+    ]),
+    ...BOTH.map((family) =>
+      TABLE.rule(name, undefined, [
+        ...isFamily(family),
+        payload(destination(family), NFT_REG_1),
+        lookup(`addresses-${family}`, NFT_REG_1, undefined),
+        verdict(NFT_GOTO, family),
+      ]),
+    ),
+  ];
+}
+
+function rulesOf(family: Family): readonly NetfilterRequest[] {
+  const { icmp, icmpType } = FAMILIES[family];
+  const quoted = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 1 };
+  const { protocolAt, fragmentedAt } = HEADERS[family];
+  return [
+    TABLE.rule(family, 'fragments, of which only the first has a port', [
+      ...isFamily(family),
+      ...isFragment(family),
+      payload(destination(family), NFT_REG_1),
+      payload(
+        { header: NFT_PAYLOAD_NETWORK_HEADER, offset: fragmentedAt, length: 1 },
+        keyRegister(family, 0),
+      ),
+      jumpBy(`fragments-${family}`, NFT_REG_1),
+    ]),
+    TABLE.rule(family, undefined, [
+      ...isFamily(family),
+      payload(destination(family), NFT_REG_1),
+      meta(NFT_META_L4PROTO, keyRegister(family, 0)),
+      payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 1)),
+      jumpBy(`ports-${family}`, NFT_REG_1),
+    ]),
+    TABLE.rule(family, 'a router says that packets to a client are too big', [
+      ...isFamily(family),
+      ...ofProtocol(icmp),
+      payload(quoted, NFT_REG_1),
+      compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(icmpType)),
+      payload(destination(family), NFT_REG_1),
+      payload({ ...quoted, offset: ICMP_BYTES + protocolAt }, keyRegister(family, 0)),
+      jumpBy(`errors-${family}`, NFT_REG_1),
+    ]),
+  ];
+}
+
+export function addressAndPort({ ip, port }: { readonly ip: Ip; readonly port: number }): Uint8Array {
+  return Uint8Array.of(...ipToBytes(ip), port >> 8, port & 0xff, 0, 0);
+}
+
+/** The register behind an address in NFT_REG_1, for the next parts of a key. */
+export function keyRegister(family: Family, part: 0 | 1): number {
+  // NFT_REG_1 has four registers of 32 bits, of which an IPv4 address fills one.
+  return (family === 'v4' ? NFT_REG32_01 : NFT_REG32_01 + 3) + part;
+}
+
+/** The chains that a packet can enter, by what it is, each with how it finds its bucket. `index`: of the hosts for these buckets. */
+export function bucketChains(
+  family: Family,
+  index: number,
+  seed: number,
+): readonly { readonly chain: string; readonly bucket: readonly Attribute[] }[] {
+  return (['connection', 'client'] as const).flatMap((by) =>
+    (['header', 'quoted'] as const).map((where) => ({
+      chain: chainBy(by, where, index),
+      bucket: bucketOf(family, by, where, seed),
+    })),
+  );
+}
+
+/**
+ * Puts the bucket into NFT_REG_1, made of the client's address and its port. `quoted`: those of the packet in an ICMP error, which went to the
+ * client.
+ */
+function bucketOf(
+  family: Family,
+  by: 'connection' | 'client',
+  where: 'header' | 'quoted',
+  seed: number,
+): readonly Attribute[] {
+  const { bytes: length, sourceAt, destinationAt, icmp } = FAMILIES[family];
+  const { bytes: headerBytes, portRegister, hashBytes } = HEADERS[family];
+  const isQuoted = where === 'quoted';
+  const client = isQuoted
+    ? { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: ICMP_BYTES + destinationAt, length }
+    : { header: NFT_PAYLOAD_NETWORK_HEADER, offset: sourceAt, length };
+  const port = {
+    header: NFT_PAYLOAD_TRANSPORT_HEADER,
+    offset: isQuoted ? ICMP_BYTES + headerBytes + 2 : 0,
+    length: 2,
+  };
+  if (by === 'client') return [payload(client, NFT_REG_2), hash(NFT_REG_2, length, NFT_REG_1, BUCKETS, seed)];
+  return [
+    ...ofProtocol(isQuoted ? icmp : IPPROTO_TCP),
+    payload(client, NFT_REG_2),
+    payload(port, portRegister),
+    hash(NFT_REG_2, hashBytes, NFT_REG_1, BUCKETS, seed),
+  ];
+}
+
+/** Asks for the rules, which count what each host gets. */
+export function dumpSpreadTable(): NetfilterRequest {
+  return TABLE.dumpRules();
+}
+
+type Way = { readonly family: Family; readonly ifIndex: IfIndex; readonly host: Ip | undefined };
+
+function* hostChains(ways: readonly Way[]): Iterable<NetfilterRequest> {
+  const made = new Set<string>();
+  for (const { family, ifIndex, host } of ways) {
+    const chain = chainTo(host);
+    if (made.has(chain)) continue;
+    made.add(chain);
+    yield TABLE.chain(chain);
+    yield TABLE.rule(chain, 'new connections', [...isFirstPacket(), counter()]);
+    const there = host === undefined ? [verdict(NF_ACCEPT)] : forwardTo(host, family, ifIndex);
+    yield TABLE.rule(chain, undefined, [counter(), ...there]);
+  }
+}
+
+function isFirstPacket(): readonly Attribute[] {
+  const mask = Uint8Array.of(TCP_SYN | TCP_ACK);
+  return [
+    ...tcpFlags(),
+    bitwise(NFT_REG_1, mask, Uint8Array.of(0)),
+    compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(TCP_SYN)),
+  ];
+}
+
+function forwardTo(host: Ip, family: Family, ifIndex: IfIndex): readonly Attribute[] {
+  return [
+    immediate(NFT_REG_1, u32Host(ifIndex)),
+    immediate(NFT_REG_2, ipToBytes(host)),
+    forward(NFT_REG_2, NFT_REG_1, FAMILIES[family].family),
+  ];
+}
+
+/** The chain that counts what a host gets. nft takes no colon in a name. */
+export function chainTo(host: Ip | undefined): string {
+  return host === undefined ? 'here' : `to-${host.replaceAll(':', '-')}`;
+}
+
+export function chainBy(by: 'connection' | 'client', where: 'header' | 'quoted', shares: number): string {
+  return where === 'header' ? `${by}s-${shares}` : `${by}-errors-${shares}`;
+}
+
+function toPortElement({ ip, protocol, port, by, shares }: SharedPort): SetElement {
+  return { key: portKey(ip, protocol, port), value: chainBy(by, 'header', shares) };
+}
+
+export function portKey(ip: Ip, protocol: number, port: number): Uint8Array {
+  return Uint8Array.of(...ipToBytes(ip), protocol, 0, 0, 0, port >> 8, port & 0xff, 0, 0);
+}
+
+/** For each address and protocol. Of several ports with one protocol, the first decides. */
+function toProtocolElements(
+  ports: readonly SharedPort[],
+  chainOf: (port: SharedPort) => string,
+): readonly SetElement[] {
+  const elements = new Map<string, SetElement>();
+  for (const port of ports) {
+    const id = `${port.ip} ${port.protocol}`;
+    if (elements.has(id)) continue;
+    elements.set(id, {
+      key: Uint8Array.of(...ipToBytes(port.ip), port.protocol, 0, 0, 0),
+      value: chainOf(port),
+    });
+  }
+  return [...elements.values()];
+}
+
+function isFamily(family: Family): readonly Attribute[] {
+  const { etherType } = HEADERS[family];
+  return [
+    meta(NFT_META_PROTOCOL, NFT_REG_1),
+    compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(etherType >> 8, etherType & 0xff)),
+  ];
+}
+
+function isFragment(family: Family): readonly Attribute[] {
+  const header = NFT_PAYLOAD_NETWORK_HEADER;
+  // More fragments follow, or the offset is not 0.
+  if (family === 'v4')
+    return [
+      payload({ header, offset: 6, length: 2 }, NFT_REG_1),
+      ...hasBits(NFT_REG_1, Uint8Array.of(0x3f, 0xff), true),
+    ];
+  return [
+    payload({ header, offset: HEADERS.v6.protocolAt, length: 1 }, NFT_REG_1),
+    compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(IPPROTO_FRAGMENT)),
+  ];
+}
+
+const IPPROTO_FRAGMENT = 44;

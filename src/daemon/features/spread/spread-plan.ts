@@ -1,0 +1,287 @@
+import type { Place } from '../../../election/ownership/eligibility.ts';
+import type { MemberName, SegmentKey } from '../../../election/types.ts';
+import { hashText } from '../../../election/wire/rank.ts';
+import { isEbpfProxy, type SpreadWord } from '../../../election/wire/unready.ts';
+import type { IfIndex } from '../../../iface/types.ts';
+import { compareIps, familyOf, type Ip } from '../../../lib/ip.ts';
+import type { Mac } from '../../../lib/mac.ts';
+import { trialPorts } from '../forwarding/trial-ports.ts';
+import { type BucketHost, type SearchedHost, searchOf, sharesOf } from './buckets.ts';
+import type { SearchedAddress, SearchOrder, SearchRules } from './nft/search-table.ts';
+import type { HostShares, SharedPort, SpreadRules, TrialPort } from './nft/spread-table.ts';
+import type { SpreadPort } from './spread-ports.ts';
+
+/**
+ * Which host serves which connections to the addresses that hosts serve together, as rules for the kernel. The owner of an address needs to
+ * know who has a share now; every host needs to know where a connection may be that it does not have. Pure.
+ */
+
+/** A host with a NIC in the subnet of an address. */
+export type NearHost = SearchedHost & { readonly mac: Mac };
+
+/** A node without lbd. `isThere`: it answers the owner. `mac`: it answers this host. `isLast`: others come before it. */
+export type PlainNode = BucketHost & {
+  readonly isThere: boolean;
+  readonly isLast: boolean;
+  readonly mac: Mac | undefined;
+};
+
+/**
+ * `other-settings`: its lbd has another `[local] spread`, or is older. Then the owner serves all connections alone. `untried`: it has not shown
+ * yet that clients get its answers. `blocked`: they do not. `cilium` and `calico` take packets there before lbd's rules.
+ */
+export type ShareObstacle = Exclude<SpreadWord, 'able'>;
+
+/** For the trials of other hosts. */
+type FirstAddress = Pick<SpreadAddress, 'ip' | 'nic' | 'hosts' | 'ports'>;
+
+export type SpreadAddress = {
+  readonly ip: Ip;
+  readonly ports: readonly SpreadPort[];
+  readonly owner: MemberName;
+  /** With `nodes`, only hosts with an endpoint serve it, so its hosts can be others than those of the next address. */
+  readonly place: Place;
+  /** Nodes whose hosts leave their shares to others, which the election does not know yet, and why. */
+  readonly yieldingNodes: ReadonlyMap<string, string>;
+  /** `limitSets()` has taken its sharers away. */
+  readonly isLimited?: boolean;
+  /** The policy is Local, and this host has never known which hosts have endpoints. As the owner, it serves all connections. */
+  readonly isUnclear?: boolean;
+  /** This host's NIC in the subnet. */
+  readonly nic: { readonly ifIndex: IfIndex; readonly name: string };
+  readonly subnet: SegmentKey;
+  /** This host answers for the address, or did a moment ago. */
+  readonly isHere: boolean;
+  /** The hosts that may have the address, also those whose answers do not reach clients while another host has it. */
+  readonly able: ReadonlySet<MemberName>;
+  /** The hosts that get new connections; empty: the owner serves all of them. */
+  readonly sharers: ReadonlySet<MemberName>;
+  /** Why a host in the subnet gets none, though it may own the address. */
+  readonly obstacles: ReadonlyMap<MemberName, ShareObstacle>;
+  /** All hosts in the subnet, this one among them. */
+  readonly hosts: readonly NearHost[];
+  /** Those of them that may have connections. */
+  readonly searched: readonly NearHost[];
+  /** The host that served the address alone last. It has connections of all buckets, whatever its place in their orders. */
+  readonly loneHost: MemberName;
+  /** The nodes without lbd that serve it while they are there. Empty unless the owner is no node. */
+  readonly nodes: readonly PlainNode[];
+};
+
+/**
+ * The hosts that get new connections; none: the owner serves them alone. `able`: the hosts that may serve the address. `isClear`: lbd knows these.
+ */
+export function sharersOf(
+  able: ReadonlySet<MemberName>,
+  obstacles: ReadonlyMap<MemberName, ShareObstacle>,
+  owner: MemberName,
+  isClear: boolean,
+): ReadonlySet<MemberName> {
+  const ofOwner = obstacles.get(owner);
+  const areAgreed = !obstacles.values().some((obstacle) => obstacle === 'other-settings');
+  if (isClear && areAgreed && !isEbpfProxy(ofOwner)) {
+    const sharers = able.difference(obstacles);
+    if (sharers.size > 0) return sharers;
+  }
+  if (ofOwner !== 'no-node') return new Set();
+  // Such an owner can only pass connections on. A node that has not been tried is better than none.
+  const isHopeless = (name: MemberName) => ['no-node', 'blocked'].includes(obstacles.get(name) ?? '');
+  return new Set([...able].filter((name) => !isHopeless(name)));
+}
+
+/** Adds the nodes without lbd that are there. Those that are `isLast` get connections only when nobody else can serve the address. */
+export function withPlainNodes(
+  sharers: ReadonlySet<MemberName>,
+  nodes: readonly PlainNode[],
+): ReadonlySet<MemberName> {
+  const there = nodes.filter(({ isThere }) => isThere);
+  const first = there.filter(({ isLast }) => !isLast);
+  const chosen = sharers.size + first.length > 0 ? first : there;
+  return sharers.union(new Set(chosen.map(({ name }) => name)));
+}
+
+/** The hosts that get new connections, with those without lbd. A host on which lbd has ended may be in both lists. */
+export function sharingHosts({
+  hosts,
+  nodes,
+  sharers,
+}: Pick<SpreadAddress, 'hosts' | 'nodes' | 'sharers'>): readonly BucketHost[] {
+  const plain = new Set(nodes.map(({ name }) => name));
+  return [...hosts.filter(({ name }) => !plain.has(name)), ...nodes].filter(({ name }) => sharers.has(name));
+}
+
+export type SpreadPlan = { readonly share: SpreadRules; readonly search: SearchRules };
+
+/** Limit of different sets of hosts to search, for the kernel's sake. Beyond it, all hosts of the subnet are searched. */
+const ORDERS_MAX = 32;
+/** Limit of different sets of hosts for the addresses of one owner. */
+const SETS_MAX = 64;
+
+/**
+ * Beyond that limit, the owner serves an address alone, or gives all its connections to one host if it cannot serve any. The lowest addresses
+ * keep their sharers, so all hosts find the same.
+ */
+export function limitSets(all: readonly SpreadAddress[], limit = SETS_MAX): readonly SpreadAddress[] {
+  const local = all.filter(({ place, sharers }) => place.nodes !== undefined && sharers.size > 1);
+  if (local.length <= limit) return all;
+  const setsOf = new Map<MemberName, Set<string>>();
+  const limited = new Map<Ip, SpreadAddress>();
+  for (const address of local.sort((left, right) => compareIps(left.ip, right.ip))) {
+    const { ip, owner, sharers, obstacles } = address;
+    const names = [...sharers].sort();
+    const sets = setsOf.get(owner) ?? new Set();
+    setsOf.set(owner, sets);
+    if (sets.size < limit || sets.has(names.join())) sets.add(names.join());
+    else {
+      const at = hashText(ip) % names.length;
+      const left = obstacles.get(owner) === 'no-node' ? names.slice(at, at + 1) : [];
+      limited.set(ip, { ...address, sharers: new Set(left), isLimited: true });
+    }
+  }
+  return limited.size === 0 ? all : all.map((address) => limited.get(address.ip) ?? address);
+}
+
+/**
+ * Up to so many hosts, a packet can visit all of them. So hosts search by a seed of their own, and find each connection also while their
+ * gossip keys differ. Among more hosts they search by the seed of the shares: a connection is on the first host of its bucket, or was before
+ * the hosts changed.
+ */
+export const VISITED_MAX = 8;
+const SEARCH_SEED = 0;
+
+/** Makes one plan: `add()` each address, then `finish()`. */
+export class SpreadPlanner {
+  /** Few addresses have hosts of their own. */
+  readonly shares: Interned<HostShares>;
+  readonly orders: Interned<Omit<SearchOrder, 'seed'> & { readonly areMany: boolean }>;
+  readonly #ports: SharedPort[] = [];
+  readonly #searched: SearchedAddress[] = [];
+  readonly #nics = new Map<IfIndex, string>();
+  readonly #macs = new Set<Mac>();
+  /** The lowest address of this host in each subnet. */
+  readonly #firsts = new Map<SegmentKey, FirstAddress>();
+
+  /** `before`: the last planner, which has computed most of the same. */
+  constructor(before?: SpreadPlanner) {
+    this.shares = new Interned(before?.shares);
+    this.orders = new Interned(before?.orders);
+  }
+
+  add(address: SpreadAddress): void {
+    const { ip, nic, subnet, hosts, searched } = address;
+    const family = familyOf(ip);
+    const keyOf = (some: readonly BucketHost[]): string => `${family} ${nic.ifIndex} ${namesOf(some)}`;
+    const by = address.ports.every((port) => port.by === 'client') ? 'client' : 'connection';
+    // While no other host has had a share, the last owner has all connections: the table `lbd` passes packets on to it.
+    if (searched.some((host) => host.ip !== undefined && host.search !== 'never')) {
+      const areMany = hosts.length > VISITED_MAX;
+      const orderOf = (some: readonly NearHost[]) =>
+        this.orders.indexOf(keyOf(some), () => ({ family, areMany, ...searchOf(some) }));
+      const order = orderOf(this.orders.hasRoomFor(keyOf(searched), ORDERS_MAX) ? searched : hosts);
+      this.#searched.push({ ip, ifIndex: nic.ifIndex, by, order, lone: loneHostOf(address) });
+    }
+    for (const { ip: other, mac } of hosts) if (other !== undefined) this.#macs.add(mac);
+    if (!address.isHere) return;
+    for (const { mac } of address.nodes) if (mac !== undefined) this.#macs.add(mac);
+    const first = this.#firsts.get(subnet);
+    if (first === undefined || compareIps(ip, first.ip) < 0) this.#firsts.set(subnet, address);
+    this.#nics.set(nic.ifIndex, nic.name);
+    const sharers = sharingHosts(address);
+    if (sharers.every((host) => host.ip === undefined)) return;
+    const shares = this.shares.indexOf(keyOf(sharers), () => ({
+      family,
+      ifIndex: nic.ifIndex,
+      buckets: sharesOf(sharers),
+    }));
+    for (const { protocol, port, by } of address.ports) this.#ports.push({ ip, protocol, port, by, shares });
+  }
+
+  /** `seed`: the same on all hosts. */
+  finish(seed: number): SpreadPlan {
+    return {
+      share: {
+        seed,
+        nics: [...this.#nics].map(([ifIndex, name]) => ({ ifIndex, name })),
+        macs: [...this.#macs].sort(),
+        shares: this.shares.values,
+        ports: this.#ports,
+        trials: this.#firsts.values().flatMap(trialsAt).toArray(),
+      },
+      search: {
+        orders: this.orders.values.map(({ areMany, ...order }) => ({
+          ...order,
+          seed: areMany ? seed : SEARCH_SEED,
+        })),
+        addresses: this.#searched,
+      },
+    };
+  }
+}
+
+/**
+ * The host to ask first. Its place in the order may be beyond the reach of a packet, and when sharing begins, hosts before it may lack their
+ * rules. It has to begin the search for other connections. An owner that shares connections out does, whatever this host has heard of it.
+ */
+function loneHostOf({ hosts, loneHost, owner }: SpreadAddress): Ip | undefined {
+  const host = hosts.length > 2 ? hosts.find(({ name }) => name === loneHost) : undefined;
+  return host?.search === 'passes-on' || (host?.search === 'never' && loneHost === owner)
+    ? host.ip
+    : undefined;
+}
+
+function trialsAt({ ip, nic, hosts, ports: ofServices }: FirstAddress): readonly TrialPort[] {
+  const ports = trialPorts(hosts.map(({ name }) => name));
+  const isFree = (port: number): boolean => !ofServices.some((one) => one.port === port);
+  return hosts.flatMap(({ name, ip: host }) =>
+    host === undefined
+      ? []
+      : (ports.get(name) ?? []).filter(isFree).map((port) => ({ ip, ifIndex: nic.ifIndex, port, host })),
+  );
+}
+
+/** Values that several addresses have in common, each computed once. */
+class Interned<Value> {
+  readonly #values = new Map<string, Value>();
+  readonly #indexes = new Map<string, number>();
+  #before: ReadonlyMap<string, Value>;
+
+  constructor(before: Interned<Value> | undefined) {
+    this.#before = before === undefined ? new Map() : before.#values;
+    // A chain of all earlier plans would stay in memory.
+    if (before !== undefined) before.#before = new Map();
+  }
+
+  get values(): readonly Value[] {
+    return [...this.#values.values()];
+  }
+
+  hasRoomFor(key: string, limit: number): boolean {
+    return this.#indexes.size < limit || this.#indexes.has(key);
+  }
+
+  indexOf(key: string, make: () => Value): number {
+    const index = this.#indexes.get(key);
+    if (index !== undefined) return index;
+    this.#values.set(key, this.#before.get(key) ?? make());
+    this.#indexes.set(key, this.#indexes.size);
+    return this.#indexes.size - 1;
+  }
+}
+
+type NamedHost = BucketHost & Partial<SearchedHost>;
+
+/** Thousands of addresses have the same hosts. */
+const texts = new WeakMap<NamedHost, string>();
+
+function namesOf(hosts: readonly NamedHost[]): string {
+  return hosts.map(textOf).sort().join();
+}
+
+function textOf(host: NamedHost): string {
+  const known = texts.get(host);
+  if (known !== undefined) return known;
+  const { name, weight, ip, search } = host;
+  const text = `${name}=${weight}@${ip} ${search}`;
+  texts.set(host, text);
+  return text;
+}

@@ -1,0 +1,243 @@
+import type { Config } from '../../../config/types.ts';
+import type { MemberName } from '../../../election/types.ts';
+import { isEbpfProxy } from '../../../election/wire/unready.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import type { ClientStatus, OwnerStatus, Problem, SharingStatus } from '../../types.ts';
+import { problem, problemList } from '../../words/problem.ts';
+import { sharesOf } from './buckets.ts';
+import { bucketOfClient } from './nft/client-bucket.ts';
+import { BUCKETS } from './nft/spread-table.ts';
+import type { NodeWithoutLbd } from './nodes-without-lbd.ts';
+import { type ShareObstacle, type SpreadAddress, sharingHosts } from './spread-plan.ts';
+import { isSpreadConfigured, portName, type SpreadPort } from './spread-ports.ts';
+import { SPREAD_REFUSALS, type SpreadRefusal } from './words.ts';
+
+/** Says which host serves which connections to an address that hosts serve together (`[local] spread`). Pure. */
+
+export type SharingFacts = {
+  readonly address: SpreadAddress;
+  readonly members: readonly MemberName[];
+  readonly owner: string | undefined;
+  /** Why a member may not serve the address; undefined when it may. */
+  readonly obstacleOf: (member: MemberName) => string | undefined;
+  /** Why the kernel of this host does not share connections out; undefined when it does. */
+  readonly refusal: string | undefined;
+  readonly nodes: readonly NodeWithoutLbd[];
+};
+
+const OBSTACLES: Readonly<Record<ShareObstacle, string>> = {
+  'no-node': 'it is no node',
+  'other-settings': 'its lbd has other settings of spread or of excluded Nodes, or is older',
+  untried: 'it has not shown yet that clients get its answers',
+  blocked: 'its answers to clients do not arrive: the network drops them (docs/switches.md)',
+  cilium: SPREAD_REFUSALS.cilium,
+  calico: SPREAD_REFUSALS.calico,
+};
+
+export function sharingStatus(facts: SharingFacts): SharingStatus {
+  const { address, members, owner, obstacleOf } = facts;
+  const buckets = refusalOf(facts) === undefined ? hostsOfBuckets(address) : undefined;
+  const counts = Map.groupBy(buckets ?? [], (name) => name);
+  const obstacle = refusalOf(facts);
+  const unused = unusedNodes(facts);
+  return {
+    ...(obstacle === undefined ? {} : { obstacle }),
+    hosts: [...new Set([...members, ...address.nodes.map(({ name }) => name), ...unused.keys()])].map(
+      (name) => {
+        const isAlone = buckets === undefined && name === owner && address.obstacles.get(name) !== 'no-node';
+        const share = isAlone ? 1 : Math.round(((counts.get(name)?.length ?? 0) / BUCKETS) * 1000) / 1000;
+        if (share > 0) return { name, share };
+        const refusal = address.obstacles.get(name);
+        const node = address.nodes.find((each) => each.name === name);
+        const ofNode = node?.isThere === false ? SILENT : node?.isLast === true ? LAST : unused.get(name);
+        const reason = ofNode ?? (refusal === undefined ? obstacleOf(name) : OBSTACLES[refusal]);
+        return {
+          name,
+          share,
+          reason: reason ?? (buckets === undefined ? ALONE : address.isLimited ? MANY_SETS : NOT_YET),
+        };
+      },
+    ),
+  };
+}
+
+const ALONE = 'the owner serves all connections';
+/** `limitSets()`. */
+const MANY_SETS = 'the addresses with externalTrafficPolicy Local have too many different sets of hosts';
+const UNCLEAR =
+  'lbd here has started while the API server is away, and never knew which hosts have endpoints; an owner in this state serves all connections';
+const EXCLUDED = 'it is excluded from load balancing';
+const NO_ENDPOINT = 'it has no usable endpoint (externalTrafficPolicy: Local)';
+const FAR = 'it has no address in the subnet, so it may be behind a router';
+const SILENT = 'it does not answer the owner';
+const LAST = 'others can serve the address, and come first';
+const NO_NODES =
+  'the owner is no node, and there is none in its subnet to which it could pass connections on';
+const NOT_YET = 'it gets its share in a moment';
+
+/** The other nodes without lbd, and why an owner that is no node passes nothing on to them. */
+function unusedNodes(facts: SharingFacts): ReadonlyMap<MemberName, string> {
+  const { address, members, owner, nodes } = facts;
+  if (address.obstacles.get(owner as MemberName) !== 'no-node') return new Map();
+  const named = new Set<string>([...members, ...address.nodes.map(({ name }) => name)]);
+  const others = nodes.filter(({ name }) => !named.has(name));
+  return new Map(
+    others.map(({ name, isExcluded }) => {
+      const hasEndpoint = address.place.nodes?.has(name) !== false;
+      return [name as MemberName, isExcluded ? EXCLUDED : hasEndpoint ? FAR : NO_ENDPOINT];
+    }),
+  );
+}
+
+/** Names the hosts that keep the owner from sharing. */
+function refusalOf({ address, owner, refusal }: SharingFacts): string | undefined {
+  const ofOwner = address.obstacles.get(owner as MemberName);
+  if (isEbpfProxy(ofOwner)) return refusedSharing(ofOwner).obstacle;
+  if (ofOwner === 'no-node') return address.sharers.size === 0 ? NO_NODES : refusal;
+  if (address.isUnclear) return UNCLEAR;
+  const others = [...address.obstacles].flatMap(([name, why]) => (why === 'other-settings' ? [name] : []));
+  if (others.length === 0)
+    return address.isLimited ? `the owner serves all connections: ${MANY_SETS}` : refusal;
+  return `the owner serves all connections until ${others.sort().join(', ')} has the same settings of spread and of excluded Nodes, and the same version of lbd`;
+}
+
+/** Adds to each owner how many hosts share its work. */
+export function withSharers(
+  owners: readonly OwnerStatus[],
+  shared: ReadonlyMap<Ip, Pick<SpreadAddress, 'sharers'>>,
+): readonly OwnerStatus[] {
+  if (shared.size === 0) return owners;
+  return owners.map((owner) => {
+    const sharers = shared.get(owner.ip)?.sharers ?? new Set<string>();
+    const otherSharers = sharers.size - Number(sharers.has(owner.owner as MemberName));
+    return otherSharers === 0 ? owner : { ...owner, otherSharers };
+  });
+}
+
+/**
+ * Names each host that keeps owners from sharing, and each one whose answers do not reach clients; those with eBPF in place of kube-proxy; and
+ * addresses that nobody serves, or their owner alone. `ownerOf`: undefined while nobody has the address. `unanswered`: hosts whose
+ * trials nobody answers.
+ */
+export function sharingProblems(
+  shared: ReadonlyMap<Ip, Pick<SpreadAddress, 'ip' | 'obstacles' | 'sharers' | 'isLimited'>>,
+  ownerOf: (ip: Ip) => string | undefined,
+  unanswered: ReadonlySet<MemberName> = new Set(),
+): readonly Problem[] {
+  const unserved = shared.values().filter(({ ip, obstacles, sharers }) => {
+    return sharers.size === 0 && obstacles.get(ownerOf(ip) as MemberName) === 'no-node';
+  });
+  const lost = [...unserved].map(({ ip }) => ip);
+  const limited = [...shared.values().filter(({ isLimited }) => isLimited)].map(({ ip }) => ip);
+  return [
+    ...(lost.length === 0 ? [] : [problem('config-warning', `nobody serves ${some(lost)}: ${NO_NODES}`)]),
+    ...(limited.length === 0
+      ? []
+      : [problem('config-warning', `one host alone serves ${some(limited)}: ${MANY_SETS}`)]),
+    ...problemList(addressesByHost(shared, 'other-settings'), ([host, addresses]) => {
+      const text = `${host} keeps other hosts from sharing the traffic of ${some(addresses)}: its lbd has other settings of spread or of excluded Nodes, or is older`;
+      return problem('spread-differs', text, { host });
+    }),
+    ...problemList(addressesByHost(shared, 'blocked'), ([host, addresses]) => {
+      const text = `${host} gets no share of the traffic of ${some(addresses)}: the network drops its answers to clients`;
+      return problem('spread-blocked', text, { address: addresses[0] ?? '' });
+    }),
+    ...problemList(
+      addressesByHost(shared, 'untried').filter(([host]) => unanswered.has(host)),
+      ([host, addresses]) => {
+        const text = `${host} gets no share of the traffic of ${some(addresses)}: no third machine in the subnet answers its trial`;
+        return problem('spread-blocked', text, { address: addresses[0] ?? '' });
+      },
+    ),
+    // Usually all hosts have the same network plugin, so they are one problem.
+    ...(['cilium', 'calico'] as const).flatMap((proxy) => {
+      const found = addressesByHost(shared, proxy);
+      if (found.length === 0) return [];
+      const hosts = some(found.map(([host]) => host));
+      const text = `${hosts} cannot share the traffic of addresses with other hosts: ${SPREAD_REFUSALS[proxy]}`;
+      return [problem('config-warning', text)];
+    }),
+  ];
+}
+
+/** Names the addresses that hosts are to serve together and cannot, each reason once. */
+export function refusalTexts(
+  refused: ReadonlyMap<Ip, SpreadRefusal>,
+  config: Pick<Config, 'local' | 'pools'>,
+): readonly string[] {
+  const groups = Map.groupBy(refused, ([, reason]) => reason);
+  // A configuration that asks for it without [gossip] has a warning already, with its line.
+  if (isSpreadConfigured(config)) groups.delete('no-gossip');
+  return [...groups].map(([reason, addresses]) => {
+    const ips = addresses.map(([ip]) => ip);
+    return `the owner of ${some(ips)} serves its connections alone: ${SPREAD_REFUSALS[reason]}`;
+  });
+}
+
+/** The same for one address. */
+export function refusedSharing(reason: SpreadRefusal): Required<SharingStatus> {
+  return { obstacle: `the owner serves all connections: ${SPREAD_REFUSALS[reason]}`, hosts: [] };
+}
+
+function addressesByHost(
+  shared: ReadonlyMap<Ip, Pick<SpreadAddress, 'ip' | 'obstacles'>>,
+  obstacle: ShareObstacle,
+): readonly (readonly [host: MemberName, addresses: readonly Ip[]])[] {
+  const found = new Map<MemberName, Ip[]>();
+  for (const { ip, obstacles } of shared.values())
+    for (const [host, why] of obstacles) {
+      if (why !== obstacle) continue;
+      const known = found.get(host);
+      if (known === undefined) found.set(host, [ip]);
+      else known.push(ip);
+    }
+  return [...found];
+}
+
+function some([first = '', ...more]: readonly string[]): string {
+  return more.length === 0 ? first : `${first} and ${more.length} more`;
+}
+
+/** A client, as `lbctl explain --from` names it. */
+export type Client = { readonly ip: Ip; readonly port: number | undefined };
+
+/** The hosts that get new connections of a client, by port of the Service. `seed`: that of the rules in the kernel. */
+export function clientStatuses(
+  facts: Pick<SharingFacts, 'address' | 'owner' | 'refusal'>,
+  client: Client,
+  seed: number,
+): readonly ClientStatus[] {
+  const { address, owner } = facts;
+  const buckets = facts.refusal === undefined ? hostsOfBuckets(address) : undefined;
+  if (buckets === undefined) return [{ host: owner, ports: address.ports.map(portName), reason: ALONE }];
+  const groups = Map.groupBy(address.ports, ({ by }) => by);
+  return [...groups].map(([by, ports]) => ({
+    ports: ports.map(portName),
+    ...hostFor(by, client, (port) => buckets[bucketOfClient(client.ip, port, seed)]),
+  }));
+}
+
+/** The same for an address that hosts do not serve together. */
+export function unsharedClient(kind: 'virtual' | 'local', owner: string | undefined): ClientStatus {
+  if (kind === 'virtual') return { host: undefined, ports: [], reason: 'routers choose the host' };
+  return { host: owner, ports: [], reason: owner === undefined ? 'no host has the address' : ALONE };
+}
+
+function hostFor(
+  by: SpreadPort['by'],
+  { ip, port }: Client,
+  hostAt: (port: number | undefined) => MemberName | undefined,
+): Pick<ClientStatus, 'host' | 'reason'> {
+  if (by === 'client') return { host: hostAt(undefined), reason: 'serves all that this client sends' };
+  if (port !== undefined) return { host: hostAt(port), reason: 'serves this connection if it is new' };
+  const example = ip.includes(':') ? `[${ip}]:40000` : `${ip}:40000`;
+  return { host: undefined, reason: `depends on the port of the client: ask for ${example}` };
+}
+
+/** For each bucket the host that gets new connections, as the owner has it in its kernel; undefined: the owner serves all. */
+function hostsOfBuckets(address: SpreadAddress): readonly MemberName[] | undefined {
+  const able = sharingHosts(address);
+  const names = new Map(able.map(({ ip, name }) => [ip, name]));
+  if (names.size === 0) return undefined;
+  return sharesOf(able).flatMap((ip) => names.get(ip) ?? []);
+}

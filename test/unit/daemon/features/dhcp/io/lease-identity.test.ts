@@ -1,0 +1,23 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { leaseIdentity } from '../../../../../../src/daemon/features/dhcp/io/lease-identity.ts';
+import type { ServiceKey } from '../../../../../../src/kube/types.ts';
+
+const CLUSTER = '3f2a91c0-1b2c-4d5e-8f90-0a1b2c3d4e5f';
+const identityOf = (key: string, cluster = CLUSTER) => leaseIdentity(cluster, key as ServiceKey);
+
+test('leaseIdentity() never changes: fixed leases in routers name the MAC', () => {
+  assert.deepEqual(identityOf('shop/web'), { mac: '02:31:7c:62:1d:92', hostName: 'lbd-shop-web' });
+});
+
+test('leaseIdentity() differs for each Service and each cluster, and is a label of DNS', () => {
+  const long = 'n'.repeat(63);
+  const keys = ['shop/web', 'shop/api', 'crm/web', `${long}/web`, `${long}/${long}`];
+  const found = [...keys.map((key) => identityOf(key)), identityOf('shop/web', 'other')];
+  assert.equal(new Set(found.map(({ mac }) => mac)).size, found.length);
+  for (const { mac, hostName } of found) {
+    assert.match(mac, /^02(:[0-9a-f]{2}){5}$/);
+    assert.match(hostName, /^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/);
+  }
+  assert.notEqual(found[3]?.hostName, found[4]?.hostName);
+});

@@ -1,0 +1,238 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { DhcpAnswer } from '../../../../../src/daemon/features/dhcp/dhcp-codec.ts';
+import {
+  initialLease,
+  isLost,
+  type Lease,
+  type LeaseEvent,
+  type LeaseWish,
+  stepLease,
+} from '../../../../../src/daemon/features/dhcp/lease.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import type { Mac } from '../../../../../src/lib/mac.ts';
+import { after, type Instant, instant } from '../../../../../src/lib/time.ts';
+import { fc } from '../../../fast-check.ts';
+
+const SERVER = '10.8.0.2' as Ip;
+const OWN = '10.8.0.150' as Ip;
+const OTHER = '10.8.0.160' as Ip;
+const MAC = '02:00:00:00:00:01' as Mac;
+const HOUR_MS = 3_600_000;
+
+const NEW: LeaseWish = { ip: undefined, hasIt: false, others: 'now' };
+const OWNER: LeaseWish = { ip: OWN, hasIt: true, others: 'never' };
+const ALLOCATOR: LeaseWish = { ...OWNER, others: 'late' };
+
+/** Runs a lease against answers. `said` has what it sent: `discover 10.8.0.150`. */
+class Client {
+  lease: Lease = initialLease(instant(0));
+  now: Instant = instant(0);
+  said: string[] = [];
+  wish: LeaseWish;
+  readonly #isUsable: (ip: Ip) => boolean;
+
+  constructor(wish: LeaseWish, isUsable: (ip: Ip) => boolean = () => true) {
+    this.wish = wish;
+    this.#isUsable = isUsable;
+  }
+
+  step(event: LeaseEvent): this {
+    const moment = { now: this.now, random: () => 0.5, wish: this.wish, isUsable: this.#isUsable };
+    const { lease, send } = stepLease(this.lease, event, moment);
+    this.lease = lease;
+    if (send !== undefined) this.said.push([send.type, send.ip, send.server].filter(Boolean).join(' '));
+    return this;
+  }
+
+  /** Lets the time pass up to the next message. */
+  wait(): this {
+    this.now = this.lease.at;
+    return this.step({ kind: 'time-passed' });
+  }
+
+  answer(type: DhcpAnswer['type'], ip = '0.0.0.0', leaseMs = HOUR_MS): this {
+    const { xid } = this.lease;
+    const answer = { type, ethernetSource: MAC, client: MAC, xid, ip: ip as Ip, server: SERVER, leaseMs };
+    return this.step({ kind: 'answered', answer });
+  }
+
+  takeSaid(): readonly string[] {
+    return this.said.splice(0);
+  }
+}
+
+test('a new Service takes what the server offers, and renews it at half time', () => {
+  const client = new Client(NEW).wait().answer('offer', OWN);
+  assert.deepEqual(client.takeSaid(), ['discover', `request ${OWN} ${SERVER}`]);
+  client.answer('ack', OWN);
+  assert.deepEqual(client.lease.granted, { ip: OWN, server: SERVER, until: HOUR_MS });
+  assert.equal(client.lease.at, HOUR_MS / 2);
+  client.wait();
+  // Without a server: any one may confirm the address.
+  assert.deepEqual(client.takeSaid(), [`request ${OWN}`]);
+  client.answer('ack', OWN);
+  assert.equal(client.lease.granted?.until, 1.5 * HOUR_MS);
+});
+
+test('a new Service wishes for the address that it had, and takes another one', () => {
+  const client = new Client({ ...NEW, ip: OWN }).wait().answer('offer', OTHER).answer('ack', OTHER);
+  assert.deepEqual(client.takeSaid(), [`discover ${OWN}`, `request ${OTHER} ${SERVER}`]);
+  assert.equal(client.lease.granted?.ip, OTHER);
+});
+
+test('a Service that names its address takes no other one, and says what the server offers', () => {
+  const client = new Client({ ip: OWN, hasIt: false, others: 'never' }).wait().answer('offer', OTHER);
+  assert.equal(client.lease.instead, OTHER);
+  assert.deepEqual(client.wait().takeSaid(), [`discover ${OWN}`, `discover ${OWN}`]);
+  client.answer('offer', OWN).answer('ack', OWN);
+  assert.equal(client.lease.granted?.ip, OWN);
+});
+
+test('a Service takes no address that the pool does not have', () => {
+  const client = new Client(NEW, (ip) => ip !== OTHER).wait().answer('offer', OTHER);
+  assert.deepEqual([client.lease.status, client.lease.instead], ['selecting', OTHER]);
+  client.answer('offer', OWN);
+  assert.equal(client.lease.status, 'requesting');
+});
+
+test('an heir confirms the address at once, with no DISCOVER', () => {
+  const client = new Client(OWNER).wait().answer('ack', OWN);
+  assert.deepEqual(client.takeSaid(), [`request ${OWN}`]);
+  assert.equal(client.lease.status, 'bound');
+});
+
+test('so does an heir that has kept the lease as the allocator, unless it is asking already', () => {
+  const client = new Client(ALLOCATOR).wait().answer('ack', OWN);
+  client.takeSaid();
+  client.step({ kind: 'moved-here' }).step({ kind: 'moved-here' });
+  assert.deepEqual(client.takeSaid(), [`request ${OWN}`]);
+  assert.equal(isLost(client.lease, OWN, client.now), false);
+});
+
+test('a server that forgot its leases says no or nothing, and gives the same address to a DISCOVER', () => {
+  const refused = new Client(OWNER).wait().answer('nak').answer('offer', OWN).answer('ack', OWN);
+  assert.deepEqual(refused.takeSaid(), [`request ${OWN}`, `discover ${OWN}`, `request ${OWN} ${SERVER}`]);
+  assert.equal(isLost(refused.lease, OWN, refused.now), false);
+  const silent = new Client(OWNER).wait().wait().wait().wait();
+  assert.deepEqual(silent.takeSaid(), [...Array(3).fill(`request ${OWN}`), `discover ${OWN}`]);
+  silent.answer('offer', OWN).answer('ack', OWN);
+  assert.equal(silent.lease.granted?.ip, OWN);
+});
+
+test('a silent server is asked for ever, at last every minute, and the lease ends only by the clock', () => {
+  const client = new Client(OWNER).wait().answer('ack', OWN);
+  let [last, longest] = [client.now, 0];
+  while (client.now < 3 * HOUR_MS) {
+    client.wait();
+    longest = Math.max(longest, client.now - last);
+    last = client.now;
+    assert.equal(isLost(client.lease, OWN, client.now), client.now >= HOUR_MS);
+    assert.equal(client.lease.granted?.ip, OWN);
+  }
+  assert.equal(longest, HOUR_MS / 2);
+  assert.equal(client.lease.at - client.now <= 64_000, true);
+  assert.ok(client.lease.silences > 10);
+  client.answer('ack', OWN);
+  assert.equal(isLost(client.lease, OWN, client.now), false);
+  assert.equal(client.lease.silences, 0);
+});
+
+test('a lease of which lbd does not know the end is lost after a round without an answer, until a server confirms it', () => {
+  const client = new Client(OWNER).wait().wait().wait().wait();
+  assert.equal(isLost(client.lease, OWN, client.now), false);
+  client.wait();
+  assert.equal(client.now, 10_000);
+  assert.equal(isLost(client.lease, OWN, client.now), true);
+  client.answer('ack', OWN);
+  assert.equal(isLost(client.lease, OWN, client.now), false);
+});
+
+test('the allocator takes another address for a Service only after the server refused its own for two rounds', () => {
+  const client = new Client(ALLOCATOR).wait();
+  for (const denials of [0, 1]) {
+    assert.equal(client.lease.denials, denials);
+    client.answer('nak').answer('offer', OTHER);
+    assert.equal(client.lease.status, 'selecting');
+    client.wait();
+  }
+  assert.equal(isLost(client.lease, OWN, client.now), true);
+  client.answer('nak').answer('offer', OTHER).answer('ack', OTHER);
+  assert.equal(client.lease.granted?.ip, OTHER);
+  assert.equal(isLost(client.lease, OWN, client.now), true);
+});
+
+test('a server that comes back after a long silence is asked soon again', () => {
+  const client = new Client(ALLOCATOR);
+  for (let message = 0; message < 40; message++) client.wait();
+  const backAt = client.wait().now;
+  for (let round = 0; client.lease.granted === undefined && round < 10; round++) {
+    client.answer('nak').answer('offer', OTHER).answer('ack', OTHER);
+    if (client.lease.granted === undefined) client.wait();
+  }
+  assert.equal(client.lease.granted?.ip, OTHER);
+  assert.ok(client.now - backAt < 30_000, `${client.now - backAt} ms`);
+});
+
+test('the owner of an address never takes another one', () => {
+  const client = new Client(OWNER).wait();
+  for (let round = 0; round < 20; round++) client.answer('nak').answer('offer', OTHER).wait();
+  assert.equal(client.lease.granted, undefined);
+  assert.deepEqual(
+    client.said.filter((text) => text.includes(OTHER)),
+    [],
+  );
+});
+
+test('an address that another machine has is declined, and another one is asked for after 10 s', () => {
+  const client = new Client(NEW).wait().answer('offer', OWN).answer('ack', OWN);
+  client.takeSaid();
+  client.step({ kind: 'found-taken' });
+  assert.deepEqual(client.takeSaid(), [`decline ${OWN} ${SERVER}`]);
+  assert.equal(client.lease.at, 10_000);
+  assert.deepEqual(client.wait().takeSaid(), ['discover']);
+});
+
+test('short and endless leases are renewed every 5 s to every hour', () => {
+  for (const [leaseMs, renewMs] of [
+    [1_000, 5_000],
+    [30_000, 15_000],
+    [10 * 24 * HOUR_MS, HOUR_MS],
+    [Number.POSITIVE_INFINITY, HOUR_MS],
+  ] as const) {
+    const client = new Client(OWNER).wait().answer('ack', OWN, leaseMs);
+    assert.equal(client.lease.at, renewMs);
+    assert.equal(client.lease.granted?.until, after(client.now, leaseMs));
+  }
+});
+
+test('whatever servers answer, a lease sends at most one message for each event, and time always leads on', () => {
+  const event = fc.oneof(
+    fc.constant('wait' as const),
+    fc.record({
+      type: fc.constantFrom('offer' as const, 'ack' as const, 'nak' as const),
+      ip: fc.constantFrom(OWN, OTHER, '0.0.0.0'),
+      leaseMs: fc.constantFrom(1_000, HOUR_MS, Number.POSITIVE_INFINITY),
+    }),
+  );
+  fc.assert(
+    fc.property(
+      fc.constantFrom(NEW, OWNER, ALLOCATOR),
+      fc.array(event, { maxLength: 60 }),
+      (wish, events) => {
+        const client = new Client(wish);
+        for (const each of events) {
+          client.takeSaid();
+          if (each === 'wait') {
+            client.wait();
+            assert.equal(client.said.length, 1);
+          } else client.answer(each.type, each.ip, each.leaseMs);
+          assert.ok(client.said.length <= 1);
+          assert.ok(client.lease.at > client.now || each !== 'wait');
+          assert.ok(client.lease.at <= client.now + HOUR_MS);
+          if (wish === OWNER) assert.notEqual(client.lease.granted?.ip, OTHER);
+        }
+      },
+    ),
+  );
+});

@@ -1,0 +1,75 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { PlannedAddress } from '../../../../../src/daemon/decide/address-plan.ts';
+import { EgressAddresses, TRIAL_MS } from '../../../../../src/daemon/features/egress/egress-addresses.ts';
+import type { EgressService } from '../../../../../src/daemon/features/egress/egress-pods.ts';
+import type { WayState } from '../../../../../src/daemon/features/forwarding/trial-owners.ts';
+import type { MemberName } from '../../../../../src/election/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { after, instant, NEVER } from '../../../../../src/lib/time.ts';
+
+const START = instant(1_000);
+const KEPT_MS = 10_000;
+const [OWNER, NEW_OWNER] = ['h2' as MemberName, 'h3' as MemberName];
+
+function planned(ip: string, ...services: readonly string[]): PlannedAddress {
+  return { ip, kind: 'local', services } as unknown as PlannedAddress;
+}
+
+function asking(...addresses: readonly PlannedAddress[]): readonly EgressService[] {
+  if (addresses.length === 0) return [];
+  return [{ key: 'a', addresses: new Map(addresses.map((address, index) => [index, address])) }] as never;
+}
+
+test('an address is remembered for as long as connections may go on, also when another Service has it', () => {
+  const known = new EgressAddresses(KEPT_MS);
+  const [first, second] = [planned('10.0.0.201', 'a'), planned('10.0.0.200', 'a')];
+  assert.deepEqual(known.remember([first, second], asking(first, second), START), [
+    '10.0.0.200',
+    '10.0.0.201',
+  ]);
+  const other = planned('10.0.0.201', 'b');
+  const later = after(START, KEPT_MS - 1);
+  assert.deepEqual(known.remember([other], asking(), later), []);
+  assert.deepEqual(known.get('10.0.0.201' as Ip)?.services, ['b']);
+  assert.deepEqual(known.get('10.0.0.200' as Ip)?.services, [], 'no Service has it');
+  known.remember([other], asking(), after(START, KEPT_MS));
+  assert.equal(known.size, 0);
+});
+
+test('an address that is not the first of its Service is known for as long as the Service has it', () => {
+  const known = new EgressAddresses(KEPT_MS);
+  const [first, old] = [planned('10.0.0.201', 'a'), planned('10.0.0.200', 'a')];
+  const all = [first, old, planned('10.0.0.202', 'b')];
+  for (const now of [START, after(START, KEPT_MS)]) {
+    assert.deepEqual(known.remember(all, asking(first), now), [first.ip]);
+    assert.deepEqual(known.served, new Set([first.ip, old.ip]));
+  }
+});
+
+test('pods leave with an address when the way by its owner was tried, and for a moment when the owner is new', () => {
+  const known = new EgressAddresses(KEPT_MS);
+  const address = planned('10.0.0.200', 'a');
+  const refusal = (owner: MemberName | undefined, way: WayState = 'untried', at = START) =>
+    known.wayRefusal(address, owner, way, at)?.why;
+  assert.equal(refusal(OWNER), 'untried');
+  assert.equal(refusal(OWNER, 'blocked'), 'blocked');
+  assert.equal(refusal(OWNER, 'works'), undefined);
+  assert.equal(refusal(NEW_OWNER), undefined);
+  const over = after(START, TRIAL_MS);
+  assert.equal(known.deadline(START), over);
+  assert.equal(refusal(NEW_OWNER, 'untried', over), 'untried');
+  assert.equal(refusal(undefined), undefined, 'this host has it');
+  assert.equal(known.wayRefusal({ ...address, kind: 'virtual' }, OWNER, 'untried', over), undefined);
+});
+
+test('after a restart, pods go on without a trial for a while', () => {
+  const known = new EgressAddresses(KEPT_MS);
+  const address = planned('10.0.0.200', 'a');
+  const until = after(START, 5_000);
+  known.goOn([address.ip], until);
+  assert.equal(known.wayRefusal(address, OWNER, 'untried', START), undefined);
+  assert.equal(known.deadline(START), until);
+  assert.equal(known.wayRefusal(address, OWNER, 'untried', until)?.why, 'untried');
+  assert.equal(known.deadline(until), NEVER);
+});

@@ -1,0 +1,181 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { PlannedAddress } from '../../../../../src/daemon/decide/address-plan.ts';
+import {
+  blocksView,
+  decideEgress,
+  type EgressFacts,
+  hasOtherAddress,
+  leavingPods,
+  ownersToTry,
+  roomyBlocks,
+} from '../../../../../src/daemon/features/egress/egress-decision.ts';
+import type { EgressNeighbour, EgressPlace } from '../../../../../src/daemon/features/egress/egress-plan.ts';
+import type { EgressPods } from '../../../../../src/daemon/features/egress/egress-pods.ts';
+import type { MemberName } from '../../../../../src/election/types.ts';
+import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
+import type { IfIndex } from '../../../../../src/iface/types.ts';
+import type { ServiceKey } from '../../../../../src/kube/types.ts';
+import { type Ip, type Prefix, parsePrefix } from '../../../../../src/lib/ip.ts';
+
+const [NIC, OTHER_NIC] = [2 as IfIndex, 3 as IfIndex];
+const ADDRESS = '10.0.0.200' as Ip;
+const POD = '10.244.1.2' as Ip;
+const WEB = 'default/web' as ServiceKey;
+const BLOCK = 40_960;
+const PLACE: EgressPlace = { nics: [NIC], exits: [NIC], refusal: undefined, limit: undefined };
+const PLACES = new Map([[ADDRESS, PLACE]]);
+
+function prefix(text: string): Prefix {
+  const parsed = parsePrefix(text);
+  return parsed.ok ? parsed.value : assert.fail(parsed.error);
+}
+
+const HOST = {
+  nics: [
+    { ifIndex: NIC, name: 'eth0', up: true, subnets: [prefix('10.0.0.0/24')] },
+    { ifIndex: OTHER_NIC, name: 'eth1', up: true, subnets: [prefix('10.1.0.0/24')] },
+  ],
+  selected: { v4: new Set([NIC, OTHER_NIC]), v6: new Set() },
+  ownAddresses: new Map([
+    ['10.0.0.1', 'eth0'],
+    ['10.1.0.1', 'eth1'],
+  ]),
+  gateways: new Set(['10.0.0.254', '10.1.0.254']),
+} as unknown as HostView;
+
+function found(ip = ADDRESS, kind = 'local', pod = POD): EgressPods {
+  const address = { ip, kind, services: [WEB] } as unknown as PlannedAddress;
+  return { pods: new Map([[pod, { service: WEB, address }]]), refused: new Map() };
+}
+
+function neighbour(name: string, ip: string, runs = true): EgressNeighbour {
+  const ways = [{ ifIndex: NIC, ip: ip as Ip }];
+  return { name: name as MemberName, runs, word: undefined, port: 7_946, ways };
+}
+
+const BLOCKS = { kept: [BLOCK], isAgreed: () => true, missing: () => [] };
+const FACTS: EgressFacts = {
+  places: PLACES,
+  proxy: undefined,
+  blocks: BLOCKS,
+  isContinuing: () => false,
+  leftOut: [],
+  wayRefusal: () => undefined,
+};
+
+test('pods leave with the address when nothing keeps them from it, and their Service says what does', () => {
+  const decide = (facts: Partial<EgressFacts>) => {
+    const { pods, refused } = decideEgress(found(), { ...FACTS, ...facts });
+    return [pods.get(POD), refused.get(WEB)?.why];
+  };
+  const notAgreed = { ...BLOCKS, isAgreed: () => false };
+  const cases: readonly (readonly [Partial<EgressFacts>, string | undefined])[] = [
+    [{}, undefined],
+    [{ places: new Map([[ADDRESS, { ...PLACE, refusal: { why: 'other-subnet' } }]]) }, 'other-subnet'],
+    [{ proxy: 'cilium' }, 'cilium'],
+    // The other 60 hosts have the blocks.
+    [{ blocks: { ...BLOCKS, kept: [] } }, 'no-block'],
+    [{ blocks: notAgreed }, 'not-agreed'],
+    [{ blocks: notAgreed, isContinuing: () => true }, undefined],
+    [{ leftOut: [{ ip: ADDRESS, block: BLOCK }] }, 'service-port'],
+    [{ leftOut: [{ ip: '10.0.0.201' as Ip, block: BLOCK }] }, undefined],
+    [{ leftOut: [{ ip: ADDRESS, block: 1_024 }] }, undefined],
+    [{ wayRefusal: () => ({ why: 'untried' }) }, 'untried'],
+  ];
+  for (const [facts, why] of cases)
+    assert.deepEqual(decide(facts), why === undefined ? [ADDRESS, undefined] : [undefined, why]);
+  const limited = new Map([[ADDRESS, { ...PLACE, limit: { why: 'other-nic' } as const }]]);
+  assert.deepEqual(decide({ places: limited }), [ADDRESS, 'other-nic'], 'only some connections have it');
+});
+
+test('pods leave with all ports of their host that can be used with the same addresses', () => {
+  const [second, pod] = ['10.0.0.201' as Ip, '10.244.1.3' as Ip];
+  const both = { pods: new Map([...found().pods, ...found(second, 'local', pod).pods]), refused: new Map() };
+  const blocks = [BLOCK, BLOCK + 1_024, BLOCK + 2_048];
+  const decide = (facts: Partial<EgressFacts>, isAgreed = (_ip: Ip, _block: number) => true) => {
+    const decision = decideEgress(both, {
+      ...FACTS,
+      ...facts,
+      blocks: { ...BLOCKS, kept: blocks, isAgreed },
+    });
+    return [decision.blocks, [...decision.pods.values()].sort()];
+  };
+  assert.deepEqual(decide({}), [blocks, [ADDRESS, second]]);
+  assert.deepEqual(decide({ leftOut: [{ ip: second, block: BLOCK }] }), [blocks.slice(1), [ADDRESS, second]]);
+  // Other hosts do not know the last block yet.
+  const isKnown = (_ip: Ip, block: number) => block < BLOCK + 2_048;
+  assert.deepEqual(decide({}, isKnown), [blocks.slice(0, 2), [ADDRESS, second]]);
+  // A host does not know the second address.
+  assert.deepEqual(
+    decide({}, (ip) => ip === ADDRESS),
+    [blocks, [ADDRESS]],
+  );
+});
+
+test('a block that is nearly full towards one server gets no more connections while another one has room', () => {
+  const use = (...most: readonly number[]) => ({
+    blocks: new Map(most.map((count, index) => [index, { total: 2_000, most: count }])),
+  });
+  assert.deepEqual(roomyBlocks([0, 1, 2], use(960, 959)), [1, 2]);
+  assert.deepEqual(roomyBlocks([0, 1], use(1_000, 960)), [0, 1]);
+});
+
+test('pods leave with the address by the NICs where answers find back', () => {
+  const pods = new Map([[POD, ADDRESS]]);
+  assert.deepEqual(leavingPods(pods, PLACES), [{ pod: POD, address: ADDRESS, ifIndex: NIC }]);
+  const isRight = (address: string, server = '198.51.100.1') =>
+    hasOtherAddress(
+      { pod: POD, address: address as Ip, server: server as Ip },
+      pods,
+      PLACES,
+      new Set(['10.0.0.202' as Ip]),
+      [prefix('10.244.0.0/16')],
+      HOST,
+    );
+  assert.equal(isRight('10.0.0.1'), false, 'it left by that NIC before lbd knew the pod');
+  assert.equal(isRight('10.0.0.201'), false, 'no Service has it any more');
+  assert.equal(isRight('10.0.0.202'), true, 'it is an earlier first address of a Service');
+  assert.equal(isRight('10.1.0.1'), true, 'it leaves by the other NIC');
+  assert.equal(isRight(POD, '10.244.2.2'), true, 'it stays in the cluster');
+});
+
+test('a host tries the ways by other owners with the last ports of its block, and another host or the gateway at the end', () => {
+  const [owner, third] = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3')];
+  const tried = (neighbours: readonly EgressNeighbour[], pods = found(), of: string | undefined = 'h2') =>
+    [...ownersToTry(pods, FACTS, () => of as MemberName, neighbours, HOST).values()].map(
+      ({ name, from, ports, thirds }) => [
+        name,
+        from,
+        ports[0],
+        ports.length,
+        thirds.map(({ ip }) => ip).join(),
+      ],
+    );
+  const expected = ['h2', '10.0.0.1', BLOCK + 1_023, 8];
+  assert.deepEqual(tried([owner, third]), [[...expected, '10.0.0.3']]);
+  assert.deepEqual(tried([owner, neighbour('h3', '10.0.0.3', false)]), [[...expected, '10.0.0.254']]);
+  assert.deepEqual(tried([owner], found('203.0.113.9' as Ip, 'virtual')), []);
+  assert.deepEqual([...ownersToTry(found(), FACTS, () => undefined, [owner], HOST)], [], 'this host has it');
+});
+
+test('a host needs a block for pods that could leave with an address, and another one keeps its own while it answers', () => {
+  const view = (facts: Partial<EgressFacts> = {}, pods = found()) => {
+    const [running, ended] = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3', false)];
+    const off = neighbour('h4', '10.0.0.4', false);
+    const answers = (ip: Ip) => ip === '10.0.0.3';
+    return blocksView('h1' as MemberName, [running, ended, off], answers, pods, { ...FACTS, ...facts });
+  };
+  const gone = ['h1', 'h2', 'h3', 'h4', 'h5'].filter((name) => view().isGone(name as MemberName));
+  assert.deepEqual(gone, ['h4', 'h5']);
+  assert.equal(view().isWanted, true);
+  const leftOut = [
+    { ip: ADDRESS, block: BLOCK },
+    { ip: '10.0.0.201' as Ip, block: 1_024 },
+  ];
+  assert.deepEqual(view({ leftOut }).leftOut, new Set([BLOCK]), 'only for the addresses of pods here');
+  assert.equal(view({}, { pods: new Map(), refused: new Map() }).isWanted, false);
+  assert.equal(view({ proxy: 'calico' }).isWanted, false);
+  const elsewhere = new Map([[ADDRESS, { ...PLACE, refusal: { why: 'other-subnet' } as const }]]);
+  assert.equal(view({ places: elsewhere }).isWanted, false);
+});

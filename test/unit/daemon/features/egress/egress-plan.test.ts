@@ -1,0 +1,177 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  blocksOfServices,
+  type ClusterFacts,
+  clusterNetworks,
+  type EgressNeighbour,
+  egressNeighbours,
+  egressPlace,
+  hostsOfBlocks,
+  withEarlierHosts,
+} from '../../../../../src/daemon/features/egress/egress-plan.ts';
+import type { Member, MemberName, Segment } from '../../../../../src/election/types.ts';
+import { toldStates, toldUnready } from '../../../../../src/election/wire/unready.ts';
+import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
+import type { IfIndex, KernelRoute } from '../../../../../src/iface/types.ts';
+import { familyOf, formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../../../src/lib/ip.ts';
+import { service } from '../../../ipam/fixtures.ts';
+
+const NIC = 2 as IfIndex;
+const OTHER_NIC = 3 as IfIndex;
+const LOCAL = { ip: '10.0.0.200' as Ip, kind: 'local' } as const;
+const VIRTUAL = { ip: '203.0.113.9' as Ip, kind: 'virtual' } as const;
+
+function prefix(text: string): Prefix {
+  const parsed = parsePrefix(text);
+  return parsed.ok ? parsed.value : assert.fail(parsed.error);
+}
+
+const HOST = {
+  nics: [{ ifIndex: NIC, name: 'eth0', up: true, subnets: [prefix('10.0.0.0/24')] }],
+  selected: { v4: new Set([NIC]), v6: new Set([NIC]) },
+  ownAddresses: new Map([['10.0.0.1', 'eth0']]),
+  gateways: new Set(),
+} as unknown as HostView;
+
+function defaultRoute(ifIndex: IfIndex, metric: number, to = '0.0.0.0/0'): KernelRoute {
+  const destination = prefix(to);
+  const family = familyOf(destination.network);
+  return { family, destination, gateway: undefined, ifIndex, metric, table: 254, protocol: 3, type: 1 };
+}
+
+function member(name: string, ip: string, egress = true): Member {
+  const told = toldStates([], undefined, egress ? { known: [], refused: [], hasLeaving: false } : undefined);
+  const meta = { unready: toldUnready([], told), endpoint: { ip, port: 7946 }, segments: [{ ip }] };
+  return { name, state: 'alive', meta } as unknown as Member;
+}
+
+function neighbours(...members: readonly Member[]): readonly EgressNeighbour[] {
+  const segmentsOf = ({ meta }: Member): readonly Segment[] => meta.segments;
+  return egressNeighbours(members, 'h1' as MemberName, HOST, segmentsOf);
+}
+
+test('egressPlace() names the hosts that keep pods from leaving with an address', () => {
+  const near = member('h2', '10.0.0.2');
+  const far = member('h3', '10.9.0.3', false);
+  const old = member('h4', '10.0.0.4', false);
+  const refusal = (address: typeof LOCAL | typeof VIRTUAL, ...members: readonly Member[]) =>
+    egressPlace(address, neighbours(...members), HOST, []).refusal;
+  assert.equal(refusal(LOCAL, near, far), undefined, 'a host in another subnet cannot have it');
+  assert.deepEqual(refusal(LOCAL, near, old), { why: 'not-enabled', hosts: ['h4'] });
+  assert.deepEqual(refusal(VIRTUAL, near, far), { why: 'no-common-subnet', hosts: ['h3'] });
+  assert.equal(refusal(VIRTUAL, near), undefined);
+  const elsewhere = { ip: '10.9.0.200' as Ip, kind: 'local' } as const;
+  assert.deepEqual(egressPlace(elsewhere, neighbours(near), HOST, []).refusal, { why: 'other-subnet' });
+});
+
+test('pods leave with a local address by its own NIC only, and egressPlace() says when the default route is over another one', () => {
+  const limit = (...routes: readonly KernelRoute[]) => {
+    const place = egressPlace(LOCAL, neighbours(member('h2', '10.0.0.2')), HOST, routes);
+    assert.deepEqual([place.exits, place.refusal], [[NIC], undefined]);
+    return place.limit;
+  };
+  assert.equal(limit(defaultRoute(NIC, 100), defaultRoute(OTHER_NIC, 200)), undefined);
+  assert.equal(limit(defaultRoute(NIC, 0), defaultRoute(OTHER_NIC, 0, '::/0')), undefined);
+  assert.deepEqual(limit(defaultRoute(NIC, 200), defaultRoute(OTHER_NIC, 100)), { why: 'other-nic' });
+  const shared = [defaultRoute(NIC, 100), defaultRoute(OTHER_NIC, 100)];
+  assert.deepEqual(limit(...shared), { why: 'other-nic' }, 'some connections leave by the other one');
+});
+
+test('pods leave with a virtual address by NICs with a default route, by which routers know it', () => {
+  const nics = [...HOST.nics, { ifIndex: 9 as IfIndex, name: 'cali1', up: true, subnets: [] }];
+  const host = { ...HOST, nics } as unknown as HostView;
+  const exits = (...routes: readonly KernelRoute[]) => egressPlace(VIRTUAL, [], host, routes).exits;
+  assert.deepEqual(exits(defaultRoute(OTHER_NIC, 0), defaultRoute(NIC, 0, '::/0')), [OTHER_NIC]);
+  assert.deepEqual(exits(), [NIC], 'the link of a pod has no subnet');
+});
+
+test('egressPlace() refuses a virtual address when answers may arrive where this host cannot pass them on', () => {
+  const near = member('h2', '10.0.0.2');
+  const refusal = (members: readonly Member[], ...routes: readonly KernelRoute[]) =>
+    egressPlace(VIRTUAL, neighbours(...members), HOST, routes).refusal;
+  assert.equal(refusal([near], defaultRoute(NIC, 100), defaultRoute(OTHER_NIC, 0, '::/0')), undefined);
+  const expected = { why: 'other-uplink', hosts: ['h2'] };
+  assert.deepEqual(refusal([near], defaultRoute(NIC, 100), defaultRoute(OTHER_NIC, 200)), expected);
+  assert.equal(refusal([], defaultRoute(OTHER_NIC, 0)), undefined, 'a single host has all answers itself');
+});
+
+test('hostsOfBlocks() has the address of each host, and none of this one', () => {
+  const known = neighbours(member('h1', '10.0.0.1'), member('h2', '10.0.0.2'));
+  const owners = new Map([
+    [1_024, 'h1' as MemberName],
+    [2_048, 'h2' as MemberName],
+    [3_072, 'gone' as MemberName],
+  ]);
+  assert.deepEqual(hostsOfBlocks(owners, known), [{ block: 2_048, ifIndex: NIC, host: '10.0.0.2' }]);
+});
+
+test('blocksOfServices() has each block with a port of a Service, for its own address only', () => {
+  const web = {
+    ...service('web', {}),
+    ports: [80, 1_024, 2_047, 40_000].map((port) => ({ protocol: 'TCP', port })),
+  };
+  const addresses = [
+    { ip: LOCAL.ip, services: [web.key] },
+    { ip: VIRTUAL.ip, services: [] },
+  ];
+  assert.deepEqual(blocksOfServices(addresses, new Map([[web.key, web]])), [
+    { ip: LOCAL.ip, block: 1_024 },
+    { ip: LOCAL.ip, block: 39_936 },
+  ]);
+});
+
+/** Without the networks that are never outside. */
+function inside(facts: Partial<ClusterFacts>): readonly string[] {
+  const none = {
+    planned: [],
+    services: [],
+    nodes: undefined,
+    neighbours: [],
+    ownIps: [],
+    inside: [],
+    earlier: [],
+  };
+  const never = clusterNetworks(none).map(formatPrefix);
+  return clusterNetworks({ ...none, ...facts })
+    .map(formatPrefix)
+    .filter((network) => !never.includes(network));
+}
+
+test('clusterNetworks() joins what overlaps, because the kernel refuses it', () => {
+  const podNetworks = [prefix('10.244.1.0/24'), prefix('10.244.0.0/24')];
+  const nodes = [{ internalIps: ['10.244.1.7' as Ip], externalIps: [], podNetworks }];
+  assert.deepEqual(inside({ planned: [LOCAL], nodes }), ['10.0.0.200/32', '10.244.0.0/23']);
+});
+
+test('clusterNetworks() has pods, nodes, hosts and Services, and what the configuration adds', () => {
+  const facts = {
+    services: [{ externalIps: ['192.0.2.1' as Ip] }],
+    neighbours: neighbours(member('h2', '10.0.0.2')),
+    ownIps: ['10.0.0.1' as Ip],
+    inside: [prefix('10.42.0.0/16')],
+    earlier: [prefix('10.244.0.0/16')],
+  };
+  const others = ['10.0.0.1/32', '10.0.0.2/32', '10.42.0.0/16'];
+  assert.deepEqual(inside(facts), [...others, '10.244.0.0/16', '192.0.2.1/32']);
+  const nodes = [{ internalIps: ['10.0.0.3' as Ip], externalIps: ['198.51.100.3' as Ip] }];
+  const known = ['10.0.0.1/32', '10.0.0.2/31', '10.42.0.0/16', '192.0.2.1/32', '198.51.100.3/32'];
+  assert.deepEqual(inside({ ...facts, nodes }), known, 'the Nodes are known');
+});
+
+test('hosts that gossip does not know go on to get the answers for their block, as an earlier lbd had it', () => {
+  const known = neighbours(member('h2', '10.0.0.2'));
+  const owners = new Map([
+    [1_024, 'h2' as MemberName],
+    [2_048, 'h3' as MemberName],
+    [3_072, 'h4' as MemberName],
+  ]);
+  const earlier = [
+    { block: 1_024, ifIndex: NIC, host: '10.0.0.9' as Ip },
+    { block: 2_048, ifIndex: NIC, host: '10.0.0.3' as Ip },
+  ];
+  assert.deepEqual(hostsOfBlocks(owners, withEarlierHosts(known, owners, earlier)), [
+    { block: 1_024, ifIndex: NIC, host: '10.0.0.2' },
+    { block: 2_048, ifIndex: NIC, host: '10.0.0.3' },
+  ]);
+});

@@ -1,0 +1,536 @@
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
+import type { Config } from '../../../../../../src/config/types.ts';
+import type { AddressPlan } from '../../../../../../src/daemon/decide/address-plan.ts';
+import { TRIAL_MS } from '../../../../../../src/daemon/features/egress/egress-addresses.ts';
+import type { EgressRules, LeavingPod } from '../../../../../../src/daemon/features/egress/egress-table.ts';
+import { Egress, type EgressOptions } from '../../../../../../src/daemon/features/egress/io/egress.ts';
+import type { BlockOrder } from '../../../../../../src/daemon/features/egress/port-blocks.ts';
+import type { Election } from '../../../../../../src/election/election.ts';
+import { claimedAs, PORT_BLOCKS } from '../../../../../../src/election/ownership/port-blocks.ts';
+import type { Claim, Member, MemberName } from '../../../../../../src/election/types.ts';
+import { toldStates, toldUnready } from '../../../../../../src/election/wire/unready.ts';
+import type { IfIndex } from '../../../../../../src/iface/types.ts';
+import type { Node, NodeName, Service } from '../../../../../../src/kube/types.ts';
+import { formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
+import { after, type Instant } from '../../../../../../src/lib/time.ts';
+import { bootTimeMs } from '../../../../../../src/sys/clock.ts';
+import { service } from '../../../../ipam/fixtures.ts';
+
+const ADDRESS = '10.0.0.200' as Ip;
+const POD = '10.244.1.2' as Ip;
+const NIC = 2 as IfIndex;
+const SELF = 'h1' as MemberName;
+const WEB: Service = {
+  ...service('web', { status: [ADDRESS], annotations: { 'lbd.io/egress': 'true' } }),
+  hasSelector: true,
+};
+
+function prefix(text: string): Prefix {
+  const parsed = parsePrefix(text);
+  return parsed.ok ? parsed.value : assert.fail(parsed.error);
+}
+
+function config(isEnabled = true): Config {
+  const egress = isEnabled ? { inside: [] } : undefined;
+  return {
+    host: { name: SELF, node: 'n1' },
+    egress,
+    gossip: {},
+    kubernetes: { compat: [] },
+  } as unknown as Config;
+}
+
+/** One host of a cluster, with a kernel that has the rules of an earlier lbd. */
+class Host {
+  readonly calls: string[] = [];
+  readonly claims = new Map<Ip, Claim>([[ADDRESS, { ip: ADDRESS, owner: SELF, epoch: 1 }]]);
+  rules: EgressRules | undefined;
+  pods: readonly LeavingPod[] = [{ pod: POD, address: ADDRESS, ifIndex: NIC }];
+  nodes: ReadonlyMap<NodeName, Node> | undefined;
+  services: readonly Service[] = [WEB];
+  members: ReadonlyMap<MemberName, Member> = new Map();
+  isSettled = true;
+  /** Whether lbd knows the endpoints. There are none. */
+  isSynced = false;
+  /** The subnet of each NIC. */
+  subnets = new Map([[NIC, '10.0.0.0/24']]);
+  /** Told of each trial. Returns why it fails. */
+  tryAs: (address: Ip) => string | undefined = () => undefined;
+  /** Whether other hosts answer on the wire. */
+  isAnswered = false;
+  /** How many connections use the first block of this host; undefined: the kernel does not tell. */
+  connections: number | undefined = 0;
+  /** Why the kernel refuses the rules. */
+  failure: string | undefined;
+  /** Ends when the kernel has taken the rules. */
+  taken: Promise<void> = Promise.resolve();
+  /** Which connections went on when lbd last ended some. */
+  isRight: ((connection: Record<'pod' | 'address' | 'server', Ip>) => boolean) | undefined;
+  now: Instant = bootTimeMs();
+  readonly egress: Egress;
+  #called = Promise.withResolvers<void>();
+  #looked = Promise.withResolvers<void>();
+
+  constructor(t: TestContext, started = config(), hasBooted = false) {
+    if (hasBooted) this.pods = [];
+    this.egress = new Egress({
+      config: started,
+      election: () => this.#election,
+      host: () => ({
+        nics: [...this.subnets].map(([ifIndex, subnet]) => ({
+          ifIndex,
+          name: `eth${ifIndex}`,
+          up: true,
+          subnets: [prefix(subnet)],
+        })),
+        selected: { v4: new Set(this.subnets.keys()), v6: new Set(this.subnets.keys()) },
+        ownAddresses: new Map([
+          ['10.0.0.1', 'eth2'],
+          ['10.1.0.1', 'eth3'],
+        ]),
+        gateways: new Set(),
+      }),
+      observed: () => ({ routes: [], links: new Map() }),
+      services: () => new Map(this.services.map((each) => [each.key, each])),
+      endpointSlices: () => new Map(),
+      endpointsSynced: () => this.isSynced,
+      nodes: () => this.nodes,
+      proxy: () => undefined,
+      kept: { useAlso: () => {}, answers: () => this.isAnswered },
+      order: ({ command, block }: BlockOrder) =>
+        command === 'claim' ? this.claim(block) : this.#note(`${command} ${block}`),
+      announce: () => {},
+      tryConnection: async ({ as }: { readonly as: Ip }) => this.tryAs(as),
+      driver: {
+        hasEarlierRules: this.pods.length > 0,
+        earlier: async () => ({
+          pods: this.pods,
+          inside: [prefix('10.244.0.0/16')],
+          hosts: [{ block: 1_024, ifIndex: NIC, host: '10.0.0.2' as Ip }],
+        }),
+        update: async (rules: EgressRules, pods: readonly LeavingPod[]) => {
+          this.rules = rules;
+          this.pods = pods;
+          this.#note('update');
+          await this.taken;
+          return this.failure;
+        },
+        remove: async () => this.#note('remove'),
+        close: async () => {},
+      },
+      endMisaddressed: async (pods: ReadonlyMap<Ip, Ip>, isRight: Host['isRight']) => {
+        this.isRight = isRight;
+        this.#note(`end connections of ${[...pods.keys()].join()}`);
+        return 0;
+      },
+      endLeaving: async (addresses: Iterable<Ip>, blocks: ReadonlySet<number>) => {
+        this.#note(`end connections as ${[...addresses].join()} from ${[...blocks].join()}`);
+        return 0;
+      },
+      countLeaving: async () => {
+        if (this.connections === undefined) return undefined;
+        const counts = { total: this.connections, most: this.connections };
+        return { ...counts, blocks: new Map(this.connections === 0 ? [] : [[1_024, counts]]) };
+      },
+      logger: SILENT_LOGGER,
+      now: () => this.now,
+    } as unknown as EgressOptions);
+    t.after(() => this.egress.close());
+  }
+
+  /** Resolves when the kernel or the election was told something since the last plan or `forget()`. */
+  async called(): Promise<void> {
+    await this.#called.promise;
+    await setImmediate();
+  }
+
+  forget(): void {
+    this.calls.length = 0;
+    this.#called = Promise.withResolvers();
+  }
+
+  claim(block: number, owner = SELF): void {
+    const ip = claimedAs(block);
+    this.claims.set(ip, { ip, owner, epoch: 1 });
+  }
+
+  /** Resolves when lbd has looked at the claims and done what it can at once. */
+  async looked(): Promise<void> {
+    await this.#looked.promise;
+    await setImmediate();
+  }
+
+  plan({ isComplete = false } = {}): void {
+    const addresses = this.services.map(({ key, ingress }) => ({
+      ip: ingress[0]?.ip,
+      kind: 'local',
+      services: [key],
+    }));
+    this.#called = Promise.withResolvers();
+    this.#looked = Promise.withResolvers();
+    this.egress.plan({ addresses, isComplete } as unknown as AddressPlan);
+  }
+
+  #note(call: string): undefined {
+    this.calls.push(call);
+    this.#called.resolve();
+  }
+
+  get #election(): Election {
+    this.#looked.resolve();
+    const claims = { get: (ip: Ip) => this.claims.get(ip), since: () => after(this.now, -1) };
+    const state = {
+      settling: { isSettled: this.isSettled },
+      items: new Map(),
+      holdings: { local: () => 'held' },
+    };
+    const ownership = { inspect: () => state, claims: () => claims };
+    return { ownership, swim: { members: () => this.members } } as unknown as Election;
+  }
+}
+
+test('until lbd knows the Nodes, the networks count that an earlier lbd knew', async (t) => {
+  const host = new Host(t);
+  await host.egress.start();
+  host.plan();
+  await host.called();
+  const inside = () => host.rules?.inside.map(formatPrefix) ?? [];
+  assert.ok(inside().includes('10.244.0.0/16'), inside().join());
+  host.nodes = new Map([
+    [
+      'n1' as NodeName,
+      { internalIps: [], externalIps: [], podNetworks: [prefix('10.245.0.0/16')] } as unknown as Node,
+    ],
+  ]);
+  host.plan();
+  await host.called();
+  assert.ok(inside().includes('10.245.0.0/16') && !inside().includes('10.244.0.0/16'), inside().join());
+});
+
+test('the rules of an earlier lbd stay while lbd does not know the Services', async (t) => {
+  const host = new Host(t);
+  await host.egress.start();
+  host.services = [];
+  host.plan();
+  await host.looked();
+  assert.deepEqual(host.calls, []);
+  host.plan({ isComplete: true });
+  await host.called();
+  assert.deepEqual(host.calls, ['remove']);
+});
+
+test('the rules of an earlier lbd go when [egress] is off, after a restart or a reload', async (t) => {
+  const restarted = new Host(t, config(false));
+  await restarted.egress.start();
+  await restarted.called();
+  assert.deepEqual(restarted.calls, ['remove']);
+  const reloaded = new Host(t);
+  await reloaded.egress.start();
+  reloaded.egress.reconfigure(config(false));
+  await reloaded.called();
+  assert.deepEqual(reloaded.calls, ['remove']);
+});
+
+test('after a failure, lbd renews the pods before the kernel forgets them', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const host = new Host(t);
+  host.claim(1_024);
+  await host.egress.start();
+  host.failure = 'no buffer space available';
+  host.plan();
+  t.mock.timers.tick(50);
+  await host.called();
+  assert.equal(host.egress.podCount, 0);
+  assert.deepEqual(host.egress.told, { known: [], refused: [WEB.key], hasLeaving: false });
+  host.failure = undefined;
+  host.forget();
+  t.mock.timers.tick(10_100);
+  await host.called();
+  assert.deepEqual(host.calls, ['update']);
+  assert.deepEqual(host.pods, [{ pod: POD, address: ADDRESS, ifIndex: NIC }]);
+  assert.equal(host.egress.podCount, 1);
+  assert.equal(host.egress.told?.hasLeaving, true);
+});
+
+test('a host does not tell the others of Services without a selector: they know', async (t) => {
+  const host = new Host(t);
+  const { hasSelector, ...without } = WEB;
+  assert.ok(hasSelector);
+  host.services = [without];
+  host.isSynced = true;
+  await host.egress.start();
+  host.plan({ isComplete: true });
+  await host.called();
+  assert.deepEqual([...host.egress.refused], [[WEB.key, { why: 'no-selector' }]]);
+  assert.deepEqual(host.egress.told?.refused, []);
+});
+
+/** The kernel knows its pod. */
+async function startedHost(t: TestContext): Promise<Host> {
+  const host = new Host(t);
+  host.claim(1_024);
+  await host.egress.start();
+  host.plan();
+  await host.called();
+  assert.deepEqual(host.calls, ['update']);
+  return host;
+}
+
+test('after a restart, connections with the address of the node end if the kernel has forgotten the pods meanwhile', async (t) => {
+  const host = new Host(t);
+  // Its pods left with its address until a moment ago.
+  const former = '10.0.0.201' as Ip;
+  host.services = [WEB, service('former', { status: [former] })];
+  host.claim(1_024);
+  await host.egress.start();
+  host.pods = [];
+  host.plan();
+  await host.called();
+  assert.deepEqual(host.calls, ['update', `end connections of ${POD}`]);
+  const goesOn = (address: Ip) => host.isRight?.({ pod: POD, address, server: '198.51.100.1' as Ip });
+  assert.deepEqual(['10.0.0.1' as Ip, former].map(goesOn), [false, true]);
+});
+
+test('pods that the kernel has forgotten count as new: connections with the address of the node end', async (t) => {
+  const host = await startedHost(t);
+  for (const [pauseMs, calls] of [
+    [29_000, ['update']],
+    [31_000, ['update', `end connections of ${POD}`]],
+  ] as const) {
+    host.now = after(host.now, pauseMs);
+    host.forget();
+    host.egress.look();
+    await host.called();
+    assert.deepEqual(host.calls, calls);
+  }
+});
+
+test('connections with the address of the node also end when pods leave by another NIC than before', async (t) => {
+  const host = await startedHost(t);
+  host.subnets = new Map([[3 as IfIndex, '10.0.0.0/24']]);
+  for (const calls of [['update', `end connections of ${POD}`], ['update']]) {
+    host.forget();
+    host.egress.look();
+    await host.called();
+    assert.deepEqual(host.calls, calls);
+  }
+});
+
+test('connections with an address end when no Service has it, not when its Service only stops asking', async (t) => {
+  const host = await startedHost(t);
+  host.isSynced = true;
+  for (const [services, calls] of [
+    [[{ ...WEB, annotations: service('web').annotations }], ['update']],
+    [[], ['update', `end connections as ${ADDRESS} from 1024`]],
+    [[], ['update']],
+  ] as const) {
+    host.services = services;
+    host.forget();
+    host.plan({ isComplete: true });
+    await host.called();
+    assert.deepEqual(host.calls, calls);
+  }
+});
+
+test('connections with an address also end if its Service was deleted during a short restart of lbd', async (t) => {
+  const host = new Host(t);
+  host.services = [];
+  host.isSynced = true;
+  host.claim(1_024);
+  await host.egress.start();
+  host.plan({ isComplete: true });
+  await host.called();
+  assert.deepEqual(host.calls, ['remove', `end connections as ${ADDRESS} from 1024`]);
+});
+
+test('after a restart, connections with an address go on while lbd has no list of the Services', async (t) => {
+  const host = new Host(t);
+  host.services = [{ ...WEB, ingress: service('web', { status: ['10.0.0.201'] }).ingress }];
+  host.claim(1_024);
+  await host.egress.start();
+  host.plan({ isComplete: false });
+  await host.called();
+  assert.deepEqual(
+    host.calls.filter((call) => call.startsWith('end connections as')),
+    [],
+  );
+});
+
+test('connections with an address go on if its Service stopped asking while lbd restarted', async (t) => {
+  const host = new Host(t);
+  host.services = [service('web', { status: [ADDRESS] })];
+  host.isSynced = true;
+  host.claim(1_024);
+  await host.egress.start();
+  host.plan({ isComplete: true });
+  await host.called();
+  assert.deepEqual(host.calls, ['remove']);
+});
+
+test('pods leave with the address of their node when no host has had that of the Service for a moment', async (t) => {
+  const host = await startedHost(t);
+  host.claims.set(ADDRESS, { ip: ADDRESS, owner: undefined, epoch: 2 });
+  for (const [pauseMs, why] of [
+    [0, undefined],
+    [TRIAL_MS, 'no-owner'],
+  ] as const) {
+    host.now = after(host.now, pauseMs);
+    host.forget();
+    host.egress.look();
+    await host.called();
+    assert.equal(host.egress.refused.get(WEB.key)?.why, why);
+    assert.equal(host.pods.length, why === undefined ? 1 : 0);
+  }
+});
+
+test('pods leave with an address only when the trial in its own subnet worked, though its owner is the same', async (t) => {
+  const host = new Host(t);
+  const [second, otherPod, otherNic] = ['10.1.0.200' as Ip, '10.244.1.3' as Ip, 3 as IfIndex];
+  host.subnets.set(otherNic, '10.1.0.0/24');
+  host.services = [WEB, { ...WEB, ...service('api', { status: [second] }), annotations: WEB.annotations }];
+  host.pods = [...host.pods, { pod: otherPod, address: second, ifIndex: otherNic }];
+  const told = toldStates([], undefined, {
+    known: [`1024 ${SELF}`, ADDRESS, second],
+    refused: [],
+    hasLeaving: true,
+  });
+  const members = [2, 3].map((index) => {
+    const segments = [`10.0.0.${index}`, `10.1.0.${index}`].map((ip) => ({ ip }));
+    const meta = { unready: toldUnready([], told), endpoint: { ...segments[0], port: 7_946 }, segments };
+    return { name: `h${index}`, state: 'alive', meta } as unknown as Member;
+  });
+  host.members = new Map(members.map((member) => [member.name, member]));
+  host.claim(1_024);
+  for (const ip of [ADDRESS, second]) host.claims.set(ip, { ip, owner: 'h2' as MemberName, epoch: 1 });
+  const { promise: isBlocked, resolve } = Promise.withResolvers<void>();
+  host.tryAs = (address) => {
+    if (address === ADDRESS) return undefined;
+    resolve();
+    return 'ETIMEDOUT';
+  };
+  await host.egress.start();
+  host.plan();
+  await isBlocked;
+  // Pods no longer go on as before the restart. The first update may have begun before that.
+  host.now = after(host.now, 31_000);
+  for (let count = 0; count < 2; count++) {
+    host.forget();
+    host.egress.look();
+    await host.called();
+  }
+  assert.deepEqual(host.pods, [{ pod: POD, address: ADDRESS, ifIndex: NIC }]);
+});
+
+test('a host that boots passes answers on before the election lets it have an address', async (t) => {
+  for (const hasBooted of [true, false]) {
+    const host = new Host(t, config(), hasBooted);
+    const other = 'h2' as MemberName;
+    const [ip, port] = ['10.0.0.2' as Ip, 7_946];
+    const meta = { endpoint: { ip, port }, segments: [{ ip }] };
+    host.members = new Map([[other, { name: other, state: 'alive', meta } as unknown as Member]]);
+    host.claim(1_024, other);
+    host.isSettled = false;
+    await host.egress.start();
+    host.plan();
+    await host.looked();
+    const rules = { block: 1_024, ifIndex: NIC, host: ip };
+    assert.deepEqual(host.rules?.hosts, hasBooted ? [rules] : undefined);
+    assert.deepEqual(host.rules?.addresses, hasBooted ? [{ ip: ADDRESS, ifIndex: NIC }] : undefined);
+  }
+});
+
+test('a host without lbd keeps its block, and answers go on to it, while it answers on the wire', async (t) => {
+  const host = new Host(t);
+  const other = 'h2' as MemberName;
+  const [ip, port] = ['10.0.0.2' as Ip, 7_946];
+  const meta = { endpoint: { ip, port }, segments: [{ ip }] };
+  host.members = new Map([[other, { name: other, state: 'dead', meta } as unknown as Member]]);
+  host.claim(1_024, other);
+  await host.egress.start();
+  for (const isAnswered of [true, false]) {
+    host.isAnswered = isAnswered;
+    host.plan();
+    await host.called();
+    assert.deepEqual(host.rules?.hosts, [{ block: 1_024, ifIndex: NIC, host: ip }]);
+    assert.equal(host.egress.needs(other), isAnswered);
+  }
+  assert.equal(host.egress.needs('h3' as MemberName), false);
+  // The other lbd that knew h2 has restarted.
+  host.members = new Map();
+  host.plan();
+  await host.called();
+  assert.deepEqual(host.rules?.hosts, [{ block: 1_024, ifIndex: NIC, host: ip }]);
+});
+
+test('a host without [egress] gives up its block when no connection uses it', async (t) => {
+  const host = new Host(t, config(false));
+  host.claim(1_024);
+  host.claim(2_048, 'h2' as MemberName);
+  host.connections = 1;
+  await host.egress.start();
+  host.plan({ isComplete: true });
+  await host.called();
+  assert.deepEqual(host.calls, ['remove']);
+  for (const [connections, calls] of [
+    [undefined, ['remove']],
+    [0, ['remove', 'release 1024']],
+  ] as const) {
+    host.connections = connections;
+    host.forget();
+    host.egress.look();
+    await host.called();
+    assert.deepEqual(host.calls, calls);
+  }
+});
+
+test('lbd that stops while the kernel takes the rules leaves no timer, which would keep the process', async (t) => {
+  const timers = () => process.getActiveResourcesInfo().filter((kind) => kind === 'Timeout').length;
+  const before = timers();
+  const host = new Host(t);
+  const taken = Promise.withResolvers<void>();
+  host.taken = taken.promise;
+  await host.egress.start();
+  host.plan();
+  await host.called();
+  const closed = host.egress.close();
+  taken.resolve();
+  await closed;
+  assert.equal(timers(), before);
+});
+
+// Last, because all polls of the process share its timer.
+test('when other hosts need blocks, no new connection gets the ports of some, and those without any are given up', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const host = new Host(t);
+  const own = PORT_BLOCKS.slice(0, 8);
+  for (const block of own) host.claim(block);
+  for (const [index, block] of PORT_BLOCKS.slice(8, 19).entries())
+    host.claim(block, `other-${index}` as MemberName);
+  const until = async (isSo: () => boolean) => {
+    for (let count = 0; count < 100 && !isSo(); count += 1) {
+      host.now = after(host.now, 1_010);
+      t.mock.timers.tick(1_010);
+      await setImmediate();
+    }
+    assert.ok(isSo());
+  };
+  // All in the first block.
+  host.connections = 1;
+  await host.egress.start();
+  host.plan();
+  await host.called();
+  assert.deepEqual(host.rules?.from, own);
+  await until(() => host.rules?.from.length === 4);
+  assert.equal(host.rules?.from[0], own[0]);
+  assert.deepEqual(host.rules?.own, own, 'answers to connections that began before still arrive');
+  assert.equal(host.egress.portCount, 4_096);
+  const given = own.filter((block) => !host.rules?.from.includes(block));
+  await until(() => given.every((block) => host.calls.includes(`release ${block}`)));
+  assert.deepEqual(
+    host.calls.filter((call) => call.startsWith('release') && !given.includes(Number(call.split(' ')[1]))),
+    [],
+  );
+});

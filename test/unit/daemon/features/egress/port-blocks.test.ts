@@ -1,0 +1,306 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  knownTexts,
+  OWN_MAX,
+  PortBlocks,
+  REST_MS,
+  SPARE,
+  shareOf,
+} from '../../../../../src/daemon/features/egress/port-blocks.ts';
+import { Claims } from '../../../../../src/election/ownership/claims.ts';
+import { claimedAs, PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
+import type { MemberName } from '../../../../../src/election/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { after, instant } from '../../../../../src/lib/time.ts';
+
+const SELF = 'h1' as MemberName;
+const OTHER = 'h2' as MemberName;
+const ADDRESS = '10.0.0.200' as Ip;
+const START = instant(1_000_000);
+
+/** One host. Others own the blocks that it finds taken. */
+class Bench {
+  readonly claims = new Claims(SELF, () => true);
+  readonly blocks = new PortBlocks(SELF);
+  now = START;
+  addresses: readonly Ip[] = [ADDRESS];
+  /** What the other host knows. */
+  known: readonly string[] = [];
+  isWanted = true;
+  gone: readonly string[] = [];
+  leftOut: readonly number[] = [];
+  /** How many connections each block has; undefined: lbd has not counted them. */
+  connections: Readonly<Record<number, number>> | undefined = {};
+
+  claim(block: number, owner: MemberName | undefined): void {
+    const ip = claimedAs(block);
+    this.claims.merge({ ip, owner, epoch: (this.claims.get(ip)?.epoch ?? 0) + 1 }, this.now);
+  }
+
+  look(): ReturnType<PortBlocks['update']> {
+    const counts = Object.entries(this.connections ?? {}).map(
+      ([block, total]) => [Number(block), { total, most: total }] as const,
+    );
+    const total = counts.reduce((sum, [, each]) => sum + each.total, 0);
+    const orders = this.blocks.update(
+      {
+        claims: this.claims,
+        addresses: this.addresses,
+        hosts: new Map([[OTHER, (text: string) => this.known.includes(text)]]),
+        isGone: (name) => this.gone.includes(name),
+        isWanted: this.isWanted,
+        leftOut: new Set(this.leftOut),
+        use: { total, blocks: new Map(counts), countedAt: this.connections && this.now },
+      },
+      this.now,
+    );
+    for (const { command, block } of orders) this.claim(block, command === 'claim' ? SELF : undefined);
+    return orders;
+  }
+
+  /** The first block that it claims. */
+  first(): number {
+    const [order, ...others] = this.look();
+    assert.equal(order?.command, 'claim');
+    assert.deepEqual(others, []);
+    return order.block;
+  }
+
+  /** Takes the share of the host, and returns it. */
+  share(): readonly number[] {
+    this.first();
+    this.look();
+    this.wait(10_000);
+    this.look();
+    this.look();
+    return this.blocks.own;
+  }
+
+  wait(ms: number): void {
+    this.now = after(this.now, ms);
+  }
+}
+
+test('no block has ports of servers or of NodePorts', () => {
+  assert.equal(PORT_BLOCKS.length, 60);
+  for (const block of PORT_BLOCKS) assert.ok(block >= 1_024 && (block + 1_023 < 30_000 || block > 32_767));
+});
+
+test('a host uses a block only when the others know it, and keeps it until its pods are gone for long', () => {
+  const bench = new Bench();
+  const block = bench.first();
+  assert.deepEqual(bench.look(), []);
+  assert.deepEqual(bench.blocks.own, [block]);
+  assert.equal(bench.blocks.isAgreed(ADDRESS, block), false);
+  assert.deepEqual(bench.blocks.missing(ADDRESS, block), [OTHER]);
+  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  bench.look();
+  assert.equal(bench.blocks.isAgreed(ADDRESS, block), true);
+  // Another host claims a block as well. Who knew this one's still does.
+  bench.claim(PORT_BLOCKS.find((each) => each !== block) ?? 0, OTHER);
+  bench.look();
+  assert.equal(bench.blocks.isAgreed(ADDRESS, block), true);
+
+  // Another Service asks for it.
+  const second = '10.0.0.201' as Ip;
+  bench.addresses = [ADDRESS, second];
+  bench.look();
+  assert.deepEqual(
+    bench.addresses.map((ip) => bench.blocks.isAgreed(ip, block)),
+    [true, false],
+  );
+  bench.known = knownTexts(bench.claims, bench.addresses);
+  bench.look();
+  assert.equal(bench.blocks.isAgreed(second, block), true);
+
+  bench.isWanted = false;
+  bench.connections = { [block]: 1 };
+  bench.wait(700_000);
+  assert.deepEqual(bench.look(), [], 'connections use it');
+  bench.connections = {};
+  bench.wait(500_000);
+  assert.deepEqual(bench.look(), []);
+  bench.wait(200_000);
+  assert.deepEqual(bench.look(), [{ command: 'release', block }]);
+  bench.look();
+  assert.deepEqual(bench.blocks.own, []);
+});
+
+test('a host that has lost its block to another one takes the next', () => {
+  const bench = new Bench();
+  const first = bench.first();
+  bench.look();
+  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  bench.look();
+  bench.claim(first, OTHER);
+  const second = bench.first();
+  assert.notEqual(second, first);
+  bench.look();
+  assert.equal(bench.blocks.isAgreed(ADDRESS, second), false);
+});
+
+test('a block rests after it was given up, and that of a host which is gone is the last to be taken', () => {
+  const bench = new Bench();
+  const [released, left, ...others] = PORT_BLOCKS;
+  assert.ok(released !== undefined && left !== undefined);
+  bench.claim(released, OTHER);
+  bench.claim(released, undefined);
+  bench.claim(left, 'dead' as MemberName);
+  for (const block of others) bench.claim(block, OTHER);
+  bench.gone = ['dead'];
+  assert.deepEqual(bench.look(), []);
+  bench.wait(REST_MS - 1);
+  assert.deepEqual(bench.look(), []);
+  bench.wait(1);
+  assert.equal(bench.first(), released);
+
+  bench.claim(released, OTHER);
+  assert.equal(bench.first(), left);
+});
+
+test('each host has the same share, and blocks stay free for hosts that come', () => {
+  assert.deepEqual([1, 6, 7, 10, 12, 16, 24, 25, 60, 100].map(shareOf), [8, 8, 6, 4, 4, 3, 2, 1, 1, 1]);
+  for (let hosts = 1; hosts <= PORT_BLOCKS.length - SPARE; hosts += 1)
+    assert.ok(hosts * shareOf(hosts) <= PORT_BLOCKS.length - SPARE, `${hosts} hosts`);
+});
+
+test('a host takes its share when no host has come for a moment, and other hosts know each block before it is used', () => {
+  const bench = new Bench();
+  const first = bench.first();
+  bench.look();
+  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  bench.wait(9_000);
+  bench.look();
+  bench.claim(PORT_BLOCKS.find((block) => block !== first) ?? 0, OTHER);
+  assert.deepEqual(bench.look(), []);
+  bench.wait(9_999);
+  assert.deepEqual(bench.look(), []);
+  bench.wait(1);
+  const more = bench.look();
+  assert.equal(more.length, OWN_MAX - 1);
+  assert.deepEqual(bench.look(), []);
+  const agreed = () => bench.blocks.own.filter((block) => bench.blocks.isAgreed(ADDRESS, block));
+  assert.deepEqual(agreed(), [first]);
+  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  bench.look();
+  assert.equal(agreed().length, OWN_MAX);
+});
+
+test('when more hosts come, a host gives blocks back: without new connections first, and then without any', () => {
+  const bench = new Bench();
+  const own = bench.share();
+  assert.equal(own.length, OWN_MAX);
+  // All are in use, those at the end the least.
+  const connections = (count: number) =>
+    Object.fromEntries(own.map((block, index) => [block, Math.max(0, count - index)]));
+  bench.connections = connections(20);
+  const free = PORT_BLOCKS.filter((block) => !own.includes(block));
+  const others = free.slice(0, 11).map((block, index) => ({ block, name: `other-${index}` as MemberName }));
+  for (const { block, name } of others) bench.claim(block, name);
+  assert.deepEqual(bench.look(), []);
+  assert.deepEqual(bench.blocks.kept, own.slice(0, 4), 'those with the fewest connections are closed');
+  // Now the others have fewer. That changes nothing.
+  bench.connections = { ...connections(20), [own[0] ?? 0]: 1 };
+  bench.wait(10_000);
+  assert.deepEqual(bench.look(), []);
+  assert.deepEqual(bench.blocks.kept, own.slice(0, 4));
+  bench.connections = connections(6);
+  bench.wait(10_000);
+  assert.deepEqual(
+    bench.look(),
+    own.slice(6).map((block) => ({ command: 'release', block })),
+  );
+
+  // Some of the other hosts have no pods any more.
+  for (const { block } of others.slice(0, 4)) bench.claim(block, undefined);
+  bench.look();
+  assert.deepEqual(bench.blocks.kept, own.slice(0, 6), 'it needs some of them again');
+});
+
+test('the blocks of a host that is gone are shared out after an hour, when the network may have healed', () => {
+  const bench = new Bench();
+  const [free, ...others] = PORT_BLOCKS.toReversed();
+  for (const block of others) bench.claim(block, (block % 2_048 === 0 ? 'dead' : OTHER) as MemberName);
+  assert.equal(bench.first(), free);
+  bench.gone = ['dead'];
+  bench.look();
+  bench.wait(3_599_999);
+  assert.deepEqual(bench.look(), []);
+  bench.wait(1);
+  bench.look();
+  bench.wait(10_000);
+  assert.equal(bench.look().length, OWN_MAX - 1);
+});
+
+test('a block that was idle before it was closed is given back only when it still is', () => {
+  const bench = new Bench();
+  bench.share();
+  for (const [index, block] of PORT_BLOCKS.entries())
+    if (!bench.blocks.own.includes(block) && bench.claims.get(claimedAs(block)) === undefined)
+      bench.claim(block, `other-${index}` as MemberName);
+  assert.deepEqual(bench.look(), [], 'a connection may have begun since lbd counted');
+  assert.equal(bench.blocks.kept.length, 1);
+  bench.wait(10_000);
+  assert.equal(bench.look().length, OWN_MAX - 1);
+});
+
+test('a host takes a block with a port of a Service only when it has none and no other is free', () => {
+  const favourite = new Bench().first();
+  const bench = new Bench();
+  bench.leftOut = [favourite];
+  const own = bench.share();
+  assert.equal(own.length, OWN_MAX);
+  assert.ok(!own.includes(favourite));
+
+  const last = new Bench();
+  last.leftOut = PORT_BLOCKS;
+  assert.equal(last.share().length, 1, 'pods of other Services can use it');
+});
+
+test('a host replaces its only block when a Service has a port of it', () => {
+  const bench = new Bench();
+  const old = bench.first();
+  for (const [index, block] of PORT_BLOCKS.filter((each) => each !== old)
+    .slice(0, 50)
+    .entries())
+    bench.claim(block, `other-${index}` as MemberName);
+  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  assert.deepEqual(bench.look(), []);
+  bench.leftOut = [old];
+  bench.connections = { [old]: 1 };
+  const next = bench.first();
+  bench.wait(10_000);
+  assert.deepEqual(bench.look(), []);
+  assert.deepEqual(
+    bench.blocks.kept,
+    [old, next],
+    'pods of other Services use it until all hosts know the next',
+  );
+  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  assert.deepEqual(bench.look(), []);
+  assert.deepEqual(bench.blocks.kept, [next]);
+  bench.connections = {};
+  bench.wait(10_000);
+  assert.deepEqual(bench.look(), [{ command: 'release', block: old }]);
+  assert.deepEqual(bench.look(), []);
+  assert.deepEqual(bench.blocks.own, [next]);
+});
+
+test('a host that does not know one address does not keep pods from leaving with others', () => {
+  const bench = new Bench();
+  const block = bench.first();
+  const ips = ['10.0.0.201', '10.0.0.202', '10.0.0.203', '10.0.0.204'] as Ip[];
+  bench.addresses = [ADDRESS, ...ips];
+  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  bench.look();
+  assert.deepEqual(
+    bench.addresses.filter((ip) => bench.blocks.isAgreed(ip, block)),
+    [ADDRESS],
+  );
+  // Too many to tell each.
+  bench.known = knownTexts(bench.claims, bench.addresses);
+  assert.equal(bench.known.length, 2);
+  bench.look();
+  assert.ok(bench.addresses.every((ip) => bench.blocks.isAgreed(ip, block)));
+});

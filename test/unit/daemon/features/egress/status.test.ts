@@ -1,0 +1,170 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  egressCondition,
+  egressOf,
+  egressProblems,
+} from '../../../../../src/daemon/features/egress/status.ts';
+import type { EgressRefusal } from '../../../../../src/daemon/features/egress/words.ts';
+import { toldStates, toldUnready } from '../../../../../src/election/wire/unready.ts';
+import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../../src/kube/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { service } from '../../../ipam/fixtures.ts';
+
+const WEB = web('web');
+
+function web(name: string) {
+  const annotations = { 'lbd.io/egress': 'true' };
+  return { ...service(name, { status: ['10.0.0.200' as Ip], annotations }), hasSelector: true as const };
+}
+
+const ADDRESS = '10.0.0.200' as Ip;
+const HERE = { node: 'node-h1', isEnabled: true, known: [ADDRESS] };
+
+/** A host that has its own reason, or says that it has one. */
+function member(name: string, refused: readonly string[] | undefined, known: readonly string[] = [ADDRESS]) {
+  const told = refused && toldStates([], undefined, { known, refused, hasLeaving: true });
+  return { name, meta: { node: `node-${name}`, unready: toldUnready([], told) } };
+}
+
+function told(refusedHere: EgressRefusal | undefined, ...hosts: readonly ReturnType<typeof member>[]) {
+  return toldOf(WEB, refusedHere, hosts);
+}
+
+function toldOf(
+  asked: Service,
+  refusedHere: EgressRefusal | undefined,
+  hosts: readonly ReturnType<typeof member>[],
+) {
+  const nodes = ['node-h1', 'node-h2'] as NodeName[];
+  const endpoints = nodes.map((node) => ({ node, ready: true, serving: true, terminating: false, count: 2 }));
+  const slice: EndpointSlice = {
+    namespace: 'default',
+    name: 'web-1',
+    service: asked.key,
+    addressType: 'IPv4',
+    endpoints,
+  };
+  const refused = new Map<ServiceKey, EgressRefusal>(refusedHere && [[asked.key, refusedHere]]);
+  const of = egressOf({
+    compat: [],
+    slices: [slice],
+    members: hosts,
+    here: { ...HERE, refused },
+    addresses: [ADDRESS],
+    ownAddresses: new Map([['10.0.0.1' as Ip, 'eth0']]),
+  });
+  const egress = of(asked);
+  return { egress, condition: egressCondition(asked, egress) };
+}
+
+test('the condition is True when all pods leave with the address of the Service', () => {
+  const { egress, condition } = told(undefined, member('h1', []), member('h2', []));
+  assert.deepEqual(egress?.nodes, [
+    { node: 'node-h1', pods: 2 },
+    { node: 'node-h2', pods: 2 },
+  ]);
+  assert.deepEqual(condition, {
+    status: 'True',
+    reason: 'ServiceAddress',
+    message: 'All pods leave with 10.0.0.200',
+  });
+});
+
+test('it names the first address of each family, and a Service with the address of the host needs none', () => {
+  const conditionOf = (...status: readonly string[]) => {
+    const asked = { ...WEB, ingress: service('web', { status: status as readonly Ip[] }).ingress };
+    return toldOf(asked, undefined, [member('h1', []), member('h2', [])]).condition;
+  };
+  const message = 'All pods leave with 10.0.0.200, fd00::200';
+  assert.equal(conditionOf(ADDRESS, 'fd00::200', '10.0.0.201', 'fd00::201')?.message, message);
+  assert.equal(conditionOf('10.0.0.1'), null);
+});
+
+test('otherwise it names the nodes that keep them from it, with what this host knows of the reason', () => {
+  for (const [hosts, refused, text] of [
+    [[member('h1', [])], undefined, 'node-h2 (no lbd runs there)'],
+    [
+      [member('h1', []), member('h2', undefined)],
+      undefined,
+      'node-h2 (its lbd has no [egress] enabled = true, or is older)',
+    ],
+    [
+      [member('h1', []), member('h2', [WEB.key])],
+      undefined,
+      'node-h2 ("lbctl explain default/web" there says why)',
+    ],
+    [[member('h1', []), member('h2', [], [])], undefined, 'node-h2 (its lbd has not set that up yet)'],
+    [
+      [member('h1', []), member('h2', [])],
+      { why: 'untried', hosts: ['h2'] },
+      'node-h1 (this host has not shown yet that it gets answers by way of h2)',
+    ],
+  ] as const) {
+    const { condition } = told(refused, ...hosts);
+    assert.equal(condition?.status, 'False');
+    assert.equal(condition?.message, `Pods leave with another address on ${text}`);
+  }
+});
+
+test('of 20 Services, a host refuses 9: only they have the condition False. It says of more than 16 that it does not know', () => {
+  const all = Array.from({ length: 20 }, (_, index) => web(`s${index}`));
+  const statuses = (refused: number) => {
+    const keys = all.slice(0, refused).map(({ key }) => key);
+    return all.map((each) => toldOf(each, undefined, [member('h1', []), member('h2', keys)]).condition);
+  };
+  const nine = statuses(9).map((condition) => condition?.status);
+  assert.deepEqual(nine, [...Array(9).fill('False'), ...Array(11).fill('True')]);
+  for (const [index, condition] of statuses(17).entries())
+    assert.deepEqual(condition, {
+      status: 'Unknown',
+      reason: 'ManyServices',
+      message: `Pods may leave with another address on node-h2 ("lbctl explain default/s${index}" there says whether they do)`,
+    });
+});
+
+test('every host knows why pods of a Service without a selector leave with another address', () => {
+  const { hasSelector, ...without } = WEB;
+  assert.ok(hasSelector);
+  const { egress } = toldOf(without, { why: 'no-selector' }, [member('h1', []), member('h2', [])]);
+  const reason = 'the Service has no selector, so Kubernetes does not know its pods';
+  assert.deepEqual(
+    egress?.nodes.map((node) => node.reason),
+    [reason, reason],
+  );
+});
+
+test('a host without [egress] says so of itself', () => {
+  const endpoints = [{ node: 'node-h1' as NodeName, ready: true, serving: true, terminating: false }];
+  const slices = [{ namespace: 'default', name: 'web-1', service: WEB.key, addressType: 'IPv4', endpoints }];
+  const here = { ...HERE, isEnabled: false, refused: new Map() };
+  const reason = egressOf({ compat: [], slices, members: [], here, addresses: [], ownAddresses: new Map() })(
+    WEB,
+  )?.nodes[0]?.reason;
+  assert.equal(reason, 'its lbd has no [egress] enabled = true');
+});
+
+test('a Service that does not ask for it has no such condition', () => {
+  const other = service('other', { status: ['10.0.0.201' as Ip] });
+  const here = { ...HERE, refused: new Map() };
+  assert.equal(
+    egressOf({ compat: [], slices: [], members: [], here, addresses: [], ownAddresses: new Map() })(other),
+    undefined,
+  );
+  assert.equal(egressCondition(other, undefined), null);
+});
+
+test('lbctl status names Services with pods that leave with another address, and ports that are almost used up', () => {
+  const refused = new Map([[WEB.key, { why: 'host-network' } as const]]);
+  const fewPorts = { service: WEB.key, most: 800, server: '198.51.100.2', possible: 1_024 };
+  const problems = egressProblems({ refused, fewPorts });
+  assert.match(
+    problems[0]?.text ?? '',
+    /^pods of default\/web on this host leave with another address: a pod uses/,
+  );
+  assert.match(problems[1]?.text ?? '', /have 800 connections to one port of 198.51.100.2, and at most 1024/);
+  assert.deepEqual(
+    problems.map(({ remedy }) => remedy),
+    ['lbctl explain default/web', 'lbctl explain default/web'],
+  );
+});

@@ -1,0 +1,194 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Element } from '../../../../../src/daemon/features/kept-connections/former-host-table.ts';
+import {
+  FormerHosts,
+  type Sources,
+} from '../../../../../src/daemon/features/kept-connections/former-hosts.ts';
+import { KEPT_MS, OWNERS_MAX } from '../../../../../src/daemon/features/kept-connections/owner-history.ts';
+import type { Claim, Member, MemberName, Silence } from '../../../../../src/election/types.ts';
+import type { IfIndex } from '../../../../../src/iface/types.ts';
+import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
+import type { Mac } from '../../../../../src/lib/mac.ts';
+import { instant, NEVER } from '../../../../../src/lib/time.ts';
+
+const VIP = '10.0.0.200' as Ip;
+const NIC = 2 as IfIndex;
+const HOSTS = Array.from({ length: 12 }, (_, index) => `h${index + 1}` as MemberName);
+const [H1, H2, H3, H4] = HOSTS as [MemberName, MemberName, MemberName, MemberName];
+
+function ipOf(name: MemberName): Ip {
+  return `10.0.0.${name.slice(1)}` as Ip;
+}
+
+function member(name: MemberName): Member {
+  const subnet = parsePrefix('10.0.0.0/24');
+  assert.ok(subnet.ok);
+  const mac = `02:00:00:00:00:${name.slice(1).padStart(2, '0')}` as Mac;
+  const meta = { segments: [{ subnet: subnet.value, ip: ipOf(name), mac }] };
+  return { name, incarnation: 1, state: 'alive', since: instant(0), meta } as unknown as Member;
+}
+
+/** What each host would have in its kernel, while an address moves among them. */
+class Cluster {
+  readonly hosts = new Map(HOSTS.map((name) => [name, new FormerHosts(name, () => NIC)]));
+  readonly elements = new Map(HOSTS.map((name) => [name, new Map<string, Element>()]));
+  readonly silences = new Map<MemberName, Silence>();
+  readonly #members = new Map(HOSTS.map((name) => [name, member(name)]));
+  #claims: readonly Claim[] = [];
+  #now = instant(0);
+
+  get now() {
+    return this.#now;
+  }
+
+  /** `missed`: hosts that learn only of the present owner. */
+  own(owner: MemberName, missed: readonly MemberName[] = []): void {
+    const [last] = this.#claims;
+    this.#claims = [{ ip: VIP, owner, epoch: (last?.epoch ?? 0) + 1 }];
+    const from = last?.owner;
+    for (const [name, host] of this.hosts) {
+      if (from === undefined || missed.includes(name)) continue;
+      const moves = [{ ip: VIP, from, to: owner, epoch: 1, why: undefined }];
+      host.moved(moves);
+    }
+    for (const name of HOSTS) if (!missed.includes(name)) this.look(name);
+  }
+
+  look(name: MemberName): void {
+    const host = this.hosts.get(name);
+    const sources: Sources = {
+      members: this.#members,
+      silence: (other) => this.silences.get(other),
+      claims: this.#claims,
+    };
+    host?.update(sources, this.#now);
+    this.take(name);
+  }
+
+  take(name: MemberName): void {
+    const elements = this.elements.get(name);
+    const changes = this.hosts.get(name)?.takeChanges(this.#now);
+    for (const { map } of changes?.removed ?? []) elements?.delete(map);
+    for (const element of changes?.added ?? []) elements?.set(element.map, element);
+  }
+
+  pass(ms: number): void {
+    this.#now = instant(this.#now + ms);
+  }
+
+  /** The hosts that see a packet of a client, beginning with the owner, until one knows the connection. */
+  wayOf(knows: MemberName | undefined): readonly string[] {
+    const way = [this.#claims[0]?.owner ?? H1];
+    for (
+      let map: Element['map'] = 'last-host';
+      way.at(-1) !== knows && way.length < 20;
+      map = 'host-before'
+    ) {
+      const next = this.elements.get(way.at(-1) ?? H1)?.get(map);
+      if (next === undefined) break;
+      way.push(HOSTS.find((name) => ipOf(name) === next.host) ?? H1);
+    }
+    return way;
+  }
+}
+
+test('a packet finds the host where its connection began, and no host twice', () => {
+  const cluster = new Cluster();
+  for (const owner of [H1, H2, H3, H2, H4]) cluster.own(owner);
+  assert.deepEqual(cluster.wayOf(H1), [H4, H2, H3, H1]);
+  assert.deepEqual(cluster.wayOf(undefined), [H4, H2, H3, H1]);
+  cluster.own(H1);
+  assert.deepEqual(cluster.wayOf(undefined), [H1, H4, H2, H3]);
+});
+
+test('the rules are there before the address comes, also while the former owner has not heard that it went', () => {
+  const cluster = new Cluster();
+  for (const owner of [H1, H2, H3]) cluster.own(owner);
+  cluster.own(H2, HOSTS);
+  assert.deepEqual(cluster.wayOf(H3), [H2, H3]);
+  // H3 still asks H2, where it got the address from, and H2 asks H1.
+  assert.deepEqual(cluster.wayOf(H1), [H2, H3, H2, H1]);
+});
+
+test('a host that is dead is asked nothing, and the hosts before it still are', () => {
+  const cluster = new Cluster();
+  for (const owner of [H1, H2]) cluster.own(owner);
+  const silence = { why: 'silent', lastHeardAt: instant(0), leaseEndsAt: NEVER } as const;
+  cluster.silences.set(H2, silence);
+  cluster.look(H3);
+  cluster.own(H3);
+  assert.deepEqual(cluster.wayOf(undefined), [H3, H1]);
+});
+
+test('a host whose lbd has ended is asked for its connections until it is off', () => {
+  const cluster = new Cluster();
+  cluster.own(H1);
+  cluster.silences.set(H1, { why: 'process-gone', lastHeardAt: instant(0), leaseEndsAt: NEVER });
+  cluster.own(H2);
+  assert.deepEqual(cluster.wayOf(undefined), [H2, H1]);
+  const host = cluster.hosts.get(H2);
+  assert.equal(host?.formerHostOf(VIP), H1);
+  assert.equal(cluster.hosts.get(H3)?.formerHostOf(VIP), undefined);
+  const asked: Ip[] = [];
+  while (cluster.now <= 1_000) {
+    for (const { ip } of host?.advance(cluster.now).ask ?? []) asked.push(ip);
+    cluster.pass(10);
+  }
+  assert.deepEqual(asked, [ipOf(H1), ipOf(H1), ipOf(H1)]);
+  cluster.take(H2);
+  assert.deepEqual(cluster.wayOf(undefined), [H2]);
+});
+
+test('former owners are forgotten when nobody has used them for a day', () => {
+  const cluster = new Cluster();
+  for (const owner of [H1, H2]) cluster.own(owner);
+  const host = cluster.hosts.get(H2);
+  const element = cluster.elements.get(H2)?.get('last-host');
+  assert.ok(element);
+  cluster.pass(KEPT_MS - 1);
+  assert.equal(host?.counted([{ ...element, packets: 5 }], cluster.now), 5);
+  assert.equal(host?.counted([{ ...element, packets: 5 }], cluster.now), 0);
+  cluster.pass(KEPT_MS - 1);
+  host?.lookAgain();
+  cluster.take(H2);
+  assert.deepEqual(cluster.wayOf(undefined), [H2, H1]);
+  cluster.pass(1);
+  host?.lookAgain();
+  cluster.take(H2);
+  assert.deepEqual(cluster.wayOf(undefined), [H2]);
+});
+
+test('an address remembers a limited number of owners', () => {
+  const cluster = new Cluster();
+  for (const owner of HOSTS) cluster.own(owner);
+  assert.equal(cluster.wayOf(undefined).length, OWNERS_MAX);
+});
+
+test('a restarted lbd goes on with what the kernel has', () => {
+  const cluster = new Cluster();
+  for (const owner of [H1, H2, H3]) cluster.own(owner);
+  for (const name of HOSTS) {
+    const elements = [...(cluster.elements.get(name)?.values() ?? [])];
+    const before = cluster.elements.get(name);
+    const restarted = new FormerHosts(name, () => NIC);
+    restarted.restore(elements, () => name === H3, cluster.now);
+    cluster.hosts.set(name, restarted);
+    cluster.elements.set(name, new Map());
+    cluster.take(name);
+    assert.deepEqual(cluster.elements.get(name), before, name);
+    cluster.look(name);
+  }
+  assert.deepEqual(cluster.wayOf(undefined), [H3, H2, H1]);
+});
+
+test('the rule for an address comes when its owner becomes known, as after a start of lbd', () => {
+  const host = new FormerHosts(H2, () => NIC);
+  const sources = { silence: () => undefined, claims: [{ ip: VIP, owner: H1, epoch: 1 }] };
+  host.update({ ...sources, members: new Map() }, instant(0));
+  assert.deepEqual(host.takeChanges(instant(0))?.added, []);
+  host.update({ ...sources, members: new Map([[H1, member(H1)]]) }, instant(1));
+  assert.deepEqual(host.takeChanges(instant(1))?.added, [
+    { map: 'last-host', ip: VIP, ifIndex: NIC, host: ipOf(H1) },
+  ]);
+});

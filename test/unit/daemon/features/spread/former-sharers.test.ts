@@ -1,0 +1,40 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { KEPT_MS } from '../../../../../src/daemon/features/kept-connections/owner-history.ts';
+import { FormerSharers } from '../../../../../src/daemon/features/spread/former-sharers.ts';
+import type { Neighbour } from '../../../../../src/daemon/features/spread/near-hosts.ts';
+import type { MemberName } from '../../../../../src/election/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { instant } from '../../../../../src/lib/time.ts';
+
+const NAMES = Array.from({ length: 12 }, (_, index) => `h${index}` as MemberName);
+
+/** This host is h0. */
+function hosts(drained?: MemberName): readonly Neighbour[] {
+  return NAMES.map((name) => {
+    const ip = name === 'h0' ? undefined : `10.0.0.${name.slice(1)}`;
+    return { name, ip, isDrained: name === drained } as Neighbour;
+  });
+}
+
+test('among many hosts, those are searched that had a share within a day, and drained ones for as long as they are', () => {
+  const former = new FormerSharers();
+  const [, first, second, third] = NAMES as [MemberName, MemberName, MemberName, MemberName];
+  const searched = (sharers: readonly MemberName[], atMs: number, drained?: MemberName) =>
+    former.searched('subnet', hosts(drained), new Set(sharers), instant(atMs)).map(({ name }) => name);
+  assert.deepEqual(searched([first, second, third], 0), ['h0', first, second, third]);
+  assert.deepEqual(searched([first], KEPT_MS - 1, second), ['h0', first, second, third]);
+  assert.deepEqual(searched([first], KEPT_MS, second), ['h0', first, second]);
+  assert.deepEqual(searched([first], KEPT_MS), ['h0', first]);
+});
+
+test('the host that served an address alone stays known while all share it and it moves', () => {
+  const former = new FormerSharers();
+  const [, first, second, third] = NAMES as [MemberName, MemberName, MemberName, MemberName];
+  const lone = (owner: MemberName, sharers: readonly MemberName[]) =>
+    former.loneHost('10.0.0.200' as Ip, owner, new Set(sharers));
+  assert.deepEqual(
+    [lone(first, NAMES), lone(second, []), lone(third, NAMES), lone(third, [first]), lone(third, NAMES)],
+    [first, second, second, first, first],
+  );
+});

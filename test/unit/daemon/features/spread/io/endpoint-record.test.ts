@@ -1,0 +1,60 @@
+import assert from 'node:assert/strict';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { type TestContext, test } from 'node:test';
+import {
+  EndpointRecord,
+  type NodesOfAddresses,
+} from '../../../../../../src/daemon/features/spread/io/endpoint-record.ts';
+import type { Ip } from '../../../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
+
+const YIELDING = new Map([['n9', 'is not ready']]);
+
+function directoryFor(t: TestContext): string {
+  const directory = mkdtempSync(join(tmpdir(), 'lbd-endpoints-'));
+  t.after(() => rmSync(directory, { recursive: true, force: true }));
+  return directory;
+}
+
+function known(entries: Readonly<Record<string, readonly string[]>>): NodesOfAddresses {
+  return new Map(Object.entries(entries).map(([ip, nodes]) => [ip as Ip, new Set(nodes)]));
+}
+
+async function afterRestart(directory: string, learned: NodesOfAddresses) {
+  const record = new EndpointRecord(directory, SILENT_LOGGER);
+  record.learn({ endpoints: learned, yielding: YIELDING });
+  await record.close();
+  const { known: after } = new EndpointRecord(directory, SILENT_LOGGER);
+  assert.deepEqual(after?.yielding, YIELDING);
+  return after?.endpoints;
+}
+
+test('the next run knows the nodes with endpoints, also that there was none', async (t) => {
+  const directory = directoryFor(t);
+  assert.equal(new EndpointRecord(directory, SILENT_LOGGER).known, undefined);
+  const first = known({ '10.0.0.1': ['n1', 'n2'], '10.0.0.2': [] });
+  assert.deepEqual(await afterRestart(directory, first), first);
+  const any: NodesOfAddresses = new Map([['10.0.0.3' as Ip, undefined]]);
+  assert.deepEqual(await afterRestart(directory, any), any, 'any node may serve it');
+  for (const next of [known({ '10.0.0.1': ['n1', 'n3'], '10.0.0.2': [] }), known({})])
+    assert.deepEqual(await afterRestart(directory, next), next);
+});
+
+test('a record without news is not written again', async (t) => {
+  const directory = directoryFor(t);
+  const same = () => known({ '10.0.0.1': ['n1'] });
+  await afterRestart(directory, same());
+  const file = join(directory, 'endpoints.json');
+  writeFileSync(file, `${readFileSync(file, 'utf8')}\n`);
+  const before = readFileSync(file, 'utf8');
+  await afterRestart(directory, same());
+  assert.equal(readFileSync(file, 'utf8'), before);
+});
+
+test('addresses beyond the limit of names are left out', async (t) => {
+  const nodes = Array.from({ length: 60_000 }, (_, index) => `n${index}`);
+  const many = known({ '10.0.0.1': nodes, '10.0.0.2': nodes });
+  assert.deepEqual([...((await afterRestart(directoryFor(t), many)) ?? []).keys()], ['10.0.0.1']);
+});

@@ -1,0 +1,328 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Config } from '../../../../../../src/config/types.ts';
+import type { AddressPlan } from '../../../../../../src/daemon/decide/address-plan.ts';
+import type {
+  KnownSharers,
+  NodesOfAddresses,
+} from '../../../../../../src/daemon/features/spread/io/endpoint-record.ts';
+import {
+  Spreading,
+  type SpreadingOptions,
+} from '../../../../../../src/daemon/features/spread/io/spreading.ts';
+import type {
+  SharedAddress,
+  SpreadRules,
+} from '../../../../../../src/daemon/features/spread/nft/spread-table.ts';
+import { spreadTerms } from '../../../../../../src/daemon/features/spread/spread-ports.ts';
+import type { Election } from '../../../../../../src/election/election.ts';
+import type { Place } from '../../../../../../src/election/ownership/eligibility.ts';
+import type { Member, MemberName, Silence, SpreadState } from '../../../../../../src/election/types.ts';
+import { toldStates, toldUnready } from '../../../../../../src/election/wire/unready.ts';
+import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
+import type { IfIndex } from '../../../../../../src/iface/types.ts';
+import type { ServiceKey } from '../../../../../../src/kube/types.ts';
+import type { Ip } from '../../../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
+import { instant } from '../../../../../../src/lib/time.ts';
+import { macOf, metaOf, nameOf, SUBNET } from '../../../../election/ownership-cluster.ts';
+import { service } from '../../../../ipam/fixtures.ts';
+
+const IP = '10.0.0.200' as Ip;
+const OTHER_IP = '10.0.0.201' as Ip;
+const KEY = 'default/web' as ServiceKey;
+
+function driver(hasEarlierRules: boolean): SpreadingOptions['driver'] {
+  return { hasEarlierRules } as SpreadingOptions['driver'];
+}
+
+function tried(...owners: readonly MemberName[]): SpreadingOptions['tried'] {
+  return { owners, save: () => {}, close: async () => {} };
+}
+
+test('a reason against sharing is logged when it comes up, not at each plan', () => {
+  let annotations: Readonly<Record<string, string>> = {};
+  const logged: unknown[] = [];
+  const spreading = new Spreading({
+    config: { local: {}, pools: [], gossip: undefined } as unknown as Config,
+    services: () => new Map([[KEY, service('web', { status: [IP], annotations })]]),
+    isNode: () => true,
+    driver: driver(false),
+    logger: { ...SILENT_LOGGER, warn: (fields, event) => logged.push([event, fields['reason']]) },
+  } as Partial<SpreadingOptions> as SpreadingOptions);
+  const addresses = [{ ip: IP, kind: 'local', services: [KEY] }];
+  const plan = () => spreading.plan({ addresses } as unknown as AddressPlan);
+  plan();
+  assert.deepEqual(logged, []);
+  annotations = { 'lbd.io/spread': 'true' };
+  plan();
+  plan();
+  const entry = ['spread.unavailable', 'this host has no [gossip], so it knows no other one'];
+  assert.deepEqual(logged, [entry]);
+  assert.deepEqual([...spreading.refused], [[IP, 'no-gossip']]);
+  annotations = {};
+  plan();
+  annotations = { 'lbd.io/spread': 'true' };
+  plan();
+  assert.deepEqual(logged, [entry, entry]);
+});
+
+test('a host that restarts says the same as before, also where only annotations ask for sharing; one that boots does not', () => {
+  const config = { local: {}, pools: [], gossip: undefined } as unknown as Config;
+  const [booted, restarted] = [false, true].map((hasEarlierRules) => {
+    const spreading = new Spreading({
+      config,
+      tried: tried(nameOf(1)),
+      isNode: () => true,
+      nodes: { silent: [] } as unknown as SpreadingOptions['nodes'],
+      driver: driver(hasEarlierRules),
+    } as Partial<SpreadingOptions> as SpreadingOptions);
+    return spreading.told;
+  });
+  assert.equal(booted, undefined);
+  const { search, settings, triedBy } = restarted ?? assert.fail();
+  assert.deepEqual(
+    [search, settings, triedBy],
+    ['passes-on', [spreadTerms(config).services.settings], [nameOf(1)]],
+  );
+});
+
+const NIC = { ifIndex: 2 as IfIndex, name: 'eth0', mac: macOf(0), up: true, subnets: [SUBNET] };
+const HOST: HostView = {
+  ...EMPTY_HOST,
+  nics: [NIC],
+  selected: { v4: new Set([NIC.ifIndex]), v6: new Set() },
+  ownAddresses: new Map([[metaOf(0).endpoint.ip, NIC.name]]),
+};
+const NODE = {
+  name: 'n1' as MemberName,
+  weight: 100,
+  ip: '10.0.0.99' as Ip,
+  mac: macOf(99),
+  isThere: true,
+  isLast: false,
+};
+
+type Work = {
+  readonly rules: SpreadRules;
+  readonly witnesses: readonly Ip[];
+  readonly held: readonly SharedAddress[];
+  /** After its end. */
+  readonly spreading: Spreading;
+};
+
+/** What host 0 does while host 1 has the address. Both are no nodes. Host 2 is one. */
+async function workOfHeir(
+  { isNode = false, ...owner }: Partial<Member> & { readonly isNode?: boolean },
+  silence?: Silence,
+  more: Partial<SpreadingOptions> = {},
+  endpointsSynced = true,
+): Promise<Work> {
+  const [self, other, node] = [nameOf(0), nameOf(1), nameOf(2)];
+  const config = {
+    host: { name: self },
+    local: { spread: true, lifetimeMs: 10_000 },
+    pools: [],
+    gossip: {},
+  } as unknown as Config;
+  const spread: SpreadState = {
+    settings: [spreadTerms(config).services.settings],
+    isNode: false,
+    proxy: undefined,
+    search: 'passes-on',
+    triedBy: [],
+    blockedBy: [],
+    ownsForNodes: true,
+    silentNodes: [],
+  };
+  const meta = { unready: toldUnready([], toldStates([], spread)) };
+  const ofNode = { unready: toldUnready([], toldStates([], { ...spread, isNode: true })) };
+  const member = { incarnation: 1, state: 'alive', since: instant(0) } as const;
+  const members = new Map<MemberName, Member>([
+    [self, { ...member, name: self, meta: metaOf(0, meta) }],
+    [other, { ...member, name: other, meta: metaOf(1, isNode ? ofNode : meta), ...owner }],
+    [node, { ...member, name: node, meta: metaOf(2, ofNode) }],
+  ]);
+  let witnesses: readonly Ip[] = [];
+  const state = {
+    settling: { isSettled: true },
+    items: new Map([[IP, { place: {} }]]),
+    eligibility: {
+      sharers: ({ nodes }: Pick<Place, 'nodes'>, serves: (name: MemberName) => boolean) =>
+        new Set([...(nodes ?? [])].filter((name) => serves(name as MemberName))),
+    },
+  };
+  const election = {
+    swim: { members: () => members, silence: (name: MemberName) => (name === other ? silence : undefined) },
+    ownership: { inspect: () => state, claims: () => new Map([[IP, { owner: other }]]) },
+  } as unknown as Election;
+  const updated = Promise.withResolvers<Pick<Work, 'rules' | 'held'>>();
+  const done = async () => undefined;
+  const spreading = new Spreading({
+    config,
+    election: () => election,
+    host: () => HOST,
+    isHeld: () => false,
+    lifetimeMs: () => 10_000,
+    services: () => new Map([[KEY, service('web', { status: [IP] })]]),
+    isNode: () => false,
+    endpoints: { known: undefined, learn: () => {}, close: done },
+    tried: tried(),
+    proxy: () => undefined,
+    seed: () => 0,
+    announce: () => {},
+    states: () => new Map(),
+    tryConnection: async () => undefined,
+    kept: { useAlso: () => {}, answers: () => false },
+    nodes: {
+      update: (_, ips) => {
+        witnesses = ips;
+      },
+      known: [],
+      isSettled: true,
+      silent: [],
+      // The owner says of each node whether it answers.
+      in: () => [NODE],
+      close: () => {},
+    },
+    driver: {
+      hasEarlierRules: false,
+      update: async (rules: SpreadRules, _search: unknown, held: readonly SharedAddress[]) =>
+        updated.resolve({ rules, held }),
+      serve: done,
+      reach: done,
+      renew: done,
+      remove: done,
+      close: done,
+      takePassed: async () => new Map(),
+    },
+    logger: SILENT_LOGGER,
+    now: () => instant(1_000),
+    ...more,
+  } as Partial<SpreadingOptions> as SpreadingOptions);
+  const addresses = [IP, OTHER_IP].map((ip) => ({ ip, kind: 'local', services: [KEY] }));
+  // As with a NIC that is down, the election has no place for the second address.
+  const wanted = { addresses: new Map([IP, OTHER_IP].map((ip) => [ip, { ip, nodes: new Set(['n2']) }])) };
+  spreading.plan({
+    addresses,
+    wanted: { ...wanted, excludedNodes: new Set() },
+    isComplete: true,
+    endpointsSynced,
+  } as unknown as AddressPlan);
+  spreading.start();
+  try {
+    return { ...(await updated.promise), witnesses, spreading };
+  } finally {
+    await spreading.close();
+  }
+}
+
+test('a host that is no node has the rules for an address before it takes it over from a dead owner', async () => {
+  const silence = { why: 'silent', lastHeardAt: instant(0), leaseEndsAt: instant(0) } as unknown as Silence;
+  for (const work of [workOfHeir({}), workOfHeir({}, silence), workOfHeir({ state: 'dead' })]) {
+    const { rules } = await work;
+    assert.deepEqual(
+      rules.ports.map(({ ip, port }) => `${ip} ${port}`),
+      [`${IP} 80`],
+    );
+  }
+});
+
+test('a host says that it is no node before it knows the others, and lacks rules until it has written them', async () => {
+  const told = Promise.withResolvers<void>();
+  const unsettled = { ownership: { inspect: () => ({ settling: { isSettled: false } }) } } as Election;
+  const done = async () => undefined;
+  const starting = new Spreading({
+    config: {
+      host: { name: nameOf(0) },
+      local: { spread: true },
+      pools: [],
+      gossip: {},
+    } as unknown as Config,
+    election: () => unsettled,
+    host: () => HOST,
+    services: () => new Map([[KEY, service('web', { status: [IP] })]]),
+    isNode: () => false,
+    states: () => new Map(),
+    announce: told.resolve,
+    endpoints: { known: undefined, learn: () => {}, close: done },
+    tried: tried(),
+    nodes: { silent: [], close: () => {} } as unknown as SpreadingOptions['nodes'],
+    driver: { ...driver(false), serve: done, close: done },
+    now: () => instant(0),
+  } as Partial<SpreadingOptions> as SpreadingOptions);
+  starting.plan({ addresses: [{ ip: IP, kind: 'local', services: [KEY] }] } as unknown as AddressPlan);
+  starting.start();
+  await told.promise;
+  await starting.close();
+  assert.equal(starting.told?.isNode, false);
+  assert.deepEqual([starting.lacksRules(IP), starting.lacksRules(OTHER_IP)], [true, false]);
+  assert.equal((await workOfHeir({})).spreading.lacksRules(IP), false);
+});
+
+test('a host that is no node asks nodes with lbd, too, whether it is cut off', async () => {
+  const { witnesses } = await workOfHeir({});
+  assert.deepEqual(witnesses, [metaOf(2).endpoint.ip]);
+});
+
+test('after a start without the API server, a host goes by the endpoints that it knew last', async () => {
+  const localService = service('web', { status: [IP], externalTrafficPolicy: 'Local' });
+  const sharers = async (endpointsSynced: boolean, before?: NodesOfAddresses) => {
+    const services = () => new Map([[KEY, localService]]);
+    const known = before && { endpoints: before, yielding: new Map() };
+    const endpoints = { known, learn: () => {}, close: async () => {} };
+    const { spreading } = await workOfHeir({}, undefined, { services, endpoints }, endpointsSynced);
+    const { sharers: all, isUnclear } = spreading.shared.get(IP) ?? assert.fail();
+    return [...all, isUnclear];
+  };
+  const known = new Map([[IP, new Set([nameOf(2)])]]);
+  assert.deepEqual(await sharers(false, known), [nameOf(2), false]);
+  assert.deepEqual(await sharers(false), ['n1', true]);
+  assert.deepEqual(await sharers(true, known), ['n1', false], 'the election knows better');
+});
+
+test('a host remembers the endpoints of each shared address, also of one whose NIC is down', async () => {
+  let learned: KnownSharers | undefined;
+  const endpoints: SpreadingOptions['endpoints'] = {
+    known: undefined,
+    learn: (now) => {
+      learned = now;
+    },
+    close: async () => {},
+  };
+  const localService = service('web', { status: [IP], externalTrafficPolicy: 'Local' });
+  await workOfHeir({}, undefined, { services: () => new Map([[KEY, localService]]), endpoints });
+  assert.deepEqual([...(learned?.endpoints.keys() ?? [])], [IP, OTHER_IP]);
+});
+
+test('after a start without the API server, a host whose Node did not work gets a share only if no other may', async () => {
+  const localService = service('web', { status: [IP], externalTrafficPolicy: 'Local' });
+  const [other, node] = [nameOf(1), nameOf(2)];
+  const sharers = async (...yielding: readonly MemberName[]) => {
+    const known: KnownSharers = {
+      endpoints: new Map([[IP, new Set([other, node])]]),
+      yielding: new Map(yielding.map((name) => [metaOf(name === other ? 1 : 2).node, 'is not ready'])),
+    };
+    const { spreading } = await workOfHeir(
+      { isNode: true },
+      undefined,
+      {
+        services: () => new Map([[KEY, localService]]),
+        endpoints: { known, learn: () => {}, close: async () => {} },
+      },
+      false,
+    );
+    return [...(spreading.shared.get(IP)?.able ?? [])];
+  };
+  assert.deepEqual(await sharers(), [other, node]);
+  assert.deepEqual(await sharers(node), [other]);
+  assert.deepEqual(await sharers(other, node), [other, node]);
+});
+
+test('the kernel goes on sharing an address out for as long as it keeps it, which grows with the number of addresses', async () => {
+  const { held } = await workOfHeir({}, undefined, { isHeld: () => true, lifetimeMs: () => 390_000 });
+  assert.deepEqual(
+    held,
+    [IP, OTHER_IP].map((ip) => ({ ip, timeoutMs: 395_000 })),
+  );
+});

@@ -1,0 +1,52 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { NearHosts } from '../../../../../src/daemon/features/spread/near-hosts.ts';
+import type { Election } from '../../../../../src/election/election.ts';
+import type { Member, MemberName, SpreadState } from '../../../../../src/election/types.ts';
+import { toldStates, toldUnready } from '../../../../../src/election/wire/unready.ts';
+import { instant } from '../../../../../src/lib/time.ts';
+import { metaOf, nameOf, SUBNET } from '../../../election/ownership-cluster.ts';
+
+const TERMS = { settings: 'true', needsNode: true };
+const [FORMER, HEIR, OTHER] = [0, 1, 2].map(nameOf) as [MemberName, MemberName, MemberName];
+const TRIED = { triedBy: [FORMER] };
+
+/** Why hosts get no share from the heir, by what the heir and the other host say of their trials. */
+function obstacles(
+  heir: Partial<SpreadState>,
+  other: Partial<SpreadState>,
+  former: Member['state'] = 'alive',
+) {
+  const members = [{ triedBy: [HEIR] }, heir, other].map((told, index): [MemberName, Member] => {
+    const spread: SpreadState = {
+      settings: [TERMS.settings],
+      isNode: true,
+      search: 'passes-on',
+      triedBy: [],
+      blockedBy: [],
+      ownsForNodes: false,
+      silentNodes: [],
+      ...told,
+    };
+    const meta = metaOf(index, { unready: toldUnready([], toldStates([], spread)) });
+    const [name, state] = [nameOf(index), index === 0 ? former : 'alive'] as const;
+    return [name, { name, meta, state, incarnation: 1, since: instant(0) }];
+  });
+  const election = {
+    swim: { members: () => new Map(members), silence: () => undefined },
+  } as unknown as Election;
+  return Object.fromEntries(
+    new NearHosts(election, HEIR, () => false, instant(0)).obstacles(SUBNET, HEIR, TERMS),
+  );
+}
+
+test('an heir gives shares at once to the same hosts as the former owner, dead or alive', () => {
+  assert.deepEqual(obstacles(TRIED, TRIED), {});
+  assert.deepEqual(obstacles(TRIED, TRIED, 'dead'), {});
+});
+
+test('a trial with the former owner counts only if that of the heir worked, too, and until the way to the heir fails', () => {
+  assert.deepEqual(obstacles({}, TRIED), { [OTHER]: 'untried' });
+  assert.deepEqual(obstacles(TRIED, {}), { [OTHER]: 'untried' });
+  assert.deepEqual(obstacles(TRIED, { ...TRIED, blockedBy: [HEIR] }), { [OTHER]: 'blocked' });
+});

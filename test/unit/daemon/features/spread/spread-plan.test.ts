@@ -1,0 +1,144 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  limitSets,
+  type PlainNode,
+  type ShareObstacle,
+  type SpreadAddress,
+  SpreadPlanner,
+  sharersOf,
+  sharingHosts,
+  withPlainNodes,
+} from '../../../../../src/daemon/features/spread/spread-plan.ts';
+import type { Place } from '../../../../../src/election/ownership/eligibility.ts';
+import type { MemberName, SearchRole, SegmentKey } from '../../../../../src/election/types.ts';
+import type { IfIndex } from '../../../../../src/iface/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import type { Mac } from '../../../../../src/lib/mac.ts';
+import { IPPROTO_TCP } from '../../../../../src/sys/constants.ts';
+
+/** An address of h1 in 10.0.SUBNET.0/24, which it serves together with h2. */
+function address(subnet: number, last: number, more: Partial<SpreadAddress> = {}): SpreadAddress {
+  const hosts = ['h1', 'h2'].map((name, index) => ({
+    name: name as MemberName,
+    weight: 100,
+    ip: index === 0 ? undefined : (`10.0.${subnet}.2` as Ip),
+    mac: `02:00:00:00:00:0${index}` as Mac,
+    search: 'passes-on' as const,
+  }));
+  return {
+    ip: `10.0.${subnet}.${last}` as Ip,
+    owner: 'h1' as MemberName,
+    place: { nodes: undefined } as Place,
+    yieldingNodes: new Map(),
+    ports: [{ protocol: IPPROTO_TCP, port: 80, by: 'connection' }],
+    nic: { ifIndex: 2 as IfIndex, name: 'eth0' },
+    subnet: `10.0.${subnet}.0/24` as SegmentKey,
+    isHere: true,
+    able: new Set(),
+    sharers: new Set(hosts.map(({ name }) => name)),
+    obstacles: new Map(),
+    hosts,
+    nodes: [],
+    searched: hosts,
+    loneHost: 'h1' as MemberName,
+    ...more,
+  };
+}
+
+function planOf(...addresses: readonly SpreadAddress[]) {
+  const planner = new SpreadPlanner();
+  for (const each of addresses) planner.add(each);
+  return planner.finish(7);
+}
+
+test('other hosts can try the lowest address of each subnet, also where one NIC has several', () => {
+  const { share } = planOf(address(1, 30), address(1, 20), address(2, 40));
+  const tried = new Set(share.trials.map(({ ip, host }) => `${ip} by ${host}`));
+  assert.deepEqual(tried, new Set(['10.0.1.20 by 10.0.1.2', '10.0.2.40 by 10.0.2.2']));
+});
+
+test('an address that one host serves alone is searched for connections, and not shared out', () => {
+  const { share, search } = planOf(address(1, 20, { isHere: false, sharers: new Set() }));
+  assert.deepEqual([share.ports, share.shares, share.trials], [[], [], []]);
+  assert.equal(search.addresses.length, 1);
+});
+
+test('a search begins at the host that served the address alone, if that host passes packets on or owns the address', () => {
+  const lone = (search: SearchRole, owner: string) => {
+    const { hosts: two } = address(1, 20);
+    const third = { ...(two[1] ?? assert.fail()), name: 'h3' as MemberName, ip: '10.0.1.3' as Ip, search };
+    const hosts = [...two, third];
+    const shared = address(1, 20, {
+      hosts,
+      searched: hosts,
+      loneHost: third.name,
+      owner: owner as MemberName,
+    });
+    return planOf(shared).search.addresses[0]?.lone;
+  };
+  assert.deepEqual(
+    [
+      lone('passes-on', 'h1'),
+      lone('never', 'h3'),
+      lone('never', 'h1'),
+      lone('leaving', 'h3'),
+      lone('ended', 'h1'),
+    ],
+    ['10.0.1.3', '10.0.1.3', undefined, undefined, undefined],
+  );
+});
+
+test('sharersOf() has no host while the hosts disagree, unless the owner can only pass connections on', () => {
+  const names = (...all: readonly string[]) => all as readonly MemberName[];
+  const able = new Set(names('h1', 'h2', 'h3'));
+  const sharers = (obstacles: Readonly<Record<string, ShareObstacle>>, isClear = true) => [
+    ...sharersOf(able, new Map(Object.entries(obstacles)) as never, 'h1' as MemberName, isClear),
+  ];
+  assert.deepEqual(sharers({ h2: 'untried' }), ['h1', 'h3']);
+  assert.deepEqual(sharers({ h2: 'other-settings' }), []);
+  assert.deepEqual(sharers({ h1: 'cilium' }), []);
+  assert.deepEqual(sharers({}, false), []);
+  assert.deepEqual(sharers({ h1: 'no-node', h2: 'untried' }), ['h3']);
+  assert.deepEqual(sharers({ h1: 'no-node', h2: 'untried', h3: 'untried' }), ['h2', 'h3']);
+  assert.deepEqual(sharers({ h1: 'no-node', h2: 'other-settings', h3: 'blocked' }), ['h2']);
+});
+
+test('a node on which lbd has ended gets connections when nobody else can serve the address', () => {
+  const [h1, h2, n1] = ['h1', 'h2', 'n1'] as [MemberName, MemberName, MemberName];
+  const node = { name: h2, weight: 100, ip: '10.0.1.2' as Ip, mac: undefined, isThere: true, isLast: true };
+  const other = { ...node, name: n1, ip: '10.0.1.3' as Ip, isLast: false };
+  const sharers = (lbd: readonly MemberName[], ...nodes: readonly PlainNode[]) => [
+    ...withPlainNodes(new Set(lbd), nodes),
+  ];
+  assert.deepEqual(sharers([], node), [h2]);
+  assert.deepEqual(sharers([h1], node), [h1]);
+  assert.deepEqual(sharers([], node, other), [n1]);
+  assert.deepEqual(sharers([], node, { ...other, isThere: false }), [h2]);
+  assert.deepEqual(sharers([h1], node, other), [h1, n1]);
+  // Gossip still knows it as a host.
+  const shared = address(1, 20, { sharers: new Set([h2]), nodes: [node] });
+  assert.deepEqual(sharingHosts(shared), [node]);
+});
+
+test('limitSets() leaves the lowest addresses of each owner their hosts; one host serves each of the others', () => {
+  const hosts = Array.from({ length: 6 }, (_, index) => `h${index + 1}` as MemberName);
+  const of = (last: number, owner: string, sharers: readonly number[], obstacle?: ShareObstacle) =>
+    address(1, last, {
+      owner: owner as MemberName,
+      place: { nodes: new Set() as ReadonlySet<string> } as Place,
+      sharers: new Set(sharers.flatMap((index) => hosts[index] ?? [])),
+      obstacles: new Map(obstacle === undefined ? [] : [[owner as MemberName, obstacle]]),
+    });
+  const all = [
+    of(13, 'h1', [0, 3]),
+    of(11, 'h1', [0, 1]),
+    of(12, 'h1', [0, 2]),
+    of(14, 'h1', [1, 0]),
+    of(15, 'h1', [5]),
+    ...[21, 22, 23].map((last, index) => of(last, 'edge', [index, index + 1], 'no-node')),
+  ];
+  const sizes = limitSets(all, 2).map(({ ip, sharers }) => `${ip.slice(-2)}: ${sharers.size}`);
+  assert.deepEqual(sizes, ['13: 0', '11: 2', '12: 2', '14: 2', '15: 1', '21: 2', '22: 2', '23: 1']);
+  assert.equal(limitSets(all, 9), all);
+});

@@ -1,0 +1,99 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Config } from '../../../../../src/config/types.ts';
+import {
+  spreadPorts,
+  spreadRefusals,
+  spreadTerms,
+} from '../../../../../src/daemon/features/spread/spread-ports.ts';
+import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
+import { type Ip, parseRange } from '../../../../../src/lib/ip.ts';
+
+const IP = '10.0.0.200' as Ip;
+const range = parseRange('10.0.0.200-10.0.0.220');
+assert.ok(range.ok);
+
+function config(local: boolean, ofPool?: boolean): Pick<Config, 'local' | 'pools'> {
+  const rules = ofPool === undefined ? undefined : { spread: ofPool };
+  return {
+    local: local ? { spread: true } : {},
+    pools: [{ ranges: [range.ok && range.value], rules }],
+  } as never;
+}
+
+function service(more: Partial<Service> = {}): Service {
+  const ports = [
+    { protocol: 'TCP', port: 80 },
+    { protocol: 'UDP', port: 53 },
+  ];
+  return { ports, annotations: {}, ingress: [{ ip: IP }], ...more } as unknown as Service;
+}
+
+function found(settings: Pick<Config, 'local' | 'pools'>, ...services: readonly Service[]) {
+  const keys = services.map((_, index) => `default/s${index}`);
+  const known = new Map(services.map((one, index) => [keys[index] as ServiceKey, one]));
+  return spreadPorts([{ ip: IP, kind: 'local', services: keys }], known, settings).get(IP);
+}
+
+test('the annotation counts before the pool, and the pool before [local]', () => {
+  const annotated = (spread: string) => service({ annotations: { 'lbd.io/spread': spread } });
+  assert.equal(found(config(false), service()), undefined);
+  assert.ok(found(config(true), service()));
+  assert.equal(found(config(true, false), service()), undefined);
+  assert.ok(found(config(false, true), service()));
+  assert.ok(found(config(true, false), annotated('True')));
+  assert.equal(found(config(true, true), annotated('false')), undefined);
+  assert.ok(found(config(true), annotated('yes')), 'a word that lbd does not know changes nothing');
+});
+
+test('Services that share an address have to agree', () => {
+  const no = service({ annotations: { 'lbd.io/spread': 'false' } });
+  assert.equal(found(config(true), service(), no), undefined);
+  assert.equal(found(config(true), service(), service())?.length, 4);
+});
+
+test('an address with ipMode Proxy stays with its owner, and so does one on a host without gossip', () => {
+  const ingress = [{ ip: IP, hostname: undefined, ipMode: 'Proxy' }];
+  assert.equal(found(config(true), service({ ingress })), undefined);
+  const why = (spread: boolean, one: Service, gossip?: object) => {
+    const key = 'default/s' as ServiceKey;
+    const addresses = [{ ip: IP, kind: 'local', services: [key] } as const];
+    const settings = { ...config(spread), gossip } as Config;
+    return spreadRefusals(addresses, new Map([[key, one]]), settings).get(IP);
+  };
+  assert.equal(why(true, service({ ingress }), {}), 'proxy-mode');
+  assert.equal(why(false, service({ ingress }), {}), undefined);
+  assert.equal(why(true, service()), 'no-gossip');
+  assert.equal(why(true, service(), {}), undefined);
+});
+
+test('hosts share the port of the check of an [[address]] with spread, whatever [local] says', () => {
+  const check = { port: 6443 };
+  const ports = (spread: boolean, kind: 'local' | 'virtual' = 'local') => {
+    const addresses = [{ name: 'api', ips: [IP], check, ...(spread ? { spread } : {}) }];
+    const settings = { ...config(false), addresses } as unknown as Config;
+    return spreadPorts([{ ip: IP, kind, services: ['api'] }], new Map(), settings).get(IP);
+  };
+  assert.deepEqual(ports(true), [{ protocol: 6, port: 6443, by: 'connection' }]);
+  assert.equal(ports(false), undefined);
+  assert.equal(ports(true, 'virtual'), undefined, 'routers share out what they route');
+});
+
+test('UDP and sessionAffinity ClientIP go by the client alone', () => {
+  const by = (one: Service) => found(config(true), one)?.map((port) => port.by);
+  assert.deepEqual(by(service()), ['connection', 'client']);
+  assert.deepEqual(by(service({ isSticky: true })), ['client', 'client']);
+  const [plain, sticky] = [service(), service({ isSticky: true })];
+  assert.deepEqual(new Set(found(config(true), plain, sticky)?.map((port) => port.by)), new Set(['client']));
+});
+
+test('hosts that exclude other Nodes do not share the connections of Services: each would give shares to other hosts', () => {
+  const terms = (gossip: object) =>
+    spreadTerms({ local: { spread: true }, pools: [], gossip } as unknown as Parameters<
+      typeof spreadTerms
+    >[0]);
+  const [one, same, other] = [false, false, true].map((excludeNotReady) => terms({ excludeNotReady }));
+  assert.deepEqual(one, same);
+  assert.notDeepEqual(one?.services, other?.services);
+  assert.deepEqual(one?.statics, other?.statics, 'an [[address]] needs no Node');
+});

@@ -1,0 +1,284 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Config } from '../../../../../src/config/types.ts';
+import type { ShareObstacle, SpreadAddress } from '../../../../../src/daemon/features/spread/spread-plan.ts';
+import {
+  clientStatuses,
+  refusalTexts,
+  type SharingFacts,
+  sharingProblems,
+  sharingStatus,
+  unsharedClient,
+  withSharers,
+} from '../../../../../src/daemon/features/spread/status.ts';
+import type { Place } from '../../../../../src/election/ownership/eligibility.ts';
+import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';
+import type { IfIndex } from '../../../../../src/iface/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import type { Mac } from '../../../../../src/lib/mac.ts';
+import { IPPROTO_TCP, IPPROTO_UDP } from '../../../../../src/sys/constants.ts';
+import { owner } from '../../../cli/support/election-status.ts';
+
+const MEMBERS = ['h1', 'h2', 'h3', 'h4'] as MemberName[];
+
+/** An address of h1 as `self` sees it; h4 is in another subnet. */
+function facts({
+  self = 'h1',
+  sharers = ['h1', 'h2'],
+  obstacles = [],
+  refusal,
+}: {
+  readonly self?: string;
+  readonly sharers?: readonly string[];
+  readonly obstacles?: readonly (readonly [string, ShareObstacle])[];
+  readonly refusal?: string;
+} = {}): SharingFacts {
+  const address: SpreadAddress = {
+    ip: '192.0.2.10' as Ip,
+    owner: 'h1' as MemberName,
+    place: { nodes: undefined } as Place,
+    yieldingNodes: new Map(),
+    ports: [
+      { protocol: IPPROTO_TCP, port: 80, by: 'connection' },
+      { protocol: IPPROTO_UDP, port: 53, by: 'client' },
+    ],
+    nic: { ifIndex: 2 as IfIndex, name: 'eth0' },
+    subnet: '192.0.2.0/24' as SegmentKey,
+    isHere: self === 'h1',
+    able: new Set(),
+    sharers: new Set(sharers as MemberName[]),
+    obstacles: new Map(obstacles as [MemberName, ShareObstacle][]),
+    searched: [],
+    loneHost: 'h1' as MemberName,
+    nodes: [],
+    hosts: MEMBERS.slice(0, 3).map((name, index) => ({
+      name,
+      search: 'passes-on',
+      weight: 100,
+      ip: name === self ? undefined : (`192.0.2.${index + 1}` as Ip),
+      mac: `02:00:00:00:00:0${index + 1}` as Mac,
+    })),
+  };
+  const obstacleOf = (name: string) => (name === 'h3' ? 'it is drained' : undefined);
+  return {
+    address,
+    members: MEMBERS,
+    owner: 'h1',
+    obstacleOf,
+    refusal,
+    nodes: [],
+  };
+}
+
+test('sharingStatus() gives the share of each host, and why another has none', () => {
+  const { hosts, obstacle } = sharingStatus(facts({ obstacles: [['h4' as never, 'no-node']] }));
+  assert.equal(obstacle, undefined);
+  const [first, second, ...others] = hosts;
+  assert.ok(first && second);
+  assert.ok(Math.abs(first.share + second.share - 1) < 0.002);
+  assert.ok(first.share > 0.4 && second.share > 0.4, `${first.share} ${second.share}`);
+  assert.deepEqual(others, [
+    { name: 'h3', share: 0, reason: 'it is drained' },
+    { name: 'h4', share: 0, reason: 'it is no node' },
+  ]);
+});
+
+test('sharingStatus() names the host that keeps the owner from sharing', () => {
+  const { hosts, obstacle } = sharingStatus(facts({ sharers: [], obstacles: [['h2', 'other-settings']] }));
+  assert.equal(
+    obstacle,
+    'the owner serves all connections until h2 has the same settings of spread and of excluded Nodes, and the same version of lbd',
+  );
+  assert.deepEqual(hosts.slice(0, 3), [
+    { name: 'h1', share: 1 },
+    {
+      name: 'h2',
+      share: 0,
+      reason: 'its lbd has other settings of spread or of excluded Nodes, or is older',
+    },
+    { name: 'h3', share: 0, reason: 'it is drained' },
+  ]);
+});
+
+test('sharingStatus() says that a host that has never reached the API server does not know the endpoints', () => {
+  const { address, ...more } = facts({ sharers: [] });
+  const { obstacle } = sharingStatus({ ...more, address: { ...address, isUnclear: true } });
+  assert.match(
+    obstacle ?? '',
+    /started while the API server is away, and never knew.* an owner in this state serves all/,
+  );
+});
+
+test('sharingStatus() names a network plugin that takes packets before lbd does', () => {
+  const { obstacle } = sharingStatus(facts({ sharers: [], obstacles: [['h1', 'cilium']] }));
+  assert.match(obstacle ?? '', /^the owner serves all connections: Cilium .*maglev$/);
+  const { obstacle: none, hosts } = sharingStatus(facts({ sharers: ['h1'], obstacles: [['h2', 'calico']] }));
+  assert.equal(none, undefined);
+  assert.match(hosts[1]?.reason ?? '', /^Calico's eBPF /);
+});
+
+test('sharingStatus() lists the nodes without lbd of an owner that is no node', () => {
+  const { address, ...more } = facts({ sharers: ['n1'], obstacles: [['h1', 'no-node']] });
+  const node = (name: string, isThere: boolean, isLast = false) => {
+    return {
+      name: name as MemberName,
+      weight: 100,
+      ip: '192.0.2.21' as Ip,
+      mac: undefined,
+      isThere,
+      isLast,
+    };
+  };
+  const nodes = [node('n1', true), node('n2', false), node('n3', true, true)];
+  const { hosts, obstacle } = sharingStatus({ ...more, address: { ...address, nodes } });
+  assert.equal(obstacle, undefined);
+  assert.deepEqual(hosts.slice(-3), [
+    { name: 'n1', share: 1 },
+    { name: 'n2', share: 0, reason: 'it does not answer the owner' },
+    { name: 'n3', share: 0, reason: 'others can serve the address, and come first' },
+  ]);
+  const alone = sharingStatus({ ...more, address: { ...address, sharers: new Set() } });
+  assert.match(alone.obstacle ?? '', /^the owner is no node, and there is none /);
+  assert.equal(alone.hosts[0]?.share, 0);
+});
+
+test('sharingStatus() says why an owner that is no node does not use a node without lbd', () => {
+  const known = ['n1', 'n2', 'n3'].map((name) => ({
+    name,
+    ips: [],
+    isExcluded: name === 'n1',
+    isLast: false,
+  }));
+  const { address, ...more } = facts({ sharers: ['h2'], obstacles: [['h1', 'no-node']] });
+  const place = { nodes: new Set(['n1', 'n3']) as ReadonlySet<string> } as Place;
+  const edge = { ...more, address: { ...address, place } };
+  assert.deepEqual(sharingStatus({ ...edge, nodes: known }).hosts.slice(-3), [
+    { name: 'n1', share: 0, reason: 'it is excluded from load balancing' },
+    { name: 'n2', share: 0, reason: 'it has no usable endpoint (externalTrafficPolicy: Local)' },
+    { name: 'n3', share: 0, reason: 'it has no address in the subnet, so it may be behind a router' },
+  ]);
+  assert.equal(
+    sharingStatus({ ...facts(), nodes: known }).hosts.length,
+    MEMBERS.length,
+    'an owner that is a node',
+  );
+});
+
+test('sharingStatus() gives all to the owner while the kernel refuses the rules', () => {
+  const { hosts, obstacle } = sharingStatus(facts({ refusal: 'the kernel refuses' }));
+  assert.deepEqual([obstacle, hosts[0]?.share, hosts[1]?.share], ['the kernel refuses', 1, 0]);
+});
+
+test('withSharers() counts the hosts that serve an address besides its owner', () => {
+  const [one, two, alone] = ['192.0.2.10', '192.0.2.11', '192.0.2.12'].map((ip) => owner(ip as Ip));
+  assert.ok(one && two && alone);
+  const sharers = (...names: readonly string[]) => ({ sharers: new Set(names as MemberName[]) });
+  const shared = new Map([
+    [one.ip, sharers('edge-2', 'edge-3', 'edge-4')],
+    // The owner has no endpoint, and gives all connections to another host.
+    [two.ip, sharers('edge-4')],
+    [alone.ip, sharers()],
+  ]);
+  const owners = [one, two, alone].map((each) => ({ ...each, owner: 'edge-2' }));
+  assert.deepEqual(
+    withSharers(owners, shared).map(({ otherSharers }) => otherSharers),
+    [2, 1, undefined],
+  );
+});
+
+test('sharingProblems() names each host that keeps others from sharing or gets no share, once', () => {
+  const obstacles = new Map([
+    ['h2' as MemberName, 'other-settings' as const],
+    ['h3' as MemberName, 'no-node' as const],
+    ['h4' as MemberName, 'blocked' as const],
+    ['h5' as MemberName, 'cilium' as const],
+    ['h6' as MemberName, 'cilium' as const],
+  ]);
+  const ips = ['192.0.2.10', '192.0.2.11', '192.0.2.12'] as Ip[];
+  const shared = new Map(ips.map((ip) => [ip, { ip, obstacles, sharers: new Set<MemberName>() }]));
+  assert.deepEqual(
+    sharingProblems(shared, () => 'h1').map(({ severity, text, remedy }) => [severity, text, remedy]),
+    [
+      [
+        'warning',
+        'h2 keeps other hosts from sharing the traffic of 192.0.2.10 and 2 more: its lbd has other settings of spread or of excluded Nodes, or is older',
+        'ssh h2 cat /etc/lbd.toml | diff /etc/lbd.toml -',
+      ],
+      [
+        'warning',
+        'h4 gets no share of the traffic of 192.0.2.10 and 2 more: the network drops its answers to clients',
+        'lbctl explain 192.0.2.10',
+      ],
+      [
+        'warning',
+        "h5 and 1 more cannot share the traffic of addresses with other hosts: Cilium serves Services by eBPF, before lbd's rules see a packet; use its own loadBalancer.algorithm: maglev",
+        'lbd check',
+      ],
+    ],
+  );
+  assert.deepEqual(
+    sharingProblems(new Map(), () => 'h1'),
+    [],
+  );
+  const problems = (more: object, unanswered?: ReadonlySet<MemberName>) => {
+    const address = { ip: ips[0] as Ip, obstacles: new Map(), sharers: new Set<MemberName>(), ...more };
+    return sharingProblems(new Map([[address.ip, address]]), () => 'h1', unanswered).map((each) => each.text);
+  };
+  assert.match(
+    problems({ isLimited: true }).join(),
+    /^one host alone serves 192\.0\.2\.10: .* too many different sets/,
+  );
+  const untried = { obstacles: new Map([['h2', 'untried']]) };
+  assert.deepEqual(problems(untried), [], 'trials take some seconds');
+  assert.match(
+    problems(untried, new Set(['h2' as MemberName])).join(),
+    /^h2 gets no share .* answers its trial$/,
+  );
+  const [{ text } = { text: '' }] = sharingProblems(shared, () => 'h3');
+  assert.match(text, /^nobody serves 192\.0\.2\.10 and 2 more: the owner is no node, and there is none /);
+});
+
+test('refusalTexts() names the addresses of each reason, unless the configuration has a warning already', () => {
+  const refused = new Map([
+    ['192.0.2.10' as Ip, 'no-gossip' as const],
+    ['192.0.2.11' as Ip, 'proxy-mode' as const],
+    ['192.0.2.12' as Ip, 'proxy-mode' as const],
+  ]);
+  const proxied =
+    'the owner of 192.0.2.11 and 1 more serves its connections alone: with ipMode Proxy, kube-proxy on other hosts has no rule for the address';
+  const config = (spread?: true) => ({ local: { spread }, pools: [] }) as unknown as Config;
+  const [alone = '', ...others] = refusalTexts(refused, config());
+  assert.match(alone, /^the owner of 192\.0\.2\.10 .* no \[gossip\]/);
+  assert.deepEqual(others, [proxied]);
+  assert.deepEqual(refusalTexts(refused, config(true)), [proxied]);
+});
+
+test('clientStatuses() names the same host on each host', () => {
+  const names = new Set<string | undefined>();
+  for (let port = 40_000; port < 40_020; port++) {
+    const client = { ip: '198.51.100.7' as Ip, port };
+    const [here, there] = ['h1', 'h3'].map((self) => clientStatuses(facts({ self }), client, 7));
+    assert.deepEqual(here, there);
+    const [tcp, udp] = here ?? [];
+    assert.deepEqual([tcp?.ports, udp?.ports], [['TCP 80'], ['UDP 53']]);
+    names.add(tcp?.host);
+  }
+  assert.deepEqual([...names].sort(), ['h1', 'h2']);
+});
+
+test('clientStatuses() asks for the port where it decides', () => {
+  const client = { ip: '2001:db8::7' as Ip, port: undefined };
+  const [tcp, udp] = clientStatuses(facts(), client, 7);
+  assert.equal(tcp?.host, undefined);
+  assert.equal(tcp?.reason, 'depends on the port of the client: ask for [2001:db8::7]:40000');
+  assert.ok(udp?.host);
+});
+
+test('a client is on the owner of an address that is not shared out', () => {
+  const client = { ip: '198.51.100.7' as Ip, port: 40_000 };
+  const reason = 'the owner serves all connections';
+  const ports = ['TCP 80', 'UDP 53'];
+  assert.deepEqual(clientStatuses(facts({ sharers: [] }), client, 7), [{ host: 'h1', ports, reason }]);
+  assert.deepEqual(unsharedClient('local', 'h1'), { host: 'h1', ports: [], reason });
+  assert.equal(unsharedClient('virtual', undefined).reason, 'routers choose the host');
+});
