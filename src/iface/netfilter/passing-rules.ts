@@ -190,3 +190,9 @@ export function setTtl(family: Family, ttl: number): readonly Attribute[] {
 export function passOn(): readonly Attribute[] {
   return [counter(), meta(NFT_META_IIF, NFT_REG_1), duplicate(NFT_REG_3, NFT_REG_1), verdict(NF_DROP)];
 }
+
+/** The register behind an address in NFT_REG_1, for the next parts of a key. */
+export function keyRegister(family: Family, part: 0 | 1): number {
+  // NFT_REG_1 has four registers of 32 bits, of which an IPv4 address fills one.
+  return (family === 'v4' ? NFT_REG32_01 : NFT_REG32_01 + 3) + part;
+}

@@ -11,9 +11,18 @@ import { compareIps, type Ip, type IpRange } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import type { AddressPlan } from '../../decide/address-plan.ts';
-import type { LeaseService } from '../../features/dhcp/io/lease-service.ts';
 import type { Part } from '../part.ts';
 import { RegisterLoop } from './register-loop.ts';
+
+/** What the allocation needs to know about DHCP leases. */
+export type Leases = {
+  /** The addresses that a DHCP server granted for the Service. */
+  recordedFor(service: ServiceKey): readonly Ip[];
+  renumberings(): Renumberings;
+  /** Why the Service has no lease yet. */
+  obstacleOf(service: ServiceKey): string | undefined;
+  problems(): readonly string[];
+};
 
 export type RegisterServiceOptions = {
   readonly config: Config;
@@ -22,7 +31,7 @@ export type RegisterServiceOptions = {
   /** What this host knows of an address, without the registers. */
   readonly verdict: (ip: Ip) => Verdict;
   /** The register of pools with `ipam = "dhcp"`. */
-  readonly leases?: Pick<LeaseService, 'recordedFor' | 'renumberings' | 'obstacleOf' | 'problems'>;
+  readonly leases?: Leases;
   readonly onChange: () => void;
   readonly logger: Logger;
   /** For tests. */

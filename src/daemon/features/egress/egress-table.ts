@@ -44,6 +44,7 @@ import {
   destinationAndNic,
   FAMILIES,
   inState,
+  keyRegister,
   ofProtocol,
   PASSED_TTL_MAX,
   passOn,
@@ -70,7 +71,6 @@ import {
 } from '../../../lib/ip.ts';
 import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
-import { keyRegister } from '../spread/nft/spread-table.ts';
 
 /**
  * The table by which pods leave the cluster with the address of their Service: `nft list table ip lbd-egress`, and `ip6 lbd-egress`.

@@ -1,10 +1,4 @@
-import type { EbpfProxy } from '../../../election/types.ts';
-
-/** Why lbd's rules have no effect where these network plugins are in place of kube-proxy. */
-export const EBPF_PROXIES = {
-  cilium: "Cilium serves Services by eBPF, before lbd's rules see a packet",
-  calico: "Calico's eBPF dataplane serves Services before lbd's rules see a packet",
-} as const satisfies Readonly<Record<EbpfProxy, string>>;
+import { EBPF_PROXIES } from '../forwarding/ebpf-proxies.ts';
 
 /** Why hosts do not share connections, although they are to. */
 export const SPREAD_REFUSALS = {

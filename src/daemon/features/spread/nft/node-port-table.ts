@@ -18,10 +18,10 @@ import {
   sourceNat,
 } from '../../../../iface/netfilter/nft-expressions.ts';
 import { NftTable, TYPE } from '../../../../iface/netfilter/nft-table.ts';
-import { destination, FAMILIES } from '../../../../iface/netfilter/passing-rules.ts';
+import { destination, FAMILIES, keyRegister } from '../../../../iface/netfilter/passing-rules.ts';
 import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { LEAVING, OF_THIS_HOST } from './server-table.ts';
-import { keyRegister, portKey } from './spread-table.ts';
+import { portKey } from './spread-table.ts';
 
 /**
  * The table by which a host that is no node reaches shared addresses itself: `nft list table ip lbd-node-ports`, and `ip6 lbd-node-ports`. No

@@ -15,10 +15,10 @@ import {
   sourceNat,
 } from '../../../../iface/netfilter/nft-expressions.ts';
 import { NftTable, TYPE } from '../../../../iface/netfilter/nft-table.ts';
-import { destination, FAMILIES, ofProtocol } from '../../../../iface/netfilter/passing-rules.ts';
+import { destination, FAMILIES, keyRegister, ofProtocol } from '../../../../iface/netfilter/passing-rules.ts';
 import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
-import { addressAndPort, keyRegister } from './spread-table.ts';
+import { addressAndPort } from './spread-table.ts';
 
 /**
  * The table by which a host serves connections to an [[address]] that hosts share: `nft list table ip lbd-servers`, and `ip6 lbd-servers`. For

@@ -14,7 +14,6 @@ import {
   NFT_REG_1,
   NFT_REG_2,
   NFT_REG_3,
-  NFT_REG32_01,
   NFT_REG32_05,
   NFT_SET_TIMEOUT,
 } from '../../../../iface/netfilter/netfilter-constants.ts';
@@ -38,6 +37,7 @@ import { NftTable, type SetElement, TYPE } from '../../../../iface/netfilter/nft
 import {
   destination,
   FAMILIES,
+  keyRegister,
   ofProtocol,
   TCP_ACK,
   TCP_SYN,
@@ -306,12 +306,6 @@ function rulesOf(family: Family): readonly NetfilterRequest[] {
 
 export function addressAndPort({ ip, port }: { readonly ip: Ip; readonly port: number }): Uint8Array {
   return Uint8Array.of(...ipToBytes(ip), port >> 8, port & 0xff, 0, 0);
-}
-
-/** The register behind an address in NFT_REG_1, for the next parts of a key. */
-export function keyRegister(family: Family, part: 0 | 1): number {
-  // NFT_REG_1 has four registers of 32 bits, of which an IPv4 address fills one.
-  return (family === 'v4' ? NFT_REG32_01 : NFT_REG32_01 + 3) + part;
 }
 
 /** The chains that a packet can enter, by what it is, each with how it finds its bucket. `index`: of the hosts for these buckets. */

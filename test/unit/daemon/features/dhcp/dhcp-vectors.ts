@@ -1,5 +1,5 @@
-import type { Ip } from '../../../../src/lib/ip.ts';
-import type { Mac } from '../../../../src/lib/mac.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import type { Mac } from '../../../../../src/lib/mac.ts';
 
 /** Answers of the DHCP servers of Debian 12, captured on a veth, so with unfinished UDP checksums. ISC dhcpd refused nothing. */
 
