@@ -1,0 +1,52 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import type { AddressState, EgressState, MemberName, SpreadState } from '../../../src/election/types.ts';
+import { MAX_UNREADY } from '../../../src/election/wire/message.ts';
+import { toldStates } from '../../../src/election/wire/unready.ts';
+import type { Ip } from '../../../src/lib/ip.ts';
+import { NO_RELEASED } from '../../support/released.ts';
+import { loadReleased } from '../released/releases.ts';
+
+type States = readonly (readonly [string, AddressState])[];
+type Encode = (states: States, spread?: SpreadState, egress?: EgressState) => readonly number[];
+
+const upTo = <Item>(max: number, item: (index: number) => Item) =>
+  fc.nat(max).map((length) => Array.from({ length }, (_, index) => item(index)));
+const hosts = upTo(10, (index) => `h${index}` as MemberName);
+
+const states = fc
+  .array(fc.constantFrom<AddressState>('able', 'keeps', 'unable', 'late'), { maxLength: 40, size: 'max' })
+  .map((all): States => all.map((state, index) => [`a${index}`, state]));
+const spread: fc.Arbitrary<SpreadState> = fc.record({
+  settings: upTo(2, String),
+  isNode: fc.boolean(),
+  proxy: fc.constantFrom(undefined, 'cilium', 'calico'),
+  search: fc.constantFrom('passes-on', 'leaving', 'ended', 'never'),
+  triedBy: hosts,
+  blockedBy: hosts,
+  ownsForNodes: fc.boolean(),
+  silentNodes: upTo(10, (index) => `192.0.2.${index}` as Ip),
+});
+const egress: fc.Arbitrary<EgressState> = fc.record({
+  known: upTo(20, (index) => `${1024 * index} h1`),
+  refused: upTo(18, (index) => `default/s${index}`),
+  hasLeaving: fc.boolean(),
+});
+
+test('a host advertises the same tags as the released version, also when they do not all fit', {
+  skip: NO_RELEASED,
+}, async () => {
+  const released = (await loadReleased<Record<string, Encode>>('src/election/wire/unready.ts'))['toldStates'];
+  const sizes = new Set<number>();
+  const optional = <Value>(value: fc.Arbitrary<Value>) => fc.option(value, { nil: undefined });
+  fc.assert(
+    fc.property(states, optional(spread), optional(egress), (ofAddresses, ofSpread, ofEgress) => {
+      const tags = toldStates(ofAddresses, ofSpread, ofEgress);
+      assert.deepEqual(tags, released?.(ofAddresses, ofSpread, ofEgress));
+      sizes.add(tags.length);
+    }),
+    { numRuns: 2_000 },
+  );
+  assert.ok(sizes.has(MAX_UNREADY / 2), 'no list was full');
+});
