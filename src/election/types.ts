@@ -148,42 +148,6 @@ export type Outage = 'no-link' | 'no-router';
 export type EbpfProxy = 'cilium' | 'calico';
 
 /**
- * What the kernel of a host does with a packet of a connection that it does not know. `passes-on`: it gives the packet to the next host.
- * `leaving`: it does so only for another moment. `ended`: it does not any more, but may still have connections. `never`: its lbd shares no
- * addresses, or has just started.
- */
-export type SearchRole = 'passes-on' | 'leaving' | 'ended' | 'never';
-
-/** What a host says of addresses that several hosts serve together (`spread`). */
-export type SpreadState = {
-  /** It is a node, so kube-proxy serves Services there. */
-  readonly isNode: boolean;
-  /** It can neither share out its addresses nor serve those of others. */
-  readonly proxy?: EbpfProxy | undefined;
-  /** All hosts have to have the same: for addresses of Services, and for those of [[address]]. Empty: no address is served by several hosts now. */
-  readonly settings: readonly string[];
-  readonly search: SearchRole;
-  /** Owners for whose addresses clients get its answers. */
-  readonly triedBy: readonly MemberName[];
-  /** Owners for whose addresses clients do not get its answers. */
-  readonly blockedBy: readonly MemberName[];
-  /** It is no node, and may own shared addresses whose endpoints are on other nodes: no older lbd is in its subnets. */
-  readonly ownsForNodes: boolean;
-  /** Nodes without lbd that do not answer it, by their own addresses. */
-  readonly silentNodes: readonly Ip[];
-};
-
-/** What a host says of pods that leave with the address of their Service. */
-export type EgressState = {
-  /** The blocks of ports and the addresses whose answers its kernel passes on, as texts. Hosts compare each. */
-  readonly known: readonly string[];
-  /** Services, by `namespace/name`, with pods there that leave with another address. */
-  readonly refused: readonly string[];
-  /** Whether any pods there leave with the address of their Service. */
-  readonly hasLeaving: boolean;
-};
-
-/**
  * What a host says of an [[address]] that it knows: whether its check passes there. `keeps`: it passes for what the host has, but the
  * host takes none, as a good answer is due. `late`: it fails because answers were late. Without a check, the host is always able.
  */

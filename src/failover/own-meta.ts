@@ -1,14 +1,13 @@
-import type {
-  AddressState,
-  EgressState,
-  MemberMeta,
-  Outage,
-  SegmentKey,
-  SpreadState,
-} from '../election/types.ts';
+import type { AddressState, MemberMeta, Outage, SegmentKey } from '../election/types.ts';
 import { metaBytes } from '../election/wire/codec.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS } from '../election/wire/message.ts';
-import { toldStates, toldUnready, withConflicts, withOutage } from '../election/wire/unready.ts';
+import {
+  type EgressTags,
+  toldStates,
+  toldUnready,
+  withConflicts,
+  withOutage,
+} from '../election/wire/unready.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
 import { type OtherAddress, withOthers } from './other-addresses.ts';
 import type { OwnSegment } from './own-segments.ts';
@@ -20,10 +19,9 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
   readonly others: readonly OtherAddress[];
   /** What this host says of each [[address]] that it may have. */
   readonly states?: ReadonlyMap<string, AddressState>;
-  /** Undefined when it serves no address together with other hosts. */
-  readonly spread?: SpreadState | undefined;
-  /** Undefined when its pods leave with the address of their node. */
-  readonly egress?: EgressState | undefined;
+  /** The tags of these features, as hashes. */
+  readonly spread?: readonly number[] | undefined;
+  readonly egress?: EgressTags | undefined;
   readonly outage?: Outage | undefined;
 };
 

@@ -8,9 +8,9 @@ import {
   SPARE,
   shareOf,
 } from '../../src/daemon/features/egress/port-blocks.ts';
+import { egressWord } from '../../src/daemon/features/egress/tags.ts';
 import { PORT_BLOCKS } from '../../src/election/ownership/port-blocks.ts';
 import type { MemberName } from '../../src/election/types.ts';
-import { egressWord } from '../../src/election/wire/unready.ts';
 import type { Ip } from '../../src/lib/ip.ts';
 import { after, type Instant } from '../../src/lib/time.ts';
 import type { SimHost } from './support/host.ts';

@@ -4,7 +4,8 @@ import { searchOf, sharesOf } from '../../src/daemon/features/spread/buckets.ts'
 import { FormerSharers } from '../../src/daemon/features/spread/former-sharers.ts';
 import { NearHosts, type Neighbour } from '../../src/daemon/features/spread/near-hosts.ts';
 import { sharersOf } from '../../src/daemon/features/spread/spread-plan.ts';
-import type { MemberName, SpreadState } from '../../src/election/types.ts';
+import type { SpreadState } from '../../src/daemon/features/spread/tags.ts';
+import type { MemberName } from '../../src/election/types.ts';
 import { instant } from '../../src/lib/time.ts';
 import type { SimHost } from './support/host.ts';
 import { SUBNETS } from './support/lan-plan.ts';

@@ -60,6 +60,7 @@ import { isForEgress } from '../features/egress/egress-pods.ts';
 import { Egress } from '../features/egress/io/egress.ts';
 import { EgressDriver } from '../features/egress/io/egress-driver.ts';
 import { countLeaving, endLeaving, endMisaddressed } from '../features/egress/io/leaving-connections.ts';
+import { egressTags } from '../features/egress/tags.ts';
 import { tryConnection } from '../features/forwarding/io/trial-connection.ts';
 import { ConntrackWatch } from '../features/kept-connections/io/conntrack-watch.ts';
 import { countConnections } from '../features/kept-connections/io/count-connections.ts';
@@ -72,6 +73,7 @@ import { Spreading } from '../features/spread/io/spreading.ts';
 import { TrialRecord } from '../features/spread/io/trial-record.ts';
 import { nodesOutsideGossip } from '../features/spread/nodes-without-lbd.ts';
 import { isShared } from '../features/spread/spread-ports.ts';
+import { spreadTags } from '../features/spread/tags.ts';
 import { ConfigMapService } from './config-map/config-map-service.ts';
 import type { ConfigSource } from './config-map/config-source.ts';
 import { ConfigOrigin, type ReadConfig, readConfigOf } from './config-origin.ts';
@@ -749,8 +751,8 @@ export class Daemon {
       nodes: () => this.#cluster.nodes().values(),
       needed: () => this.#needs.forOthers(this.#prefixPool.known),
       states: () => this.#spreading.states,
-      spread: () => this.#spreading.told,
-      egress: () => this.#egress.told,
+      spread: () => spreadTags(this.#spreading.told),
+      egress: () => egressTags(this.#egress.told),
       outage: () => this.#outages.outage,
       isNeeded: (name) => this.#egress.needs(name),
       lacksRules: (ip) => this.#spreading.lacksRules(ip),

@@ -1,15 +1,15 @@
+import { type EgressState, egressTags } from '../../../src/daemon/features/egress/tags.ts';
+import { type SpreadState, spreadTags } from '../../../src/daemon/features/spread/tags.ts';
 import type { Report as ElectionReport } from '../../../src/election/effects.ts';
 import type { Election } from '../../../src/election/election.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import type {
-  EgressState,
   Endpoint,
   MemberName,
   PersistentState,
   PulseKey,
   Segment,
   SegmentKey,
-  SpreadState,
 } from '../../../src/election/types.ts';
 import type { Message } from '../../../src/election/wire/message.ts';
 import { Failover } from '../../../src/failover/failover.ts';
@@ -451,8 +451,8 @@ function metaOf(host: SimHost, options: SimProcessOptions): OwnMeta {
       ? { isBooting: true }
       : {}),
     configDigest: '00000000',
-    spread: options.spread,
-    egress: options.egress?.(host),
+    spread: spreadTags(options.spread),
+    egress: egressTags(options.egress?.(host)),
   };
 }
 

@@ -5,15 +5,9 @@ import { loadKeys } from '../../../election/io/sealing/key-ring.ts';
 import { SeedResolver } from '../../../election/io/seeds.ts';
 import { gossipStateFile } from '../../../election/io/state-file.ts';
 import { countBlocks } from '../../../election/ownership/port-blocks.ts';
-import type {
-  AddressState,
-  EgressState,
-  Endpoint,
-  MemberName,
-  Outage,
-  SpreadState,
-} from '../../../election/types.ts';
+import type { AddressState, Endpoint, MemberName, Outage } from '../../../election/types.ts';
 import type { FailoverDriver } from '../../../failover/io/failover-driver.ts';
+import type { OwnMeta } from '../../../failover/own-meta.ts';
 import type { Event } from '../../../failover/types.ts';
 import type { Node } from '../../../kube/types.ts';
 import { errorText } from '../../../lib/errors.ts';
@@ -70,9 +64,9 @@ export type GossipServiceOptions = {
   /** What this host says of each [[address]] that it may have. */
   readonly states: () => ReadonlyMap<string, AddressState>;
   /** What this host says of addresses that it serves together with others. Call `announce()` when that changes. */
-  readonly spread: () => SpreadState | undefined;
+  readonly spread: () => OwnMeta['spread'];
   /** What this host says of pods that leave with the address of their Service. Call `announce()` when that changes. */
-  readonly egress: () => EgressState | undefined;
+  readonly egress: () => OwnMeta['egress'];
   /** Call `announce()` when it changes. */
   readonly outage: () => Outage | undefined;
   readonly isNeeded: GossipOptions['isNeeded'];

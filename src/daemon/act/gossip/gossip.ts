@@ -6,14 +6,12 @@ import { Transport, type TransportOptions } from '../../../election/io/transport
 import { segmentKey } from '../../../election/segment-key.ts';
 import type {
   AddressState,
-  EgressState,
   MemberMeta,
   MemberName,
   Outage,
   PersistentState,
   Segment,
   SegmentKey,
-  SpreadState,
 } from '../../../election/types.ts';
 import { pulseTiming } from '../../../election/watch/watch-timing.ts';
 import type { FailoverDriver, MemberShell } from '../../../failover/io/failover-driver.ts';
@@ -50,9 +48,9 @@ export type GossipOptions = {
   /** What this host says of each [[address]] that it may have. Call `announce()` when that changes. */
   readonly states: () => ReadonlyMap<string, AddressState>;
   /** What this host says of addresses that it serves together with others. */
-  readonly spread: () => SpreadState | undefined;
+  readonly spread: () => OwnMeta['spread'];
   /** What this host says of pods that leave with the address of their Service. */
-  readonly egress: () => EgressState | undefined;
+  readonly egress: () => OwnMeta['egress'];
   readonly outage: () => Outage | undefined;
   readonly isNeeded?: ElectionOptions['isNeeded'];
   readonly lacksRules?: ElectionOptions['lacksRules'];

@@ -1,6 +1,5 @@
 import { PORT_BLOCKS } from '../../../election/ownership/port-blocks.ts';
 import type { Member, MemberName, Segment } from '../../../election/types.ts';
-import { egressWord } from '../../../election/wire/unready.ts';
 import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
 import type { IfIndex, KernelRoute } from '../../../iface/types.ts';
 import type { Node, Service, ServiceKey } from '../../../kube/types.ts';
@@ -17,6 +16,7 @@ import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
 import type { PlannedAddress } from '../../decide/address-plan.ts';
 import { joined } from '../../facts/needs/pod-networks.ts';
 import type { EgressRules } from './egress-table.ts';
+import { egressWord } from './tags.ts';
 import type { EgressRefusal, EgressWhy } from './words.ts';
 
 /** Where answers to pods arrive, and by which way they reach this host. Pure. */

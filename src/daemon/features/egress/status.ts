@@ -1,5 +1,4 @@
 import type { MemberMeta } from '../../../election/types.ts';
-import { egressWord } from '../../../election/wire/unready.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
 import { requestedEgress } from '../../../ipam/requests.ts';
 import type { Condition, EndpointSlice, Service, ServiceKey } from '../../../kube/types.ts';
@@ -9,6 +8,7 @@ import type { Problem, ServiceEgress } from '../../types.ts';
 import { problem, problemList } from '../../words/problem.ts';
 import { hasHostAddress } from './egress-pods.ts';
 import type { PortUse } from './io/leaving-connections.ts';
+import { egressWord } from './tags.ts';
 import { type EgressRefusal, egressReason } from './words.ts';
 
 /** Says whose pods leave the cluster with the address of their Service, and why others do not. Pure. */

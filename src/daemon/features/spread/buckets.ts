@@ -1,7 +1,8 @@
-import type { MemberName, SearchRole } from '../../../election/types.ts';
+import type { MemberName } from '../../../election/types.ts';
 import { draw, hashText, ranksBefore } from '../../../election/wire/rank.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { BUCKETS } from './nft/spread-table.ts';
+import type { SearchRole } from './tags.ts';
 
 /**
  * Which host has which bucket of connections, by rendezvous hashing as for addresses (`rank.ts`). All hosts compute the same without asking

@@ -1,6 +1,11 @@
 import type { Election } from '../../../election/election.ts';
 import { segmentKey } from '../../../election/segment-key.ts';
 import type { Member, MemberName, SegmentKey } from '../../../election/types.ts';
+import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
+import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
+import { lifeOf, segmentsOf } from '../kept-connections/former-hosts.ts';
+import type { Life } from '../kept-connections/host-answers.ts';
+import type { NearHost, ShareObstacle } from './spread-plan.ts';
 import {
   isEbpfProxy,
   lacksNode,
@@ -9,12 +14,7 @@ import {
   searchRoleOf,
   spreadWord,
   wasTriedBy,
-} from '../../../election/wire/unready.ts';
-import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
-import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
-import { lifeOf, segmentsOf } from '../kept-connections/former-hosts.ts';
-import type { Life } from '../kept-connections/host-answers.ts';
-import type { NearHost, ShareObstacle } from './spread-plan.ts';
+} from './tags.ts';
 
 const WITHOUT_SHARING = '0.1.';
 /** lbd has the lifetime of its addresses for a restart, and at most this long. */

@@ -1,7 +1,6 @@
 import type { Place } from '../../../election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../election/types.ts';
 import { hashText } from '../../../election/wire/rank.ts';
-import { isEbpfProxy, type SpreadWord } from '../../../election/wire/unready.ts';
 import type { IfIndex } from '../../../iface/types.ts';
 import { compareIps, familyOf, type Ip } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
@@ -10,6 +9,7 @@ import { type BucketHost, type SearchedHost, searchOf, sharesOf } from './bucket
 import type { SearchedAddress, SearchOrder, SearchRules } from './nft/search-table.ts';
 import type { HostShares, SharedPort, SpreadRules, TrialPort } from './nft/spread-table.ts';
 import type { SpreadPort } from './spread-ports.ts';
+import { isEbpfProxy, type SpreadWord } from './tags.ts';
 
 /**
  * Which host serves which connections to the addresses that hosts serve together, as rules for the kernel. The owner of an address needs to

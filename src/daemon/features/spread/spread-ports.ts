@@ -1,10 +1,10 @@
 import type { Config } from '../../../config/types.ts';
-import type { SpreadTerms } from '../../../election/wire/unready.ts';
 import { requestedSpread } from '../../../ipam/requests.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { formatRange, type Ip, rangeContains } from '../../../lib/ip.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import type { PlannedAddress } from '../../decide/address-plan.ts';
+import type { SpreadTerms } from './tags.ts';
 import type { SpreadRefusal } from './words.ts';
 
 /** A port of a local address whose connections hosts serve together. */

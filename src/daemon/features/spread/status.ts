@@ -1,6 +1,5 @@
 import type { Config } from '../../../config/types.ts';
 import type { MemberName } from '../../../election/types.ts';
-import { isEbpfProxy } from '../../../election/wire/unready.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { ClientStatus, OwnerStatus, Problem, SharingStatus } from '../../types.ts';
 import { problem, problemList } from '../../words/problem.ts';
@@ -10,6 +9,7 @@ import { BUCKETS } from './nft/spread-table.ts';
 import type { NodeWithoutLbd } from './nodes-without-lbd.ts';
 import { type ShareObstacle, type SpreadAddress, sharingHosts } from './spread-plan.ts';
 import { isSpreadConfigured, portName, type SpreadPort } from './spread-ports.ts';
+import { isEbpfProxy } from './tags.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from './words.ts';
 
 /** Says which host serves which connections to an address that hosts serve together (`[local] spread`). Pure. */

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { spreadTags } from '../../../../src/daemon/features/spread/tags.ts';
 import { Eligibility } from '../../../../src/election/ownership/eligibility.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
 import { draw, hashText, winsTie } from '../../../../src/election/wire/rank.ts';
@@ -183,7 +184,7 @@ test('a host that is no node may own an address whose endpoints are on other nod
     silentNodes: [],
   } as const;
   const tell = (ownsForNodes: boolean) => {
-    const told = toldStates([], { ...state, isNode: false, ownsForNodes });
+    const told = toldStates([], spreadTags({ ...state, isNode: false, ownsForNodes }));
     eligibility.memberChanged(edge, metaOf(1, { unready: toldUnready([], told) }), true);
   };
   tell(true);

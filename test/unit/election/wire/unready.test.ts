@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { AddressState, MemberName, SpreadState } from '../../../../src/election/types.ts';
+import { egressTags, egressWord } from '../../../../src/daemon/features/egress/tags.ts';
+import { type SpreadState, spreadTags, spreadWord } from '../../../../src/daemon/features/spread/tags.ts';
+import type { AddressState, MemberName } from '../../../../src/election/types.ts';
 import { hashText } from '../../../../src/election/wire/rank.ts';
 import {
   addressHashes,
-  egressWord,
   isUnready,
-  spreadWord,
   stateOf,
   toldStates,
   toldUnready,
@@ -59,7 +59,7 @@ test('spreadWord() is what a host says of sharing, and first of all what serves 
     };
     const told = { ...well, ...spread };
     return spreadWord(
-      { unready: toldUnready([], toldStates([], told)) },
+      { unready: toldUnready([], toldStates([], spreadTags(told))) },
       { settings, needsNode: settings === 'true' },
       owner,
     );
@@ -83,7 +83,10 @@ test('egressWord() is what a host says of pods that leave with the address of th
   const known = ['1024 h1', '10.0.0.200'];
   const wordOf = (refused: readonly string[], hasLeaving = true, tables = 0) =>
     egressWord({
-      unready: toldUnready([], toldStates(states(tables, tables), undefined, { known, refused, hasLeaving })),
+      unready: toldUnready(
+        [],
+        toldStates(states(tables, tables), undefined, egressTags({ known, refused, hasLeaving })),
+      ),
     });
   assert.equal(egressWord({ unready: toldUnready([], toldStates([])) }), undefined);
   const word = wordOf(['default/web']);

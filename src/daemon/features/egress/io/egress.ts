@@ -1,7 +1,7 @@
 import type { Config } from '../../../../config/types.ts';
 import type { Election } from '../../../../election/election.ts';
 import { viewAddress } from '../../../../election/explain.ts';
-import type { EbpfProxy, EgressState, MemberName } from '../../../../election/types.ts';
+import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
 import type { Observed, ObservedChanges } from '../../../../iface/host/observed.ts';
 import type {
@@ -58,6 +58,7 @@ import {
 import type { EgressRules, LeavingPod } from '../egress-table.ts';
 import { type BlockOrder, blockOwners, knownTexts, PortBlocks } from '../port-blocks.ts';
 import { egressOf, type FewPorts, useText } from '../status.ts';
+import type { EgressState } from '../tags.ts';
 import type { EgressRefusal } from '../words.ts';
 import type { EarlierEgress, EgressDriver } from './egress-driver.ts';
 import type { countLeaving, endLeaving, endMisaddressed, PortUse } from './leaving-connections.ts';

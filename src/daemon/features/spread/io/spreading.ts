@@ -3,14 +3,7 @@ import type { Config } from '../../../../config/types.ts';
 import type { Election } from '../../../../election/election.ts';
 import type { Place } from '../../../../election/ownership/eligibility.ts';
 import { segmentKey } from '../../../../election/segment-key.ts';
-import type {
-  AddressState,
-  EbpfProxy,
-  MemberName,
-  SearchRole,
-  SpreadState,
-} from '../../../../election/types.ts';
-import { isEbpfProxy, type SpreadTerms } from '../../../../election/wire/unready.ts';
+import type { AddressState, EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
 import type { ObservedChanges } from '../../../../iface/host/observed.ts';
 import { ownAddress } from '../../../../iface/host/own-address.ts';
@@ -52,6 +45,7 @@ import {
   spreadTerms,
 } from '../spread-ports.ts';
 import { serversOf, statesToTell } from '../static-servers.ts';
+import { isEbpfProxy, type SearchRole, type SpreadState, type SpreadTerms } from '../tags.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from '../words.ts';
 import type { EndpointRecord } from './endpoint-record.ts';
 import { PassedByHost } from './passed-by-host.ts';

@@ -10,6 +10,7 @@ import {
   hostsOfBlocks,
   withEarlierHosts,
 } from '../../../../../src/daemon/features/egress/egress-plan.ts';
+import { egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
 import type { Member, MemberName, Segment } from '../../../../../src/election/types.ts';
 import { toldStates, toldUnready } from '../../../../../src/election/wire/unready.ts';
 import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
@@ -41,7 +42,11 @@ function defaultRoute(ifIndex: IfIndex, metric: number, to = '0.0.0.0/0'): Kerne
 }
 
 function member(name: string, ip: string, egress = true): Member {
-  const told = toldStates([], undefined, egress ? { known: [], refused: [], hasLeaving: false } : undefined);
+  const told = toldStates(
+    [],
+    undefined,
+    egressTags(egress ? { known: [], refused: [], hasLeaving: false } : undefined),
+  );
   const meta = { unready: toldUnready([], told), endpoint: { ip, port: 7946 }, segments: [{ ip }] };
   return { name, state: 'alive', meta } as unknown as Member;
 }

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type SearchedHost, searchOf, sharesOf } from '../../../../../src/daemon/features/spread/buckets.ts';
 import { BUCKETS } from '../../../../../src/daemon/features/spread/nft/spread-table.ts';
-import type { MemberName, SearchRole } from '../../../../../src/election/types.ts';
+import type { SearchRole } from '../../../../../src/daemon/features/spread/tags.ts';
+import type { MemberName } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { fc, runs } from '../../../fast-check.ts';
 

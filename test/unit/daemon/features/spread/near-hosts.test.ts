@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { NearHosts } from '../../../../../src/daemon/features/spread/near-hosts.ts';
+import { type SpreadState, spreadTags } from '../../../../../src/daemon/features/spread/tags.ts';
 import type { Election } from '../../../../../src/election/election.ts';
-import type { Member, MemberName, SpreadState } from '../../../../../src/election/types.ts';
+import type { Member, MemberName } from '../../../../../src/election/types.ts';
 import { toldStates, toldUnready } from '../../../../../src/election/wire/unready.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { metaOf, nameOf, SUBNET } from '../../../election/ownership-cluster.ts';
@@ -28,7 +29,7 @@ function obstacles(
       silentNodes: [],
       ...told,
     };
-    const meta = metaOf(index, { unready: toldUnready([], toldStates([], spread)) });
+    const meta = metaOf(index, { unready: toldUnready([], toldStates([], spreadTags(spread))) });
     const [name, state] = [nameOf(index), index === 0 ? former : 'alive'] as const;
     return [name, { name, meta, state, incarnation: 1, since: instant(0) }];
   });

@@ -10,8 +10,9 @@ import {
   sharingHosts,
   withPlainNodes,
 } from '../../../../../src/daemon/features/spread/spread-plan.ts';
+import type { SearchRole } from '../../../../../src/daemon/features/spread/tags.ts';
 import type { Place } from '../../../../../src/election/ownership/eligibility.ts';
-import type { MemberName, SearchRole, SegmentKey } from '../../../../../src/election/types.ts';
+import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';

@@ -7,6 +7,7 @@ import { TRIAL_MS } from '../../../../../../src/daemon/features/egress/egress-ad
 import type { EgressRules, LeavingPod } from '../../../../../../src/daemon/features/egress/egress-table.ts';
 import { Egress, type EgressOptions } from '../../../../../../src/daemon/features/egress/io/egress.ts';
 import type { BlockOrder } from '../../../../../../src/daemon/features/egress/port-blocks.ts';
+import { egressTags } from '../../../../../../src/daemon/features/egress/tags.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
 import { claimedAs, PORT_BLOCKS } from '../../../../../../src/election/ownership/port-blocks.ts';
 import type { Claim, Member, MemberName } from '../../../../../../src/election/types.ts';
@@ -392,11 +393,15 @@ test('pods leave with an address only when the trial in its own subnet worked, t
   host.subnets.set(otherNic, '10.1.0.0/24');
   host.services = [WEB, { ...WEB, ...service('api', { status: [second] }), annotations: WEB.annotations }];
   host.pods = [...host.pods, { pod: otherPod, address: second, ifIndex: otherNic }];
-  const told = toldStates([], undefined, {
-    known: [`1024 ${SELF}`, ADDRESS, second],
-    refused: [],
-    hasLeaving: true,
-  });
+  const told = toldStates(
+    [],
+    undefined,
+    egressTags({
+      known: [`1024 ${SELF}`, ADDRESS, second],
+      refused: [],
+      hasLeaving: true,
+    }),
+  );
   const members = [2, 3].map((index) => {
     const segments = [`10.0.0.${index}`, `10.1.0.${index}`].map((ip) => ({ ip }));
     const meta = { unready: toldUnready([], told), endpoint: { ...segments[0], port: 7_946 }, segments };

@@ -15,9 +15,10 @@ import type {
   SpreadRules,
 } from '../../../../../../src/daemon/features/spread/nft/spread-table.ts';
 import { spreadTerms } from '../../../../../../src/daemon/features/spread/spread-ports.ts';
+import { type SpreadState, spreadTags } from '../../../../../../src/daemon/features/spread/tags.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
 import type { Place } from '../../../../../../src/election/ownership/eligibility.ts';
-import type { Member, MemberName, Silence, SpreadState } from '../../../../../../src/election/types.ts';
+import type { Member, MemberName, Silence } from '../../../../../../src/election/types.ts';
 import { toldStates, toldUnready } from '../../../../../../src/election/wire/unready.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
@@ -135,8 +136,8 @@ async function workOfHeir(
     ownsForNodes: true,
     silentNodes: [],
   };
-  const meta = { unready: toldUnready([], toldStates([], spread)) };
-  const ofNode = { unready: toldUnready([], toldStates([], { ...spread, isNode: true })) };
+  const meta = { unready: toldUnready([], toldStates([], spreadTags(spread))) };
+  const ofNode = { unready: toldUnready([], toldStates([], spreadTags({ ...spread, isNode: true }))) };
   const member = { incarnation: 1, state: 'alive', since: instant(0) } as const;
   const members = new Map<MemberName, Member>([
     [self, { ...member, name: self, meta: metaOf(0, meta) }],
