@@ -1,10 +1,10 @@
 import { type HostSeen, isLinkLocal } from '../../bgp/peers.ts';
 import type { Config } from '../../config/types.ts';
+import { addressRecord } from '../../daemon/act/network/address-record.ts';
 import { nicRules } from '../../daemon/act/network/nic-rules.ts';
 import { presentNetwork } from '../../daemon/decide/present-network.ts';
 import { hostSeen } from '../../daemon/facts/host-seen.ts';
 import { SubnetRecord } from '../../daemon/facts/subnet-record.ts';
-import { addressRecord } from '../../daemon/run/lifecycle/cleanup.ts';
 import { type HostView, viewHost } from '../../iface/host/nic-selection.ts';
 import { ManagedAddresses } from '../../iface/io/managed-addresses.ts';
 import { readNeighbours } from '../../iface/io/neighbours.ts';

@@ -32,6 +32,7 @@ import { type Reading, RoutedAddresses, type RoutingFacts } from '../decide/rout
 import type { EndpointsOf } from '../facts/endpoint-counts.ts';
 import { type PlaceOfSetting, peerStatus, routeStatus, unreachablePeer } from '../tell/bgp-status.ts';
 import { type BgpDocument, type BgpPeerStatus, type BgpRouteStatus, STATUS_VERSION } from '../types.ts';
+import type { DescriptorStore } from './descriptors.ts';
 import type { Part } from './part.ts';
 
 /** How long an address stays at most for a router that does not read the withdrawal. */
@@ -47,14 +48,6 @@ const BAD_RECORD_WAIT_MS = 5_000;
 const SAVE_DELAY_MS = 500;
 /** Enough for 100 peers that all have the same 100,000 routes. */
 const REMAINS_BYTES_MAX = 64 * 1024 * 1024;
-
-/** systemd's file descriptor store, which keeps connections open when this process ends. */
-export type DescriptorStore = {
-  /** The descriptors that the previous lbd left there, by name. */
-  readonly descriptors: ReadonlyMap<string, number>;
-  readonly keep: (name: string, fd: number) => boolean;
-  readonly drop: (name: string) => void;
-};
 
 export type BgpServiceOptions = {
   readonly config: Config;
@@ -96,7 +89,6 @@ export class BgpService implements Part {
   readonly problemCode = 'router-unknown';
   /** Whether the previous lbd left a record without any session. */
   readonly lackedRouter: boolean;
-  isStarted = false;
   readonly #options: BgpServiceOptions;
   /** The state that the previous lbd left, until the first speaker takes it. */
   #remains: Remains;
@@ -177,7 +169,6 @@ export class BgpService implements Part {
   start(): void {
     const { descriptors, drop } = this.#options.store;
     this.#updateSpeaker();
-    this.isStarted = true;
     // Remove the descriptors from the store: one that stays there would keep its connection open after this process dies.
     for (const name of descriptors.keys()) drop(name);
     // Without [bgp] no speaker took them.

@@ -4,7 +4,9 @@ import type { FailoverDriver } from '../../failover/io/failover-driver.ts';
 import type { ObservedChanges } from '../../iface/host/observed.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import { type AddressPlan, plannedEvent } from '../decide/address-plan.ts';
+import type { Context } from './context.ts';
 import { nicRules } from './network/nic-rules.ts';
+import type { NetworkSubsystem } from './network/subsystem.ts';
 import type { Part } from './part.ts';
 
 export type LocalServiceOptions = {
@@ -51,4 +53,18 @@ export class LocalService implements Part {
   close(): void {
     this.#options.failover.close();
   }
+}
+
+export function buildLayer2(
+  { election }: Context,
+  {
+    network,
+    dhcp,
+  }: { readonly network: NetworkSubsystem; readonly dhcp: Pick<LocalServiceOptions, 'marked'> },
+): LocalService {
+  return new LocalService({
+    failover: network.failover,
+    election,
+    marked: (addresses) => dhcp.marked(addresses),
+  });
 }

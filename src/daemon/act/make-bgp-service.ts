@@ -9,7 +9,8 @@ import type { Logger } from '../../lib/log/logger.ts';
 import type { AddressPlaces } from '../facts/address-places.ts';
 import type { EndpointsOf } from '../facts/endpoint-counts.ts';
 import { hostSeen } from '../facts/host-seen.ts';
-import { BgpService, type DescriptorStore } from './bgp-service.ts';
+import { BgpService } from './bgp-service.ts';
+import type { DescriptorStore } from './descriptors.ts';
 import type { VirtualService } from './virtual-service.ts';
 
 export type BgpSources = {
@@ -20,7 +21,7 @@ export type BgpSources = {
   readonly local: LocalDriver;
   readonly virtual: VirtualService;
   readonly places: Pick<AddressPlaces, 'poolOf'>;
-  readonly cluster: () => KubeCluster;
+  readonly cluster: Pick<KubeCluster, 'services'>;
   /** Undefined until lbd knows the endpoints. */
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly logger: Logger;
@@ -53,7 +54,7 @@ export function makeBgpService(sources: BgpSources): BgpService {
     isOurs,
     virtualHeld: () => virtual.present(),
     poolOf: (ip) => places.poolOf(ip),
-    services: () => cluster().services(),
+    services: () => cluster.services(),
     endpointsOf,
     readPassword,
     logger,

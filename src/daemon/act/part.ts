@@ -40,8 +40,8 @@ export interface Part {
   readonly problemCode?: PartProblemCode;
   /** Removes everything that lbd added to the host. Resolves when the kernel has answered. */
   removeAll?(): Promise<void>;
-  /** Ends the part and leaves its addresses on the host. */
-  close(): void | Promise<void>;
+  /** Stops the part and leaves its addresses on the host. */
+  close?(): void | Promise<void>;
 }
 
 /** The problems of a part, for status. */

@@ -40,8 +40,6 @@ import type { OutageWatch } from '../facts/hosts/outage-watch.ts';
 import { machineAt, outsideAggregates } from '../facts/needs/needed-addresses.ts';
 import { NeedsInPools } from '../facts/needs/needs-in-pools.ts';
 import type { NeedsService } from '../facts/needs/needs-service.ts';
-import { isForEgress } from '../features/egress/egress-pods.ts';
-import { egressCondition, type egressOf } from '../features/egress/status.ts';
 import { conditionsOfWrite, type OriginOf, WantedConditions } from '../tell/conditions.ts';
 import { answeringHosts, homelessAddresses, livingMembers } from '../tell/election-status.ts';
 import { homelessIn, whereIs } from '../tell/where.ts';
@@ -54,6 +52,7 @@ import type { RegisterService } from './allocation/register-service.ts';
 import type { CheckService } from './check-service.ts';
 import { type ConditionSource, ConditionWriter } from './condition-writer.ts';
 import { EventReporter, homelessOf, withoutTrafficOf } from './event-reporter.ts';
+import type { Features } from './feature.ts';
 import { nodeExclusions } from './gossip/gossip-options.ts';
 import type { HealthCheckService } from './health-check-service.ts';
 import type { Part } from './part.ts';
@@ -73,7 +72,7 @@ const TAKEN_LOOK_MS = 50;
 
 export type ReconcilerOptions = {
   readonly config: () => Pick<Config, 'host' | 'pools' | 'gossip' | 'addresses'> &
-    Partial<Pick<Config, 'bgp' | 'egress'>> & { readonly kubernetes: ServedClasses };
+    Partial<Pick<Config, 'bgp'>> & { readonly kubernetes: ServedClasses };
   readonly cluster: Omit<
     KubeCluster,
     | 'start'
@@ -115,12 +114,9 @@ export type ReconcilerOptions = {
   readonly reassignments: Pick<Reassignments, 'allocate'>;
   readonly hostPool?: HostPool;
   readonly prefixPool?: PrefixPool;
-  /** Whether hosts serve the connections to a local address of these Services together. */
-  readonly isShared?: (ip: Ip, users: readonly Service[]) => boolean;
+  readonly features?: Pick<Features, 'isShared' | 'isForEgress' | 'egressConditions'>;
   readonly nodeWatch: Pick<NodeWatch, 'look'>;
   readonly health: Pick<HealthCheckService, 'checked'> | undefined;
-  /** Tells how pods of Services leave the cluster. */
-  readonly egress?: () => ReturnType<typeof egressOf>;
   readonly outages?: Pick<OutageWatch, 'outage'>;
   readonly checks?: Pick<CheckService, 'told' | 'untaken'>;
   /** Its owner makes it call `plan()`. */
@@ -513,15 +509,14 @@ export class Reconciler {
 
   /** Makes the address plan, in steps. */
   *#decide(claimed: readonly DesiredAddress[], candidates: AddressPlan['candidates']): Steps<AddressPlan> {
-    const { cluster, places, health, checks } = this.#options;
+    const { cluster, places, health, checks, features } = this.#options;
     const statics = this.#statics;
     for (const ip of statics.keys()) this.#everStatic.add(ip);
     const { free: desired, withheld } = this.#options.hostAddresses.withhold(
       withStatic(claimed, statics),
       (ip) => statics.has(ip),
     );
-    const config = this.#options.config();
-    const { gossip, host } = config;
+    const { gossip, host } = this.#options.config();
     const election = this.#options.election();
     const services = cluster.services();
     const nodes = cluster.nodes();
@@ -541,9 +536,9 @@ export class Reconciler {
       endpointSlices: cluster.endpointSlices(),
       nodes,
       endpointsSynced,
-      isShared: (ip, users) => !places.isVirtual(ip) && this.#options.isShared?.(ip, users) === true,
+      isShared: (ip, users) => !places.isVirtual(ip) && features?.isShared(ip, users) === true,
       fresh: isComplete && endpointsSynced && cluster.reachable,
-      isForEgress: (service) => isForEgress(service, config),
+      isForEgress: (service) => features?.isForEgress(service) === true,
       ...nodeExclusions(gossip),
       // Without gossip this host does not know whether lbd runs on others: a bad Node of its own moves nothing.
       yieldingNodes: election === undefined ? new Map() : yieldingNodes,
@@ -624,7 +619,7 @@ export class Reconciler {
           addressPlan.wanted.addresses.get(ip)?.nodes?.isDisjointFrom(unheard) !== true),
     };
     const whereOf = (ip: Ip, { key }: Service) => whereIs(ip, key, facts);
-    const egress = this.#options.egress?.();
+    const egressOf = this.#options.features?.egressConditions();
     const allocationOf = new Map(allocations.map((each) => [each.service, each]));
     return {
       services,
@@ -636,7 +631,7 @@ export class Reconciler {
               allocationOf.get(service.key),
               whereOf,
               this.#originOf,
-              egressCondition(service, egress?.(service)),
+              egressOf?.(service) ?? null,
             ),
     };
   }

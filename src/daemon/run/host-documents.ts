@@ -1,6 +1,4 @@
 import type { Config } from '../../config/types.ts';
-import { whyNoShare } from '../../election/explain.ts';
-import type { MemberName } from '../../election/types.ts';
 import type { LocalDriver } from '../../iface/io/local-driver.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
 import type { SysctlGuard } from '../../iface/io/sysctl-guard.ts';
@@ -19,6 +17,7 @@ import type { PrefixPool } from '../act/allocation/prefix-pool.ts';
 import type { RegisterService } from '../act/allocation/register-service.ts';
 import type { BgpService } from '../act/bgp-service.ts';
 import type { CheckService } from '../act/check-service.ts';
+import type { Features } from '../act/feature.ts';
 import { type GossipService, SHOWN_HOMELESS } from '../act/gossip/gossip-service.ts';
 import type { HostDrain } from '../act/gossip/host-drain.ts';
 import type { HealthCheckService } from '../act/health-check-service.ts';
@@ -39,20 +38,6 @@ import type { NodeWatch } from '../facts/hosts/node-watch.ts';
 import { ownNodeProblem } from '../facts/hosts/own-node.ts';
 import type { NeedsService } from '../facts/needs/needs-service.ts';
 import type { LeaseService } from '../features/dhcp/io/lease-service.ts';
-import type { Egress } from '../features/egress/io/egress.ts';
-import { egressProblems } from '../features/egress/status.ts';
-import type { KeptConnections } from '../features/kept-connections/io/kept-connections.ts';
-import type { Spreading } from '../features/spread/io/spreading.ts';
-import {
-  type Client,
-  clientStatuses,
-  refusalTexts,
-  refusedSharing,
-  sharingProblems,
-  sharingStatus,
-  unsharedClient,
-  withSharers,
-} from '../features/spread/status.ts';
 import {
   bgpProblems,
   type PlaceOfSetting,
@@ -61,7 +46,7 @@ import {
   START_MS,
 } from '../tell/bgp-status.ts';
 import { closedSubnets, membersOf, ownerStatus } from '../tell/election-status.ts';
-import { explain, trafficOf } from '../tell/explain.ts';
+import { type AddressDetails, type Client, explain, trafficOf, unsharedClient } from '../tell/explain.ts';
 import {
   type PoolSources,
   poolFigures,
@@ -73,16 +58,15 @@ import { explainStatics, staticStatuses, withoutStatic } from '../tell/static-st
 import { asAllocated, findProblems, serviceStatuses, type Whereabouts } from '../tell/status.ts';
 import { homelessIn, type SilentAddress, silentAddresses, whyIdle } from '../tell/where.ts';
 import {
-  type AddressExplanation,
   type BgpDocument,
   type DrainStatus,
   type Explanation,
+  type OwnerStatus,
   type PoolsDocument,
   STATUS_VERSION,
   type StatusDocument,
 } from '../types.ts';
 import { ControlRefusal } from '../words/control-refusal.ts';
-import { problem } from '../words/problem.ts';
 import type { ConfigOrigin } from './config-origin.ts';
 import type { MetricsServiceOptions } from './metrics/metrics-service.ts';
 import type { ReadinessSources } from './metrics/readiness.ts';
@@ -113,7 +97,7 @@ export type DocumentSources = {
   readonly verdict: (ip: Ip) => WireVerdict;
   /** Undefined on a host that does not gossip. */
   readonly gossip: () =>
-    | Pick<GossipService, 'status' | 'drainStatus' | 'figures' | 'election' | 'keyProblem' | 'seed'>
+    | Pick<GossipService, 'status' | 'drainStatus' | 'figures' | 'election' | 'keyProblem'>
     | undefined;
   readonly drain: Pick<HostDrain, 'isDraining' | 'problem'>;
   readonly local: Pick<
@@ -125,12 +109,7 @@ export type DocumentSources = {
   readonly places: Pick<AddressPlaces, 'withoutReserved'>;
   readonly nics: Pick<NicWatch, 'troubles'>;
   readonly bgp: Pick<BgpService, 'peers' | 'routeOf' | 'document'>;
-  readonly kept: Pick<KeptConnections, 'packets' | 'formerHostOf' | 'loss'>;
-  readonly spreading: Pick<
-    Spreading,
-    'shared' | 'refused' | 'passed' | 'problems' | 'nodesWithoutLbd' | 'unanswered'
-  >;
-  readonly egress: Pick<Egress, 'refused' | 'podCount' | 'portUse' | 'portCount' | 'fewPorts' | 'explain'>;
+  readonly features: Features;
   readonly sourceRouting: Pick<SourceRouting, 'repairs'>;
   readonly sysctls: Pick<SysctlGuard, 'states'>;
   /** Undefined when the configuration turns the health checks of kube-proxy off. */
@@ -184,7 +163,7 @@ export class HostDocuments {
   *status(): Steps<StatusDocument> {
     const addresses = this.addresses();
     if (addresses.length > AT_ONCE) yield;
-    const { origin, cluster, virtual, places, drain } = this.#daemon;
+    const { origin, cluster, virtual, places, drain, features } = this.#daemon;
     const { allocations, allocator, pools, addressPlan, unservedServices } = this.#daemon.reconciler;
     const { host, bgp: routing } = this.#daemon.config();
     const now = bootTimeMs();
@@ -192,10 +171,8 @@ export class HostDocuments {
     const others = [...origin.warnings, ...this.#daemon.parts().flatMap(problemsOf)];
     const config = origin.status(others);
     const kubernetes = cluster.status();
-    const { shared, refused, unanswered } = this.#daemon.spreading;
-    const alone = refusalTexts(refused, this.#daemon.config());
     const known = this.#daemon.gossip()?.status();
-    const election = known && { ...known, owners: withSharers(known.owners, shared) };
+    const election = known && { ...known, owners: features.owners(known.owners) };
     const owners = election && new Map(election.owners.map((owner) => [owner.ip, owner]));
     const where = this.#where(byIp(addresses), owners);
     const statics = staticStatuses(this.#daemon.config().addresses, where, (name) =>
@@ -227,10 +204,8 @@ export class HostDocuments {
       isDrained: drain.isDraining,
       others: [
         ...others,
-        ...sharingProblems(shared, (ip) => owners?.get(ip)?.owner, unanswered),
-        ...egressProblems(this.#daemon.egress),
+        ...features.problems((ip) => owners?.get(ip)?.owner),
         ...prefixProblems(this.#daemon.prefixPool?.foreign ?? []),
-        ...alone.map((text) => problem('config-warning', text)),
       ],
     };
     yield;
@@ -267,7 +242,7 @@ export class HostDocuments {
 
   /** Without gossip no other host takes local addresses, so a drain moves only virtual ones. */
   drainStatus(): DrainStatus {
-    const { drain, kept, local, virtual } = this.#daemon;
+    const { drain, features, local, virtual } = this.#daemon;
     // The kernel keeps a virtual address until its route is withdrawn, so count what is still there.
     const present = virtual.present();
     const { addressPlan } = this.#daemon.reconciler;
@@ -291,7 +266,7 @@ export class HostDocuments {
       homeless: [...(gossip?.homeless ?? []), ...staying].slice(0, SHOWN_HOMELESS),
       homelessCount: (gossip?.homelessCount ?? 0) + staying.size,
       staying: gossip === undefined && held > 0 ? held : undefined,
-      connectionLoss: kept.loss,
+      connectionLoss: features.connectionLoss(),
       problem: drain.problem,
     };
   }
@@ -321,7 +296,7 @@ export class HostDocuments {
 
   /** Throws `ControlRefusal` for an unknown subject. */
   explain(subject: string, client?: Client): Explanation {
-    const { cluster, verdict, former, registers, leases, hostPool, kept, checks, reconciler, bgp } =
+    const { cluster, verdict, former, registers, leases, hostPool, features, checks, reconciler, bgp } =
       this.#daemon;
     const config = this.#daemon.config();
     const needed = this.#daemon.needs.list();
@@ -357,9 +332,8 @@ export class HostDocuments {
       trafficOf: (service) =>
         cluster.endpointsSynced() ? trafficOf(service, cluster.endpointSlices()) : undefined,
       leaseOf: (service) => leases?.explain(service.key),
-      egressOf: this.#daemon.egress.explain(),
+      serviceDetails: features.explainService,
       routeOf: (ip) => bgp.routeOf(ip, this.#placeOfRule),
-      formerHostOf: (ip) => kept.formerHostOf(ip),
       releaseOf: (ip) => former.releaseOf(ip),
       isUnwritten: (service) => where.unwritten?.has(service) === true,
       localOf: (ip) => locals.get(ip),
@@ -373,45 +347,23 @@ export class HostDocuments {
       },
       ownerOf: election && ownerOf,
       membersOf: rolesOf,
-      sharingOf: (ip) => {
-        const address = locals.get(ip);
-        const owner = ownerOf(ip);
-        const isOwned = owner?.state === 'mine' || owner?.state === 'theirs';
-        const holder = address?.state === 'held' ? config.host.name : undefined;
-        return this.#sharing(ip, address?.kind === 'virtual' ? 'virtual' : 'local', {
-          owner: isOwned ? owner.owner : holder,
-          client,
-        });
-      },
+      addressDetails: (ip) => this.#addressDetails(ip, locals.get(ip), ownerOf(ip), client),
     });
   }
 
-  #sharing(
+  #addressDetails(
     ip: Ip,
-    kind: AddressStatus['kind'],
-    { owner, client: asked }: { readonly owner: string | undefined; readonly client: Client | undefined },
-  ): Pick<AddressExplanation, 'sharing' | 'client'> {
-    const { spreading } = this.#daemon;
+    here: AddressStatus | undefined,
+    elected: OwnerStatus | undefined,
+    asked: Client | undefined,
+  ): AddressDetails {
+    const isOwned = elected?.state === 'mine' || elected?.state === 'theirs';
+    const holder = here?.state === 'held' ? this.#daemon.config().host.name : undefined;
+    const owner = isOwned ? elected.owner : holder;
     const client = asked && familyOf(asked.ip) === familyOf(ip) ? asked : undefined;
-    const address = spreading.shared.get(ip);
-    const gossip = this.#daemon.gossip();
-    const refusal = spreading.refused.get(ip);
-    if (address === undefined || gossip === undefined)
-      return {
-        ...(refusal === undefined ? {} : { sharing: refusedSharing(refusal) }),
-        ...(client === undefined ? {} : { client: [unsharedClient(kind, owner)] }),
-      };
-    const state = gossip.election.ownership.inspect();
-    const facts = {
-      address,
-      owner,
-      members: membersOf(gossip.election, ip).map(({ name }) => name),
-      obstacleOf: (name: MemberName) => whyNoShare(state, address.place, name, address.yieldingNodes),
-      refusal: spreading.problems()[0],
-      nodes: spreading.nodesWithoutLbd,
-    };
-    const clients = client && clientStatuses(facts, client, gossip.seed);
-    return { sharing: sharingStatus(facts), ...(clients === undefined ? {} : { client: clients }) };
+    const details = this.#daemon.features.explainAddress(ip, owner, client);
+    if (client === undefined || details.client !== undefined) return details;
+    return { ...details, client: [unsharedClient(here?.kind, owner)] };
   }
 
   /** Undefined without `[bgp]`. */
@@ -457,9 +409,7 @@ export class HostDocuments {
       renewalAgeMs: renewedAt === undefined ? undefined : bootTimeMs() - renewedAt,
       routers: this.#daemon.config().bgp && bgp.peers(),
       gossip: gossip?.figures(homelessIn(addressPlan, virtual, this.#bgpFacts()).length),
-      passedPackets: this.#daemon.kept.packets,
-      shared: this.#daemon.spreading.passed,
-      egress: this.#daemon.egress,
+      features: this.#daemon.features.metrics(),
     };
   }
 

@@ -10,9 +10,9 @@ import { withoutKind } from '../../lib/text/without-kind.ts';
 import type {
   AddressExplanation,
   BgpRouteStatus,
+  ClientStatus,
   Explanation,
   OwnerStatus,
-  ServiceEgress,
   ServiceLease,
   ServiceStatus,
   ServiceTraffic,
@@ -42,21 +42,35 @@ export type ExplainSources = {
   readonly trafficOf?: (service: Service) => ServiceTraffic | undefined;
   /** Undefined for a Service without an address from DHCP. */
   readonly leaseOf?: (service: Service) => ServiceLease | undefined;
-  /** Undefined for a Service that does not ask for it. */
-  readonly egressOf?: (service: Service) => ServiceEgress | undefined;
+  readonly serviceDetails?: (service: Service) => ServiceDetails;
   /** See `AddressExplanation`. */
   readonly hostOf?: ((ip: Ip, service: ServiceKey) => AddressExplanation['ofHost']) | undefined;
   /** The route for the address, with its routers; undefined without `[bgp]` or when there is no such route. */
   readonly routeOf: (ip: Ip) => BgpRouteStatus | undefined;
-  /** The host that has older connections to an address of this host. */
-  readonly formerHostOf: (ip: Ip) => string | undefined;
   /** Undefined on a host that does not gossip. */
   readonly ownerOf: ((ip: Ip) => OwnerStatus | undefined) | undefined;
   /** The hosts and what each is to the address, as far as this one knows. */
   readonly membersOf: (ip: Ip) => readonly MemberView[];
-  /** How hosts serve an address together, and which one serves the client in question. */
-  readonly sharingOf?: (ip: Ip) => Pick<AddressExplanation, 'sharing' | 'client'>;
+  readonly addressDetails?: (ip: Ip) => AddressDetails;
 };
+
+/** What optional features add. */
+export type ServiceDetails = Pick<Explanation['services'][number], 'egress'>;
+export type AddressDetails = Pick<AddressExplanation, 'formerHost' | 'sharing' | 'client'>;
+
+/** A client, as `lbctl explain --from` names it. */
+export type Client = { readonly ip: Ip; readonly port: number | undefined };
+
+export const ALONE = 'the owner serves all connections';
+
+/** Which host serves a client of a VIP that is not spread. */
+export function unsharedClient(
+  kind: AddressStatus['kind'] | undefined,
+  owner: string | undefined,
+): ClientStatus {
+  if (kind === 'virtual') return { host: undefined, ports: [], reason: 'routers choose the host' };
+  return { host: owner, ports: [], reason: owner === undefined ? 'no host has the address' : ALONE };
+}
 
 /** `subject` is an address, `namespace/name` or a name that only one namespace has. Throws `ControlRefusal`. */
 export function explain(subject: string, sources: ExplainSources): Explanation {
@@ -115,7 +129,6 @@ function explainService(service: Service, sources: ExplainSources): Explanation[
   const text = isUnwritten ? UNWRITTEN : ((state === 'refused' ? reason : refusal) ?? chosen);
   const traffic = sources.trafficOf?.(service);
   const dhcp = sources.leaseOf?.(service);
-  const egress = sources.egressOf?.(service);
   return {
     name: service.key,
     state,
@@ -127,7 +140,7 @@ function explainService(service: Service, sources: ExplainSources): Explanation[
     ...(isLeftToOthers === undefined ? {} : { isLeftToOthers }),
     ...(traffic === undefined ? {} : { traffic }),
     ...(dhcp === undefined ? {} : { dhcp }),
-    ...(egress === undefined ? {} : { egress }),
+    ...sources.serviceDetails?.(service),
   };
 }
 
@@ -152,7 +165,6 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
   const pool = sources.pools.find(({ ranges }) => ranges.some((range) => rangeContains(range, ip)));
   const route = sources.routeOf(ip);
   const release = sources.releaseOf(ip);
-  const formerHost = sources.formerHostOf(ip);
   const users = usersOf(ip, sources);
   const isWaiting = users.some(({ key }) => sources.isUnwritten(key));
   const ofHost = users[0] && sources.hostOf?.(ip, users[0].key);
@@ -167,8 +179,7 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
     obstacle: sources.obstacle(ip),
     ...(release === undefined ? {} : { released: releaseStatus(release, pool?.rules?.keepReleasedMs) }),
     ...(isWaiting ? { isUnwritten: true } : {}),
-    ...(formerHost === undefined ? {} : { formerHost }),
-    ...sources.sharingOf?.(ip),
+    ...sources.addressDetails?.(ip),
   };
 }
 

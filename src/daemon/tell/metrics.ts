@@ -5,8 +5,6 @@ import type { AddressStatus } from '../../iface/types.ts';
 import type { Allocation, PoolUsage } from '../../ipam/types.ts';
 import type { GossipStatistics } from '../facts/gossip-statistics.ts';
 import type { RuntimeFigures } from '../facts/runtime-figures.ts';
-import type { PortUse } from '../features/egress/io/leaving-connections.ts';
-import type { Passed } from '../features/spread/nft/passed-counters.ts';
 import type {
   BgpPeerStatus,
   ElectionOverview,
@@ -51,16 +49,8 @@ export type MetricSources = {
   /** The BGP peers of this host; undefined without `[bgp]`. */
   readonly routers: readonly BgpPeerStatus[] | undefined;
   readonly gossip: GossipSources | undefined;
-  /** Packets of connections that began on another host, since the start. */
-  readonly passedPackets: number;
-  /** What this host, as the owner of addresses, has given to each host. */
-  readonly shared: ReadonlyMap<string, Passed>;
-  /** Pods that leave with the address of their Service. */
-  readonly egress: {
-    readonly podCount: number;
-    readonly portUse: Pick<PortUse, 'total' | 'most'>;
-    readonly portCount: number;
-  };
+  /** Those of the optional features. */
+  readonly features: readonly Metric[];
 };
 
 export type GossipSources = {
@@ -85,14 +75,7 @@ export function collectMetrics(sources: MetricSources): readonly Metric[] {
       : [
           ...memberMetrics(gossip),
           ...ownershipMetrics(gossip),
-          metric(
-            'counter',
-            'lbd_passed_packets_total',
-            'Packets of connections that began on another host, before the address moved. This host passed them on to that one. Counted once a minute.',
-            sources.passedPackets,
-          ),
-          ...sharingMetrics(sources.shared),
-          ...egressMetrics(sources.egress),
+          ...sources.features,
           ...trafficMetrics(gossip.counters),
         ]),
   ];
@@ -550,58 +533,6 @@ function ownershipMetrics(gossip: GossipSources): readonly Metric[] {
       'lbd_claims_saved',
       'Whether claims and epochs are stored in the state directory.',
       election.stateProblem === undefined,
-    ),
-  ];
-}
-
-function sharingMetrics(shared: MetricSources['shared']): readonly Metric[] {
-  const per = (name: string, help: string, value: (passed: Passed) => number): Metric =>
-    metrics(
-      'counter',
-      name,
-      help,
-      'to',
-      [...shared].map(([host, passed]) => [host, value(passed)]),
-    );
-  return [
-    per(
-      'lbd_spread_connections_total',
-      'New TCP connections to addresses of this host, by the host that serves them (`[local] spread`). Counted every 10 s.',
-      ({ connections }) => connections,
-    ),
-    per(
-      'lbd_spread_bytes_total',
-      'Bytes from clients to these addresses, by the host that got them.',
-      ({ bytes }) => bytes,
-    ),
-  ];
-}
-
-function egressMetrics({ podCount, portUse, portCount }: MetricSources['egress']): readonly Metric[] {
-  return [
-    metric(
-      'gauge',
-      'lbd_egress_pods',
-      'Pods on this host that leave the cluster with the address of their Service.',
-      podCount,
-    ),
-    metric(
-      'gauge',
-      'lbd_egress_connections',
-      'Connections of these pods to machines outside. Counted every 10 s.',
-      portUse.total,
-    ),
-    metric(
-      'gauge',
-      'lbd_egress_connections_to_one_server',
-      'The most of them to one port of one server.',
-      portUse.most,
-    ),
-    metric(
-      'gauge',
-      'lbd_egress_ports',
-      'Ports of this host for them: so many connections to one port of one server are possible.',
-      portCount,
     ),
   ];
 }

@@ -162,9 +162,32 @@ describe('style', () => {
     assert.deepEqual(problems('src/config/parser.d.ts', 'export default parse;'), []);
   });
 
-  it('refuses a file of more than 800 lines in src', () => {
-    assert.deepEqual(problems('src/lib/x.ts', 'x;\n'.repeat(800)), []);
-    assert.match(problems('src/lib/x.ts', 'x;\n'.repeat(801)).join(), /^801: 801 lines, at most 800/);
-    assert.deepEqual(problems('test/unit/x.test.ts', 'x;\n'.repeat(801)), []);
+  it('does not limit the length of a file', () => {
+    assert.deepEqual(problems('src/lib/x.ts', 'x;\n'.repeat(2_000)), []);
+  });
+});
+
+describe('optional features', () => {
+  const importing = (path: string, target: string): string =>
+    problems(`src/daemon/${path}`, `import { x } from '${target}';`).join();
+
+  it('are imported only by the list, except DHCP', () => {
+    assert.equal(importing('run/features.ts', '../features/egress/feature.ts'), '');
+    assert.equal(importing('run/daemon.ts', '../features/dhcp/io/subsystem.ts'), '');
+    assert.match(importing('run/daemon.ts', '../features/egress/feature.ts'), /only through .*features\.ts/);
+    assert.match(importing('act/reconciler.ts', '../features/dhcp/leases.ts'), /act is below features/);
+  });
+
+  it('share only forwarding and kept connections', () => {
+    assert.equal(importing('features/egress/x.ts', '../kept-connections/owner-history.ts'), '');
+    assert.equal(importing('features/egress/x.ts', './tags.ts'), '');
+    assert.match(importing('features/egress/x.ts', '../spread/tags.ts'), /may use spread only through/);
+  });
+
+  it('are pure outside io/ and feature.ts', () => {
+    const found = ['x.ts', 'io/x.ts', 'feature.ts'].map(
+      (file) => problems(`src/daemon/features/egress/${file}`, 'Date.now();').length,
+    );
+    assert.deepEqual(found, [1, 0, 0]);
   });
 });

@@ -1,13 +1,12 @@
 import { createHash } from 'node:crypto';
 import type { Config, GossipConfig, PoolConfig } from '../../../config/types.ts';
-import type { Move, Report } from '../../../election/effects.ts';
+import type { Report } from '../../../election/effects.ts';
 import { loadKeys } from '../../../election/io/sealing/key-ring.ts';
 import { SeedResolver } from '../../../election/io/seeds.ts';
 import { gossipStateFile } from '../../../election/io/state-file.ts';
 import { countBlocks } from '../../../election/ownership/port-blocks.ts';
-import type { AddressState, Endpoint, MemberName, Outage } from '../../../election/types.ts';
+import type { Endpoint, MemberName } from '../../../election/types.ts';
 import type { FailoverDriver } from '../../../failover/io/failover-driver.ts';
-import type { OwnMeta } from '../../../failover/own-meta.ts';
 import type { Event } from '../../../failover/types.ts';
 import type { Node } from '../../../kube/types.ts';
 import { errorText } from '../../../lib/errors.ts';
@@ -26,6 +25,7 @@ import {
 } from '../../tell/election-status.ts';
 import type { GossipSources } from '../../tell/metrics.ts';
 import type { DrainStatus, ElectionOverview, ElectionStatus, OwnerStatus } from '../../types.ts';
+import type { Context } from '../context.ts';
 import { Gossip, type GossipOptions } from './gossip.ts';
 import { gossipOptions } from './gossip-options.ts';
 import type { HostDrain } from './host-drain.ts';
@@ -61,27 +61,14 @@ export type GossipServiceOptions = {
   readonly nodes: () => Iterable<Pick<Node, 'internalIps'>>;
   /** Addresses on which this host lives, the most important first. Call `announce()` when they change. */
   readonly needed: () => readonly Ip[];
-  /** What this host says of each [[address]] that it may have. */
-  readonly states: () => ReadonlyMap<string, AddressState>;
-  /** What this host says of addresses that it serves together with others. Call `announce()` when that changes. */
-  readonly spread: () => OwnMeta['spread'];
-  /** What this host says of pods that leave with the address of their Service. Call `announce()` when that changes. */
-  readonly egress: () => OwnMeta['egress'];
-  /** Call `announce()` when it changes. */
-  readonly outage: () => Outage | undefined;
+  readonly tags: GossipOptions['tags'];
   readonly isNeeded: GossipOptions['isNeeded'];
   readonly lacksRules: GossipOptions['lacksRules'];
   readonly logger: Logger;
   readonly servicesOf: MoveLogOptions['servicesOf'];
   readonly onChange: () => void;
-  /** An address may have another owner. */
-  readonly onClaims: () => void;
-  /** See `GossipOptions`. */
-  readonly onMembers: () => void;
-  /** Addresses have other owners, here or elsewhere. */
-  readonly onMoves: (moves: readonly Move[]) => void;
-  /** This host no longer hears the member `name`, or it left. Undefined: this host is isolated on a segment. */
-  readonly onMissed: (name: string | undefined) => void;
+  /** Gets `claims`, `moves`, `members` and `member-missed`. */
+  readonly changes: Context['changes'];
 };
 
 /** Everything of gossip that a host with a table `[gossip]` runs: the election, its state file, its seeds and its keys. */
@@ -126,10 +113,7 @@ export class GossipService {
       drained: options.drain.isDraining,
       isBooting: options.isBooting,
       needed: options.needed,
-      states: options.states,
-      spread: options.spread,
-      egress: options.egress,
-      outage: options.outage,
+      tags: options.tags,
       isNeeded: options.isNeeded,
       lacksRules: options.lacksRules,
       random: Math.random,
@@ -142,9 +126,9 @@ export class GossipService {
       onPersist: () => {
         this.#state.changed();
         this.#lookAtHomeless();
-        options.onClaims();
+        options.changes.emit('claims');
       },
-      onMembers: options.onMembers,
+      onMembers: options.changes.emitter('members'),
     });
     this.#seeds = new SeedResolver({
       seeds: config.seeds,
@@ -390,18 +374,19 @@ export class GossipService {
   }
 
   #report(report: Report): void {
+    const { changes } = this.#options;
     const refusal = report.kind === 'verdict' ? refusalBy(report.name, this.election) : undefined;
     this.statistics.count(report, bootTimeMs(), refusal);
     if (report.kind === 'moved') {
-      this.#options.onMoves(report.moves);
+      changes.emit('moves', report.moves);
       return this.#moves.add(report.moves);
     }
     const { kind } = report;
     // A change of a member can change which hosts may have an address.
     if ('member' in report) this.#options.onChange();
-    if (kind === 'verdict') this.#options.onMissed(report.name);
-    if (kind === 'left' || kind === 'died') this.#options.onMissed(report.member.name);
-    if (kind === 'isolated') this.#options.onMissed(undefined);
+    if (kind === 'verdict') changes.emit('member-missed', report.name);
+    if (kind === 'left' || kind === 'died') changes.emit('member-missed', report.member.name);
+    if (kind === 'isolated') changes.emit('member-missed', undefined);
     const level = WARNING_REPORTS.has(kind) ? 'warn' : 'info';
     const isBack = kind === 'joined' || kind === 'returned' || kind === 'refuted';
     const staying = isBack ? this.#moves.staying(report.member.name) : NOT_BACK;

@@ -5,10 +5,8 @@ import { newPulseKey } from '../../../election/io/transport/pulses.ts';
 import { Transport, type TransportOptions } from '../../../election/io/transport/transport.ts';
 import { segmentKey } from '../../../election/segment-key.ts';
 import type {
-  AddressState,
   MemberMeta,
   MemberName,
-  Outage,
   PersistentState,
   Segment,
   SegmentKey,
@@ -45,13 +43,8 @@ export type GossipOptions = {
   readonly isBooting: () => boolean;
   /** Addresses on which this host lives, the most important first. Call `announce()` when they change. */
   readonly needed: () => readonly Ip[];
-  /** What this host says of each [[address]] that it may have. Call `announce()` when that changes. */
-  readonly states: () => ReadonlyMap<string, AddressState>;
-  /** What this host says of addresses that it serves together with others. */
-  readonly spread: () => OwnMeta['spread'];
-  /** What this host says of pods that leave with the address of their Service. */
-  readonly egress: () => OwnMeta['egress'];
-  readonly outage: () => Outage | undefined;
+  /** What this host advertises of [[address]], features and outages. Call `announce()` when that changes. */
+  readonly tags: () => Pick<OwnMeta, 'states' | 'spread' | 'egress' | 'outage'>;
   readonly isNeeded?: ElectionOptions['isNeeded'];
   readonly lacksRules?: ElectionOptions['lacksRules'];
   readonly settings: ElectionOptions['settings'];
@@ -303,7 +296,6 @@ export class Gossip {
   #ownMeta(): OwnMeta {
     const { drained, isBooting } = this.#options;
     const needed = this.#options.needed();
-    const states = this.#options.states();
     const { port, node, version, weight } = this.#options.meta;
     const ip = this.#ownAddress(Array.from(this.#segments.values(), ({ segment }) => segment));
     const [segments, others] = [this.#segments, this.#others];
@@ -320,10 +312,7 @@ export class Gossip {
       segments,
       others,
       needed,
-      states,
-      spread: this.#options.spread(),
-      egress: this.#options.egress(),
-      outage: this.#options.outage(),
+      ...this.#options.tags(),
     };
   }
 

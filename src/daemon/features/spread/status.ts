@@ -1,6 +1,7 @@
 import type { Config } from '../../../config/types.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import { ALONE, type Client } from '../../tell/explain.ts';
 import type { ClientStatus, OwnerStatus, Problem, SharingStatus } from '../../types.ts';
 import { problem, problemList } from '../../words/problem.ts';
 import { sharesOf } from './buckets.ts';
@@ -61,7 +62,6 @@ export function sharingStatus(facts: SharingFacts): SharingStatus {
   };
 }
 
-const ALONE = 'the owner serves all connections';
 /** `limitSets()`. */
 const MANY_SETS = 'the addresses with externalTrafficPolicy Local have too many different sets of hosts';
 const UNCLEAR =
@@ -198,9 +198,6 @@ function some([first = '', ...more]: readonly string[]): string {
   return more.length === 0 ? first : `${first} and ${more.length} more`;
 }
 
-/** A client, as `lbctl explain --from` names it. */
-export type Client = { readonly ip: Ip; readonly port: number | undefined };
-
 /** The hosts that get new connections of a client, by port of the Service. `seed`: that of the rules in the kernel. */
 export function clientStatuses(
   facts: Pick<SharingFacts, 'address' | 'owner' | 'refusal'>,
@@ -215,12 +212,6 @@ export function clientStatuses(
     ports: ports.map(portName),
     ...hostFor(by, client, (port) => buckets[bucketOfClient(client.ip, port, seed)]),
   }));
-}
-
-/** The same for an address that hosts do not serve together. */
-export function unsharedClient(kind: 'virtual' | 'local', owner: string | undefined): ClientStatus {
-  if (kind === 'virtual') return { host: undefined, ports: [], reason: 'routers choose the host' };
-  return { host: owner, ports: [], reason: owner === undefined ? 'no host has the address' : ALONE };
 }
 
 function hostFor(

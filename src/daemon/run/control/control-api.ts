@@ -4,7 +4,7 @@ import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { Steps } from '../../../lib/steps.ts';
 import type { GossipService } from '../../act/gossip/gossip-service.ts';
-import type { Client } from '../../features/spread/status.ts';
+import type { Client } from '../../tell/explain.ts';
 import type {
   BgpDocument,
   DrainStatus,

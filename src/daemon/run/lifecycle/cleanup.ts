@@ -14,6 +14,7 @@ import { errorText, LbdError } from '../../../lib/errors.ts';
 import { familyOf, formatPrefix } from '../../../lib/ip.ts';
 import { SILENT_LOGGER } from '../../../lib/log/logger.ts';
 import { readSysctlNumber, writeSysctl } from '../../../sys/sysctl.ts';
+import { addressRecord } from '../../act/network/address-record.ts';
 import { cleanUpSourceRouting } from '../../act/network/source-routing.ts';
 import { loadSysctlsBefore } from '../../act/network/sysctl-record.ts';
 import { hostLockHolder } from './host-lock.ts';
@@ -215,11 +216,6 @@ function readPlace(place: SysctlPlace): SysctlReading {
   } catch (error) {
     return { kind: 'error', text: errorText(error) };
   }
-}
-
-/** Where lbd remembers its addresses on kernels without the tag. */
-export function addressRecord(stateDirectory: string): string {
-  return `${stateDirectory}/addresses.json`;
 }
 
 function stateDirectory(configFile: string): string {

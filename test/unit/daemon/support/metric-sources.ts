@@ -1,4 +1,7 @@
 import { GossipStatistics } from '../../../../src/daemon/facts/gossip-statistics.ts';
+import { egressMetrics } from '../../../../src/daemon/features/egress/metrics.ts';
+import { keptMetrics } from '../../../../src/daemon/features/kept-connections/metrics.ts';
+import { spreadMetrics } from '../../../../src/daemon/features/spread/metrics.ts';
 import type { GossipSources, MetricSources } from '../../../../src/daemon/tell/metrics.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -60,6 +63,13 @@ function gossip(): GossipSources {
     homeless: 0,
   };
 }
+
+/** Of the optional features, under the names by which the released `collectMetrics()` reads them. */
+const FIGURES = {
+  passedPackets: 9,
+  shared: new Map([['edge-2', { connections: 8, bytes: 4_000 }]]),
+  egress: { podCount: 2, portUse: { total: 5, most: 3 }, portCount: 8_192 },
+};
 
 /** A host with a value for every metric. */
 export function metricSources(change: Partial<MetricSources> = {}): MetricSources {
@@ -127,9 +137,12 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
     renewalAgeMs: 1_500,
     lifetimeMs: 30_000,
     gossip: gossip(),
-    passedPackets: 9,
-    shared: new Map([['edge-2', { connections: 8, bytes: 4_000 }]]),
-    egress: { podCount: 2, portUse: { total: 5, most: 3 }, portCount: 8_192 },
+    features: [
+      ...keptMetrics(FIGURES.passedPackets),
+      ...spreadMetrics(FIGURES.shared),
+      ...egressMetrics(FIGURES.egress),
+    ],
+    ...FIGURES,
     ...change,
   };
 }

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import { parseConfig } from '../../../../src/config/parse.ts';
+import { combineFeatures } from '../../../../src/daemon/act/feature.ts';
 import { Reconciler } from '../../../../src/daemon/act/reconciler.ts';
 import {
   type AddressPlan,
@@ -134,7 +135,6 @@ export type Told = {
   readonly unready: readonly string[];
 };
 
-const NO_USE = { total: 0, most: 0, address: undefined, server: undefined, blocks: new Map() };
 const OTHERS = ['h2', 'h3'] as const;
 const HOSTS = ['h1', ...OTHERS] as const;
 const SUBNET: Prefix = { network: '10.0.0.0' as Ip, length: 24 };
@@ -363,23 +363,7 @@ class ToldHost {
       places: { withoutReserved: (pools) => pools },
       nics: { troubles: () => [] },
       bgp: { peers: () => situation.peers ?? [], routeOf: () => undefined, document: () => assert.fail() },
-      kept: { packets: 0, formerHostOf: () => undefined, loss: undefined },
-      spreading: {
-        shared: new Map(),
-        refused: new Map(),
-        passed: new Map(),
-        problems: () => [],
-        nodesWithoutLbd: [],
-        unanswered: new Set(),
-      },
-      egress: {
-        refused: new Map(),
-        podCount: 0,
-        portUse: NO_USE,
-        portCount: 0,
-        fewPorts: undefined,
-        explain: () => () => undefined,
-      },
+      features: combineFeatures([]),
       checks: { reason: () => undefined, states: () => new Map() },
       sourceRouting: { repairs: 0 },
       sysctls: { states: () => [] },

@@ -36,7 +36,6 @@ function sources(change: Partial<ExplainSources> = {}): ExplainSources {
     localOf: () => undefined,
     routeOf: () => undefined,
     releaseOf: () => undefined,
-    formerHostOf: () => undefined,
     obstacle: () => undefined,
     ownerOf: (ip) => owner(ip),
     membersOf: () => [{ name: 'edge-2' as never, role: 'owner', rank: 0, reason: 'owns it' }],

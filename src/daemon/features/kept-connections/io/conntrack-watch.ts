@@ -31,8 +31,6 @@ export class ConntrackWatch implements Part {
     ];
   }
 
-  close(): void {}
-
   #isStrict(): boolean {
     try {
       return readFileSync(this.#file, 'utf8').trim() === '0';

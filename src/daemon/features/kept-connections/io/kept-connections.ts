@@ -4,7 +4,6 @@ import type { Move } from '../../../../election/effects.ts';
 import type { Election } from '../../../../election/election.ts';
 import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, nicOf, selectNic } from '../../../../iface/host/nic-selection.ts';
-import type { SocketStore } from '../../../../iface/io/netfilter/table-socket.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
 import type { WireClaim } from '../../../../iface/wire/wire-claims.ts';
 import type { Ip } from '../../../../lib/ip.ts';
@@ -12,7 +11,6 @@ import type { Logger } from '../../../../lib/log/logger.ts';
 import type { Instant } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
-import type { DescriptorStore } from '../../../act/bgp-service.ts';
 import type { Part } from '../../../act/part.ts';
 import { type StaticAddresses, staticAddresses } from '../../../decide/static-addresses.ts';
 import { askHost, type SendFrame } from '../../forwarding/ask-host.ts';
@@ -23,7 +21,6 @@ import { FormerHosts } from '../former-hosts.ts';
 import type { countConnections } from './count-connections.ts';
 import type { FormerHostDriver } from './former-host-driver.ts';
 
-const SOCKET_NAME = 'netfilter';
 /** How often lbd reads which rules are used, and tries again after the kernel refused them. */
 const COUNT_EVERY_S = 60;
 const LOSS = 'a move of a local address ends its connections';
@@ -265,26 +262,6 @@ export class KeptConnections implements Part {
     if (!this.#nics.has(ip)) this.#nics.set(ip, nicOf(selectNic(ip, this.#options.host())));
     return this.#nics.get(ip);
   }
-}
-
-/** The place of a socket that has rules, and the store without it. */
-export function socketStore(
-  store: DescriptorStore,
-  name = SOCKET_NAME,
-): {
-  readonly socket: SocketStore;
-  readonly others: DescriptorStore;
-} {
-  const { descriptors, keep, drop } = store;
-  const others = new Map([...descriptors].filter(([other]) => other !== name));
-  return {
-    socket: {
-      descriptor: descriptors.get(name),
-      keep: (fd) => keep(name, fd),
-      drop: () => drop(name),
-    },
-    others: { ...store, descriptors: others },
-  };
 }
 
 /** Without gossip, a host knows no other one. */

@@ -5,16 +5,14 @@ import { instant } from '../../../../../src/lib/time.ts';
 
 function setUp(t: TestContext) {
   const host = {
-    isStarted: true,
     lacksLink: false,
     lacksRouter: false,
-    lackedRouter: false,
     nowMs: 0,
     changes: 0,
   };
   const watch = new OutageWatch({
     lacksLink: () => host.lacksLink,
-    bgp: () => host,
+    lacksRouter: () => host.lacksRouter,
     now: () => instant(host.nowMs),
     onChange: () => {
       host.changes += 1;
@@ -22,9 +20,9 @@ function setUp(t: TestContext) {
   });
   t.after(() => watch.close());
   const outageAfter = (ms: number) => {
-    watch.look();
+    watch.poll();
     host.nowMs += ms;
-    watch.look();
+    watch.poll();
     return watch.outage;
   };
   return { host, watch, outageAfter };
@@ -53,13 +51,24 @@ test('short faults do not add up', (t) => {
 
 test('an outage goes on over a restart, and a later fault has to last again', (t) => {
   const { host, watch, outageAfter } = setUp(t);
-  Object.assign(host, { isStarted: false, lackedRouter: true });
-  assert.equal(outageAfter(0), undefined, 'during a slow start');
-  Object.assign(host, { isStarted: true, lacksRouter: true });
-  assert.equal(watch.outage, 'no-router', 'before the next look');
+  host.lacksRouter = true;
+  assert.equal(watch.outage, undefined, 'before the start');
+  watch.start(true);
+  assert.equal(watch.outage, 'no-router', 'before the first poll');
   assert.equal(outageAfter(0), 'no-router');
   for (const lacksRouter of [false, true]) {
     host.lacksRouter = lacksRouter;
     assert.equal(outageAfter(0), undefined);
+  }
+});
+
+test('a start inherits an outage only if the previous lbd had no router and this one has none', (t) => {
+  for (const lackedRouter of [true, false]) {
+    const { host, watch, outageAfter } = setUp(t);
+    host.lacksRouter = !lackedRouter;
+    watch.start(lackedRouter);
+    host.lacksRouter = true;
+    assert.equal(watch.outage, undefined, 'reading the outage changes nothing');
+    assert.equal(outageAfter(OUTAGE_AFTER_MS - 1), undefined);
   }
 });

@@ -8,9 +8,9 @@ import {
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
 import { fc, runs } from '../../../fast-check.ts';
-import { ANSWERS, CLIENT, SERVER } from './dhcp-vectors.ts';
 import * as frames from '../../../iface/frame-vectors.ts';
 import { bytes, hex } from '../../../iface/frames.ts';
+import { ANSWERS, CLIENT, SERVER } from './dhcp-vectors.ts';
 
 const NIC = '02:00:00:00:00:02' as Mac;
 const IDENTITY = { mac: CLIENT, hostName: 'lbd-shop-web' };

@@ -8,9 +8,9 @@ import {
   type SharingFacts,
   sharingProblems,
   sharingStatus,
-  unsharedClient,
   withSharers,
 } from '../../../../../src/daemon/features/spread/status.ts';
+import { unsharedClient } from '../../../../../src/daemon/tell/explain.ts';
 import type { Place } from '../../../../../src/election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';

@@ -6,7 +6,7 @@ import {
   type QuestionPlace,
   WireQuestions,
   wireQuestions,
-} from '../../../../../src/daemon/run/control/wire-questions.ts';
+} from '../../../../../src/daemon/act/network/wire-questions.ts';
 import { ControlRefusal } from '../../../../../src/daemon/words/control-refusal.ts';
 import { EMPTY_HOST } from '../../../../../src/iface/host/nic-selection.ts';
 import type { LocalDriver } from '../../../../../src/iface/io/local-driver.ts';

@@ -1,0 +1,45 @@
+import { CheckService } from './check-service.ts';
+import type { ClusterSubsystem } from './cluster-subsystem.ts';
+import type { Context } from './context.ts';
+import { healthChecksOf } from './health-check-service.ts';
+import type { LocalService } from './local-service.ts';
+import type { NetworkSubsystem } from './network/subsystem.ts';
+import type { RoutedSubsystem } from './routed-subsystem.ts';
+
+export type ChecksSubsystem = ReturnType<typeof buildChecks>;
+
+type Sources = {
+  readonly cluster: ClusterSubsystem;
+  readonly network: NetworkSubsystem;
+  readonly routed: RoutedSubsystem;
+  readonly layer2: LocalService;
+};
+
+/** Health checks: those of [[address]], and whether kube-proxy is ready for Services with the policy Local. */
+export function buildChecks(context: Context, { cluster, network, routed, layer2 }: Sources) {
+  const { config, logger, changes, onChange } = context;
+  const statics = new CheckService({
+    config,
+    isHeld: (ip) => network.isHeld(ip) || routed.virtual.hasAlone(ip),
+    isRouted: (ip) => routed.places.isVirtual(ip),
+    identify: () => cluster.client.onThisHost(),
+    onChange: () => {
+      context.onOwnChange();
+      changes.emit('checks');
+    },
+    logger,
+  });
+  changes.on('moves', (moves) => statics.moved(moves));
+  const kubeProxy = healthChecksOf(config, {
+    addresses: () => [...layer2.addresses(), ...routed.virtual.addresses()],
+    logger,
+    onChange,
+  });
+  return {
+    statics,
+    /** Undefined when the configuration turns these checks off. */
+    kubeProxy,
+    parts: kubeProxy === undefined ? [statics] : [statics, kubeProxy],
+    start: () => statics.start(),
+  };
+}

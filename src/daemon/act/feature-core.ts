@@ -1,0 +1,47 @@
+import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
+import type { ChecksSubsystem } from './checks-subsystem.ts';
+import type { ClusterSubsystem } from './cluster-subsystem.ts';
+import type { Context } from './context.ts';
+import type { Core } from './feature.ts';
+import type { HostsSubsystem } from './hosts-subsystem.ts';
+import type { NetworkSubsystem } from './network/subsystem.ts';
+
+export type CoreSources = {
+  readonly cluster: ClusterSubsystem;
+  readonly network: NetworkSubsystem;
+  readonly hosts: HostsSubsystem;
+  readonly checks: ChecksSubsystem;
+};
+
+/** The view of the daemon that features get. */
+export function buildCore(context: Context, { cluster, network, hosts, checks }: CoreSources): Core {
+  const { config, currentConfig, logger, now, changes, election, seed } = context;
+  const { client } = cluster;
+  return {
+    config,
+    currentConfig,
+    logger,
+    now,
+    changes,
+    election,
+    seed,
+    socket: context.descriptors.socket,
+    announce: changes.emitter('own-meta'),
+    services: () => client.services(),
+    endpointSlices: () => client.endpointSlices(),
+    endpointsSynced: () => client.endpointsSynced(),
+    event: (note) => client.event(note),
+    nodes: cluster.nodes,
+    isNode: cluster.isNode,
+    host: network.host,
+    observed: network.observed,
+    isHeld: network.isHeld,
+    lifetimeMs: () => network.local.lifetimeMs(),
+    send: (ifIndex, frame) => network.wire.send(ifIndex, [frame]),
+    dispatch: (event) => network.failover.tell(event),
+    nodeAddresses: () => hosts.addresses.ofNodes(),
+    ranBefore: () => hosts.forwarding.wasAble,
+    proxy: () => ebpfProxyOf(network.observed().links.values(), hosts.forwarding.lacksProxy),
+    states: () => checks.statics.told(),
+  };
+}

@@ -1,0 +1,59 @@
+import { askProxyRules, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
+import type { NodeName } from '../../kube/types.ts';
+import { bootId } from '../../sys/boot-id.ts';
+import { networksOfOthers } from '../facts/host-facts.ts';
+import { ForwardingWatch } from '../facts/hosts/forwarding-watch.ts';
+import { HostAddressService } from '../facts/hosts/host-address-service.ts';
+import { PrefixPool } from './allocation/prefix-pool.ts';
+import type { ClusterSubsystem } from './cluster-subsystem.ts';
+import type { Context } from './context.ts';
+import { HostDrain } from './gossip/host-drain.ts';
+import type { NetworkSubsystem } from './network/subsystem.ts';
+
+export type HostsSubsystem = ReturnType<typeof buildHosts>;
+
+/** The hosts' own addresses and IPv6 prefixes, and whether this host is drained or cannot forward traffic yet. */
+export function buildHosts(
+  context: Context,
+  { cluster, network }: { readonly cluster: ClusterSubsystem; readonly network: NetworkSubsystem },
+) {
+  const { config, logger, now, changes, election, onChange } = context;
+  const forwarding = new ForwardingWatch({
+    boot: bootId(),
+    now,
+    askRules: () => askProxyRules(KUBE_PROXY_METRICS),
+    node: () => cluster.client.nodes().get(config.host.node as NodeName),
+    logger,
+    onChange: context.onOwnChange,
+    onProxy: changes.emitter('kube-proxy'),
+  });
+  const prefixPool = new PrefixPool({
+    config,
+    view: network.host,
+    addresses: () => network.observed().addresses.values(),
+    others: () => {
+      const elected = election();
+      return elected === undefined ? [] : networksOfOthers(elected, config.host.name);
+    },
+    onChange,
+  });
+  changes.on('kernel', (what) => prefixPool.kernelChanged(what));
+  const addresses = new HostAddressService({
+    ...context,
+    config: () => ({ ...context.currentConfig(), pools: prefixPool.known }),
+    nodes: cluster.nodes,
+    nodesAnswered: () => cluster.client.nodesAnswered(),
+    host: network.host,
+    isHeld: network.isHeld,
+  });
+  return {
+    drain: new HostDrain(config.state.directory, logger),
+    forwarding,
+    prefixPool,
+    addresses,
+    start: () => forwarding.start(),
+    /** Stops polling. The state stays readable. */
+    quiesce: () => forwarding.close(),
+    close: () => addresses.close(),
+  };
+}

@@ -1,0 +1,4 @@
+/** Where lbd remembers its addresses on kernels without the tag. */
+export function addressRecord(stateDirectory: string): string {
+  return `${stateDirectory}/addresses.json`;
+}

@@ -1,0 +1,55 @@
+import { NeighbourTables } from '../../../iface/io/neighbour-tables.ts';
+import { SysctlGuard } from '../../../iface/io/sysctl-guard.ts';
+import type { Context } from '../context.ts';
+import type { Part } from '../part.ts';
+import type { RoutedSubsystem } from '../routed-subsystem.ts';
+import { NicWatch } from './nic-watch.ts';
+import type { NetworkSubsystem } from './subsystem.ts';
+import { loadSysctlsBefore, saveSysctlsBefore } from './sysctl-record.ts';
+
+export type GuardsSubsystem = ReturnType<typeof buildGuards>;
+
+/** Keeps the host fit for VIPs: enforces ARP sysctls and source routing, and watches NICs and neighbour tables. */
+export function buildGuards(
+  { config, logger, now }: Context,
+  { network, routed }: { readonly network: NetworkSubsystem; readonly routed: RoutedSubsystem },
+) {
+  const { places, sourceRouting } = routed;
+  const { directory } = config.state;
+  const nics = new NicWatch({
+    config,
+    host: network.host,
+    observed: network.observed,
+    now,
+    usedBefore: places.nicsBefore,
+  });
+  const sysctls: SysctlGuard = new SysctlGuard({
+    logger,
+    enforce: config.arp.enforceSysctls,
+    before: loadSysctlsBefore(directory),
+    onBefore: () => saveSysctlsBefore(directory, sysctls.before(), logger),
+  });
+  const followNics = (): void => {
+    sysctls.watch(places.nicsToGuard());
+    sourceRouting.hostChanged();
+  };
+  const follower: Part = {
+    reconfigure: ({ arp }) => {
+      sysctls.setEnforce(arp.enforceSysctls);
+      followNics();
+    },
+    kernelChanged: ({ links }) => {
+      followNics();
+      // A NIC that came back under the same name has the kernel's defaults again.
+      if (links.present.length > 0) sysctls.checkSoon();
+    },
+  };
+  const parts: readonly Part[] = [
+    nics,
+    sourceRouting,
+    sysctls,
+    new NeighbourTables({ logger, now }),
+    follower,
+  ];
+  return { nics, sysctls, parts, start: followNics };
+}

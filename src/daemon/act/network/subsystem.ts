@@ -1,0 +1,75 @@
+import { FailoverDriver } from '../../../failover/io/failover-driver.ts';
+import { ManagedAddresses } from '../../../iface/io/managed-addresses.ts';
+import { moveToAnchor } from '../../../iface/io/move-to-anchor.ts';
+import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
+import { Wire } from '../../../iface/io/wire.ts';
+import { claimOf } from '../../../iface/wire/wire-claims.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import { staticAddresses } from '../../decide/static-addresses.ts';
+import type { ClusterSubsystem } from '../cluster-subsystem.ts';
+import type { Context } from '../context.ts';
+import { addressRecord } from './address-record.ts';
+import { nicRules } from './nic-rules.ts';
+import { type WireQuestions, wireQuestions } from './wire-questions.ts';
+
+export type NetworkSubsystem = ReturnType<typeof buildNetwork>;
+
+/** The kernel's links, addresses and routes, ARP and NDP, and the state machine of layer 2 VIPs. */
+export function buildNetwork(context: Context, { cluster }: { readonly cluster: ClusterSubsystem }) {
+  const { config, logger, changes } = context;
+  const ownership = new ManagedAddresses({ file: addressRecord(config.state.directory), logger });
+  const rtnetlink = new Rtnetlink({
+    logger,
+    ownRoutes: config.virtual.routes,
+    onChange: changes.emitter('kernel'),
+  });
+  const wire: Wire = new Wire({
+    logger,
+    onFrame: (ifIndex, message, at, hasWaited) => {
+      if (questions.heard(message)) return;
+      const claim = claimOf(message);
+      failover.claimHeard(ifIndex, claim, at, hasWaited);
+      changes.emit('frame', claim);
+    },
+  });
+  const failover = new FailoverDriver({
+    rtnetlink,
+    wire,
+    ownership,
+    settings: config.local,
+    rules: nicRules(config),
+    logger,
+    onReport: changes.emitter('vip-report'),
+    onRemoving: changes.emitter('vips-leaving'),
+    onSilence: changes.emitter('address-free'),
+    onChange: changes.emitter('layer2-vips'),
+  });
+  const questions: WireQuestions = wireQuestions(config.host.name, wire, failover, {
+    services: () => cluster.client.services(),
+    isStatic: (ip) => staticAddresses(context.currentConfig().addresses).has(ip),
+    election: context.election,
+  });
+  const { local } = failover;
+  return {
+    ownership,
+    rtnetlink,
+    wire,
+    failover,
+    local,
+    questions,
+    host: () => local.host(),
+    observed: () => rtnetlink.observed(),
+    /** Whether this host has the layer 2 VIP. */
+    isHeld: (ip: Ip) => local.state(ip) === 'held',
+    /** Reads the kernel's state and adopts the VIPs that the previous lbd left. */
+    async start(): Promise<void> {
+      await moveToAnchor({ ownership, logger });
+      await rtnetlink.start();
+      local.start();
+    },
+    close(): void {
+      wire.close();
+      rtnetlink.close();
+    },
+  };
+}

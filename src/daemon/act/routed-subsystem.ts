@@ -1,0 +1,101 @@
+import type { WireVerdict } from '../../iface/local/local-types.ts';
+import type { Ip } from '../../lib/ip.ts';
+import { AddressPlaces } from '../facts/address-places.ts';
+import { OutageWatch } from '../facts/hosts/outage-watch.ts';
+import type { BgpService } from './bgp-service.ts';
+import type { ClusterSubsystem } from './cluster-subsystem.ts';
+import type { Context } from './context.ts';
+import type { HostsSubsystem } from './hosts-subsystem.ts';
+import { makeBgpService } from './make-bgp-service.ts';
+import { AggregateBypass } from './network/aggregate-bypass.ts';
+import { type SourceRouting, sourceRoutingOf } from './network/source-routing.ts';
+import type { NetworkSubsystem } from './network/subsystem.ts';
+import { VirtualService } from './virtual-service.ts';
+
+export type RoutedSubsystem = ReturnType<typeof buildRouted>;
+
+type Sources = {
+  readonly cluster: ClusterSubsystem;
+  readonly network: NetworkSubsystem;
+  readonly hosts: HostsSubsystem;
+};
+
+/** Routed VIPs: which VIPs are routed, `kube-lb0`, its routing rules, and BGP. */
+export function buildRouted(context: Context, { cluster, network, hosts }: Sources) {
+  const { config, currentConfig, logger, changes, descriptors } = context;
+  const { rtnetlink, ownership, local, host } = network;
+  const bypass = new AggregateBypass({
+    config: currentConfig,
+    host,
+    rtnetlink,
+    isOfHost: (ip) => hosts.addresses.verdict(ip) !== undefined,
+    settle: () => sourceRouting.settle(),
+    refused: () => sourceRouting.refused,
+  });
+  const socket = descriptors.socket('free-addresses');
+  const sourceRouting: SourceRouting = sourceRoutingOf(
+    currentConfig,
+    rtnetlink,
+    host,
+    bypass,
+    socket,
+    logger,
+  );
+  const places = new AddressPlaces({
+    ...context,
+    rtnetlink,
+    host,
+    chosenNics: local.chosenNics,
+    forwarding: hosts.forwarding,
+    isDrained: () => hosts.drain.isDraining,
+    lacking: () => bypass.lacking,
+  });
+  const virtual = new VirtualService({
+    ...context,
+    rtnetlink,
+    ownership,
+    host,
+    places,
+    bypass,
+    mayRemove: (ip) => bgp.mayRemove(ip),
+    onProgrammed: changes.emitter('routed-vips'),
+  });
+  const bgp: BgpService = makeBgpService({
+    config,
+    store: descriptors.rest,
+    rtnetlink,
+    ownership,
+    local,
+    virtual,
+    places,
+    cluster: cluster.client,
+    endpointsOf: cluster.endpointsOf,
+    logger,
+  });
+  const outages = new OutageWatch({
+    lacksLink: () => virtual.lacksLink,
+    lacksRouter: () => bgp.lacksRouter,
+    now: context.now,
+    onChange: context.onOwnChange,
+  });
+  return {
+    places,
+    virtual,
+    sourceRouting,
+    bgp,
+    outages,
+    // BGP withdraws a route before its last VIP is removed.
+    parts: [bgp, places, virtual],
+    /** Whether a Service may get the address, and if not, why. */
+    verdict: (ip: Ip): WireVerdict => {
+      const here = places.verdict(ip) ?? local.verdict(ip);
+      return here.kind === 'blocked' ? here : (hosts.addresses.verdict(ip) ?? here);
+    },
+    start(): void {
+      bgp.start();
+      outages.start(bgp.lackedRouter);
+    },
+    /** Stops polling. The state stays readable. */
+    quiesce: () => outages.close(),
+  };
+}

@@ -1,0 +1,42 @@
+import type { Core, Feature } from '../../act/feature.ts';
+import { tryConnection } from '../forwarding/io/trial-connection.ts';
+import type { Peers } from '../kept-connections/feature.ts';
+import { isForEgress } from './egress-pods.ts';
+import { Egress } from './io/egress.ts';
+import { EgressDriver } from './io/egress-driver.ts';
+import { countLeaving, endLeaving, endMisaddressed } from './io/leaving-connections.ts';
+import { egressMetrics } from './metrics.ts';
+import { egressCondition, egressProblems } from './status.ts';
+import { egressTags } from './tags.ts';
+
+/** `[egress]`: pods use the VIP of their Service as the source IP of their connections. */
+export function egressFeature(core: Core, peers: Peers): Feature {
+  const egress = new Egress({
+    ...core,
+    kept: peers,
+    order: (order) => core.dispatch({ kind: 'port-block', ...order }),
+    driver: new EgressDriver(core.socket('egress')),
+    tryConnection,
+    endMisaddressed,
+    endLeaving,
+    countLeaving,
+  });
+  core.changes.onAny(['claims', 'members', 'host-answers'], () => egress.look());
+  return {
+    parts: [egress],
+    start: () => egress.start(),
+    meta: () => ({ egress: egressTags(egress.told) }),
+    isForEgress: (service) => isForEgress(service, core.currentConfig()),
+    isNeeded: (member) => egress.needs(member),
+    problems: () => egressProblems(egress),
+    metrics: () => egressMetrics(egress),
+    explainService: (service) => {
+      const nodes = egress.explain()(service);
+      return nodes === undefined ? {} : { egress: nodes };
+    },
+    egressConditions: () => {
+      const nodesOf = egress.explain();
+      return (service) => egressCondition(service, nodesOf(service));
+    },
+  };
+}

@@ -1,0 +1,39 @@
+import type { Election } from '../../../election/election.ts';
+import { whyNoShare } from '../../../election/explain.ts';
+import type { MemberName } from '../../../election/types.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import { membersOf } from '../../tell/election-status.ts';
+import type { AddressDetails, Client } from '../../tell/explain.ts';
+import type { Spreading } from './io/spreading.ts';
+import { clientStatuses, refusedSharing, sharingStatus } from './status.ts';
+
+type Question = {
+  readonly ip: Ip;
+  readonly owner: string | undefined;
+  readonly client: Client | undefined;
+  readonly election: Election | undefined;
+  /** That of the rules in the kernel. */
+  readonly seed: number;
+};
+
+/** For `lbctl explain`: each host's share of a VIP, and which host serves the client. */
+export function explainSpread(
+  spreading: Pick<Spreading, 'shared' | 'refused' | 'problems' | 'nodesWithoutLbd'>,
+  { ip, owner, client, election, seed }: Question,
+): AddressDetails {
+  const address = spreading.shared.get(ip);
+  if (address === undefined || election === undefined) {
+    const refusal = spreading.refused.get(ip);
+    return refusal === undefined ? {} : { sharing: refusedSharing(refusal) };
+  }
+  const state = election.ownership.inspect();
+  const facts = {
+    address,
+    owner,
+    members: membersOf(election, ip).map(({ name }) => name),
+    obstacleOf: (name: MemberName) => whyNoShare(state, address.place, name, address.yieldingNodes),
+    refusal: spreading.problems()[0],
+    nodes: spreading.nodesWithoutLbd,
+  };
+  return { sharing: sharingStatus(facts), ...(client && { client: clientStatuses(facts, client, seed) }) };
+}

@@ -1,0 +1,56 @@
+import { connected } from '../../../sys/sockets/answers-at.ts';
+import type { Core, Feature } from '../../act/feature.ts';
+import { problem } from '../../words/problem.ts';
+import { tryConnection } from '../forwarding/io/trial-connection.ts';
+import type { Peers } from '../kept-connections/feature.ts';
+import { explainSpread } from './explain.ts';
+import { EndpointRecord } from './io/endpoint-record.ts';
+import { PlainNodes } from './io/plain-nodes.ts';
+import { SpreadDriver } from './io/spread-driver.ts';
+import { Spreading } from './io/spreading.ts';
+import { TrialRecord } from './io/trial-record.ts';
+import { spreadMetrics } from './metrics.ts';
+import { nodesOutsideGossip } from './nodes-without-lbd.ts';
+import { isShared } from './spread-ports.ts';
+import { refusalTexts, sharingProblems, withSharers } from './status.ts';
+import { spreadTags } from './tags.ts';
+
+/** `spread`: several hosts serve the connections to one layer 2 VIP, with direct server return. */
+export function spreadFeature(core: Core, peers: Peers): Feature {
+  const { config, currentConfig, logger, changes, election } = core;
+  const nodes = new PlainNodes({
+    ...core,
+    known: () => nodesOutsideGossip(election(), { addresses: core.nodeAddresses(), nodes: core.nodes() }),
+    connect: connected,
+    onChange: () => spreading.look(),
+  });
+  const spreading: Spreading = new Spreading({
+    ...core,
+    nodes,
+    kept: peers,
+    endpoints: new EndpointRecord(config.state.directory, logger),
+    tried: new TrialRecord(config.state.directory, logger),
+    driver: new SpreadDriver(core.socket('spread')),
+    tryConnection,
+  });
+  peers.countAlso(() => spreading.elsewhere);
+  changes.onAny(['claims', 'member-missed', 'host-answers', 'checks', 'kube-proxy'], () => spreading.look());
+  changes.on('members', () => spreading.membersChanged());
+  changes.on('frame', (claim) => nodes.heard(claim));
+  return {
+    parts: [spreading],
+    start: () => spreading.start(),
+    leave: () => spreading.leave(),
+    meta: () => ({ states: spreading.states, spread: spreadTags(spreading.told) }),
+    isShared: (ip, users) => isShared(ip, users, currentConfig()),
+    lacksRules: (ip) => spreading.lacksRules(ip),
+    owners: (owners) => withSharers(owners, spreading.shared),
+    problems: (ownerOf) => [
+      ...sharingProblems(spreading.shared, ownerOf, spreading.unanswered),
+      ...refusalTexts(spreading.refused, currentConfig()).map((text) => problem('config-warning', text)),
+    ],
+    metrics: () => spreadMetrics(spreading.passed),
+    explainAddress: (ip, owner, client) =>
+      explainSpread(spreading, { ip, owner, client, election: election(), seed: core.seed() }),
+  };
+}

@@ -1,0 +1,26 @@
+import { type Metric, metrics } from '../../tell/metrics-text.ts';
+import type { Passed } from './nft/passed-counters.ts';
+
+/** `byHost`: what this host, as the owner of VIPs, has forwarded to each host. */
+export function spreadMetrics(byHost: ReadonlyMap<string, Passed>): readonly Metric[] {
+  const per = (name: string, help: string, value: (passed: Passed) => number): Metric =>
+    metrics(
+      'counter',
+      name,
+      help,
+      'to',
+      [...byHost].map(([host, passed]) => [host, value(passed)]),
+    );
+  return [
+    per(
+      'lbd_spread_connections_total',
+      'New TCP connections to addresses of this host, by the host that serves them (`[local] spread`). Counted every 10 s.',
+      ({ connections }) => connections,
+    ),
+    per(
+      'lbd_spread_bytes_total',
+      'Bytes from clients to these addresses, by the host that got them.',
+      ({ bytes }) => bytes,
+    ),
+  ];
+}

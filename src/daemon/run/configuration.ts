@@ -1,0 +1,70 @@
+import type { Config, ConfigProblem } from '../../config/types.ts';
+import type { Context } from '../act/context.ts';
+import { ConfigMapService, type ConfigMapServiceOptions } from './config-map/config-map-service.ts';
+import type { ConfigSource } from './config-map/config-source.ts';
+import { ConfigOrigin, type ReadConfig, readConfigOf } from './config-origin.ts';
+import { takeReloaded } from './fixed-tables.ts';
+import type { DaemonLogger } from './lifecycle/logger.ts';
+
+export type ConfigurationOptions = {
+  readonly configFile: string;
+  readonly source: ConfigSource;
+  readonly logger: DaemonLogger;
+  readonly changes: Context['changes'];
+  readonly cluster: ConfigMapServiceOptions['cluster'];
+};
+
+/** The configuration in use. Applies reloads from the files and from the ConfigMap, and emits `config` for each. */
+export class Configuration {
+  readonly origin: ConfigOrigin;
+  readonly parts: readonly ConfigMapService[];
+  readonly #options: ConfigurationOptions;
+  #current: Config;
+
+  constructor(options: ConfigurationOptions) {
+    const { configFile, source, logger, changes, cluster } = options;
+    const { config } = source.loaded;
+    this.#options = options;
+    this.#current = config;
+    const configMap =
+      source.configMap === undefined
+        ? undefined
+        : new ConfigMapService({
+            source,
+            name: source.configMap,
+            cluster,
+            stateDirectory: config.state.directory,
+            hostName: config.host.name,
+            take: (loaded) => this.apply(loaded.config, readConfigOf(loaded)),
+            logger,
+          });
+    changes.on('config-map', () => configMap?.look());
+    this.origin = new ConfigOrigin(configFile, readConfigOf(source.loaded), () => configMap);
+    this.parts = configMap === undefined ? [] : [configMap];
+  }
+
+  get current(): Config {
+    return this.#current;
+  }
+
+  /** That of the ConfigMap in use. */
+  get revision(): string | undefined {
+    return this.#options.source.revision;
+  }
+
+  /** Tables that only a restart can change keep their old values. */
+  apply(config: Config, read: ReadConfig): void {
+    const { logger, changes } = this.#options;
+    const { config: taken, waiting } = takeReloaded(this.#current, config);
+    this.#current = taken;
+    this.origin.reloaded(read, waiting);
+    logger.configure(config.log);
+    changes.emit('config', taken);
+    logger.info({ digest: read.digest, restartNeededFor: waiting }, 'config.reloaded');
+  }
+
+  /** Keeps the running configuration, and reports why the one on disk was refused. */
+  refuse(found: readonly ConfigProblem[]): void {
+    this.#options.logger.error({ problems: this.origin.refused(found) }, 'config.reload-refused');
+  }
+}

@@ -1,0 +1,143 @@
+import { inTurns } from '../../../sys/in-turns.ts';
+import type { AllocationSubsystem } from '../../act/allocation/subsystem.ts';
+import type { ChecksSubsystem } from '../../act/checks-subsystem.ts';
+import type { ClusterSubsystem } from '../../act/cluster-subsystem.ts';
+import type { Context } from '../../act/context.ts';
+import type { Features } from '../../act/feature.ts';
+import type { GossipSubsystem } from '../../act/gossip/subsystem.ts';
+import type { HostsSubsystem } from '../../act/hosts-subsystem.ts';
+import type { LocalService } from '../../act/local-service.ts';
+import type { GuardsSubsystem } from '../../act/network/guards.ts';
+import type { NetworkSubsystem } from '../../act/network/subsystem.ts';
+import type { PlannerSubsystem } from '../../act/planner-subsystem.ts';
+import type { RoutedSubsystem } from '../../act/routed-subsystem.ts';
+import { namesOf } from '../../decide/address-plan.ts';
+import type { Configuration } from '../configuration.ts';
+import { type DocumentSources, HostDocuments } from '../host-documents.ts';
+import type { DaemonLogger } from '../lifecycle/logger.ts';
+import { MetricsService } from '../metrics/metrics-service.ts';
+import { SharedStatus } from '../shared-status.ts';
+import { StatusPage } from '../status-page/status-page.ts';
+import { type ControlHost, controlApi } from './control-api.ts';
+import { ControlServer } from './control-server.ts';
+
+type ControlContext = Context & { readonly logger: DaemonLogger };
+
+type Sources = {
+  readonly configuration: Configuration;
+  readonly cluster: ClusterSubsystem;
+  readonly network: NetworkSubsystem;
+  readonly hosts: HostsSubsystem;
+  readonly routed: RoutedSubsystem;
+  readonly dhcp: NonNullable<DocumentSources['leases']>;
+  readonly layer2: LocalService;
+  readonly allocation: AllocationSubsystem;
+  readonly checks: ChecksSubsystem;
+  readonly guards: GuardsSubsystem;
+  readonly features: Features;
+  readonly planner: PlannerSubsystem;
+  readonly gossip: GossipSubsystem;
+};
+
+/** The operator's interfaces: the control socket, metrics and the status page. Status lists the problems of `parts`. */
+export function buildControl(context: ControlContext, sources: Sources, parts: DocumentSources['parts']) {
+  const { config, logger, changes } = context;
+  const documents = buildDocuments(context, sources, parts);
+  const status = new SharedStatus(() => documents.status());
+  const api = controlApi(controlHost(context, sources, documents, status));
+  const server = new ControlServer(config.control.socket, api, logger);
+  const { listen, statusPage } = config.metrics;
+  const names = [config.host.name, config.host.node];
+  const metrics =
+    listen &&
+    new MetricsService({
+      listen,
+      logger,
+      sources: () => inTurns(documents.metricSources()),
+      problems: async () => (await status.recent()).document.problems,
+      readiness: () => documents.readiness(),
+      paths:
+        statusPage && new StatusPage({ status: () => status.recent(), events: logger.memory, names }).paths,
+    });
+  changes.on('vip-report', ({ report }) => metrics?.count(report.kind));
+  return {
+    documents,
+    parts: metrics ? [metrics] : [],
+    async start(): Promise<void> {
+      await server.listen();
+      metrics?.start();
+    },
+    close: () => server.close(),
+  };
+}
+
+function buildDocuments(context: Context, sources: Sources, parts: DocumentSources['parts']): HostDocuments {
+  const { configuration, cluster, network, hosts, routed, allocation, checks, guards } = sources;
+  return new HostDocuments({
+    config: context.currentConfig,
+    origin: configuration.origin,
+    cluster: cluster.client,
+    endpointsOf: cluster.endpointsOf,
+    former: cluster.former,
+    nodeWatch: cluster.nodeWatch,
+    local: network.local,
+    rtnetlink: network.rtnetlink,
+    wire: network.wire,
+    drain: hosts.drain,
+    hostAddresses: hosts.addresses,
+    prefixPool: hosts.prefixPool,
+    places: routed.places,
+    virtual: routed.virtual,
+    sourceRouting: routed.sourceRouting,
+    bgp: routed.bgp,
+    verdict: routed.verdict,
+    leases: sources.dhcp,
+    localService: sources.layer2,
+    registers: allocation.registers,
+    hostPool: allocation.hostPool,
+    needs: allocation.needs,
+    checks: checks.statics,
+    health: checks.kubeProxy,
+    nics: guards.nics,
+    sysctls: guards.sysctls,
+    features: sources.features,
+    reconciler: sources.planner.reconciler,
+    gossip: sources.gossip.service,
+    parts,
+  });
+}
+
+function controlHost(
+  { config, logger, onChange }: ControlContext,
+  { configuration, network, hosts, allocation, features, planner, gossip }: Sources,
+  documents: HostDocuments,
+  status: SharedStatus,
+): ControlHost {
+  return {
+    status: () => status.now(),
+    config: () => configuration.origin.listing(),
+    explain: (subject, client) => documents.explain(subject, client),
+    gossip: gossip.service,
+    drain: async (command) => {
+      hosts.drain.set(command === 'drain');
+      gossip.service()?.drainChanged();
+      // Plan at once: the answer says what stays here.
+      planner.planNow();
+      await hosts.drain.save();
+    },
+    drainStatus: () => documents.drainStatus(),
+    connections: features.countConnections,
+    pools: (name) => documents.pools(name),
+    reassign: (query) => allocation.reassignments.answer(query),
+    bgp: () => documents.bgp(),
+    forget: (ip) => {
+      const reason = hosts.addresses.forget(ip);
+      onChange();
+      return reason;
+    },
+    askWire: (ip) => network.questions.ask(ip),
+    events: (after, subject) =>
+      logger.memory.document(config.host.name, after, namesOf(subject, planner.reconciler.addressPlan)),
+    logger,
+  };
+}

@@ -1,0 +1,23 @@
+/** Typed notifications. `Topics` maps the name of each topic to its arguments. */
+export class Notifier<Topics extends Record<string, readonly unknown[]>> {
+  readonly #listeners: { [Topic in keyof Topics]?: readonly ((...details: Topics[Topic]) => void)[] } = {};
+
+  on<Topic extends keyof Topics>(topic: Topic, listener: (...details: Topics[Topic]) => void): void {
+    this.#listeners[topic] = [...(this.#listeners[topic] ?? []), listener];
+  }
+
+  /** For a listener that only needs to know that one of the topics occurred. */
+  onAny(topics: readonly (keyof Topics)[], listener: () => void): void {
+    for (const topic of topics) this.on(topic, () => listener());
+  }
+
+  /** Calls the listeners synchronously, in the order in which they subscribed. */
+  emit<Topic extends keyof Topics>(topic: Topic, ...details: Topics[Topic]): void {
+    for (const listener of this.#listeners[topic] ?? []) listener(...details);
+  }
+
+  /** `emit()` as a callback. */
+  emitter<Topic extends keyof Topics>(topic: Topic): (...details: Topics[Topic]) => void {
+    return (...details) => this.emit(topic, ...details);
+  }
+}
