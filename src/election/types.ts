@@ -66,7 +66,11 @@ export type MemberMeta = {
   readonly pools?: readonly string[];
   /** Kernel lifetime of its addresses; 0 is permanent. */
   readonly lifetimeMs: number;
+  /** Fields of a later version, by ascending type. This version forwards them unchanged and has none of its own. */
+  readonly extensions?: readonly MetaExtension[];
 };
+
+export type MetaExtension = { readonly type: number; readonly value: Uint8Array };
 
 /**
  *   alive ──nobody reaches it──► suspect ──no refutation in time──► dead

@@ -120,6 +120,13 @@ export class FieldReader {
     return text;
   }
 
+  /** Returns a copy: a view would keep the whole message in memory, and change when its buffer is reused. */
+  bytes(length: number): Uint8Array {
+    const given = this.#in.bytes(length);
+    this.#checked(0);
+    return new Uint8Array(given);
+  }
+
   name(what: string): MemberName {
     return this.text(1, MAX_NAME_BYTES, what) as MemberName;
   }

@@ -2,6 +2,7 @@ import { assert } from '../../lib/assert.ts';
 import { ByteWriter } from '../../lib/bytes.ts';
 import { FAMILY_BITS, familyOf, type Ip, type Prefix } from '../../lib/ip.ts';
 import type { Claim, MemberMeta, MemberName, MemberState, Segment, Silence } from '../types.ts';
+import { extensionsBytes, readExtensions, writeExtensions } from './codec-extensions.ts';
 import {
   endpointBytes,
   type FieldReader,
@@ -75,7 +76,9 @@ const META_UNREADY_ALL = 0x02;
 /** A count and as many hashes follow the lifetime. */
 const META_UNREADY = 0x04;
 const META_UNREADY_BITS = META_UNREADY_ALL | META_UNREADY;
-const META_FLAGS = META_DRAINED | META_UNREADY_BITS;
+/** Extension fields end the meta (`codec-extensions.ts`). Builds up to commit 4329bb10 refuse a message with this flag. */
+const META_EXTENSIONS = 0x08;
+const META_FLAGS = META_DRAINED | META_UNREADY_BITS | META_EXTENSIONS;
 /** Why, since when, and how long the addresses stay. */
 const SILENCE_BYTES = 1 + 4 + 4;
 const DIGEST_BYTES = 4;
@@ -162,6 +165,8 @@ export function metaBytes(meta: MemberMeta): number {
     for (const { subnet, ip } of segments) bytes += prefixBytes(subnet) + ipBytes(ip) + 6;
   const unready = toldUnready(meta);
   const listed = unready === 'all' || unready.length === 0 ? 0 : 1 + 4 * unready.length;
+  const { extensions = [] } = meta;
+  if (extensions.length > 0) bytes += extensionsBytes(extensions);
   return bytes + 1 + 2 + DIGEST_BYTES + 4 + listed;
 }
 
@@ -175,12 +180,14 @@ function writeMeta(out: ByteWriter, meta: MemberMeta): void {
   assert(meta.weight >= 1 && meta.weight <= MAX_WEIGHT, `weight ${meta.weight}`);
   const unready = toldUnready(meta);
   const unreadyFlag = unready === 'all' ? META_UNREADY_ALL : unready.length > 0 ? META_UNREADY : 0;
+  const { extensions = [] } = meta;
   out
-    .u8((meta.drained ? META_DRAINED : 0) | unreadyFlag)
+    .u8((meta.drained ? META_DRAINED : 0) | unreadyFlag | (extensions.length > 0 ? META_EXTENSIONS : 0))
     .u16(meta.isBooting === true ? BOOTING_WEIGHT : meta.weight);
   writeHex(out, meta.configDigest.slice(0, DIGEST_DIGITS), DIGEST_BYTES);
   writeMs(out, meta.lifetimeMs, 'up');
   if (unready !== 'all' && unready.length > 0) writeUnready(out, unready);
+  if (extensions.length > 0) writeExtensions(out, extensions);
   assert(out.length - start <= MAX_META_BYTES, `meta of ${out.length - start} bytes`);
 }
 
@@ -304,6 +311,7 @@ function readMeta(reader: FieldReader): MemberMeta {
     weight: toldWeight,
     unready: (flags & META_UNREADY_ALL) === 0 ? hashes : ('all' as const),
   };
+  const extensions = (flags & META_EXTENSIONS) === 0 ? undefined : readExtensions(reader);
   const bytes = reader.offset - start;
   if (bytes > MAX_META_BYTES) reader.refuse('limit', `meta of ${bytes} bytes, at most ${MAX_META_BYTES}`);
   const drained = (flags & META_DRAINED) !== 0;
@@ -317,6 +325,7 @@ function readMeta(reader: FieldReader): MemberMeta {
     ...(others.length === 0 ? {} : { others }),
     ...(unready.length === 0 ? {} : { unready }),
     ...(booting === undefined ? {} : { isBooting: true }),
+    ...(extensions === undefined ? {} : { extensions }),
   };
 }
 

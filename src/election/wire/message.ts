@@ -180,8 +180,12 @@ export type Message =
 export const MAX_PACKET_BYTES = 1_400;
 /** Room for the updates in one packet, after the overhead and the message's own fields. */
 export const MAX_UPDATES_BYTES = 1_200;
-/** Enough for MAX_SEGMENTS of v6 and the longest names of a host and its Node. */
+/**
+ * Enough for MAX_SEGMENTS of v6 and the longest names of a host and its Node. Extension fields count towards it, so that
+ * every update fits a packet.
+ */
 export const MAX_META_BYTES = 1_024;
+export const MAX_EXTENSIONS = 16;
 export const MAX_SEGMENTS = 16;
 /** A host with more of them says that it is unready for all. */
 export const MAX_UNREADY = 64;

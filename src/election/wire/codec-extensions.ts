@@ -1,0 +1,47 @@
+import { assert } from '../../lib/assert.ts';
+import type { ByteWriter } from '../../lib/bytes.ts';
+import type { MetaExtension } from '../types.ts';
+import { type FieldReader, varintBytes, writeVarint } from './codec-fields.ts';
+import { MAX_EXTENSIONS, MAX_META_BYTES } from './message.ts';
+
+/**
+ * Encodes the extension fields at the end of a member's metadata: a count, then a type, a length and a value for each.
+ * Types ascend, so that metadata has only one encoding.
+ *
+ * This version defines no type. It keeps all fields and forwards them unchanged, as BGP does with optional transitive
+ * attributes (RFC 4271 5). docs/internals/gossip-format.md says when a later version may begin to send them.
+ */
+
+/** How many bytes `writeExtensions()` writes. */
+export function extensionsBytes(extensions: readonly MetaExtension[]): number {
+  return extensions.reduce((bytes, { value }) => bytes + 1 + varintBytes(value.length) + value.length, 1);
+}
+
+export function writeExtensions(out: ByteWriter, extensions: readonly MetaExtension[]): void {
+  assert(extensions.length <= MAX_EXTENSIONS, `${extensions.length} extension fields`);
+  out.u8(extensions.length);
+  let previousType = -1;
+  for (const { type, value } of extensions) {
+    assert(type > previousType, `extension field ${type} after ${previousType}`);
+    previousType = type;
+    out.u8(type);
+    writeVarint(out, value.length);
+    out.bytes(value);
+  }
+}
+
+/** The caller checks that the whole metadata is within MAX_META_BYTES. */
+export function readExtensions(reader: FieldReader): readonly MetaExtension[] {
+  const count = reader.u8();
+  if (count < 1 || count > MAX_EXTENSIONS)
+    reader.refuse('limit', `${count} extension fields, expected 1 to ${MAX_EXTENSIONS}`);
+  const extensions: MetaExtension[] = [];
+  for (let index = 0; index < count && reader.malformed === undefined; index++) {
+    const type = reader.u8();
+    if (type <= (extensions.at(-1)?.type ?? -1))
+      reader.refuse('value', `extension field ${type} repeated or out of order`);
+    const length = reader.varint(MAX_META_BYTES, 'length of an extension field');
+    extensions.push({ type, value: reader.bytes(length) });
+  }
+  return extensions;
+}

@@ -1,0 +1,160 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { PACKET_OVERHEAD_BYTES } from '../../../../src/election/io/sealing/sealer.ts';
+import type { MemberMeta, MemberName, MetaExtension } from '../../../../src/election/types.ts';
+import { decodeMessage, encodeMessage, metaBytes, updateBytes } from '../../../../src/election/wire/codec.ts';
+import { MAX_COUNTER, MAX_NAME_BYTES } from '../../../../src/election/wire/codec-fields.ts';
+import {
+  type Gossip,
+  MAX_EXTENSIONS,
+  MAX_META_BYTES,
+  MAX_PACKET_BYTES,
+  MAX_UPDATES_BYTES,
+  type MemberUpdate,
+  type Message,
+} from '../../../../src/election/wire/message.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+import { fc } from '../../fast-check.ts';
+import { meta as anyMeta } from '../codec-messages.ts';
+import { metaAt } from '../swim-network.ts';
+
+const NAME = 'a'.repeat(MAX_NAME_BYTES) as MemberName;
+const PLAIN = metaAt({ ip: '2001:db8::1' as Ip, port: 7946 });
+/** The flags, the weight, the digest and the lifetime end a plain meta. */
+const FLAGS_FROM_END = 1 + 2 + 4 + 4;
+/** The count, the type and a length of two bytes leave this much for the value of a single field. */
+const LONGEST_VALUE = MAX_META_BYTES - metaBytes(PLAIN) - 4;
+
+const anyExtensions = fc
+  .uniqueArray(fc.record({ type: fc.nat(255), value: fc.uint8Array({ maxLength: 200, size: 'max' }) }), {
+    selector: ({ type }) => type,
+    minLength: 1,
+    maxLength: 4,
+  })
+  .map((list) => list.sort((left, right) => left.type - right.type));
+
+function alive(meta: MemberMeta): MemberUpdate {
+  return {
+    kind: 'member',
+    name: NAME,
+    incarnation: 1,
+    state: 'alive',
+    meta,
+    by: undefined,
+    silence: undefined,
+  };
+}
+
+function gossip(meta: MemberMeta): Gossip {
+  return { kind: 'gossip', from: NAME, updates: [alive(meta)] };
+}
+
+/** A message with `PLAIN`, these flags, and `hex` after the lifetime. */
+function withTail(hex: string, flags = 0x08): Buffer {
+  const plain = Buffer.from(encodeMessage(gossip(PLAIN)));
+  plain[plain.length - FLAGS_FROM_END] = flags;
+  return Buffer.concat([plain, Buffer.from(hex, 'hex')]);
+}
+
+function emptyFields(count: number): string {
+  return Buffer.from([count, ...Array.from({ length: count }, (_, type) => [type, 0]).flat()]).toString(
+    'hex',
+  );
+}
+
+/** `length` is at least 128, so its varint has two bytes. */
+function oneField(length: number): string {
+  return Buffer.from([1, 7, 0x80 | (length % 128), length >> 7]).toString('hex') + 'ab'.repeat(length);
+}
+
+function codeOf(bytes: Uint8Array): string {
+  const decoded = decodeMessage(bytes);
+  return decoded.ok ? 'accepted' : decoded.error.code;
+}
+
+test('extension fields have the documented layout, and do not share memory with the packet', () => {
+  const extensions: readonly MetaExtension[] = [
+    { type: 0, value: Uint8Array.of() },
+    { type: 255, value: Uint8Array.of(0xca, 0xfe) },
+  ];
+  const message = gossip({ ...PLAIN, extensions });
+  const packet = withTail('02' + '0000' + 'ff02cafe');
+  assert.deepEqual(Buffer.from(encodeMessage(message)), packet);
+  const decoded = decodeMessage(packet);
+  packet.fill(0);
+  assert.deepEqual(decoded, { ok: true, value: message });
+});
+
+test('metadata without extension fields has neither the flag nor a count', () => {
+  assert.deepEqual(Buffer.from(encodeMessage(gossip({ ...PLAIN, extensions: [] }))), withTail('', 0));
+});
+
+test('extension fields survive the codec beside any other metadata, and updateBytes() counts them', () => {
+  const empty = encodeMessage({ kind: 'gossip', from: NAME, updates: [] }).length;
+  fc.assert(
+    fc.property(anyMeta, anyExtensions, (known, extensions) => {
+      const meta = { ...known, extensions };
+      fc.pre(metaBytes(meta) <= MAX_META_BYTES);
+      const members = [{ ...alive(meta), by: NAME }, alive(PLAIN)];
+      const state: Message = { kind: 'state', from: NAME, wantsReply: false, members, claims: [] };
+      for (const message of [gossip(meta), state])
+        assert.deepEqual(decodeMessage(encodeMessage(message)), {
+          ok: true,
+          value: structuredClone(message),
+        });
+      assert.equal(encodeMessage(gossip(meta)).length - empty, updateBytes(alive(meta)));
+    }),
+  );
+});
+
+test('decodeMessage() refuses a message that ends anywhere in the extension fields as truncated', () => {
+  const tail = `03${'0100'}${'0201ff'}${'038001'}${'ab'.repeat(128)}`;
+  assert.equal(codeOf(withTail(tail)), 'accepted');
+  for (let digits = 0; digits < tail.length; digits += 2)
+    assert.equal(codeOf(withTail(tail.slice(0, digits))), 'truncated', `after ${digits / 2} bytes`);
+});
+
+test('decodeMessage() accepts extension fields up to the limits, and refuses others with a reason', () => {
+  const cases: readonly (readonly [string, Uint8Array, string])[] = [
+    ['the most fields', withTail(emptyFields(MAX_EXTENSIONS)), 'accepted'],
+    ['one field more', withTail(emptyFields(MAX_EXTENSIONS + 1)), 'limit'],
+    ['the flag without a field', withTail(emptyFields(0)), 'limit'],
+    ['the largest metadata', withTail(oneField(LONGEST_VALUE)), 'accepted'],
+    ['one byte more', withTail(oneField(LONGEST_VALUE + 1)), 'limit'],
+    ['a length of 4 GB', withTail('01' + '07' + 'ffffffff0f'), 'limit'],
+    ['a length in a longer form', withTail('01' + '07' + '8000'), 'value'],
+    ['a repeated type', withTail('02' + '0700' + '0700'), 'value'],
+    ['descending types', withTail('02' + '0700' + '0600'), 'value'],
+    ['fields without the flag', withTail(emptyFields(1), 0), 'trailing'],
+    ['the next flag', withTail('', 0x10), 'value'],
+  ];
+  for (const [what, bytes, code] of cases) assert.equal(codeOf(bytes), code, what);
+});
+
+test('the largest update with extension fields fits the largest kind of packet', () => {
+  const meta = { ...PLAIN, extensions: [{ type: 7, value: new Uint8Array(LONGEST_VALUE) }] };
+  assert.equal(metaBytes(meta), MAX_META_BYTES);
+  const silence = { why: 'silent', silentMs: 1, leaseLeftMs: 1 } as const;
+  const update: MemberUpdate = {
+    ...alive(meta),
+    incarnation: MAX_COUNTER,
+    state: 'suspect',
+    by: NAME,
+    silence,
+  };
+  assert.ok(updateBytes(update) <= MAX_UPDATES_BYTES);
+  const request = { from: NAME, seq: MAX_COUNTER, target: NAME, targetEndpoint: PLAIN.endpoint };
+  const { length } = encodeMessage({ kind: 'ping-request', ...request, updates: [update] });
+  assert.ok(length + PACKET_OVERHEAD_BYTES <= MAX_PACKET_BYTES, `${length} bytes`);
+});
+
+test('decodeMessage() never throws on a changed byte in the extension fields, and forwards what it accepts unchanged', () => {
+  const tail = `03${'0100'}${'0201ff'}${'0303000100'}`;
+  const start = withTail('').length;
+  for (let at = start; at < start + tail.length / 2; at++)
+    for (let byte = 0; byte <= 255; byte++) {
+      const packet = withTail(tail).fill(byte, at, at + 1);
+      const decoded = decodeMessage(packet);
+      if (decoded.ok) assert.deepEqual(Buffer.from(encodeMessage(decoded.value)), packet);
+    }
+});
