@@ -27,7 +27,7 @@ import {
 import { dirname, join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { build } from 'esbuild';
-import { commanderWithoutPrograms, replaceModules } from './bundle-replacements.mjs';
+import { replaceModules } from './bundle-replacements.mjs';
 import { git } from './git.ts';
 import { buildDirectory, crossTool, nodeFor, runNode } from './packages/cross.ts';
 import { separateSegments } from './packages/segments.ts';
@@ -127,7 +127,7 @@ async function bundle(outfile, plugins = []) {
       __LBD_COMMIT__: JSON.stringify(commit()),
       __LBD_ADDON__: JSON.stringify(readFileSync(ADDON_HASH, 'utf8').slice(0, 12)),
     },
-    plugins: [replacements.plugin, commanderWithoutPrograms, ...plugins],
+    plugins: [replacements.plugin, ...plugins],
   }).catch((error) => {
     // esbuild has already printed its errors with their lines. Do not print them again with a stack trace.
     if (error.errors === undefined) throw error;

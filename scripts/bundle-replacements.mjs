@@ -70,17 +70,3 @@ export function replaceModules() {
     },
   };
 }
-
-/**
- * Commander loads node:child_process for subcommands that are programs of their own. lbd has none, and loading it takes a
- * twentieth of the time of `lbctl status`.
- */
-export const commanderWithoutPrograms = {
-  name: 'commander-without-programs',
-  setup(build) {
-    build.onResolve({ filter: /^node:child_process$/ }, ({ path, importer }) =>
-      importer.endsWith('/commander/lib/command.js') ? { path, namespace: 'empty' } : undefined,
-    );
-    build.onLoad({ filter: /.*/, namespace: 'empty' }, () => ({ contents: 'export default {};' }));
-  },
-};

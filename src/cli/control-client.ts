@@ -48,27 +48,18 @@ export async function fetchConfig(socket: string, timeoutMs: number = TIMEOUT_MS
  * gossip is off.
  */
 export async function fetchMembers(socket: string): Promise<MembersDocument> {
-  const answer = parseJson(await ask(socket, 'GET', '/v1/members', TIMEOUT_MS));
-  if (isRecord(answer) && answer['version'] === STATUS_VERSION && isRecord(answer['election']))
-    return answer as MembersDocument;
-  throw notOfThisVersion(socket);
+  return askForDocument(socket, 'GET', '/v1/members', ({ election }) => isRecord(election));
 }
 
 /** Gets BGP peers and routes, from `GET /v1/bgp`. Throws as `fetchStatus()` does, and with lbd's own message without `[bgp]`. */
 export async function fetchBgp(socket: string): Promise<BgpDocument> {
-  const answer = parseJson(await ask(socket, 'GET', '/v1/bgp', TIMEOUT_MS));
-  if (isRecord(answer) && answer['version'] === STATUS_VERSION && Array.isArray(answer['routes']))
-    return answer as BgpDocument;
-  throw notOfThisVersion(socket);
+  return askForDocument(socket, 'GET', '/v1/bgp', ({ routes }) => Array.isArray(routes));
 }
 
 /** Gets the pools, or the one with this name and its addresses. Throws as `fetchStatus()` does, and with lbd's own message for an unknown name. */
 export async function fetchPools(socket: string, name: string | undefined): Promise<PoolsDocument> {
   const path = name === undefined ? '/v1/pools' : `/v1/pools?name=${encodeURIComponent(name)}`;
-  const answer = parseJson(await ask(socket, 'GET', path, TIMEOUT_MS));
-  if (isRecord(answer) && answer['version'] === STATUS_VERSION && Array.isArray(answer['pools']))
-    return answer as PoolsDocument;
-  throw notOfThisVersion(socket);
+  return askForDocument(socket, 'GET', path, ({ pools }) => Array.isArray(pools));
 }
 
 /**
@@ -82,10 +73,7 @@ export async function fetchExplanation(
 ): Promise<Explanation> {
   const from = client === undefined ? '' : `&from=${encodeURIComponent(client)}`;
   const path = `/v1/explain?subject=${encodeURIComponent(subject)}${from}`;
-  const answer = parseJson(await ask(socket, 'GET', path, TIMEOUT_MS));
-  if (isRecord(answer) && answer['version'] === STATUS_VERSION && Array.isArray(answer['addresses']))
-    return answer as Explanation;
-  throw notOfThisVersion(socket);
+  return askForDocument(socket, 'GET', path, ({ addresses }) => Array.isArray(addresses));
 }
 
 /** Gets the events after the one with the id `after`, of one subject or of all. Throws as `fetchStatus()` does. */
@@ -95,20 +83,16 @@ export async function fetchEvents(
   subject: string | undefined,
 ): Promise<EventsDocument> {
   const about = subject === undefined ? '' : `&subject=${encodeURIComponent(subject)}`;
-  const answer = parseJson(await ask(socket, 'GET', `/v1/events?after=${after}${about}`, TIMEOUT_MS));
-  if (isRecord(answer) && answer['version'] === STATUS_VERSION && Array.isArray(answer['events']))
-    return answer as EventsDocument;
-  throw notOfThisVersion(socket);
+  return askForDocument(socket, 'GET', `/v1/events?after=${after}${about}`, ({ events }) =>
+    Array.isArray(events),
+  );
 }
 
 /** Asks who answers for an address. Throws as `fetchStatus()` does, and with lbd's own message when lbd cannot ask for it. */
 export async function fetchWire(socket: string, ip: string): Promise<WireDocument> {
-  const answer = parseJson(
-    await ask(socket, 'GET', `/v1/wire?address=${encodeURIComponent(ip)}`, TIMEOUT_MS),
+  return askForDocument(socket, 'GET', `/v1/wire?address=${encodeURIComponent(ip)}`, ({ answers }) =>
+    Array.isArray(answers),
   );
-  if (isRecord(answer) && answer['version'] === STATUS_VERSION && Array.isArray(answer['answers']))
-    return answer as WireDocument;
-  throw notOfThisVersion(socket);
 }
 
 /** Gets the progress of a drain. Throws as `fetchMembers()` does. */
@@ -141,9 +125,19 @@ export async function forget(socket: string, address: string): Promise<ForgetSta
  * does not know a name.
  */
 export async function reassign(socket: string, query: URLSearchParams): Promise<ReassignDocument> {
-  const answer = parseJson(await ask(socket, 'POST', `/v1/reassign?${query}`, TIMEOUT_MS));
-  if (isRecord(answer) && answer['version'] === STATUS_VERSION && Array.isArray(answer['services']))
-    return answer as ReassignDocument;
+  return askForDocument(socket, 'POST', `/v1/reassign?${query}`, ({ services }) => Array.isArray(services));
+}
+
+/** Requests a document. Throws unless it has the version of this lbctl and `hasContent` accepts it. */
+async function askForDocument<Document>(
+  socket: string,
+  method: 'GET' | 'POST',
+  path: string,
+  hasContent: (answer: Readonly<Record<string, unknown>>) => boolean,
+): Promise<Document> {
+  const answer = parseJson(await ask(socket, method, path, TIMEOUT_MS));
+  if (isRecord(answer) && answer['version'] === STATUS_VERSION && hasContent(answer))
+    return answer as Document;
   throw notOfThisVersion(socket);
 }
 

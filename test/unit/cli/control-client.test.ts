@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { asStatusDocument, fetchStatus } from '../../../src/cli/control-client.ts';
 import { LbdError } from '../../../src/lib/errors.ts';
+import { TIMEOUT_MS } from '../../support/wait.ts';
 import { fakeDaemon, listen, temporaryDirectory } from './support/fake-daemon.ts';
 import { statusDocument } from './support/status-document.ts';
 
@@ -118,10 +119,25 @@ test('fetchStatus() rejects a response from a server that is not lbd', async (co
 
 test('fetchStatus() reports a server that does not speak HTTP', async (context) => {
   const socket = join(temporaryDirectory(context), 'lbd.sock');
-  const server = createServer((connection) => connection.end('SSH-2.0-OpenSSH\r\n'));
+  const server = createServer((connection) => connection.resume().end('SSH-2.0-OpenSSH\r\n'));
   await new Promise<void>((resolve) => server.listen(socket, resolve));
   context.after(() => server.close());
-  assert.equal((await failureOf(fetchStatus(socket))).code, 'control.failed');
+  assert.deepEqual(await failureOf(fetchStatus(socket)), {
+    code: 'control.failed',
+    message: `cannot ask lbd on ${socket}: the answer is not HTTP; ${LOOK}`,
+  });
+});
+
+test('fetchStatus() reports a connection that is closed without a response', async (context) => {
+  const socket = await listen(context, (_request, response) => response.destroy());
+  const { message } = await failureOf(fetchStatus(socket));
+  assert.match(message, /: lbd closed the connection before its answer was complete;/);
+});
+
+test('fetchStatus() refuses a response of more than 64 MiB', async (context) => {
+  const socket = await listen(context, (_request, response) => response.end(Buffer.alloc((64 << 20) + 1)));
+  const { message } = await failureOf(fetchStatus(socket, TIMEOUT_MS));
+  assert.match(message, /: more than 67108864 bytes;/);
 });
 
 test('asStatusDocument() refuses a version that it does not support', async (context) => {

@@ -1,14 +1,23 @@
 import assert from 'node:assert/strict';
-import { type StdioOptions, spawn, spawnSync } from 'node:child_process';
+import { execFile, type StdioOptions, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, openSync } from 'node:fs';
 import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
 import { TIMEOUT_MS } from '../../support/wait.ts';
 import { fakeDaemon } from './support/fake-daemon.ts';
 import { statusDocument } from './support/status-document.ts';
 
 const MAIN = fileURLToPath(new URL('../../../src/main.ts', import.meta.url));
+
+/** Their status is far larger than the buffer of a pipe. */
+const MANY_SERVICES = Array.from({ length: 20_000 }, (_, index) => ({
+  name: `namespace/service-${index}`,
+  addresses: [],
+  state: 'refused' as const,
+  reason: 'pool default is full',
+}));
 
 type Outcome = { readonly status: number | null; readonly stdout: string; readonly stderr: string };
 
@@ -60,31 +69,29 @@ test('a command whose output cannot be written ends with one line and status 1',
   assert.equal(run(['lbctl', 'config', 'check', example], ['ignore', 'pipe', full]).status, 1);
 });
 
-test('lbctl version loads no library except the command line parser, and a failing lbctl status none', () => {
+test('lbctl version and a failing lbctl status load no library except the command line parser', () => {
   const logLoads =
     'data:text/javascript,import { registerHooks } from "node:module";' +
     'registerHooks({ load(url, context, next) { process.stderr.write(url + "\\n"); return next(url, context); } });';
-  for (const [command, libraries] of [
-    ['version', ['commander']],
-    ['status', []],
-  ] as const) {
+  for (const command of ['version', 'status']) {
     const { stderr } = call(['lbctl', command], 'node', ['--import', logLoads]);
     const loaded = [...stderr.matchAll(/node_modules\/((?:@[^/]+\/)?[^/]+)/g)].map((match) => match[1]);
-    assert.deepEqual([...new Set(loaded)], libraries);
+    assert.deepEqual([...new Set(loaded)], ['commander']);
     assert.doesNotMatch(stderr, /src\/daemon\/(?!types)/);
   }
+});
+
+test('lbctl writes all of its output to a pipe before it exits', { timeout: TIMEOUT_MS }, async (context) => {
+  const document = statusDocument({ services: MANY_SERVICES });
+  const args = [MAIN, 'lbctl', '--socket', await fakeDaemon(context, document), 'status', '--json'];
+  const { stdout } = await promisify(execFile)(process.execPath, args, { maxBuffer: 64 << 20 });
+  assert.equal(JSON.parse(stdout).services.length, MANY_SERVICES.length);
 });
 
 test('lbctl status ends without an error when the reader closes the pipe', {
   timeout: TIMEOUT_MS,
 }, async (context) => {
-  const services = Array.from({ length: 20_000 }, (_, index) => ({
-    name: `namespace/service-${index}`,
-    addresses: [],
-    state: 'refused' as const,
-    reason: 'pool default is full',
-  }));
-  const socket = await fakeDaemon(context, statusDocument({ services }));
+  const socket = await fakeDaemon(context, statusDocument({ services: MANY_SERVICES }));
   const child = spawn(process.execPath, [MAIN, 'lbctl', '--socket', socket, 'status'], {
     stdio: ['ignore', 'pipe', 'pipe'],
   });
