@@ -24,6 +24,10 @@ export const FAMILY_BITS: Readonly<Record<Family, number>> = { v4: 32, v6: 128 }
 
 const LONGEST_ADDRESS_TEXT = 64;
 
+/** 0 to 255, without leading zeros. */
+const OCTET = String.raw`(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)`;
+const DOTTED_DECIMAL = new RegExp(String.raw`^${OCTET}(?:\.${OCTET}){3}$`);
+
 const DOT = 0x2e;
 const COLON = 0x3a;
 
@@ -32,15 +36,10 @@ const COLON = 0x3a;
  * decimal numbers without leading zeros (inet_aton would read those as octal, and lbd would announce a wrong address).
  */
 export function parseIp(text: string): Ip | undefined {
+  if (!text.includes(':')) return DOTTED_DECIMAL.test(text) ? (text as Ip) : undefined;
   if (text.length > LONGEST_ADDRESS_TEXT || !/^[0-9a-fA-F:.]+$/.test(text)) return undefined;
-  if (!text.includes(':')) return isDottedDecimal(text) ? (text as Ip) : undefined;
   if (!Address6.isValid(text)) return undefined;
   return new Address6(text).correctForm() as Ip;
-}
-
-function isDottedDecimal(text: string): boolean {
-  const parts = text.split('.');
-  return parts.length === 4 && parts.every((part) => /^(0|[1-9]\d{0,2})$/.test(part) && Number(part) <= 255);
 }
 
 export function familyOf(ip: Ip): Family {
