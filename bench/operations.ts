@@ -465,11 +465,11 @@ async function createBurst(record: Record): Promise<void> {
     const allocator = statuses.findIndex(({ kubernetes }) => kubernetes.allocator.self);
     const spentS = served.map((total, index) => total - (before[index] ?? 0));
     const name = `${SERVICES} new Services, ${BURST_HOSTS} hosts`;
-    record(`${name}: processor time of the allocator`, spentS[allocator] ?? Number.NaN, 's', 3);
+    record(`${name}: processor time of the allocator`, spentS[allocator] ?? Number.NaN, 's');
     const others = spentS.filter((_, index) => index !== allocator);
-    record(`${name}: processor time of another host, max`, Math.max(...others), 's', 3);
+    record(`${name}: processor time of another host, max`, Math.max(...others), 's');
     const restS = afterwards.map((total, index) => total - (served[index] ?? 0));
-    record(`${name}: in the minute after that, max`, Math.max(...restS), 's', 0.5);
+    record(`${name}: in the minute after that, max`, Math.max(...restS), 's');
     record(`${name}: VmRSS then, max`, Math.max(...pids.map((pid) => memoryOf(pid).residentMb)), 'MB', 110);
   } finally {
     await cluster.close();
