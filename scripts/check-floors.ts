@@ -48,7 +48,7 @@ const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
   pino: ['src/daemon/'],
   'prom-client': ['src/daemon/'],
   toml: ['src/config/'],
-  zod: ['src/config/'],
+  zod: ['src/config/', 'src/lib/', 'src/bgp/', 'src/election/io/', 'src/iface/io/', 'src/daemon/'],
 };
 
 /** Numbers under their kernel names: the only pure part of sys. */

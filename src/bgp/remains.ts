@@ -1,17 +1,6 @@
-import { type Family, formatPrefix, type Ip } from '../lib/ip.ts';
-import {
-  address,
-  amount,
-  expecting,
-  flag,
-  list,
-  object,
-  optional,
-  prefix,
-  row,
-  type Schema,
-  text,
-} from '../lib/stored.ts';
+import * as z from 'zod/mini';
+import { type Family, formatPrefix, type Ip, parsePrefix } from '../lib/ip.ts';
+import { address, converted, lenient, orUndefined } from '../lib/state-schemas.ts';
 import type { BfdState } from './bfd.ts';
 import { type BfdPacket, decodeBfd, encodeBfd } from './bfd-codec.ts';
 import type { OwnOpen, PeerOpen } from './open.ts';
@@ -82,19 +71,17 @@ export function formatRemains({ peers, bfd, routers, formerGateways, isIncomplet
 /** Reads a text of `formatRemains()`. Returns nothing for any other text. Never throws. */
 export function parseRemains(written: string): Remains {
   try {
-    const document: unknown = JSON.parse(written);
-    const { format, attributes } = object({ format: amount, attributes: list(ATTRIBUTES) })(document);
-    if (format !== FORMAT) return NO_REMAINS;
-    const route = row<Route>({ prefix, attributes: placeIn(attributes) });
-    const { tables } = object({ tables: list(list(route)) })(document);
-    const peer = object<PeerRemains>({ ...PEER, told: placeIn(tables) });
-    return object<Remains>({
-      peers: list(peer),
-      bfd: list(toBfd),
-      routers: (routers) => new Map(list(GATEWAY)(routers).map(({ nic, ip }) => [nic, ip])),
-      formerGateways: (gateways = []) => list(GATEWAY)(gateways),
-      isIncomplete: optional(flag),
-    })(document);
+    const { attributes, ...document } = DOCUMENT.parse(JSON.parse(written));
+    const tables = z.compile(z.array(z.array(routeWith(attributes)))).parse(document.tables);
+    return {
+      peers: z
+        .array(z.extend(PEER, { told: converted(AMOUNT, (place) => tables[place]) }))
+        .parse(document.peers),
+      bfd: document.bfd,
+      routers: new Map(document.routers.map(({ nic, ip }) => [nic, ip])),
+      formerGateways: document.formerGateways ?? [],
+      isIncomplete: document.isIncomplete,
+    };
   } catch {
     // The file is damaged or has another format: routers get all routes anew.
     return NO_REMAINS;
@@ -123,76 +110,90 @@ class Index<Item extends WeakKey> {
   }
 }
 
-const ASN = amount as Schema<Asn>;
-const GATEWAY = object<Gateway>({ nic: text, ip: address });
+const AMOUNT = z.number().check(z.gte(0));
+const ASN = converted(AMOUNT, (asn) => asn as Asn);
+const BYTES = converted(z.string(), (text) => Uint8Array.from(Buffer.from(text, 'base64')));
+const GATEWAY = z.object({ nic: z.string(), ip: address });
 
-const ATTRIBUTES = object<RouteAttributes>({
-  communities: list(amount),
-  largeCommunities: list((community): LargeCommunity => {
-    const { asn, first, second } = row({ asn: amount, first: amount, second: amount })(community);
-    return [asn, first, second];
-  }),
-  med: optional(amount),
-  localPref: optional(amount),
-  prepend: amount,
-  bandwidth: optional(amount),
+const ATTRIBUTES = z.object({
+  communities: z.array(AMOUNT),
+  largeCommunities: z.array(
+    converted(
+      z.tuple([AMOUNT, AMOUNT, AMOUNT], z.unknown()),
+      ([asn, first, second]): LargeCommunity => [asn, first, second],
+    ),
+  ),
+  med: orUndefined(AMOUNT),
+  localPref: orUndefined(AMOUNT),
+  prepend: AMOUNT,
+  bandwidth: orUndefined(AMOUNT),
 });
 
 /** All but `told`. */
-const PEER = {
-  key: text,
-  own: object<OwnOpen>({
+const PEER = z.object({
+  key: z.string(),
+  own: z.object({
     asn: ASN,
     routerId: address,
-    holdTimeMs: amount,
-    restartTimeMs: amount,
-    hostName: text,
-    hasRestarted: flag,
-    keptForwarding: flag,
+    holdTimeMs: AMOUNT,
+    restartTimeMs: AMOUNT,
+    hostName: z.string(),
+    hasRestarted: z.boolean(),
+    keptForwarding: z.boolean(),
   }),
-  peer: object<PeerOpen>({
+  peer: z.object({
     asn: ASN,
     routerId: address,
-    holdTimeMs: amount,
-    families: list((family): Family => (family === 'v6' ? 'v6' : 'v4')),
-    isFourByteAsn: flag,
-    hasExtendedNextHop: flag,
-    canRefresh: flag,
-    restartTimeMs: optional(amount),
+    holdTimeMs: AMOUNT,
+    families: z.array(lenient((family): Family => (family === 'v6' ? 'v6' : 'v4'))),
+    isFourByteAsn: z.boolean(),
+    hasExtendedNextHop: z.boolean(),
+    canRefresh: z.boolean(),
+    restartTimeMs: orUndefined(AMOUNT),
   }),
-  upMs: amount,
-  unfinished: bytes,
-};
-
-const BFD = object({
-  key: text,
-  port: amount,
-  status: text,
-  discriminator: amount,
-  intervalMs: amount,
-  diagnostic: amount,
-  agreedMs: amount,
-  isPolling: flag,
-  packet: toPacket,
+  upMs: AMOUNT,
+  unfinished: BYTES,
 });
 
-function toBfd(stored: unknown): BfdSessionRemains {
-  const { key, port, status, packet, ...state } = BFD(stored);
-  const known = status === 'up' || status === 'init' ? status : 'down';
-  return { key, port, state: { ...state, status: known, peer: packet } };
-}
+const BFD_PACKET = converted(BYTES, (bytes): BfdPacket | undefined => {
+  const packet = decodeBfd(bytes);
+  return packet.ok ? packet.value : undefined;
+});
 
-function toPacket(stored: unknown): BfdPacket | undefined {
-  if (stored === '') return undefined;
-  const packet = decodeBfd(bytes(stored));
-  if (!packet.ok) throw new TypeError('expected a packet of BFD');
-  return packet.value;
-}
+const BFD = converted(
+  z.object({
+    key: z.string(),
+    port: AMOUNT,
+    status: z.string(),
+    discriminator: AMOUNT,
+    intervalMs: AMOUNT,
+    diagnostic: AMOUNT,
+    agreedMs: AMOUNT,
+    isPolling: z.boolean(),
+    packet: z.union([z.literal(''), BFD_PACKET]),
+  }),
+  ({ key, port, status, packet, ...state }): BfdSessionRemains => {
+    const known = status === 'up' || status === 'init' ? status : 'down';
+    return { key, port, state: { ...state, status: known, peer: packet === '' ? undefined : packet } };
+  },
+);
 
-function bytes(stored: unknown): Uint8Array {
-  return Uint8Array.from(Buffer.from(text(stored), 'base64'));
-}
+/** `tables` refers to `attributes` by index, and `peers` to `tables`, so these two are parsed afterwards. */
+const DOCUMENT = z.object({
+  format: z.literal(FORMAT),
+  attributes: z.array(ATTRIBUTES),
+  tables: z.unknown(),
+  peers: z.unknown(),
+  bfd: z.array(BFD),
+  routers: z.array(GATEWAY),
+  formerGateways: z.optional(z.array(GATEWAY)),
+  isIncomplete: z.optional(z.boolean()),
+});
 
-function placeIn<Item>(items: readonly Item[]): Schema<Item> {
-  return expecting('the place of an item', (stored) => items[amount(stored)]);
+/** One conversion for the whole route: with one for each element, 10,000 routes take much longer to read. */
+function routeWith(all: readonly RouteAttributes[]): z.ZodMiniType<Route> {
+  return converted(z.tuple([z.string(), z.number()], z.unknown()), ([text, place]) => {
+    const [prefix, attributes] = [parsePrefix(text), all[place]];
+    return prefix.ok && attributes !== undefined ? { prefix: prefix.value, attributes } : undefined;
+  });
 }

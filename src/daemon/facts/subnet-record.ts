@@ -1,8 +1,9 @@
+import * as z from 'zod/mini';
 import type { NicChoice } from '../../iface/host/nic-rules.ts';
 import type { RememberedSubnet } from '../../iface/virtual/known-subnets.ts';
-import { formatPrefix } from '../../lib/ip.ts';
+import { formatPrefix, parsePrefix } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import { fitting, matching, object, prefix, row } from '../../lib/stored.ts';
+import { converted, validItems } from '../../lib/state-schemas.ts';
 import type { Instant } from '../../lib/time.ts';
 import { recordText, type StateDocument, StateRecord } from '../../sys/files/state-record.ts';
 import { StoredTimes } from '../../sys/files/stored-times.ts';
@@ -87,23 +88,33 @@ function textOf(
 
 /** Leaves out invalid entries. */
 function parse({ subnets, nics, chosen, forwarding, link }: StateDocument, instantOf: InstantOf): Remembered {
-  const goneAt = (wall: unknown) => (typeof wall === 'number' ? instantOf(wall) : undefined);
   return {
-    subnets: fitting(row<RememberedSubnet>({ subnet: prefix, goneAt }), SUBNETS_MAX)(subnets),
-    nics: NICS(nics),
-    ...(isObject(chosen) ? { chosen: CHOSEN(chosen) } : {}),
-    ...(isObject(forwarding) ? { forwarding: FORWARDING(forwarding) } : {}),
+    subnets: validItems(SUBNET, SUBNETS_MAX, subnets).map(([subnet, wall]) => ({
+      subnet,
+      goneAt: typeof wall === 'number' ? instantOf(wall) : undefined,
+    })),
+    nics: nicsOf(nics),
+    ...(isObject(chosen) ? { chosen: { v4: nicsOf(chosen['v4']), v6: nicsOf(chosen['v6']) } } : {}),
+    ...(isObject(forwarding) ? { forwarding: forwardingOf(forwarding) } : {}),
     ...(typeof link === 'string' && NIC_NAME.test(link) ? { link } : {}),
   };
 }
 
-const NICS = fitting(matching(NIC_NAME), NICS_MAX);
-const CHOSEN = object<NicChoice>({ v4: NICS, v6: NICS });
-const FORWARDING = object<RememberedForwarding>({
-  boot: (boot) => (typeof boot === 'string' ? boot : undefined),
-  hasProxy: (hasProxy) => hasProxy === true,
+const PREFIX = converted(z.string(), (text) => {
+  const parsed = parsePrefix(text);
+  return parsed.ok ? parsed.value : undefined;
 });
+const SUBNET = z.tuple([PREFIX], z.unknown());
+const NIC = z.string().check(z.regex(NIC_NAME));
 
-function isObject(value: unknown): boolean {
+function nicsOf(stored: unknown): readonly string[] {
+  return validItems(NIC, NICS_MAX, stored);
+}
+
+function forwardingOf({ boot, hasProxy }: StateDocument): RememberedForwarding {
+  return { boot: typeof boot === 'string' ? boot : undefined, hasProxy: hasProxy === true };
+}
+
+function isObject(value: unknown): value is StateDocument {
   return typeof value === 'object' && value !== null;
 }

@@ -1,9 +1,10 @@
 import { join } from 'node:path';
+import * as z from 'zod/mini';
 import type { Logger } from '../../lib/log/logger.ts';
-import { address, fitting, matching, object, row, type Schema, whole } from '../../lib/stored.ts';
+import { address, validItems } from '../../lib/state-schemas.ts';
 import { RememberedFile } from '../../sys/files/remembered-file.ts';
 import { readRecord, recordText } from '../../sys/files/state-record.ts';
-import type { Claim, Endpoint, MemberName, PersistentState } from '../types.ts';
+import type { MemberName, PersistentState } from '../types.ts';
 import { MAX_NAME_BYTES } from '../wire/codec-fields.ts';
 
 /** Enough for as many claims and members as there can be, in text. */
@@ -49,21 +50,22 @@ export function stateText({ incarnation, memberCount, peers, claims }: Persisten
 
 /** Throws when the text is no state at all. Leaves out invalid entries of its lists. */
 export function parseState(text: string): PersistentState {
-  return STATE(readRecord(text));
+  const { incarnation, memberCount, peers, claims } = readRecord(text);
+  if (!z.validate(COUNT, incarnation)) throw new Error(`expected an incarnation, got ${String(incarnation)}`);
+  return {
+    incarnation,
+    memberCount: z.validate(COUNT, memberCount) ? memberCount : 0,
+    peers: validItems(PEER, MAX_PEERS, peers).map(([ip, port]) => ({ ip, port })),
+    claims: validItems(CLAIM, MAX_CLAIMS, claims).map(([ip, owner, epoch]) => ({
+      ip,
+      owner: (owner ?? undefined) as MemberName | undefined,
+      epoch,
+    })),
+  };
 }
 
-const NAME = matching(new RegExp(`^[!-~]{1,${MAX_NAME_BYTES}}$`)) as Schema<MemberName>;
-
-const STATE = object<PersistentState>({
-  incarnation: whole('an incarnation', 0),
-  memberCount: (stored) => (Number.isSafeInteger(stored) ? Math.max(0, Number(stored)) : 0),
-  peers: fitting(row<Endpoint>({ ip: address, port: whole('a port', 1, 65_535) }), MAX_PEERS),
-  claims: fitting(
-    row<Claim>({
-      ip: address,
-      owner: (stored) => (stored === null ? undefined : NAME(stored)),
-      epoch: whole('an epoch', 1),
-    }),
-    MAX_CLAIMS,
-  ),
-});
+const COUNT = z.int().check(z.gte(0));
+const NAME = z.string().check(z.regex(new RegExp(`^[!-~]{1,${MAX_NAME_BYTES}}$`)));
+// A later version may add elements to these lists.
+const PEER = z.tuple([address, z.int().check(z.gte(1), z.lte(65_535))], z.unknown());
+const CLAIM = z.tuple([address, z.nullable(NAME), z.int().check(z.gte(1))], z.unknown());

@@ -1,7 +1,7 @@
 import { release } from 'node:os';
+import * as z from 'zod/mini';
 import { errorText } from '../../lib/errors.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import { list, object, type Schema, text } from '../../lib/stored.ts';
 import { bootId } from '../../sys/boot-id.ts';
 import { readStateFile, replaceStateFileSync } from '../../sys/files/state-file.ts';
 import { hasLbdTag } from '../host/nic-selection.ts';
@@ -14,7 +14,7 @@ import type { RequestOutcome } from './netlink/rtnetlink.ts';
 const TAG_SINCE = { major: 5, minor: 18 };
 /** More than a host can hold: a longer file is not from lbd. */
 const FILE_BYTES_MAX = 4 << 20;
-const RECORD = object({ bootId: text, addresses: list(text as Schema<AddressKey>) });
+const RECORD = z.object({ bootId: z.string(), addresses: z.array(z.string()) });
 
 /** After these errors the kernel may have the address: its answer got lost. */
 const UNCERTAIN: ReadonlySet<string> = new Set([
@@ -160,8 +160,10 @@ export class ManagedAddresses {
 
   #load(): Set<AddressKey> {
     try {
-      const { bootId, addresses } = RECORD(JSON.parse(readStateFile(this.#options.file, FILE_BYTES_MAX)));
-      if (bootId === this.#bootId && bootId !== '') return new Set(addresses);
+      const { bootId, addresses } = RECORD.parse(
+        JSON.parse(readStateFile(this.#options.file, FILE_BYTES_MAX)),
+      );
+      if (bootId === this.#bootId && bootId !== '') return new Set(addresses as AddressKey[]);
     } catch {
       // There is no file yet, or it is torn: lbd recognises none of its addresses in the kernel, and they expire.
     }

@@ -1,5 +1,6 @@
+import * as z from 'zod/mini';
 import type { Logger } from '../../../lib/log/logger.ts';
-import { address, expecting, fitting, matching, object, type Schema } from '../../../lib/stored.ts';
+import { address, converted, lenient, validItems } from '../../../lib/state-schemas.ts';
 import type { Instant } from '../../../lib/time.ts';
 import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
 import type { StoredTimes } from '../../../sys/files/stored-times.ts';
@@ -34,7 +35,7 @@ export function hostAddressRecord(options: HostAddressRecordOptions): StateRecor
     bytesMax: FILE_BYTES_MAX,
     read: (document) => {
       const known = schemaOf(times.reader(document['clock'], now()));
-      const addresses = fitting(known, ADDRESSES_MAX)(document['addresses']);
+      const addresses = validItems(known, ADDRESSES_MAX, document['addresses']);
       // Older versions of lbd do not write `nodesAnswered`. They knew the Nodes if the record has any.
       const hasNodes = addresses.some(({ kind }) => kind === 'node');
       return { addresses, nodesAnswered: hasNodes || document['nodesAnswered'] === true };
@@ -56,21 +57,21 @@ function textOf(
   return recordText({ clock, nodesAnswered, addresses: entries });
 }
 
-const NAME = matching(new RegExp(`^[^]{0,${NAME_LENGTH_MAX}}$`));
-const isTrue = (stored: unknown) => stored === true;
+const NAME = z.string().check(z.regex(new RegExp(`^[^]{0,${NAME_LENGTH_MAX}}$`)));
+const IS_TRUE = lenient((stored) => stored === true);
 
-function schemaOf(instantOf: ReturnType<StoredTimes['reader']>): Schema<KnownAddress> {
+function schemaOf(instantOf: ReturnType<StoredTimes['reader']>): z.ZodMiniType<KnownAddress> {
   const timeOf = (wall: unknown) => (typeof wall === 'number' ? instantOf(wall) : undefined);
-  return object({
+  return z.object({
     ip: address,
-    kind: matching(/^(?:node|member)$/) as Schema<KnownAddress['kind']>,
+    kind: z.enum(['node', 'member']),
     name: NAME,
     node: NAME,
     nic: NAME,
-    since: expecting('a time', timeOf),
-    goneAt: timeOf,
-    isMain: isTrue,
-    isLate: isTrue,
-    isForgotten: isTrue,
+    since: converted(z.unknown(), timeOf),
+    goneAt: lenient(timeOf),
+    isMain: IS_TRUE,
+    isLate: IS_TRUE,
+    isForgotten: IS_TRUE,
   });
 }

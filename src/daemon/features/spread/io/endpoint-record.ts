@@ -1,7 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
+import * as z from 'zod/mini';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
-import { address, fitting, list, object, optional, text } from '../../../../lib/stored.ts';
+import { address, validItems } from '../../../../lib/state-schemas.ts';
 import { recordText, StateRecord } from '../../../../sys/files/state-record.ts';
 
 /** By address: the nodes with a usable endpoint; undefined: any node may serve it, because of another Service with the address. */
@@ -21,8 +22,8 @@ const NAMES_MAX = 100_000;
 /** Enough for as many names of the greatest length. */
 const FILE_BYTES_MAX = 32 << 20;
 
-const ENTRY = object({ ip: address, nodes: optional(list(text)) });
-const YIELDING = object({ node: text, reason: text });
+const ENTRY = z.object({ ip: address, nodes: z.optional(z.array(z.string())) });
+const YIELDING = z.object({ node: z.string(), reason: z.string() });
 
 /**
  * Keeps `endpoints.json` in the state directory: the endpoints of the addresses that hosts serve together and that only nodes with an endpoint
@@ -40,9 +41,11 @@ export class EndpointRecord {
       bytesMax: FILE_BYTES_MAX,
       read: ({ addresses, yielding }) => ({
         endpoints: new Map(
-          fitting(ENTRY, NAMES_MAX)(addresses).map(({ ip, nodes }) => [ip, nodes && new Set(nodes)]),
+          validItems(ENTRY, NAMES_MAX, addresses).map(({ ip, nodes }) => [ip, nodes && new Set(nodes)]),
         ),
-        yielding: new Map(fitting(YIELDING, NAMES_MAX)(yielding).map(({ node, reason }) => [node, reason])),
+        yielding: new Map(
+          validItems(YIELDING, NAMES_MAX, yielding).map(({ node, reason }) => [node, reason]),
+        ),
       }),
       text: () => recordText(documentOf(this.#known)),
       logger,

@@ -1,7 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
+import * as z from 'zod/mini';
 import type { MemberName } from '../../../../election/types.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
-import { fitting, text } from '../../../../lib/stored.ts';
+import { validItems } from '../../../../lib/state-schemas.ts';
 import { recordText, StateRecord } from '../../../../sys/files/state-record.ts';
 
 /** Gossip tells more than eight owners in the same way as nine. */
@@ -21,7 +22,7 @@ export class TrialRecord {
       directory,
       name: 'trials',
       bytesMax: FILE_BYTES_MAX,
-      read: ({ owners }) => fitting(text, OWNERS_MAX)(owners) as readonly MemberName[],
+      read: ({ owners }) => validItems(z.string(), OWNERS_MAX, owners) as readonly MemberName[],
       text: () => recordText({ owners: this.#owners }),
       isWrittenAtOnce: true,
       logger,
