@@ -326,8 +326,14 @@ export class Reconciler {
       compat: kubernetes.compat,
       namespaces: cluster.namespaceLabels(selectsNamespaces(pools)),
     };
-    const endsAt = now() + READING_MS;
-    if (!prepareAllocation(known, () => now() >= endsAt)) return schedule.soon();
+    // Count from the first unread Service. On a slow host, skipping the others can take the whole time, and no plan would ever finish.
+    let endsAt: number | undefined;
+    const isTimeUp = (): boolean => {
+      const at = now();
+      endsAt ??= at + READING_MS;
+      return at >= endsAt;
+    };
+    if (!prepareAllocation(known, isTimeUp)) return schedule.soon();
     hostAddresses.update(this.allocations);
     // Before the API server's first list lbd keeps every address that it holds, so it does not need this record.
     const isListed = cluster.synced();

@@ -36,6 +36,15 @@ test('a plan that was made of the cache is not carried out when the first list h
   );
 });
 
+test('a host that is too slow for its time slice still reads all Services, and plans', (t) => {
+  const services = ['a', 'b', 'c'].map((name) => service(name));
+  const byKey = new Map(services.map((each) => [each.key, each]));
+  const { reconciler, clock, counts } = started(t, { services: () => byKey });
+  clock.stepMs = 100;
+  for (const _ of services) reconciler.plan();
+  assert.equal(counts.allocations, 1);
+});
+
 test('silence for a free address asks for a plan while a Service lacks an address, and while lbd decides', (t) => {
   const asksFor = (services: readonly Service[], isMeanwhile = false): number => {
     const byKey = new Map(services.map((each) => [each.key, each]));
@@ -285,11 +294,14 @@ function started(
   /** How often the reconciler asked for a plan. */
   readonly asked: () => number;
   readonly flood: { readonly changes: number; readonly delayed: number; isOn: boolean };
+  /** Each reading advances it by `stepMs`. */
+  readonly clock: { stepMs: number };
   /** Addresses for which a machine answers, silent ones of hosts that are off, and those that lbd asked about. */
   readonly wire: Readonly<Record<'blocked' | 'ofAbsentHosts' | 'judged', Set<Ip>>>;
 } {
   let asked = 0;
   const flood = { changes: 0, delayed: 0, isOn: false };
+  const clock = { ms: 0, stepMs: 0 };
   const wire = { blocked: new Set<Ip>(), ofAbsentHosts: new Set<Ip>(), judged: new Set<Ip>() };
   const verdict = (ip: Ip) => {
     wire.judged.add(ip);
@@ -397,7 +409,10 @@ function started(
     },
     parts: () => [{ plan: (plan) => void plans.push(plan), awaitsKernel: true }],
     logger: SILENT_LOGGER,
-    now: () => instant(0),
+    now: () => {
+      clock.ms += clock.stepMs;
+      return instant(clock.ms);
+    },
   });
   t.after(() => reconciler.close());
   reconciler.start();
@@ -410,5 +425,6 @@ function started(
     asked: () => asked,
     flood,
     wire,
+    clock,
   };
 }
