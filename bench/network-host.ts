@@ -44,7 +44,7 @@ const local = addresses(FIRST[family].local, Number(localCount));
 const virtual = addresses(FIRST[family].virtual, Number(virtualCount));
 /** Addresses from the kernel's notifications since this set was last emptied. */
 const told = new Set<Ip>();
-let onTold: () => void = () => {};
+let onAdvertised: () => void = () => {};
 
 const rtnetlink = new Rtnetlink({
   logger: SILENT_LOGGER,
@@ -52,7 +52,7 @@ const rtnetlink = new Rtnetlink({
     localDriver.kernelChanged(changes);
     virtualDriver.kernelChanged(changes);
     for (const { ip } of changes.addresses.present) told.add(ip);
-    onTold();
+    onAdvertised();
   },
 });
 const wire = new Wire({
@@ -73,10 +73,10 @@ const failover = new FailoverDriver({
   logger: SILENT_LOGGER,
   onReport: ({ report }) => {
     if (report.kind === 'held') heldLocal += 1;
-    onTold();
+    onAdvertised();
   },
-  onChange: () => onTold(),
-  onSilence: () => onTold(),
+  onChange: () => onAdvertised(),
+  onSilence: () => onAdvertised(),
 });
 const localDriver = failover.local;
 const virtualDriver = new VirtualDriver({
@@ -188,7 +188,7 @@ function takeOver(): void {
 
 function plan(desired: readonly DesiredAddress[], candidates: readonly Candidate[]): void {
   const wanted = { addresses: new Map(), excludedNodes: new Set<string>(), fresh: true };
-  failover.tell({ kind: 'planned', wanted, desired, candidates });
+  failover.dispatch({ kind: 'planned', wanted, desired, candidates });
 }
 
 function desiredLocal(): readonly DesiredAddress[] {
@@ -233,12 +233,12 @@ function addresses(first: string, count: number): readonly Ip[] {
 /** Checks `isDone` after each notification from the kernel. */
 function until(isDone: () => boolean): Promise<void> {
   return new Promise((resolve) => {
-    onTold = () => {
+    onAdvertised = () => {
       if (!isDone()) return;
-      onTold = () => {};
+      onAdvertised = () => {};
       resolve();
     };
-    onTold();
+    onAdvertised();
   });
 }
 

@@ -108,7 +108,7 @@ function toRoute(first: RoutedAddress, group: readonly RoutedAddress[]): Adverti
 }
 
 /** Whether routers should send traffic for the address to this host. */
-export function isTellable(address: RoutedAddress): boolean {
+export function isAdvertisable(address: RoutedAddress): boolean {
   return obstacleOf(address) === undefined;
 }
 

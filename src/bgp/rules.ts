@@ -33,10 +33,10 @@ const NO_ATTRIBUTES: RouteAttributes = {
   bandwidth: undefined,
 };
 
-const TOLD: Verdict = { kind: 'tell', attributes: NO_ATTRIBUTES };
+const ADVERTISED: Verdict = { kind: 'tell', attributes: NO_ATTRIBUTES };
 const WITHHELD: Verdict = { kind: 'withhold', rule: undefined };
 
-/** The rules of this host for one peer. Returns the same object for the same attributes, because `Told` compares objects. */
+/** The rules of this host for one peer. Returns the same object for the same attributes, because `AdjRibOut` compares objects. */
 export class PeerRules {
   readonly #from: readonly BgpRuleConfig[];
   readonly #rules: readonly Prepared[];
@@ -60,7 +60,7 @@ export class PeerRules {
       ({ rule }) =>
         (!isLocal || rule.local) && (rule.pools.length === 0 || appliesTo(rule.pools, pool ?? '')),
     );
-    if (found === undefined) return isLocal ? WITHHELD : TOLD;
+    if (found === undefined) return isLocal ? WITHHELD : ADVERTISED;
     if (found.rule.withhold) return { kind: 'withhold', rule: found.index };
     const isWeighted = found.rule.weight === 'endpoints' && endpoints !== undefined && endpoints > 0;
     return { kind: 'tell', attributes: isWeighted ? this.#weighted(found, endpoints) : found.attributes };

@@ -23,7 +23,7 @@ const LONGEST_PATIENCE_MS = 300_000;
 const MOST_OFTEN_MS = 200;
 const SELDOM_MS = 1_000;
 /** News of a failed check reaches the other hosts within this time. */
-const TOLD_WITHIN_MS = 300;
+const ADVERTISED_WITHIN_MS = 300;
 /** After lbd stood still, the check gets this long for an answer. */
 const GRACE_MS = 2_000;
 /** Timers are less late than this, unless lbd or the host stood still. */
@@ -152,7 +152,7 @@ export class CheckState {
   }
 
   /** As other hosts hear of it. */
-  get told(): AddressState {
+  get advertised(): AddressState {
     return this.#state;
   }
 
@@ -170,7 +170,7 @@ export class CheckState {
 
   /** How long this host takes addresses without a good answer. The last ones of servers that fail together are up to one question apart. */
   get #readyMs(): number {
-    return this.#timeoutMs - askEveryMs(this.#timeoutMs) - TOLD_WITHIN_MS;
+    return this.#timeoutMs - askEveryMs(this.#timeoutMs) - ADVERTISED_WITHIN_MS;
   }
 
   /** When the state changes without a good answer. */

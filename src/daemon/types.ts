@@ -533,10 +533,10 @@ export type BgpRouteStatus = {
   readonly obstacle: string | undefined;
   /** A remark, such as that the route is an aggregate. */
   readonly note: string | undefined;
-  readonly peers: readonly BgpTellingStatus[];
+  readonly peers: readonly BgpExportStatus[];
 };
 
-export type BgpTellingStatus = {
+export type BgpExportStatus = {
   readonly name: string;
   readonly told: boolean;
   /** `64512:100`, `med 7`, `weight 3`. */

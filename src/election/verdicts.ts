@@ -44,8 +44,15 @@ export class Verdicts {
     const silence = withLaterLease(found, this.#swim.member(name)?.meta.lifetimeMs);
     this.#swim.judge(name, incarnation, silence, this.#name, now);
     const from = this.#name;
-    const told = toSilenceUpdate(silence, now);
-    const message: Verdict = { kind: 'verdict', from, target: name, incarnation, segment, silence: told };
+    const advertised = toSilenceUpdate(silence, now);
+    const message: Verdict = {
+      kind: 'verdict',
+      from,
+      target: name,
+      incarnation,
+      segment,
+      silence: advertised,
+    };
     // Send it to the member's address on that segment: the heirs are there, and their usual endpoint may be out of reach.
     for (const member of this.#concerned(name)) {
       const to = addressOn(member, segment) ?? member.meta.endpoint;
@@ -57,8 +64,8 @@ export class Verdicts {
    * Takes a verdict of another watcher. If this host heard the member later, it tells the others, which
    * may know only this verdict.
    */
-  hear({ target, incarnation, silence: told, from }: Verdict, now: Instant): void {
-    const silence = fromSilenceUpdate(told, now);
+  hear({ target, incarnation, silence: advertised, from }: Verdict, now: Instant): void {
+    const silence = fromSilenceUpdate(advertised, now);
     this.#swim.judge(target, incarnation, silence, from, now);
     // A verdict on an earlier incarnation changes nothing, and gets no answer.
     if (this.#swim.silence(target) !== undefined) this.#correct(target, silence, now);

@@ -76,7 +76,11 @@ export class Failover {
   #isStopped = false;
   /** Addresses that this host does not hold because machines outside the cluster answer for them, oldest first. */
   readonly #conflicts = new Set<Ip>();
-  #toldConflicts: { readonly ips: readonly Ip[]; readonly defended: readonly Ip[]; readonly at: Instant } = {
+  #advertisedConflicts: {
+    readonly ips: readonly Ip[];
+    readonly defended: readonly Ip[];
+    readonly at: Instant;
+  } = {
     ips: [],
     defended: [],
     at: instant(0),
@@ -162,7 +166,7 @@ export class Failover {
   step(event: Event, { now, arrivedAt = now, pulses }: Moment): readonly Effect[] {
     this.#now = now;
     // After `join()`.
-    this.#tellNews();
+    this.#reportNews();
     const dueAt = this.#electionDeadline();
     const { overrunMs = 0, at = now } = this.#member ?? {};
     this.#isLate = now - dueAt > overrunMs && now - at > overrunMs;
@@ -170,12 +174,12 @@ export class Failover {
     if (pulses !== undefined)
       this.#elect({ kind: 'pulses', dueAt: pulses.dueAt, heard: pulses.heard }, pulses.readAt);
     this.#handle(event, arrivedAt, dueAt);
-    this.#tellConflicts();
-    this.#tellNews();
+    this.#advertiseConflicts();
+    this.#reportNews();
     return this.#takeEffects();
   }
 
-  #tellNews(): void {
+  #reportNews(): void {
     for (let next = this.#news.shift(); next !== undefined; next = this.#news.shift())
       this.#elect(next, this.#now);
   }
@@ -262,7 +266,7 @@ export class Failover {
   }
 
   #metaChanged({ own, lifetimeMs, unready }: Member): ElectionEvent {
-    const { ips, defended } = this.#toldConflicts;
+    const { ips, defended } = this.#advertisedConflicts;
     return { kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready, ips, defended) };
   }
 
@@ -400,8 +404,8 @@ export class Failover {
   }
 
   /** Tells the other hosts of conflicts, so that status shows them there, too. Heartbeats cause the next look. */
-  #tellConflicts(): void {
-    const before = this.#toldConflicts;
+  #advertiseConflicts(): void {
+    const before = this.#advertisedConflicts;
     const { defence } = this.local;
     const hasAny = before.ips.length + before.defended.length + this.#conflicts.size > 0 || defence.hasRivals;
     if (this.#member === undefined || !hasAny) return;
@@ -411,7 +415,7 @@ export class Failover {
       .defended()
       .take(MAX_CONFLICTS - ips.length)
       .toArray();
-    this.#toldConflicts = { ips, defended, at: this.#now };
+    this.#advertisedConflicts = { ips, defended, at: this.#now };
     if (!isSameList(ips, before.ips) || !isSameList(defended, before.defended))
       this.#news.push(this.#metaChanged(this.#member));
   }

@@ -36,8 +36,8 @@ const OLD_WAYS = 3;
 /** Adds as many of `others` as a member can announce. */
 export function withOthers(meta: MemberMeta, others: readonly OtherAddress[]): MemberMeta {
   for (let count = Math.min(others.length, MAX_SEGMENTS - meta.segments.length); count > 0; count--) {
-    const told = { ...meta, others: others.slice(0, count) };
-    if (metaBytes(told) <= MAX_META_BYTES) return told;
+    const advertised = { ...meta, others: others.slice(0, count) };
+    if (metaBytes(advertised) <= MAX_META_BYTES) return advertised;
   }
   return meta;
 }

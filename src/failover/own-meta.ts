@@ -2,9 +2,9 @@ import type { AddressState, MemberMeta, Outage, SegmentKey } from '../election/t
 import { metaBytes } from '../election/wire/codec.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS } from '../election/wire/message.ts';
 import {
+  advertisedStates,
+  advertisedUnready,
   type EgressTags,
-  toldStates,
-  toldUnready,
   withConflicts,
   withOutage,
 } from '../election/wire/unready.ts';
@@ -37,24 +37,27 @@ export function memberMeta(
   defended: readonly Ip[] = [],
 ): MemberMeta {
   const meta = decisiveMeta(own, lifetimeMs, unreadyFor);
-  const withFitting = (told: MemberMeta, unready: MemberMeta['unready']): MemberMeta =>
-    unready === undefined || unready === told.unready || metaBytes({ ...told, unready }) > MAX_META_BYTES
-      ? told
-      : { ...told, unready };
-  const told = withFitting(meta, withConflicts(meta.unready, conflicts, defended));
-  return withFitting(told, withOutage(told.unready, outage));
+  const withFitting = (advertised: MemberMeta, unready: MemberMeta['unready']): MemberMeta =>
+    unready === undefined ||
+    unready === advertised.unready ||
+    metaBytes({ ...advertised, unready }) > MAX_META_BYTES
+      ? advertised
+      : { ...advertised, unready };
+  const advertised = withFitting(meta, withConflicts(meta.unready, conflicts, defended));
+  return withFitting(advertised, withOutage(advertised.unready, outage));
 }
 
 /** What other hosts decide by. */
 function decisiveMeta(own: OwnMeta, lifetimeMs: number, unreadyFor: Iterable<Ip>): MemberMeta {
   const { segments, others, states, spread, egress, needed = [], ...rest } = own;
-  const told = toldStates(states ?? [], spread, egress);
-  const unready = toldUnready(unreadyFor, told);
+  const advertised = advertisedStates(states ?? [], spread, egress);
+  const unready = advertisedUnready(unreadyFor, advertised);
   const meta = { ...rest, lifetimeMs, segments: Array.from(segments.values(), ({ segment }) => segment) };
   if (unready === undefined) return withNeeded(withOthers(meta, others), needed);
   let listed: MemberMeta = { ...meta, unready };
   // Say it of all addresses of Services in one word.
-  if (metaBytes(listed) > MAX_META_BYTES) listed = { ...meta, unready: toldUnready(unreadyFor, told, 0) };
+  if (metaBytes(listed) > MAX_META_BYTES)
+    listed = { ...meta, unready: advertisedUnready(unreadyFor, advertised, 0) };
   if (metaBytes(listed) > MAX_META_BYTES) return { ...meta, unready: 'all' };
   return withNeeded(withOthers(listed, others), needed);
 }
@@ -67,8 +70,8 @@ function withNeeded(meta: MemberMeta, wished: readonly Ip[]): MemberMeta {
   const needed = wished.filter((ip) => families.has(familyOf(ip)) && !own.has(ip));
   const room = MAX_SEGMENTS - segments.length - others.length;
   for (let count = Math.min(needed.length, room); count > 0; count--) {
-    const told = { ...meta, needed: needed.slice(0, count) };
-    if (metaBytes(told) <= MAX_META_BYTES) return told;
+    const advertised = { ...meta, needed: needed.slice(0, count) };
+    if (metaBytes(advertised) <= MAX_META_BYTES) return advertised;
   }
   return meta;
 }

@@ -26,7 +26,7 @@ const LONGEST_ADDRESS = 64;
 export class ClusterIps {
   /** For each block that can hold a whole range: the smallest prefix with the clusterIPs in it. */
   readonly #seen = new Map<string, Prefix>();
-  #told: readonly Prefix[] = [];
+  #serviceCidrs: readonly Prefix[] = [];
   #ranges: readonly Prefix[] = [];
 
   /** The same array while nothing changes. */
@@ -45,7 +45,7 @@ export class ClusterIps {
   }
 
   /** Takes the list of ServiceCIDR objects. */
-  tell(list: unknown): void {
+  setServiceCidrs(list: unknown): void {
     const cidrs = listOf(recordOf(list)['items'], MOST_RANGES).flatMap((raw) =>
       listOf(recordOf(recordOf(raw)['spec'])['cidrs'], 2),
     );
@@ -53,8 +53,8 @@ export class ClusterIps {
       const prefix = parsePrefix(shortTextOf(text, LONGEST_ADDRESS) ?? '');
       return prefix.ok ? [prefix.value] : [];
     });
-    if (ranges.map(formatPrefix).join() === this.#told.map(formatPrefix).join()) return;
-    this.#told = ranges;
+    if (ranges.map(formatPrefix).join() === this.#serviceCidrs.map(formatPrefix).join()) return;
+    this.#serviceCidrs = ranges;
     // An inferred prefix may span two ranges, and what lies between them.
     for (const [block, seen] of this.#seen)
       if (ranges.some((range) => overlap(range, seen))) this.#seen.delete(block);
@@ -71,7 +71,7 @@ export class ClusterIps {
 
   #update(): void {
     // Another range may be newer than the list.
-    this.#ranges = [...this.#told, ...this.#seen.values()];
+    this.#ranges = [...this.#serviceCidrs, ...this.#seen.values()];
   }
 }
 

@@ -5,6 +5,7 @@ import type { Random } from '../../lib/prng.ts';
 import { after, instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
+import { AdjRibOut } from '../adj-rib-out.ts';
 import {
   adoptedSession,
   initialSession,
@@ -17,12 +18,11 @@ import {
 } from '../fsm.ts';
 import { KEEPALIVE_MESSAGE, MessageStream } from '../messages.ts';
 import type { PeerRemains } from '../remains.ts';
-import { Told } from '../told.ts';
 import type { BgpError, NextHops, RouteAttributes, Session } from '../types.ts';
 import { Connection, type ConnectionListener, type ConnectionTarget } from './connection.ts';
 
 /**
- * One peer: runs the session machine with a real connection and clock, and sends the UPDATEs of `Told` whenever the
+ * One peer: runs the session machine with a real connection and clock, and sends the UPDATEs of `AdjRibOut` whenever the
  * connection accepts them. A slow peer does not delay the others.
  */
 
@@ -44,7 +44,7 @@ export type PeerSessionOptions = {
   /** The state of the session changed. */
   readonly onChange: () => void;
   /** lbd has sent the peer everything that it should know now. */
-  readonly onTold: () => void;
+  readonly onAdvertised: () => void;
   /** The session of the previous lbd, and the descriptor of its connection. */
   readonly inherited?: { readonly fd: number; readonly remains: PeerRemains } | undefined;
 };
@@ -56,7 +56,7 @@ const RELEASE_MS = 100;
 
 export class PeerSession {
   readonly #options: PeerSessionOptions;
-  readonly #told: Told;
+  readonly #adjRibOut: AdjRibOut;
   readonly #timer = new DeadlineTimer(() => this.#step({ kind: 'time-passed' }));
   /** Ends the wait for next hops that the host has lost. */
   readonly #missingTimer = new DeadlineTimer(() => this.#giveUpMissing());
@@ -71,7 +71,7 @@ export class PeerSession {
   readonly #refreshes = new Set<Family>();
   /** Whether lbd knows the routes that the peer should have. Until then it announces and withdraws nothing. */
   #hasPlan = false;
-  /** Whether lbd sent an UPDATE since the last call of `onTold`. */
+  /** Whether lbd sent an UPDATE since the last call of `onAdvertised`. */
   #hasNews = false;
   #count = 0;
 
@@ -80,7 +80,7 @@ export class PeerSession {
     this.#settings = options.settings;
     this.#target = options.target;
     this.#name = options.name;
-    this.#told = new Told(options.maxPrefixes);
+    this.#adjRibOut = new AdjRibOut(options.maxPrefixes);
     if (options.inherited !== undefined) this.#inherit(options.inherited);
   }
 
@@ -92,7 +92,7 @@ export class PeerSession {
     this.#state = state;
     this.#connection = Connection.adopt(fd, this.#listener());
     const { session } = state;
-    this.#told.resume({ session, nextHops: nextHops(session, this.ownAddress) }, told);
+    this.#adjRibOut.resume({ session, nextHops: nextHops(session, this.ownAddress) }, told);
     // The password may have changed since the previous lbd read it.
     this.#connection.setPassword(this.#target);
     this.#receive(unfinished);
@@ -118,14 +118,14 @@ export class PeerSession {
     return this.#state;
   }
 
-  get told(): Told {
-    return this.#told;
+  get adjRibOut(): AdjRibOut {
+    return this.#adjRibOut;
   }
 
   /** Whether the peer has the route from this session, or may have it: one that does not read may have missed a withdrawal. */
   mayHave(prefix: string): boolean {
     const isBlocked = this.#state.status === 'established' && this.#state.sendUntil !== NEVER;
-    return isBlocked || this.#told.has(prefix);
+    return isBlocked || this.#adjRibOut.has(prefix);
   }
 
   /** Why the peer does not get routes of the family, or not all of them. */
@@ -136,8 +136,8 @@ export class PeerSession {
     if (!session.families.includes(family)) return `it takes no ${name} routes`;
     if (this.#options.nextHops(session, this.ownAddress)[family] === undefined)
       return `this host has no ${name} address for it to send to`;
-    return this.#told.counts[family] >= this.#told.maxPrefixes
-      ? `it takes at most ${this.#told.maxPrefixes} ${name} routes, and older Services have them`
+    return this.#adjRibOut.counts[family] >= this.#adjRibOut.maxPrefixes
+      ? `it takes at most ${this.#adjRibOut.maxPrefixes} ${name} routes, and older Services have them`
       : 'lbd is sending it the routes now';
   }
 
@@ -163,7 +163,7 @@ export class PeerSession {
       peer: state.peer,
       upMs: Math.max(0, bootTimeMs() - state.since),
       unfinished: this.#stream.unfinished,
-      told: [...this.#told.routes()],
+      told: [...this.#adjRibOut.routes()],
     };
   }
 
@@ -185,13 +185,13 @@ export class PeerSession {
     this.#missingTimer.close();
   }
 
-  /** Sets the routes that the peer should have, as `Told.want()` does. */
+  /** Sets the routes that the peer should have, as `AdjRibOut.want()` does. */
   want<Wanted extends { readonly prefix: Prefix }>(
     routes: ReadonlyMap<string, Wanted>,
     attributesOf: (route: Wanted, key: string) => RouteAttributes | undefined,
   ): void {
     this.#hasPlan = true;
-    this.#told.want(routes, attributesOf);
+    this.#adjRibOut.want(routes, attributesOf);
     this.#pump();
   }
 
@@ -204,8 +204,8 @@ export class PeerSession {
     const isSamePassword = Buffer.compare(target.password, this.#target.password) === 0;
     this.#target = target;
     if (!isSamePassword) this.#connection?.setPassword(target);
-    if (maxPrefixes === this.#told.maxPrefixes) return;
-    this.#told.maxPrefixes = maxPrefixes;
+    if (maxPrefixes === this.#adjRibOut.maxPrefixes) return;
+    this.#adjRibOut.maxPrefixes = maxPrefixes;
     this.start();
   }
 
@@ -213,12 +213,12 @@ export class PeerSession {
     const own = this.ownAddress;
     if (this.#state.status !== 'established' || own === undefined || this.#options.isAway(own)) return;
     const now = this.#options.nextHops(this.#state.session, own);
-    const before = this.#told.nextHops ?? now;
+    const before = this.#adjRibOut.nextHops ?? now;
     const kept = { v4: now.v4 ?? before.v4, v6: now.v6 ?? before.v6 };
     const isMissing = kept.v4 !== now.v4 || kept.v6 !== now.v6;
     if (!isMissing) this.#missingTimer.set(NEVER);
     else if (this.#missingTimer.at === NEVER) this.#missingTimer.set(after(bootTimeMs(), ADDRESS_MISSING_MS));
-    this.#told.setNextHops(kept);
+    this.#adjRibOut.setNextHops(kept);
     this.#pump();
   }
 
@@ -226,7 +226,7 @@ export class PeerSession {
     this.#missingTimer.set(NEVER);
     const own = this.ownAddress;
     if (this.#state.status !== 'established' || own === undefined || this.#options.isAway(own)) return;
-    this.#told.setNextHops(this.#options.nextHops(this.#state.session, own));
+    this.#adjRibOut.setNextHops(this.#options.nextHops(this.#state.session, own));
     this.#pump();
   }
 
@@ -263,7 +263,7 @@ export class PeerSession {
       case 'up': {
         this.#count += 1;
         const nextHops = this.#options.nextHops(effect.session, this.ownAddress);
-        this.#told.begin({ session: effect.session, nextHops });
+        this.#adjRibOut.begin({ session: effect.session, nextHops });
         // For the next session, if this one breaks: lbd has not restarted since.
         this.#settings = {
           ...this.#settings,
@@ -275,7 +275,7 @@ export class PeerSession {
       }
       case 'down':
         this.#refreshes.clear();
-        this.#told.end();
+        this.#adjRibOut.end();
         this.#log('warn', 'bgp.session.down', { reason: effect.reason });
         return this.#options.onChange();
       case 'refresh':
@@ -326,7 +326,7 @@ export class PeerSession {
     }
     if (!this.#hasNews) return;
     this.#hasNews = false;
-    this.#options.onTold();
+    this.#options.onAdvertised();
   }
 
   #pumpSoon(): void {
@@ -338,11 +338,11 @@ export class PeerSession {
 
   /** Begins to repeat routes when the peer is up to date: thousands of requests in the meantime cost no more than one. */
   #nextUpdate(): Uint8Array | undefined {
-    const update = this.#told.next();
+    const update = this.#adjRibOut.next();
     if (update !== undefined || this.#refreshes.size === 0) return update;
-    for (const family of this.#refreshes) this.#told.repeat(family);
+    for (const family of this.#refreshes) this.#adjRibOut.repeat(family);
     this.#refreshes.clear();
-    return this.#told.next();
+    return this.#adjRibOut.next();
   }
 
   #log(level: 'info' | 'warn', event: EventName, fields: Readonly<Record<string, unknown>>): void {

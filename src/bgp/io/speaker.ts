@@ -58,7 +58,7 @@ export type SpeakerOptions = {
   /** The state of a session changed. */
   readonly onChange: () => void;
   /** A peer was sent new routes or withdrawals. */
-  readonly onTold: () => void;
+  readonly onAdvertised: () => void;
   /** The addresses of Services that the kernel of this host has. */
   readonly held: () => ReadonlySet<Ip>;
   /** The state that the previous lbd left, and the descriptors of its connections by `connectionName()`. */
@@ -95,7 +95,7 @@ export type PeerView = {
   readonly state: SessionState;
   /** How many sessions came up. One that was continued from the previous lbd does not count. */
   readonly sessions: number;
-  readonly told: Readonly<Record<Family, number>>;
+  readonly advertised: Readonly<Record<Family, number>>;
   readonly bfd:
     | {
         /** `off`: the peer has switched it off. */
@@ -111,10 +111,10 @@ export type PeerView = {
 };
 
 /** Whether a peer has a route of this host, and why or why not. */
-export type Telling = {
+export type RouteExport = {
   readonly peer: string;
   /** The peer has the route from this host, by the messages that lbd sent. */
-  readonly isTold: boolean;
+  readonly isAdvertised: boolean;
   /** The result of the rules. */
   readonly verdict: Verdict;
   /** Why the peer does not have it although the rules allow it: `it takes no IPv6 routes`. */
@@ -134,7 +134,7 @@ export class Speaker {
   readonly #descriptors: Map<string, number>;
   readonly #unclaimedTimer = setTimeout(() => this.#closeUnclaimed(), UNCLAIMED_MS);
   readonly #weights = new Map<string, { readonly endpoints: number; readonly at: Instant }>();
-  readonly #weightTimer = new DeadlineTimer(() => this.#tellAll());
+  readonly #weightTimer = new DeadlineTimer(() => this.#advertiseAll());
   #config: BgpConfig | undefined;
   #host: HostSeen | undefined;
   /** The gateways that are peers: those of the host, or the last ones while its default route is away. */
@@ -146,7 +146,7 @@ export class Speaker {
   #routerId: Ip | undefined;
   #problems: readonly PeerProblem[] = [];
   #remainingBfd: readonly BfdSessionRemains[];
-  /** Undefined until the first call of `tell()`. */
+  /** Undefined until the first call of `advertise()`. */
   #routes: ReadonlyMap<string, AdvertisableRoute> | undefined;
   #isLeaving = false;
   #isEarly = false;
@@ -228,7 +228,7 @@ export class Speaker {
     this.#problems = [...problems, ...failures];
     this.#bfd.set(this.#bfdTargets(), this.#remainingBfd);
     this.#remainingBfd = this.#remainingBfd.filter(({ key }) => this.#bfd.state(key) === undefined);
-    this.#tellAll();
+    this.#advertiseAll();
   }
 
   /**
@@ -317,14 +317,14 @@ export class Speaker {
    * previous lbd whose addresses are still on this host. `isLeaving` asks routers to prefer other hosts before the routes are
    * withdrawn (RFC 8326).
    */
-  tell(
+  advertise(
     routes: ReadonlyMap<string, AdvertisableRoute>,
     { isLeaving = false, isEarly = false }: { readonly isLeaving?: boolean; readonly isEarly?: boolean } = {},
   ): void {
     this.#routes = routes;
     this.#isLeaving = isLeaving;
     this.#isEarly = isEarly;
-    this.#tellAll();
+    this.#advertiseAll();
   }
 
   /** The NICs over which former gateways with a link-local address are peers. */
@@ -339,7 +339,7 @@ export class Speaker {
   }
 
   /** Whether some router may have the route from this host. */
-  mayBeTold(prefix: string): boolean {
+  mayBeAdvertised(prefix: string): boolean {
     return this.#peers.values().some(({ session }) => session.mayHave(prefix));
   }
 
@@ -370,7 +370,7 @@ export class Speaker {
         asn,
         state: session.state,
         sessions: session.count,
-        told: { ...session.told.counts },
+        advertised: { ...session.adjRibOut.counts },
         shortages: this.#shortagesOf(peer),
         obstacle: session.state.lastEnd && rivals.get(session.state.lastEnd),
         bfd:
@@ -397,14 +397,14 @@ export class Speaker {
   }
 
   /** For each peer, whether it has the route, and why or why not. */
-  tellings(route: AdvertisableRoute): readonly Telling[] {
+  routeExports(route: AdvertisableRoute): readonly RouteExport[] {
     const key = formatPrefix(route.prefix);
     return [...this.#peers.values()].map(({ target, rules, session }) => {
       const verdict = rules.verdict(this.#subjectOf(route, key));
-      const isTold = session.told.has(key);
-      const isMissing = !isTold && verdict.kind === 'tell' && route.obstacle === undefined;
+      const isAdvertised = session.adjRibOut.has(key);
+      const isMissing = !isAdvertised && verdict.kind === 'tell' && route.obstacle === undefined;
       const obstacle = isMissing ? session.obstacleTo(familyOf(route.prefix.network)) : undefined;
-      return { peer: target.name, isTold, verdict, obstacle };
+      return { peer: target.name, isAdvertised, verdict, obstacle };
     });
   }
 
@@ -470,7 +470,7 @@ export class Speaker {
   }
 
   #start(key: string, target: PeerTarget, connection: ConnectionTarget): PeerSession {
-    const { logger, random, onChange, onTold } = this.#options;
+    const { logger, random, onChange, onAdvertised } = this.#options;
     const { config } = target;
     const inherited = this.#remains.get(key);
     const fd = this.#descriptors.get(connectionName(key));
@@ -499,7 +499,7 @@ export class Speaker {
         this.#startMissingBfd(key);
         onChange();
       },
-      onTold,
+      onAdvertised,
       inherited: inherited === undefined || fd === undefined ? undefined : { fd, remains: inherited },
     });
     session.start();
@@ -614,17 +614,17 @@ export class Speaker {
     this.#options.onChange();
   }
 
-  #tellAll(): void {
+  #advertiseAll(): void {
     const routes = this.#routes;
     if (routes === undefined) {
       // Peers keep the routes of the previous lbd that are still valid. Other peers get nothing until the routes are known.
-      for (const peer of this.#peers.values()) if (peer.before.length > 0) this.#keepTold(peer);
+      for (const peer of this.#peers.values()) if (peer.before.length > 0) this.#keepAdvertised(peer);
       return;
     }
     this.#dampWeights(routes);
     for (const peer of this.#peers.values()) {
       if (this.#isEarly && peer.before.length > 0) {
-        this.#keepTold(peer);
+        this.#keepAdvertised(peer);
         continue;
       }
       peer.excess = this.#excessOf(peer, routes);
@@ -638,7 +638,7 @@ export class Speaker {
   }
 
   /** The peer keeps the routes of the previous lbd that are still valid. */
-  #keepTold({ session, before }: Peer): void {
+  #keepAdvertised({ session, before }: Peer): void {
     session.want(this.#stillHere(before), ({ attributes }) => attributes);
   }
 
@@ -716,12 +716,12 @@ export class Speaker {
   ): ReadonlySet<string> {
     const { maxPrefixes } = config;
     if (maxPrefixes === undefined) return NO_KEYS;
-    const told = [...all].filter(([key, route]) => {
+    const advertised = [...all].filter(([key, route]) => {
       return route.obstacle === undefined && rules.verdict(this.#subjectOf(route, key)).kind === 'tell';
     });
     const excess = new Set<string>();
     for (const family of ['v4', 'v6'] as const) {
-      const routes = told.filter(([, { prefix }]) => familyOf(prefix.network) === family);
+      const routes = advertised.filter(([, { prefix }]) => familyOf(prefix.network) === family);
       if (routes.length <= maxPrefixes) continue;
       const sorted = routes.toSorted(([, left], [, right]) => left.createdAt - right.createdAt);
       for (const [key] of sorted.slice(maxPrefixes)) excess.add(key);

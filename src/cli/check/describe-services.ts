@@ -57,11 +57,11 @@ export function describeServices(config: Config, view: ClusterView): Section {
     return service && describeAllocation(allocation, service, view.host, recorded);
   });
   const kept = found.filter((remark) => remark === 'kept').length;
-  const told = found.filter((remark) => remark !== undefined && remark !== 'kept');
+  const notable = found.filter((remark) => remark !== undefined && remark !== 'kept');
   const remarks = [
     ...(kept === 0 ? [] : [note(kept === 1 ? '1 keeps its address' : `${kept} keep their addresses`)]),
-    ...limited(told.filter(({ severity }) => severity === 'note')),
-    ...limited(told.filter(({ severity }) => severity === 'warning')),
+    ...limited(notable.filter(({ severity }) => severity === 'note')),
+    ...limited(notable.filter(({ severity }) => severity === 'warning')),
     ...describeOthers(services, config),
     ...describeSpread(services, config, view.host),
     ...limited(view.services.flatMap(describeFinalizers)),

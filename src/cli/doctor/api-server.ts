@@ -24,8 +24,8 @@ export function diagnoseApiServer(
   if (api?.kind === 'failed' && cutOff !== undefined) return { title, cause: cutOff };
   const expired = kubeconfig.kind === 'usable' && (kubeconfig.token?.expiresInMs ?? 1) <= 0;
   // The API server refuses an expired token: do not report the same cause twice.
-  const told = expired && api?.kind === 'failed' ? { kubeconfig, api: undefined } : access;
-  const sections = [describeAccess(config, told, ownIps), describeNodes(config, told)];
+  const reported = expired && api?.kind === 'failed' ? { kubeconfig, api: undefined } : access;
+  const sections = [describeAccess(config, reported, ownIps), describeNodes(config, reported)];
   const findings = findingsOf(sections);
   if (api?.kind !== 'answers') return { title, summary: 'was not asked', findings };
   const { asked, version, tookMs, seen } = api;

@@ -5,7 +5,7 @@ import type { ConfigListing, ConfigProblem } from '../../config/types.ts';
 import type { Problem } from '../../daemon/types.ts';
 import type { Result } from '../../lib/result.ts';
 import { plural } from '../render/text.ts';
-import { type Diagnosis, type Finding, finding, toldOf } from './findings.ts';
+import { type Diagnosis, type Finding, finding, statusFindings } from './findings.ts';
 
 /** Further problems are only counted; `lbd check` shows all. */
 const MAX_PROBLEMS_SHOWN = 3;
@@ -30,12 +30,12 @@ export function diagnoseConfiguration(
         ? [finding('unseen', `whether ${file} is valid, because this user may not read it`)]
         : refusals(file, loaded.error, running);
   // Of a file that lbd has not read, only the difference to other hosts is news.
-  const told = toldOf(
+  const reported = statusFindings(
     isRead ? problems : problems.filter(({ code }) => code === 'config-differs'),
     'Configuration',
   );
   const summary = hosts > 1 ? `valid, the same on ${plural(hosts, 'host')}` : 'valid';
-  return { title: 'Configuration', summary, findings: [...findings, ...told] };
+  return { title: 'Configuration', summary, findings: [...findings, ...reported] };
 }
 
 /** Whether this user may not read a file of the configuration. The daemon may. */

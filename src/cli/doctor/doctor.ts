@@ -28,7 +28,7 @@ import {
   finding,
   hasErrors,
   renderDiagnoses,
-  toldOf,
+  statusFindings,
   topicOf,
 } from './findings.ts';
 import { diagnoseHost, type Room } from './host.ts';
@@ -166,8 +166,11 @@ async function lookAround(
   ]);
   const nodes = access.api?.kind === 'answers' ? access.api.nodes : undefined;
   const hasCalico = nodes?.some((node) => node.hasCalico === true) === true;
-  const tellsRouters = config.bgp !== undefined || hasRoutingDaemon(programs);
-  const sections = [...checkHost(config, observed, hasCalico, tellsRouters), checkMerging(config, observed)];
+  const advertisesRoutes = config.bgp !== undefined || hasRoutingDaemon(programs);
+  const sections = [
+    ...checkHost(config, observed, hasCalico, advertisesRoutes),
+    checkMerging(config, observed),
+  ];
   const { diagnosis, cutOff } = diagnoseHost(config, observed, sections, roomIn(config), status);
   const seen = typeof observed === 'string' ? undefined : observed;
   /** What only the daemon knows. */
@@ -176,11 +179,13 @@ async function lookAround(
     if (daemon.kind === 'runs') return ask(daemon.status);
     return { title, cause: SILENCE[daemon.kind] };
   };
-  const routers = diagnoseRouters(status?.bgp?.peers.length, toldOf(problems, 'Routers'), registers);
+  const routers = diagnoseRouters(status?.bgp?.peers.length, statusFindings(problems, 'Routers'), registers);
   return [
     diagnosis,
     diagnoseApiServer(config, access, seen?.host.ownAddresses, cutOff),
-    fromDaemon('Members', ({ election }) => diagnoseMembers(election, toldOf(problems, 'Hosts'), reached)),
+    fromDaemon('Members', ({ election }) =>
+      diagnoseMembers(election, statusFindings(problems, 'Hosts'), reached),
+    ),
     diagnoseOthers(programs, seen?.links ?? [], kubeProxy),
     fromDaemon('Wire', () => diagnoseWire(asked)),
     ...(routers === undefined ? [] : [routers]),

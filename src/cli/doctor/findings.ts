@@ -30,7 +30,7 @@ export function finding(severity: Remark['severity'], text: string, remedy?: str
 }
 
 /** What `lbctl status` says about a topic, with its severity. */
-export function toldOf(problems: readonly Problem[], topic: Topic): readonly Finding[] {
+export function statusFindings(problems: readonly Problem[], topic: Topic): readonly Finding[] {
   return problems
     .filter(({ code }) => topicOf(code) === topic)
     .map(({ severity, text, remedy }) => finding(severity, text, remedy));

@@ -53,7 +53,7 @@ export function diagnoseHost(
   const hasRoute = defaults.v4 || defaults.v6 || lostRoutes.length > 0;
   // lbd knows which NICs this host needs. While it does not answer, doctor goes by the pools.
   const isMissed = (nic: Nic) =>
-    status === undefined ? isNeeded(nic, config, links, hasRoute) : isToldDown(nic, status);
+    status === undefined ? isNeeded(nic, config, links, hasRoute) : isReportedDown(nic, status);
   const down = host.nics.filter((nic) => !nic.up && isMissed(nic));
   const own = [...down.map((nic) => unusable(nic, links, status)), ...without];
   const bare = own.length === 0 ? addressless(config, host.nics) : undefined;
@@ -72,7 +72,7 @@ export function diagnoseHost(
 }
 
 /** Such a problem begins with the name of its NIC. */
-function isToldDown({ name }: Nic, { problems }: StatusDocument): boolean {
+function isReportedDown({ name }: Nic, { problems }: StatusDocument): boolean {
   const codes: readonly (string | undefined)[] = ['nic-down', 'nic-without-carrier'];
   return problems.some(({ code, text }) => codes.includes(code) && text.startsWith(`${name} `));
 }

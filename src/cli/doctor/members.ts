@@ -16,14 +16,15 @@ export type Reach = {
   readonly packets: 'whole' | 'lost' | 'local' | 'unknown';
 };
 
-/** `told`: what status says. */
+/** `reported`: what status says. */
 export function diagnoseMembers(
   election: ElectionStatus | undefined,
-  told: readonly Finding[],
+  reported: readonly Finding[],
   reached: readonly Reach[],
 ): Diagnosis {
   const title = 'Members';
-  if (election === undefined) return { title, summary: 'none: this host has no [gossip]', findings: told };
+  if (election === undefined)
+    return { title, summary: 'none: this host has no [gossip]', findings: reported };
   const { members } = election;
   const others = members.filter(({ isSelf, state }) => !isSelf && state !== 'left');
   const measured = reached.flatMap((reach) => {
@@ -32,7 +33,7 @@ export function diagnoseMembers(
   });
   // Status takes a member with a blocked port for dead.
   const blocked = reached.filter(isBlocked).map(({ name }) => `${name} is dead`);
-  const unrefuted = told.filter(({ text }) => !blocked.some((words) => text.startsWith(words)));
+  const unrefuted = reported.filter(({ text }) => !blocked.some((words) => text.startsWith(words)));
   const count = plural(others.length, 'other host');
   const which = reached.length < others.length ? `${reached.length} of them asked and` : 'each';
   const summary = others.length === 0 ? 'no other host' : `${count}, ${which} reached by UDP and TCP`;

@@ -8,10 +8,10 @@ import { type Diagnosis, type Finding, findingsOf, mostUrgentFirst } from './fin
  */
 export function diagnoseRouters(
   sessions: number | undefined,
-  told: readonly Finding[],
+  reported: readonly Finding[],
   registers: Section,
 ): Diagnosis | undefined {
-  if (sessions === undefined && told.length === 0 && registers.remarks.length === 0) return undefined;
+  if (sessions === undefined && reported.length === 0 && registers.remarks.length === 0) return undefined;
   const summary = [
     ...(sessions === undefined ? [] : [`${plural(sessions, 'session')} with routers`]),
     ...(registers.remarks.length === 0 ? [] : ['the registers answer']),
@@ -19,6 +19,6 @@ export function diagnoseRouters(
   return {
     title: 'Routers and registers',
     summary: summary.join('; '),
-    findings: mostUrgentFirst([...told, ...findingsOf([registers])]),
+    findings: mostUrgentFirst([...reported, ...findingsOf([registers])]),
   };
 }

@@ -71,14 +71,14 @@ export function bgpTable(
 function firstOfEach(rules: readonly AdvertiseTable[], leftovers: Leftovers): readonly AdvertiseTable[] {
   const seen = new Map<string, string>();
   return rules.filter(({ origin, pools, peers, hosts, ...attributes }) => {
-    const [place, told] = [[pools, peers, hosts], attributes].map((part) => JSON.stringify(part)) as [
+    const [place, advertised] = [[pools, peers, hosts], attributes].map((part) => JSON.stringify(part)) as [
       string,
       string,
     ];
     const before = seen.get(place);
-    if (before === undefined) return seen.set(place, told);
+    if (before === undefined) return seen.set(place, advertised);
     const text = 'another one is for the same routes, and lbd tells each route once';
-    if (before !== told) leftovers.add(origin, '', text);
+    if (before !== advertised) leftovers.add(origin, '', text);
     return false;
   });
 }

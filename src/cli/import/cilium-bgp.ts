@@ -179,7 +179,7 @@ function advertOf(fields: Fields): readonly Advert[] {
     fields.leaveOut('selector', 'left out, because without a selector it is for no Service');
     return [];
   }
-  tellOfSelector(fields, 'selector', selectorOf(fields.table('selector')));
+  reportSelector(fields, 'selector', selectorOf(fields.table('selector')));
   const attributes = fields.table('attributes');
   return [
     {
@@ -200,7 +200,7 @@ function listedCommunities(fields: Fields): readonly string[] {
 }
 
 /** The usual selector for every Service is a label that has not a value that nobody uses. */
-function tellOfSelector(fields: Fields, key: string, selector: Selector): void {
+function reportSelector(fields: Fields, key: string, selector: Selector): void {
   if (selector.every(({ operator }) => operator === 'NotIn')) return;
   fields.leave(
     key,
@@ -222,7 +222,7 @@ function policyRouters(
       if (router.has(key)) router.leave(key, ONLY_SERVICES);
     const ownAsn = router.number('localASN', 1, LAST_ASN);
     const isForServices = router.has('serviceSelector') && advertisesLoadBalancers(router);
-    tellOfSelector(router, 'serviceSelector', selectorOf(router.table('serviceSelector')));
+    reportSelector(router, 'serviceSelector', selectorOf(router.table('serviceSelector')));
     return router.tables('neighbors').flatMap((fields): readonly Router[] => {
       fields.ignore('gracefulRestart', 'eBGPMultihopTTL', 'families', 'keepAliveTimeSeconds');
       const address = routerAddress(fields, 'peerAddress');

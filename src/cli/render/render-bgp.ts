@@ -29,8 +29,8 @@ export function renderRoutes({ routes }: BgpDocument, paint: Paint, width?: numb
 /** The line of `lbctl status`. */
 export function bgpCell(peers: readonly BgpPeerStatus[]): Cell {
   const up = peers.filter(({ state }) => state === 'established');
-  const told = Math.max(0, ...up.map((peer) => peer.told.v4 + peer.told.v6));
-  const text = `${up.length} of ${plural(peers.length, 'router')} connected, ${plural(told, 'route')} told`;
+  const advertised = Math.max(0, ...up.map((peer) => peer.told.v4 + peer.told.v6));
+  const text = `${up.length} of ${plural(peers.length, 'router')} connected, ${plural(advertised, 'route')} told`;
   return up.length === peers.length ? text : { text, style: 'red' };
 }
 
@@ -38,8 +38,8 @@ export function bgpCell(peers: readonly BgpPeerStatus[]): Cell {
 export function routeText(route: BgpRouteStatus): string {
   const { obstacle, peers } = route;
   if (obstacle !== undefined) return `told to nobody: ${obstacle}`;
-  const told = peers.filter((peer) => peer.told).map(({ name }) => name);
-  const to = told.length === 0 ? 'told to nobody' : `told to ${told.join(', ')}`;
+  const advertised = peers.filter((peer) => peer.told).map(({ name }) => name);
+  const to = advertised.length === 0 ? 'told to nobody' : `told to ${advertised.join(', ')}`;
   return [to, ...reasonsOf(route)].join('; ');
 }
 
@@ -70,13 +70,15 @@ function bfdCell(bfd: BgpPeerStatus['bfd']): Cell {
 
 function routeRow(route: BgpRouteStatus): readonly Cell[] {
   const { prefix, services, obstacle, note, peers } = route;
-  const told = peers.filter((peer) => peer.told);
-  const attributes = new Set(told.map((peer) => peer.attributes.join(' ')).filter((text) => text !== ''));
+  const advertised = peers.filter((peer) => peer.told);
+  const attributes = new Set(
+    advertised.map((peer) => peer.attributes.join(' ')).filter((text) => text !== ''),
+  );
   const reasons =
     obstacle === undefined ? [...(note === undefined ? [] : [note]), ...reasonsOf(route)] : [obstacle];
   return [
     prefix,
-    told.length === 0 ? '–' : told.map(({ name }) => name).join(', '),
+    advertised.length === 0 ? '–' : advertised.map(({ name }) => name).join(', '),
     [...attributes].join(' or ') || '–',
     services.length > SERVICES_NAMED ? plural(services.length, 'Service') : services.join(', '),
     reasons.join('; '),

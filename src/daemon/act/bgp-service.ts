@@ -7,7 +7,7 @@ import { formatRemains, NO_REMAINS, parseRemains, type Remains } from '../../bgp
 import {
   type AdvertisableRoute,
   advertisableRoutes,
-  isTellable,
+  isAdvertisable,
   type RoutedAddress,
   routeKey,
 } from '../../bgp/routes.ts';
@@ -120,7 +120,9 @@ export class BgpService implements Part {
   #addresses: readonly RoutedAddress[] = [];
   #routes: ReadonlyMap<string, AdvertisableRoute> = new Map();
   /** What the speaker was last told. */
-  #told: { readonly speaker: Speaker; readonly routes: unknown; readonly isLeaving: boolean } | undefined;
+  #advertised:
+    | { readonly speaker: Speaker; readonly routes: unknown; readonly isLeaving: boolean }
+    | undefined;
   /** The result of `held()` when lbd last told routers. */
   #held: ReadonlySet<Ip> = new Set();
   /** The route of each address for which routers send traffic here. */
@@ -260,7 +262,7 @@ export class BgpService implements Part {
       routerId: speaker.routerId,
       peers: this.peers(placeOfSetting),
       routes: yield* mapInSteps(this.#routes.values(), (route) =>
-        routeStatus(route, speaker.tellings(route), placeOf),
+        routeStatus(route, speaker.routeExports(route), placeOf),
       ),
     };
   }
@@ -270,7 +272,7 @@ export class BgpService implements Part {
     const speaker = this.#speaker;
     const address = this.#addresses.find((each) => each.ip === ip);
     const route = address && this.#routes.get(routeKey(address));
-    return speaker && route && routeStatus(route, speaker.tellings(route), placeOf);
+    return speaker && route && routeStatus(route, speaker.routeExports(route), placeOf);
   }
 
   peers(placeOf?: PlaceOfSetting): readonly BgpPeerStatus[] {
@@ -384,7 +386,7 @@ export class BgpService implements Part {
       logger,
       random: Math.random,
       onChange: () => this.#sessionChanged(),
-      onTold: () => {
+      onAdvertised: () => {
         this.#file?.changed();
         this.#releaseLeaving();
       },
@@ -423,7 +425,7 @@ export class BgpService implements Part {
       this.#routes = advertisableRoutes(addresses);
       this.#noteCarried(addresses);
     }
-    this.#tell(speaker, plan);
+    this.#advertise(speaker, plan);
     this.#releaseLeaving();
     if (wasSilent || (wasResuming && !this.#isResuming)) this.#options.onRemovable();
     this.#last = { tookMs: threadCpuMs() - startedMs, at: bootTimeMs() };
@@ -446,19 +448,19 @@ export class BgpService implements Part {
       endpointsOf: endpointsOf(),
       isHeld: ({ ip, kind }) => (kind === 'virtual' ? virtual : held).has(ip),
       poolOf,
-      tellsLocal: this.#config?.rules.some(({ local }) => local) === true,
+      advertisesLocal: this.#config?.rules.some(({ local }) => local) === true,
       isLeaving,
     };
   }
 
-  #tell(speaker: Speaker, { isDrained }: AddressPlan): void {
-    const { speaker: before, routes, isLeaving } = this.#told ?? {};
+  #advertise(speaker: Speaker, { isDrained }: AddressPlan): void {
+    const { speaker: before, routes, isLeaving } = this.#advertised ?? {};
     const isSame = speaker === before && this.#routes === routes && isDrained === isLeaving;
     // What stays on a drained host is for as long as no other host has an endpoint: routers should prefer that one.
     const isEarly = this.#isResuming;
-    if (!isSame || isEarly) speaker.tell(this.#routes, { isLeaving: isDrained, isEarly });
+    if (!isSame || isEarly) speaker.advertise(this.#routes, { isLeaving: isDrained, isEarly });
     // The routes of the previous lbd depend on what the kernel has.
-    this.#told = isEarly ? undefined : { speaker, routes: this.#routes, isLeaving: isDrained };
+    this.#advertised = isEarly ? undefined : { speaker, routes: this.#routes, isLeaving: isDrained };
   }
 
   /**
@@ -482,7 +484,7 @@ export class BgpService implements Part {
 
   #noteCarried(addresses: readonly RoutedAddress[]): void {
     const carried = new Map<Ip, string>();
-    for (const address of addresses) if (isTellable(address)) carried.set(address.ip, routeKey(address));
+    for (const address of addresses) if (isAdvertisable(address)) carried.set(address.ip, routeKey(address));
     const until = after(bootTimeMs(), WITHDRAWAL_LIMIT_MS);
     for (const [ip, route] of this.#carried)
       if (!carried.has(ip)) this.#leaving.set(ip, { route, until, isWithdrawn: false });
@@ -499,7 +501,7 @@ export class BgpService implements Part {
     for (const [ip, leaving] of this.#leaving) {
       const { route } = leaving;
       const isCarried = this.#routes.get(route)?.obstacle === undefined && this.#routes.has(route);
-      if (!leaving.isWithdrawn && this.#speaker?.mayBeTold(route) !== true) {
+      if (!leaving.isWithdrawn && this.#speaker?.mayBeAdvertised(route) !== true) {
         leaving.isWithdrawn = true;
         leaving.until = earliest(leaving.until, after(now, FORWARDING_MS));
       }

@@ -19,7 +19,7 @@ export type CheckServiceOptions = {
   readonly isRouted: (ip: Ip) => boolean;
   /** See `ProberOptions`. */
   readonly identify: () => Promise<Identity | undefined>;
-  /** `told()` may give another result now. */
+  /** `advertised()` may give another result now. */
   readonly onChange: () => void;
   readonly logger: Logger;
 };
@@ -37,7 +37,7 @@ type Checked = {
   /** As the log says. */
   hasFailed: boolean;
   /** As other hosts know it. */
-  told: AddressState;
+  advertised: AddressState;
 };
 
 /** Runs the checks of [[address]] on this host. */
@@ -46,7 +46,7 @@ export class CheckService implements Part {
   readonly #options: CheckServiceOptions;
   #config: CheckServiceOptions['config'];
   readonly #checks = new Map<string, Checked>();
-  #told: ReadonlyMap<string, AddressState> = new Map();
+  #advertised: ReadonlyMap<string, AddressState> = new Map();
 
   constructor(options: CheckServiceOptions) {
     this.#options = options;
@@ -76,12 +76,12 @@ export class CheckService implements Part {
         this.#settle(known);
       } else this.#begin(address, known, begun++ / wanted.size);
     }
-    this.#tell();
+    this.#advertise();
   }
 
   /** What this host says of each [[address]] that it may have. */
-  told(): ReadonlyMap<string, AddressState> {
-    return this.#told;
+  advertised(): ReadonlyMap<string, AddressState> {
+    return this.#advertised;
   }
 
   /** Why the check of an address fails here; undefined when it passes, or when this host does not ask it. */
@@ -166,7 +166,7 @@ export class CheckService implements Part {
       certificate: undefined,
       hasPassed: isPassing || before?.hasPassed === true,
       hasFailed: !isPassing,
-      told: isPassing ? 'able' : 'unable',
+      advertised: isPassing ? 'able' : 'unable',
     };
     this.#checks.set(name, checked);
     this.#settle(checked);
@@ -180,8 +180,8 @@ export class CheckService implements Part {
 
   /** Tells of a change, and waits for the deadline. A later deadline moves no timer: it is set again when it ends. */
   #settle(checked: Checked): void {
-    const { state, told: before, address } = checked;
-    const { isPassing, told } = state;
+    const { state, advertised: before, address } = checked;
+    const { isPassing, advertised } = state;
     checked.hasPassed ||= isPassing;
     const deadline = state.deadline();
     if (deadline < checked.timerAt) {
@@ -189,16 +189,16 @@ export class CheckService implements Part {
       checked.timerAt = deadline;
       checked.timer = setTimeout(() => this.#expired(checked), deadline - bootTimeMs());
     }
-    if (told === before) return;
-    checked.told = told;
-    if (told === 'able' ? checked.hasFailed : !isPassing && !checked.hasFailed) {
+    if (advertised === before) return;
+    checked.advertised = advertised;
+    if (advertised === 'able' ? checked.hasFailed : !isPassing && !checked.hasFailed) {
       checked.hasFailed = !isPassing;
       const { name, ips, check } = address;
       const fields = { name, check: check.text, addresses: ips };
       if (isPassing) this.#options.logger.info(fields, 'check.passes');
       else this.#options.logger.warn({ ...fields, reason: state.reason }, 'check.fails');
     }
-    this.#tell();
+    this.#advertise();
   }
 
   #noteHeld({ address, state }: Checked, now: Instant): void {
@@ -219,16 +219,16 @@ export class CheckService implements Part {
     this.#settle(checked);
   }
 
-  #tell(): void {
+  #advertise(): void {
     const { addresses = [], host } = this.#config;
     const states = new Map<string, AddressState>();
     for (const { name, hosts } of addresses)
-      if (appliesTo(hosts, host.name)) states.set(name, this.#checks.get(name)?.told ?? 'able');
+      if (appliesTo(hosts, host.name)) states.set(name, this.#checks.get(name)?.advertised ?? 'able');
     const isSame =
-      states.size === this.#told.size &&
-      states.entries().every(([name, state]) => this.#told.get(name) === state);
+      states.size === this.#advertised.size &&
+      states.entries().every(([name, state]) => this.#advertised.get(name) === state);
     if (isSame) return;
-    this.#told = states;
+    this.#advertised = states;
     this.#options.onChange();
   }
 }

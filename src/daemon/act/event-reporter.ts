@@ -67,10 +67,10 @@ export class EventReporter {
 
   /** Something happened to an address that `services` use. `entry` says how this host got an address that it holds now. */
   reported(named: NamedReport, services: readonly Service[], entry?: Acquisition): void {
-    const told = wordsFor(named, this.#host, entry);
-    if (told === undefined) return;
+    const wording = wordsFor(named, this.#host, entry);
+    if (wording === undefined) return;
     for (const { namespace, name, uid } of services)
-      this.#write({ service: { namespace, name, uid }, ...told });
+      this.#write({ service: { namespace, name, uid }, ...wording });
   }
 }
 

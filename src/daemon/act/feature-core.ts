@@ -38,10 +38,10 @@ export function buildCore(context: Context, { cluster, network, hosts, checks }:
     isHeld: network.isHeld,
     lifetimeMs: () => network.local.lifetimeMs(),
     send: (ifIndex, frame) => network.wire.send(ifIndex, [frame]),
-    dispatch: (event) => network.failover.tell(event),
+    dispatch: (event) => network.failover.dispatch(event),
     nodeAddresses: () => hosts.addresses.ofNodes(),
     ranBefore: () => hosts.forwarding.wasAble,
     proxy: () => ebpfProxyOf(network.observed().links.values(), hosts.forwarding.lacksProxy),
-    states: () => checks.statics.told(),
+    states: () => checks.statics.advertised(),
   };
 }

@@ -39,7 +39,7 @@ export class LocalService implements Part {
     this.#unserved = plan.unserved;
     const { failover, election, marked } = this.#options;
     const event = plannedEvent(plan, election());
-    failover.tell({ ...event, desired: marked(event.desired) });
+    failover.dispatch({ ...event, desired: marked(event.desired) });
   }
 
   addresses(): readonly AddressStatus[] {

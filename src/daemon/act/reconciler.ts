@@ -118,7 +118,7 @@ export type ReconcilerOptions = {
   readonly nodeWatch: Pick<NodeWatch, 'look'>;
   readonly health: Pick<HealthCheckService, 'checked'> | undefined;
   readonly outages?: Pick<OutageWatch, 'outage'>;
-  readonly checks?: Pick<CheckService, 'told' | 'untaken'>;
+  readonly checks?: Pick<CheckService, 'advertised' | 'untaken'>;
   /** Its owner makes it call `plan()`. */
   readonly schedule: Pick<
     PlanSchedule,
@@ -571,7 +571,7 @@ export class Reconciler {
       desired,
       withheld,
       wanted: untaken ? { ...checked, unready: new Map([...(checked.unready ?? []), ...untaken]) } : checked,
-      states: checks?.told(),
+      states: checks?.advertised(),
       outage: this.#options.outages?.outage,
       host: host.name,
       node: host.node,

@@ -2,7 +2,7 @@ import type { Election } from '../../election/election.ts';
 import type { HostFacts } from '../../election/ownership/obstacle.ts';
 import type { AddressState, Outage, Wanted, WantedAddress } from '../../election/types.ts';
 import { hashText } from '../../election/wire/rank.ts';
-import { toldOutage, toldStates } from '../../election/wire/unready.ts';
+import { advertisedOutage, advertisedStates } from '../../election/wire/unready.ts';
 import type { AddressStatus, Candidate, DesiredAddress } from '../../iface/types.ts';
 import type { DesiredVirtual } from '../../iface/virtual/virtual-types.ts';
 import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
@@ -196,8 +196,8 @@ function hostsOf(input: AddressPlanInput): EligibleHosts {
   const { excludedNodes, yieldingNodes = new Map(), unready = new Map<Ip, string>() } = wanted;
   const hashes = new Set([
     ...unready.keys().map(hashText),
-    ...toldStates(states),
-    ...toldOutage(input.outage),
+    ...advertisedStates(states),
+    ...advertisedOutage(input.outage),
   ]);
   const self = {
     name: host,

@@ -17,7 +17,7 @@ export type RoutingFacts = {
   readonly isHeld: (address: PlannedAddress) => boolean;
   readonly poolOf: (ip: Ip) => string | undefined;
   /** Whether routers also learn of local addresses. */
-  readonly tellsLocal: boolean;
+  readonly advertisesLocal: boolean;
   /** This host is drained, but still announces its routes until routers had time to prefer other hosts. */
   readonly isLeaving: boolean;
 };
@@ -44,7 +44,7 @@ export class RoutedAddresses {
   *read(facts: RoutingFacts): Steps<Reading> {
     const reading: Known[] = [];
     yield* eachInSteps(facts.addresses, (address) => {
-      if (isTold(address, facts)) reading.push(this.#routed(address, facts));
+      if (isAdvertised(address, facts)) reading.push(this.#routed(address, facts));
     });
     if (reading.length < this.#known.size) {
       const present = new Set(reading.map(({ address }) => address.ip));
@@ -102,8 +102,8 @@ type Known = {
 /** The addresses of one plan. It is valid until the next plan or configuration. `of()` keeps it up to date. */
 export type Reading = Known[];
 
-function isTold({ kind }: PlannedAddress, { tellsLocal }: RoutingFacts): boolean {
-  return kind === 'virtual' || tellsLocal;
+function isAdvertised({ kind }: PlannedAddress, { advertisesLocal }: RoutingFacts): boolean {
+  return kind === 'virtual' || advertisesLocal;
 }
 
 function routedAddress(address: PlannedAddress, facts: RoutingFacts): RoutedAddress {

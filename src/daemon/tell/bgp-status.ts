@@ -1,4 +1,4 @@
-import type { PeerView, Telling } from '../../bgp/io/speaker.ts';
+import type { PeerView, RouteExport } from '../../bgp/io/speaker.ts';
 import type { PeerProblem } from '../../bgp/peers.ts';
 import type { AdvertisableRoute } from '../../bgp/routes.ts';
 import type { PeerSetting, RouteAttributes } from '../../bgp/types.ts';
@@ -6,7 +6,7 @@ import { formatCommunity } from '../../config/community.ts';
 import type { ConfigListing, ConfigValue } from '../../config/types.ts';
 import { formatPrefix } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
-import type { BgpPeerStatus, BgpRouteStatus, BgpTellingStatus, Problem } from '../types.ts';
+import type { BgpExportStatus, BgpPeerStatus, BgpRouteStatus, Problem } from '../types.ts';
 import { listAll, problem } from '../words/problem.ts';
 
 /** The sessions and routes that `lbctl bgp` shows, and the BGP problems in status. Pure. */
@@ -17,7 +17,7 @@ const BYTES_OF_ENDPOINT = 1_000_000;
 export type PlaceOfSetting = (peer: number, setting: PeerSetting) => string | undefined;
 
 export function peerStatus(view: PeerView, now: Instant, placeOf?: PlaceOfSetting): BgpPeerStatus {
-  const { name, address, state, told, bfd } = view;
+  const { name, address, state, advertised, bfd } = view;
   const isUp = state.status === 'established';
   return {
     name,
@@ -26,7 +26,7 @@ export function peerStatus(view: PeerView, now: Instant, placeOf?: PlaceOfSettin
     state: isUp ? 'established' : state.status === 'idle' ? 'idle' : 'connecting',
     sinceMs: Math.round(now - state.since),
     sessions: view.sessions,
-    told,
+    told: advertised,
     ...(bfd === undefined ? {} : { bfd }),
     reason: isUp ? view.shortages.join('; ') || undefined : (view.obstacle ?? endText(view, placeOf)),
   };
@@ -57,7 +57,7 @@ export function unreachablePeer({ name, problem }: PeerProblem): BgpPeerStatus {
 /** `placeOf` gives the file and line of a rule: `/etc/lbd.toml:31`. */
 export function routeStatus(
   route: AdvertisableRoute,
-  tellings: readonly Telling[],
+  routeExports: readonly RouteExport[],
   placeOf: (rule: number) => string,
 ): BgpRouteStatus {
   const { prefix, pool, services, obstacle, note } = route;
@@ -67,14 +67,14 @@ export function routeStatus(
     services,
     obstacle,
     note,
-    peers: tellings.map((telling) => tellingStatus(telling, placeOf)),
+    peers: routeExports.map((routeExport) => exportStatus(routeExport, placeOf)),
   };
 }
 
-function tellingStatus(
-  { peer, isTold, verdict, obstacle }: Telling,
+function exportStatus(
+  { peer, isAdvertised, verdict, obstacle }: RouteExport,
   placeOf: (rule: number) => string,
-): BgpTellingStatus {
+): BgpExportStatus {
   const attributes = verdict.kind === 'tell' ? attributeTexts(verdict.attributes) : [];
   const withheld =
     verdict.kind === 'withhold'
@@ -82,7 +82,7 @@ function tellingStatus(
         ? 'it is a local address'
         : `withheld: ${placeOf(verdict.rule)}`
       : undefined;
-  return { name: peer, told: isTold, attributes, reason: withheld ?? obstacle };
+  return { name: peer, told: isAdvertised, attributes, reason: withheld ?? obstacle };
 }
 
 function attributeTexts(attributes: RouteAttributes): readonly string[] {

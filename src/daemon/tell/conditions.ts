@@ -72,8 +72,8 @@ type Places = readonly { readonly ip: Ip; readonly where: Where }[];
 function announced(places: Places, known: Condition | undefined): ConditionChanges {
   const silent = places.filter(({ where }) => where.place === undefined);
   if (silent.length === 0) {
-    const told = places.map(({ ip, where }) => `${ip} ${where.place}`).join(', ');
-    return { [ANNOUNCED]: condition('True', 'Announced', told) };
+    const listed = places.map(({ ip, where }) => `${ip} ${where.place}`).join(', ');
+    return { [ANNOUNCED]: condition('True', 'Announced', listed) };
   }
   // Another host may answer: leave the condition as it is.
   if (silent.some(({ where }) => 'isUnknown' in where)) return {};

@@ -31,7 +31,7 @@ export function electionProblems(sources: ElectionProblemSources): readonly Prob
   const differing = members.filter(({ state, drift }) => drift !== undefined && state === 'alive');
   return [
     ...nameConflict(election),
-    ...told(election.keyProblem, (text) =>
+    ...problemIfAny(election.keyProblem, (text) =>
       problem('keys-refused', `the last reload kept the old gossip keys: ${text}`),
     ),
     ...problemList(
@@ -56,8 +56,8 @@ export function electionProblems(sources: ElectionProblemSources): readonly Prob
     ...listAll((election.refusedLately ?? []).flatMap(refusal)),
     ...slowness(election),
     ...(election.drained ? [DRAINED] : []),
-    ...told(election.drainProblem, (text) => problem('state-unwritten', text)),
-    ...told(election.stateProblem, (text) =>
+    ...problemIfAny(election.drainProblem, (text) => problem('state-unwritten', text)),
+    ...problemIfAny(election.stateProblem, (text) =>
       problem('state-unwritten', `claims and epochs would not survive a restart: ${text}`),
     ),
   ];
@@ -68,7 +68,7 @@ export const DRAINED = problem(
   'this host is drained: until "lbctl undrain" it serves only what no other host can',
 );
 
-function told(text: string | undefined, problemOf: (text: string) => Problem): readonly Problem[] {
+function problemIfAny(text: string | undefined, problemOf: (text: string) => Problem): readonly Problem[] {
   return text === undefined ? [] : [problemOf(text)];
 }
 

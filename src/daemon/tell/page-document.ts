@@ -281,8 +281,8 @@ function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
     const found = names.length > 0 ? { subject: names.join(' ') } : {};
     const cause = `${code} ${cut(names.reduce((masked, word) => masked.replaceAll(word, '…'), text))}`;
     const isRest = rest !== undefined && last !== undefined && last.code === each.code;
-    const told = isRest ? { cause: last.cause, subject: rest } : { cause, ...found };
-    rows.push({ ...each, text: cut(text), ...told });
+    const grouping = isRest ? { cause: last.cause, subject: rest } : { cause, ...found };
+    rows.push({ ...each, text: cut(text), ...grouping });
   }
   return rows;
 }

@@ -15,8 +15,8 @@ const LEAST_ROUNDS = 2;
 /** After this many probe intervals without hearing anybody, this host does not spread what it thinks of others. */
 const DEAF_PROBE_INTERVALS = 4;
 /** How often this host tells a member about its own record, and how many members a second. */
-const TELL_PAUSE_MS = 100;
-const TELLS_PER_S = 512;
+const NOTIFY_PAUSE_MS = 100;
+const NOTIFICATIONS_PER_S = 512;
 
 /** A ping-request also names the target and its endpoint, which leaves less room for updates. */
 const REQUEST_UPDATES_BYTES = MAX_UPDATES_BYTES - 32;
@@ -29,7 +29,7 @@ export class PiggybackSender {
   readonly #settings: ElectionSettings;
   readonly #membership: Membership;
   readonly #out: Effect[];
-  readonly #tells = new KeyedRateLimit<MemberName>(TELL_PAUSE_MS, TELLS_PER_S);
+  readonly #notifications = new KeyedRateLimit<MemberName>(NOTIFY_PAUSE_MS, NOTIFICATIONS_PER_S);
   #gossipAt: Instant = NEVER;
   #gossipedAt: Instant = instant(Number.NEGATIVE_INFINITY);
   #heardAt: Instant;
@@ -107,19 +107,19 @@ export class PiggybackSender {
   }
 
   /** Sends `name` this host's record of it, so that it can refute. Rate-limited. */
-  tell(name: MemberName, now: Instant): void {
-    if (this.#tells.allows(name, now)) this.tellNow(name, now);
+  notify(name: MemberName, now: Instant): void {
+    if (this.#notifications.allows(name, now)) this.notifyNow(name, now);
   }
 
   /** The same without a limit, for a member that is heard now: it may have missed what it was told before. */
-  tellNow(name: MemberName, now: Instant): void {
+  notifyNow(name: MemberName, now: Instant): void {
     const member = this.#membership.table.get(name);
     if (member === undefined) return;
-    this.tellOf(member, member.meta.endpoint, now);
-    if (member.state !== 'alive') for (const to of otherWays(member)) this.tellOf(member, to, now);
+    this.sendRecord(member, member.meta.endpoint, now);
+    if (member.state !== 'alive') for (const to of otherWays(member)) this.sendRecord(member, to, now);
   }
 
-  tellOf(member: Member, to: Endpoint, now: Instant): void {
+  sendRecord(member: Member, to: Endpoint, now: Instant): void {
     this.send(to, { kind: 'gossip', from: this.#name, updates: [this.#membership.record(member, now)] });
   }
 

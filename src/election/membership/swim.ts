@@ -189,7 +189,8 @@ export class Swim {
     for (const update of members) {
       const outcome = this.#membership.apply(update, { bulk: true, spread: news < BULK_NEWS }, now);
       if (outcome === 'news') news += 1;
-      if (outcome === 'outdated' && update.name !== this.#name) this.#piggybackSender.tell(update.name, now);
+      if (outcome === 'outdated' && update.name !== this.#name)
+        this.#piggybackSender.notify(update.name, now);
     }
     if (news >= BULK_NEWS) this.#beEager(now);
     this.#wake(now);
@@ -200,7 +201,8 @@ export class Swim {
    * long as a refutation takes.
    */
   judge(name: MemberName, incarnation: number, silence: Silence, by: MemberName, now: Instant): void {
-    if (this.#membership.suspect(name, incarnation, by, silence, now)) this.#piggybackSender.tell(name, now);
+    if (this.#membership.suspect(name, incarnation, by, silence, now))
+      this.#piggybackSender.notify(name, now);
     this.#wake(now);
   }
 
@@ -211,7 +213,7 @@ export class Swim {
     if (member === undefined || member.state === 'alive' || name === this.#name) return;
     // Tell the member before withdrawing the suspicion. Others may have heard of it already, and only the member's
     // refutation ends it everywhere.
-    this.#piggybackSender.tellNow(name, now);
+    this.#piggybackSender.notifyNow(name, now);
     if (this.#membership.suspicions.get(name)?.isOnlyOf(this.#name) === true) {
       this.#membership.withdraw(name, now);
     }
@@ -235,7 +237,7 @@ export class Swim {
       this.#membership.forget(name);
       this.#pushPull.ask(member.meta.endpoint, now);
     } else {
-      this.#piggybackSender.tell(name, now);
+      this.#piggybackSender.notify(name, now);
       if (!isHere(member.state)) this.#pushPull.ask(from ?? member.meta.endpoint, now);
     }
     this.#wake(now);
@@ -339,7 +341,7 @@ export class Swim {
   #lookAtSender(name: MemberName, from: Endpoint, now: Instant): void {
     const sender = this.#membership.table.get(name);
     if (sender === undefined) this.#pushPull.ask(from, now);
-    else if (!isHere(sender.state)) this.#piggybackSender.tell(name, now);
+    else if (!isHere(sender.state)) this.#piggybackSender.notify(name, now);
   }
 
   #onPingRequest(request: PingRequest, from: Endpoint, now: Instant): void {
@@ -391,7 +393,7 @@ export class Swim {
         return;
       case 'failed':
         if (this.#membership.suspect(step.target, step.incarnation, this.#name, undefined, now)) {
-          this.#piggybackSender.tell(step.target, now);
+          this.#piggybackSender.notify(step.target, now);
         }
         return;
       default:
@@ -464,11 +466,11 @@ export class Swim {
       const outcome = this.#membership.apply(update, { bulk: false, spread: true }, now);
       if (update.name === this.#name) {
         // The sender has an outdated record of this host: send it the current one.
-        if (outcome === 'outdated') this.#piggybackSender.tellOf(this.self, endpoint, now);
+        if (outcome === 'outdated') this.#piggybackSender.sendRecord(this.self, endpoint, now);
         continue;
       }
       if (update.name !== from) continue;
-      if (outcome === 'outdated') this.#piggybackSender.tell(from, now);
+      if (outcome === 'outdated') this.#piggybackSender.notify(from, now);
       else if (outcome === 'news') this.#onDirectNews(before, update, now);
     }
     return claims ?? NO_CLAIMS;

@@ -14,7 +14,7 @@ import { type ClaimUpdate, MAX_HANDOVER_CLAIMS, MAX_UPDATES_BYTES } from '../wir
  */
 
 /** Claims within this time go out together. */
-const TELL_AFTER_MS = 2;
+const NOTIFY_AFTER_MS = 2;
 /** How many members this host asks for news after an isolation. */
 const CATCH_UP_MEMBERS = 3;
 
@@ -23,7 +23,7 @@ export class ClaimNotices {
   readonly #random: Random;
   readonly #members: () => ReadonlyMap<MemberName, Member>;
   readonly #out: Effect[];
-  readonly #told = new Map<MemberName, ClaimUpdate[]>();
+  readonly #notices = new Map<MemberName, ClaimUpdate[]>();
   readonly #asked = new Map<MemberName, Claim[]>();
   #sendAt: Instant = NEVER;
 
@@ -40,16 +40,16 @@ export class ClaimNotices {
   }
 
   /** Tells `to` of the current claim. */
-  tell(to: MemberName, claim: Claim, now: Instant): void {
+  notify(to: MemberName, claim: Claim, now: Instant): void {
     if (to === this.#self) return;
-    append(this.#told, to, { kind: 'claim', ...claim });
-    this.#sendAt = earliest(this.#sendAt, after(now, TELL_AFTER_MS));
+    append(this.#notices, to, { kind: 'claim', ...claim });
+    this.#sendAt = earliest(this.#sendAt, after(now, NOTIFY_AFTER_MS));
   }
 
   /** Asks `owner` to hand the address over. */
   ask(owner: MemberName, claim: Claim, now: Instant): void {
     append(this.#asked, owner, claim);
-    this.#sendAt = earliest(this.#sendAt, after(now, TELL_AFTER_MS));
+    this.#sendAt = earliest(this.#sendAt, after(now, NOTIFY_AFTER_MS));
   }
 
   /** Starts a push/pull with a few random members of a segment. */
@@ -70,9 +70,9 @@ export class ClaimNotices {
   advance(now: Instant): void {
     if (now < this.#sendAt) return;
     this.#sendAt = NEVER;
-    for (const [name, updates] of this.#told) this.#sendTold(name, updates);
+    for (const [name, updates] of this.#notices) this.#sendNotices(name, updates);
     for (const [owner, claims] of this.#asked) this.#sendAsked(owner, claims);
-    this.#told.clear();
+    this.#notices.clear();
     this.#asked.clear();
   }
 
@@ -80,7 +80,7 @@ export class ClaimNotices {
     return this.#sendAt;
   }
 
-  #sendTold(name: MemberName, updates: readonly ClaimUpdate[]): void {
+  #sendNotices(name: MemberName, updates: readonly ClaimUpdate[]): void {
     const member = this.#members().get(name);
     if (member === undefined) return;
     // Send to all its known addresses: it may answer for the claimed ones on a network that works, while its

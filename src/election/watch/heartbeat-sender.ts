@@ -1,7 +1,7 @@
 import { after, type Instant, NEVER } from '../../lib/time.ts';
 import type { Effect } from '../effects.ts';
 import type { Endpoint, MemberName, PulseKey, SegmentKey } from '../types.ts';
-import { isAsTold, type ToldLease } from '../wire/lease.ts';
+import { type AdvertisedLease, isAsAdvertised } from '../wire/lease.ts';
 import type { Heartbeat, PingRequest } from '../wire/message.ts';
 import type { Digests, WatchOptions } from './watch-types.ts';
 
@@ -24,9 +24,9 @@ export class HeartbeatSender {
    * The incarnation and the lease in the last heartbeat, and the first heartbeat that carried both. Without a lease,
    * this host has no addresses.
    */
-  #incarnationTold = 0;
-  #leaseTold: ToldLease | undefined;
-  #toldFrom = 0;
+  #advertisedIncarnation = 0;
+  #advertisedLease: AdvertisedLease | undefined;
+  #advertisedFrom = 0;
 
   constructor(options: WatchOptions) {
     this.name = options.name;
@@ -61,14 +61,20 @@ export class HeartbeatSender {
   }
 
   /** Whether a peer that has acknowledged heartbeat `seq` knows this host's current incarnation and lease. */
-  hasTold(seq: number, now: Instant): boolean {
+  hasAdvertised(seq: number, now: Instant): boolean {
     this.#lookAtNews(now);
-    return seq >= this.#toldFrom;
+    return seq >= this.#advertisedFrom;
   }
 
   #lookAtNews(now: Instant): void {
-    const isLeaseKnown = isAsTold(this.#leaseEndsAt(now), this.#leaseTold, this.#lifetimeMs(), now);
-    if (this.#incarnation() !== this.#incarnationTold || !isLeaseKnown) this.#toldFrom = this.#seq + 1;
+    const isLeaseKnown = isAsAdvertised(
+      this.#leaseEndsAt(now),
+      this.#advertisedLease,
+      this.#lifetimeMs(),
+      now,
+    );
+    if (this.#incarnation() !== this.#advertisedIncarnation || !isLeaseKnown)
+      this.#advertisedFrom = this.#seq + 1;
   }
 
   #leaseEndsAt(now: Instant): Instant | undefined {
@@ -92,8 +98,8 @@ export class HeartbeatSender {
   ): Heartbeat {
     this.#lookAtNews(now);
     const endsAt = this.#leaseEndsAt(now);
-    this.#incarnationTold = this.#incarnation();
-    this.#leaseTold = endsAt && { endsAt, at: now };
+    this.#advertisedIncarnation = this.#incarnation();
+    this.#advertisedLease = endsAt && { endsAt, at: now };
     this.#seq += 1;
     return {
       kind: 'heartbeat',

@@ -1,7 +1,7 @@
 import { assert } from '../../lib/assert.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { PulseKey, SegmentKey, Silence } from '../types.ts';
-import { leaseEndBy, type ToldLease } from '../wire/lease.ts';
+import { type AdvertisedLease, leaseEndBy } from '../wire/lease.ts';
 import type { Farewell } from '../wire/message.ts';
 import type { RingMember } from './ring.ts';
 import type { PeerView } from './watch-types.ts';
@@ -61,8 +61,8 @@ export class NeighbourSession {
   theirDigest: number | undefined;
   /** Digest of all claims that it knows. */
   theirTable: number | undefined;
-  #told: ToldLease;
-  /** Whether it was still renewing its addresses when it sent `#told`. */
+  #advertised: AdvertisedLease;
+  /** Whether it was still renewing its addresses when it sent `#advertised`. */
   #isRenewing = false;
   /** When its own last packet came. Unlike `#directAt`, a pause of this host does not reset it. */
   #ownWordAt: Instant;
@@ -102,7 +102,7 @@ export class NeighbourSession {
     this.udpHeardAt = now;
     this.#directAt = now;
     this.#ownWordAt = now;
-    this.#told = { endsAt: NEVER, at: now };
+    this.#advertised = { endsAt: NEVER, at: now };
     this.urgentAt = now;
     this.tcpUntil = now;
     this.openAt = openAt;
@@ -111,13 +111,13 @@ export class NeighbourSession {
 
   /** When its addresses expire, if it renewed them last just before its own last packet. */
   get leaseEndsAt(): Instant {
-    if (!this.#isRenewing) return this.#told.endsAt;
-    return leaseEndBy(this.#ownWordAt, this.#told, this.member.lifetimeMs);
+    if (!this.#isRenewing) return this.#advertised.endsAt;
+    return leaseEndBy(this.#ownWordAt, this.#advertised, this.member.lifetimeMs);
   }
 
   /** `leftMs`: how long its addresses stay if it stops renewing now; undefined is for ever, 0 means that it has none. */
-  toldLease(leftMs: number | undefined, now: Instant): void {
-    this.#told = { endsAt: after(now, leftMs ?? NEVER), at: now };
+  heardLease(leftMs: number | undefined, now: Instant): void {
+    this.#advertised = { endsAt: after(now, leftMs ?? NEVER), at: now };
     this.#isRenewing = leftMs !== 0;
   }
 
@@ -198,7 +198,7 @@ export class NeighbourSession {
 
   /** It says that it restarts or leaves: its silence is expected. */
   excuse({ why, leaseLeftMs }: Farewell, takeoverFloorMs: number, now: Instant): void {
-    this.toldLease(leaseLeftMs, now);
+    this.heardLease(leaseLeftMs, now);
     this.#isRenewing = false;
     // If it is not back soon, its heirs watch the wire: it may have stopped instead of restarting, and then its addresses go.
     const leaseMs = leaseLeftMs ?? Number.POSITIVE_INFINITY;

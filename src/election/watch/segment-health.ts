@@ -107,7 +107,7 @@ export class SegmentHealth {
   }
 
   /** A neighbour acknowledged this host's heartbeat `beat.ackSeq`; until now it had acknowledged `knownSeq`. */
-  told(beat: Heartbeat, knownSeq: number, peer: RingMember, now: Instant): void {
+  acknowledged(beat: Heartbeat, knownSeq: number, peer: RingMember, now: Instant): void {
     if (!this.#confirmation.covers(beat.ackSeq)) return;
     // The first answer in a confirmation reports the gap that led to it. Only a gap in a later answer is a new pause.
     const isKnown = !this.#confirmation.covers(knownSeq);
@@ -117,7 +117,7 @@ export class SegmentHealth {
   }
 
   /** The same from a host that is no neighbour. */
-  toldByStranger(beat: Heartbeat, peer: RingMember | undefined, now: Instant): void {
+  acknowledgedByStranger(beat: Heartbeat, peer: RingMember | undefined, now: Instant): void {
     const { ackSeq } = beat;
     if (ackSeq === 0 || ackSeq > this.#options.heartbeatSender.seq || !this.#confirmation.covers(ackSeq))
       return;

@@ -118,7 +118,9 @@ export class SegmentWatch {
   }
 
   #isInformed({ ackedSeq, theirTable }: NeighbourSession, now: Instant): boolean {
-    return this.#heartbeatSender.hasTold(ackedSeq, now) && theirTable === this.#heartbeatSender.tableDigest;
+    return (
+      this.#heartbeatSender.hasAdvertised(ackedSeq, now) && theirTable === this.#heartbeatSender.tableDigest
+    );
   }
 
   /** The NIC is back: this host counts as isolated until it hears somebody, which it may never have (`isNeverHeard`). */
@@ -138,7 +140,7 @@ export class SegmentWatch {
     const session = this.#session(beat.from);
     const isLate = connection !== undefined && session?.isLate(beat.ackSeq, now) === true;
     if (!isLate) this.#heard(true, now);
-    this.#segmentHealth.answers.told(beat.ackSeq, this.#heartbeatSender.seq, session?.sentSeq, now);
+    this.#segmentHealth.answers.acknowledged(beat.ackSeq, this.#heartbeatSender.seq, session?.sentSeq, now);
     if (session === undefined) return this.#fromStranger(beat, from, connection, now);
     if (!isLate) session.heard(now);
     const gapMs = session.takeGap();
@@ -173,7 +175,7 @@ export class SegmentWatch {
     if (asks) this.#heartbeatSender.sendPulseKey(session.member.to, this.key, false);
     if (key === session.pulseKey) return;
     session.pulseKey = key;
-    this.#tellPulses();
+    this.#updatePulses();
   }
 
   pulsed({ name, at, gapMs, isLost }: PulseHeard): void {
@@ -222,7 +224,7 @@ export class SegmentWatch {
     session.gapMs = gapMs;
     session.theirDigest = beat.ownDigest;
     session.theirTable = beat.tableDigest;
-    session.toldLease(beat.leaseLeftMs, now);
+    session.heardLease(beat.leaseLeftMs, now);
     session.excusedUntil = undefined;
     if (beat.incarnation > session.incarnation) session.incarnation = beat.incarnation;
     if (!beat.isolated) session.letGoSince = undefined;
@@ -246,14 +248,14 @@ export class SegmentWatch {
     if (beat.ackSeq === session.urgentSeq) session.measured(now - session.urgentAt);
     if (session.connection === 'verifying' && beat.ackSeq >= session.verifySeq)
       this.#connections.closeForNow(session, now);
-    this.#segmentHealth.told(beat, knownSeq, session.member, now);
+    this.#segmentHealth.acknowledged(beat, knownSeq, session.member, now);
   }
 
   #fromStranger(beat: Heartbeat, from: Endpoint, connection: number | undefined, now: Instant): void {
     const member = this.ring.get(beat.from);
     if (member !== undefined) member.heardAt = now;
     if (member?.silent === true && !beat.isolated) this.#pardon(member, beat.incarnation, now);
-    this.#segmentHealth.toldByStranger(beat, member, now);
+    this.#segmentHealth.acknowledgedByStranger(beat, member, now);
     if (beat.urgent) this.#probeEscalation.answerStranger(beat, from, connection, now);
   }
 
@@ -317,10 +319,10 @@ export class SegmentWatch {
       this.#probeEscalation.send(session, true, now);
       return session;
     });
-    this.#tellPulses();
+    this.#updatePulses();
   }
 
-  #tellPulses(): void {
+  #updatePulses(): void {
     const neighbours = this.#sessions.map(({ member: { name, to }, pulseKey: key }) => ({ name, to, key }));
     this.#heartbeatSender.push({ kind: 'pulse', segment: this.key, neighbours });
   }
@@ -349,7 +351,7 @@ export class SegmentWatch {
   closeAll(): void {
     for (const session of this.#sessions) this.#connections.close(session, NEVER);
     this.#sessions = [];
-    this.#tellPulses();
+    this.#updatePulses();
   }
 
   /** Sends a heartbeat to each neighbour. `measures` asks for an immediate answer, to measure the round trip. */

@@ -42,7 +42,7 @@ export class TwoWayCheck {
   }
 
   /** A heartbeat acknowledged `ackSeq`. `sentSeq` is this host's last heartbeat to anybody, `toIt` the last to that sender. */
-  told(ackSeq: number, sentSeq: number, toIt: number | undefined, now: Instant): void {
+  acknowledged(ackSeq: number, sentSeq: number, toIt: number | undefined, now: Instant): void {
     // A sender that has acknowledged the last heartbeat to it has missed nothing, however long ago that was.
     if (ackSeq <= sentSeq && (ackSeq > this.#seq || ackSeq === toIt)) this.#unanswered = undefined;
     else if (this.#unanswered === undefined) this.#unanswered = { since: now, until: now };

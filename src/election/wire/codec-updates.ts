@@ -163,7 +163,7 @@ export function metaBytes(meta: MemberMeta): number {
   let bytes = endpointBytes(meta.endpoint) + textBytes(meta.node) + textBytes(versionText(meta)) + 2;
   for (const segments of [meta.segments, withSingles(meta)])
     for (const { subnet, ip } of segments) bytes += prefixBytes(subnet) + ipBytes(ip) + 6;
-  const unready = toldUnready(meta);
+  const unready = advertisedUnready(meta);
   const listed = unready === 'all' || unready.length === 0 ? 0 : 1 + 4 * unready.length;
   const { extensions = [] } = meta;
   if (extensions.length > 0) bytes += extensionsBytes(extensions);
@@ -178,7 +178,7 @@ function writeMeta(out: ByteWriter, meta: MemberMeta): void {
   writeSegments(out, meta.segments);
   writeSegments(out, withSingles(meta));
   assert(meta.weight >= 1 && meta.weight <= MAX_WEIGHT, `weight ${meta.weight}`);
-  const unready = toldUnready(meta);
+  const unready = advertisedUnready(meta);
   const unreadyFlag = unready === 'all' ? META_UNREADY_ALL : unready.length > 0 ? META_UNREADY : 0;
   const { extensions = [] } = meta;
   out
@@ -192,14 +192,14 @@ function writeMeta(out: ByteWriter, meta: MemberMeta): void {
 }
 
 /** The field as other members get it, with the true weight of a member that is booting. */
-function toldUnready({ unready = [], isBooting, weight }: MemberMeta): readonly number[] | 'all' {
+function advertisedUnready({ unready = [], isBooting, weight }: MemberMeta): readonly number[] | 'all' {
   if (isBooting !== true) return unready;
   if (unready === 'all' || unready.length === MAX_UNREADY) return [ALL_WHILE_BOOTING, weight];
   // The list is ascending, so a weight can only stand in front of greater numbers. Hardly any hash is that small.
   return [weight, ...unready.filter((hash) => hash > MAX_WEIGHT)];
 }
 
-/** What `toldUnready()` made of a member that is booting; undefined for any other list. */
+/** What `advertisedUnready()` made of a member that is booting; undefined for any other list. */
 function bootingOf(hashes: readonly number[]): Pick<MemberMeta, 'weight' | 'unready'> | undefined {
   const [first = 0, second = MAX_WEIGHT + 1] = hashes;
   if (first === ALL_WHILE_BOOTING)
@@ -300,15 +300,15 @@ function readMeta(reader: FieldReader): MemberMeta {
   const flags = reader.u8();
   if (flags > META_FLAGS || (flags & META_UNREADY_BITS) === META_UNREADY_BITS)
     reader.refuse('value', `flags ${flags} of a member`);
-  const toldWeight = reader.u16();
-  if (toldWeight < 1 || toldWeight > MAX_WEIGHT)
-    reader.refuse('value', `weight ${toldWeight}, expected 1 to ${MAX_WEIGHT}`);
+  const advertisedWeight = reader.u16();
+  if (advertisedWeight < 1 || advertisedWeight > MAX_WEIGHT)
+    reader.refuse('value', `weight ${advertisedWeight}, expected 1 to ${MAX_WEIGHT}`);
   const configDigest = reader.hex(DIGEST_BYTES, '') + restOfDigest;
   const lifetimeMs = reader.ms('lifetime');
   const hashes = (flags & META_UNREADY) === 0 ? [] : readUnready(reader);
-  const booting = toldWeight === BOOTING_WEIGHT ? bootingOf(hashes) : undefined;
+  const booting = advertisedWeight === BOOTING_WEIGHT ? bootingOf(hashes) : undefined;
   const { weight, unready = [] } = booting ?? {
-    weight: toldWeight,
+    weight: advertisedWeight,
     unready: (flags & META_UNREADY_ALL) === 0 ? hashes : ('all' as const),
   };
   const extensions = (flags & META_EXTENSIONS) === 0 ? undefined : readExtensions(reader);

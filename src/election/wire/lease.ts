@@ -20,7 +20,7 @@ export function removalLateMs(lifetimeMs: number): number {
 }
 
 /** What a host reported at the time `at`: unless renewed, its addresses end at `endsAt`. */
-export type ToldLease = { readonly endsAt: Instant; readonly at: Instant };
+export type AdvertisedLease = { readonly endsAt: Instant; readonly at: Instant };
 
 /** Two readings of the same end differ by less than this. */
 const TOLERANCE_MS = 20;
@@ -28,22 +28,23 @@ const TOLERANCE_MS = 20;
 const RENEWAL_LATE_MS = 50;
 
 /** The end of the last lifetime of a host that was heard until `heardAt`, with the renewals that were due since its report. */
-export function leaseEndBy(heardAt: Instant, told: ToldLease, lifetimeMs: number): Instant {
-  if (told.endsAt === NEVER || lifetimeMs === 0) return told.endsAt;
+export function leaseEndBy(heardAt: Instant, advertised: AdvertisedLease, lifetimeMs: number): Instant {
+  if (advertised.endsAt === NEVER || lifetimeMs === 0) return advertised.endsAt;
   const everyMs = lifetimeMs / RENEWALS_PER_LIFETIME;
-  const dueBy = (at: Instant): number => Math.floor((at - told.endsAt + lifetimeMs) / everyMs);
-  return after(told.endsAt, Math.max(0, dueBy(heardAt) - dueBy(told.at)) * everyMs);
+  const dueBy = (at: Instant): number => Math.floor((at - advertised.endsAt + lifetimeMs) / everyMs);
+  return after(advertised.endsAt, Math.max(0, dueBy(heardAt) - dueBy(advertised.at)) * everyMs);
 }
 
-/** Whether a host that got the report `told` still computes `endsAt` from it. Undefined: there are no addresses. */
-export function isAsTold(
+/** Whether a host that got the report `advertised` still computes `endsAt` from it. Undefined: there are no addresses. */
+export function isAsAdvertised(
   endsAt: Instant | undefined,
-  told: ToldLease | undefined,
+  advertised: AdvertisedLease | undefined,
   lifetimeMs: number,
   now: Instant,
 ): boolean {
-  if (endsAt === undefined || told === undefined || endsAt === NEVER) return endsAt === told?.endsAt;
+  if (endsAt === undefined || advertised === undefined || endsAt === NEVER)
+    return endsAt === advertised?.endsAt;
   const isNear = (at: Instant): boolean =>
-    Math.abs(leaseEndBy(at, told, lifetimeMs) - endsAt) <= TOLERANCE_MS;
+    Math.abs(leaseEndBy(at, advertised, lifetimeMs) - endsAt) <= TOLERANCE_MS;
   return isNear(now) || isNear(after(now, -RENEWAL_LATE_MS));
 }

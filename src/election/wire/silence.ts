@@ -51,12 +51,12 @@ function near(left: Instant, right: Instant): boolean {
 }
 
 /** Joins two reports of one silence, in any order. The later instants win, because somebody heard the member then. */
-export function joinSilences(known: Silence | undefined, told: Silence, now: Instant): Silence {
-  if (known === undefined) return told;
-  const why = REASON_RANK[known.why] >= REASON_RANK[told.why] ? known.why : told.why;
-  const lastHeardAt = known.lastHeardAt > told.lastHeardAt ? known.lastHeardAt : told.lastHeardAt;
+export function joinSilences(known: Silence | undefined, advertised: Silence, now: Instant): Silence {
+  if (known === undefined) return advertised;
+  const why = REASON_RANK[known.why] >= REASON_RANK[advertised.why] ? known.why : advertised.why;
+  const lastHeardAt = known.lastHeardAt > advertised.lastHeardAt ? known.lastHeardAt : advertised.lastHeardAt;
   // A report of a lifetime that is over does not say when it ended.
-  const isLater = told.leaseEndsAt > now && told.leaseEndsAt > known.leaseEndsAt;
-  const leaseEndsAt = isLater ? told.leaseEndsAt : known.leaseEndsAt;
+  const isLater = advertised.leaseEndsAt > now && advertised.leaseEndsAt > known.leaseEndsAt;
+  const leaseEndsAt = isLater ? advertised.leaseEndsAt : known.leaseEndsAt;
   return { why, lastHeardAt, leaseEndsAt };
 }

@@ -20,7 +20,7 @@ export type MemberShell = {
   readonly claimHeard: (ifIndex: IfIndex, claim: WireClaim) => void;
 };
 
-export type FailoverDriverOptions = Omit<LocalDriverOptions, 'machine' | 'tell'> & {
+export type FailoverDriverOptions = Omit<LocalDriverOptions, 'machine' | 'dispatch'> & {
   readonly settings: LocalSettings;
   /** Nobody answered the probes for a free address. */
   readonly onSilence: () => void;
@@ -37,7 +37,7 @@ export class FailoverDriver {
   #shell: MemberShell | undefined;
   /** The event of the present step, and those that its effects caused. */
   readonly #inbox: Waiting[] = [];
-  readonly #timer = new DeadlineTimer((readSince) => this.tell({ kind: 'time-passed', readSince }));
+  readonly #timer = new DeadlineTimer((readSince) => this.dispatch({ kind: 'time-passed', readSince }));
   #closed = false;
 
   constructor(options: FailoverDriverOptions) {
@@ -46,7 +46,7 @@ export class FailoverDriver {
     this.local = new LocalDriver({
       ...options,
       machine: this.#failover.local,
-      tell: (event) => this.tell(event),
+      dispatch: (event) => this.dispatch(event),
     });
   }
 
@@ -60,7 +60,7 @@ export class FailoverDriver {
    * Takes an event and carries out what follows from it. If a step is under way, the event comes after it. `arrivedAt`: when
    * a message arrived, if that was earlier.
    */
-  tell(event: Event, arrivedAt?: Instant): void {
+  dispatch(event: Event, arrivedAt?: Instant): void {
     if (this.#closed) return;
     if (this.#inbox.push({ event, arrivedAt }) > 1) return;
     try {
@@ -84,7 +84,8 @@ export class FailoverDriver {
     // A queued frame does not prove that the NIC still receives. It would delay the release after a cut (safety rule 1).
     if (!hasWaited) this.#shell?.claimHeard(ifIndex, claim);
     this.local.claimHeard(claim);
-    if (this.#failover.isConcernedBy(claim, ifIndex, at)) this.tell({ kind: 'claim-heard', ifIndex, claim });
+    if (this.#failover.isConcernedBy(claim, ifIndex, at))
+      this.dispatch({ kind: 'claim-heard', ifIndex, claim });
   }
 
   /** The other member that has a NIC with this hardware address. */

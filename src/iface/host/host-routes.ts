@@ -9,15 +9,15 @@
 export class HostRoutes<Key> {
   #known = new Set<Key>();
   /** Notifications since the dump began. Each may be older or newer than the dump. */
-  #told: Map<Key, boolean> | undefined;
+  #notifications: Map<Key, boolean> | undefined;
 
   get all(): ReadonlySet<Key> {
     return this.#known;
   }
 
   /** Takes a notification. Returns whether it changes anything. */
-  told(key: Key, isThere: boolean): boolean {
-    this.#told?.set(key, isThere);
+  notified(key: Key, isThere: boolean): boolean {
+    this.#notifications?.set(key, isThere);
     if (this.#known.has(key) === isThere) return false;
     if (isThere) this.#known.add(key);
     else this.#known.delete(key);
@@ -26,17 +26,17 @@ export class HostRoutes<Key> {
 
   /** A dump of the routes begins. */
   beginDump(): void {
-    this.#told = new Map();
+    this.#notifications = new Map();
   }
 
   /** Takes the dump. Notifications since it began count more. Returns whether the result differs from what was known. */
   replace(keys: Iterable<Key>): boolean {
     const read = new Set(keys);
-    for (const [key, isThere] of this.#told ?? []) {
+    for (const [key, isThere] of this.#notifications ?? []) {
       if (isThere) read.add(key);
       else read.delete(key);
     }
-    this.#told = undefined;
+    this.#notifications = undefined;
     const before = this.#known;
     this.#known = read;
     return read.size !== before.size || [...read].some((key) => !before.has(key));

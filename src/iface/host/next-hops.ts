@@ -67,12 +67,12 @@ export class NextHops {
     const before = this.#ofDaemons;
     this.#byRoute.clear();
     this.#ofDaemons = new Map();
-    for (const route of routes) this.told(route, true);
+    for (const route of routes) this.notified(route, true);
     return before.size !== this.#ofDaemons.size || before.keys().some((key) => !this.#ofDaemons.has(key));
   }
 
   /** Returns whether a routing daemon uses a new one. */
-  told(route: KernelRoute, isThere: boolean): boolean {
+  notified(route: KernelRoute, isThere: boolean): boolean {
     const { destination, gateway, ifIndex, metric, protocol, table, type } = route;
     if (gateway === undefined || table !== RT_TABLE_MAIN || type !== RTN_UNICAST) return false;
     if (OF_DAEMONS.has(protocol))

@@ -235,9 +235,9 @@ export class ObservedState implements Observed {
    * A renewal by lbd itself is no change to report: lbd knows it from the kernel's answer. A host with many addresses gets
    * many of these notifications.
    */
-  #hearAddress(key: AddressKey, told: KernelAddress, portId: number): void {
+  #hearAddress(key: AddressKey, reported: KernelAddress, portId: number): void {
     const known = this.#addresses.get(key);
-    const address = asKnownAddress(told, known);
+    const address = asKnownAddress(reported, known);
     if (known !== undefined && this.#isOwnPort(portId) && sameButLifetime(known, address))
       this.#addresses.set(key, address);
     else this.#setAddress(address);
@@ -245,11 +245,11 @@ export class ObservedState implements Observed {
 
   #hearRoute(route: KernelRoute, isThere: boolean, portId: number): void {
     if (route.table === RT_TABLE_LOCAL) return isThere ? undefined : this.#loseLocalRoute(route, portId);
-    if (this.#nextHops.told(route, isThere)) this.#routesChanged = true;
+    if (this.#nextHops.notified(route, isThere)) this.#routesChanged = true;
     if (this.#isHostRoute(route)) {
       const key = hostRouteKey(route);
       // A route that goes together with its address is not a change of its own.
-      const isNews = this.#hostRoutes.told(key, isThere) && this.#addresses.has(key);
+      const isNews = this.#hostRoutes.notified(key, isThere) && this.#addresses.has(key);
       if (!isNews) return;
       this.#routesChanged = true;
     } else if (this.#isRelevant(route)) {
@@ -316,7 +316,7 @@ export class ObservedState implements Observed {
     const nextHops = new NextHops();
     return (route) => {
       const known = nextHops.size;
-      nextHops.told(route, true);
+      nextHops.notified(route, true);
       const { destination, gateway } = route;
       if (gateway === undefined || destination.length === 0 || nextHops.size > known) return true;
       return this.#isAroundAggregate(route);
@@ -423,9 +423,9 @@ export class ObservedState implements Observed {
   }
 
   /** Returns whether anything changed. */
-  #setLink(told: Link): boolean {
-    const known = this.#links.get(told.index);
-    const link = asKnownLink(told, known);
+  #setLink(reported: Link): boolean {
+    const known = this.#links.get(reported.index);
+    const link = asKnownLink(reported, known);
     if (known !== undefined && sameLink(known, link)) return false;
     // The kernel drops routes when a link goes down or loses its carrier.
     if (known !== undefined && known.flags !== link.flags) this.#routesMayDiffer(isVirtualLink(link));
@@ -500,8 +500,10 @@ function asKnownLink(link: Link, known: Link | undefined): Link {
 function asKnownAddress(address: KernelAddress, known: KernelAddress | undefined): KernelAddress {
   if (known?.protocol !== LBD_PROTOCOL || (address.protocol ?? LBD_PROTOCOL) !== LBD_PROTOCOL) return address;
   // A renewal does not restore the route.
-  const told = known.hasLostRoute === true ? { ...address, hasLostRoute: true as const } : address;
-  return told.protocol === undefined ? { ...told, protocol: LBD_PROTOCOL, hasLostTag: true } : told;
+  const reported = known.hasLostRoute === true ? { ...address, hasLostRoute: true as const } : address;
+  return reported.protocol === undefined
+    ? { ...reported, protocol: LBD_PROTOCOL, hasLostTag: true }
+    : reported;
 }
 
 /** Splits the touched items into those that exist now, with their present value, and those that are gone. */

@@ -57,7 +57,7 @@ export type LocalDriverOptions = {
   /** The addresses. The driver reads them; only events change them. */
   readonly machine: LocalAddresses;
   /** Takes an event for the addresses. If a step is under way, the event comes after it. */
-  readonly tell: (event: HostEvent) => void;
+  readonly dispatch: (event: HostEvent) => void;
   /** Called when the host changed: allocation may come out differently. */
   readonly onChange: () => void;
   /** This host is about to give these addresses up, and still has them. */
@@ -132,14 +132,14 @@ export class LocalDriver {
   }
 
   #bounced(links: readonly IfIndex[]): void {
-    for (const ifIndex of links) this.#tell({ kind: 'link-bounced', ifIndex });
+    for (const ifIndex of links) this.#dispatch({ kind: 'link-bounced', ifIndex });
   }
 
   #addressesChanged(present: readonly KernelAddress[], gone: readonly Placed[]): void {
     const { v6Count: v6OfHost } = this.#options.rtnetlink.observed();
     if (present.length + gone.length === 0 && v6OfHost === this.#v6OfHost) return;
     this.#v6OfHost = v6OfHost;
-    this.#tell({ kind: 'addresses-changed', present, gone, v6OfHost });
+    this.#dispatch({ kind: 'addresses-changed', present, gone, v6OfHost });
   }
 
   #noteAskers(addresses: readonly KernelAddress[], askedBy: ObservedChanges['askedBy']): void {
@@ -193,12 +193,12 @@ export class LocalDriver {
     this.#rules = rules;
     this.#names.forget();
     this.#viewHost();
-    this.#tell({ kind: 'settings-changed', settings });
+    this.#dispatch({ kind: 'settings-changed', settings });
   }
 
   /** The status of Services that lists these free addresses is being written: asks for them once more. */
   given(ips: readonly Ip[]): void {
-    this.#tell({ kind: 'given', ips });
+    this.#dispatch({ kind: 'given', ips });
   }
 
   /** Whether another machine has the address, which this host may take or has just given to a Service. */
@@ -237,7 +237,7 @@ export class LocalDriver {
 
   /** Removes all of lbd's local addresses from the kernel. Resolves when the kernel has answered. */
   async removeAll(): Promise<void> {
-    this.#tell({ kind: 'stopped' });
+    this.#dispatch({ kind: 'stopped' });
     while (this.#isProgramming) await new Promise<void>((resolve) => this.#whenIdle.push(resolve));
   }
 
@@ -277,7 +277,7 @@ export class LocalDriver {
     if (rules.interfaces.length === 0 && this.chosenNics.learn(host, routes, now)) return this.#viewHost();
     if (host.signature === this.#machine.host().signature) return;
     this.#watch(interfacesInUse(host));
-    this.#tell({ kind: 'host-changed', host });
+    this.#dispatch({ kind: 'host-changed', host });
     this.#options.onChange();
   }
 
@@ -289,8 +289,8 @@ export class LocalDriver {
     this.#nics = nics;
   }
 
-  #tell(event: HostEvent): void {
-    if (!this.#closed) this.#options.tell(event);
+  #dispatch(event: HostEvent): void {
+    if (!this.#closed) this.#options.dispatch(event);
   }
 
   /** Sends the frames of one step, and tells which did not leave. */
@@ -298,9 +298,9 @@ export class LocalDriver {
     const batches = new FrameBatches();
     for (const frame of frames) this.#collectFrame(batches, frame);
     const unsent = batches.send((ifIndex, each) => this.#options.wire.send(ifIndex, each).unsent);
-    if (unsent.probes.length > 0) this.#tell({ kind: 'probes-unsent', ips: unsent.probes });
+    if (unsent.probes.length > 0) this.#dispatch({ kind: 'probes-unsent', ips: unsent.probes });
     if (unsent.announcements.length > 0)
-      this.#tell({ kind: 'announcements-unsent', frames: unsent.announcements });
+      this.#dispatch({ kind: 'announcements-unsent', frames: unsent.announcements });
   }
 
   #collectFrame(batches: FrameBatches, { frame: kind, ifIndex, ip, to, form, isRoutine }: Frame): void {
@@ -392,7 +392,7 @@ export class LocalDriver {
   #finish(outcomes: readonly Outcome[], sentAt: Instant): void {
     this.#isProgramming = false;
     // This may lead to the next batch at once.
-    this.#tell({ kind: 'programmed', outcomes, sentAt });
+    this.#dispatch({ kind: 'programmed', outcomes, sentAt });
     const { broken, gone } = faultyAfter(outcomes, this.#options.rtnetlink.observed().addresses);
     this.#addressesChanged(
       broken.filter((address) => this.#isOurs(address)),

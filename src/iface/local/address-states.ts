@@ -15,7 +15,7 @@ export class AddressStates {
    */
   readonly #unannounced = new Set<Ip>();
   /** The last reported state of each address, unless that is `absent`. */
-  readonly #told = new Map<Ip, LocalState>();
+  readonly #reported = new Map<Ip, LocalState>();
 
   get all(): ReadonlyMap<Ip, Entry> {
     return this.#entries;
@@ -73,9 +73,9 @@ export class AddressStates {
     const changes: (readonly [Ip, LocalState])[] = [];
     for (const ip of this.#touched) {
       const state = this.#unannounced.has(ip) ? 'taking' : localState(this.#entries.get(ip));
-      if (state === (this.#told.get(ip) ?? 'absent')) continue;
-      if (state === 'absent') this.#told.delete(ip);
-      else this.#told.set(ip, state);
+      if (state === (this.#reported.get(ip) ?? 'absent')) continue;
+      if (state === 'absent') this.#reported.delete(ip);
+      else this.#reported.set(ip, state);
       changes.push([ip, state]);
     }
     this.#touched.clear();

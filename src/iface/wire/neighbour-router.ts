@@ -145,8 +145,8 @@ function onAdvertised(state: NeighbourRouter, by: Ip, moment: Moment): Neighbour
   }
   const isAsked = state.isSilent || state.silentAt !== NEVER;
   const isQuiet = now >= after(heard.get(router) ?? LONG_AGO, QUIET_MS);
-  const told = { ...state, heard };
-  return isAsked || !isQuiet || hasSession(router) ? told : ask(told, now);
+  const updated = { ...state, heard };
+  return isAsked || !isQuiet || hasSession(router) ? updated : ask(updated, now);
 }
 
 function advertiseSoon(state: NeighbourRouter, { now, random }: Moment): NeighbourRouter {

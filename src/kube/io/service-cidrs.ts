@@ -64,7 +64,7 @@ export class ServiceCidrs {
     const { client, clusterIps, onChange } = this.#options;
     const [before, wasAnswered] = [clusterIps.ranges, this.isAnswered];
     try {
-      clusterIps.tell(await client.request(SERVICE_CIDRS));
+      clusterIps.setServiceCidrs(await client.request(SERVICE_CIDRS));
       this.#isFinal = true;
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;

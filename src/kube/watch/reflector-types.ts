@@ -41,7 +41,7 @@ export type ReflectorPhase<Value> =
       readonly until: Instant;
       readonly next: 'list' | 'watch';
       /** The server set the pause (Retry-After). */
-      readonly isTold: boolean;
+      readonly isRetryAfter: boolean;
     };
 
 export type ReflectorState<Value> = {

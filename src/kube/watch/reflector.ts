@@ -427,7 +427,12 @@ function backOff<Value>(
       ...state,
       failures,
       attempt: state.attempt + 1,
-      phase: { kind: 'backing-off', until: after(now, waitMs), next, isTold: retryAfterMs !== undefined },
+      phase: {
+        kind: 'backing-off',
+        until: after(now, waitMs),
+        next,
+        isRetryAfter: retryAfterMs !== undefined,
+      },
     },
     effects: [{ kind: 'cancel' }],
   };
@@ -454,7 +459,7 @@ function onServerRecovered<Value>(
   now: Instant,
   random: Random,
 ): ReflectorStep<Value> {
-  if (state.phase.kind !== 'backing-off' || state.phase.isTold || state.isHurried)
+  if (state.phase.kind !== 'backing-off' || state.phase.isRetryAfter || state.isHurried)
     return { state, effects: [] };
   return again({ ...state, isHurried: true }, state.phase.next, now, random);
 }

@@ -55,7 +55,13 @@ export class CheckRules {
     const from = this.#owners.get(ip);
     this.#owners.set(ip, to);
     if (from === undefined || from === to) return;
-    const move = { ip, at: this.#world.now, from, to, isLate: from.process?.check?.state.told === 'late' };
+    const move = {
+      ip,
+      at: this.#world.now,
+      from,
+      to,
+      isLate: from.process?.check?.state.advertised === 'late',
+    };
     if (!isAble(to)) this.#breach(move, 'where the check fails');
     if (passes(from)) this.#breach(move, 'though the check passes');
     if (move.isLate) this.#tookLong(move);
@@ -99,7 +105,7 @@ export class CheckRules {
 }
 
 function isAble(host: SimHost): boolean {
-  return host.process?.check?.state.told === 'able';
+  return host.process?.check?.state.advertised === 'able';
 }
 
 function passes(host: SimHost): boolean {

@@ -60,7 +60,7 @@ export class SimCheck {
 
   /** As `OwnMeta` has them. */
   told(): ReadonlyMap<string, AddressState> {
-    return new Map([[NAME, this.state.told]]);
+    return new Map([[NAME, this.state.advertised]]);
   }
 
   moved(moves: readonly Move[]): void {
@@ -94,7 +94,7 @@ export class SimCheck {
     const text = this.#text();
     if (text === this.#told) return;
     this.#told = text;
-    if (this.state.told === 'late') this.silentMs = this.#host.world.now - this.#lastGoodAt;
+    if (this.state.advertised === 'late') this.silentMs = this.#host.world.now - this.#lastGoodAt;
     this.#onChange();
   }
 

@@ -72,21 +72,21 @@ const speaker = new Speaker({
   logger: { debug: log, info: log, warn: log, error: log },
   random: hasJitter ? Math.random : () => 0,
   onChange: () => say(standing()),
-  onTold: () => {},
+  onAdvertised: () => {},
   held: () => new Set(),
   remains: NO_REMAINS,
   descriptors: new Map(),
 });
 // Create the routes first: for many, that takes longer than routers wait for a keepalive.
-speaker.tell(hostRoutes(routes));
+speaker.advertise(hostRoutes(routes));
 speaker.update(configOf(toml), host);
 
 function standing(): SpeakerStanding {
   return {
-    peers: speaker.peers().map(({ name, state, told, bfd }) => ({
+    peers: speaker.peers().map(({ name, state, advertised, bfd }) => ({
       name,
       status: state.status,
-      told: told.v4 + told.v6,
+      told: advertised.v4 + advertised.v6,
       bfd: bfd?.state,
       reason: state.lastEnd?.reason,
     })),
@@ -107,7 +107,7 @@ createInterface({ input: process.stdin }).on('line', (line) => {
   else {
     const given = typeof command === 'number' ? hostRoutes(command) : routesOf(command.map(toPrefix));
     say({ toldAtMs: labTimeMs() });
-    speaker.tell(given);
+    speaker.advertise(given);
   }
 });
 

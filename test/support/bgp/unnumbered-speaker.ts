@@ -36,7 +36,7 @@ const speaker = new Speaker({
   random: Math.random,
   // Later, because a session may be in the middle of a step.
   onChange: () => queueMicrotask(look),
-  onTold: () => {},
+  onAdvertised: () => {},
   held: () => new Set(),
   remains: NO_REMAINS,
   descriptors: new Map(),
@@ -47,7 +47,7 @@ await rtnetlink.start();
 look();
 createInterface({ input: process.stdin }).on('line', (line) => {
   const prefixes = JSON.parse(line) as readonly string[];
-  speaker.tell(routesOf(prefixes.map(toPrefix)));
+  speaker.advertise(routesOf(prefixes.map(toPrefix)));
 });
 
 function links() {

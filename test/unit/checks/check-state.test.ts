@@ -45,9 +45,9 @@ describe('a check', () => {
 
   test('fails at once when the server ends, and then needs three good answers again', () => {
     const checked = new Checked().answers('good', 'good', 'good', 'ending');
-    assert.equal(checked.state.told, 'unable');
-    assert.equal(checked.answers('good', 'good').state.told, 'unable');
-    assert.equal(checked.answers('good').state.told, 'able');
+    assert.equal(checked.state.advertised, 'unable');
+    assert.equal(checked.answers('good', 'good').state.advertised, 'unable');
+    assert.equal(checked.answers('good').state.advertised, 'able');
   });
 
   test('does not fail by bad answers while a good one comes within the timeout', () => {
@@ -55,25 +55,25 @@ describe('a check', () => {
     assert.equal(checked.state.isPassing, true);
     assert.equal(checked.state.reason, 'bad');
     assert.equal(checked.wait(1_000).state.isPassing, false);
-    assert.equal(checked.state.told, 'late');
+    assert.equal(checked.state.advertised, 'late');
   });
 
   test('begins to wait again when this host takes the address', () => {
     const checked = new Checked().answers('good', 'good', 'good').wait(3_600);
     checked.state.holds(1, checked.now);
-    assert.equal(checked.wait(100).state.told, 'keeps', 'it takes no others');
+    assert.equal(checked.wait(100).state.advertised, 'keeps', 'it takes no others');
     assert.equal(checked.wait(4_899).state.isPassing, true);
     assert.equal(checked.wait(1).state.isPassing, false);
   });
 
   test('lets a host keep its address after one good answer, and take others after three', () => {
     const checked = new Checked(true).answers('good', 'good', 'good').wait(5_000);
-    assert.equal(checked.state.told, 'late');
-    assert.equal(checked.answers('good', 'good').state.told, 'keeps');
-    assert.equal(checked.answers('good').state.told, 'able');
-    assert.equal(checked.wait(4_000).state.told, 'keeps');
+    assert.equal(checked.state.advertised, 'late');
+    assert.equal(checked.answers('good', 'good').state.advertised, 'keeps');
+    assert.equal(checked.answers('good').state.advertised, 'able');
+    assert.equal(checked.wait(4_000).state.advertised, 'keeps');
     checked.state.holds(0, checked.now);
-    assert.equal(checked.state.told, 'late');
+    assert.equal(checked.state.advertised, 'late');
   });
 
   test('gets two seconds for an answer after lbd stood still, once', () => {

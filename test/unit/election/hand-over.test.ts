@@ -4,7 +4,7 @@ import type { Effect } from '../../../src/election/effects.ts';
 import { LEAVING_LIMIT, REBALANCE_BATCH } from '../../../src/election/ownership/hand-over-out.ts';
 import type { MemberName, Wanted } from '../../../src/election/types.ts';
 import { MAX_HANDOVER_CLAIMS } from '../../../src/election/wire/message.ts';
-import { toldUnready } from '../../../src/election/wire/unready.ts';
+import { advertisedUnready } from '../../../src/election/wire/unready.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { address, Cluster, type ClusterOptions, type Host, SETTINGS, wantedOf } from './ownership-cluster.ts';
 
@@ -198,7 +198,7 @@ test('an owner that reports that it is not ready hands over an address that is b
   const everywhere = cluster.hosts.map(({ meta }) => meta.node);
   cluster.want(withNodes(IPS, new Map([[ip, everywhere]])));
   const before = cluster.owners(IPS);
-  for (const unready of [toldUnready([ip, free]), 'all'] as const) {
+  for (const unready of [advertisedUnready([ip, free]), 'all'] as const) {
     const unfit = cluster.hostNamed(cluster.serving(ip)[0] as MemberName);
     cluster.setMeta(unfit, { unready });
     cluster.run(300);
@@ -210,7 +210,7 @@ test('an owner that reports that it is not ready hands over an address that is b
     if (other !== ip) assert.equal(cluster.owners(IPS).get(other), before.get(other), 'bound to nothing');
   }
   cluster.setMeta(owner, { unready: 'all' });
-  for (const host of cluster.hosts) cluster.setMeta(host, { unready: toldUnready([ip]) });
+  for (const host of cluster.hosts) cluster.setMeta(host, { unready: advertisedUnready([ip]) });
   cluster.run(300);
   assert.deepEqual(cluster.serving(ip), [], 'no host is ready for it');
   cluster.setMeta(owner, { unready: undefined });
@@ -218,10 +218,10 @@ test('an owner that reports that it is not ready hands over an address that is b
   assert.deepEqual(cluster.serving(ip), [owner.name]);
 });
 
-test('toldUnready() lists a few addresses, and reports "all" for many', () => {
-  assert.equal(toldUnready([]), undefined);
-  assert.equal(toldUnready(IPS)?.length, IPS.length);
-  assert.equal(toldUnready(Array.from({ length: 65 }, (_, index) => address(index))), 'all');
+test('advertisedUnready() lists a few addresses, and reports "all" for many', () => {
+  assert.equal(advertisedUnready([]), undefined);
+  assert.equal(advertisedUnready(IPS)?.length, IPS.length);
+  assert.equal(advertisedUnready(Array.from({ length: 65 }, (_, index) => address(index))), 'all');
 });
 
 test('an address has no owner while no host may have it', () => {

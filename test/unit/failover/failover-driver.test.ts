@@ -115,7 +115,7 @@ class OldKernel {
 
   plan(desired: readonly DesiredAddress[], candidates: readonly Candidate[] = []): void {
     const wanted = { addresses: new Map(), excludedNodes: new Set<string>(), fresh: true };
-    this.failover.tell({ kind: 'planned', wanted, desired, candidates });
+    this.failover.dispatch({ kind: 'planned', wanted, desired, candidates });
   }
 
   put(address: KernelAddress): void {

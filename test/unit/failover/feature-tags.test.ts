@@ -5,7 +5,7 @@ import { type EgressState, egressTags } from '../../../src/daemon/features/egres
 import { type SpreadState, spreadTags } from '../../../src/daemon/features/spread/tags.ts';
 import type { AddressState, MemberName } from '../../../src/election/types.ts';
 import { MAX_UNREADY } from '../../../src/election/wire/message.ts';
-import { toldStates } from '../../../src/election/wire/unready.ts';
+import { advertisedStates } from '../../../src/election/wire/unready.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { NO_RELEASED } from '../../support/released.ts';
 import { loadReleased } from '../released/releases.ts';
@@ -44,7 +44,7 @@ test('a host advertises the same tags as the released version, also when they do
   const optional = <Value>(value: fc.Arbitrary<Value>) => fc.option(value, { nil: undefined });
   fc.assert(
     fc.property(states, optional(spread), optional(egress), (ofAddresses, ofSpread, ofEgress) => {
-      const tags = toldStates(ofAddresses, spreadTags(ofSpread), egressTags(ofEgress));
+      const tags = advertisedStates(ofAddresses, spreadTags(ofSpread), egressTags(ofEgress));
       assert.deepEqual(tags, released?.(ofAddresses, ofSpread, ofEgress));
       sizes.add(tags.length);
     }),

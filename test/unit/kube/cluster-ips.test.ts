@@ -10,7 +10,8 @@ function service(...clusterIPs: readonly unknown[]): unknown {
 function rangesAfter(services: readonly unknown[], cidrs: readonly unknown[] = []): readonly string[] {
   const clusterIps = new ClusterIps();
   for (const each of services) clusterIps.see(each);
-  if (cidrs.length > 0) clusterIps.tell({ items: cidrs.map((each) => ({ spec: { cidrs: each } })) });
+  if (cidrs.length > 0)
+    clusterIps.setServiceCidrs({ items: cidrs.map((each) => ({ spec: { cidrs: each } })) });
   return clusterIps.ranges.map(formatPrefix);
 }
 

@@ -267,7 +267,7 @@ export class Allocator {
     if (outcome.kind === 'written') this.#hurried.delete(service.key);
     // After a successful write the store has the new status and reports the change itself.
     const wasOvertaken = this.#overtaken.delete(service.key);
-    if (outcome.kind === 'written') this.#tell(write);
+    if (outcome.kind === 'written') this.#reportWrite(write);
     if (outcome.kind !== 'written' || wasOvertaken) this.#options.onChange();
   }
 
@@ -281,10 +281,10 @@ export class Allocator {
     const state = outcome.retryAfterMs === undefined ? 'waiting' : 'told';
     this.#attempts.set(key, { state, write, failures, timer, error: outcome.message });
     // No Event for the first failure: the next try often succeeds.
-    if (failures === FAILURES_BEFORE_EVENT) this.#tellFailure(write, outcome.message);
+    if (failures === FAILURES_BEFORE_EVENT) this.#reportFailure(write, outcome.message);
   }
 
-  #tellFailure({ service, addresses }: StatusWrite, error: string): void {
+  #reportFailure({ service, addresses }: StatusWrite, error: string): void {
     const what =
       addresses.length === 0 ? 'empty its status' : `write ${addresses.join(', ')} into its status`;
     this.#options.event({
@@ -327,7 +327,7 @@ export class Allocator {
     this.#hurried.delete(key);
   }
 
-  #tell(write: StatusWrite): void {
+  #reportWrite(write: StatusWrite): void {
     const { service, addresses, kind, pool } = write;
     const before = service.ingress.flatMap(({ ip }) => (ip === undefined ? [] : [ip]));
     const fields = { service: service.key, addresses, before, pool };

@@ -136,7 +136,7 @@ export class GossipService {
       logger,
       onEndpoints: (endpoints) => {
         this.#configured = endpoints;
-        this.#tellSeeds();
+        this.#updateSeeds();
       },
     });
   }
@@ -176,7 +176,7 @@ export class GossipService {
     if (discover !== 'kubernetes') return;
     const ips = [...this.#options.nodes()].flatMap(({ internalIps }) => internalIps);
     this.#discovered = ips.map((ip) => ({ ip, port }));
-    this.#tellSeeds();
+    this.#updateSeeds();
   }
 
   /** Reads the key file again; the old keys stay when it cannot be used. */
@@ -197,13 +197,13 @@ export class GossipService {
   }
 
   rebalance(): void {
-    this.#tell({ kind: 'command', command: 'rebalance' });
+    this.#dispatch({ kind: 'command', command: 'rebalance' });
   }
 
   /** Tells the election whether this host is drained now. */
   drainChanged(): void {
     const command = this.#options.drain.isDraining ? 'drain' : 'undrain';
-    this.#tell({ kind: 'command', command });
+    this.#dispatch({ kind: 'command', command });
   }
 
   /** Tells the others what has changed on this host, such as that it can forward traffic now. */
@@ -334,8 +334,8 @@ export class GossipService {
     return this.#gossip.election;
   }
 
-  #tell(event: Event): void {
-    this.#options.failover.tell(event);
+  #dispatch(event: Event): void {
+    this.#options.failover.dispatch(event);
   }
 
   #keys(): ReturnType<typeof loadKeys> | undefined {
@@ -365,12 +365,12 @@ export class GossipService {
     }, HOMELESS_LOOK_MS).unref();
   }
 
-  #tellSeeds(): void {
+  #updateSeeds(): void {
     const endpoints = [...this.#configured, ...this.#discovered];
     const text = endpoints.map(({ ip, port }) => `${ip} ${port}`).join();
     if (text === this.#lastSeeds) return;
     this.#lastSeeds = text;
-    this.#tell({ kind: 'seeds', endpoints });
+    this.#dispatch({ kind: 'seeds', endpoints });
   }
 
   #report(report: Report): void {

@@ -95,7 +95,7 @@ export class Gossip {
   /** Subnets of this host in which it takes no address. */
   #absent: readonly AbsentSegment[] = [];
   /** Those that the log has named already. */
-  readonly #toldAbsent = new Set<SegmentKey>();
+  readonly #loggedAbsent = new Set<SegmentKey>();
   #shared: SharedConfig;
 
   constructor(options: GossipOptions) {
@@ -116,10 +116,10 @@ export class Gossip {
       state: () => this.election.state(true, bootTimeMs()),
       hello: () => ({ kind: 'hello', from: name, incarnation: this.election.swim.incarnation }),
       pulse: pulse &&
-        pulseKey && { ...pulse, key: pulseKey, onNews: () => failover.tell({ kind: 'time-passed' }) },
-      onMessage: (message, arrival, at) => failover.tell({ kind: 'message', message, ...arrival }, at),
-      onWatchOpened: (peer, segment) => failover.tell({ kind: 'watch-opened', peer, segment }),
-      onWatchClosed: (peer, segment, how) => failover.tell({ kind: 'watch-closed', peer, segment, how }),
+        pulseKey && { ...pulse, key: pulseKey, onNews: () => failover.dispatch({ kind: 'time-passed' }) },
+      onMessage: (message, arrival, at) => failover.dispatch({ kind: 'message', message, ...arrival }, at),
+      onWatchOpened: (peer, segment) => failover.dispatch({ kind: 'watch-opened', peer, segment }),
+      onWatchClosed: (peer, segment, how) => failover.dispatch({ kind: 'watch-closed', peer, segment, how }),
     });
     const shell: MemberShell = {
       takePulses: () => this.#transport.takePulses(),
@@ -153,13 +153,13 @@ export class Gossip {
       throw new LbdError('gossip.bind-failed', message, { fields: { bind: wanted } });
     }
     await this.#transport.start();
-    this.#tellSegments();
-    this.#options.failover.tell({ kind: 'time-passed' });
+    this.#reportSegments();
+    this.#options.failover.dispatch({ kind: 'time-passed' });
   }
 
   /** Tells the other members `restarting` or `leaving`, then ends the gossip. */
   close(why: 'restarting' | 'leaving'): void {
-    this.#options.failover.tell({ kind: 'farewell', why });
+    this.#options.failover.dispatch({ kind: 'farewell', why });
     this.#transport.close();
   }
 
@@ -172,7 +172,7 @@ export class Gossip {
       if (own.ifIndex !== ifIndex || familyOf(own.segment.ip) !== familyOf(claim.ip)) continue;
       if (!this.#references(own).includes(claim.ip)) continue;
       const isReply = claim.isReply === true;
-      this.#options.failover.tell({ kind: 'reference-heard', segment: key, isReply });
+      this.#options.failover.dispatch({ kind: 'reference-heard', segment: key, isReply });
     }
   }
 
@@ -191,7 +191,7 @@ export class Gossip {
     this.#segments = segments;
     this.#others = others;
     this.#listenOn = listenOn;
-    this.#tellSegments();
+    this.#reportSegments();
     this.announce();
   }
 
@@ -236,7 +236,7 @@ export class Gossip {
   }
 
   announce(): void {
-    this.#options.failover.tell({ kind: 'own-meta-changed', own: this.#ownMeta() });
+    this.#options.failover.dispatch({ kind: 'own-meta-changed', own: this.#ownMeta() });
   }
 
   #perform(effect: MemberEffect): void {
@@ -280,14 +280,14 @@ export class Gossip {
     this.#absent = absent;
     for (const { segment, why } of absent) {
       const subnet = segmentKey(segment.subnet);
-      if (this.#toldAbsent.has(subnet)) continue;
-      this.#toldAbsent.add(subnet);
+      if (this.#loggedAbsent.has(subnet)) continue;
+      this.#loggedAbsent.add(subnet);
       logger.warn({ subnet, ip: segment.ip, why }, 'gossip.subnet.absent');
     }
     return segments;
   }
 
-  #tellSegments(): void {
+  #reportSegments(): void {
     const segments = [...this.#segments.values()].map(({ segment }) => segment);
     if (this.#options.bind.length === 0) this.#transport.setSegments(segments);
     else this.#transport.setSegments(segments, this.#listenOn);

@@ -3,7 +3,7 @@ import type { Election } from '../../../election/election.ts';
 import type { MemberName, Refusal } from '../../../election/types.ts';
 import type { Instant } from '../../../lib/time.ts';
 
-type Told = Pick<Election, 'swim' | 'ownership'>;
+type ElectionParts = Pick<Election, 'swim' | 'ownership'>;
 
 /**
  * The fields of the log line about a report. It has only the name of a member; `lbctl members` shows the whole record. A host
@@ -11,7 +11,7 @@ type Told = Pick<Election, 'swim' | 'ownership'>;
  */
 export function reportFields(
   report: Exclude<Report, { kind: 'moved' }>,
-  election: Told,
+  election: ElectionParts,
   now: Instant,
 ): Readonly<Record<string, unknown>> {
   const { kind, ...fields } = report;
@@ -27,7 +27,7 @@ export function reportFields(
 }
 
 /** Why this host and a member do not understand each other; undefined when they do. */
-export function refusalBy(name: MemberName, { swim, ownership }: Told): Refusal | undefined {
+export function refusalBy(name: MemberName, { swim, ownership }: ElectionParts): Refusal | undefined {
   const member = swim.member(name);
   return member && ownership.inspect().refusal(member);
 }

@@ -61,7 +61,7 @@ function join(context: Context, table: GossipConfig, sources: Sources): GossipSe
     isBooting: () => hosts.forwarding.isBooting,
     nodes: () => cluster.client.nodes().values(),
     needed: () => allocation.needs.forOthers(hosts.prefixPool.known),
-    tags: () => ({ states: checks.statics.told(), ...features.meta(), outage: routed.outages.outage }),
+    tags: () => ({ states: checks.statics.advertised(), ...features.meta(), outage: routed.outages.outage }),
     isNeeded: features.isNeeded,
     lacksRules: features.lacksRules,
     servicesOf: (ips) => usersOf(ips, planner.reconciler.addressPlan),

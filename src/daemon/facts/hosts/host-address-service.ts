@@ -24,8 +24,8 @@ import {
   HostAddresses,
   type KnownAddress,
   placeOf,
+  type ReportedAddress,
   type Source,
-  type ToldAddress,
 } from './host-addresses.ts';
 
 /** How often lbd checks whether the addresses of members changed. */
@@ -62,9 +62,9 @@ export class HostAddressService {
   readonly #record: StateRecord<RememberedAddresses>;
   readonly #times = new StoredTimes();
   readonly #addresses: HostAddresses;
-  readonly #nodes = new WeakMap<Node, readonly ToldAddress[]>();
-  readonly #members = new WeakMap<MemberMeta, readonly ToldAddress[]>();
-  readonly #hosts = new WeakMap<HostView, readonly ToldAddress[]>();
+  readonly #nodes = new WeakMap<Node, readonly ReportedAddress[]>();
+  readonly #members = new WeakMap<MemberMeta, readonly ReportedAddress[]>();
+  readonly #hosts = new WeakMap<HostView, readonly ReportedAddress[]>();
   #knowsNodes: boolean;
   #nodesAnswered: boolean;
   #allocations: readonly Allocation[] = [];
@@ -336,27 +336,27 @@ function describe({ ip, name, goneAt }: HostAddress): string {
   return `${ip} is an address of the host ${name}, which is away ("lbctl forget ${ip}" if that is for good)`;
 }
 
-function addressesOfHost(host: HostView): readonly ToldAddress[] {
+function addressesOfHost(host: HostView): readonly ReportedAddress[] {
   return ownAddresses(host).map(({ ip, mac, isMain }) => ({ ip, nic: mac, isMain }));
 }
 
-function addressesOfMember({ segments, cutOff = [], others = [] }: MemberMeta): readonly ToldAddress[] {
+function addressesOfMember({ segments, cutOff = [], others = [] }: MemberMeta): readonly ReportedAddress[] {
   const main = [...segments, ...cutOff].map(({ ip, mac }) => ({ ip, nic: mac, isMain: true }));
-  const told: ToldAddress[] = [...main];
+  const reported: ReportedAddress[] = [...main];
   for (const { ip, mac: nic } of others) {
     if (main.some((each) => each.ip === ip)) continue;
     // A member does not always announce its IPv6 subnets. Then the first IPv6 address of the NIC is the main one.
-    const isKnown = told.some((each) => placeOf(each) === placeOf({ ip, nic }));
-    told.push({ ip, nic, isMain: !isKnown && main.some((each) => each.nic === nic) });
+    const isKnown = reported.some((each) => placeOf(each) === placeOf({ ip, nic }));
+    reported.push({ ip, nic, isMain: !isKnown && main.some((each) => each.nic === nic) });
   }
-  return told;
+  return reported;
 }
 
 function remember<Key extends object>(
-  known: WeakMap<Key, readonly ToldAddress[]>,
+  known: WeakMap<Key, readonly ReportedAddress[]>,
   key: Key,
-  read: (key: Key) => readonly ToldAddress[],
-): readonly ToldAddress[] {
+  read: (key: Key) => readonly ReportedAddress[],
+): readonly ReportedAddress[] {
   const before = known.get(key);
   if (before !== undefined) return before;
   const addresses = read(key);

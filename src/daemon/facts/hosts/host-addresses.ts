@@ -27,7 +27,7 @@ const LOOK_EVERY_MS = 60_000;
  */
 export const ADDRESSES_MAX = 32_768;
 
-export type ToldAddress = {
+export type ReportedAddress = {
   readonly ip: Ip;
   /**
    * The MAC address of its NIC, which VLAN links share with their parent. A new address of the same family there replaces
@@ -49,10 +49,10 @@ export type Source = {
   /** False: the source is away, and these are its last known addresses. */
   readonly isHere: boolean;
   /** The same array as long as nothing changed. */
-  readonly addresses: readonly ToldAddress[];
+  readonly addresses: readonly ReportedAddress[];
 };
 
-export type KnownAddress = ToldAddress & {
+export type KnownAddress = ReportedAddress & {
   readonly kind: Source['kind'];
   readonly name: string;
   readonly node: string;
@@ -79,7 +79,7 @@ export type HostFacts = {
 type KnownSource = {
   /** The last `#round` in which this source was present. */
   round: number;
-  told: readonly ToldAddress[] | undefined;
+  reported: readonly ReportedAddress[] | undefined;
   isHere: boolean;
   node: string;
   readonly addresses: Map<Ip, KnownAddress>;
@@ -171,8 +171,8 @@ export class HostAddresses {
       const source = known ?? this.#source(kind, name, node);
       source.round = this.#round;
       heard += 1;
-      if (source.told === addresses && source.isHere === isHere) continue;
-      Object.assign(source, { told: addresses, isHere, node });
+      if (source.reported === addresses && source.isHere === isHere) continue;
+      Object.assign(source, { reported: addresses, isHere, node });
       // For a host that is away, other members only repeat what lbd knows already.
       if (isHere || isNew) this.#take(source, kind, name, addresses, hadService, now);
       if (!isHere) this.#leave(source, now);
@@ -180,7 +180,7 @@ export class HostAddresses {
     if (heard === this.#sources[kind].size) return;
     for (const [name, source] of this.#sources[kind]) {
       if (source.round === this.#round) continue;
-      Object.assign(source, { told: undefined, isHere: false });
+      Object.assign(source, { reported: undefined, isHere: false });
       this.#leave(source, now);
       if (source.addresses.size === 0) this.#sources[kind].delete(name);
     }
@@ -190,14 +190,14 @@ export class HostAddresses {
     source: KnownSource,
     kind: Source['kind'],
     name: string,
-    told: readonly ToldAddress[],
+    reported: readonly ReportedAddress[],
     hadService: HostFacts['hadService'],
     now: Instant,
   ): void {
     const { addresses, node } = source;
     // Only a new address replaces others: a NIC may have several, for VLANs and second subnets.
     const replaced = new Set<string>();
-    for (const address of told) {
+    for (const address of reported) {
       const known = addresses.get(address.ip);
       if (known !== undefined && isSame(known, address, node)) continue;
       // Keep `isMain` of a known address: another one may come first on the NIC for a moment while the main one is away.
@@ -206,14 +206,15 @@ export class HostAddresses {
       this.#put(source, { ...address, kind, name, node, ...state });
       if (known === undefined && !isLate) replaced.add(placeOf(address));
     }
-    const present = new Set(told.map(({ ip }) => ip));
+    const present = new Set(reported.map(({ ip }) => ip));
     for (const [ip, known] of addresses)
       if (!present.has(ip) && replaced.has(placeOf(known))) this.#drop(source, ip);
     for (const [ip, known] of addresses) {
       if (present.has(ip)) continue;
       const wasThere = known.goneAt === undefined;
       const wasForService = known.isLate || (wasThere && isBeside(known) && hadService(ip));
-      if ((wasForService && hasOther(known, told)) || this.#wasTyped(known, told)) this.#drop(source, ip);
+      if ((wasForService && hasOther(known, reported)) || this.#wasTyped(known, reported))
+        this.#drop(source, ip);
       else if (wasThere) this.#put(source, { ...known, goneAt: now });
     }
   }
@@ -222,9 +223,9 @@ export class HostAddresses {
    * Whether somebody only typed the address of a Service on a NIC that has no other one of its family. An address that the Node lists
    * may come back, and so may the host's own address on a NIC that has lost all.
    */
-  #wasTyped({ ip, nic, node, isLate, isMain }: KnownAddress, told: readonly ToldAddress[]): boolean {
+  #wasTyped({ ip, nic, node, isLate, isMain }: KnownAddress, reported: readonly ReportedAddress[]): boolean {
     const isOfNode = this.#sources.node.get(node)?.addresses.has(ip) === true;
-    return isLate && !isOfNode && told.some((other) => other.isMain && (!isMain || other.nic === nic));
+    return isLate && !isOfNode && reported.some((other) => other.isMain && (!isMain || other.nic === nic));
   }
 
   #leave(source: KnownSource, now: Instant): void {
@@ -259,7 +260,7 @@ export class HostAddresses {
     if (!this.#isFull || count >= ADDRESSES_MAX) return;
     this.#isFull = false;
     // There is room again: read all sources anew with the next update.
-    for (const source of this.#all()) source.told = undefined;
+    for (const source of this.#all()) source.reported = undefined;
   }
 
   #makeRoom(excess: number): void {
@@ -286,7 +287,7 @@ export class HostAddresses {
   #source(kind: Source['kind'], name: string, node: string): KnownSource {
     const known = this.#sources[kind].get(name);
     if (known !== undefined) return known;
-    const created: KnownSource = { round: 0, told: undefined, isHere: false, node, addresses: new Map() };
+    const created: KnownSource = { round: 0, reported: undefined, isHere: false, node, addresses: new Map() };
     this.#sources[kind].set(name, created);
     return created;
   }
@@ -306,10 +307,10 @@ export class HostAddresses {
     const byIp = Map.groupBy(this.#known(), ({ ip }) => ip);
     const owners = new Map<Ip, HostAddress>();
     const mistaken: KnownAddress[] = [];
-    for (const [ip, told] of byIp) {
-      const owner = ownerAmong(told.filter(({ isForgotten }) => !isForgotten));
+    for (const [ip, reported] of byIp) {
+      const owner = ownerAmong(reported.filter(({ isForgotten }) => !isForgotten));
       if (owner !== undefined) owners.set(ip, owner);
-      else mistaken.push(...told.filter(({ goneAt }) => goneAt === undefined));
+      else mistaken.push(...reported.filter(({ goneAt }) => goneAt === undefined));
     }
     this.#owners = owners;
     this.#mistaken = mistaken;
@@ -317,23 +318,23 @@ export class HostAddresses {
 }
 
 /** Decides from all sources of one address which host has it. */
-function ownerAmong(told: readonly KnownAddress[]): HostAddress | undefined {
-  const onNics = told.filter(({ kind }) => kind === 'member');
-  const isBoth = onNics.length > 0 && onNics.length < told.length;
-  const certain = told.filter(({ isLate, isMain }) => isBoth || (isMain && !isLate));
+function ownerAmong(reported: readonly KnownAddress[]): HostAddress | undefined {
+  const onNics = reported.filter(({ kind }) => kind === 'member');
+  const isBoth = onNics.length > 0 && onNics.length < reported.length;
+  const certain = reported.filter(({ isLate, isMain }) => isBoth || (isMain && !isLate));
   const owners = certain.length > 0 ? certain : onNics;
   const owner = owners.find(({ goneAt }) => goneAt === undefined) ?? owners[0];
   return owner && { ...owner, isCertain: certain.length > 0 };
 }
 
-function isSame(known: KnownAddress, { nic }: ToldAddress, node: string): boolean {
+function isSame(known: KnownAddress, { nic }: ReportedAddress, node: string): boolean {
   const isPresent = known.goneAt === undefined && !known.isForgotten;
   return isPresent && known.nic === nic && known.node === node;
 }
 
 /** Whether the NIC still has the host's own address. A NIC that lost all of them gets them back. */
-function hasOther(gone: KnownAddress, told: readonly ToldAddress[]): boolean {
-  return told.some((address) => address.isMain && placeOf(address) === placeOf(gone));
+function hasOther(gone: KnownAddress, reported: readonly ReportedAddress[]): boolean {
+  return reported.some((address) => address.isMain && placeOf(address) === placeOf(gone));
 }
 
 /** Whether a program such as kube-vip may have put the address there for a Service. */
@@ -342,6 +343,6 @@ function isBeside({ kind, isMain }: KnownAddress): boolean {
 }
 
 /** The family of the address, and its NIC. */
-export function placeOf({ ip, nic }: Pick<ToldAddress, 'ip' | 'nic'>): string {
+export function placeOf({ ip, nic }: Pick<ReportedAddress, 'ip' | 'nic'>): string {
   return `${familyOf(ip)} ${nic}`;
 }

@@ -18,11 +18,11 @@ export type OwnNodeFacts = {
 export function ownNodeProblem({ name, nodes, hadNode, yields, ownIps }: OwnNodeFacts): string | undefined {
   const isMissing = nodes !== undefined && !nodes.has(name as NodeName);
   // A cluster without any Node is still being set up.
-  const isTold = isMissing && (nodes.size > 0 || hadNode);
-  const wasDeleted = isTold && hadNode;
+  const isReported = isMissing && (nodes.size > 0 || hadNode);
+  const wasDeleted = isReported && hadNode;
   const problem = wasDeleted
     ? `the Node ${name} was deleted: restart kubelet there, or remove lbd from this host`
-    : isTold
+    : isReported
       ? missingNodeText(name, nodes.values(), ownIps)
       : yields && `the Node ${name} ${yields}`;
   return yields === undefined

@@ -8,13 +8,13 @@ import { alone } from './needed-addresses.ts';
 export const NEED_KEPT_MS = 30_000;
 
 /** `until`: NEVER while a host tells it. */
-type Told = { readonly host: string; readonly until: Instant };
+type AdvertisedNeed = { readonly host: string; readonly until: Instant };
 
 /** Finds the addresses that the other hosts need, by what they tell in gossip. */
 export class MemberNeeds {
   readonly #self: string;
   #version: number | undefined;
-  #told: ReadonlyMap<Ip, Told> = new Map();
+  #advertised: ReadonlyMap<Ip, AdvertisedNeed> = new Map();
   /** When the first of them ends. */
   #validUntil: Instant = NEVER;
   #needs: readonly NeededAddress[] = [];
@@ -38,28 +38,29 @@ export class MemberNeeds {
     if (members.size < 2 && !ownership.inspect().settling.isSettled) return undefined;
     if (swim.version === this.#version && now < this.#validUntil) return this.#needs;
     this.#version = swim.version;
-    const told = new Map<Ip, Told>();
+    const advertised = new Map<Ip, AdvertisedNeed>();
     for (const { name, meta } of members.values()) {
       if (name === this.#self) continue;
       // Most hosts need the same addresses. Name one host, always the same one.
       for (const ip of meta.needed ?? [])
-        if (name < (told.get(ip)?.host ?? '\u{10ffff}')) told.set(ip, { host: name, until: NEVER });
+        if (name < (advertised.get(ip)?.host ?? '\u{10ffff}'))
+          advertised.set(ip, { host: name, until: NEVER });
     }
-    this.#keepWithdrawn(told, now);
+    this.#keepWithdrawn(advertised, now);
     const isSame =
-      told.size === this.#told.size &&
-      told.entries().every(([ip, { host }]) => this.#told.get(ip)?.host === host);
-    if (!isSame) this.#needs = Array.from(told, ([ip, { host }]) => needOf(ip, host));
-    this.#told = told;
+      advertised.size === this.#advertised.size &&
+      advertised.entries().every(([ip, { host }]) => this.#advertised.get(ip)?.host === host);
+    if (!isSame) this.#needs = Array.from(advertised, ([ip, { host }]) => needOf(ip, host));
+    this.#advertised = advertised;
     return this.#needs;
   }
 
-  #keepWithdrawn(told: Map<Ip, Told>, now: Instant): void {
+  #keepWithdrawn(advertised: Map<Ip, AdvertisedNeed>, now: Instant): void {
     this.#validUntil = NEVER;
-    for (const [ip, known] of this.#told) {
+    for (const [ip, known] of this.#advertised) {
       const until = earliest(known.until, after(now, NEED_KEPT_MS));
-      if (told.has(ip) || until <= now) continue;
-      told.set(ip, { host: known.host, until });
+      if (advertised.has(ip) || until <= now) continue;
+      advertised.set(ip, { host: known.host, until });
       this.#validUntil = earliest(this.#validUntil, until);
     }
   }

@@ -74,7 +74,7 @@ export class NeedsService {
   #ofOthers: readonly NeededAddress[] | undefined;
   #ofCluster: readonly NeededAddress[] = [];
   /** The first two when `onChange()` was last called. */
-  #told: readonly unknown[] = [];
+  #reported: readonly unknown[] = [];
   #stop: () => void = () => {};
 
   constructor(options: NeedsServiceOptions) {
@@ -165,8 +165,8 @@ export class NeedsService {
   /** Skips the needs of the cluster. Finding them means reading all Services, and each change of a Service causes a plan anyway. */
   #look(): void {
     const [ofThis, ofOthers] = [this.#needsOfThis(), this.#options.others()];
-    if (ofThis === this.#told[0] && ofOthers === this.#told[1]) return;
-    this.#told = [ofThis, ofOthers];
+    if (ofThis === this.#reported[0] && ofOthers === this.#reported[1]) return;
+    this.#reported = [ofThis, ofOthers];
     this.#options.onChange();
   }
 

@@ -20,7 +20,7 @@ export function takenTexts(ips: ReadonlySet<Ip>): readonly string[] {
   return ips.size > TAKEN_MAX ? [MANY_TAKEN] : [...ips].map(takenText);
 }
 
-export function isToldTaken(ip: Ip, knows: (text: string) => boolean): boolean {
+export function isAdvertisedAsTaken(ip: Ip, knows: (text: string) => boolean): boolean {
   return knows(takenText(ip)) || knows(MANY_TAKEN);
 }
 

@@ -25,7 +25,7 @@ export function egressFeature(core: Core, peers: Peers): Feature {
   return {
     parts: [egress],
     start: () => egress.start(),
-    meta: () => ({ egress: egressTags(egress.told) }),
+    meta: () => ({ egress: egressTags(egress.advertised) }),
     isForEgress: (service) => isForEgress(service, core.currentConfig()),
     isNeeded: (member) => egress.needs(member),
     problems: () => egressProblems(egress),

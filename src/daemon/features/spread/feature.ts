@@ -41,7 +41,7 @@ export function spreadFeature(core: Core, peers: Peers): Feature {
     parts: [spreading],
     start: () => spreading.start(),
     leave: () => spreading.leave(),
-    meta: () => ({ states: spreading.states, spread: spreadTags(spreading.told) }),
+    meta: () => ({ states: spreading.states, spread: spreadTags(spreading.advertised) }),
     isShared: (ip, users) => isShared(ip, users, currentConfig()),
     lacksRules: (ip) => spreading.lacksRules(ip),
     owners: (owners) => withSharers(owners, spreading.shared),

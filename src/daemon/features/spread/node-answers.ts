@@ -71,7 +71,7 @@ export class NodeAnswers {
     const state = this.#hasProxy ? 'silent' : 'new';
     for (const ip of ips) {
       if (this.#nodes.has(ip)) continue;
-      const untold = {
+      const fresh = {
         family: familyOf(ip),
         mac: undefined,
         returnedAt: now,
@@ -81,7 +81,7 @@ export class NodeAnswers {
         doubtedAt: now,
         askAt: now,
       };
-      this.#nodes.set(ip, { state, ...untold });
+      this.#nodes.set(ip, { state, ...fresh });
     }
   }
 

@@ -37,18 +37,18 @@ export function serversOf(
 const NOBODY = { able: new Set<MemberName>(), hosts: [] };
 
 /** The states that other hosts hear. While others serve all connections to an address, its owner keeps it, although its own server fails. */
-export function statesToTell(
+export function statesToAdvertise(
   config: Configured,
   states: States,
   isHeld: (ip: Ip) => boolean,
   isServedByOthers: (ip: Ip) => boolean,
 ): States {
-  const told = new Map(states);
+  const advertised = new Map(states);
   for (const { name, ips } of spreadStatics(config)) {
     const state = states.get(name);
     const held = ips.filter(isHeld);
     if ((state === 'unable' || state === 'late') && held.length > 0 && held.every(isServedByOthers))
-      told.set(name, 'keeps');
+      advertised.set(name, 'keeps');
   }
-  return told;
+  return advertised;
 }

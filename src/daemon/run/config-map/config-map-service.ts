@@ -49,7 +49,7 @@ export class ConfigMapService implements Part {
   #refused: Refusal['text'] | null = null;
   #isMissing = false;
   /** A refusal that the allocator has to tell, and this host is not the allocator yet. */
-  #untold: AnyNote | undefined;
+  #unreported: AnyNote | undefined;
 
   constructor(options: ConfigMapServiceOptions) {
     this.#options = options;
@@ -76,16 +76,16 @@ export class ConfigMapService implements Part {
   reconfigure(): void {
     if (!this.isRefused) {
       this.#refused = null;
-      this.#untold = undefined;
+      this.#unreported = undefined;
     }
     this.#keep();
   }
 
   /** A new allocator may have something to tell. */
   plan(): void {
-    const note = this.#untold;
+    const note = this.#unreported;
     if (note === undefined || !this.#options.cluster().isAllocator()) return;
-    this.#untold = undefined;
+    this.#unreported = undefined;
     this.#options.cluster().event(note);
   }
 
@@ -138,7 +138,7 @@ export class ConfigMapService implements Part {
     if (loaded.ok) {
       this.#refused = null;
       take(loaded.value);
-      this.#tellTaken(configMap);
+      this.#reportApplied(configMap);
       return;
     }
     // The API server tells the same text again when it lists anew.
@@ -151,11 +151,11 @@ export class ConfigMapService implements Part {
     const isOfText = errors.every(
       ({ file, key }) => file === configMapTitle(name) && !REGISTER_KEY.test(key),
     );
-    this.#tellRefused(configMap, problems, isOfText);
+    this.#reportRefused(configMap, problems, isOfText);
   }
 
   /** What is wrong with the text itself is the same on all hosts, so only the allocator tells it. */
-  #tellRefused(configMap: ConfigMap, problems: readonly string[], isOfText: boolean): void {
+  #reportRefused(configMap: ConfigMap, problems: readonly string[], isOfText: boolean): void {
     const { hostName, cluster } = this.#options;
     const shown = problems.slice(0, PROBLEMS_IN_EVENT);
     const rest = problems.length - shown.length;
@@ -168,14 +168,14 @@ export class ConfigMapService implements Part {
       action: 'Configure',
       note: `${where}: ${text}`,
     };
-    this.#untold = undefined;
+    this.#unreported = undefined;
     if (!isOfText || cluster().isAllocator()) cluster().event(note);
-    else this.#untold = note;
+    else this.#unreported = note;
   }
 
-  #tellTaken(configMap: ConfigMap): void {
+  #reportApplied(configMap: ConfigMap): void {
     const { cluster, source } = this.#options;
-    this.#untold = undefined;
+    this.#unreported = undefined;
     if (!cluster().isAllocator()) return;
     cluster().event({
       configMap: subjectOf(configMap),

@@ -194,8 +194,8 @@ function credentials(bytes: Uint8Array): Process {
  * which is user lbd.
  */
 function isLbd({ process: { pid, uid }, answer }: Holder, file: string): boolean {
-  const [, told] = /^(\d+)\n$/.exec(answer) ?? [];
-  if (told === undefined || (pid > 0 && !pidsOf(pid).includes(told))) return false;
+  const [, digits] = /^(\d+)\n$/.exec(answer) ?? [];
+  if (digits === undefined || (pid > 0 && !pidsOf(pid).includes(digits))) return false;
   const owner = statSync(dirname(file), { throwIfNoEntry: false })?.uid;
   return uid === 0 || uid === process.geteuid?.() || uid === owner;
 }

@@ -21,13 +21,13 @@ export type Pause = {
 
 /** Resolves with `stopped` when SIGTERM came, else with `over`; never rejects. */
 export async function pause(options: Pause, environment: Environment): Promise<'over' | 'stopped'> {
-  const notify = tellServiceManager(options.status, environment);
+  const notify = notifyServiceManager(options.status, environment);
   const outcome = await untilChange(options.watched, options.pauseMs);
   notify?.close();
   return outcome;
 }
 
-function tellServiceManager(status: string, environment: Environment): ServiceNotifier | undefined {
+function notifyServiceManager(status: string, environment: Environment): ServiceNotifier | undefined {
   try {
     const notify = new ServiceNotifier(environment, () => {});
     notify.status(status);

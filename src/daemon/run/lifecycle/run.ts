@@ -112,9 +112,9 @@ async function serve(
   }
   forgetFailedStarts(process.env);
   notify.ready();
-  const stopTelling = keepAlive(daemon, notify);
+  const stopNotifying = keepAlive(daemon, notify);
   const signal = await stop.signal;
-  stopTelling();
+  stopNotifying();
   notify.stopping();
   logger.ending();
   await daemon.stop(options.foreground || signal === 'SIGINT' ? 'remove' : 'leave');
@@ -146,12 +146,12 @@ function reload(source: ConfigSource, daemon: Daemon, notify: ServiceNotifier): 
  */
 function keepAlive(daemon: Daemon, notify: ServiceNotifier): () => void {
   let last: string | undefined;
-  const tell = () => {
+  const sendStatus = () => {
     const text = daemon.summary();
     if (text !== last) notify.status(text);
     last = text;
   };
-  tell();
+  sendStatus();
   /** These timers keep no process that has stopped. */
   const clean = (afterMs: number): void => {
     setTimeout(collectGarbage, afterMs).unref();
@@ -160,14 +160,14 @@ function keepAlive(daemon: Daemon, notify: ServiceNotifier): () => void {
   };
   clean(STARTED_MS + Math.random() * SPREAD_MS);
   const isBurstOver = burstWatch(threadCpuMs());
-  const stopTelling = pollEvery(SUMMARY_EVERY_S, () => {
-    tell();
+  const stopNotifying = pollEvery(SUMMARY_EVERY_S, () => {
+    sendStatus();
     if (isBurstOver(threadCpuMs())) clean(0);
   });
   const intervalMs = watchdogIntervalMs(process.env);
   const watchdog = intervalMs === undefined ? undefined : setInterval(() => notify.watchdog(), intervalMs);
   return () => {
-    stopTelling();
+    stopNotifying();
     clearInterval(watchdog);
   };
 }

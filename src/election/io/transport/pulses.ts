@@ -37,7 +37,7 @@ export class Pulses {
   #listened: readonly Listened[] = [];
   /** Neighbours whose pulses this host listened for until the socket was closed. */
   #unheard: readonly Listened[] = [];
-  #toldDueAt: Instant | undefined;
+  #reportedDueAt: Instant | undefined;
   #isClosed = false;
 
   constructor(options: PulsesOptions) {
@@ -119,8 +119,8 @@ export class Pulses {
     }
     const { dueAt } = this.#pulse;
     const isLate = readAt - dueAt > this.#options.lateMs;
-    if (heard.length === 0 && dueAt === this.#toldDueAt && !isLate) return undefined;
-    this.#toldDueAt = dueAt;
+    if (heard.length === 0 && dueAt === this.#reportedDueAt && !isLate) return undefined;
+    this.#reportedDueAt = dueAt;
     return { readAt, dueAt, heard };
   }
 

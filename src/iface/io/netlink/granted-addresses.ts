@@ -42,21 +42,21 @@ export class GrantedAddresses {
     this.#removals = undefined;
     if (removals === undefined) return [];
     const asked = new Map<AddressKey, number>();
-    const untold = new Map<AddressKey, KernelAddress>();
+    const unreported = new Map<AddressKey, KernelAddress>();
     for (const { ok, request } of outcomes) {
       if (!ok || !isAddressRequest(request) || familyOf(request.ip) !== 'v6') continue;
       const key = addressKey(request);
-      untold.delete(key);
+      unreported.delete(key);
       if (request.kind === 'delete') {
         asked.set(key, (asked.get(key) ?? 0) + 1);
         continue;
       }
       const { ifIndex, ip, prefixLength, scope, flags, protocol, preferredSeconds, validSeconds } = request;
       const address = { ifIndex, ip, prefixLength, scope, flags, protocol, preferredSeconds, validSeconds };
-      if (!known.has(key)) untold.set(key, address);
+      if (!known.has(key)) unreported.set(key, address);
     }
     // Reported as gone more often than lbd asked for: another program removed it again.
-    return [...untold]
+    return [...unreported]
       .filter(([key]) => (removals.get(key) ?? 0) <= (asked.get(key) ?? 0))
       .map(([, address]) => address);
   }

@@ -325,7 +325,7 @@ async function readServerEndpoints(client: ApiClient, timeoutMs: number): Promis
 /** API servers before 1.33 do not have these objects, and older roles of lbd may not read them. */
 async function readServiceCidrs(client: ApiClient, clusterIps: ClusterIps, timeoutMs: number): Promise<void> {
   try {
-    clusterIps.tell(await client.request({ ...SERVICE_CIDRS, timeoutMs }));
+    clusterIps.setServiceCidrs(await client.request({ ...SERVICE_CIDRS, timeoutMs }));
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
   }

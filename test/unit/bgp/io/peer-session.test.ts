@@ -37,7 +37,7 @@ test('PeerSession repeats its routes once for thousands of ROUTE-REFRESH message
     logger: SILENT_LOGGER,
     random: () => 0,
     onChange: silent,
-    onTold: () => {
+    onAdvertised: () => {
       isUpToDate = true;
     },
   });
@@ -61,7 +61,7 @@ test('PeerSession repeats its routes once for thousands of ROUTE-REFRESH message
   router.write(frame(4, ''));
   await waitFor(() => isUpToDate, { describe: 'the routes' });
   const before = updates;
-  const repeat = t.mock.method(session.told, 'repeat');
+  const repeat = t.mock.method(session.adjRibOut, 'repeat');
   isUpToDate = false;
   router.write(Buffer.concat(Array.from({ length: REFRESHES }, () => frame(5, '00010001'))));
   await waitFor(() => isUpToDate && updates > before, { describe: 'the routes again' });

@@ -60,7 +60,7 @@ function speakerOf(
     logger: SILENT_LOGGER,
     random: () => 0,
     onChange: silent,
-    onTold: silent,
+    onAdvertised: silent,
     held: () => new Set(),
     remains: NO_REMAINS,
     descriptors: new Map(),

@@ -29,7 +29,7 @@ test('a shorter timeout counts at once, also while the server hangs', async (t) 
     isRouted: () => false,
     identify: async () => undefined,
     onChange: () => {
-      if (service.told().get('dns') === 'late') changed.resolve();
+      if (service.advertised().get('dns') === 'late') changed.resolve();
     },
     logger: SILENT_LOGGER,
   });
@@ -37,7 +37,7 @@ test('a shorter timeout counts at once, also while the server hangs', async (t) 
   const asked = once(server, 'request');
   service.start();
   await asked;
-  assert.equal(service.told().get('dns'), 'able');
+  assert.equal(service.advertised().get('dns'), 'able');
   service.reconfigure(config(1_000));
   await changed.promise;
   // After 10 s, lbd gives the request up, with another reason.

@@ -37,7 +37,7 @@ function told(
     endpointsOf: () => ({ here: 2, anywhere: 5 }),
     isHeld: () => true,
     poolOf: () => 'public',
-    tellsLocal: false,
+    advertisesLocal: false,
     isLeaving: false,
     ...facts,
   });
@@ -69,8 +69,8 @@ test('a drained host keeps its routes for a while', () => {
 
 test('a local address has a route only when a rule asks for it, and only from its owner', () => {
   assert.equal(told({ kind: 'local' }), 'no route');
-  assert.match(told({ kind: 'local' }, { tellsLocal: true }), /^203\.0\.113\.9\/32/);
-  const elsewhere = told({ kind: 'local' }, { tellsLocal: true, isHeld: () => false });
+  assert.match(told({ kind: 'local' }, { advertisesLocal: true }), /^203\.0\.113\.9\/32/);
+  const elsewhere = told({ kind: 'local' }, { advertisesLocal: true, isHeld: () => false });
   assert.equal(elsewhere, 'another host has it, or none');
 });
 
@@ -88,7 +88,7 @@ test('RoutedAddresses keeps the objects of what has not changed, and finds every
     endpointsOf: () => endpoints,
     isHeld: () => true,
     poolOf: () => 'public',
-    tellsLocal: false,
+    advertisesLocal: false,
     isLeaving: false,
   };
   const changed = (service: Partial<Service>) =>

@@ -12,7 +12,7 @@ import { otherNodes } from '../../../../src/daemon/facts/host-facts.ts';
 import { homelessIn, whereIs } from '../../../../src/daemon/tell/where.ts';
 import type { HostFacts } from '../../../../src/election/ownership/obstacle.ts';
 import type { AddressState, Wanted } from '../../../../src/election/types.ts';
-import { addressHashes, toldStates } from '../../../../src/election/wire/unready.ts';
+import { addressHashes, advertisedStates } from '../../../../src/election/wire/unready.ts';
 import type { NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import { formatPrefix, type Ip } from '../../../../src/lib/ip.ts';
 import { resultOf } from '../../../../src/lib/steps.ts';
@@ -179,7 +179,7 @@ test('planAddresses() takes a routed [[address]] off a host whose check fails on
   const standing = (own: AddressState, others: AddressPlanInput['others']) =>
     shown(input({ on: onAny, states: new Map([['dns', own]]), others })).split(' ')[0];
   const saying = (state: AddressState) => {
-    const unready = { list: undefined, hashes: new Set(toldStates([['dns', state]])) };
+    const unready = { list: undefined, hashes: new Set(advertisedStates([['dns', state]])) };
     return hosts('n2').map((host) => ({ ...host, unready }));
   };
   assert.equal(standing('able', saying('able')), 'here');

@@ -33,7 +33,12 @@ import type {
   Silence,
 } from '../../../../src/election/types.ts';
 import type { MemberUpdate } from '../../../../src/election/wire/message.ts';
-import { toldOutage, toldStates, toldUnready, withConflicts } from '../../../../src/election/wire/unready.ts';
+import {
+  advertisedOutage,
+  advertisedStates,
+  advertisedUnready,
+  withConflicts,
+} from '../../../../src/election/wire/unready.ts';
 import { hasLbdTag, viewHost } from '../../../../src/iface/host/nic-selection.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import { VirtualAddresses } from '../../../../src/iface/virtual/virtual-addresses.ts';
@@ -316,7 +321,7 @@ class ToldHost {
       nodeWatch: { look: () => new Map() },
       health: undefined,
       checks: {
-        told: () => statesOf('h1', situation),
+        advertised: () => statesOf('h1', situation),
         untaken: () => new Map(),
       },
       schedule: {
@@ -525,11 +530,14 @@ function statesOf(name: string, { toml = '', failing = [] }: Situation): Readonl
 }
 
 function saidBy(name: string, situation: Situation): Pick<MemberMeta, 'unready'> {
-  const words = [...toldStates(statesOf(name, situation)), ...toldOutage(situation.outages?.[name])];
+  const words = [
+    ...advertisedStates(statesOf(name, situation)),
+    ...advertisedOutage(situation.outages?.[name]),
+  ];
   const owned = Object.entries(situation.owners ?? {}).flatMap(([ip, owner]) =>
     owner === name ? [ip as Ip] : [],
   );
-  const unready = withConflicts(toldUnready([], words), [], situation.isDefended ? owned : []);
+  const unready = withConflicts(advertisedUnready([], words), [], situation.isDefended ? owned : []);
   return unready === undefined ? {} : { unready };
 }
 

@@ -19,7 +19,7 @@ function peerWithout(reason: string, cause: NonNullable<PeerView['state']['lastE
     asn: 64_999,
     state: { status: 'idle', retryAt: NEVER, since: NOW, failures: 1, lastEnd },
     sessions: 0,
-    told: { v4: 0, v6: 0 },
+    advertised: { v4: 0, v6: 0 },
     bfd: undefined,
     shortages: [],
     obstacle: undefined,

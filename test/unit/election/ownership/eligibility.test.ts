@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Eligibility } from '../../../../src/election/ownership/eligibility.ts';
 import type { MemberMeta, WantedAddress } from '../../../../src/election/types.ts';
-import { toldUnready } from '../../../../src/election/wire/unready.ts';
+import { advertisedUnready } from '../../../../src/election/wire/unready.ts';
 import { address, metaOf, nameOf } from '../ownership-cluster.ts';
 
 const IP = address(1);
@@ -39,7 +39,7 @@ test('sharers() has all hosts that may have the address, and of those that would
 });
 
 test('sharers() has no host without an endpoint or with a kube-proxy that is not ready, for the policy Local', () => {
-  const unready = { unready: toldUnready([IP], []) };
+  const unready = { unready: advertisedUnready([IP], []) };
   const nodes = new Set(['node-0', 'node-1']);
   assert.deepEqual(sharersOf([], { nodes }), ['host-0', 'host-1']);
   assert.deepEqual(sharersOf([unready], { nodes }), ['host-1']);

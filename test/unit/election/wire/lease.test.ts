@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { isAsTold, leaseEndBy } from '../../../../src/election/wire/lease.ts';
+import { isAsAdvertised, leaseEndBy } from '../../../../src/election/wire/lease.ts';
 import { after, instant, NEVER } from '../../../../src/lib/time.ts';
 
 const LIFETIME_MS = 4_000;
@@ -28,14 +28,14 @@ test('leaseEndBy() does not change permanent leases, nor those of a host without
   assert.equal(leaseEndBy(after(T0, 9_000), TOLD, 0), TOLD.endsAt);
 });
 
-test('isAsTold() is true while others know the end of the lease to 20 ms, also during a renewal', () => {
+test('isAsAdvertised() is true while others know the end of the lease to 20 ms, also during a renewal', () => {
   const isKnown = (endMs: number, nowMs: number): boolean =>
-    isAsTold(after(T0, endMs), TOLD, LIFETIME_MS, after(T0, nowMs));
+    isAsAdvertised(after(T0, endMs), TOLD, LIFETIME_MS, after(T0, nowMs));
   assert.ok(isKnown(4_000, 500));
   assert.ok(isKnown(7_015, 3_020), 'renewed three times');
   assert.ok(isKnown(4_000, 1_040), 'the kernel has not answered yet');
   assert.ok(!isKnown(4_000, 1_060), 'it was not renewed');
   assert.ok(!isKnown(4_500, 600), 'renewed out of turn');
-  assert.ok(!isAsTold(NEVER, TOLD, LIFETIME_MS, T0));
-  assert.ok(isAsTold(NEVER, { endsAt: NEVER, at: T0 }, LIFETIME_MS, T0));
+  assert.ok(!isAsAdvertised(NEVER, TOLD, LIFETIME_MS, T0));
+  assert.ok(isAsAdvertised(NEVER, { endsAt: NEVER, at: T0 }, LIFETIME_MS, T0));
 });

@@ -4,7 +4,7 @@ import { spreadTags } from '../../../../src/daemon/features/spread/tags.ts';
 import { Eligibility } from '../../../../src/election/ownership/eligibility.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
 import { draw, hashText, winsTie } from '../../../../src/election/wire/rank.ts';
-import { toldStates, toldUnready } from '../../../../src/election/wire/unready.ts';
+import { advertisedStates, advertisedUnready } from '../../../../src/election/wire/unready.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { fc } from '../../fast-check.ts';
 import { address, metaOf } from '../ownership-cluster.ts';
@@ -184,8 +184,8 @@ test('a host that is no node may own an address whose endpoints are on other nod
     silentNodes: [],
   } as const;
   const tell = (ownsForNodes: boolean) => {
-    const told = toldStates([], spreadTags({ ...state, isNode: false, ownsForNodes }));
-    eligibility.memberChanged(edge, metaOf(1, { unready: toldUnready([], told) }), true);
+    const told = advertisedStates([], spreadTags({ ...state, isNode: false, ownsForNodes }));
+    eligibility.memberChanged(edge, metaOf(1, { unready: advertisedUnready([], told) }), true);
   };
   tell(true);
   const ownerOf = (isShared: boolean, ...nodes: readonly string[]) =>

@@ -6,15 +6,15 @@ import type { AddressState, MemberName } from '../../../../src/election/types.ts
 import { hashText } from '../../../../src/election/wire/rank.ts';
 import {
   addressHashes,
+  advertisedStates,
+  advertisedUnready,
   isUnready,
   stateOf,
-  toldStates,
-  toldUnready,
   type Unready,
 } from '../../../../src/election/wire/unready.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 
-function heard(list: ReturnType<typeof toldUnready>): Unready {
+function heard(list: ReturnType<typeof advertisedUnready>): Unready {
   return { list, hashes: list === undefined || list === 'all' ? undefined : new Set(list) };
 }
 
@@ -22,25 +22,25 @@ function states(able: number, unable: number): readonly (readonly [string, Addre
   return Array.from({ length: able + unable }, (_, index) => [`a${index}`, index < able ? 'able' : 'unable']);
 }
 
-test('toldStates() tells which addresses a host can take, whether it knows a few tables or 1,000', () => {
+test('advertisedStates() tells which addresses a host can take, whether it knows a few tables or 1,000', () => {
   for (const [able, unable] of [
     [1, 1],
     [20, 900],
     [970, 30],
   ] as const) {
-    const told = heard(toldUnready([], toldStates(states(able, unable))));
+    const told = heard(advertisedUnready([], advertisedStates(states(able, unable))));
     const found = states(able, unable).filter(([name]) => stateOf(told, addressHashes(name)) === 'able');
     assert.equal(found.length, able);
   }
 });
 
-test('toldStates() tells each state, whether it lists the able tables or the others', () => {
+test('advertisedStates() tells each state, whether it lists the able tables or the others', () => {
   for (const others of [0, 970]) {
     const all = [
       ...states(others, 0),
       ...(['able', 'keeps', 'unable', 'late'] as const).map((state) => [state, state] as const),
     ];
-    const told = heard(toldUnready([], toldStates(all)));
+    const told = heard(advertisedUnready([], advertisedStates(all)));
     for (const [name, state] of all) assert.equal(stateOf(told, addressHashes(name)), state);
   }
 });
@@ -59,7 +59,7 @@ test('spreadWord() is what a host says of sharing, and first of all what serves 
     };
     const told = { ...well, ...spread };
     return spreadWord(
-      { unready: toldUnready([], toldStates([], spreadTags(told))) },
+      { unready: advertisedUnready([], advertisedStates([], spreadTags(told))) },
       { settings, needsNode: settings === 'true' },
       owner,
     );
@@ -83,12 +83,12 @@ test('egressWord() is what a host says of pods that leave with the address of th
   const known = ['1024 h1', '10.0.0.200'];
   const wordOf = (refused: readonly string[], hasLeaving = true, tables = 0) =>
     egressWord({
-      unready: toldUnready(
+      unready: advertisedUnready(
         [],
-        toldStates(states(tables, tables), undefined, egressTags({ known, refused, hasLeaving })),
+        advertisedStates(states(tables, tables), undefined, egressTags({ known, refused, hasLeaving })),
       ),
     });
-  assert.equal(egressWord({ unready: toldUnready([], toldStates([])) }), undefined);
+  assert.equal(egressWord({ unready: advertisedUnready([], advertisedStates([])) }), undefined);
   const word = wordOf(['default/web']);
   assert.deepEqual(
     ['1024 h1', '10.0.0.200', ''].map((text) => word?.knows(text)),
@@ -118,12 +118,12 @@ test('a host that says nothing of an address cannot take it', () => {
   assert.equal(stateOf(heard('all'), addressHashes('api')), 'unable');
 });
 
-test('toldUnready() says as long as it can for which addresses of Services a host is not ready', () => {
+test('advertisedUnready() says as long as it can for which addresses of Services a host is not ready', () => {
   const ips = Array.from({ length: 60 }, (_, index) => `10.0.0.${index}` as Ip);
   const [first, other] = ['10.0.0.0', '10.0.1.0'].map(hashText) as [number, number];
-  const told = heard(toldUnready(ips, toldStates(states(2, 0))));
+  const told = heard(advertisedUnready(ips, advertisedStates(states(2, 0))));
   assert.deepEqual([isUnready(told, first), isUnready(told, other)], [true, false]);
-  const full = heard(toldUnready(ips, toldStates(states(8, 0))));
+  const full = heard(advertisedUnready(ips, advertisedStates(states(8, 0))));
   assert.deepEqual([isUnready(full, first), isUnready(full, other)], [true, true]);
   assert.equal(stateOf(full, addressHashes('a7')), 'able');
 });

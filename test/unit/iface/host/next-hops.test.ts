@@ -29,17 +29,17 @@ test('all has the routers of static routes, and not those of routing daemons and
     { ...route('192.0.2.0/24', '192.0.2.5'), gateway: undefined },
   ]);
   assert.deepEqual([...hops.all], ['192.0.2.1', '192.0.2.2']);
-  hops.told(route('10.1.0.0/16', '192.0.2.2', { protocol: 3 }), false);
+  hops.notified(route('10.1.0.0/16', '192.0.2.2', { protocol: 3 }), false);
   assert.deepEqual([...hops.all], ['192.0.2.1', '192.0.2.2'], 'another route has the same router');
-  hops.told(route('10.0.0.0/8', '192.0.2.2'), false);
-  hops.told(route('10.0.0.0/8', '192.0.2.9'), true);
+  hops.notified(route('10.0.0.0/8', '192.0.2.2'), false);
+  hops.notified(route('10.0.0.0/8', '192.0.2.9'), true);
   assert.deepEqual([...hops.all], ['192.0.2.1', '192.0.2.9']);
 });
 
 test('all has the routers of so many routes at most', () => {
   const hops = new NextHops();
   for (let index = 0; index < NEXT_HOPS_MAX + 9; index++)
-    hops.told(route(`10.${index >> 8}.${index & 255}.0/24`, `192.${index >> 8}.2.${index & 255}`), true);
+    hops.notified(route(`10.${index >> 8}.${index & 255}.0/24`, `192.${index >> 8}.2.${index & 255}`), true);
   assert.equal(hops.all.size, NEXT_HOPS_MAX);
 });
 
@@ -55,7 +55,7 @@ test('ofDaemons has the machines to which routing daemons send packets, each onc
   assert.deepEqual(hops.ofDaemons, [{ gateway: '192.0.2.3', ifIndex: 1 }]);
   assert.equal(hops.replace(routes), false);
   const other = route('10.3.0.0/16', '192.0.2.3', { protocol: 186, ifIndex: 2 as IfIndex });
-  assert.deepEqual([hops.told(other, true), hops.told(other, true)], [true, false]);
+  assert.deepEqual([hops.notified(other, true), hops.notified(other, true)], [true, false]);
   assert.equal(hops.ofDaemons.length, 2);
   assert.equal(hops.replace([other]), true);
   assert.deepEqual(hops.ofDaemons, [{ gateway: '192.0.2.3', ifIndex: 2 }]);

@@ -61,7 +61,7 @@ type Entry = {
   wanted: WantedLease;
   lease: Lease;
   /** What `onChange` told of last. */
-  told: string;
+  reported: string;
 };
 
 const FRAGMENT_OFFSET = 0x1fff;
@@ -120,7 +120,7 @@ export class DhcpClient {
       const known = this.#entries.get(mac);
       if (known === undefined || isForOther(known, each)) {
         const lease = initialLease(now);
-        this.#entries.set(mac, { wanted: each, lease, told: summaryOf(lease, now) });
+        this.#entries.set(mac, { wanted: each, lease, reported: summaryOf(lease, now) });
       } else known.wanted = each;
     }
     this.#setTimer();
@@ -133,7 +133,7 @@ export class DhcpClient {
   /** This host got the address of the lease. Asks for it now, also if this host kept the lease before. */
   confirm(mac: Mac): void {
     const entry = this.#entries.get(mac);
-    if (entry !== undefined) this.#tell([entry], { kind: 'moved-here' });
+    if (entry !== undefined) this.#dispatch([entry], { kind: 'moved-here' });
   }
 
   /** Another machine has the address of the lease. Asks for another one. */
@@ -159,14 +159,14 @@ export class DhcpClient {
   #heard(ifIndex: IfIndex, answer: DhcpAnswer): void {
     const entry = this.#entries.get(answer.client);
     if (entry?.lease.xid !== answer.xid || entry.wanted.nic?.ifIndex !== ifIndex) return;
-    this.#tell([entry], { kind: 'answered', answer });
+    this.#dispatch([entry], { kind: 'answered', answer });
   }
 
   #timePassed(): void {
-    this.#tell([...this.#entries.values()], { kind: 'time-passed' });
+    this.#dispatch([...this.#entries.values()], { kind: 'time-passed' });
   }
 
-  #tell(entries: readonly Entry[], event: LeaseEvent): void {
+  #dispatch(entries: readonly Entry[], event: LeaseEvent): void {
     const changed = entries.filter((entry) => this.#step(entry, event));
     this.#setTimer();
     if (changed.length > 0) this.#options.onChange();
@@ -181,9 +181,9 @@ export class DhcpClient {
     if (send !== undefined) this.#send(entry, send);
     this.#log(entry.wanted, entry.lease, lease);
     entry.lease = lease;
-    const told = summaryOf(lease, now);
-    const isNews = told !== entry.told;
-    entry.told = told;
+    const reported = summaryOf(lease, now);
+    const isNews = reported !== entry.reported;
+    entry.reported = reported;
     return isNews;
   }
 

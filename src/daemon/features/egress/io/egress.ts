@@ -27,7 +27,7 @@ import { type WayState, wayKey } from '../../forwarding/trial-owners.ts';
 import { segmentsOf } from '../../kept-connections/former-hosts.ts';
 import type { KeptConnections } from '../../kept-connections/io/kept-connections.ts';
 import { KEPT_MS } from '../../kept-connections/owner-history.ts';
-import { EgressAddresses, isToldTaken, takenTexts } from '../egress-addresses.ts';
+import { EgressAddresses, isAdvertisedAsTaken, takenTexts } from '../egress-addresses.ts';
 import {
   blocksView,
   decideEgress,
@@ -93,7 +93,7 @@ export type EgressOptions = {
   readonly kept: Pick<KeptConnections, 'useAlso' | 'answers'>;
   /** Has the election claim or release a block of ports. */
   readonly order: (order: BlockOrder) => void;
-  /** Has gossip tell the others what is in `told`. */
+  /** Has gossip tell the others what is in `advertised`. */
   readonly announce: () => void;
   readonly tryConnection: TrialsOptions['run'];
   readonly driver: Pick<EgressDriver, 'hasEarlierRules' | 'earlier' | 'update' | 'remove' | 'close'>;
@@ -139,7 +139,7 @@ export class Egress implements Part {
   #present: readonly Ip[] = [];
   /** What the kernel knows, as texts. */
   #known: readonly string[] = [];
-  #lastTold = '';
+  #lastAdvertised = '';
   #use: PortUse & { readonly countedAt?: Instant } = NO_USE;
   /** From which blocks pods leave. */
   #from: readonly number[] = [];
@@ -159,7 +159,7 @@ export class Egress implements Part {
   }
 
   /** What this host tells the others; undefined unless the configuration asks for egress. */
-  get told(): EgressState | undefined {
+  get advertised(): EgressState | undefined {
     if (this.#config.egress === undefined) return undefined;
     // All hosts know by themselves which Services have no selector.
     const refused = [...this.#refused].flatMap(([service, { why }]) =>
@@ -355,9 +355,9 @@ export class Egress implements Part {
     const { holdings } = election.ownership.inspect();
     const own = present.filter((ip) => claims.get(ip)?.owner === this.#self);
     const taken = new Set(own.filter((ip) => holdings.local(ip) === 'conflict'));
-    const isToldByOwner = (ip: Ip): boolean => {
+    const isAdvertisedByOwner = (ip: Ip): boolean => {
       const word = neighbours.find(({ name }) => name === ownerOf(ip))?.word;
-      return word !== undefined && isToldTaken(ip, word.knows);
+      return word !== undefined && isAdvertisedAsTaken(ip, word.knows);
     };
     const { pods, blocks, refused } = decideEgress(found, {
       places,
@@ -367,7 +367,7 @@ export class Egress implements Part {
         now() < this.#continuesUntil && this.#leaving.values().some((each) => each === ip),
       leftOut,
       wayRefusal: (address) => {
-        if (taken.has(address.ip) || isToldByOwner(address.ip)) return { why: 'taken' };
+        if (taken.has(address.ip) || isAdvertisedByOwner(address.ip)) return { why: 'taken' };
         if (isUnowned(address, election)) return this.#addresses.unownedRefusal(address.ip, now());
         const owner = ownerOf(address.ip);
         return this.#addresses.wayRefusal(address, owner, this.#wayState(address.ip, owner), now());
@@ -401,7 +401,7 @@ export class Egress implements Part {
     const added = new Map(leaving.filter(isNew).map(({ pod, address }) => [pod, address]));
     this.#leaving = pods;
     this.#exits = new Set(leaving.map(exitText));
-    this.#tell();
+    this.#advertise();
     // A host also looks whether connections still use its blocks.
     const isDue = pods.size > 0 || this.#blocks.own.length > 0 || taken.size > 0;
     const renewal = isDue ? after(now(), TIMEOUT_MS / RENEWALS) : NEVER;
@@ -482,16 +482,16 @@ export class Egress implements Part {
   }
 
   /** Tells other hosts what has changed. */
-  #tell(): void {
-    const told = JSON.stringify(this.told);
-    if (told === this.#lastTold) return;
-    this.#lastTold = told;
+  #advertise(): void {
+    const advertised = JSON.stringify(this.advertised);
+    if (advertised === this.#lastAdvertised) return;
+    this.#lastAdvertised = advertised;
     this.#options.announce();
   }
 
   #refuse(pods: EgressPods['pods'], refusal: EgressRefusal): void {
     this.#refused = new Map(pods.values().map(({ service }) => [service, refusal]));
-    this.#tell();
+    this.#advertise();
   }
 
   /** Looks how many connections use the ports of this host. */
@@ -524,7 +524,7 @@ export class Egress implements Part {
     this.#leaving = new Map();
     this.#refused = new Map();
     this.#known = [];
-    this.#tell();
+    this.#advertise();
     this.#use = NO_USE;
     this.#from = [];
     this.#fewPorts = undefined;

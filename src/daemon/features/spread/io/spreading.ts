@@ -44,7 +44,7 @@ import {
   spreadRefusals,
   spreadTerms,
 } from '../spread-ports.ts';
-import { serversOf, statesToTell } from '../static-servers.ts';
+import { serversOf, statesToAdvertise } from '../static-servers.ts';
 import { isEbpfProxy, type SearchRole, type SpreadState, type SpreadTerms } from '../tags.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from '../words.ts';
 import type { EndpointRecord } from './endpoint-record.ts';
@@ -91,7 +91,7 @@ export type SpreadingOptions = {
   readonly proxy: () => EbpfProxy | undefined;
   /** The same number on all hosts, made of the gossip key. */
   readonly seed: () => number;
-  /** Has gossip tell the others what is in `told`. */
+  /** Has gossip tell the others what is in `advertised`. */
   readonly announce: () => void;
   /** Whether the check of each [[address]] passes here. */
   readonly states: () => ReadonlyMap<string, AddressState>;
@@ -136,7 +136,7 @@ export class Spreading implements Part {
   /** Until when this host shares out the addresses that it has or had. */
   readonly #until = new Map<Ip, Instant>();
   readonly #trials: Trials;
-  #lastTold: string | undefined;
+  #lastAdvertised: string | undefined;
   #search: SearchRole;
   /** This host is no node, and the others know what that means for shared addresses. Undefined until that is known. */
   #ownsForNodes: boolean | undefined;
@@ -153,7 +153,7 @@ export class Spreading implements Part {
     this.#terms = spreadTerms(options.config);
     this.#trials = new Trials({
       run: options.tryConnection,
-      onChange: () => this.#tell(),
+      onChange: () => this.#advertise(),
       onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'spread.blocked'),
       now: options.now,
       // After a boot, the host may be on another port of a switch.
@@ -166,7 +166,7 @@ export class Spreading implements Part {
    * What this host tells the others; undefined while no address is served by several hosts. A host that starts knows no Services yet, but
    * its configuration or the rules of the previous lbd show that it takes part.
    */
-  get told(): SpreadState | undefined {
+  get advertised(): SpreadState | undefined {
     const { services, statics } = this.#terms;
     const isAsked = isSpreadConfigured(this.#config) || this.#ports.size > 0 || this.#hasEarlierRules;
     const settings = [
@@ -192,7 +192,7 @@ export class Spreading implements Part {
   /** What this host tells the others of each [[address]]. */
   get states(): ReadonlyMap<string, AddressState> {
     const { states, isHeld } = this.#options;
-    return statesToTell(this.#config, states(), isHeld, (ip) => {
+    return statesToAdvertise(this.#config, states(), isHeld, (ip) => {
       const sharers = this.#shared.get(ip)?.sharers ?? new Set();
       return this.#problem === undefined && sharers.size > Number(sharers.has(this.#self));
     });
@@ -285,7 +285,7 @@ export class Spreading implements Part {
       return;
     for (const role of ['leaving', 'ended'] as const) {
       this.#search = role;
-      this.#tell();
+      this.#advertise();
       await sleep(LEAVING_STEP_MS);
     }
   }
@@ -323,12 +323,12 @@ export class Spreading implements Part {
     // The rules of the previous lbd stay until this one knows as much.
     if (election === undefined || this.#plan === undefined) return;
     // The first rules of other hosts depend on whether this one is a node.
-    this.#tell();
+    this.#advertise();
     if (!election.ownership.inspect().settling.isSettled) return this.#timer.set(after(now(), LOOK_AGAIN_MS));
     this.#ports = spreadPorts(this.#plan.addresses, services(), this.#config);
     this.#proxy = this.#options.proxy();
     this.#say();
-    this.#tell();
+    this.#advertise();
     this.#remember(now());
     if (this.#once.size === 0) {
       this.#trials.update(new Map());
@@ -341,7 +341,7 @@ export class Spreading implements Part {
       this.#search = 'never';
       this.#hasEarlierRules = false;
       this.#ownsForNodes = undefined;
-      this.#tell();
+      this.#advertise();
       return driver.remove();
     }
     const held = this.#heldAddresses(now());
@@ -398,7 +398,7 @@ export class Spreading implements Part {
     if (failure !== undefined) return this.#failed(failure);
     this.#problem = undefined;
     if (this.#search === 'never') this.#search = 'passes-on';
-    this.#tell();
+    this.#advertise();
     this.#timer.set(
       earliest(near.deadline, held.length > 0 ? after(now(), this.#timeoutMs / RENEWALS) : NEVER),
     );
@@ -432,10 +432,10 @@ export class Spreading implements Part {
   }
 
   /** Tells other hosts what has changed. */
-  #tell(): void {
-    const told = JSON.stringify([this.told, [...this.states]]);
-    if (told === this.#lastTold) return;
-    this.#lastTold = told;
+  #advertise(): void {
+    const advertised = JSON.stringify([this.advertised, [...this.states]]);
+    if (advertised === this.#lastAdvertised) return;
+    this.#lastAdvertised = advertised;
     this.#options.tried.save(this.#trials.triedBy);
     this.#options.announce();
   }

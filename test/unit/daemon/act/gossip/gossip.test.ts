@@ -51,7 +51,7 @@ function gossipOn(nics: () => readonly Nic[]): {
   });
   const failover = {
     local: { host, nics, gateways: () => [GATEWAY] },
-    tell: (event: Event) => void told.push(event),
+    dispatch: (event: Event) => void told.push(event),
     join: (_: unknown, given: MemberShell) => {
       shell = given;
       return {} as Election;

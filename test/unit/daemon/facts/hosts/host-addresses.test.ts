@@ -4,8 +4,8 @@ import {
   ADDRESSES_MAX,
   FORGET_MS,
   HostAddresses,
+  type ReportedAddress,
   type Source,
-  type ToldAddress,
 } from '../../../../../src/daemon/facts/hosts/host-addresses.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { type Instant, instant } from '../../../../../src/lib/time.ts';
@@ -14,13 +14,13 @@ import { fc } from '../../../fast-check.ts';
 const [A, B, C] = ['10.0.0.11', '10.0.0.12', '10.0.0.200'] as Ip[] as [Ip, Ip, Ip];
 
 function node(name: string, ...ips: readonly Ip[]): Source {
-  const addresses = ips.map((ip): ToldAddress => ({ ip, nic: '', isMain: true }));
+  const addresses = ips.map((ip): ReportedAddress => ({ ip, nic: '', isMain: true }));
   return { kind: 'node', name, node: name, isHere: true, addresses };
 }
 
-function member(name: string, ips: readonly Ip[], more: Partial<Source & ToldAddress> = {}): Source {
+function member(name: string, ips: readonly Ip[], more: Partial<Source & ReportedAddress> = {}): Source {
   const { isHere = true, nic = 'eth0', isMain = true } = more;
-  const addresses = ips.map((ip): ToldAddress => ({ ip, nic, isMain }));
+  const addresses = ips.map((ip): ReportedAddress => ({ ip, nic, isMain }));
   return { kind: 'member', name, node: name, isHere, addresses };
 }
 

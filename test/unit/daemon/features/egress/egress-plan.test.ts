@@ -12,7 +12,7 @@ import {
 } from '../../../../../src/daemon/features/egress/egress-plan.ts';
 import { egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
 import type { Member, MemberName, Segment } from '../../../../../src/election/types.ts';
-import { toldStates, toldUnready } from '../../../../../src/election/wire/unready.ts';
+import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/unready.ts';
 import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex, KernelRoute } from '../../../../../src/iface/types.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../../../src/lib/ip.ts';
@@ -42,12 +42,12 @@ function defaultRoute(ifIndex: IfIndex, metric: number, to = '0.0.0.0/0'): Kerne
 }
 
 function member(name: string, ip: string, egress = true): Member {
-  const told = toldStates(
+  const told = advertisedStates(
     [],
     undefined,
     egressTags(egress ? { known: [], refused: [], hasLeaving: false } : undefined),
   );
-  const meta = { unready: toldUnready([], told), endpoint: { ip, port: 7946 }, segments: [{ ip }] };
+  const meta = { unready: advertisedUnready([], told), endpoint: { ip, port: 7946 }, segments: [{ ip }] };
   return { name, state: 'alive', meta } as unknown as Member;
 }
 

@@ -7,7 +7,7 @@ import {
 } from '../../../../../src/daemon/features/egress/status.ts';
 import { egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
 import type { EgressRefusal } from '../../../../../src/daemon/features/egress/words.ts';
-import { toldStates, toldUnready } from '../../../../../src/election/wire/unready.ts';
+import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/unready.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { service } from '../../../ipam/fixtures.ts';
@@ -24,8 +24,8 @@ const HERE = { node: 'node-h1', isEnabled: true, known: [ADDRESS] };
 
 /** A host that has its own reason, or says that it has one. */
 function member(name: string, refused: readonly string[] | undefined, known: readonly string[] = [ADDRESS]) {
-  const told = refused && toldStates([], undefined, egressTags({ known, refused, hasLeaving: true }));
-  return { name, meta: { node: `node-${name}`, unready: toldUnready([], told) } };
+  const told = refused && advertisedStates([], undefined, egressTags({ known, refused, hasLeaving: true }));
+  return { name, meta: { node: `node-${name}`, unready: advertisedUnready([], told) } };
 }
 
 function told(refusedHere: EgressRefusal | undefined, ...hosts: readonly ReturnType<typeof member>[]) {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { CheckConfig, StaticAddressConfig } from '../../../../../src/config/types.ts';
 import type { NearHost } from '../../../../../src/daemon/features/spread/spread-plan.ts';
-import { serversOf, statesToTell } from '../../../../../src/daemon/features/spread/static-servers.ts';
+import { serversOf, statesToAdvertise } from '../../../../../src/daemon/features/spread/static-servers.ts';
 import type { AddressState, MemberName } from '../../../../../src/election/types.ts';
 import { EMPTY_HOST, type HostView, type Nic } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
@@ -60,7 +60,7 @@ test('connections go to the own server while it is able, then to one that is, an
 test('an owner whose server fails keeps an address only while others serve all that it has', () => {
   const other = '10.0.0.101' as Ip;
   const told = (state: AddressState, held: readonly Ip[], served: readonly Ip[]) =>
-    statesToTell(
+    statesToAdvertise(
       config(IP, other),
       states(state),
       (ip) => held.includes(ip),

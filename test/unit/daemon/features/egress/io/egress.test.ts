@@ -11,7 +11,7 @@ import { egressTags } from '../../../../../../src/daemon/features/egress/tags.ts
 import type { Election } from '../../../../../../src/election/election.ts';
 import { claimedAs, PORT_BLOCKS } from '../../../../../../src/election/ownership/port-blocks.ts';
 import type { Claim, Member, MemberName } from '../../../../../../src/election/types.ts';
-import { toldStates, toldUnready } from '../../../../../../src/election/wire/unready.ts';
+import { advertisedStates, advertisedUnready } from '../../../../../../src/election/wire/unready.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
 import type { Node, NodeName, Service } from '../../../../../../src/kube/types.ts';
 import { formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../../../../src/lib/ip.ts';
@@ -245,7 +245,7 @@ test('after a failure, lbd renews the pods before the kernel forgets them', asyn
   t.mock.timers.tick(50);
   await host.called();
   assert.equal(host.egress.podCount, 0);
-  assert.deepEqual(host.egress.told, { known: [], refused: [WEB.key], hasLeaving: false });
+  assert.deepEqual(host.egress.advertised, { known: [], refused: [WEB.key], hasLeaving: false });
   host.failure = undefined;
   host.forget();
   t.mock.timers.tick(10_100);
@@ -253,7 +253,7 @@ test('after a failure, lbd renews the pods before the kernel forgets them', asyn
   assert.deepEqual(host.calls, ['update']);
   assert.deepEqual(host.pods, [{ pod: POD, address: ADDRESS, ifIndex: NIC }]);
   assert.equal(host.egress.podCount, 1);
-  assert.equal(host.egress.told?.hasLeaving, true);
+  assert.equal(host.egress.advertised?.hasLeaving, true);
 });
 
 test('a host does not tell the others of Services without a selector: they know', async (t) => {
@@ -266,7 +266,7 @@ test('a host does not tell the others of Services without a selector: they know'
   host.plan({ isComplete: true });
   await host.called();
   assert.deepEqual([...host.egress.refused], [[WEB.key, { why: 'no-selector' }]]);
-  assert.deepEqual(host.egress.told?.refused, []);
+  assert.deepEqual(host.egress.advertised?.refused, []);
 });
 
 /** The kernel knows its pod. */
@@ -393,7 +393,7 @@ test('pods leave with an address only when the trial in its own subnet worked, t
   host.subnets.set(otherNic, '10.1.0.0/24');
   host.services = [WEB, { ...WEB, ...service('api', { status: [second] }), annotations: WEB.annotations }];
   host.pods = [...host.pods, { pod: otherPod, address: second, ifIndex: otherNic }];
-  const told = toldStates(
+  const told = advertisedStates(
     [],
     undefined,
     egressTags({
@@ -404,7 +404,11 @@ test('pods leave with an address only when the trial in its own subnet worked, t
   );
   const members = [2, 3].map((index) => {
     const segments = [`10.0.0.${index}`, `10.1.0.${index}`].map((ip) => ({ ip }));
-    const meta = { unready: toldUnready([], told), endpoint: { ...segments[0], port: 7_946 }, segments };
+    const meta = {
+      unready: advertisedUnready([], told),
+      endpoint: { ...segments[0], port: 7_946 },
+      segments,
+    };
     return { name: `h${index}`, state: 'alive', meta } as unknown as Member;
   });
   host.members = new Map(members.map((member) => [member.name, member]));

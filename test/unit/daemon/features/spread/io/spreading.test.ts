@@ -19,7 +19,7 @@ import { type SpreadState, spreadTags } from '../../../../../../src/daemon/featu
 import type { Election } from '../../../../../../src/election/election.ts';
 import type { Place } from '../../../../../../src/election/ownership/eligibility.ts';
 import type { Member, MemberName, Silence } from '../../../../../../src/election/types.ts';
-import { toldStates, toldUnready } from '../../../../../../src/election/wire/unready.ts';
+import { advertisedStates, advertisedUnready } from '../../../../../../src/election/wire/unready.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
 import type { ServiceKey } from '../../../../../../src/kube/types.ts';
@@ -78,7 +78,7 @@ test('a host that restarts says the same as before, also where only annotations 
       nodes: { silent: [] } as unknown as SpreadingOptions['nodes'],
       driver: driver(hasEarlierRules),
     } as Partial<SpreadingOptions> as SpreadingOptions);
-    return spreading.told;
+    return spreading.advertised;
   });
   assert.equal(booted, undefined);
   const { search, settings, triedBy } = restarted ?? assert.fail();
@@ -136,8 +136,10 @@ async function workOfHeir(
     ownsForNodes: true,
     silentNodes: [],
   };
-  const meta = { unready: toldUnready([], toldStates([], spreadTags(spread))) };
-  const ofNode = { unready: toldUnready([], toldStates([], spreadTags({ ...spread, isNode: true }))) };
+  const meta = { unready: advertisedUnready([], advertisedStates([], spreadTags(spread))) };
+  const ofNode = {
+    unready: advertisedUnready([], advertisedStates([], spreadTags({ ...spread, isNode: true }))),
+  };
   const member = { incarnation: 1, state: 'alive', since: instant(0) } as const;
   const members = new Map<MemberName, Member>([
     [self, { ...member, name: self, meta: metaOf(0, meta) }],
@@ -256,7 +258,7 @@ test('a host says that it is no node before it knows the others, and lacks rules
   starting.start();
   await told.promise;
   await starting.close();
-  assert.equal(starting.told?.isNode, false);
+  assert.equal(starting.advertised?.isNode, false);
   assert.deepEqual([starting.lacksRules(IP), starting.lacksRules(OTHER_IP)], [true, false]);
   assert.equal((await workOfHeir({})).spreading.lacksRules(IP), false);
 });

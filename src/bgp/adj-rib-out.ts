@@ -18,12 +18,12 @@ import {
  *   a route for which the peer has no room (`maxPrefixes`) waits until others were withdrawn;
  *   End-of-RIB follows the routes that were wanted when the session came up (RFC 4724).
  */
-export class Told {
+export class AdjRibOut {
   /**
    * What the peer has, by the text of the prefix. A host may have 100,000 routes, so there is no object for each. To remove all,
    * set a new map: V8 keeps a map after `clear()` in the old generation, where adding routes takes twice as long.
    */
-  #told = new Map<string, Common>();
+  #advertised = new Map<string, Common>();
   readonly #counts: Record<Family, number> = { v4: 0, v6: 0 };
   /** The text of each attributes object. Plans reuse these objects. */
   readonly #texts = new WeakMap<RouteAttributes, string>();
@@ -47,13 +47,13 @@ export class Told {
 
   /** Whether the peer has the route, by the text of its prefix. */
   has(key: string): boolean {
-    return this.#told.has(key);
+    return this.#advertised.has(key);
   }
 
   /** The routes that the peer has now, for the next lbd. */
   *routes(): Iterable<Route> {
     this.#restart();
-    for (const [key, { attributes }] of this.#told) yield { prefix: prefixOfKey(key), attributes };
+    for (const [key, { attributes }] of this.#advertised) yield { prefix: prefixOfKey(key), attributes };
   }
 
   /**
@@ -86,7 +86,7 @@ export class Told {
     for (const { prefix, attributes } of routes) {
       const common = this.#commonOf(familyOf(prefix.network), attributes);
       if (common === undefined) continue;
-      this.#told.set(formatPrefix(prefix), common);
+      this.#advertised.set(formatPrefix(prefix), common);
       this.#counts[common.family]++;
     }
   }
@@ -106,15 +106,15 @@ export class Told {
   /** The peer asked for all routes of the family again (RFC 2918). */
   repeat(family: Family): void {
     this.#restart();
-    // The routes stay in `#told`, so that lbd can withdraw them later. The empty text makes lbd announce them again.
-    for (const [key, common] of this.#told)
-      if (common.family === family) this.#told.set(key, { ...common, text: '' });
+    // The routes stay in `#advertised`, so that lbd can withdraw them later. The empty text makes lbd announce them again.
+    for (const [key, common] of this.#advertised)
+      if (common.family === family) this.#advertised.set(key, { ...common, text: '' });
   }
 
   /** The session is over. */
   end(): void {
     this.#setLink(undefined);
-    this.#told = new Map();
+    this.#advertised = new Map();
     this.#counts.v4 = this.#counts.v6 = 0;
     this.#endsOfRib = [];
   }
@@ -145,26 +145,26 @@ export class Told {
     const drafts = new Map<string, Draft>();
     const room = { v4: this.maxPrefixes - this.#counts.v4, v6: this.maxPrefixes - this.#counts.v6 };
     // Skip the lookups if the peer has no route yet, as in a new session.
-    const isEmpty = this.#told.size === 0;
+    const isEmpty = this.#advertised.size === 0;
     let isWaiting = false;
     for (const [key, route] of this.#plan.routes) {
       const family = familyOf(route.prefix.network);
       const common = this.#wantedOf(route, key, family);
       if (common === undefined) continue;
-      const told = isEmpty ? undefined : this.#told.get(key);
-      if (told === undefined && room[family] <= 0) {
+      const advertised = isEmpty ? undefined : this.#advertised.get(key);
+      if (advertised === undefined && room[family] <= 0) {
         isWaiting = true;
         continue;
       }
       kept[family]++;
-      if (told === undefined) room[family]--;
-      else if (told === common || told.text === common.text) continue;
+      if (advertised === undefined) room[family]--;
+      else if (advertised === common || advertised.text === common.text) continue;
       let draft = drafts.get(common.text);
       if (draft === undefined) {
         draft = new Draft(common, session);
         drafts.set(common.text, draft);
       }
-      draft.add(key, route.prefix, told === undefined);
+      draft.add(key, route.prefix, advertised === undefined);
       if (draft.isFull) yield this.#finish(draft);
     }
     for (const draft of drafts.values()) if (!draft.isEmpty) yield this.#finish(draft);
@@ -173,7 +173,7 @@ export class Told {
 
   #finish(draft: Draft): Uint8Array {
     const { common, keys, added } = draft;
-    for (const key of keys) this.#told.set(key, common);
+    for (const key of keys) this.#advertised.set(key, common);
     this.#counts[common.family] += added;
     return draft.finish();
   }
@@ -185,8 +185,8 @@ export class Told {
       const destinations = new Destinations(family, WITHDRAWAL_ROOM_BYTES);
       const withdrawn: string[] = [];
       try {
-        for (const [key, told] of this.#told) {
-          if (told.family !== family) continue;
+        for (const [key, advertised] of this.#advertised) {
+          if (advertised.family !== family) continue;
           if (this.#wantedOf(this.#plan.routes.get(key), key, family) !== undefined) continue;
           withdrawn.push(key);
           if (family === 'v4') destinations.addV4(key);
@@ -205,8 +205,8 @@ export class Told {
   #forget(family: Family, keys: readonly string[]): void {
     this.#counts[family] -= keys.length;
     // To delete 100,000 routes one by one takes as long as to withdraw them.
-    if (keys.length === this.#told.size) this.#told = new Map();
-    else for (const key of keys) this.#told.delete(key);
+    if (keys.length === this.#advertised.size) this.#advertised = new Map();
+    else for (const key of keys) this.#advertised.delete(key);
   }
 
   /** Begins the comparison anew. `return()` has the previous one forget the routes that it has withdrawn. */

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { type Link, Told } from '../../../src/bgp/told.ts';
+import { AdjRibOut, type Link } from '../../../src/bgp/adj-rib-out.ts';
 import type { Asn, Route, RouteAttributes, Session } from '../../../src/bgp/types.ts';
 import { formatPrefix, type Ip, ipFromNumber, prefixOf } from '../../../src/lib/ip.ts';
 import { BgpReceiver } from '../../support/bgp/bgp-receiver.ts';
@@ -33,120 +33,123 @@ function table(...routes: readonly Route[]): ReadonlyMap<string, Route> {
   return new Map(routes.map((each) => [formatPrefix(each.prefix), each]));
 }
 
-function want(told: Told, routes: ReadonlyMap<string, Route>): void {
-  told.want(routes, ({ attributes }) => attributes);
+function want(adjRibOut: AdjRibOut, routes: ReadonlyMap<string, Route>): void {
+  adjRibOut.want(routes, ({ attributes }) => attributes);
 }
 
 /** Lets the router read everything; returns the number of messages. */
-function flush(told: Told, router: BgpReceiver): number {
+function flush(adjRibOut: AdjRibOut, router: BgpReceiver): number {
   let count = 0;
-  for (let message = told.next(); message !== undefined; message = told.next(), count++)
+  for (let message = adjRibOut.next(); message !== undefined; message = adjRibOut.next(), count++)
     router.receive(message);
   return count;
 }
 
-describe('Told', () => {
+describe('AdjRibOut', () => {
   test('sends all routes and then End-of-RIB to a new session, also when there are no routes', () => {
-    const [told, router] = [new Told(), new BgpReceiver()];
-    want(told, table(route('v4', 1), route('v6', 1)));
-    assert.equal(told.next(), undefined);
-    told.begin(LINK);
-    assert.equal(flush(told, router), 4);
+    const [adjRibOut, router] = [new AdjRibOut(), new BgpReceiver()];
+    want(adjRibOut, table(route('v4', 1), route('v6', 1)));
+    assert.equal(adjRibOut.next(), undefined);
+    adjRibOut.begin(LINK);
+    assert.equal(flush(adjRibOut, router), 4);
     assert.deepEqual([...router.routes.keys()], ['203.0.113.1/32', '2001:db8:5::1/128']);
     assert.deepEqual(router.endsOfRib, ['v4', 'v6']);
     assert.equal(router.routes.get('2001:db8:5::1/128')?.nextHop, '2001:db8::2');
-    const empty = new Told();
+    const empty = new AdjRibOut();
     empty.begin(LINK);
     assert.equal(flush(empty, new BgpReceiver()), 2);
   });
 
   test('sends a route that changes while the peer does not read only once, in its last state', () => {
-    const [told, router] = [new Told(), new BgpReceiver()];
-    told.begin(LINK);
-    flush(told, router);
+    const [adjRibOut, router] = [new AdjRibOut(), new BgpReceiver()];
+    adjRibOut.begin(LINK);
+    flush(adjRibOut, router);
     for (const attributes of [PLAIN, COLOURED, PLAIN, COLOURED])
-      want(told, table(route('v4', 1, attributes)));
-    assert.equal(flush(told, router), 1);
+      want(adjRibOut, table(route('v4', 1, attributes)));
+    assert.equal(flush(adjRibOut, router), 1);
     assert.equal(router.routes.get('203.0.113.1/32')?.attributes.get(8), 'fc000064');
-    want(told, table());
-    want(told, table(route('v4', 1, COLOURED)));
-    assert.equal(flush(told, router), 0);
+    want(adjRibOut, table());
+    want(adjRibOut, table(route('v4', 1, COLOURED)));
+    assert.equal(flush(adjRibOut, router), 0);
   });
 
   test('withdraws IPv4 prefixes of every length', () => {
-    const [told, router] = [new Told(), new BgpReceiver()];
+    const [adjRibOut, router] = [new AdjRibOut(), new BgpReceiver()];
     const prefixes = Array.from({ length: 33 }, (_, length) => prefixOf('203.0.113.255' as Ip, length));
-    want(told, table(route('v4', 1), ...prefixes.map((prefix) => ({ prefix, attributes: PLAIN }))));
-    told.begin(LINK);
-    flush(told, router);
+    want(adjRibOut, table(route('v4', 1), ...prefixes.map((prefix) => ({ prefix, attributes: PLAIN }))));
+    adjRibOut.begin(LINK);
+    flush(adjRibOut, router);
     assert.equal(router.routes.size, 34);
-    want(told, table(route('v4', 1)));
-    flush(told, router);
+    want(adjRibOut, table(route('v4', 1)));
+    flush(adjRibOut, router);
     assert.deepEqual([...router.routes.keys()], ['203.0.113.1/32']);
   });
 
   test('continues the session of an earlier lbd without sending anything', () => {
-    const told = new Told();
-    want(told, table(route('v4', 1), route('v4', 2, COLOURED)));
-    told.resume(LINK, [route('v4', 2, { ...COLOURED }), route('v4', 1)]);
-    assert.equal(told.next(), undefined);
-    assert.deepEqual(told.counts, { v4: 2, v6: 0 });
+    const adjRibOut = new AdjRibOut();
+    want(adjRibOut, table(route('v4', 1), route('v4', 2, COLOURED)));
+    adjRibOut.resume(LINK, [route('v4', 2, { ...COLOURED }), route('v4', 1)]);
+    assert.equal(adjRibOut.next(), undefined);
+    assert.deepEqual(adjRibOut.counts, { v4: 2, v6: 0 });
   });
 
   test('sends End-of-RIB in a continued session in which the earlier lbd has told nothing', () => {
-    const [told, router] = [new Told(), new BgpReceiver()];
-    told.resume(LINK, []);
-    want(told, table(route('v4', 1)));
-    flush(told, router);
+    const [adjRibOut, router] = [new AdjRibOut(), new BgpReceiver()];
+    adjRibOut.resume(LINK, []);
+    want(adjRibOut, table(route('v4', 1)));
+    flush(adjRibOut, router);
     assert.deepEqual([router.routes.size, router.endsOfRib], [1, LINK.session.families]);
   });
 
   test('fills each message with as many routes as fit', () => {
-    const [told, router] = [new Told(), new BgpReceiver()];
-    told.begin(LINK);
-    flush(told, router);
-    want(told, table(...Array.from({ length: 10_000 }, (_, index) => route('v4', index))));
+    const [adjRibOut, router] = [new AdjRibOut(), new BgpReceiver()];
+    adjRibOut.begin(LINK);
+    flush(adjRibOut, router);
+    want(adjRibOut, table(...Array.from({ length: 10_000 }, (_, index) => route('v4', index))));
     // A route has 5 bytes. A message has 4,096, minus 23 and the attributes.
-    assert.equal(flush(told, router), Math.ceil((10_000 * 5) / (4_096 - 23 - 20)));
-    want(told, table());
-    assert.equal(flush(told, router), Math.ceil((10_000 * 5) / (4_096 - 30)));
+    assert.equal(flush(adjRibOut, router), Math.ceil((10_000 * 5) / (4_096 - 23 - 20)));
+    want(adjRibOut, table());
+    assert.equal(flush(adjRibOut, router), Math.ceil((10_000 * 5) / (4_096 - 30)));
   });
 
   test('knows what the peer has after each message, also when another plan interrupts a withdrawal', () => {
-    const [told, router] = [new Told(), new BgpReceiver()];
-    told.begin(LINK);
+    const [adjRibOut, router] = [new AdjRibOut(), new BgpReceiver()];
+    adjRibOut.begin(LINK);
     const all = table(...Array.from({ length: 2_000 }, (_, index) => route('v4', index)));
-    want(told, all);
-    flush(told, router);
-    want(told, table());
-    router.receive(told.next() ?? assert.fail('no withdrawal'));
-    const left = [...told.routes()].map(({ prefix }) => formatPrefix(prefix));
+    want(adjRibOut, all);
+    flush(adjRibOut, router);
+    want(adjRibOut, table());
+    router.receive(adjRibOut.next() ?? assert.fail('no withdrawal'));
+    const left = [...adjRibOut.routes()].map(({ prefix }) => formatPrefix(prefix));
     assert.deepEqual(left, [...router.routes.keys()]);
     assert.ok(left.length > 0 && left.length < all.size);
-    router.receive(told.next() ?? assert.fail('no withdrawal'));
-    want(told, all);
-    flush(told, router);
+    router.receive(adjRibOut.next() ?? assert.fail('no withdrawal'));
+    want(adjRibOut, all);
+    flush(adjRibOut, router);
     assert.equal(router.routes.size, all.size);
-    assert.deepEqual(told.counts, { v4: all.size, v6: 0 });
+    assert.deepEqual(adjRibOut.counts, { v4: all.size, v6: 0 });
   });
 
   test('sends no routes of a family that the peer does not accept, or for which the host has no address', () => {
-    const [told, router] = [new Told(), new BgpReceiver()];
-    want(told, table(route('v4', 1), route('v6', 1)));
-    told.begin({ session: { ...SESSION, families: ['v6'] }, nextHops: LINK.nextHops });
-    flush(told, router);
+    const [adjRibOut, router] = [new AdjRibOut(), new BgpReceiver()];
+    want(adjRibOut, table(route('v4', 1), route('v6', 1)));
+    adjRibOut.begin({ session: { ...SESSION, families: ['v6'] }, nextHops: LINK.nextHops });
+    flush(adjRibOut, router);
     assert.deepEqual([...router.routes.keys()], ['2001:db8:5::1/128']);
-    told.setNextHops({ v4: undefined, v6: undefined });
-    flush(told, router);
+    adjRibOut.setNextHops({ v4: undefined, v6: undefined });
+    flush(adjRibOut, router);
     assert.equal(router.routes.size, 0);
   });
 
   test('sends IPv4 routes with an IPv6 next hop', () => {
-    const [told, router] = [new Told(), new BgpReceiver()];
-    want(told, table(route('v4', 1)));
+    const [adjRibOut, router] = [new AdjRibOut(), new BgpReceiver()];
+    want(adjRibOut, table(route('v4', 1)));
     const nextHop = 'fe80::1' as Ip;
-    told.begin({ session: { ...SESSION, hasExtendedNextHop: true }, nextHops: { v4: nextHop, v6: nextHop } });
-    flush(told, router);
+    adjRibOut.begin({
+      session: { ...SESSION, hasExtendedNextHop: true },
+      nextHops: { v4: nextHop, v6: nextHop },
+    });
+    flush(adjRibOut, router);
     assert.equal(router.routes.get('203.0.113.1/32')?.nextHop, nextHop);
   });
 
@@ -160,30 +163,30 @@ describe('Told', () => {
     });
     fc.assert(
       fc.property(fc.array(change, { maxLength: 20 }), (changes) => {
-        const told = new Told(6);
+        const adjRibOut = new AdjRibOut(6);
         let router = new BgpReceiver();
         let wanted: ReadonlyMap<string, Route> = new Map();
         let nextHops = LINK.nextHops;
-        told.begin(LINK);
+        adjRibOut.begin(LINK);
         for (const each of changes) {
           const routes = each.wanted.map((number) =>
             route(number % 2 === 0 ? 'v4' : 'v6', number, number === each.coloured ? COLOURED : PLAIN),
           );
           wanted = table(...routes);
-          want(told, wanted);
+          want(adjRibOut, wanted);
           nextHops = { ...nextHops, v4: each.nextHop as Ip };
           if (each.isNewSession) {
             router = new BgpReceiver();
-            told.begin({ session: SESSION, nextHops });
-          } else told.setNextHops(nextHops);
+            adjRibOut.begin({ session: SESSION, nextHops });
+          } else adjRibOut.setNextHops(nextHops);
           for (let count = 0; count < each.messages; count++) {
-            const message = told.next();
+            const message = adjRibOut.next();
             if (message !== undefined) router.receive(message);
             const v6 = [...router.routes.keys()].filter((key) => key.includes(':')).length;
             assert.ok(v6 <= 6 && router.routes.size - v6 <= 6);
           }
         }
-        flush(told, router);
+        flush(adjRibOut, router);
         assert.deepEqual([...router.routes.keys()].sort(), [...wanted.keys()].sort());
         for (const [key, { attributes, prefix }] of wanted) {
           const found = router.routes.get(key);
@@ -191,7 +194,7 @@ describe('Told', () => {
           const family = prefix.network.includes(':') ? 'v6' : 'v4';
           assert.equal(found?.nextHop, nextHops[family]);
         }
-        assert.deepEqual([...told.routes()].length, wanted.size);
+        assert.deepEqual([...adjRibOut.routes()].length, wanted.size);
       }),
     );
   });
