@@ -467,12 +467,12 @@ export type AddressExplanation = {
    */
   readonly formerHost?: string;
   /** Which hosts serve its connections together. Absent when its owner serves them alone on purpose ([local] spread). */
-  readonly sharing?: SharingStatus;
+  readonly sharing?: SpreadStatus;
   /** Which host serves the client in `?from=`. Absent without it, and when the client has no address of this family. */
   readonly client?: readonly ClientStatus[];
 };
 
-export type SharingStatus = {
+export type SpreadStatus = {
   /** What keeps the owner from sharing; absent when it shares. */
   readonly obstacle?: string;
   readonly hosts: readonly {

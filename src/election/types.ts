@@ -122,7 +122,7 @@ export type WantedAddress = {
   /** No endpoint is ready anywhere; those on these nodes still serve while they terminate (KEP-1669). */
   readonly isLastResort?: boolean;
   /** Hosts serve its connections together. So a host that is no node may own it as well: it passes them on to `nodes`. */
-  readonly isShared?: boolean;
+  readonly isSpread?: boolean;
   /** For an address of [[address]]. The same object until the configuration changes. */
   readonly rule?: HostRule | undefined;
 };

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { searchOf, sharesOf } from '../../src/daemon/features/spread/buckets.ts';
-import { FormerSharers } from '../../src/daemon/features/spread/former-sharers.ts';
+import { FormerSpreadHosts } from '../../src/daemon/features/spread/former-spread-hosts.ts';
 import { NearHosts, type Neighbour } from '../../src/daemon/features/spread/near-hosts.ts';
-import { sharersOf } from '../../src/daemon/features/spread/spread-plan.ts';
+import { spreadHostsOf } from '../../src/daemon/features/spread/spread-plan.ts';
 import type { SpreadState } from '../../src/daemon/features/spread/tags.ts';
 import type { MemberName } from '../../src/election/types.ts';
 import { instant } from '../../src/lib/time.ts';
@@ -35,7 +35,7 @@ const CONNECTIONS = 5;
 type View = { readonly sharers: readonly Neighbour[]; readonly searched: readonly Neighbour[] };
 
 /** What each lbd remembers of earlier shares. */
-const former = new WeakMap<object, FormerSharers>();
+const former = new WeakMap<object, FormerSpreadHosts>();
 
 /** The hosts with a share of an address, and those to search for a connection, as this host finds them; undefined while its lbd is dead. */
 function viewOf({ process, name }: SimHost, { now }: World): View | undefined {
@@ -45,9 +45,9 @@ function viewOf({ process, name }: SimHost, { now }: World): View | undefined {
   const obstacles = near.obstacles(SUBNETS.data, OWNER, TERMS);
   const { items, eligibility } = process.election.ownership.inspect();
   const [{ place } = assert.fail()] = items.values();
-  const able = eligibility.sharers(place, (other) => obstacles.get(other) !== 'no-node');
-  const sharers = sharersOf(able, obstacles, OWNER, true);
-  const earlier = former.get(process) ?? new FormerSharers();
+  const able = eligibility.spreadHosts(place, (other) => obstacles.get(other) !== 'no-node');
+  const sharers = spreadHostsOf(able, obstacles, OWNER, true);
+  const earlier = former.get(process) ?? new FormerSpreadHosts();
   former.set(process, earlier);
   return {
     sharers: hosts.filter((host) => sharers.has(host.name)),

@@ -44,7 +44,7 @@ export async function checkSpread(
   sources = SOURCES,
 ): Promise<Section> {
   if (typeof observed === 'string' || !passesOn(config)) return { title: TITLE, remarks: [] };
-  const isAsked = isShared(config);
+  const isAsked = isSpread(config);
   const proxy = isAsked
     ? ebpfProxyOf(observed.links, (await sources.kubeProxyMode()) === undefined)
     : undefined;
@@ -84,9 +84,9 @@ export function checkMerging(
 /** Whether this host passes packets on to others: to those that share its connections, or whose pods leave with its addresses. */
 function passesOn(config: Config): boolean {
   // Without [gossip], the configuration has a warning already.
-  return config.gossip !== undefined && (config.egress !== undefined || isShared(config));
+  return config.gossip !== undefined && (config.egress !== undefined || isSpread(config));
 }
 
-function isShared(config: Config): boolean {
+function isSpread(config: Config): boolean {
   return isSpreadConfigured(config) || spreadStatics(config).length > 0;
 }

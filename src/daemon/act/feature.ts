@@ -59,7 +59,7 @@ export type Features = {
   /** What this host advertises in gossip. */
   meta(): Pick<OwnMeta, 'states' | 'spread' | 'egress'>;
   /** Whether several hosts serve the connections to the layer 2 VIP of these Services. */
-  isShared(ip: Ip, users: readonly Service[]): boolean;
+  isSpread(ip: Ip, users: readonly Service[]): boolean;
   /** Whether the Service's VIP is an egress IP. */
   isForEgress(service: Service | undefined): boolean;
   /** Whether gossip must remember this member after it died. */
@@ -102,7 +102,7 @@ export function combineFeatures(list: readonly Feature[]): Features {
       for (const feature of list) await feature.leave?.();
     },
     meta: () => merged((feature) => feature.meta?.()),
-    isShared: (ip, users) => list.some((feature) => feature.isShared?.(ip, users)),
+    isSpread: (ip, users) => list.some((feature) => feature.isSpread?.(ip, users)),
     isForEgress: (service) => list.some((feature) => feature.isForEgress?.(service)),
     isNeeded: (member) => list.some((feature) => feature.isNeeded?.(member)),
     lacksRules: (ip) => list.some((feature) => feature.lacksRules?.(ip)),

@@ -114,7 +114,7 @@ export type ReconcilerOptions = {
   readonly reassignments: Pick<Reassignments, 'allocate'>;
   readonly hostPool?: HostPool;
   readonly prefixPool?: PrefixPool;
-  readonly features?: Pick<Features, 'isShared' | 'isForEgress' | 'egressConditions'>;
+  readonly features?: Pick<Features, 'isSpread' | 'isForEgress' | 'egressConditions'>;
   readonly nodeWatch: Pick<NodeWatch, 'look'>;
   readonly health: Pick<HealthCheckService, 'checked'> | undefined;
   readonly outages?: Pick<OutageWatch, 'outage'>;
@@ -542,14 +542,14 @@ export class Reconciler {
       endpointSlices: cluster.endpointSlices(),
       nodes,
       endpointsSynced,
-      isShared: (ip, users) => !places.isVirtual(ip) && features?.isShared(ip, users) === true,
+      isSpread: (ip, users) => !places.isVirtual(ip) && features?.isSpread(ip, users) === true,
       fresh: isComplete && endpointsSynced && cluster.reachable,
       isForEgress: (service) => features?.isForEgress(service) === true,
       ...nodeExclusions(gossip),
       // Without gossip this host does not know whether lbd runs on others: a bad Node of its own moves nothing.
       yieldingNodes: election === undefined ? new Map() : yieldingNodes,
-      nodesWithHost: (ip, isShared) => {
-        if (election !== undefined) return nodesWithHost(livingMembers(election), ip, isShared);
+      nodesWithHost: (ip, isSpread) => {
+        if (election !== undefined) return nodesWithHost(livingMembers(election), ip, isSpread);
         // Other hosts may serve virtual addresses even without gossip.
         return places.isVirtual(ip) ? undefined : new Set([host.node]);
       },

@@ -47,7 +47,7 @@ const PLANNED: Comparison<PlannedAddress> = {
 const WANTED: Comparison<WantedAddress> = {
   ip: isSame,
   isLastResort: isSame,
-  isShared: isSame,
+  isSpread: isSame,
   rule: isSame,
   nodes: (left, right) =>
     left === right || (left?.size === right?.size && right?.isSubsetOf(left ?? new Set()) === true),

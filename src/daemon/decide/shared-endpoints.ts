@@ -67,10 +67,10 @@ export function placeShared(
 export function nodesWithHost(
   living: Iterable<Member>,
   ip: Ip,
-  isShared = false,
+  isSpread = false,
 ): ReadonlySet<string> | undefined {
   const members = [...living];
   const near = members.filter(({ meta }) => meta.segments.some(({ subnet }) => prefixContains(subnet, ip)));
-  if (isShared && near.some(({ meta }) => ownsForNodes(unreadyOf(meta)))) return undefined;
+  if (isSpread && near.some(({ meta }) => ownsForNodes(unreadyOf(meta)))) return undefined;
   return new Set((near.length > 0 ? near : members).map(({ meta }) => meta.node));
 }

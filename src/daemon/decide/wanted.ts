@@ -17,7 +17,7 @@ export type WantedInput = {
   /** Whether lbd knows all EndpointSlices and Nodes, so that a missing one does not exist. */
   readonly endpointsSynced: boolean;
   /** Whether hosts serve the connections to an address of these Services together. */
-  readonly isShared?: (ip: Ip, services: readonly Service[]) => boolean;
+  readonly isSpread?: (ip: Ip, services: readonly Service[]) => boolean;
   readonly fresh: boolean;
   /** Whether pods of the Service leave the cluster with its address. Default: those of no Service do. */
   readonly isForEgress?: (service: Service) => boolean;
@@ -27,7 +27,7 @@ export type WantedInput = {
   /** Nodes whose hosts leave their addresses to others, and why. */
   readonly yieldingNodes: ReadonlyMap<string, string>;
   /** The nodes for which some host could have an address; undefined: any node, or that is not known. */
-  readonly nodesWithHost: (ip: Ip, isShared: boolean) => ReadonlySet<string> | undefined;
+  readonly nodesWithHost: (ip: Ip, isSpread: boolean) => ReadonlySet<string> | undefined;
 };
 
 export type WantedForServices = Wanted & {
@@ -54,8 +54,8 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
   const excluded = excludedNodes(input);
   const addresses = new Map<Ip, WantedAddress>();
   const unserved: UnservedService[] = [];
-  const isShared = (ip: Ip, keys: readonly ServiceKey[]) =>
-    input.isShared?.(
+  const isSpread = (ip: Ip, keys: readonly ServiceKey[]) =>
+    input.isSpread?.(
       ip,
       keys.flatMap((key) => input.services.get(key) ?? []),
     ) === true;
@@ -72,22 +72,22 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
     const isForPods = keys.some((key) => leaving.has(key));
     if (others.length === 0 && !isForPods) {
       const endpoints = only && endpointsOf(only, ip);
-      addresses.set(ip, wantedAddress(ip, endpoints, endpoints !== undefined && isShared(ip, keys)));
+      addresses.set(ip, wantedAddress(ip, endpoints, endpoints !== undefined && isSpread(ip, keys)));
       return;
     }
     const sharers = byAge(keys, input.services).map(
       (key): Sharer => ({ key, endpoints: endpointsOf(key, ip) }),
     );
-    const areShared = isShared(ip, keys);
+    const isSpreadAddress = isSpread(ip, keys);
     let hosts: ReadonlySet<string> | undefined;
     const hasHost = (nodes: ReadonlySet<string>) => {
-      hosts ??= input.nodesWithHost(ip, areShared);
+      hosts ??= input.nodesWithHost(ip, isSpreadAddress);
       return nodes.values().some((node) => !excluded.has(node) && hosts?.has(node) !== false);
     };
     const found = placeShared(sharers, hasHost);
     // Pods that leave with the address need a host that passes answers on, also when no host can serve clients.
     const place = isForPods && found.nodes !== undefined && !hasHost(found.nodes) ? anywhere(sharers) : found;
-    addresses.set(ip, wantedAddress(ip, place, areShared));
+    addresses.set(ip, wantedAddress(ip, place, isSpreadAddress));
     for (const { key, reason } of place.unserved) unserved.push({ ip, key: key as ServiceKey, reason });
   });
   const { fresh } = input;
@@ -111,7 +111,7 @@ function yieldingNodes(input: WantedInput): ReadonlyMap<string, string> {
 }
 
 /** The Nodes whose hosts get no share of an address while another host may have one, and why. */
-export function withoutShare({
+export function yieldingSpreadHosts({
   excludedNodes: excluded,
   yieldingNodes,
 }: Wanted): ReadonlyMap<string, string> {
@@ -122,14 +122,14 @@ export function withoutShare({
 function wantedAddress(
   ip: Ip,
   place: { readonly nodes: ReadonlySet<string> | undefined; readonly isLastResort: boolean } | undefined,
-  isShared: boolean,
+  isSpread: boolean,
 ): WantedAddress {
   const nodes = place?.nodes;
   return {
     ip,
     nodes,
     ...(place?.isLastResort === true ? { isLastResort: true } : {}),
-    ...(isShared && nodes !== undefined ? { isShared } : {}),
+    ...(isSpread && nodes !== undefined ? { isSpread } : {}),
   };
 }
 

@@ -46,7 +46,7 @@ import {
   START_MS,
 } from '../tell/bgp-status.ts';
 import { closedSubnets, membersOf, ownerStatus } from '../tell/election-status.ts';
-import { type AddressDetails, type Client, explain, trafficOf, unsharedClient } from '../tell/explain.ts';
+import { type AddressDetails, type Client, explain, trafficOf, unspreadClient } from '../tell/explain.ts';
 import {
   type PoolSources,
   poolFigures,
@@ -363,7 +363,7 @@ export class HostDocuments {
     const client = asked && familyOf(asked.ip) === familyOf(ip) ? asked : undefined;
     const details = this.#daemon.features.explainAddress(ip, owner, client);
     if (client === undefined || details.client !== undefined) return details;
-    return { ...details, client: [unsharedClient(here?.kind, owner)] };
+    return { ...details, client: [unspreadClient(here?.kind, owner)] };
   }
 
   /** Undefined without `[bgp]`. */

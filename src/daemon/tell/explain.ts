@@ -64,7 +64,7 @@ export type Client = { readonly ip: Ip; readonly port: number | undefined };
 export const ALONE = 'the owner serves all connections';
 
 /** Which host serves a client of a VIP that is not spread. */
-export function unsharedClient(
+export function unspreadClient(
   kind: AddressStatus['kind'] | undefined,
   owner: string | undefined,
 ): ClientStatus {

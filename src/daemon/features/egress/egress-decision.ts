@@ -5,7 +5,7 @@ import type { ServiceKey } from '../../../kube/types.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
 import type { PlannedAddress } from '../../decide/address-plan.ts';
-import { type SharedOwner, thirdsIn, wayKey } from '../forwarding/trial-owners.ts';
+import { type TrialOwner, thirdsIn, wayKey } from '../forwarding/trial-owners.ts';
 import type { EgressNeighbour, EgressPlace } from './egress-plan.ts';
 import type { EgressPods } from './egress-pods.ts';
 import type { EgressRules, LeavingPod } from './egress-table.ts';
@@ -159,8 +159,8 @@ export function ownersToTry(
   ownerOf: (ip: Ip) => MemberName | undefined,
   neighbours: readonly EgressNeighbour[],
   host: HostView,
-): ReadonlyMap<string, SharedOwner> {
-  const owners = new Map<string, SharedOwner>();
+): ReadonlyMap<string, TrialOwner> {
+  const owners = new Map<string, TrialOwner>();
   for (const { address } of pods.values()) {
     const { ip: as, kind } = address;
     const name = ownerOf(as);

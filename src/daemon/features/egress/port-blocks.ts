@@ -66,8 +66,8 @@ export class PortBlocks {
   readonly #own = new Map<number, OwnBlock>();
   #wantedAt: Instant | undefined;
   /** The hosts that share the blocks, and since when. */
-  #sharers: ReadonlySet<MemberName> = new Set();
-  #sharedSince: Instant | undefined;
+  #participants: ReadonlySet<MemberName> = new Set();
+  #participantsSince: Instant | undefined;
   /** Since when the hosts that have blocks are gone. */
   readonly #goneSince = new Map<MemberName, Instant>();
   /** The hosts that have blocks and are there, with or without lbd. */
@@ -127,7 +127,7 @@ export class PortBlocks {
 
   /** The share of this host. Until it has a block that all its pods can use, one more than those that are left out. */
   #wantedCount({ leftOut }: BlocksView): number {
-    const share = shareOf(this.#sharers.size);
+    const share = shareOf(this.#participants.size);
     const others = [...this.#own].filter(([block]) => !leftOut.has(block));
     if (others.some(([, { missing }]) => missing.values().some(({ size }) => size === 0))) return share;
     return Math.min(OWN_MAX, Math.max(share, this.#own.size - others.length + 1));
@@ -180,11 +180,11 @@ export class PortBlocks {
     this.#present = owners.difference(gone);
     for (const name of this.#goneSince.keys()) if (!gone.has(name)) this.#goneSince.delete(name);
     for (const name of gone) if (!this.#goneSince.has(name)) this.#goneSince.set(name, now);
-    const sharers = owners.difference(
+    const participants = owners.difference(
       new Set([...gone].filter((name) => this.#isGoneFor(name, ABSENT_MS, now))),
     );
-    if (sharers.symmetricDifference(this.#sharers).size > 0) this.#sharedSince = now;
-    this.#sharers = sharers;
+    if (participants.symmetricDifference(this.#participants).size > 0) this.#participantsSince = now;
+    this.#participants = participants;
   }
 
   #isGoneFor(name: MemberName, ms: number, now: Instant): boolean {
@@ -197,7 +197,7 @@ export class PortBlocks {
    */
   #choose(count: number, { claims, leftOut }: BlocksView, now: Instant): readonly number[] {
     const isFirst = this.own.every((block) => leftOut.has(block));
-    if (!isFirst && after(this.#sharedSince ?? now, SETTLED_MS) > now) return [];
+    if (!isFirst && after(this.#participantsSince ?? now, SETTLED_MS) > now) return [];
     const self = hashText(this.#self);
     const rested = after(now, -REST_MS);
     const isFree = (block: number): boolean => {

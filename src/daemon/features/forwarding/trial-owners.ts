@@ -13,7 +13,7 @@ export type Third = { readonly ip: Ip; readonly port: number; readonly isHost: b
 export type WayState = 'untried' | 'works' | 'blocked';
 
 /** An owner of shared addresses in one subnet. */
-export type SharedOwner = {
+export type TrialOwner = {
   readonly name: MemberName;
   /** One of its addresses. */
   readonly as: Ip;

@@ -1,11 +1,11 @@
 import type { Election } from '../../../election/election.ts';
-import { whyNoShare } from '../../../election/explain.ts';
+import { whyNotSpreadHost } from '../../../election/explain.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { membersOf } from '../../tell/election-status.ts';
 import type { AddressDetails, Client } from '../../tell/explain.ts';
 import type { Spreading } from './io/spreading.ts';
-import { clientStatuses, refusedSharing, sharingStatus } from './status.ts';
+import { clientStatuses, refusedSpread, spreadStatus } from './status.ts';
 
 type Question = {
   readonly ip: Ip;
@@ -18,22 +18,22 @@ type Question = {
 
 /** For `lbctl explain`: each host's share of a VIP, and which host serves the client. */
 export function explainSpread(
-  spreading: Pick<Spreading, 'shared' | 'refused' | 'problems' | 'nodesWithoutLbd'>,
+  spreading: Pick<Spreading, 'spreadAddresses' | 'refused' | 'problems' | 'nodesWithoutLbd'>,
   { ip, owner, client, election, seed }: Question,
 ): AddressDetails {
-  const address = spreading.shared.get(ip);
+  const address = spreading.spreadAddresses.get(ip);
   if (address === undefined || election === undefined) {
     const refusal = spreading.refused.get(ip);
-    return refusal === undefined ? {} : { sharing: refusedSharing(refusal) };
+    return refusal === undefined ? {} : { sharing: refusedSpread(refusal) };
   }
   const state = election.ownership.inspect();
   const facts = {
     address,
     owner,
     members: membersOf(election, ip).map(({ name }) => name),
-    obstacleOf: (name: MemberName) => whyNoShare(state, address.place, name, address.yieldingNodes),
+    obstacleOf: (name: MemberName) => whyNotSpreadHost(state, address.place, name, address.yieldingNodes),
     refusal: spreading.problems()[0],
     nodes: spreading.nodesWithoutLbd,
   };
-  return { sharing: sharingStatus(facts), ...(client && { client: clientStatuses(facts, client, seed) }) };
+  return { sharing: spreadStatus(facts), ...(client && { client: clientStatuses(facts, client, seed) }) };
 }

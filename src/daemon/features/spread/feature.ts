@@ -11,8 +11,8 @@ import { Spreading } from './io/spreading.ts';
 import { TrialRecord } from './io/trial-record.ts';
 import { spreadMetrics } from './metrics.ts';
 import { nodesOutsideGossip } from './nodes-without-lbd.ts';
-import { isShared } from './spread-ports.ts';
-import { refusalTexts, sharingProblems, withSharers } from './status.ts';
+import { isSpreadAddress } from './spread-ports.ts';
+import { refusalTexts, spreadProblems, withSpreadHosts } from './status.ts';
 import { spreadTags } from './tags.ts';
 
 /** `spread`: several hosts serve the connections to one layer 2 VIP, with direct server return. */
@@ -42,11 +42,11 @@ export function spreadFeature(core: Core, peers: Peers): Feature {
     start: () => spreading.start(),
     leave: () => spreading.leave(),
     meta: () => ({ states: spreading.states, spread: spreadTags(spreading.advertised) }),
-    isShared: (ip, users) => isShared(ip, users, currentConfig()),
+    isSpread: (ip, users) => isSpreadAddress(ip, users, currentConfig()),
     lacksRules: (ip) => spreading.lacksRules(ip),
-    owners: (owners) => withSharers(owners, spreading.shared),
+    owners: (owners) => withSpreadHosts(owners, spreading.spreadAddresses),
     problems: (ownerOf) => [
-      ...sharingProblems(spreading.shared, ownerOf, spreading.unanswered),
+      ...spreadProblems(spreading.spreadAddresses, ownerOf, spreading.unanswered),
       ...refusalTexts(spreading.refused, currentConfig()).map((text) => problem('config-warning', text)),
     ],
     metrics: () => spreadMetrics(spreading.passed),

@@ -5,7 +5,7 @@ import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import { lifeOf, segmentsOf } from '../kept-connections/former-hosts.ts';
 import type { Life } from '../kept-connections/host-answers.ts';
-import type { NearHost, ShareObstacle } from './spread-plan.ts';
+import type { NearHost, SpreadObstacle } from './spread-plan.ts';
 import {
   isEbpfProxy,
   lacksNode,
@@ -16,7 +16,7 @@ import {
   wasTriedBy,
 } from './tags.ts';
 
-const WITHOUT_SHARING = '0.1.';
+const WITHOUT_SPREAD = '0.1.';
 /** lbd has the lifetime of its addresses for a restart, and at most this long. */
 const RESTART_MS = 60_000;
 
@@ -45,7 +45,7 @@ export class NearHosts {
   readonly #now: Instant;
   readonly #found = new Map<SegmentKey, readonly Neighbour[]>();
   /** Most addresses of one owner have these in common. */
-  readonly #obstacles = new Map<string, ReadonlyMap<MemberName, ShareObstacle>>();
+  readonly #obstacles = new Map<string, ReadonlyMap<MemberName, SpreadObstacle>>();
 
   /** `answers`: whether a host of which gossip hears nothing is still there. */
   constructor(election: Election, self: MemberName, answers: (host: Ip) => boolean, now: Instant) {
@@ -63,11 +63,11 @@ export class NearHosts {
   }
 
   /** Why hosts in the subnet get no share of the addresses of that owner. */
-  obstacles(subnet: Prefix, owner: MemberName, terms: SpreadTerms): ReadonlyMap<MemberName, ShareObstacle> {
+  obstacles(subnet: Prefix, owner: MemberName, terms: SpreadTerms): ReadonlyMap<MemberName, SpreadObstacle> {
     const key = `${segmentKey(subnet)} ${terms.needsNode} ${terms.settings} ${owner}`;
     const known = this.#obstacles.get(key);
     if (known !== undefined) return known;
-    const obstacles = new Map<MemberName, ShareObstacle>();
+    const obstacles = new Map<MemberName, SpreadObstacle>();
     for (const host of this.in(subnet)) {
       const word = host.wordTo(owner, terms);
       if (word !== undefined && word !== 'able') obstacles.set(host.name, word);
@@ -112,7 +112,7 @@ export class NearHosts {
         runs: life === 'runs',
         restartsUntil,
         search: isHere ? 'passes-on' : searchRoleOf(meta),
-        isOlder: meta.version.startsWith(WITHOUT_SHARING),
+        isOlder: meta.version.startsWith(WITHOUT_SPREAD),
         lacksNode: (node) => lacksNode(meta, node),
         wordTo: (owner, terms) => {
           const word =

@@ -7,7 +7,7 @@ import type { Mac } from '../../../lib/mac.ts';
 import { trialPorts } from '../forwarding/trial-ports.ts';
 import { type BucketHost, type SearchedHost, searchOf, sharesOf } from './buckets.ts';
 import type { SearchedAddress, SearchOrder, SearchRules } from './nft/search-table.ts';
-import type { HostShares, SharedPort, SpreadRules, TrialPort } from './nft/spread-table.ts';
+import type { HostShares, SpreadPortEntry, SpreadRules, TrialPort } from './nft/spread-table.ts';
 import type { SpreadPort } from './spread-ports.ts';
 import { isEbpfProxy, type SpreadWord } from './tags.ts';
 
@@ -30,7 +30,7 @@ export type PlainNode = BucketHost & {
  * `other-settings`: its lbd has another `[local] spread`, or is older. Then the owner serves all connections alone. `untried`: it has not shown
  * yet that clients get its answers. `blocked`: they do not. `cilium` and `calico` take packets there before lbd's rules.
  */
-export type ShareObstacle = Exclude<SpreadWord, 'able'>;
+export type SpreadObstacle = Exclude<SpreadWord, 'able'>;
 
 /** For the trials of other hosts. */
 type FirstAddress = Pick<SpreadAddress, 'ip' | 'nic' | 'hosts' | 'ports'>;
@@ -55,9 +55,9 @@ export type SpreadAddress = {
   /** The hosts that may have the address, also those whose answers do not reach clients while another host has it. */
   readonly able: ReadonlySet<MemberName>;
   /** The hosts that get new connections; empty: the owner serves all of them. */
-  readonly sharers: ReadonlySet<MemberName>;
+  readonly spreadHosts: ReadonlySet<MemberName>;
   /** Why a host in the subnet gets none, though it may own the address. */
-  readonly obstacles: ReadonlyMap<MemberName, ShareObstacle>;
+  readonly obstacles: ReadonlyMap<MemberName, SpreadObstacle>;
   /** All hosts in the subnet, this one among them. */
   readonly hosts: readonly NearHost[];
   /** Those of them that may have connections. */
@@ -71,17 +71,17 @@ export type SpreadAddress = {
 /**
  * The hosts that get new connections; none: the owner serves them alone. `able`: the hosts that may serve the address. `isClear`: lbd knows these.
  */
-export function sharersOf(
+export function spreadHostsOf(
   able: ReadonlySet<MemberName>,
-  obstacles: ReadonlyMap<MemberName, ShareObstacle>,
+  obstacles: ReadonlyMap<MemberName, SpreadObstacle>,
   owner: MemberName,
   isClear: boolean,
 ): ReadonlySet<MemberName> {
   const ofOwner = obstacles.get(owner);
   const areAgreed = !obstacles.values().some((obstacle) => obstacle === 'other-settings');
   if (isClear && areAgreed && !isEbpfProxy(ofOwner)) {
-    const sharers = able.difference(obstacles);
-    if (sharers.size > 0) return sharers;
+    const spreadHosts = able.difference(obstacles);
+    if (spreadHosts.size > 0) return spreadHosts;
   }
   if (ofOwner !== 'no-node') return new Set();
   // Such an owner can only pass connections on. A node that has not been tried is better than none.
@@ -91,26 +91,28 @@ export function sharersOf(
 
 /** Adds the nodes without lbd that are there. Those that are `isLast` get connections only when nobody else can serve the address. */
 export function withPlainNodes(
-  sharers: ReadonlySet<MemberName>,
+  spreadHosts: ReadonlySet<MemberName>,
   nodes: readonly PlainNode[],
 ): ReadonlySet<MemberName> {
   const there = nodes.filter(({ isThere }) => isThere);
   const first = there.filter(({ isLast }) => !isLast);
-  const chosen = sharers.size + first.length > 0 ? first : there;
-  return sharers.union(new Set(chosen.map(({ name }) => name)));
+  const chosen = spreadHosts.size + first.length > 0 ? first : there;
+  return spreadHosts.union(new Set(chosen.map(({ name }) => name)));
 }
 
 /** The hosts that get new connections, with those without lbd. A host on which lbd has ended may be in both lists. */
-export function sharingHosts({
+export function bucketHostsOf({
   hosts,
   nodes,
-  sharers,
-}: Pick<SpreadAddress, 'hosts' | 'nodes' | 'sharers'>): readonly BucketHost[] {
+  spreadHosts,
+}: Pick<SpreadAddress, 'hosts' | 'nodes' | 'spreadHosts'>): readonly BucketHost[] {
   const plain = new Set(nodes.map(({ name }) => name));
-  return [...hosts.filter(({ name }) => !plain.has(name)), ...nodes].filter(({ name }) => sharers.has(name));
+  return [...hosts.filter(({ name }) => !plain.has(name)), ...nodes].filter(({ name }) =>
+    spreadHosts.has(name),
+  );
 }
 
-export type SpreadPlan = { readonly share: SpreadRules; readonly search: SearchRules };
+export type SpreadPlan = { readonly spread: SpreadRules; readonly search: SearchRules };
 
 /** Limit of different sets of hosts to search, for the kernel's sake. Beyond it, all hosts of the subnet are searched. */
 const ORDERS_MAX = 32;
@@ -122,20 +124,20 @@ const SETS_MAX = 64;
  * keep their sharers, so all hosts find the same.
  */
 export function limitSets(all: readonly SpreadAddress[], limit = SETS_MAX): readonly SpreadAddress[] {
-  const local = all.filter(({ place, sharers }) => place.nodes !== undefined && sharers.size > 1);
+  const local = all.filter(({ place, spreadHosts }) => place.nodes !== undefined && spreadHosts.size > 1);
   if (local.length <= limit) return all;
   const setsOf = new Map<MemberName, Set<string>>();
   const limited = new Map<Ip, SpreadAddress>();
   for (const address of local.sort((left, right) => compareIps(left.ip, right.ip))) {
-    const { ip, owner, sharers, obstacles } = address;
-    const names = [...sharers].sort();
+    const { ip, owner, spreadHosts, obstacles } = address;
+    const names = [...spreadHosts].sort();
     const sets = setsOf.get(owner) ?? new Set();
     setsOf.set(owner, sets);
     if (sets.size < limit || sets.has(names.join())) sets.add(names.join());
     else {
       const at = hashText(ip) % names.length;
       const left = obstacles.get(owner) === 'no-node' ? names.slice(at, at + 1) : [];
-      limited.set(ip, { ...address, sharers: new Set(left), isLimited: true });
+      limited.set(ip, { ...address, spreadHosts: new Set(left), isLimited: true });
     }
   }
   return limited.size === 0 ? all : all.map((address) => limited.get(address.ip) ?? address);
@@ -154,7 +156,7 @@ export class SpreadPlanner {
   /** Few addresses have hosts of their own. */
   readonly shares: Interned<HostShares>;
   readonly orders: Interned<Omit<SearchOrder, 'seed'> & { readonly areMany: boolean }>;
-  readonly #ports: SharedPort[] = [];
+  readonly #ports: SpreadPortEntry[] = [];
   readonly #searched: SearchedAddress[] = [];
   readonly #nics = new Map<IfIndex, string>();
   readonly #macs = new Set<Mac>();
@@ -186,12 +188,12 @@ export class SpreadPlanner {
     const first = this.#firsts.get(subnet);
     if (first === undefined || compareIps(ip, first.ip) < 0) this.#firsts.set(subnet, address);
     this.#nics.set(nic.ifIndex, nic.name);
-    const sharers = sharingHosts(address);
-    if (sharers.every((host) => host.ip === undefined)) return;
-    const shares = this.shares.indexOf(keyOf(sharers), () => ({
+    const spreadHosts = bucketHostsOf(address);
+    if (spreadHosts.every((host) => host.ip === undefined)) return;
+    const shares = this.shares.indexOf(keyOf(spreadHosts), () => ({
       family,
       ifIndex: nic.ifIndex,
-      buckets: sharesOf(sharers),
+      buckets: sharesOf(spreadHosts),
     }));
     for (const { protocol, port, by } of address.ports) this.#ports.push({ ip, protocol, port, by, shares });
   }
@@ -199,7 +201,7 @@ export class SpreadPlanner {
   /** `seed`: the same on all hosts. */
   finish(seed: number): SpreadPlan {
     return {
-      share: {
+      spread: {
         seed,
         nics: [...this.#nics].map(([ifIndex, name]) => ({ ifIndex, name })),
         macs: [...this.#macs].sort(),

@@ -129,7 +129,7 @@ function* askedToSpread(
 }
 
 /** Whether hosts serve the connections to a local address of these Services together. */
-export function isShared(
+export function isSpreadAddress(
   ip: Ip,
   users: readonly Service[],
   config: Pick<Config, 'local' | 'pools'>,

@@ -19,14 +19,14 @@ export function serversOf(
   self: MemberName,
   host: HostView,
   states: States,
-  shared: ReadonlyMap<Ip, Pick<SpreadAddress, 'able' | 'hosts'>>,
+  spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'able' | 'hosts'>>,
 ): readonly ServedAddress[] {
   return spreadStatics(config).flatMap(({ name, ips, port }) =>
     ips.flatMap((ip) => {
       const selection = selectNic(ip, host);
       const here = selection.kind === 'nic' ? ownAddress(host, selection.nic, ip) : undefined;
       if (here === undefined) return [];
-      const { able, hosts } = shared.get(ip) ?? NOBODY;
+      const { able, hosts } = spreadAddresses.get(ip) ?? NOBODY;
       const others = hosts.flatMap((one) => (one.ip !== undefined && able.has(one.name) ? [one.ip] : []));
       const other = others.sort()[hashText(self) % others.length];
       return [{ ip, port, here, server: states.get(name) === 'able' ? here : (other ?? here) }];

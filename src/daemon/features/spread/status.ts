@@ -2,20 +2,20 @@ import type { Config } from '../../../config/types.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { ALONE, type Client } from '../../tell/explain.ts';
-import type { ClientStatus, OwnerStatus, Problem, SharingStatus } from '../../types.ts';
+import type { ClientStatus, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';
 import { problem, problemList } from '../../words/problem.ts';
 import { sharesOf } from './buckets.ts';
 import { bucketOfClient } from './nft/client-bucket.ts';
 import { BUCKETS } from './nft/spread-table.ts';
 import type { NodeWithoutLbd } from './nodes-without-lbd.ts';
-import { type ShareObstacle, type SpreadAddress, sharingHosts } from './spread-plan.ts';
+import { bucketHostsOf, type SpreadAddress, type SpreadObstacle } from './spread-plan.ts';
 import { isSpreadConfigured, portName, type SpreadPort } from './spread-ports.ts';
 import { isEbpfProxy } from './tags.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from './words.ts';
 
 /** Says which host serves which connections to an address that hosts serve together (`[local] spread`). Pure. */
 
-export type SharingFacts = {
+export type SpreadFacts = {
   readonly address: SpreadAddress;
   readonly members: readonly MemberName[];
   readonly owner: string | undefined;
@@ -26,7 +26,7 @@ export type SharingFacts = {
   readonly nodes: readonly NodeWithoutLbd[];
 };
 
-const OBSTACLES: Readonly<Record<ShareObstacle, string>> = {
+const OBSTACLES: Readonly<Record<SpreadObstacle, string>> = {
   'no-node': 'it is no node',
   'other-settings': 'its lbd has other settings of spread or of excluded Nodes, or is older',
   untried: 'it has not shown yet that clients get its answers',
@@ -35,7 +35,7 @@ const OBSTACLES: Readonly<Record<ShareObstacle, string>> = {
   calico: SPREAD_REFUSALS.calico,
 };
 
-export function sharingStatus(facts: SharingFacts): SharingStatus {
+export function spreadStatus(facts: SpreadFacts): SpreadStatus {
   const { address, members, owner, obstacleOf } = facts;
   const buckets = refusalOf(facts) === undefined ? hostsOfBuckets(address) : undefined;
   const counts = Map.groupBy(buckets ?? [], (name) => name);
@@ -76,7 +76,7 @@ const NO_NODES =
 const NOT_YET = 'it gets its share in a moment';
 
 /** The other nodes without lbd, and why an owner that is no node passes nothing on to them. */
-function unusedNodes(facts: SharingFacts): ReadonlyMap<MemberName, string> {
+function unusedNodes(facts: SpreadFacts): ReadonlyMap<MemberName, string> {
   const { address, members, owner, nodes } = facts;
   if (address.obstacles.get(owner as MemberName) !== 'no-node') return new Map();
   const named = new Set<string>([...members, ...address.nodes.map(({ name }) => name)]);
@@ -90,10 +90,10 @@ function unusedNodes(facts: SharingFacts): ReadonlyMap<MemberName, string> {
 }
 
 /** Names the hosts that keep the owner from sharing. */
-function refusalOf({ address, owner, refusal }: SharingFacts): string | undefined {
+function refusalOf({ address, owner, refusal }: SpreadFacts): string | undefined {
   const ofOwner = address.obstacles.get(owner as MemberName);
-  if (isEbpfProxy(ofOwner)) return refusedSharing(ofOwner).obstacle;
-  if (ofOwner === 'no-node') return address.sharers.size === 0 ? NO_NODES : refusal;
+  if (isEbpfProxy(ofOwner)) return refusedSpread(ofOwner).obstacle;
+  if (ofOwner === 'no-node') return address.spreadHosts.size === 0 ? NO_NODES : refusal;
   if (address.isUnclear) return UNCLEAR;
   const others = [...address.obstacles].flatMap(([name, why]) => (why === 'other-settings' ? [name] : []));
   if (others.length === 0)
@@ -102,14 +102,14 @@ function refusalOf({ address, owner, refusal }: SharingFacts): string | undefine
 }
 
 /** Adds to each owner how many hosts share its work. */
-export function withSharers(
+export function withSpreadHosts(
   owners: readonly OwnerStatus[],
-  shared: ReadonlyMap<Ip, Pick<SpreadAddress, 'sharers'>>,
+  spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'spreadHosts'>>,
 ): readonly OwnerStatus[] {
-  if (shared.size === 0) return owners;
+  if (spreadAddresses.size === 0) return owners;
   return owners.map((owner) => {
-    const sharers = shared.get(owner.ip)?.sharers ?? new Set<string>();
-    const otherSharers = sharers.size - Number(sharers.has(owner.owner as MemberName));
+    const spreadHosts = spreadAddresses.get(owner.ip)?.spreadHosts ?? new Set<string>();
+    const otherSharers = spreadHosts.size - Number(spreadHosts.has(owner.owner as MemberName));
     return otherSharers === 0 ? owner : { ...owner, otherSharers };
   });
 }
@@ -119,31 +119,31 @@ export function withSharers(
  * addresses that nobody serves, or their owner alone. `ownerOf`: undefined while nobody has the address. `unanswered`: hosts whose
  * trials nobody answers.
  */
-export function sharingProblems(
-  shared: ReadonlyMap<Ip, Pick<SpreadAddress, 'ip' | 'obstacles' | 'sharers' | 'isLimited'>>,
+export function spreadProblems(
+  spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'ip' | 'obstacles' | 'spreadHosts' | 'isLimited'>>,
   ownerOf: (ip: Ip) => string | undefined,
   unanswered: ReadonlySet<MemberName> = new Set(),
 ): readonly Problem[] {
-  const unserved = shared.values().filter(({ ip, obstacles, sharers }) => {
-    return sharers.size === 0 && obstacles.get(ownerOf(ip) as MemberName) === 'no-node';
+  const unserved = spreadAddresses.values().filter(({ ip, obstacles, spreadHosts }) => {
+    return spreadHosts.size === 0 && obstacles.get(ownerOf(ip) as MemberName) === 'no-node';
   });
   const lost = [...unserved].map(({ ip }) => ip);
-  const limited = [...shared.values().filter(({ isLimited }) => isLimited)].map(({ ip }) => ip);
+  const limited = [...spreadAddresses.values().filter(({ isLimited }) => isLimited)].map(({ ip }) => ip);
   return [
     ...(lost.length === 0 ? [] : [problem('config-warning', `nobody serves ${some(lost)}: ${NO_NODES}`)]),
     ...(limited.length === 0
       ? []
       : [problem('config-warning', `one host alone serves ${some(limited)}: ${MANY_SETS}`)]),
-    ...problemList(addressesByHost(shared, 'other-settings'), ([host, addresses]) => {
+    ...problemList(addressesByHost(spreadAddresses, 'other-settings'), ([host, addresses]) => {
       const text = `${host} keeps other hosts from sharing the traffic of ${some(addresses)}: its lbd has other settings of spread or of excluded Nodes, or is older`;
       return problem('spread-differs', text, { host });
     }),
-    ...problemList(addressesByHost(shared, 'blocked'), ([host, addresses]) => {
+    ...problemList(addressesByHost(spreadAddresses, 'blocked'), ([host, addresses]) => {
       const text = `${host} gets no share of the traffic of ${some(addresses)}: the network drops its answers to clients`;
       return problem('spread-blocked', text, { address: addresses[0] ?? '' });
     }),
     ...problemList(
-      addressesByHost(shared, 'untried').filter(([host]) => unanswered.has(host)),
+      addressesByHost(spreadAddresses, 'untried').filter(([host]) => unanswered.has(host)),
       ([host, addresses]) => {
         const text = `${host} gets no share of the traffic of ${some(addresses)}: no third machine in the subnet answers its trial`;
         return problem('spread-blocked', text, { address: addresses[0] ?? '' });
@@ -151,7 +151,7 @@ export function sharingProblems(
     ),
     // Usually all hosts have the same network plugin, so they are one problem.
     ...(['cilium', 'calico'] as const).flatMap((proxy) => {
-      const found = addressesByHost(shared, proxy);
+      const found = addressesByHost(spreadAddresses, proxy);
       if (found.length === 0) return [];
       const hosts = some(found.map(([host]) => host));
       const text = `${hosts} cannot share the traffic of addresses with other hosts: ${SPREAD_REFUSALS[proxy]}`;
@@ -175,16 +175,16 @@ export function refusalTexts(
 }
 
 /** The same for one address. */
-export function refusedSharing(reason: SpreadRefusal): Required<SharingStatus> {
+export function refusedSpread(reason: SpreadRefusal): Required<SpreadStatus> {
   return { obstacle: `the owner serves all connections: ${SPREAD_REFUSALS[reason]}`, hosts: [] };
 }
 
 function addressesByHost(
-  shared: ReadonlyMap<Ip, Pick<SpreadAddress, 'ip' | 'obstacles'>>,
-  obstacle: ShareObstacle,
+  spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'ip' | 'obstacles'>>,
+  obstacle: SpreadObstacle,
 ): readonly (readonly [host: MemberName, addresses: readonly Ip[]])[] {
   const found = new Map<MemberName, Ip[]>();
-  for (const { ip, obstacles } of shared.values())
+  for (const { ip, obstacles } of spreadAddresses.values())
     for (const [host, why] of obstacles) {
       if (why !== obstacle) continue;
       const known = found.get(host);
@@ -200,7 +200,7 @@ function some([first = '', ...more]: readonly string[]): string {
 
 /** The hosts that get new connections of a client, by port of the Service. `seed`: that of the rules in the kernel. */
 export function clientStatuses(
-  facts: Pick<SharingFacts, 'address' | 'owner' | 'refusal'>,
+  facts: Pick<SpreadFacts, 'address' | 'owner' | 'refusal'>,
   client: Client,
   seed: number,
 ): readonly ClientStatus[] {
@@ -227,7 +227,7 @@ function hostFor(
 
 /** For each bucket the host that gets new connections, as the owner has it in its kernel; undefined: the owner serves all. */
 function hostsOfBuckets(address: SpreadAddress): readonly MemberName[] | undefined {
-  const able = sharingHosts(address);
+  const able = bucketHostsOf(address);
   const names = new Map(able.map(({ ip, name }) => [ip, name]));
   if (names.size === 0) return undefined;
   return sharesOf(able).flatMap((ip) => names.get(ip) ?? []);

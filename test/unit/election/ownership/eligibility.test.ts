@@ -16,7 +16,7 @@ function sharersOf(
   for (const index of [0, 1, 2])
     eligibility.memberChanged(nameOf(index), metaOf(index, changes[index]), true);
   eligibility.nodesChanged(new Set(excluded), new Map(yielding.map((node) => [node, 'does not work'])));
-  return [...eligibility.sharers(eligibility.addPlace({ ip: IP, nodes: undefined, ...wanted }))].sort();
+  return [...eligibility.spreadHosts(eligibility.addPlace({ ip: IP, nodes: undefined, ...wanted }))].sort();
 }
 
 type Rules = Partial<WantedAddress> & {
@@ -27,7 +27,7 @@ type Rules = Partial<WantedAddress> & {
 const DRAINED = { drained: true };
 const BOOTING = { isBooting: true };
 
-test('sharers() has all hosts that may have the address, and of those that would rather not only the least reluctant', () => {
+test('spreadHosts() has all hosts that may have the address, and of those that would rather not only the least reluctant', () => {
   assert.deepEqual(sharersOf([]), ['host-0', 'host-1', 'host-2']);
   assert.deepEqual(sharersOf([{}, DRAINED]), ['host-0', 'host-2']);
   assert.deepEqual(sharersOf([DRAINED, DRAINED, BOOTING]), ['host-0', 'host-1']);
@@ -38,7 +38,7 @@ test('sharers() has all hosts that may have the address, and of those that would
   assert.deepEqual(sharersOf([], { excluded: ['node-0', 'node-1'] }), ['host-2']);
 });
 
-test('sharers() has no host without an endpoint or with a kube-proxy that is not ready, for the policy Local', () => {
+test('spreadHosts() has no host without an endpoint or with a kube-proxy that is not ready, for the policy Local', () => {
   const unready = { unready: advertisedUnready([IP], []) };
   const nodes = new Set(['node-0', 'node-1']);
   assert.deepEqual(sharersOf([], { nodes }), ['host-0', 'host-1']);
@@ -46,9 +46,9 @@ test('sharers() has no host without an endpoint or with a kube-proxy that is not
   assert.deepEqual(sharersOf([unready, unready], { nodes }), []);
 });
 
-test('sharers() leaves out hosts that cannot serve connections themselves', () => {
+test('spreadHosts() leaves out hosts that cannot serve connections themselves', () => {
   const eligibility = new Eligibility();
   for (const index of [0, 1]) eligibility.memberChanged(nameOf(index), metaOf(index), true);
   const place = eligibility.addPlace({ ip: IP, nodes: undefined });
-  assert.deepEqual([...eligibility.sharers(place, (name) => name !== nameOf(0))], [nameOf(1)]);
+  assert.deepEqual([...eligibility.spreadHosts(place, (name) => name !== nameOf(0))], [nameOf(1)]);
 });

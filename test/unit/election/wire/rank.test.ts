@@ -188,8 +188,8 @@ test('a host that is no node may own an address whose endpoints are on other nod
     eligibility.memberChanged(edge, metaOf(1, { unready: advertisedUnready([], told) }), true);
   };
   tell(true);
-  const ownerOf = (isShared: boolean, ...nodes: readonly string[]) =>
-    eligibility.heir(eligibility.addPlace({ ip: address(0), nodes: new Set(nodes), isShared }));
+  const ownerOf = (isSpread: boolean, ...nodes: readonly string[]) =>
+    eligibility.heir(eligibility.addPlace({ ip: address(0), nodes: new Set(nodes), isSpread }));
   assert.equal(ownerOf(true, 'node-7'), edge);
   assert.equal(ownerOf(true), undefined, 'nobody could serve it');
   assert.equal(ownerOf(false, 'node-7'), undefined);

@@ -3,7 +3,7 @@ import { errorText } from '../../../../lib/errors.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
-import type { SharedOwner, WayState } from '../trial-owners.ts';
+import type { TrialOwner, WayState } from '../trial-owners.ts';
 import type { Trial } from '../trial-table.ts';
 
 /**
@@ -46,7 +46,7 @@ export type TrialsOptions = {
 export class Trials {
   readonly #options: TrialsOptions;
   /** By `wayKey()`. */
-  #owners: ReadonlyMap<string, SharedOwner> = new Map();
+  #owners: ReadonlyMap<string, TrialOwner> = new Map();
   /** Bounded by the owners. */
   readonly #ways = new Map<string, Way>();
   readonly #earlier: Set<MemberName>;
@@ -81,7 +81,7 @@ export class Trials {
   }
 
   /** All owners but this host. */
-  update(owners: ReadonlyMap<string, SharedOwner>): void {
+  update(owners: ReadonlyMap<string, TrialOwner>): void {
     this.#owners = owners;
     const now = this.#options.now();
     if (this.#ways.size > WAYS_MAX)
@@ -121,7 +121,7 @@ export class Trials {
     }
   }
 
-  async #run(key: string, { as, from, ports, thirds }: SharedOwner): Promise<Result> {
+  async #run(key: string, { as, from, ports, thirds }: TrialOwner): Promise<Result> {
     const count = this.#ways.get(key)?.count ?? 0;
     const [port, to] = [ports[count % ports.length], thirds[count % thirds.length]];
     if (port === undefined) return { failure: 'there are too many hosts', isSure: true };

@@ -8,7 +8,7 @@ import { recordText, StateRecord } from '../../../../sys/files/state-record.ts';
 /** By address: the nodes with a usable endpoint; undefined: any node may serve it, because of another Service with the address. */
 export type NodesOfAddresses = ReadonlyMap<Ip, ReadonlySet<string> | undefined>;
 
-export type KnownSharers = {
+export type KnownSpreadHosts = {
   readonly endpoints: NodesOfAddresses;
   /** The Nodes whose hosts leave their shares to others, and why. */
   readonly yielding: ReadonlyMap<string, string>;
@@ -31,8 +31,8 @@ const YIELDING = z.object({ node: z.string(), reason: z.string() });
  * hosts do.
  */
 export class EndpointRecord {
-  readonly #record: StateRecord<KnownSharers>;
-  #known: KnownSharers | undefined;
+  readonly #record: StateRecord<KnownSpreadHosts>;
+  #known: KnownSpreadHosts | undefined;
 
   constructor(directory: string, logger: Logger) {
     this.#record = new StateRecord({
@@ -54,12 +54,12 @@ export class EndpointRecord {
   }
 
   /** What lbd knew last, in this run or an earlier one; undefined when it never knew. */
-  get known(): KnownSharers | undefined {
+  get known(): KnownSpreadHosts | undefined {
     return this.#known;
   }
 
   /** lbd writes the file within about a second if something is new. */
-  learn(now: KnownSharers): void {
+  learn(now: KnownSpreadHosts): void {
     const before = this.#known;
     this.#known = now;
     if (before === undefined || !isDeepStrictEqual(before, now)) this.#record.changed();
@@ -71,7 +71,9 @@ export class EndpointRecord {
   }
 }
 
-function documentOf({ endpoints, yielding }: KnownSharers = { endpoints: new Map(), yielding: new Map() }) {
+function documentOf(
+  { endpoints, yielding }: KnownSpreadHosts = { endpoints: new Map(), yielding: new Map() },
+) {
   let count = 0;
   const addresses = [...endpoints].flatMap(([ip, nodes]) => {
     count += (nodes?.size ?? 0) + 1;

@@ -30,7 +30,7 @@ import {
 export class SpreadDriver {
   readonly #socket: TableSocket;
   /** What the kernel has, as text; undefined while that is not known. */
-  #present: { readonly share: string; readonly search: string } | undefined;
+  #present: { readonly spread: string; readonly search: string } | undefined;
   /** The table is of this process, not of an earlier one. */
   #isOwn = false;
   readonly #passed = new PassedSum();
@@ -50,20 +50,20 @@ export class SpreadDriver {
 
   /** Resolves with the reason when the kernel refuses. One call at a time. */
   async update(
-    share: SpreadRules,
+    spread: SpreadRules,
     search: SearchRules,
     addresses: readonly SharedAddress[],
   ): Promise<string | undefined> {
-    const wanted = { share: JSON.stringify(share), search: JSON.stringify(search) };
-    const isNew = wanted.share !== this.#present?.share;
+    const wanted = { spread: JSON.stringify(spread), search: JSON.stringify(search) };
+    const isNew = wanted.spread !== this.#present?.spread;
     // While the kernel replaces a table, a packet may pass by both. So leave those alone that stay the same, as in a drain.
     const isSearchNew = wanted.search !== this.#present?.search;
     this.#present = undefined;
     // The counters go with the table. Misses only what comes in before the kernel has the new one.
     if (isNew) await this.#count();
-    const sharing = isNew ? replaceSpreadTable(share, addresses) : renewAddresses(addresses);
+    const spreadRequests = isNew ? replaceSpreadTable(spread, addresses) : renewAddresses(addresses);
     const failure = await this.#socket.change(
-      isSearchNew ? inOrder(sharing, replaceSearchTables(search)) : sharing,
+      isSearchNew ? inOrder(spreadRequests, replaceSearchTables(search)) : spreadRequests,
     );
     if (failure !== undefined) return failure;
     this.#present = wanted;

@@ -16,15 +16,15 @@ import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Part } from '../../../act/part.ts';
 import type { AddressPlan } from '../../../decide/address-plan.ts';
 import { staticAddresses } from '../../../decide/static-addresses.ts';
-import { withoutShare } from '../../../decide/wanted.ts';
+import { yieldingSpreadHosts } from '../../../decide/wanted.ts';
 import { KernelWork } from '../../forwarding/io/kernel-work.ts';
 import { Trials, type TrialsOptions } from '../../forwarding/io/trials.ts';
-import { type SharedOwner, thirdsIn } from '../../forwarding/trial-owners.ts';
+import { type TrialOwner, thirdsIn } from '../../forwarding/trial-owners.ts';
 import { trialPorts } from '../../forwarding/trial-ports.ts';
 import { segmentsOf } from '../../kept-connections/former-hosts.ts';
 import type { KeptConnections } from '../../kept-connections/io/kept-connections.ts';
 import { KEPT_MS } from '../../kept-connections/owner-history.ts';
-import { FormerSharers } from '../former-sharers.ts';
+import { FormerSpreadHosts } from '../former-spread-hosts.ts';
 import { NearHosts, type Neighbour } from '../near-hosts.ts';
 import type { SharedAddress } from '../nft/spread-table.ts';
 import { nodePortsOf } from '../node-ports.ts';
@@ -33,7 +33,7 @@ import {
   type PlainNode,
   type SpreadAddress,
   SpreadPlanner,
-  sharersOf,
+  spreadHostsOf,
   withPlainNodes,
 } from '../spread-plan.ts';
 import {
@@ -111,7 +111,7 @@ export class Spreading implements Part {
   readonly problemCode = 'not-spread';
   readonly #options: SpreadingOptions;
   #planner = new SpreadPlanner();
-  readonly #former = new FormerSharers();
+  readonly #former = new FormerSpreadHosts();
   readonly #work = new KernelWork(
     () => this.#follow(),
     (reason) => this.#failed(reason),
@@ -128,7 +128,7 @@ export class Spreading implements Part {
   #ports: ReadonlyMap<Ip, readonly SpreadPort[]> = new Map();
   /** The addresses that the first rules will be for. */
   #awaited: ReadonlyMap<Ip, unknown> = new Map();
-  #shared: ReadonlyMap<Ip, SpreadAddress> = new Map();
+  #spreadAddresses: ReadonlyMap<Ip, SpreadAddress> = new Map();
   #refused: ReadonlyMap<Ip, SpreadRefusal> = new Map();
   #said: ReadonlySet<SpreadRefusal> = new Set();
   /** The addresses that hosts served together within a day. */
@@ -193,8 +193,8 @@ export class Spreading implements Part {
   get states(): ReadonlyMap<string, AddressState> {
     const { states, isHeld } = this.#options;
     return statesToAdvertise(this.#config, states(), isHeld, (ip) => {
-      const sharers = this.#shared.get(ip)?.sharers ?? new Set();
-      return this.#problem === undefined && sharers.size > Number(sharers.has(this.#self));
+      const spreadHosts = this.#spreadAddresses.get(ip)?.spreadHosts ?? new Set();
+      return this.#problem === undefined && spreadHosts.size > Number(spreadHosts.has(this.#self));
     });
   }
 
@@ -250,8 +250,8 @@ export class Spreading implements Part {
   }
 
   /** The addresses that hosts are to serve together, on all hosts. */
-  get shared(): ReadonlyMap<Ip, SpreadAddress> {
-    return this.#shared;
+  get spreadAddresses(): ReadonlyMap<Ip, SpreadAddress> {
+    return this.#spreadAddresses;
   }
 
   /** This host, while nobody answers its trials. */
@@ -337,7 +337,7 @@ export class Spreading implements Part {
       // Before the first list of Services, nobody knows what the addresses of this host are for.
       if (!this.#plan.isComplete) return;
       this.#problem = undefined;
-      this.#shared = new Map();
+      this.#spreadAddresses = new Map();
       this.#search = 'never';
       this.#hasEarlierRules = false;
       this.#ownsForNodes = undefined;
@@ -378,23 +378,23 @@ export class Spreading implements Part {
       const bound = [...this.#ports.keys()].filter((ip) => localPolicy.has(ip));
       endpoints.learn({
         endpoints: new Map(bound.map((ip) => [ip, wanted.addresses.get(ip)?.nodes])),
-        yielding: withoutShare(wanted),
+        yielding: yieldingSpreadHosts(wanted),
       });
     }
-    const shared = new Map<Ip, SpreadAddress>();
+    const spreadAddresses = new Map<Ip, SpreadAddress>();
     const planner = new SpreadPlanner(this.#planner);
     for (const [index, address] of limitSets(found).entries()) {
-      if (this.#ports.has(address.ip)) shared.set(address.ip, address);
+      if (this.#ports.has(address.ip)) spreadAddresses.set(address.ip, address);
       planner.add(address);
       if (index % ADDRESSES_AT_ONCE === 0) await nextTurn();
     }
     this.#planner = planner;
-    this.#shared = shared;
+    this.#spreadAddresses = spreadAddresses;
     const refusal = await this.#serve();
     this.#trials.update(this.#proxy === undefined ? this.#owners(election, near) : new Map());
-    const { share, search } = planner.finish(seed());
-    const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), shared.values());
-    const failure = (await driver.update(share, search, held)) ?? (await driver.reach(ports)) ?? refusal;
+    const { spread, search } = planner.finish(seed());
+    const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), spreadAddresses.values());
+    const failure = (await driver.update(spread, search, held)) ?? (await driver.reach(ports)) ?? refusal;
     if (failure !== undefined) return this.#failed(failure);
     this.#problem = undefined;
     if (this.#search === 'never') this.#search = 'passes-on';
@@ -407,7 +407,7 @@ export class Spreading implements Part {
   /** Resolves with the reason when the kernel refuses. */
   async #serve(): Promise<string | undefined> {
     const { host, states, driver } = this.#options;
-    const servers = serversOf(this.#config, this.#self, host(), states(), this.#shared);
+    const servers = serversOf(this.#config, this.#self, host(), states(), this.#spreadAddresses);
     const refusal = await driver.serve(servers);
     this.#servesStatics = servers.length > 0 && refusal === undefined;
     return refusal;
@@ -441,19 +441,19 @@ export class Spreading implements Part {
   }
 
   /** The other owners of shared addresses, by subnet, each with what a trial needs. */
-  #owners(election: Election, near: NearHosts): ReadonlyMap<string, SharedOwner> {
+  #owners(election: Election, near: NearHosts): ReadonlyMap<string, TrialOwner> {
     const host = this.#options.host();
     const self = this.#self;
     const claims = election.ownership.claims();
     const firsts = new Map<string, { readonly name: MemberName; readonly as: Ip }>();
-    for (const [as, { subnet }] of this.#shared) {
+    for (const [as, { subnet }] of this.#spreadAddresses) {
       const name = claims.get(as)?.owner;
       if (name === undefined || name === self) continue;
       const key = `${subnet} ${name}`;
       const first = firsts.get(key);
       if (first === undefined || compareIps(as, first.as) < 0) firsts.set(key, { name, as });
     }
-    const owners = new Map<string, SharedOwner>();
+    const owners = new Map<string, TrialOwner>();
     for (const [key, { name, as }] of firsts) {
       const selection = selectNic(as, host);
       const from = selection.kind === 'nic' ? ownAddress(host, selection.nic, as) : undefined;
@@ -497,15 +497,15 @@ export class Spreading implements Part {
       place.rule === undefined
         ? hosts.flatMap(({ name, restartsUntil }) => (restartsUntil === undefined ? [] : name))
         : [];
-    const first = eligibility.sharers(place, (host) => serves(host) && !yields(host), restarting);
-    const able = first.size > 0 ? first : eligibility.sharers(place, serves, restarting);
+    const first = eligibility.spreadHosts(place, (host) => serves(host) && !yields(host), restarting);
+    const able = first.size > 0 ? first : eligibility.spreadHosts(place, serves, restarting);
     const nodes =
       obstacles.get(owner) === 'no-node' ? this.#nodesFor(place, selection.subnet, owner, hosts) : [];
     // An address with the policy Local has sharers of its own.
     const subnet = segmentKey(selection.subnet);
     const scope = place.nodes === undefined ? subnet : ip;
     const searched = this.#former.searched(scope, hosts, able, this.#options.now());
-    const sharers = withPlainNodes(sharersOf(able, obstacles, owner, !isUnclear), nodes);
+    const spreadHosts = withPlainNodes(spreadHostsOf(able, obstacles, owner, !isUnclear), nodes);
     const { ifIndex, name } = selection.nic;
     return {
       ip,
@@ -518,11 +518,11 @@ export class Spreading implements Part {
       subnet,
       isHere: this.#until.has(ip),
       able,
-      sharers,
+      spreadHosts,
       obstacles,
       hosts,
       searched,
-      loneHost: this.#former.loneHost(ip, owner, sharers),
+      loneHost: this.#former.loneHost(ip, owner, spreadHosts),
       nodes,
     };
   }
@@ -578,12 +578,12 @@ export class Spreading implements Part {
     const { isHeld, isNode } = this.#options;
     // Without kube-proxy, this host would refuse connections to an address that it has just got: it needs the rules before.
     const needsAll = !isNode();
-    const isShared = (ip: Ip): boolean => needsAll || isHeld(ip);
-    for (const ip of this.#ports.keys()) if (isShared(ip)) this.#until.set(ip, after(now, this.#timeoutMs));
+    const isSpread = (ip: Ip): boolean => needsAll || isHeld(ip);
+    for (const ip of this.#ports.keys()) if (isSpread(ip)) this.#until.set(ip, after(now, this.#timeoutMs));
     for (const [ip, until] of this.#until) {
       const last = after(now, AFTERWARDS_MS);
       if (until <= now || !this.#ports.has(ip)) this.#until.delete(ip);
-      else if (until > last && !isShared(ip)) this.#until.set(ip, last);
+      else if (until > last && !isSpread(ip)) this.#until.set(ip, last);
     }
     return [...this.#until].map(([ip, until]) => ({ ip, timeoutMs: until - now }));
   }

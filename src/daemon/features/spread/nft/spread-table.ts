@@ -72,7 +72,7 @@ export type HostShares = {
   readonly buckets: readonly (Ip | undefined)[];
 };
 
-export type SharedPort = {
+export type SpreadPortEntry = {
   readonly ip: Ip;
   readonly protocol: number;
   readonly port: number;
@@ -104,7 +104,7 @@ export type SpreadRules = {
   /** The NICs of the other hosts. */
   readonly macs: readonly Mac[];
   readonly shares: readonly HostShares[];
-  readonly ports: readonly SharedPort[];
+  readonly ports: readonly SpreadPortEntry[];
   readonly trials: readonly TrialPort[];
 };
 
@@ -398,7 +398,7 @@ export function chainBy(by: 'connection' | 'client', where: 'header' | 'quoted',
   return where === 'header' ? `${by}s-${shares}` : `${by}-errors-${shares}`;
 }
 
-function toPortElement({ ip, protocol, port, by, shares }: SharedPort): SetElement {
+function toPortElement({ ip, protocol, port, by, shares }: SpreadPortEntry): SetElement {
   return { key: portKey(ip, protocol, port), value: chainBy(by, 'header', shares) };
 }
 
@@ -408,8 +408,8 @@ export function portKey(ip: Ip, protocol: number, port: number): Uint8Array {
 
 /** For each address and protocol. Of several ports with one protocol, the first decides. */
 function toProtocolElements(
-  ports: readonly SharedPort[],
-  chainOf: (port: SharedPort) => string,
+  ports: readonly SpreadPortEntry[],
+  chainOf: (port: SpreadPortEntry) => string,
 ): readonly SetElement[] {
   const elements = new Map<string, SetElement>();
   for (const port of ports) {

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
+  bucketHostsOf,
   limitSets,
   type PlainNode,
-  type ShareObstacle,
   type SpreadAddress,
+  type SpreadObstacle,
   SpreadPlanner,
-  sharersOf,
-  sharingHosts,
+  spreadHostsOf,
   withPlainNodes,
 } from '../../../../../src/daemon/features/spread/spread-plan.ts';
 import type { SearchRole } from '../../../../../src/daemon/features/spread/tags.ts';
@@ -37,7 +37,7 @@ function address(subnet: number, last: number, more: Partial<SpreadAddress> = {}
     subnet: `10.0.${subnet}.0/24` as SegmentKey,
     isHere: true,
     able: new Set(),
-    sharers: new Set(hosts.map(({ name }) => name)),
+    spreadHosts: new Set(hosts.map(({ name }) => name)),
     obstacles: new Map(),
     hosts,
     nodes: [],
@@ -54,14 +54,14 @@ function planOf(...addresses: readonly SpreadAddress[]) {
 }
 
 test('other hosts can try the lowest address of each subnet, also where one NIC has several', () => {
-  const { share } = planOf(address(1, 30), address(1, 20), address(2, 40));
-  const tried = new Set(share.trials.map(({ ip, host }) => `${ip} by ${host}`));
+  const { spread } = planOf(address(1, 30), address(1, 20), address(2, 40));
+  const tried = new Set(spread.trials.map(({ ip, host }) => `${ip} by ${host}`));
   assert.deepEqual(tried, new Set(['10.0.1.20 by 10.0.1.2', '10.0.2.40 by 10.0.2.2']));
 });
 
 test('an address that one host serves alone is searched for connections, and not shared out', () => {
-  const { share, search } = planOf(address(1, 20, { isHere: false, sharers: new Set() }));
-  assert.deepEqual([share.ports, share.shares, share.trials], [[], [], []]);
+  const { spread, search } = planOf(address(1, 20, { isHere: false, spreadHosts: new Set() }));
+  assert.deepEqual([spread.ports, spread.shares, spread.trials], [[], [], []]);
   assert.equal(search.addresses.length, 1);
 });
 
@@ -90,45 +90,45 @@ test('a search begins at the host that served the address alone, if that host pa
   );
 });
 
-test('sharersOf() has no host while the hosts disagree, unless the owner can only pass connections on', () => {
+test('spreadHostsOf() has no host while the hosts disagree, unless the owner can only pass connections on', () => {
   const names = (...all: readonly string[]) => all as readonly MemberName[];
   const able = new Set(names('h1', 'h2', 'h3'));
-  const sharers = (obstacles: Readonly<Record<string, ShareObstacle>>, isClear = true) => [
-    ...sharersOf(able, new Map(Object.entries(obstacles)) as never, 'h1' as MemberName, isClear),
+  const spreadHosts = (obstacles: Readonly<Record<string, SpreadObstacle>>, isClear = true) => [
+    ...spreadHostsOf(able, new Map(Object.entries(obstacles)) as never, 'h1' as MemberName, isClear),
   ];
-  assert.deepEqual(sharers({ h2: 'untried' }), ['h1', 'h3']);
-  assert.deepEqual(sharers({ h2: 'other-settings' }), []);
-  assert.deepEqual(sharers({ h1: 'cilium' }), []);
-  assert.deepEqual(sharers({}, false), []);
-  assert.deepEqual(sharers({ h1: 'no-node', h2: 'untried' }), ['h3']);
-  assert.deepEqual(sharers({ h1: 'no-node', h2: 'untried', h3: 'untried' }), ['h2', 'h3']);
-  assert.deepEqual(sharers({ h1: 'no-node', h2: 'other-settings', h3: 'blocked' }), ['h2']);
+  assert.deepEqual(spreadHosts({ h2: 'untried' }), ['h1', 'h3']);
+  assert.deepEqual(spreadHosts({ h2: 'other-settings' }), []);
+  assert.deepEqual(spreadHosts({ h1: 'cilium' }), []);
+  assert.deepEqual(spreadHosts({}, false), []);
+  assert.deepEqual(spreadHosts({ h1: 'no-node', h2: 'untried' }), ['h3']);
+  assert.deepEqual(spreadHosts({ h1: 'no-node', h2: 'untried', h3: 'untried' }), ['h2', 'h3']);
+  assert.deepEqual(spreadHosts({ h1: 'no-node', h2: 'other-settings', h3: 'blocked' }), ['h2']);
 });
 
 test('a node on which lbd has ended gets connections when nobody else can serve the address', () => {
   const [h1, h2, n1] = ['h1', 'h2', 'n1'] as [MemberName, MemberName, MemberName];
   const node = { name: h2, weight: 100, ip: '10.0.1.2' as Ip, mac: undefined, isThere: true, isLast: true };
   const other = { ...node, name: n1, ip: '10.0.1.3' as Ip, isLast: false };
-  const sharers = (lbd: readonly MemberName[], ...nodes: readonly PlainNode[]) => [
+  const spreadHosts = (lbd: readonly MemberName[], ...nodes: readonly PlainNode[]) => [
     ...withPlainNodes(new Set(lbd), nodes),
   ];
-  assert.deepEqual(sharers([], node), [h2]);
-  assert.deepEqual(sharers([h1], node), [h1]);
-  assert.deepEqual(sharers([], node, other), [n1]);
-  assert.deepEqual(sharers([], node, { ...other, isThere: false }), [h2]);
-  assert.deepEqual(sharers([h1], node, other), [h1, n1]);
+  assert.deepEqual(spreadHosts([], node), [h2]);
+  assert.deepEqual(spreadHosts([h1], node), [h1]);
+  assert.deepEqual(spreadHosts([], node, other), [n1]);
+  assert.deepEqual(spreadHosts([], node, { ...other, isThere: false }), [h2]);
+  assert.deepEqual(spreadHosts([h1], node, other), [h1, n1]);
   // Gossip still knows it as a host.
-  const shared = address(1, 20, { sharers: new Set([h2]), nodes: [node] });
-  assert.deepEqual(sharingHosts(shared), [node]);
+  const shared = address(1, 20, { spreadHosts: new Set([h2]), nodes: [node] });
+  assert.deepEqual(bucketHostsOf(shared), [node]);
 });
 
 test('limitSets() leaves the lowest addresses of each owner their hosts; one host serves each of the others', () => {
   const hosts = Array.from({ length: 6 }, (_, index) => `h${index + 1}` as MemberName);
-  const of = (last: number, owner: string, sharers: readonly number[], obstacle?: ShareObstacle) =>
+  const of = (last: number, owner: string, spreadHosts: readonly number[], obstacle?: SpreadObstacle) =>
     address(1, last, {
       owner: owner as MemberName,
       place: { nodes: new Set() as ReadonlySet<string> } as Place,
-      sharers: new Set(sharers.flatMap((index) => hosts[index] ?? [])),
+      spreadHosts: new Set(spreadHosts.flatMap((index) => hosts[index] ?? [])),
       obstacles: new Map(obstacle === undefined ? [] : [[owner as MemberName, obstacle]]),
     });
   const all = [
@@ -139,7 +139,7 @@ test('limitSets() leaves the lowest addresses of each owner their hosts; one hos
     of(15, 'h1', [5]),
     ...[21, 22, 23].map((last, index) => of(last, 'edge', [index, index + 1], 'no-node')),
   ];
-  const sizes = limitSets(all, 2).map(({ ip, sharers }) => `${ip.slice(-2)}: ${sharers.size}`);
+  const sizes = limitSets(all, 2).map(({ ip, spreadHosts }) => `${ip.slice(-2)}: ${spreadHosts.size}`);
   assert.deepEqual(sizes, ['13: 0', '11: 2', '12: 2', '14: 2', '15: 1', '21: 2', '22: 2', '23: 1']);
   assert.equal(limitSets(all, 9), all);
 });

@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Config } from '../../../../../src/config/types.ts';
-import type { ShareObstacle, SpreadAddress } from '../../../../../src/daemon/features/spread/spread-plan.ts';
+import type { SpreadAddress, SpreadObstacle } from '../../../../../src/daemon/features/spread/spread-plan.ts';
 import {
   clientStatuses,
   refusalTexts,
-  type SharingFacts,
-  sharingProblems,
-  sharingStatus,
-  withSharers,
+  type SpreadFacts,
+  spreadProblems,
+  spreadStatus,
+  withSpreadHosts,
 } from '../../../../../src/daemon/features/spread/status.ts';
-import { unsharedClient } from '../../../../../src/daemon/tell/explain.ts';
+import { unspreadClient } from '../../../../../src/daemon/tell/explain.ts';
 import type { Place } from '../../../../../src/election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
@@ -24,15 +24,15 @@ const MEMBERS = ['h1', 'h2', 'h3', 'h4'] as MemberName[];
 /** An address of h1 as `self` sees it; h4 is in another subnet. */
 function facts({
   self = 'h1',
-  sharers = ['h1', 'h2'],
+  spreadHosts = ['h1', 'h2'],
   obstacles = [],
   refusal,
 }: {
   readonly self?: string;
-  readonly sharers?: readonly string[];
-  readonly obstacles?: readonly (readonly [string, ShareObstacle])[];
+  readonly spreadHosts?: readonly string[];
+  readonly obstacles?: readonly (readonly [string, SpreadObstacle])[];
   readonly refusal?: string;
-} = {}): SharingFacts {
+} = {}): SpreadFacts {
   const address: SpreadAddress = {
     ip: '192.0.2.10' as Ip,
     owner: 'h1' as MemberName,
@@ -46,8 +46,8 @@ function facts({
     subnet: '192.0.2.0/24' as SegmentKey,
     isHere: self === 'h1',
     able: new Set(),
-    sharers: new Set(sharers as MemberName[]),
-    obstacles: new Map(obstacles as [MemberName, ShareObstacle][]),
+    spreadHosts: new Set(spreadHosts as MemberName[]),
+    obstacles: new Map(obstacles as [MemberName, SpreadObstacle][]),
     searched: [],
     loneHost: 'h1' as MemberName,
     nodes: [],
@@ -70,8 +70,8 @@ function facts({
   };
 }
 
-test('sharingStatus() gives the share of each host, and why another has none', () => {
-  const { hosts, obstacle } = sharingStatus(facts({ obstacles: [['h4' as never, 'no-node']] }));
+test('spreadStatus() gives the share of each host, and why another has none', () => {
+  const { hosts, obstacle } = spreadStatus(facts({ obstacles: [['h4' as never, 'no-node']] }));
   assert.equal(obstacle, undefined);
   const [first, second, ...others] = hosts;
   assert.ok(first && second);
@@ -83,8 +83,8 @@ test('sharingStatus() gives the share of each host, and why another has none', (
   ]);
 });
 
-test('sharingStatus() names the host that keeps the owner from sharing', () => {
-  const { hosts, obstacle } = sharingStatus(facts({ sharers: [], obstacles: [['h2', 'other-settings']] }));
+test('spreadStatus() names the host that keeps the owner from sharing', () => {
+  const { hosts, obstacle } = spreadStatus(facts({ spreadHosts: [], obstacles: [['h2', 'other-settings']] }));
   assert.equal(
     obstacle,
     'the owner serves all connections until h2 has the same settings of spread and of excluded Nodes, and the same version of lbd',
@@ -100,25 +100,27 @@ test('sharingStatus() names the host that keeps the owner from sharing', () => {
   ]);
 });
 
-test('sharingStatus() says that a host that has never reached the API server does not know the endpoints', () => {
-  const { address, ...more } = facts({ sharers: [] });
-  const { obstacle } = sharingStatus({ ...more, address: { ...address, isUnclear: true } });
+test('spreadStatus() says that a host that has never reached the API server does not know the endpoints', () => {
+  const { address, ...more } = facts({ spreadHosts: [] });
+  const { obstacle } = spreadStatus({ ...more, address: { ...address, isUnclear: true } });
   assert.match(
     obstacle ?? '',
     /started while the API server is away, and never knew.* an owner in this state serves all/,
   );
 });
 
-test('sharingStatus() names a network plugin that takes packets before lbd does', () => {
-  const { obstacle } = sharingStatus(facts({ sharers: [], obstacles: [['h1', 'cilium']] }));
+test('spreadStatus() names a network plugin that takes packets before lbd does', () => {
+  const { obstacle } = spreadStatus(facts({ spreadHosts: [], obstacles: [['h1', 'cilium']] }));
   assert.match(obstacle ?? '', /^the owner serves all connections: Cilium .*maglev$/);
-  const { obstacle: none, hosts } = sharingStatus(facts({ sharers: ['h1'], obstacles: [['h2', 'calico']] }));
+  const { obstacle: none, hosts } = spreadStatus(
+    facts({ spreadHosts: ['h1'], obstacles: [['h2', 'calico']] }),
+  );
   assert.equal(none, undefined);
   assert.match(hosts[1]?.reason ?? '', /^Calico's eBPF /);
 });
 
-test('sharingStatus() lists the nodes without lbd of an owner that is no node', () => {
-  const { address, ...more } = facts({ sharers: ['n1'], obstacles: [['h1', 'no-node']] });
+test('spreadStatus() lists the nodes without lbd of an owner that is no node', () => {
+  const { address, ...more } = facts({ spreadHosts: ['n1'], obstacles: [['h1', 'no-node']] });
   const node = (name: string, isThere: boolean, isLast = false) => {
     return {
       name: name as MemberName,
@@ -130,63 +132,63 @@ test('sharingStatus() lists the nodes without lbd of an owner that is no node', 
     };
   };
   const nodes = [node('n1', true), node('n2', false), node('n3', true, true)];
-  const { hosts, obstacle } = sharingStatus({ ...more, address: { ...address, nodes } });
+  const { hosts, obstacle } = spreadStatus({ ...more, address: { ...address, nodes } });
   assert.equal(obstacle, undefined);
   assert.deepEqual(hosts.slice(-3), [
     { name: 'n1', share: 1 },
     { name: 'n2', share: 0, reason: 'it does not answer the owner' },
     { name: 'n3', share: 0, reason: 'others can serve the address, and come first' },
   ]);
-  const alone = sharingStatus({ ...more, address: { ...address, sharers: new Set() } });
+  const alone = spreadStatus({ ...more, address: { ...address, spreadHosts: new Set() } });
   assert.match(alone.obstacle ?? '', /^the owner is no node, and there is none /);
   assert.equal(alone.hosts[0]?.share, 0);
 });
 
-test('sharingStatus() says why an owner that is no node does not use a node without lbd', () => {
+test('spreadStatus() says why an owner that is no node does not use a node without lbd', () => {
   const known = ['n1', 'n2', 'n3'].map((name) => ({
     name,
     ips: [],
     isExcluded: name === 'n1',
     isLast: false,
   }));
-  const { address, ...more } = facts({ sharers: ['h2'], obstacles: [['h1', 'no-node']] });
+  const { address, ...more } = facts({ spreadHosts: ['h2'], obstacles: [['h1', 'no-node']] });
   const place = { nodes: new Set(['n1', 'n3']) as ReadonlySet<string> } as Place;
   const edge = { ...more, address: { ...address, place } };
-  assert.deepEqual(sharingStatus({ ...edge, nodes: known }).hosts.slice(-3), [
+  assert.deepEqual(spreadStatus({ ...edge, nodes: known }).hosts.slice(-3), [
     { name: 'n1', share: 0, reason: 'it is excluded from load balancing' },
     { name: 'n2', share: 0, reason: 'it has no usable endpoint (externalTrafficPolicy: Local)' },
     { name: 'n3', share: 0, reason: 'it has no address in the subnet, so it may be behind a router' },
   ]);
   assert.equal(
-    sharingStatus({ ...facts(), nodes: known }).hosts.length,
+    spreadStatus({ ...facts(), nodes: known }).hosts.length,
     MEMBERS.length,
     'an owner that is a node',
   );
 });
 
-test('sharingStatus() gives all to the owner while the kernel refuses the rules', () => {
-  const { hosts, obstacle } = sharingStatus(facts({ refusal: 'the kernel refuses' }));
+test('spreadStatus() gives all to the owner while the kernel refuses the rules', () => {
+  const { hosts, obstacle } = spreadStatus(facts({ refusal: 'the kernel refuses' }));
   assert.deepEqual([obstacle, hosts[0]?.share, hosts[1]?.share], ['the kernel refuses', 1, 0]);
 });
 
-test('withSharers() counts the hosts that serve an address besides its owner', () => {
+test('withSpreadHosts() counts the hosts that serve an address besides its owner', () => {
   const [one, two, alone] = ['192.0.2.10', '192.0.2.11', '192.0.2.12'].map((ip) => owner(ip as Ip));
   assert.ok(one && two && alone);
-  const sharers = (...names: readonly string[]) => ({ sharers: new Set(names as MemberName[]) });
+  const spreadHosts = (...names: readonly string[]) => ({ spreadHosts: new Set(names as MemberName[]) });
   const shared = new Map([
-    [one.ip, sharers('edge-2', 'edge-3', 'edge-4')],
+    [one.ip, spreadHosts('edge-2', 'edge-3', 'edge-4')],
     // The owner has no endpoint, and gives all connections to another host.
-    [two.ip, sharers('edge-4')],
-    [alone.ip, sharers()],
+    [two.ip, spreadHosts('edge-4')],
+    [alone.ip, spreadHosts()],
   ]);
   const owners = [one, two, alone].map((each) => ({ ...each, owner: 'edge-2' }));
   assert.deepEqual(
-    withSharers(owners, shared).map(({ otherSharers }) => otherSharers),
+    withSpreadHosts(owners, shared).map(({ otherSharers }) => otherSharers),
     [2, 1, undefined],
   );
 });
 
-test('sharingProblems() names each host that keeps others from sharing or gets no share, once', () => {
+test('spreadProblems() names each host that keeps others from sharing or gets no share, once', () => {
   const obstacles = new Map([
     ['h2' as MemberName, 'other-settings' as const],
     ['h3' as MemberName, 'no-node' as const],
@@ -195,9 +197,9 @@ test('sharingProblems() names each host that keeps others from sharing or gets n
     ['h6' as MemberName, 'cilium' as const],
   ]);
   const ips = ['192.0.2.10', '192.0.2.11', '192.0.2.12'] as Ip[];
-  const shared = new Map(ips.map((ip) => [ip, { ip, obstacles, sharers: new Set<MemberName>() }]));
+  const shared = new Map(ips.map((ip) => [ip, { ip, obstacles, spreadHosts: new Set<MemberName>() }]));
   assert.deepEqual(
-    sharingProblems(shared, () => 'h1').map(({ severity, text, remedy }) => [severity, text, remedy]),
+    spreadProblems(shared, () => 'h1').map(({ severity, text, remedy }) => [severity, text, remedy]),
     [
       [
         'warning',
@@ -217,12 +219,12 @@ test('sharingProblems() names each host that keeps others from sharing or gets n
     ],
   );
   assert.deepEqual(
-    sharingProblems(new Map(), () => 'h1'),
+    spreadProblems(new Map(), () => 'h1'),
     [],
   );
   const problems = (more: object, unanswered?: ReadonlySet<MemberName>) => {
-    const address = { ip: ips[0] as Ip, obstacles: new Map(), sharers: new Set<MemberName>(), ...more };
-    return sharingProblems(new Map([[address.ip, address]]), () => 'h1', unanswered).map((each) => each.text);
+    const address = { ip: ips[0] as Ip, obstacles: new Map(), spreadHosts: new Set<MemberName>(), ...more };
+    return spreadProblems(new Map([[address.ip, address]]), () => 'h1', unanswered).map((each) => each.text);
   };
   assert.match(
     problems({ isLimited: true }).join(),
@@ -234,7 +236,7 @@ test('sharingProblems() names each host that keeps others from sharing or gets n
     problems(untried, new Set(['h2' as MemberName])).join(),
     /^h2 gets no share .* answers its trial$/,
   );
-  const [{ text } = { text: '' }] = sharingProblems(shared, () => 'h3');
+  const [{ text } = { text: '' }] = spreadProblems(shared, () => 'h3');
   assert.match(text, /^nobody serves 192\.0\.2\.10 and 2 more: the owner is no node, and there is none /);
 });
 
@@ -278,7 +280,7 @@ test('a client is on the owner of an address that is not shared out', () => {
   const client = { ip: '198.51.100.7' as Ip, port: 40_000 };
   const reason = 'the owner serves all connections';
   const ports = ['TCP 80', 'UDP 53'];
-  assert.deepEqual(clientStatuses(facts({ sharers: [] }), client, 7), [{ host: 'h1', ports, reason }]);
-  assert.deepEqual(unsharedClient('local', 'h1'), { host: 'h1', ports: [], reason });
-  assert.equal(unsharedClient('virtual', undefined).reason, 'routers choose the host');
+  assert.deepEqual(clientStatuses(facts({ spreadHosts: [] }), client, 7), [{ host: 'h1', ports, reason }]);
+  assert.deepEqual(unspreadClient('local', 'h1'), { host: 'h1', ports: [], reason });
+  assert.equal(unspreadClient('virtual', undefined).reason, 'routers choose the host');
 });

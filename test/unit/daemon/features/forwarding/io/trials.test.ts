@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Trials } from '../../../../../../src/daemon/features/forwarding/io/trials.ts';
 import {
-  type SharedOwner,
   type Third,
+  type TrialOwner,
   wayKey,
 } from '../../../../../../src/daemon/features/forwarding/trial-owners.ts';
 import type { MemberName } from '../../../../../../src/election/types.ts';
@@ -92,12 +92,12 @@ test('the way to one owner may work in one subnet and be blocked in another', as
     onFailure: () => resolve(),
     now: fastClock(),
   });
-  const [first, second] = ['10.0.0', '10.1.0'].map((net): [string, SharedOwner] => {
+  const [first, second] = ['10.0.0', '10.1.0'].map((net): [string, TrialOwner] => {
     const [as, from, ip] = [`${net}.200`, `${net}.2`, `${net}.3`] as [Ip, Ip, Ip];
     const subnet: Prefix = { network: `${net}.0` as Ip, length: 24 };
     const thirds = [{ ip, port: 7946, isHost: true }];
     return [wayKey(subnet, OWNER), { name: OWNER, as, from, ports: [40_000], thirds }];
-  }) as [[string, SharedOwner], [string, SharedOwner]];
+  }) as [[string, TrialOwner], [string, TrialOwner]];
   trials.update(new Map([first, second]));
   await promise;
   assert.deepEqual(

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { Config } from '../../../../../../src/config/types.ts';
 import type { AddressPlan } from '../../../../../../src/daemon/decide/address-plan.ts';
 import type {
-  KnownSharers,
+  KnownSpreadHosts,
   NodesOfAddresses,
 } from '../../../../../../src/daemon/features/spread/io/endpoint-record.ts';
 import {
@@ -151,7 +151,7 @@ async function workOfHeir(
     settling: { isSettled: true },
     items: new Map([[IP, { place: {} }]]),
     eligibility: {
-      sharers: ({ nodes }: Pick<Place, 'nodes'>, serves: (name: MemberName) => boolean) =>
+      spreadHosts: ({ nodes }: Pick<Place, 'nodes'>, serves: (name: MemberName) => boolean) =>
         new Set([...(nodes ?? [])].filter((name) => serves(name as MemberName))),
     },
   };
@@ -270,22 +270,22 @@ test('a host that is no node asks nodes with lbd, too, whether it is cut off', a
 
 test('after a start without the API server, a host goes by the endpoints that it knew last', async () => {
   const localService = service('web', { status: [IP], externalTrafficPolicy: 'Local' });
-  const sharers = async (endpointsSynced: boolean, before?: NodesOfAddresses) => {
+  const spreadHosts = async (endpointsSynced: boolean, before?: NodesOfAddresses) => {
     const services = () => new Map([[KEY, localService]]);
     const known = before && { endpoints: before, yielding: new Map() };
     const endpoints = { known, learn: () => {}, close: async () => {} };
     const { spreading } = await workOfHeir({}, undefined, { services, endpoints }, endpointsSynced);
-    const { sharers: all, isUnclear } = spreading.shared.get(IP) ?? assert.fail();
+    const { spreadHosts: all, isUnclear } = spreading.spreadAddresses.get(IP) ?? assert.fail();
     return [...all, isUnclear];
   };
   const known = new Map([[IP, new Set([nameOf(2)])]]);
-  assert.deepEqual(await sharers(false, known), [nameOf(2), false]);
-  assert.deepEqual(await sharers(false), ['n1', true]);
-  assert.deepEqual(await sharers(true, known), ['n1', false], 'the election knows better');
+  assert.deepEqual(await spreadHosts(false, known), [nameOf(2), false]);
+  assert.deepEqual(await spreadHosts(false), ['n1', true]);
+  assert.deepEqual(await spreadHosts(true, known), ['n1', false], 'the election knows better');
 });
 
 test('a host remembers the endpoints of each shared address, also of one whose NIC is down', async () => {
-  let learned: KnownSharers | undefined;
+  let learned: KnownSpreadHosts | undefined;
   const endpoints: SpreadingOptions['endpoints'] = {
     known: undefined,
     learn: (now) => {
@@ -301,8 +301,8 @@ test('a host remembers the endpoints of each shared address, also of one whose N
 test('after a start without the API server, a host whose Node did not work gets a share only if no other may', async () => {
   const localService = service('web', { status: [IP], externalTrafficPolicy: 'Local' });
   const [other, node] = [nameOf(1), nameOf(2)];
-  const sharers = async (...yielding: readonly MemberName[]) => {
-    const known: KnownSharers = {
+  const spreadHosts = async (...yielding: readonly MemberName[]) => {
+    const known: KnownSpreadHosts = {
       endpoints: new Map([[IP, new Set([other, node])]]),
       yielding: new Map(yielding.map((name) => [metaOf(name === other ? 1 : 2).node, 'is not ready'])),
     };
@@ -315,11 +315,11 @@ test('after a start without the API server, a host whose Node did not work gets 
       },
       false,
     );
-    return [...(spreading.shared.get(IP)?.able ?? [])];
+    return [...(spreading.spreadAddresses.get(IP)?.able ?? [])];
   };
-  assert.deepEqual(await sharers(), [other, node]);
-  assert.deepEqual(await sharers(node), [other]);
-  assert.deepEqual(await sharers(other, node), [other, node]);
+  assert.deepEqual(await spreadHosts(), [other, node]);
+  assert.deepEqual(await spreadHosts(node), [other]);
+  assert.deepEqual(await spreadHosts(other, node), [other, node]);
 });
 
 test('the kernel goes on sharing an address out for as long as it keeps it, which grows with the number of addresses', async () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KEPT_MS } from '../../../../../src/daemon/features/kept-connections/owner-history.ts';
-import { FormerSharers } from '../../../../../src/daemon/features/spread/former-sharers.ts';
+import { FormerSpreadHosts } from '../../../../../src/daemon/features/spread/former-spread-hosts.ts';
 import type { Neighbour } from '../../../../../src/daemon/features/spread/near-hosts.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
@@ -18,10 +18,10 @@ function hosts(drained?: MemberName): readonly Neighbour[] {
 }
 
 test('among many hosts, those are searched that had a share within a day, and drained ones for as long as they are', () => {
-  const former = new FormerSharers();
+  const former = new FormerSpreadHosts();
   const [, first, second, third] = NAMES as [MemberName, MemberName, MemberName, MemberName];
-  const searched = (sharers: readonly MemberName[], atMs: number, drained?: MemberName) =>
-    former.searched('subnet', hosts(drained), new Set(sharers), instant(atMs)).map(({ name }) => name);
+  const searched = (spreadHosts: readonly MemberName[], atMs: number, drained?: MemberName) =>
+    former.searched('subnet', hosts(drained), new Set(spreadHosts), instant(atMs)).map(({ name }) => name);
   assert.deepEqual(searched([first, second, third], 0), ['h0', first, second, third]);
   assert.deepEqual(searched([first], KEPT_MS - 1, second), ['h0', first, second, third]);
   assert.deepEqual(searched([first], KEPT_MS, second), ['h0', first, second]);
@@ -29,10 +29,10 @@ test('among many hosts, those are searched that had a share within a day, and dr
 });
 
 test('the host that served an address alone stays known while all share it and it moves', () => {
-  const former = new FormerSharers();
+  const former = new FormerSpreadHosts();
   const [, first, second, third] = NAMES as [MemberName, MemberName, MemberName, MemberName];
-  const lone = (owner: MemberName, sharers: readonly MemberName[]) =>
-    former.loneHost('10.0.0.200' as Ip, owner, new Set(sharers));
+  const lone = (owner: MemberName, spreadHosts: readonly MemberName[]) =>
+    former.loneHost('10.0.0.200' as Ip, owner, new Set(spreadHosts));
   assert.deepEqual(
     [lone(first, NAMES), lone(second, []), lone(third, NAMES), lone(third, [first]), lone(third, NAMES)],
     [first, second, second, first, first],

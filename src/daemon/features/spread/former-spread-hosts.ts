@@ -9,7 +9,7 @@ import { VISITED_MAX } from './spread-plan.ts';
 const SCOPES_MAX = 65_536;
 
 /** Remembers which hosts had a share, where there are more hosts than a packet can visit. */
-export class FormerSharers {
+export class FormerSpreadHosts {
   readonly #until = new Map<string, Map<MemberName, Instant>>();
   /** Bounded by the shared addresses. */
   readonly #loneHosts = new Map<Ip, MemberName>();
@@ -18,12 +18,12 @@ export class FormerSharers {
   searched(
     scope: string,
     hosts: readonly Neighbour[],
-    sharers: ReadonlySet<MemberName>,
+    spreadHosts: ReadonlySet<MemberName>,
     now: Instant,
   ): readonly Neighbour[] {
     const known = this.#until.get(scope) ?? new Map<MemberName, Instant>();
     for (const [name, until] of known) if (until <= now) known.delete(name);
-    for (const name of sharers) known.set(name, after(now, KEPT_MS));
+    for (const name of spreadHosts) known.set(name, after(now, KEPT_MS));
     if (this.#until.size < SCOPES_MAX || this.#until.has(scope)) this.#until.set(scope, known);
     if (hosts.length <= VISITED_MAX) return hosts;
     // A drained host keeps its connections until they end or somebody stops it, however long that takes.
@@ -31,9 +31,9 @@ export class FormerSharers {
   }
 
   /** The host that served the address alone last. If lbd has not seen that, it was most likely the first owner that lbd has seen. */
-  loneHost(ip: Ip, owner: MemberName, sharers: ReadonlySet<MemberName>): MemberName {
-    const [only = owner] = sharers;
-    const host = sharers.size <= 1 ? only : (this.#loneHosts.get(ip) ?? owner);
+  loneHost(ip: Ip, owner: MemberName, spreadHosts: ReadonlySet<MemberName>): MemberName {
+    const [only = owner] = spreadHosts;
+    const host = spreadHosts.size <= 1 ? only : (this.#loneHosts.get(ip) ?? owner);
     this.#loneHosts.set(ip, host);
     return host;
   }
