@@ -80,7 +80,7 @@ export class CheckState {
   }
 
   /**
-   * How many of its addresses this host has now. Call this before `answered()` and `look()`. If there is a new one, the wait for a
+   * How many of its addresses this host has now. Call this before `answered()` and `checkDeadline()`. If there is a new one, the wait for a
    * good answer begins again: all hosts may have got their last one at the same time, and would lose the address in turn at once.
    * Returns whether the host has lost the last one because of late answers.
    */
@@ -93,7 +93,7 @@ export class CheckState {
   }
 
   answered({ verdict, reason }: CheckAnswer, now: Instant): void {
-    this.look(now);
+    this.checkDeadline(now);
     if (verdict === 'good') {
       this.#goodInRow += 1;
       this.#lastGoodAt = now;
@@ -116,7 +116,7 @@ export class CheckState {
    * The time passes. Call this at `deadline()`: if it is much later, this process did not run for a while, so it may have missed
    * answers. That counts once until the next good answer: a host that is always too slow still loses the address.
    */
-  look(now: Instant): void {
+  checkDeadline(now: Instant): void {
     if (now < this.deadline()) return;
     const failsAt = after(this.#waitsSince, this.patienceMs);
     if (now > after(failsAt, LATE_MS) && !this.#isExcused) {

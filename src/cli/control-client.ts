@@ -19,7 +19,7 @@ const TIMEOUT_MS = 5_000;
 
 const MAX_REFUSAL_CHARACTERS = 1_000;
 
-const LOOK = 'see "systemctl status lbd"';
+const STATUS_HINT = 'see "systemctl status lbd"';
 
 /**
  * Gets the answer to `GET /v1/status`, of any version, for output that passes it on unchanged. Without an answer within
@@ -29,7 +29,7 @@ export async function fetchStatus(socket: string, timeoutMs: number = TIMEOUT_MS
   const body = await ask(socket, 'GET', '/v1/status', timeoutMs);
   const answer = parseJson(body);
   if (!isStatusAnswer(answer)) {
-    throw new LbdError('control.bad-answer', `what answers on ${socket} is not lbd; ${LOOK}`, {
+    throw new LbdError('control.bad-answer', `what answers on ${socket} is not lbd; ${STATUS_HINT}`, {
       fields: { socket },
     });
   }
@@ -151,7 +151,7 @@ function asDrainStatus(socket: string, body: string): DrainStatus {
 function notOfThisVersion(socket: string): LbdError {
   return new LbdError(
     'control.bad-answer',
-    `what answers on ${socket} is not the lbd of this version; ${LOOK}`,
+    `what answers on ${socket} is not the lbd of this version; ${STATUS_HINT}`,
     { fields: { socket } },
   );
 }
@@ -225,7 +225,7 @@ function refusal(status: number, path: string, body: string): LbdError | undefin
 function explain(thrown: unknown, socket: string, timedOutMs?: number): LbdError {
   const [code, message] =
     timedOutMs !== undefined
-      ? ['control.timeout', `lbd does not answer on ${socket} within ${timedOutMs / 1000} s; ${LOOK}`]
+      ? ['control.timeout', `lbd does not answer on ${socket} within ${timedOutMs / 1000} s; ${STATUS_HINT}`]
       : explainErrno((thrown as NodeJS.ErrnoException).code, thrown, socket);
   return new LbdError(code, message, { fields: { socket } });
 }
@@ -235,7 +235,7 @@ function explainErrno(errno: string | undefined, thrown: unknown, socket: string
     case 'ENOENT':
       return [
         'control.no-socket',
-        `no socket ${socket}: lbd is not running here, or listens elsewhere; ${LOOK}`,
+        `no socket ${socket}: lbd is not running here, or listens elsewhere; ${STATUS_HINT}`,
       ];
     case 'EACCES':
     case 'EPERM':
@@ -244,8 +244,11 @@ function explainErrno(errno: string | undefined, thrown: unknown, socket: string
         `no access to ${socket}: be root, or in the group lbctl: "usermod -aG lbctl USER"`,
       ];
     case 'ECONNREFUSED':
-      return ['control.refused', `nobody listens on ${socket}, which an lbd that ended left behind; ${LOOK}`];
+      return [
+        'control.refused',
+        `nobody listens on ${socket}, which an lbd that ended left behind; ${STATUS_HINT}`,
+      ];
     default:
-      return ['control.failed', `cannot ask lbd on ${socket}: ${errorText(thrown)}; ${LOOK}`];
+      return ['control.failed', `cannot ask lbd on ${socket}: ${errorText(thrown)}; ${STATUS_HINT}`];
   }
 }

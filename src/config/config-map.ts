@@ -69,16 +69,16 @@ export function overriddenValues(
   merged: MergedDocument,
 ): readonly { readonly path: KeyPath; readonly line: number | undefined }[] {
   const found: { readonly path: KeyPath; readonly line: number | undefined }[] = [];
-  const look = (table: object, inUse: unknown, path: KeyPath): void => {
+  const visit = (table: object, inUse: unknown, path: KeyPath): void => {
     for (const [key, value] of Object.entries(table)) {
       const at = [...path, key];
       const used = typeof inUse === 'object' && inUse !== null ? Reflect.get(inUse, key) : undefined;
       const isTable = typeof value === 'object' && value !== null && !Array.isArray(value);
-      if (isTable) look(value, used, at);
+      if (isTable) visit(value, used, at);
       else if (merged.originOf(at).layer > 0 && JSON.stringify(value) !== JSON.stringify(used))
         found.push({ path: at, line: locate(at) });
     }
   };
-  look(document, merged.document, []);
+  visit(document, merged.document, []);
   return found;
 }

@@ -52,7 +52,7 @@ const MISSED_SPREAD_MS = 1_000;
  * a candidate without gossip needs to notice that the Lease is free.
  */
 export const STAND_BACK_MS = 10_000;
-const STAND_BACK_LOOK_MS = 1_000;
+const STAND_BACK_POLL_MS = 1_000;
 /** How long a host leaves a free Lease to others if more hosts share another configuration. */
 export const OUTVOTED_MS = 15_000;
 /** If none of them takes it, this host keeps the Lease for this long: they may be cut off from the API server. */
@@ -414,7 +414,7 @@ function release(attempt: number, record: LeaseRecord): LeaseEffect {
 
 /** This host has released the Lease and continues as a candidate. */
 function released(state: LeaseState, record: LeaseRecord, now: Instant): LeaseStep {
-  const phase = { kind: 'waiting', until: after(now, STAND_BACK_LOOK_MS) } as const;
+  const phase = { kind: 'waiting', until: after(now, STAND_BACK_POLL_MS) } as const;
   return { state: { ...observe(state, record, now), unsure: false, conflicts: 0, phase }, effects: [] };
 }
 
@@ -427,10 +427,10 @@ function giveUp(state: LeaseState, why: string): LeaseStep {
 }
 
 function wait(state: LeaseState, now: Instant, random: Random): LeaseStep {
-  const lookAt = after(now, (state.isMissed ? RETRY_MS : CANDIDATE_MS) * (1 + JITTER * random()));
+  const pollAt = after(now, (state.isMissed ? RETRY_MS : CANDIDATE_MS) * (1 + JITTER * random()));
   const { record, since } = state.observed ?? { record: undefined, since: now };
   const expiresAt = after(since, (record?.durationMs ?? LEASE_DURATION_MS) + EXPIRY_SPREAD_MS * random());
-  const phase = { kind: 'waiting', until: earliest(lookAt, expiresAt) } as const;
+  const phase = { kind: 'waiting', until: earliest(pollAt, expiresAt) } as const;
   return { state: { ...state, unsure: false, phase }, effects: [] };
 }
 
@@ -446,7 +446,7 @@ function takeFree(
   if (now >= takeAt)
     return write({ ...state, keepsUntil: outvoted ? after(now, OUTVOTED_KEEP_MS) : undefined }, now);
   // Ask again soon: the reason to stand back may end earlier.
-  const until = earliest(takeAt, after(now, STAND_BACK_LOOK_MS));
+  const until = earliest(takeAt, after(now, STAND_BACK_POLL_MS));
   return { state: { ...state, phase: { kind: 'waiting', until } }, effects: [] };
 }
 

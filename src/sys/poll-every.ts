@@ -1,4 +1,4 @@
-type Look = { readonly everyS: number; readonly look: () => void };
+type Poll = { readonly everyS: number; readonly callback: () => void };
 
 const PERIOD_MS = 1_000;
 /** A wake-up for another reason does the polls that are due within this time. */
@@ -12,23 +12,23 @@ const LATE_MS = 10;
 const LATER_MS = 70;
 
 /** Shared by the whole process, so that all entries use one timer. */
-const looks = new Set<Look>();
+const polls = new Set<Poll>();
 let timer: NodeJS.Timeout | undefined;
 let rounds = 0;
 let polledAtMs = 0;
 
 /**
- * Calls `look` about every `everyS` seconds until the returned function is called. Use it where exact times do not matter:
+ * Calls `callback` about every `everyS` seconds until the returned function is called. Use it where exact times do not matter:
  * on an idle host a wake-up costs more than most of these calls, so they share one timer, and other wake-ups where they can.
  * The timer does not keep the process alive.
  */
-export function pollEvery(everyS: number, look: () => void): () => void {
-  const entry = { everyS, look };
-  looks.add(entry);
+export function pollEvery(everyS: number, callback: () => void): () => void {
+  const entry = { everyS, callback };
+  polls.add(entry);
   if (timer === undefined) wait(LATE_MS);
   return () => {
-    looks.delete(entry);
-    if (looks.size > 0) return;
+    polls.delete(entry);
+    if (polls.size > 0) return;
     clearTimeout(timer);
     timer = undefined;
   };
@@ -48,5 +48,5 @@ function wait(lateMs: number): void {
 function poll(lateMs: number): void {
   wait(lateMs);
   rounds += 1;
-  for (const entry of [...looks]) if (looks.has(entry) && rounds % entry.everyS === 0) entry.look();
+  for (const entry of [...polls]) if (polls.has(entry) && rounds % entry.everyS === 0) entry.callback();
 }

@@ -12,7 +12,7 @@ import { jsonText, printable } from '../render/text.ts';
 
 /** The commands about members and owners, see docs/operations.md. */
 
-const LOOK_EVERY_MS = 50;
+const POLL_EVERY_MS = 50;
 /** On a host with 100,000 connections, lbd works for half a second to count them. */
 const COUNT_EVERY_MS = 2_000;
 /** Enough for many addresses: a batch takes about 100 ms to move. */
@@ -57,7 +57,7 @@ export async function drain(
   let status = await command(socket, 'drain');
   const deadline = performance.now() + limitMs;
   while (!status.done && status.drained && performance.now() < deadline) {
-    await sleep(LOOK_EVERY_MS);
+    await sleep(POLL_EVERY_MS);
     status = await fetchDrain(socket, 'addresses only');
   }
   if (wait !== undefined && status.done) status = await fetchDrain(socket, 'with connections');

@@ -16,7 +16,7 @@ export type WatchOptions = {
 };
 
 /** The result of one request for the status. `atMs` is the time of day. */
-type Look =
+type Poll =
   | { readonly kind: 'answer'; readonly atMs: number; readonly answer: StatusAnswer }
   /** `sinceMs`: the time of the last answer, or of the first request. */
   | { readonly kind: 'silence'; readonly atMs: number; readonly sinceMs: number; readonly error: LbdError };
@@ -43,20 +43,20 @@ export async function watchStatus(
   let wasHeard = false;
   while (signal?.aborted !== true) {
     const askedAt = performance.now();
-    const look = await lookAt(socket, heardMs);
-    const tookMs = look.kind === 'answer' ? performance.now() - askedAt : 0;
+    const poll = await pollStatus(socket, heardMs);
+    const tookMs = poll.kind === 'answer' ? performance.now() - askedAt : 0;
     // Waiting does not help a user who may not ask. While lbd starts, its socket may refuse everybody for a moment.
-    if (look.kind === 'silence' && look.error.code === 'control.denied' && !wasHeard) throw look.error;
-    if (look.kind === 'answer') {
-      heardMs = look.atMs;
+    if (poll.kind === 'silence' && poll.error.code === 'control.denied' && !wasHeard) throw poll.error;
+    if (poll.kind === 'answer') {
+      heardMs = poll.atMs;
       wasHeard = true;
     }
-    show(look);
+    show(poll);
     await sleep(Math.max(everyMs, PAUSE_SHARE * tookMs), undefined, signal && { signal }).catch(() => {});
   }
 }
 
-async function lookAt(socket: string, sinceMs: number): Promise<Look> {
+async function pollStatus(socket: string, sinceMs: number): Promise<Poll> {
   try {
     const answer = await fetchStatus(socket);
     return { kind: 'answer', atMs: Date.now(), answer };
@@ -66,14 +66,14 @@ async function lookAt(socket: string, sinceMs: number): Promise<Look> {
   }
 }
 
-function jsonLines(io: CliIo): (look: Look) => void {
+function jsonLines(io: CliIo): (poll: Poll) => void {
   let last: string | undefined;
-  return (look) => {
-    const text = look.kind === 'silence' ? look.error.code : keyOf(look.answer);
+  return (poll) => {
+    const text = poll.kind === 'silence' ? poll.error.code : keyOf(poll.answer);
     if (text === last) return;
     last = text;
-    if (look.kind === 'silence') io.err(`lbctl: ${silenceText(look)}\n`);
-    else io.out(jsonText(look.answer, 0));
+    if (poll.kind === 'silence') io.err(`lbctl: ${silenceText(poll)}\n`);
+    else io.out(jsonText(poll.answer, 0));
   };
 }
 
@@ -87,17 +87,17 @@ function keyOf(answer: StatusAnswer): string {
   }
 }
 
-function log(io: CliIo): (look: Look) => void {
+function log(io: CliIo): (poll: Poll) => void {
   let last: string | undefined;
-  return (look) => {
+  return (poll) => {
     const text =
-      look.kind === 'silence' ? look.error.code : renderStatus(asStatusDocument(look.answer), plainPaint);
+      poll.kind === 'silence' ? poll.error.code : renderStatus(asStatusDocument(poll.answer), plainPaint);
     const key = withoutTimes(text);
     if (key === last) return;
     const gap = last === undefined ? '' : '\n';
     last = key;
-    const shown = look.kind === 'silence' ? `${silenceText(look)}\n` : text;
-    io.out(`${gap}${formatDay(look.atMs)} ${formatClock(look.atMs)}\n${shown}`);
+    const shown = poll.kind === 'silence' ? `${silenceText(poll)}\n` : text;
+    io.out(`${gap}${formatDay(poll.atMs)} ${formatClock(poll.atMs)}\n${shown}`);
   };
 }
 
@@ -105,24 +105,24 @@ function log(io: CliIo): (look: Look) => void {
 const MARK = '* ';
 const NO_MARK = '  ';
 
-function frames(io: CliIo, { all, everyMs }: WatchOptions): (look: Look) => void {
+function frames(io: CliIo, { all, everyMs }: WatchOptions): (poll: Poll) => void {
   const screen = new Screen();
   const changes = new LineChanges();
   const paint = io.colour ? colourPaint : plainPaint;
   const end = `every ${everyMs / 1000}s; * changed in the last ${formatAge(MARKED_MS)}`;
   let last: StatusDocument | undefined;
-  return (look) => {
+  return (poll) => {
     const size = io.terminal?.() ?? FALLBACK_SIZE;
     // The last line and the one for the cursor stay free.
     const height = size.rows - 2;
     const columns = size.columns - NO_MARK.length;
     const room = (used: number): Room => (all ? { columns } : { columns, rows: height - used });
-    if (look.kind === 'answer') last = asStatusDocument(look.answer);
+    if (poll.kind === 'answer') last = asStatusDocument(poll.answer);
     const lines =
-      look.kind === 'silence'
-        ? silentFrame(look, last, paint, room)
-        : liveFrame(asStatusDocument(look.answer), changes, look.atMs, paint, room(0));
-    const foot = paint('dim', `${NO_MARK}${formatClock(look.atMs)}, ${end}`);
+      poll.kind === 'silence'
+        ? silentFrame(poll, last, paint, room)
+        : liveFrame(asStatusDocument(poll.answer), changes, poll.atMs, paint, room(0));
+    const foot = paint('dim', `${NO_MARK}${formatClock(poll.atMs)}, ${end}`);
     io.out(screen.draw([...lines.slice(0, height), foot], size));
   };
 }
@@ -147,19 +147,19 @@ function liveFrame(
 
 /** The last status is shown without colours, so that it does not look like the present one. */
 function silentFrame(
-  look: Extract<Look, { kind: 'silence' }>,
+  poll: Extract<Poll, { kind: 'silence' }>,
   last: StatusDocument | undefined,
   paint: Paint,
   room: (used: number) => Room,
 ): readonly string[] {
-  const said = wrap(silenceText(look), room(0).columns).map((line) => `${NO_MARK}${paint('red', line)}`);
+  const said = wrap(silenceText(poll), room(0).columns).map((line) => `${NO_MARK}${paint('red', line)}`);
   if (last === undefined) return said;
-  const head = [...said, '', `${NO_MARK}The last status, of ${formatClock(look.sinceMs)}:`, ''];
+  const head = [...said, '', `${NO_MARK}The last status, of ${formatClock(poll.sinceMs)}:`, ''];
   const old = linesOf(renderStatus(last, plainPaint, room(head.length)));
   return [...head, ...old.map((line) => paint('dim', `${NO_MARK}${line}`))];
 }
 
-function silenceText({ atMs, sinceMs, error }: Extract<Look, { kind: 'silence' }>): string {
+function silenceText({ atMs, sinceMs, error }: Extract<Poll, { kind: 'silence' }>): string {
   const why = printable(errorText(error));
   return `nothing has answered since ${formatClock(sinceMs)}, for ${formatAge(atMs - sinceMs)}: ${why}`;
 }

@@ -131,7 +131,7 @@ async function diagnose(socket: string, file: string, sources: DoctorSources): P
         cause: obstacle === undefined ? 'there is no configuration to go by' : `${source} is not valid`,
       })),
     ];
-  const found = [...begin, ...(await lookAround(socket, config, daemon, programs, sources))];
+  const found = [...begin, ...(await inspect(socket, config, daemon, programs, sources))];
   return [...found, ...otherProblems(status?.problems ?? [], hasErrors(found))];
 }
 
@@ -140,7 +140,7 @@ function livingHosts(status: StatusDocument | undefined): number {
 }
 
 /** Everything for which a configuration is needed. */
-async function lookAround(
+async function inspect(
   socket: string,
   config: Config,
   daemon: Daemon,

@@ -18,7 +18,7 @@ const STANDARD_INPUT = '-';
 const TRIES = 5;
 const CODE_LINE_BYTES_MAX = 1 << 10;
 const MEET_WITHIN_MS = 5_000;
-const LOOK_EVERY_MS = 100;
+const POLL_EVERY_MS = 100;
 const NEXT = 'run "lbctl setup", which goes on from here';
 
 /**
@@ -105,6 +105,6 @@ async function meetOthers({ control, gossip }: Config): Promise<string> {
       return `this host shares the addresses with ${others.map(({ name }) => name).join(', ')}`;
     if (performance.now() > deadline)
       return `no other host is heard yet: is port ${gossip?.port} open between the hosts, UDP and TCP? "lbctl members" shows them`;
-    await sleep(LOOK_EVERY_MS);
+    await sleep(POLL_EVERY_MS);
   }
 }

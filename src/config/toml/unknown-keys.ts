@@ -123,12 +123,12 @@ export function tableName(path: KeyPath): string {
 }
 
 /** More lines than the longest block of comments in the shipped file. */
-const LINES_LOOKED_AT = 200;
+const LINES_SEARCHED = 200;
 
 /** The commented headers above a line (1-based), up to the header that it is under. */
 export function commentedHeadersAbove(lines: readonly string[], line: number): readonly CommentedHeader[] {
   const found: CommentedHeader[] = [];
-  for (let at = line - 1; at > 0 && at > line - LINES_LOOKED_AT; at--) {
+  for (let at = line - 1; at > 0 && at > line - LINES_SEARCHED; at--) {
     const text = lines[at - 1] ?? '';
     if (/^\s*\[/.test(text)) break;
     const header = /^\s*#\s*\[{1,2}([\w.]{1,64})\]{1,2}\s*(?:#.*)?$/.exec(text);

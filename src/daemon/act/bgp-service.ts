@@ -105,7 +105,7 @@ export class BgpService implements Part {
   #last = { tookMs: 0, at: bootTimeMs() };
   #updating: NodeJS.Timeout | undefined;
   /** Looks at the host once for all changes of one turn of the event loop. */
-  #isLooking = false;
+  #isScheduled = false;
   /** The state of the host for which the peers were last updated, as text. */
   #hostText = '';
   /** lbd is ending: sessions begin and end only by `handOver()` and `end()` from now on. */
@@ -185,8 +185,8 @@ export class BgpService implements Part {
     this.#updateSpeaker();
     // Thousands of addresses may have another pool now.
     const plan = this.#plan;
-    if (plan === undefined) this.#lookSoon();
-    else void inTurns(this.prepare(plan)).then(() => this.#lookSoon());
+    if (plan === undefined) this.#schedule();
+    else void inTurns(this.prepare(plan)).then(() => this.#schedule());
   }
 
   *prepare(plan: AddressPlan): Steps<void> {
@@ -207,7 +207,7 @@ export class BgpService implements Part {
       routesChanged ||
       links.present.length + links.gone.length > 0 ||
       [addresses.present, addresses.gone].some((changed) => changed.some((address) => !isOurs(address)));
-    if (hasHostChanged || addresses.gone.length > 0) this.#lookSoon();
+    if (hasHostChanged || addresses.gone.length > 0) this.#schedule();
     // Routers wait for new addresses. Ignore renewals: they are most of what the kernel reports, and they change nothing here.
     else if (addresses.present.some(({ ip }) => !this.#held.has(ip))) this.#updateInTurn();
   }
@@ -228,11 +228,11 @@ export class BgpService implements Part {
     this.#updating ??= setTimeout(() => void update(), pauseMs);
   }
 
-  #lookSoon(): void {
-    if (this.#isLooking) return;
-    this.#isLooking = true;
+  #schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
     inOwnTurn(() => {
-      this.#isLooking = false;
+      this.#isScheduled = false;
       if (this.#isOver) return;
       this.#updateSpeaker();
       this.#update();
@@ -288,7 +288,7 @@ export class BgpService implements Part {
 
   /** Leaves every session open for the next lbd, without a message to the router. Resolves when the next lbd can take over. */
   async handOver(): Promise<void> {
-    this.#lookNoMore();
+    this.#stopUpdates();
     if (this.#speaker === undefined) return;
     this.#handedOver = await this.#speaker.handOver((name, fd) => this.#options.store.keep(name, fd));
     this.#speaker = undefined;
@@ -298,11 +298,11 @@ export class BgpService implements Part {
 
   /** Tells routers that this host no longer serves anything. Call this before any address is removed. */
   end(why: string): void {
-    this.#lookNoMore();
+    this.#stopUpdates();
     this.#endSessions(why);
   }
 
-  #lookNoMore(): void {
+  #stopUpdates(): void {
     this.#isOver = true;
     clearTimeout(this.#updating);
     this.#timer.close();
@@ -329,7 +329,7 @@ export class BgpService implements Part {
   }
 
   async close(): Promise<void> {
-    this.#lookNoMore();
+    this.#stopUpdates();
     await this.#file?.close();
   }
 
@@ -370,7 +370,7 @@ export class BgpService implements Part {
   /** How long `RouterDiscovery` keeps a router depends on the state of its session, so look again. */
   #sessionChanged(): void {
     this.#file?.changed();
-    if (this.#discovery !== undefined && !this.#isOver) this.#lookSoon();
+    if (this.#discovery !== undefined && !this.#isOver) this.#schedule();
   }
 
   #newSpeaker(): Speaker {

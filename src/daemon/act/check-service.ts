@@ -215,7 +215,7 @@ export class CheckService implements Part {
     checked.timerAt = NEVER;
     const now = bootTimeMs();
     this.#noteHeld(checked, now);
-    checked.state.look(now);
+    checked.state.checkDeadline(now);
     this.#settle(checked);
   }
 

@@ -23,9 +23,9 @@ import type { WriteOutcome } from './allocation/allocator.ts';
 /** Few, so that they cost the API server and hosts of older versions little while thousands of Services are new. */
 const MOST_AT_ONCE = 8;
 /** Comparing thousands of Services takes milliseconds. */
-const LOOK_PAUSE_MS = 200;
+const COMPARE_PAUSE_MS = 200;
 /** Compare this often even if nothing was heard of a change: no event tells when the election knows all owners. */
-const LOOK_AGAIN_MS = 10_000;
+const COMPARE_AGAIN_MS = 10_000;
 const MOVE_PAUSE_MS = 1_000;
 const SENTENCE_PAUSE_MS = 300_000;
 const RETRY_FIRST_MS = 1_000;
@@ -68,7 +68,7 @@ export class ConditionWriter {
   readonly #pauses = new Map<ServiceKey, Pause>();
   /** Since when this host allocates. The allocator before it may have written a sentence right before. */
   #since: Instant | undefined;
-  #lookedAt = instant(0);
+  #comparedAt = instant(0);
   #movedAt = instant(0);
   #timer: NodeJS.Timeout | undefined;
   #timerAt: Instant = NEVER;
@@ -82,8 +82,8 @@ export class ConditionWriter {
   }
 
   /** Call this after a change that may concern conditions. */
-  look(): void {
-    this.#scheduleLook(after(this.#lookedAt, LOOK_PAUSE_MS));
+  schedule(): void {
+    this.#scheduleAt(after(this.#comparedAt, COMPARE_PAUSE_MS));
   }
 
   /** The API server answers again: ends the first pause after failures, unless it asked for that pause. */
@@ -91,7 +91,7 @@ export class ConditionWriter {
     const until = this.#options.now();
     for (const [key, pause] of this.#pauses)
       if (!pause.isFixed) this.#pauses.set(key, { ...pause, until, isFixed: true });
-    this.look();
+    this.schedule();
   }
 
   close(): void {
@@ -100,21 +100,21 @@ export class ConditionWriter {
     clearTimeout(this.#timer);
   }
 
-  #scheduleLook(at: Instant): void {
+  #scheduleAt(at: Instant): void {
     if (this.#isClosed || at >= this.#timerAt) return;
     clearTimeout(this.#timer);
     this.#timerAt = at;
     this.#timer = setTimeout(
       () => {
         this.#timerAt = NEVER;
-        if (this.#isComparing) this.#scheduleLook(after(this.#options.now(), LOOK_PAUSE_MS));
-        else void this.#lookNow();
+        if (this.#isComparing) this.#scheduleAt(after(this.#options.now(), COMPARE_PAUSE_MS));
+        else void this.#compareNow();
       },
       Math.max(0, at - this.#options.now()),
     );
   }
 
-  async #lookNow(): Promise<void> {
+  async #compareNow(): Promise<void> {
     this.#isComparing = true;
     try {
       await inTurns(this.#compare());
@@ -125,20 +125,20 @@ export class ConditionWriter {
 
   *#compare(): Generator<void> {
     const now = this.#options.now();
-    this.#lookedAt = now;
+    this.#comparedAt = now;
     this.#due = [];
     const source = this.#options.source();
     if (source === undefined) {
       this.#since = undefined;
       this.#written.clear();
       this.#pauses.clear();
-      this.#scheduleLook(after(now, LOOK_AGAIN_MS));
+      this.#scheduleAt(after(now, COMPARE_AGAIN_MS));
       return;
     }
     this.#since ??= now;
     for (const map of [this.#written, this.#pauses])
       for (const key of map.keys()) if (!source.services.has(key)) map.delete(key);
-    let next = after(now, LOOK_AGAIN_MS);
+    let next = after(now, COMPARE_AGAIN_MS);
     const due: Due[] = [];
     for (const service of source.services.values()) {
       yield;
@@ -162,7 +162,7 @@ export class ConditionWriter {
     }
     if (this.#isClosed) return;
     this.#due = due.reverse();
-    this.#scheduleLook(next);
+    this.#scheduleAt(next);
     this.#writeNext();
   }
 
@@ -179,7 +179,7 @@ export class ConditionWriter {
   }
 
   #sentenceAt({ key }: Service): Instant {
-    return after(this.#written.get(key) ?? this.#since ?? this.#lookedAt, SENTENCE_PAUSE_MS);
+    return after(this.#written.get(key) ?? this.#since ?? this.#comparedAt, SENTENCE_PAUSE_MS);
   }
 
   #writeNext(): void {
@@ -212,7 +212,7 @@ export class ConditionWriter {
         this.#options.logger.warn({ service: key, error: outcome.message }, 'conditions.write-failed');
     } else this.#pauses.set(key, { service, failures: 0, until: after(now, RECHECK_MS), isFixed: false });
     this.#writeNext();
-    if (this.#due.length === 0) this.look();
+    if (this.#due.length === 0) this.schedule();
   }
 }
 

@@ -62,7 +62,7 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
     const { report: what, services } = named;
     const rival = what.kind === 'rival-heard' ? network.failover.memberWith(what.mac) : undefined;
     reportLog.write(named, rival);
-    reconciler.conditions.look();
+    reconciler.conditions.schedule();
     // No Event for a conflict with a member: claims settle it in milliseconds, and a hand-over overlaps on purpose.
     if (rival !== undefined) return;
     const known = cluster.client.services();
@@ -75,7 +75,7 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
   changes.on('api-recovered', () => reconciler.serverRecovered());
   changes.on('layer2-vips', () => reconciler.addressesChanged());
   changes.on('address-free', () => reconciler.silenceFound());
-  changes.onAny(['claims', 'members', 'routed-vips'], () => reconciler.conditions.look());
+  changes.onAny(['claims', 'members', 'routed-vips'], () => reconciler.conditions.schedule());
   changes.on('vip-report', report);
   // Idle clients of an [[address]] would wait for half a minute before they connect to the new owner.
   changes.on('vips-leaving', (ips) => endConnections(ips.filter((ip) => reconciler.wasStatic(ip))));

@@ -68,7 +68,7 @@ const MOST_CHOICES = 32;
 /** How long one turn of the event loop reads Services. After a start or a reload, reading all may take several turns. */
 const READING_MS = 5;
 /** In a flood, look this often for new addresses that machines have taken. There may be thousands of new ones. */
-const TAKEN_LOOK_MS = 50;
+const TAKEN_CHECK_MS = 50;
 
 export type ReconcilerOptions = {
   readonly config: () => Pick<Config, 'host' | 'pools' | 'gossip' | 'addresses'> &
@@ -115,7 +115,7 @@ export type ReconcilerOptions = {
   readonly hostPool?: HostPool;
   readonly prefixPool?: PrefixPool;
   readonly features?: Pick<Features, 'isSpread' | 'isForEgress' | 'egressConditions'>;
-  readonly nodeWatch: Pick<NodeWatch, 'look'>;
+  readonly nodeWatch: Pick<NodeWatch, 'update'>;
   readonly health: Pick<HealthCheckService, 'checked'> | undefined;
   readonly outages?: Pick<OutageWatch, 'outage'>;
   readonly checks?: Pick<CheckService, 'advertised' | 'untaken'>;
@@ -259,7 +259,7 @@ export class Reconciler {
     if (change === 'endpoints') return schedule.isFlooded ? schedule.later() : schedule.soonForEndpoints();
     const key = change?.after?.key;
     if (change?.isOfConditions && key !== undefined && !this.allocator.isBusyWith(key))
-      return this.conditions.look();
+      return this.conditions.schedule();
     if (change !== undefined) schedule.serviceChanged();
     if (schedule.isFlooded) this.addressesChanged();
     else if (this.#isWaitedFor(change)) schedule.soon();
@@ -280,7 +280,7 @@ export class Reconciler {
     this.#takenTimer ??= setTimeout(() => {
       this.#takenTimer = undefined;
       if (this.allocator.noteTaken((ip) => local.isTakenByOther(ip))) schedule.soon();
-    }, TAKEN_LOOK_MS);
+    }, TAKEN_CHECK_MS);
   }
 
   #verdict(ip: Ip): Verdict {
@@ -466,7 +466,7 @@ export class Reconciler {
       schedule.within(Math.min(validForMs, hostPool?.validForMs ?? validForMs));
     }
     decided.isFollowed = true;
-    this.conditions.look();
+    this.conditions.schedule();
     if (!mayAllocate) return this.events.notAllocating();
     this.events.allocated(this.allocations, services);
     yield;
@@ -529,7 +529,7 @@ export class Reconciler {
     const endpointsSynced = cluster.endpointsSynced();
     const isComplete = cluster.synced();
     const members = election?.swim.members().values();
-    const yieldingNodes = this.#options.nodeWatch.look({
+    const yieldingNodes = this.#options.nodeWatch.update({
       nodes,
       hosts: new Set(members?.map(({ meta }) => meta.node) ?? [host.node]),
       steadySince: cluster.nodesSteadySince(),

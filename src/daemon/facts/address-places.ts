@@ -27,7 +27,7 @@ import type { ForwardingWatch } from './hosts/forwarding-watch.ts';
 import { SubnetRecord } from './subnet-record.ts';
 
 /** How often lbd checks whether the members' subnets changed. Until then, no host serves addresses in a changed subnet. */
-const LOOK_EVERY_S = 1;
+const POLL_EVERY_S = 1;
 
 const NODES_UNKNOWN = 'it is not known yet whether Calico is in the cluster';
 const NEEDS_UNKNOWN = 'it is not known yet whether others need an address of its aggregate';
@@ -88,7 +88,7 @@ export class AddressPlaces {
   readonly nicsBefore: ReadonlySet<string>;
   /** The number of members before this run; undefined until there is an election to ask. */
   #memberCount: number | undefined;
-  readonly #stopLooking: () => void;
+  readonly #stopPolling: () => void;
   /** What the last plan knew of the members and of this host's readiness, as text. */
   #lastFacts = '';
   #pools: readonly PoolConfig[];
@@ -117,7 +117,7 @@ export class AddressPlaces {
     this.#classifier.restore(subnets, now);
     this.nicsBefore = new Set(nics);
     this.#nicsWithout = this.nicsBefore;
-    this.#stopLooking = pollEvery(LOOK_EVERY_S, () => this.#look());
+    this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.#poll());
   }
 
   reconfigure({ pools }: Pick<Config, 'pools'>): void {
@@ -212,7 +212,7 @@ export class AddressPlaces {
   }
 
   close(): void {
-    this.#stopLooking();
+    this.#stopPolling();
   }
 
   /**
@@ -238,7 +238,7 @@ export class AddressPlaces {
     return { ...place, route: prefixOf(ip, FAMILY_BITS[familyOf(ip)]), reason };
   }
 
-  #look(): void {
+  #poll(): void {
     const now = bootTimeMs();
     const election = this.#options.election();
     const isNews = this.#textOf(election, this.#unsure(election, now)) !== this.#lastFacts;

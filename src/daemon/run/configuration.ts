@@ -38,7 +38,7 @@ export class Configuration {
             take: (loaded) => this.apply(loaded.config, readConfigOf(loaded)),
             logger,
           });
-    changes.on('config-map', () => configMap?.look());
+    changes.on('config-map', () => configMap?.check());
     this.origin = new ConfigOrigin(configFile, readConfigOf(source.loaded), () => configMap);
     this.parts = configMap === undefined ? [] : [configMap];
   }

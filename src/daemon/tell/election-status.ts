@@ -137,7 +137,7 @@ export function answeringHosts(election: Election, now: Instant) {
   return { get };
 }
 
-const NOT_LOOKED_INTO = 'too many addresses to explain each one here: run "lbctl explain" for this one';
+const NOT_EXPLAINED = 'too many addresses to explain each one here: run "lbctl explain" for this one';
 
 function withoutHeir(state: OwnershipState, place: Place, now: Instant): OwnerStatus {
   const { ip } = place;
@@ -151,16 +151,16 @@ function withoutHeir(state: OwnershipState, place: Place, now: Instant): OwnerSt
     sinceMs: since === undefined ? undefined : Math.round(now - since),
     heir: undefined,
   };
-  if (owner === undefined) return { ...known, state: 'free', reason: NOT_LOOKED_INTO };
+  if (owner === undefined) return { ...known, state: 'free', reason: NOT_EXPLAINED };
   if (owner === state.name) {
     const isHeld = state.holdings.local(ip) === 'held' && state.outgoing.moveOf(ip) === undefined;
-    return { ...known, state: 'mine', reason: isHeld ? undefined : NOT_LOOKED_INTO };
+    return { ...known, state: 'mine', reason: isHeld ? undefined : NOT_EXPLAINED };
   }
   const { member, isGone } = state.standings.of(owner);
   const serves = member !== undefined && !isGone && state.eligibility.reaches(owner, place);
   return serves
     ? withConflict(state, { ...known, state: 'theirs', reason: undefined })
-    : { ...known, state: 'orphaned', reason: NOT_LOOKED_INTO };
+    : { ...known, state: 'orphaned', reason: NOT_EXPLAINED };
 }
 
 const UNOWNED = { state: 'nobody', owner: undefined, epoch: 0, sinceMs: undefined, heir: undefined } as const;

@@ -170,7 +170,7 @@ export class Swim {
       default:
         message satisfies never;
     }
-    this.#lookAtSender(message.from, from, now);
+    this.#checkSender(message.from, from, now);
     this.#wake(now);
     return claims;
   }
@@ -338,7 +338,7 @@ export class Swim {
   }
 
   /** Does a push/pull with an unknown sender. Tells a sender that is gone here about that, so that it can refute. */
-  #lookAtSender(name: MemberName, from: Endpoint, now: Instant): void {
+  #checkSender(name: MemberName, from: Endpoint, now: Instant): void {
     const sender = this.#membership.table.get(name);
     if (sender === undefined) this.#pushPull.ask(from, now);
     else if (!isHere(sender.state)) this.#piggybackSender.notify(name, now);

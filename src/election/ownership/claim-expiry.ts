@@ -14,7 +14,7 @@ import type { OwnClaims } from './own-claims.ts';
 
 /** Claims of this age are checked. */
 export const AGED_MS = 24 * 3_600_000;
-export const LOOK_EVERY_MS = 3_600_000;
+export const CHECK_EVERY_MS = 3_600_000;
 
 export type ClaimExpiryHost = {
   readonly holdings: OwnClaims;
@@ -25,7 +25,7 @@ export type ClaimExpiryHost = {
 
 export class ClaimExpiry {
   readonly #host: ClaimExpiryHost;
-  #lookAt: Instant = NEVER;
+  #checkAt: Instant = NEVER;
 
   constructor(host: ClaimExpiryHost) {
     this.#host = host;
@@ -33,17 +33,17 @@ export class ClaimExpiry {
 
   /** Starts the timer if there are claims. */
   wake(now: Instant): void {
-    if (this.#lookAt === NEVER && this.#host.holdings.claims.size > 0)
-      this.#lookAt = after(now, LOOK_EVERY_MS);
+    if (this.#checkAt === NEVER && this.#host.holdings.claims.size > 0)
+      this.#checkAt = after(now, CHECK_EVERY_MS);
   }
 
   deadline(): Instant {
-    return this.#lookAt;
+    return this.#checkAt;
   }
 
   advance(now: Instant): void {
-    if (now < this.#lookAt) return;
-    this.#lookAt = NEVER;
+    if (now < this.#checkAt) return;
+    this.#checkAt = NEVER;
     const isWanted = this.#host.isWanted();
     if (isWanted === undefined) return;
     const { holdings, isGone } = this.#host;

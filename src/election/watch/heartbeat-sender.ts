@@ -62,11 +62,11 @@ export class HeartbeatSender {
 
   /** Whether a peer that has acknowledged heartbeat `seq` knows this host's current incarnation and lease. */
   hasAdvertised(seq: number, now: Instant): boolean {
-    this.#lookAtNews(now);
+    this.#checkNews(now);
     return seq >= this.#advertisedFrom;
   }
 
-  #lookAtNews(now: Instant): void {
+  #checkNews(now: Instant): void {
     const isLeaseKnown = isAsAdvertised(
       this.#leaseEndsAt(now),
       this.#advertisedLease,
@@ -96,7 +96,7 @@ export class HeartbeatSender {
     isolated: boolean,
     now: Instant,
   ): Heartbeat {
-    this.#lookAtNews(now);
+    this.#checkNews(now);
     const endsAt = this.#leaseEndsAt(now);
     this.#advertisedIncarnation = this.#incarnation();
     this.#advertisedLease = endsAt && { endsAt, at: now };

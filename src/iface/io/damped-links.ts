@@ -5,34 +5,34 @@ import type { ObservedChanges } from '../host/observed.ts';
 import type { IfIndex, Link } from '../types.ts';
 
 /** While a link flaps, lbd looks at the host this often: each transition changes addresses and routes as well. */
-const LOOK_INTERVAL_MS = 50;
+const UPDATE_INTERVAL_MS = 50;
 /** A timer may fire up to 1 ms early by its own rounding. */
 const TIMER_ROUNDING_MS = 1;
 
 /** The links as the rest of lbd should see them; see `link-damping.ts`. Owns only its timer. */
 export class DampedLinks {
   readonly #damping = new LinkDamping();
-  readonly #onLook: (bounced: readonly IfIndex[]) => void;
+  readonly #onUpdate: (bounced: readonly IfIndex[]) => void;
   #timer: NodeJS.Timeout | undefined;
-  #lookedAt: Instant | undefined;
-  #isLookDue = false;
+  #updatedAt: Instant | undefined;
+  #isUpdateDue = false;
 
-  /** `onLook`: look at the host now. `bounced`: links that stopped flapping and were believed to be up all the time. */
-  constructor(onLook: (bounced: readonly IfIndex[]) => void) {
-    this.#onLook = onLook;
+  /** `onUpdate`: look at the host now. `bounced`: links that stopped flapping and were believed to be up all the time. */
+  constructor(onUpdate: (bounced: readonly IfIndex[]) => void) {
+    this.#onUpdate = onUpdate;
   }
 
-  /** Whether to look at the host now that something changed. If not, `onLook` follows later. */
-  mayLook(): boolean {
+  /** Whether to look at the host now that something changed. If not, `onUpdate` follows later. */
+  mayUpdate(): boolean {
     const now = bootTimeMs();
-    const isSoon = this.#lookedAt !== undefined && now < after(this.#lookedAt, LOOK_INTERVAL_MS);
+    const isSoon = this.#updatedAt !== undefined && now < after(this.#updatedAt, UPDATE_INTERVAL_MS);
     if (isSoon && this.#damping.isFlapping()) {
-      this.#isLookDue = true;
+      this.#isUpdateDue = true;
       this.#arm();
       return false;
     }
-    this.#lookedAt = now;
-    this.#isLookDue = false;
+    this.#updatedAt = now;
+    this.#isUpdateDue = false;
     return true;
   }
 
@@ -60,9 +60,9 @@ export class DampedLinks {
 
   #arm(): void {
     if (this.#timer !== undefined) return;
-    const lookAt =
-      this.#isLookDue && this.#lookedAt !== undefined ? after(this.#lookedAt, LOOK_INTERVAL_MS) : NEVER;
-    const deadline = earliest(this.#damping.deadline(), lookAt);
+    const updateAt =
+      this.#isUpdateDue && this.#updatedAt !== undefined ? after(this.#updatedAt, UPDATE_INTERVAL_MS) : NEVER;
+    const deadline = earliest(this.#damping.deadline(), updateAt);
     if (deadline === NEVER) return;
     const pauseMs = Math.max(0, deadline - bootTimeMs()) + TIMER_ROUNDING_MS;
     this.#timer = setTimeout(() => {
@@ -75,11 +75,11 @@ export class DampedLinks {
   #fired(now: Instant): void {
     const isSteady = this.#damping.deadline() <= now;
     const bounced = isSteady ? this.#damping.takeSteady(now) : [];
-    const isLookDue =
-      this.#isLookDue && this.#lookedAt !== undefined && now >= after(this.#lookedAt, LOOK_INTERVAL_MS);
-    if (!isSteady && !isLookDue) return;
-    this.#lookedAt = now;
-    this.#isLookDue = false;
-    this.#onLook(bounced);
+    const isUpdateDue =
+      this.#isUpdateDue && this.#updatedAt !== undefined && now >= after(this.#updatedAt, UPDATE_INTERVAL_MS);
+    if (!isSteady && !isUpdateDue) return;
+    this.#updatedAt = now;
+    this.#isUpdateDue = false;
+    this.#onUpdate(bounced);
   }
 }

@@ -122,7 +122,7 @@ export class LocalDriver {
     );
     const bounced = this.#steady.changed(changes.linkTransitions, this.#options.rtnetlink.observed().links);
     const mayDiffer = linksChanged || changes.routesChanged || hostChanged;
-    if (mayDiffer && this.#steady.mayLook()) this.#viewHost();
+    if (mayDiffer && this.#steady.mayUpdate()) this.#viewHost();
     this.#bounced(bounced);
     this.#noteAskers([...present, ...gone], changes.askedBy);
     // An address that lost the tag is somebody else's now.

@@ -11,7 +11,7 @@ import { pollEvery } from '../../sys/poll-every.ts';
  * machine, so a network namespace sees none.
  */
 
-const LOOK_EVERY_S = 5;
+const POLL_EVERY_S = 5;
 /** A table counts as full for this long after it refused an entry. In between it has room for others, as entries end. */
 const FULL_MS = 60_000;
 
@@ -38,17 +38,17 @@ export class NeighbourTables {
   readonly #now: () => Instant;
   readonly #root: string;
   readonly #states = new Map<Table, State>();
-  readonly #stopLooking: () => void;
+  readonly #stopPolling: () => void;
 
   constructor({ logger, now, root = '/proc' }: NeighbourTablesOptions) {
     this.#logger = logger;
     this.#now = now;
     this.#root = root;
-    this.look();
-    this.#stopLooking = pollEvery(LOOK_EVERY_S, () => this.look());
+    this.poll();
+    this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.poll());
   }
 
-  look(): void {
+  poll(): void {
     for (const table of TABLES) {
       const refused = columnSum(this.#read(table.file), 'table_fulls');
       if (refused !== undefined) this.#states.set(table, this.#next(table, refused));
@@ -69,7 +69,7 @@ export class NeighbourTables {
   }
 
   close(): void {
-    this.#stopLooking();
+    this.#stopPolling();
   }
 
   #next(table: Table, refused: number): State {

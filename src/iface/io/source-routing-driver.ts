@@ -85,7 +85,7 @@ export class SourceRoutingDriver {
   hostChanged(): void {
     const seen = JSON.stringify(this.#wantedNow());
     // The first look also removes what an earlier configuration left.
-    if (seen !== this.#seen) this.#look();
+    if (seen !== this.#seen) this.#schedule();
   }
 
   /**
@@ -96,7 +96,7 @@ export class SourceRoutingDriver {
     return this.#running;
   }
 
-  #look(): void {
+  #schedule(): void {
     this.#isDue = true;
     this.#running ??= this.#run();
   }
@@ -115,7 +115,7 @@ export class SourceRoutingDriver {
     this.#remover = remover ?? this.#remover;
     this.#noticed ??= setTimeout(() => {
       this.#noticed = undefined;
-      this.#look();
+      this.#schedule();
     }, NOTICED_MS);
   }
 
@@ -136,7 +136,7 @@ export class SourceRoutingDriver {
   /** Removes all of lbd's rules and routes from the host. */
   async removeAll(): Promise<void> {
     this.#isLeaving = true;
-    this.#look();
+    this.#schedule();
     await this.#running;
   }
 
@@ -176,14 +176,14 @@ export class SourceRoutingDriver {
         this.#failure = failure;
       }
     } finally {
-      // In the same turn as the last look at `#isDue`: a later `#look()` must start anew.
+      // In the same turn as the last look at `#isDue`: a later `#schedule()` must start anew.
       this.#running = undefined;
     }
     if (this.#isStopped || this.#isLeaving) return;
     if (!this.#isNeeded && this.#failure === undefined) return;
-    const lookMs = this.#failure === undefined ? COMPARE_MS : RETRY_MS;
+    const recheckMs = this.#failure === undefined ? COMPARE_MS : RETRY_MS;
     const repairMs = Math.max(1, Math.ceil(this.#nextRepairAt - bootTimeMs()));
-    this.#timer = setTimeout(() => this.#look(), Math.min(lookMs, repairMs));
+    this.#timer = setTimeout(() => this.#schedule(), Math.min(recheckMs, repairMs));
   }
 
   /** Returns the first failure. */

@@ -21,12 +21,12 @@ import { SysctlWatch } from './sysctl-watch.ts';
  * others, lbd reads the files every second. lbd does not restore the old values when it stops,
  * see docs/internals/repairs.md.
  */
-const LOOK_EVERY_S = 1;
+const POLL_EVERY_S = 1;
 /**
  * After this many looks without a change, lbd makes a full `check()`: the files may have new inodes, which
  * nothing watches yet.
  */
-const CALM_LOOKS = 30;
+const CALM_POLLS = 30;
 /**
  * lbd checks at once after a first write, and at most this often after more, so that a fight over a value
  * does not use up the CPU.
@@ -62,13 +62,13 @@ export class SysctlGuard {
    * something has to be corrected.
    */
   #held: ReadonlyMap<string, number | undefined> | undefined;
-  #stopLooking: () => void = () => {};
+  #stopPolling: () => void = () => {};
   readonly #watch: SysctlWatch;
   /** The timer of `checkSoon()`. */
   #checkLater: NodeJS.Timeout | undefined;
   #checkedAtMs = Number.NEGATIVE_INFINITY;
   /** Looks since the last `check()`. */
-  #calmLooks = 0;
+  #calmPolls = 0;
 
   constructor(options: SysctlGuardOptions) {
     this.#logger = options.logger;
@@ -87,9 +87,9 @@ export class SysctlGuard {
     const wanted = [...new Set(interfaces)].sort();
     if (wanted.join(' ') === this.#interfaces.join(' ')) return;
     this.#interfaces = wanted;
-    this.#stopLooking();
+    this.#stopPolling();
     this.check();
-    if (wanted.length > 0) this.#stopLooking = pollEvery(LOOK_EVERY_S, () => this.#look());
+    if (wanted.length > 0) this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.#poll());
   }
 
   /** Like `check()`, for events that may come often: a write to one of the files, or a change of a link. */
@@ -111,7 +111,7 @@ export class SysctlGuard {
     clearTimeout(this.#checkLater);
     this.#checkLater = undefined;
     this.#checkedAtMs = performance.now();
-    this.#calmLooks = 0;
+    this.#calmPolls = 0;
     // First, so that lbd misses no write from now on.
     this.#watch.follow(this.#places().map((place) => this.#pathOf(place)));
     const plan = this.#plan();
@@ -152,7 +152,7 @@ export class SysctlGuard {
 
   /** Leaves the values as they are: on a host with kube-ipvs0, the old ones would make several hosts answer for an address. */
   close(): void {
-    this.#stopLooking();
+    this.#stopPolling();
     clearTimeout(this.#checkLater);
     this.#watch.close();
   }
@@ -169,9 +169,9 @@ export class SysctlGuard {
   }
 
   /** Reads the values and compares them, which costs less than `check()`. */
-  #look(): void {
-    this.#calmLooks += 1;
-    if (this.#calmLooks >= CALM_LOOKS || !this.#isAsBefore()) this.check();
+  #poll(): void {
+    this.#calmPolls += 1;
+    if (this.#calmPolls >= CALM_POLLS || !this.#isAsBefore()) this.check();
   }
 
   #isAsBefore(): boolean {

@@ -69,7 +69,7 @@ export class VirtualDriver {
     this.#isOutdated = true;
     // Use another turn of the event loop: this one may have withdrawn thousands of routes.
     inOwnTurn(() => {
-      if (!this.#isStopped()) this.#look();
+      if (!this.#isStopped()) this.#reconcile();
     });
   }
 
@@ -82,7 +82,7 @@ export class VirtualDriver {
   plan(...wanted: Parameters<VirtualAddresses['want']>): void {
     if (!this.#machine.want(...wanted)) return;
     this.#isOutdated = true;
-    this.#look();
+    this.#reconcile();
   }
 
   kernelChanged({ links, addresses, routesChanged, askedBy }: ObservedChanges): void {
@@ -95,7 +95,7 @@ export class VirtualDriver {
     if (askedBy !== undefined) this.#noteAskers(changed.filter(isVirtualLink), own, askedBy);
     // lbd looks again when the requests under way have been answered.
     if (this.#running !== undefined) return;
-    if (own.length > 0 || routesChanged || changed.length > 0) this.#look();
+    if (own.length > 0 || routesChanged || changed.length > 0) this.#reconcile();
   }
 
   #noteAskers(
@@ -143,7 +143,7 @@ export class VirtualDriver {
     clearTimeout(this.#timer);
   }
 
-  #look(): void {
+  #reconcile(): void {
     if (this.#closed || this.#running !== undefined) return;
     this.#isOutdated = false;
     const requests = this.#machine.requests(this.#options.rtnetlink.observed(), bootTimeMs());
@@ -151,13 +151,13 @@ export class VirtualDriver {
     this.#askers.clear();
     this.#arm();
     if (requests.length === 0) return;
-    const lookAgain = () => {
-      if (!this.#isStopped()) this.#look();
+    const reconcileAgain = () => {
+      if (!this.#isStopped()) this.#reconcile();
     };
     this.#running = this.#apply(requests).finally(() => {
       this.#running = undefined;
       this.#options.onProgrammed?.();
-      inOwnTurn(lookAgain);
+      inOwnTurn(reconcileAgain);
     });
   }
 
@@ -201,7 +201,7 @@ export class VirtualDriver {
     const deadline = this.#machine.deadline();
     if (deadline === NEVER) return;
     const pause = Math.min(TIMER_MAX_MS, Math.max(1, Math.ceil(deadline - bootTimeMs())));
-    this.#timer = setTimeout(() => this.#look(), pause);
+    this.#timer = setTimeout(() => this.#reconcile(), pause);
   }
 
   #report(reports: readonly VirtualReport[]): void {

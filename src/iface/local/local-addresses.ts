@@ -291,7 +291,7 @@ export class LocalAddresses {
   #onRenewals(event: Extract<Event, { kind: 'renewals' }>, now: Instant): void {
     if (!this.#held.allow(event.allowed, event, now)) return;
     this.#questions.probing.doubt((ifIndex, ip) => isIn(event, ifIndex, ip), now);
-    this.#probeAhead.look(now);
+    this.#probeAhead.schedule(now);
     for (const [ip, entry] of [...this.entries()])
       if ('target' in entry && this.#held.renewals.isAllowed(entry.target.ifIndex, ip)) this.#settle(ip, now);
   }
@@ -305,7 +305,7 @@ export class LocalAddresses {
     for (const ip of [...this.entries().keys()]) if (this.#desired?.has(ip) !== true) this.#settle(ip, now);
     for (const { ip } of this.#kernel.all())
       if (this.#addressStates.get(ip) === undefined) this.#settle(ip, now);
-    this.#probeAhead.look(now);
+    this.#probeAhead.schedule(now);
   }
 
   #onSettings(settings: LocalSettings, now: Instant): void {
@@ -581,7 +581,7 @@ export class LocalAddresses {
     this.#probeAhead.advance(now, (ip) => this.#addressStates.get(ip) !== undefined);
     const round = this.#questions.advance(now);
     for (const ip of round.concluded) this.#settle(ip, now);
-    if (round.concluded.length > 0) this.#probeAhead.look(now);
+    if (round.concluded.length > 0) this.#probeAhead.schedule(now);
     if (round.presumed.some((ip) => this.#probeAhead.has(ip)))
       this.#effects.push({ kind: 'evidence-changed', isSilence: true });
     for (const served of round.served) this.#report({ kind: 'still-served', ...served });

@@ -20,7 +20,7 @@ export class ProbeAhead {
   #wanted: ReadonlyMap<Ip, Candidate['need']> = new Map();
   /** Each became the next one of its pool because a Service took the one before. Another Service may follow at once. */
   readonly #movedUp = new Set<Ip>();
-  #lookAt: Instant = NEVER;
+  #dueAt: Instant = NEVER;
   /** Some are due, but wait until other questions have ended. */
   #isWaiting = false;
 
@@ -38,20 +38,20 @@ export class ProbeAhead {
       if (need === 'next' && before.get(ip) === 'later') this.#movedUp.add(ip);
     // A Service has these now. The answer of a member for them says nothing once they are free again.
     for (const ip of before.keys()) if (!this.#wanted.has(ip)) this.#probing.forgetRelease(ip);
-    this.#lookAt = instant(0);
+    this.#dueAt = instant(0);
   }
 
   /** A member answered for `ip`, which this host should not hold. `before`: the evidence before that answer. */
   memberAnswered(ip: Ip, before: WireEvidence | undefined, now: Instant): void {
     if (!this.#wanted.has(ip)) return this.#probing.forget(ip);
     this.#probing.expectRelease(ip, before, now);
-    this.look(now);
+    this.schedule(now);
   }
 
   /** Members released these addresses, so their earlier answers no longer count. Returns whether there were any. */
   released(ips: readonly Ip[], now: Instant): boolean {
     const answered = ips.filter((ip) => this.#probing.forgetRelease(ip));
-    if (answered.length > 0) this.look(now);
+    if (answered.length > 0) this.schedule(now);
     return answered.length > 0;
   }
 
@@ -60,8 +60,8 @@ export class ProbeAhead {
   }
 
   /** Something changed that may make questions due. */
-  look(now: Instant): void {
-    this.#lookAt = earliest(this.#lookAt, now);
+  schedule(now: Instant): void {
+    this.#dueAt = earliest(this.#dueAt, now);
   }
 
   /** Asks the questions that are due. `isPursued` returns true for addresses that this host is already taking. */
@@ -69,14 +69,14 @@ export class ProbeAhead {
     if (this.deadline() > now) return;
     const interesting = new Set(this.#wanted.keys());
     for (const [ip] of this.#probing.conflicts()) interesting.add(ip);
-    this.#lookAt = NEVER;
+    this.#dueAt = NEVER;
     this.#isWaiting = false;
     for (const ip of interesting) {
       const selection = isPursued(ip) ? undefined : this.#select(ip);
       if (selection?.kind !== 'nic') continue;
       this.#ask(ip, selection.nic.ifIndex, now);
       const dueAt = this.#probing.dueAt(ip);
-      if (dueAt > now) this.#lookAt = earliest(this.#lookAt, dueAt);
+      if (dueAt > now) this.#dueAt = earliest(this.#dueAt, dueAt);
     }
   }
 
@@ -93,6 +93,6 @@ export class ProbeAhead {
   }
 
   deadline(): Instant {
-    return this.#isWaiting && !this.#probing.isBusy ? instant(0) : this.#lookAt;
+    return this.#isWaiting && !this.#probing.isBusy ? instant(0) : this.#dueAt;
   }
 }

@@ -61,7 +61,7 @@ const REFRESH_BEFORE_MS = 20_000;
 /** A station that had the address before gets it back if it answers within this time after lbd took it. */
 export const LATE_ANSWER_MS = 150;
 /** If lbd looks at the end of the silence this late, it did not run meanwhile and may have missed an answer. It asks again. */
-export const LOOKED_LATE_MS = 200;
+export const CHECKED_LATE_MS = 200;
 export const CONFLICT_RETRY_MS = 60_000;
 /** A member removes the address of a deleted Service within this time. */
 export const RELEASE_MS = 1_000;
@@ -418,7 +418,7 @@ export class Probing {
     const concluded: Ip[] = [];
     for (let ip = this.#ends.peekDue(now); ip !== undefined; ip = this.#ends.peekDue(now)) {
       const question = this.#questions.get(ip);
-      if (question !== undefined && now > after(this.#ends.get(ip), LOOKED_LATE_MS)) {
+      if (question !== undefined && now > after(this.#ends.get(ip), CHECKED_LATE_MS)) {
         this.restart(ip, now);
         continue;
       }

@@ -6,7 +6,7 @@ import type { TokenBucket } from '../../lib/token-bucket.ts';
 import type { IfIndex, WireMember } from '../types.ts';
 import type { RecentClaims } from '../wire/recent-claims.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
-import { LOOKED_LATE_MS, type ProbeFrame, probeBudget } from './probing.ts';
+import { CHECKED_LATE_MS, type ProbeFrame, probeBudget } from './probing.ts';
 import {
   ANSWER_WITHIN_MS,
   type Asking,
@@ -269,7 +269,7 @@ export class TakeOvers {
     if (phase.status === 'yielding' || phase.nextAt > now) return;
     if (phase.status === 'served') return this.#poll(group, phase, now, round);
     if (phase.sent < phase.probes) return this.#ask(group, phase, now, round);
-    if (now > after(phase.nextAt, LOOKED_LATE_MS)) {
+    if (now > after(phase.nextAt, CHECKED_LATE_MS)) {
       group.phase = asking(now);
       return this.#advanceGroup(group, now, round);
     }

@@ -48,7 +48,7 @@ import { type StatusOutcome, StatusWriter } from './status-writer.ts';
  */
 const VERIFY_INTERVAL_MS = 8_000;
 const VERIFY_TIMEOUT_MS = 8_000;
-const LOOK_FOR_KUBECONFIG_S = 1;
+const KUBECONFIG_POLL_S = 1;
 
 /** Nodes have up to 20 KB with their lists of images. */
 const NODES_PER_PAGE = 40;
@@ -150,7 +150,7 @@ export class KubeCluster {
   #verifyTimer: NodeJS.Timeout | undefined;
   #verifyTurn = 0;
   /** Ends the search for a kubeconfig. */
-  #stopLooking: () => void = () => {};
+  #stopPolling: () => void = () => {};
   #stopped = false;
 
   /** Throws LbdError (`kube.kubeconfig-…`) when the kubeconfig is unusable; sends no request. */
@@ -282,9 +282,9 @@ export class KubeCluster {
   /** Starts to list, watch and compete for the Lease. Returns at once, even when the server is away or there is no kubeconfig yet. */
   start(): void {
     if (this.#credentials.isThere) return this.#begin();
-    this.#stopLooking = pollEvery(LOOK_FOR_KUBECONFIG_S, () => {
-      if (!this.#credentials.lookForKubeconfig()) return;
-      this.#stopLooking();
+    this.#stopPolling = pollEvery(KUBECONFIG_POLL_S, () => {
+      if (!this.#credentials.pollKubeconfig()) return;
+      this.#stopPolling();
       this.#begin();
     });
   }
@@ -312,7 +312,7 @@ export class KubeCluster {
   async stop(): Promise<void> {
     if (this.#stopped) return;
     this.#stopped = true;
-    this.#stopLooking();
+    this.#stopPolling();
     clearInterval(this.#verifyTimer);
     for (const reflector of this.#reflectors()) reflector.stop();
     this.#events.stop();

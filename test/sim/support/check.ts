@@ -110,7 +110,7 @@ export class SimCheck {
       if (this.#timerAt !== deadline) return;
       this.#timerAt = NEVER;
       this.state.holds(this.#held, this.#host.clock());
-      this.state.look(this.#host.clock());
+      this.state.checkDeadline(this.#host.clock());
       this.#settle();
     });
   }

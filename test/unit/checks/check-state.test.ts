@@ -25,7 +25,7 @@ class Checked {
 
   wait(ms: number): this {
     this.now = after(this.now, ms);
-    this.state.look(this.now);
+    this.state.checkDeadline(this.now);
     return this;
   }
 }

@@ -83,7 +83,7 @@ export class HostPool implements HostAddressLookup {
   pools(pools: readonly PoolConfig[]): readonly PoolConfig[] {
     const pool = hostPoolOf(pools);
     const before = this.#own;
-    this.#look(pool);
+    this.#refresh(pool);
     if (this.#made.of !== pools || !isSameList(before, this.#own)) {
       this.#made = { of: pools, pools: pool === undefined ? pools : withHostAddresses(pools, this.#own) };
     }
@@ -96,7 +96,7 @@ export class HostPool implements HostAddressLookup {
     return this.#made.pools;
   }
 
-  #look(pool: PoolConfig | undefined): void {
+  #refresh(pool: PoolConfig | undefined): void {
     if (pool === undefined) {
       this.#own = this.#present = NO_ADDRESSES;
       this.#settling = new Map();

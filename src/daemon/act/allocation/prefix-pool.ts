@@ -22,7 +22,7 @@ export type PrefixPoolOptions = {
 };
 
 /** How often a host that starts looks whether it knows the others. */
-const LOOK_AGAIN_MS = 500;
+const RECHECK_MS = 500;
 
 /**
  * Pools with host parts, such as `::1:0/112`, in a network whose prefix changes. With a new prefix, each of their Services has the new address
@@ -42,7 +42,7 @@ export class PrefixPool {
   /** Networks in which other hosts are. While none lives: those of the last ones, which may come back. */
   #shared: ReadonlySet<string> = new Set();
   #knowsOthers = false;
-  #lookAgain: NodeJS.Timeout | undefined;
+  #recheckTimer: NodeJS.Timeout | undefined;
   /** The last result of `pools()`, and what it was made of. */
   #made: { readonly of: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] };
   /** The results of `followed()` while the networks stay the same. */
@@ -141,10 +141,10 @@ export class PrefixPool {
   }
 
   #waitForOthers(): void {
-    this.#lookAgain ??= setTimeout(() => {
-      this.#lookAgain = undefined;
+    this.#recheckTimer ??= setTimeout(() => {
+      this.#recheckTimer = undefined;
       this.#options.onChange();
-    }, LOOK_AGAIN_MS).unref();
+    }, RECHECK_MS).unref();
   }
 
   #follow(ingress: readonly Ingress[], network: Prefix): readonly Ingress[] {

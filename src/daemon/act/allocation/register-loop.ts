@@ -121,7 +121,7 @@ export class RegisterLoop {
   }
 
   /** Looks at once if a Service waits for a record. After a failure, the pause goes on. */
-  look(): void {
+  schedule(): void {
     if (this.#isRunning || this.#isClosed || this.#failures > 0) return;
     // Begin only for a record that a cycle can write. Cycles would never end while a Service waits for something else.
     const needsRecord = (wish: WantedRecord) =>

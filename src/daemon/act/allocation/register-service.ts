@@ -140,7 +140,7 @@ export class RegisterService implements Part, RegisterLookup {
     if (this.#loops.size === 0)
       this.#loops = new Map(registers.map((register) => [register.name, this.#loopFor(register, leaseUid)]));
     const isWaiting = this.#options.allocations().some(({ kind }) => kind === 'probing');
-    for (const loop of this.#loops.values()) if (isWaiting || loop.view === undefined) loop.look();
+    for (const loop of this.#loops.values()) if (isWaiting || loop.view === undefined) loop.schedule();
   }
 
   problems(): readonly string[] {

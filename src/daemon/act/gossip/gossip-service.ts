@@ -34,10 +34,10 @@ import { refusalBy, reportFields } from './report-fields.ts';
 import { isOutvoted, type SharedConfig } from './shared-config.ts';
 
 /** How often a draining host checks whether it is done. This affects only how long a stop takes. */
-const DRAIN_LOOK_MS = 20;
-const LOOKS_PER_HEIR_SEARCH = 10;
+const DRAIN_POLL_MS = 20;
+const POLLS_PER_HEIR_SEARCH = 10;
 /** After a change of claims, wait this long before looking for addresses that no host may have. */
-const HOMELESS_LOOK_MS = 100;
+const HOMELESS_CHECK_MS = 100;
 /** How long a stop waits for hand-overs that are under way. */
 const HAND_OVER_LIMIT_MS = 1_000;
 /** How long a stop waits for the others to take this host's addresses, with `drain_on_stop`. */
@@ -125,7 +125,7 @@ export class GossipService {
       onReport: (report) => this.#report(report),
       onPersist: () => {
         this.#state.changed();
-        this.#lookAtHomeless();
+        this.#scheduleHomelessCheck();
         options.changes.emit('claims');
       },
       onMembers: options.changes.emitter('members'),
@@ -158,7 +158,7 @@ export class GossipService {
     const { ownership } = this.#gossip.election;
     const deadline = bootTimeMs() + HAND_OVER_LIMIT_MS;
     while (ownership.isHandingOver() && bootTimeMs() < deadline) {
-      await new Promise((resolve) => setTimeout(resolve, DRAIN_LOOK_MS));
+      await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
     }
     this.#gossip.close(why);
     this.#moves.close();
@@ -235,13 +235,13 @@ export class GossipService {
   async #drain(limitMs: number): Promise<boolean> {
     const deadline = bootTimeMs() + limitMs;
     // Look for possible new owners only now and then: with thousands of addresses that takes long.
-    for (let looks = 0; !this.isDrained && bootTimeMs() < deadline; looks++) {
-      if (looks % LOOKS_PER_HEIR_SEARCH === 0 && !this.#hasHeirs()) break;
-      if (looks === 0) {
+    for (let polls = 0; !this.isDrained && bootTimeMs() < deadline; polls++) {
+      if (polls % POLLS_PER_HEIR_SEARCH === 0 && !this.#hasHeirs()) break;
+      if (polls === 0) {
         this.#options.drain.set(true);
         this.drainChanged();
       }
-      await new Promise((resolve) => setTimeout(resolve, DRAIN_LOOK_MS));
+      await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
     }
     return this.isDrained;
   }
@@ -353,7 +353,7 @@ export class GossipService {
    * Asks for a new plan when other addresses than before have no possible host, so that the allocator updates its Events. An
    * owner releases such an address only after the plan that says so.
    */
-  #lookAtHomeless(): void {
+  #scheduleHomelessCheck(): void {
     this.#homelessTimer ??= setTimeout(() => {
       this.#homelessTimer = undefined;
       const text = this.homeless()
@@ -362,7 +362,7 @@ export class GossipService {
       if (text === this.#lastHomeless) return;
       this.#lastHomeless = text;
       this.#options.onChange();
-    }, HOMELESS_LOOK_MS).unref();
+    }, HOMELESS_CHECK_MS).unref();
   }
 
   #updateSeeds(): void {

@@ -98,10 +98,10 @@ export class ForwardingWatch {
     } else if (now >= after(this.#answeredAt, FORGET_MS)) this.#hasProxy = false;
     if (this.#isClosed) return;
     if (this.lacksProxy !== lacksProxy) this.#options.onProxy?.();
-    this.#look();
+    this.#check();
   }
 
-  #look(): void {
+  #check(): void {
     if (this.#isAble || !this.#canForward()) return;
     this.#isAble = true;
     this.#askEvery(ASK_LATER_EVERY_S);

@@ -29,7 +29,7 @@ import {
 } from './host-addresses.ts';
 
 /** How often lbd checks whether the addresses of members changed. */
-const LOOK_EVERY_S = 1;
+const POLL_EVERY_S = 1;
 /** For each pool, name at most this many addresses of hosts; there may be thousands. */
 const NAMED_MAX = 64;
 
@@ -70,7 +70,7 @@ export class HostAddressService {
   #allocations: readonly Allocation[] = [];
   /** The version of the member list at the last `update()`. */
   #swimVersion: number | undefined;
-  readonly #stopLooking: () => void;
+  readonly #stopPolling: () => void;
   /** Results of `named()` by pool, for one generation of the addresses. */
   #covered: { readonly generation: number; readonly by: Map<PoolConfig, readonly Blocked[]> } = {
     generation: -1,
@@ -102,7 +102,7 @@ export class HostAddressService {
     this.#nodesAnswered = nodesAnswered;
     this.#knowsNodes = addresses.some(({ kind }) => kind === 'node');
     this.#addresses = new HostAddresses(addresses);
-    this.#stopLooking = pollEvery(LOOK_EVERY_S, () => this.#look());
+    this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.#poll());
   }
 
   /** Whether the API server listed the Nodes or refused to, in this run or an earlier one. */
@@ -243,11 +243,11 @@ export class HostAddressService {
 
   /** Writes pending changes and ends. Never rejects. */
   close(): Promise<void> {
-    this.#stopLooking();
+    this.#stopPolling();
     return this.#record.close();
   }
 
-  #look(): void {
+  #poll(): void {
     if (this.#times.hasJumped(bootTimeMs())) this.#record.changed();
     if (this.#options.election()?.swim.version === this.#swimVersion) return;
     const before = this.#addresses.generation;

@@ -20,7 +20,7 @@ import { after, type Instant, instant } from '../../../lib/time.ts';
 /** How long an address still belongs to the host after its last source lost it: a week. */
 export const FORGET_MS = 7 * 24 * 3_600_000;
 /** How often to look for addresses whose week is over, when nothing changes. */
-const LOOK_EVERY_MS = 60_000;
+const CHECK_EVERY_MS = 60_000;
 /**
  * The most addresses of all hosts together. Overflow: first those that went longest ago are forgotten, then the newest ones
  * are left out.
@@ -93,7 +93,7 @@ export class HostAddresses {
   /** Counts the calls of `#hear()`. */
   #round = 0;
   /** The time and generation of the last search for addresses to forget. */
-  #looked = { at: instant(0), generation: -1 };
+  #checked = { at: instant(0), generation: -1 };
   #isFull = false;
   #owners: ReadonlyMap<Ip, HostAddress> = new Map();
   #mistaken: readonly KnownAddress[] = [];
@@ -141,9 +141,10 @@ export class HostAddresses {
     if (nodes !== undefined) this.#hear('node', nodes, hadService, now);
     this.#hear('member', members, hadService, now);
     this.#findMistakes(hadService);
-    if (this.#looked.generation === this.#generation && now < after(this.#looked.at, LOOK_EVERY_MS)) return;
+    if (this.#checked.generation === this.#generation && now < after(this.#checked.at, CHECK_EVERY_MS))
+      return;
     this.#forgetOld(now);
-    this.#looked = { at: now, generation: this.#generation };
+    this.#checked = { at: now, generation: this.#generation };
   }
 
   /** Forgets an address that no host has now. Returns whether lbd remembered it. */

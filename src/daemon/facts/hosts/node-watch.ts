@@ -22,7 +22,7 @@ export type NodeWatchOptions = {
   /** The cluster that the kubeconfig names now. */
   readonly cluster: () => ClusterIdentity;
   readonly logger: Logger;
-  /** Time has passed: call `look()` again. */
+  /** Time has passed: call `update()` again. */
   readonly onChange: () => void;
 };
 
@@ -54,14 +54,14 @@ export class NodeWatch {
   }
 
   /** The Nodes whose hosts leave their addresses to others, and why. */
-  look(view: NodeView): ReadonlyMap<string, string> {
+  update(view: NodeView): ReadonlyMap<string, string> {
     this.#compareClusters();
     this.#nodes.update(view, bootTimeMs());
     this.#yielding = this.#nodes.yielding();
     return this.#yielding;
   }
 
-  /** Saves and logs what `look()` has learned. */
+  /** Saves and logs what `update()` has learned. */
   plan(): void {
     this.#timer.set(this.#nodes.deadline());
     const { revision } = this.#nodes;

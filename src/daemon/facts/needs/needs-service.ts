@@ -20,7 +20,7 @@ import { readHostFiles } from './io/read-host-files.ts';
 import { NeededAddresses } from './needed-addresses.ts';
 
 /** How often lbd looks whether the list changed. */
-const LOOK_EVERY_S = 1;
+const POLL_EVERY_S = 1;
 /** How often lbd reads the files of the host and asks for names again. */
 const REFRESH_EVERY_S = 60;
 /**
@@ -88,14 +88,14 @@ export class NeedsService {
     const stopHurrying = pollEvery(1, () => {
       if (this.#names.isIncomplete) void this.refresh();
     });
-    const stopLooking = pollEvery(LOOK_EVERY_S, () => this.#look());
+    const stopChecking = pollEvery(POLL_EVERY_S, () => this.#poll());
     const calm = setTimeout(stopHurrying, HURRY_MS).unref();
     this.#stop = () => {
       clearTimeout(late);
       clearTimeout(calm);
       stopPolling();
       stopHurrying();
-      stopLooking();
+      stopChecking();
     };
     void this.refresh().then(() => this.#ready());
   }
@@ -159,11 +159,11 @@ export class NeedsService {
     this.#files = await (this.#options.readFiles ?? readHostFiles)();
     const names = this.#hosts().flatMap(({ host }) => (parseIp(host) === undefined ? [host] : []));
     await this.#names.ask(new Set(names));
-    this.#look();
+    this.#poll();
   }
 
   /** Skips the needs of the cluster. Finding them means reading all Services, and each change of a Service causes a plan anyway. */
-  #look(): void {
+  #poll(): void {
     const [ofThis, ofOthers] = [this.#needsOfThis(), this.#options.others()];
     if (ofThis === this.#reported[0] && ofOthers === this.#reported[1]) return;
     this.#reported = [ofThis, ofOthers];

@@ -21,7 +21,7 @@ export function egressFeature(core: Core, peers: Peers): Feature {
     endLeaving,
     countLeaving,
   });
-  core.changes.onAny(['claims', 'members', 'host-answers'], () => egress.look());
+  core.changes.onAny(['claims', 'members', 'host-answers'], () => egress.schedule());
   return {
     parts: [egress],
     start: () => egress.start(),

@@ -23,7 +23,7 @@ export function keptConnectionsFeature(core: Core): Feature & { readonly peers: 
     served: () => new Set(counted.flatMap((vips) => [...vips()])),
     onAnswers: changes.emitter('host-answers'),
   });
-  changes.onAny(['claims', 'member-missed'], () => kept.look());
+  changes.onAny(['claims', 'member-missed'], () => kept.schedule());
   changes.on('moves', (moves) => kept.moved(moves));
   changes.on('frame', (claim) => kept.heard(claim));
   return {

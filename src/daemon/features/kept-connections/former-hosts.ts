@@ -84,7 +84,7 @@ export class FormerHosts {
     for (const host of added) this.#use(host, 1);
     for (const host of this.#others.difference(hosts)) this.#use(host, -1);
     this.#others = hosts;
-    this.#lookAt(new Set([...added].filter((host) => this.#answers.use(host))));
+    this.#invalidate(new Set([...added].filter((host) => this.#answers.use(host))));
   }
 
   /** Whether the host is there, with or without lbd. */
@@ -110,7 +110,7 @@ export class FormerHosts {
     }
     this.#members = members;
     this.#stations = stations;
-    this.#lookAt(this.#answers.update(lives, now));
+    this.#invalidate(this.#answers.update(lives, now));
     // The list stays the same until a claim changes.
     if (claims !== this.#claimList) this.#learnClaims(claims);
     for (const ip of this.#ofUnknown) {
@@ -122,7 +122,7 @@ export class FormerHosts {
   }
 
   /** NICs changed, or the time of former owners may be over. */
-  lookAgain(): void {
+  invalidateAll(): void {
     for (const ip of this.#history.addresses()) this.#changed.add(ip);
   }
 
@@ -132,7 +132,7 @@ export class FormerHosts {
     const station = this.#stations.get(ip);
     if (station !== undefined && station.mac !== mac) return false;
     const isNews = this.#answers.heard(ip, now);
-    if (isNews) this.#lookAt(new Set([ip]));
+    if (isNews) this.#invalidate(new Set([ip]));
     return isNews;
   }
 
@@ -142,7 +142,7 @@ export class FormerHosts {
     readonly silent: ReadonlySet<Ip>;
   } {
     const { ask, silent } = this.#answers.advance(now);
-    this.#lookAt(silent);
+    this.#invalidate(silent);
     return { ask: ask.map((ip) => ({ ip, mac: this.#stations.get(ip)?.mac })), silent };
   }
 
@@ -179,7 +179,7 @@ export class FormerHosts {
     this.#inUse.clear();
     for (const host of this.#others) this.#use(host, 1);
     this.#counts = new Map();
-    this.lookAgain();
+    this.invalidateAll();
   }
 
   /** Notes which elements passed packets on: connections use them. Returns how many packets that were since the last call. */
@@ -253,7 +253,7 @@ export class FormerHosts {
     this.#changed.add(ip);
   }
 
-  #lookAt(hosts: ReadonlySet<Ip>): void {
+  #invalidate(hosts: ReadonlySet<Ip>): void {
     if (hosts.size > 0) for (const ip of this.#history.addressesOf(hosts)) this.#changed.add(ip);
   }
 

@@ -22,7 +22,7 @@ export function spreadFeature(core: Core, peers: Peers): Feature {
     ...core,
     known: () => nodesOutsideGossip(election(), { addresses: core.nodeAddresses(), nodes: core.nodes() }),
     connect: connected,
-    onChange: () => spreading.look(),
+    onChange: () => spreading.schedule(),
   });
   const spreading: Spreading = new Spreading({
     ...core,
@@ -34,7 +34,9 @@ export function spreadFeature(core: Core, peers: Peers): Feature {
     tryConnection,
   });
   peers.countAlso(() => spreading.elsewhere);
-  changes.onAny(['claims', 'member-missed', 'host-answers', 'checks', 'kube-proxy'], () => spreading.look());
+  changes.onAny(['claims', 'member-missed', 'host-answers', 'checks', 'kube-proxy'], () =>
+    spreading.schedule(),
+  );
   changes.on('members', () => spreading.membersChanged());
   changes.on('frame', (claim) => nodes.heard(claim));
   return {

@@ -59,7 +59,7 @@ export class ConfigMapService implements Part {
   }
 
   /** Call this when the API server may say something else of the ConfigMap. */
-  look(): void {
+  check(): void {
     const { name, source, cluster, logger } = this.#options;
     const found = cluster().configMap();
     const isMissing = found?.kind === 'missing';

@@ -9,7 +9,7 @@ import { ServiceNotifier } from '../../../sys/sd-notify.ts';
  * millisecond counts. So lbd itself has to wait: `failed-start.ts` and `crash-loop.ts` decide when.
  */
 
-const LOOK_EVERY_MS = 250;
+const POLL_EVERY_MS = 250;
 
 export type Pause = {
   readonly pauseMs: number;
@@ -42,15 +42,15 @@ function untilChange(watched: readonly string[], pauseMs: number): Promise<'over
   const before = fingerprint(watched);
   return new Promise((resolve) => {
     const done = (outcome: 'over' | 'stopped') => {
-      clearInterval(look);
+      clearInterval(poll);
       clearTimeout(end);
       process.off('SIGTERM', stop);
       resolve(outcome);
     };
     const stop = () => done('stopped');
-    const look = setInterval(() => {
+    const poll = setInterval(() => {
       if (fingerprint(watched) !== before) done('over');
-    }, LOOK_EVERY_MS);
+    }, POLL_EVERY_MS);
     const end = setTimeout(() => done('over'), pauseMs);
     process.once('SIGTERM', stop);
   });

@@ -81,7 +81,7 @@ export class Credentials {
     }
   }
 
-  /** Whether there is a kubeconfig. False only with `mayBeMissing`, until `lookForKubeconfig()` finds one that can be used. */
+  /** Whether there is a kubeconfig. False only with `mayBeMissing`, until `pollKubeconfig()` finds one that can be used. */
   get isThere(): boolean {
     return this.#loaded.server !== '';
   }
@@ -317,7 +317,7 @@ export class Credentials {
   }
 
   /** Tries to read a kubeconfig while there is none that can be used. Its mode may have been wrong, so its age says nothing. */
-  lookForKubeconfig(): boolean {
+  pollKubeconfig(): boolean {
     if (this.#unreadSinceMs() !== undefined) this.#reload();
     return this.isThere;
   }

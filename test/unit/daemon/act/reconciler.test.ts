@@ -383,7 +383,7 @@ function started(
         return result;
       },
     },
-    nodeWatch: { look: () => new Map() },
+    nodeWatch: { update: () => new Map() },
     health: undefined,
     schedule: {
       soon: () => void asked++,

@@ -46,7 +46,7 @@ async function serviceOn(context: TestContext) {
   });
   const offer = (text: string | undefined) => {
     cluster.found = { kind: 'there', configMap: { ...SUBJECT, text } };
-    service.look();
+    service.check();
   };
   const addToFile = (text: string) => {
     appendFileSync(file, text);
@@ -132,7 +132,7 @@ test('a ConfigMap that is missing, without a text or out of reach changes nothin
   offer(POOL);
   const { revision } = service.status();
   cluster.found = { kind: 'missing' };
-  service.look();
+  service.check();
   assert.match(service.troubles()[0]?.text ?? '', new RegExp(`: lbd goes on with its revision ${revision}$`));
   offer(undefined);
   assert.match(service.troubles()[0]?.text ?? '', /expected an entry "lbd\.toml" in its data, got none$/);
@@ -145,7 +145,7 @@ test('a ConfigMap that is missing, without a text or out of reach changes nothin
     kind: 'unread',
     why: 'list configmaps: forbidden: User "system:serviceaccount:lb:lbd" cannot',
   };
-  service.look();
+  service.check();
   assert.match(
     service.troubles()[0]?.remedy ?? '',
     /create rolebinding lbd-config .*--user=system:serviceaccount:lb:lbd$/,

@@ -318,7 +318,7 @@ class ToldHost {
         waiting: () => [],
       },
       reassignments: { allocate: allocateInSteps },
-      nodeWatch: { look: () => new Map() },
+      nodeWatch: { update: () => new Map() },
       health: undefined,
       checks: {
         advertised: () => statesOf('h1', situation),

@@ -77,7 +77,7 @@ class Bench {
 
   /** Looks, and lets the time pass in steps of 100 ms. */
   async pass(ms: number): Promise<this> {
-    this.writer.look();
+    this.writer.schedule();
     for (let passed = 0; passed < ms; passed += 100) {
       this.now += 100;
       this.#tick(100);
@@ -247,7 +247,7 @@ test('no second comparison begins before the first one has had its turn', async 
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new Bench((ms) => t.mock.timers.tick(ms)).put(web);
   for (let look = 0; look < 3; look++) {
-    bench.writer.look();
+    bench.writer.schedule();
     bench.passAtOnce(1_000);
   }
   await nextTurn();

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { AGED_MS, ClaimExpiry, LOOK_EVERY_MS } from '../../../../src/election/ownership/claim-expiry.ts';
+import { AGED_MS, CHECK_EVERY_MS, ClaimExpiry } from '../../../../src/election/ownership/claim-expiry.ts';
 import { OwnClaims } from '../../../../src/election/ownership/own-claims.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -45,7 +45,7 @@ class Host {
 
   /** Moves the clock on by `ms` without other events. */
   live(ms: number): void {
-    for (let now = T0; now <= T0 + ms; now = after(now, LOOK_EVERY_MS)) {
+    for (let now = T0; now <= T0 + ms; now = after(now, CHECK_EVERY_MS)) {
       this.ageing.wake(now);
       this.ageing.advance(now);
     }
@@ -61,9 +61,9 @@ class Host {
 test('a claim of a missing member to an unused address is released after a day, and forgotten after another day', () => {
   const host = new Host(A).learn(address(0), B, 4).learn(address(1), undefined, 9);
   host.gone.add(B);
-  host.live(AGED_MS + 2 * LOOK_EVERY_MS);
+  host.live(AGED_MS + 2 * CHECK_EVERY_MS);
   assert.deepEqual(host.claims.get(address(0)), { ip: address(0), owner: undefined, epoch: 5 });
-  host.live(2 * AGED_MS + 4 * LOOK_EVERY_MS);
+  host.live(2 * AGED_MS + 4 * CHECK_EVERY_MS);
   assert.equal(host.claims.get(address(0)), undefined);
   assert.equal(host.claims.size, 1, 'the highest release stays');
 });

@@ -30,7 +30,7 @@ test('problems() reports a full neighbour table until a minute after the last re
   t.after(() => tables.close());
   const look = (atMs: number) => {
     now = atMs;
-    tables.look();
+    tables.poll();
     return tables.problems();
   };
   assert.deepEqual(look(10), []);

@@ -38,7 +38,7 @@ test('candidates are probed at once, and again before their evidence is too old'
   assert.equal(probing.isAsking(X), true);
   probing.forget(X);
   probing.trust(X, ETH0, T0);
-  candidates.look(T0);
+  candidates.schedule(T0);
   candidates.advance(T0, NOBODY);
   assert.equal(candidates.deadline(), probing.dueAt(X));
   candidates.advance(after(probing.dueAt(X), -1), NOBODY);
@@ -87,7 +87,7 @@ test("a candidate that belongs on no NIC is not probed until the host's network 
   candidates.advance(T0, NOBODY);
   assert.equal(candidates.deadline(), NEVER);
   selection = ON_ETH0;
-  candidates.look(T0);
+  candidates.schedule(T0);
   candidates.advance(T0, NOBODY);
   assert.equal(probing.isAsking(X), true);
 });
@@ -104,7 +104,7 @@ test('an address that somebody answered for is probed until it is free, even whe
   candidates.advance(after(T0, CONFLICT_RETRY_MS), NOBODY);
   assert.equal(probing.isAsking(X), true);
   probing.forget(X);
-  candidates.look(T0);
+  candidates.schedule(T0);
   candidates.advance(T0, NOBODY);
   assert.equal(candidates.deadline(), NEVER);
 });

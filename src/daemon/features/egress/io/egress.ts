@@ -68,7 +68,7 @@ const TIMEOUT_MS = 30_000;
 /** So many times within the timeout, lbd renews the pods, or tries again after a failure. */
 const RENEWALS = 3;
 /** How often a host that starts looks whether it knows the others. */
-const LOOK_AGAIN_MS = 200;
+const RECHECK_MS = 200;
 /** After a restart, pods go on as before for so long, until the other hosts have said that they know the ports of this one. */
 const CONTINUE_MS = 30_000;
 const COUNT_EVERY_S = 10;
@@ -114,7 +114,7 @@ export class Egress implements Part {
     () => this.#follow(),
     (reason) => this.#failed(reason),
   );
-  readonly #timer = new DeadlineTimer(() => this.look());
+  readonly #timer = new DeadlineTimer(() => this.schedule());
   #stopCounting: () => void = () => {};
   #config: Config;
   #plan: AddressPlan | undefined;
@@ -152,7 +152,7 @@ export class Egress implements Part {
     this.#blocks = new PortBlocks(this.#self);
     this.#trials = new Trials({
       run: options.tryConnection,
-      onChange: () => this.look(),
+      onChange: () => this.schedule(),
       onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'egress.blocked'),
       now: options.now,
     });
@@ -226,29 +226,29 @@ export class Egress implements Part {
     this.#continuesUntil = after(now(), CONTINUE_MS);
     this.#addresses.goOn(this.#leaving.values(), this.#continuesUntil);
     this.#work.open();
-    this.look();
+    this.schedule();
     this.#stopCounting = pollEvery(COUNT_EVERY_S, () => void this.#work.do(() => this.#count()));
   }
 
   reconfigure(config: Config): void {
     this.#config = config;
     this.#networks = undefined;
-    this.look();
+    this.schedule();
   }
 
   plan(plan: AddressPlan): void {
     this.#plan = plan;
     this.#networks = undefined;
-    this.look();
+    this.schedule();
   }
 
   kernelChanged({ links, routesChanged }: ObservedChanges): void {
-    if (routesChanged || links.present.length > 0 || links.gone.length > 0) this.look();
+    if (routesChanged || links.present.length > 0 || links.gone.length > 0) this.schedule();
   }
 
   /** Members, claims, endpoints or the host itself may have changed. */
-  look(): void {
-    if (this.#config.egress !== undefined || this.#needsEnd) this.#work.look();
+  schedule(): void {
+    if (this.#config.egress !== undefined || this.#needsEnd) this.#work.schedule();
   }
 
   async close(): Promise<void> {
@@ -284,7 +284,7 @@ export class Egress implements Part {
       // After a boot there are none, and this host may get an address as soon as the election has settled.
       if (!driver.hasEarlierRules && this.#known.length === 0)
         await this.#passOnAnswers(election, plan, asking);
-      return this.#timer.set(after(now(), LOOK_AGAIN_MS));
+      return this.#timer.set(after(now(), RECHECK_MS));
     }
     if (!plan.isComplete || !endpointsSynced()) this.#continuesUntil = after(now(), CONTINUE_MS);
     await this.#carryOut(election, plan, asking);
@@ -496,7 +496,7 @@ export class Egress implements Part {
 
   /** Looks how many connections use the ports of this host. */
   async #count(): Promise<void> {
-    if (this.#config.egress === undefined) return this.look();
+    if (this.#config.egress === undefined) return this.schedule();
     const { own } = this.#blocks;
     const { services, event, countLeaving, now } = this.#options;
     // While the kernel refuses new rules, pods may still leave from blocks that this host wants to give up.

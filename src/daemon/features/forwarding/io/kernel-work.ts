@@ -13,7 +13,7 @@ export class KernelWork {
   #isDue = false;
   /** From the first change until the end of the pause. */
   #isFollowing = false;
-  /** `lookNow()` has queued work that has not begun. */
+  /** `scheduleNow()` has queued work that has not begun. */
   #isQueued = false;
   #pause: NodeJS.Timeout | undefined;
   /** Ends when the kernel has all changes. */
@@ -31,7 +31,7 @@ export class KernelWork {
   }
 
   /** Something that the rules depend on may have changed. */
-  look(): void {
+  schedule(): void {
     this.#isDue = true;
     if (this.#isFollowing || !this.#isOpen) return;
     this.#isFollowing = true;
@@ -39,7 +39,7 @@ export class KernelWork {
   }
 
   /** The same without the pause. Calls that come before the work begins share it. */
-  lookNow(): void {
+  scheduleNow(): void {
     if (this.#isQueued || !this.#isOpen) return;
     this.#isQueued = true;
     void this.do(() => {
@@ -57,7 +57,7 @@ export class KernelWork {
       const pauseMs = Math.max(TOGETHER_MS, PAUSE_PER_WORK * (performance.now() - startedAt));
       this.#pause = setTimeout(() => {
         this.#isFollowing = false;
-        if (this.#isDue) this.look();
+        if (this.#isDue) this.schedule();
       }, pauseMs).unref();
     }
   }

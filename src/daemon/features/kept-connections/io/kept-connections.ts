@@ -97,18 +97,18 @@ export class KeptConnections implements Part {
   }
 
   plan(): void {
-    this.look();
+    this.schedule();
   }
 
   /** Addresses went from one host to another. */
   moved(moves: readonly Move[]): void {
     this.#formers.moved(moves);
-    this.look();
+    this.schedule();
   }
 
   /** Members, claims or the host itself may have changed. */
-  look(): void {
-    this.#work.look();
+  schedule(): void {
+    this.#work.schedule();
   }
 
   /** A station on the wire says that it has an address. */
@@ -117,7 +117,7 @@ export class KeptConnections implements Part {
     this.#options.onAnswers();
     this.#timer.set(this.#formers.deadline());
     // A takeover from that host may follow at once, and resets its connections if the rules are missing.
-    this.#work.lookNow();
+    this.#work.scheduleNow();
   }
 
   /** Packets go to these hosts for other reasons, too: one is called `why`. */
@@ -204,7 +204,7 @@ export class KeptConnections implements Part {
     if (host() !== this.#view) {
       this.#view = host();
       this.#nics.clear();
-      this.#formers.lookAgain();
+      this.#formers.invalidateAll();
     }
     const { swim, ownership } = election;
     const claims = ownership.claims().list();
@@ -242,7 +242,7 @@ export class KeptConnections implements Part {
     if (this.#problem !== undefined) return this.#carryOut();
     if (!this.#formers.isInUse) return;
     this.#packets += this.#formers.counted(await this.#driver.elements(), this.#options.now());
-    this.#formers.lookAgain();
+    this.#formers.invalidateAll();
     await this.#change();
   }
 
@@ -252,7 +252,7 @@ export class KeptConnections implements Part {
     const { ask, silent } = this.#formers.advance(now());
     for (const { ip, mac } of ask) askHost(ip, mac, host(), send);
     this.#timer.set(this.#formers.deadline());
-    if (this.#formers.hasChanges) this.look();
+    if (this.#formers.hasChanges) this.schedule();
     if (silent.size > 0) this.#options.onAnswers();
   }
 

@@ -64,7 +64,7 @@ const LEAVING_STEP_MS = 1_000;
 const PERMANENT_MS = 60_000;
 const RENEWALS = 3;
 /** How often a host that starts looks whether it knows the others. */
-const LOOK_AGAIN_MS = 200;
+const RECHECK_MS = 200;
 /** After a refusal by the kernel. */
 const AGAIN_MS = 60_000;
 /** Then the event loop has its turn. */
@@ -116,7 +116,7 @@ export class Spreading implements Part {
     () => this.#follow(),
     (reason) => this.#failed(reason),
   );
-  readonly #timer = new DeadlineTimer(() => this.look());
+  readonly #timer = new DeadlineTimer(() => this.schedule());
   readonly #passed: PassedByHost;
   #stopCounting: () => void = () => {};
   #config: Config;
@@ -210,14 +210,14 @@ export class Spreading implements Part {
 
   start(): void {
     this.#work.open();
-    this.look();
+    this.schedule();
     this.#stopCounting = pollEvery(COUNT_EVERY_S, () => void this.#work.do(() => this.#count()));
   }
 
   reconfigure(config: Config): void {
     this.#config = config;
     this.#terms = spreadTerms(config);
-    this.look();
+    this.schedule();
   }
 
   plan(plan: AddressPlan): void {
@@ -227,22 +227,22 @@ export class Spreading implements Part {
     const isWaiting = this.#search === 'never' && !isNode();
     this.#awaited = isWaiting ? spreadPorts(plan.addresses, services(), this.#config) : new Map();
     this.#say();
-    this.look();
+    this.schedule();
   }
 
   kernelChanged({ links }: ObservedChanges): void {
     // The kernel removes the rules of a NIC with the NIC, and links of network plugins come and go.
-    if (links.present.length > 0 || links.gone.length > 0) this.look();
+    if (links.present.length > 0 || links.gone.length > 0) this.schedule();
   }
 
   /** What other hosts say of themselves counts at once: whether they serve, and whether they pass packets on. */
   membersChanged(): void {
-    if (this.#servesStatics || this.#once.size > 0) this.look();
+    if (this.#servesStatics || this.#once.size > 0) this.schedule();
   }
 
   /** Members, claims or the host itself may have changed. */
-  look(): void {
-    this.#work.look();
+  schedule(): void {
+    this.#work.schedule();
   }
 
   problems(): readonly string[] {
@@ -324,7 +324,7 @@ export class Spreading implements Part {
     if (election === undefined || this.#plan === undefined) return;
     // The first rules of other hosts depend on whether this one is a node.
     this.#advertise();
-    if (!election.ownership.inspect().settling.isSettled) return this.#timer.set(after(now(), LOOK_AGAIN_MS));
+    if (!election.ownership.inspect().settling.isSettled) return this.#timer.set(after(now(), RECHECK_MS));
     this.#ports = spreadPorts(this.#plan.addresses, services(), this.#config);
     this.#proxy = this.#options.proxy();
     this.#say();
@@ -355,7 +355,7 @@ export class Spreading implements Part {
     // After a restart, a host that can only pass connections on does not know yet to which nodes. The previous lbd did.
     if (this.#hasEarlierRules && !isNode() && !(knowsNodes && nodes.isSettled)) {
       await driver.renew(held);
-      return this.#timer.set(after(now(), LOOK_AGAIN_MS));
+      return this.#timer.set(after(now(), RECHECK_MS));
     }
     this.#hasEarlierRules = false;
     this.#ownsForNodes = knowsNodes && !isNode() && this.#proxy === undefined && this.#isKnownTo(near);

@@ -40,7 +40,7 @@ class Leftovers implements RegisterClient {
 
 /** Runs the loop until it waits for its timer. The client answers at once, but a comparison may take several turns. */
 async function lookOnce(loop: RegisterLoop): Promise<void> {
-  loop.look();
+  loop.schedule();
   while (loop.isRunning) await new Promise(setImmediate);
 }
 

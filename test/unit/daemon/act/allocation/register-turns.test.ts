@@ -48,7 +48,7 @@ test('lbd reads and compares the records of a large register in steps, between w
   t.after(() => loop.close());
   // `inTurns()` reads the clock after each step.
   const clock = t.mock.method(performance, 'now', () => 0);
-  loop.look();
+  loop.schedule();
   await isRead.promise;
   assert.deepEqual([loop.error, loop.view?.recordedFor('shop/old' as never).length], [undefined, RECORDS]);
   assert.equal(loop.view?.lacks(ip(addresses[0] ?? ''), 'shop/old' as never), false);

@@ -33,7 +33,7 @@ function start(t: TestContext, own: Partial<ClusterIdentity>) {
   });
   const yields = (uid?: string) => {
     cluster = { ...facts, uid };
-    const isYielding = watch.look(VIEW).has('n1');
+    const isYielding = watch.update(VIEW).has('n1');
     watch.plan();
     return isYielding;
   };

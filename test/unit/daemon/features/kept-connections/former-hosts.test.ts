@@ -150,11 +150,11 @@ test('former owners are forgotten when nobody has used them for a day', () => {
   assert.equal(host?.counted([{ ...element, packets: 5 }], cluster.now), 5);
   assert.equal(host?.counted([{ ...element, packets: 5 }], cluster.now), 0);
   cluster.pass(KEPT_MS - 1);
-  host?.lookAgain();
+  host?.invalidateAll();
   cluster.take(H2);
   assert.deepEqual(cluster.wayOf(undefined), [H2, H1]);
   cluster.pass(1);
-  host?.lookAgain();
+  host?.invalidateAll();
   cluster.take(H2);
   assert.deepEqual(cluster.wayOf(undefined), [H2]);
 });

@@ -542,7 +542,7 @@ describe('Credentials that may be missing', () => {
     assert.equal(credentials.isThere, false);
     assert.match(credentials.problem ?? '', /chmod 640/);
     chmodSync(path, 0o640);
-    assert.equal(credentials.lookForKubeconfig(), true);
+    assert.equal(credentials.pollKubeconfig(), true);
     assert.equal(credentials.problem, undefined);
   });
 });

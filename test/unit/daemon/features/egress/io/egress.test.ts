@@ -303,7 +303,7 @@ test('pods that the kernel has forgotten count as new: connections with the addr
   ] as const) {
     host.now = after(host.now, pauseMs);
     host.forget();
-    host.egress.look();
+    host.egress.schedule();
     await host.called();
     assert.deepEqual(host.calls, calls);
   }
@@ -314,7 +314,7 @@ test('connections with the address of the node also end when pods leave by anoth
   host.subnets = new Map([[3 as IfIndex, '10.0.0.0/24']]);
   for (const calls of [['update', `end connections of ${POD}`], ['update']]) {
     host.forget();
-    host.egress.look();
+    host.egress.schedule();
     await host.called();
     assert.deepEqual(host.calls, calls);
   }
@@ -380,7 +380,7 @@ test('pods leave with the address of their node when no host has had that of the
   ] as const) {
     host.now = after(host.now, pauseMs);
     host.forget();
-    host.egress.look();
+    host.egress.schedule();
     await host.called();
     assert.equal(host.egress.refused.get(WEB.key)?.why, why);
     assert.equal(host.pods.length, why === undefined ? 1 : 0);
@@ -427,7 +427,7 @@ test('pods leave with an address only when the trial in its own subnet worked, t
   host.now = after(host.now, 31_000);
   for (let count = 0; count < 2; count++) {
     host.forget();
-    host.egress.look();
+    host.egress.schedule();
     await host.called();
   }
   assert.deepEqual(host.pods, [{ pod: POD, address: ADDRESS, ifIndex: NIC }]);
@@ -489,7 +489,7 @@ test('a host without [egress] gives up its block when no connection uses it', as
   ] as const) {
     host.connections = connections;
     host.forget();
-    host.egress.look();
+    host.egress.schedule();
     await host.called();
     assert.deepEqual(host.calls, calls);
   }

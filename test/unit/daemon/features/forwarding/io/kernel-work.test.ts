@@ -15,7 +15,7 @@ test('while something changes all the time, lbd follows for at most a quarter of
     clock.advance(WORK_MS);
   }, assert.fail);
   const roundsAfter = async (ms: number) => {
-    work.look();
+    work.schedule();
     t.mock.timers.tick(ms);
     await turn();
     await turn();
@@ -36,10 +36,10 @@ test('a change during the work is followed after it', async () => {
     followed.push(state);
     if (state === 'second') return second.resolve();
     state = 'second';
-    work.look();
+    work.schedule();
   }, assert.fail);
   work.open();
-  work.look();
+  work.schedule();
   // Its timers keep no process alive.
   const alive = setInterval(() => {}, 1_000);
   await second.promise;
@@ -53,7 +53,7 @@ test('urgent changes that come together are followed once, and a later one again
   const work = new KernelWork(async () => void rounds++, assert.fail);
   work.open();
   for (const expected of [1, 2]) {
-    for (let host = 0; host < 100; host++) work.lookNow();
+    for (let host = 0; host < 100; host++) work.scheduleNow();
     await work.do(async () => {});
     assert.equal(rounds, expected);
   }

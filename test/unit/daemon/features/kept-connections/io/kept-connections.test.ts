@@ -66,7 +66,7 @@ test('after a refusal, only a minute and a reload have the kernel try the table 
   };
   const changeMembers = async (): Promise<void> => {
     for (let count = 0; count < 5; count++) {
-      kept.look();
+      kept.schedule();
       await pass(50);
     }
   };
@@ -168,7 +168,7 @@ test('the rules for a silent owner whose host answers do not wait for the pause 
     for (let count = 0; count < 10; count++) await turn();
   };
   await kept.start();
-  kept.look();
+  kept.schedule();
   await turns();
   assert.deepEqual(changes, []);
   kept.heard({ ip: '10.0.0.2' as Ip, mac: MAC, kind: 'has', isReply: true });
