@@ -8,7 +8,7 @@ import {
   SPARE,
   shareOf,
 } from '../../src/daemon/features/egress/port-blocks.ts';
-import { egressWord } from '../../src/daemon/features/egress/tags.ts';
+import { egressTag } from '../../src/daemon/features/egress/tags.ts';
 import { PORT_BLOCKS } from '../../src/election/ownership/port-blocks.ts';
 import type { MemberName } from '../../src/election/types.ts';
 import type { Ip } from '../../src/lib/ip.ts';
@@ -128,7 +128,7 @@ class User {
       {
         claims,
         addresses: [ADDRESS],
-        hosts: new Map(living.map(({ name, meta }) => [name, egressWord(meta)?.knows ?? (() => false)])),
+        hosts: new Map(living.map(({ name, meta }) => [name, egressTag(meta)?.knows ?? (() => false)])),
         isGone: (name) => name !== host.name && !names.has(name) && !host.world.hosts[indexOf(name)]?.isUp,
         isWanted: this.isWanted,
         leftOut: new Set(),

@@ -65,7 +65,7 @@ export class NeighbourSession {
   /** Whether it was still renewing its addresses when it sent `#advertised`. */
   #isRenewing = false;
   /** When its own last packet came. Unlike `#directAt`, a pause of this host does not reset it. */
-  #ownWordAt: Instant;
+  #ownPacketAt: Instant;
   letGoSince: Instant | undefined;
 
   /** The last urgent heartbeat, for the round trip. */
@@ -101,7 +101,7 @@ export class NeighbourSession {
     this.lastHeardAt = now;
     this.udpHeardAt = now;
     this.#directAt = now;
-    this.#ownWordAt = now;
+    this.#ownPacketAt = now;
     this.#advertised = { endsAt: NEVER, at: now };
     this.urgentAt = now;
     this.tcpUntil = now;
@@ -112,7 +112,7 @@ export class NeighbourSession {
   /** When its addresses expire, if it renewed them last just before its own last packet. */
   get leaseEndsAt(): Instant {
     if (!this.#isRenewing) return this.#advertised.endsAt;
-    return leaseEndBy(this.#ownWordAt, this.#advertised, this.member.lifetimeMs);
+    return leaseEndBy(this.#ownPacketAt, this.#advertised, this.member.lifetimeMs);
   }
 
   /** `leftMs`: how long its addresses stay if it stops renewing now; undefined is for ever, 0 means that it has none. */
@@ -165,7 +165,7 @@ export class NeighbourSession {
     const gapMs = now - this.#directAt;
     if (gapMs > this.#widestGapMs) this.#widestGapMs = gapMs;
     this.#directAt = now;
-    this.#ownWordAt = now;
+    this.#ownPacketAt = now;
     this.lastHeardAt = now;
     this.member.heardAt = now;
     if (this.phase !== 'quiet' && this.phase !== 'judged') this.calm(now);
@@ -176,7 +176,7 @@ export class NeighbourSession {
    * had come before it either.
    */
   pulsed(at: Instant, gapMs: number): number {
-    if (at > this.#ownWordAt) this.#ownWordAt = at;
+    if (at > this.#ownPacketAt) this.#ownPacketAt = at;
     if (at > this.udpHeardAt) {
       this.udpHeardAt = at;
       this.udpLost = false;

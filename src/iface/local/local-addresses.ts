@@ -457,15 +457,15 @@ export class LocalAddresses {
       return;
     }
     const attempts = entry !== undefined && 'attempts' in entry ? entry.attempts : 0;
-    const word = this.#questions.ask(ip, target.ifIndex, now);
-    if (word.kind === 'answered') {
-      const isKnown = entry?.status === 'conflict' && entry.mac === word.mac;
-      this.#addressStates.set(ip, { status: 'conflict', target, mac: word.mac, retryAt: word.retryAt });
-      this.#wakeAt.set(ip, word.retryAt);
+    const outcome = this.#questions.ask(ip, target.ifIndex, now);
+    if (outcome.kind === 'answered') {
+      const isKnown = entry?.status === 'conflict' && entry.mac === outcome.mac;
+      this.#addressStates.set(ip, { status: 'conflict', target, mac: outcome.mac, retryAt: outcome.retryAt });
+      this.#wakeAt.set(ip, outcome.retryAt);
       if (isKnown) return;
-      this.#report({ kind: 'conflict', ip, mac: word.mac, ifIndex: target.ifIndex });
+      this.#report({ kind: 'conflict', ip, mac: outcome.mac, ifIndex: target.ifIndex });
       this.#effects.push({ kind: 'evidence-changed' });
-    } else if (word.kind === 'free' && this.#held.renewals.isAllowed(target.ifIndex, ip)) {
+    } else if (outcome.kind === 'free' && this.#held.renewals.isAllowed(target.ifIndex, ip)) {
       this.#addressStates.set(ip, { status: 'adding', target, attempts });
       const deadline = this.#questions.addUntil(ip, now);
       this.#kernel.create('add', ip, target, this.#held.lifetimeMs, deadline);

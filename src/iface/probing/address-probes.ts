@@ -71,7 +71,7 @@ type Entitled = {
 };
 
 /** `asked`: wait for the answer. `answered`: another station has the address; lbd asks again at `retryAt`. */
-export type WireWord =
+export type ProbeOutcome =
   | { readonly kind: 'free' }
   | { readonly kind: 'asked' }
   | Extract<WireEvidence, { kind: 'answered' }>;
@@ -85,8 +85,8 @@ export type QuestionRound = {
   readonly served: readonly StillServed[];
 };
 
-const FREE: WireWord = { kind: 'free' };
-const ASKED: WireWord = { kind: 'asked' };
+const FREE: ProbeOutcome = { kind: 'free' };
+const ASKED: ProbeOutcome = { kind: 'asked' };
 
 export class AddressProbes {
   readonly probing: Probing;
@@ -206,7 +206,7 @@ export class AddressProbes {
   }
 
   /** Whether lbd may add `ip` on that NIC. Asks the wire if it has not said so yet. */
-  ask(ip: Ip, ifIndex: IfIndex, now: Instant): WireWord {
+  ask(ip: Ip, ifIndex: IfIndex, now: Instant): ProbeOutcome {
     const entitled = this.#entitled.get(ip);
     const manner = mannerOf(entitled, now);
     if (manner === 'hand-over') return FREE;

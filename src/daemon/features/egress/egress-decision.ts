@@ -47,7 +47,7 @@ export function blocksView(
   const ips = new Set(pods.values().map(({ address }) => address.ip));
   return {
     hosts: new Map(
-      neighbours.flatMap(({ name, word }) => (word === undefined ? [] : [[name, word.knows] as const])),
+      neighbours.flatMap(({ name, tag }) => (tag === undefined ? [] : [[name, tag.knows] as const])),
     ),
     isGone: (name) => !present.has(name),
     isWanted: proxy === undefined && mayLeave,

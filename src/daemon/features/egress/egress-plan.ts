@@ -16,7 +16,7 @@ import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
 import type { PlannedAddress } from '../../decide/address-plan.ts';
 import { joined } from '../../facts/needs/pod-networks.ts';
 import type { EgressRules } from './egress-table.ts';
-import { egressWord } from './tags.ts';
+import { egressTag } from './tags.ts';
 import type { EgressRefusal, EgressWhy } from './words.ts';
 
 /** Where answers to pods arrive, and by which way they reach this host. Pure. */
@@ -27,7 +27,7 @@ export type EgressNeighbour = {
   /** Its lbd runs, so it may have addresses. */
   readonly runs: boolean;
   /** What it says of egress; undefined: it takes no part. */
-  readonly word: ReturnType<typeof egressWord>;
+  readonly tag: ReturnType<typeof egressTag>;
   /** Where it takes connections of gossip. */
   readonly port: number;
   /** Its addresses in the subnets of this host. */
@@ -61,8 +61,8 @@ export function egressNeighbours(
           segments.flatMap(({ ip }) => (prefixContains(subnet, ip) ? [{ ifIndex, ip }] : [])),
         ),
       );
-      const word = runs ? egressWord(member.meta) : undefined;
-      return { name: member.name, runs, word, port: member.meta.endpoint.port, ways };
+      const tag = runs ? egressTag(member.meta) : undefined;
+      return { name: member.name, runs, tag, port: member.meta.endpoint.port, ways };
     })
     .toArray();
 }
@@ -81,9 +81,7 @@ export function withEarlierHosts(
     const ways = earlier.flatMap((each) =>
       each.block === block ? [{ ifIndex: each.ifIndex, ip: each.host }] : [],
     );
-    return known.has(name) || ways.length === 0
-      ? []
-      : [{ name, runs: false, word: undefined, port: 0, ways }];
+    return known.has(name) || ways.length === 0 ? [] : [{ name, runs: false, tag: undefined, port: 0, ways }];
   });
   return others.length === 0 ? neighbours : [...neighbours, ...others];
 }
@@ -140,7 +138,7 @@ function defaultRoutes(family: Family, routes: readonly KernelRoute[]): readonly
 function notEnabled(hosts: readonly EgressNeighbour[]): EgressRefusal | undefined {
   return refusalBy(
     'not-enabled',
-    hosts.filter(({ word }) => word === undefined),
+    hosts.filter(({ tag }) => tag === undefined),
   );
 }
 

@@ -8,7 +8,7 @@ import type { Problem, ServiceEgress } from '../../types.ts';
 import { problem, problemList } from '../../words/problem.ts';
 import { hasHostAddress } from './egress-pods.ts';
 import type { PortUse } from './io/leaving-connections.ts';
-import { egressWord } from './tags.ts';
+import { egressTag } from './tags.ts';
 import { type EgressRefusal, egressReason } from './words.ts';
 
 /** Says whose pods leave the cluster with the address of their Service, and why others do not. Pure. */
@@ -43,7 +43,7 @@ export function egressOf(facts: EgressFacts): (service: Service) => ServiceEgres
     const own = addresses.filter((address) => ingress.some(({ ip }) => ip === address));
     return own.length > 0 && (own.every(knows) || knows(addresses.join()));
   };
-  const wordOf = (node: string, service: Service): Word => {
+  const reasonOn = (node: string, service: Service): NodeReason => {
     const { key, hasSelector } = service;
     if (node === here.node) {
       if (!here.isEnabled) return { reason: NOT_ENABLED };
@@ -53,29 +53,29 @@ export function egressOf(facts: EgressFacts): (service: Service) => ServiceEgres
     }
     const host = hosts.get(node);
     if (host === undefined) return { reason: 'no lbd runs there' };
-    const word = egressWord(host.meta);
-    if (word === undefined) return { reason: `${NOT_ENABLED}, or is older` };
+    const tag = egressTag(host.meta);
+    if (tag === undefined) return { reason: `${NOT_ENABLED}, or is older` };
     if (hasSelector !== true) return { reason: egressReason({ why: 'no-selector' }) };
-    const isRefused = word.refuses(key);
+    const isRefused = tag.refuses(key);
     if (isRefused === undefined)
       return { reason: `"lbctl explain ${key}" there says whether they do`, isUnknown: true };
     if (isRefused) return { reason: `"lbctl explain ${key}" there says why` };
-    return hasDecided(service, word.knows) ? {} : UNDECIDED;
+    return hasDecided(service, tag.knows) ? {} : UNDECIDED;
   };
   return (service) => {
     if (!requestedEgress(service, compat) || hasHostAddress(service, facts.ownAddresses)) return undefined;
     counts ??= podCounts(slices);
     const nodes = [...(counts.get(service.key) ?? [])].sort(([left], [right]) => (left < right ? -1 : 1));
     return {
-      nodes: nodes.map(([node, pods]) => ({ node, pods, ...wordOf(node, service) })),
+      nodes: nodes.map(([node, pods]) => ({ node, pods, ...reasonOn(node, service) })),
     };
   };
 }
 
 /** Why pods on a node leave with another address; empty: they do not. */
-type Word = Pick<ServiceEgress['nodes'][number], 'reason' | 'isUnknown'>;
+type NodeReason = Pick<ServiceEgress['nodes'][number], 'reason' | 'isUnknown'>;
 
-const UNDECIDED: Word = { reason: 'its lbd has not set that up yet' };
+const UNDECIDED: NodeReason = { reason: 'its lbd has not set that up yet' };
 const NOT_ENABLED = 'its lbd has no [egress] enabled = true';
 
 /** How many pods each Service has on each node. */

@@ -35,7 +35,7 @@ export function egressTags(egress: EgressState | undefined): EgressTags | undefi
 }
 
 /** What a member advertises about egress IPs; undefined if it has egress off. */
-export function egressWord(meta: Pick<MemberMeta, 'unready'>):
+export function egressTag(meta: Pick<MemberMeta, 'unready'>):
   | {
       /** Whether its kernel forwards the replies that this text names. */
       readonly knows: (text: string) => boolean;

@@ -9,10 +9,10 @@ import type { NearHost, SpreadObstacle } from './spread-plan.ts';
 import {
   isEbpfProxy,
   lacksNode,
+  type SpreadTag,
   type SpreadTerms,
-  type SpreadWord,
   searchRoleOf,
-  spreadWord,
+  spreadTag,
   wasTriedBy,
 } from './tags.ts';
 
@@ -34,7 +34,7 @@ export type Neighbour = NearHost & {
   /** Whether it says that this node without lbd does not answer it. */
   readonly lacksNode: (node: Ip) => boolean;
   /** What it says of serving the addresses of that owner; undefined while its lbd neither runs nor restarts. */
-  readonly wordTo: (owner: MemberName, terms: SpreadTerms) => SpreadWord | undefined;
+  readonly tagFor: (owner: MemberName, terms: SpreadTerms) => SpreadTag | undefined;
 };
 
 /** The living hosts in each subnet, this one among them, as gossip has them now. */
@@ -69,8 +69,8 @@ export class NearHosts {
     if (known !== undefined) return known;
     const obstacles = new Map<MemberName, SpreadObstacle>();
     for (const host of this.in(subnet)) {
-      const word = host.wordTo(owner, terms);
-      if (word !== undefined && word !== 'able') obstacles.set(host.name, word);
+      const tag = host.tagFor(owner, terms);
+      if (tag !== undefined && tag !== 'able') obstacles.set(host.name, tag);
     }
     // Hosts can try only an owner that has an address. Until they have tried an heir, their trials with its former owner count.
     for (const former of obstacles.size === 0 ? [] : this.#ownersTriedBy(owner))
@@ -78,7 +78,7 @@ export class NearHosts {
         if (
           host.name !== former &&
           obstacles.get(host.name) === 'untried' &&
-          host.wordTo(former, terms) === 'able'
+          host.tagFor(former, terms) === 'able'
         )
           obstacles.delete(host.name);
     this.#obstacles.set(key, obstacles);
@@ -114,16 +114,13 @@ export class NearHosts {
         search: isHere ? 'passes-on' : searchRoleOf(meta),
         isOlder: meta.version.startsWith(WITHOUT_SPREAD),
         lacksNode: (node) => lacksNode(meta, node),
-        wordTo: (owner, terms) => {
-          const word =
-            life === 'runs' || restartsUntil !== undefined ? spreadWord(meta, terms, owner) : undefined;
+        tagFor: (owner, terms) => {
+          const tag =
+            life === 'runs' || restartsUntil !== undefined ? spreadTag(meta, terms, owner) : undefined;
           // The owner needs nobody's way to clients but its own. Whether it shares anything out depends on its settings, too.
           const isAble =
-            name === owner &&
-            !isEbpfProxy(word) &&
-            word !== 'no-node' &&
-            (isHere || word !== 'other-settings');
-          return isAble ? 'able' : word;
+            name === owner && !isEbpfProxy(tag) && tag !== 'no-node' && (isHere || tag !== 'other-settings');
+          return isAble ? 'able' : tag;
         },
       });
     }

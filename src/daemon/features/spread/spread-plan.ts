@@ -9,7 +9,7 @@ import { type BucketHost, type SearchedHost, searchOf, sharesOf } from './bucket
 import type { SearchedAddress, SearchOrder, SearchRules } from './nft/search-table.ts';
 import type { HostShares, SpreadPortEntry, SpreadRules, TrialPort } from './nft/spread-table.ts';
 import type { SpreadPort } from './spread-ports.ts';
-import { isEbpfProxy, type SpreadWord } from './tags.ts';
+import { isEbpfProxy, type SpreadTag } from './tags.ts';
 
 /**
  * Which host serves which connections to the addresses that hosts serve together, as rules for the kernel. The owner of an address needs to
@@ -30,7 +30,7 @@ export type PlainNode = BucketHost & {
  * `other-settings`: its lbd has another `[local] spread`, or is older. Then the owner serves all connections alone. `untried`: it has not shown
  * yet that clients get its answers. `blocked`: they do not. `cilium` and `calico` take packets there before lbd's rules.
  */
-export type SpreadObstacle = Exclude<SpreadWord, 'able'>;
+export type SpreadObstacle = Exclude<SpreadTag, 'able'>;
 
 /** For the trials of other hosts. */
 type FirstAddress = Pick<SpreadAddress, 'ip' | 'nic' | 'hosts' | 'ports'>;

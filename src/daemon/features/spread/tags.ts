@@ -32,7 +32,7 @@ export type SpreadState = {
 };
 
 /** Whether a member can serve connections to the VIPs of an owner. Each state is worse than the one before. */
-export type SpreadWord = 'able' | 'blocked' | 'untried' | 'no-node' | 'other-settings' | EbpfProxy;
+export type SpreadTag = 'able' | 'blocked' | 'untried' | 'no-node' | 'other-settings' | EbpfProxy;
 
 /** What a host needs to serve a VIP together with others. */
 export type SpreadTerms = {
@@ -81,7 +81,7 @@ export function spreadTags(spread: SpreadState | undefined): readonly number[] {
   ];
 }
 
-export function spreadWord(meta: Meta, { settings, needsNode }: SpreadTerms, owner: MemberName): SpreadWord {
+export function spreadTag(meta: Meta, { settings, needsNode }: SpreadTerms, owner: MemberName): SpreadTag {
   const [proxy] = PROXIES.find(([, tag]) => hasTag(meta, tag)) ?? [];
   if (proxy !== undefined) return proxy;
   if (!hasTag(meta, settingsTag(settings))) return 'other-settings';

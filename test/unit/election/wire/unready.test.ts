@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { egressTags, egressWord } from '../../../../src/daemon/features/egress/tags.ts';
-import { type SpreadState, spreadTags, spreadWord } from '../../../../src/daemon/features/spread/tags.ts';
+import { egressTag, egressTags } from '../../../../src/daemon/features/egress/tags.ts';
+import { type SpreadState, spreadTag, spreadTags } from '../../../../src/daemon/features/spread/tags.ts';
 import type { AddressState, MemberName } from '../../../../src/election/types.ts';
 import { hashText } from '../../../../src/election/wire/rank.ts';
 import {
@@ -45,7 +45,7 @@ test('advertisedStates() tells each state, whether it lists the able tables or t
   }
 });
 
-test('spreadWord() is what a host says of sharing, and first of all what serves Services there', () => {
+test('spreadTag() is what a host says of sharing, and first of all what serves Services there', () => {
   const owner = 'h1' as MemberName;
   const wordOf = (spread: Partial<SpreadState>, settings = 'true') => {
     const well = {
@@ -58,7 +58,7 @@ test('spreadWord() is what a host says of sharing, and first of all what serves 
       silentNodes: [],
     };
     const told = { ...well, ...spread };
-    return spreadWord(
+    return spreadTag(
       { unready: advertisedUnready([], advertisedStates([], spreadTags(told))) },
       { settings, needsNode: settings === 'true' },
       owner,
@@ -79,16 +79,16 @@ test('spreadWord() is what a host says of sharing, and first of all what serves 
   for (const proxy of ['cilium', 'calico'] as const) assert.equal(wordOf({ proxy }, 'false'), proxy);
 });
 
-test('egressWord() is what a host says of pods that leave with the address of their Service', () => {
+test('egressTag() is what a host says of pods that leave with the address of their Service', () => {
   const known = ['1024 h1', '10.0.0.200'];
   const wordOf = (refused: readonly string[], hasLeaving = true, tables = 0) =>
-    egressWord({
+    egressTag({
       unready: advertisedUnready(
         [],
         advertisedStates(states(tables, tables), undefined, egressTags({ known, refused, hasLeaving })),
       ),
     });
-  assert.equal(egressWord({ unready: advertisedUnready([], advertisedStates([])) }), undefined);
+  assert.equal(egressTag({ unready: advertisedUnready([], advertisedStates([])) }), undefined);
   const word = wordOf(['default/web']);
   assert.deepEqual(
     ['1024 h1', '10.0.0.200', ''].map((text) => word?.knows(text)),

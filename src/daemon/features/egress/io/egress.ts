@@ -356,8 +356,8 @@ export class Egress implements Part {
     const own = present.filter((ip) => claims.get(ip)?.owner === this.#self);
     const taken = new Set(own.filter((ip) => holdings.local(ip) === 'conflict'));
     const isAdvertisedByOwner = (ip: Ip): boolean => {
-      const word = neighbours.find(({ name }) => name === ownerOf(ip))?.word;
-      return word !== undefined && isAdvertisedAsTaken(ip, word.knows);
+      const tag = neighbours.find(({ name }) => name === ownerOf(ip))?.tag;
+      return tag !== undefined && isAdvertisedAsTaken(ip, tag.knows);
     };
     const { pods, blocks, refused } = decideEgress(found, {
       places,

@@ -459,9 +459,9 @@ export class Spreading implements Part {
       const from = selection.kind === 'nic' ? ownAddress(host, selection.nic, as) : undefined;
       if (selection.kind !== 'nic' || from === undefined) continue;
       const hosts = near.in(selection.subnet);
-      const word = hosts.find((one) => one.name === name && one.runs)?.wordTo(self, this.#termsOf(as));
+      const tag = hosts.find((one) => one.name === name && one.runs)?.tagFor(self, this.#termsOf(as));
       // Such an owner has no rule for the answers, or the rule gets none.
-      if (word === undefined || word === 'other-settings' || isEbpfProxy(word)) continue;
+      if (tag === undefined || tag === 'other-settings' || isEbpfProxy(tag)) continue;
       const ports = trialPorts(hosts.map((one) => one.name)).get(self) ?? [];
       const members = hosts.flatMap(({ ip, name: other, port, runs }) =>
         ip === undefined || other === name || !runs ? [] : [{ ip, port }],
@@ -545,8 +545,8 @@ export class Spreading implements Part {
 
   /** Some nodes with lbd in each subnet of this host. */
   #witnesses(near: NearHosts): readonly Ip[] {
-    const isNode = ({ runs, wordTo }: Neighbour): boolean =>
-      runs && !['no-node', 'other-settings'].includes(wordTo(this.#self, this.#terms.services) ?? '');
+    const isNode = ({ runs, tagFor }: Neighbour): boolean =>
+      runs && !['no-node', 'other-settings'].includes(tagFor(this.#self, this.#terms.services) ?? '');
     const subnets = this.#options.host().nics.flatMap((nic) => nic.subnets);
     return subnets.flatMap((subnet) => {
       const ips = near.in(subnet).flatMap((host) => (host.ip !== undefined && isNode(host) ? [host.ip] : []));

@@ -51,7 +51,7 @@ function found(ip = ADDRESS, kind = 'local', pod = POD): EgressPods {
 
 function neighbour(name: string, ip: string, runs = true): EgressNeighbour {
   const ways = [{ ifIndex: NIC, ip: ip as Ip }];
-  return { name: name as MemberName, runs, word: undefined, port: 7_946, ways };
+  return { name: name as MemberName, runs, tag: undefined, port: 7_946, ways };
 }
 
 const BLOCKS = { kept: [BLOCK], isAgreed: () => true, missing: () => [] };
