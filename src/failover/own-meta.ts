@@ -63,11 +63,11 @@ function decisiveMeta(own: OwnMeta, lifetimeMs: number, unreadyFor: Iterable<Ip>
 }
 
 /** Adds as many of the needed addresses as a member can announce. It cannot tell those of a family in which it has no segment. */
-function withNeeded(meta: MemberMeta, wished: readonly Ip[]): MemberMeta {
+function withNeeded(meta: MemberMeta, requested: readonly Ip[]): MemberMeta {
   const { segments, others = [] } = meta;
   const own = new Set([...segments, ...others].map(({ ip }) => ip));
   const families = new Set(segments.map(({ ip }) => familyOf(ip)));
-  const needed = wished.filter((ip) => families.has(familyOf(ip)) && !own.has(ip));
+  const needed = requested.filter((ip) => families.has(familyOf(ip)) && !own.has(ip));
   const room = MAX_SEGMENTS - segments.length - others.length;
   for (let count = Math.min(needed.length, room); count > 0; count--) {
     const advertised = { ...meta, needed: needed.slice(0, count) };

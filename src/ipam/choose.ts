@@ -159,12 +159,13 @@ function neededElsewhere(place: PoolPlace, { claimant, ledger, former, needOf }:
 function pickExact({ place, source }: ExactAddress, need: Need): Pick | Refusal | Leasing {
   const { ip } = place;
   const pool = `pool "${place.range.pool.name}"`;
-  const wish = source === undefined ? `${pool} reserves ${ip} for this Service` : `${source} asks for ${ip}`;
+  const requested =
+    source === undefined ? `${pool} reserves ${ip} for this Service` : `${source} asks for ${ip}`;
   const objection = objectionTo(place, need);
-  if (objection !== undefined) return { code: objection.code, reason: `${wish}: ${objection.reason}` };
+  if (objection !== undefined) return { code: objection.code, reason: `${requested}: ${objection.reason}` };
   if (!isLeased(place, need)) {
     const refusal = leaseRefusal(place.range.pool, need);
-    if (refusal !== undefined) return { ...refusal, reason: `${wish}: ${refusal.reason}` };
+    if (refusal !== undefined) return { ...refusal, reason: `${requested}: ${refusal.reason}` };
     return leaseOf(place.range.pool, { ip, isExact: true }, need);
   }
   const pick = pickUnlessBlocked(
@@ -172,7 +173,7 @@ function pickExact({ place, source }: ExactAddress, need: Need): Pick | Refusal 
     source === undefined ? `reserved for this Service by ${pool}` : `asked for by ${source}`,
     need,
   );
-  return 'place' in pick ? pick : { code: 'address-taken', reason: `${wish}: ${pick.reason}` };
+  return 'place' in pick ? pick : { code: 'address-taken', reason: `${requested}: ${pick.reason}` };
 }
 
 /** Returns why the address is blocked if another machine or this host has it. */

@@ -3,7 +3,7 @@ import { type Compat, isServed, type ServedClasses } from '../lib/compat.ts';
 import { hostPartOf, inNetwork, isHostPart, isUniqueLocal } from '../lib/host-part.ts';
 import { familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
-import { ignoredPool, type Plan, planFor, wishesWith } from './plan.ts';
+import { ignoredPool, type Plan, planFor, requestsWith } from './plan.ts';
 import { isDhcp, isInPool, locate, networkOfPools, type Place, type Pools } from './pools.ts';
 import {
   type AddressRequest,
@@ -16,9 +16,9 @@ import {
   requestedFamilies,
   requestedMulti,
   requestedPools,
+  type ServiceRequests,
   sharedByName,
   sharingKey,
-  type Wishes,
 } from './requests.ts';
 import type { Allocation, Refusal } from './types.ts';
 
@@ -26,7 +26,7 @@ import type { Allocation, Refusal } from './types.ts';
  * A Service with all that depends only on the Service and the pools. It is computed once per Service object, so that a run
  * over 10,000 settled Services only looks for conflicts.
  */
-export type Claimant = Wishes & {
+export type Claimant = ServiceRequests & {
   readonly service: Service;
   /**
    * `owner`: lbd handles this Service. `stranger`: it does not, but the status has addresses of our pools. `bystander`:
@@ -158,7 +158,7 @@ function readClaimant(
     namespaceLabels,
     families: requestedFamilies(service),
     // What others' Services ask for is not lbd's business, and comparing their annotations takes time.
-    ...(ours ? wishesOf(service, compat, pools, status.current) : NO_WISHES),
+    ...(ours ? requestsOf(service, compat, pools, status.current) : NO_REQUESTS),
   };
   const current = ours ? status.current : status.current.filter(isInPool);
   const role = ours && !(service.deleting && current.length === 0) ? 'owner' : otherRole(ours, current);
@@ -172,7 +172,7 @@ function readClaimant(
     ports: service.ports.map(({ protocol, port }) => `${protocol}/${port}`),
     sharedByName: sharedByName(asked.request, compat),
     remark: ours
-      ? (ignoredAnnotation(service, compat) ?? ignoredPool(wishesWith(current, asked).wantedPools, pools))
+      ? (ignoredAnnotation(service, compat) ?? ignoredPool(requestsWith(current, asked).wantedPools, pools))
       : undefined,
     plan: planFor(asked, current, pools),
     pools,
@@ -181,12 +181,12 @@ function readClaimant(
   return { ...draft, decided: decideAlone(draft) };
 }
 
-function wishesOf(
+function requestsOf(
   service: Service,
   compat: Compat | undefined,
   pools: Pools,
   current: readonly Place[],
-): Wishes & Pick<Claimant, 'multi'> {
+): ServiceRequests & Pick<Claimant, 'multi'> {
   const isOfPool = (ip: Ip) => locate(pools, ip).range?.isExcluded === false;
   return {
     request: withoutHostParts(requestedAddresses(service, compat, isOfPool), pools, current),
@@ -218,7 +218,7 @@ function dhcpPools({ list }: Pools): readonly string[] {
   return list.filter(isDhcp).map(({ name }) => name);
 }
 
-const NO_WISHES: ReturnType<typeof wishesOf> = {
+const NO_REQUESTS: ReturnType<typeof requestsOf> = {
   request: { kind: 'none' },
   wantedPools: undefined,
   multi: undefined,
@@ -279,8 +279,8 @@ export function withoutOthers(
 }
 
 /** Whether the Service names neither one of the addresses nor its pool, but other pools. */
-function isElsewhere(wishes: Wishes, current: readonly Place[]): boolean {
-  const { wantedPools, request } = wishesWith(current, wishes);
+function isElsewhere(requests: ServiceRequests, current: readonly Place[]): boolean {
+  const { wantedPools, request } = requestsWith(current, requests);
   if (wantedPools === undefined) return false;
   const named = request.kind === 'exact' ? request.addresses : [];
   return current.some(
@@ -344,7 +344,7 @@ function releaseOf(claimant: Pick<Claimant, 'service' | 'current'>): Allocation 
 
 /** The allocation of a Service that keeps `current`, which is every address in its status. */
 export function settle(
-  claimant: Pick<Claimant, 'service' | 'hostnames'> & Wishes,
+  claimant: Pick<Claimant, 'service' | 'hostnames'> & ServiceRequests,
   current: readonly Place[],
   unmet: Refusal | undefined,
 ): Allocation {

@@ -199,7 +199,7 @@ function awaitLease(
   kept: readonly Place[],
   { pool, lease }: Extract<Choice, { kind: 'leasing' }>,
 ): Allocation {
-  const wish = lease.ip === undefined ? 'an address' : lease.ip;
+  const requested = lease.ip === undefined ? 'an address' : lease.ip;
   return {
     kind: 'probing',
     service: claimant.service.key,
@@ -208,7 +208,7 @@ function awaitLease(
     unprobed: [],
     lease,
     pool: pool.name,
-    explain: `asks the DHCP server for ${wish}${lease.isExact ? '' : ` of pool "${pool.name}"`}`,
+    explain: `asks the DHCP server for ${requested}${lease.isExact ? '' : ` of pool "${pool.name}"`}`,
   };
 }
 

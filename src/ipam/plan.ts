@@ -14,7 +14,13 @@ import {
   type Section,
   withheldReason,
 } from './pools.ts';
-import { type FamilyRequest, lastingWishes, type PoolRequest, quote, type Wishes } from './requests.ts';
+import {
+  type FamilyRequest,
+  lastingRequests,
+  type PoolRequest,
+  quote,
+  type ServiceRequests,
+} from './requests.ts';
 import type { Refusal, RefusalCode } from './types.ts';
 
 /** What one Service needs, decided without looking at other Services or at the network. */
@@ -42,7 +48,7 @@ export type ExactAddress = {
 };
 
 export type Asked = Applicant &
-  Wishes & {
+  ServiceRequests & {
     readonly families: FamilyRequest;
     readonly multi: boolean | undefined;
     /** It keeps addresses of pools that it does not name. */
@@ -50,8 +56,8 @@ export type Asked = Applicant &
   };
 
 /** The wishes that apply to a Service whose addresses are `current`. */
-export function wishesWith(current: readonly Place[], wishes: Wishes): Wishes {
-  return current.length === 0 ? wishes : lastingWishes(wishes);
+export function requestsWith(current: readonly Place[], requests: ServiceRequests): ServiceRequests {
+  return current.length === 0 ? requests : lastingRequests(requests);
 }
 
 /**
@@ -61,7 +67,7 @@ export function wishesWith(current: readonly Place[], wishes: Wishes): Wishes {
  * neither is one that is in another pool by now.
  */
 export function planFor(asked: Asked, current: readonly Place[], pools: Pools): Plan {
-  const { request, wantedPools } = wishesWith(current, asked);
+  const { request, wantedPools } = requestsWith(current, asked);
   if (request.kind === 'invalid') return { kind: 'impossible', refusal: request.refusal };
   const named = wantedPools?.names.flatMap((name) => pools.byName.get(name) ?? []);
   if (wantedPools !== undefined && named?.length === 0)

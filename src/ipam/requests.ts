@@ -29,14 +29,14 @@ export type PoolRequest = {
 const NOTHING_ASKED: AddressRequest = { kind: 'none' };
 
 /** What a Service asks for. `isInitial` marks what counts only while it has no address, and so never moves one. */
-export type Wishes = {
+export type ServiceRequests = {
   readonly request: AddressRequest;
   /** Undefined: it names none. */
   readonly wantedPools: PoolRequest | undefined;
 };
 
 /** What counts for a Service that has addresses already. */
-export function lastingWishes({ request, wantedPools }: Wishes): Wishes {
+export function lastingRequests({ request, wantedPools }: ServiceRequests): ServiceRequests {
   return {
     request: request.kind !== 'none' && request.isInitial ? NOTHING_ASKED : request,
     wantedPools: wantedPools?.isInitial ? undefined : wantedPools,
@@ -53,14 +53,14 @@ export type FamilyRequest = {
 /** Addresses of one Service. Overflow: further entries of its status are removed. */
 export const MOST_ADDRESSES = 16;
 
-type Wish = { readonly source: string; readonly text: string; readonly isInitial?: true };
+type RequestedValue = { readonly source: string; readonly text: string; readonly isInitial?: true };
 
 /** The annotation of lbd, or else the first one of `compat` that is set, which means the same. */
-function wishOf(
+function requestedValue(
   service: Service,
   what: Exclude<keyof typeof ANNOTATIONS, 'spread'>,
   compat: Compat,
-): Wish | undefined {
+): RequestedValue | undefined {
   const own = annotationOf(service, ANNOTATIONS[what]);
   if (own !== undefined) return { source: ANNOTATIONS[what], text: own };
   for (const source of compat.flatMap((project) => DIALECTS[project][what] ?? [])) {
@@ -82,25 +82,25 @@ export function requestedAddresses(
 ): AddressRequest {
   const misspelt = misspeltAnnotation(service);
   if (misspelt !== undefined) return { kind: 'invalid', refusal: misspelt };
-  const wish = addressWish(service, compat);
-  if (wish === undefined) return externalIpRequest(service, isOfPool);
-  const { source, text, isInitial } = wish;
+  const requested = requestedAddressText(service, compat);
+  if (requested === undefined) return externalIpRequest(service, isOfPool);
+  const { source, text, isInitial } = requested;
   // `dhcpRequest()` has the pools for it.
-  if (isForDhcp(wish, compat)) return NOTHING_ASKED;
+  if (isForDhcp(requested, compat)) return NOTHING_ASKED;
   const request = parseAddresses(source, text);
   return isInitial ? { ...request, isInitial } : request;
 }
 
-function addressWish(service: Service, compat: Compat): Wish | undefined {
+function requestedAddressText(service: Service, compat: Compat): RequestedValue | undefined {
   const field = service.loadBalancerIp?.trim();
   const inSpec = field ? { source: ADDRESS_FIELD, text: field } : undefined;
-  return wishOf(service, 'addresses', compat) ?? inSpec;
+  return requestedValue(service, 'addresses', compat) ?? inSpec;
 }
 
 /** How Services ask kube-vip for an address from DHCP. */
 const DHCP_OF_KUBE_VIP = '0.0.0.0';
 
-function isForDhcp({ text }: Wish, compat: Compat): boolean {
+function isForDhcp({ text }: RequestedValue, compat: Compat): boolean {
   return compat.includes('kube-vip') && text === DHCP_OF_KUBE_VIP;
 }
 
@@ -110,9 +110,9 @@ export function dhcpRequest(
   compat: Compat,
   dhcpPools: () => readonly string[],
 ): PoolRequest | undefined {
-  const wish = addressWish(service, compat);
-  if (wish === undefined || !isForDhcp(wish, compat)) return undefined;
-  return { source: `${wish.source}: ${wish.text}`, names: dhcpPools(), isInitial: true };
+  const requested = requestedAddressText(service, compat);
+  if (requested === undefined || !isForDhcp(requested, compat)) return undefined;
+  return { source: `${requested.source}: ${requested.text}`, names: dhcpPools(), isInitial: true };
 }
 
 /** Gateway controllers write the addresses that a Gateway asks for there. Others may be those of nodes, which lbd does not give. */
@@ -176,16 +176,16 @@ function invalid(reason: string): AskedAddresses {
 
 /** The pools that the Service names, or undefined. */
 export function requestedPools(service: Service, compat: Compat = []): PoolRequest | undefined {
-  const wish = wishOf(service, 'pool', compat);
-  if (wish === undefined) return undefined;
-  const { text, ...origin } = wish;
+  const requested = requestedValue(service, 'pool', compat);
+  if (requested === undefined) return undefined;
+  const { text, ...origin } = requested;
   const names = partsOf(text);
   return names.length === 0 ? undefined : { ...origin, names };
 }
 
 /** Whether the Service wants an address of each entry of its pool; undefined: as the pool says. */
 export function requestedMulti(service: Service, compat: Compat = []): boolean | undefined {
-  return booleanOf(wishOf(service, 'multi', compat)?.text);
+  return booleanOf(requestedValue(service, 'multi', compat)?.text);
 }
 
 /** Whether hosts serve the connections to the Service's local addresses together; undefined: as pool and [local] say. */
@@ -195,7 +195,9 @@ export function requestedSpread(service: Service): boolean | undefined {
 
 /** Whether the pods of the Service leave the cluster with its address. */
 export function requestedEgress(service: Service, compat: Compat = []): boolean {
-  return service.type === 'LoadBalancer' && booleanOf(wishOf(service, 'egress', compat)?.text) === true;
+  return (
+    service.type === 'LoadBalancer' && booleanOf(requestedValue(service, 'egress', compat)?.text) === true
+  );
 }
 
 function booleanOf(text: string | undefined): boolean | undefined {
@@ -205,7 +207,7 @@ function booleanOf(text: string | undefined): boolean | undefined {
 
 /** The Service's sharing key, or undefined when it shares with nobody. */
 export function sharingKey(service: Service, compat: Compat = []): string | undefined {
-  return wishOf(service, 'sharingKey', compat)?.text;
+  return requestedValue(service, 'sharingKey', compat)?.text;
 }
 
 const KNOWN_ANNOTATIONS: readonly string[] = Object.values(ANNOTATIONS);
@@ -251,10 +253,10 @@ export function ignoredAnnotation(service: Service, compat: Compat = []): Refusa
 
 /** Another load balancer's annotation with addresses that the Service does not have, while `compat` lacks that project. */
 function foreignAddresses(service: Service, compat: Compat): Refusal | undefined {
-  if (service.loadBalancerIp || wishOf(service, 'addresses', compat) !== undefined) return undefined;
+  if (service.loadBalancerIp || requestedValue(service, 'addresses', compat) !== undefined) return undefined;
   for (const project of COMPAT_PROJECTS) {
-    const wish = wishOf(service, 'addresses', [project]);
-    const request = wish && parseAddresses(wish.source, wish.text);
+    const requested = requestedValue(service, 'addresses', [project]);
+    const request = requested && parseAddresses(requested.source, requested.text);
     if (request?.kind !== 'exact') continue;
     const { source, addresses } = request;
     if (addresses.every((address) => service.ingress.some(({ ip }) => ip === address))) continue;

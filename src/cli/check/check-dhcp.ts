@@ -54,7 +54,7 @@ function askForOffer(nic: Nic, hostName: string): Promise<Ip | undefined> {
         resolve(offer);
       },
     });
-    const wish = { ip: undefined, hasIt: false, others: 'never' } as const;
-    client.want([{ name: hostName, identity, nic, wish, isUsable: () => false }], () => false);
+    const request = { ip: undefined, hasIt: false, others: 'never' } as const;
+    client.want([{ name: hostName, identity, nic, request, isUsable: () => false }], () => false);
   });
 }

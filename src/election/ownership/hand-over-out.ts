@@ -42,7 +42,7 @@ export type OutgoingHost = {
   readonly send: (to: Endpoint, message: HandOver | HandOverDone) => void;
 };
 
-type Wish = {
+type PendingMove = {
   readonly ip: Ip;
   readonly reason: MoveReason;
   readonly lane: Lane;
@@ -56,7 +56,7 @@ type Offer = {
   readonly to: MemberName;
   readonly endpoint: Endpoint;
   readonly lane: Lane;
-  readonly wishes: Map<Ip, Wish>;
+  readonly moves: Map<Ip, PendingMove>;
   readonly startedAt: Instant;
   readonly deadline: Instant;
   resendAt: Instant;
@@ -64,7 +64,7 @@ type Offer = {
 
 type Lane = {
   readonly limit: number;
-  readonly queues: Map<MemberName, Set<Wish>>;
+  readonly queues: Map<MemberName, Set<PendingMove>>;
   readonly open: Set<MemberName>;
   underWay: number;
 };
@@ -82,7 +82,7 @@ export class OutgoingHandOvers {
   readonly #self: MemberName;
   readonly #settings: ElectionSettings;
   readonly #host: OutgoingHost;
-  readonly #wishes = new Map<Ip, Wish>();
+  readonly #moves = new Map<Ip, PendingMove>();
   readonly #offers = new Map<number, Offer>();
   readonly #overlaps = new Map<Ip, Overlap>();
   readonly #leaving: Lane = newLane(LEAVING_LIMIT);
@@ -100,15 +100,15 @@ export class OutgoingHandOvers {
 
   /** Addresses that wait, are offered or overlap. */
   get size(): number {
-    return this.#wishes.size + this.#overlaps.size;
+    return this.#moves.size + this.#overlaps.size;
   }
 
   /** Why and to whom `ip` is to move; undefined when it is not. */
   moveOf(
     ip: Ip,
   ): { readonly reason: MoveReason; readonly to: MemberName; readonly isOffered: boolean } | undefined {
-    const wish = this.#wishes.get(ip);
-    return wish && { reason: wish.reason, to: wish.to, isOffered: wish.offer !== undefined };
+    const move = this.#moves.get(ip);
+    return move && { reason: move.reason, to: move.to, isOffered: move.offer !== undefined };
   }
 
   /** Whether the new owner has it while this host still answers for a moment. */
@@ -117,8 +117,8 @@ export class OutgoingHandOvers {
   }
 
   /** Asks for `ip` to be moved to `to`. A more urgent reason replaces one that waits. */
-  wish(ip: Ip, reason: MoveReason, to: MemberName): void {
-    const known = this.#wishes.get(ip);
+  request(ip: Ip, reason: MoveReason, to: MemberName): void {
+    const known = this.#moves.get(ip);
     if (
       known !== undefined &&
       (known.offer !== undefined || known.reason === 'leave' || reason !== 'leave')
@@ -127,9 +127,9 @@ export class OutgoingHandOvers {
     }
     if (known !== undefined) this.#dequeue(known);
     const lane = reason === 'leave' ? this.#leaving : this.#ordering;
-    const wish: Wish = { ip, reason, lane, tried: new Set(), to, offer: undefined };
-    this.#wishes.set(ip, wish);
-    this.#enqueue(wish);
+    const move: PendingMove = { ip, reason, lane, tried: new Set(), to, offer: undefined };
+    this.#moves.set(ip, move);
+    this.#enqueue(move);
   }
 
   /**
@@ -137,17 +137,17 @@ export class OutgoingHandOvers {
    * hand-over runs to its end.
    */
   stay(ip: Ip): void {
-    const wish = this.#wishes.get(ip);
-    if (wish?.reason === 'leave' && wish.offer === undefined) this.forget(ip);
+    const move = this.#moves.get(ip);
+    if (move?.reason === 'leave' && move.offer === undefined) this.forget(ip);
   }
 
   /** The address is no longer ours to give; an overlap runs to its end. */
   forget(ip: Ip): void {
-    const wish = this.#wishes.get(ip);
-    if (wish === undefined) return;
-    this.#wishes.delete(ip);
-    if (wish.offer === undefined) this.#dequeue(wish);
-    else this.#leaveOffer(wish, wish.offer);
+    const move = this.#moves.get(ip);
+    if (move === undefined) return;
+    this.#moves.delete(ip);
+    if (move.offer === undefined) this.#dequeue(move);
+    else this.#leaveOffer(move, move.offer);
   }
 
   /**
@@ -156,7 +156,7 @@ export class OutgoingHandOvers {
    */
   memberGone(name: MemberName): void {
     for (const { queues } of [this.#leaving, this.#ordering]) {
-      for (const wish of [...(queues.get(name) ?? [])]) this.#next(wish);
+      for (const move of [...(queues.get(name) ?? [])]) this.#next(move);
     }
   }
 
@@ -165,8 +165,8 @@ export class OutgoingHandOvers {
    * result is how long the move took, in ms. Otherwise returns undefined, and this host must let go at once.
    */
   superseded(claim: Claim, now: Instant): number | undefined {
-    const wish = this.#wishes.get(claim.ip);
-    const offer = wish?.offer;
+    const move = this.#moves.get(claim.ip);
+    const offer = move?.offer;
     this.forget(claim.ip);
     if (offer === undefined || offer.to !== claim.owner) return undefined;
     const { seq, endpoint } = offer;
@@ -185,14 +185,14 @@ export class OutgoingHandOvers {
     const offer = this.#offers.get(message.seq);
     if (offer === undefined || offer.to !== message.from) return;
     for (const { ip } of message.claims) {
-      const wish = offer.wishes.get(ip);
-      if (wish !== undefined) this.#next(wish);
+      const move = offer.moves.get(ip);
+      if (move !== undefined) this.#next(move);
     }
   }
 
   advance(now: Instant): OutgoingRound {
     for (const offer of [...this.#offers.values()]) {
-      if (now >= offer.deadline) for (const wish of [...offer.wishes.values()]) this.#next(wish);
+      if (now >= offer.deadline) for (const move of [...offer.moves.values()]) this.#next(move);
       else if (now >= offer.resendAt) this.#send(offer, now);
     }
     const over = this.#endOverlaps(now);
@@ -243,26 +243,26 @@ export class OutgoingHandOvers {
       if (lane.open.has(to)) continue;
       const endpoint = this.#host.endpointOf(to);
       if (endpoint === undefined) {
-        for (const wish of [...queue]) this.#next(wish);
+        for (const move of [...queue]) this.#next(move);
         continue;
       }
       this.#open(lane, to, endpoint, queue, now);
     }
   }
 
-  #open(lane: Lane, to: MemberName, endpoint: Endpoint, queue: ReadonlySet<Wish>, now: Instant): void {
+  #open(lane: Lane, to: MemberName, endpoint: Endpoint, queue: ReadonlySet<PendingMove>, now: Instant): void {
     const deadline = after(now, this.#settings.handOverTimeoutMs);
     const seq = this.#nextSeq();
-    const wishes = new Map<Ip, Wish>();
-    const offer: Offer = { seq, to, endpoint, lane, wishes, startedAt: now, deadline, resendAt: now };
-    for (const wish of [...queue]) {
-      if (wishes.size >= MAX_HANDOVER_CLAIMS || lane.underWay >= lane.limit) break;
-      this.#dequeue(wish);
-      wish.offer = offer;
-      wishes.set(wish.ip, wish);
+    const moves = new Map<Ip, PendingMove>();
+    const offer: Offer = { seq, to, endpoint, lane, moves, startedAt: now, deadline, resendAt: now };
+    for (const move of [...queue]) {
+      if (moves.size >= MAX_HANDOVER_CLAIMS || lane.underWay >= lane.limit) break;
+      this.#dequeue(move);
+      move.offer = offer;
+      moves.set(move.ip, move);
       lane.underWay += 1;
     }
-    if (wishes.size === 0) return;
+    if (moves.size === 0) return;
     lane.open.add(to);
     this.#offers.set(seq, offer);
     this.#send(offer, now);
@@ -270,7 +270,7 @@ export class OutgoingHandOvers {
 
   #send(offer: Offer, now: Instant): void {
     const claims: Claim[] = [];
-    for (const ip of offer.wishes.keys()) {
+    for (const ip of offer.moves.keys()) {
       const claim = this.#host.ownClaim(ip);
       if (claim !== undefined) claims.push(claim);
     }
@@ -279,42 +279,42 @@ export class OutgoingHandOvers {
   }
 
   /** On to the next heir, if the reason allows another and there is one. */
-  #next(wish: Wish): void {
-    this.forget(wish.ip);
-    wish.tried.add(wish.to);
-    const mayMove = wish.reason === 'leave' && this.#host.mustLeave(wish.ip);
-    const heir = mayMove ? this.#host.heirOf(wish.ip, wish.tried) : undefined;
+  #next(move: PendingMove): void {
+    this.forget(move.ip);
+    move.tried.add(move.to);
+    const mayMove = move.reason === 'leave' && this.#host.mustLeave(move.ip);
+    const heir = mayMove ? this.#host.heirOf(move.ip, move.tried) : undefined;
     if (heir === undefined) {
-      this.#givenUp.push(wish.ip);
+      this.#givenUp.push(move.ip);
       return;
     }
-    wish.to = heir;
-    this.#wishes.set(wish.ip, wish);
-    this.#enqueue(wish);
+    move.to = heir;
+    this.#moves.set(move.ip, move);
+    this.#enqueue(move);
   }
 
-  #leaveOffer(wish: Wish, offer: Offer): void {
-    wish.offer = undefined;
-    offer.wishes.delete(wish.ip);
+  #leaveOffer(move: PendingMove, offer: Offer): void {
+    move.offer = undefined;
+    offer.moves.delete(move.ip);
     offer.lane.underWay -= 1;
     this.#hasRoom = true;
-    if (offer.wishes.size > 0) return;
+    if (offer.moves.size > 0) return;
     this.#offers.delete(offer.seq);
     offer.lane.open.delete(offer.to);
   }
 
-  #enqueue(wish: Wish): void {
-    const { queues } = wish.lane;
-    const queue = queues.get(wish.to);
-    if (queue === undefined) queues.set(wish.to, new Set([wish]));
-    else queue.add(wish);
+  #enqueue(move: PendingMove): void {
+    const { queues } = move.lane;
+    const queue = queues.get(move.to);
+    if (queue === undefined) queues.set(move.to, new Set([move]));
+    else queue.add(move);
     this.#hasRoom = true;
   }
 
-  #dequeue(wish: Wish): void {
-    const queue = wish.lane.queues.get(wish.to);
-    queue?.delete(wish);
-    if (queue?.size === 0) wish.lane.queues.delete(wish.to);
+  #dequeue(move: PendingMove): void {
+    const queue = move.lane.queues.get(move.to);
+    queue?.delete(move);
+    if (queue?.size === 0) move.lane.queues.delete(move.to);
   }
 
   #nextSeq(): number {

@@ -47,23 +47,24 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, Register
     yield;
   }
   const returning = yield* returningServices(input);
-  const isWritable = (wish: WantedRecord) =>
-    wish.isReady && wish.pool !== undefined && !input.isRefused(wish);
+  const isWritable = (request: WantedRecord) =>
+    request.isReady && request.pool !== undefined && !input.isRefused(request);
   const make = [...wanted.values()].filter(
-    (wish) => !byIp.has(wish.ip) && isWritable(wish) && (wish.isInUse || !returning.has(wish.service)),
+    (request) =>
+      !byIp.has(request.ip) && isWritable(request) && (request.isInUse || !returning.has(request.service)),
   );
-  const isReturning = ({ service }: RegisterRecord, wish: WantedRecord) =>
-    !wish.isInUse && service !== undefined && service !== wish.service && returning.has(service);
+  const isReturning = ({ service }: RegisterRecord, request: WantedRecord) =>
+    !request.isInUse && service !== undefined && service !== request.service && returning.has(service);
   const rename: RegisterChanges['rename'][number][] = [];
   const remove: RegisterRecord[] = [];
   const leftSince = new Map<string, Instant>();
   for (const [ip, records] of byIp) {
     yield;
     const [first, ...others] = records.toSorted((left, right) => left.id - right.id);
-    const wish = wanted.get(ip);
+    const request = wanted.get(ip);
     for (const record of first === undefined ? [] : [first, ...others]) {
       if (record.service === undefined) continue;
-      if (wish === undefined) {
+      if (request === undefined) {
         const since = input.leftSince.get(keyOf(record)) ?? now;
         leftSince.set(keyOf(record), since);
         const isOver = now >= after(since, input.keepMs(ip) ?? LEFTOVER_MS);
@@ -71,8 +72,8 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, Register
       } else if (record !== first) {
         // Somebody was faster, or an answer got lost and lbd made the record twice. The lowest id has the address.
         if (mayRemove && !input.isKept(record)) remove.push(record);
-      } else if (isWritable(wish) && differs(record, wish) && !isReturning(record, wish))
-        rename.push({ record, wanted: wish });
+      } else if (isWritable(request) && differs(record, request) && !isReturning(record, request))
+        rename.push({ record, wanted: request });
     }
   }
   return { make, rename, remove, leftSince };
@@ -87,13 +88,13 @@ function* returningServices({
   records,
   exists,
 }: ReconcileInput): Generator<undefined, ReadonlySet<ServiceKey>> {
-  const wishes = wanted.values().filter(({ service, isInUse }) => !isInUse && exists(service));
-  const waiting = new Set(wishes.map(({ service }) => service));
+  const requests = wanted.values().filter(({ service, isInUse }) => !isInUse && exists(service));
+  const waiting = new Set(requests.map(({ service }) => service));
   const returning = new Set<ServiceKey>();
   for (const { ip, service } of records) {
     yield;
-    const wish = wanted.get(ip);
-    const isForOther = wish !== undefined && !wish.isInUse && wish.service !== service;
+    const request = wanted.get(ip);
+    const isForOther = request !== undefined && !request.isInUse && request.service !== service;
     if (service !== undefined && isForOther && waiting.has(service)) returning.add(service);
   }
   return returning;

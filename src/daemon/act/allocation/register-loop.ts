@@ -124,12 +124,12 @@ export class RegisterLoop {
   schedule(): void {
     if (this.#isRunning || this.#isClosed || this.#failures > 0) return;
     // Begin only for a record that a cycle can write. Cycles would never end while a Service waits for something else.
-    const needsRecord = (wish: WantedRecord) =>
-      !wish.isInUse &&
-      wish.isReady &&
-      wish.pool !== undefined &&
-      !this.#isRefused(wish) &&
-      this.#view?.lacks(wish.ip, wish.service) === true;
+    const needsRecord = (request: WantedRecord) =>
+      !request.isInUse &&
+      request.isReady &&
+      request.pool !== undefined &&
+      !this.#isRefused(request) &&
+      this.#view?.lacks(request.ip, request.service) === true;
     if (this.#view === undefined || this.#options.wanted().values().some(needsRecord)) void this.#run();
   }
 
@@ -193,15 +193,15 @@ export class RegisterLoop {
   *#compare(content: RegisterContent): Generator<undefined, RegisterChanges | undefined> {
     const { config, wanted, exists, keepMs, isDoubted, now } = this.#options;
     for (const [what, { until }] of this.#refused) if (now() >= until) this.#refused.delete(what);
-    const wishes = wanted();
+    const requests = wanted();
     yield;
     const all = yield* reconcile({
-      wanted: wishes,
+      wanted: requests,
       records: content.records,
       leftSince: this.#leftSince,
       now: now(),
       mayRemove: !isDoubted(),
-      isRefused: (wish) => this.#isRefused(wish),
+      isRefused: (request) => this.#isRefused(request),
       isKept: (record) => this.#refused.has(refusedDeletion(record)),
       keepMs,
       exists,
@@ -217,8 +217,8 @@ export class RegisterLoop {
     const view = yield* RegisterView.of({ name: config.name, content: left, refusalOf, exists });
     yield;
     const changed = [...changes.rename.map(({ record }) => record), ...changes.remove];
-    const latest = changed.length === 0 ? wishes : wanted();
-    if (changed.some(({ ip }) => latest.get(ip)?.service !== wishes.get(ip)?.service)) return undefined;
+    const latest = changed.length === 0 ? requests : wanted();
+    if (changed.some(({ ip }) => latest.get(ip)?.service !== requests.get(ip)?.service)) return undefined;
     this.#leftSince = changes.leftSince;
     this.#view = view;
     if (JSON.stringify(content.populated) !== JSON.stringify(this.#populated))

@@ -38,7 +38,7 @@ const RENEW_LAST_MS = 3_600_000;
 export const DENIALS_BEFORE_CHANGE = 2;
 
 /** What the Service needs. */
-export type LeaseWish = {
+export type LeaseRequest = {
   /** The address that it has, had or names; undefined: any. */
   readonly ip: Ip | undefined;
   readonly hasIt: boolean;
@@ -85,7 +85,7 @@ export type LeaseEvent =
 type Moment = {
   readonly now: Instant;
   readonly random: Random;
-  readonly wish: LeaseWish;
+  readonly request: LeaseRequest;
   /** Whether the Service can have the address. */
   readonly isUsable: (ip: Ip) => boolean;
 };
@@ -137,16 +137,16 @@ function onTime(lease: Lease, moment: Moment): Step {
   const { status, sent, chosen } = lease;
   if (status === 'confirming')
     return sent < REQUESTS
-      ? request(lease, { ip: targetOf(lease, moment) }, moment)
+      ? sendRequest(lease, { ip: targetOf(lease, moment) }, moment)
       : discover(lease, moment);
   if (status === 'requesting' && sent < REQUESTS && chosen !== undefined)
-    return request(lease, chosen, moment);
+    return sendRequest(lease, chosen, moment);
   return begin(lease, moment);
 }
 
 /** The address that the lease should be for; undefined: any. */
-function targetOf({ granted }: Lease, { wish }: Pick<Moment, 'wish'>): Ip | undefined {
-  return granted?.ip ?? wish.ip;
+function targetOf({ granted }: Lease, { request }: Pick<Moment, 'request'>): Ip | undefined {
+  return granted?.ip ?? request.ip;
 }
 
 /** Begins a round. */
@@ -163,11 +163,11 @@ function begin(last: Lease, moment: Moment): Step {
     silences: isFailed && !isHeard ? silences + 1 : silences,
     denials: isFailed && isHeard ? denials + 1 : denials,
   };
-  if (granted === undefined && !moment.wish.hasIt) return discover(lease, moment);
-  return request(lease, { ip: targetOf(lease, moment) }, moment);
+  if (granted === undefined && !moment.request.hasIt) return discover(lease, moment);
+  return sendRequest(lease, { ip: targetOf(lease, moment) }, moment);
 }
 
-function request(
+function sendRequest(
   lease: Lease,
   { ip, server }: { readonly ip: Ip | undefined; readonly server?: Ip },
   { now }: Moment,
@@ -210,16 +210,16 @@ function onAnswer(last: Lease, answer: DhcpAnswer, moment: Moment): Step {
 
 function onOffer(lease: Lease, { ip, server }: DhcpAnswer, moment: Moment): Step {
   const target = targetOf(lease, moment);
-  const { wish, isUsable } = moment;
+  const { request, isUsable } = moment;
   const mayDiffer =
     target === undefined ||
-    wish.others === 'now' ||
-    (wish.others === 'late' && lease.denials >= DENIALS_BEFORE_CHANGE);
+    request.others === 'now' ||
+    (request.others === 'late' && lease.denials >= DENIALS_BEFORE_CHANGE);
   // Another server may offer the right one yet. The pause may be from when no server answered.
   if (ip !== target && !(mayDiffer && isUsable(ip)))
     return { lease: { ...lease, instead: ip, at: earliest(lease.at, nextRound(lease, moment)) } };
   const chosen = { ip, server };
-  return request({ ...lease, status: 'requesting', chosen, sent: 0 }, chosen, moment);
+  return sendRequest({ ...lease, status: 'requesting', chosen, sent: 0 }, chosen, moment);
 }
 
 function bind({ ip, server, leaseMs }: DhcpAnswer, { now }: Moment): Step {

@@ -3,7 +3,7 @@ import { compilePools, isDhcp, isInPool, locate } from '../../../ipam/pools.ts';
 import type { Allocation } from '../../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
-import type { LeaseWish } from './lease.ts';
+import type { LeaseRequest } from './lease.ts';
 
 /**
  * Which Services need a lease of which address, by the pools with `ipam = "dhcp"`. Each Service has one lease: that of its first
@@ -14,7 +14,7 @@ export type PlannedLease = {
   readonly service: ServiceKey;
   /** The name of the pool. */
   readonly pool: string;
-  readonly wish: LeaseWish;
+  readonly request: LeaseRequest;
 };
 
 export type LeasePlan = {
@@ -64,11 +64,11 @@ export function planLeases({ pools, allocations, services, isAllocator }: LeaseP
       const { ip, pool } = first;
       const hasIt = current.includes(ip);
       holders.add(ip);
-      found.push({ service, pool, wish: { ip, hasIt, others: othersFor(hasIt, isAllocator) } });
+      found.push({ service, pool, request: { ip, hasIt, others: othersFor(hasIt, isAllocator) } });
     } else if (first === undefined && isAllocator && allocation.kind === 'probing' && allocation.lease) {
       const { ip, isExact } = allocation.lease;
-      const wish = { ip, hasIt: false, others: isExact ? 'never' : 'now' } as const;
-      found.push({ service, pool: allocation.pool ?? '', wish });
+      const request = { ip, hasIt: false, others: isExact ? 'never' : 'now' } as const;
+      found.push({ service, pool: allocation.pool ?? '', request });
     }
   }
   const counts = new Map<string, number>();
@@ -84,7 +84,7 @@ export function planLeases({ pools, allocations, services, isAllocator }: LeaseP
 }
 
 /** The owner of an address cannot write the status, so it takes no other one. */
-function othersFor(hasIt: boolean, isAllocator: boolean): LeaseWish['others'] {
+function othersFor(hasIt: boolean, isAllocator: boolean): LeaseRequest['others'] {
   if (!isAllocator) return 'never';
   return hasIt ? 'late' : 'now';
 }

@@ -33,7 +33,7 @@ import {
   initialLease,
   type Lease,
   type LeaseEvent,
-  type LeaseWish,
+  type LeaseRequest,
   stepLease,
 } from '../lease.ts';
 
@@ -45,7 +45,7 @@ export type WantedLease = {
   readonly identity: DhcpIdentity;
   /** The NIC on which to ask; undefined while there is none. */
   readonly nic: { readonly ifIndex: IfIndex; readonly mac: Mac } | undefined;
-  readonly wish: LeaseWish;
+  readonly request: LeaseRequest;
   /** Whether the Service can have another address. */
   readonly isUsable: (ip: Ip) => boolean;
 };
@@ -174,9 +174,9 @@ export class DhcpClient {
 
   /** Returns whether the step changed what status and allocation need to know. */
   #step(entry: Entry, event: LeaseEvent): boolean {
-    const { wish, isUsable } = entry.wanted;
+    const { request, isUsable } = entry.wanted;
     const now = bootTimeMs();
-    const moment = { now, random: this.#options.random, wish, isUsable };
+    const moment = { now, random: this.#options.random, request, isUsable };
     const { lease, send } = stepLease(entry.lease, event, moment);
     if (send !== undefined) this.#send(entry, send);
     this.#log(entry.wanted, entry.lease, lease);
@@ -198,7 +198,7 @@ export class DhcpClient {
   }
 
   #log(
-    { name: service, wish }: WantedLease,
+    { name: service, request }: WantedLease,
     before: Lease,
     { granted, denials, silences, instead }: Lease,
   ): void {
@@ -207,7 +207,7 @@ export class DhcpClient {
     const isNew = address !== before.granted?.ip || before.denials + before.silences > 0;
     if (address !== undefined && isNew && denials + silences === 0)
       logger.info({ service, address, server }, 'dhcp.leased');
-    const wanted = address ?? wish.ip;
+    const wanted = address ?? request.ip;
     if (denials > 0 && before.denials === 0)
       logger.warn({ service, address: wanted, instead }, 'dhcp.refused');
     if (silences > 0 && before.silences === 0) logger.warn({ service, address: wanted }, 'dhcp.silent');
@@ -225,8 +225,8 @@ export class DhcpClient {
 }
 
 /** Whether the Service has another address now than the one that it had and the one of its lease. */
-function isForOther({ wanted, lease: { granted } }: Entry, { wish: { ip, hasIt } }: WantedLease): boolean {
-  return hasIt && granted !== undefined && ip !== granted.ip && ip !== wanted.wish.ip;
+function isForOther({ wanted, lease: { granted } }: Entry, { request: { ip, hasIt } }: WantedLease): boolean {
+  return hasIt && granted !== undefined && ip !== granted.ip && ip !== wanted.request.ip;
 }
 
 function summaryOf({ granted, denials, silences, instead }: Lease, now: Instant): string {

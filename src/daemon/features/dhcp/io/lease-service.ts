@@ -79,7 +79,7 @@ export class LeaseService implements Part {
 
   /** This host got or lost the address. An heir asks for its lease at once. */
   moved(ip: Ip): void {
-    const lease = this.#plan?.leases.find(({ wish }) => wish.ip === ip);
+    const lease = this.#plan?.leases.find(({ request }) => request.ip === ip);
     if (this.#plan === undefined || lease === undefined) return;
     this.#keep(this.#plan);
     const kept = this.#kept.get(lease.service);
@@ -94,11 +94,11 @@ export class LeaseService implements Part {
       uid === undefined
         ? []
         : plan.leases.flatMap((lease): readonly Kept[] => {
-            const { ip } = lease.wish;
+            const { ip } = lease.request;
             if (!isAllocator && (ip === undefined || !isHeld(ip))) return [];
             const nic = this.#nicFor(lease);
             // Other hosts have a NIC there, and one of them has the address.
-            if (nic === undefined && lease.wish.hasIt) return [];
+            if (nic === undefined && lease.request.hasIt) return [];
             return [{ ...lease, nic, identity: leaseIdentity(uid, lease.service) }];
           });
     this.#kept = new Map(kept.map((lease) => [lease.service, lease]));
@@ -130,7 +130,7 @@ export class LeaseService implements Part {
   /** Services to which a server gives another address than they have. They get it beside the old one. */
   renumberings(): Renumberings {
     return new Map(
-      [...this.#kept.values()].flatMap(({ service, wish: { ip, hasIt } }) =>
+      [...this.#kept.values()].flatMap(({ service, request: { ip, hasIt } }) =>
         hasIt && ip !== undefined && this.#newFor(service) !== undefined
           ? [[service, { old: new Set([ip]), keepsOld: true }] as const]
           : [],
@@ -142,9 +142,10 @@ export class LeaseService implements Part {
   marked(addresses: readonly DesiredAddress[]): readonly DesiredAddress[] {
     const lost = new Set(this.#plan?.former);
     const now = bootTimeMs();
-    for (const { service, wish } of this.#kept.values()) {
+    for (const { service, request } of this.#kept.values()) {
       const lease = this.#leaseOf(service);
-      if (wish.ip !== undefined && lease !== undefined && isLost(lease, wish.ip, now)) lost.add(wish.ip);
+      if (request.ip !== undefined && lease !== undefined && isLost(lease, request.ip, now))
+        lost.add(request.ip);
     }
     if (lost.size === 0) return addresses;
     return addresses.map((address) => (lost.has(address.ip) ? { ...address, isLost: true } : address));
@@ -153,7 +154,7 @@ export class LeaseService implements Part {
   /** Why a Service waits for an address; undefined when that is not for want of a lease. */
   obstacleOf(service: ServiceKey): string | undefined {
     const kept = this.#kept.get(service);
-    return kept === undefined || kept.wish.hasIt ? undefined : this.#troubleOf(kept);
+    return kept === undefined || kept.request.hasIt ? undefined : this.#troubleOf(kept);
   }
 
   /** Undefined for a Service without an address from DHCP. */
@@ -175,14 +176,14 @@ export class LeaseService implements Part {
   problems(): readonly string[] {
     const troubles = [...this.#kept.values()].flatMap((kept) => {
       const trouble = this.#troubleOf(kept);
-      const { ip, hasIt } = kept.wish;
+      const { ip, hasIt } = kept.request;
       return trouble === undefined
         ? []
         : [`${kept.service} ${hasIt ? `keeps ${ip}` : 'waits for an address'}: ${trouble}`];
     });
     const beyond = (this.#plan?.beyond ?? []).map(
-      ({ service, pool, wish }) =>
-        `${service} has no lease of ${wish.ip}: max_leases of pool "${pool}" is too low`,
+      ({ service, pool, request }) =>
+        `${service} has no lease of ${request.ip}: max_leases of pool "${pool}" is too low`,
     );
     return listed([...troubles, ...beyond]);
   }
@@ -206,17 +207,17 @@ export class LeaseService implements Part {
 
   /** The address of its lease, if the Service does not have it yet. */
   #newFor(service: ServiceKey): Ip | undefined {
-    const { ip, hasIt } = this.#kept.get(service)?.wish ?? {};
+    const { ip, hasIt } = this.#kept.get(service)?.request ?? {};
     const given = this.#leaseOf(service)?.granted?.ip;
     return hasIt === true && given === ip ? undefined : given;
   }
 
-  #troubleOf({ service, pool, nic, wish }: Kept): string | undefined {
+  #troubleOf({ service, pool, nic, request }: Kept): string | undefined {
     if (nic === undefined) return `no NIC of this host is up in the subnet of pool "${pool}"`;
     const lease = this.#leaseOf(service);
     if (lease === undefined) return undefined;
     const { granted, silences, denials, instead } = lease;
-    const ip = granted?.ip ?? wish.ip;
+    const ip = granted?.ip ?? request.ip;
     if (denials > 0) {
       const offer = instead === undefined ? '' : `, and offers ${instead}`;
       return `the DHCP server does not give it ${ip ?? `an address of pool "${pool}"`}${offer}`;
@@ -224,7 +225,7 @@ export class LeaseService implements Part {
     return silences > 0 ? `no DHCP server answers on ${nic.name}` : undefined;
   }
 
-  #nicFor({ pool, wish: { ip } }: PlannedLease): Nic | undefined {
+  #nicFor({ pool, request: { ip } }: PlannedLease): Nic | undefined {
     const host = this.#options.host();
     const selection = ip === undefined ? undefined : selectNic(ip, host);
     if (selection?.kind === 'nic') return selection.nic;

@@ -6,7 +6,7 @@ import {
   isLost,
   type Lease,
   type LeaseEvent,
-  type LeaseWish,
+  type LeaseRequest,
   stepLease,
 } from '../../../../../src/daemon/features/dhcp/lease.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
@@ -20,25 +20,25 @@ const OTHER = '10.8.0.160' as Ip;
 const MAC = '02:00:00:00:00:01' as Mac;
 const HOUR_MS = 3_600_000;
 
-const NEW: LeaseWish = { ip: undefined, hasIt: false, others: 'now' };
-const OWNER: LeaseWish = { ip: OWN, hasIt: true, others: 'never' };
-const ALLOCATOR: LeaseWish = { ...OWNER, others: 'late' };
+const NEW: LeaseRequest = { ip: undefined, hasIt: false, others: 'now' };
+const OWNER: LeaseRequest = { ip: OWN, hasIt: true, others: 'never' };
+const ALLOCATOR: LeaseRequest = { ...OWNER, others: 'late' };
 
 /** Runs a lease against answers. `said` has what it sent: `discover 10.8.0.150`. */
 class Client {
   lease: Lease = initialLease(instant(0));
   now: Instant = instant(0);
   said: string[] = [];
-  wish: LeaseWish;
+  request: LeaseRequest;
   readonly #isUsable: (ip: Ip) => boolean;
 
-  constructor(wish: LeaseWish, isUsable: (ip: Ip) => boolean = () => true) {
-    this.wish = wish;
+  constructor(request: LeaseRequest, isUsable: (ip: Ip) => boolean = () => true) {
+    this.request = request;
     this.#isUsable = isUsable;
   }
 
   step(event: LeaseEvent): this {
-    const moment = { now: this.now, random: () => 0.5, wish: this.wish, isUsable: this.#isUsable };
+    const moment = { now: this.now, random: () => 0.5, request: this.request, isUsable: this.#isUsable };
     const { lease, send } = stepLease(this.lease, event, moment);
     this.lease = lease;
     if (send !== undefined) this.said.push([send.type, send.ip, send.server].filter(Boolean).join(' '));
@@ -219,8 +219,8 @@ test('whatever servers answer, a lease sends at most one message for each event,
     fc.property(
       fc.constantFrom(NEW, OWNER, ALLOCATOR),
       fc.array(event, { maxLength: 60 }),
-      (wish, events) => {
-        const client = new Client(wish);
+      (request, events) => {
+        const client = new Client(request);
         for (const each of events) {
           client.takeSaid();
           if (each === 'wait') {
@@ -230,7 +230,7 @@ test('whatever servers answer, a lease sends at most one message for each event,
           assert.ok(client.said.length <= 1);
           assert.ok(client.lease.at > client.now || each !== 'wait');
           assert.ok(client.lease.at <= client.now + HOUR_MS);
-          if (wish === OWNER) assert.notEqual(client.lease.granted?.ip, OTHER);
+          if (request === OWNER) assert.notEqual(client.lease.granted?.ip, OTHER);
         }
       },
     ),

@@ -28,8 +28,10 @@ function plan(
 
 /** `web 192.0.2.5 late`, with a `+` where the Service has the address. */
 function brief({ leases }: LeasePlan): readonly string[] {
-  return leases.map(({ service: key, wish }) =>
-    [key.replace('default/', ''), `${wish.ip ?? 'any'}${wish.hasIt ? '+' : ''}`, wish.others].join(' '),
+  return leases.map(({ service: key, request }) =>
+    [key.replace('default/', ''), `${request.ip ?? 'any'}${request.hasIt ? '+' : ''}`, request.others].join(
+      ' ',
+    ),
   );
 }
 
