@@ -31,7 +31,7 @@ export type ElectionOptions = {
   /** Undefined when this host has no pulse. */
   readonly pulseKey?: PulseKey | undefined;
   /** How long this host's addresses stay in its kernel if lbd stops now, in ms; undefined when they are permanent. */
-  readonly leaseLeftMs: (now: Instant) => number | undefined;
+  readonly lifetimeLeftMs: (now: Instant) => number | undefined;
   /** Only texts ask for it: a member that counts as gone may live. */
   readonly refusal?: ((member: Member) => Refusal | undefined) | undefined;
   /** Whether this host passes packets on to a member, also when that has been dead for long. Then the election does not forget it. */

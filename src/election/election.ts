@@ -23,7 +23,7 @@ import { Verdicts } from './verdicts.ts';
 import { Watch } from './watch/watch.ts';
 import type { WatchEvent } from './watch/watch-types.ts';
 import { addressOn } from './ways.ts';
-import { removalLateMs } from './wire/lease.ts';
+import { removalLateMs } from './wire/lifetime.ts';
 import type { Farewell, Heartbeat, State } from './wire/message.ts';
 
 /** Limit of saved member endpoints, for a start while no seed answers. */
@@ -43,7 +43,7 @@ const FROM_SOCKETS: ReadonlySet<ElectionEvent['kind']> = new Set([
  */
 export class Election {
   readonly #name: MemberName;
-  readonly #leaseLeftMs: ElectionOptions['leaseLeftMs'];
+  readonly #lifetimeLeftMs: ElectionOptions['lifetimeLeftMs'];
   readonly #out: Effect[] = [];
   readonly #swim: Swim;
   readonly #watch: Watch;
@@ -67,7 +67,7 @@ export class Election {
     this.#name = name;
     this.#now = now;
     this.#meta = meta;
-    this.#leaseLeftMs = options.leaseLeftMs;
+    this.#lifetimeLeftMs = options.lifetimeLeftMs;
     this.#isolationPolicy = new IsolationPolicy(options.isolation, restored?.memberCount ?? 1);
     this.#restAt = now;
     const out = this.#out;
@@ -102,7 +102,7 @@ export class Election {
         table: () => claims.digest(),
         of: (member) => claims.digestOf(member),
       },
-      leaseLeftMs: options.leaseLeftMs,
+      lifetimeLeftMs: options.lifetimeLeftMs,
       lifetimeMs: () => this.#swim.self.meta.lifetimeMs,
       incarnation: () => this.#swim.incarnation,
       isTakingOver: () => this.#ownership.isTakingOver,
@@ -183,8 +183,8 @@ export class Election {
     const isWitness = (member: Member): boolean => member.name !== name && member.name !== this.#name;
     if (!Iterator.from(this.#swim.alive()).some(isWitness)) return false;
     const { state, meta } = this.#swim.member(name) ?? {};
-    const { why, leaseEndsAt = NEVER } = this.#swim.silence(name) ?? {};
-    if (now > after(leaseEndsAt, removalLateMs(meta?.lifetimeMs ?? 0))) return false;
+    const { why, lifetimeEndsAt = NEVER } = this.#swim.silence(name) ?? {};
+    if (now > after(lifetimeEndsAt, removalLateMs(meta?.lifetimeMs ?? 0))) return false;
     return why === 'process-gone' || why === 'restarting' || state === 'left';
   }
 
@@ -403,7 +403,7 @@ export class Election {
       from: this.#name,
       incarnation: this.#swim.incarnation,
       why,
-      leaseLeftMs: why === 'restarting' ? this.#leaseLeftMs(now) : 0,
+      lifetimeLeftMs: why === 'restarting' ? this.#lifetimeLeftMs(now) : 0,
     };
     for (const peer of this.#watch.peers()) {
       const { name, segment } = peer;

@@ -99,7 +99,7 @@ export type Silence = {
   /** The last time that anybody heard it, as far as known here. */
   readonly lastHeardAt: Instant;
   /** When the kernel of that host removes its addresses, if lbd no longer renews them; NEVER when they are permanent. */
-  readonly leaseEndsAt: Instant;
+  readonly lifetimeEndsAt: Instant;
 };
 
 /** Why two hosts that live do not understand each other: a member `refuses-key` of this host, or is `refused` by it. */
@@ -198,9 +198,9 @@ export type Predecessor = {
   readonly notBefore: Instant;
   /** Nor sooner than this after its last answer on the wire, which may be later than anybody else heard it. */
   readonly floorMs: number;
-  readonly leaseEndsAt: Instant;
-  /** How long after `leaseEndsAt` its kernel may still have the addresses. */
-  readonly leaseLateMs: number;
+  readonly lifetimeEndsAt: Instant;
+  /** How long after `lifetimeEndsAt` its kernel may still have the addresses. */
+  readonly lifetimeLateMs: number;
 };
 
 /** Whether others hear this host, on a segment where there are others. */

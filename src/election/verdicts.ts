@@ -41,7 +41,7 @@ export class Verdicts {
 
   /** Sends a verdict of this host. */
   give({ name, incarnation, segment, silence: found }: Judged, now: Instant): void {
-    const silence = withLaterLease(found, this.#swim.member(name)?.meta.lifetimeMs);
+    const silence = withLaterLifetime(found, this.#swim.member(name)?.meta.lifetimeMs);
     this.#swim.judge(name, incarnation, silence, this.#name, now);
     const from = this.#name;
     const advertised = toSilenceUpdate(silence, now);
@@ -84,10 +84,10 @@ export class Verdicts {
     const member = this.#swim.member(name);
     const heard = this.#watch.lastHeard(name);
     if (member === undefined || heard === undefined) return;
-    const { segment, lastHeardAt, leaseEndsAt = silence.leaseEndsAt } = heard;
+    const { segment, lastHeardAt, lifetimeEndsAt = silence.lifetimeEndsAt } = heard;
     if (lastHeardAt <= after(silence.lastHeardAt, SILENCE_TOLERANCE_MS)) return;
     const { incarnation } = member;
-    this.give({ name, incarnation, segment, silence: { ...silence, lastHeardAt, leaseEndsAt } }, now);
+    this.give({ name, incarnation, segment, silence: { ...silence, lastHeardAt, lifetimeEndsAt } }, now);
   }
 
   /** The members that must know at once: all, or in a large cluster the heirs of the silent member's addresses. */
@@ -105,8 +105,8 @@ export class Verdicts {
  * Puts off the end of the lease where needed. This host does not learn of renewals when it reaches a member only through
  * others. If the member was heard after its last known lease had ended, it may have renewed the lease just then.
  */
-function withLaterLease(silence: Silence, lifetimeMs: number | undefined): Silence {
-  const { why, lastHeardAt, leaseEndsAt } = silence;
-  if (why !== 'silent' || lifetimeMs === undefined || leaseEndsAt > lastHeardAt) return silence;
-  return { ...silence, leaseEndsAt: lifetimeMs === 0 ? NEVER : after(lastHeardAt, lifetimeMs) };
+function withLaterLifetime(silence: Silence, lifetimeMs: number | undefined): Silence {
+  const { why, lastHeardAt, lifetimeEndsAt } = silence;
+  if (why !== 'silent' || lifetimeMs === undefined || lifetimeEndsAt > lastHeardAt) return silence;
+  return { ...silence, lifetimeEndsAt: lifetimeMs === 0 ? NEVER : after(lastHeardAt, lifetimeMs) };
 }

@@ -109,11 +109,11 @@ export class Failover {
 
   /** From the next step on this host takes part in the election, and holds only what it is granted. */
   join({ own, ...options }: JoinOptions, now: Instant): Election {
-    const { lifetimeMs } = this.local.lease;
+    const { lifetimeMs } = this.local.lifetimes;
     const election = new Election({
       ...options,
       meta: memberMeta(own, lifetimeMs),
-      leaseLeftMs: (at) => this.local.lease.leaseLeftMs(at),
+      lifetimeLeftMs: (at) => this.local.lifetimes.lifetimeLeftMs(at),
       now,
     });
     this.#electionDueAt = undefined;
@@ -389,7 +389,7 @@ export class Failover {
    */
   #noteLifetime(): void {
     const member = this.#member;
-    const { lifetimeMs } = this.local.lease;
+    const { lifetimeMs } = this.local.lifetimes;
     if (member === undefined || lifetimeMs === member.lifetimeMs) return;
     member.lifetimeMs = lifetimeMs;
     this.#news.push(this.#metaChanged(member));

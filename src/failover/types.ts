@@ -97,4 +97,6 @@ export type MemberEffect = Extract<
   }
 >;
 
-export type JoinOptions = Omit<ElectionOptions, 'meta' | 'leaseLeftMs' | 'now'> & { readonly own: OwnMeta };
+export type JoinOptions = Omit<ElectionOptions, 'meta' | 'lifetimeLeftMs' | 'now'> & {
+  readonly own: OwnMeta;
+};

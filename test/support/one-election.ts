@@ -13,7 +13,7 @@ export function oneElection(
     isolation: 'auto',
     random: () => 0.5,
     restored: undefined,
-    leaseLeftMs: () => 0,
+    lifetimeLeftMs: () => 0,
     ...options,
   });
 }

@@ -2,7 +2,7 @@ import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
 import { segmentKey } from '../segment-key.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Member, MemberName, Predecessor, Segment, SegmentKey, Silence } from '../types.ts';
-import { removalLateMs } from '../wire/lease.ts';
+import { removalLateMs } from '../wire/lifetime.ts';
 import { sameSilence } from '../wire/silence.ts';
 import { sameUnready } from '../wire/unready.ts';
 import { isUsable } from './eligibility.ts';
@@ -128,16 +128,16 @@ export class OwnerHealth {
     const { mac, ip } = segment;
     const floorMs = settings.takeoverFloorMs;
     const { lifetimeMs } = member.meta;
-    const known = { name, mac, ip, floorMs, leaseLateMs: removalLateMs(lifetimeMs) };
+    const known = { name, mac, ip, floorMs, lifetimeLateMs: removalLateMs(lifetimeMs) };
     if (isGone && silence !== undefined && member.state !== 'left') {
       const notBefore = after(silence.lastHeardAt, floorMs);
-      return { ...known, notBefore, leaseEndsAt: silence.leaseEndsAt };
+      return { ...known, notBefore, lifetimeEndsAt: silence.lifetimeEndsAt };
     }
     // There is no verdict. A member that left or lost its subnet said so itself, and one that died without a watcher has
     // been silent for long: count from that news.
     const notBefore = current === undefined ? standing.movedAt : member.since;
-    const leaseEndsAt = lifetimeMs === 0 ? NEVER : after(notBefore, lifetimeMs);
-    return { ...known, notBefore, leaseEndsAt };
+    const lifetimeEndsAt = lifetimeMs === 0 ? NEVER : after(notBefore, lifetimeMs);
+    return { ...known, notBefore, lifetimeEndsAt };
   }
 }
 
@@ -151,7 +151,7 @@ export function samePredecessor(left: Predecessor, right: Predecessor): boolean 
     left.mac === right.mac &&
     left.ip === right.ip &&
     left.notBefore === right.notBefore &&
-    left.leaseEndsAt === right.leaseEndsAt
+    left.lifetimeEndsAt === right.lifetimeEndsAt
   );
 }
 

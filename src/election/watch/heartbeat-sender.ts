@@ -1,7 +1,7 @@
 import { after, type Instant, NEVER } from '../../lib/time.ts';
 import type { Effect } from '../effects.ts';
 import type { Endpoint, MemberName, PulseKey, SegmentKey } from '../types.ts';
-import { type AdvertisedLease, isAsAdvertised } from '../wire/lease.ts';
+import { type AdvertisedLifetime, isAsAdvertised } from '../wire/lifetime.ts';
 import type { Heartbeat, PingRequest } from '../wire/message.ts';
 import type { Digests, WatchOptions } from './watch-types.ts';
 
@@ -13,7 +13,7 @@ export class HeartbeatSender {
   readonly name: MemberName;
   readonly #out: Effect[];
   readonly #digests: Digests;
-  readonly #leaseLeftMs: WatchOptions['leaseLeftMs'];
+  readonly #lifetimeLeftMs: WatchOptions['lifetimeLeftMs'];
   readonly #lifetimeMs: () => number;
   readonly #incarnation: () => number;
   readonly #pulseKey: PulseKey | undefined;
@@ -25,14 +25,14 @@ export class HeartbeatSender {
    * this host has no addresses.
    */
   #advertisedIncarnation = 0;
-  #advertisedLease: AdvertisedLease | undefined;
+  #advertisedLifetime: AdvertisedLifetime | undefined;
   #advertisedFrom = 0;
 
   constructor(options: WatchOptions) {
     this.name = options.name;
     this.#out = options.out;
     this.#digests = options.digests;
-    this.#leaseLeftMs = options.leaseLeftMs;
+    this.#lifetimeLeftMs = options.lifetimeLeftMs;
     this.#lifetimeMs = options.lifetimeMs;
     this.#incarnation = options.incarnation;
     this.#pulseKey = options.pulseKey;
@@ -67,18 +67,18 @@ export class HeartbeatSender {
   }
 
   #checkNews(now: Instant): void {
-    const isLeaseKnown = isAsAdvertised(
-      this.#leaseEndsAt(now),
-      this.#advertisedLease,
+    const isLifetimeKnown = isAsAdvertised(
+      this.#lifetimeEndsAt(now),
+      this.#advertisedLifetime,
       this.#lifetimeMs(),
       now,
     );
-    if (this.#incarnation() !== this.#advertisedIncarnation || !isLeaseKnown)
+    if (this.#incarnation() !== this.#advertisedIncarnation || !isLifetimeKnown)
       this.#advertisedFrom = this.#seq + 1;
   }
 
-  #leaseEndsAt(now: Instant): Instant | undefined {
-    const leftMs = this.#leaseLeftMs(now);
+  #lifetimeEndsAt(now: Instant): Instant | undefined {
+    const leftMs = this.#lifetimeLeftMs(now);
     return leftMs === 0 ? undefined : after(now, leftMs ?? NEVER);
   }
 
@@ -97,9 +97,9 @@ export class HeartbeatSender {
     now: Instant,
   ): Heartbeat {
     this.#checkNews(now);
-    const endsAt = this.#leaseEndsAt(now);
+    const endsAt = this.#lifetimeEndsAt(now);
     this.#advertisedIncarnation = this.#incarnation();
-    this.#advertisedLease = endsAt && { endsAt, at: now };
+    this.#advertisedLifetime = endsAt && { endsAt, at: now };
     this.#seq += 1;
     return {
       kind: 'heartbeat',
@@ -114,7 +114,7 @@ export class HeartbeatSender {
       claimsMatch: theirDigest !== undefined && this.#digests.of(peer) === theirDigest,
       ownDigest: this.#digests.own(),
       tableDigest: this.#digests.table(),
-      leaseLeftMs: this.#leaseLeftMs(now),
+      lifetimeLeftMs: this.#lifetimeLeftMs(now),
     };
   }
 

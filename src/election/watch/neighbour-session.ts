@@ -1,7 +1,7 @@
 import { assert } from '../../lib/assert.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { PulseKey, SegmentKey, Silence } from '../types.ts';
-import { type AdvertisedLease, leaseEndBy } from '../wire/lease.ts';
+import { type AdvertisedLifetime, lifetimeEndBy } from '../wire/lifetime.ts';
 import type { Farewell } from '../wire/message.ts';
 import type { RingMember } from './ring.ts';
 import type { PeerView } from './watch-types.ts';
@@ -61,7 +61,7 @@ export class NeighbourSession {
   theirDigest: number | undefined;
   /** Digest of all claims that it knows. */
   theirTable: number | undefined;
-  #advertised: AdvertisedLease;
+  #advertised: AdvertisedLifetime;
   /** Whether it was still renewing its addresses when it sent `#advertised`. */
   #isRenewing = false;
   /** When its own last packet came. Unlike `#directAt`, a pause of this host does not reset it. */
@@ -110,13 +110,13 @@ export class NeighbourSession {
   }
 
   /** When its addresses expire, if it renewed them last just before its own last packet. */
-  get leaseEndsAt(): Instant {
+  get lifetimeEndsAt(): Instant {
     if (!this.#isRenewing) return this.#advertised.endsAt;
-    return leaseEndBy(this.#ownPacketAt, this.#advertised, this.member.lifetimeMs);
+    return lifetimeEndBy(this.#ownPacketAt, this.#advertised, this.member.lifetimeMs);
   }
 
   /** `leftMs`: how long its addresses stay if it stops renewing now; undefined is for ever, 0 means that it has none. */
-  heardLease(leftMs: number | undefined, now: Instant): void {
+  heardLifetime(leftMs: number | undefined, now: Instant): void {
     this.#advertised = { endsAt: after(now, leftMs ?? NEVER), at: now };
     this.#isRenewing = leftMs !== 0;
   }
@@ -197,12 +197,12 @@ export class NeighbourSession {
   }
 
   /** It says that it restarts or leaves: its silence is expected. */
-  excuse({ why, leaseLeftMs }: Farewell, takeoverFloorMs: number, now: Instant): void {
-    this.heardLease(leaseLeftMs, now);
+  excuse({ why, lifetimeLeftMs }: Farewell, takeoverFloorMs: number, now: Instant): void {
+    this.heardLifetime(lifetimeLeftMs, now);
     this.#isRenewing = false;
     // If it is not back soon, its heirs watch the wire: it may have stopped instead of restarting, and then its addresses go.
-    const leaseMs = leaseLeftMs ?? Number.POSITIVE_INFINITY;
-    const backInMs = Math.min(RESTART_MS, Math.max(0, leaseMs - takeoverFloorMs));
+    const remainingMs = lifetimeLeftMs ?? Number.POSITIVE_INFINITY;
+    const backInMs = Math.min(RESTART_MS, Math.max(0, remainingMs - takeoverFloorMs));
     this.excusedUntil = why === 'leaving' ? NEVER : after(now, backInMs);
     if (this.phase !== 'judged') this.calm(now);
   }

@@ -224,13 +224,13 @@ export class SegmentWatch {
     session.gapMs = gapMs;
     session.theirDigest = beat.ownDigest;
     session.theirTable = beat.tableDigest;
-    session.heardLease(beat.leaseLeftMs, now);
+    session.heardLifetime(beat.lifetimeLeftMs, now);
     session.excusedUntil = undefined;
     if (beat.incarnation > session.incarnation) session.incarnation = beat.incarnation;
     if (!beat.isolated) session.letGoSince = undefined;
     else if (session.letGoSince === undefined) session.letGoSince = now;
     else if (now - session.letGoSince >= letGoMs && this.confirmed && session.phase !== 'judged') {
-      this.#judge(session, { why: 'isolated', lastHeardAt: now, leaseEndsAt: now }, now);
+      this.#judge(session, { why: 'isolated', lastHeardAt: now, lifetimeEndsAt: now }, now);
     }
   }
 
@@ -455,7 +455,11 @@ export class SegmentWatch {
 
   #judgeSilent(session: NeighbourSession, now: Instant): void {
     const why = session.excusedUntil === undefined ? 'silent' : 'restarting';
-    this.#judge(session, { why, lastHeardAt: session.lastHeardAt, leaseEndsAt: session.leaseEndsAt }, now);
+    this.#judge(
+      session,
+      { why, lastHeardAt: session.lastHeardAt, lifetimeEndsAt: session.lifetimeEndsAt },
+      now,
+    );
   }
 
   #judge(session: NeighbourSession, silence: Silence, now: Instant): void {
@@ -505,8 +509,8 @@ export class SegmentWatch {
     }
     this.#connections.closeForNow(session, now);
     if (session.phase === 'judged') return;
-    const { lastHeardAt, leaseEndsAt } = session;
-    this.#judge(session, { why: 'process-gone', lastHeardAt, leaseEndsAt }, now);
+    const { lastHeardAt, lifetimeEndsAt } = session;
+    this.#judge(session, { why: 'process-gone', lastHeardAt, lifetimeEndsAt }, now);
   }
 
   #session(name: MemberName): NeighbourSession | undefined {
@@ -524,7 +528,11 @@ export class SegmentWatch {
     const lastHeardAt = this.ring.get(name)?.heardAt;
     if (lastHeardAt === undefined) return undefined;
     const session = this.#session(name);
-    return { segment: this.key, lastHeardAt, leaseEndsAt: session?.armed ? session.leaseEndsAt : undefined };
+    return {
+      segment: this.key,
+      lastHeardAt,
+      lifetimeEndsAt: session?.armed ? session.lifetimeEndsAt : undefined,
+    };
   }
 
   silence(name: MemberName): Silence | undefined {

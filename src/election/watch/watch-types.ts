@@ -24,7 +24,7 @@ export type WatchOptions = {
   readonly out: Effect[];
   readonly digests: Digests;
   /** How long this host's addresses stay in its kernel if lbd stops now, in ms; undefined when they are permanent. */
-  readonly leaseLeftMs: (now: Instant) => number | undefined;
+  readonly lifetimeLeftMs: (now: Instant) => number | undefined;
   /** Kernel lifetime of this host's addresses, as its metadata says; 0 is permanent. */
   readonly lifetimeMs: () => number;
   readonly incarnation: () => number;
@@ -103,7 +103,7 @@ export type SignOfLife = {
   readonly segment: SegmentKey;
   readonly lastHeardAt: Instant;
   /** As its heartbeats say; undefined unless it is a neighbour. */
-  readonly leaseEndsAt: Instant | undefined;
+  readonly lifetimeEndsAt: Instant | undefined;
 };
 
 /** How a watch connection ended: closed by the peer, refused or reset, or no answer. */

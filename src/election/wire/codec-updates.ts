@@ -341,11 +341,11 @@ function readSegments(reader: FieldReader): readonly Segment[] {
   return segments;
 }
 
-export function writeSilence(out: ByteWriter, { why, silentMs, leaseLeftMs }: SilenceUpdate): void {
+export function writeSilence(out: ByteWriter, { why, silentMs, lifetimeLeftMs }: SilenceUpdate): void {
   out.u8(WHYS.indexOf(why));
   // Round so that the receiver waits longer.
   writeMs(out, silentMs, 'down');
-  writeOptionalMs(out, leaseLeftMs);
+  writeOptionalMs(out, lifetimeLeftMs);
 }
 
 export function readSilence(reader: FieldReader): SilenceUpdate {
@@ -353,7 +353,7 @@ export function readSilence(reader: FieldReader): SilenceUpdate {
   const why = WHYS[code];
   if (why === undefined) reader.refuse('value', `kind of silence ${code}`);
   const silentMs = reader.ms('silence');
-  return { why: why ?? 'silent', silentMs, leaseLeftMs: reader.optionalMs() };
+  return { why: why ?? 'silent', silentMs, lifetimeLeftMs: reader.optionalMs() };
 }
 
 function writeClaimUpdate(out: ByteWriter, { ip, epoch, owner }: ClaimUpdate): void {

@@ -152,7 +152,7 @@ function writeBody(out: ByteWriter, message: Message): void {
     case 'farewell':
       writeVarint(out, message.incarnation);
       out.u8(FAREWELLS.indexOf(message.why));
-      return writeOptionalMs(out, message.leaseLeftMs);
+      return writeOptionalMs(out, message.lifetimeLeftMs);
     case 'pulse-key':
       writeHex(out, message.key, PULSE_KEY_BYTES);
       out.u8(message.asks ? 1 : 0);
@@ -214,7 +214,7 @@ function writeHeartbeat(out: ByteWriter, message: Heartbeat): void {
       (message.claimsMatch ? FLAG_CLAIMS_MATCH : 0),
   );
   out.u32(message.ownDigest).u32(message.tableDigest);
-  writeOptionalMs(out, message.leaseLeftMs);
+  writeOptionalMs(out, message.lifetimeLeftMs);
 }
 
 function readHeartbeat(reader: FieldReader, from: Heartbeat['from']): Heartbeat {
@@ -238,7 +238,7 @@ function readHeartbeat(reader: FieldReader, from: Heartbeat['from']): Heartbeat 
     claimsMatch: (flags & FLAG_CLAIMS_MATCH) !== 0,
     ownDigest: reader.u32(),
     tableDigest: reader.u32(),
-    leaseLeftMs: reader.optionalMs(),
+    lifetimeLeftMs: reader.optionalMs(),
   };
 }
 
@@ -261,7 +261,7 @@ function readFarewell(reader: FieldReader, from: Farewell['from']): Farewell {
   const code = reader.u8();
   const why = FAREWELLS[code];
   if (why === undefined) reader.refuse('value', `kind of farewell ${code}`);
-  return { kind: 'farewell', from, incarnation, why: why ?? 'leaving', leaseLeftMs: reader.optionalMs() };
+  return { kind: 'farewell', from, incarnation, why: why ?? 'leaving', lifetimeLeftMs: reader.optionalMs() };
 }
 
 function writeState(out: ByteWriter, { wantsReply, members, claims }: State): void {

@@ -32,7 +32,7 @@ export type SilenceUpdate = {
   readonly why: Silence['why'];
   readonly silentMs: number;
   /** Undefined: permanent addresses. */
-  readonly leaseLeftMs: number | undefined;
+  readonly lifetimeLeftMs: number | undefined;
 };
 
 export type ClaimUpdate = { readonly kind: 'claim' } & Claim;
@@ -67,7 +67,7 @@ export type Heartbeat = {
   readonly ownDigest: number;
   readonly tableDigest: number;
   /** How long the sender's addresses stay in its kernel if its lbd stops now; undefined when permanent. */
-  readonly leaseLeftMs: number | undefined;
+  readonly lifetimeLeftMs: number | undefined;
 };
 
 /**
@@ -158,7 +158,7 @@ export type Farewell = {
   readonly from: MemberName;
   readonly incarnation: number;
   readonly why: 'restarting' | 'leaving';
-  readonly leaseLeftMs: number | undefined;
+  readonly lifetimeLeftMs: number | undefined;
 };
 
 export type Message =

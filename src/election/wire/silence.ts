@@ -14,19 +14,19 @@ export const SILENCE_WORDS: Readonly<Record<Silence['why'] | Refusal, string>> =
 
 /** Converts a silence for another member, which has another clock: ages instead of instants. */
 export function toSilenceUpdate(silence: Silence, now: Instant): SilenceUpdate {
-  const { why, lastHeardAt, leaseEndsAt } = silence;
+  const { why, lastHeardAt, lifetimeEndsAt } = silence;
   return {
     why,
     silentMs: Math.max(0, now - lastHeardAt),
-    leaseLeftMs: leaseEndsAt === NEVER ? undefined : Math.max(0, leaseEndsAt - now),
+    lifetimeLeftMs: lifetimeEndsAt === NEVER ? undefined : Math.max(0, lifetimeEndsAt - now),
   };
 }
 
 /** Converts a silence that another member sent. The time on the way makes it look shorter, never longer. */
 export function fromSilenceUpdate(update: SilenceUpdate, now: Instant): Silence {
-  const { why, silentMs, leaseLeftMs } = update;
-  const leaseEndsAt = leaseLeftMs === undefined ? NEVER : after(now, leaseLeftMs);
-  return { why, lastHeardAt: after(now, -silentMs), leaseEndsAt };
+  const { why, silentMs, lifetimeLeftMs } = update;
+  const lifetimeEndsAt = lifetimeLeftMs === undefined ? NEVER : after(now, lifetimeLeftMs);
+  return { why, lastHeardAt: after(now, -silentMs), lifetimeEndsAt };
 }
 
 /** Of two reasons the one that is better informed wins: what a host says of itself, then what its watch connection showed. */
@@ -43,7 +43,7 @@ export const SILENCE_TOLERANCE_MS = 20;
 export function sameSilence(left: Silence | undefined, right: Silence | undefined): boolean {
   if (left === right) return true;
   if (left === undefined || right === undefined) return false;
-  return near(left.lastHeardAt, right.lastHeardAt) && near(left.leaseEndsAt, right.leaseEndsAt);
+  return near(left.lastHeardAt, right.lastHeardAt) && near(left.lifetimeEndsAt, right.lifetimeEndsAt);
 }
 
 function near(left: Instant, right: Instant): boolean {
@@ -56,7 +56,7 @@ export function joinSilences(known: Silence | undefined, advertised: Silence, no
   const why = REASON_RANK[known.why] >= REASON_RANK[advertised.why] ? known.why : advertised.why;
   const lastHeardAt = known.lastHeardAt > advertised.lastHeardAt ? known.lastHeardAt : advertised.lastHeardAt;
   // A report of a lifetime that is over does not say when it ended.
-  const isLater = advertised.leaseEndsAt > now && advertised.leaseEndsAt > known.leaseEndsAt;
-  const leaseEndsAt = isLater ? advertised.leaseEndsAt : known.leaseEndsAt;
-  return { why, lastHeardAt, leaseEndsAt };
+  const isLater = advertised.lifetimeEndsAt > now && advertised.lifetimeEndsAt > known.lifetimeEndsAt;
+  const lifetimeEndsAt = isLater ? advertised.lifetimeEndsAt : known.lifetimeEndsAt;
+  return { why, lastHeardAt, lifetimeEndsAt };
 }

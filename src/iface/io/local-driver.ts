@@ -152,12 +152,12 @@ export class LocalDriver {
 
   /** Present kernel lifetime of each address. It grows with their number; 0 is permanent. */
   lifetimeMs(): number {
-    return this.#machine.lease.lifetimeMs;
+    return this.#machine.lifetimes.lifetimeMs;
   }
 
   /** When lbd sent the last renewal or addition that the kernel confirmed. */
   lastRenewedAt(): Instant | undefined {
-    return this.#machine.lease.lastRenewedAt;
+    return this.#machine.lifetimes.lastRenewedAt;
   }
 
   state(ip: Ip): LocalState {
@@ -214,7 +214,7 @@ export class LocalDriver {
 
   /** How long it takes to ask for every held address once whether another machine has it. */
   roundMs(): number {
-    return this.#machine.lease.roundMs;
+    return this.#machine.lifetimes.roundMs;
   }
 
   verdict(ip: Ip): WireVerdict {

@@ -75,8 +75,8 @@ export class HeldAddresses {
    * Time until the kernel has removed all of lbd's addresses, if none is renewed: 0 when it has none, undefined when one is
    * permanent.
    */
-  leaseLeftMs(now: Instant): number | undefined {
-    return this.#parts.entries.heldCount === 0 ? 0 : this.renewals.leaseLeftMs(now);
+  lifetimeLeftMs(now: Instant): number | undefined {
+    return this.#parts.entries.heldCount === 0 ? 0 : this.renewals.lifetimeLeftMs(now);
   }
 
   /** When lbd sent the last renewal or addition that the kernel confirmed. */
@@ -278,7 +278,7 @@ export class HeldAddresses {
   /** Renews all addresses in one batch where that is allowed, and gives up those past their deadline. */
   renewAll(now: Instant): void {
     const { entries, kernel, lost } = this.#parts;
-    this.renewals.forgetLease();
+    this.renewals.forgetLifetime();
     this.#lifetimeMs = this.#neededMs();
     for (const [ip, entry] of entries.all) {
       if (entry.status !== 'held' || entry.aside !== undefined) continue;

@@ -138,7 +138,7 @@ export class LocalAddresses {
   }
 
   /** How long lbd's addresses stay in the kernel. */
-  get lease(): Pick<HeldAddresses, 'lifetimeMs' | 'leaseLeftMs' | 'lastRenewedAt' | 'roundMs'> {
+  get lifetimes(): Pick<HeldAddresses, 'lifetimeMs' | 'lifetimeLeftMs' | 'lastRenewedAt' | 'roundMs'> {
     return this.#held;
   }
 

@@ -16,7 +16,7 @@ export class Renewals {
   #at: Instant = NEVER;
   #isAllowed = true;
   readonly #forbidden = new Map<string, Scope>();
-  #leaseEndsAt: Instant | undefined;
+  #lifetimeEndsAt: Instant | undefined;
   #renewedAt: Instant | undefined;
 
   /** Allows or forbids renewals in `scope`. Returns whether that changes anything. */
@@ -67,17 +67,18 @@ export class Renewals {
 
   /** The kernel has an address until `validUntil`. */
   found(validUntil: Instant): void {
-    if (this.#leaseEndsAt === undefined || validUntil > this.#leaseEndsAt) this.#leaseEndsAt = validUntil;
+    if (this.#lifetimeEndsAt === undefined || validUntil > this.#lifetimeEndsAt)
+      this.#lifetimeEndsAt = validUntil;
   }
 
   /** Forgets the confirmed lifetimes: the addresses get others, or none is held. */
-  forgetLease(): void {
-    this.#leaseEndsAt = undefined;
+  forgetLifetime(): void {
+    this.#lifetimeEndsAt = undefined;
   }
 
   /** Time until the last address leaves the kernel, if none is renewed; undefined when one is permanent. */
-  leaseLeftMs(now: Instant): number | undefined {
-    const endsAt = this.#leaseEndsAt ?? now;
+  lifetimeLeftMs(now: Instant): number | undefined {
+    const endsAt = this.#lifetimeEndsAt ?? now;
     return endsAt === NEVER ? undefined : Math.max(0, endsAt - now);
   }
 

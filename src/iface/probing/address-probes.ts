@@ -381,9 +381,9 @@ function isSame(left: Acquisition, right: Acquisition): boolean {
   if (left.kind === 'hand-over' && right.kind === 'hand-over')
     return left.from === right.from && left.until === right.until;
   if (left.kind !== 'take-over' || right.kind !== 'take-over') return left.kind === right.kind;
-  const { notBefore, leaseEndsAt } = left.predecessor;
+  const { notBefore, lifetimeEndsAt } = left.predecessor;
   const isUnchanged =
-    notBefore === right.predecessor.notBefore && leaseEndsAt === right.predecessor.leaseEndsAt;
+    notBefore === right.predecessor.notBefore && lifetimeEndsAt === right.predecessor.lifetimeEndsAt;
   return isUnchanged && isSamePredecessor(left, right);
 }
 

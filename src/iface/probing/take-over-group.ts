@@ -17,26 +17,26 @@ const POLL_INTERVAL_MS = 50;
  * Used from LEASE_END_EARLY_MS before the lifetime ends until the kernel has surely removed the addresses. Heartbeats tell
  * the end of the lifetime to some ms.
  */
-const LEASE_END_POLL_INTERVAL_MS = 5;
-export const LEASE_END_EARLY_MS = 100;
+const LIFETIME_END_POLL_INTERVAL_MS = 5;
+export const LIFETIME_END_EARLY_MS = 100;
 /**
  * A poll without an answer for this long is missed. Around the end of the lifetime, a kernel that answers late costs one
  * broadcast, which it answers as well. The gap that clients see is one poll, this time and DOUBT_MS.
  */
 export const ANSWER_WITHIN_MS = 10;
-const LEASE_END_ANSWER_WITHIN_MS = 5;
+const LIFETIME_END_ANSWER_WITHIN_MS = 5;
 /**
  * After a missed poll near the end of the lifetime, lbd sends the poll again together with a broadcast, then another
  * broadcast. Silence for this long then means that the address has ended.
  */
 const DOUBT_MS = 16;
-const LEASE_END_DOUBT_PROBES = 2;
+const LIFETIME_END_DOUBT_PROBES = 2;
 /**
  * Number of samples near the end of the lifetime. The kernel takes some ms to remove hundreds of addresses. It may remove
  * those that were renewed more than 20 ms after the first one only a second later (ADDRCONF_TIMER_FUZZ_MINUS in
  * include/net/addrconf.h).
  */
-export const LEASE_END_SAMPLES = 64;
+export const LIFETIME_END_SAMPLES = 64;
 /** When the predecessor answers for some addresses this long after others ended, lbd probes for each by itself. */
 const PARTED_MS = 50;
 /**
@@ -111,15 +111,15 @@ export function asking(from: Instant, since?: Instant): Asking {
  * frame was lost, or lbd on that host let go of the address. Only several probes tell which.
  */
 export function doubting(group: Group, now: Instant): Asking {
-  const [probes, intervalMs] = isNearLeaseEnd(group, now)
-    ? [LEASE_END_DOUBT_PROBES, DOUBT_MS / LEASE_END_DOUBT_PROBES]
+  const [probes, intervalMs] = isNearLifetimeEnd(group, now)
+    ? [LIFETIME_END_DOUBT_PROBES, DOUBT_MS / LIFETIME_END_DOUBT_PROBES]
     : [DOUBT_PROBES, TAKE_OVER_PROBE_INTERVAL_MS];
   return { ...asking(after(now, intervalMs), now), probes, intervalMs, sent: 1 };
 }
 
 /** When a poll that is sent now counts as missed. */
 export function missedAt(group: Group, now: Instant): Instant {
-  return after(now, isNearLeaseEnd(group, now) ? LEASE_END_ANSWER_WITHIN_MS : ANSWER_WITHIN_MS);
+  return after(now, isNearLifetimeEnd(group, now) ? LIFETIME_END_ANSWER_WITHIN_MS : ANSWER_WITHIN_MS);
 }
 
 /**
@@ -135,18 +135,18 @@ export function askingUntil(floor: Instant, now: Instant, { since, isProven }: A
 }
 
 export function nextPoll(group: Group, from: Instant): Instant {
-  const { leaseEndsAt } = group.predecessor;
+  const { lifetimeEndsAt } = group.predecessor;
   if (isFabric(group)) return after(from, FABRIC_POLL_INTERVAL_MS);
-  if (isNearLeaseEnd(group, from)) return after(from, LEASE_END_POLL_INTERVAL_MS);
+  if (isNearLifetimeEnd(group, from)) return after(from, LIFETIME_END_POLL_INTERVAL_MS);
   const regular = after(from, POLL_INTERVAL_MS);
-  const fastFrom = after(leaseEndsAt, -LEASE_END_EARLY_MS);
+  const fastFrom = after(lifetimeEndsAt, -LIFETIME_END_EARLY_MS);
   return from < fastFrom ? earliest(regular, fastFrom) : regular;
 }
 
 /** Whether the predecessor's kernel may have removed some of its addresses and not yet others. */
-export function isNearLeaseEnd({ predecessor }: Group, now: Instant): boolean {
-  const { leaseEndsAt, leaseLateMs } = predecessor;
-  return now >= after(leaseEndsAt, -LEASE_END_EARLY_MS) && now <= after(leaseEndsAt, leaseLateMs);
+export function isNearLifetimeEnd({ predecessor }: Group, now: Instant): boolean {
+  const { lifetimeEndsAt, lifetimeLateMs } = predecessor;
+  return now >= after(lifetimeEndsAt, -LIFETIME_END_EARLY_MS) && now <= after(lifetimeEndsAt, lifetimeLateMs);
 }
 
 /** The address that has been silent for long enough while the predecessor's kernel goes on answering for others. */
@@ -163,8 +163,8 @@ export function answeredSince({ answeredAt }: Group, { sentAt }: Served): boolea
  * Whether the predecessor's kernel runs and its last lifetime is not over. What it added or renewed after the
  * samples may still be there.
  */
-export function endedEarly({ answeredAt, predecessor: { leaseEndsAt } }: Group, now: Instant): boolean {
-  return answeredAt !== undefined && now < after(leaseEndsAt, -LEASE_END_EARLY_MS);
+export function endedEarly({ answeredAt, predecessor: { lifetimeEndsAt } }: Group, now: Instant): boolean {
+  return answeredAt !== undefined && now < after(lifetimeEndsAt, -LIFETIME_END_EARLY_MS);
 }
 
 /**
@@ -207,8 +207,8 @@ export function isFabric({ phase, host }: Group): boolean {
 }
 
 /** When such answers stop counting. NEVER for permanent addresses: those may still be there, and only silence frees them. */
-export function fabricUntil({ predecessor: { leaseEndsAt, notBefore } }: Group): Instant {
-  return latest(notBefore, after(leaseEndsAt, FABRIC_MS));
+export function fabricUntil({ predecessor: { lifetimeEndsAt, notBefore } }: Group): Instant {
+  return latest(notBefore, after(lifetimeEndsAt, FABRIC_MS));
 }
 
 /** Whether the last lifetime is over for good. A predecessor that answered after its end still renews its addresses. */

@@ -21,9 +21,9 @@ import {
   floorOf,
   type Group,
   isFabric,
-  isNearLeaseEnd,
+  isNearLifetimeEnd,
   isOver,
-  LEASE_END_SAMPLES,
+  LIFETIME_END_SAMPLES,
   missedAt,
   nextHostPoll,
   nextPoll,
@@ -64,7 +64,7 @@ import {
 
 export const SAMPLES = 3;
 /** Upper limit, with the samples that are added because another heir asks for them. */
-const MOST_SAMPLES = LEASE_END_SAMPLES + SAMPLES;
+const MOST_SAMPLES = LIFETIME_END_SAMPLES + SAMPLES;
 /** After this many more probes without any answer, lbd backs off. When somebody answers, it sends several probes again. */
 const UNHEARD_AFTER = 3;
 export const YIELD_MS = 100;
@@ -316,7 +316,7 @@ export class TakeOvers {
   }
 
   #ask(group: Group, phase: Asking, now: Instant, round: Round): void {
-    if (phase.sent === 0 && isNearLeaseEnd(group, now)) this.#sample(group, this.#sampleCount(group, now));
+    if (phase.sent === 0 && isNearLifetimeEnd(group, now)) this.#sample(group, this.#sampleCount(group, now));
     if (!this.#budget.takeAll(group.samples.size, now)) return;
     this.#broadcast(group, round);
     if (phase.sent === 0) this.#askHost(group, now, round);
@@ -384,7 +384,7 @@ export class TakeOvers {
   /** Many when the samples stand for all, as far as the budget has frames for three questions. */
   #sampleCount(group: Group, now: Instant): number {
     const affordable = Math.floor(this.#budget.available(now) / 3) - 1;
-    return endedEarly(group, now) ? SAMPLES : Math.max(SAMPLES, Math.min(LEASE_END_SAMPLES, affordable));
+    return endedEarly(group, now) ? SAMPLES : Math.max(SAMPLES, Math.min(LIFETIME_END_SAMPLES, affordable));
   }
 
   /** The predecessor answers for `ip`. */

@@ -349,9 +349,9 @@ export class Invariants {
   }
 
   /** An isolated host that keeps its addresses takes none from an owner that runs and still holds them. */
-  #hearsSomebody(host: SimHost, ip: Ip, { name: owner, leaseEndsAt }: Predecessor): void {
+  #hearsSomebody(host: SimHost, ip: Ip, { name: owner, lifetimeEndsAt }: Predecessor): void {
     // The owner's lbd ended and its leases expired. A host that hears nothing cannot know that the owner is back.
-    if (host.clock() >= after(leaseEndsAt, EXPIRY_LATE_MS)) return;
+    if (host.clock() >= after(lifetimeEndsAt, EXPIRY_LATE_MS)) return;
     const ears = this.#ears[host.index];
     const other = this.#hostNamed(owner);
     if (ears === undefined || host.process === undefined || other?.isRunning !== true || this.#releases(host))

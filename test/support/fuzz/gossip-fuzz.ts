@@ -82,7 +82,7 @@ export class GossipFuzz {
       isolation: 'auto',
       random: seededRandom(seed + 1),
       restored: undefined,
-      leaseLeftMs: () => 30_000,
+      lifetimeLeftMs: () => 30_000,
       pulseKey: PULSE_KEY,
       now: this.#now,
     });
@@ -160,7 +160,7 @@ export class GossipFuzz {
     const silence = {
       why: 'silent',
       silentMs: this.#below(1_000),
-      leaseLeftMs: this.#below(30_000),
+      lifetimeLeftMs: this.#below(30_000),
     } as const;
     switch (kind) {
       case 'heartbeat':
@@ -177,7 +177,7 @@ export class GossipFuzz {
           claimsMatch: this.#random() < 0.5,
           ownDigest: this.#below(2 ** 32),
           tableDigest: this.#below(2 ** 32),
-          leaseLeftMs: this.#below(30_000),
+          lifetimeLeftMs: this.#below(30_000),
         };
       case 'ping':
         return { kind, from, seq, target, updates };
@@ -208,7 +208,7 @@ export class GossipFuzz {
           from,
           incarnation,
           why: this.#random() < 0.5 ? 'restarting' : 'leaving',
-          leaseLeftMs: 9,
+          lifetimeLeftMs: 9,
         };
       case 'pulse-key':
         return { kind, from, key: PULSE_KEY, asks: this.#random() < 0.5 };

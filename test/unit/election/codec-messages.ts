@@ -127,7 +127,7 @@ export const meta: fc.Arbitrary<MemberMeta> = fc
 const silence: fc.Arbitrary<SilenceUpdate> = fc.record({
   why: fc.constantFrom('silent', 'process-gone', 'restarting', 'isolated'),
   silentMs: ms,
-  leaseLeftMs: lease,
+  lifetimeLeftMs: lease,
 });
 
 const member: fc.Arbitrary<MemberUpdate> = fc.record({
@@ -163,7 +163,7 @@ const farewell: fc.Arbitrary<Farewell> = fc.record({
   from: name,
   incarnation: counter,
   why: fc.constantFrom('restarting', 'leaving'),
-  leaseLeftMs: lease,
+  lifetimeLeftMs: lease,
 });
 
 const pulseKey = fc
@@ -184,7 +184,7 @@ export const message: fc.Arbitrary<Message> = fc.oneof(
     claimsMatch: fc.boolean(),
     ownDigest: u32,
     tableDigest: u32,
-    leaseLeftMs: lease,
+    lifetimeLeftMs: lease,
   }),
   fc.record({ kind: fc.constant('ping' as const), from: name, seq: counter, target: name, updates }),
   fc.record({

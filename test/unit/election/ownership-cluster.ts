@@ -269,7 +269,7 @@ export class Cluster {
     host.lives = false;
     host.diedAt = diedAt;
     for (const ip of host.held) this.#serves(host, ip, false);
-    const silence: Silence = { why: 'silent', lastHeardAt: diedAt, leaseEndsAt: after(diedAt, 10_000) };
+    const silence: Silence = { why: 'silent', lastHeardAt: diedAt, lifetimeEndsAt: after(diedAt, 10_000) };
     for (const to of this.hosts) {
       if (to === host) continue;
       this.later(detectedMs + this.random() * spreadMs, () => {

@@ -133,7 +133,7 @@ export class SwimNetwork {
   }
 
   silence(lastHeardAt: Instant): Silence {
-    return { why: 'silent', lastHeardAt, leaseEndsAt: after(this.now, 10_000) };
+    return { why: 'silent', lastHeardAt, lifetimeEndsAt: after(this.now, 10_000) };
   }
 
   #swim(name: MemberName, endpoint: Endpoint, incarnation: number, out: Effect[]): Swim {

@@ -79,13 +79,13 @@ class Neighbour {
 function beat(from: MemberName, seq: number, ackSeq: number): Heartbeat {
   assert.ok(SEGMENT !== undefined);
   const digests = { claimsMatch: true, ownDigest: 0, tableDigest: 0 };
-  const rest = { gapMs: 0, urgent: false, isolated: false, leaseLeftMs: 10_000 };
+  const rest = { gapMs: 0, urgent: false, isolated: false, lifetimeLeftMs: 10_000 };
   return { kind: 'heartbeat', from, incarnation: 1, segment: SEGMENT, seq, ackSeq, ...digests, ...rest };
 }
 
 function verdict(silentMs: number): Verdict {
   assert.ok(SEGMENT !== undefined);
-  const silence = { why: 'silent', silentMs, leaseLeftMs: 9_000 } as const;
+  const silence = { why: 'silent', silentMs, lifetimeLeftMs: 9_000 } as const;
   return { kind: 'verdict', from: WATCHER, target: OWNER, incarnation: 1, segment: SEGMENT, silence };
 }
 
@@ -145,9 +145,9 @@ test('lifetimes of an owner that is heard only through others count from when it
   const heardAt = heir.now;
   heir.live(1_000, WATCHER);
   assert.ok(heir.entry?.kind === 'take-over');
-  const leaseLeftMs = heir.entry.predecessor.leaseEndsAt - heardAt;
+  const lifetimeLeftMs = heir.entry.predecessor.lifetimeEndsAt - heardAt;
   const { lifetimeMs } = metaOf(1);
-  assert.ok(Math.abs(leaseLeftMs - lifetimeMs) <= 4 * heartbeatMs, `${leaseLeftMs} ms`);
+  assert.ok(Math.abs(lifetimeLeftMs - lifetimeMs) <= 4 * heartbeatMs, `${lifetimeLeftMs} ms`);
 });
 
 test('a former owner is told repeatedly which addresses it lost until it returns, as it may receive before it can send', () => {

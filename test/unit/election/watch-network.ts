@@ -279,7 +279,7 @@ export class Network {
       random: seededRandom(Math.floor(this.random() * 2 ** 32)),
       out: host.out,
       digests: { own: () => digest(host.name), table: () => 0, of: digest },
-      leaseLeftMs: (now) => leaseEnd(now) - now,
+      lifetimeLeftMs: (now) => leaseEnd(now) - now,
       lifetimeMs: () => LEASE_MS,
       incarnation: () => host.incarnation,
       isTakingOver: () => host.isTakingOver,

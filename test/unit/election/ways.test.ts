@@ -65,7 +65,7 @@ function exchangesAfter(election: Election, incarnation: number, now: Instant): 
     claimsMatch: false,
     ownDigest: 0,
     tableDigest: 0,
-    leaseLeftMs: 0,
+    lifetimeLeftMs: 0,
   };
   const effects = election.step(
     { kind: 'message', message, from: NEARBY, segment, connection: undefined },
@@ -75,7 +75,7 @@ function exchangesAfter(election: Election, incarnation: number, now: Instant): 
 }
 
 test('an lbd counts as ended while its kernel may still have its addresses and another member could report its return', () => {
-  const ended = { why: 'process-gone', silentMs: 0, leaseLeftMs: 9_000 } as const;
+  const ended = { why: 'process-gone', silentMs: 0, lifetimeLeftMs: 9_000 } as const;
   const segment = META.segments.map(({ subnet }) => segmentKey(subnet))[0];
   assert.ok(segment !== undefined);
   for (const state of ['alive', 'dead'] as const) {

@@ -331,8 +331,8 @@ test('an address that another host claimed just before the take-over is probed b
     ip: '192.0.2.3' as Ip,
     notBefore: now,
     floorMs: 0,
-    leaseEndsAt: after(now, 10_000),
-    leaseLateMs: 1_500,
+    lifetimeEndsAt: after(now, 10_000),
+    lifetimeLateMs: 1_500,
   };
   kernel.grant({ kind: 'take-over', predecessor }, ...others, X, Y);
   await kernel.until(X, 'held');

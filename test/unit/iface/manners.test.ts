@@ -20,15 +20,15 @@ function handOver(host: FakeHost, forMs = 400): Acquisition {
   return { kind: 'hand-over', from: 'node-a' as MemberName, until: after(host.now, forMs) };
 }
 
-function takeOver(host: FakeHost, leaseLeftMs = 10_000): Acquisition {
+function takeOver(host: FakeHost, lifetimeLeftMs = 10_000): Acquisition {
   const predecessor = {
     name: 'node-a' as MemberName,
     mac: OLD,
     ip: OLD_IP,
     notBefore: after(host.now, 50),
     floorMs: 220,
-    leaseEndsAt: after(host.now, leaseLeftMs),
-    leaseLateMs: 1_500,
+    lifetimeEndsAt: after(host.now, lifetimeLeftMs),
+    lifetimeLateMs: 1_500,
   };
   return { kind: 'take-over', predecessor };
 }
@@ -375,23 +375,23 @@ test('isMeant() is false for a request that is out of date', () => {
 
 test('the lease is the longest remaining lifetime of all addresses', () => {
   const host = new FakeHost().start();
-  assert.equal(host.machine.lease.leaseLeftMs(host.now), 0);
-  assert.equal(host.machine.lease.lastRenewedAt, undefined);
+  assert.equal(host.machine.lifetimes.lifetimeLeftMs(host.now), 0);
+  assert.equal(host.machine.lifetimes.lastRenewedAt, undefined);
   host.want(VIP).advance(150);
-  assert.equal(host.machine.lease.leaseLeftMs(host.now), 30_000);
+  assert.equal(host.machine.lifetimes.lifetimeLeftMs(host.now), 30_000);
   const addedAt = host.now;
   host.advance(5_000);
-  assert.equal(host.machine.lease.leaseLeftMs(host.now), 25_000);
+  assert.equal(host.machine.lifetimes.lifetimeLeftMs(host.now), 25_000);
   host.advance(3_000);
-  assert.equal(host.machine.lease.leaseLeftMs(host.now), 29_500);
-  assert.equal(host.machine.lease.lastRenewedAt, after(addedAt, 7_500));
+  assert.equal(host.machine.lifetimes.lifetimeLeftMs(host.now), 29_500);
+  assert.equal(host.machine.lifetimes.lastRenewedAt, after(addedAt, 7_500));
   host.want();
-  assert.equal(host.machine.lease.leaseLeftMs(host.now), 0);
+  assert.equal(host.machine.lifetimes.lifetimeLeftMs(host.now), 0);
 });
 
 test('a permanent address has a lease without end', () => {
   const host = new FakeHost({ prefix: 'host', lifetimeMs: 0 }).start().want(VIP).advance(500);
-  assert.equal(host.machine.lease.leaseLeftMs(host.now), undefined);
+  assert.equal(host.machine.lifetimes.lifetimeLeftMs(host.now), undefined);
 });
 
 test('1,000 addresses are taken over at the floor and announced within the frame budget', () => {

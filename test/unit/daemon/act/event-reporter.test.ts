@@ -199,7 +199,7 @@ test('reported() names the host that an address came from', () => {
     interface: 'eth0',
     services: [],
   };
-  const predecessor = { name: 'edge-2', mac: MAC, ip: X, notBefore: 0, floorMs: 0, leaseEndsAt: 0 };
+  const predecessor = { name: 'edge-2', mac: MAC, ip: X, notBefore: 0, floorMs: 0, lifetimeEndsAt: 0 };
   const entries = [
     undefined,
     { kind: 'first' },

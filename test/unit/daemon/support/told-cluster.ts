@@ -408,7 +408,7 @@ class ToldHost {
     const { drained = [], silent = {}, owners = {}, hasNoSubnet } = this.#situation;
     const members = OTHERS.map((name): MemberUpdate => {
       const why = silent[name];
-      const silence = why && { why, silentMs: 3_000, leaseLeftMs: 20_000 };
+      const silence = why && { why, silentMs: 3_000, lifetimeLeftMs: 20_000 };
       const state = why === undefined ? 'alive' : 'dead';
       const by = state === 'dead' ? ('h2' as MemberName) : undefined;
       return {

@@ -237,7 +237,7 @@ test('homelessAddresses() returns addresses that no host may have, with the reas
 test('GossipStatistics counts reports, and shows a name conflict for a minute', () => {
   const statistics = new GossipStatistics();
   const claim = { ip: MINE, owner: undefined, epoch: 1 };
-  const silence = { why: 'process-gone', lastHeardAt: NOW, leaseEndsAt: NOW } as const;
+  const silence = { why: 'process-gone', lastHeardAt: NOW, lifetimeEndsAt: NOW } as const;
   const endpoints = [meta(0).endpoint, meta(1).endpoint];
   const reports: readonly Report[] = [
     { kind: 'verdict', name: 'h1' as MemberName, silence },

@@ -97,14 +97,14 @@ test('the queue is bounded, and drops the updates sent most often first', () => 
 
 test('take() computes the ages in a silence at the time of sending', () => {
   const queue = new BroadcastQueue();
-  const silence = { why: 'silent', lastHeardAt: instant(4_800), leaseEndsAt: instant(9_000) } as const;
+  const silence = { why: 'silent', lastHeardAt: instant(4_800), lifetimeEndsAt: instant(9_000) } as const;
   queue.putMember(member('a', 1, 'b'), silence);
   const ages = (now: number) => {
     const [update] = queue.take(1_200, 1, 8, instant(now));
     return update?.kind === 'member' ? update.silence : undefined;
   };
-  assert.deepEqual(ages(5_000), { why: 'silent', silentMs: 200, leaseLeftMs: 4_000 });
-  assert.deepEqual(ages(9_500), { why: 'silent', silentMs: 4_700, leaseLeftMs: 0 });
+  assert.deepEqual(ages(5_000), { why: 'silent', silentMs: 200, lifetimeLeftMs: 4_000 });
+  assert.deepEqual(ages(9_500), { why: 'silent', silentMs: 4_700, lifetimeLeftMs: 0 });
 });
 
 test('dropAccusations() removes what one member reports about others', () => {

@@ -382,7 +382,7 @@ test('a suspect is dead after the longest time with one accuser, and after the s
 test('a suspect gets two direct pings with the suspicion before it is declared dead, and an ack postpones that', () => {
   const bench = new Bench(20);
   bench.answering = (number) => number !== 1;
-  const silence = { why: 'silent', lastHeardAt: T0, leaseEndsAt: NEVER } as const;
+  const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
   bench.swim.judge(name(1), 1, silence, name(2), T0);
   bench.clear();
   bench.live(LAN.suspicionMinMs - 10);
@@ -401,7 +401,7 @@ test('a suspect gets two direct pings with the suspicion before it is declared d
 test('a suspect that another member reaches is not declared dead, and this host exchanges states with that member', () => {
   const bench = new Bench(5);
   bench.answering = (number) => number !== 1;
-  const silence = { why: 'silent', lastHeardAt: T0, leaseEndsAt: NEVER } as const;
+  const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
   bench.swim.judge(name(1), 1, silence, name(2), T0);
   bench.live(LAN.suspicionMinMs - LAN.probeTimeoutMs - 5);
   bench.clear();
@@ -428,7 +428,7 @@ test('judge() makes a member suspect with the silence that the watcher measured,
   const silence = {
     why: 'process-gone',
     lastHeardAt: after(T0, -150),
-    leaseEndsAt: after(T0, 9_000),
+    lifetimeEndsAt: after(T0, 9_000),
   } as const;
   bench.swim.judge(name(1), 1, silence, SELF, T0);
   assert.equal(bench.stateOf(1), 'suspect');
@@ -437,7 +437,7 @@ test('judge() makes a member suspect with the silence that the watcher measured,
   bench.now = after(T0, 20);
   bench.swim.advance(bench.now);
   const [told] = bench.updatesTo(2).filter((update) => update.name === name(1));
-  assert.deepEqual(told?.silence, { why: 'process-gone', silentMs: 170, leaseLeftMs: 8_980 });
+  assert.deepEqual(told?.silence, { why: 'process-gone', silentMs: 170, lifetimeLeftMs: 8_980 });
   bench.live(LAN.suspicionMinMs + 4 * LAN.probeTimeoutMs);
   assert.equal(bench.stateOf(1), 'dead');
   assert.equal(bench.swim.silence(name(1))?.why, 'process-gone');
@@ -448,30 +448,30 @@ test('judge() makes a member suspect with the silence that the watcher measured,
 test('the silence recorded for an earlier incarnation of a member does not apply to a later one', () => {
   for (const state of ['suspect', 'dead'] as const) {
     const bench = new Bench(3);
-    const ended = { why: 'process-gone', silentMs: 0, leaseLeftMs: 5_000 } as const;
-    const silent = { why: 'silent', silentMs: 200, leaseLeftMs: 4_000 } as const;
+    const ended = { why: 'process-gone', silentMs: 0, lifetimeLeftMs: 5_000 } as const;
+    const silent = { why: 'silent', silentMs: 200, lifetimeLeftMs: 4_000 } as const;
     bench.hear(2, { ...said(1, 'dead', 1, 2), silence: ended });
     assert.equal(bench.swim.silence(name(1))?.why, 'process-gone');
     bench.now = after(T0, 1_000);
     // This host did not hear that the member had returned.
     bench.hear(2, { ...said(1, state, 2, 2), silence: silent });
-    const expected = { why: 'silent', lastHeardAt: after(T0, 800), leaseEndsAt: after(T0, 5_000) };
+    const expected = { why: 'silent', lastHeardAt: after(T0, 800), lifetimeEndsAt: after(T0, 5_000) };
     assert.deepEqual(bench.swim.silence(name(1)), expected);
   }
 });
 
 test('the end of an expired lease does not change when members report it again', () => {
   const bench = new Bench(3);
-  const tell = (leaseLeftMs: number): void =>
+  const tell = (lifetimeLeftMs: number): void =>
     bench.hear(2, {
       ...said(1, 'dead', 1, 2),
-      silence: { why: 'silent', silentMs: bench.now - T0, leaseLeftMs },
+      silence: { why: 'silent', silentMs: bench.now - T0, lifetimeLeftMs },
     });
   tell(5_000);
   bench.now = after(T0, 9_000);
   const { version } = bench.swim;
   tell(0);
-  assert.equal(bench.swim.silence(name(1))?.leaseEndsAt, after(T0, 5_000));
+  assert.equal(bench.swim.silence(name(1))?.lifetimeEndsAt, after(T0, 5_000));
   assert.equal(bench.swim.version, version, 'the repeated report changes nothing');
 });
 
@@ -479,14 +479,14 @@ test('judge() of an outdated incarnation changes nothing', () => {
   const bench = new Bench(3);
   bench.hear(1, alive(1, 4));
   const { version } = bench.swim;
-  bench.swim.judge(name(1), 3, { why: 'silent', lastHeardAt: T0, leaseEndsAt: NEVER }, name(2), T0);
+  bench.swim.judge(name(1), 3, { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER }, name(2), T0);
   assert.equal(bench.stateOf(1), 'alive');
   assert.equal(bench.swim.version, version);
 });
 
 test('vouch() withdraws a suspicion raised only by this host, and tells the suspect of any other so that it refutes', () => {
   const bench = new Bench(5);
-  const silence = { why: 'silent', lastHeardAt: T0, leaseEndsAt: NEVER } as const;
+  const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
   bench.swim.judge(name(1), 1, silence, SELF, T0);
   bench.swim.vouch(name(1), T0);
   assert.equal(bench.stateOf(1), 'alive');
@@ -506,7 +506,7 @@ test('vouch() withdraws a suspicion raised only by this host, and tells the susp
 
 test('vouch() tells a suspect of the suspicion at once, even shortly after the last notice, which it may have missed', () => {
   const bench = new Bench(3);
-  const silence = { why: 'silent', lastHeardAt: T0, leaseEndsAt: NEVER } as const;
+  const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
   bench.swim.judge(name(1), 1, silence, name(2), T0);
   bench.clear();
   bench.swim.vouch(name(1), after(T0, 10));

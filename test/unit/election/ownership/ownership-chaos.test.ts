@@ -100,7 +100,7 @@ class Chaos {
   #falseVerdict(about: Host): void {
     const { cluster } = this;
     const { now } = cluster;
-    const silence: Silence = { why: 'silent', lastHeardAt: now, leaseEndsAt: after(now, 10_000) };
+    const silence: Silence = { why: 'silent', lastHeardAt: now, lifetimeEndsAt: after(now, 10_000) };
     const believer = this.#pick(cluster.hosts);
     if (!about.lives || believer === about) return;
     cluster.tell(believer, about, { state: 'suspect' }, silence);
@@ -114,7 +114,7 @@ class Chaos {
     const silence: Silence = {
       why: 'silent',
       lastHeardAt: cluster.now,
-      leaseEndsAt: after(cluster.now, 10_000),
+      lifetimeEndsAt: after(cluster.now, 10_000),
     };
     cluster.later(150, () => {
       if (cluster.unplugged.has(host)) cluster.do(host, () => host.ownership.isolated(SEGMENT, cluster.now));
@@ -144,7 +144,7 @@ class Chaos {
     host.lives = false;
     const claims = host.ownership.claims().list();
     const { now } = cluster;
-    const silence: Silence = { why: 'restarting', lastHeardAt: now, leaseEndsAt: after(now, 10_000) };
+    const silence: Silence = { why: 'restarting', lastHeardAt: now, lifetimeEndsAt: after(now, 10_000) };
     cluster.tellAll(host, { state: 'suspect' }, silence);
     cluster.later(200 + this.#random() * 3_000, () => {
       if (host.lives) return;

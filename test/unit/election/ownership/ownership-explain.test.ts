@@ -114,7 +114,7 @@ test('explainAddress() says for each host why it is not the owner', () => {
 
   cluster.setMeta(first, { drained: true });
   cluster.setMeta(second, { segments: [] });
-  const silence = { why: 'process-gone', lastHeardAt: cluster.now, leaseEndsAt: cluster.now } as const;
+  const silence = { why: 'process-gone', lastHeardAt: cluster.now, lifetimeEndsAt: cluster.now } as const;
   cluster.tell(owner, third, { state: 'suspect' }, silence);
   assert.deepEqual(reasons(owner), {
     [owner.name]: 'owner: owns it',

@@ -92,8 +92,8 @@ test('a take-over names the previous owner with its MAC and IP address, and the 
         ip: victim.meta.segments[0]?.ip,
         notBefore: after(diedAt, SETTINGS.takeoverFloorMs),
         floorMs: SETTINGS.takeoverFloorMs,
-        leaseEndsAt: after(diedAt, 10_000),
-        leaseLateMs: 2_750,
+        lifetimeEndsAt: after(diedAt, 10_000),
+        lifetimeLateMs: 2_750,
       },
     });
   }
@@ -106,7 +106,7 @@ test('a take-over is cancelled without effect when the owner refutes before the 
   const silence = {
     why: 'silent',
     lastHeardAt: cluster.now,
-    leaseEndsAt: after(cluster.now, 10_000),
+    lifetimeEndsAt: after(cluster.now, 10_000),
   } as const;
   cluster.tellAll(victim, { state: 'suspect' }, silence);
   assert.ok(cluster.hosts.some((host) => host !== victim && host.taking.size > 0));
@@ -216,7 +216,7 @@ test('a returning host leaves what others took while it was isolated, and takes 
   const silence = {
     why: 'silent',
     lastHeardAt: cluster.now,
-    leaseEndsAt: after(cluster.now, 10_000),
+    lifetimeEndsAt: after(cluster.now, 10_000),
   } as const;
   const [third] = [cluster.host(2)];
   cluster.tell(dead, host, { state: 'suspect' }, silence);
@@ -428,7 +428,8 @@ test('an owner that reports the loss of its subnet is replaced, and its claim is
   assert.ok(heir !== undefined);
   for (const [, { entry }] of heir.taking) {
     assert.equal(entry.kind, 'take-over');
-    if (entry.kind === 'take-over') assert.equal(entry.predecessor.leaseEndsAt, after(cluster.now, 10_000));
+    if (entry.kind === 'take-over')
+      assert.equal(entry.predecessor.lifetimeEndsAt, after(cluster.now, 10_000));
   }
   cluster.run(1_000);
   for (const ip of own) assert.equal(cluster.serving(ip).length, 1);

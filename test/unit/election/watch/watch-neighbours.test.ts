@@ -13,11 +13,16 @@ function settled(options: ConstructorParameters<typeof Network>[0]): Network {
   return network;
 }
 
-function farewell(network: Network, host: Host, why: Farewell['why'], leaseLeftMs: number | undefined): void {
+function farewell(
+  network: Network,
+  host: Host,
+  why: Farewell['why'],
+  lifetimeLeftMs: number | undefined,
+): void {
   const { name: from, incarnation } = host;
   for (const other of network.hosts) {
     if (other === host) continue;
-    other.watch.farewell({ kind: 'farewell', from, incarnation, why, leaseLeftMs }, network.clock(other));
+    other.watch.farewell({ kind: 'farewell', from, incarnation, why, lifetimeLeftMs }, network.clock(other));
   }
 }
 
@@ -127,7 +132,7 @@ test('Watch judges a host that does not return from an announced restart, so tha
   assert.equal(verdicts.length, 2);
   for (const { at, silence } of verdicts) {
     assert.equal(silence.why, 'restarting');
-    assert.equal(silence.leaseEndsAt, saidAt + 3_000);
+    assert.equal(silence.lifetimeEndsAt, saidAt + 3_000);
     assert.ok(at - saidAt > 300 && at - saidAt < 700, `${at - saidAt}`);
   }
 });
@@ -302,7 +307,7 @@ test('Watch ignores a heartbeat that arrives over another segment than its own',
     claimsMatch: true,
     ownDigest: 0,
     tableDigest: 0,
-    leaseLeftMs: 0,
+    lifetimeLeftMs: 0,
   } as const;
   const from = network.member(other, 'alive').meta.endpoint;
   one.watch.heartbeat(beat, from, STORAGE, undefined, network.clock(one));

@@ -51,7 +51,7 @@ class Lone {
       random: seededRandom(7),
       out: this.out,
       digests: { own: () => 0, table: () => 0, of: () => 0 },
-      leaseLeftMs: () => undefined,
+      lifetimeLeftMs: () => undefined,
       lifetimeMs: () => 0,
       incarnation: () => 1,
       isTakingOver: () => false,
@@ -78,7 +78,7 @@ class Lone {
       claimsMatch: true,
       ownDigest: 0,
       tableDigest: 0,
-      leaseLeftMs: undefined,
+      lifetimeLeftMs: undefined,
     };
     this.watch.heartbeat(
       beat,

@@ -83,7 +83,7 @@ test('Watch judges a dead host as soon after its last pulse as after its last he
       const lastMs = from - silence.lastHeardAt;
       assert.ok(lastMs >= -1 && lastMs <= 52, `last heard ${lastMs} ms before it died`);
       // No host reports a renewal, yet all know of it.
-      assert.ok(isLeaseEnd(silence.leaseEndsAt, silence.lastHeardAt), `${silence.leaseEndsAt}`);
+      assert.ok(isLeaseEnd(silence.lifetimeEndsAt, silence.lastHeardAt), `${silence.lifetimeEndsAt}`);
       assert.ok(
         at - silence.lastHeardAt >= 200 && at - silence.lastHeardAt <= 212,
         `${at - silence.lastHeardAt}`,

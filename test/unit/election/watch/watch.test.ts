@@ -71,7 +71,7 @@ test('Both neighbours of a dead host judge it 150 to 210 ms after its last heart
         assert.equal(incarnation, 1);
         assert.equal(silence.why, 'silent');
         assert.ok(silence.lastHeardAt <= diedAt + 1 && silence.lastHeardAt > diedAt - 55);
-        assert.ok(isLeaseEnd(silence.leaseEndsAt, silence.lastHeardAt), `${silence.leaseEndsAt}`);
+        assert.ok(isLeaseEnd(silence.lifetimeEndsAt, silence.lastHeardAt), `${silence.lifetimeEndsAt}`);
         assert.ok(
           at - silence.lastHeardAt >= 150 && at - silence.lastHeardAt <= 210,
           `${at - silence.lastHeardAt}`,

@@ -134,7 +134,7 @@ test('decodeMessage() accepts extension fields up to the limits, and refuses oth
 test('the largest update with extension fields fits the largest kind of packet', () => {
   const meta = { ...PLAIN, extensions: [{ type: 7, value: new Uint8Array(LONGEST_VALUE) }] };
   assert.equal(metaBytes(meta), MAX_META_BYTES);
-  const silence = { why: 'silent', silentMs: 1, leaseLeftMs: 1 } as const;
+  const silence = { why: 'silent', silentMs: 1, lifetimeLeftMs: 1 } as const;
   const update: MemberUpdate = {
     ...alive(meta),
     incarnation: MAX_COUNTER,

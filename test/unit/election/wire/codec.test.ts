@@ -38,7 +38,7 @@ const HEARTBEAT: Heartbeat = {
   claimsMatch: true,
   ownDigest: 0x0102_0304,
   tableDigest: 0xffff_ffff,
-  leaseLeftMs: 29_000,
+  lifetimeLeftMs: 29_000,
 };
 
 const HEARTBEAT_HEX =
@@ -127,15 +127,15 @@ test('durations are rounded towards the longer wait', () => {
     target: BOB,
     incarnation: 1,
     segment: '10.0.0.0/24' as SegmentKey,
-    silence: { why: 'silent', silentMs: 150.7, leaseLeftMs: -3.2 },
+    silence: { why: 'silent', silentMs: 150.7, lifetimeLeftMs: -3.2 },
   };
   const decoded = decodeMessage(encodeMessage(verdict));
   assert.ok(decoded.ok && decoded.value.kind === 'verdict');
-  assert.deepEqual(decoded.value.silence, { why: 'silent', silentMs: 150, leaseLeftMs: 0 });
-  const heartbeat = decodeMessage(encodeMessage({ ...HEARTBEAT, gapMs: 0.1, leaseLeftMs: 28_999.5 }));
+  assert.deepEqual(decoded.value.silence, { why: 'silent', silentMs: 150, lifetimeLeftMs: 0 });
+  const heartbeat = decodeMessage(encodeMessage({ ...HEARTBEAT, gapMs: 0.1, lifetimeLeftMs: 28_999.5 }));
   assert.ok(heartbeat.ok && heartbeat.value.kind === 'heartbeat');
   assert.equal(heartbeat.value.gapMs, 1);
-  assert.equal(heartbeat.value.leaseLeftMs, 29_000);
+  assert.equal(heartbeat.value.lifetimeLeftMs, 29_000);
 });
 
 test('decodeMessage() refuses invalid messages with a reason', () => {

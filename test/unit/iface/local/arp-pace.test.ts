@@ -290,7 +290,7 @@ test('a machine that takes one of 40 addresses of a host is shown within 10 s, a
   host.arpSentAt.length = 0;
   host.advance(60_000);
   assert.ok(mostInASecond(host) < PORT_LIMIT, `${mostInASecond(host)} frames`);
-  assert.equal(host.machine.lease.roundMs, 8_440);
+  assert.equal(host.machine.lifetimes.roundMs, 8_440);
 });
 
 test('each of up to 40 addresses is asked for every 8.5 s, in steps that leave room for nine urgent frames', () => {
@@ -339,7 +339,7 @@ test('a round over more addresses takes longer, as status says', () => {
     [],
   );
   host.advance(300_000);
-  const { roundMs } = host.machine.lease;
+  const { roundMs } = host.machine.lifetimes;
   assert.equal(roundMs, 4 * 8_440);
   host.frames.length = 0;
   host.advance(roundMs + 1_000);

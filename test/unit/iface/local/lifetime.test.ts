@@ -72,7 +72,7 @@ test('the lifetime of all addresses grows with their number, and shrinks again',
   host.want(...many, ...v6).advance(20_000);
   assert.ok(many.every((ip) => host.holds(ip)));
   assert.deepEqual(seconds(), new Set([14]));
-  assert.equal(host.machine.lease.lifetimeMs, 14_000);
+  assert.equal(host.machine.lifetimes.lifetimeMs, 14_000);
   const periods = host.programs.filter(({ requests }) => requests.every(({ op }) => op === 'renew'));
   const [last, before] = [periods.at(-1), periods.at(-2)];
   assert.equal((last?.at ?? 0) - (before?.at ?? 0), 14_000 / 4);

@@ -19,8 +19,8 @@ const PREDECESSOR: Predecessor = {
   ip: '192.0.2.3' as Ip,
   notBefore: T0,
   floorMs: 220,
-  leaseEndsAt: after(T0, 10_000),
-  leaseLateMs: 1_500,
+  lifetimeEndsAt: after(T0, 10_000),
+  lifetimeLateMs: 1_500,
 };
 
 /** When each address may be added. `endOf` returns when the old owner's kernel removes it. */
@@ -59,7 +59,7 @@ function takeOver(ips: readonly Ip[], endOf: (ip: Ip) => Instant): ReadonlyMap<I
 
 test('addresses that the kernel of an ended lbd still has are taken when they expire, even if the first ones are gone', () => {
   const ips = Array.from({ length: 3 * SAMPLES }, (_, index) => `192.0.2.${100 + index}` as Ip);
-  const endsAt = after(PREDECESSOR.leaseEndsAt, 200);
+  const endsAt = after(PREDECESSOR.lifetimeEndsAt, 200);
   // That lbd was killed before it had added the first ones, or somebody removed them by hand.
   const isGone = (ip: Ip) => ips.indexOf(ip) < SAMPLES;
   const taken = takeOver(ips, (ip) => (isGone(ip) ? T0 : endsAt));
@@ -75,10 +75,10 @@ test('an address that a kernel removes a little after others is taken soon, whil
   const [last] = ips;
   assert.ok(last !== undefined);
   for (let lateMs = 0; lateMs <= 150; lateMs += 2) {
-    const { leaseEndsAt } = PREDECESSOR;
-    const endsAt = after(leaseEndsAt, lateMs);
+    const { lifetimeEndsAt } = PREDECESSOR;
+    const endsAt = after(lifetimeEndsAt, lateMs);
     const endOf = (ip: Ip) =>
-      ip === last ? endsAt : after(leaseEndsAt, ips.indexOf(ip) % 3 === 0 ? 0 : 1_000);
+      ip === last ? endsAt : after(lifetimeEndsAt, ips.indexOf(ip) % 3 === 0 ? 0 : 1_000);
     const takenAt: Instant = takeOver(ips, endOf).get(last) ?? NEVER;
     assert.ok(takenAt >= endsAt && takenAt <= after(endsAt, 260), `${takenAt - endsAt} ms after its end`);
   }

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { MemberName, Predecessor } from '../../../../src/election/types.ts';
 import type { ProbeFrame } from '../../../../src/iface/probing/probing.ts';
 import { SAMPLES, type StillServed, TakeOvers, YIELD_MS } from '../../../../src/iface/probing/take-over.ts';
-import { ASKING_MS, LEASE_END_SAMPLES } from '../../../../src/iface/probing/take-over-group.ts';
+import { ASKING_MS, LIFETIME_END_SAMPLES } from '../../../../src/iface/probing/take-over-group.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
 import { RecentClaims } from '../../../../src/iface/wire/recent-claims.ts';
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
@@ -27,8 +27,8 @@ const PREDECESSOR: Predecessor = {
   ip: '192.0.2.3' as Ip,
   notBefore: after(T0, 50),
   floorMs: 220,
-  leaseEndsAt: after(T0, 10_000),
-  leaseLateMs: 1_500,
+  lifetimeEndsAt: after(T0, 10_000),
+  lifetimeLateMs: 1_500,
 };
 
 const HUNDREDS = Array.from(
@@ -190,9 +190,9 @@ test('silence counts on a segment without other hosts when the predecessor answe
 test('silence counts on a segment where nobody answers only after the last lifetime has ended', () => {
   const bench = new Bench();
   bench.answeredUntil = after(T0, -1_000);
-  const leaseEndsAt = after(T0, 5_000);
+  const lifetimeEndsAt = after(T0, 5_000);
   bench
-    .joinWith({ ...PREDECESSOR, leaseEndsAt }, X)
+    .joinWith({ ...PREDECESSOR, lifetimeEndsAt }, X)
     .serves(X)
     .run(1_000);
   // Either the predecessor lost power, or this host is cut off.
@@ -205,8 +205,8 @@ test('silence counts on a segment where nobody answers only after the last lifet
 test('a host that nobody answers probes less and less often, and still takes over at once when the last lifetime ends', () => {
   const bench = new Bench();
   bench.answeredUntil = after(T0, -1_000);
-  const leaseEndsAt = after(T0, 60_000);
-  bench.joinWith({ ...PREDECESSOR, leaseEndsAt }, X).run(60_990);
+  const lifetimeEndsAt = after(T0, 60_000);
+  bench.joinWith({ ...PREDECESSOR, lifetimeEndsAt }, X).run(60_990);
   assert.deepEqual(bench.concluded, []);
   assert.ok(bench.frames.length <= 550, `${bench.frames.length} frames in a minute`);
   bench.run(11);
@@ -220,7 +220,7 @@ test('this host also probes for the samples of a host with a higher MAC, so that
   for (const ip of others) bench.takeOvers.wanted(ip, STRANGER, OWN, ETH0, bench.now);
   bench.run(100);
   const asked = new Set(bench.frames.filter(({ to }) => to === undefined).map(({ ip }) => ip));
-  assert.deepEqual([...asked], ips.slice(0, LEASE_END_SAMPLES + SAMPLES), 'as many as such an heir has');
+  assert.deepEqual([...asked], ips.slice(0, LIFETIME_END_SAMPLES + SAMPLES), 'as many as such an heir has');
   assert.deepEqual(new Set(bench.concluded.map(({ at }) => at)), new Set([50]), 'and no later for it');
 });
 
@@ -228,7 +228,7 @@ test('a host that expects peers and hears none takes nothing, however long ago t
   const bench = new Bench();
   bench.isExpected = true;
   bench.answeredUntil = after(T0, -1_000);
-  bench.joinWith({ ...PREDECESSOR, leaseEndsAt: after(T0, -5_000) }, X).run(1_000);
+  bench.joinWith({ ...PREDECESSOR, lifetimeEndsAt: after(T0, -5_000) }, X).run(1_000);
   assert.deepEqual(bench.concluded, []);
   bench.answeredUntil = bench.now;
   bench.run(100);
@@ -238,16 +238,16 @@ test('a host that expects peers and hears none takes nothing, however long ago t
 test('the end of a lifetime is detected just as fast when no other host answers', () => {
   const bench = new Bench();
   bench.answeredUntil = after(T0, -1_000);
-  bench.joinWith({ ...PREDECESSOR, leaseEndsAt: after(T0, 5_000) }, X).serves(X);
+  bench.joinWith({ ...PREDECESSOR, lifetimeEndsAt: after(T0, 5_000) }, X).serves(X);
   bench.run(5_300).silence(X).run(40);
   assert.equal(bench.concluded.length, 1);
 });
 
 test('a host whose own port fails around the end of a lifetime does not take the silence for that end', () => {
-  for (const leaseEndsAt of [after(T0, 5_000), after(T0, 3_600)]) {
+  for (const lifetimeEndsAt of [after(T0, 5_000), after(T0, 3_600)]) {
     const bench = new Bench();
     bench
-      .joinWith({ ...PREDECESSOR, leaseEndsAt }, X)
+      .joinWith({ ...PREDECESSOR, lifetimeEndsAt }, X)
       .serves(X)
       .run(5_000);
     // Somebody answered until now. An owner that answers beyond its lifetime has a newer one, unknown here.
@@ -283,7 +283,7 @@ test('hundreds of addresses that the kernel removes one after the other are free
   // The kernel removes them in the order of its hash table, which is unknown: 7 and 300 have no common divisor.
   for (let first = 0; first < 300; first += 13) {
     const bench = new Bench();
-    bench.joinWith({ ...PREDECESSOR, leaseEndsAt: after(T0, 500) }, ...HUNDREDS).serves(...HUNDREDS);
+    bench.joinWith({ ...PREDECESSOR, lifetimeEndsAt: after(T0, 500) }, ...HUNDREDS).serves(...HUNDREDS);
     bench.run(600);
     for (let at = 0; at < 300; at++) {
       bench.silence(HUNDREDS[(first + 7 * at) % 300] as Ip);
@@ -308,7 +308,7 @@ test('each address is probed by itself when the kernel removes some and keeps th
   for (const stays of stay) {
     for (let runMs = 600; runMs < 700; runMs += 7) {
       const bench = new Bench();
-      bench.joinWith({ ...PREDECESSOR, leaseEndsAt: after(T0, 500) }, ...HUNDREDS).serves(...HUNDREDS);
+      bench.joinWith({ ...PREDECESSOR, lifetimeEndsAt: after(T0, 500) }, ...HUNDREDS).serves(...HUNDREDS);
       bench.run(runMs).silence(...HUNDREDS.filter((_, index) => !stays(index)));
       bench.run(120);
       assert.equal(bench.concluded.length, 300);
@@ -321,7 +321,7 @@ test('an heir that begins while the kernel has removed only some addresses takes
   const stay = HUNDREDS.filter((_, index) => index >= SAMPLES && index % 2 === 0);
   for (const endedMs of [0, 50, 900]) {
     const bench = new Bench().serves(...stay);
-    const predecessor = { ...PREDECESSOR, notBefore: T0, leaseEndsAt: after(T0, -endedMs) };
+    const predecessor = { ...PREDECESSOR, notBefore: T0, lifetimeEndsAt: after(T0, -endedMs) };
     bench.joinWith(predecessor, ...HUNDREDS).run(300);
     const free = bench.concluded.filter(({ how }) => how === 'free').map(({ ip }) => ip);
     assert.deepEqual(new Set(free).intersection(new Set(stay)), new Set());
@@ -340,7 +340,7 @@ test('an address that another host has taken does not split the group that waits
 
 test('three frames lost in a row are not taken for the end of a lifetime', () => {
   const bench = new Bench()
-    .joinWith({ ...PREDECESSOR, leaseEndsAt: after(T0, 500) }, X)
+    .joinWith({ ...PREDECESSOR, lifetimeEndsAt: after(T0, 500) }, X)
     .serves(X)
     .run(600);
   const lostFrom = bench.now;
@@ -491,7 +491,7 @@ test('a host that hears its predecessor but is not heard does not take over some
 
 test('occasional frame loss does not make a host look like a fabric, and rarely splits its addresses', () => {
   const ips = Array.from({ length: 40 }, (_, index) => `192.0.2.${100 + index}` as Ip);
-  const predecessor = { ...PREDECESSOR, leaseEndsAt: after(T0, 500) };
+  const predecessor = { ...PREDECESSOR, lifetimeEndsAt: after(T0, 500) };
   let parted = 0;
   for (let seed = 0; seed < 200; seed++) {
     const bench = new Bench().joinWith(predecessor, ...ips).serves(...ips);
@@ -508,7 +508,7 @@ test('occasional frame loss does not make a host look like a fabric, and rarely 
 test('a permanent address is not taken over while its owner answers', () => {
   const bench = new Bench()
     .serves(X)
-    .joinWith({ ...PREDECESSOR, leaseEndsAt: NEVER }, X)
+    .joinWith({ ...PREDECESSOR, lifetimeEndsAt: NEVER }, X)
     .run(60_000);
   assert.equal(bench.concluded.length, 0);
   bench.silence(X).run(1_000);
@@ -552,7 +552,7 @@ test('a host that answers for its own address again is no longer taken for a fab
 });
 
 test('a host that was silent and answers again around the end of its lifetime is not taken for a fabric', () => {
-  const bench = new Bench().joinWith({ ...PREDECESSOR, leaseEndsAt: T0 }, X);
+  const bench = new Bench().joinWith({ ...PREDECESSOR, lifetimeEndsAt: T0 }, X);
   bench.serves(X).run(780).silence(X, PREDECESSOR.ip).run(190).serves(X).run(2_000);
   assert.deepEqual(bench.concluded, []);
 });
@@ -567,7 +567,7 @@ test('an address behind a fabric is free as soon as the fabric falls silent', ()
 test('a permanent address behind a fabric is freed only by silence', () => {
   const bench = new Bench();
   bench.stations.set(X, OLD);
-  bench.joinWith({ ...PREDECESSOR, leaseEndsAt: NEVER }, X).run(600_000);
+  bench.joinWith({ ...PREDECESSOR, lifetimeEndsAt: NEVER }, X).run(600_000);
   assert.equal(bench.concluded.length, 0);
   assert.ok(bench.frames.length < 10 * 600, `${bench.frames.length} frames in 10 minutes`);
 });
@@ -717,7 +717,7 @@ test('take-overs from a hundred dead hosts behind a fabric stay within the frame
     bench.stations.set(ip, mac);
     const name = `node-${host}` as MemberName;
     const own = ipFromNumber('v4', 0x0a020000n + BigInt(host));
-    bench.joinWith({ ...PREDECESSOR, name, mac, ip: own, leaseEndsAt: after(T0, 2_000) }, ip);
+    bench.joinWith({ ...PREDECESSOR, name, mac, ip: own, lifetimeEndsAt: after(T0, 2_000) }, ip);
   }
   bench.run(10_000);
   assert.equal(bench.concluded.length, 100);
@@ -737,17 +737,17 @@ test('an address on another NIC is probed on that NIC', () => {
 test('property: an address is never free before the floor or while its owner answers, and always soon after that', () => {
   const phase = fc.record({ serves: fc.boolean(), ms: fc.integer({ min: 60, max: 400 }) });
   const options = {
-    leaseLeftMs: fc.integer({ min: 0, max: 3_000 }),
+    lifetimeLeftMs: fc.integer({ min: 0, max: 3_000 }),
     floorMs: fc.integer({ min: 0, max: 300 }),
   };
   fc.assert(
     fc.property(
       fc.array(phase, { maxLength: 20 }),
       fc.record(options),
-      (phases, { leaseLeftMs, floorMs }) => {
+      (phases, { lifetimeLeftMs, floorMs }) => {
         const bench = new Bench();
         const notBefore = after(T0, floorMs);
-        bench.joinWith({ ...PREDECESSOR, notBefore, leaseEndsAt: after(T0, leaseLeftMs) }, X, Y);
+        bench.joinWith({ ...PREDECESSOR, notBefore, lifetimeEndsAt: after(T0, lifetimeLeftMs) }, X, Y);
         let silentSince = 0;
         for (const { serves, ms } of phases) {
           const from = bench.now - T0;

@@ -29,7 +29,7 @@ function sentences(refusal: Refusal | undefined): readonly string[] {
     { kind: 'message', message, from: META.endpoint, segment: undefined, connection: undefined },
     NOW,
   );
-  const silence = { why: 'process-gone', lastHeardAt: instant(991), leaseEndsAt: NOW } as const;
+  const silence = { why: 'process-gone', lastHeardAt: instant(991), lifetimeEndsAt: NOW } as const;
   return [
     sentenceOf('gossip.verdict', reportFields({ kind: 'verdict', name: h2.name, silence }, election, NOW)),
     sentenceOf('gossip.died', reportFields({ kind: 'died', member: { ...h2, since: NOW } }, election, NOW)),

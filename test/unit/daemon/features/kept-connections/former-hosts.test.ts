@@ -114,7 +114,7 @@ test('the rules are there before the address comes, also while the former owner 
 test('a host that is dead is asked nothing, and the hosts before it still are', () => {
   const cluster = new Cluster();
   for (const owner of [H1, H2]) cluster.own(owner);
-  const silence = { why: 'silent', lastHeardAt: instant(0), leaseEndsAt: NEVER } as const;
+  const silence = { why: 'silent', lastHeardAt: instant(0), lifetimeEndsAt: NEVER } as const;
   cluster.silences.set(H2, silence);
   cluster.look(H3);
   cluster.own(H3);
@@ -124,7 +124,7 @@ test('a host that is dead is asked nothing, and the hosts before it still are', 
 test('a host whose lbd has ended is asked for its connections until it is off', () => {
   const cluster = new Cluster();
   cluster.own(H1);
-  cluster.silences.set(H1, { why: 'process-gone', lastHeardAt: instant(0), leaseEndsAt: NEVER });
+  cluster.silences.set(H1, { why: 'process-gone', lastHeardAt: instant(0), lifetimeEndsAt: NEVER });
   cluster.own(H2);
   assert.deepEqual(cluster.wayOf(undefined), [H2, H1]);
   const host = cluster.hosts.get(H2);

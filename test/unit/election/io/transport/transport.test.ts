@@ -445,7 +445,7 @@ test('close() first sends what is queued', async () => {
     from: alice.name,
     incarnation: 7,
     why: 'restarting',
-    leaseLeftMs: 1_000,
+    lifetimeLeftMs: 1_000,
   };
   alice.transport.perform({ kind: 'watch-send', peer: bob.name, segment: SEGMENT, message: farewell });
   alice.transport.close();

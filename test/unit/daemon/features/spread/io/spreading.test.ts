@@ -221,7 +221,11 @@ async function workOfHeir(
 }
 
 test('a host that is no node has the rules for an address before it takes it over from a dead owner', async () => {
-  const silence = { why: 'silent', lastHeardAt: instant(0), leaseEndsAt: instant(0) } as unknown as Silence;
+  const silence = {
+    why: 'silent',
+    lastHeardAt: instant(0),
+    lifetimeEndsAt: instant(0),
+  } as unknown as Silence;
   for (const work of [workOfHeir({}), workOfHeir({}, silence), workOfHeir({ state: 'dead' })]) {
     const { rules } = await work;
     assert.deepEqual(

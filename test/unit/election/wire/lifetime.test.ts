@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { isAsAdvertised, leaseEndBy } from '../../../../src/election/wire/lease.ts';
+import { isAsAdvertised, lifetimeEndBy } from '../../../../src/election/wire/lifetime.ts';
 import { after, instant, NEVER } from '../../../../src/lib/time.ts';
 
 const LIFETIME_MS = 4_000;
@@ -8,8 +8,8 @@ const LIFETIME_MS = 4_000;
 const T0 = instant(100_000);
 const TOLD = { endsAt: after(T0, LIFETIME_MS), at: T0 };
 
-test('leaseEndBy() counts the renewals that were due while the host was heard', () => {
-  const endBy = (heardMs: number): number => leaseEndBy(after(T0, heardMs), TOLD, LIFETIME_MS) - T0;
+test('lifetimeEndBy() counts the renewals that were due while the host was heard', () => {
+  const endBy = (heardMs: number): number => lifetimeEndBy(after(T0, heardMs), TOLD, LIFETIME_MS) - T0;
   assert.equal(endBy(0), 4_000);
   assert.equal(endBy(999), 4_000);
   assert.equal(endBy(1_000), 5_000);
@@ -17,15 +17,15 @@ test('leaseEndBy() counts the renewals that were due while the host was heard', 
   assert.equal(endBy(-5_000), 4_000, 'never before what it said');
 });
 
-test('leaseEndBy() ignores a renewal that was already overdue at the report, as the host may have none to make', () => {
+test('lifetimeEndBy() ignores a renewal that was already overdue at the report, as the host may have none to make', () => {
   const late = { ...TOLD, at: after(T0, 1_300) };
-  assert.equal(leaseEndBy(after(T0, 1_999), late, LIFETIME_MS) - T0, 4_000);
-  assert.equal(leaseEndBy(after(T0, 2_000), late, LIFETIME_MS) - T0, 5_000);
+  assert.equal(lifetimeEndBy(after(T0, 1_999), late, LIFETIME_MS) - T0, 4_000);
+  assert.equal(lifetimeEndBy(after(T0, 2_000), late, LIFETIME_MS) - T0, 5_000);
 });
 
-test('leaseEndBy() does not change permanent leases, nor those of a host without a lifetime', () => {
-  assert.equal(leaseEndBy(T0, { endsAt: NEVER, at: T0 }, LIFETIME_MS), NEVER);
-  assert.equal(leaseEndBy(after(T0, 9_000), TOLD, 0), TOLD.endsAt);
+test('lifetimeEndBy() does not change permanent leases, nor those of a host without a lifetime', () => {
+  assert.equal(lifetimeEndBy(T0, { endsAt: NEVER, at: T0 }, LIFETIME_MS), NEVER);
+  assert.equal(lifetimeEndBy(after(T0, 9_000), TOLD, 0), TOLD.endsAt);
 });
 
 test('isAsAdvertised() is true while others know the end of the lease to 20 ms, also during a renewal', () => {

@@ -20,7 +20,7 @@ export function removalLateMs(lifetimeMs: number): number {
 }
 
 /** What a host reported at the time `at`: unless renewed, its addresses end at `endsAt`. */
-export type AdvertisedLease = { readonly endsAt: Instant; readonly at: Instant };
+export type AdvertisedLifetime = { readonly endsAt: Instant; readonly at: Instant };
 
 /** Two readings of the same end differ by less than this. */
 const TOLERANCE_MS = 20;
@@ -28,7 +28,7 @@ const TOLERANCE_MS = 20;
 const RENEWAL_LATE_MS = 50;
 
 /** The end of the last lifetime of a host that was heard until `heardAt`, with the renewals that were due since its report. */
-export function leaseEndBy(heardAt: Instant, advertised: AdvertisedLease, lifetimeMs: number): Instant {
+export function lifetimeEndBy(heardAt: Instant, advertised: AdvertisedLifetime, lifetimeMs: number): Instant {
   if (advertised.endsAt === NEVER || lifetimeMs === 0) return advertised.endsAt;
   const everyMs = lifetimeMs / RENEWALS_PER_LIFETIME;
   const dueBy = (at: Instant): number => Math.floor((at - advertised.endsAt + lifetimeMs) / everyMs);
@@ -38,13 +38,13 @@ export function leaseEndBy(heardAt: Instant, advertised: AdvertisedLease, lifeti
 /** Whether a host that got the report `advertised` still computes `endsAt` from it. Undefined: there are no addresses. */
 export function isAsAdvertised(
   endsAt: Instant | undefined,
-  advertised: AdvertisedLease | undefined,
+  advertised: AdvertisedLifetime | undefined,
   lifetimeMs: number,
   now: Instant,
 ): boolean {
   if (endsAt === undefined || advertised === undefined || endsAt === NEVER)
     return endsAt === advertised?.endsAt;
   const isNear = (at: Instant): boolean =>
-    Math.abs(leaseEndBy(at, advertised, lifetimeMs) - endsAt) <= TOLERANCE_MS;
+    Math.abs(lifetimeEndBy(at, advertised, lifetimeMs) - endsAt) <= TOLERANCE_MS;
   return isNear(now) || isNear(after(now, -RENEWAL_LATE_MS));
 }
