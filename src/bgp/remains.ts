@@ -13,7 +13,7 @@ import type { Asn, LargeCommunity, Route, RouteAttributes } from './types.ts';
  * that is not a restart.
  */
 
-export type PeerRemains = {
+export type PeerRestartState = {
   /** Identifies the session: another key means a new session. */
   readonly key: string;
   readonly own: OwnOpen;
@@ -25,11 +25,15 @@ export type PeerRemains = {
   readonly told: readonly Route[];
 };
 
-export type BfdSessionRemains = { readonly key: string; readonly port: number; readonly state: BfdState };
+export type BfdSessionRestartState = {
+  readonly key: string;
+  readonly port: number;
+  readonly state: BfdState;
+};
 
-export type Remains = {
-  readonly peers: readonly PeerRemains[];
-  readonly bfd: readonly BfdSessionRemains[];
+export type RestartState = {
+  readonly peers: readonly PeerRestartState[];
+  readonly bfd: readonly BfdSessionRestartState[];
   /** The router at the other end of each NIC with an unnumbered session, by the NIC's name. */
   readonly routers: ReadonlyMap<string, Ip>;
   /** Peers that were gateways of this host before another one replaced them. */
@@ -38,11 +42,11 @@ export type Remains = {
   readonly isIncomplete?: boolean | undefined;
 };
 
-export const NO_REMAINS: Remains = { peers: [], bfd: [], routers: new Map(), formerGateways: [] };
+export const NO_RESTART_STATE: RestartState = { peers: [], bfd: [], routers: new Map(), formerGateways: [] };
 
 const FORMAT = 1;
 /** Writes attributes once for all routes that share them, and a list of routes once for all peers that have the same. */
-export function formatRemains({ peers, bfd, routers, formerGateways, isIncomplete }: Remains): string {
+export function formatRemains({ peers, bfd, routers, formerGateways, isIncomplete }: RestartState): string {
   const attributes = new Index<RouteAttributes>();
   const tables = new Index<readonly (readonly [string, number])[]>();
   const written = peers.map(({ told, unfinished, ...rest }) => ({
@@ -69,7 +73,7 @@ export function formatRemains({ peers, bfd, routers, formerGateways, isIncomplet
 }
 
 /** Reads a text of `formatRemains()`. Returns nothing for any other text. Never throws. */
-export function parseRemains(written: string): Remains {
+export function parseRemains(written: string): RestartState {
   try {
     const { attributes, ...document } = DOCUMENT.parse(JSON.parse(written));
     const tables = z.compile(z.array(z.array(routeWith(attributes)))).parse(document.tables);
@@ -84,7 +88,7 @@ export function parseRemains(written: string): Remains {
     };
   } catch {
     // The file is damaged or has another format: routers get all routes anew.
-    return NO_REMAINS;
+    return NO_RESTART_STATE;
   }
 }
 
@@ -172,7 +176,7 @@ const BFD = converted(
     isPolling: z.boolean(),
     packet: z.union([z.literal(''), BFD_PACKET]),
   }),
-  ({ key, port, status, packet, ...state }): BfdSessionRemains => {
+  ({ key, port, status, packet, ...state }): BfdSessionRestartState => {
     const known = status === 'up' || status === 'init' ? status : 'down';
     return { key, port, state: { ...state, status: known, peer: packet === '' ? undefined : packet } };
   },

@@ -20,7 +20,7 @@ import { RawSocket } from '../../sys/sockets/socket.ts';
 import { isSystemError } from '../../sys/system-error.ts';
 import { type BfdEvent, type BfdState, bfdRoutine, initialBfd, stepBfd } from '../bfd.ts';
 import { BFD_BYTES, BFD_MULTIHOP_PORT, BFD_SINGLE_HOP_PORT, decodeBfd } from '../bfd-codec.ts';
-import type { BfdSessionRemains } from '../remains.ts';
+import type { BfdSessionRestartState } from '../remains.ts';
 import { udpPortHolder } from './other-programs.ts';
 
 /**
@@ -91,10 +91,10 @@ export class BfdSessions {
   }
 
   /**
-   * Replaces the list of sessions. A session continues while its key, addresses and kind stay the same. `remains` has the
+   * Replaces the list of sessions. A session continues while its key, addresses and kind stay the same. `restartState` has the
    * sessions of the previous lbd.
    */
-  set(targets: readonly BfdTarget[], remains: readonly BfdSessionRemains[] = []): void {
+  set(targets: readonly BfdTarget[], restartState: readonly BfdSessionRestartState[] = []): void {
     this.#targets = targets;
     const wanted = new Map(targets.map((target) => [target.key, target]));
     for (const [key, entry] of this.#entries) {
@@ -108,7 +108,7 @@ export class BfdSessions {
       if (known === undefined)
         this.#add(
           target,
-          remains.find(({ key }) => key === target.key),
+          restartState.find(({ key }) => key === target.key),
         );
       else if (known.target.intervalMs !== target.intervalMs) {
         this.#entries.set(target.key, { ...known, target });
@@ -128,7 +128,7 @@ export class BfdSessions {
     return this.#problems.get(key) ?? this.#threadProblem ?? this.#entries.get(key)?.unsent;
   }
 
-  remains(): readonly BfdSessionRemains[] {
+  restartState(): readonly BfdSessionRestartState[] {
     return [...this.#entries.values()].map(({ target, port, state }) => ({ key: target.key, port, state }));
   }
 
@@ -165,13 +165,13 @@ export class BfdSessions {
     this.#receivers.clear();
   }
 
-  #add(target: BfdTarget, remains: BfdSessionRemains | undefined): void {
+  #add(target: BfdTarget, restartState: BfdSessionRestartState | undefined): void {
     const { random } = this.#options;
     this.#problems.delete(target.key);
     try {
-      const { socket, port } = openSender(target, remains?.port, random);
+      const { socket, port } = openSender(target, restartState?.port, random);
       const discriminator = 1 + Math.floor(random() * 0xffff_fffe);
-      const state = remains?.state ?? initialBfd(discriminator, target.intervalMs);
+      const state = restartState?.state ?? initialBfd(discriminator, target.intervalMs);
       this.#entries.set(target.key, { target, socket, port, state, unsent: undefined });
       if (state.intervalMs !== target.intervalMs)
         this.#step(target.key, { kind: 'interval', intervalMs: target.intervalMs });

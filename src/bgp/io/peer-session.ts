@@ -17,7 +17,7 @@ import {
   stepSession,
 } from '../fsm.ts';
 import { KEEPALIVE_MESSAGE, MessageStream } from '../messages.ts';
-import type { PeerRemains } from '../remains.ts';
+import type { PeerRestartState } from '../remains.ts';
 import type { BgpError, NextHops, RouteAttributes, Session } from '../types.ts';
 import { Connection, type ConnectionListener, type ConnectionTarget } from './connection.ts';
 
@@ -46,7 +46,7 @@ export type PeerSessionOptions = {
   /** lbd has sent the peer everything that it should know now. */
   readonly onAdvertised: () => void;
   /** The session of the previous lbd, and the descriptor of its connection. */
-  readonly inherited?: { readonly fd: number; readonly remains: PeerRemains } | undefined;
+  readonly inherited?: { readonly fd: number; readonly restartState: PeerRestartState } | undefined;
 };
 
 /** A NIC that goes down loses its IPv6 addresses, and gets them back seconds after it is up. Routes stay for this long. */
@@ -84,10 +84,10 @@ export class PeerSession {
     if (options.inherited !== undefined) this.#inherit(options.inherited);
   }
 
-  #inherit({ fd, remains }: NonNullable<PeerSessionOptions['inherited']>): void {
+  #inherit({ fd, restartState }: NonNullable<PeerSessionOptions['inherited']>): void {
     const { nextHops } = this.#options;
     const now = bootTimeMs();
-    const { peer, upMs, unfinished, told } = remains;
+    const { peer, upMs, unfinished, told } = restartState;
     const state = adoptedSession(peer, this.#settings.own, instant(now - upMs), now);
     this.#state = state;
     this.#connection = Connection.adopt(fd, this.#listener());
@@ -154,7 +154,7 @@ export class PeerSession {
   }
 
   /** The state with which another lbd can continue this session; undefined when no session is up. */
-  remains(key: string): PeerRemains | undefined {
+  restartState(key: string): PeerRestartState | undefined {
     const state = this.#state;
     if (state.status !== 'established') return undefined;
     return {
@@ -172,14 +172,14 @@ export class PeerSession {
    * then calls `keep` with the descriptor of the connection and the state of the session. Does not call `keep` if the peer
    * does not read or no session is up.
    */
-  async handOver(key: string, keep: (fd: number, remains: PeerRemains) => void): Promise<void> {
+  async handOver(key: string, keep: (fd: number, restartState: PeerRestartState) => void): Promise<void> {
     clearImmediate(this.#pumping);
     if (this.#state.status === 'established') this.#connection?.send(KEEPALIVE_MESSAGE);
     await this.#connection?.flushed(RELEASE_MS);
     // Do not wait from here on: what the peer sends now must stay in the socket for the next lbd.
     const fd = this.#connection?.fd;
-    const remains = this.remains(key);
-    if (fd !== undefined && remains !== undefined) keep(fd, remains);
+    const restartState = this.restartState(key);
+    if (fd !== undefined && restartState !== undefined) keep(fd, restartState);
     this.#connection?.abandon();
     this.#timer.close();
     this.#missingTimer.close();

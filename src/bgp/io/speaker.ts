@@ -33,7 +33,7 @@ import {
   type PeerTarget,
   peersOf,
 } from '../peers.ts';
-import type { BfdSessionRemains, PeerRemains, Remains } from '../remains.ts';
+import type { BfdSessionRestartState, PeerRestartState, RestartState } from '../remains.ts';
 import type { AdvertisableRoute } from '../routes.ts';
 import { PeerRules, type Subject, type Verdict } from '../rules.ts';
 import type { Asn, BgpError, NextHops, Route, RouteAttributes, Session } from '../types.ts';
@@ -62,7 +62,7 @@ export type SpeakerOptions = {
   /** The addresses of Services that the kernel of this host has. */
   readonly held: () => ReadonlySet<Ip>;
   /** The state that the previous lbd left, and the descriptors of its connections by `connectionName()`. */
-  readonly remains: Remains;
+  readonly restartState: RestartState;
   readonly descriptors: ReadonlyMap<string, number>;
 };
 
@@ -130,7 +130,7 @@ export class Speaker {
   readonly #peers = new Map<string, Peer>();
   readonly #otherSpeakers = new OtherSpeakers();
   /** Sessions of the previous lbd that no session here has continued yet. */
-  readonly #remains: Map<string, PeerRemains>;
+  readonly #restartState: Map<string, PeerRestartState>;
   readonly #descriptors: Map<string, number>;
   readonly #unclaimedTimer = setTimeout(() => this.#closeUnclaimed(), UNCLAIMED_MS);
   readonly #weights = new Map<string, { readonly endpoints: number; readonly at: Instant }>();
@@ -145,7 +145,7 @@ export class Speaker {
   readonly #formerTimer = new DeadlineTimer(() => this.#updateAgain());
   #routerId: Ip | undefined;
   #problems: readonly PeerProblem[] = [];
-  #remainingBfd: readonly BfdSessionRemains[];
+  #remainingBfd: readonly BfdSessionRestartState[];
   /** Undefined until the first call of `advertise()`. */
   #routes: ReadonlyMap<string, AdvertisableRoute> | undefined;
   #isLeaving = false;
@@ -158,10 +158,10 @@ export class Speaker {
 
   constructor(options: SpeakerOptions) {
     this.#options = options;
-    this.#remains = new Map(options.remains.peers.map((peer) => [peer.key, peer]));
+    this.#restartState = new Map(options.restartState.peers.map((peer) => [peer.key, peer]));
     this.#descriptors = new Map(options.descriptors);
-    this.#remainingBfd = options.remains.bfd;
-    this.#resumedBfd = new Set(options.remains.bfd.map(({ key }) => key));
+    this.#remainingBfd = options.restartState.bfd;
+    this.#resumedBfd = new Set(options.restartState.bfd.map(({ key }) => key));
     this.#bfd = new BfdSessions({
       random: options.random,
       onChange: (key, change) => this.#bfdChanged(key, change),
@@ -202,7 +202,7 @@ export class Speaker {
       const rules = isSame
         ? known.rules
         : new PeerRules(config.rules, this.#options.hostName, target.ruleName);
-      const before = known?.before ?? this.#remains.get(key)?.told ?? [];
+      const before = known?.before ?? this.#restartState.get(key)?.told ?? [];
       const scopeId = this.#scopeOf(target.nic) || (known?.scopeId ?? 0);
       const connection = this.#connectionOf(target);
       // Without a readable password, a session continues with the one that it has, and no new session starts.
@@ -297,10 +297,10 @@ export class Speaker {
 
   /** The former gateways with which the previous lbd had a session that no session here has continued yet. */
   #inheritedGateways(wanted: ReadonlyMap<string, PeerTarget>): readonly (readonly [string, PeerTarget])[] {
-    if (this.#remains.size === 0) return [];
-    return this.#gatewayTargets(this.#options.remains.formerGateways)
+    if (this.#restartState.size === 0) return [];
+    return this.#gatewayTargets(this.#options.restartState.formerGateways)
       .map((target) => [this.#sessionKey(target), target] as const)
-      .filter(([key]) => this.#remains.has(key) && !wanted.has(key));
+      .filter(([key]) => this.#restartState.has(key) && !wanted.has(key));
   }
 
   /** Whether this host still has the peer, and only a NIC is down or an address is away. That ends no session. */
@@ -332,7 +332,7 @@ export class Speaker {
     return this.#routersKnown().formerGateways.flatMap(({ nic }) => nic || []);
   }
 
-  #routersKnown(): Pick<Remains, 'routers' | 'formerGateways'> {
+  #routersKnown(): Pick<RestartState, 'routers' | 'formerGateways'> {
     const former = [...this.#peers.values()].filter(({ isFormer }) => isFormer);
     const formerGateways = former.map(({ target: { address: ip, nic = '' } }) => ({ ip, nic }));
     return { routers: this.#host?.routers ?? new Map(), formerGateways };
@@ -409,26 +409,26 @@ export class Speaker {
   }
 
   /** The state with which another lbd can continue. */
-  remains(): Remains {
+  restartState(): RestartState {
     const known = this.#routersKnown();
-    const peers = [...this.#peers].flatMap(([key, { session }]) => session.remains(key) ?? []);
-    return { peers, bfd: this.#bfd.remains(), ...known };
+    const peers = [...this.#peers].flatMap(([key, { session }]) => session.restartState(key) ?? []);
+    return { peers, bfd: this.#bfd.restartState(), ...known };
   }
 
   /**
    * Ends this side of all sessions without a message to the routers, so that the next lbd can continue them. Calls `keep`
    * with the descriptor of each connection and a name for it. Returns the state that the next lbd needs.
    */
-  async handOver(keep: (name: string, fd: number) => void): Promise<Remains> {
+  async handOver(keep: (name: string, fd: number) => void): Promise<RestartState> {
     this.#closeTimers();
     const known = this.#routersKnown();
     const bfd = await this.#slowBfd();
-    const peers: PeerRemains[] = [];
+    const peers: PeerRestartState[] = [];
     await Promise.all(
       [...this.#peers].map(([key, { session }]) =>
-        session.handOver(key, (fd, remains) => {
+        session.handOver(key, (fd, restartState) => {
           keep(connectionName(key), fd);
-          peers.push(remains);
+          peers.push(restartState);
         }),
       ),
     );
@@ -458,23 +458,23 @@ export class Speaker {
     clearTimeout(this.#unclaimedTimer);
     for (const fd of this.#descriptors.values()) closeSync(fd);
     this.#descriptors.clear();
-    this.#remains.clear();
+    this.#restartState.clear();
   }
 
   /** Negotiates a slow interval by a Poll Sequence, so that routers wait three seconds for the next packet (RFC 5880 6.8.3). */
-  async #slowBfd(): Promise<readonly BfdSessionRemains[]> {
+  async #slowBfd(): Promise<readonly BfdSessionRestartState[]> {
     this.#bfd.setInterval(RESTART_BFD_MS);
     const until = bootTimeMs() + SLOW_BFD_LIMIT_MS;
     while (!this.#bfd.isSettled && bootTimeMs() < until) await this.#bfd.changed(until - bootTimeMs());
-    return this.#bfd.remains();
+    return this.#bfd.restartState();
   }
 
   #start(key: string, target: PeerTarget, connection: ConnectionTarget): PeerSession {
     const { logger, random, onChange, onAdvertised } = this.#options;
     const { config } = target;
-    const inherited = this.#remains.get(key);
+    const inherited = this.#restartState.get(key);
     const fd = this.#descriptors.get(connectionName(key));
-    this.#remains.delete(key);
+    this.#restartState.delete(key);
     this.#descriptors.delete(connectionName(key));
     // lbd cannot continue a connection without the state of its session.
     if (fd !== undefined && inherited === undefined) closeSync(fd);
@@ -500,7 +500,7 @@ export class Speaker {
         onChange();
       },
       onAdvertised,
-      inherited: inherited === undefined || fd === undefined ? undefined : { fd, remains: inherited },
+      inherited: inherited === undefined || fd === undefined ? undefined : { fd, restartState: inherited },
     });
     session.start();
     return session;
@@ -526,7 +526,7 @@ export class Speaker {
 
   /** The router ID stays the same while lbd runs and over restarts, because another one would end every session. */
   #ownRouterId(): Ip {
-    const before = this.#options.remains.peers[0]?.own.routerId;
+    const before = this.#options.restartState.peers[0]?.own.routerId;
     this.#routerId ??= before ?? this.#host?.primary ?? numberOf(this.#options.hostName);
     return this.#routerId;
   }

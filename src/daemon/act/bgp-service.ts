@@ -3,7 +3,7 @@ import { ADMINISTRATIVE_SHUTDOWN } from '../../bgp/constants.ts';
 import { Speaker } from '../../bgp/io/speaker.ts';
 import { cease } from '../../bgp/notification.ts';
 import { type HostSeen, unnumberedNics } from '../../bgp/peers.ts';
-import { formatRemains, NO_REMAINS, parseRemains, type Remains } from '../../bgp/remains.ts';
+import { formatRemains, NO_RESTART_STATE, parseRemains, type RestartState } from '../../bgp/remains.ts';
 import {
   type AdvertisableRoute,
   advertisableRoutes,
@@ -47,7 +47,7 @@ const ENDPOINTS_WAIT_MS = 30_000;
 const BAD_RECORD_WAIT_MS = 5_000;
 const SAVE_DELAY_MS = 500;
 /** Enough for 100 peers that all have the same 100,000 routes. */
-const REMAINS_BYTES_MAX = 64 * 1024 * 1024;
+const RESTART_STATE_BYTES_MAX = 64 * 1024 * 1024;
 
 export type BgpServiceOptions = {
   readonly config: Config;
@@ -91,7 +91,7 @@ export class BgpService implements Part {
   readonly lackedRouter: boolean;
   readonly #options: BgpServiceOptions;
   /** The state that the previous lbd left, until the first speaker takes it. */
-  #remains: Remains;
+  #restartState: RestartState;
   #descriptors: ReadonlyMap<string, number>;
   /** True while routers still have the routes of the previous lbd and this one has told them nothing. */
   #isResuming = false;
@@ -139,7 +139,7 @@ export class BgpService implements Part {
   #isLeaving = false;
   #nicsUp: ReadonlySet<string> = new Set();
   /** The state for the next lbd, once this one has handed over its sessions. */
-  #handedOver: Remains | undefined;
+  #handedOver: RestartState | undefined;
 
   constructor(options: BgpServiceOptions) {
     this.#options = options;
@@ -147,10 +147,10 @@ export class BgpService implements Part {
     this.#config = config.bgp;
     this.#descriptors = store.descriptors;
     const path = runtimeFile(environment, 'bgp.json');
-    const remains = path === undefined ? NO_REMAINS : readRemains(path, logger);
-    this.#remains = remains ?? NO_REMAINS;
-    this.#isSilent = remains === undefined || remains.isIncomplete === true;
-    this.lackedRouter = remains !== NO_REMAINS && remains?.peers.length === 0;
+    const restartState = path === undefined ? NO_RESTART_STATE : readRestartState(path, logger);
+    this.#restartState = restartState ?? NO_RESTART_STATE;
+    this.#isSilent = restartState === undefined || restartState.isIncomplete === true;
+    this.lackedRouter = restartState !== NO_RESTART_STATE && restartState?.peers.length === 0;
     this.#file =
       path === undefined
         ? undefined
@@ -158,7 +158,7 @@ export class BgpService implements Part {
             path,
             text: () =>
               formatRemains({
-                ...(this.#handedOver ?? this.#speaker?.remains() ?? NO_REMAINS),
+                ...(this.#handedOver ?? this.#speaker?.restartState() ?? NO_RESTART_STATE),
                 isIncomplete: this.#isSilent,
               }),
             delayMs: SAVE_DELAY_MS,
@@ -354,13 +354,13 @@ export class BgpService implements Part {
 
   /** Looks for the routers at the other ends of NICs with unnumbered sessions. */
   #discover(config: BgpConfig, { name, nics, gateways, ipv6Gateways }: HostSeen): void {
-    const former = this.#speaker?.formerNics() ?? this.#remains.formerGateways.map(({ nic }) => nic);
+    const former = this.#speaker?.formerNics() ?? this.#restartState.formerGateways.map(({ nic }) => nic);
     const names = unnumberedNics(config, name, nics, gateways, ipv6Gateways).union(new Set(former));
     if (this.#discovery === undefined && names.size === 0) return;
     this.#discovery ??= new RouterDiscovery({
       logger: this.#options.logger,
       random: Math.random,
-      known: this.#remains.routers,
+      known: this.#restartState.routers,
       hasSession: (nic, router) => this.#speaker?.hasSession(nic, router) === true,
       onChange: () => this.#updateSpeaker(),
     });
@@ -375,10 +375,10 @@ export class BgpService implements Part {
 
   #newSpeaker(): Speaker {
     const { config, logger, ifIndexOf, readPassword } = this.#options;
-    const [remains, descriptors] = [this.#remains, this.#descriptors];
-    this.#remains = NO_REMAINS;
+    const [restartState, descriptors] = [this.#restartState, this.#descriptors];
+    this.#restartState = NO_RESTART_STATE;
     this.#descriptors = new Map();
-    this.#isResuming = remains.peers.length > 0;
+    this.#isResuming = restartState.peers.length > 0;
     return new Speaker({
       hostName: config.host.name,
       ifIndexOf,
@@ -391,7 +391,7 @@ export class BgpService implements Part {
         this.#releaseLeaving();
       },
       held: this.#options.held,
-      remains,
+      restartState,
       descriptors,
     });
   }
@@ -523,13 +523,13 @@ type Leaving = {
 };
 
 /** Undefined when there is a file that lbd cannot use. */
-function readRemains(path: string, logger: Logger): Remains | undefined {
+function readRestartState(path: string, logger: Logger): RestartState | undefined {
   try {
-    const remains = parseRemains(readStateFile(path, REMAINS_BYTES_MAX));
-    if (remains === NO_REMAINS) throw new Error('it is damaged, or has another format');
-    return remains;
+    const restartState = parseRemains(readStateFile(path, RESTART_STATE_BYTES_MAX));
+    if (restartState === NO_RESTART_STATE) throw new Error('it is damaged, or has another format');
+    return restartState;
   } catch (error) {
-    if (isAbsent(error)) return NO_REMAINS;
+    if (isAbsent(error)) return NO_RESTART_STATE;
     logger.warn({ file: path, error: errorText(error) }, 'bgp.state.unreadable');
     return undefined;
   }

@@ -2,7 +2,7 @@ import { createInterface } from 'node:readline';
 import { readPassword } from '../../../src/bgp/io/password.ts';
 import { Speaker } from '../../../src/bgp/io/speaker.ts';
 import type { HostSeen } from '../../../src/bgp/peers.ts';
-import { NO_REMAINS } from '../../../src/bgp/remains.ts';
+import { NO_RESTART_STATE } from '../../../src/bgp/remains.ts';
 import type { AdvertisableRoute } from '../../../src/bgp/routes.ts';
 import { familyOf, type Ip, type Prefix, parseIp } from '../../../src/lib/ip.ts';
 import { labTimeMs } from '../lab/lab-time.ts';
@@ -74,7 +74,7 @@ const speaker = new Speaker({
   onChange: () => say(standing()),
   onAdvertised: () => {},
   held: () => new Set(),
-  remains: NO_REMAINS,
+  restartState: NO_RESTART_STATE,
   descriptors: new Map(),
 });
 // Create the routes first: for many, that takes longer than routers wait for a keepalive.

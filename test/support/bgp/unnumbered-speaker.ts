@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline';
 import { Speaker } from '../../../src/bgp/io/speaker.ts';
 import { unnumberedNics } from '../../../src/bgp/peers.ts';
-import { NO_REMAINS } from '../../../src/bgp/remains.ts';
+import { NO_RESTART_STATE } from '../../../src/bgp/remains.ts';
 import { hostSeen } from '../../../src/daemon/facts/host-seen.ts';
 import { Rtnetlink } from '../../../src/iface/io/netlink/rtnetlink.ts';
 import { RouterDiscovery } from '../../../src/iface/io/router-discovery.ts';
@@ -38,7 +38,7 @@ const speaker = new Speaker({
   onChange: () => queueMicrotask(look),
   onAdvertised: () => {},
   held: () => new Set(),
-  remains: NO_REMAINS,
+  restartState: NO_RESTART_STATE,
   descriptors: new Map(),
 });
 let nicsUp: ReadonlySet<string> = new Set();

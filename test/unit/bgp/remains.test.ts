@@ -1,7 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { initialBfd } from '../../../src/bgp/bfd.ts';
-import { formatRemains, NO_REMAINS, parseRemains, type Remains } from '../../../src/bgp/remains.ts';
+import {
+  formatRemains,
+  NO_RESTART_STATE,
+  parseRemains,
+  type RestartState,
+} from '../../../src/bgp/remains.ts';
 import type { Route, RouteAttributes } from '../../../src/bgp/types.ts';
 import { type Ip, ipFromNumber } from '../../../src/lib/ip.ts';
 import { OWN, PLAIN } from './support.ts';
@@ -21,7 +26,7 @@ function routes(count: number, attributes: RouteAttributes): readonly Route[] {
   }));
 }
 
-function remains(told: readonly Route[]): Remains {
+function restartState(told: readonly Route[]): RestartState {
   const peer = {
     key: '10.0.0.1  179 ',
     own: OWN,
@@ -64,7 +69,7 @@ function remains(told: readonly Route[]): Remains {
 
 describe('the saved state of BGP sessions', () => {
   test('is read as it was written', () => {
-    const written = remains([...routes(3, PLAIN), ...routes(2, COLOURED)]);
+    const written = restartState([...routes(3, PLAIN), ...routes(2, COLOURED)]);
     const read = parseRemains(formatRemains(written));
     // JSON drops undefined fields.
     assert.deepEqual(JSON.parse(JSON.stringify(read)), JSON.parse(JSON.stringify(written)));
@@ -72,7 +77,7 @@ describe('the saved state of BGP sessions', () => {
   });
 
   test('is read without former gateways, which an older lbd does not write', () => {
-    const { formerGateways, ...rest } = remains(routes(1, PLAIN));
+    const { formerGateways, ...rest } = restartState(routes(1, PLAIN));
     const document = JSON.parse(formatRemains({ ...rest, formerGateways }));
     const read = parseRemains(JSON.stringify({ ...document, formerGateways: undefined }));
     assert.equal(read.peers.length, 2);
@@ -81,20 +86,20 @@ describe('the saved state of BGP sessions', () => {
 
   test('has each route once, however many peers it was announced to', () => {
     const one = formatRemains({
-      ...remains(routes(1_000, COLOURED)),
-      peers: remains(routes(1_000, COLOURED)).peers.slice(0, 1),
+      ...restartState(routes(1_000, COLOURED)),
+      peers: restartState(routes(1_000, COLOURED)).peers.slice(0, 1),
     });
-    const two = formatRemains(remains(routes(1_000, COLOURED)));
+    const two = formatRemains(restartState(routes(1_000, COLOURED)));
     assert.ok(two.length - one.length < 1_000, `${one.length} and ${two.length}`);
   });
 
   test('is ignored when the file is truncated anywhere, or of another version', () => {
-    const text = formatRemains(remains(routes(2, PLAIN)));
+    const text = formatRemains(restartState(routes(2, PLAIN)));
     for (let length = 0; length < text.length - 1; length += 7) {
-      assert.deepEqual(parseRemains(text.slice(0, length)), NO_REMAINS);
+      assert.deepEqual(parseRemains(text.slice(0, length)), NO_RESTART_STATE);
     }
-    assert.deepEqual(parseRemains(text.replace('"format":1', '"format":2')), NO_REMAINS);
-    assert.deepEqual(parseRemains(text.replace('"asn":64512', '"asn":"x"')), NO_REMAINS);
-    assert.deepEqual(parseRemains(text.replaceAll('203.0.113.1/32', '203.0.113.1/99')), NO_REMAINS);
+    assert.deepEqual(parseRemains(text.replace('"format":1', '"format":2')), NO_RESTART_STATE);
+    assert.deepEqual(parseRemains(text.replace('"asn":64512', '"asn":"x"')), NO_RESTART_STATE);
+    assert.deepEqual(parseRemains(text.replaceAll('203.0.113.1/32', '203.0.113.1/99')), NO_RESTART_STATE);
   });
 });

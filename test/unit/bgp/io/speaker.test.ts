@@ -4,7 +4,7 @@ import { type AddressInfo, createServer, type Server, type Socket } from 'node:n
 import { after, describe, test } from 'node:test';
 import { Speaker, type SpeakerOptions } from '../../../../src/bgp/io/speaker.ts';
 import type { HostSeen } from '../../../../src/bgp/peers.ts';
-import { NO_REMAINS, type PeerRemains } from '../../../../src/bgp/remains.ts';
+import { NO_RESTART_STATE, type PeerRestartState } from '../../../../src/bgp/remains.ts';
 import type { BgpConfig, BgpPeerConfig } from '../../../../src/config/types.ts';
 import { LbdError } from '../../../../src/lib/errors.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -62,7 +62,7 @@ function speakerOf(
     onChange: silent,
     onAdvertised: silent,
     held: () => new Set(),
-    remains: NO_REMAINS,
+    restartState: NO_RESTART_STATE,
     descriptors: new Map(),
     ...options,
   });
@@ -113,7 +113,10 @@ describe('Speaker', () => {
     const held = new Set<Ip>();
     const own = { routerId: LOOPBACK };
     const key = `${LOOPBACK}  ${router.port}  64512 ${LOOPBACK} 9000  false`;
-    const remains = { ...NO_REMAINS, peers: [{ key, own, told: [] } as unknown as PeerRemains] };
+    const restartState = {
+      ...NO_RESTART_STATE,
+      peers: [{ key, own, told: [] } as unknown as PeerRestartState],
+    };
     /** The graceful restart capability: flags and time, then each family with its flag. */
     const capabilityOf = async (speaker: Speaker, holdTimeMs: number) => {
       const connected = once(router, 'connection');
@@ -123,7 +126,7 @@ describe('Speaker', () => {
       return /400a(.{4})(.{8})(.{8})/.exec(bytes.toString('hex'))?.slice(1).join(' ');
     };
     const first = speakerOf(() => new Uint8Array(0), { held: () => held });
-    const next = speakerOf(() => new Uint8Array(0), { held: () => held, remains });
+    const next = speakerOf(() => new Uint8Array(0), { held: () => held, restartState });
     try {
       assert.equal(await capabilityOf(first, 9_000), '0009 00010100 00020100');
       held.add('203.0.113.9' as Ip);

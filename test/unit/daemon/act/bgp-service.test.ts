@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { GRACEFUL_SHUTDOWN } from '../../../../src/bgp/constants.ts';
-import { formatRemains, NO_REMAINS, type PeerRemains } from '../../../../src/bgp/remains.ts';
+import { formatRemains, NO_RESTART_STATE, type PeerRestartState } from '../../../../src/bgp/remains.ts';
 import { toBgp } from '../../../../src/config/config.ts';
 import { bgpSchema } from '../../../../src/config/schema/bgp-schema.ts';
 import type { BgpConfig, Config } from '../../../../src/config/types.ts';
@@ -66,13 +66,13 @@ function planOf(addresses: readonly PlannedAddress[], change: Partial<AddressPla
 function setUp(
   t: TestContext,
   bgp: BgpConfig,
-  peers: readonly PeerRemains[] | 'damaged' = [],
+  peers: readonly PeerRestartState[] | 'damaged' = [],
   directory = mkdtempSync(join(tmpdir(), 'lbd-bgp-')),
 ) {
   if (peers.length > 0)
     writeFileSync(
       join(directory, 'bgp.json'),
-      peers === 'damaged' ? '{' : formatRemains({ ...NO_REMAINS, peers }),
+      peers === 'damaged' ? '{' : formatRemains({ ...NO_RESTART_STATE, peers }),
     );
   const web = service('web');
   const held = new Set<Ip>([IP]);
@@ -225,7 +225,14 @@ test('after a restart without the API server, a new router gets the routes and a
   };
   const key = [`${LOOPBACK}  ${known.port} `, 64_512, '10.0.0.9', 9_000, '', false].join(' ');
   const told = [{ prefix: prefix('203.0.113.9/32'), attributes: PLAIN }];
-  const remains = { key, own, peer, upMs: 1, unfinished: new Uint8Array(0), told } as unknown as PeerRemains;
+  const remains = {
+    key,
+    own,
+    peer,
+    upMs: 1,
+    unfinished: new Uint8Array(0),
+    told,
+  } as unknown as PeerRestartState;
   first.service.end('killed');
   await Promise.all([known, fresh].map((router) => router.has([])));
 
