@@ -113,7 +113,7 @@ export function unnumberedNics(
   return new Set(places.flatMap(({ nic }) => nic ?? []));
 }
 
-type Place = { readonly address: Ip | undefined; readonly nic: string | undefined };
+type PeerLocation = { readonly address: Ip | undefined; readonly nic: string | undefined };
 
 function placesOf(
   config: BgpPeerConfig,
@@ -123,7 +123,7 @@ function placesOf(
     nics,
     routers,
   }: Omit<HostSeen, 'name' | 'addresses' | 'subnets' | 'primary'>,
-): readonly Place[] {
+): readonly PeerLocation[] {
   if (config.address !== undefined) return [{ address: config.address, nic: undefined }];
   if (config.interface !== undefined) {
     const pattern = patternToRegExp(config.interface);

@@ -16,7 +16,7 @@ export type Subject = {
   readonly endpoints: number | undefined;
 };
 
-export type Verdict =
+export type ExportDecision =
   | { readonly kind: 'tell'; readonly attributes: RouteAttributes }
   /** `rule`: the index of the rule in [[bgp.advertise]]. Undefined: no rule allows this local address. */
   | { readonly kind: 'withhold'; readonly rule: number | undefined };
@@ -33,8 +33,8 @@ const NO_ATTRIBUTES: RouteAttributes = {
   bandwidth: undefined,
 };
 
-const ADVERTISED: Verdict = { kind: 'tell', attributes: NO_ATTRIBUTES };
-const WITHHELD: Verdict = { kind: 'withhold', rule: undefined };
+const ADVERTISED: ExportDecision = { kind: 'tell', attributes: NO_ATTRIBUTES };
+const WITHHELD: ExportDecision = { kind: 'withhold', rule: undefined };
 
 /** The rules of this host for one peer. Returns the same object for the same attributes, because `AdjRibOut` compares objects. */
 export class PeerRules {
@@ -55,7 +55,7 @@ export class PeerRules {
     return this.#from === rules;
   }
 
-  verdict({ pool, isLocal, endpoints }: Subject): Verdict {
+  verdict({ pool, isLocal, endpoints }: Subject): ExportDecision {
     const found = this.#rules.find(
       ({ rule }) =>
         (!isLocal || rule.local) && (rule.pools.length === 0 || appliesTo(rule.pools, pool ?? '')),

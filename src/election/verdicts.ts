@@ -6,7 +6,7 @@ import type { Member, MemberName, Silence } from './types.ts';
 import type { Watch } from './watch/watch.ts';
 import type { WatchEvent } from './watch/watch-types.ts';
 import { addressOn } from './ways.ts';
-import type { Verdict } from './wire/message.ts';
+import type { VerdictMessage } from './wire/message.ts';
 import { fromSilenceUpdate, SILENCE_TOLERANCE_MS, toSilenceUpdate } from './wire/silence.ts';
 
 /**
@@ -45,7 +45,7 @@ export class Verdicts {
     this.#swim.judge(name, incarnation, silence, this.#name, now);
     const from = this.#name;
     const advertised = toSilenceUpdate(silence, now);
-    const message: Verdict = {
+    const message: VerdictMessage = {
       kind: 'verdict',
       from,
       target: name,
@@ -64,7 +64,7 @@ export class Verdicts {
    * Takes a verdict of another watcher. If this host heard the member later, it tells the others, which
    * may know only this verdict.
    */
-  hear({ target, incarnation, silence: advertised, from }: Verdict, now: Instant): void {
+  hear({ target, incarnation, silence: advertised, from }: VerdictMessage, now: Instant): void {
     const silence = fromSilenceUpdate(advertised, now);
     this.#swim.judge(target, incarnation, silence, from, now);
     // A verdict on an earlier incarnation changes nothing, and gets no answer.

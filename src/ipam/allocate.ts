@@ -13,12 +13,12 @@ import { compilePools, familyOfPool, type Pools } from './pools.ts';
 import { type Holding, Quotas } from './quotas.ts';
 import { type Renumberings, renumbered } from './renumber.ts';
 import type {
+  AddressAvailability,
   Allocation,
   HostAddressLookup,
   NeedLookup,
   PoolUsage,
   RegisterLookup,
-  Verdict,
 } from './types.ts';
 
 /**
@@ -166,7 +166,7 @@ type Services = ServedClasses & {
 
 export type AllocationInput = Services & {
   /** Called only for addresses that no Service has. Must not change its answer for an address during one step. */
-  readonly verdict: (ip: Ip) => Verdict;
+  readonly verdict: (ip: Ip) => AddressAvailability;
   /** The former addresses of Services, for those whose status is empty or was overwritten. */
   readonly former?: FormerLookup;
   /**

@@ -14,16 +14,16 @@ import {
   locate,
   locateNow,
   memberAt,
-  type Place,
   type Pool,
   type PoolPlace,
+  type PoolPosition,
   type Section,
   withheldReason,
 } from './pools.ts';
 import type { Quotas } from './quotas.ts';
 import { MOST_ADDRESSES } from './requests.ts';
 import { sharingRule } from './sharing.ts';
-import type { HostAddressLookup, NeededLease, NeedLookup, Refusal, Verdict } from './types.ts';
+import type { AddressAvailability, HostAddressLookup, NeededLease, NeedLookup, Refusal } from './types.ts';
 
 export type PossiblePlan = Extract<Plan, { kind: 'possible' }>;
 
@@ -63,7 +63,7 @@ type Need = Supply & {
   readonly claimant: Claimant;
   readonly plan: PossiblePlan;
   /** Addresses that it gives up for the new ones. */
-  readonly givenUp: readonly Place[];
+  readonly givenUp: readonly PoolPosition[];
   /** The addresses chosen for it so far. */
   readonly picks: readonly Pick[];
 };
@@ -77,7 +77,7 @@ type Filled = { readonly picks: readonly Pick[]; readonly missing: readonly Sect
  */
 export function choose(
   claimant: Claimant,
-  current: readonly Place[],
+  current: readonly PoolPosition[],
   plan: PossiblePlan,
   supply: Supply,
 ): Choice {
@@ -126,7 +126,7 @@ function objectionTo(place: PoolPlace, need: Need): Refusal | undefined {
   return quotas.objection(place, claimant, givenUp, others);
 }
 
-function hostVerdict({ ip }: PoolPlace, { claimant, ofHost }: Need): Verdict {
+function hostVerdict({ ip }: PoolPlace, { claimant, ofHost }: Need): AddressAvailability {
   return ofHost?.judge(claimant.service, ip) ?? { kind: 'unknown' };
 }
 
@@ -189,7 +189,7 @@ function pickOfHost(place: PoolPlace, why: string, need: Need): Pick {
   return { place, isUnprobed: hostVerdict(place, need).kind === 'unknown', why };
 }
 
-type Blocked = Extract<Verdict, { kind: 'blocked' }>;
+type Blocked = Extract<AddressAvailability, { kind: 'blocked' }>;
 
 /**
  * Takes all missing families from one pool: the first pool with a free address of each missing family that it has. If there

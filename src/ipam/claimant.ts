@@ -4,7 +4,7 @@ import { hostPartOf, inNetwork, isHostPart, isUniqueLocal } from '../lib/host-pa
 import { familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
 import { ignoredPool, type Plan, planFor, requestsWith } from './plan.ts';
-import { isDhcp, isInPool, locate, networkOfPools, type Place, type Pools } from './pools.ts';
+import { isDhcp, isInPool, locate, networkOfPools, type PoolPosition, type Pools } from './pools.ts';
 import {
   type AddressRequest,
   dhcpRequest,
@@ -34,7 +34,7 @@ export type Claimant = ServiceRequests & {
    */
   readonly role: 'owner' | 'stranger' | 'bystander';
   /** Usable addresses in the Service's status, whether or not another Service has them too. */
-  readonly current: readonly Place[];
+  readonly current: readonly PoolPosition[];
   /** The other entries of the status: texts that are no address, unusable addresses, and those beyond MOST_ADDRESSES. */
   readonly invalidEntries: readonly string[];
   readonly hostnames: readonly string[];
@@ -185,7 +185,7 @@ function requestsOf(
   service: Service,
   compat: Compat | undefined,
   pools: Pools,
-  current: readonly Place[],
+  current: readonly PoolPosition[],
 ): ServiceRequests & Pick<Claimant, 'multi'> {
   const isOfPool = (ip: Ip) => locate(pools, ip).range?.isExcluded === false;
   return {
@@ -200,7 +200,11 @@ function requestsOf(
  * A Service that names `::1:7` asks for the address with this host part in the present network. It keeps the one that it has with a former
  * prefix, as long as that is in its status. Like `PrefixPool`, it takes no unique local address beside a global one.
  */
-function withoutHostParts(request: AddressRequest, pools: Pools, current: readonly Place[]): AddressRequest {
+function withoutHostParts(
+  request: AddressRequest,
+  pools: Pools,
+  current: readonly PoolPosition[],
+): AddressRequest {
   if (request.kind !== 'exact' || !request.addresses.some(isHostPart)) return request;
   const network = networkOfPools(pools);
   const had = current.map((place) => place.ip).filter((ip) => familyOf(ip) === 'v6');
@@ -279,7 +283,7 @@ export function withoutOthers(
 }
 
 /** Whether the Service names neither one of the addresses nor its pool, but other pools. */
-function isElsewhere(requests: ServiceRequests, current: readonly Place[]): boolean {
+function isElsewhere(requests: ServiceRequests, current: readonly PoolPosition[]): boolean {
   const { wantedPools, request } = requestsWith(current, requests);
   if (wantedPools === undefined) return false;
   const named = request.kind === 'exact' ? request.addresses : [];
@@ -289,7 +293,7 @@ function isElsewhere(requests: ServiceRequests, current: readonly Place[]): bool
   );
 }
 
-function otherRole(ours: boolean, current: readonly Place[]): 'stranger' | 'bystander' {
+function otherRole(ours: boolean, current: readonly PoolPosition[]): 'stranger' | 'bystander' {
   return ours || current.length === 0 ? 'bystander' : 'stranger';
 }
 
@@ -297,7 +301,7 @@ function readStatus(
   service: Service,
   pools: Pools,
 ): Pick<Claimant, 'current' | 'invalidEntries' | 'hostnames'> {
-  const current: Place[] = [];
+  const current: PoolPosition[] = [];
   const invalidEntries: string[] = [];
   const hostnames: string[] = [];
   for (const entry of service.ingress.slice(0, MOST_ADDRESSES)) {
@@ -345,7 +349,7 @@ function releaseOf(claimant: Pick<Claimant, 'service' | 'current'>): Allocation 
 /** The allocation of a Service that keeps `current`, which is every address in its status. */
 export function settle(
   claimant: Pick<Claimant, 'service' | 'hostnames'> & ServiceRequests,
-  current: readonly Place[],
+  current: readonly PoolPosition[],
   unmet: Refusal | undefined,
 ): Allocation {
   const homeless = current.filter((each) => !isInPool(each)).map((each) => each.ip);

@@ -5,7 +5,7 @@ import { byAge, type Claimant, settle } from './claimant.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import { type Dispute, describeStranger, type Ledger } from './ledger.ts';
 import { type Plan, planFor } from './plan.ts';
-import { isInPool, locate, type Place, type Pools } from './pools.ts';
+import { isInPool, locate, type PoolPosition, type Pools } from './pools.ts';
 import { quote } from './requests.ts';
 import type { Allocation, OfHosts, Refusal } from './types.ts';
 
@@ -13,7 +13,7 @@ import type { Allocation, OfHosts, Refusal } from './types.ts';
 export type Pending = {
   readonly claimant: Claimant;
   /** Addresses in its status that it may keep. */
-  readonly current: readonly Place[];
+  readonly current: readonly PoolPosition[];
   readonly lost: ReadonlyMap<Ip, Refusal>;
   readonly plan: Plan;
   /** Services that lbd does not handle and that have an address of this one in their status. */
@@ -118,7 +118,7 @@ export function postponed({ claimant }: Pending): Allocation {
 }
 
 /** A warning about the addresses that the Service keeps. */
-function conflictAmong(pending: Pending, kept: readonly Place[]): Refusal | undefined {
+function conflictAmong(pending: Pending, kept: readonly PoolPosition[]): Refusal | undefined {
   for (const { ip } of kept) {
     const stranger = pending.strangers.get(ip);
     if (stranger !== undefined) return { code: 'address-conflict', reason: describeStranger(ip, stranger) };
@@ -151,7 +151,7 @@ function ofHosts({ lost }: Pending): { readonly ofHosts?: OfHosts } {
 }
 
 /** The Service keeps `kept` only. The status is written only when it has other entries. */
-function keep(pending: Pending, kept: readonly Place[], refusal: Refusal | undefined): Allocation {
+function keep(pending: Pending, kept: readonly PoolPosition[], refusal: Refusal | undefined): Allocation {
   const { claimant } = pending;
   const unmet = refusal ?? conflictAmong(pending, kept);
   const leaving = explainLeaving(pending, kept);
@@ -171,7 +171,7 @@ function keep(pending: Pending, kept: readonly Place[], refusal: Refusal | undef
   };
 }
 
-function give(pending: Pending, kept: readonly Place[], { picks, unmet }: Given): Allocation {
+function give(pending: Pending, kept: readonly PoolPosition[], { picks, unmet }: Given): Allocation {
   const { claimant } = pending;
   const places = picks.map((pick) => pick.place);
   // Clients take the first address. While the old ones stay, that should be a new one.
@@ -196,7 +196,7 @@ type Given = Extract<Choice, { kind: 'chosen' }>;
 
 function awaitLease(
   { claimant, current }: Pending,
-  kept: readonly Place[],
+  kept: readonly PoolPosition[],
   { pool, lease }: Extract<Choice, { kind: 'leasing' }>,
 ): Allocation {
   const requested = lease.ip === undefined ? 'an address' : lease.ip;
@@ -212,11 +212,11 @@ function awaitLease(
   };
 }
 
-function ofFamily(places: readonly Place[], family: Family): Ip[] {
+function ofFamily(places: readonly PoolPosition[], family: Family): Ip[] {
   return places.filter((each) => familyOf(each.ip) === family).map((each) => each.ip);
 }
 
-function explainGift(pending: Pending, kept: readonly Place[], picks: readonly Pick[]): string {
+function explainGift(pending: Pending, kept: readonly PoolPosition[], picks: readonly Pick[]): string {
   const parts = picks.map(
     (pick) => `${pick.place.ip}: ${pick.why}${pick.isUnprobed ? waitingFor(pick) : ''}`,
   );
@@ -229,13 +229,13 @@ function waitingFor({ place }: Pick): string {
   return register === undefined ? ', being probed' : `, being probed and recorded in ${register}`;
 }
 
-function explainKept({ isRestored }: Pending, kept: readonly Place[]): string {
+function explainKept({ isRestored }: Pending, kept: readonly PoolPosition[]): string {
   const text = `keeps ${kept.map((each) => each.ip).join(', ')}`;
   return isRestored ? `${text}, as its status said until another controller changed it` : text;
 }
 
 /** Why entries of the status that are not in `kept` are removed. */
-function explainLeaving({ claimant, lost }: Pending, kept: readonly Place[]): string[] {
+function explainLeaving({ claimant, lost }: Pending, kept: readonly PoolPosition[]): string[] {
   const leaving: string[] = [];
   for (const each of claimant.current) {
     if (kept.includes(each)) continue;

@@ -11,7 +11,7 @@ import {
   type PoolPlace,
   type Section,
 } from './pools.ts';
-import type { NeededAddress, NeedLookup, Verdict } from './types.ts';
+import type { AddressAvailability, NeededAddress, NeedLookup } from './types.ts';
 
 /** An address that a Service could get now. `isUnprobed`: probe it on the network first. */
 export type Candidate = { readonly place: PoolPlace; readonly isUnprobed: boolean };
@@ -30,7 +30,7 @@ type Blocked = { readonly ip: Ip; readonly reason: string };
  */
 export class FreeAddresses {
   readonly #ledger: Ledger;
-  readonly #verdict: (ip: Ip) => Verdict;
+  readonly #verdict: (ip: Ip) => AddressAvailability;
   readonly #searches = new Map<Section, Search>();
   readonly #blocked = new Map<Pool, Map<Ip, string>>();
   readonly #kept: KeptAddresses;
@@ -38,7 +38,12 @@ export class FreeAddresses {
   readonly #skippedAsRecorded = new Map<Pool, Set<Ip>>();
   readonly #needOf: NeedLookup;
 
-  constructor(ledger: Ledger, verdict: (ip: Ip) => Verdict, kept: KeptAddresses, needOf: NeedLookup) {
+  constructor(
+    ledger: Ledger,
+    verdict: (ip: Ip) => AddressAvailability,
+    kept: KeptAddresses,
+    needOf: NeedLookup,
+  ) {
     this.#ledger = ledger;
     this.#verdict = verdict;
     this.#kept = kept;
@@ -127,8 +132,8 @@ export class FreeAddresses {
   }
 
   /** Whether an address is usable, and why not: a rule, a probe's result or this host. */
-  judge({ ip, range, unusable }: Member): Verdict {
-    const verdict: Verdict =
+  judge({ ip, range, unusable }: Member): AddressAvailability {
+    const verdict: AddressAvailability =
       unusable === undefined ? this.#verdict(ip) : { kind: 'blocked', reason: unusable };
     if (verdict.kind === 'blocked') this.#list(range.pool, ip, verdict.reason);
     return verdict;

@@ -1,6 +1,6 @@
 import type { Ip } from '../lib/ip.ts';
 import type { Claimant } from './claimant.ts';
-import { isInPool, type Place, type PoolPlace, type Pools, type Range } from './pools.ts';
+import { isInPool, type PoolPlace, type PoolPosition, type Pools, type Range } from './pools.ts';
 
 /**
  * Maps addresses to Services, fast enough to be rebuilt on each change. The low addresses of each range, which allocation
@@ -19,7 +19,7 @@ export class Holders {
     this.#used = pools.ranges.map(() => 0);
   }
 
-  get(place: Place): Claimant | undefined {
+  get(place: PoolPosition): Claimant | undefined {
     const slot = place.range === undefined ? undefined : this.#slots[place.range.index]?.[place.offset];
     if (slot !== undefined && slot > 0) return this.#claimants[slot - 1];
     return this.#elsewhere.size === 0 ? undefined : this.#elsewhere.get(place.ip);
@@ -31,7 +31,7 @@ export class Holders {
   }
 
   /** Gives the address to `claimant`, whoever had it. */
-  set(place: Place, claimant: Claimant): void {
+  set(place: PoolPosition, claimant: Claimant): void {
     const slots = isInPool(place) ? this.#slotsReaching(place) : undefined;
     if (!isInPool(place) || slots === undefined) {
       this.#elsewhere.set(place.ip, claimant);

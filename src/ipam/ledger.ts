@@ -6,9 +6,9 @@ import { byAge, type Claimant } from './claimant.ts';
 import { Holders } from './holders.ts';
 import {
   isInPool,
-  type Place,
   type Pool,
   type PoolPlace,
+  type PoolPosition,
   type Pools,
   type Range,
   type Section,
@@ -121,12 +121,12 @@ export class Ledger {
   }
 
   /** Whether a Service has the address. */
-  has(place: Place): boolean {
+  has(place: PoolPosition): boolean {
     return this.#holders.get(place) !== undefined;
   }
 
   /** All Services that have the address. */
-  holders(place: Place): readonly Claimant[] {
+  holders(place: PoolPosition): readonly Claimant[] {
     const holder = this.#holders.get(place);
     return this.#contested.get(place.ip) ?? (holder === undefined ? [] : [holder]);
   }
@@ -139,7 +139,7 @@ export class Ledger {
   }
 
   /** Why `claimant` cannot have the address: a host or another Service has it. Undefined when it can. */
-  objection(place: Place, claimant: Claimant): Refusal | undefined {
+  objection(place: PoolPosition, claimant: Claimant): Refusal | undefined {
     const { ip } = place;
     const other = this.#hasOther(ip, claimant);
     if (other !== undefined) return other;
@@ -161,7 +161,7 @@ export class Ledger {
   }
 
   /** Gives the address to `claimant`. The caller has checked that `objection()` returns undefined. */
-  take(place: Place, claimant: Claimant, isUnprobed: boolean): void {
+  take(place: PoolPosition, claimant: Claimant, isUnprobed: boolean): void {
     const { ip } = place;
     const first = this.#holders.get(place);
     if (first === undefined) {
@@ -218,20 +218,20 @@ export class Ledger {
     return this.count(pool, 'v4').withheld + this.count(pool, 'v6').withheld;
   }
 
-  #hold(place: Place, claimant: Claimant): void {
+  #hold(place: PoolPosition, claimant: Claimant): void {
     this.#holders.set(place, claimant);
     this.#count(place);
     if (claimant.sharingKey !== undefined) this.#offer(place, claimant.sharingKey);
   }
 
-  #offer(place: Place, key: string | undefined): void {
+  #offer(place: PoolPosition, key: string | undefined): void {
     if (key === undefined || !isInPool(place)) return;
     const known = this.#byKey.get(key);
     if (known === undefined) this.#byKey.set(key, { offered: [place] });
     else known.offered.push(place);
   }
 
-  #count(place: Place): void {
+  #count(place: PoolPosition): void {
     if (!isInPool(place)) return;
     const { index, pool, family } = place.range;
     this.#inRange[index] = (this.#inRange[index] ?? 0) + 1;
@@ -307,7 +307,7 @@ function assertedFirst(claimants: readonly Claimant[]): Claimant {
   return first;
 }
 
-function placeOf(claimant: Claimant, ip: Ip): Place {
+function placeOf(claimant: Claimant, ip: Ip): PoolPosition {
   const place = claimant.current.find((each) => each.ip === ip);
   assert(place !== undefined, `${claimant.service.key} claims ${ip}`);
   return place;

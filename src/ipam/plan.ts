@@ -7,9 +7,9 @@ import {
   isIn,
   isInPool,
   locate,
-  type Place,
   type Pool,
   type PoolPlace,
+  type PoolPosition,
   type Pools,
   type Section,
   withheldReason,
@@ -29,7 +29,7 @@ export type Plan =
   | {
       readonly kind: 'possible';
       /** Current addresses that stay. The others are removed from the status. */
-      readonly keep: readonly Place[];
+      readonly keep: readonly PoolPosition[];
       /** Single addresses that it should get, each in a pool and usable. */
       readonly exact: readonly ExactAddress[];
       /** Families that get an address of one of `sources`. */
@@ -56,7 +56,7 @@ export type Asked = Applicant &
   };
 
 /** The wishes that apply to a Service whose addresses are `current`. */
-export function requestsWith(current: readonly Place[], requests: ServiceRequests): ServiceRequests {
+export function requestsWith(current: readonly PoolPosition[], requests: ServiceRequests): ServiceRequests {
   return current.length === 0 ? requests : lastingRequests(requests);
 }
 
@@ -66,14 +66,14 @@ export function requestsWith(current: readonly Place[], requests: ServiceRequest
  * pool is never dropped because the Service names a pool: then the configuration changed, not the Service. With `keepsAnyPool`,
  * neither is one that is in another pool by now.
  */
-export function planFor(asked: Asked, current: readonly Place[], pools: Pools): Plan {
+export function planFor(asked: Asked, current: readonly PoolPosition[], pools: Pools): Plan {
   const { request, wantedPools } = requestsWith(current, asked);
   if (request.kind === 'invalid') return { kind: 'impossible', refusal: request.refusal };
   const named = wantedPools?.names.flatMap((name) => pools.byName.get(name) ?? []);
   if (wantedPools !== undefined && named?.length === 0)
     return impossible('unknown-pool', unknownPools(wantedPools, pools));
 
-  const keep: Place[] = [];
+  const keep: PoolPosition[] = [];
   const exact: ExactAddress[] = [];
   const requested = request.kind === 'exact' ? request.addresses : [];
   for (const ip of requested) {
@@ -117,7 +117,7 @@ function reservedAddresses(
 
 /** The entries of its pool of which a Service with `multi` has no address yet. None if its addresses are reserved for it. */
 function missingEntries(
-  kept: readonly Place[],
+  kept: readonly PoolPosition[],
   family: Family,
   named: readonly Pool[] | undefined,
   asked: Asked,
@@ -136,7 +136,7 @@ export function isMulti({ rules }: Pool, { multi }: Pick<Asked, 'multi'>): boole
   return multi ?? rules?.multi === true;
 }
 
-function mayStay(place: Place, named: readonly Pool[] | undefined): boolean {
+function mayStay(place: PoolPosition, named: readonly Pool[] | undefined): boolean {
   return named === undefined || place.range === undefined || named.includes(place.range.pool);
 }
 
@@ -230,7 +230,7 @@ const REFUSALS_SHOWN = 4;
 
 /** The pool of an address that the Service has or gets; if it names pools, one of them. */
 function homeOf(
-  keep: readonly Place[],
+  keep: readonly PoolPosition[],
   exact: readonly ExactAddress[],
   named: readonly Pool[] | undefined,
 ): Pool | undefined {

@@ -79,7 +79,7 @@ export type Range = {
  * the first address of the range, and is `count` for addresses beyond that. A flat object, because a run reads 10,000 of
  * them.
  */
-export type Place = {
+export type PoolPosition = {
   readonly ip: Ip;
   readonly range: Range | undefined;
   readonly offset: number;
@@ -88,7 +88,7 @@ export type Place = {
 };
 
 /** An address that is in a pool. */
-export type PoolPlace = Place & { readonly range: Range };
+export type PoolPlace = PoolPosition & { readonly range: Range };
 
 /** An address of a pool. `unusable` says why no network can use it; undefined when it is usable. */
 export type Member = PoolPlace & { readonly unusable: string | undefined };
@@ -257,7 +257,7 @@ function reachable(size: bigint): number {
 }
 
 /** Finds the place of `ip` in the pools. */
-export function locate(pools: Pick<Pools, 'byFamily'>, ip: Ip): Place {
+export function locate(pools: Pick<Pools, 'byFamily'>, ip: Ip): PoolPosition {
   const value = ipToNumber(ip);
   const range = rangeWith(pools.byFamily[familyOf(ip)], value);
   if (range === undefined) return { ip, range, offset: 0, isWithheld: false };
@@ -265,7 +265,7 @@ export function locate(pools: Pick<Pools, 'byFamily'>, ip: Ip): Place {
 }
 
 /** Like `locate()`. An address with a former prefix of the network is where that with the present one is. */
-export function locateNow(pools: Pick<Pools, 'byFamily' | 'list'>, ip: Ip): Place {
+export function locateNow(pools: Pick<Pools, 'byFamily' | 'list'>, ip: Ip): PoolPosition {
   const place = locate(pools, ip);
   const network = isInPool(place) || familyOf(ip) === 'v4' ? undefined : networkOfPools(pools);
   const now = network && locate(pools, inNetwork(ip, network));
@@ -342,7 +342,7 @@ export function isOfHost({ rules }: Pool): boolean {
   return rules?.isOfHost === true;
 }
 
-export function isInPool(place: Place): place is PoolPlace {
+export function isInPool(place: PoolPosition): place is PoolPlace {
   return place.range !== undefined;
 }
 

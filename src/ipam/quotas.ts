@@ -1,10 +1,10 @@
 import { FAMILY_NAMES, type Family, type Ip } from '../lib/ip.ts';
 import type { Claimant } from './claimant.ts';
-import type { Place, Pool, PoolPlace } from './pools.ts';
+import type { Pool, PoolPlace, PoolPosition } from './pools.ts';
 import type { Refusal } from './types.ts';
 
 /** A Service with the addresses that it has. */
-export type Holding = { readonly claimant: Claimant; readonly current: readonly Place[] };
+export type Holding = { readonly claimant: Claimant; readonly current: readonly PoolPosition[] };
 
 /**
  * Keeps `max_per_namespace`: how many addresses the Services of each namespace have of a pool. An address that several of them
@@ -27,7 +27,7 @@ export class Quotas {
   objection(
     place: PoolPlace,
     { service }: Claimant,
-    leaving: readonly Place[],
+    leaving: readonly PoolPosition[],
     picks: readonly PoolPlace[],
   ): Refusal | undefined {
     const { pool, family } = place.range;
@@ -46,12 +46,12 @@ export class Quotas {
   }
 
   /** The Service gets `picks` and gives up `leaving`. */
-  exchange(leaving: readonly Place[], picks: readonly Place[], claimant: Claimant): void {
+  exchange(leaving: readonly PoolPosition[], picks: readonly PoolPosition[], claimant: Claimant): void {
     for (const place of leaving) this.#change(place, claimant, -1);
     for (const place of picks) this.#change(place, claimant, 1);
   }
 
-  #change(place: Place, { service }: Claimant, by: 1 | -1): void {
+  #change(place: PoolPosition, { service }: Claimant, by: 1 | -1): void {
     if (place.range?.pool.rules?.maxPerNamespace === undefined) return;
     const { pool, family } = place.range;
     const had = this.#addresses(pool, family, service.namespace);

@@ -2,7 +2,7 @@ import type { ServiceKey } from '../kube/types.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
 import type { Claimant, Renumbering } from './claimant.ts';
 import { isMulti, type Plan, planFor } from './plan.ts';
-import { isInPool, type Place } from './pools.ts';
+import { isInPool, type PoolPosition } from './pools.ts';
 
 /** Renumbering on purpose: Services get other addresses because an operator asked for it. Nothing else takes one from them. */
 
@@ -37,19 +37,19 @@ export function replaceable(claimant: Claimant, wanted: OldAddresses, isEnd: boo
   return { old, kept };
 }
 
-function fits({ range }: Place, wanted: OldAddresses): boolean {
+function fits({ range }: PoolPosition, wanted: OldAddresses): boolean {
   if (wanted === undefined) return true;
   return wanted.kind === 'pool' ? range?.pool.name === wanted.name : range === undefined;
 }
 
-function reasonToKeep({ ip, range }: Place, { request, service }: Claimant): string | undefined {
+function reasonToKeep({ ip, range }: PoolPosition, { request, service }: Claimant): string | undefined {
   if (request.kind === 'exact' && request.addresses.includes(ip)) return `${request.source} names it`;
   const isReserved = range?.pool.reservedFor.get(ip)?.includes(service.key) === true;
   return isReserved ? `pool "${range.pool.name}" reserves it for this Service` : undefined;
 }
 
 /** New addresses come first in a status. So the current one is the first of its family; with `multi`, the first of its entry. */
-function isCurrent(place: Place, claimant: Claimant): boolean {
+function isCurrent(place: PoolPosition, claimant: Claimant): boolean {
   const family = claimant.current.filter(({ ip }) => familyOf(ip) === familyOf(place.ip));
   const [first] = family;
   if (place === first) return true;

@@ -108,7 +108,7 @@ export type RefusalCode =
   | 'family-unavailable';
 
 /** What this host knows about an address from probes and its own state. */
-export type Verdict =
+export type AddressAvailability =
   /** Probed recently without an answer; or not a local address here, so that there is no network to probe. */
   | { readonly kind: 'usable' }
   /** Not probed yet, or too long ago. Probe it before use. */
@@ -134,7 +134,7 @@ export type HostAddressLookup = {
   /** Whether the address may be in the status of the Service although a host has it. Such Services share it. */
   readonly isGiven: (service: Service, ip: Ip) => boolean;
   /** Whether the Service can get it; `unknown` while lbd finds that out. */
-  readonly judge: (service: Service, ip: Ip) => Verdict;
+  readonly judge: (service: Service, ip: Ip) => AddressAvailability;
 };
 
 /**

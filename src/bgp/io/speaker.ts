@@ -35,7 +35,7 @@ import {
 } from '../peers.ts';
 import type { BfdSessionRestartState, PeerRestartState, RestartState } from '../remains.ts';
 import type { AdvertisableRoute } from '../routes.ts';
-import { PeerRules, type Subject, type Verdict } from '../rules.ts';
+import { type ExportDecision, PeerRules, type Subject } from '../rules.ts';
 import type { Asn, BgpError, NextHops, Route, RouteAttributes, Session } from '../types.ts';
 import { type BfdChange, BfdSessions, type BfdTarget } from './bfd-thread.ts';
 import type { ConnectionTarget } from './connection.ts';
@@ -116,7 +116,7 @@ export type RouteExport = {
   /** The peer has the route from this host, by the messages that lbd sent. */
   readonly isAdvertised: boolean;
   /** The result of the rules. */
-  readonly verdict: Verdict;
+  readonly verdict: ExportDecision;
   /** Why the peer does not have it although the rules allow it: `it takes no IPv6 routes`. */
   readonly obstacle: string | undefined;
 };

@@ -8,7 +8,7 @@ import { refusalTexts } from '../../daemon/features/spread/status.ts';
 import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import { type AllocationInput, allocate } from '../../ipam/allocate.ts';
-import type { Allocation, HostAddressLookup, Verdict } from '../../ipam/types.ts';
+import type { AddressAvailability, Allocation, HostAddressLookup } from '../../ipam/types.ts';
 import type { ClusterReport, ListedService } from '../../kube/io/credentials/access-check.ts';
 import { hasHostAddress, type Node, type Service } from '../../kube/types.ts';
 import { ignoringAnnotation, isServed } from '../../lib/compat.ts';
@@ -96,7 +96,11 @@ function ownLookup(pools: Config['pools']): HostAddressLookup {
 }
 
 /** Nothing is probed: another machine may still have the address. */
-function verdictOn(ip: Ip, hostOf: (ip: Ip) => string | undefined, host: HostView | undefined): Verdict {
+function verdictOn(
+  ip: Ip,
+  hostOf: (ip: Ip) => string | undefined,
+  host: HostView | undefined,
+): AddressAvailability {
   const reason = hostOf(ip);
   if (reason !== undefined) return { kind: 'blocked', reason };
   const selection = host && selectNic(ip, host);

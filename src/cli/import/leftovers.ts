@@ -56,7 +56,7 @@ export type Spelling = (key: string) => string;
 
 const asWritten: Spelling = (key) => key;
 
-type Place = {
+type FieldLocation = {
   readonly resource: string;
   readonly path: string;
   readonly leftovers: Leftovers;
@@ -69,12 +69,12 @@ type Place = {
  */
 export class Fields {
   readonly #values: Readonly<Record<string, unknown>>;
-  readonly #place: Place;
+  readonly #place: FieldLocation;
   readonly #read = new Set<string>();
   /** So that each is read as one, however often it is asked for. */
   readonly #inner = new Map<string, Fields>();
 
-  constructor(value: unknown, place: Place) {
+  constructor(value: unknown, place: FieldLocation) {
     this.#values = isMapping(value) ? value : {};
     this.#place = place;
   }

@@ -53,18 +53,18 @@ type TomlValue =
   | { readonly type: 'InlineTable'; readonly value: readonly TomlAssignment[]; readonly offset: number }
   | { readonly type: 'String' | 'Integer' | 'Float' | 'Boolean'; readonly offset: number };
 
-type Place = {
+type KeyPosition = {
   /** Undefined for the root, which has no position. */
   readonly offset: number | undefined;
-  readonly keys: Map<string, Place>;
-  readonly items: Place[];
+  readonly keys: Map<string, KeyPosition>;
+  readonly items: KeyPosition[];
 };
 
-function place(offset: number | undefined): Place {
+function place(offset: number | undefined): KeyPosition {
   return { offset, keys: new Map(), items: [] };
 }
 
-function buildTree(nodes: readonly TomlNode[]): Place {
+function buildTree(nodes: readonly TomlNode[]): KeyPosition {
   const root = place(undefined);
   let table = root;
   for (const node of nodes) {
@@ -83,7 +83,7 @@ function buildTree(nodes: readonly TomlNode[]): Place {
   return root;
 }
 
-function assign(table: Place, key: string | readonly string[], value: TomlValue, offset: number): void {
+function assign(table: KeyPosition, key: string | readonly string[], value: TomlValue, offset: number): void {
   const path = typeof key === 'string' ? [key] : key;
   const parent = descend(table, path.slice(0, -1), offset);
   const target = place(offset);
@@ -91,7 +91,7 @@ function assign(table: Place, key: string | readonly string[], value: TomlValue,
   fill(target, value);
 }
 
-function fill(target: Place, value: TomlValue): void {
+function fill(target: KeyPosition, value: TomlValue): void {
   if (value.type === 'Array') {
     for (const element of value.value) {
       const item = place(element.offset);
@@ -107,7 +107,7 @@ function fill(target: Place, value: TomlValue): void {
 }
 
 /** In a header, the name of an array of tables means its latest element (TOML 1.1, Array of Tables). */
-function descend(from: Place, path: readonly string[], offset: number): Place {
+function descend(from: KeyPosition, path: readonly string[], offset: number): KeyPosition {
   let table = from;
   for (const key of path) {
     const next = child(table, key, offset);
@@ -116,7 +116,7 @@ function descend(from: Place, path: readonly string[], offset: number): Place {
   return table;
 }
 
-function child(table: Place, key: string, offset: number): Place {
+function child(table: KeyPosition, key: string, offset: number): KeyPosition {
   const existing = table.keys.get(key);
   if (existing !== undefined) return existing;
   const created = place(offset);

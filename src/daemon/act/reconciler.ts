@@ -6,7 +6,7 @@ import type { DesiredAddress } from '../../iface/types.ts';
 import { type Allocated, type Outlook, prepareAllocation } from '../../ipam/allocate.ts';
 import { Ledger, type ReadonlyLedger } from '../../ipam/ledger.ts';
 import { compilePools } from '../../ipam/pools.ts';
-import type { Allocation, PoolUsage, Verdict } from '../../ipam/types.ts';
+import type { AddressAvailability, Allocation, PoolUsage } from '../../ipam/types.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { StatusChange } from '../../kube/status-patch.ts';
 import {
@@ -283,7 +283,7 @@ export class Reconciler {
     }, TAKEN_CHECK_MS);
   }
 
-  #verdict(ip: Ip): Verdict {
+  #verdict(ip: Ip): AddressAvailability {
     const { needs, registers } = this.#options;
     return needs.judge(registers.verdict(ip));
   }

@@ -6,7 +6,7 @@ import {
   type MemberView,
   viewAddress,
 } from '../../election/explain.ts';
-import { isUsable, type Place } from '../../election/ownership/eligibility.ts';
+import { type AddressPlacement, isUsable } from '../../election/ownership/eligibility.ts';
 import type { OwnershipState } from '../../election/ownership/ownership-state.ts';
 import { countBlocks } from '../../election/ownership/port-blocks.ts';
 import { segmentKey } from '../../election/segment-key.ts';
@@ -139,7 +139,7 @@ export function answeringHosts(election: Election, now: Instant) {
 
 const NOT_EXPLAINED = 'too many addresses to explain each one here: run "lbctl explain" for this one';
 
-function withoutHeir(state: OwnershipState, place: Place, now: Instant): OwnerStatus {
+function withoutHeir(state: OwnershipState, place: AddressPlacement, now: Instant): OwnerStatus {
   const { ip } = place;
   const claim = state.holdings.claims.get(ip);
   const since = state.holdings.claims.since(ip);

@@ -6,9 +6,9 @@ import {
   isInPool,
   isOfHost,
   locate,
-  type Place,
   type Pool,
   type PoolPlace,
+  type PoolPosition,
 } from '../../ipam/pools.ts';
 import type { Allocation, PoolUsage } from '../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
@@ -103,9 +103,9 @@ function listUnused(sources: PoolSources): readonly Listed[] {
   const { ledger, allocations, releaseOf } = sources;
   const { pools } = ledger;
   const found = new Map<Ip, Listed>();
-  const isUnlisted = (place: Place): place is PoolPlace =>
+  const isUnlisted = (place: PoolPosition): place is PoolPlace =>
     isInPool(place) && !found.has(place.ip) && !ledger.has(place);
-  const add = (place: Place, describe: (place: PoolPlace) => Described | undefined): void => {
+  const add = (place: PoolPosition, describe: (place: PoolPlace) => Described | undefined): void => {
     if (!isUnlisted(place)) return;
     const known = describe(place);
     if (known !== undefined) found.set(place.ip, { place, state: known.state, known });

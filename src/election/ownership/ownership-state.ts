@@ -1,7 +1,7 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { Member, MemberMeta, MemberName, Refusal, SegmentKey } from '../types.ts';
 import type { Item } from './address-rules.ts';
-import type { Eligibility, Place } from './eligibility.ts';
+import type { AddressPlacement, Eligibility } from './eligibility.ts';
 import type { OutgoingHandOvers } from './hand-over-out.ts';
 import type { HoldDown } from './hold-down.ts';
 import type { OwnClaims } from './own-claims.ts';
@@ -21,5 +21,5 @@ export type OwnershipState = {
   /** Why this host and a member that counts as gone do not understand each other. */
   readonly refusal: (member: Member) => Refusal | undefined;
   /** This host's segments that contain the address and on which it hears somebody. */
-  readonly segmentsHere: (place: Place) => readonly SegmentKey[];
+  readonly segmentsHere: (place: AddressPlacement) => readonly SegmentKey[];
 };

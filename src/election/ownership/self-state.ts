@@ -1,6 +1,6 @@
 import { segmentKey } from '../segment-key.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
-import type { Place } from './eligibility.ts';
+import type { AddressPlacement } from './eligibility.ts';
 
 /** This host's metadata, the segments on which it hears others, and whether its view of the cluster is fresh. */
 export class SelfState {
@@ -46,17 +46,17 @@ export class SelfState {
   }
 
   /** Whether this host knows which hosts may have the address now. For an address of [[address]], gossip tells all of it. */
-  isViewFresh({ rule }: Place): boolean {
+  isViewFresh({ rule }: AddressPlacement): boolean {
     return this.isClusterFresh || rule !== undefined;
   }
 
   /** Whether it ever knew that, since lbd started. */
-  hasView({ rule }: Place): boolean {
+  hasView({ rule }: AddressPlacement): boolean {
     return this.isClusterKnown || rule !== undefined;
   }
 
   /** Whether this host is deaf in all its subnets that contain the address. */
-  isDeafTo(place: Place): boolean {
+  isDeafTo(place: AddressPlacement): boolean {
     return this.segmentsOf(place).every((key) => this.#deaf.has(key));
   }
 
@@ -66,7 +66,7 @@ export class SelfState {
   }
 
   /** Those that contain the address. */
-  segmentsOf(place: Place): readonly SegmentKey[] {
+  segmentsOf(place: AddressPlacement): readonly SegmentKey[] {
     const keys: SegmentKey[] = [];
     for (const { key } of place.groups)
       if (this.#segments.has(key) && !this.#isolated.has(key)) keys.push(key);
@@ -74,7 +74,7 @@ export class SelfState {
   }
 
   /** A NIC of this host that is up and hears somebody is in the address's subnet. */
-  reaches(place: Place): boolean {
+  reaches(place: AddressPlacement): boolean {
     return this.segmentsOf(place).length > 0;
   }
 }

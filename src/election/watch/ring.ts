@@ -149,9 +149,9 @@ function addRelay(found: RingMember[], member: RingMember | undefined, target: M
   if (member.alive && !member.silent && !found.includes(member)) found.push(member);
 }
 
-type Place = { readonly name: MemberName; readonly place: number };
+type RingPosition = { readonly name: MemberName; readonly place: number };
 
-function comesBefore(left: Place, right: Place): boolean {
+function comesBefore(left: RingPosition, right: RingPosition): boolean {
   return left.place === right.place ? left.name < right.name : left.place < right.place;
 }
 

@@ -35,7 +35,7 @@ import {
   type Message,
   type State,
   type Update,
-  type Verdict,
+  type VerdictMessage,
 } from './message.ts';
 
 /**
@@ -242,14 +242,14 @@ function readHeartbeat(reader: FieldReader, from: Heartbeat['from']): Heartbeat 
   };
 }
 
-function writeVerdict(out: ByteWriter, { target, incarnation, segment, silence }: Verdict): void {
+function writeVerdict(out: ByteWriter, { target, incarnation, segment, silence }: VerdictMessage): void {
   writeName(out, target);
   writeVarint(out, incarnation);
   writePrefix(out, segmentSubnet(segment));
   writeSilence(out, silence);
 }
 
-function readVerdict(reader: FieldReader, from: Verdict['from']): Verdict {
+function readVerdict(reader: FieldReader, from: VerdictMessage['from']): VerdictMessage {
   const target = readTarget(reader);
   const incarnation = readIncarnation(reader);
   const segment = readSegment(reader);
@@ -306,7 +306,7 @@ function readIncarnation(reader: FieldReader): number {
   return reader.varint(MAX_COUNTER, 'incarnation');
 }
 
-function readTarget(reader: FieldReader): Verdict['target'] {
+function readTarget(reader: FieldReader): VerdictMessage['target'] {
   return reader.name('name of the target');
 }
 

@@ -118,7 +118,7 @@ export type Gossip = {
 };
 
 /** A watcher's verdict on a silent member, to those that may have to act on it. */
-export type Verdict = {
+export type VerdictMessage = {
   readonly kind: 'verdict';
   readonly from: MemberName;
   readonly target: MemberName;
@@ -168,7 +168,7 @@ export type Message =
   | Ack
   | Nack
   | Gossip
-  | Verdict
+  | VerdictMessage
   | HandOver
   | HandOverDone
   | State

@@ -13,7 +13,7 @@ import type { IfIndex } from '../types.ts';
 import type { Target } from './local-types.ts';
 
 /** A place in the kernel for an address, or why there is none on this host. */
-export type Place =
+export type NicPlacement =
   | { readonly kind: 'target'; readonly target: Target }
   | Extract<NicSelection, { readonly reason: string }>;
 
@@ -56,7 +56,7 @@ export class NicAssignment {
   }
 
   /** Where `ip` belongs. An address that is held on `heldOn` stays there unless another NIC is better. */
-  of(ip: Ip, prefix: 'host' | 'subnet', heldOn: IfIndex | undefined): Place {
+  of(ip: Ip, prefix: 'host' | 'subnet', heldOn: IfIndex | undefined): NicPlacement {
     const chosen = this.select(ip);
     const selection = heldOn === undefined ? chosen : stayOnNic(ip, this.#host, heldOn, chosen);
     if (selection.kind !== 'nic') return selection;

@@ -25,13 +25,13 @@ export const ANCHOR = '169.254.255.108' as Ip;
  */
 const ANCHOR_LIFETIMES = 2;
 
-type Place = Pick<KernelAddress, 'ip' | 'prefixLength'>;
+type AddressWithPrefix = Pick<KernelAddress, 'ip' | 'prefixLength'>;
 
 /**
  * The peer that lbd gives to a local address. An address with the subnet's prefix length needs none: it is secondary to the
  * host's own.
  */
-export function peerOf({ ip, prefixLength }: Place): Ip | undefined {
+export function peerOf({ ip, prefixLength }: AddressWithPrefix): Ip | undefined {
   return isAlone({ ip, prefixLength }) ? ANCHOR : undefined;
 }
 
@@ -143,6 +143,6 @@ function anchorOn(ifIndex: IfIndex, validSeconds: number): AddressRequest {
   };
 }
 
-function isAlone({ ip, prefixLength }: Place): boolean {
+function isAlone({ ip, prefixLength }: AddressWithPrefix): boolean {
   return familyOf(ip) === 'v4' && prefixLength === FAMILY_BITS.v4;
 }

@@ -4,7 +4,7 @@ import type { Effect } from '../../../src/election/effects.ts';
 import { segmentKey } from '../../../src/election/segment-key.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type { Acquisition, MemberName } from '../../../src/election/types.ts';
-import type { Heartbeat, Message, Verdict } from '../../../src/election/wire/message.ts';
+import type { Heartbeat, Message, VerdictMessage } from '../../../src/election/wire/message.ts';
 import { after, type Instant, instant } from '../../../src/lib/time.ts';
 import { oneElection } from '../../support/one-election.ts';
 import { address, metaOf, wantedOf } from './ownership-cluster.ts';
@@ -83,7 +83,7 @@ function beat(from: MemberName, seq: number, ackSeq: number): Heartbeat {
   return { kind: 'heartbeat', from, incarnation: 1, segment: SEGMENT, seq, ackSeq, ...digests, ...rest };
 }
 
-function verdict(silentMs: number): Verdict {
+function verdict(silentMs: number): VerdictMessage {
   assert.ok(SEGMENT !== undefined);
   const silence = { why: 'silent', silentMs, lifetimeLeftMs: 9_000 } as const;
   return { kind: 'verdict', from: WATCHER, target: OWNER, incarnation: 1, segment: SEGMENT, silence };

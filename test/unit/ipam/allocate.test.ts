@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { type AllocationResult, PROBE_AHEAD_LIMIT, prepareAllocation } from '../../../src/ipam/allocate.ts';
 import { BLOCKED_LISTED, BLOCKED_TRIES } from '../../../src/ipam/free-addresses.ts';
-import type { Verdict } from '../../../src/ipam/types.ts';
+import type { AddressAvailability } from '../../../src/ipam/types.ts';
 import type { Service } from '../../../src/kube/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import {
@@ -26,7 +26,7 @@ const EMPTY = pool('empty', ['203.0.113.0'], false, { exclude: [range('203.0.113
 
 const blockedOnly =
   (...addresses: readonly string[]) =>
-  (address: Ip): Verdict =>
+  (address: Ip): AddressAvailability =>
     addresses.includes(address)
       ? { kind: 'blocked', reason: '02:00:00:00:00:01 answers for it' }
       : { kind: 'usable' };
@@ -337,7 +337,7 @@ describe('allocate() on addresses in status', () => {
   });
 
   it('allocate() needs no probe result for an address that is already in status', () => {
-    const verdict = (address: Ip): Verdict => {
+    const verdict = (address: Ip): AddressAvailability => {
       assert.notEqual(address, '192.0.2.1');
       return { kind: 'unknown' };
     };
@@ -553,7 +553,9 @@ function wanted({ probeAhead }: AllocationResult): readonly string[] {
 
 describe('allocate() and address probes', () => {
   it('allocate() marks an address without a probe result as probing, and probes it first', () => {
-    const verdict = (address: Ip): Verdict => ({ kind: address === '192.0.2.1' ? 'unknown' : 'usable' });
+    const verdict = (address: Ip): AddressAvailability => ({
+      kind: address === '192.0.2.1' ? 'unknown' : 'usable',
+    });
     const services = [service('a', { createdAt: 1 }), service('b', { createdAt: 2 })];
     const result = run([WEB], services, { verdict, probeAheadCount: 2 });
     assert.deepEqual(summary(result), { a: 'assign 192.0.2.0', b: 'probing 192.0.2.1' });
@@ -583,7 +585,7 @@ describe('allocate() and address probes', () => {
 
   it('allocate() stops searching a giant pool whose addresses are all blocked, and reports that', () => {
     let asked = 0;
-    const verdict = (): Verdict => {
+    const verdict = (): AddressAvailability => {
       asked += 1;
       return { kind: 'blocked', reason: 'the fabric answers for all' };
     };

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { PoolConfig, PoolRules } from '../../../src/config/types.ts';
 import { type AllocationInput, type AllocationResult, allocate } from '../../../src/ipam/allocate.ts';
-import type { Allocation, Verdict } from '../../../src/ipam/types.ts';
+import type { AddressAvailability, Allocation } from '../../../src/ipam/types.ts';
 import type { Service, ServiceKey } from '../../../src/kube/types.ts';
 import { type Ip, type IpRange, parseIp, parseRange } from '../../../src/lib/ip.ts';
 
@@ -53,7 +53,7 @@ export function service(name: string, { status = [], ...change }: ServiceChange 
   };
 }
 
-export const usable = (): Verdict => ({ kind: 'usable' });
+export const usable = (): AddressAvailability => ({ kind: 'usable' });
 
 export function run(
   pools: readonly PoolConfig[],

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { PoolConfig } from '../../../src/config/types.ts';
 import { FORMER_LIMIT, FormerAddresses } from '../../../src/ipam/former-addresses.ts';
-import type { Verdict } from '../../../src/ipam/types.ts';
+import type { AddressAvailability } from '../../../src/ipam/types.ts';
 import { ALLOCATED, type Service, type ServiceKey } from '../../../src/kube/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { instant } from '../../../src/lib/time.ts';
@@ -185,7 +185,7 @@ describe('a Service that had X and has no valid address in its status', () => {
     it(`${what}: ${expected ?? 'nothing'}`, () => {
       const former = seen([service('web', { status: [X] })]);
       if (meanwhile !== undefined) see(former, [service('web', meanwhile)]);
-      const verdict = (ip: Ip): Verdict =>
+      const verdict = (ip: Ip): AddressAvailability =>
         [...blocked, ...ofHosts].includes(ip) ? { kind: 'blocked', reason: 'busy' } : { kind: 'usable' };
       const hostOf = (ip: Ip) => (ofHosts.includes(ip) ? 'a host has it' : undefined);
       const result = run(pools, [service('web', now), ...others], { former, verdict, hostOf });
@@ -203,7 +203,7 @@ describe('a Service that had X and has no valid address in its status', () => {
 
   it('gets X back at once while another address for it is being probed', () => {
     const pools = [pool('web', ['192.0.2.0/29', '2001:db8::/126'])];
-    const verdict = (): Verdict => ({ kind: 'unknown' });
+    const verdict = (): AddressAvailability => ({ kind: 'unknown' });
     const dual = { ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualStack' } as const;
     for (const change of [dual, { ipFamilies: ['IPv6'] } as const, { annotations: OTHER_ADDRESS }]) {
       const former = seen([service('web', { status: [X] })]);

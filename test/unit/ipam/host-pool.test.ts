@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { HostAddressLookup, Verdict } from '../../../src/ipam/types.ts';
+import type { AddressAvailability, HostAddressLookup } from '../../../src/ipam/types.ts';
 import { allocationOf, applied, brief, ip, pool, run, service, summary, usable } from './fixtures.ts';
 
 /** A pool with `addresses = ["host"]`: Services share the host's own address. */
@@ -14,7 +14,7 @@ function ofHost(judge: HostAddressLookup['judge'] = usable) {
   return {
     ofHost: { isGiven: (_: unknown, address: string) => address === OWN, judge },
     hostOf: (address: string) => (address === OWN ? `${OWN} is an address of the host h1` : undefined),
-    verdict: (): Verdict => ({ kind: 'blocked', reason: 'a host has it' }),
+    verdict: (): AddressAvailability => ({ kind: 'blocked', reason: 'a host has it' }),
     needOf: (address: string) =>
       address === OWN ? { prefix: { network: OWN, length: 32 }, why: 'the API server' } : undefined,
   };
@@ -42,7 +42,7 @@ test('a Service that names the address gets it, too', () => {
 });
 
 test('a Service waits while lbd finds out whether the host needs its port, and is refused with the reason', () => {
-  const judged = (verdict: Verdict, change = {}) =>
+  const judged = (verdict: AddressAvailability, change = {}) =>
     allocationOf(run([HOST], [service('web', change)], { ...ofHost(() => verdict) }), 'web');
   const sharing = { annotations: { 'lbd.io/sharing-key': 'a' } };
   for (const change of [{}, sharing]) {

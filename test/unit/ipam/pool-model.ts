@@ -4,7 +4,7 @@ import { renumberingsOf, targetsOf } from '../../../src/daemon/act/allocation/re
 import type { AllocationResult } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses, type Release } from '../../../src/ipam/former-addresses.ts';
 import type { Renumberings } from '../../../src/ipam/renumber.ts';
-import type { Allocation, Verdict } from '../../../src/ipam/types.ts';
+import type { AddressAvailability, Allocation } from '../../../src/ipam/types.ts';
 import type { NamespaceLabels, Service } from '../../../src/kube/types.ts';
 import { familyOf, type Ip, ipFromNumber, ipToNumber, rangeContains } from '../../../src/lib/ip.ts';
 import { type Labels, parseLabelSelector, selects } from '../../../src/lib/label-selector.ts';
@@ -356,7 +356,7 @@ class Cluster {
   #allocate(): AllocationResult {
     const former = this.#former;
     const now = this.#now;
-    const verdict = (ip: Ip): Verdict =>
+    const verdict = (ip: Ip): AddressAvailability =>
       this.#blocked.includes(ip) ? { kind: 'blocked', reason: 'busy' } : { kind: 'usable' };
     const result = run(this.#pools, this.#services, {
       former,

@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import type { PoolConfig } from '../../../src/config/types.ts';
 import type { AllocationResult } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
-import type { Allocation, Verdict } from '../../../src/ipam/types.ts';
+import type { AddressAvailability, Allocation } from '../../../src/ipam/types.ts';
 import type { Service } from '../../../src/kube/types.ts';
 import { type Ip, parseIp, rangeContains } from '../../../src/lib/ip.ts';
 import { fc, runs } from '../fast-check.ts';
@@ -72,12 +72,12 @@ const snapshot = fc
   );
 
 /** A fixed probe result for each address, derived from a seed. */
-const verdicts = fc.array(fc.constantFrom<Verdict['kind'][]>('usable', 'unknown', 'blocked'), {
+const verdicts = fc.array(fc.constantFrom<AddressAvailability['kind'][]>('usable', 'unknown', 'blocked'), {
   minLength: 7,
   maxLength: 7,
 });
 
-function opinion(kinds: readonly Verdict['kind'][]): (ip: Ip) => Verdict {
+function opinion(kinds: readonly AddressAvailability['kind'][]): (ip: Ip) => AddressAvailability {
   return (ip) => {
     const kind = kinds[[...ip].reduce((sum, character) => sum + character.charCodeAt(0), 0) % kinds.length];
     return kind === 'blocked' ? { kind, reason: 'busy' } : { kind: kind ?? 'usable' };
@@ -119,7 +119,7 @@ function assertFreshIsFit(
   pools: readonly PoolConfig[],
   result: AllocationResult,
   services: readonly Service[],
-  verdict: (ip: Ip) => Verdict,
+  verdict: (ip: Ip) => AddressAvailability,
 ): void {
   const inStatus = new Set(services.flatMap((each) => each.ingress.map((entry) => parseIp(entry.ip ?? ''))));
   for (const allocation of result.allocations) {
@@ -161,7 +161,7 @@ describe('allocate(), for any snapshot', () => {
       fc.property(snapshot, fc.subarray(ADDRESSES), (services, hosts) => {
         const ofHosts = new Set(hosts.map(parseIp));
         const hostOf = (ip: Ip) => (ofHosts.has(ip) ? 'a host has it' : undefined);
-        const verdict = (ip: Ip): Verdict =>
+        const verdict = (ip: Ip): AddressAvailability =>
           ofHosts.has(ip) ? { kind: 'blocked', reason: 'a host has it' } : { kind: 'usable' };
         const result = run(POOLS, services, { verdict, hostOf });
         for (const allocation of result.allocations)
@@ -305,7 +305,7 @@ type Step =
   | { readonly kind: 'create'; readonly wishes: Partial<Service> }
   | { readonly kind: 'change'; readonly at: number; readonly wishes: Partial<Service> }
   | { readonly kind: 'delete' | 'retype' | 'empty'; readonly at: number }
-  | { readonly kind: 'block'; readonly kinds: readonly Verdict['kind'][] };
+  | { readonly kind: 'block'; readonly kinds: readonly AddressAvailability['kind'][] };
 
 const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 5, arbitrary: fc.record({ kind: fc.constant('create' as const), wishes }) },
@@ -325,7 +325,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 class Cluster {
   readonly former = new FormerAddresses();
   services: Service[] = [];
-  verdict: (ip: Ip) => Verdict = () => ({ kind: 'usable' });
+  verdict: (ip: Ip) => AddressAvailability = () => ({ kind: 'usable' });
   #created = 0;
 
   /** Allocates like the daemon, which does so at each change. */

@@ -6,7 +6,7 @@ import { IFA_F_DEPRECATED } from '../../../iface/netlink/netlink-constants.ts';
 import type { KernelAddress } from '../../../iface/types.ts';
 import { compilePools, isInPool, locate } from '../../../ipam/pools.ts';
 import type { Renumberings } from '../../../ipam/renumber.ts';
-import type { HostAddressLookup, Verdict } from '../../../ipam/types.ts';
+import type { AddressAvailability, HostAddressLookup } from '../../../ipam/types.ts';
 import { hasHostAddress, type Service, type ServiceKey, type ServicePort } from '../../../kube/types.ts';
 import { isSameList } from '../../../lib/comparison.ts';
 import { familyOf, type Ip } from '../../../lib/ip.ts';
@@ -145,7 +145,7 @@ export class HostPool implements HostAddressLookup {
   /** Whether all the addresses are those of hosts. */
   areGiven = (service: Service, ips: readonly Ip[]): boolean => ips.every((ip) => this.isGiven(service, ip));
 
-  judge = (service: Service, ip: Ip): Verdict => {
+  judge = (service: Service, ip: Ip): AddressAvailability => {
     const [other] = this.#others ?? NO_HOSTS;
     if (other !== undefined) {
       const reason = `${ip} is an address of the host ${this.#options.host}, which no other host can take over, and the cluster has other hosts, such as ${other}`;
@@ -230,7 +230,7 @@ export class HostPool implements HostAddressLookup {
     return isInPool(locate(compilePools(this.#made.pools), ip));
   }
 
-  #judgePort(port: ServicePort, ip: Ip): Verdict {
+  #judgePort(port: ServicePort, ip: Ip): AddressAvailability {
     const verdict = this.#options.ports.judge(port, ip);
     return verdict.kind === 'blocked'
       ? { kind: 'blocked', reason: this.#refusal(port, ip, verdict.reason) }

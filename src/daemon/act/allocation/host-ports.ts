@@ -1,4 +1,4 @@
-import type { Verdict } from '../../../ipam/types.ts';
+import type { AddressAvailability } from '../../../ipam/types.ts';
 import type { ServicePort } from '../../../kube/types.ts';
 import { familyOf, type Ip } from '../../../lib/ip.ts';
 import { NODE_PORTS } from '../../../lib/port-ranges.ts';
@@ -76,7 +76,7 @@ export class HostPorts {
   }
 
   /** Whether a Service can get the port. lbd also asks there, because the pods with a `hostPort` are in no list of the host. */
-  judge(asked: ServicePort, ip: Ip): Verdict {
+  judge(asked: ServicePort, ip: Ip): AddressAvailability {
     const reason = this.inUse(asked, ip);
     if (reason !== undefined) return { kind: 'blocked', reason };
     const { protocol, port } = asked;

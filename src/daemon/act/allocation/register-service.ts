@@ -4,7 +4,7 @@ import { compilePools, isInPool, locate } from '../../../ipam/pools.ts';
 import { markOf } from '../../../ipam/register/mark.ts';
 import { wantedRecords } from '../../../ipam/register/wanted.ts';
 import type { Renumberings } from '../../../ipam/renumber.ts';
-import type { Allocation, PoolUsage, RegisterLookup, Verdict } from '../../../ipam/types.ts';
+import type { AddressAvailability, Allocation, PoolUsage, RegisterLookup } from '../../../ipam/types.ts';
 import type { KubeCluster } from '../../../kube/io/cluster.ts';
 import type { EventNote, ServiceKey } from '../../../kube/types.ts';
 import { compareIps, type Ip, type IpRange } from '../../../lib/ip.ts';
@@ -29,7 +29,7 @@ export type RegisterServiceOptions = {
   readonly cluster: Pick<KubeCluster, 'services' | 'servicesDoubted' | 'allocatorUid'>;
   readonly allocations: () => readonly Allocation[];
   /** What this host knows of an address, without the registers. */
-  readonly verdict: (ip: Ip) => Verdict;
+  readonly verdict: (ip: Ip) => AddressAvailability;
   /** The register of pools with `ipam = "dhcp"`. */
   readonly leases?: Leases;
   readonly onChange: () => void;
@@ -77,7 +77,7 @@ export class RegisterService implements Part, RegisterLookup {
   }
 
   /** `unknown` until the address is recorded, for a pool with a register. */
-  verdict(ip: Ip): Verdict {
+  verdict(ip: Ip): AddressAvailability {
     const known = this.#options.verdict(ip);
     if (known.kind !== 'usable' || this.#config.registers === undefined) return known;
     const register = this.#registerOf(ip);

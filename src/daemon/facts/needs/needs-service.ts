@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { PoolConfig } from '../../../config/types.ts';
-import type { NeededAddress, Verdict } from '../../../ipam/types.ts';
+import type { AddressAvailability, NeededAddress } from '../../../ipam/types.ts';
 import type { ApiContact } from '../../../kube/io/cluster.ts';
 import { compareIps, type Ip, parseIp, rangeContains } from '../../../lib/ip.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
@@ -141,7 +141,7 @@ export class NeedsService {
   }
 
   /** The verdict on a free address. Until lbd has read the files and asked for the names, it may be needed all the same. */
-  judge(verdict: Verdict): Verdict {
+  judge(verdict: AddressAvailability): AddressAvailability {
     const { others, clusterIpsAnswered } = this.#options;
     const isReady = this.#isReady && others() !== undefined && clusterIpsAnswered();
     return verdict.kind === 'usable' && !isReady ? { kind: 'unknown' } : verdict;

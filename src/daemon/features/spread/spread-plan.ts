@@ -1,4 +1,4 @@
-import type { Place } from '../../../election/ownership/eligibility.ts';
+import type { AddressPlacement } from '../../../election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../election/types.ts';
 import { hashText } from '../../../election/wire/rank.ts';
 import type { IfIndex } from '../../../iface/types.ts';
@@ -40,7 +40,7 @@ export type SpreadAddress = {
   readonly ports: readonly SpreadPort[];
   readonly owner: MemberName;
   /** With `nodes`, only hosts with an endpoint serve it, so its hosts can be others than those of the next address. */
-  readonly place: Place;
+  readonly place: AddressPlacement;
   /** Nodes whose hosts leave their shares to others, which the election does not know yet, and why. */
   readonly yieldingNodes: ReadonlyMap<string, string>;
   /** `limitSets()` has taken its sharers away. */

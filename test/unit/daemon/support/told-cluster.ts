@@ -44,7 +44,7 @@ import type { AddressStatus } from '../../../../src/iface/types.ts';
 import { VirtualAddresses } from '../../../../src/iface/virtual/virtual-addresses.ts';
 import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../../src/ipam/former-addresses.ts';
-import type { Verdict } from '../../../../src/ipam/types.ts';
+import type { AddressAvailability } from '../../../../src/ipam/types.ts';
 import type { AnyNote } from '../../../../src/kube/events.ts';
 import type { StatusChange } from '../../../../src/kube/status-patch.ts';
 import type {
@@ -107,7 +107,7 @@ export type Situation = {
   /** h1 has a kube-lb0 that another program made. */
   readonly hasForeignLink?: true;
   /** What the allocator knows of free addresses. */
-  readonly verdict?: (ip: Ip) => Verdict;
+  readonly verdict?: (ip: Ip) => AddressAvailability;
   /** There is no [gossip], so h1 knows the other hosts only by their Nodes. */
   readonly isAlone?: true;
   /** The API server has neither answered nor failed since lbd started. */

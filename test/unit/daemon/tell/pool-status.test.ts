@@ -8,7 +8,7 @@ import {
 } from '../../../../src/daemon/tell/pool-status.ts';
 import { ControlRefusal } from '../../../../src/daemon/words/control-refusal.ts';
 import { FormerAddresses } from '../../../../src/ipam/former-addresses.ts';
-import type { Verdict } from '../../../../src/ipam/types.ts';
+import type { AddressAvailability } from '../../../../src/ipam/types.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { instant } from '../../../../src/lib/time.ts';
@@ -51,7 +51,7 @@ function sources(services: readonly Service[], change: Partial<PoolSources> = {}
   const gone = { service: service('gone').key, uid: undefined, addresses: [ip('192.0.2.5')] };
   const former = new FormerAddresses([{ ...gone, releasedAt: instant(0) }]);
   const releaseOf = (address: Ip) => former.releaseOf(address, instant(12 * MINUTE_MS), () => true);
-  const verdict = (address: Ip): Verdict =>
+  const verdict = (address: Ip): AddressAvailability =>
     TAKEN.has(address) ? { kind: 'blocked', reason: PRINTER } : { kind: 'usable' };
   const { allocations, usage, ledger } = run(POOLS, services, { former, releaseOf, verdict });
   return {

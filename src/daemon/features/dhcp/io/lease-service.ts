@@ -4,7 +4,7 @@ import { type HostView, type Nic, selectNic } from '../../../../iface/host/nic-s
 import { nicOfPool } from '../../../../iface/host/range-placement.ts';
 import type { DesiredAddress } from '../../../../iface/types.ts';
 import type { Renumberings } from '../../../../ipam/renumber.ts';
-import type { Allocation, Verdict } from '../../../../ipam/types.ts';
+import type { AddressAvailability, Allocation } from '../../../../ipam/types.ts';
 import type { KubeCluster } from '../../../../kube/io/cluster.ts';
 import type { ServiceKey } from '../../../../kube/types.ts';
 import type { Ip } from '../../../../lib/ip.ts';
@@ -27,7 +27,7 @@ export type LeaseServiceOptions = {
   /** Whether this host has the address. */
   readonly isHeld: (ip: Ip) => boolean;
   /** Whether a Service can have the free address. */
-  readonly verdict: (ip: Ip) => Verdict;
+  readonly verdict: (ip: Ip) => AddressAvailability;
   readonly random: Random;
   readonly onChange: () => void;
   readonly logger: Logger;

@@ -19,7 +19,7 @@ import {
   removeSpreadTable,
   renewAddresses,
   replaceSpreadTable,
-  type SharedAddress,
+  type SpreadAddressEntry,
   type SpreadRules,
 } from '../nft/spread-table.ts';
 
@@ -52,7 +52,7 @@ export class SpreadDriver {
   async update(
     spread: SpreadRules,
     search: SearchRules,
-    addresses: readonly SharedAddress[],
+    addresses: readonly SpreadAddressEntry[],
   ): Promise<string | undefined> {
     const wanted = { spread: JSON.stringify(spread), search: JSON.stringify(search) };
     const isNew = wanted.spread !== this.#present?.spread;
@@ -73,7 +73,7 @@ export class SpreadDriver {
   }
 
   /** Keeps the rules as they are, also those of an earlier process, and these addresses in them. */
-  async renew(addresses: readonly SharedAddress[]): Promise<void> {
+  async renew(addresses: readonly SpreadAddressEntry[]): Promise<void> {
     if (this.#socket.isOpen) await this.#socket.change(renewAddresses(addresses));
   }
 

@@ -1,7 +1,7 @@
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 import type { Config } from '../../../../config/types.ts';
 import type { Election } from '../../../../election/election.ts';
-import type { Place } from '../../../../election/ownership/eligibility.ts';
+import type { AddressPlacement } from '../../../../election/ownership/eligibility.ts';
 import { segmentKey } from '../../../../election/segment-key.ts';
 import type { AddressState, EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
@@ -26,7 +26,7 @@ import type { KeptConnections } from '../../kept-connections/io/kept-connections
 import { KEPT_MS } from '../../kept-connections/owner-history.ts';
 import { FormerSpreadHosts } from '../former-spread-hosts.ts';
 import { NearHosts, type Neighbour } from '../near-hosts.ts';
-import type { SharedAddress } from '../nft/spread-table.ts';
+import type { SpreadAddressEntry } from '../nft/spread-table.ts';
 import { nodePortsOf } from '../node-ports.ts';
 import {
   limitSets,
@@ -556,7 +556,7 @@ export class Spreading implements Part {
 
   /** The nodes without lbd that serve an address. Its owner decides which of them are there: it has to reach them. */
   #nodesFor(
-    place: Place,
+    place: AddressPlacement,
     subnet: Prefix,
     owner: MemberName,
     hosts: readonly Neighbour[],
@@ -574,7 +574,7 @@ export class Spreading implements Part {
     return (this.#options.lifetimeMs() || PERMANENT_MS) + AFTERWARDS_MS;
   }
 
-  #heldAddresses(now: Instant): readonly SharedAddress[] {
+  #heldAddresses(now: Instant): readonly SpreadAddressEntry[] {
     const { isHeld, isNode } = this.#options;
     // Without kube-proxy, this host would refuse connections to an address that it has just got: it needs the rules before.
     const needsAll = !isNode();

@@ -82,7 +82,7 @@ export type SpreadPortEntry = {
   readonly shares: number;
 };
 
-export type SharedAddress = {
+export type SpreadAddressEntry = {
   readonly ip: Ip;
   /** How long the kernel goes on without lbd. */
   readonly timeoutMs: number;
@@ -144,7 +144,7 @@ export function removeSpreadTable(): readonly NetfilterRequest[] {
 /** Replaces the table. The kernel makes all changes at once, so no packet misses its rules. */
 export function* replaceSpreadTable(
   rules: SpreadRules,
-  addresses: readonly SharedAddress[],
+  addresses: readonly SpreadAddressEntry[],
 ): Iterable<NetfilterRequest> {
   const { macs, nics, shares, ports, trials, seed } = rules;
   yield* TABLE.replace();
@@ -221,12 +221,12 @@ export function* replaceSpreadTable(
 }
 
 /** Sets how long the kernel goes on for each address. Others end at once. */
-export function* renewAddresses(addresses: readonly SharedAddress[]): Iterable<NetfilterRequest> {
+export function* renewAddresses(addresses: readonly SpreadAddressEntry[]): Iterable<NetfilterRequest> {
   for (const family of BOTH) yield TABLE.empty(`addresses-${family}`);
   yield* addAddresses(addresses);
 }
 
-function* addAddresses(addresses: readonly SharedAddress[]): Iterable<NetfilterRequest> {
+function* addAddresses(addresses: readonly SpreadAddressEntry[]): Iterable<NetfilterRequest> {
   for (const family of BOTH)
     yield* TABLE.add(
       `addresses-${family}`,

@@ -4,7 +4,7 @@ import type { PoolConfig } from '../../../../../src/config/types.ts';
 import { HostPool } from '../../../../../src/daemon/act/allocation/host-pool.ts';
 import { hasLbdTag, viewHost } from '../../../../../src/iface/host/nic-selection.ts';
 import { IFA_F_DEPRECATED, IFA_F_TEMPORARY } from '../../../../../src/iface/netlink/netlink-constants.ts';
-import type { Verdict } from '../../../../../src/ipam/types.ts';
+import type { AddressAvailability } from '../../../../../src/ipam/types.ts';
 import { ALLOCATED, HOST_ADDRESS, type Service } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import type { Instant } from '../../../../../src/lib/time.ts';
@@ -15,7 +15,7 @@ const OLD = '10.0.0.1' as Ip;
 const NEW = '10.0.0.9' as Ip;
 const HOST_POOL = { ...pool('default', [], true, { isOfHost: true }), addresses: ['host'] };
 const CONDITIONS = { [ALLOCATED]: { status: 'True', reason: HOST_ADDRESS, message: '' } } as const;
-const ANSWERS: Verdict = { kind: 'blocked', reason: 'answers already' };
+const ANSWERS: AddressAvailability = { kind: 'blocked', reason: 'answers already' };
 
 const of = (name: string, change: ServiceChange) => service(name, { conditions: CONDITIONS, ...change });
 
@@ -26,7 +26,7 @@ class Bench {
   /** What the host says of port 8080. */
   listens: string | undefined;
   /** What lbd knows of port 9000 at 127.0.0.2. At the host's address, the Service itself answers there. */
-  hostPort: Verdict = { kind: 'unknown' };
+  hostPort: AddressAvailability = { kind: 'unknown' };
   nowMs = 0;
   readonly pool = new HostPool({
     host: 'h1',
@@ -38,7 +38,7 @@ class Bench {
     ports: {
       refresh: () => {},
       inUse: ({ port }) => (port === 22 ? 'is for SSH' : port === 8_080 ? this.listens : undefined),
-      judge: ({ port }, ip): Verdict => {
+      judge: ({ port }, ip): AddressAvailability => {
         if (port === 9_000) return ip === '127.0.0.2' ? this.hostPort : ANSWERS;
         return port === 8_080 && this.listens
           ? { kind: 'blocked', reason: this.listens }
@@ -212,7 +212,7 @@ test('only a port that a Service gets later takes the address from it', () => {
 
 test('a Service that gets the hostPort of a pod loses the address, and keeps it while only the Service answers there', () => {
   const web = (port: number, status = [OLD]) => of('web', { status, ports: [{ protocol: 'TCP', port }] });
-  const changed = (hostPort: Verdict) => {
+  const changed = (hostPort: AddressAvailability) => {
     const bench = new Bench();
     bench.services = [web(80)];
     bench.ranges();

@@ -11,7 +11,7 @@ import {
   withPlainNodes,
 } from '../../../../../src/daemon/features/spread/spread-plan.ts';
 import type { SearchRole } from '../../../../../src/daemon/features/spread/tags.ts';
-import type { Place } from '../../../../../src/election/ownership/eligibility.ts';
+import type { AddressPlacement } from '../../../../../src/election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
@@ -30,7 +30,7 @@ function address(subnet: number, last: number, more: Partial<SpreadAddress> = {}
   return {
     ip: `10.0.${subnet}.${last}` as Ip,
     owner: 'h1' as MemberName,
-    place: { nodes: undefined } as Place,
+    place: { nodes: undefined } as AddressPlacement,
     yieldingNodes: new Map(),
     ports: [{ protocol: IPPROTO_TCP, port: 80, by: 'connection' }],
     nic: { ifIndex: 2 as IfIndex, name: 'eth0' },
@@ -127,7 +127,7 @@ test('limitSets() leaves the lowest addresses of each owner their hosts; one hos
   const of = (last: number, owner: string, spreadHosts: readonly number[], obstacle?: SpreadObstacle) =>
     address(1, last, {
       owner: owner as MemberName,
-      place: { nodes: new Set() as ReadonlySet<string> } as Place,
+      place: { nodes: new Set() as ReadonlySet<string> } as AddressPlacement,
       spreadHosts: new Set(spreadHosts.flatMap((index) => hosts[index] ?? [])),
       obstacles: new Map(obstacle === undefined ? [] : [[owner as MemberName, obstacle]]),
     });

@@ -11,7 +11,7 @@ import {
   withSpreadHosts,
 } from '../../../../../src/daemon/features/spread/status.ts';
 import { unspreadClient } from '../../../../../src/daemon/tell/explain.ts';
-import type { Place } from '../../../../../src/election/ownership/eligibility.ts';
+import type { AddressPlacement } from '../../../../../src/election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
@@ -36,7 +36,7 @@ function facts({
   const address: SpreadAddress = {
     ip: '192.0.2.10' as Ip,
     owner: 'h1' as MemberName,
-    place: { nodes: undefined } as Place,
+    place: { nodes: undefined } as AddressPlacement,
     yieldingNodes: new Map(),
     ports: [
       { protocol: IPPROTO_TCP, port: 80, by: 'connection' },
@@ -152,7 +152,7 @@ test('spreadStatus() says why an owner that is no node does not use a node witho
     isLast: false,
   }));
   const { address, ...more } = facts({ spreadHosts: ['h2'], obstacles: [['h1', 'no-node']] });
-  const place = { nodes: new Set(['n1', 'n3']) as ReadonlySet<string> } as Place;
+  const place = { nodes: new Set(['n1', 'n3']) as ReadonlySet<string> } as AddressPlacement;
   const edge = { ...more, address: { ...address, place } };
   assert.deepEqual(spreadStatus({ ...edge, nodes: known }).hosts.slice(-3), [
     { name: 'n1', share: 0, reason: 'it is excluded from load balancing' },

@@ -11,13 +11,13 @@ import {
   type SpreadingOptions,
 } from '../../../../../../src/daemon/features/spread/io/spreading.ts';
 import type {
-  SharedAddress,
+  SpreadAddressEntry,
   SpreadRules,
 } from '../../../../../../src/daemon/features/spread/nft/spread-table.ts';
 import { spreadTerms } from '../../../../../../src/daemon/features/spread/spread-ports.ts';
 import { type SpreadState, spreadTags } from '../../../../../../src/daemon/features/spread/tags.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
-import type { Place } from '../../../../../../src/election/ownership/eligibility.ts';
+import type { AddressPlacement } from '../../../../../../src/election/ownership/eligibility.ts';
 import type { Member, MemberName, Silence } from '../../../../../../src/election/types.ts';
 import { advertisedStates, advertisedUnready } from '../../../../../../src/election/wire/unready.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
@@ -107,7 +107,7 @@ const NODE = {
 type Work = {
   readonly rules: SpreadRules;
   readonly witnesses: readonly Ip[];
-  readonly held: readonly SharedAddress[];
+  readonly held: readonly SpreadAddressEntry[];
   /** After its end. */
   readonly spreading: Spreading;
 };
@@ -151,7 +151,7 @@ async function workOfHeir(
     settling: { isSettled: true },
     items: new Map([[IP, { place: {} }]]),
     eligibility: {
-      spreadHosts: ({ nodes }: Pick<Place, 'nodes'>, serves: (name: MemberName) => boolean) =>
+      spreadHosts: ({ nodes }: Pick<AddressPlacement, 'nodes'>, serves: (name: MemberName) => boolean) =>
         new Set([...(nodes ?? [])].filter((name) => serves(name as MemberName))),
     },
   };
@@ -190,7 +190,7 @@ async function workOfHeir(
     },
     driver: {
       hasEarlierRules: false,
-      update: async (rules: SpreadRules, _search: unknown, held: readonly SharedAddress[]) =>
+      update: async (rules: SpreadRules, _search: unknown, held: readonly SpreadAddressEntry[]) =>
         updated.resolve({ rules, held }),
       serve: done,
       reach: done,
