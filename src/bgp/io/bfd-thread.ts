@@ -20,7 +20,7 @@ import { RawSocket } from '../../sys/sockets/socket.ts';
 import { isSystemError } from '../../sys/system-error.ts';
 import { type BfdEvent, type BfdState, bfdRoutine, initialBfd, stepBfd } from '../bfd.ts';
 import { BFD_BYTES, BFD_MULTIHOP_PORT, BFD_SINGLE_HOP_PORT, decodeBfd } from '../bfd-codec.ts';
-import type { BfdSessionRestartState } from '../remains.ts';
+import type { BfdSessionRestartState } from '../restart-state.ts';
 import { udpPortHolder } from './other-programs.ts';
 
 /**

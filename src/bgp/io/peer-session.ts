@@ -17,7 +17,7 @@ import {
   stepSession,
 } from '../fsm.ts';
 import { KEEPALIVE_MESSAGE, MessageStream } from '../messages.ts';
-import type { PeerRestartState } from '../remains.ts';
+import type { PeerRestartState } from '../restart-state.ts';
 import type { BgpError, NextHops, RouteAttributes, Session } from '../types.ts';
 import { Connection, type ConnectionListener, type ConnectionTarget } from './connection.ts';
 

@@ -33,7 +33,7 @@ import {
   type PeerTarget,
   peersOf,
 } from '../peers.ts';
-import type { BfdSessionRestartState, PeerRestartState, RestartState } from '../remains.ts';
+import type { BfdSessionRestartState, PeerRestartState, RestartState } from '../restart-state.ts';
 import type { AdvertisableRoute } from '../routes.ts';
 import { type ExportDecision, PeerRules, type Subject } from '../rules.ts';
 import type { Asn, BgpError, NextHops, Route, RouteAttributes, Session } from '../types.ts';

@@ -3,7 +3,12 @@ import { ADMINISTRATIVE_SHUTDOWN } from '../../bgp/constants.ts';
 import { Speaker } from '../../bgp/io/speaker.ts';
 import { cease } from '../../bgp/notification.ts';
 import { type HostSeen, unnumberedNics } from '../../bgp/peers.ts';
-import { formatRemains, NO_RESTART_STATE, parseRemains, type RestartState } from '../../bgp/remains.ts';
+import {
+  formatRestartState,
+  NO_RESTART_STATE,
+  parseRestartState,
+  type RestartState,
+} from '../../bgp/restart-state.ts';
 import {
   type AdvertisableRoute,
   advertisableRoutes,
@@ -157,7 +162,7 @@ export class BgpService implements Part {
         : new StateFileWriter({
             path,
             text: () =>
-              formatRemains({
+              formatRestartState({
                 ...(this.#handedOver ?? this.#speaker?.restartState() ?? NO_RESTART_STATE),
                 isIncomplete: this.#isSilent,
               }),
@@ -525,7 +530,7 @@ type Leaving = {
 /** Undefined when there is a file that lbd cannot use. */
 function readRestartState(path: string, logger: Logger): RestartState | undefined {
   try {
-    const restartState = parseRemains(readStateFile(path, RESTART_STATE_BYTES_MAX));
+    const restartState = parseRestartState(readStateFile(path, RESTART_STATE_BYTES_MAX));
     if (restartState === NO_RESTART_STATE) throw new Error('it is damaged, or has another format');
     return restartState;
   } catch (error) {

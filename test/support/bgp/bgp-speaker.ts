@@ -2,7 +2,7 @@ import { createInterface } from 'node:readline';
 import { readPassword } from '../../../src/bgp/io/password.ts';
 import { Speaker } from '../../../src/bgp/io/speaker.ts';
 import type { HostSeen } from '../../../src/bgp/peers.ts';
-import { NO_RESTART_STATE } from '../../../src/bgp/remains.ts';
+import { NO_RESTART_STATE } from '../../../src/bgp/restart-state.ts';
 import type { AdvertisableRoute } from '../../../src/bgp/routes.ts';
 import { familyOf, type Ip, type Prefix, parseIp } from '../../../src/lib/ip.ts';
 import { labTimeMs } from '../lab/lab-time.ts';

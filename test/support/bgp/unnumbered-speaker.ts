@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline';
 import { Speaker } from '../../../src/bgp/io/speaker.ts';
 import { unnumberedNics } from '../../../src/bgp/peers.ts';
-import { NO_RESTART_STATE } from '../../../src/bgp/remains.ts';
+import { NO_RESTART_STATE } from '../../../src/bgp/restart-state.ts';
 import { hostSeen } from '../../../src/daemon/facts/host-seen.ts';
 import { Rtnetlink } from '../../../src/iface/io/netlink/rtnetlink.ts';
 import { RouterDiscovery } from '../../../src/iface/io/router-discovery.ts';

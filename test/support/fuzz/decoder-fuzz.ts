@@ -4,7 +4,7 @@ import { MAX_MESSAGE_BYTES } from '../../../src/bgp/constants.ts';
 import { initialSession, type SessionEvent, sessionDeadline, stepSession } from '../../../src/bgp/fsm.ts';
 import { MessageStream } from '../../../src/bgp/messages.ts';
 import type { OwnOpen } from '../../../src/bgp/open.ts';
-import { formatRemains, NO_RESTART_STATE, parseRemains } from '../../../src/bgp/remains.ts';
+import { formatRestartState, NO_RESTART_STATE, parseRestartState } from '../../../src/bgp/restart-state.ts';
 import type { Asn } from '../../../src/bgp/types.ts';
 import { assert } from '../../../src/lib/assert.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
@@ -101,8 +101,8 @@ const BFD: DecoderFuzz = {
       assert(everyMs > 0 && Number.isFinite(everyMs), `a packet every ${everyMs} ms`);
       assert(detectMs === undefined || detectMs > 0, `silence after ${detectMs} ms`);
       if (random() < REMAINS_SHARE) {
-        const { bfd } = parseRemains(
-          formatRemains({ ...NO_RESTART_STATE, bfd: [{ key: '', port: 1, state }] }),
+        const { bfd } = parseRestartState(
+          formatRestartState({ ...NO_RESTART_STATE, bfd: [{ key: '', port: 1, state }] }),
         );
         assert(bfd[0]?.state.status === state.status, 'the next lbd cannot continue the session');
       }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { cpSync, globSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
-import { formatRemains, parseRemains } from '../../../src/bgp/remains.ts';
+import { formatRestartState, parseRestartState } from '../../../src/bgp/restart-state.ts';
 import { DrainFile } from '../../../src/daemon/act/gossip/drain-file.ts';
 import { loadSysctlsBefore } from '../../../src/daemon/act/network/sysctl-record.ts';
 import { FormerAddressFile, formerText } from '../../../src/daemon/facts/hosts/former-address-file.ts';
@@ -102,7 +102,7 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
   'sysctls.json': ({ directory }) => Object.fromEntries(loadSysctlsBefore(directory)),
   'trials.json': ({ directory }) => ({ owners: new TrialRecord(directory, logger).owners }),
   'run/bgp.json': ({ directory }) =>
-    JSON.parse(formatRemains(parseRemains(readFileSync(join(directory, 'run/bgp.json'), 'utf8')))),
+    JSON.parse(formatRestartState(parseRestartState(readFileSync(join(directory, 'run/bgp.json'), 'utf8')))),
   'run/failed-start.json': async ({ directory, t }) => {
     t.mock.timers.enable({ apis: ['setTimeout'] });
     const paused = afterFailedStart('no pool', [], { RUNTIME_DIRECTORY: join(directory, 'run') });

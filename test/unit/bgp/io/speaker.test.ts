@@ -4,7 +4,7 @@ import { type AddressInfo, createServer, type Server, type Socket } from 'node:n
 import { after, describe, test } from 'node:test';
 import { Speaker, type SpeakerOptions } from '../../../../src/bgp/io/speaker.ts';
 import type { HostSeen } from '../../../../src/bgp/peers.ts';
-import { NO_RESTART_STATE, type PeerRestartState } from '../../../../src/bgp/remains.ts';
+import { NO_RESTART_STATE, type PeerRestartState } from '../../../../src/bgp/restart-state.ts';
 import type { BgpConfig, BgpPeerConfig } from '../../../../src/config/types.ts';
 import { LbdError } from '../../../../src/lib/errors.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';

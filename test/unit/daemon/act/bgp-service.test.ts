@@ -4,7 +4,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { GRACEFUL_SHUTDOWN } from '../../../../src/bgp/constants.ts';
-import { formatRemains, NO_RESTART_STATE, type PeerRestartState } from '../../../../src/bgp/remains.ts';
+import {
+  formatRestartState,
+  NO_RESTART_STATE,
+  type PeerRestartState,
+} from '../../../../src/bgp/restart-state.ts';
 import { toBgp } from '../../../../src/config/config.ts';
 import { bgpSchema } from '../../../../src/config/schema/bgp-schema.ts';
 import type { BgpConfig, Config } from '../../../../src/config/types.ts';
@@ -72,7 +76,7 @@ function setUp(
   if (peers.length > 0)
     writeFileSync(
       join(directory, 'bgp.json'),
-      peers === 'damaged' ? '{' : formatRemains({ ...NO_RESTART_STATE, peers }),
+      peers === 'damaged' ? '{' : formatRestartState({ ...NO_RESTART_STATE, peers }),
     );
   const web = service('web');
   const held = new Set<Ip>([IP]);

@@ -46,7 +46,13 @@ export const NO_RESTART_STATE: RestartState = { peers: [], bfd: [], routers: new
 
 const FORMAT = 1;
 /** Writes attributes once for all routes that share them, and a list of routes once for all peers that have the same. */
-export function formatRemains({ peers, bfd, routers, formerGateways, isIncomplete }: RestartState): string {
+export function formatRestartState({
+  peers,
+  bfd,
+  routers,
+  formerGateways,
+  isIncomplete,
+}: RestartState): string {
   const attributes = new Index<RouteAttributes>();
   const tables = new Index<readonly (readonly [string, number])[]>();
   const written = peers.map(({ told, unfinished, ...rest }) => ({
@@ -72,8 +78,8 @@ export function formatRemains({ peers, bfd, routers, formerGateways, isIncomplet
   return `${JSON.stringify(document)}\n`;
 }
 
-/** Reads a text of `formatRemains()`. Returns nothing for any other text. Never throws. */
-export function parseRemains(written: string): RestartState {
+/** Reads a text of `formatRestartState()`. Returns nothing for any other text. Never throws. */
+export function parseRestartState(written: string): RestartState {
   try {
     const { attributes, ...document } = DOCUMENT.parse(JSON.parse(written));
     const tables = z.compile(z.array(z.array(routeWith(attributes)))).parse(document.tables);

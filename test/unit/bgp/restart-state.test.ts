@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { initialBfd } from '../../../src/bgp/bfd.ts';
 import {
-  formatRemains,
+  formatRestartState,
   NO_RESTART_STATE,
-  parseRemains,
+  parseRestartState,
   type RestartState,
-} from '../../../src/bgp/remains.ts';
+} from '../../../src/bgp/restart-state.ts';
 import type { Route, RouteAttributes } from '../../../src/bgp/types.ts';
 import { type Ip, ipFromNumber } from '../../../src/lib/ip.ts';
 import { OWN, PLAIN } from './support.ts';
@@ -70,7 +70,7 @@ function restartState(told: readonly Route[]): RestartState {
 describe('the saved state of BGP sessions', () => {
   test('is read as it was written', () => {
     const written = restartState([...routes(3, PLAIN), ...routes(2, COLOURED)]);
-    const read = parseRemains(formatRemains(written));
+    const read = parseRestartState(formatRestartState(written));
     // JSON drops undefined fields.
     assert.deepEqual(JSON.parse(JSON.stringify(read)), JSON.parse(JSON.stringify(written)));
     assert.equal(read.peers[0]?.unfinished.length, 3);
@@ -78,28 +78,31 @@ describe('the saved state of BGP sessions', () => {
 
   test('is read without former gateways, which an older lbd does not write', () => {
     const { formerGateways, ...rest } = restartState(routes(1, PLAIN));
-    const document = JSON.parse(formatRemains({ ...rest, formerGateways }));
-    const read = parseRemains(JSON.stringify({ ...document, formerGateways: undefined }));
+    const document = JSON.parse(formatRestartState({ ...rest, formerGateways }));
+    const read = parseRestartState(JSON.stringify({ ...document, formerGateways: undefined }));
     assert.equal(read.peers.length, 2);
     assert.deepEqual(read.formerGateways, []);
   });
 
   test('has each route once, however many peers it was announced to', () => {
-    const one = formatRemains({
+    const one = formatRestartState({
       ...restartState(routes(1_000, COLOURED)),
       peers: restartState(routes(1_000, COLOURED)).peers.slice(0, 1),
     });
-    const two = formatRemains(restartState(routes(1_000, COLOURED)));
+    const two = formatRestartState(restartState(routes(1_000, COLOURED)));
     assert.ok(two.length - one.length < 1_000, `${one.length} and ${two.length}`);
   });
 
   test('is ignored when the file is truncated anywhere, or of another version', () => {
-    const text = formatRemains(restartState(routes(2, PLAIN)));
+    const text = formatRestartState(restartState(routes(2, PLAIN)));
     for (let length = 0; length < text.length - 1; length += 7) {
-      assert.deepEqual(parseRemains(text.slice(0, length)), NO_RESTART_STATE);
+      assert.deepEqual(parseRestartState(text.slice(0, length)), NO_RESTART_STATE);
     }
-    assert.deepEqual(parseRemains(text.replace('"format":1', '"format":2')), NO_RESTART_STATE);
-    assert.deepEqual(parseRemains(text.replace('"asn":64512', '"asn":"x"')), NO_RESTART_STATE);
-    assert.deepEqual(parseRemains(text.replaceAll('203.0.113.1/32', '203.0.113.1/99')), NO_RESTART_STATE);
+    assert.deepEqual(parseRestartState(text.replace('"format":1', '"format":2')), NO_RESTART_STATE);
+    assert.deepEqual(parseRestartState(text.replace('"asn":64512', '"asn":"x"')), NO_RESTART_STATE);
+    assert.deepEqual(
+      parseRestartState(text.replaceAll('203.0.113.1/32', '203.0.113.1/99')),
+      NO_RESTART_STATE,
+    );
   });
 });
