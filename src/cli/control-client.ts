@@ -195,6 +195,9 @@ function parseJson(body: string): unknown {
 }
 
 async function ask(socket: string, method: 'GET' | 'POST', path: string, timeoutMs: number): Promise<string> {
+  // Without a path, node:http would connect to port 80 of this host.
+  if (socket === '')
+    throw new LbdError('control.no-socket', '--socket: expected the path of a socket, got ""');
   const answer = await request(socket, method, path, timeoutMs).catch((thrown: unknown) => {
     throw explain(thrown, socket, thrown instanceof RequestTimeout ? timeoutMs : undefined);
   });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { chmodSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:net';
+import { createServer, Socket } from 'node:net';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { asStatusDocument, fetchStatus } from '../../../src/cli/control-client.ts';
@@ -34,6 +34,15 @@ test('fetchStatus() says that lbd is not running when there is no socket', async
     code: 'control.no-socket',
     message: `no socket /nonexistent/lbd.sock: lbd is not running here, or listens elsewhere; ${LOOK}`,
   });
+});
+
+test('fetchStatus() refuses an empty socket path, and connects to nothing', async (context) => {
+  const connect = context.mock.method(Socket.prototype, 'connect', () => assert.fail('it connects'));
+  assert.deepEqual(await failureOf(fetchStatus('')), {
+    code: 'control.no-socket',
+    message: '--socket: expected the path of a socket, got ""',
+  });
+  assert.equal(connect.mock.callCount(), 0);
 });
 
 test('fetchStatus() reports a leftover socket that no process listens on', async (context) => {
