@@ -31,13 +31,22 @@ export function runBounded(
   const chunks: Buffer[] = [];
   let size = 0;
   let complaint = '';
-  let cut: string | undefined;
+  const finish = (status: number | null, cut?: string): void => {
+    clearTimeout(timer);
+    try {
+      resolve(outputOf(program, { status, bytes: Buffer.concat(chunks), complaint, cut }));
+    } catch (error) {
+      reject(error);
+    }
+  };
   const end = (reason: string): void => {
-    cut ??= reason;
     child.kill('SIGKILL');
     // A child of the program may still hold the pipes.
     child.stdout.destroy();
     child.stderr.destroy();
+    // A program in uninterruptible sleep survives the signal. lbctl must not wait for it.
+    child.unref();
+    finish(null, reason);
   };
   const timer = setTimeout(() => end(`after ${timeoutMs / 1_000} s`), timeoutMs);
   child.stdout.on('data', (chunk: Buffer) => {
@@ -52,14 +61,7 @@ export function runBounded(
     clearTimeout(timer);
     reject(notStarted(program, error));
   });
-  child.on('close', (status) => {
-    clearTimeout(timer);
-    try {
-      resolve(outputOf(program, { status, bytes: Buffer.concat(chunks), complaint, cut }));
-    } catch (error) {
-      reject(error);
-    }
-  });
+  child.on('close', (status) => finish(status));
   return promise;
 }
 
