@@ -102,8 +102,8 @@ export class Verdicts {
 }
 
 /**
- * Puts off the end of the lease where needed. This host does not learn of renewals when it reaches a member only through
- * others. If the member was heard after its last known lease had ended, it may have renewed the lease just then.
+ * Postpones the end of the lifetime where needed. This host does not learn of renewals when it reaches a member only through
+ * others. If the member was heard after its last known lifetime had expired, it may have renewed its VIPs just then.
  */
 function withLaterLifetime(silence: Silence, lifetimeMs: number | undefined): Silence {
   const { why, lastHeardAt, lifetimeEndsAt } = silence;

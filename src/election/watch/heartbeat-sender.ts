@@ -21,7 +21,7 @@ export class HeartbeatSender {
   #seq: number;
   #pingSeq = WATCH_PING_SEQ;
   /**
-   * The incarnation and the lease in the last heartbeat, and the first heartbeat that carried both. Without a lease,
+   * The incarnation and the lifetime in the last heartbeat, and the first heartbeat that carried both. Without a lifetime,
    * this host has no addresses.
    */
   #advertisedIncarnation = 0;
@@ -60,7 +60,7 @@ export class HeartbeatSender {
     return this.#pingSeq;
   }
 
-  /** Whether a peer that has acknowledged heartbeat `seq` knows this host's current incarnation and lease. */
+  /** Whether a peer that has acknowledged heartbeat `seq` knows this host's current incarnation and lifetime. */
   hasAdvertised(seq: number, now: Instant): boolean {
     this.#checkNews(now);
     return seq >= this.#advertisedFrom;

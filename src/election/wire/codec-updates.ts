@@ -76,7 +76,7 @@ const META_UNREADY_ALL = 0x02;
 /** A count and as many hashes follow the lifetime. */
 const META_UNREADY = 0x04;
 const META_UNREADY_BITS = META_UNREADY_ALL | META_UNREADY;
-/** Extension fields end the meta (`codec-extensions.ts`). Builds up to commit 4329bb10 refuse a message with this flag. */
+/** Extension fields end the meta (`codec-extensions.ts`). Older builds, such as 4329bb10, refuse a message with this flag. */
 const META_EXTENSIONS = 0x08;
 const META_FLAGS = META_DRAINED | META_UNREADY_BITS | META_EXTENSIONS;
 /** Why, since when, and how long the addresses stay. */

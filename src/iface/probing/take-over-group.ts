@@ -14,7 +14,7 @@ export const TAKE_OVER_PROBE_INTERVAL_MS = 15;
 export const ASKING_MS = TAKE_OVER_PROBES * TAKE_OVER_PROBE_INTERVAL_MS;
 const POLL_INTERVAL_MS = 50;
 /**
- * Used from LEASE_END_EARLY_MS before the lifetime ends until the kernel has surely removed the addresses. Heartbeats tell
+ * Used from LIFETIME_END_EARLY_MS before the lifetime ends until the kernel has surely removed the addresses. Heartbeats tell
  * the end of the lifetime to some ms.
  */
 const LIFETIME_END_POLL_INTERVAL_MS = 5;

@@ -16,7 +16,7 @@ export type SearchRole = 'passes-on' | 'leaving' | 'ended' | 'never';
 export type SpreadState = {
   /** It is a node, so kube-proxy serves Services there. */
   readonly isNode: boolean;
-  /** It can neither share out its addresses nor serve those of others. */
+  /** It can neither spread its VIPs nor serve those of others. */
   readonly proxy?: EbpfProxy | undefined;
   /** All hosts have to have the same: for addresses of Services, and for those of [[address]]. Empty: no address is served by several hosts now. */
   readonly settings: readonly string[];
@@ -25,7 +25,7 @@ export type SpreadState = {
   readonly triedBy: readonly MemberName[];
   /** Owners for whose addresses clients do not get its answers. */
   readonly blockedBy: readonly MemberName[];
-  /** It is no node, and may own shared addresses whose endpoints are on other nodes: no older lbd is in its subnets. */
+  /** It is not a node, and may own spread VIPs whose endpoints are on other nodes: no older lbd is in its subnets. */
   readonly ownsForNodes: boolean;
   /** Nodes without lbd that do not answer it, by their own addresses. */
   readonly silentNodes: readonly Ip[];

@@ -93,7 +93,7 @@ export type EgressOptions = {
   readonly kept: Pick<KeptConnections, 'useAlso' | 'answers'>;
   /** Has the election claim or release a block of ports. */
   readonly order: (order: BlockOrder) => void;
-  /** Has gossip tell the others what is in `advertised`. */
+  /** Call it when `advertised` changed. */
   readonly announce: () => void;
   readonly tryConnection: TrialsOptions['run'];
   readonly driver: Pick<EgressDriver, 'hasEarlierRules' | 'earlier' | 'update' | 'remove' | 'close'>;

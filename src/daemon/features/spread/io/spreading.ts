@@ -91,7 +91,7 @@ export type SpreadingOptions = {
   readonly proxy: () => EbpfProxy | undefined;
   /** The same number on all hosts, made of the gossip key. */
   readonly seed: () => number;
-  /** Has gossip tell the others what is in `advertised`. */
+  /** Call it when `advertised` changed. */
   readonly announce: () => void;
   /** Whether the check of each [[address]] passes here. */
   readonly states: () => ReadonlyMap<string, AddressState>;
