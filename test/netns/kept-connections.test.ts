@@ -49,6 +49,13 @@ describe('connections to a local address that moves', { skip: SKIP }, () => {
   after(() => cluster?.close());
 
   async function serve(name: string, policy: 'Cluster' | 'Local', families: readonly string[] = ['IPv4']) {
+    // While hosts disagree about the last undrain, two of them may claim the new VIP, and its first owner loses it again.
+    for (const host of cluster.hosts)
+      await cluster
+        .lbd(host)
+        .waitForStatus(({ election }) => election?.members.every(({ drained }) => !drained), {
+          describe: `${host.name} to know that no host is drained`,
+        });
     const served = await cluster.serve({ name, spec: { ipFamilies: families } });
     await nodes.serve({ [served.ip]: policy });
     await untilOthersPrepared(cluster, served.ip, served.owner);
