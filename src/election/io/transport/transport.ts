@@ -285,8 +285,8 @@ export class Transport {
   #refuse(why: StreamFailure | 'source' | `malformed-${string}`, address: string): void {
     const count = (this.#refused.get(why) ?? 0) + 1;
     this.#refused.set(why, count);
-    // Only count these: most are duplicates, or come in floods.
-    if (why === 'replayed' || why === 'own') return;
+    // Only count these: most are duplicates, or come in floods. An echo is unasked when an outage or a pause has delayed it.
+    if (why === 'replayed' || why === 'own' || why === 'unasked') return;
     const nowMs = this.#nowMs();
     this.#rememberRefusal(why, address, nowMs);
     const loggedAtMs = this.#refusalLoggedAtMs.get(why);

@@ -8,6 +8,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Envelope } from '../../../../../src/election/io/sealing/envelope.ts';
 import { type GossipKey, newKey } from '../../../../../src/election/io/sealing/key-ring.ts';
 import { SealedStream } from '../../../../../src/election/io/sealing/sealed-stream.ts';
+import { Sealer } from '../../../../../src/election/io/sealing/sealer.ts';
 import { newPulseKey } from '../../../../../src/election/io/transport/pulses.ts';
 import {
   type Arrival,
@@ -527,6 +528,21 @@ test('packets under another key or label have no effect, and are logged once for
   ]);
   assert.deepEqual(bob.events, []);
   assert.deepEqual(bob.transport.counters().sessions, { proven: 0, unproven: 0, held: 0 });
+});
+
+test('an echo that no challenge waits for, as after an outage, is counted and is no warning', async () => {
+  const bob = await start('bob', BOB_IP);
+  const sealer = () => new Sealer<undefined>(new Envelope('default', KEYS), () => 0);
+  const [alice, earlier] = [sealer(), sealer()];
+  const challenge = earlier.open(Buffer.from(alice.seal(Buffer.of(1))), undefined);
+  assert.ok(challenge.kind === 'held' && challenge.answer !== undefined);
+  const echo = alice.open(Buffer.from(challenge.answer), undefined);
+  assert.ok(echo.kind === 'challenged');
+  const socket = createSocket('udp4');
+  closers.push(() => socket.close());
+  socket.send(echo.answer, PORT, BOB_IP);
+  assert.equal(await bob.refusals('unasked'), 1);
+  assert.deepEqual([bob.warnings, bob.transport.refusals(60_000)], [[], []]);
 });
 
 test('a datagram that is not from lbd is refused', async () => {
