@@ -231,6 +231,8 @@ protocol bgp uplink { connect delay time 1; local ${host.ip} as 64512; neighbor 
         await waitFor(async () => (await peersOf(host)).filter(isUp).length === 3, {
           describe: 'sessions with both gateways and the core router',
         });
+        const names = (await peersOf(host)).map(({ name }) => name);
+        assert.ok(names.includes(`gateway ${second.host.ip}`), `after a ${how}: ${names.join(', ')}`);
       }
       for (const { routes } of [first, second, core])
         assert.deepEqual(routes.lossesSince(vipOf(host), sinceMs), [], service.output);

@@ -264,7 +264,7 @@ export class Speaker {
       if (!isGateway(known.config) || !(isConfigured || isFormer)) continue;
       const target = isConfigured ? known : this.#withPresentSettings(known);
       if (target === undefined) continue;
-      const { config, address, nic, ruleName } = target;
+      const { config, address, nic } = target;
       const seenAt = lastUp(session, upAt);
       // A router has one session with this host, also when its settings changed.
       const isWanted = [...wanted.values()].some((each) => each.address === address && each.nic === nic);
@@ -272,9 +272,8 @@ export class Speaker {
       const hasOther = [...wanted].some(
         ([other, each]) => isDeepStrictEqual(each.config, config) && isEstablished(this.#peers.get(other)),
       );
-      const name = ruleName === address ? ruleName : `${ruleName} ${address}`;
       if (!hasOther || now <= after(seenAt, config.holdTimeMs))
-        former.set(this.#sessionKey(target), { ...target, name });
+        former.set(this.#sessionKey(target), asFormer(target));
     }
     const holdTimes = [...former.values()].map(({ config }) => config.holdTimeMs);
     this.#formerTimer.set(former.size === 0 ? NEVER : after(now, Math.max(...holdTimes)));
@@ -299,7 +298,7 @@ export class Speaker {
   #inheritedGateways(wanted: ReadonlyMap<string, PeerTarget>): readonly (readonly [string, PeerTarget])[] {
     if (this.#restartState.size === 0) return [];
     return this.#gatewayTargets(this.#options.restartState.formerGateways)
-      .map((target) => [this.#sessionKey(target), target] as const)
+      .map((target) => [this.#sessionKey(target), asFormer(target)] as const)
       .filter(([key]) => this.#restartState.has(key) && !wanted.has(key));
   }
 
@@ -781,4 +780,10 @@ export function connectionName(sessionKey: string): string {
 function numberOf(hostName: string): Ip {
   const number = createHash('sha256').update(hostName).digest().readUInt32BE(0);
   return ipFromNumber('v4', BigInt(number || 1));
+}
+
+/** The present gateway has the configured name, so a former one is named with its IP. */
+function asFormer(target: PeerTarget): PeerTarget {
+  const { ruleName, address } = target;
+  return { ...target, name: ruleName === address ? ruleName : `${ruleName} ${address}` };
 }
