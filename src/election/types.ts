@@ -146,7 +146,7 @@ export type AddressHashes = {
 };
 
 /** Why no traffic to virtual addresses reaches a host: it cannot have `kube-lb0`, or none of its BGP sessions is up. */
-export type Outage = 'no-link' | 'no-router';
+export type Outage = 'no-link' | 'no-router' | 'no-ipv6';
 
 /** A network plugin whose eBPF programs serve Services in place of kube-proxy. They take packets before nf_tables sees them. */
 export type EbpfProxy = 'cilium' | 'calico';

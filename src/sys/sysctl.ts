@@ -1,4 +1,4 @@
-import { readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { errorText, LbdError } from '../lib/errors.ts';
 
@@ -43,6 +43,19 @@ export function readSysctlNumber(sysctl: InterfaceSysctl, root?: string): number
   const text = readSysctl(sysctl, root);
   if (/^-?\d+$/.test(text)) return Number(text);
   throw new LbdError('sysctl.not-a-number', `${sysctlPath(sysctl, root)}: expected a number, got "${text}"`);
+}
+
+/** Whether the kernel refuses IPv6 addresses on the interface, or will once it exists. Never throws. */
+export function isIpv6Disabled(name: string, root: string = PROC_SYS): boolean {
+  for (const each of [name, 'default']) {
+    try {
+      return readSysctl({ family: 'ipv6', interface: each, key: 'disable_ipv6' }, root) !== '0';
+    } catch {
+      // There is no such interface.
+    }
+  }
+  // The kernel was booted with ipv6.disable=1, unless all sysctls are hidden.
+  return existsSync(join(root, 'net', 'ipv4'));
 }
 
 /**

@@ -473,10 +473,11 @@ export class Reconciler {
     for (const note of hostAddresses.events()) cluster.event(note);
     // Only the allocator writes these Events, for all hosts.
     const elected = election();
+    const mayBeUnheard = this.#mayBeUnheard();
     const homeless = [
       ...(elected ? homelessAddresses(elected, now()) : []),
       ...homelessIn(this.addressPlan, this.#options.virtual, this.#bgpFacts()),
-    ];
+    ].filter(({ ip }) => !mayBeUnheard(ip));
     yield;
     if (!this.#isRunning) return;
     yield* this.events.unserved([
@@ -607,9 +608,6 @@ export class Reconciler {
     const { host } = config();
     const services = cluster.services();
     const present = virtual.present();
-    const unheard =
-      election &&
-      unheardNodes(election, host.name, cluster.nodes()).difference(addressPlan.wanted.excludedNodes);
     const facts = {
       host: host.name,
       bgp: this.#bgpFacts(),
@@ -618,11 +616,7 @@ export class Reconciler {
       owners: election && answeringHosts(election, now()),
       unserved: unservedServices,
       ofHost: this.#options.hostPool?.whereIs,
-      mayBeUnheard: (ip: Ip) =>
-        local.isStillServed(ip) ||
-        (unheard !== undefined &&
-          unheard.size > 0 &&
-          addressPlan.wanted.addresses.get(ip)?.nodes?.isDisjointFrom(unheard) !== true),
+      mayBeUnheard: this.#mayBeUnheard(),
     };
     const whereOf = (ip: Ip, { key }: Service) => whereIs(ip, key, facts);
     const egressOf = this.#options.features?.egressConditions();
@@ -640,6 +634,20 @@ export class Reconciler {
               egressOf?.(service) ?? null,
             ),
     };
+  }
+
+  /** Tells whether a host that gossip counts as gone may still answer for a VIP. Then no condition and no Event says that none does. */
+  #mayBeUnheard(): (ip: Ip) => boolean {
+    const { cluster, config, local } = this.#options;
+    const election = this.#options.election();
+    const wanted = this.addressPlan?.wanted;
+    if (election === undefined || wanted === undefined) return (ip) => local.isStillServed(ip);
+    const unheard = unheardNodes(election, config().host.name, cluster.nodes()).difference(
+      wanted.excludedNodes,
+    );
+    return (ip) =>
+      local.isStillServed(ip) ||
+      (unheard.size > 0 && wanted.addresses.get(ip)?.nodes?.isDisjointFrom(unheard) !== true);
   }
 
   #bgpFacts(): EndpointFacts | undefined {

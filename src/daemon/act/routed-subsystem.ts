@@ -1,5 +1,6 @@
 import type { WireVerdict } from '../../iface/local/local-types.ts';
-import type { Ip } from '../../lib/ip.ts';
+import { familyOf, type Ip } from '../../lib/ip.ts';
+import { isIpv6Disabled } from '../../sys/sysctl.ts';
 import { AddressPlaces } from '../facts/address-places.ts';
 import { OutageWatch } from '../facts/hosts/outage-watch.ts';
 import type { BgpService } from './bgp-service.ts';
@@ -75,6 +76,9 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
   const outages = new OutageWatch({
     lacksLink: () => virtual.lacksLink,
     lacksRouter: () => bgp.lacksRouter,
+    lacksIpv6: () =>
+      currentConfig().pools.some(({ ranges }) => ranges.some(({ first }) => familyOf(first) === 'v6')) &&
+      isIpv6Disabled(virtual.linkName),
     now: context.now,
     onChange: context.onOwnChange,
   });

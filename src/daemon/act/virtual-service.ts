@@ -117,6 +117,10 @@ export class VirtualService implements Part {
     return this.#driver.statuses();
   }
 
+  get linkName(): string {
+    return this.#driver.interface;
+  }
+
   /** Whether another link has the name of lbd's, or the kernel refuses to make it. */
   get lacksLink(): boolean {
     return this.#driver.lacksLink;

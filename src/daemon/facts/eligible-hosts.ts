@@ -10,6 +10,7 @@ import {
   type Reluctance,
 } from '../../election/ownership/obstacle.ts';
 import { outageOf } from '../../election/wire/unready.ts';
+import { type Family, familyOf } from '../../lib/ip.ts';
 
 /** The hosts as one plan sees them. A snapshot: what explains an address later is what decided about it. */
 export type HostsFacts = {
@@ -30,14 +31,15 @@ export class EligibleHosts {
   /** The same for `isServedByOthers()`. */
   #doOthersServe: boolean | undefined;
   /** The same for `isInOutage()`. */
-  #areAllOut: boolean | undefined;
+  readonly #areAllOut: Partial<Record<Family, boolean>> = {};
   readonly #hasOutage: boolean;
 
   constructor(facts: HostsFacts) {
     this.facts = facts;
     this.#all = [facts.self, ...(facts.others ?? [])];
     this.#byNode = Map.groupBy(this.#all, ({ node }) => node);
-    this.#hasOutage = this.#all.some(({ unready }) => outageOf(unready) !== undefined);
+    // Every outage affects IPv6.
+    this.#hasOutage = this.#all.some(({ unready }) => outageOf(unready, 'v6') !== undefined);
   }
 
   /** Whether another host may soon take addresses of drained hosts: when it has booted and can forward traffic. */
@@ -66,11 +68,12 @@ export class EligibleHosts {
   isInOutage(address: AddressFacts): boolean {
     if (!this.#hasOutage || this.facts.others === undefined) return false;
     const serves = (host: HostFacts) => this.#obstacle(host, address) === undefined;
-    const works = (host: HostFacts) => outageOf(host.unready) === undefined && serves(host);
+    const family = familyOf(address.ip);
+    const works = (host: HostFacts) => outageOf(host.unready, family) === undefined && serves(host);
     const areAllOut = () => !this.#someNear(address, works) && this.#someNear(address, serves);
     if (needsCertainHosts(address)) return areAllOut();
-    this.#areAllOut ??= areAllOut();
-    return this.#areAllOut;
+    this.#areAllOut[family] ??= areAllOut();
+    return this.#areAllOut[family];
   }
 
   /** Each host with what speaks against it, for people who ask. `isNear`: only those with an endpoint of a bound address. */

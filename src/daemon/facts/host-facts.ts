@@ -33,8 +33,9 @@ export function otherMembers(election: Election, self: string): readonly HostFac
 }
 
 /**
- * The nodes of members that count as gone and may still serve. Either gossip with them is refused, or there are at least two other hosts
- * and all are silent, which points to a fault of this host. Leaves out Nodes that the API server shows as not ready.
+ * The nodes of members that count as gone and may still serve. Their lbd restarts while the kernel keeps the VIPs, or gossip with them is
+ * refused, or there are at least two other hosts and all are silent, which points to a fault of this host. Leaves out Nodes that the API
+ * server shows as not ready.
  */
 export function unheardNodes(
   { swim, ownership }: Election,
@@ -47,6 +48,7 @@ export function unheardNodes(
   const isCutOff = gone.length > 1 && gone.length === others.length;
   const unheard = gone.filter(
     (member) =>
+      (member.state === 'suspect' && swim.silence(member.name)?.why === 'restarting') ||
       refusal(member) !== undefined ||
       (isCutOff && (swim.silence(member.name)?.why ?? 'silent') === 'silent'),
   );

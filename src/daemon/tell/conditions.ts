@@ -70,13 +70,14 @@ export function wantedConditions(
 type Places = readonly { readonly ip: Ip; readonly where: Where }[];
 
 function announced(places: Places, known: Condition | undefined): ConditionChanges {
-  const silent = places.filter(({ where }) => where.place === undefined);
-  if (silent.length === 0) {
+  const unplaced = places.filter(({ where }) => where.place === undefined);
+  if (unplaced.length === 0) {
     const listed = places.map(({ ip, where }) => `${ip} ${where.place}`).join(', ');
     return { [ANNOUNCED]: condition('True', 'Announced', listed) };
   }
-  // Another host may answer: leave the condition as it is.
-  if (silent.some(({ where }) => 'isUnknown' in where)) return {};
+  const silent = unplaced.filter(({ where }) => !('isUnknown' in where));
+  // Another host may answer for each of them: leave the condition as it is.
+  if (silent.length === 0) return {};
   // Write no False before the first True: a program that waits for this condition does not need it.
   if (known === undefined) return { [ANNOUNCED]: null };
   const code = silent.every(({ where }) => 'isIdle' in where) ? 'NoEndpoint' : 'NoHost';

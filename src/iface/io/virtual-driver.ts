@@ -78,6 +78,10 @@ export class VirtualDriver {
     this.#machine.interface = name;
   }
 
+  get interface(): string {
+    return this.#machine.interface;
+  }
+
   /** Replaces the list of what is wanted; see `VirtualAddresses.want()`. */
   plan(...wanted: Parameters<VirtualAddresses['want']>): void {
     if (!this.#machine.want(...wanted)) return;

@@ -73,7 +73,7 @@ test('memberMeta() tells an outage if there is room, and displaces nothing', () 
       `${count}`,
     );
     assert.ok(metaBytes(meta) <= MAX_META_BYTES && hashes.size <= MAX_UNREADY);
-    told.add(outageOf(unreadyOf(meta)));
+    told.add(outageOf(unreadyOf(meta), 'v4'));
   }
   assert.deepEqual([...told], ['no-router', undefined]);
 });

@@ -5,7 +5,13 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, describe, it } from 'node:test';
 import { LbdError } from '../../../src/lib/errors.ts';
-import { readSysctl, readSysctlNumber, sysctlPath, writeSysctl } from '../../../src/sys/sysctl.ts';
+import {
+  isIpv6Disabled,
+  readSysctl,
+  readSysctlNumber,
+  sysctlPath,
+  writeSysctl,
+} from '../../../src/sys/sysctl.ts';
 import { asUnprivileged } from './support.ts';
 
 const root = mkdtempSync(join(tmpdir(), 'lbd-sysctl-'));
@@ -27,6 +33,19 @@ function assertCode(action: () => unknown, code: string, text: RegExp): void {
 }
 
 describe('sysctl files', () => {
+  it('IPv6 is disabled by the interface, by the default for one that is still to come, or in the whole kernel', () => {
+    assert.equal(isIpv6Disabled('kube-lb0', root), true);
+    for (const [name, value] of [
+      ['default', 0],
+      ['default', 1],
+      ['kube-lb0', 0],
+    ] as const) {
+      mkdirSync(join(root, 'net/ipv6/conf', name), { recursive: true });
+      writeFileSync(join(root, 'net/ipv6/conf', name, 'disable_ipv6'), `${value}\n`);
+      assert.equal(isIpv6Disabled('kube-lb0', root), value === 1, `${name} ${value}`);
+    }
+  });
+
   it('the dot of an interface name stays a part of the name', () => {
     assert.equal(sysctlPath(vlan), '/proc/sys/net/ipv4/conf/eth0.100/arp_ignore');
     assert.equal(readSysctl(vlan, root), '0');

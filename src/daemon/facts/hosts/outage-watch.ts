@@ -11,6 +11,8 @@ export type OutageWatchOptions = {
   readonly lacksLink: () => boolean;
   /** Whether `[bgp]` names routers for this host, and none of them is connected. */
   readonly lacksRouter: () => boolean;
+  /** Whether a pool has IPv6 addresses, and the kernel would refuse them on that link. */
+  readonly lacksIpv6: () => boolean;
   readonly now: () => Instant;
   readonly onChange: () => void;
 };
@@ -21,6 +23,7 @@ export class OutageWatch {
   #stopPolling: () => void = () => {};
   #faultSince: Instant | undefined;
   #outage: Outage | undefined;
+  #lacksIpv6 = false;
 
   constructor(options: OutageWatchOptions) {
     this.#options = options;
@@ -32,23 +35,25 @@ export class OutageWatch {
    */
   start(lackedRouter: boolean): void {
     if (lackedRouter && this.#options.lacksRouter()) this.#outage = 'no-router';
+    this.#lacksIpv6 = this.#options.lacksIpv6();
     this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.poll());
   }
 
   get outage(): Outage | undefined {
-    return this.#outage;
+    // A setting does not go away by itself, so it counts at once.
+    return this.#outage ?? (this.#lacksIpv6 ? 'no-ipv6' : undefined);
   }
 
   poll(): void {
-    const { lacksLink, lacksRouter, onChange } = this.#options;
+    const { lacksLink, lacksRouter, lacksIpv6, onChange } = this.#options;
+    const before = this.outage;
     const now = this.#options.now();
     const fault = lacksLink() ? 'no-link' : lacksRouter() ? 'no-router' : undefined;
     this.#faultSince = fault && (this.#faultSince ?? now);
     const hasLasted = this.#faultSince !== undefined && now >= after(this.#faultSince, OUTAGE_AFTER_MS);
-    const outage = hasLasted || this.#outage !== undefined ? fault : undefined;
-    if (outage === this.#outage) return;
-    this.#outage = outage;
-    onChange();
+    this.#outage = hasLasted || this.#outage !== undefined ? fault : undefined;
+    this.#lacksIpv6 = lacksIpv6();
+    if (this.outage !== before) onChange();
   }
 
   close(): void {

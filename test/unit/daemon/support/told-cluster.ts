@@ -88,6 +88,8 @@ export type Situation = {
   readonly drained?: readonly string[];
   /** Hosts that are silent, and why. */
   readonly silent?: Readonly<Record<string, Silence['why']>>;
+  /** Hosts that are suspected, because their lbd restarts. */
+  readonly restarting?: readonly string[];
   /** Hosts that refuse the gossip key of h1. */
   readonly refusing?: readonly string[];
   /** Hosts that say that no traffic to virtual addresses reaches them. */
@@ -405,12 +407,15 @@ class ToldHost {
   }
 
   #hear(election: Election, now: Instant): void {
-    const { drained = [], silent = {}, owners = {}, hasNoSubnet } = this.#situation;
+    const { drained = [], restarting = [], owners = {}, hasNoSubnet } = this.#situation;
+    const silent = { ...this.#situation.silent };
+    for (const name of restarting) silent[name] = 'restarting';
     const members = OTHERS.map((name): MemberUpdate => {
       const why = silent[name];
       const silence = why && { why, silentMs: 3_000, lifetimeLeftMs: 20_000 };
-      const state = why === undefined ? 'alive' : 'dead';
-      const by = state === 'dead' ? ('h2' as MemberName) : undefined;
+      const gone = restarting.includes(name) ? 'suspect' : 'dead';
+      const state = why === undefined ? 'alive' : gone;
+      const by = state === 'alive' ? undefined : ('h2' as MemberName);
       return {
         kind: 'member',
         name: name as MemberName,

@@ -607,6 +607,51 @@ test('the allocator leaves the condition as it is while a host that it does not 
   }
 });
 
+test('no Event and no condition says that nobody answers while the lbd of the only eligible host restarts', async (t) => {
+  const onH3: Situation = {
+    services: LOCAL,
+    endpoints: { near: ['h3'], far: ['h3'] },
+    owners: { [NEAR]: 'h3' },
+  };
+  const restarting = await tell(t, { ...onH3, restarting: ['h3'] });
+  assert.deepEqual(restarting.events, []);
+  assert.deepEqual(restarting.conditions['near']?.[ANNOUNCED], WORKED[ANNOUNCED]);
+  assert.deepEqual(restarting.conditions['far']?.[ANNOUNCED], WORKED[ANNOUNCED]);
+  const gone = await tell(t, { ...onH3, silent: { h3: 'restarting' } });
+  assert.deepEqual(
+    gone.events.map(({ reason }) => reason),
+    ['NoEligibleHost', 'NoEligibleHost'],
+  );
+});
+
+test('no text calls an IPv6 VIP announced when IPv6 is disabled on all hosts that should have it', async (t) => {
+  const routed6 = '2001:db8::1' as Ip;
+  const both = service('both', {
+    status: [FAR, routed6],
+    conditions: WORKED,
+    ipFamilies: ['IPv4', 'IPv6'],
+    ipFamilyPolicy: 'RequireDualStack',
+  });
+  const situation: Situation = { services: [both], endpoints: { both: ALL }, labelled: ['h1'] };
+  const told = await tell(t, { ...situation, outages: { h2: 'no-ipv6', h3: 'no-ipv6' } });
+  assert.deepEqual(told.conditions['both']?.[ANNOUNCED], {
+    status: 'False',
+    reason: 'NoHost',
+    message: `No host answers for ${routed6}`,
+  });
+  const [v4, v6] = rowsOf(told);
+  assert.deepEqual([v4?.[1], v6?.[1]], ['announced', 'allocated']);
+  assert.match(v6?.[2] ?? '', /h2: IPv6 is disabled there; h3: IPv6 is disabled there$/);
+  const one = await tell(t, { ...situation, outages: { h2: 'no-ipv6' } });
+  assert.equal(one.conditions['both']?.[ANNOUNCED]?.status, 'True');
+});
+
+test('a condition does not go on naming a VIP that no host has because another VIP is unknown', async (t) => {
+  const services = [service('both', { status: [NEAR, FAR], conditions: WORKED })];
+  const told = await tell(t, { services, endpoints: { both: ALL }, hasNoSubnet: true, hasForeignLink: true });
+  assert.equal(told.conditions['both']?.[ANNOUNCED]?.message, `No host answers for ${NEAR}`);
+});
+
 test('an [[address]] needs no EndpointSlice, and every text calls it announced', async (t) => {
   const toml = `${BGP}[[address]]\nname = "api"\nv4 = "${FAR}"\n`;
   const told = await tell(t, { services: [], endpoints: {}, toml });
@@ -644,7 +689,7 @@ function rowsOf({ status }: Told) {
   const { rows } = new PageContent(status, { latest: () => [] }).document([]).addresses;
   const lines = renderStatus(status, plainPaint).split('\n');
   for (const { ip = '', state } of rows) {
-    const line = lines.find((each) => each.includes(` ${ip} `));
+    const line = lines.findLast((each) => each.includes(` ${ip} `));
     assert.ok(line?.includes(` ${state} `), `${ip} is ${state}, and lbctl says ${line}`);
   }
   return rows.map(({ ip, state, reason }) => [ip, state, reason]);

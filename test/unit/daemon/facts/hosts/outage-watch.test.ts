@@ -7,12 +7,14 @@ function setUp(t: TestContext) {
   const host = {
     lacksLink: false,
     lacksRouter: false,
+    lacksIpv6: false,
     nowMs: 0,
     changes: 0,
   };
   const watch = new OutageWatch({
     lacksLink: () => host.lacksLink,
     lacksRouter: () => host.lacksRouter,
+    lacksIpv6: () => host.lacksIpv6,
     now: () => instant(host.nowMs),
     onChange: () => {
       host.changes += 1;
@@ -71,4 +73,16 @@ test('a start inherits an outage only if the previous lbd had no router and this
     assert.equal(watch.outage, undefined, 'reading the outage changes nothing');
     assert.equal(outageAfter(OUTAGE_AFTER_MS - 1), undefined);
   }
+});
+
+test('disabled IPv6 is an outage from the start, and one of all families goes before it', (t) => {
+  const { host, watch, outageAfter } = setUp(t);
+  host.lacksIpv6 = true;
+  watch.start(false);
+  assert.equal(watch.outage, 'no-ipv6');
+  host.lacksRouter = true;
+  assert.equal(outageAfter(OUTAGE_AFTER_MS), 'no-router');
+  Object.assign(host, { lacksIpv6: false, lacksRouter: false });
+  assert.equal(outageAfter(0), undefined);
+  assert.equal(host.changes, 2);
 });
