@@ -234,6 +234,10 @@ export type ElectionOverview = {
   readonly members: readonly MemberStatus[];
   /** The endpoints of two hosts that use one name; undefined when there was no conflict lately. */
   readonly nameConflict: readonly string[] | undefined;
+  /** That name, which need not be this host's. */
+  readonly conflictingName?: string | undefined;
+  /** How long this host was paused lately; absent when that is too short to explain a timeout. */
+  readonly pausedMs?: number | undefined;
   /** Senders that this host rejected lately, and why; absent when there were none. */
   readonly refusedLately?: readonly RefusedSender[] | undefined;
   /** Hosts that refuse this host's key; absent when there are none. */

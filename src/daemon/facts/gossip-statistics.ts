@@ -1,9 +1,11 @@
 import type { Report } from '../../election/effects.ts';
 import type { Acquisition, Refusal, Silence } from '../../election/types.ts';
 import { after, type Instant } from '../../lib/time.ts';
+import type { ElectionStatus } from '../types.ts';
+import { RecentPauses } from './recent-pauses.ts';
 
-/** How long status shows a name conflict after its last sign. */
-const NAME_CONFLICT_SHOWN_MS = 60_000;
+/** How long status shows a name conflict after its last report. One that lasts is reported again a little after a minute. */
+const NAME_CONFLICT_SHOWN_MS = 90_000;
 
 type MemberChange = 'joined' | 'suspected' | 'died' | 'left' | 'returned' | 'refuted';
 
@@ -43,7 +45,10 @@ export class GossipStatistics {
   pauses = 0;
   pausedMs = 0;
   udpLosses = 0;
-  #nameConflict: { readonly endpoints: readonly string[]; readonly at: Instant } | undefined;
+  readonly recentPauses = new RecentPauses();
+  #nameConflict:
+    | { readonly name: string; readonly endpoints: readonly string[]; readonly at: Instant }
+    | undefined;
 
   /** `refusal`: why this host and the one of a verdict do not understand each other. */
   count(report: Report, now: Instant, refusal?: Refusal): void {
@@ -58,7 +63,7 @@ export class GossipStatistics {
         break;
       case 'name-conflict': {
         const endpoints = report.endpoints.map(({ ip, port }) => `${ip} port ${port}`);
-        this.#nameConflict = { endpoints, at: now };
+        this.#nameConflict = { name: report.name, endpoints, at: now };
         break;
       }
       case 'verdict':
@@ -73,6 +78,7 @@ export class GossipStatistics {
       case 'paused':
         this.pauses += 1;
         this.pausedMs += report.forMs;
+        this.recentPauses.add(report.forMs, now);
         break;
       case 'superseded':
         this.superseded += 1;
@@ -98,9 +104,11 @@ export class GossipStatistics {
     this.taken[how] += 1;
   }
 
-  /** The endpoints of two hosts that use one name; undefined when the last sign of it is too old. */
-  nameConflict(now: Instant): readonly string[] | undefined {
+  /** The name that two hosts use, and their endpoints, unless the last sign of it is too old. */
+  nameConflict(now: Instant): Pick<ElectionStatus, 'nameConflict' | 'conflictingName'> {
     const known = this.#nameConflict;
-    return known !== undefined && now < after(known.at, NAME_CONFLICT_SHOWN_MS) ? known.endpoints : undefined;
+    if (known === undefined || now >= after(known.at, NAME_CONFLICT_SHOWN_MS))
+      return { nameConflict: undefined };
+    return { nameConflict: known.endpoints, conflictingName: known.name };
   }
 }

@@ -73,9 +73,10 @@ export class Daemon {
     const { bgp } = all.routed;
     const gossip = all.gossip.service();
     const config = all.configuration.current;
+    all.control.quiesce();
     // Without gossip and BGP, no other machine needs to know whether lbd restarts or stops.
     const hasOthers = gossip !== undefined || config.bgp !== undefined;
-    const isRestarting = addresses === 'leave' && hasOthers && isRestart(process.env);
+    const isRestarting = addresses === 'leave' && hasOthers && isRestart(process.env, this.#logger);
     const why = addresses === 'leave' ? await gossip?.beforeStop(isRestarting) : 'leaving';
     // Withdraw routes first, so that routers stop sending traffic before the VIPs go.
     if (!isRestarting) bgp.end(`lbd stops on ${config.host.name}`);

@@ -27,7 +27,37 @@ const UNHEALTHY_SCORE = 4;
 export function electionProblems(sources: ElectionProblemSources): readonly Problem[] {
   const { election } = sources;
   if (election === undefined) return missingGossip(sources);
-  const { segments, members } = election;
+  return withPauseAsCause(gossipProblems(sources, election), election);
+}
+
+/** Problems that blame the network or the configuration for missing answers, which a paused host misses as well. */
+const OF_MISSING_ANSWERS: ReadonlySet<Problem['code']> = new Set([
+  'isolated',
+  'subnet-unheard',
+  'udp-blocked',
+  'key-refused',
+  'allocator-unknown',
+]);
+
+/** Names the pause in their place. One that has another cause comes back when the pause is no longer recent. */
+function withPauseAsCause(
+  problems: readonly Problem[],
+  { pausedMs, segments }: ElectionStatus,
+): readonly Problem[] {
+  const others = problems.filter(({ code }) => !OF_MISSING_ANSWERS.has(code));
+  if (pausedMs === undefined || others.length === problems.length) return problems;
+  const closed = segments
+    .filter(({ isolated, mayRenew }) => isolated && !mayRenew)
+    .map(({ subnet }) => subnet);
+  const end = closed.length === 0 ? '' : `; it gives up its VIPs on ${closed.join(', ')}`;
+  const text = `this host was paused for ${pausedMs} ms lately, and misses answers of other hosts${end}`;
+  return [problem('host-paused', text), ...others];
+}
+
+function gossipProblems(sources: ElectionProblemSources, election: ElectionStatus): readonly Problem[] {
+  const { segments, conflictingName } = election;
+  // The record of a name that two hosts use changes between them, so nothing else in it is true.
+  const members = election.members.filter(({ name }) => name !== conflictingName);
   const differing = members.filter(({ state, drift }) => drift !== undefined && state === 'alive');
   return [
     ...nameConflict(election),
@@ -51,7 +81,7 @@ export function electionProblems(sources: ElectionProblemSources): readonly Prob
     ...problemList(differing, ({ name, drift }) =>
       problem('config-differs', `${name} has another configuration: ${drift}`, { host: name }),
     ),
-    ...unknownAllocator(sources, members),
+    ...unknownAllocator(sources, election.members),
     ...problemList(election.refusedBy ?? [], keyRefusal),
     ...listAll((election.refusedLately ?? []).flatMap(refusal)),
     ...slowness(election),
@@ -100,7 +130,8 @@ function unknownAllocator(
   return [problem('allocator-unknown', text, { host: holder })];
 }
 
-function nameConflict({ name, nameConflict: endpoints }: ElectionStatus): readonly Problem[] {
+function nameConflict(election: ElectionStatus): readonly Problem[] {
+  const { nameConflict: endpoints, conflictingName: name = election.name } = election;
   if (endpoints === undefined) return [];
   const text = `several hosts have the name ${name}: ${endpoints.join(', ')}; give each its own host.name`;
   return [problem('name-conflict', text)];

@@ -29,6 +29,8 @@ export type ElectionFacts = {
   readonly keyProblem?: string | undefined;
   readonly stateProblem: string | undefined;
   readonly nameConflict: readonly string[] | undefined;
+  readonly conflictingName?: string | undefined;
+  readonly pausedMs?: number | undefined;
   readonly counters: ElectionOverview['traffic'];
   readonly refusedLately?: ElectionOverview['refusedLately'];
   /** The hosts that refuse this host's key. */
@@ -75,6 +77,8 @@ export function electionOverview(election: Election, facts: ElectionFacts): Elec
     absent: facts.absent?.length === 0 ? undefined : facts.absent,
     members,
     nameConflict: facts.nameConflict,
+    ...(facts.conflictingName !== undefined && { conflictingName: facts.conflictingName }),
+    ...(facts.pausedMs !== undefined && { pausedMs: facts.pausedMs }),
     ...refusals,
     traffic: { sent, sentBytes, received, receivedBytes, refused },
   };

@@ -111,9 +111,12 @@ export const PROBLEM_KINDS = {
   'host-paused': {
     severity: 'warning',
     topic: 'Hosts',
-    lines: ['this host was paused: it waits until a neighbour on {subnet} confirms which addresses it owns'],
+    lines: [
+      'this host was paused: it waits until a neighbour on {subnet} confirms which addresses it owns',
+      'this host was paused for {time} ms lately, and misses answers of other hosts',
+    ],
     meaning:
-      'This host did not run for a moment: a snapshot or migration of a virtual machine, or no processor time. Others may have taken its addresses meanwhile, so it asks before it renews them.',
+      'This host did not run for a moment: a snapshot or migration of a virtual machine, or no processor time. Others may have taken its addresses meanwhile, so it asks before it renews them. For 10 s after a long pause, this problem replaces those that blame the network for missing answers.',
     action:
       'It goes away by itself. If it comes back, exempt the host from live migration, or give it more processor time.',
     remedy: 'lbctl members',

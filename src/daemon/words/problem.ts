@@ -62,3 +62,8 @@ export function listAll(problems: readonly Problem[]): readonly Problem[] {
 function moreText(count: number): string {
   return `… and ${count} more like the last`;
 }
+
+/** Whether it stands for the problems that a list leaves out. */
+export function isOverflow({ text }: Problem): boolean {
+  return text.startsWith('… and ');
+}

@@ -8,12 +8,16 @@
 export type LogLevel = 'error' | 'warn' | 'info' | 'debug';
 
 export type LogEvent = {
-  /** Where an event has two, the quieter one is for what a member of the cluster does. */
+  /** Where an event has two, the quieter one is for what a member of the cluster does on purpose. */
   readonly level: LogLevel | 'warn or info';
   readonly text: string;
   /** The text for each value of fields that have only a few. That of the empty value is for lines without the field. */
   readonly words?: Readonly<Record<string, Readonly<Record<string, string>>>>;
   readonly remedy?: string;
+  /** The warnings that this event ends (`repeats.ts`). `X.recovered` ends `X.failed` without this. */
+  readonly ends?: readonly string[];
+  /** A pause of this host can cause it. Then the line has the field `pausedMs`. */
+  readonly mayFollowPause?: true;
 };
 
 export type EventName = keyof typeof LOG_EVENTS;
@@ -25,6 +29,7 @@ const STATE_IGNORED = 'nothing: lbd makes it anew';
 const STAYING = '[; {address} stays on {owners}][; {addresses} addresses stay on {owners}]';
 const SEE_HOST =
   'see whether that host is up: `systemctl status lbd` there. If one refuses the other, compare `lbctl keys list` on both';
+const MEMBER_GONE = ['gossip.suspected', 'gossip.verdict', 'gossip.died'];
 const EXPLAIN = 'run `lbctl explain` with the address: it says why';
 
 export const LOG_EVENTS = {
@@ -65,8 +70,16 @@ export const LOG_EVENTS = {
     text: 'cannot report the status of lbd to systemd: {error}',
     remedy: 'start lbd by its own unit',
   },
+  'systemd.jobs-unknown': {
+    level: 'warn',
+    text: 'cannot ask systemd whether this is a restart, so lbd stops as if none follows: {error}',
+    remedy: 'check that `systemctl list-jobs` works; it needs the D-Bus system bus',
+  },
+  'problem.ended': { level: 'info', text: 'no longer a problem: {text}' },
+  'warning.ended': { level: 'info', text: 'no longer repeats, after {total} times: {text}' },
   'config.reloaded': {
     level: 'info',
+    ends: ['config.reload-refused'],
     text: 'the new configuration is in use[; a restart is needed for {restartNeededFor}]',
   },
   'config.reload-refused': {
@@ -76,6 +89,7 @@ export const LOG_EVENTS = {
   },
   'config-map.taken': {
     level: 'info',
+    ends: ['config-map.refused', 'config-map.missing'],
     text: 'revision {revision} of the ConfigMap {name} is in use',
   },
   'config-map.refused': {
@@ -155,7 +169,17 @@ export const LOG_EVENTS = {
   'state.subnets.recovered': { level: 'info', text: '{file} is written again' },
 
   // --- local addresses ----------------------------------------------------------------------------------------------
-  'address.held': { level: 'info', text: '{ip} is announced[ on {interface}] ({how})' },
+  'address.held': {
+    level: 'info',
+    ends: [
+      'address.waiting',
+      'address.conflict',
+      'address.still-served',
+      'address.add-failed',
+      'address.lost',
+    ],
+    text: '{ip} is announced[ on {interface}] ({how})',
+  },
   'address.dropped': { level: 'info', text: '{ip} is no longer wanted here' },
   'address.waiting': { level: 'warn', text: '{ip} is not announced: {reason}', remedy: EXPLAIN },
   'address.conflict': {
@@ -228,7 +252,11 @@ export const LOG_EVENTS = {
   },
 
   // --- virtual addresses --------------------------------------------------------------------------------------------
-  'virtual.link-made': { level: 'info', text: 'made the link {interface} ({type})[: {reason}]' },
+  'virtual.link-made': {
+    level: 'info',
+    ends: ['virtual.link-failed'],
+    text: 'made the link {interface} ({type})[: {reason}]',
+  },
   'virtual.link-failed': { level: 'warn', text: 'there is no link {interface}: {reason}', remedy: STATUS },
   'virtual.programmed': {
     level: 'info',
@@ -300,17 +328,20 @@ export const LOG_EVENTS = {
   },
 
   // --- other hosts --------------------------------------------------------------------------------------------------
-  'gossip.joined': { level: 'info', text: `{member} has joined${STAYING}` },
-  'gossip.returned': { level: 'info', text: `{member} is back${STAYING}` },
+  'gossip.joined': { level: 'info', ends: MEMBER_GONE, text: `{member} has joined${STAYING}` },
+  'gossip.returned': { level: 'info', ends: MEMBER_GONE, text: `{member} is back${STAYING}` },
   'gossip.left': { level: 'info', text: '{member} has left' },
   'gossip.suspected': {
-    level: 'warn',
-    text: '{member} does not answer',
+    level: 'warn or info',
+    mayFollowPause: true,
+    text: '{member} {cause}',
+    words: { cause: { '': 'does not answer', restarting: 'does not answer while its lbd restarts' } },
     remedy: 'see whether that host and the network to it are up',
   },
-  'gossip.refuted': { level: 'info', text: `{member} answers after all${STAYING}` },
+  'gossip.refuted': { level: 'info', ends: MEMBER_GONE, text: `{member} answers after all${STAYING}` },
   'gossip.died': {
     level: 'warn',
+    mayFollowPause: true,
     text: '{member} is {cause}',
     words: {
       cause: {
@@ -322,7 +353,8 @@ export const LOG_EVENTS = {
     remedy: SEE_HOST,
   },
   'gossip.verdict': {
-    level: 'warn',
+    level: 'warn or info',
+    mayFollowPause: true,
     text: '{name} is {silence.why}: last heard {silence.silentMs} ms ago',
     words: {
       'silence.why': {
@@ -341,21 +373,31 @@ export const LOG_EVENTS = {
   },
   'gossip.udp-lost': {
     level: 'warn',
+    mayFollowPause: true,
     text: '{name} is heard over TCP only on {segment}',
     remedy: 'let UDP through between the hosts, on the port of `[gossip]`',
   },
   'gossip.isolated': {
     level: 'warn',
+    mayFollowPause: true,
     text: 'this host hears nobody on {segment}',
     remedy: 'check the NIC, the cable and the switch of this host',
   },
-  'gossip.reconnected': { level: 'info', text: 'this host hears others on {segment} again' },
+  'gossip.reconnected': {
+    level: 'info',
+    ends: ['gossip.isolated'],
+    text: 'this host hears others on {segment} again',
+  },
   'gossip.paused': {
     level: 'warn',
-    text: 'this host stood still for {forMs} ms',
-    remedy: 'look for live migration, snapshots or too few processors',
+    text: 'this host was paused for {forMs} ms',
+    remedy: 'look for live migration, snapshots or a lack of CPU time',
   },
-  'gossip.claimed': { level: 'info', text: 'this host owns {claim.ip} now, epoch {claim.epoch}' },
+  'gossip.claimed': {
+    level: 'info',
+    ends: ['gossip.superseded'],
+    text: 'this host owns {claim.ip} now, epoch {claim.epoch}',
+  },
   'gossip.released': { level: 'info', text: 'this host has released {claim.ip}, epoch {claim.epoch}' },
   'connections.not-kept': {
     level: 'warn',
@@ -374,6 +416,7 @@ export const LOG_EVENTS = {
   },
   'spread.blocked': {
     level: 'warn',
+    mayFollowPause: true,
     text: 'this host gets no share of the addresses of {owner}, because its answers to clients do not arrive: {reason}',
     remedy: 'see docs/switches.md',
   },
@@ -384,6 +427,7 @@ export const LOG_EVENTS = {
   },
   'egress.blocked': {
     level: 'warn',
+    mayFollowPause: true,
     text: 'pods on this host cannot leave with addresses of {owner}, because answers do not arrive: {reason}',
     remedy: 'see docs/switches.md',
   },
@@ -422,6 +466,7 @@ export const LOG_EVENTS = {
   },
   'gossip.superseded': {
     level: 'warn',
+    mayFollowPause: true,
     text: 'this host no longer owns {claim.ip}[: {claim.owner} does], epoch {claim.epoch}',
     remedy: 'nothing, if this host was cut off or paused; else see `lbctl members`',
   },
@@ -449,7 +494,11 @@ export const LOG_EVENTS = {
     text: 'does not gossip in {subnet}: {why}; this host takes no address there',
     remedy: 'add an address of that subnet to `[gossip] bind`',
   },
-  'gossip.seed.resolved': { level: 'info', text: 'the seed {seed} has an address again' },
+  'gossip.seed.resolved': {
+    level: 'info',
+    ends: ['gossip.seed.unresolved'],
+    text: 'the seed {seed} has an address again',
+  },
   'gossip.seed.unresolved': {
     level: 'warn',
     text: 'the seed {seed} has no address: {error}',
@@ -468,6 +517,7 @@ export const LOG_EVENTS = {
   'gossip.bind.waits': { level: 'debug', text: 'cannot listen on {ip} yet: {error}' },
   'gossip.key.refused': {
     level: 'warn',
+    mayFollowPause: true,
     text: "{by} refuses this host's gossip key",
     remedy: 'copy the key file of this host there, and reload lbd there',
   },
@@ -489,7 +539,7 @@ export const LOG_EVENTS = {
     level: 'info',
     text: 'this host can forward traffic to pods, {uptime_ms} ms after its boot',
   },
-  'node.well': { level: 'info', text: '{node} may have addresses again' },
+  'node.well': { level: 'info', ends: ['node.yielding'], text: '{node} may have addresses again' },
 
   // --- Services -----------------------------------------------------------------------------------------------------
   'service.allocated': { level: 'info', text: '{service} got {addresses}[ from pool "{pool}"]' },
@@ -509,13 +559,21 @@ export const LOG_EVENTS = {
     text: 'cannot write the conditions of {service}: {error}',
     remedy: 'nothing at first: lbd tries again',
   },
-  'register.answers': { level: 'info', text: 'the register {register} answers again' },
+  'register.answers': {
+    level: 'info',
+    ends: ['register.failed'],
+    text: 'the register {register} answers again',
+  },
   'register.failed': {
     level: 'warn',
     text: 'the register {register} cannot be used: {error}',
     remedy: 'see whether it is up, and whether its token may write',
   },
-  'dhcp.leased': { level: 'info', text: 'the DHCP server {server} gives {service} the address {address}' },
+  'dhcp.leased': {
+    level: 'info',
+    ends: ['dhcp.refused', 'dhcp.silent'],
+    text: 'the DHCP server {server} gives {service} the address {address}',
+  },
   'dhcp.refused': {
     level: 'warn',
     text: 'the DHCP server refuses {service}[ the address {address}][ and offers {instead}]',
@@ -524,19 +582,30 @@ export const LOG_EVENTS = {
   },
   'dhcp.silent': {
     level: 'warn',
+    mayFollowPause: true,
     text: 'no DHCP server answers for {service}[, which keeps {address}]',
     remedy: 'see whether the DHCP server runs, and whether the switch lets DHCP pass: docs/dhcp.md',
   },
   'dhcp.released': { level: 'info', text: '{service} gives {address} back to the DHCP server {server}' },
-  'kube-proxy.ready': { level: 'info', text: 'this host serves {service} again, says port {port}' },
+  'kube-proxy.ready': {
+    level: 'info',
+    ends: ['kube-proxy.not-ready'],
+    text: 'this host serves {service} again, says port {port}',
+  },
   'kube-proxy.not-ready': {
     level: 'warn',
+    mayFollowPause: true,
     text: 'this host does not serve {service}: port {port} says {reason}',
     remedy: 'check whether this host has a ready pod of the Service, and whether kube-proxy runs',
   },
-  'check.passes': { level: 'info', text: 'the check {check} of {name} passes on this host' },
+  'check.passes': {
+    level: 'info',
+    ends: ['check.fails'],
+    text: 'the check {check} of {name} passes on this host',
+  },
   'check.fails': {
     level: 'warn',
+    mayFollowPause: true,
     text: 'the check {check} of {name} fails on this host: {reason}',
     remedy: 'see whether the service behind it runs; `lbctl explain` with the name says where the address is',
   },
@@ -544,6 +613,7 @@ export const LOG_EVENTS = {
   // --- the API server -----------------------------------------------------------------------------------------------
   'kube.request.failed': {
     level: 'warn',
+    mayFollowPause: true,
     text: '{error}',
     remedy: 'see whether the API server is up; what is announced stays',
   },
@@ -563,10 +633,19 @@ export const LOG_EVENTS = {
     remedy: 'see whether the API server has lost data',
   },
   'kube.doubt.ended': { level: 'warn', text: 'the doubt about missing {resource} is over' },
-  'kube.allocator.acquired': { level: 'info', text: 'this host gives out addresses now' },
-  'kube.allocator.lost': { level: 'warn', text: 'this host no longer gives out addresses: {why}' },
+  'kube.allocator.acquired': {
+    level: 'info',
+    ends: ['kube.allocator.lost', 'kube.allocator.failed'],
+    text: 'this host gives out addresses now',
+  },
+  'kube.allocator.lost': {
+    level: 'warn',
+    mayFollowPause: true,
+    text: 'this host no longer gives out addresses: {why}',
+  },
   'kube.allocator.failed': {
     level: 'warn',
+    mayFollowPause: true,
     text: 'cannot read or write the Lease of the allocator: {error}',
     remedy: 'see whether the API server is up, and `lbd check` for permissions',
   },
@@ -575,7 +654,11 @@ export const LOG_EVENTS = {
     text: 'cannot use the kubeconfig: {problem}',
     remedy: '`lbctl kubeconfig` makes a new one',
   },
-  'kube.token.renewed': { level: 'info', text: 'the token of {account} is renewed until {expires}' },
+  'kube.token.renewed': {
+    level: 'info',
+    ends: ['kube.token.renewal-failed'],
+    text: 'the token of {account} is renewed until {expires}',
+  },
   'kube.token.renewal-failed': {
     level: 'warn',
     text: 'cannot renew the token for the API server: {error}',
@@ -597,15 +680,17 @@ export const LOG_EVENTS = {
   'kube.config-map-file.recovered': { level: 'info', text: '{file} is written again' },
 
   // --- BGP ----------------------------------------------------------------------------------------------------------
-  'bgp.session.up': { level: 'info', text: 'the BGP session with {peer} is up' },
+  'bgp.session.up': { level: 'info', ends: ['bgp.session.down'], text: 'the BGP session with {peer} is up' },
   'bgp.session.down': {
     level: 'warn',
+    mayFollowPause: true,
     text: 'the BGP session with {peer} is down: {reason}',
     remedy: '`lbctl bgp` shows what it waits for',
   },
-  'bfd.session.up': { level: 'info', text: 'BFD with {peer} is up' },
+  'bfd.session.up': { level: 'info', ends: ['bfd.session.down'], text: 'BFD with {peer} is up' },
   'bfd.session.down': {
     level: 'warn',
+    mayFollowPause: true,
     text: 'BFD with {peer} is down: {reason}',
     remedy: 'see whether the router and the way to it are up',
   },

@@ -24,7 +24,16 @@ export function sentenceOf(event: string, fields: Fields): string {
     parts = compile(text);
     compiled.set(text, parts);
   }
-  return parts.reduce((sentence, part) => sentence + partText(part, fields, words), '');
+  return parts.reduce((sentence, part) => sentence + partText(part, fields, words), '') + remarksOf(fields);
+}
+
+/** What the fields say that the logger adds to lines of any event. */
+function remarksOf({ repeats, repeatsWithinMs, pausedMs }: Fields): string {
+  const cause =
+    typeof pausedMs === 'number' ? `; the cause may be that this host was paused for ${pausedMs} ms` : '';
+  if (typeof repeats !== 'number') return cause;
+  const seconds = Math.ceil(Number(repeatsWithinMs) / 1_000);
+  return `${cause} (${repeats} more ${repeats === 1 ? 'time' : 'times'} in ${seconds} s)`;
 }
 
 export function isEventName(event: string): event is EventName {

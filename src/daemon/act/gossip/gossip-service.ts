@@ -30,7 +30,8 @@ import { Gossip, type GossipOptions } from './gossip.ts';
 import { gossipOptions } from './gossip-options.ts';
 import type { HostDrain } from './host-drain.ts';
 import { MoveLog, type MoveLogOptions } from './move-log.ts';
-import { refusalBy, reportFields } from './report-fields.ts';
+import { refusalBy, reportFields, reportLevel } from './report-fields.ts';
+import { ReportSieve } from './report-sieve.ts';
 import { isOutvoted, type SharedConfig } from './shared-config.ts';
 
 /** How often a draining host checks whether it is done. This affects only how long a stop takes. */
@@ -79,6 +80,14 @@ export class GossipService {
   readonly #seeds: SeedResolver;
   readonly statistics = new GossipStatistics();
   readonly #moves: MoveLog;
+  readonly #sieve = new ReportSieve({
+    isUdpLost: (name, segment) =>
+      this.election.watch
+        .peers()
+        .some((peer) => peer.name === name && peer.segment === segment && peer.udpLost && !peer.silence),
+    log: (report) => this.#log(report),
+    now: bootTimeMs,
+  });
   #configured: readonly Endpoint[] = [];
   #discovered: readonly Endpoint[] = [];
   /** The addresses that no host may have, as text, when lbd last asked for a plan because of them. */
@@ -162,6 +171,7 @@ export class GossipService {
     }
     this.#gossip.close(why);
     this.#moves.close();
+    this.#sieve.close();
     await this.#state.close();
   }
 
@@ -277,7 +287,8 @@ export class GossipService {
       encrypted: this.#options.config.keyFile !== undefined,
       keyProblem: this.#keyProblem,
       stateProblem: this.#state.problem,
-      nameConflict: this.statistics.nameConflict(now),
+      ...this.statistics.nameConflict(now),
+      pausedMs: this.statistics.recentPauses.totalMs(now),
       counters: this.#gossip.counters(),
       refusedLately: this.#gossip.refusals(),
       refusing: this.#gossip.refusing(),
@@ -387,7 +398,12 @@ export class GossipService {
     if (kind === 'verdict') changes.emit('member-missed', report.name);
     if (kind === 'left' || kind === 'died') changes.emit('member-missed', report.member.name);
     if (kind === 'isolated') changes.emit('member-missed', undefined);
-    const level = WARNING_REPORTS.has(kind) ? 'warn' : 'info';
+    this.#sieve.take(report);
+  }
+
+  #log(report: Exclude<Report, { kind: 'moved' }>): void {
+    const { kind } = report;
+    const level = reportLevel(report, this.election);
     const isBack = kind === 'joined' || kind === 'returned' || kind === 'refuted';
     const staying = isBack ? this.#moves.staying(report.member.name) : NOT_BACK;
     this.#options.logger[level](
@@ -399,17 +415,6 @@ export class GossipService {
 }
 
 const NOT_BACK: ReturnType<MoveLog['staying']> = { fields: {} };
-
-const WARNING_REPORTS: ReadonlySet<string> = new Set([
-  'suspected',
-  'died',
-  'name-conflict',
-  'verdict',
-  'udp-lost',
-  'isolated',
-  'paused',
-  'superseded',
-]);
 
 /** One address of each range. */
 function addressesOf(pools: readonly PoolConfig[]): readonly Ip[] {

@@ -17,13 +17,35 @@ export function reportFields(
   const { kind, ...fields } = report;
   if ('member' in report) {
     const { member } = report;
-    const cause = kind === 'died' ? election.ownership.inspect().refusal(member) : undefined;
+    const refusal = kind === 'died' ? election.ownership.inspect().refusal(member) : undefined;
+    const cause = isOfRestart(report, election) ? 'restarting' : refusal;
     return { member: member.name, incarnation: member.incarnation, ...(cause && { cause }) };
   }
   if (report.kind !== 'verdict') return fields;
   const { name, silence } = report;
   const why = refusalBy(name, election) ?? silence.why;
   return { name, silence: { why, silentMs: Math.round(now - silence.lastHeardAt) } };
+}
+
+const WARNINGS: ReadonlySet<Report['kind']> = new Set([
+  'suspected',
+  'died',
+  'name-conflict',
+  'verdict',
+  'udp-lost',
+  'isolated',
+  'paused',
+  'superseded',
+]);
+
+/** The silence of a member that has announced its restart is normal. If it does not come back, `died` is the warning. */
+export function reportLevel(report: Report, election: ElectionParts): 'warn' | 'info' {
+  return WARNINGS.has(report.kind) && !isOfRestart(report, election) ? 'warn' : 'info';
+}
+
+function isOfRestart(report: Report, { swim }: ElectionParts): boolean {
+  if (report.kind === 'verdict') return report.silence.why === 'restarting';
+  return report.kind === 'suspected' && swim.silence(report.member.name)?.why === 'restarting';
 }
 
 /** Why this host and a member do not understand each other; undefined when they do. */

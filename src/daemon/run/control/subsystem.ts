@@ -16,6 +16,7 @@ import type { Configuration } from '../configuration.ts';
 import { type DocumentSources, HostDocuments } from '../host-documents.ts';
 import type { DaemonLogger } from '../lifecycle/logger.ts';
 import { MetricsService } from '../metrics/metrics-service.ts';
+import { ProblemLog } from '../problem-log.ts';
 import { SharedStatus } from '../shared-status.ts';
 import { StatusPage } from '../status-page/status-page.ts';
 import { type ControlHost, controlApi } from './control-api.ts';
@@ -43,7 +44,12 @@ type Sources = {
 export function buildControl(context: ControlContext, sources: Sources, parts: DocumentSources['parts']) {
   const { config, logger, changes } = context;
   const documents = buildDocuments(context, sources, parts);
-  const status = new SharedStatus(() => documents.status());
+  const problemLog = new ProblemLog({ check: () => void status.recent(), logger, now: context.now });
+  const status: SharedStatus = new SharedStatus(function* () {
+    const document = yield* documents.status();
+    problemLog.seen(document.problems);
+    return document;
+  });
   const api = controlApi(controlHost(context, sources, documents, status));
   const server = new ControlServer(config.control.socket, api, logger);
   const { listen, statusPage } = config.metrics;
@@ -66,7 +72,12 @@ export function buildControl(context: ControlContext, sources: Sources, parts: D
     async start(): Promise<void> {
       await server.listen();
       metrics?.start();
+      logger.onWarning(() => problemLog.warned());
+      // For the warnings of the start.
+      problemLog.warned();
     },
+    /** What ends while lbd stops is no news. */
+    quiesce: () => problemLog.close(),
     close: () => server.close(),
   };
 }

@@ -1,12 +1,15 @@
 import { pino } from 'pino';
 import type { LogConfig } from '../../../config/types.ts';
-import type { LogLevel } from '../../../lib/log/log-events.ts';
+import { LOG_EVENTS, type LogEvent, type LogLevel } from '../../../lib/log/log-events.ts';
 import { sentenceOf } from '../../../lib/log/log-sentence.ts';
 import { subjectsOf } from '../../../lib/log/log-subjects.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
+import { type LogLine, Repeats } from '../../../lib/log/repeats.ts';
 import { printableJson } from '../../../lib/text/printable.ts';
+import { NEVER } from '../../../lib/time.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import { EventMemory } from '../../facts/event-memory.ts';
+import { RecentPauses } from '../../facts/recent-pauses.ts';
 import { isJournal, JournalWriter } from './journal-writer.ts';
 import { StderrWriter } from './stderr-writer.ts';
 
@@ -17,15 +20,17 @@ export type DaemonLogger = Logger & {
   /** Every event of this process, also those below the log level. */
   readonly memory: EventMemory;
   configure(config: LogConfig): void;
+  /** Sets the function to call after each warning or error that is not just counted. */
+  onWarning(listener: () => void): void;
   /** Call this when the process is about to end: journald cannot find the unit of a process that is gone. */
   ending(): void;
-  /** Writes the lines that are still buffered. Call this last, before the process ends. */
+  /** Writes the summaries and the lines that are still buffered. Call this last, before the process ends. */
   flush(): void;
 };
 
 /**
  * One line for each event, to journald where stderr leads there (`journalSocket` is for tests), else on stderr. Never blocks
- * the event loop on a slow reader.
+ * the event loop on a slow reader. Warnings that repeat are summarised (`repeats.ts`).
  */
 export function createLogger(config: LogConfig, journalSocket?: string): DaemonLogger {
   const stderr = new StderrWriter(BUFFER_BYTES);
@@ -50,16 +55,43 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
       },
     },
   );
+  let onWarning = (): void => {};
+  const write = ({ level, event, fields, subjects }: LogLine): void => {
+    memory.add(level, event, fields, subjects);
+    if (level === 'warn' || level === 'error') onWarning();
+    json = '';
+    log[level](fields, event);
+    if (json === '') return;
+    const line = format === 'text' ? `${sentenceOf(event, fields)}\n` : json;
+    if (journal === undefined) stderr.write(line);
+    else journal.write({ level, event, line, subjects });
+  };
+  const repeats = new Repeats();
+  const pauses = new RecentPauses();
+  let timer: NodeJS.Timeout | undefined;
+  const summariseLater = (): void => {
+    const at = repeats.deadline();
+    timer = at === NEVER ? undefined : setTimeout(summarise, at - bootTimeMs()).unref();
+  };
+  const summarise = (): void => {
+    repeats.advance(bootTimeMs()).forEach(write);
+    summariseLater();
+  };
   const at =
     (level: LogLevel): Logger[LogLevel] =>
     (fields, event, subjects = subjectsOf(event, fields)) => {
-      memory.add(level, event, fields, subjects);
-      json = '';
-      log[level](fields, event);
-      if (json === '') return;
-      const line = format === 'text' ? `${sentenceOf(event, fields)}\n` : json;
-      if (journal === undefined) stderr.write(line);
-      else journal.write({ level, event, line, subjects });
+      const now = bootTimeMs();
+      if (event === 'gossip.paused') pauses.add(Number(fields['forMs']), now);
+      const known: LogEvent | undefined = LOG_EVENTS[event];
+      const pausedMs = level === 'warn' && known?.mayFollowPause ? pauses.totalMs(now) : undefined;
+      const line = {
+        level,
+        event,
+        subjects,
+        fields: pausedMs === undefined ? fields : { ...fields, pausedMs },
+      };
+      repeats.take(line, now).forEach(write);
+      if (timer === undefined) summariseLater();
     };
   return {
     debug: at('debug'),
@@ -71,8 +103,12 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
       log.level = next.level;
       format = next.format;
     },
+    onWarning: (listener) => {
+      onWarning = listener;
+    },
     ending: () => journal?.ending(),
     flush: () => {
+      repeats.flush(bootTimeMs()).forEach(write);
       journal?.flush();
       stderr.flush();
     },

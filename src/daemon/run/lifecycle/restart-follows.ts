@@ -1,3 +1,4 @@
+import type { Logger } from '../../../lib/log/logger.ts';
 import type { Environment } from '../../../sys/files/runtime-file.ts';
 import { type QueuedJobs, queuedJobs } from '../../../sys/systemd-jobs.ts';
 
@@ -26,6 +27,9 @@ export function restartFollows(serviceResult: string | undefined, jobs: QueuedJo
 const STARTING_JOBS: ReadonlySet<string> = new Set(['restart', 'try-restart', 'start', 'reload-or-start']);
 
 /** The same for an lbd that was just told to stop. */
-export function isRestart(environment: Environment): boolean {
-  return environment['NOTIFY_SOCKET'] !== undefined && restartFollows(undefined, queuedJobs(UNIT));
+export function isRestart(environment: Environment, logger: Pick<Logger, 'warn'>): boolean {
+  if (environment['NOTIFY_SOCKET'] === undefined) return false;
+  const jobs = queuedJobs(UNIT);
+  if (jobs.kind === 'unknown') logger.warn({ error: jobs.reason }, 'systemd.jobs-unknown');
+  return restartFollows(undefined, jobs);
 }

@@ -211,3 +211,25 @@ test('a host whose key others refuse is not called slow', () => {
     ['key-refused'],
   );
 });
+
+test('a name conflict names the name that two hosts have, and nothing else about it', () => {
+  const members = [member('edge-1', { isSelf: true }), member('edge-2', { state: 'suspect' })];
+  const nameConflict = ['192.0.2.2 port 7946', '192.0.2.9 port 7946'];
+  assert.deepEqual(found(electionWith({ members, nameConflict, conflictingName: 'edge-2' })), [
+    `error: several hosts have the name edge-2: ${nameConflict.join(', ')}; give each its own host.name`,
+  ]);
+});
+
+test('a host that was paused blames missing answers on that, not on the network or the configuration', () => {
+  const [segment = assert.fail()] = overview().segments;
+  const missing: Partial<ElectionStatus> = {
+    segments: [{ ...segment, isolated: true, mayRenew: false }],
+    members: [member('edge-1', { isSelf: true }), member('edge-2', { udpLost: true })],
+    refusedBy: [{ why: 'key', from: '192.0.2.2' }],
+  };
+  assert.equal(found(electionWith(missing)).length, 3);
+  assert.deepEqual(found(electionWith({ ...missing, pausedMs: 4_000 })), [
+    'warning: this host was paused for 4000 ms lately, and misses answers of other hosts; it gives up its VIPs on 192.0.2.0/24',
+  ]);
+  assert.deepEqual(found(electionWith({ pausedMs: 4_000 })), []);
+});

@@ -259,8 +259,11 @@ test('GossipStatistics counts reports, and shows a name conflict for a minute', 
     [statistics.handedOver, statistics.handedOverMs, statistics.taken],
     [2, 100, { first: 0, return: 0, 'hand-over': 0, 'take-over': 1 }],
   );
-  assert.deepEqual(statistics.nameConflict(LATER), ['10.0.0.100 port 7946', '10.0.0.101 port 7946']);
-  assert.equal(statistics.nameConflict(instant(61_000)), undefined);
+  assert.deepEqual(statistics.nameConflict(instant(66_000)), {
+    conflictingName: 'h0',
+    nameConflict: ['10.0.0.100 port 7946', '10.0.0.101 port 7946'],
+  });
+  assert.deepEqual(statistics.nameConflict(instant(91_000)), { nameConflict: undefined });
 });
 
 test('homelessAddresses() gives the reason for each host when all are excluded or drained', () => {

@@ -18,6 +18,15 @@ test('docs/logs.md has the table of log events', () => {
   );
 });
 
+test('an event ends only warnings and errors of the table', () => {
+  const events: Readonly<Record<string, LogEvent>> = LOG_EVENTS;
+  const ended = Object.values(events).flatMap(({ ends = [] }) => ends);
+  assert.deepEqual(
+    ended.filter((name) => !/warn|error/.test(events[name]?.level ?? '')),
+    [],
+  );
+});
+
 test('an event that is not in the table does not compile', () => {
   const names: string[] = [];
   const logger: Pick<Logger, 'info'> = { info: (_, event) => void names.push(event) };
@@ -70,8 +79,8 @@ for (const [event, fields, sentence] of [
     'h2 is without lbd: last heard 9 ms ago',
   ],
   ['gossip.joined', {}, 'unknown has joined'],
-  ['gossip.paused', { forMs: 1234.5678 }, 'this host stood still for 1235 ms'],
-  ['gossip.paused', { forMs: 1.23 }, 'this host stood still for 1.2 ms'],
+  ['gossip.paused', { forMs: 1234.5678 }, 'this host was paused for 1235 ms'],
+  ['gossip.paused', { forMs: 1.23 }, 'this host was paused for 1.2 ms'],
   ['kube.request.failed', { error: 'two\nlines' }, 'two lines'],
   ['kube.request.failed', { error: '\u009b31m red, \u202edesrever' }, ' 31m red,  desrever'],
   [
@@ -83,6 +92,16 @@ for (const [event, fields, sentence] of [
     'gossip.name-conflict',
     { name: 'h1', endpoints: [{ ip: '192.0.2.1', port: 1 }] },
     'two hosts are called h1: ip 192.0.2.1, port 1',
+  ],
+  [
+    'gossip.paused',
+    { forMs: 90, repeats: 7, repeatsWithinMs: 60_000 },
+    'this host was paused for 90 ms (7 more times in 60 s)',
+  ],
+  [
+    'gossip.isolated',
+    { segment: '192.0.2.0/24', pausedMs: 900 },
+    'this host hears nobody on 192.0.2.0/24; the cause may be that this host was paused for 900 ms',
   ],
   ['of.tomorrow', { ip: '192.0.2.1' }, 'of.tomorrow'],
   ['toString', {}, 'toString'],

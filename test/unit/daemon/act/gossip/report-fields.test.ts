@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { reportFields } from '../../../../../src/daemon/act/gossip/report-fields.ts';
+import { reportFields, reportLevel } from '../../../../../src/daemon/act/gossip/report-fields.ts';
 import type { MemberMeta, MemberName, Refusal } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { sentenceOf } from '../../../../../src/lib/log/log-sentence.ts';
@@ -49,4 +49,27 @@ test('the log does not call a host dead that has another gossip key', () => {
     'h2 is refused by this host: last heard 9 ms ago',
     'h2 is no member any more: this host refuses what it sends',
   ]);
+});
+
+test('the silence of a member that restarts is no warning until it counts as dead', () => {
+  const levels = (why: 'restarting' | 'silent') => {
+    const election = oneElection({ meta: META, now: NOW });
+    const h2 = { name: 'h2' as MemberName, incarnation: 1, state: 'suspect', meta: META } as const;
+    const silence = { why, silentMs: 200, lifetimeLeftMs: 9_000 };
+    const updates = [{ kind: 'member', ...h2, by: 'h3' as MemberName, silence }] as const;
+    const message = { kind: 'gossip', from: 'h3' as MemberName, updates } as const;
+    election.step(
+      { kind: 'message', message, from: META.endpoint, segment: undefined, connection: undefined },
+      NOW,
+    );
+    const member = { ...h2, since: NOW };
+    const reports = [
+      { kind: 'verdict', name: h2.name, silence: { why, lastHeardAt: NOW, lifetimeEndsAt: NOW } },
+      { kind: 'suspected', member },
+      { kind: 'died', member },
+    ] as const;
+    return reports.map((report) => reportLevel(report, election));
+  };
+  assert.deepEqual(levels('restarting'), ['info', 'info', 'warn']);
+  assert.deepEqual(levels('silent'), ['warn', 'warn', 'warn']);
 });

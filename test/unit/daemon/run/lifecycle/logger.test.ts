@@ -161,3 +161,29 @@ test('a reader of stderr that stops reading blocks nothing and costs a bounded a
   // 50 MB of lines were logged; 1 MB of them may wait.
   assert.ok(grownMb < 10, `${grownMb} MB more`);
 });
+
+test('the logger summarises a repeated warning, and names a pause as the possible cause of a timeout', async (t) => {
+  const child = Child.script(
+    t,
+    `${LOGGER}
+     const log = createLogger({ level: 'info', format: 'json' });
+     log.warn({ segment: 'before' }, 'gossip.isolated');
+     for (let n = 0; n < 4000; n++) log.warn({ forMs: 800 }, 'gossip.paused');
+     log.warn({ segment: 'after' }, 'gossip.isolated');
+     log.warn({ key: 'a' }, 'sysctl.drift');
+     log.flush();
+     process.stdout.write(String(log.memory.document('h1', 0).events.length));`,
+  );
+  const { stderr, stdout } = await child.ended();
+  assert.deepEqual(
+    lines(stderr).map(({ event, repeats, pausedMs }) => [event, repeats, pausedMs !== undefined]),
+    [
+      ['gossip.isolated', undefined, false],
+      ...Array.from({ length: 5 }, () => ['gossip.paused', undefined, false]),
+      ['gossip.isolated', undefined, true],
+      ['sysctl.drift', undefined, false],
+      ['gossip.paused', 3_995, false],
+    ],
+  );
+  assert.equal(stdout, '9');
+});

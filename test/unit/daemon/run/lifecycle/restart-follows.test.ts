@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { restartFollows } from '../../../../../src/daemon/run/lifecycle/restart-follows.ts';
+import { isRestart, restartFollows } from '../../../../../src/daemon/run/lifecycle/restart-follows.ts';
 import type { QueuedJobs } from '../../../../../src/sys/systemd-jobs.ts';
 
 const UNKNOWN: QueuedJobs = { kind: 'unknown', reason: 'no bus' };
@@ -34,3 +34,17 @@ for (const [what, result, jobs, expected] of CASES) {
     assert.equal(restartFollows(result, jobs), expected);
   });
 }
+
+test('isRestart() logs why it cannot ask systemd', (t) => {
+  const { PATH } = process.env;
+  t.after(() => Object.assign(process.env, { PATH }));
+  // No systemctl runs.
+  process.env['PATH'] = import.meta.dirname;
+  const lines: string[] = [];
+  const warn = (fields: Readonly<Record<string, unknown>>, event: string) =>
+    lines.push(`${event}: ${fields['error']}`);
+  assert.equal(isRestart({}, { warn }), false);
+  assert.equal(isRestart({ NOTIFY_SOCKET: '/none' }, { warn }), false);
+  assert.equal(lines.length, 1);
+  assert.match(lines.join(), /^systemd\.jobs-unknown: .*systemctl ENOENT/);
+});

@@ -1,0 +1,51 @@
+import type { Report } from '../../../election/effects.ts';
+import type { MemberName, SegmentKey } from '../../../election/types.ts';
+import { after, type Instant } from '../../../lib/time.ts';
+
+/** The watches of all segments judge a member within this time. */
+export const SAME_VERDICT_MS = 100;
+/** A member that wakes from a pause may be heard over TCP first. Only a loss of UDP that lasts points to a firewall. */
+export const UDP_LOST_MS = 3_000;
+
+export type ReportSieveOptions = {
+  /** Whether the member is heard over TCP, and still not over UDP. */
+  readonly isUdpLost: (name: MemberName, segment: SegmentKey) => boolean;
+  readonly log: (report: Exclude<Report, { kind: 'moved' }>) => void;
+  readonly now: () => Instant;
+};
+
+/** Keeps reports of the election out of the log that repeat the one before, or that turn out to be wrong. */
+export class ReportSieve {
+  readonly #options: ReportSieveOptions;
+  #verdict: { readonly text: string; readonly at: Instant } | undefined;
+  /** Bounded by the neighbours on each segment. */
+  readonly #timers = new Map<string, NodeJS.Timeout>();
+
+  constructor(options: ReportSieveOptions) {
+    this.#options = options;
+  }
+
+  take(report: Exclude<Report, { kind: 'moved' }>): void {
+    const { log, isUdpLost } = this.#options;
+    if (report.kind === 'udp-lost') {
+      const key = `${report.name} ${report.segment}`;
+      const confirm = () => {
+        this.#timers.delete(key);
+        if (isUdpLost(report.name, report.segment)) log(report);
+      };
+      clearTimeout(this.#timers.get(key));
+      this.#timers.set(key, setTimeout(confirm, UDP_LOST_MS).unref());
+      return;
+    }
+    if (report.kind === 'verdict') {
+      const [text, at] = [`${report.name} ${report.silence.why}`, this.#options.now()];
+      if (this.#verdict?.text === text && at < after(this.#verdict.at, SAME_VERDICT_MS)) return;
+      this.#verdict = { text, at };
+    }
+    log(report);
+  }
+
+  close(): void {
+    for (const timer of this.#timers.values()) clearTimeout(timer);
+  }
+}

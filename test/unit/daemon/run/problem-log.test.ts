@@ -1,0 +1,61 @@
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import { CHECK_FIRST_MS, CHECK_LAST_MS, ProblemLog } from '../../../../src/daemon/run/problem-log.ts';
+import type { Problem } from '../../../../src/daemon/types.ts';
+import { listAll, problem } from '../../../../src/daemon/words/problem.ts';
+import { instant } from '../../../../src/lib/time.ts';
+
+const dead = (host: string, why = '') => problem('member-dead', `${host} is dead${why}`, { host });
+
+function setUp(t: TestContext) {
+  t.mock.timers.enable({ apis: ['setTimeout', 'Date'] });
+  const host = { problems: [] as readonly Problem[], checks: 0, ended: [] as unknown[] };
+  const log: ProblemLog = new ProblemLog({
+    check: () => {
+      host.checks += 1;
+      log.seen(host.problems);
+    },
+    logger: { info: ({ text }) => host.ended.push(text) },
+    now: () => instant(Date.now()),
+  });
+  const pass = (ms: number) => {
+    for (let left = ms; left > 0; left -= 1_000) t.mock.timers.tick(1_000);
+  };
+  return { host, log, pass };
+}
+
+test('the end of each problem is logged once, and a new text is no end', (t) => {
+  const { host, log, pass } = setUp(t);
+  host.problems = [dead('h2'), dead('h3')];
+  log.warned();
+  pass(CHECK_FIRST_MS);
+  host.problems = [dead('h3', ': nothing is heard from it')];
+  pass(CHECK_LAST_MS);
+  assert.deepEqual(host.ended, ['h2 is dead']);
+  host.problems = [];
+  pass(3 * CHECK_LAST_MS);
+  assert.deepEqual(host.ended, ['h2 is dead', 'h3 is dead: nothing is heard from it']);
+});
+
+test('a healthy host makes no status, and one with a lasting problem one a minute', (t) => {
+  const { host, log, pass } = setUp(t);
+  log.warned();
+  pass(10 * CHECK_LAST_MS);
+  assert.equal(host.checks, 1);
+  host.problems = [dead('h2')];
+  log.seen(host.problems);
+  pass(2 * CHECK_LAST_MS);
+  host.checks = 0;
+  pass(10 * CHECK_LAST_MS);
+  assert.equal(host.checks, 10);
+});
+
+test('a problem that a long list no longer shows has not ended', (t) => {
+  const { host, log } = setUp(t);
+  log.seen([dead('last')]);
+  const others = Array.from({ length: 10 }, (_, index) => dead(`h${index}`));
+  log.seen(listAll([...others, dead('last')]));
+  assert.deepEqual(host.ended, []);
+  log.seen(others);
+  assert.deepEqual(host.ended, ['last is dead']);
+});
