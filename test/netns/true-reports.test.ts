@@ -40,8 +40,15 @@ describe('what an allocator reports of another host, both without IPv6', { skip:
     assert.deepEqual(await warnings(), eventsBefore);
     const lines = lbd.logs.slice(linesBefore);
     assert.deepEqual(
-      lines.filter(({ level, event }) => level === 'warn' && event === 'gossip.verdict'),
+      lines.filter(({ level, event = '' }) => level === 'warn' && /^gossip\.(verdict|suspected)/.test(event)),
       [],
+    );
+    const restarted = cluster.lbd(other);
+    const pauses = restarted.logs.filter(({ event }) => event === 'gossip.paused');
+    const { uptimeMs } = (await restarted.status()).host;
+    assert.ok(
+      pauses.every(({ forMs }) => Number(forMs) <= uptimeMs),
+      'the restart is no pause',
     );
   });
 

@@ -181,7 +181,8 @@ export function homelessAddresses(election: Election, now: Instant): readonly Ow
   return unowned.flatMap((ip) => {
     const view = viewAddress(state, ip);
     if (view === undefined) return [{ ...UNOWNED, ip, reason: NO_SUBNET }];
-    return view.state === 'nobody' ? [toOwnerStatus(state, view, now, whyNobody)] : [];
+    const isHomeless = view.state === 'nobody' && !isRestarting(state, view.owner);
+    return isHomeless ? [toOwnerStatus(state, view, now, whyNobody)] : [];
   });
 }
 
@@ -223,10 +224,20 @@ function toOwnerStatus(
   whyNobody: (ip: Ip) => string | undefined,
 ): OwnerStatus {
   const { ip, state, owner, epoch, heir } = view;
+  const sinceMs = view.since === undefined ? undefined : Math.round(now - view.since);
+  if (state === 'nobody' && isRestarting(ownership, owner)) {
+    const reason = `lbd on ${owner} is restarting, and no other host is eligible`;
+    return { ip, state: 'orphaned', owner, epoch, sinceMs, heir, reason };
+  }
   const detail = state === 'nobody' ? whyNobody(ip) : undefined;
   const reason = detail === undefined ? view.reason : `${view.reason}: ${detail}`;
-  const sinceMs = view.since === undefined ? undefined : Math.round(now - view.since);
   return withConflict(ownership, { ip, state, owner, epoch, sinceMs, heir, reason });
+}
+
+/** Its kernel keeps its VIPs meanwhile. If lbd does not come back, the member soon counts as dead. */
+function isRestarting({ standings }: OwnershipState, name: MemberName | undefined): boolean {
+  const standing = name && standings.of(name);
+  return standing?.member?.state === 'suspect' && standing.silence?.why === 'restarting';
 }
 
 /** Adds that another owner does not hold the address, or has to defend it, if it says so. */

@@ -261,6 +261,7 @@ export function viewSession(session: NeighbourSession, segment: SegmentKey): Pee
     armed: session.armed,
     connected: session.connection === 'open',
     udpLost: session.udpLost,
+    isExcused: session.excusedUntil !== undefined,
     silence: session.silence,
   };
 }

@@ -121,5 +121,7 @@ export type PeerView = {
   readonly connected: boolean;
   /** Whether it is heard over its watch connection only. */
   readonly udpLost: boolean;
+  /** Whether it has sent a farewell since its last heartbeat. */
+  readonly isExcused: boolean;
   readonly silence: Silence | undefined;
 };

@@ -97,6 +97,7 @@ export class GossipService {
   #lastSeeds = '';
   #keyProblem: string | undefined;
   #seed = 0;
+  readonly #startedAt = bootTimeMs();
 
   /** Throws LbdError `gossip.bad-keys` when the keys cannot be used. */
   constructor(options: GossipServiceOptions) {
@@ -385,6 +386,8 @@ export class GossipService {
   }
 
   #report(report: Report): void {
+    // A neighbour reports the gap since the last heartbeat of the previous process, too.
+    if (report.kind === 'paused' && report.forMs > bootTimeMs() - this.#startedAt) return;
     const { changes } = this.#options;
     const refusal = report.kind === 'verdict' ? refusalBy(report.name, this.election) : undefined;
     this.statistics.count(report, bootTimeMs(), refusal);

@@ -3,7 +3,7 @@ import type { Election } from '../../../election/election.ts';
 import type { MemberName, Refusal } from '../../../election/types.ts';
 import type { Instant } from '../../../lib/time.ts';
 
-type ElectionParts = Pick<Election, 'swim' | 'ownership'>;
+type ElectionParts = Pick<Election, 'swim' | 'ownership' | 'watch'>;
 
 /**
  * The fields of the log line about a report. It has only the name of a member; `lbctl members` shows the whole record. A host
@@ -43,9 +43,15 @@ export function reportLevel(report: Report, election: ElectionParts): 'warn' | '
   return WARNINGS.has(report.kind) && !isOfRestart(report, election) ? 'warn' : 'info';
 }
 
-function isOfRestart(report: Report, { swim }: ElectionParts): boolean {
+function isOfRestart(report: Report, { swim, watch }: ElectionParts): boolean {
   if (report.kind === 'verdict') return report.silence.why === 'restarting';
-  return report.kind === 'suspected' && swim.silence(report.member.name)?.why === 'restarting';
+  if (report.kind !== 'suspected') return false;
+  const { name } = report.member;
+  // A routine probe may miss the member before any verdict.
+  return (
+    swim.silence(name)?.why === 'restarting' ||
+    watch.peers().some((peer) => peer.name === name && peer.isExcused)
+  );
 }
 
 /** Why this host and a member do not understand each other; undefined when they do. */

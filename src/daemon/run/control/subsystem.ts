@@ -44,7 +44,7 @@ type Sources = {
 export function buildControl(context: ControlContext, sources: Sources, parts: DocumentSources['parts']) {
   const { config, logger, changes } = context;
   const documents = buildDocuments(context, sources, parts);
-  const problemLog = new ProblemLog({ check: () => void status.recent(), logger, now: context.now });
+  const problemLog = new ProblemLog({ check: () => void inTurns(status.now()), logger, now: context.now });
   const status: SharedStatus = new SharedStatus(function* () {
     const document = yield* documents.status();
     problemLog.seen(document.problems);

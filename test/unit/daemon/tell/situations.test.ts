@@ -615,6 +615,7 @@ test('no Event and no condition says that nobody answers while the lbd of the on
   };
   const restarting = await tell(t, { ...onH3, restarting: ['h3'] });
   assert.deepEqual(restarting.events, []);
+  assert.equal(restarting.status.problems.find(({ text }) => text.startsWith(NEAR))?.code, 'address-moving');
   assert.deepEqual(restarting.conditions['near']?.[ANNOUNCED], WORKED[ANNOUNCED]);
   assert.deepEqual(restarting.conditions['far']?.[ANNOUNCED], WORKED[ANNOUNCED]);
   const gone = await tell(t, { ...onH3, silent: { h3: 'restarting' } });
