@@ -167,7 +167,7 @@ describe('connections to a local address that moves', { skip: SKIP }, () => {
     }
   });
 
-  test('they are reset at once when their host dies', async () => {
+  test('they are reset when their host dies', async () => {
     // With the policy Cluster, the new owner may choose the pod on the dead host.
     const { ip, owner } = await serve('dead', 'Local');
     const connections = await connect(ip);

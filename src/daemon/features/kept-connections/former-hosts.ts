@@ -80,11 +80,9 @@ export class FormerHosts {
 
   /** Other parts pass packets on to these hosts as well. So lbd asks them, too, whether they are there. */
   useAlso(hosts: ReadonlySet<Ip>): void {
-    const added = hosts.difference(this.#others);
-    for (const host of added) this.#use(host, 1);
+    for (const host of hosts.difference(this.#others)) this.#use(host, 1);
     for (const host of this.#others.difference(hosts)) this.#use(host, -1);
     this.#others = hosts;
-    this.#invalidate(new Set([...added].filter((host) => this.#answers.use(host))));
   }
 
   /** Whether the host is there, with or without lbd. */

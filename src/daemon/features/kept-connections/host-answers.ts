@@ -2,17 +2,15 @@ import type { Ip } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 
 /**
- * Knows which hosts still answer, for connections that began there. While lbd runs on a host, gossip says so. After that the wire does: a
- * host whose lbd has ended still forwards, until it is off.
+ * Knows which hosts can still serve the connections that began there. While lbd runs on a host, gossip says so. Otherwise ARP or NDP probes
+ * decide: a host whose lbd has exited still forwards, and one that froze for a moment, as a VM does for a snapshot, comes back with its
+ * connections. So a host is `silent` only after 0.7 s without a reply. That rules out a short freeze.
  *
- *   runs ──lbd has ended there, or──► answers ──3 questions without an answer──► silent
- *    ▲ │   the host is in use            ▲                                        ▲ │
- *    │ │                                 └──────────────heard on the wire─────────┼─┘
- *    │ └──nothing is heard from it, as after a power cut──────────────────────────┘
- *    └── lbd is back
+ *   runs ──gossip misses its lbd──► answers ──3 probes without a reply──► silent
+ *    ▲                               │   ▲                                  │
+ *    └──lbd is back, in any state────┘   └────────heard on the wire─────────┘
  *
- * Only hosts in use are asked: those that have connections to addresses of this host. The others are heard when this host takes an
- * address over from them, because it asks them then.
+ * Only hosts in use are probed: those that have connections to VIPs of this host. Any other stays in `answers` until it is in use.
  */
 
 const ASK_EVERY_MS = 1_000;
@@ -50,24 +48,17 @@ export class HostAnswers {
     const changed = new Set<Ip>();
     for (const [host, life] of lives) {
       if (life === 'runs') this.#forget(host, changed);
-      else this.#end(host, life === 'ended' || this.#inUse.has(host), now, changed);
+      else this.#end(host, now);
     }
-    for (const host of this.#inUse.keys()) if (!lives.has(host)) this.#end(host, true, now, changed);
+    for (const host of this.#inUse.keys()) if (!lives.has(host)) this.#end(host, now);
     for (const host of this.#formers.keys())
       if (!lives.has(host) && !this.#inUse.has(host)) this.#forget(host, changed);
     return changed;
   }
 
+  /** False once a short freeze is ruled out. That takes probes, so it needs the host to be in use. */
   answers(host: Ip): boolean {
     return this.#formers.get(host)?.state !== 'silent';
-  }
-
-  /** Connections may be on the host from now on, so lbd asks it before it counts as silent. Returns whether that changes `answers()`. */
-  use(host: Ip): boolean {
-    const former = this.#formers.get(host);
-    if (former === undefined || former.state === 'answers' || former.unanswered > 0) return false;
-    former.state = 'answers';
-    return true;
   }
 
   /** A station with the address `host` was heard on the wire. Returns whether that changes `answers()`. */
@@ -110,10 +101,8 @@ export class HostAnswers {
       if (entry[1].state === 'answers' && this.#inUse.has(entry[0])) yield entry;
   }
 
-  #end(host: Ip, answers: boolean, now: Instant, changed: Set<Ip>): void {
-    if (this.#formers.has(host)) return;
-    this.#formers.set(host, { state: answers ? 'answers' : 'silent', unanswered: 0, askAt: now });
-    if (!answers) changed.add(host);
+  #end(host: Ip, now: Instant): void {
+    if (!this.#formers.has(host)) this.#formers.set(host, { state: 'answers', unanswered: 0, askAt: now });
   }
 
   #forget(host: Ip, changed: Set<Ip>): void {

@@ -116,7 +116,7 @@ export class KeptConnections implements Part {
     if (!this.#formers.heard(claim, this.#options.now())) return;
     this.#options.onAnswers();
     this.#timer.set(this.#formers.deadline());
-    // A takeover from that host may follow at once, and resets its connections if the rules are missing.
+    // Until the rules are back, each packet for that host resets a connection.
     this.#work.scheduleNow();
   }
 
@@ -127,7 +127,7 @@ export class KeptConnections implements Part {
     this.#timer.set(this.#formers.deadline());
   }
 
-  /** Whether a host of which gossip hears nothing is still there. */
+  /** False once probes have ruled out that the host only froze for a moment. Only hosts in use are probed: see `useAlso()`. */
   answers(host: Ip): boolean {
     return this.#formers.answers(host);
   }

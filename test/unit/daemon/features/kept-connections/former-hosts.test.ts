@@ -111,14 +111,21 @@ test('the rules are there before the address comes, also while the former owner 
   assert.deepEqual(cluster.wayOf(H1), [H2, H3, H2, H1]);
 });
 
-test('a host that is dead is asked nothing, and the hosts before it still are', () => {
+test('a silent owner gets its packets until a freeze is ruled out, and then the host before it does', () => {
   const cluster = new Cluster();
   for (const owner of [H1, H2]) cluster.own(owner);
   const silence = { why: 'silent', lastHeardAt: instant(0), lifetimeEndsAt: NEVER } as const;
   cluster.silences.set(H2, silence);
   cluster.look(H3);
   cluster.own(H3);
-  assert.deepEqual(cluster.wayOf(undefined), [H3, H1]);
+  const wayAfter = (ms: number): readonly string[] => {
+    for (const until = cluster.now + ms; cluster.now < until; cluster.pass(10))
+      cluster.hosts.get(H3)?.advance(cluster.now);
+    cluster.take(H3);
+    return cluster.wayOf(undefined);
+  };
+  assert.deepEqual(wayAfter(500), [H3, H2, H1]);
+  assert.deepEqual(wayAfter(500), [H3, H1]);
 });
 
 test('a host whose lbd has ended is asked for its connections until it is off', () => {

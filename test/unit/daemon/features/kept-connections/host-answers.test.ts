@@ -36,33 +36,33 @@ test('a host whose lbd has ended answers until three questions in a row had no a
   assert.equal(answers.deadline(), NEVER);
 });
 
-test('a host that fell silent answers no more, unless it is in use: then the wire decides', () => {
+test('a host that gossip misses keeps its connections until probes rule out a short freeze', () => {
   const answers = answersWith([H1]);
-  assert.deepEqual(answers.update(lives([H1, 'silent'], [H2, 'silent']), instant(0)), new Set([H2]));
-  assert.deepEqual([answers.answers(H1), answers.answers(H2)], [true, false]);
-  run(answers, false, instant(1_000));
+  assert.deepEqual(answers.update(lives([H1, 'silent']), instant(0)), new Set());
+  run(answers, false, instant(699));
+  assert.equal(answers.answers(H1), true);
+  run(answers, false, instant(700));
   assert.equal(answers.answers(H1), false);
 });
 
-test('a host that fell silent before it was in use is asked as soon as it is', () => {
+test('a host that fell silent before it was in use is probed as soon as it is', () => {
   const inUse = new Map<Ip, number>();
   const answers = new HostAnswers(inUse);
   answers.update(lives([H1, 'silent']), instant(0));
+  assert.deepEqual([answers.answers(H1), answers.deadline()], [true, NEVER]);
   inUse.set(H1, 1);
-  assert.equal(answers.use(H1), true);
-  assert.equal(answers.answers(H1), true);
   assert.equal(run(answers, false, instant(1_000)), 3);
-  assert.equal(answers.use(H1), false);
   assert.equal(answers.answers(H1), false);
 });
 
 test('a silent host that is heard on the wire answers again, and one whose lbd is back is not asked', () => {
-  const answers = answersWith([H2]);
+  const answers = answersWith([H1, H2]);
   answers.update(lives([H2, 'ended'], [H1, 'silent']), instant(0));
-  assert.equal(answers.heard(H1, instant(5)), true);
-  assert.equal(answers.heard(H1, instant(6)), false);
+  run(answers, false, instant(1_000));
+  assert.equal(answers.heard(H1, instant(1_005)), true);
+  assert.equal(answers.heard(H1, instant(1_006)), false);
   assert.equal(answers.answers(H1), true);
-  answers.update(lives([H2, 'runs'], [H1, 'runs']), instant(10));
+  answers.update(lives([H2, 'runs'], [H1, 'runs']), instant(1_010));
   assert.equal(answers.deadline(), NEVER);
 });
 

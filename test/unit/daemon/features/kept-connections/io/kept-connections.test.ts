@@ -161,18 +161,10 @@ test('an address that moves while lbd prepares its rules: the kernel removes onl
   assert.deepEqual(changes, ['+ 10.0.0.3']);
 });
 
-test('the rules for a silent owner whose host answers do not wait for the pause after other changes', async (t) => {
-  t.mock.timers.enable({ apis: ['setTimeout'] });
+test('the rules for a silent owner are there before its VIP comes', async () => {
   const { kept, changes } = besideOwner({ why: 'silent' });
-  const turns = async (): Promise<void> => {
-    for (let count = 0; count < 10; count++) await turn();
-  };
   await kept.start();
-  kept.schedule();
-  await turns();
-  assert.deepEqual(changes, []);
-  kept.heard({ ip: '10.0.0.2' as Ip, mac: MAC, kind: 'has', isReply: true });
-  await turns();
+  await kept.connections();
   assert.deepEqual(changes, ['+ 10.0.0.2']);
   await kept.close();
 });
