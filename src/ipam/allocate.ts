@@ -8,6 +8,7 @@ import { type Claimant, claimantsOf, keepingItsPools, readAhead, withoutOthers }
 import { byPrecedence, decide, hasNothing, type Pending, pendingOf, postponed, restore } from './decide.ts';
 import { type FormerLookup, KeptAddresses, type Release } from './former-addresses.ts';
 import { FreeAddresses } from './free-addresses.ts';
+import { reserveHostParts } from './host-parts.ts';
 import { Ledger, type ReadonlyLedger } from './ledger.ts';
 import { compilePools, familyOfPool, type Pools } from './pools.ts';
 import { type Holding, Quotas } from './quotas.ts';
@@ -89,7 +90,8 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
   lacking.sort(byPrecedence);
   const { former = NOTHING_FORMER } = input;
   const pending = restore(lacking, former, ledger, pools);
-  const quotas = new Quotas(() => holdingsOf(owners, pending));
+  const reserved = reserveHostParts(owners, ledger);
+  const quotas = new Quotas(() => [...holdingsOf(owners, pending), ...reserved]);
   const leaving = new Set(renumberings?.values().flatMap(({ old }) => old));
   const leasing = new Map();
   const unprobed: Ip[] = [];

@@ -13,7 +13,6 @@ import {
   isOfHost,
   locate,
   locateNow,
-  memberAt,
   type Pool,
   type PoolPlace,
   type PoolPosition,
@@ -53,8 +52,8 @@ export type Supply = {
   /** Addresses that an operator replaces: no Service gets one of them, not even a shared one. */
   readonly leaving: ReadonlySet<Ip>;
   readonly needOf: NeedLookup;
-  /** How many Services wait for a lease of each pool. */
-  readonly leasing: Map<Pool, number>;
+  /** The Services that wait for a lease of each pool. At most `max_leases`. */
+  readonly leasing: Map<Pool, readonly Claimant[]>;
   readonly ofHost: HostAddressLookup | undefined;
 };
 
@@ -115,7 +114,7 @@ function objectionTo(place: PoolPlace, need: Need): Refusal | undefined {
     ledger.objection(place, claimant) ??
     (isOfHost(pool)
       ? hostObjection(place, need)
-      : (recordedElsewhere(place, need) ?? neededElsewhere(place, need)));
+      : (recordedElsewhere(place, need) ?? neededElsewhere(place, need) ?? beyondLeases(place, need)));
   if (taken !== undefined || pool.reservedFor.get(place.ip)?.includes(key)) return taken;
   const reason =
     withheldReason(place, key) ??
@@ -156,6 +155,14 @@ function neededElsewhere(place: PoolPlace, { claimant, ledger, former, needOf }:
   return needed && { code: 'address-taken', reason: describeNeed(ip, needed) };
 }
 
+/** The refusal if the address would be one lease too many. The server may have granted it before another Service took the last one. */
+function beyondLeases(place: PoolPlace, need: Need): Refusal | undefined {
+  const { pool } = place.range;
+  if (!isDhcp(pool) || need.ledger.has(place)) return undefined;
+  const isReplacing = need.claimant.current.some(({ range }) => range?.pool === pool);
+  return isReplacing ? undefined : leaseLimit(pool, need);
+}
+
 function pickExact({ place, source }: ExactAddress, need: Need): Pick | Refusal | Leasing {
   const { ip } = place;
   const pool = `pool "${place.range.pool.name}"`;
@@ -180,7 +187,8 @@ function pickExact({ place, source }: ExactAddress, need: Need): Pick | Refusal 
 function pickUnlessBlocked(place: PoolPlace, why: string, need: Need): Pick | Blocked {
   const { ledger, freeAddresses } = need;
   if (isOfHost(place.range.pool)) return pickOfHost(place, why, need);
-  if (ledger.has(place)) return { place, isUnprobed: ledger.isUnprobed(place.ip), why: `${why}, shared` };
+  if (ledger.has(place) && !ledger.isPromised(place.ip))
+    return { place, isUnprobed: ledger.isUnprobed(place.ip), why: `${why}, shared` };
   const verdict = freeAddresses.judge({ ...place, unusable: undefined });
   return verdict.kind === 'blocked' ? verdict : { place, isUnprobed: verdict.kind === 'unknown', why };
 }
@@ -210,11 +218,25 @@ function fill(need: Need): Filled | Leasing | undefined {
     const result = { ...filled, missing: isEach ? missing : [] };
     if (given.size === offered.length) return result;
     if (given.size > 0) best ??= result;
-    if (!isDhcp(pool) || leaseRefusal(pool, need) !== undefined) continue;
+    if (!isDhcp(pool)) continue;
+    const sharedWith = need.leasing.get(pool)?.find((other) => willShare(claimant, other))?.service.key;
+    if (sharedWith !== undefined)
+      return { kind: 'leasing', pool, lease: { ip: undefined, isExact: false, sharedWith } };
+    if (leaseRefusal(pool, need) !== undefined) continue;
     return leaseOf(pool, { ip: formerIn(pool, need), isExact: false }, need);
   }
   if (plan.need === 'all') return undefined;
   return best ?? (plan.keep.length + picks.length > 0 ? nothing : undefined);
+}
+
+/** Whether the Service should wait for the lease of `other`. Never for one of another namespace, which could wait for ever (safety rule 14). */
+function willShare({ service, sharingKey, ports }: Claimant, other: Claimant): boolean {
+  return (
+    sharingKey !== undefined &&
+    sharingKey === other.sharingKey &&
+    service.namespace === other.service.namespace &&
+    !ports.some((port) => other.ports.includes(port))
+  );
 }
 
 /** Adds an address of each section to the picks. */
@@ -283,24 +305,25 @@ function isLeased(place: PoolPlace, { claimant, ledger, kept }: Need): boolean {
 
 /** Why the Service cannot get a lease of the pool; undefined when it can. */
 function leaseRefusal(pool: Pool, need: Need): Refusal | undefined {
-  const { claimant, ledger, kept, quotas, leasing, givenUp } = need;
+  const { claimant, kept, quotas, givenUp } = need;
   const [given] = kept.recordedFor(claimant.service.key);
-  if (given !== undefined)
-    return {
-      code: 'address-taken',
-      reason: `the DHCP server gives this Service ${given}, and only one address`,
-    };
+  if (given === undefined) return leaseLimit(pool, need) ?? quotas.leaseObjection(pool, claimant, givenUp);
+  const place = locate(claimant.pools, given);
+  const isNew = isInPool(place) && !claimant.current.some(({ ip }) => ip === given);
+  const reason = `the DHCP server gives this Service ${given}, and only one address`;
+  return (isNew ? objectionTo(place, need) : undefined) ?? { code: 'address-taken', reason };
+}
+
+function leaseLimit(pool: Pool, { ledger, leasing }: Need): Refusal | undefined {
   const { maxLeases = 0 } = pool.rules ?? {};
-  const [range] = pool.ranges.v4;
-  // Any address will do: the server has not chosen yet.
-  if (ledger.allocated(pool) + (leasing.get(pool) ?? 0) < maxLeases)
-    return range && quotas.objection(memberAt(range, 0), claimant, givenUp, []);
+  if (ledger.allocated(pool) + (leasing.get(pool)?.length ?? 0) < maxLeases) return undefined;
   const reason = `${describePool(pool)} gives no more addresses by DHCP: max_leases is ${maxLeases}`;
   return { code: 'pool-exhausted', reason };
 }
 
-function leaseOf(pool: Pool, lease: NeededLease, { leasing }: Need): Leasing {
-  leasing.set(pool, (leasing.get(pool) ?? 0) + 1);
+function leaseOf(pool: Pool, lease: NeededLease, { leasing, quotas, claimant }: Need): Leasing {
+  leasing.set(pool, [...(leasing.get(pool) ?? []), claimant]);
+  quotas.awaitLease(pool, claimant);
   return { kind: 'leasing', pool, lease };
 }
 

@@ -69,6 +69,8 @@ export type Renumbering = {
   readonly old: ReadonlySet<Ip>;
   /** The old addresses stay in its status, after the new ones. */
   readonly keepsOld: boolean;
+  /** The new address, if that is known. The Service may have it already, behind the old ones. */
+  readonly first?: Ip;
   /** Why, if not by `lbctl reassign`. */
   readonly why?: string;
 };

@@ -155,7 +155,8 @@ function keep(pending: Pending, kept: readonly PoolPosition[], refusal: Refusal 
   const { claimant } = pending;
   const unmet = refusal ?? conflictAmong(pending, kept);
   const leaving = explainLeaving(pending, kept);
-  if (leaving.length === 0 && !pending.isRestored) return settle(claimant, kept, unmet);
+  if (leaving.length === 0 && !pending.isRestored && !movesToFront(claimant, kept))
+    return settle(claimant, kept, unmet);
   const addresses = kept.map((each) => each.ip);
   return {
     kind: 'assign',
@@ -169,6 +170,13 @@ function keep(pending: Pending, kept: readonly PoolPosition[], refusal: Refusal 
     ...(pending.isRestored ? { isRestored: true } : ofHosts(pending)),
     explain: [explainKept(pending, kept), ...leaving].join('; '),
   };
+}
+
+/** Whether the address that should be the first of its family is in the status already, behind an old one. */
+function movesToFront({ renumbering, current }: Claimant, kept: readonly PoolPosition[]): boolean {
+  const first = renumbering?.first;
+  if (first === undefined) return false;
+  return ofFamily(kept, familyOf(first))[0] === first && ofFamily(current, familyOf(first))[0] !== first;
 }
 
 function give(pending: Pending, kept: readonly PoolPosition[], { picks, unmet }: Given): Allocation {
@@ -208,7 +216,10 @@ function awaitLease(
     unprobed: [],
     lease,
     pool: pool.name,
-    explain: `asks the DHCP server for ${requested}${lease.isExact ? '' : ` of pool "${pool.name}"`}`,
+    explain:
+      lease.sharedWith === undefined
+        ? `asks the DHCP server for ${requested}${lease.isExact ? '' : ` of pool "${pool.name}"`}`
+        : `waits for the DHCP lease of ${lease.sharedWith}, to share its address`,
   };
 }
 

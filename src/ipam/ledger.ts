@@ -33,6 +33,8 @@ export class Ledger {
   readonly #byKey = new Map<string, { readonly offered: PoolPlace[]; shareable?: ShareableAddresses }>();
   /** Addresses chosen in this run that have not been probed yet. */
   readonly #unprobed = new Set<Ip>();
+  /** See `promise()`. */
+  readonly #promised = new Map<Ip, Set<Claimant>>();
   /** For each pool, how many of its addresses are in use, and how many of these it keeps back from other Services. */
   readonly #used: Readonly<Record<Family, { all: number; withheld: number }>>[];
   /** For each range, how many are in use. */
@@ -120,6 +122,23 @@ export class Ledger {
     return disputes;
   }
 
+  /**
+   * Holds an address that is in no status yet for a Service that will get it, so that only Services that may share it get it as well.
+   * Returns false when another Service has it already. Call this after `resolve()`.
+   */
+  promise(place: PoolPlace, claimant: Claimant): boolean {
+    const promised = this.#promised.get(place.ip);
+    if (promised === undefined && this.has(place)) return false;
+    if (this.objection(place, claimant) !== undefined) return false;
+    this.take(place, claimant, false);
+    this.#promised.set(place.ip, (promised ?? new Set<Claimant>()).add(claimant));
+    return true;
+  }
+
+  isPromised(ip: Ip): boolean {
+    return this.#promised.has(ip);
+  }
+
   /** Whether a Service has the address. */
   has(place: PoolPosition): boolean {
     return this.#holders.get(place) !== undefined;
@@ -146,7 +165,7 @@ export class Ledger {
     const stranger = this.#strangers.get(ip);
     if (stranger !== undefined) return { code: 'address-taken', reason: describeStranger(ip, stranger) };
     const holder = this.#holders.get(place);
-    if (holder === undefined) return undefined;
+    if (holder === undefined || this.#promised.get(ip)?.has(claimant)) return undefined;
     const shared = this.#sharedOf(ip, holder);
     if (!shared.mayJoin(claimant)) {
       const hint =
@@ -166,7 +185,7 @@ export class Ledger {
     const first = this.#holders.get(place);
     if (first === undefined) {
       this.#hold(place, claimant);
-    } else {
+    } else if (!this.#promised.get(ip)?.has(claimant)) {
       const shared = this.#sharedOf(ip, first);
       this.#contend(ip, first, claimant);
       shared.add(claimant);

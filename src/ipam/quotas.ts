@@ -8,12 +8,15 @@ export type Holding = { readonly claimant: Claimant; readonly current: readonly 
 
 /**
  * Keeps `max_per_namespace`: how many addresses the Services of each namespace have of a pool. An address that several of them
- * share counts once. Counts only when a Service needs an address of such a pool.
+ * share counts once, and so does a DHCP lease that a Service waits for. Counts only when a Service needs an address of such a pool.
  */
 export class Quotas {
   readonly #holdings: () => Iterable<Holding>;
   /** For each pool, family and namespace, how many Services have each address. */
   #counted: Map<string, Map<Ip, number>> | undefined;
+
+  /** For each pool and namespace, how many Services wait for a lease. */
+  readonly #leasing = new Map<string, number>();
 
   /** `holdings`: all Services with an address, before any of them chooses a new one. */
   constructor(holdings: () => Iterable<Holding>) {
@@ -25,23 +28,45 @@ export class Quotas {
    * for it. `picks`: other addresses that it gets now.
    */
   objection(
-    place: PoolPlace,
+    { ip, range: { pool, family } }: PoolPlace,
+    claimant: Claimant,
+    leaving: readonly PoolPosition[],
+    picks: readonly PoolPlace[],
+  ): Refusal | undefined {
+    if (pool.rules?.maxPerNamespace === undefined) return undefined;
+    if (this.#addresses(pool, family, claimant.service.namespace).has(ip)) return undefined;
+    return this.#oneMore(pool, family, claimant, leaving, picks);
+  }
+
+  /** The same for an address that a DHCP server has yet to choose. */
+  leaseObjection(pool: Pool, claimant: Claimant, leaving: readonly PoolPosition[]): Refusal | undefined {
+    return this.#oneMore(pool, 'v4', claimant, leaving, []);
+  }
+
+  awaitLease(pool: Pool, { service }: Claimant): void {
+    const key = keyOf(pool, 'v4', service.namespace);
+    this.#leasing.set(key, (this.#leasing.get(key) ?? 0) + 1);
+  }
+
+  #oneMore(
+    pool: Pool,
+    family: Family,
     { service }: Claimant,
     leaving: readonly PoolPosition[],
     picks: readonly PoolPlace[],
   ): Refusal | undefined {
-    const { pool, family } = place.range;
     const most = pool.rules?.maxPerNamespace;
     if (most === undefined) return undefined;
     const had = this.#addresses(pool, family, service.namespace);
-    if (had.has(place.ip)) return undefined;
     const freed = leaving.filter(({ ip }) => had.get(ip) === 1);
     const given = picks.filter(({ ip, range }) => {
       return range.pool === pool && range.family === family && !had.has(ip);
     });
-    const count = had.size + given.length - freed.length;
+    const awaited = this.#leasing.get(keyOf(pool, family, service.namespace)) ?? 0;
+    const count = had.size + awaited + given.length - freed.length;
     if (count < most) return undefined;
-    const reason = `namespace "${service.namespace}" has ${count} ${FAMILY_NAMES[family]} ${count === 1 ? 'address' : 'addresses'} of pool "${pool.name}", and max_per_namespace is ${most}`;
+    const has = awaited === 0 ? 'has' : 'has or waits for';
+    const reason = `namespace "${service.namespace}" ${has} ${count} ${FAMILY_NAMES[family]} ${count === 1 ? 'address' : 'addresses'} of pool "${pool.name}", and max_per_namespace is ${most}`;
     return { code: 'quota-reached', reason };
   }
 
@@ -62,7 +87,7 @@ export class Quotas {
 
   #addresses(pool: Pool, family: Family, namespace: string): Map<Ip, number> {
     const counted = this.#counted ?? this.#count();
-    const key = `${pool.index} ${family} ${namespace}`;
+    const key = keyOf(pool, family, namespace);
     const known = counted.get(key) ?? new Map<Ip, number>();
     counted.set(key, known);
     return known;
@@ -74,4 +99,8 @@ export class Quotas {
       for (const place of current) this.#change(place, claimant, 1);
     return this.#counted;
   }
+}
+
+function keyOf({ index }: Pool, family: Family, namespace: string): string {
+  return `${index} ${family} ${namespace}`;
 }

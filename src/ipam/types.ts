@@ -70,6 +70,8 @@ export type NeededLease = {
   readonly ip: Ip | undefined;
   /** No other one will do. */
   readonly isExact: boolean;
+  /** It needs no lease of its own: it will share the address that this Service waits for. */
+  readonly sharedWith?: ServiceKey;
 };
 
 /** For each address in the status that belongs to a host, a sentence that says so. Absent when there is none. */

@@ -26,7 +26,7 @@ describe('a pool of IPv6 host parts', { skip: SKIP }, () => {
   });
   after(() => cluster?.close());
 
-  test('a host with an IPv6 network of its own: addresses of Services stay as they are, and the others name it in their status', async () => {
+  test('a host with an IPv6 network of its own: addresses of Services stay as they are, and it is no problem', async () => {
     const { hosts, lab } = cluster;
     const { kubernetes } = await cluster
       .lbd(web.owner)
@@ -36,25 +36,20 @@ describe('a pool of IPv6 host parts', { skip: SKIP }, () => {
     assert.ok(other);
 
     await allocator.ipBatch(['addr add 2001:db8:9::5/64 dev eth0 nodad']);
-    await cluster
+    const { problems } = await cluster
       .lbd(other)
       .waitForStatus(
-        ({ problems }) =>
-          problems.some(({ text }) =>
-            text.startsWith(`${allocator.name} is in the IPv6 network 2001:db8:9::/64, and this host is not`),
-          ),
-        { describe: `the network of ${allocator.name}` },
+        ({ election }) => election?.members.some(({ segments }) => segments.includes('2001:db8:9::/64')),
+        {
+          describe: `the network of ${allocator.name}`,
+        },
       );
+    assert.ok(!problems.some(({ code }) => code === 'networks-differ'));
     // The allocator gives out no address of its own network.
     assert.equal((await cluster.serve({ name: 'next', spec: V6 })).ip, `${OLD}:1:1`);
     assert.deepEqual(addressesOf(await lab.api.getService('web')), [web.ip]);
 
     await allocator.ipBatch(['addr del 2001:db8:9::5/64 dev eth0']);
-    await cluster
-      .lbd(other)
-      .waitForStatus(({ problems }) => !problems.some(({ code }) => code === 'networks-differ'), {
-        describe: 'no such problem',
-      });
   });
 
   test('Services have their host part with each new prefix at once, without the API server, and the old address until that prefix has gone', {
@@ -100,5 +95,24 @@ describe('a pool of IPv6 host parts', { skip: SKIP }, () => {
     assert.equal(again.ip, `${NEW}:1:2`);
     const { stdout } = await again.owner.run([...lbdCommand('lbd', BINARY), 'check'], { mayFail: true });
     assert.match(stdout, /default: ::1:0\/112 \(65536 addresses\) is local, in 2001:db8:2::\/64 of eth0/);
+  });
+
+  test('an allocator that lacks the deprecated prefix, as after a reboot, writes the new addresses', async () => {
+    const { kubernetes } = await cluster
+      .lbd(web.owner)
+      .waitForStatus((status) => status.kubernetes.allocator.holder, { describe: 'an allocator' });
+    const index = cluster.hosts.findIndex(({ name }) => name === kubernetes.allocator.holder);
+    await onAll((own) => `addr change ${NEW}${own} preferred_lft 0`);
+    await cluster.hosts[index]?.ipBatch([`addr del ${NEW}:${index + 11}/64 dev eth0`]);
+    await onAll((own) => `addr add 2001:db8:3:${own} nodad`);
+    const expected = ['2001:db8:3::1:0', `${NEW}:1:0`];
+    await cluster.lab.api.waitForService(
+      'web',
+      (service) => addressesOf(service).join() === expected.join(),
+      {
+        describe: `the addresses ${expected.join()}`,
+      },
+    );
+    await Promise.all(expected.map((ip) => cluster.ownerOf(ip)));
   });
 });

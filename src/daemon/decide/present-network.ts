@@ -12,10 +12,18 @@ const NOT_LASTING = IFA_F_TEMPORARY | IFA_F_DADFAILED | IFA_F_DEPRECATED;
  * is none for Services. Undefined while there is none. Pure.
  */
 export function presentNetwork(
+  view: Pick<HostView, 'ownAddresses' | 'selected'>,
+  addresses: Iterable<KernelAddress>,
+): Prefix | undefined {
+  return preferredNetworks(view, addresses, () => false)[0];
+}
+
+/** The networks that are not deprecated on this host, the present one first. */
+export function preferredNetworks(
   { ownAddresses, selected }: Pick<HostView, 'ownAddresses' | 'selected'>,
   addresses: Iterable<KernelAddress>,
-  isShared: (network: Prefix) => boolean = () => false,
-): Prefix | undefined {
+  isShared: (network: Prefix) => boolean,
+): readonly Prefix[] {
   const own = [...addresses].filter(
     ({ ip, ifIndex, flags }) =>
       familyOf(ip) === 'v6' &&
@@ -27,7 +35,7 @@ export function presentNetwork(
   const rank = ({ ip }: KernelAddress): number =>
     2 * Number(isUniqueLocal(ip)) + Number(!isShared(networkOf(ip)));
   own.sort((left, right) => rank(left) - rank(right) || addedAt(right) - addedAt(left));
-  return own[0] && networkOf(own[0].ip);
+  return own.map(({ ip }) => networkOf(ip));
 }
 
 function addedAt({ addedCs = 0 }: KernelAddress): number {

@@ -51,10 +51,10 @@ export function poolFigures(sources: PoolSources): PoolFigures {
   return figuresWith(listUnused(sources), sources);
 }
 
-/** Says which hosts keep this one from giving Services the addresses of a new IPv6 prefix. */
+/** Says which hosts are in another IPv6 network, whose VIPs do not follow the prefix of this host. */
 export function prefixProblems(foreign: readonly OtherNetwork[]): readonly Problem[] {
   return problemList(foreign, ({ host, network }) => {
-    const text = `${host} is in the IPv6 network ${formatPrefix(network)}, and this host is not: it gives Services no addresses with a new prefix`;
+    const text = `${host} is in the IPv6 network ${formatPrefix(network)}, and this host is not: it leaves the VIPs in that network as they are`;
     return problem('networks-differ', text, { host });
   });
 }

@@ -334,10 +334,10 @@ export const PROBLEM_KINDS = {
     severity: 'warning',
     topic: 'Services and pools',
     lines: [
-      '{host} is in the IPv6 network {network}, and this host is not: it gives Services no addresses with a new prefix',
+      '{host} is in the IPv6 network {network}, and this host is not: it leaves the VIPs in that network as they are',
     ],
     meaning:
-      'A pool has addresses for [a prefix that changes](changing-prefix.md). Such a host leaves the addresses of Services as they are, because the same Service could have another address on each host. An allocator that is in all the networks still writes new ones.',
+      'A pool has addresses for [a prefix that changes](changing-prefix.md). The other host also lacks the present prefix of this one, so it may be on another link. VIPs with its prefix do not get the prefix of this host.',
     action:
       'While the prefix changes, this lasts for a moment. If it stays, put all hosts into the same IPv6 networks.',
     remedy: 'ssh {host} ip -6 address',

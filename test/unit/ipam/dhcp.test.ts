@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Renumberings } from '../../../src/ipam/renumber.ts';
-import type { RegisterLookup } from '../../../src/ipam/types.ts';
+import type { NeededLease, RegisterLookup } from '../../../src/ipam/types.ts';
 import type { Service, ServiceKey } from '../../../src/kube/types.ts';
 import { allocationOf, applied, ip, pool, run, type ServiceChange, service, summary } from './fixtures.ts';
 
@@ -121,4 +121,39 @@ test('kube-vip.io/loadbalancerIPs: 0.0.0.0 asks for an address of a pool with DH
     refused.kind === 'refused' && refused.reason,
     'kube-vip.io/loadbalancerIPs: 0.0.0.0 asks for an address from DHCP, but no pool has ipam = "dhcp": name an address or none',
   );
+});
+
+test('Services that wait for a lease count for the quota, and leave the other leases to other namespaces', () => {
+  const pools = [pool('home', ['192.0.2.0/24'], true, { maxLeases: 2, maxPerNamespace: 1 })];
+  const services = [
+    service('a'),
+    service('b', { createdAt: 1 }),
+    service('c', { createdAt: 2, namespace: 'other' }),
+  ];
+  assert.deepEqual(summary(run(pools, services, leases({}))), {
+    a: 'probing ',
+    b: 'refused quota-reached',
+    'other/c': 'probing ',
+  });
+});
+
+test('a lease that was granted does not get past max_leases or the quota', () => {
+  const had = ['a', 'b', 'c'].map((name, index) => service(name, { status: [`192.0.2.${5 + index}`] }));
+  const [services, given] = [[...had, service('web')], leases({ web: '192.0.2.57' })];
+  assert.equal(summary(run([HOME], services, given))['web'], 'refused pool-exhausted');
+  const limited = pool('home', ['192.0.2.0/24'], true, { maxLeases: 9, maxPerNamespace: 3 });
+  assert.equal(summary(run([limited], services, given))['web'], 'refused quota-reached');
+});
+
+test('new Services with one sharing key wait for one lease', () => {
+  const shared = { annotations: { 'lbd.io/sharing-key': 'dns' } };
+  const ports = [{ protocol: 'UDP', port: 80 }] as const;
+  const services = [service('tcp', shared), service('udp', { ...shared, createdAt: 1, ports })];
+  assert.equal((leaseOf(services, 'udp') as NeededLease).sharedWith, 'default/tcp');
+  assert.deepEqual(summary(run([HOME], services, leases({ tcp: '192.0.2.57' }))), {
+    tcp: 'assign 192.0.2.57',
+    udp: 'assign 192.0.2.57',
+  });
+  const stranger = service('tcp', { ...shared, namespace: 'other' });
+  assert.deepEqual(leaseOf(services.with(0, stranger), 'udp'), { ip: undefined, isExact: false });
 });

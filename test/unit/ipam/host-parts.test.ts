@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { withNetwork } from '../../../src/ipam/host-parts.ts';
+import { ALLOCATED } from '../../../src/kube/types.ts';
 import { networkOf } from '../../../src/lib/host-part.ts';
 import { ip, pool, range, run, service, summary } from './fixtures.ts';
 
@@ -41,4 +42,24 @@ test('without a network, a pool has no host parts, and other pools stay as they 
   const [first, second] = withNetwork([lan, parts], undefined);
   assert.equal(first, lan);
   assert.deepEqual(second?.ranges, []);
+});
+
+test('a Service whose address has another prefix keeps its host part, and counts for the quota', () => {
+  const pools = withNetwork([pool('p', ['::1:0/112'], true, { maxPerNamespace: 2 })], NETWORK);
+  const behind = service('behind', { ...V6, createdAt: 9, status: ['2001:db8:7::1:0'] });
+  const named = { ...V6, annotations: { 'lbd.io/addresses': '::1:0' } };
+  const waiting = [service('a', V6), service('b', { ...V6, createdAt: 1 }), service('thief', named)];
+  assert.deepEqual(summary(run(pools, [behind, ...waiting])), {
+    behind: 'settled 2001:db8:7::1:0',
+    thief: 'refused address-taken',
+    a: 'assign 2001:db8:1::1:1',
+    b: 'refused quota-reached',
+  });
+  assert.equal(
+    summary(run(pools, [{ ...behind, ...named }, ...waiting]))['behind'],
+    'assign 2001:db8:7::1:0 2001:db8:1::1:0',
+  );
+  const conditions = { [ALLOCATED]: { status: 'True', reason: 'Allocated', message: '' } } as const;
+  const ofOtherPool = run(pools, [{ ...behind, conditions }, service('a', V6)]);
+  assert.equal(summary(ofOtherPool)['a'], 'assign 2001:db8:1::1:0');
 });

@@ -1,13 +1,23 @@
+import { isDeepStrictEqual } from 'node:util';
 import type { Config, PoolConfig } from '../../../config/types.ts';
 import { type HostView, hasLbdTag } from '../../../iface/host/nic-selection.ts';
 import type { ObservedChanges } from '../../../iface/host/observed.ts';
 import type { KernelAddress } from '../../../iface/types.ts';
 import { hasHostParts, withNetwork } from '../../../ipam/host-parts.ts';
-import { compilePools, isInPool, locate } from '../../../ipam/pools.ts';
-import { hasHostPart, type Ingress, type Service } from '../../../kube/types.ts';
-import { inNetwork, isUniqueLocal, networkOf } from '../../../lib/host-part.ts';
-import { familyOf, formatPrefix, type Ip, isSamePrefix, type Prefix, parseIp } from '../../../lib/ip.ts';
-import { presentNetwork } from '../../decide/present-network.ts';
+import { compilePools, locate } from '../../../ipam/pools.ts';
+import { hasHostPart, type Service } from '../../../kube/types.ts';
+import { hostPartOf, networkOf } from '../../../lib/host-part.ts';
+import {
+  familyOf,
+  formatPrefix,
+  type Ip,
+  isSamePrefix,
+  type Prefix,
+  rangeContains,
+} from '../../../lib/ip.ts';
+import { RecentSet } from '../../../lib/recent-set.ts';
+import { followPrefix, type Networks } from '../../decide/followed-prefix.ts';
+import { preferredNetworks } from '../../decide/present-network.ts';
 import type { OtherNetwork } from '../../facts/host-facts.ts';
 
 export type PrefixPoolOptions = {
@@ -23,25 +33,27 @@ export type PrefixPoolOptions = {
 
 /** How often a host that starts looks whether it knows the others. */
 const RECHECK_MS = 500;
+/** Overflow: an address with an older prefix that is in no status yet will not follow the prefix. */
+const USED_MAX = 64;
 
 /**
  * Pools with host parts, such as `::1:0/112`, in a network whose prefix changes. With a new prefix, each of their Services has the new address
  * at once, because every host finds it out by itself: the API server may be away. The allocator then writes it into the status, before the old
- * one. The old address goes when no address of this host has its prefix any more. A unique local address never takes the place of a global one:
- * the router may be about to get another prefix.
+ * one. `followed-prefix.ts` has the rules.
  *
  * The condition of a Service says that its address came from a host part (`HOST_PART`), so that an address from elsewhere never changes.
  */
 export class PrefixPool {
   readonly #options: PrefixPoolOptions;
-  #network: Prefix | undefined;
-  /** The networks of this host, also those that are about to go. */
-  #present: ReadonlySet<string> = new Set();
-  /** Networks of other hosts in which this host is not. There, the same Service would have another address. */
+  /** The network of the pools. */
+  #present: string | undefined;
+  /** Undefined while this host has no network, or does not know the other hosts. */
+  #networks: Networks | undefined;
   #foreign: readonly OtherNetwork[] = [];
+  /** The networks that the pools have had lately. */
+  readonly #used = new RecentSet<string>(USED_MAX);
   /** Networks in which other hosts are. While none lives: those of the last ones, which may come back. */
   #shared: ReadonlySet<string> = new Set();
-  #knowsOthers = false;
   #recheckTimer: NodeJS.Timeout | undefined;
   /** The last result of `pools()`, and what it was made of. */
   #made: { readonly of: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] };
@@ -59,36 +71,39 @@ export class PrefixPool {
     const isNew = this.#made.of !== pools;
     if (!pools.some(hasHostParts)) {
       if (isNew) this.#made = { of: pools, pools };
-      this.#network = undefined;
+      this.#present = undefined;
+      this.#networks = undefined;
       this.#foreign = [];
       return pools;
     }
     const view = this.#options.view();
     const known = this.#options.others();
-    this.#knowsOthers = known !== undefined;
     if (known === undefined) this.#waitForOthers();
     const others = (known ?? []).map((other) => ({ ...other, text: formatPrefix(other.network) }));
     if (others.length > 0) this.#shared = new Set(others.map(({ text }) => text));
     const isShared = (network: Prefix) => this.#shared.has(formatPrefix(network));
-    const network = presentNetwork(view, this.#options.addresses(), isShared);
-    const own = view.ownAddresses.keys().filter((ip) => familyOf(ip) === 'v6');
-    const present = new Set(own.map((ip) => formatPrefix(networkOf(ip))));
-    const foreign = others.filter(({ text }) => !present.has(text));
-    const isSameNetwork =
-      network === undefined || this.#network === undefined
-        ? network === this.#network
-        : isSamePrefix(network, this.#network);
-    if (isNew || !isSameNetwork) this.#made = { of: pools, pools: withNetwork(pools, network) };
-    if (
-      isNew ||
-      !isSameNetwork ||
-      (foreign.length === 0) !== (this.#foreign.length === 0) ||
-      present.symmetricDifference(this.#present).size > 0
-    )
-      this.#followed = new WeakMap();
-    this.#network = network;
+    const preferred = preferredNetworks(view, this.#options.addresses(), isShared);
+    const [network] = preferred;
+    const present = network && formatPrefix(network);
+    const ownIps = view.ownAddresses.keys().filter((ip) => familyOf(ip) === 'v6');
+    const own = new Set(ownIps.map((ip) => formatPrefix(networkOf(ip))));
+    const near = new Set(others.filter(({ text }) => text === present).map(({ host }) => host));
+    const foreign = others.filter(({ host, text }) => !near.has(host) && !own.has(text));
+    if (isNew || present !== this.#present) this.#made = { of: pools, pools: withNetwork(pools, network) };
+    const networks =
+      network === undefined || known === undefined
+        ? undefined
+        : {
+            present: network,
+            preferred: new Set(preferred.map(formatPrefix)),
+            existing: own.union(new Set(others.map(({ text }) => text))),
+            foreign: new Set(foreign.map(({ text }) => text)),
+          };
+    if (isNew || !isDeepStrictEqual(networks, this.#networks)) this.#followed = new WeakMap();
+    if (present !== undefined) this.#used.add(present);
     this.#present = present;
-    this.#foreign = foreign;
+    this.#networks = networks;
+    this.#foreign = network === undefined ? [] : foreign;
     return this.#made.pools;
   }
 
@@ -105,20 +120,20 @@ export class PrefixPool {
 
   /** Whether `followed()` may change a Service. */
   get isFollowing(): boolean {
-    return this.#network !== undefined && this.#knowsOthers && this.#foreign.length === 0;
+    return this.#networks !== undefined;
   }
 
-  /** Networks of other hosts that keep Services from following a new prefix. */
+  /** Networks of other hosts whose addresses do not follow the prefix of this host. */
   get foreign(): readonly OtherNetwork[] {
-    return this.#network === undefined ? [] : this.#foreign;
+    return this.#foreign;
   }
 
   /** The Service with the addresses that it has by now; the same object if these are the ones in its status. */
   followed = (service: Service): Service => {
-    if (this.#network === undefined || !this.isFollowing || !hasHostPart(service)) return service;
+    if (this.#networks === undefined || !hasHostPart(service)) return service;
     const known = this.#followed.get(service);
     if (known !== undefined) return known;
-    const ingress = this.#follow(service.ingress, this.#network);
+    const ingress = followPrefix(service.ingress, this.#networks, compilePools(this.#made.pools));
     const isSame =
       ingress.length === service.ingress.length &&
       ingress.every(({ ip }, index) => ip === service.ingress[index]?.ip);
@@ -135,9 +150,16 @@ export class PrefixPool {
 
   #isOfHostPart(ip: Ip, service: Service): boolean {
     const { range } = locate(compilePools(this.#made.pools), ip);
-    if (range === undefined) return hasHostPart(service);
+    if (range === undefined) return hasHostPart(service) || this.#wasInPool(ip);
     const { network } = range.pool;
     return network !== undefined && isSamePrefix(networkOf(ip), network);
+  }
+
+  /** The prefix may change between the choice of an address and the write of the status, as while the API server is unreachable. */
+  #wasInPool(ip: Ip): boolean {
+    if (!this.#used.has(formatPrefix(networkOf(ip)))) return false;
+    const hostPart = hostPartOf(ip);
+    return this.#made.of.some(({ ranges }) => ranges.some((range) => rangeContains(range, hostPart)));
   }
 
   #waitForOthers(): void {
@@ -145,26 +167,5 @@ export class PrefixPool {
       this.#recheckTimer = undefined;
       this.#options.onChange();
     }, RECHECK_MS).unref();
-  }
-
-  #follow(ingress: readonly Ingress[], network: Prefix): readonly Ingress[] {
-    const pools = compilePools(this.#made.pools);
-    const found = new Map<string, Ingress>();
-    const add = (entry: Ingress, key = entry.ip ?? entry.hostname ?? '') => {
-      if (!found.has(key)) found.set(key, entry);
-    };
-    for (const entry of ingress) {
-      const ip = entry.ip === undefined ? undefined : parseIp(entry.ip);
-      const now =
-        ip && familyOf(ip) === 'v6' && !isInPool(locate(pools, ip)) ? inNetwork(ip, network) : undefined;
-      const isFollowing =
-        ip !== undefined &&
-        now !== undefined &&
-        locate(pools, now).range?.pool.network !== undefined &&
-        (isUniqueLocal(ip) || !isUniqueLocal(now));
-      if (isFollowing) add({ ...entry, ip: now });
-      if (!isFollowing || this.#present.has(formatPrefix(networkOf(ip)))) add(entry);
-    }
-    return [...found.values()];
   }
 }

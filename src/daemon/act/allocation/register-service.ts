@@ -189,7 +189,7 @@ export class RegisterService implements Part, RegisterLookup {
   }
 
   #whyWaiting({ service, unprobed, lease }: Extract<Allocation, { kind: 'probing' }>): string | undefined {
-    const unleased = lease && this.#options.leases?.obstacleOf(service);
+    const unleased = lease && this.#options.leases?.obstacleOf(lease.sharedWith ?? service);
     if (unleased !== undefined) return `The Service waits for an address from DHCP: ${unleased}`;
     const [why] = unprobed.flatMap((ip) => this.#obstacle(ip, service) ?? []);
     return why && `The Service waits for an address until it is recorded: ${why}`;

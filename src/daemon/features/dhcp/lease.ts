@@ -117,6 +117,18 @@ export function isLost({ granted, denials, silences }: Lease, ip: Ip, now: Insta
   return granted === undefined ? silences > 0 : granted.ip !== ip || granted.until <= now;
 }
 
+/**
+ * Whether the lease has to start over, because it is for an address that the Service will not get: its status has changed to a third one,
+ * or this host is no longer the allocator. Otherwise this host would keep asking for it, against the new allocator.
+ */
+export function isObsolete(
+  { granted }: Lease,
+  before: LeaseRequest,
+  { ip, hasIt, others }: LeaseRequest,
+): boolean {
+  return hasIt && granted !== undefined && ip !== granted.ip && (ip !== before.ip || others === 'never');
+}
+
 export function stepLease(lease: Lease, event: LeaseEvent, moment: Moment): Step {
   switch (event.kind) {
     case 'time-passed':

@@ -31,6 +31,7 @@ import {
 import {
   type Grant,
   initialLease,
+  isObsolete,
   type Lease,
   type LeaseEvent,
   type LeaseRequest,
@@ -118,7 +119,7 @@ export class DhcpClient {
     const now = bootTimeMs();
     for (const [mac, each] of wanted) {
       const known = this.#entries.get(mac);
-      if (known === undefined || isForOther(known, each)) {
+      if (known === undefined || isObsolete(known.lease, known.wanted.request, each.request)) {
         const lease = initialLease(now);
         this.#entries.set(mac, { wanted: each, lease, reported: summaryOf(lease, now) });
       } else known.wanted = each;
@@ -222,11 +223,6 @@ export class DhcpClient {
     }
     this.#timer.set(at);
   }
-}
-
-/** Whether the Service has another address now than the one that it had and the one of its lease. */
-function isForOther({ wanted, lease: { granted } }: Entry, { request: { ip, hasIt } }: WantedLease): boolean {
-  return hasIt && granted !== undefined && ip !== granted.ip && ip !== wanted.request.ip;
 }
 
 function summaryOf({ granted, denials, silences, instead }: Lease, now: Instant): string {

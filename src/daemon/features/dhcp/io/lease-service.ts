@@ -15,7 +15,7 @@ import type { Part } from '../../../act/part.ts';
 import type { ServiceLease } from '../../../types.ts';
 import { listed } from '../../../words/problem.ts';
 import { isLost, type Lease } from '../lease.ts';
-import { type LeasePlan, type PlannedLease, planLeases } from '../leases.ts';
+import { isTaken, type LeasePlan, type PlannedLease, planLeases, renumberingFor } from '../leases.ts';
 import { DhcpClient, type WantedLease } from './dhcp-client.ts';
 import { leaseIdentity } from './lease-identity.ts';
 
@@ -71,10 +71,8 @@ export class LeaseService implements Part {
     if (isIdle) return;
     this.#plan = plan;
     this.#keep(plan);
-    for (const { service, identity } of this.#kept.values()) {
-      const given = this.#newFor(service);
-      if (given !== undefined && this.#isBlocked(given)) this.#client.decline(identity.mac);
-    }
+    for (const kept of this.#kept.values())
+      if (this.#isGrantTaken(kept)) this.#client.decline(kept.identity.mac);
   }
 
   /** This host got or lost the address. An heir asks for its lease at once. */
@@ -107,7 +105,7 @@ export class LeaseService implements Part {
       kept.map((lease) => ({
         ...lease,
         name: lease.service,
-        isUsable: (ip) => this.#isUsable(ip, lease.pool),
+        isUsable: (ip) => this.#isUsable(ip, lease),
       })),
       (service, ip) => mayRelease && !this.#isInUse(service, ip),
     );
@@ -123,18 +121,17 @@ export class LeaseService implements Part {
   /** The address that a server gave the Service, unless another machine turned out to have it. */
   recordedFor(service: ServiceKey): readonly Ip[] {
     const given = this.#leaseOf(service)?.granted?.ip;
-    if (given === undefined) return [];
-    return given === this.#newFor(service) && this.#isBlocked(given) ? [] : [given];
+    const kept = this.#kept.get(service);
+    return given === undefined || kept === undefined || this.#isGrantTaken(kept) ? [] : [given];
   }
 
   /** Services to which a server gives another address than they have. They get it beside the old one. */
   renumberings(): Renumberings {
     return new Map(
-      [...this.#kept.values()].flatMap(({ service, request: { ip, hasIt } }) =>
-        hasIt && ip !== undefined && this.#newFor(service) !== undefined
-          ? [[service, { old: new Set([ip]), keepsOld: true }] as const]
-          : [],
-      ),
+      [...this.#kept.values()].flatMap((kept) => {
+        const renumbering = renumberingFor(kept, this.#leaseOf(kept.service)?.granted?.ip);
+        return renumbering === undefined ? [] : [[kept.service, renumbering] as const];
+      }),
     );
   }
 
@@ -205,11 +202,9 @@ export class LeaseService implements Part {
     });
   }
 
-  /** The address of its lease, if the Service does not have it yet. */
-  #newFor(service: ServiceKey): Ip | undefined {
-    const { ip, hasIt } = this.#kept.get(service)?.request ?? {};
-    const given = this.#leaseOf(service)?.granted?.ip;
-    return hasIt === true && given === ip ? undefined : given;
+  #isGrantTaken(kept: Kept): boolean {
+    const given = this.#leaseOf(kept.service)?.granted?.ip;
+    return given !== undefined && this.#isTaken(given, kept);
   }
 
   #troubleOf({ service, pool, nic, request }: Kept): string | undefined {
@@ -232,12 +227,13 @@ export class LeaseService implements Part {
     return nicOfPool(this.#pools.find(({ name }) => name === pool)?.ranges ?? [], host);
   }
 
-  #isUsable(ip: Ip, pool: string): boolean {
-    const own = this.#pools.find(({ name }) => name === pool);
-    return own !== undefined && includes(own, ip) && !this.#isBlocked(ip);
+  #isUsable(ip: Ip, lease: PlannedLease): boolean {
+    const own = this.#pools.find(({ name }) => name === lease.pool);
+    return own !== undefined && includes(own, ip) && !this.#isTaken(ip, lease);
   }
 
-  #isBlocked(ip: Ip): boolean {
-    return this.#options.verdict(ip).kind === 'blocked';
+  #isTaken(ip: Ip, lease: PlannedLease): boolean {
+    const isBlocked = (free: Ip) => this.#options.verdict(free).kind === 'blocked';
+    return this.#plan !== undefined && isTaken(ip, lease, this.#plan, isBlocked);
   }
 }

@@ -6,6 +6,7 @@ import { prefixProblems } from '../../../../../src/daemon/tell/pool-status.ts';
 import { hasLbdTag, viewHost } from '../../../../../src/iface/host/nic-selection.ts';
 import { IFA_F_DEPRECATED, IFA_F_TEMPORARY } from '../../../../../src/iface/netlink/netlink-constants.ts';
 import type { KernelAddress } from '../../../../../src/iface/types.ts';
+import { MOST_ADDRESSES } from '../../../../../src/ipam/requests.ts';
 import { ALLOCATED, HOST_PART, type Service } from '../../../../../src/kube/types.ts';
 import { networkOf } from '../../../../../src/lib/host-part.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
@@ -106,12 +107,12 @@ test('an address from elsewhere does not change, nor does any while the host has
   bench.addresses = AFTER;
   assert.deepEqual(bench.plan([service('web', { ...V6, status: [old] })]), settled);
   assert.deepEqual(bench.plan([of('web', ['2001:db8:1::5:7'])]).held, ['2001:db8:1::5:7']);
-  bench.others = [`${NEW}6`, '2001:db8:3::5'];
+  bench.others = [`${OLD}6`];
   assert.deepEqual(bench.plan([of('web', [old])]), settled);
   const [foreign, ...more] = prefixProblems(bench.pool.foreign);
   assert.match(
     foreign?.text ?? '',
-    /^h2 is in the IPv6 network 2001:db8:3::\/64, and this host is not: it gives/,
+    /^h2 is in the IPv6 network 2001:db8:1::\/64, and this host is not: it leaves/,
   );
   assert.deepEqual(more, []);
   bench.others = [];
@@ -140,7 +141,7 @@ test('the network is the newest lasting one, and a global one goes before a uniq
   assert.equal(first(), `assign ${NEW}1:0`, 'the former one is about to go');
 });
 
-test('with a new prefix, an allocator that has one more network than the others writes new addresses, and one that lacks it does not', () => {
+test('with a new prefix, the allocator writes new addresses whether it has one more network than the others or one less', () => {
   const bench = new Bench();
   const [old, now, extra] = [`${OLD}1:7`, `${NEW}1:7`, '2001:db8:9::5'];
   const shared = [`${OLD}6`, `${NEW}6`];
@@ -150,8 +151,54 @@ test('with a new prefix, an allocator that has one more network than the others 
   assert.deepEqual(prefixProblems(bench.pool.foreign), []);
   bench.addresses = BOTH;
   bench.others = [...shared, extra];
-  assert.deepEqual(bench.plan([of('web', [old])]).written, []);
-  assert.equal(prefixProblems(bench.pool.foreign).length, 1);
+  assert.deepEqual(bench.plan([of('web', [old])]).written, [[now, old]]);
+  assert.deepEqual(prefixProblems(bench.pool.foreign), []);
+});
+
+test('a host that rebooted and lacks the deprecated prefix follows the next one, and keeps addresses that other hosts serve', () => {
+  const bench = new Bench();
+  const [first, second, third] = [`${OLD}1:7`, `${NEW}1:7`, '2001:db8:3::1:7'];
+  bench.addresses = AFTER;
+  bench.others = [`${OLD}6`, `${NEW}6`];
+  assert.deepEqual(bench.plan([of('web', [first])]).written, [[second, first]]);
+  bench.addresses = [own(`${NEW}5`, { flags: IFA_F_DEPRECATED }), own('2001:db8:3::5')];
+  bench.others = [...bench.others, '2001:db8:3::6'];
+  const stored = [of('web', [second, first])];
+  assert.deepEqual(bench.plan(stored).written, [[third, second, first]]);
+  bench.others = bench.others.slice(1);
+  assert.deepEqual(bench.plan(stored).written, [[third, second]]);
+});
+
+test('an allocator that takes another of two preferred prefixes for the newer one does not reorder the status', () => {
+  const bench = new Bench();
+  bench.addresses = [...BEFORE, ...AFTER];
+  const stored = [of('web', [`${OLD}1:7`, `${NEW}1:7`])];
+  assert.deepEqual(bench.plan(stored).written, []);
+  bench.addresses = BOTH;
+  assert.deepEqual(bench.plan(stored).written, [[`${NEW}1:7`, `${OLD}1:7`]]);
+});
+
+test('many deprecated prefixes do not cost a Service its IPv4 address', () => {
+  const bench = new Bench();
+  const former = Array.from({ length: MOST_ADDRESSES - 1 }, (_, index) => `2001:db8:a${index}::1:7`);
+  bench.addresses = AFTER;
+  bench.others = [`${NEW}6`, ...former];
+  const dual = { ipFamilies: ['IPv6', 'IPv4'], ipFamilyPolicy: 'RequireDualStack' } as const;
+  assert.deepEqual(bench.plan([of('web', [...former, '192.0.2.1'], dual)]).written, [
+    [`${NEW}1:7`, ...former.slice(0, -1), '192.0.2.1'],
+  ]);
+});
+
+test('an address that was chosen before the prefix changed and is written after it still counts as a host part', () => {
+  const bench = new Bench();
+  const web = service('web', V6);
+  const [chosen = []] = bench.plan([web]).written;
+  for (const addresses of [[], AFTER]) {
+    bench.addresses = addresses;
+    bench.plan([web]);
+    assert.equal(bench.pool.areOfHostParts(web, chosen), true);
+    assert.equal(bench.pool.areOfHostParts(web, [`${OLD}5:0` as Ip]), false);
+  }
 });
 
 test('a newer network that only this host has replaces no shared one while the other hosts are away or not known yet', (t) => {

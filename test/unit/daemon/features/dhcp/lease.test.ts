@@ -4,6 +4,7 @@ import type { DhcpAnswer } from '../../../../../src/daemon/features/dhcp/dhcp-co
 import {
   initialLease,
   isLost,
+  isObsolete,
   type Lease,
   type LeaseEvent,
   type LeaseRequest,
@@ -235,4 +236,13 @@ test('whatever servers answer, a lease sends at most one message for each event,
       },
     ),
   );
+});
+
+test('isObsolete() is true for a lease of another address once this host is no longer the allocator', () => {
+  const [inStatus, granted] = ['192.0.2.5', '192.0.2.80'] as [Ip, Ip];
+  const lease = { ...initialLease(instant(0)), granted: { ip: granted, server: granted, until: instant(9) } };
+  const before = { ip: inStatus, hasIt: true, others: 'late' } as const;
+  assert.equal(isObsolete(lease, before, before), false);
+  assert.equal(isObsolete(lease, before, { ...before, others: 'never' }), true);
+  assert.equal(isObsolete(lease, before, { ...before, ip: granted, others: 'never' }), false);
 });

@@ -1,9 +1,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type LeasePlan, planLeases } from '../../../../../src/daemon/features/dhcp/leases.ts';
+import {
+  isTaken,
+  type LeasePlan,
+  planLeases,
+  renumberingFor,
+} from '../../../../../src/daemon/features/dhcp/leases.ts';
 import type { RegisterLookup } from '../../../../../src/ipam/types.ts';
 import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
-import { ip, pool, run, service } from '../../../ipam/fixtures.ts';
+import { ip, pool, run, service, summary } from '../../../ipam/fixtures.ts';
 
 const POOLS = [
   pool('home', ['192.0.2.0/24'], true, { maxLeases: 2 }),
@@ -74,4 +79,36 @@ test('planLeases() keeps no more leases than max_leases, and names the Services 
     found.beyond.map((each) => each.service),
     ['default/c'],
   );
+});
+
+test('planLeases() asks for one lease for new Services that will share an address', () => {
+  const shared = { annotations: { 'lbd.io/sharing-key': 'dns' } };
+  const udp = service('udp', { ...shared, createdAt: 1, ports: [{ protocol: 'UDP', port: 80 }] });
+  assert.deepEqual(brief(plan([service('tcp', shared), udp])), ['tcp any now']);
+});
+
+test('the address of the lease comes first in the status, also the third one and one that the Service had before', () => {
+  const web = service('web', { status: ['192.0.2.80', '192.0.2.5'] });
+  const [lease = assert.fail()] = plan([web]).leases;
+  const after = (granted: string) => {
+    const renumbering = renumberingFor(lease, ip(granted));
+    const register = { objection: () => undefined, isTaken: () => false, recordedFor: () => [ip(granted)] };
+    const renumberings = renumbering && new Map([[web.key, renumbering]]);
+    return summary(run(POOLS, [web], { register, renumberings }))['web'];
+  };
+  assert.equal(after('192.0.2.80'), 'settled 192.0.2.80 192.0.2.5');
+  assert.equal(after('192.0.2.5'), 'assign 192.0.2.5 192.0.2.80');
+  assert.equal(after('192.0.2.9'), 'assign 192.0.2.9 192.0.2.80 192.0.2.5');
+});
+
+test('isTaken() is true for the address of another Service although nobody answers for it, and false for its own although a host does', () => {
+  const found = plan([
+    service('a', { status: ['192.0.2.80', '192.0.2.5'] }),
+    service('b', { createdAt: 1, status: ['192.0.2.6'] }),
+  ]);
+  const [lease = assert.fail()] = found.leases;
+  const taken = (isBlocked: boolean) =>
+    ['192.0.2.5', '192.0.2.6', '192.0.2.7'].map((text) => isTaken(ip(text), lease, found, () => isBlocked));
+  assert.deepEqual(taken(false), [false, true, false]);
+  assert.deepEqual(taken(true), [false, true, true]);
 });
