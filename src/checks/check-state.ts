@@ -30,7 +30,6 @@ const GRACE_MS = 2_000;
 const LATE_MS = 250;
 /** After good answers for this long, `timeout` counts as it is written. */
 export const FORGIVE_MS = 600_000;
-const NOT_ASKED = 'it was not asked yet';
 
 /**
  * `ending`: it says that it is about to end, or nothing listens any more. `bad`: any other answer, or none, which says nothing
@@ -40,8 +39,10 @@ export type CheckVerdict = 'good' | 'bad' | 'ending';
 
 export type CheckAnswer = {
   readonly verdict: CheckVerdict;
-  /** What was wrong, for people; undefined for a good answer. */
+  /** What lbd tried and what came back, for people; undefined for a good answer. */
   readonly reason: string | undefined;
+  /** The same for a good answer that shows only that the server runs, not that it is healthy. */
+  readonly weakness?: string;
 };
 
 /** How often a check is asked: each second, or five times within a short timeout. */
@@ -64,7 +65,8 @@ export class CheckState {
   /** How often hosts lost the address that way, while there was trouble. */
   #lateLosses = 0;
   #lostAt = instant(Number.NEGATIVE_INFINITY);
-  #reason: string | undefined = NOT_ASKED;
+  /** The last failure since the check last passed. */
+  #reason: string | undefined;
 
   /** `isPassing`: as on a host that has the address already, after a restart of lbd. It passes until answers say otherwise. */
   constructor(timeoutMs: number, isPassing: boolean, now: Instant) {
@@ -134,7 +136,7 @@ export class CheckState {
     this.#state = 'late';
     this.#goodInRow = 0;
     this.#troubleAt = now;
-    if (this.#reason === undefined || this.#reason === NOT_ASKED) this.#reason = 'it gives no answer';
+    this.#reason ??= `no response for ${Math.round((now - this.#lastGoodAt) / 100) / 10} s`;
   }
 
   /** A host lost an address because its answers were late. All hosts count this, so that the next owner waits longer. */
@@ -156,9 +158,12 @@ export class CheckState {
     return this.#state;
   }
 
-  /** What was wrong with the last answer; undefined while all is well. */
+  /** What the last attempts showed; undefined while all is well. */
   get reason(): string | undefined {
-    return this.#reason;
+    if (this.isPassing) return this.#reason;
+    if (this.#goodInRow === 0) return this.#reason ?? 'no response yet';
+    const rising = `${this.#goodInRow} of ${RISE_COUNT} required good responses in a row`;
+    return this.#reason === undefined ? `${rising} so far` : `${this.#reason}; since then ${rising}`;
   }
 
   /** How long the check passes without a good answer. */

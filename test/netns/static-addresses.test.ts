@@ -38,9 +38,12 @@ describe('the address of a control plane', { skip: SKIP }, () => {
     for (const host of cluster.hosts) {
       await cluster
         .lbd(host)
-        .waitForStatus(({ services }) => services[0]?.reason?.includes('nothing listens on port 6443'), {
-          describe: `the failed check on ${host.name}`,
-        });
+        .waitForStatus(
+          ({ services }) => services[0]?.reason?.includes('connection to 127.0.0.1:6443 was refused'),
+          {
+            describe: `the failed check on ${host.name}`,
+          },
+        );
     }
     assert.deepEqual(await cluster.holders(VIP), []);
     const [first] = cluster.hosts;
@@ -130,6 +133,11 @@ describe('the address of a control plane', { skip: SKIP }, () => {
     assert.ok(healthy);
     await plane.server(healthy).answer('anonymous');
     await onlyOn(cluster, VIP, healthy);
+    const { problems } = await cluster.lbd(healthy).status();
+    assert.match(
+      problems.find(({ code }) => code === 'check-weak')?.text ?? '',
+      /returned 401, .* there is no kubeconfig$/,
+    );
   });
 
   test('it stays where it is when lbd restarts, and is handed over without a gap when the host is drained', async () => {
@@ -208,7 +216,7 @@ describe('lbd check of [[address]]', { skip: SKIP }, () => {
     assert.match(idle, /control-plane: 10\.77\.0\.200 goes on eth0 of one host/);
     assert.match(
       idle,
-      /WARNING: control-plane: the check https:\/\/:6443\/readyz fails: nothing listens on port 6443/,
+      /WARNING: control-plane: the check https:\/\/:6443\/readyz fails: connection to 127\.0\.0\.1:6443 was refused/,
     );
     assert.match(
       idle,
@@ -220,6 +228,11 @@ describe('lbd check of [[address]]', { skip: SKIP }, () => {
     const strange = await checked();
     assert.match(strange, /control-plane: the check https:\/\/:6443\/readyz passes/);
     assert.match(strange, /WARNING: .* is not for 10\.77\.0\.200 and fd77::200: .*certSANs/);
+    await server.answer('anonymous');
+    assert.match(
+      await checked(),
+      /WARNING: control-plane: the check cannot detect an unhealthy server: .* returned 401/,
+    );
     await server.process.stop('SIGKILL');
     await ApiEndpoint.start(scenario.host, { names: [VIP, VIP6], listen: '127.0.0.1' });
     const deaf = await checked();

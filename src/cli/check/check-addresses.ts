@@ -1,9 +1,14 @@
 import { endText, lacking, type ServerCertificate } from '../../checks/certificate.ts';
+import type { Identify } from '../../checks/io/attempt.ts';
 import { askOnce } from '../../checks/io/prober.ts';
 import type { CheckConfig, Config, StaticAddressConfig } from '../../config/types.ts';
 import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
+import { Credentials } from '../../kube/io/credentials/credentials.ts';
+import { readRenewedToken } from '../../kube/io/credentials/token-renewal.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
+import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
+import { bootTimeMs } from '../../sys/clock.ts';
 import { socketsOf } from '../../sys/sockets/socket-queries.ts';
 import { note, type Remark, type Section, unseen, warning } from './check-report.ts';
 
@@ -12,10 +17,29 @@ import { note, type Remark, type Section, unseen, warning } from './check-report
  * user cannot see the NICs.
  */
 export async function checkAddresses(
-  { addresses = [], host: { name } }: Pick<Config, 'addresses' | 'host'>,
+  {
+    addresses = [],
+    host: { name },
+    kubernetes,
+    state,
+  }: Pick<Config, 'addresses' | 'host' | 'kubernetes' | 'state'>,
   host: HostView | undefined,
   isOffline: boolean,
 ): Promise<Section> {
+  let credentials: Credentials | undefined;
+  const identify = () => {
+    const { kubeconfig: path, context } = kubernetes;
+    const renewedToken = readRenewedToken(state.directory);
+    credentials ??= new Credentials({
+      path,
+      context,
+      renewedToken,
+      mayBeMissing: true,
+      logger: SILENT_LOGGER,
+      now: bootTimeMs,
+    });
+    return credentials.onThisHost();
+  };
   const remarks = await Promise.all(
     addresses.map(async (address): Promise<readonly Remark[]> => {
       if (!appliesTo(address.hosts, name))
@@ -23,10 +47,11 @@ export async function checkAddresses(
       const { check } = address;
       return [
         ...(host === undefined ? [] : address.ips.map((ip) => note(placeText(address, ip, host)))),
-        ...(check === undefined ? [] : await checkAnswer({ ...address, check }, isOffline)),
+        ...(check === undefined ? [] : await checkAnswer({ ...address, check }, identify, isOffline)),
       ];
     }),
   );
+  credentials?.close();
   return { title: 'Addresses without a Service', remarks: remarks.flat() };
 }
 
@@ -38,11 +63,12 @@ function placeText({ name }: StaticAddressConfig, ip: Ip, host: HostView): strin
 
 async function checkAnswer(
   address: StaticAddressConfig & { readonly check: CheckConfig },
+  identify: Identify,
   isOffline: boolean,
 ): Promise<readonly Remark[]> {
   const { name, check, ips } = address;
   if (isOffline) return [unseen(`${name}: whether ${check.text} answers.`)];
-  const { answer, certificate } = await askOnce(check);
+  const { answer, certificate } = await askOnce(check, identify);
   const passes =
     answer.reason === undefined
       ? note(`${name}: the check ${check.text} passes.`)
@@ -53,6 +79,9 @@ async function checkAnswer(
   const deaf = answer.verdict === 'bad' ? [] : ips.filter((ip) => !isHeard(ip, check.port));
   return [
     passes,
+    ...(answer.weakness === undefined
+      ? []
+      : [warning(`${name}: the check cannot detect an unhealthy server: ${answer.weakness}.`)]),
     ...deaf.map((ip) =>
       warning(
         `${name}: what answers there does not listen on ${ip}: let it listen on all addresses (for an API server, without --bind-address).`,

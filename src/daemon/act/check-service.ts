@@ -1,6 +1,7 @@
 import { endText, lacking, type ServerCertificate } from '../../checks/certificate.ts';
 import { askEveryMs, CheckState } from '../../checks/check-state.ts';
-import { type Identity, Prober } from '../../checks/io/prober.ts';
+import type { Identify } from '../../checks/io/attempt.ts';
+import { Prober } from '../../checks/io/prober.ts';
 import type { CheckConfig, Config, StaticAddressConfig } from '../../config/types.ts';
 import type { Move } from '../../election/effects.ts';
 import type { AddressState } from '../../election/types.ts';
@@ -9,6 +10,8 @@ import type { Logger } from '../../lib/log/logger.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
+import type { Problem } from '../types.ts';
+import { problem } from '../words/problem.ts';
 import type { Part } from './part.ts';
 
 export type CheckServiceOptions = {
@@ -17,8 +20,7 @@ export type CheckServiceOptions = {
   readonly isHeld: (ip: Ip) => boolean;
   /** Whether it is in no subnet of a host, so that each host whose check passes has it. */
   readonly isRouted: (ip: Ip) => boolean;
-  /** See `ProberOptions`. */
-  readonly identify: () => Promise<Identity | undefined>;
+  readonly identify: Identify;
   /** `advertised()` may give another result now. */
   readonly onChange: () => void;
   readonly logger: Logger;
@@ -32,6 +34,8 @@ type Checked = {
   timer: NodeJS.Timeout | undefined;
   timerAt: Instant;
   certificate: ServerCertificate | undefined;
+  /** Of the last good answer. */
+  weakness: string | undefined;
   /** It has passed since lbd started, or this host had the address then. */
   hasPassed: boolean;
   /** As the log says. */
@@ -119,6 +123,18 @@ export class CheckService implements Part {
     });
   }
 
+  /** Checks that pass although lbd cannot see whether the server is healthy. */
+  codedProblems(): readonly Problem[] {
+    return [...this.#checks.values()].flatMap(({ address: { name, check }, state, weakness }) =>
+      weakness === undefined || !state.isPassing
+        ? []
+        : problem(
+            'check-weak',
+            `${name}: the check ${check.text} cannot detect an unhealthy server on this host: ${weakness}`,
+          ),
+    );
+  }
+
   /** Hosts count the moves that late answers caused, so that these become rare. */
   moved(moves: readonly Move[]): void {
     for (const { ip, why } of moves) {
@@ -151,6 +167,7 @@ export class CheckService implements Part {
         const now = bootTimeMs();
         this.#noteHeld(checked, now);
         state.answered(answer, now);
+        if (answer.verdict === 'good') this.#noteWeakness(checked, answer.weakness);
         this.#settle(checked);
       },
       onCertificate: (certificate) => {
@@ -164,6 +181,7 @@ export class CheckService implements Part {
       timer: undefined,
       timerAt: NEVER,
       certificate: undefined,
+      weakness: undefined,
       hasPassed: isPassing || before?.hasPassed === true,
       hasFailed: !isPassing,
       advertised: isPassing ? 'able' : 'unable',
@@ -199,6 +217,15 @@ export class CheckService implements Part {
       else this.#options.logger.warn({ ...fields, reason: state.reason }, 'check.fails');
     }
     this.#advertise();
+  }
+
+  #noteWeakness(checked: Checked, reason: string | undefined): void {
+    const wasWeak = checked.weakness !== undefined;
+    checked.weakness = reason;
+    if (wasWeak === (reason !== undefined)) return;
+    const fields = { name: checked.address.name, check: checked.address.check.text };
+    if (wasWeak) this.#options.logger.info(fields, 'check.restored');
+    else this.#options.logger.warn({ ...fields, reason }, 'check.weak');
   }
 
   #noteHeld({ address, state }: Checked, now: Instant): void {

@@ -38,6 +38,8 @@ export interface Part {
   problems?(): readonly string[];
   /** What kind of problems these are; without it they are shown as warnings of the configuration. */
   readonly problemCode?: PartProblemCode;
+  /** Problems of other kinds than `problemCode`. */
+  codedProblems?(): readonly Problem[];
   /** Removes everything that lbd added to the host. Resolves when the kernel has answered. */
   removeAll?(): Promise<void>;
   /** Stops the part and leaves its addresses on the host. */
@@ -47,5 +49,5 @@ export interface Part {
 /** The problems of a part, for status. */
 export function problemsOf(part: Part): readonly Problem[] {
   const code = part.problemCode ?? 'config-warning';
-  return (part.problems?.() ?? []).map((text) => problem(code, text));
+  return [...(part.problems?.() ?? []).map((text) => problem(code, text)), ...(part.codedProblems?.() ?? [])];
 }

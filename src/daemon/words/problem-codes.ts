@@ -311,6 +311,16 @@ export const PROBLEM_KINDS = {
     action: 'Make a new certificate. `lbd check` prints the commands for an API server of kubeadm.',
     remedy: 'lbd check',
   },
+  'check-weak': {
+    severity: 'warning',
+    topic: 'Addresses',
+    lines: ['{name}: the check {check} cannot detect an unhealthy server on this host: {reason}'],
+    meaning:
+      'The server returns 401, and lbd cannot get past that with its credentials. The check passes, but it shows only that the server runs: the VIP stays on an API server that is not ready.',
+    action:
+      'For an API server, give lbd a kubeconfig that verifies the server and has valid credentials: `lbctl kubeconfig`. For another server, check a path that needs no credentials, or use a `tcp://` check.',
+    remedy: 'lbd check',
+  },
   'service-refused': {
     severity: 'warning',
     topic: 'Services and pools',

@@ -289,9 +289,8 @@ export class KubeCluster {
     });
   }
 
-  /** See `Credentials.onThisHost()`; also undefined while there are no credentials. */
   onThisHost(): ReturnType<Credentials['onThisHost']> {
-    return this.#credentials.onThisHost().catch(() => undefined);
+    return this.#credentials.onThisHost();
   }
 
   /** Whether there is a kubeconfig. */

@@ -603,6 +603,16 @@ export const LOG_EVENTS = {
     ends: ['check.fails'],
     text: 'the check {check} of {name} passes on this host',
   },
+  'check.weak': {
+    level: 'warn',
+    text: 'the check {check} of {name} cannot detect an unhealthy server on this host: {reason}',
+    remedy: 'for an API server, run `lbctl kubeconfig`; otherwise check a path that needs no credentials',
+  },
+  'check.restored': {
+    level: 'info',
+    ends: ['check.weak'],
+    text: 'the check {check} of {name} sees the health of the server again',
+  },
   'check.fails': {
     level: 'warn',
     mayFollowPause: true,

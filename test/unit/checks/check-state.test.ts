@@ -109,3 +109,15 @@ describe('a check', () => {
     assert.equal(owner.wait(100).state.isPassing, false);
   });
 });
+
+test('CheckState reports what the attempts showed, also while it waits for more good ones', () => {
+  const checked = new Checked();
+  assert.equal(checked.state.reason, 'no response yet');
+  assert.equal(checked.answers('good').state.reason, '1 of 3 required good responses in a row so far');
+  assert.equal(
+    checked.answers('bad', 'good', 'good').state.reason,
+    'bad; since then 2 of 3 required good responses in a row',
+  );
+  assert.equal(checked.answers('good').state.reason, undefined);
+  assert.equal(checked.wait(3_700).state.reason, 'no response for 3.7 s');
+});

@@ -28,6 +28,8 @@ export type AgentOptions = {
   readonly skipsVerification: boolean;
   /** The name or IP address that the server's certificate must have; undefined: the host of the server's address. */
   readonly serverName: string | undefined;
+  /** A DNS name that the certificate may have instead of `serverName`. Not used with a proxy. */
+  readonly otherName?: string | undefined;
 };
 
 /**
@@ -43,24 +45,25 @@ export async function makeAgent(options: AgentOptions): Promise<HttpAgent> {
     maxFreeSockets: MOST_IDLE_SOCKETS,
   };
   if (secureContext === undefined) return new HttpAgent(pool);
-  const { skipsVerification, serverName } = options;
+  const { skipsVerification, serverName, otherName } = options;
   return new HttpsAgent({
     ...pool,
     // Made only once: the system's CAs are 200 KB of text, which Node would parse for each connection.
     secureContext,
     rejectUnauthorized: !skipsVerification,
-    ...nameOptions(serverName),
+    ...nameOptions(serverName, otherName),
   });
 }
 
 /** TLS sends no IP address as the name of a server (RFC 6066, 3), but the certificate may be for one. */
-function nameOptions(serverName: string | undefined) {
+function nameOptions(serverName: string | undefined, otherName?: string) {
   if (serverName === undefined) return {};
-  if (isIP(serverName) === 0) return { servername: serverName };
   return {
-    servername: '',
+    servername: isIP(serverName) === 0 ? serverName : '',
     checkServerIdentity: (_host: string, certificate: PeerCertificate) =>
-      checkServerIdentity(serverName, certificate),
+      otherName !== undefined && checkServerIdentity(otherName, certificate) === undefined
+        ? undefined
+        : checkServerIdentity(serverName, certificate),
   };
 }
 

@@ -9,6 +9,7 @@ import type { RequestOptions } from 'node:https';
 import { KubeConfig } from '@kubernetes/client-node/dist/config.js';
 import { errorText, LbdError } from '../../../lib/errors.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
+import { fail, ok, type Result } from '../../../lib/result.ts';
 import { SecretFilter } from '../../../lib/text/secret-filter.ts';
 import type { Instant } from '../../../lib/time.ts';
 import { supersedes } from '../../account-token.ts';
@@ -29,6 +30,8 @@ import {
 const RECHECK_MS = 10_000;
 const PROVIDER_TIMEOUT_MS = 30_000;
 const LONGEST_TOKEN = 64 * 1_024;
+/** Pods verify this name, so the certificate of every API server has it. */
+const IN_CLUSTER_NAME = 'kubernetes.default.svc';
 
 export type Connection = {
   readonly server: URL;
@@ -60,6 +63,8 @@ export class Credentials {
   #agentDigest = '';
   /** For `onThisHost()`. */
   #local: { readonly digest: string; readonly agent: Agent } | undefined;
+  /** The client certificate and key that an exec plugin gave last. */
+  #fromPlugin: RequestOptions = {};
   /** The client certificate of the kubeconfig, in PEM. */
   #certificate: string | undefined;
   #problem = '';
@@ -157,23 +162,29 @@ export class Credentials {
   }
 
   /**
-   * For requests to an API server on this host, whatever the kubeconfig names: its certificate has to be valid for the CA and the server
-   * of the kubeconfig, or nothing is sent. Undefined when lbd cannot check that.
+   * For requests to an API server on this host, whatever the kubeconfig names. Nothing is sent unless the CA of the kubeconfig has signed its
+   * certificate, for the server of the kubeconfig or for the name that all API servers of a cluster have. Fails with the reason; never rejects.
    */
-  async onThisHost(): Promise<Omit<Connection, 'server'> | undefined> {
-    const { server, proxyUrl } = this.#loaded;
-    if (!server.startsWith('https:') || proxyUrl !== undefined) return undefined;
-    const { headers } = await this.current();
-    const options = agentOptions(this.#loaded, {});
-    if (options.skipsVerification) return undefined;
-    const serverName = options.serverName ?? new URL(server).hostname.replace(/^\[|\]$/g, '');
-    const wanted = { ...options, serverName };
-    const digest = JSON.stringify(wanted);
-    if (this.#local?.digest !== digest) {
-      this.#local?.agent.destroy();
-      this.#local = { digest, agent: await makeAgent(wanted) };
+  async onThisHost(): Promise<Result<Omit<Connection, 'server'>, string>> {
+    if (!this.isThere) return fail(this.problem ?? 'there is no kubeconfig');
+    try {
+      const { headers } = await this.current();
+      const options = agentOptions(this.#loaded, this.#fromPlugin);
+      if (options.tls === undefined || options.skipsVerification)
+        return fail('the kubeconfig does not verify the certificate of the API server');
+      const serverName = options.serverName ?? new URL(options.server).hostname.replace(/^\[|\]$/g, '');
+      // Only the cluster's own CA can vouch for that name.
+      const otherName = options.tls.ca === undefined ? undefined : IN_CLUSTER_NAME;
+      const wanted = { ...options, proxyUrl: undefined, serverName, otherName };
+      const digest = JSON.stringify(wanted);
+      if (this.#local?.digest !== digest) {
+        this.#local?.agent.destroy();
+        this.#local = { digest, agent: await makeAgent(wanted) };
+      }
+      return ok({ headers, agent: this.#local.agent });
+    } catch (error) {
+      return fail(errorText(error));
     }
-    return { headers, agent: this.#local.agent };
   }
 
   /** The token written in the kubeconfig, or its renewed successor; undefined when the kubeconfig uses other credentials. */
@@ -259,6 +270,7 @@ export class Credentials {
         `cannot get credentials from the kubeconfig: ${problemOf(error)}`,
       );
     }
+    this.#fromPlugin = options;
     const headers = this.#headers(options, loaded.tokenFile);
     const agent = await this.#agent(loaded, options);
     const known = this.#connection;

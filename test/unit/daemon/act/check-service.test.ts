@@ -8,6 +8,7 @@ import { parseCheck } from '../../../../src/config/check-url.ts';
 import { CheckService } from '../../../../src/daemon/act/check-service.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
+import { fail } from '../../../../src/lib/result.ts';
 import { CertificateAuthority } from '../../../support/apiserver/certificates.ts';
 import { waitFor } from '../../../support/wait.ts';
 
@@ -27,7 +28,7 @@ test('a shorter timeout counts at once, also while the server hangs', async (t) 
     config: config(60_000),
     isHeld: () => true,
     isRouted: () => false,
-    identify: async () => undefined,
+    identify: async () => fail('there is no kubeconfig'),
     onChange: () => {
       if (service.advertised().get('dns') === 'late') changed.resolve();
     },
@@ -41,7 +42,7 @@ test('a shorter timeout counts at once, also while the server hangs', async (t) 
   service.reconfigure(config(1_000));
   await changed.promise;
   // After 10 s, lbd gives the request up, with another reason.
-  assert.equal(service.reason('dns'), 'it gives no answer');
+  assert.match(service.reason('dns') ?? '', /^no response for [\d.]+ s$/);
 });
 
 test('status warns of a certificate that clients of the address do not accept', async (t) => {
@@ -59,7 +60,7 @@ test('status warns of a certificate that clients of the address do not accept', 
     config: { addresses: [address], host: { name: 'one', node: 'one' } },
     isHeld: () => true,
     isRouted: () => false,
-    identify: async () => undefined,
+    identify: async () => fail('there is no kubeconfig'),
     onChange: () => {},
     logger: SILENT_LOGGER,
   });
@@ -69,4 +70,41 @@ test('status warns of a certificate that clients of the address do not accept', 
   assert.deepEqual(service.problems(), [
     `control-plane: the certificate at ${check.value.text} on this host is not for 10.0.0.2`,
   ]);
+});
+
+test('status and the log report a check that passes on a 401 alone, and its end', async (t) => {
+  let [status, requests] = [401, 0];
+  const server = createServer((_, response) => {
+    requests += 1;
+    response.writeHead(status).end();
+  });
+  t.after(() => server.close().closeAllConnections());
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const check = parseCheck(`http://:${(server.address() as AddressInfo).port}/`);
+  assert.ok(check.ok);
+  const address = { name: 'web', ips: ['10.0.0.1' as Ip], hosts: [], check: check.value, timeoutMs: 1_000 };
+  const events: string[] = [];
+  const log = (_fields: object, event: string) => void events.push(event);
+  const service = new CheckService({
+    config: { addresses: [address], host: { name: 'one', node: 'one' } },
+    isHeld: () => false,
+    isRouted: () => false,
+    identify: async () => fail('there is no kubeconfig'),
+    onChange: () => {},
+    logger: { ...SILENT_LOGGER, info: log, warn: log },
+  });
+  t.after(() => service.close());
+  service.start();
+  await waitFor(async () => requests > 2 && service.codedProblems().length > 0, { describe: 'a warning' });
+  assert.match(
+    service.codedProblems()[0]?.text ?? '',
+    /^web: .* cannot detect an unhealthy server .* returned 401/,
+  );
+  status = 200;
+  await waitFor(async () => events.includes('check.restored'), { describe: 'the end of the warning' });
+  assert.deepEqual(service.codedProblems(), []);
+  assert.deepEqual(
+    events.filter((event) => /weak|restored/.test(event)),
+    ['check.weak', 'check.restored'],
+  );
 });

@@ -47,8 +47,8 @@ describe('onThisHost()', () => {
     const credentials = new Credentials(options);
     harness.closeWith(async () => credentials.close());
     const identity = await credentials.onThisHost();
-    assert.ok(identity);
-    const asked = request({ host: '127.0.0.1', port, path: '/api/v1/services', ...identity }).end();
+    assert.ok(identity.ok);
+    const asked = request({ host: '127.0.0.1', port, path: '/api/v1/services', ...identity.value }).end();
     const [response] = (await once(asked, 'response')) as [IncomingMessage];
     response.resume();
     return response.statusCode;

@@ -1,0 +1,196 @@
+import { type Agent, request as httpRequest, type IncomingMessage } from 'node:http';
+import { request as httpsRequest } from 'node:https';
+import { connect, type LookupFunction, type Socket } from 'node:net';
+import { TLSSocket } from 'node:tls';
+import type { CheckConfig } from '../../config/types.ts';
+import { errorText } from '../../lib/errors.ts';
+import { fail, type Result } from '../../lib/result.ts';
+import type { CheckAnswer } from '../check-state.ts';
+import {
+  type CheckResponse,
+  endpointText,
+  GOOD,
+  judgeError,
+  judgeResponse,
+  judgeUnauthorized,
+} from '../responses.ts';
+
+/** A plugin that provides credentials may hang. */
+const CREDENTIALS_WAIT_MS = 1_000;
+const MAX_BODY_BYTES = 64 * 1_024;
+const HEADERS = { accept: '*/*', 'user-agent': 'lbd' };
+
+/** Credentials. The agent sends nothing to a server that is not an API server of the same cluster. */
+export type Identity = { readonly headers: Readonly<Record<string, string>>; readonly agent: Agent };
+/** Fails with the reason why lbd has no credentials to send. */
+export type Identify = () => Promise<Result<Identity, string>>;
+
+export type AttemptOptions = {
+  readonly check: CheckConfig;
+  /** Undefined for a TCP check. */
+  readonly agent: Agent | undefined;
+  /** For the second request after a 401. */
+  readonly identify: Identify;
+  readonly deadlineMs: number;
+  /** The server has responded on this connection, without credentials. It may stay open after the attempt. */
+  readonly onResponding: (socket: Socket) => void;
+};
+
+/**
+ * One attempt at a check, from the connection to the end of the last body. It has one deadline and one verdict, whatever the server
+ * does: the deadline does not depend on any event of a socket.
+ */
+export class Attempt {
+  readonly #options: AttemptOptions;
+  readonly #verdict = Promise.withResolvers<CheckAnswer>();
+  readonly #timer: NodeJS.Timeout;
+  #isOver = false;
+  /** The request or connection in progress. */
+  #pending: { destroy(): void } | undefined;
+  #socket: Socket | undefined;
+  #hasCredentials = false;
+  /** What has come back so far. */
+  #progress = 'got no connection';
+
+  constructor(options: AttemptOptions) {
+    this.#options = options;
+    const { check, deadlineMs } = options;
+    this.#timer = setTimeout(() => this.#abort(`within ${deadlineMs / 1_000} s`), deadlineMs);
+    (check.scheme === 'tcp' ? this.#connect() : this.#exchange()).then(
+      (answer) => this.#end(answer),
+      (error: unknown) => this.#end(judgeError(this.#request, error)),
+    );
+  }
+
+  /** Never rejects. */
+  get verdict(): Promise<CheckAnswer> {
+    return this.#verdict.promise;
+  }
+
+  cancel(): void {
+    this.#abort('before lbd cancelled it');
+  }
+
+  #abort(when: string): void {
+    this.#end({ verdict: 'bad', reason: `${this.#request} ${this.#progress} ${when}` });
+  }
+
+  /** The first call decides. */
+  #end(answer: CheckAnswer): void {
+    this.#isOver = true;
+    clearTimeout(this.#timer);
+    this.#verdict.resolve(answer);
+    this.#pending?.destroy();
+    this.#pending = undefined;
+  }
+
+  /** What lbd is sending, for people. */
+  get #request(): string {
+    const { scheme, host = 'localhost', port, path } = this.#options.check;
+    const server = endpointText(this.#socket?.remoteAddress ?? host, port);
+    if (scheme === 'tcp') return `TCP connect to ${server}`;
+    return `GET ${path} at ${server}${this.#hasCredentials ? " with lbd's credentials" : ''}`;
+  }
+
+  get #target() {
+    const { host = 'localhost', port } = this.#options.check;
+    return { host, port, lookup: loopback };
+  }
+
+  #connect(): Promise<CheckAnswer> {
+    return new Promise((resolve, reject) => {
+      const socket = connect(this.#target);
+      this.#pending = socket;
+      socket.on('error', reject).on('connect', () => {
+        this.#pending = undefined;
+        // Discard what the server sends.
+        this.#options.onResponding(socket.resume());
+        resolve(GOOD);
+      });
+    });
+  }
+
+  async #exchange(): Promise<CheckAnswer> {
+    const { check, agent } = this.#options;
+    const anonymous = await this.#get(agent, {});
+    if (anonymous.status !== 401) return judgeResponse(anonymous);
+    if (check.scheme !== 'https')
+      return judgeUnauthorized(anonymous, 'lbd sends credentials only over HTTPS');
+    this.#progress = 'returned 401, and lbd got no credentials';
+    const identity = await this.#identity();
+    if (!identity.ok)
+      return judgeUnauthorized(anonymous, `lbd has no credentials to send: ${identity.error}`);
+    if (this.#isOver) return this.verdict;
+    this.#hasCredentials = true;
+    try {
+      const response = await this.#get(identity.value.agent, identity.value.headers);
+      if (response.status !== 401) return judgeResponse(response);
+      return judgeUnauthorized(anonymous, "did so again with lbd's credentials");
+    } catch (error) {
+      if (!(this.#socket instanceof TLSSocket && this.#socket.authorizationError)) throw error;
+      const obstacle = `lbd sent no credentials, because the server's certificate failed verification: ${errorText(error)}`;
+      return judgeUnauthorized(anonymous, obstacle);
+    }
+  }
+
+  async #identity(): ReturnType<Identify> {
+    const late = Promise.withResolvers<Result<Identity, string>>();
+    const reason = `the kubeconfig provided none within ${CREDENTIALS_WAIT_MS / 1_000} s`;
+    const timer = setTimeout(() => late.resolve(fail(reason)), CREDENTIALS_WAIT_MS).unref();
+    return await Promise.race([this.#options.identify(), late.promise]).finally(() => clearTimeout(timer));
+  }
+
+  async #get(agent: Agent | undefined, headers: Identity['headers']): Promise<CheckResponse> {
+    const response = await this.#send(agent, headers);
+    const { statusCode: status = 0, socket } = response;
+    const request = this.#request;
+    this.#progress = `returned ${status}, but its body did not end`;
+    if (!this.#hasCredentials) this.#options.onResponding(socket);
+    const body = await bodyOf(response).catch((cause: unknown) => {
+      throw new Error(`the body of the ${status} response was cut off`, { cause });
+    });
+    this.#pending = undefined;
+    return { request, status, body };
+  }
+
+  #send(agent: Agent | undefined, headers: Identity['headers']): Promise<IncomingMessage> {
+    const { scheme, path } = this.#options.check;
+    const send = scheme === 'http' ? httpRequest : httpsRequest;
+    return new Promise((resolve, reject) => {
+      const request = send({ ...this.#target, path, agent, headers: { ...HEADERS, ...headers } });
+      this.#pending = request;
+      this.#socket = undefined;
+      this.#progress = 'got no response';
+      request.on('socket', (socket) => {
+        this.#socket = socket;
+      });
+      request.on('information', ({ statusCode }) => {
+        this.#progress = `returned ${statusCode}, but no final response`;
+      });
+      request.on('upgrade', ({ statusCode }, socket) => {
+        this.#end({ verdict: 'bad', reason: `${this.#request} returned ${statusCode}` });
+        socket.destroy();
+      });
+      request.on('response', resolve).on('error', reject).end();
+    });
+  }
+}
+
+async function bodyOf(response: IncomingMessage): Promise<string> {
+  let body = '';
+  for await (const text of response.setEncoding('utf8')) {
+    body += text;
+    if (body.length > MAX_BODY_BYTES) break;
+  }
+  return body;
+}
+
+/** Both loopback addresses, whatever /etc/hosts says. */
+const loopback: LookupFunction = (_host, { all }, found) => {
+  if (all === true)
+    found(null, [
+      { address: '127.0.0.1', family: 4 },
+      { address: '::1', family: 6 },
+    ]);
+  else found(null, '127.0.0.1', 4);
+};

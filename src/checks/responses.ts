@@ -1,0 +1,67 @@
+import { errorText } from '../lib/errors.ts';
+import type { CheckAnswer } from './check-state.ts';
+
+/** The verdict on what came back from a check. Each reason says what lbd sent, and what it received. Pure. */
+
+export const GOOD: CheckAnswer = { verdict: 'good', reason: undefined };
+
+export type CheckResponse = {
+  /** Such as `GET /readyz at 127.0.0.1:6443`. */
+  readonly request: string;
+  readonly status: number;
+  readonly body: string;
+};
+
+/** How an API server lists a check that fails. Nothing else of a body is quoted: it may repeat credentials. */
+const FAILED_CHECK = /^\[-\][\w./-]{1,80}/gm;
+const MAX_FAILED_CHECKS = 5;
+/** An API server reports this during its shutdown delay, while it still serves. */
+const SHUTDOWN = '[-]shutdown';
+
+/** For every status but 401. An API server returns 403 in its first seconds. */
+export function judgeResponse({ request, status, body }: CheckResponse): CheckAnswer {
+  if (status >= 200 && status < 400) return GOOD;
+  const failed = body.match(FAILED_CHECK) ?? [];
+  const shown = failed.length > MAX_FAILED_CHECKS ? [...failed.slice(0, MAX_FAILED_CHECKS), '…'] : failed;
+  return {
+    verdict: body.includes(SHUTDOWN) ? 'ending' : 'bad',
+    reason: `${request} returned ${status}${shown.length === 0 ? '' : ` with ${shown.join(', ')}`}`,
+  };
+}
+
+/**
+ * A 401 that lbd cannot get past. It passes, because k3s and RKE2 return it to every client without credentials, and the VIP has to exist before
+ * lbd can have any. But it shows only that the server runs. `obstacle`: why lbd did not get further.
+ */
+export function judgeUnauthorized({ request }: CheckResponse, obstacle: string): CheckAnswer {
+  return { ...GOOD, weakness: `${request} returned 401, and ${obstacle}` };
+}
+
+/** `request`: what lbd was doing. A connection that was tried at several addresses has an error for each. */
+export function judgeError(request: string, error: unknown): CheckAnswer {
+  const errors: readonly NodeJS.ErrnoException[] = error instanceof AggregateError ? error.errors : [error];
+  const [first] = errors;
+  if (first?.syscall !== 'connect')
+    return { verdict: 'bad', reason: `${request} failed: ${errorText(error)}` };
+  return {
+    verdict: first.code === 'ECONNREFUSED' ? 'ending' : 'bad',
+    reason: errors.map(connectText).join(', '),
+  };
+}
+
+function connectText({
+  code,
+  address = '',
+  port = 0,
+}: {
+  code?: string | undefined;
+  address?: string;
+  port?: number;
+}): string {
+  const outcome = code === 'ECONNREFUSED' ? 'was refused' : `failed with ${code}`;
+  return `connection to ${endpointText(address, port)} ${outcome}`;
+}
+
+export function endpointText(host: string, port: number): string {
+  return `${host.includes(':') ? `[${host}]` : host}:${port}`;
+}
