@@ -25,16 +25,16 @@ const COUNT = 48;
 /** How often each host is drained. */
 const ROUNDS = IS_TEST_ALL ? 2 : 1;
 
-/** Answers HTTP requests with the name of the host, and sends everything else back. SIGUSR2 switches between the status 200 and 503. */
+/** Answers HTTP requests at ports 80 and 81 with the name of the host, and sends everything else back. SIGUSR2 switches between the status 200 and 503. */
 const SERVER = `const name = require('node:os').hostname();
   let isHealthy = true;
   process.on('SIGUSR2', () => { isHealthy = !isHealthy; });
   const answer = () => 'HTTP/1.1 ' + (isHealthy ? '200 OK' : '503 Service Unavailable')
     + '\\r\\nconnection: close\\r\\ncontent-length: ' + name.length + '\\r\\n\\r\\n' + name;
-  require('node:net')
+  for (const port of [81, 80]) require('node:net')
   .createServer({ noDelay: true }, (socket) => socket.on('error', () => {})
     .on('data', (data) => (data[0] === 71 ? socket.end(answer()) : socket.write(data))))
-  .listen({ port: 80, host: '::', backlog: 1024 }, () => console.log('listening'))`;
+  .listen({ port, host: '::', backlog: 1024 }, () => port === 80 && console.log('listening'))`;
 
 /** Three hosts without a cluster, each with a server of its own. */
 describe('an [[address]] whose connections all hosts serve', { skip: SKIP }, () => {
@@ -80,8 +80,9 @@ describe('an [[address]] whose connections all hosts serve', { skip: SKIP }, () 
     client: LabHost,
     ip: string,
     isExpected: (names: string) => boolean,
+    port = 80,
   ): Promise<void> {
-    const urls = Array.from({ length: COUNT }, () => `http://${ip.includes(':') ? `[${ip}]` : ip}/`);
+    const urls = Array.from({ length: COUNT }, () => `http://${ip.includes(':') ? `[${ip}]` : ip}:${port}/`);
     const isSo = async () => {
       const { stdout } = await client.run(['curl', '-sSf', '--fail-early', '-w', '\n', ...urls]);
       const names = [...new Set(stdout.trim().split('\n'))].sort().join();
@@ -97,19 +98,17 @@ describe('an [[address]] whose connections all hosts serve', { skip: SKIP }, () 
   for (const ip of [VIP, VIP6])
     test(`clients of ${ip} reach the servers of all hosts`, () => untilAnsweredBy(ip, cluster.hosts));
 
-  test('a server that fails gets nothing, the address stays, and programs on its host reach another', async () => {
-    const owner = await cluster.ownerOf(VIP);
-    const owner6 = await cluster.ownerOf(VIP6);
+  test('a server that fails gets nothing, other ports fail over with the VIP, and programs on its host reach another', async () => {
     for (const signal of ['SIGUSR2', 'SIGKILL'] as const) {
+      const owner = await cluster.ownerOf(VIP);
       const connections = await LongConnections.open(cluster.client, VIP, COUNT);
       servers.get(owner)?.kill(signal);
       await shared(2);
       for (const ip of [VIP, VIP6]) {
         await untilAnsweredBy(ip, cluster.others(owner));
         await untilAnswered(owner, ip, (names) => !names.includes(owner.name));
+        await untilAnswered(cluster.client, ip, (names) => !names.includes(owner.name), 81);
       }
-      assert.deepEqual(await cluster.holders(VIP), [owner]);
-      assert.deepEqual(await cluster.holders(VIP6), [owner6]);
       if (signal === 'SIGUSR2') servers.get(owner)?.kill(signal);
       else await startServer(owner);
       await shared(3);

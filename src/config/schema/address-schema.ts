@@ -51,7 +51,7 @@ export function addressKeys() {
       ._default(z.boolean(), false)
       .check(
         z.describe(
-          'All hosts where the check passes serve the TCP connections to its port, and answer the clients directly. A host where it fails gets none, and the address stays where it is. Set it on every host.',
+          'All hosts where the check passes serve the TCP connections to its port, and answer the clients directly. A host where it fails gets none, and hands the VIP over, because the owner serves all other ports. Set it on every host.',
         ),
       ),
     hosts: patterns('Only these hosts can have the address, by host.name. If empty, all.'),

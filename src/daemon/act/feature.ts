@@ -57,7 +57,7 @@ export type Features = {
 
   // The election.
   /** What this host advertises in gossip. */
-  meta(): Pick<OwnMeta, 'states' | 'spread' | 'egress'>;
+  meta(): Pick<OwnMeta, 'spread' | 'egress'>;
   /** Whether several hosts serve the connections to the layer 2 VIP of these Services. */
   isSpread(ip: Ip, users: readonly Service[]): boolean;
   /** Whether the Service's VIP is an egress IP. */

@@ -43,7 +43,7 @@ export function spreadFeature(core: Core, peers: Peers): Feature {
     parts: [spreading],
     start: () => spreading.start(),
     leave: () => spreading.leave(),
-    meta: () => ({ states: spreading.states, spread: spreadTags(spreading.advertised) }),
+    meta: () => ({ spread: spreadTags(spreading.advertised) }),
     isSpread: (ip, users) => isSpreadAddress(ip, users, currentConfig()),
     lacksRules: (ip) => spreading.lacksRules(ip),
     owners: (owners) => withSpreadHosts(owners, spreading.spreadAddresses),

@@ -8,7 +8,7 @@ import type { ServedAddress } from './nft/server-table.ts';
 import type { SpreadAddress } from './spread-plan.ts';
 import { spreadStatics } from './spread-ports.ts';
 
-/** Where this host serves connections to each [[address]] that hosts share, and what it says of its own server. Pure. */
+/** Where this host serves connections to each [[address]] that hosts share. Pure. */
 
 type Configured = { readonly addresses?: readonly StaticAddressConfig[] };
 type States = ReadonlyMap<string, AddressState>;
@@ -35,20 +35,3 @@ export function serversOf(
 }
 
 const NOBODY = { able: new Set<MemberName>(), hosts: [] };
-
-/** The states that other hosts hear. While others serve all connections to an address, its owner keeps it, although its own server fails. */
-export function statesToAdvertise(
-  config: Configured,
-  states: States,
-  isHeld: (ip: Ip) => boolean,
-  isServedByOthers: (ip: Ip) => boolean,
-): States {
-  const advertised = new Map(states);
-  for (const { name, ips } of spreadStatics(config)) {
-    const state = states.get(name);
-    const held = ips.filter(isHeld);
-    if ((state === 'unable' || state === 'late') && held.length > 0 && held.every(isServedByOthers))
-      advertised.set(name, 'keeps');
-  }
-  return advertised;
-}

@@ -44,7 +44,7 @@ import {
   spreadRefusals,
   spreadTerms,
 } from '../spread-ports.ts';
-import { serversOf, statesToAdvertise } from '../static-servers.ts';
+import { serversOf } from '../static-servers.ts';
 import { isEbpfProxy, type SearchRole, type SpreadState, type SpreadTerms } from '../tags.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from '../words.ts';
 import type { EndpointRecord } from './endpoint-record.ts';
@@ -187,15 +187,6 @@ export class Spreading implements Part {
       ownsForNodes: this.#ownsForNodes ?? (this.#hasEarlierRules && !this.#options.isNode()),
       silentNodes: this.#options.nodes.silent,
     };
-  }
-
-  /** What this host tells the others of each [[address]]. */
-  get states(): ReadonlyMap<string, AddressState> {
-    const { states, isHeld } = this.#options;
-    return statesToAdvertise(this.#config, states(), isHeld, (ip) => {
-      const spreadHosts = this.#spreadAddresses.get(ip)?.spreadHosts ?? new Set();
-      return this.#problem === undefined && spreadHosts.size > Number(spreadHosts.has(this.#self));
-    });
   }
 
   /** Whether this host is no node and has not written its first rules yet. It would reset all connections to the address. */
@@ -433,7 +424,7 @@ export class Spreading implements Part {
 
   /** Tells other hosts what has changed. */
   #advertise(): void {
-    const advertised = JSON.stringify([this.advertised, [...this.states]]);
+    const advertised = JSON.stringify([this.advertised]);
     if (advertised === this.#lastAdvertised) return;
     this.#lastAdvertised = advertised;
     this.#options.tried.save(this.#trials.triedBy);

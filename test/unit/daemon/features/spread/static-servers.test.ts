@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { CheckConfig, StaticAddressConfig } from '../../../../../src/config/types.ts';
 import type { NearHost } from '../../../../../src/daemon/features/spread/spread-plan.ts';
-import { serversOf, statesToAdvertise } from '../../../../../src/daemon/features/spread/static-servers.ts';
+import { serversOf } from '../../../../../src/daemon/features/spread/static-servers.ts';
 import type { AddressState, MemberName } from '../../../../../src/election/types.ts';
 import { EMPTY_HOST, type HostView, type Nic } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
@@ -55,20 +55,4 @@ test('connections go to the own server while it is able, then to one that is, an
   assert.equal(serverOf('unable', []), OWN);
   assert.equal(serversOf(config(IP), SELF, HOST, states('able'), new Map())[0]?.server, OWN);
   assert.deepEqual(serversOf(config('192.0.2.1' as Ip), SELF, HOST, states('able'), new Map()), []);
-});
-
-test('an owner whose server fails keeps an address only while others serve all that it has', () => {
-  const other = '10.0.0.101' as Ip;
-  const told = (state: AddressState, held: readonly Ip[], served: readonly Ip[]) =>
-    statesToAdvertise(
-      config(IP, other),
-      states(state),
-      (ip) => held.includes(ip),
-      (ip) => served.includes(ip),
-    ).get(NAME);
-  assert.equal(told('unable', [IP], [IP]), 'keeps');
-  assert.equal(told('late', [IP, other], [IP, other]), 'keeps');
-  assert.equal(told('late', [IP, other], [IP]), 'late');
-  assert.equal(told('unable', [], [IP, other]), 'unable');
-  assert.equal(told('able', [IP], [IP]), 'able');
 });
