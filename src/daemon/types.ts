@@ -79,6 +79,8 @@ export type ConfigMapStatus = {
   readonly revision?: string;
   /** The last one, if it has mistakes. */
   readonly refused?: string;
+  /** The last one, if this host rolled it back because it lost the API server. */
+  readonly rolledBack?: string;
 };
 
 export type ServiceStatus = {

@@ -10,6 +10,7 @@ import { addressesOf } from '../support/lab/lab-api.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { type Lbd, lbdCommand } from '../support/lab/lab-lbd.ts';
 import { BINARY, SKIP } from '../support/scenario.ts';
+import { ApiEndpoint, authorityOfEndpoints } from '../support/stand-ins/api-endpoint.ts';
 import { PATIENT_TIMERS } from '../support/timers.ts';
 import { waitFor } from '../support/wait.ts';
 import { blocksOf } from '../unit/docs/pages.ts';
@@ -249,6 +250,58 @@ describe('three hosts with one configuration in a ConfigMap', { skip: SKIP }, ()
       await cluster.lab.kubectl(args);
     }
     await lbd.waitForLog('config-map.taken', { revision: revisionOf(POOL) });
+  });
+
+  test('they roll back a text that removes the VIP in their kubeconfig, also across a restart', async () => {
+    const { lab, hosts } = cluster;
+    const vip = '10.77.0.100';
+    const good = `${POOL}[[address]]\nname = "control-plane"\nv4 = "${vip}"\ncheck = "https://:6443/readyz"\n`;
+    const upstream = `https://${lab.host('api').ip}:6443`;
+    await Promise.all(hosts.map((host) => ApiEndpoint.start(host, { names: [vip], upstream })));
+    const direct = await lab.kubeconfig();
+    const authority = Buffer.from(authorityOfEndpoints().certPem).toString('base64');
+    const throughVip = direct
+      .replace(/server: .*/, `server: https://${vip}:6443`)
+      .replace(/(certificate-authority-data:) .*/, `$1 ${authority}`);
+    await apply(good);
+    await taken(good);
+    await cluster.ownerOf(vip);
+    const until = (describe: string, holds: (status: StatusDocument) => unknown) =>
+      Promise.all(daemons().map((lbd) => lbd.waitForStatus(holds, { describe })));
+    const restart = async (host: LabHost, kubeconfig: string) => {
+      await cluster.lbd(host).stop();
+      await start(host, kubeconfig);
+    };
+    for (const host of hosts) await restart(host, throughVip);
+    await until(
+      'the API server through the VIP',
+      ({ kubernetes }) => kubernetes.reachable && !kubernetes.fromCache,
+    );
+
+    const owner = await cluster.ownerOf(vip);
+    await apply(LARGER);
+    await cluster.lbd(owner).waitForLog('config-map.taken', { revision: revisionOf(LARGER) });
+    await restart(owner, throughVip);
+    // The first host that rolls back brings the VIP back for all.
+    await waitFor(
+      async () => {
+        const statuses = await Promise.all(daemons().map((lbd) => lbd.status()));
+        return statuses.some(({ config }) => config.configMap?.rolledBack === revisionOf(LARGER));
+      },
+      { describe: 'a rollback' },
+    );
+    await cluster.ownerOf(vip);
+    await until(
+      'a report',
+      (now) => problemOf(now, 'config-map-rolled-back') ?? problemOf(now, 'config-map-unconfirmed'),
+    );
+
+    // The VIP is retired: the kubeconfigs point elsewhere, and the table goes.
+    for (const host of hosts) await restart(host, direct);
+    await apply(POOL);
+    await taken(POOL);
+    await until('no report', ({ problems }) => problems.every(({ code }) => !code?.startsWith('config-map')));
+    await waitFor(async () => (await cluster.holders(vip)).length === 0, { describe: 'the VIP to go' });
   });
 
   test('a host starts with the last good text while the API server is away', async () => {

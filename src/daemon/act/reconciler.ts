@@ -86,6 +86,8 @@ export type ReconcilerOptions = {
     | 'servicesDoubted'
     | 'contact'
     | 'onThisHost'
+    | 'heardAt'
+    | 'ping'
     | 'identity'
     | 'clusterIpRanges'
     | 'clusterIpsAnswered'

@@ -1,7 +1,9 @@
 import type { Config, ConfigProblem } from '../../config/types.ts';
+import { pollEvery } from '../../sys/poll-every.ts';
 import type { Context } from '../act/context.ts';
 import { ConfigMapService, type ConfigMapServiceOptions } from './config-map/config-map-service.ts';
 import type { ConfigSource } from './config-map/config-source.ts';
+import { healthyRevisions, type VipView } from './config-map/healthy-revisions.ts';
 import { ConfigOrigin, type ReadConfig, readConfigOf } from './config-origin.ts';
 import { takeReloaded } from './fixed-tables.ts';
 import type { DaemonLogger } from './lifecycle/logger.ts';
@@ -12,6 +14,7 @@ export type ConfigurationOptions = {
   readonly logger: DaemonLogger;
   readonly changes: Context['changes'];
   readonly cluster: ConfigMapServiceOptions['cluster'];
+  readonly vips: () => VipView;
 };
 
 /** The configuration in use. Applies reloads from the files and from the ConfigMap, and emits `config` for each. */
@@ -22,7 +25,7 @@ export class Configuration {
   #current: Config;
 
   constructor(options: ConfigurationOptions) {
-    const { configFile, source, logger, changes, cluster } = options;
+    const { configFile, source, logger, changes, cluster, vips } = options;
     const { config } = source.loaded;
     this.#options = options;
     this.#current = config;
@@ -36,11 +39,18 @@ export class Configuration {
             stateDirectory: config.state.directory,
             hostName: config.host.name,
             take: (loaded) => this.apply(loaded.config, readConfigOf(loaded)),
+            isRouted: (vip) => vips().isRouted(vip),
+            healthyRevisions: (table) => healthyRevisions(table, vips(), source.revision),
+            everySecond: (callback) => pollEvery(1, callback),
             logger,
           });
     changes.on('config-map', () => configMap?.check());
     this.origin = new ConfigOrigin(configFile, readConfigOf(source.loaded), () => configMap);
     this.parts = configMap === undefined ? [] : [configMap];
+  }
+
+  start(): void {
+    for (const part of this.parts) part.start();
   }
 
   get current(): Config {

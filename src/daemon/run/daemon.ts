@@ -61,6 +61,7 @@ export class Daemon {
     await all.gossip.start();
     await all.control.start();
     all.cluster.start();
+    all.configuration.start();
     all.allocation.start();
     // Last. With a plan but without the election, this host would try to take the VIPs of its peers.
     all.planner.start();
@@ -128,6 +129,12 @@ function buildSubsystems({ configFile, source, store, logger }: DaemonOptions) {
     logger,
     changes,
     cluster: () => cluster.client,
+    vips: () => ({
+      election: context.election(),
+      states: checks.statics.advertised(),
+      isHeld: network.isHeld,
+      isRouted: (ip) => routed.places.isVirtual(ip),
+    }),
   });
   const context: Context & { readonly logger: DaemonLogger } = {
     config: configuration.current,

@@ -591,6 +591,31 @@ export const PROBLEM_KINDS = {
       'Correct the ConfigMap, or the line in the file that the reason names. `lbctl config check -f FILE` tells before whether a text is right.',
     remedy: 'kubectl --namespace {namespace} edit configmap {name}',
   },
+  'config-map-rolled-back': {
+    severity: 'error',
+    topic: 'Configuration',
+    lines: [
+      "revision {revision} of the ConfigMap was rolled back, and lbd uses {what}: it changed {address}, the VIP in this host's kubeconfig, and the API server was then unreachable for 10 s. To retire {address}, first point the kubeconfig of every host elsewhere",
+    ],
+    meaning:
+      'lbd reads the ConfigMap through this VIP, so it could not have read a correction. It skips the whole revision, also after a restart.',
+    action:
+      'Correct the `[[address]]` or the NICs in the ConfigMap. If the outage had another cause, any change of the text, such as a comment, makes lbd try again. lbd also applies the revision as soon as its kubeconfig names another server.',
+    remedy: 'kubectl --namespace {namespace} edit configmap {name}',
+  },
+  'config-map-unconfirmed': {
+    severity: 'warning',
+    topic: 'Configuration',
+    lines: [
+      "revision {revision} of the ConfigMap removes {address}, the VIP in this host's kubeconfig: lbd rolls it back if the API server is unreachable for 10 s. To retire {address}, first point the kubeconfig of every host elsewhere",
+      "revision {revision} of the ConfigMap changes {address}, the VIP in this host's kubeconfig, and is not confirmed to work: lbd rolls it back if the API server is unreachable for 10 s",
+    ],
+    meaning:
+      'The revision is in use, but the VIP is not in it, its check passes on no host, a host with the previous revision can still serve it, or a change of `[virtual]` waits for a restart. The VIP may be lost at the next failover.',
+    action:
+      '`lbctl explain` with the VIP shows where its check fails, and `lbctl members` the revision of each host. Correct the ConfigMap.',
+    remedy: 'kubectl --namespace {namespace} edit configmap {name}',
+  },
   'config-map-missing': {
     severity: 'warning',
     topic: 'Configuration',

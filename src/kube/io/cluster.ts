@@ -49,6 +49,8 @@ import { type StatusOutcome, StatusWriter } from './status-writer.ts';
 const VERIFY_INTERVAL_MS = 8_000;
 const VERIFY_TIMEOUT_MS = 8_000;
 const KUBECONFIG_POLL_S = 1;
+/** Short, so that a connection that died with a moved VIP is soon replaced. */
+const PING_TIMEOUT_MS = 3_000;
 
 /** Nodes have up to 20 KB with their lists of images. */
 const NODES_PER_PAGE = 40;
@@ -151,6 +153,7 @@ export class KubeCluster {
   #verifyTurn = 0;
   /** Ends the search for a kubeconfig. */
   #stopPolling: () => void = () => {};
+  #isPinging = false;
   #stopped = false;
 
   /** Throws LbdError (`kube.kubeconfig-…`) when the kubeconfig is unusable; sends no request. */
@@ -459,6 +462,22 @@ export class KubeCluster {
   /** Whether the API server answered the last request. */
   get reachable(): boolean {
     return this.#client.reachability.reachable;
+  }
+
+  /** When the API server last responded to a request, with any status. */
+  get heardAt(): Instant | undefined {
+    return this.#client.reachability.heardAt;
+  }
+
+  /** Sends a cheap request, only to update `heardAt` and `reachable`. */
+  ping(): void {
+    if (this.#stopped || this.#isPinging) return;
+    this.#isPinging = true;
+    const request = { verb: 'get', resource: '/version', method: 'GET', path: '/version' } as const;
+    const done = () => {
+      this.#isPinging = false;
+    };
+    this.#client.request({ ...request, timeoutMs: PING_TIMEOUT_MS }).then(done, done);
   }
 
   /** Whether the last request failed, so that more than the first answer is missing. */

@@ -1,6 +1,7 @@
-/** `config-map.json` in the state directory: the last good text of the ConfigMap, and the cluster that it is from. */
+/** `config-map.json` in the state directory: the text of the ConfigMap in use, the cluster that it is from, and what guards against a lock-out. */
 
 import { join } from 'node:path';
+import { type Ip, parseIp } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { readStateFile } from '../../sys/files/state-file.ts';
 import { StateFileWriter } from '../../sys/files/state-file-writer.ts';
@@ -15,7 +16,7 @@ import { recordOf } from '../raw.ts';
 import { loadKubeconfig } from './credentials/kubeconfig.ts';
 import { authorityDigests } from './credentials/tls-material.ts';
 
-/** etcd holds objects of 1.5 MiB; escapes make their JSON larger. */
+/** A ConfigMap holds 1 MiB. The file has up to two texts, and escapes make their JSON larger. */
 const LARGEST_BYTES = 8 * 1_024 * 1_024;
 const DELAY_MS = 100;
 const VERSION = 1;
@@ -23,10 +24,21 @@ const VERSION = 1;
 /** `name` is `namespace/name`. */
 export type SavedConfigMap = { readonly name: string; readonly text: string };
 
+/** All absent unless a text changes the VIP through which this host reaches the API server. */
+export type SavedLockout = {
+  readonly vip?: Ip | undefined;
+  /** What to return to while the text in use is on trial. Without a text: the files of the host alone. */
+  readonly fallback?: { readonly text?: string | undefined } | undefined;
+  /** The revision that was rolled back. */
+  readonly skipped?: string | undefined;
+};
+
+export type SavedState = SavedLockout & { readonly text?: string | undefined };
+
 /** `taken` and `cluster` are called right before each write. */
 export function configMapWriter(
   directory: string,
-  taken: () => SavedConfigMap | undefined,
+  taken: () => SavedState & { readonly name: string },
   cluster: () => ClusterIdentity,
   logger: Logger,
 ): StateFileWriter {
@@ -48,14 +60,30 @@ export function savedConfigMap(
   name: string,
   kubeconfig: { readonly path: string; readonly context: string | undefined },
 ): SavedConfigMap | undefined {
+  const { text } = savedState(directory, name, kubeconfig);
+  return text === undefined ? undefined : { name, text };
+}
+
+/** The same with all that the file has; empty when it cannot be used. */
+export function savedState(...[directory, name, kubeconfig]: Parameters<typeof savedConfigMap>): SavedState {
   try {
     const fields = recordOf(JSON.parse(readStateFile(pathIn(directory), LARGEST_BYTES)));
-    const { version, text } = fields;
-    if (version !== VERSION || fields['name'] !== name || typeof text !== 'string') return undefined;
-    return isSameCluster(parseIdentity(fields), identityIn(kubeconfig)) ? { name, text } : undefined;
+    const { version, text, vip, fallback, skipped } = fields;
+    if (version !== VERSION || fields['name'] !== name) return {};
+    if (!isSameCluster(parseIdentity(fields), identityIn(kubeconfig))) return {};
+    return {
+      text: textOf(text),
+      vip: parseIp(textOf(vip) ?? ''),
+      fallback: fallback === undefined ? undefined : { text: textOf(recordOf(fallback)['text']) },
+      skipped: textOf(skipped),
+    };
   } catch {
-    return undefined;
+    return {};
   }
+}
+
+function textOf(value: unknown): string | undefined {
+  return typeof value === 'string' ? value : undefined;
 }
 
 function pathIn(directory: string): string {

@@ -97,6 +97,11 @@ export const LOG_EVENTS = {
     text: 'revision {revision} of the ConfigMap {name} has mistakes, and what lbd had stays in use: {problems}',
     remedy: 'correct the ConfigMap, and test it before with `lbctl config check -f FILE`',
   },
+  'config-map.rolled-back': {
+    level: 'error',
+    text: 'revision {revision} of the ConfigMap {name} was rolled back: it changed {ip}, the VIP in the kubeconfig, and the API server then became unreachable',
+    remedy: 'correct the ConfigMap; to retire the VIP, first point the kubeconfig of every host elsewhere',
+  },
   'config-map.missing': {
     level: 'warn',
     text: 'there is no ConfigMap {name}, and what lbd had stays in use',

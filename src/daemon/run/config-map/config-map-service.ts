@@ -11,18 +11,18 @@ import type { StateFileWriter } from '../../../sys/files/state-file-writer.ts';
 import type { Part } from '../../act/part.ts';
 import type { ConfigMapStatus, Problem } from '../../types.ts';
 import { problem, problemList } from '../../words/problem.ts';
-import type { ConfigSource, Refusal } from './config-source.ts';
+import type { Refusal } from './config-source.ts';
+import { LockoutGuard, type LockoutGuardOptions, UNREACHABLE_S } from './lockout-guard.ts';
 
 /** An Event has room for few. */
 const PROBLEMS_IN_EVENT = 3;
 /** This key names an [[ipam]], which is in the files of each host. So other hosts may take a text with an error here. */
 const REGISTER_KEY = /^pool\[\d+\]\.ipam$/;
 
-export type ConfigMapServiceOptions = {
-  readonly source: ConfigSource;
+export type ConfigMapServiceOptions = Omit<LockoutGuardOptions, 'cluster'> & {
   /** `namespace/name` */
   readonly name: string;
-  readonly cluster: () => {
+  readonly cluster: () => ReturnType<LockoutGuardOptions['cluster']> & {
     readonly reachable: boolean;
     configMap(): FoundConfigMap | undefined;
     identity(): ClusterIdentity;
@@ -33,17 +33,26 @@ export type ConfigMapServiceOptions = {
   readonly hostName: string;
   /** lbd runs with this from now on. */
   readonly take: (loaded: LoadedFile) => void;
+  /** Calls `callback` every second, until the returned function is called. */
+  readonly everySecond: (callback: () => void) => () => void;
   readonly logger: Logger;
 };
 
 /**
  * Follows the ConfigMap with the configuration of all hosts: takes a new text or refuses it, keeps the last good one on disk, and
- * says what it did. Nothing changes while the ConfigMap is missing or cannot be read.
+ * says what it did. Nothing changes while the ConfigMap is missing or cannot be read, unless `LockoutGuard` finds that a text is the cause.
  */
 export class ConfigMapService implements Part {
   readonly #options: ConfigMapServiceOptions;
   readonly #file: StateFileWriter;
-  /** The text that the log and the file have. */
+  readonly #guard: LockoutGuard;
+  #stopTicks: (() => void) | undefined;
+  /** The Event of a rollback, until the API server is reachable. */
+  #rollback: AnyNote | undefined;
+  /** A reload of the files may have made a skipped text harmless. */
+  #isCheckDue = false;
+  #isClosed = false;
+  /** The text that was logged last. */
   #taken: string | undefined;
   /** The refusal that was told last. */
   #refused: Refusal['text'] | null = null;
@@ -53,9 +62,15 @@ export class ConfigMapService implements Part {
 
   constructor(options: ConfigMapServiceOptions) {
     this.#options = options;
-    const { source, stateDirectory, cluster, logger } = options;
-    const taken = () => source.loaded.configMap;
+    const { name, source, stateDirectory, cluster, logger } = options;
+    this.#guard = new LockoutGuard(options);
+    const taken = () => ({ name, text: source.loaded.configMap?.text, ...this.#guard.state });
     this.#file = configMapWriter(stateDirectory, taken, () => cluster().identity(), logger);
+  }
+
+  /** Resumes a trial that a restart interrupted. That must not wait for the API server. */
+  start(): void {
+    this.#review();
   }
 
   /** Call this when the API server may say something else of the ConfigMap. */
@@ -68,13 +83,15 @@ export class ConfigMapService implements Part {
     if (found?.kind !== 'there') return;
     const { text } = found.configMap;
     const isInUse = text !== undefined && text === source.loaded.configMap?.text;
-    if (!isInUse || source.refusal !== undefined) this.#offer(found.configMap);
+    const isSkipped = this.#guard.skips(text);
+    if (!isSkipped && (!isInUse || source.refusal !== undefined)) this.#offer(found.configMap);
     this.#keep();
   }
 
   /** The files were read again: a text that was refused before may be in use now. */
   reconfigure(): void {
-    if (!this.isRefused) {
+    this.#isCheckDue = true;
+    if (this.#options.source.refusal === undefined) {
       this.#refused = null;
       this.#unreported = undefined;
     }
@@ -83,6 +100,7 @@ export class ConfigMapService implements Part {
 
   /** A new allocator may have something to tell. */
   plan(): void {
+    this.#reportRollback();
     const note = this.#unreported;
     if (note === undefined || !this.#options.cluster().isAllocator()) return;
     this.#unreported = undefined;
@@ -92,24 +110,66 @@ export class ConfigMapService implements Part {
   status(): ConfigMapStatus {
     const { name, source } = this.#options;
     const { revision, refusal } = source;
+    const { skipped } = this.#guard.state;
     return {
       name,
       ...(revision === undefined ? {} : { revision }),
       ...(refusal?.text === undefined ? {} : { refused: revisionOf({ text: refusal.text }) }),
+      ...(skipped === undefined ? {} : { rolledBack: skipped }),
     };
   }
 
-  /** Whether the last text is not in use, because it has mistakes. */
+  /** Whether the last text is not in use, because it has mistakes or was rolled back. */
   get isRefused(): boolean {
-    return this.#options.source.refusal !== undefined;
+    return this.#options.source.refusal !== undefined || this.#guard.state.skipped !== undefined;
   }
 
   troubles(): readonly Problem[] {
+    return [...this.#lockoutTroubles(), ...this.#readTroubles()];
+  }
+
+  close(): Promise<void> {
+    this.#isClosed = true;
+    this.#stopTicks?.();
+    return this.#file.close();
+  }
+
+  get #inUse(): string {
+    const { revision } = this.#options.source;
+    return revision === undefined ? 'the files of this host' : `its revision ${revision}`;
+  }
+
+  #lockoutTroubles(): readonly Problem[] {
+    const { name, source } = this.#options;
+    const [namespace = '', own = ''] = name.split('/');
+    const { state, doubt } = this.#guard;
+    const retire = `To retire ${state.vip}, first point the kubeconfig of every host elsewhere`;
+    if (state.skipped !== undefined)
+      return [
+        problem('config-map-rolled-back', `${this.#rollbackText}. ${retire}`, { namespace, name: own }),
+      ];
+    if (doubt === undefined) return [];
+    const subject = `revision ${source.revision} of the ConfigMap`;
+    const vip = `${doubt.vip}, the VIP in this host's kubeconfig`;
+    const plan = `lbd rolls it back if the API server is unreachable for ${UNREACHABLE_S} s`;
+    const text =
+      doubt.table === undefined
+        ? `${subject} removes ${vip}: ${plan}. ${retire}`
+        : `${subject} changes ${vip}, and is not confirmed to work: ${plan}`;
+    return [problem('config-map-unconfirmed', text, { namespace, name: own })];
+  }
+
+  get #rollbackText(): string {
+    const { vip, skipped } = this.#guard.state;
+    const cause = `it changed ${vip}, the VIP in this host's kubeconfig, and the API server was then unreachable for ${UNREACHABLE_S} s`;
+    return `revision ${skipped} of the ConfigMap was rolled back, and lbd uses ${this.#inUse}: ${cause}`;
+  }
+
+  #readTroubles(): readonly Problem[] {
     const { name, source, cluster } = this.#options;
     const [namespace = '', own = ''] = name.split('/');
     const found = cluster().configMap();
-    const goesOn =
-      source.revision === undefined ? 'the files of this host' : `its revision ${source.revision}`;
+    const goesOn = this.#inUse;
     if (found?.kind === 'missing') {
       const text = `there is no ConfigMap ${name}: lbd goes on with ${goesOn}`;
       return [problem('config-map-missing', text, { namespace })];
@@ -127,8 +187,48 @@ export class ConfigMapService implements Part {
     });
   }
 
-  close(): Promise<void> {
-    return this.#file.close();
+  #tick(): void {
+    const outcome = this.#guard.tick();
+    if (outcome === 'rolled-back') this.#rolledBack();
+    else if (outcome === 'changed' || this.#isCheckDue) {
+      this.#isCheckDue = false;
+      this.check();
+    }
+    if (outcome !== 'nothing') this.#keep();
+    this.#reportRollback();
+  }
+
+  #rolledBack(): void {
+    const { name, source, cluster, take, hostName, logger } = this.#options;
+    const { vip, skipped: revision } = this.#guard.state;
+    logger.error({ name, revision, ip: vip }, 'config-map.rolled-back');
+    const found = cluster().configMap();
+    if (found?.kind === 'there')
+      this.#rollback = {
+        configMap: subjectOf(found.configMap),
+        type: 'Warning',
+        reason: 'ConfigurationRolledBack',
+        action: 'Configure',
+        note: `${hostName}: ${this.#rollbackText}`,
+      };
+    take(source.loaded);
+  }
+
+  #reportRollback(): void {
+    const cluster = this.#options.cluster();
+    if (this.#rollback === undefined || !cluster.reachable) return;
+    cluster.event(this.#rollback);
+    this.#rollback = undefined;
+  }
+
+  #review(): void {
+    this.#guard.review();
+    const isGuarding = this.#guard.state.vip !== undefined && !this.#isClosed;
+    if (isGuarding) this.#stopTicks ??= this.#options.everySecond(() => this.#tick());
+    else {
+      this.#stopTicks?.();
+      this.#stopTicks = undefined;
+    }
   }
 
   #offer(configMap: ConfigMap): void {
@@ -189,9 +289,12 @@ export class ConfigMapService implements Part {
   #keep(): void {
     const { name, source, logger } = this.#options;
     const text = source.loaded.configMap?.text;
-    if (text === undefined || text === this.#taken) return;
+    this.#review();
+    // The writer skips a file that has not changed.
+    if (text !== undefined || this.#guard.state.vip !== undefined) this.#file.changed();
+    if (text === this.#taken) return;
     this.#taken = text;
-    this.#file.changed();
+    if (text === undefined) return;
     logger.info({ name, revision: source.revision }, 'config-map.taken');
   }
 }

@@ -8,7 +8,7 @@ import {
   withConfigMap,
 } from '../../../config/io/load.ts';
 import type { Config, ConfigProblem } from '../../../config/types.ts';
-import { savedConfigMap } from '../../../kube/io/config-map-file.ts';
+import { type SavedState, savedConfigMap, savedState } from '../../../kube/io/config-map-file.ts';
 import { fetchConfigMap } from '../../../kube/io/fetch-config-map.ts';
 import { CONFIG_KEY } from '../../../kube/objects.ts';
 import { fail, ok, type Result } from '../../../lib/result.ts';
@@ -50,11 +50,13 @@ export async function openConfig(file: string): Promise<Result<ConfigSource, rea
   const files = loadConfig(file);
   if (!files.ok) return files;
   const { config } = files.value;
-  if (config.kubernetes.configMap === undefined) return ok(new ConfigSource(file, files.value));
-  const saved = savedFor(config);
-  const source = new ConfigSource(file, files.value);
-  const started = saved && source.offer(saved.text);
-  if (started?.ok === true) return ok(source);
+  const { configMap: name, kubeconfig: path, context } = config.kubernetes;
+  if (name === undefined) return ok(new ConfigSource(file, files.value));
+  const saved = savedState(config.state.directory, name, { path, context });
+  const source = new ConfigSource(file, files.value, saved);
+  const started = saved.text === undefined ? undefined : source.offer(saved.text);
+  // A host that has rolled its first text back runs with its files alone.
+  if (started?.ok ?? saved.skipped !== undefined) return ok(source);
   // The first start, or one after the files were changed so that they no longer go with the last good text.
   const present = await fetchConfigMap(config.kubernetes, config.state.directory, FIRST_READ_MS);
   const tried = present.ok ? source.offer(present.value.text) : undefined;
@@ -64,13 +66,18 @@ export async function openConfig(file: string): Promise<Result<ConfigSource, rea
 export class ConfigSource {
   /** `namespace/name`. Another one in the files takes effect with a restart. */
   readonly configMap: string | undefined;
+  /** What the previous run left. */
+  readonly saved: SavedState;
   readonly #file: string;
   #files: ReadFile;
-  #loaded: LoadedFile;
+  #loaded: ReadFile;
+  /** What was in use before the last text, so that `preview()` need not parse it again. */
+  #previous: ReadFile | undefined;
   #refusal: Refusal | undefined;
 
   /** `files` is what was read from `file` and its drop-ins. */
-  constructor(file: string, files: ReadFile) {
+  constructor(file: string, files: ReadFile, saved: SavedState = {}) {
+    this.saved = saved;
     this.#file = file;
     this.#files = files;
     this.#loaded = files;
@@ -104,6 +111,7 @@ export class ConfigSource {
     if (retried?.ok === true) this.#refusal = undefined;
     else if (retried !== undefined) this.#refusal = { text: refused, problems: retried.error };
     this.#files = files.value;
+    this.#previous = undefined;
     this.#loaded = joined.value;
     return joined;
   }
@@ -112,8 +120,20 @@ export class ConfigSource {
   offer(text: string | undefined): Loaded {
     const joined = text === undefined ? fail([this.#withoutText()]) : this.#join(this.#files, text);
     this.#refusal = joined.ok ? undefined : { text, problems: joined.error };
-    if (joined.ok) this.#loaded = joined.value;
+    if (joined.ok) [this.#previous, this.#loaded] = [this.#loaded, joined.value];
     return joined;
+  }
+
+  /** The configuration that this text would give. Undefined: the files alone. */
+  preview(text: string | undefined): Loaded {
+    const known = [this.#loaded, this.#previous].find((one) => one && one.configMap?.text === text);
+    return known === undefined ? this.#join(this.#files, text) : ok(known);
+  }
+
+  /** Returns to an earlier text whose `preview()` is valid. */
+  revert(text: string | undefined): void {
+    const earlier = this.preview(text);
+    if (earlier.ok) [this.#previous, this.#loaded] = [this.#loaded, earlier.value];
   }
 
   #withoutText(): ConfigProblem {

@@ -29,12 +29,13 @@ test('a feature starts only after the one before it has started', async () => {
 });
 
 test('the answers of several features are combined', async () => {
+  const egress = { always: [2], refused: [], overflow: 3 };
   const all = combineFeatures([
     { parts: [], lacksRules: () => false, meta: () => ({ spread: [1] }) },
     { parts: [], lacksRules: () => true, countConnections: () => Promise.resolve(0) },
-    { parts: [], meta: () => ({ states: new Map() }), connectionLoss: () => 'it is off' },
+    { parts: [], meta: () => ({ egress }), connectionLoss: () => 'it is off' },
   ]);
   assert.equal(all.lacksRules(VIP), true);
-  assert.deepEqual(all.meta(), { spread: [1], states: new Map() });
+  assert.deepEqual(all.meta(), { spread: [1], egress });
   assert.deepEqual([await all.countConnections(), all.connectionLoss()], [0, 'it is off']);
 });

@@ -26,6 +26,9 @@ async function serviceOn(context: TestContext) {
   assert.ok(opened.ok);
   const cluster = {
     reachable: true,
+    contact: { server: '', proxyUrl: undefined, address: undefined },
+    heardAt: undefined,
+    ping: () => assert.fail(),
     found: { kind: 'unread', why: undefined } as FoundConfigMap,
     isHolder: false,
     notes: [] as AnyNote[],
@@ -42,6 +45,9 @@ async function serviceOn(context: TestContext) {
     stateDirectory: directory,
     hostName: 'edge-1',
     take: ({ config }) => void taken.push(config.pools.map(({ name }) => name).join()),
+    isRouted: () => false,
+    healthyRevisions: () => [],
+    everySecond: () => assert.fail(),
     logger: SILENT_LOGGER,
   });
   const offer = (text: string | undefined) => {

@@ -1,0 +1,29 @@
+import type { StaticAddressConfig } from '../../../config/types.ts';
+import type { Election } from '../../../election/election.ts';
+import type { AddressState } from '../../../election/types.ts';
+import { addressHashes, stateOf, unreadyOf } from '../../../election/wire/unready.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import { livingMembers } from '../../tell/election-status.ts';
+
+export type VipView = {
+  readonly election: Election | undefined;
+  /** The results of this host's checks. */
+  readonly states: ReadonlyMap<string, AddressState>;
+  readonly isHeld: (ip: Ip) => boolean;
+  readonly isRouted: (ip: Ip) => boolean;
+};
+
+/** For each host where the check of the VIP passes, the revision of the ConfigMap that it uses. `own` is that of this host. */
+export function healthyRevisions(
+  { name, ips }: StaticAddressConfig,
+  { election, states, isHeld }: VipView,
+  own: string | undefined,
+): readonly (string | undefined)[] {
+  // Without gossip, this host sees only its own check. Unless it has the VIP, responses through the VIP are all the evidence there is.
+  if (election === undefined) return states.get(name) === 'able' || !ips.some(isHeld) ? [own] : [];
+  const hashes = addressHashes(name);
+  return livingMembers(election)
+    .filter(({ meta }) => stateOf(unreadyOf(meta), hashes) === 'able')
+    .map(({ meta }) => meta.configMap)
+    .toArray();
+}

@@ -1,0 +1,163 @@
+import { isDeepStrictEqual } from 'node:util';
+import { revisionOf } from '../../../config/io/load.ts';
+import type { StaticAddressConfig, VirtualConfig } from '../../../config/types.ts';
+import type { ApiContact } from '../../../kube/io/cluster.ts';
+import type { SavedLockout } from '../../../kube/io/config-map-file.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import type { Instant } from '../../../lib/time.ts';
+import type { ConfigSource } from './config-source.ts';
+import { apiServerIps, type Risk, riskOf } from './lockout.ts';
+
+/**
+ * Keeps a ConfigMap from locking this host out of the API server, and so out of the ConfigMap.
+ *
+ *   good         the text in use is the last good one     a text changes the kubeconfig's VIP: on trial
+ *   on trial     the last good text is kept as well       the VIP works with the new text, or the kubeconfig points elsewhere: good
+ *                                                         no response from the API server for UNREACHABLE_S: rolled back
+ *   rolled back  the last good text is in use again       another text, or the kubeconfig points elsewhere: good, and that text is applied
+ *
+ * A trial has no time limit. An owner keeps its VIP with a wrong check until it reboots, and a host that has rolled back makes the API server
+ * reachable for those that have not.
+ *
+ * Time is counted in calls of `tick()`, so a stall of this host does not count as an outage.
+ */
+
+export const UNREACHABLE_S = 10;
+
+export type LockoutGuardOptions = {
+  readonly source: ConfigSource;
+  readonly cluster: () => {
+    readonly contact: ApiContact;
+    readonly heardAt: Instant | undefined;
+    ping(): void;
+  };
+  readonly isRouted: (vip: Ip) => boolean;
+  /** For each host where the check of the VIP passes, the revision that it uses. */
+  readonly healthyRevisions: (table: StaticAddressConfig) => readonly (string | undefined)[];
+};
+
+type Trial = Risk & {
+  readonly text: string | undefined;
+  /** A check keeps its last result for its timeout. After this many seconds, its result is that of the new text. */
+  readonly settledAfterS: number;
+  elapsedS: number;
+  silentS: number;
+  heardAt: Instant | undefined;
+};
+
+/** `changed`: the ConfigMap has to be looked at again, and the state saved. */
+export type TickOutcome = 'nothing' | 'changed' | 'rolled-back';
+
+export class LockoutGuard {
+  readonly #options: LockoutGuardOptions;
+  /** A change of [virtual] takes effect only with a restart. */
+  readonly #virtualInUse: VirtualConfig;
+  /** Undefined: the files of this host alone. */
+  #good: string | undefined;
+  #trial: Trial | undefined;
+  #state: SavedLockout;
+  #ips: readonly Ip[] = [];
+
+  constructor(options: LockoutGuardOptions) {
+    this.#options = options;
+    const { saved, loaded } = options.source;
+    const { vip, fallback, skipped } = saved;
+    this.#virtualInUse = loaded.config.virtual;
+    this.#good = fallback === undefined ? saved.text : fallback.text;
+    this.#state = { vip, fallback, skipped };
+  }
+
+  /** What has to survive a restart. `vip` is set while `tick()` has work to do. */
+  get state(): SavedLockout {
+    return this.#state;
+  }
+
+  /** A text on trial that removes the VIP, or that should have been confirmed by now. */
+  get doubt(): Risk | undefined {
+    const trial = this.#trial;
+    return trial && (trial.table === undefined || trial.elapsedS > trial.settledAfterS) ? trial : undefined;
+  }
+
+  /** Whether this text of the ConfigMap was rolled back, and would take the VIP away again. */
+  skips(text: string | undefined): boolean {
+    const { skipped } = this.#state;
+    if (skipped === undefined) return false;
+    if (text !== undefined && revisionOf({ text }) === skipped && this.#riskOf(text) !== undefined)
+      return true;
+    this.#state = {};
+    return false;
+  }
+
+  /** Call it when the configuration in use may have changed. */
+  review(): void {
+    const { source, cluster } = this.#options;
+    const text = source.loaded.configMap?.text;
+    const risk = text === this.#good ? undefined : this.#riskOf(text);
+    if (risk === undefined) return this.#accept(text);
+    const settledAfterS = UNREACHABLE_S + Math.ceil((risk.table?.timeoutMs ?? 0) / 1_000);
+    const fresh = { text, elapsedS: 0, silentS: 0, heardAt: cluster().heardAt };
+    const running = this.#trial?.text === text ? this.#trial : undefined;
+    this.#trial = { ...fresh, ...running, ...risk, settledAfterS };
+    this.#state = { vip: risk.vip, fallback: { text: this.#good } };
+  }
+
+  /** Call it every second while `state.vip` is set. After `rolled-back`, the source has the last good text in use. */
+  tick(): TickOutcome {
+    const cluster = this.#options.cluster();
+    const before = this.#ips;
+    if (!isDeepStrictEqual(this.#noteIps(), before)) return 'changed';
+    const trial = this.#trial;
+    if (trial === undefined) return 'nothing';
+    trial.elapsedS += 1;
+    trial.silentS = cluster.heardAt === trial.heardAt ? trial.silentS + 1 : 0;
+    trial.heardAt = cluster.heardAt;
+    if (trial.silentS >= UNREACHABLE_S) return this.#rollBack(trial);
+    if (trial.elapsedS >= trial.settledAfterS && trial.silentS <= 1 && this.#isConfirmed(trial)) {
+      this.#accept(trial.text);
+      return 'changed';
+    }
+    // Watches are silent when all is well, too.
+    if (trial.silentS > 0) cluster.ping();
+    return 'nothing';
+  }
+
+  #accept(text: string | undefined): void {
+    this.#good = text;
+    this.#trial = undefined;
+    if (this.#state.skipped === undefined) this.#state = {};
+  }
+
+  #rollBack({ vip }: Trial): TickOutcome {
+    const { source } = this.#options;
+    const skipped = source.revision;
+    source.revert(this.#good);
+    this.#trial = undefined;
+    this.#state = { vip, skipped };
+    return 'rolled-back';
+  }
+
+  /** Whether hosts can serve the VIP with the new text, and none of them only because it has the old one. */
+  #isConfirmed({ vip, table }: Trial): boolean {
+    const { source, isRouted, healthyRevisions } = this.#options;
+    if (table === undefined) return false;
+    if (isRouted(vip) && !isDeepStrictEqual(source.loaded.config.virtual, this.#virtualInUse)) return false;
+    const revisions = healthyRevisions(table);
+    const good = this.#good === undefined ? undefined : revisionOf({ text: this.#good });
+    return revisions.length > 0 && !revisions.includes(good);
+  }
+
+  /** Undefined, too, if the files of this host no longer go with the last good text: then there is nothing to return to. */
+  #riskOf(text: string | undefined): Risk | undefined {
+    const { source, isRouted } = this.#options;
+    const [good, next] = [source.preview(this.#good), source.preview(text)];
+    if (!good.ok || !next.ok) return undefined;
+    // Right after a start, lbd may not know yet that the VIP of a saved trial is routed.
+    const mayBeRouted = (ip: Ip) => ip === this.#state.vip || isRouted(ip);
+    return riskOf(good.value.config, next.value.config, this.#noteIps(), mayBeRouted);
+  }
+
+  #noteIps(): readonly Ip[] {
+    this.#ips = apiServerIps(this.#options.cluster().contact, this.#state.vip);
+    return this.#ips;
+  }
+}
