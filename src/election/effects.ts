@@ -71,8 +71,8 @@ export type Report =
   /** A neighbour is heard over TCP only. */
   | { readonly kind: 'udp-lost'; readonly name: MemberName; readonly segment: SegmentKey }
   | { readonly kind: 'isolated' | 'reconnected'; readonly segment: SegmentKey }
-  /** This host was paused for `forMs`, by its own clock or by a neighbour's. */
-  | { readonly kind: 'paused'; readonly forMs: number }
+  /** This host was paused for `forMs`, by its own clock, or else the neighbour `by` was: it did not hear this host for so long. */
+  | { readonly kind: 'paused'; readonly forMs: number; readonly by?: MemberName }
   | { readonly kind: 'claimed' | 'superseded' | 'released'; readonly claim: Claim }
   | { readonly kind: 'handed-over'; readonly claim: Claim; readonly tookMs: number }
   /** Addresses that went from one host to another, here or elsewhere. */

@@ -78,7 +78,7 @@ export class GossipStatistics {
       case 'paused':
         this.pauses += 1;
         this.pausedMs += report.forMs;
-        this.recentPauses.add(report.forMs, now);
+        if (report.by === undefined) this.recentPauses.add(report.forMs, now);
         break;
       case 'superseded':
         this.superseded += 1;

@@ -11,7 +11,7 @@ const PAUSES_MAX = 256;
 export class RecentPauses {
   readonly #pauses: { readonly from: number; readonly until: Instant }[] = [];
 
-  /** A pause that ended `now`. This host and its neighbours may each report the same one. */
+  /** A pause by this host's own clock that ended `now`. Pauses that overlap count once. */
   add(forMs: number, now: Instant): void {
     let from = now - forMs;
     for (

@@ -112,7 +112,10 @@ export class SegmentHealth {
     // The first answer in a confirmation reports the gap that led to it. Only a gap in a later answer is a new pause.
     const isKnown = !this.#confirmation.covers(knownSeq);
     if (beat.gapMs <= this.#timing.isolationMs || isKnown) return this.#answered(beat, peer, now);
-    this.#options.heartbeatSender.push({ kind: 'report', report: { kind: 'paused', forMs: beat.gapMs } });
+    this.#options.heartbeatSender.push({
+      kind: 'report',
+      report: { kind: 'paused', forMs: beat.gapMs, by: beat.from },
+    });
     this.doubt(beat.gapMs, now);
   }
 

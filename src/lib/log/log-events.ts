@@ -395,7 +395,7 @@ export const LOG_EVENTS = {
   },
   'gossip.paused': {
     level: 'warn',
-    text: 'this host was paused for {forMs} ms',
+    text: 'this host was paused for {forMs} ms[, says {by}, which may have been paused itself]',
     remedy: 'look for live migration, snapshots or a lack of CPU time',
   },
   'gossip.claimed': {

@@ -81,7 +81,7 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
     (level: LogLevel): Logger[LogLevel] =>
     (fields, event, subjects = subjectsOf(event, fields)) => {
       const now = bootTimeMs();
-      if (event === 'gossip.paused') pauses.add(Number(fields['forMs']), now);
+      if (event === 'gossip.paused' && !('by' in fields)) pauses.add(Number(fields['forMs']), now);
       const known: LogEvent | undefined = LOG_EVENTS[event];
       const pausedMs = level === 'warn' && known?.mayFollowPause ? pauses.totalMs(now) : undefined;
       const line = {

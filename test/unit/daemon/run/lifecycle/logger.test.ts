@@ -167,6 +167,7 @@ test('the logger summarises a repeated warning, and names a pause as the possibl
     t,
     `${LOGGER}
      const log = createLogger({ level: 'info', format: 'json' });
+     log.warn({ forMs: 800, by: 'h2' }, 'gossip.paused');
      log.warn({ segment: 'before' }, 'gossip.isolated');
      for (let n = 0; n < 4000; n++) log.warn({ forMs: 800 }, 'gossip.paused');
      log.warn({ segment: 'after' }, 'gossip.isolated');
@@ -178,6 +179,7 @@ test('the logger summarises a repeated warning, and names a pause as the possibl
   assert.deepEqual(
     lines(stderr).map(({ event, repeats, pausedMs }) => [event, repeats, pausedMs !== undefined]),
     [
+      ['gossip.paused', undefined, false],
       ['gossip.isolated', undefined, false],
       ...Array.from({ length: 5 }, () => ['gossip.paused', undefined, false]),
       ['gossip.isolated', undefined, true],
@@ -185,5 +187,5 @@ test('the logger summarises a repeated warning, and names a pause as the possibl
       ['gossip.paused', 3_995, false],
     ],
   );
-  assert.equal(stdout, '9');
+  assert.equal(stdout, '10');
 });
