@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { CHECK_FIRST_MS } from '../../src/daemon/run/problem-log.ts';
 import { ANNOUNCED } from '../../src/kube/types.ts';
 import { Cluster } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { SKIP } from '../support/scenario.ts';
+import { sleep } from '../support/wait.ts';
 
 describe('what an allocator reports of another host, both without IPv6', { skip: SKIP }, () => {
   let cluster: Cluster;
@@ -21,7 +23,7 @@ describe('what an allocator reports of another host, both without IPv6', { skip:
   });
   after(() => cluster?.close());
 
-  test('a restart of the owner of a Local VIP causes no warning, and the end of the problem is logged', async () => {
+  test('a restart of the owner of a Local VIP causes no warning', async () => {
     const lbd = cluster.lbd(allocator);
     await cluster.setEndpoints('local', [other]);
     await cluster.serve({ name: 'local', spec: { externalTrafficPolicy: 'Local' } });
@@ -35,7 +37,7 @@ describe('what an allocator reports of another host, both without IPv6', { skip:
       describe: 'the suspicion',
     });
     await cluster.startLbd(other);
-    await lbd.waitForLog('problem.ended', { code: 'member-suspected' });
+    await cluster.joined();
 
     assert.deepEqual(await warnings(), eventsBefore);
     const lines = lbd.logs.slice(linesBefore);
@@ -63,5 +65,16 @@ describe('what an allocator reports of another host, both without IPv6', { skip:
     );
     const { status } = await api.getService('six');
     assert.notEqual(status?.conditions?.find(({ type }) => type === ANNOUNCED)?.status, 'True');
+  });
+
+  test('the end of a problem that has lasted is logged', async () => {
+    const lbd = cluster.lbd(allocator);
+    await lbd.lbctl(['drain']);
+    await lbd.status();
+    // A shorter problem is not logged.
+    await sleep(CHECK_FIRST_MS + 100);
+    await lbd.status();
+    await lbd.lbctl(['undrain']);
+    await lbd.waitForLog('problem.ended', { code: 'drained' });
   });
 });

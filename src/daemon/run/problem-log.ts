@@ -2,10 +2,20 @@ import type { Logger } from '../../lib/log/logger.ts';
 import { after, doublingPauseMs, type Instant, NEVER } from '../../lib/time.ts';
 import type { Problem } from '../types.ts';
 import { isOverflow } from '../words/problem.ts';
+import { PROBLEM_KINDS } from '../words/problem-codes.ts';
 
 /** A status document is expensive with thousands of VIPs, so the checks slow down while the problems stay the same. */
 export const CHECK_FIRST_MS = 2_000;
 export const CHECK_LAST_MS = 60_000;
+/** Overflow: a problem that a long list no longer shows is forgotten, and its end is not logged. */
+const OPEN_MAX = 1_000;
+
+type OpenProblem = {
+  readonly problem: Problem;
+  readonly since: Instant;
+  /** It has lasted, or was there after a warning. The others are moments of a start or a failover that a reader happened to see. */
+  readonly isNotable: boolean;
+};
 
 export type ProblemLogOptions = {
   /** Makes a status document. Its problems come back through `seen()`. */
@@ -20,8 +30,8 @@ export type ProblemLogOptions = {
  */
 export class ProblemLog {
   readonly #options: ProblemLogOptions;
-  /** Bounded by the problems of a status. */
-  #open = new Map<string, { readonly problem: Problem; readonly since: Instant }>();
+  #open = new Map<string, OpenProblem>();
+  #isChecking = false;
   #unchangedChecks = 0;
   #timer: NodeJS.Timeout | undefined;
   #timerAt = NEVER;
@@ -42,25 +52,30 @@ export class ProblemLog {
     if (this.#isClosed) return;
     const now = this.#options.now();
     const before = this.#open;
+    const begun = new Set<string>();
     this.#open = new Map();
     for (const problem of problems.filter((each) => !isOverflow(each))) {
       const key = keyOf(problem);
-      if (!before.has(key)) this.#unchangedChecks = 0;
-      this.#open.set(key, { problem, since: before.get(key)?.since ?? now });
+      const { since = now, isNotable = false } = before.get(key) ?? {};
+      if (!before.has(key)) begun.add(subjectOf(problem));
+      this.#open.set(key, {
+        problem,
+        since,
+        isNotable: isNotable || this.#isChecking || now - since >= CHECK_FIRST_MS,
+      });
     }
+    this.#isChecking = false;
+    if (begun.size > 0) this.#unchangedChecks = 0;
     // Status lists only the first problems of a kind. One that is missing may be among the others.
     const cut = new Set(problems.filter(isOverflow).map(({ code }) => code));
-    const stillCut = new Map<Problem['code'], number>();
     for (const [key, known] of before) {
-      if (this.#open.has(key)) continue;
-      const { code, text } = known.problem;
-      const kept = stillCut.get(code) ?? 0;
+      const { problem, since, isNotable } = known;
+      // A member that was silent and is dead now still has a problem.
+      if (this.#open.has(key) || !isNotable || begun.has(subjectOf(problem))) continue;
+      const { code, text } = problem;
       if (!cut.has(code))
-        this.#options.logger.info({ code, text, forMs: Math.round(now - known.since) }, 'problem.ended');
-      else if (kept < UNLISTED_MAX) {
-        stillCut.set(code, kept + 1);
-        this.#open.set(key, known);
-      }
+        this.#options.logger.info({ code, text, forMs: Math.round(now - since) }, 'problem.ended');
+      else if (this.#open.size < OPEN_MAX) this.#open.set(key, known);
     }
     if (this.#open.size > 0) this.#schedule();
   }
@@ -79,18 +94,19 @@ export class ProblemLog {
     this.#timer = setTimeout(() => {
       this.#timerAt = NEVER;
       this.#unchangedChecks += 1;
+      this.#isChecking = true;
       this.#options.check();
     }, pauseMs).unref();
   }
 }
 
-/** Problems of one kind that are remembered although status no longer lists them. Overflow: their end is not logged. */
-const UNLISTED_MAX = 100;
+/** The text of a problem changes while it lasts: it has durations, counts and the latest error. */
+function keyOf(problem: Problem): string {
+  return `${problem.code} ${problem.remedy} ${subjectOf(problem)}`;
+}
 
-/**
- * The text of a problem changes while it lasts: it has durations, counts and the latest error. What it is about is in its remedy, or else
- * is the name or address with which the text begins.
- */
-function keyOf({ code, remedy, text }: Problem): string {
-  return `${code} ${remedy} ${text.split(' ', 1)[0]}`;
+/** The topic of the problem, and the name or address with which its text begins. */
+function subjectOf({ code = '', text }: Problem): string {
+  const kinds: Readonly<Record<string, { readonly topic: string }>> = PROBLEM_KINDS;
+  return `${kinds[code]?.topic} ${text.split(' ', 1)[0]}`;
 }

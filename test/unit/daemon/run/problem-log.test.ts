@@ -51,11 +51,25 @@ test('a healthy host makes no status, and one with a lasting problem one a minut
 });
 
 test('a problem that a long list no longer shows has not ended', (t) => {
-  const { host, log } = setUp(t);
-  log.seen([dead('last')]);
+  const { host, log, pass } = setUp(t);
+  host.problems = [dead('last')];
+  log.warned();
+  pass(CHECK_FIRST_MS);
   const others = Array.from({ length: 10 }, (_, index) => dead(`h${index}`));
   log.seen(listAll([...others, dead('last')]));
   assert.deepEqual(host.ended, []);
   log.seen(others);
   assert.deepEqual(host.ended, ['last is dead']);
+});
+
+test('no end is logged for a problem of a moment, nor for one that another one about the same host replaces', (t) => {
+  const { host, log, pass } = setUp(t);
+  log.seen([dead('h3')]);
+  host.problems = [problem('member-suspected', 'h2 is suspected')];
+  pass(CHECK_FIRST_MS);
+  host.problems = [dead('h2')];
+  pass(CHECK_LAST_MS);
+  assert.deepEqual(host.ended, []);
+  log.seen([]);
+  assert.deepEqual(host.ended, ['h2 is dead']);
 });
