@@ -42,7 +42,11 @@ export type CheckTarget = {
 };
 
 /** `reason`: what was wrong with the answer; undefined for HTTP 200. */
-export type CheckAnswer = { readonly reason: string | undefined };
+export type CheckAnswer = {
+  readonly reason: string | undefined;
+  /** Why there was no HTTP response. `closed`: the connection was refused. */
+  readonly failure?: 'closed' | 'unanswered';
+};
 
 type Check = {
   readonly port: number;

@@ -5,8 +5,9 @@ import { agreedClaims, eventually, hasEvent, hasProblem, onlyOn } from '../suppo
 import { setEndpoints } from '../support/endpoints.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
-import { onNic, SKIP } from '../support/scenario.ts';
+import { onNic, POOL, SKIP } from '../support/scenario.ts';
 import { HealthServer } from '../support/stand-ins/health-server.ts';
+import { sleep } from '../support/wait.ts';
 
 const LOCAL = { externalTrafficPolicy: 'Local' } as const;
 
@@ -71,3 +72,46 @@ describe('healthCheckNodePort', { skip: SKIP }, () => {
     await hasEvent(api, 'web', 'NoEligibleHost');
   });
 });
+
+for (const isChecked of [false, true])
+  test(`VIPs stay with a terminating pod until the new node forwards (health_check_node_ports = ${isChecked})`, {
+    skip: SKIP,
+  }, async (context) => {
+    const toml = `[kubernetes]\nhealth_check_node_ports = ${isChecked}`;
+    const cluster = await Cluster.start({ hosts: 2, toml, pool: [...POOL, '198.51.100.0/28'] });
+    context.after(() => cluster.close());
+    await cluster.createNodes();
+    await cluster.startAll();
+    const { api } = cluster.lab;
+    const [old, next] = cluster.hosts as [LabHost, LabHost];
+    for (const [name, wanted] of [
+      ['layer2', {}],
+      ['routed', { loadBalancerIP: '198.51.100.1' }],
+    ] as const) {
+      await api.createService({ name, spec: { ...LOCAL, ...wanted } });
+      const [ip = ''] = (await api.waitForAddresses(name)).addresses;
+      const service = await api.getService(name);
+      const [oldProxy, nextProxy] = await Promise.all([
+        HealthServer.start(old, service),
+        HealthServer.start(next, service),
+      ]);
+      await nextProxy.answer(503);
+      await setEndpoints(api, name, [old]);
+      await onlyOn(cluster, ip, old);
+      await eventually(`${next.name} to know the endpoint`, async () =>
+        assert.match(
+          (await cluster.lbd(next).lbctl(['explain', ip])).stdout,
+          new RegExp(`${old.name} +owner`),
+        ),
+      );
+      const clients = name === 'layer2' ? await cluster.watch(ip, { probeMs: 20 }) : undefined;
+      const fromMs = labTimeMs();
+      await setEndpoints(api, name, [{ host: old, state: 'terminating' }, next]);
+      await oldProxy.answer(503);
+      await sleep(1_500);
+      assert.deepEqual(await cluster.holders(ip), [old], name);
+      await nextProxy.answer(200);
+      await onlyOn(cluster, ip, next);
+      if (clients !== undefined) assert.deepEqual((await clients.stop(fromMs)).losses, []);
+    }
+  });

@@ -4,6 +4,7 @@ import type { Context } from './context.ts';
 import { healthChecksOf } from './health-check-service.ts';
 import type { LocalService } from './local-service.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
+import { PodMoveService } from './pod-move-service.ts';
 import type { RoutedSubsystem } from './routed-subsystem.ts';
 
 export type ChecksSubsystem = ReturnType<typeof buildChecks>;
@@ -35,11 +36,17 @@ export function buildChecks(context: Context, { cluster, network, routed, layer2
     logger,
     onChange,
   });
+  const podMoves = new PodMoveService({
+    node: config.host.node,
+    nodes: () => cluster.client.nodes(),
+    onChange,
+  });
   return {
     statics,
+    podMoves: podMoves.moves,
     /** Undefined when the configuration turns these checks off. */
     kubeProxy,
-    parts: kubeProxy === undefined ? [statics] : [statics, kubeProxy],
+    parts: kubeProxy === undefined ? [statics, podMoves] : [statics, podMoves, kubeProxy],
     start: () => statics.start(),
   };
 }

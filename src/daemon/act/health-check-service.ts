@@ -155,8 +155,7 @@ function usersOf(
     wanted.unserved.some((one) => one.key === key && one.ip === ip);
   for (const { ip, services: keys } of desired) {
     const { nodes, isLastResort } = wanted.addresses.get(ip) ?? {};
-    // Skip an address with only terminating endpoints. For them the port reports failure, which moves clients to other hosts,
-    // but no other host has an endpoint.
+    // With only terminating endpoints here the port reports failure, but no other host can take the VIP yet.
     if (nodes?.has(node) !== true || isLastResort) continue;
     for (const key of keys as readonly ServiceKey[]) {
       // Without an endpoint of the Service here, the port reports failure as well.

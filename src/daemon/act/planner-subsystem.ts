@@ -50,6 +50,7 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
     hostPool: allocation.hostPool,
     checks: checks.statics,
     health: checks.kubeProxy,
+    podMoves: checks.podMoves,
     features,
     schedule,
     // BGP needs the counts of endpoints. After thousands of EndpointSlices changed, they take a turn of their own.

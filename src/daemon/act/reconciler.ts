@@ -26,10 +26,10 @@ import type { Instant } from '../../lib/time.ts';
 import { inTurns } from '../../sys/in-turns.ts';
 import { type AddressPlan, planAddresses } from '../decide/address-plan.ts';
 import { computePlan, holdBasis, type Plan, type StatusWrite } from '../decide/plan.ts';
-import { nodesWithHost } from '../decide/shared-endpoints.ts';
+import { nodesWithHost, refusingHosts } from '../decide/shared-endpoints.ts';
 import { type StaticAddresses, staticAddresses, withStatic } from '../decide/static-addresses.ts';
 import { isWaitedFor } from '../decide/waited-for.ts';
-import { type UnservedService, wantedAddresses } from '../decide/wanted.ts';
+import { type UnservedService, type WantedInput, wantedAddresses } from '../decide/wanted.ts';
 import type { AddressPlaces } from '../facts/address-places.ts';
 import type { EndpointFacts, EndpointsOf } from '../facts/endpoint-counts.ts';
 import { otherMembers, otherNodes, unheardNodes } from '../facts/host-facts.ts';
@@ -40,6 +40,7 @@ import type { OutageWatch } from '../facts/hosts/outage-watch.ts';
 import { machineAt, outsideAggregates } from '../facts/needs/needed-addresses.ts';
 import { NeedsInPools } from '../facts/needs/needs-in-pools.ts';
 import type { NeedsService } from '../facts/needs/needs-service.ts';
+import type { PodMoves } from '../facts/pod-moves.ts';
 import { conditionsOfWrite, type OriginOf, WantedConditions } from '../tell/conditions.ts';
 import { answeringHosts, homelessAddresses, livingMembers } from '../tell/election-status.ts';
 import { homelessIn, whereIs } from '../tell/where.ts';
@@ -119,6 +120,7 @@ export type ReconcilerOptions = {
   readonly features?: Pick<Features, 'isSpread' | 'isForEgress' | 'egressConditions'>;
   readonly nodeWatch: Pick<NodeWatch, 'update'>;
   readonly health: Pick<HealthCheckService, 'checked'> | undefined;
+  readonly podMoves?: Pick<PodMoves, 'usable'>;
   readonly outages?: Pick<OutageWatch, 'outage'>;
   readonly checks?: Pick<CheckService, 'advertised' | 'untaken'>;
   /** Its owner makes it call `plan()`. */
@@ -546,6 +548,7 @@ export class Reconciler {
       nodes,
       endpointsSynced,
       isSpread: (ip, users) => !places.isVirtual(ip) && features?.isSpread(ip, users) === true,
+      usable: this.#usableWhilePodsMove(services),
       fresh: isComplete && endpointsSynced && cluster.reachable,
       isForEgress: (service) => features?.isForEgress(service) === true,
       ...nodeExclusions(gossip),
@@ -597,6 +600,22 @@ export class Reconciler {
     });
     this.unservedServices = known.unserved;
     return this.addressPlan;
+  }
+
+  #usableWhilePodsMove(services: ReadonlyMap<ServiceKey, Service>): WantedInput['usable'] {
+    const { podMoves, places, now } = this.#options;
+    if (podMoves === undefined) return undefined;
+    const election = this.#options.election();
+    const isRefused = refusingHosts(() => (election ? livingMembers(election) : []));
+    return (service, ip, endpoints) => {
+      const port = services.get(service)?.healthCheckNodePort;
+      const isRefusedBy = (node: string) => isRefused(node, ip);
+      return podMoves.usable(
+        { ip, service, port, isRouted: places.isVirtual(ip), isRefusedBy },
+        endpoints,
+        now(),
+      );
+    };
   }
 
   /** Only the allocator writes conditions, once it knows the owner of each address. */

@@ -1,19 +1,14 @@
 import type { Member } from '../../election/types.ts';
-import { ownsForNodes, unreadyOf } from '../../election/wire/unready.ts';
+import { hashText } from '../../election/wire/rank.ts';
+import { isUnready, ownsForNodes, unreadyOf } from '../../election/wire/unready.ts';
 import { type Ip, prefixContains } from '../../lib/ip.ts';
+import type { Usable } from '../facts/pod-moves.ts';
 import { elsewhereThan, withoutEndpoint, withoutHost } from '../words/endpoint-words.ts';
 
 /**
  * Services that share an address also share its host. With externalTrafficPolicy Local, each of them needs an endpoint on
  * that host. A Service without any endpoint must not take the address from the others. Pure.
  */
-
-/** The nodes on which kube-proxy sends to endpoints of a Service. */
-export type Usable = {
-  readonly nodes: ReadonlySet<string>;
-  /** All usable endpoints are terminating. */
-  readonly isLastResort: boolean;
-};
 
 export type Sharer = {
   readonly key: string;
@@ -73,4 +68,13 @@ export function nodesWithHost(
   const near = members.filter(({ meta }) => meta.segments.some(({ subnet }) => prefixContains(subnet, ip)));
   if (isSpread && near.some(({ meta }) => ownsForNodes(unreadyOf(meta)))) return undefined;
   return new Set((near.length > 0 ? near : members).map(({ meta }) => meta.node));
+}
+
+/** Tells whether a host on a node refuses a VIP because its kube-proxy is not ready. It reads the members at the first question. */
+export function refusingHosts(living: () => Iterable<Member>): (node: string, ip: Ip) => boolean {
+  let byNode: ReadonlyMap<string, readonly Member[]> | undefined;
+  return (node, ip) => {
+    byNode ??= Map.groupBy(living(), ({ meta }) => meta.node);
+    return byNode.get(node)?.some(({ meta }) => isUnready(unreadyOf(meta), hashText(ip))) === true;
+  };
 }

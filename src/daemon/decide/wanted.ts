@@ -2,8 +2,9 @@ import type { Wanted, WantedAddress } from '../../election/types.ts';
 import type { EndpointSlice, Node, NodeName, Service, ServiceKey } from '../../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
+import type { EndpointNodes, Usable } from '../facts/pod-moves.ts';
 import { withoutHost } from '../words/endpoint-words.ts';
-import { placeShared, type SharedPlace, type Sharer, type Usable } from './shared-endpoints.ts';
+import { placeShared, type SharedPlace, type Sharer } from './shared-endpoints.ts';
 import type { StaticAddresses } from './static-addresses.ts';
 
 export type WantedInput = {
@@ -18,6 +19,8 @@ export type WantedInput = {
   readonly endpointsSynced: boolean;
   /** Whether hosts serve the connections to an address of these Services together. */
   readonly isSpread?: (ip: Ip, services: readonly Service[]) => boolean;
+  /** The nodes that may have a VIP of a `Local` Service while pods move. Default: as the endpoints say now. */
+  readonly usable?: ((service: ServiceKey, ip: Ip, endpoints: EndpointNodes) => Usable) | undefined;
   readonly fresh: boolean;
   /** Whether pods of the Service leave the cluster with its address. Default: those of no Service do. */
   readonly isForEgress?: (service: Service) => boolean;
@@ -39,13 +42,13 @@ export type UnservedService = { readonly ip: Ip; readonly key: ServiceKey; reado
 
 /** The addresses that the hosts share out, and the hosts that may have each of them. */
 export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
-  const usable = new Map<ServiceKey, UsableNodes>();
+  const endpointNodes = new Map<ServiceKey, NodesByFamily>();
   /** Services with pods that leave with its address. */
   const leaving = new Set<ServiceKey>();
   const locals = input.endpointsSynced ? localServices(input.services) : new Set<ServiceKey>();
   if (locals.size > 0) {
     yield* eachInSteps(slicesOf(input.endpointSlices, locals), ([service, slices]) => {
-      usable.set(service, { v4: usableNodes(slices, 'IPv4'), v6: usableNodes(slices, 'IPv6') });
+      endpointNodes.set(service, { v4: nodesOf(slices, 'IPv4'), v6: nodesOf(slices, 'IPv6') });
       const hasPods = slices.some(({ endpoints }) => endpoints.length > 0);
       const known = input.services.get(service);
       if (hasPods && known !== undefined && input.isForEgress?.(known) === true) leaving.add(service);
@@ -59,8 +62,11 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
       ip,
       keys.flatMap((key) => input.services.get(key) ?? []),
     ) === true;
-  const endpointsOf = (key: ServiceKey, ip: Ip) =>
-    locals.has(key) ? (usable.get(key)?.[familyOf(ip)] ?? NOT_USABLE) : undefined;
+  const endpointsOf = (key: ServiceKey, ip: Ip): Usable | undefined => {
+    if (!locals.has(key)) return undefined;
+    const endpoints = endpointNodes.get(key)?.[familyOf(ip)] ?? NO_NODES;
+    return input.usable?.(key, ip, endpoints) ?? usableNow(endpoints);
+  };
   yield* eachInSteps(input.desired, ({ ip, services }) => {
     const rule = input.statics?.get(ip)?.rule;
     if (rule !== undefined) {
@@ -143,9 +149,9 @@ function byAge(
 }
 
 /** By address family: kube-proxy sends IPv6 traffic only to IPv6 endpoints, and IPv4 traffic only to IPv4 ones. */
-type UsableNodes = Readonly<Record<Family, Usable>>;
+type NodesByFamily = Readonly<Record<Family, EndpointNodes>>;
 
-const NOT_USABLE: Usable = { nodes: new Set(), isLastResort: false };
+const NO_NODES: EndpointNodes = { ready: new Set(), terminating: new Set() };
 
 function localServices(services: ReadonlyMap<ServiceKey, Service>): Set<ServiceKey> {
   const found = new Set<ServiceKey>();
@@ -169,10 +175,10 @@ function slicesOf(
 }
 
 /**
- * Nodes with a ready endpoint. If there is none anywhere, nodes with a terminating endpoint to which kube-proxy still sends
- * (KEP-1669). Such an endpoint still serves, or counts as ready because its Service publishes addresses that are not ready.
+ * kube-proxy still sends to a terminating endpoint (KEP-1669) that serves, or that counts as ready because its Service publishes addresses
+ * that are not ready.
  */
-function usableNodes(slices: readonly EndpointSlice[], addressType: string): Usable {
+function nodesOf(slices: readonly EndpointSlice[], addressType: string): EndpointNodes {
   const ready = new Set<string>();
   const terminating = new Set<string>();
   for (const slice of slices) {
@@ -184,6 +190,11 @@ function usableNodes(slices: readonly EndpointSlice[], addressType: string): Usa
       } else if (endpoint.ready || endpoint.serving) terminating.add(endpoint.node);
     }
   }
+  return { ready, terminating };
+}
+
+/** Nodes with a ready endpoint. If there is none anywhere, those with a terminating one. */
+function usableNow({ ready, terminating }: EndpointNodes): Usable {
   const isLastResort = ready.size === 0 && terminating.size > 0;
   return { nodes: isLastResort ? terminating : ready, isLastResort };
 }

@@ -5,7 +5,7 @@ import type { CheckAnswer } from '../health-checks.ts';
 
 const TIMEOUT_MS = 1_000;
 
-/** Requests a healthCheckNodePort of this host, as load balancers do. Resolves with the answer, or with the reason for none. */
+/** Requests a healthCheckNodePort of a node, as load balancers do. Resolves with the answer, or with the reason for none. */
 export function askHealth(ip: Ip, port: number): Promise<CheckAnswer> {
   const { promise, resolve } = Promise.withResolvers<CheckAnswer>();
   const where = formatEndpoint(ip, port);
@@ -16,7 +16,10 @@ export function askHealth(ip: Ip, port: number): Promise<CheckAnswer> {
     asked.destroy();
   });
   const timer = setTimeout(() => asked.destroy(new Error(`no answer within ${TIMEOUT_MS} ms`)), TIMEOUT_MS);
-  asked.on('error', (error) => resolve({ reason: `${where}: ${errorText(error)}` }));
+  asked.on('error', (error: NodeJS.ErrnoException) => {
+    const failure = error.code === 'ECONNREFUSED' ? 'closed' : 'unanswered';
+    resolve({ reason: `${where}: ${errorText(error)}`, failure });
+  });
   asked.on('close', () => clearTimeout(timer));
   asked.end();
   return promise;
