@@ -144,7 +144,7 @@ function addOwnershipCommands(program: Command, socket: () => string, io: CliIo)
     )
     .option(
       '--connections',
-      'with --wait, also wait until the connections that it still serves have ended',
+      'with --wait, also wait until the TCP connections that it still serves have ended',
       false,
     )
     .action(async ({ json, ...options }: JsonOption & { wait?: string | true; connections: boolean }) =>

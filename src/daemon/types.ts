@@ -203,11 +203,19 @@ export type DrainStatus = {
    * Absent when lbd cannot count them.
    */
   readonly connections?: number | undefined;
+  /**
+   * With `connections`: UDP flows to those addresses that conntrack on this host still knows. They have moved with their VIP, and the new
+   * owner chooses a pod for each again.
+   */
+  readonly udpFlows?: number | undefined;
   /** Why the connections to a local address end when it moves to another host; absent when they go on. */
   readonly connectionLoss?: string | undefined;
   /** Why a restart of lbd would not keep the drain state; absent when it would. */
   readonly problem?: string | undefined;
 };
+
+/** The fields of `DrainStatus` that come from conntrack. */
+export type FlowCounts = { readonly connections: number; readonly udpFlows: number };
 
 /** The answer to `POST /v1/forget?address=…`: as far as this host knows, no host has the address. */
 export type ForgetStatus = { readonly version: typeof STATUS_VERSION; readonly ip: Ip };

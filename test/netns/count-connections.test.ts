@@ -20,7 +20,7 @@ import {
 } from '../../src/iface/netfilter/netfilter-message.ts';
 import { NLM_F_CREATE, NLM_F_EXCL } from '../../src/iface/netlink/netlink-constants.ts';
 import { type Ip, ipToBytes } from '../../src/lib/ip.ts';
-import { AF_INET } from '../../src/sys/constants.ts';
+import { AF_INET, IPPROTO_TCP, IPPROTO_UDP } from '../../src/sys/constants.ts';
 import { countPerTurn } from '../support/turns/count-per-turn.ts';
 import { enterOwnNamespace, SKIP } from './own-namespace.ts';
 
@@ -30,6 +30,8 @@ const VIP = '10.0.0.200' as Ip;
 const OTHER = '10.0.0.201' as Ip;
 const POD = '10.244.1.2' as Ip;
 const CONNECTIONS = 16_000;
+/** So many of them are UDP flows. */
+const UDP_FLOWS = 1_600;
 const AT_ONCE = 500;
 /** More than fit into the 32 KiB that the kernel sends at once. */
 const MOST_IN_ONE_TURN = 500;
@@ -40,8 +42,14 @@ const CTA_NAT_DST = 13;
 const IPS_SEEN_REPLY = 1 << 1;
 const IPS_ASSURED = 1 << 2;
 
-/** CTA_TUPLE_*: source and destination, with the ports of a TCP connection. */
-function tuple(source: Ip, from: number, destination: Ip, to: number): readonly Attribute[] {
+/** CTA_TUPLE_*: source and destination, with the ports of a TCP connection or UDP flow. */
+function tuple(
+  protocol: number,
+  source: Ip,
+  from: number,
+  destination: Ip,
+  to: number,
+): readonly Attribute[] {
   const port = (number: number) => Uint8Array.of(number >> 8, number & 0xff);
   return [
     [
@@ -54,7 +62,7 @@ function tuple(source: Ip, from: number, destination: Ip, to: number): readonly 
     [
       2,
       [
-        [1, Uint8Array.of(6)],
+        [1, Uint8Array.of(protocol)],
         [2, port(from)],
         [3, port(to)],
       ],
@@ -76,6 +84,11 @@ function connection(index: number): Uint8Array {
   const mode = MODES[(index >> 2) % MODES.length];
   const client = `10.1.${index >> 14}.1` as Ip;
   const port = 1_024 + (index & 0x3fff);
+  const protocol = index < UDP_FLOWS ? IPPROTO_UDP : IPPROTO_TCP;
+  const established: Attribute = [
+    CTA_PROTOINFO,
+    [[CTA_PROTOINFO_TCP, [[1, Uint8Array.of(TCP_CONNTRACK_ESTABLISHED)]]]],
+  ];
   const pod = ipToBytes(POD);
   const nat: Attribute = [
     CTA_NAT_DST,
@@ -90,18 +103,18 @@ function connection(index: number): Uint8Array {
     flags: NLM_F_CREATE | NLM_F_EXCL,
     family: AF_INET,
     attributes: [
-      [CTA_TUPLE_ORIG, tuple(client, port, to, 80)],
-      [CTA_TUPLE_REPLY, tuple(mode === 'ipvs' ? POD : to, 80, client, port)],
+      [CTA_TUPLE_ORIG, tuple(protocol, client, port, to, 80)],
+      [CTA_TUPLE_REPLY, tuple(protocol, mode === 'ipvs' ? POD : to, 80, client, port)],
       [CTA_STATUS, IPS_SEEN_REPLY | IPS_ASSURED | IPS_CONFIRMED],
       [CTA_TIMEOUT, 3_600],
-      [CTA_PROTOINFO, [[CTA_PROTOINFO_TCP, [[1, Uint8Array.of(TCP_CONNTRACK_ESTABLISHED)]]]]],
+      ...(protocol === IPPROTO_TCP ? [established] : []),
       ...(mode === 'iptables' ? [nat] : []),
     ],
   };
   return encodeRequest(request, 1);
 }
 
-test('16,000 connections, made by iptables and IPVS, are counted without holding the event loop', {
+test('16,000 connections and UDP flows, made by iptables and IPVS, are counted without holding the event loop', {
   skip: SKIP,
 }, async () => {
   const socket = NetfilterSocket.open();
@@ -116,7 +129,11 @@ test('16,000 connections, made by iptables and IPVS, are counted without holding
       count();
       return ip === VIP;
     };
-    assert.equal(await countConnections(vips), ((CONNECTIONS / 4) * 3) / 4);
+    const served = (all: number) => ((all / 4) * 3) / 4;
+    assert.deepEqual(await countConnections(vips), {
+      connections: served(CONNECTIONS - UDP_FLOWS),
+      udpFlows: served(UDP_FLOWS),
+    });
   });
   assert.ok(total >= (CONNECTIONS * 3) / 4, `${total} connections were looked up`);
   assert.ok(mostInOneTurn <= MOST_IN_ONE_TURN, `${mostInOneTurn} connections in one turn of the event loop`);

@@ -61,15 +61,18 @@ export async function drain(
     status = await fetchDrain(socket, 'addresses only');
   }
   if (wait !== undefined && status.done) status = await fetchDrain(socket, 'with connections');
+  // conntrack forgets these flows within minutes, so only the first count tells how many have moved.
+  const { udpFlows } = status;
   const isServing = (): boolean => connections && status.connections !== undefined && status.connections > 0;
   while (isServing() && status.drained && performance.now() < deadline) {
     await sleep(Math.min(COUNT_EVERY_MS, deadline - performance.now()));
     status = await fetchDrain(socket, 'with connections');
   }
   const isDone = wait === undefined || (status.done && !isServing());
-  if (json) io.out(jsonText(status));
+  if (json) io.out(jsonText({ ...status, udpFlows }));
   else if (isDone) io.out(`${drainText(status)}\n`);
   if (!json && !isDone) io.err(`lbctl: ${drainText(status)}, after ${limitMs / 1000} s\n`);
+  if (udpFlows !== undefined && udpFlows > 0) io.err(`lbctl: ${udpText(udpFlows)}\n`);
   if (status.homelessCount > 0) io.err(`lbctl: ${homelessText(status)}\n`);
   if (status.staying !== undefined) io.err(`lbctl: ${stayingText(status.staying)}\n`);
   if (status.connectionLoss !== undefined) io.err(`lbctl: ${status.connectionLoss}\n`);
@@ -131,6 +134,11 @@ function drainText({ drained, done, left, connections }: DrainStatus): string {
 function connectionsText(count: number): string {
   if (count === 0) return 'no connection to one that moved';
   return `still serves ${count === 1 ? '1 connection' : `${count} connections`} to addresses that moved; a reboot ends them`;
+}
+
+function udpText(count: number): string {
+  const flows = count === 1 ? '1 recent UDP flow has' : `${count} recent UDP flows have`;
+  return `${flows} moved to other hosts, which may choose other pods; sessions that only one pod knows (QUIC, WireGuard, TURN) have to start again`;
 }
 
 function stayingText(count: number): string {

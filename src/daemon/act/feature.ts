@@ -10,7 +10,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { HostAddressService } from '../facts/hosts/host-address-service.ts';
 import type { AddressDetails, Client, ServiceDetails } from '../tell/explain.ts';
 import type { Metric } from '../tell/metrics-text.ts';
-import type { OwnerStatus, Problem } from '../types.ts';
+import type { FlowCounts, OwnerStatus, Problem } from '../types.ts';
 import type { Context } from './context.ts';
 import type { Part } from './part.ts';
 
@@ -78,8 +78,8 @@ export type Features = {
   explainAddress(ip: Ip, owner: string | undefined, client: Client | undefined): AddressDetails;
   /** Returns a function, so that thousands of Services share the preparation. Null: the Service needs no `lbd.io/Egress`. */
   egressConditions(): (service: Service) => Condition | null;
-  /** How many connections this host serves for VIPs of other hosts; undefined if unknown. */
-  countConnections(): Promise<number | undefined>;
+  /** The connections and UDP flows through this host to VIPs of other hosts; undefined if unknown. */
+  countConnections(): Promise<FlowCounts | undefined>;
   /** Why connections are reset when their VIP moves; undefined if they survive. */
   connectionLoss(): string | undefined;
 };

@@ -10,6 +10,7 @@ import type {
   DrainStatus,
   EventsDocument,
   Explanation,
+  FlowCounts,
   ForgetStatus,
   MembersDocument,
   PoolsDocument,
@@ -33,7 +34,7 @@ export type ControlHost = {
   readonly drain: (command: 'drain' | 'undrain') => Promise<void>;
   readonly drainStatus: () => DrainStatus;
   /** The connections that this host serves for addresses of other hosts. */
-  readonly connections: () => Promise<number | undefined>;
+  readonly connections: () => Promise<FlowCounts | undefined>;
   /** The pools, or the one with this name and its addresses. Throws `ControlRefusal` for an unknown name. */
   readonly pools: (name: string | undefined) => PoolsDocument;
   /** Gives Services other addresses. Throws `ControlRefusal` when this host does not allocate. */
@@ -66,8 +67,8 @@ export function controlApi(host: ControlHost): ControlApi {
         election: gossipOf(host).overview(),
       }),
       '/v1/drain': async (query): Promise<DrainStatus> => {
-        const connections = query.has('connections') ? await host.connections() : undefined;
-        return { ...host.drainStatus(), ...(connections === undefined ? {} : { connections }) };
+        const counts = query.has('connections') ? await host.connections() : undefined;
+        return { ...host.drainStatus(), ...counts };
       },
       '/v1/pools': (query) => host.pools(query.get('name') ?? undefined),
       *'/v1/bgp'(): Steps<BgpDocument> {

@@ -366,6 +366,23 @@ test('lbctl drain --wait says which connections the host still serves, and --con
   assert.match((await run(socket, ['drain', '--connections'])).io.stderr(), /expected --wait as well/);
 });
 
+test('lbctl drain --wait says how many UDP flows have moved, and --connections does not wait for them', async (context) => {
+  let counts = [{ connections: 0, udpFlows: 30 }];
+  const socket = await daemon(context, {
+    'POST /v1/drain': () => drained(),
+    'GET /v1/drain': () => drained(counts.shift()),
+  });
+  const told = await run(socket, ['drain', '--wait', '--connections']);
+  assert.equal(told.status, 0);
+  assert.match(told.io.stderr(), /^lbctl: 30 recent UDP flows have moved .* other pods; .* start again\n$/);
+  counts = [
+    { connections: 1, udpFlows: 30 },
+    { connections: 0, udpFlows: 0 },
+  ];
+  const { io } = await run(socket, ['drain', '--wait', '--connections', '--json']);
+  assert.deepEqual(JSON.parse(io.stdout()), drained({ connections: 0, udpFlows: 30 }));
+});
+
 test('lbctl drain says why the connections end with a move, and when lbd cannot count them', async (context) => {
   let more: Partial<DrainStatus> = { connectionLoss: 'a move of a local address ends its connections: …' };
   const socket = await daemon(context, {

@@ -29,13 +29,14 @@ test('a feature starts only after the one before it has started', async () => {
 });
 
 test('the answers of several features are combined', async () => {
+  const counts = { connections: 0, udpFlows: 1 };
   const egress = { always: [2], refused: [], overflow: 3 };
   const all = combineFeatures([
     { parts: [], lacksRules: () => false, meta: () => ({ spread: [1] }) },
-    { parts: [], lacksRules: () => true, countConnections: () => Promise.resolve(0) },
+    { parts: [], lacksRules: () => true, countConnections: () => Promise.resolve(counts) },
     { parts: [], meta: () => ({ egress }), connectionLoss: () => 'it is off' },
   ]);
   assert.equal(all.lacksRules(VIP), true);
   assert.deepEqual(all.meta(), { spread: [1], egress });
-  assert.deepEqual([await all.countConnections(), all.connectionLoss()], [0, 'it is off']);
+  assert.deepEqual([await all.countConnections(), all.connectionLoss()], [counts, 'it is off']);
 });

@@ -13,6 +13,7 @@ import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Part } from '../../../act/part.ts';
 import { type StaticAddresses, staticAddresses } from '../../../decide/static-addresses.ts';
+import type { FlowCounts } from '../../../types.ts';
 import { askHost, type SendFrame } from '../../forwarding/ask-host.ts';
 import { EBPF_PROXIES } from '../../forwarding/ebpf-proxies.ts';
 import { KernelWork } from '../../forwarding/io/kernel-work.ts';
@@ -63,7 +64,7 @@ export class KeptConnections implements Part {
     (reason) => this.#failed(reason),
   );
   #problem: string | undefined;
-  #counting: Promise<number | undefined> | undefined;
+  #counting: Promise<FlowCounts | undefined> | undefined;
   /** Packets that were passed on to other hosts since this lbd started. */
   #packets = 0;
   readonly #usedAlso = new Map<string, ReadonlySet<Ip>>();
@@ -153,24 +154,26 @@ export class KeptConnections implements Part {
   }
 
   /**
-   * How many connections this host serves whose address is on another host now; undefined when lbd cannot tell. Several callers at a time
+   * The connections and UDP flows through this host whose address is on another host now; undefined when lbd cannot tell. Several callers at a time
    * get the same count.
    */
-  connections(): Promise<number | undefined> {
+  connections(): Promise<FlowCounts | undefined> {
     this.#counting ??= this.#countConnections().finally(() => {
       this.#counting = undefined;
     });
     return this.#counting;
   }
 
-  async #countConnections(): Promise<number | undefined> {
+  async #countConnections(): Promise<FlowCounts | undefined> {
     const served = this.#options.served();
     if (this.#problem !== undefined || this.#options.proxy() !== undefined) return undefined;
     if (!this.#isWanted && served.size === 0) return undefined;
     // An address may have left a moment ago, as at the end of a drain.
     await this.#work.do(() => this.#follow());
     const addresses = this.#formers.left(this.#options.now()).union(served);
-    return addresses.size === 0 ? 0 : this.#options.countConnections(addresses).catch(() => undefined);
+    return addresses.size === 0
+      ? { connections: 0, udpFlows: 0 }
+      : this.#options.countConnections(addresses).catch(() => undefined);
   }
 
   /** How many packets this host passed on to others since lbd started here. */

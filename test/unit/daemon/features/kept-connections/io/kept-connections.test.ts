@@ -35,7 +35,7 @@ function keptWith(options: Partial<KeptConnectionsOptions>): KeptConnections {
     isHeld: () => false,
     send: () => {},
     driver: DRIVER,
-    countConnections: async () => 0,
+    countConnections: async () => ({ connections: 0, udpFlows: 0 }),
     ranBefore: () => false,
     proxy: () => undefined,
     served: () => new Set(),
@@ -98,18 +98,21 @@ test('connections() counts those to an address that left a moment ago, or before
     swim: { members: () => members, silence: () => undefined },
     ownership: { claims: () => ({ list: () => claims }) },
   } as unknown as Election;
-  const countConnections = async (addresses: ReadonlySet<Ip>) => (addresses.has(ip) ? 150 : 0);
+  const countConnections = async (addresses: ReadonlySet<Ip>) => ({
+    connections: addresses.has(ip) ? 150 : 0,
+    udpFlows: 0,
+  });
   const kept = keptWith({ election: () => election, countConnections });
   await kept.start();
-  assert.equal(await kept.connections(), 0);
+  assert.equal((await kept.connections())?.connections, 0);
   claims = [{ ip, owner: 'h2', epoch: 2 }];
-  assert.equal(await kept.connections(), 150);
+  assert.equal((await kept.connections())?.connections, 150);
   await kept.close();
   // After a stop, the next lbd has no rules that tell which addresses this host had. After a boot it had none.
   for (const ranBefore of [true, false]) {
     const next = keptWith({ election: () => election, countConnections, ranBefore: () => ranBefore });
     await next.start();
-    assert.equal(await next.connections(), ranBefore ? 150 : 0);
+    assert.equal((await next.connections())?.connections, ranBefore ? 150 : 0);
     await next.close();
   }
 });
@@ -187,7 +190,7 @@ test('with Cilium or Calico in place of kube-proxy, the count is unknown, and a 
   assert.equal(await kept.connections(), undefined);
   proxy = undefined;
   assert.equal(kept.loss, undefined);
-  assert.equal(await kept.connections(), 0);
+  assert.equal((await kept.connections())?.connections, 0);
   kept.reconfigure({ ...CONFIG, local: { ...CONFIG.local, keepConnections: false } });
   assert.match(kept.loss ?? '', /keep_connections is false$/);
   await kept.close();
