@@ -5,7 +5,7 @@ import { agreedClaims, eventually, hasEvent, hasProblem, onlyOn } from '../suppo
 import { setEndpoints } from '../support/endpoints.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
-import { onNic, POOL, SKIP } from '../support/scenario.ts';
+import { onNic, POOL, SKIP, shown } from '../support/scenario.ts';
 import { HealthServer } from '../support/stand-ins/health-server.ts';
 import { sleep } from '../support/wait.ts';
 
@@ -84,9 +84,9 @@ for (const isChecked of [false, true])
     await cluster.startAll();
     const { api } = cluster.lab;
     const [old, next] = cluster.hosts as [LabHost, LabHost];
-    for (const [name, wanted] of [
-      ['layer2', {}],
-      ['routed', { loadBalancerIP: '198.51.100.1' }],
+    for (const [name, nic, wanted] of [
+      ['layer2', 'eth0', {}],
+      ['routed', 'kube-lb0', { loadBalancerIP: '198.51.100.1' }],
     ] as const) {
       await api.createService({ name, spec: { ...LOCAL, ...wanted } });
       const [ip = ''] = (await api.waitForAddresses(name)).addresses;
@@ -97,7 +97,7 @@ for (const isChecked of [false, true])
       ]);
       await nextProxy.answer(503);
       await setEndpoints(api, name, [old]);
-      await onlyOn(cluster, ip, old);
+      await onNic(old, ip, true, undefined, nic);
       await eventually(`${next.name} to know the endpoint`, async () =>
         assert.match(
           (await cluster.lbd(next).lbctl(['explain', ip])).stdout,
@@ -109,9 +109,11 @@ for (const isChecked of [false, true])
       await setEndpoints(api, name, [{ host: old, state: 'terminating' }, next]);
       await oldProxy.answer(503);
       await sleep(1_500);
-      assert.deepEqual(await cluster.holders(ip), [old], name);
+      const has = async (host: LabHost) => (await shown(host, ip, nic)) !== undefined;
+      assert.deepEqual([await has(old), await has(next)], [true, false], name);
       await nextProxy.answer(200);
-      await onlyOn(cluster, ip, next);
+      await onNic(next, ip, true, undefined, nic);
+      await onNic(old, ip, false, undefined, nic);
       if (clients !== undefined) assert.deepEqual((await clients.stop(fromMs)).losses, []);
     }
   });

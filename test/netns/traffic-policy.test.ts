@@ -80,7 +80,7 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
     ]);
     assert.equal(await cluster.ownerOf(ip, { but: [h2] }), h1);
     await setEndpoints(api, 'ending', [{ host: h1, state: 'terminating' }, h3]);
-    assert.equal(await cluster.ownerOf(ip, { but: [h1] }), h3);
+    assert.equal(await cluster.ownerOf(ip, { but: [h1, h2] }), h3);
   });
 
   test('Local: no host announces the address without an endpoint, and status, explain and an Event say so', async () => {

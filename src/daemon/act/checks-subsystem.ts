@@ -41,6 +41,9 @@ export function buildChecks(context: Context, { cluster, network, routed, layer2
     nodes: () => cluster.client.nodes(),
     onChange,
   });
+  changes.on('members', () => {
+    if (podMoves.moves.isMoving) onChange();
+  });
   return {
     statics,
     podMoves: podMoves.moves,

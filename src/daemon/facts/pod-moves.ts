@@ -63,6 +63,8 @@ type Arrival = {
 type Tracked = {
   /** The last result. */
   readonly nodes: ReadonlySet<string>;
+  /** There are both ready and terminating endpoints. */
+  readonly isMoving: boolean;
   readonly arriving: ReadonlyMap<string, Probe>;
   /** Nodes that do not forward yet (NEVER) or began less than OVERLAP_MS ago, with the end of that overlap. */
   readonly recent: ReadonlyMap<string, Instant>;
@@ -100,8 +102,13 @@ export class PodMoves {
     const waiting = new Set(arriving.keys().filter((node) => vip.isRouted || node !== this.#self));
     const admitted = waiting.size === 0 ? ready : ready.difference(waiting);
     const nodes = keepsOld ? admitted.union(terminating) : admitted;
-    this.#tracked.set(key, { nodes, arriving, recent });
+    this.#tracked.set(key, { nodes, isMoving: ready.size > 0 && terminating.size > 0, arriving, recent });
     return { nodes, isLastResort: keepsOld && !ready.has(this.#self) };
+  }
+
+  /** Whether a result of `usable()` depends on `isRefusedBy`. */
+  get isMoving(): boolean {
+    return this.#tracked.values().some(({ isMoving }) => isMoving);
   }
 
   /** Forgets the VIPs that `usable()` was not asked about since the last call, and the arrivals that no VIP waits for. */

@@ -116,8 +116,10 @@ test('the old node serves for as long as the new one refuses the VIP for its hea
   let isRefused = true;
   const host = moving('a', { isRefusedBy: (node) => node === 'b' && isRefused });
   assert.equal(host.pass(2 * NOT_READY_MAX_MS, 'not-ready').nodes, 'ab');
+  assert.equal(host.moves.isMoving, true);
   isRefused = false;
   assert.equal(host.plan().pass(OVERLAP_MS, 'ready').nodes, 'b');
+  assert.equal(host.endpoints('b').moves.isMoving, false);
 });
 
 test('hosts without an endpoint send no probes, and among many nodes each probes only itself', () => {
