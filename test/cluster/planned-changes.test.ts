@@ -1,0 +1,122 @@
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, describe, type TestContext, test } from 'node:test';
+import type { LabHost } from '../support/lab/lab-host.ts';
+import { labTimeMs } from '../support/lab/lab-time.ts';
+import { RoutingDaemon } from '../support/routing.ts';
+import { PATIENT_TIMERS } from '../support/timers.ts';
+import { sleep } from '../support/wait.ts';
+import { type AppOptions, deploy } from './support/app.ts';
+import { configure, installPackage, inviteOthers, settledOwner, uploadPackage } from './support/lbd.ts';
+import { RealCluster, until } from './support/real-cluster.ts';
+import { SKIP } from './support/requirements.ts';
+import { type Connection, distinct, failed, Traffic } from './support/traffic.ts';
+
+const HELD = 10;
+const UDP_FLOWS = 7;
+const FREEZE_MS = 500;
+/** lbd probes a silent host for this long. */
+const SURVIVED_MS = 700;
+const BGP = `[bgp]\nasn = 64512\n[[bgp.peer]]\nasn = 64513\n[[pool]]\nname = "routed"\naddresses = ["198.51.100.0/28"]\n`;
+
+/** A stalled connection shows as a repeated SYN. Unlike a delay, that does not depend on the machine's load. */
+async function repeatedSyns(client: LabHost): Promise<number> {
+  const [names = [], values = []] = (await client.run(['cat', '/proc/net/netstat'])).stdout
+    .split('\n')
+    .map((line) => line.split(' '));
+  return Number(values[names.indexOf('TCPSynRetrans')]);
+}
+
+describe('planned changes in a kubeadm cluster', { skip: SKIP }, () => {
+  let cluster: RealCluster;
+  let steady: string;
+
+  before(async () => {
+    cluster = await RealCluster.boot();
+    await cluster.kubeadm({ proxyMode: 'iptables' });
+    await cluster.kubectl('taint node node1 node-role.kubernetes.io/control-plane-');
+    await uploadPackage(cluster.nodes, 'current');
+    await installPackage(cluster.first);
+    await cluster.first.type('lbctl setup --yes --addresses 10.0.0.200-10.0.0.209');
+    await inviteOthers(cluster);
+    const ports = [
+      { name: 'http', port: 80 },
+      { name: 'quic', port: 443, protocol: 'UDP' },
+    ];
+    [steady] = await deploy(cluster, { name: 'steady', nodes: [cluster.first], spec: { ports } });
+  });
+  after(() => cluster?.close());
+
+  // With the default timers: patient ones would not notice the freeze.
+  test('connections outlive a freeze of their owner for half a second', async (context) => {
+    const owner = await settledOwner(cluster, steady);
+    const segment = cluster.lab.segment();
+    using traffic = await Traffic.start(cluster.client, steady, HELD);
+    await owner.type('systemctl kill --signal STOP lbd');
+    const fromMs = labTimeMs();
+    await segment.disconnect(owner.host);
+    await sleep(FREEZE_MS);
+    await segment.connect(owner.host);
+    const frozenMs = Math.round(labTimeMs() - fromMs);
+    await owner.type('systemctl kill --signal CONT lbd');
+    const now = await settledOwner(cluster, steady);
+    const { held } = await traffic.stop();
+    context.diagnostic(`frozen for ${frozenMs} ms; the VIP was on ${owner.name} and is on ${now.name}`);
+    if (frozenMs > SURVIVED_MS) context.skip(`this busy machine made the freeze last ${frozenMs} ms`);
+    else assert.deepEqual(failed(held), []);
+  });
+
+  describe('with patient timers and a BGP peer', () => {
+    before(async () => {
+      const manual = readFileSync(join(import.meta.dirname, '../../docs/routers.md'), 'utf8');
+      const [, bird] = /^```bird\n(.*?)^```$/ms.exec(manual) ?? [];
+      await RoutingDaemon.startBird(cluster.router, `router id 10.0.0.1;\n${bird}`);
+      await configure(cluster, 'planned', `[gossip]\n${PATIENT_TIMERS}\n${BGP}`);
+    });
+
+    /** Moves the only pod of a Local Service to the other worker and back. No SYN may be lost. Resolves with the failed connections. */
+    async function movePod(
+      context: TestContext,
+      client: LabHost,
+      app: Omit<AppOptions, 'nodes' | 'spec'>,
+    ): Promise<readonly Connection[]> {
+      const runOn = (node: string) =>
+        deploy(cluster, { ...app, nodes: [cluster.node(node)], spec: { externalTrafficPolicy: 'Local' } });
+      const [vip] = await runOn('node2');
+      await until(`${vip} to answer`, () => client.run(['curl', '-sf', '-m', '5', `http://${vip}/`]));
+      const synsBefore = await repeatedSyns(client);
+      using traffic = await Traffic.start(client, vip);
+      await runOn('node3');
+      await runOn('node2');
+      const { opened } = await traffic.stop();
+      const repeated = (await repeatedSyns(client)) - synsBefore;
+      context.diagnostic(
+        `${app.name}: ${opened.length} new connections, ${failed(opened).length} failed, ${repeated} repeated SYNs`,
+      );
+      assert.deepEqual(distinct(opened, 'node').filter(Boolean), ['node2', 'node3']);
+      assert.equal(repeated, 0);
+      return failed(opened);
+    }
+
+    test('a layer 2 VIP follows the pod of a Local Service, and no connection fails or stalls', async (context) => {
+      const annotations = { 'lbd.io/pool': 'default' };
+      assert.deepEqual(await movePod(context, cluster.client, { name: 'layer2', annotations }), []);
+    });
+
+    test('a routed VIP follows the pod of a Local Service, and no connection is refused or stalls', async (context) => {
+      const annotations = { 'lbd.io/pool': 'routed' };
+      const lost = await movePod(context, cluster.remote, { name: 'routed', annotations });
+      // A connection that is open while the router changes its next hop is reset.
+      const others = lost.filter(({ error = '' }) => !/ECONNRESET|EPIPE/.test(error));
+      assert.deepEqual(others, []);
+    });
+
+    test('a drain counts the UDP flows that it moves', async () => {
+      const owner = await settledOwner(cluster, steady);
+      const send = `for flow in $(seq ${UDP_FLOWS}); do echo >/dev/udp/${steady}/443; done`;
+      await cluster.client.run(['bash', '-c', send]);
+      assert.equal(JSON.parse(await owner.type('lbctl drain --wait --json')).udpFlows, UDP_FLOWS);
+    });
+  });
+});
