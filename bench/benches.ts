@@ -19,6 +19,7 @@ export const BENCHES: Readonly<Record<string, () => Promise<{ run(figures: Figur
   ownership: () => import('./ownership.ts'),
   'ownership-connections': () => import('./ownership-connections.ts'),
   package: () => import('./package.ts'),
+  'real-cluster': () => import('./real-cluster.ts'),
   released: () => import('./released.ts'),
   'released-idle': () => import('./released-idle.ts'),
   'released-takeovers': async () => ({ run: (await import('./released.ts')).runTakeovers }),

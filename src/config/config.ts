@@ -76,6 +76,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       routes: ownRoutes(virtual),
     },
     ...present({ egress: egress.enabled ? { inside: egress.inside.map(toPrefix) } : undefined }),
+    ...present({ ignoresDeadNodes: !document.dead_nodes.enabled || undefined }),
     arp: { enforceSysctls: document.arp.enforce_sysctls },
     /** Undefined: this host works alone and takes every address that it can. */
     gossip: gossip && toGossip(gossip),

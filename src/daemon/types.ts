@@ -394,6 +394,8 @@ export type Explanation = {
     readonly dhcp?: ServiceLease;
     /** Absent for a Service whose pods are to leave with the addresses of their nodes. */
     readonly egress?: ServiceEgress;
+    /** Absent while no dead node has pods of the Service and this host could avoid them. */
+    readonly deadNodes?: ServiceDeadNodes;
   }[];
   readonly addresses: readonly AddressExplanation[];
 };
@@ -408,6 +410,14 @@ export type ServiceLease = {
   /** Until the lease ends; negative once it has. Absent for one without an end. */
   readonly leftMs?: number;
   readonly problem?: string;
+};
+
+/** Whether new connections through this host avoid the pods of a Service on dead nodes. */
+export type ServiceDeadNodes = {
+  /** The dead nodes with ready pods of the Service, as far as this host has probed them. */
+  readonly nodes: readonly string[];
+  /** Why connections do not avoid such pods; absent: they do. */
+  readonly reason?: string;
 };
 
 /** The nodes with pods of a Service that are to leave the cluster with its address (`lbd.io/egress`). */

@@ -4,7 +4,7 @@
  */
 
 import { FOREIGN_ANNOTATIONS, HOST_NAME_ANNOTATION } from '../lib/compat.ts';
-import { type Ip, type Prefix, parseIp, parsePrefix } from '../lib/ip.ts';
+import { FAMILY_BITS, familyOf, type Ip, type Prefix, parseIp, parsePrefix, prefixOf } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
 import { CLUSTER_SERVICE } from './cluster-identity.ts';
 import {
@@ -59,6 +59,8 @@ const MOST_PORTS = 3 * 65_535;
 const MOST_INGRESS = 64;
 const MOST_EXTERNAL_IPS = 64;
 const MOST_ENDPOINTS = 1_000;
+const MOST_SLICE_PORTS = 100;
+const MOST_SOURCE_RANGES = 256;
 const LONGEST_MANAGER = 128;
 /** The longest message that lbd writes into a condition. */
 export const LONGEST_MESSAGE = 1_024;
@@ -121,6 +123,7 @@ function serviceFrom(object: RawRecord, identity: Identity): Service {
     ...(externalIps.length === 0 ? {} : { externalIps }),
     externalTrafficPolicy: wordOf(spec['externalTrafficPolicy'], TRAFFIC_POLICIES) ?? 'Cluster',
     healthCheckNodePort: wholeOf(spec['healthCheckNodePort'], 1, 65_535),
+    ...sourceRangesOf(spec['loadBalancerSourceRanges']),
     ...(spec['sessionAffinity'] === 'ClientIP' ? { isSticky: true } : {}),
     ...(Object.keys(recordOf(spec['selector'])).length > 0 ? { hasSelector: true } : {}),
     ipFamilies: wordsOf(spec['ipFamilies'], IP_FAMILIES, 2),
@@ -166,9 +169,29 @@ function portsOf(raw: unknown): readonly ServicePort[] {
     const port = wholeOf(record['port'], 1, 65_535);
     const nodePort = wholeOf(record['nodePort'], 1, 65_535);
     const protocol = wordOf(record['protocol'], PROTOCOLS) ?? 'TCP';
-    if (port !== undefined) ports.push({ protocol, port, ...(nodePort === undefined ? {} : { nodePort }) });
+    const name = shortTextOf(record['name'], LONGEST_LABEL);
+    if (port === undefined) continue;
+    ports.push({
+      ...(name ? { name } : {}),
+      protocol,
+      port,
+      ...(nodePort === undefined ? {} : { nodePort }),
+    });
   }
   return ports;
+}
+
+/** An entry that lbd cannot read, or that exceeds the limit, allows nobody. */
+function sourceRangesOf(raw: unknown): Pick<Service, 'sourceRanges'> {
+  const entries = listOf(raw, MOST_SOURCE_RANGES);
+  const sourceRanges = entries.flatMap((entry) => {
+    // Kubernetes allows spaces around an entry, and host bits in it.
+    const [, address = '', bits] =
+      /^\s*(\S+)\/(\d{1,3})\s*$/.exec(shortTextOf(entry, LONGEST_ADDRESS) ?? '') ?? [];
+    const ip = parseIp(address);
+    return ip === undefined || Number(bits) > FAMILY_BITS[familyOf(ip)] ? [] : [prefixOf(ip, Number(bits))];
+  });
+  return entries.length === 0 ? {} : { sourceRanges };
 }
 
 function ingressOf(raw: unknown): Ingress {
@@ -274,8 +297,18 @@ export function endpointSliceItem(raw: unknown, node?: string): Item<EndpointSli
       endpoints: endpointsOf(object['endpoints']),
       ...(isOfServer ? { addresses: addressesOfEndpoints(object['endpoints']) } : {}),
       ...(pods.length === 0 ? {} : { pods }),
+      ...targetsOf(object),
     },
   };
+}
+
+function targetsOf(slice: RawRecord): Pick<EndpointSlice, 'ready' | 'ports'> {
+  const ports = portsOf(listOf(slice['ports'], MOST_SLICE_PORTS));
+  const ready = listOf(slice['endpoints'], MOST_ENDPOINTS).flatMap((entry) => {
+    const { node, ready: isReady } = endpointOf(recordOf(entry));
+    return isReady ? addressesOfEndpoints([entry]).map((ip) => ({ ip, node })) : [];
+  });
+  return ports.length === 0 || ready.length === 0 ? {} : { ready, ports };
 }
 
 function podsOn(node: string | undefined, raw: unknown): readonly Ip[] {

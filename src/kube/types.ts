@@ -47,6 +47,8 @@ export type Service = {
   readonly externalIps?: readonly Ip[];
   readonly externalTrafficPolicy: 'Cluster' | 'Local';
   readonly healthCheckNodePort: number | undefined;
+  /** The usable entries of spec.loadBalancerSourceRanges, so it may be empty. Absent: every client may connect. */
+  readonly sourceRanges?: readonly Prefix[];
   /** sessionAffinity ClientIP: all connections of a client go to one pod. */
   readonly isSticky?: true;
   /** Kubernetes finds its pods by their labels. Absent: somebody else names its endpoints. */
@@ -132,6 +134,8 @@ export type ServiceChange = {
 export type ClusterChange = ServiceChange | 'endpoints' | undefined;
 
 export type ServicePort = {
+  /** By which a Service finds the port of an EndpointSlice. Absent when it is empty. */
+  readonly name?: string;
   readonly protocol: string;
   readonly port: number;
   /** The port at which each node serves it as well. */
@@ -168,6 +172,9 @@ export type EndpointSlice = {
   readonly addresses?: readonly Ip[];
   /** The pods on this host, ready or not. Absent when there are none, and when Kubernetes' own controller did not write the object. */
   readonly pods?: readonly Ip[];
+  /** The ready endpoints, and the ports at which they listen. Both are absent when either is empty. */
+  readonly ready?: readonly { readonly ip: Ip; readonly node: NodeName | undefined }[];
+  readonly ports?: readonly ServicePort[];
 };
 
 export type Endpoint = {

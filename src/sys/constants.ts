@@ -68,6 +68,7 @@ export const IPPROTO_SCTP = 132;
 export const IP_TOS = 1;
 export const IP_TTL = 2;
 export const IP_RECVTTL = 12;
+export const IP_TRANSPARENT = 19;
 /** RFC 5082: packets with a lower TTL than this are dropped by the kernel. */
 export const IP_MINTTL = 21;
 export const IPV6_UNICAST_HOPS = 16;
@@ -79,6 +80,7 @@ export const IPV6_V6ONLY = 26;
 export const IPV6_RECVHOPLIMIT = 51;
 export const IPV6_TCLASS = 67;
 export const IPV6_MINHOPCOUNT = 73;
+export const IPV6_TRANSPARENT = 75;
 
 // linux/icmpv6.h: a struct icmp6_filter of 32 bytes, where a set bit blocks the type
 export const ICMPV6_FILTER = 1;

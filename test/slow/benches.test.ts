@@ -15,6 +15,8 @@ describe('one round', { skip: SKIP }, () => {
   for (const bench of NAMES) {
     // `network` runs `network-policy` as well.
     if (NAMES.some((other) => bench.startsWith(`${other}-`))) continue;
+    // A real cluster needs the machine for itself. test/cluster/dead-nodes.test.ts runs the same setup.
+    if (bench === 'real-cluster') continue;
     test(`the benchmark "${bench}" runs`, { skip: bench === 'released' && NO_RELEASED }, async () => {
       const env = { ...process.env, LBD_BENCH: 'trial' };
       const argv = [join(ROOT, 'bench/run.ts'), bench];

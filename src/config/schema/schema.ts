@@ -113,6 +113,10 @@ function createConfigSchema() {
       'Pods that leave the cluster with the address of their Service: those of Services with the annotation lbd.io/egress.',
       egressKeys(),
     ),
+    dead_nodes: section(
+      'Nodes that have died, while Kubernetes still counts their pods as ready.',
+      deadNodesKeys(),
+    ),
     arp: section('The ARP settings of this host.', arpKeys()),
     gossip: z
       .optional(z.strictObject(gossipKeys()))
@@ -304,6 +308,18 @@ function interfaceKeys() {
       .check(
         z.describe(
           'The gateways for source_routing, one for each address family. Default: the gateway of the default route over this interface.',
+        ),
+      ),
+  };
+}
+
+function deadNodesKeys() {
+  return {
+    enabled: z
+      ._default(z.boolean(), true)
+      .check(
+        z.describe(
+          'Send new connections to a VIP only to pods on living nodes, and reset those to pods on a dead node. Needs [gossip].',
         ),
       ),
   };

@@ -31,6 +31,7 @@ export function buildCore(context: Context, { cluster, network, hosts, checks }:
     endpointSlices: () => client.endpointSlices(),
     endpointsSynced: () => client.endpointsSynced(),
     event: (note) => client.event(note),
+    watches: () => client.status().reflectors,
     nodes: cluster.nodes,
     isNode: cluster.isNode,
     host: network.host,

@@ -5,7 +5,7 @@ import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { Observed } from '../../iface/host/observed.ts';
 import type { IfIndex } from '../../iface/types.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
-import type { Condition, Node, NodeName, Service } from '../../kube/types.ts';
+import type { Condition, Node, NodeName, ReflectorStatus, Service } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { HostAddressService } from '../facts/hosts/host-address-service.ts';
 import type { AddressDetails, Client, ServiceDetails } from '../tell/explain.ts';
@@ -34,6 +34,8 @@ export type Core = Pick<
     readonly states: () => NonNullable<OwnMeta['states']>;
     /** Undefined until the API server has listed them. */
     readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
+    /** How the watches of the API server are doing. */
+    readonly watches: () => readonly ReflectorStatus[];
     readonly nodeAddresses: HostAddressService['ofNodes'];
     readonly isNode: () => boolean;
     /** The CNI that replaces kube-proxy here, if any. */

@@ -10,6 +10,7 @@ type PartProblemCode =
   | 'address-certificate'
   | 'connections-not-kept'
   | 'conntrack-strict'
+  | 'dead-nodes'
   | 'dhcp'
   | 'kube-proxy'
   | 'metrics-port'

@@ -1,6 +1,7 @@
 import type { Context } from '../act/context.ts';
 import { combineFeatures, type Features } from '../act/feature.ts';
 import { buildCore, type CoreSources } from '../act/feature-core.ts';
+import { deadNodesFeature } from '../features/dead-nodes/feature.ts';
 import { egressFeature } from '../features/egress/feature.ts';
 import { keptConnectionsFeature } from '../features/kept-connections/feature.ts';
 import { spreadFeature } from '../features/spread/feature.ts';
@@ -9,5 +10,10 @@ import { spreadFeature } from '../features/spread/feature.ts';
 export function buildFeatures(context: Context, sources: CoreSources): Features {
   const core = buildCore(context, sources);
   const kept = keptConnectionsFeature(core);
-  return combineFeatures([kept, spreadFeature(core, kept.peers), egressFeature(core, kept.peers)]);
+  return combineFeatures([
+    kept,
+    spreadFeature(core, kept.peers),
+    egressFeature(core, kept.peers),
+    deadNodesFeature(core, kept.peers),
+  ]);
 }

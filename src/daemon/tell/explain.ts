@@ -55,7 +55,7 @@ export type ExplainSources = {
 };
 
 /** What optional features add. */
-export type ServiceDetails = Pick<Explanation['services'][number], 'egress'>;
+export type ServiceDetails = Pick<Explanation['services'][number], 'deadNodes' | 'egress'>;
 export type AddressDetails = Pick<AddressExplanation, 'formerHost' | 'sharing' | 'client'>;
 
 /** A client, as `lbctl explain --from` names it. */

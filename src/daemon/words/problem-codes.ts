@@ -736,6 +736,16 @@ export const PROBLEM_KINDS = {
       'The command loads the modules or names the missing one; lbd tries again each minute. To do without, set `[local] keep_connections = false`.',
     remedy: 'modprobe --all nf_tables nft_ct nft_reject_ipv4 nft_reject_ipv6 nft_dup_ipv4 nft_dup_ipv6',
   },
+  'dead-nodes': {
+    severity: 'warning',
+    topic: 'The host itself',
+    lines: ['new connections still go to the pods of a dead node: the kernel refuses the rules ({reason})'],
+    meaning:
+      'Some connections fail until Kubernetes marks the node not ready. The rules need nf_tables with NAT and `numgen`, and Linux 5.12.',
+    action:
+      'The command loads the modules or names the missing one; lbd tries again every 5 s. To do without, set `[dead_nodes] enabled = false`.',
+    remedy: 'modprobe --all nf_tables nft_ct nft_chain_nat nft_nat nft_masq nft_numgen',
+  },
   'conntrack-strict': {
     severity: 'warning',
     topic: 'The host itself',

@@ -1,10 +1,12 @@
 import {
+  NF_NAT_RANGE_PROTO_RANDOM_FULLY,
   NFT_CMP_EQ,
   NFT_CMP_NEQ,
   NFT_FIB_RESULT_OIFNAME,
   NFT_HASH_JENKINS,
   NFT_NAT_DNAT,
   NFT_NAT_SNAT,
+  NFT_NG_RANDOM,
   NFT_PAYLOAD_CSUM_INET,
   NFT_PAYLOAD_CSUM_NONE,
   NFT_PAYLOAD_NETWORK_HEADER,
@@ -47,13 +49,18 @@ import {
   NFTA_LOOKUP_DREG,
   NFTA_LOOKUP_SET,
   NFTA_LOOKUP_SREG,
+  NFTA_MASQ_FLAGS,
   NFTA_META_DREG,
   NFTA_META_KEY,
+  NFTA_META_SREG,
   NFTA_NAT_FAMILY,
   NFTA_NAT_REG_ADDR_MIN,
   NFTA_NAT_REG_PROTO_MAX,
   NFTA_NAT_REG_PROTO_MIN,
   NFTA_NAT_TYPE,
+  NFTA_NG_DREG,
+  NFTA_NG_MODULUS,
+  NFTA_NG_TYPE,
   NFTA_PAYLOAD_BASE,
   NFTA_PAYLOAD_CSUM_OFFSET,
   NFTA_PAYLOAD_CSUM_TYPE,
@@ -81,6 +88,10 @@ export type Field = {
 
 export function meta(key: number, register: number): Attribute {
   return expression('meta', [NFTA_META_DREG, register], [NFTA_META_KEY, key]);
+}
+
+export function setMeta(key: number, register: number): Attribute {
+  return expression('meta', [NFTA_META_SREG, register], [NFTA_META_KEY, key]);
 }
 
 export function conntrack(key: number, register: number): Attribute {
@@ -242,6 +253,21 @@ export function hash(from: number, length: number, to: number, modulus: number, 
     [NFTA_HASH_SEED, seed],
     [NFTA_HASH_TYPE, NFT_HASH_JENKINS],
   );
+}
+
+/** Puts a random number below `modulus` into the register. */
+export function randomBelow(modulus: number, register: number): Attribute {
+  return expression(
+    'numgen',
+    [NFTA_NG_DREG, register],
+    [NFTA_NG_MODULUS, modulus],
+    [NFTA_NG_TYPE, NFT_NG_RANDOM],
+  );
+}
+
+/** Gives the connection the source address of the outgoing NIC, and a random port. */
+export function masquerade(): Attribute {
+  return expression('masq', [NFTA_MASQ_FLAGS, NF_NAT_RANGE_PROTO_RANDOM_FULLY]);
 }
 
 /** Goes on in the chain that the map has for the key in this register. */

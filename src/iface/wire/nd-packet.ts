@@ -1,5 +1,6 @@
 import { assert } from '../../lib/assert.ts';
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
+import { transportChecksum } from '../../lib/checksum.ts';
 import { type Ip, ipFromBytes, ipToBytes } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
@@ -151,14 +152,5 @@ function truncated(frame: Uint8Array): Decoded {
 
 /** RFC 4443 2.3: over the pseudo-header and the message. Over a message that has its checksum in place, it is 0. */
 function checksum(source: Uint8Array, destination: Uint8Array, icmp: Uint8Array): number {
-  let sum = addWords(addWords(icmp.length + IPPROTO_ICMPV6, source), destination);
-  sum = addWords(sum, icmp);
-  while (sum > 0xffff) sum = (sum & 0xffff) + Math.floor(sum / 0x10000);
-  return ~sum & 0xffff;
-}
-
-function addWords(sum: number, bytes: Uint8Array): number {
-  let total = sum;
-  for (let at = 0; at < bytes.length; at += 2) total += ((bytes[at] ?? 0) << 8) | (bytes[at + 1] ?? 0);
-  return total;
+  return transportChecksum(IPPROTO_ICMPV6, source, destination, icmp);
 }

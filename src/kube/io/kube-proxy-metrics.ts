@@ -18,6 +18,8 @@ const BYTES_MAX = 8 << 20;
 const SYNCED = /^kubeproxy_sync_proxy_rules_last_timestamp_seconds(\{[^}\n]*\})? (\S+)$/gm;
 const QUEUED = /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(\{[^}\n]*\})? /gm;
 
+const QUEUED_AT = /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(?:\{[^}\n]*\})? (\S+)$/gm;
+
 const ANY = /^kubeproxy_/m;
 
 /** What kube-proxy says of its rules; `absent`: none answers there. */
@@ -33,6 +35,14 @@ export async function askProxyRules(endpoints: readonly ProxyEndpoint[]): Promis
 export async function askProxyMode(endpoints: readonly ProxyEndpoint[]): Promise<string | undefined> {
   const answers = await Promise.all(endpoints.map((endpoint) => ask(endpoint, '/proxyMode')));
   return answers.find((text) => /^\w{1,100}$/.test(text));
+}
+
+/** The time of day, in ms, at which this host's kube-proxy last learned of a change; undefined when none answers. Never rejects. */
+export async function askProxyChange(endpoints: readonly ProxyEndpoint[]): Promise<number | undefined> {
+  const answers = await Promise.all(endpoints.map((endpoint) => ask(endpoint, '/metrics')));
+  const times = [...answers.join('\n').matchAll(QUEUED_AT)].map(([, seconds]) => Number(seconds) * 1_000);
+  const latest = times.reduce((left, right) => Math.max(left, right), 0);
+  return latest > 0 ? latest : undefined;
 }
 
 /** The text at `path`; empty when there is none. */

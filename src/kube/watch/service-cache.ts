@@ -3,6 +3,7 @@
  * the same Services as before (safety rule 7).
  */
 
+import { formatPrefix } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import type { Steps } from '../../lib/steps.ts';
 import { type ClusterIdentity, identityFields, isSameCluster, parseIdentity } from '../cluster-identity.ts';
@@ -13,7 +14,7 @@ import type { Service } from '../types.ts';
 /** Raised when the meaning of a field changes; a file of another version is ignored. */
 const CACHE_VERSION = 1;
 /** Raised when lbd stores more fields of a Service. Services from a file with another number may lack fields for allocation. */
-const CACHE_FIELDS = 6;
+const CACHE_FIELDS = 7;
 export const MOST_CACHED_SERVICES = 10_000;
 export const LARGEST_CACHE_BYTES = 16 * 1_024 * 1_024;
 
@@ -116,6 +117,9 @@ function apiShape(service: Service): unknown {
       loadBalancerIP: service.loadBalancerIp,
       externalIPs: service.externalIps,
       externalTrafficPolicy: service.externalTrafficPolicy,
+      // An empty list would allow every client.
+      loadBalancerSourceRanges:
+        service.sourceRanges?.length === 0 ? [''] : service.sourceRanges?.map(formatPrefix),
       sessionAffinity: service.isSticky && 'ClientIP',
       // lbd needs no more of it than that there is one.
       selector: service.hasSelector && { set: 'true' },

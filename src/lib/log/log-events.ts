@@ -425,6 +425,28 @@ export const LOG_EVENTS = {
     text: 'this host gets no share of the addresses of {owner}, because its answers to clients do not arrive: {reason}',
     remedy: 'see docs/switches.md',
   },
+  'dead-nodes.avoided': {
+    level: 'info',
+    text: 'node {node} does not answer probes: new connections avoid its pods of {services} Services',
+  },
+  'dead-nodes.ended': {
+    level: 'info',
+    text: 'this host no longer avoids the pods on node {node}: kube-proxy chooses pods again',
+  },
+  'dead-nodes.reset': {
+    level: 'info',
+    text: 'this host removed {flows} TCP connections and UDP flows to pods on {nodes} from conntrack',
+  },
+  'dead-nodes.not-reset': {
+    level: 'warn',
+    text: 'connections to the pods of a dead node hang until they time out: {reason}',
+    remedy: 'modprobe nf_conntrack_netlink',
+  },
+  'dead-nodes.refused': {
+    level: 'warn',
+    text: 'new connections still go to the pods of a dead node: the kernel refuses the rules: {reason}',
+    remedy: STATUS,
+  },
   'egress.refused': {
     level: 'warn',
     text: 'pods leave with the address of this node: the kernel refuses the rules for the address of their Service: {reason}',

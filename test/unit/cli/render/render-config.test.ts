@@ -101,6 +101,9 @@ type = "auto"             # default
 enabled = false  # default
 inside = []      # default
 
+[dead_nodes]
+enabled = true  # default
+
 [arp]
 enforce_sysctls = true  # default
 

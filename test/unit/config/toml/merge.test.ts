@@ -139,6 +139,7 @@ test('parseConfigFiles() returns the file and line of each value', () => {
     'virtual.protocol = undefined default',
     'egress.enabled = false default',
     'egress.inside = [] default',
+    'dead_nodes.enabled = true default',
     'arp.enforce_sysctls = true default',
     'control.socket = "/run/lbd/lbd.sock" default',
     'metrics.listen = undefined default',

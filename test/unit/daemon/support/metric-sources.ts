@@ -1,4 +1,5 @@
 import { GossipStatistics } from '../../../../src/daemon/facts/gossip-statistics.ts';
+import { deadNodeMetrics } from '../../../../src/daemon/features/dead-nodes/status.ts';
 import { egressMetrics } from '../../../../src/daemon/features/egress/metrics.ts';
 import { keptMetrics } from '../../../../src/daemon/features/kept-connections/metrics.ts';
 import { spreadMetrics } from '../../../../src/daemon/features/spread/metrics.ts';
@@ -141,6 +142,7 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
       ...keptMetrics(FIGURES.passedPackets),
       ...spreadMetrics(FIGURES.shared),
       ...egressMetrics(FIGURES.egress),
+      ...deadNodeMetrics({ nodes: 1, services: 2, flows: 3 }),
     ],
     ...FIGURES,
     ...change,

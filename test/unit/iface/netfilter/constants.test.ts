@@ -8,6 +8,7 @@ const HEADERS = [
   'netlink',
   'netfilter/nfnetlink',
   'netfilter/nf_tables',
+  'netfilter/nf_nat',
   'netfilter/nfnetlink_conntrack',
   'netfilter/nf_conntrack_common',
   'netfilter/nf_conntrack_tcp',

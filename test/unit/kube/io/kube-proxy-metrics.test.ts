@@ -3,7 +3,12 @@ import { once } from 'node:events';
 import { createServer, type RequestListener } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { type TestContext, test } from 'node:test';
-import { askProxyMode, askProxyRules, proxyRules } from '../../../../src/kube/io/kube-proxy-metrics.ts';
+import {
+  askProxyChange,
+  askProxyMode,
+  askProxyRules,
+  proxyRules,
+} from '../../../../src/kube/io/kube-proxy-metrics.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 
 const NAME = 'kubeproxy_sync_proxy_rules_last_timestamp_seconds';
@@ -52,4 +57,12 @@ test('askProxyRules() takes the answer of the endpoint where kube-proxy is', asy
   assert.equal(await askProxyRules([broken, proxy]), 'written');
   assert.equal(await askProxyRules([proxy, other]), 'written');
   assert.equal(await askProxyRules([broken, other]), 'absent');
+});
+
+test('askProxyChange() gives the latest change of both families', async (t) => {
+  const metrics = `${QUEUED}{ip_family="IPv4"} 1.782e+09\n${QUEUED}{ip_family="IPv6"} 1.781e+09\n${NAME} 1.9e+09\n`;
+  const proxy = await serveOn(t, '::1', (_, response) => response.end(metrics));
+  const other = await serveOn(t, '127.0.0.1', (_, response) => response.end('another_metric 1\n'));
+  assert.equal(await askProxyChange([other, proxy]), 1.782e12);
+  assert.equal(await askProxyChange([other]), undefined);
 });

@@ -122,7 +122,7 @@ export class KeptConnections implements Part {
   }
 
   /** Packets go to these hosts for other reasons, too: one is called `why`. */
-  useAlso(why: 'spread' | 'egress', hosts: ReadonlySet<Ip>): void {
+  useAlso(why: 'spread' | 'egress' | 'dead-nodes', hosts: ReadonlySet<Ip>): void {
     this.#usedAlso.set(why, hosts);
     this.#formers.useAlso(new Set([...this.#usedAlso.values()].flatMap((each) => [...each])));
     this.#timer.set(this.#formers.deadline());

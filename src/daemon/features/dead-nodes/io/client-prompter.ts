@@ -1,0 +1,43 @@
+import { familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
+import {
+  AF_INET,
+  AF_INET6,
+  IP_TRANSPARENT,
+  IPPROTO_IP,
+  IPPROTO_IPV6,
+  IPPROTO_TCP,
+  IPV6_TRANSPARENT,
+  SOCK_RAW,
+} from '../../../../sys/constants.ts';
+import { sockaddrInet, sockaddrInet6 } from '../../../../sys/sockets/sockaddr.ts';
+import { RawSocket } from '../../../../sys/sockets/socket.ts';
+import { type Flow, promptSegment } from '../flows.ts';
+
+/** Sends TCP segments from one VIP, which this host need not have. */
+export class ClientPrompter {
+  readonly #socket: RawSocket;
+  readonly #address: (ip: Ip) => Uint8Array;
+
+  /** Throws `SystemError`. */
+  constructor(vip: Ip) {
+    const isV4 = familyOf(vip) === 'v4';
+    this.#address = (ip) => (isV4 ? sockaddrInet : sockaddrInet6)(ipToBytes(ip), 0);
+    this.#socket = new RawSocket(isV4 ? AF_INET : AF_INET6, SOCK_RAW, IPPROTO_TCP);
+    try {
+      this.#socket.setOption(isV4 ? IPPROTO_IP : IPPROTO_IPV6, isV4 ? IP_TRANSPARENT : IPV6_TRANSPARENT, 1);
+      this.#socket.bind(this.#address(vip));
+    } catch (thrown) {
+      this.#socket.close();
+      throw thrown;
+    }
+  }
+
+  /** If the segment is lost, the client is reset at its own next packet. */
+  prompt(flow: Flow): void {
+    this.#socket.send(promptSegment(flow), this.#address(flow.client));
+  }
+
+  close(): void {
+    this.#socket.close();
+  }
+}

@@ -1,0 +1,61 @@
+import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
+import { TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
+import type { Ip } from '../../../../lib/ip.ts';
+import { IPPROTO_TCP } from '../../../../sys/constants.ts';
+import { DUMP_CONNECTIONS } from '../../kept-connections/conntrack-codec.ts';
+import { deleteFlow, type Flow, flowOf } from '../flows.ts';
+import { replaceTables } from '../redirect-table.ts';
+import type { Redirect } from '../redirects.ts';
+import { ClientPrompter } from './client-prompter.ts';
+
+/** Limit of flows in memory. Overflow: lbd reads conntrack again. */
+const FLOWS_MAX = 16_384;
+
+/** The kernel's side: the tables, and conntrack. */
+export class RedirectDriver {
+  /** systemd does not keep this socket, so the rules end with the process. Pods that nobody updates must get no traffic. */
+  readonly #socket = new TableSocket({ descriptor: undefined, keep: () => {}, drop: () => {} });
+
+  /** Resolves with the reason when the kernel refuses; then no rules are left. One call at a time. */
+  async replace(redirects: readonly Redirect[]): Promise<string | undefined> {
+    const failure = redirects.length === 0 ? undefined : await this.#socket.change(replaceTables(redirects));
+    if (redirects.length === 0 || failure !== undefined) await this.#socket.remove(replaceTables([]));
+    return failure;
+  }
+
+  /** Resolves with the number of deleted flows. Rejects when conntrack cannot be read. */
+  async deleteFlows(isSwept: (flow: Flow) => boolean): Promise<number> {
+    const socket = NetfilterSocket.open();
+    try {
+      for (let deleted = 0; ; ) {
+        const found: Flow[] = [];
+        const failure = await socket.ask(DUMP_CONNECTIONS, (message) => {
+          const flow = flowOf(message);
+          if (flow !== undefined && found.length < FLOWS_MAX && isSwept(flow)) found.push(flow);
+        });
+        if (failure !== undefined) throw new Error(`conntrack: ${failure}`);
+        const before = deleted;
+        for (const [vip, flows] of Map.groupBy(found, (flow) => flow.vip))
+          deleted += await deleteOfVip(socket, vip, flows.values().filter(isSwept));
+        if (found.length < FLOWS_MAX || deleted === before) return deleted;
+      }
+    } finally {
+      await socket.close();
+    }
+  }
+}
+
+async function deleteOfVip(socket: NetfilterSocket, vip: Ip, flows: Iterable<Flow>): Promise<number> {
+  const prompter = new ClientPrompter(vip);
+  let deleted = 0;
+  try {
+    for (const flow of flows) {
+      if ((await socket.ask(deleteFlow(flow), () => {})) !== undefined) continue;
+      deleted += 1;
+      if (flow.protocol === IPPROTO_TCP && flow.isAnswered) prompter.prompt(flow);
+    }
+    return deleted;
+  } finally {
+    prompter.close();
+  }
+}

@@ -1,0 +1,166 @@
+import {
+  NFT_CMP_EQ,
+  NFT_CT_DST_IP,
+  NFT_CT_DST_IP6,
+  NFT_META_L4PROTO,
+  NFT_META_MARK,
+  NFT_PAYLOAD_TRANSPORT_HEADER,
+  NFT_REG_1,
+  NFT_REG_3,
+  NFT_REG_4,
+  NFT_REG32_09,
+} from '../../../iface/netfilter/netfilter-constants.ts';
+import type { Attribute, NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
+import {
+  bitwise,
+  compare,
+  counter,
+  destinationNat,
+  hasBits,
+  jumpBy,
+  lookup,
+  masquerade,
+  meta,
+  originalConntrack,
+  payload,
+  randomBelow,
+  setMeta,
+  u32Host,
+} from '../../../iface/netfilter/nft-expressions.ts';
+import { NftTable, type SetElement, TYPE } from '../../../iface/netfilter/nft-table.ts';
+import { destination, FAMILIES, keyRegister, source } from '../../../iface/netfilter/passing-rules.ts';
+import { type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.ts';
+import { chainKey, type Redirect, targetCount } from './redirects.ts';
+
+/**
+ * `nft list table ip lbd-dead-nodes`, and `ip6`. It exists only while a dead node has ready pods. Its NAT chains come just before
+ * those of kube-proxy, and do what these would do, with the living pods only (ADR 20). A packet that they do not match goes on to
+ * kube-proxy.
+ */
+
+const TABLE = 'lbd-dead-nodes';
+const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
+
+/** NF_INET_PRE_ROUTING, _LOCAL_OUT and _POST_ROUTING, around NF_IP_PRI_NAT_DST and _SRC. The first chain that translates a connection wins. */
+const HOOKS = {
+  prerouting: { number: 0, priority: -101, type: 'nat' },
+  output: { number: 3, priority: -101, type: 'nat' },
+  postrouting: { number: 4, priority: 101, type: 'nat' },
+} as const;
+
+/** kube-proxy's default `masqueradeBit`. It masquerades packets with this mark, and lets them pass a FORWARD chain that drops by default. */
+const MASQUERADE_MARK = 0x4000;
+
+/** Replaces the tables. A family without redirects gets none. */
+export function* replaceTables(redirects: readonly Redirect[]): Iterable<NetfilterRequest> {
+  for (const family of ['v4', 'v6'] as const) {
+    const own = redirects.filter(({ vip }) => familyOf(vip) === family);
+    yield* own.length === 0 ? TABLES[family].remove() : replaceTable(family, own);
+  }
+}
+
+function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable<NetfilterRequest> {
+  const table = TABLES[family];
+  const { type, bytes } = FAMILIES[family];
+  const port = [type, TYPE.protocol, TYPE.port];
+  yield* table.replace();
+  yield table.set('vips', { id: 1, key: [type], keyBytes: bytes });
+  yield table.set('ports', { id: 2, key: port, keyBytes: bytes + 8, value: 'verdict' });
+  const value = { type: [type, TYPE.port], bytes: bytes + 4 };
+  yield table.set('pods', { id: 3, key: [...port, TYPE.mark], keyBytes: bytes + 12, value });
+
+  const chains = new Map<string, string>();
+  const chainOfEach: string[] = [];
+  for (const redirect of redirects) {
+    const key = chainKey(redirect);
+    const chain = chains.get(key) ?? `choose-${chains.size + 1}`;
+    chainOfEach.push(chain);
+    if (chains.has(key)) continue;
+    chains.set(key, chain);
+    yield table.chain(chain);
+    for (const condition of redirect.sources?.map((range) => isFrom(family, range)) ?? [[]])
+      yield table.rule(chain, undefined, [...condition, ...choosePod(family, targetCount(redirect))]);
+  }
+
+  for (const [chain, hook] of Object.entries(HOOKS)) yield table.chain(chain, hook);
+  for (const chain of ['prerouting', 'output'])
+    yield table.rule(chain, 'Services with pods on a dead node', [
+      ...portKey(family),
+      jumpBy('ports', NFT_REG_1),
+    ]);
+  yield table.rule('postrouting', 'if kube-proxy uses another mark', [
+    originalConntrack(family === 'v4' ? NFT_CT_DST_IP : NFT_CT_DST_IP6, NFT_REG_1),
+    lookup('vips', NFT_REG_1, undefined),
+    meta(NFT_META_MARK, NFT_REG_1),
+    ...hasBits(NFT_REG_1, u32Host(MASQUERADE_MARK), true),
+    ...setMarkBit(0),
+    masquerade(),
+  ]);
+
+  const vips = new Set(redirects.map(({ vip }) => vip)).values();
+  yield* table.add(
+    'vips',
+    vips.map((vip) => ({ key: ipToBytes(vip) })),
+  );
+  const ports = redirects.values().map((each, at) => ({ key: keyOf(each), value: chainOfEach[at] ?? '' }));
+  yield* table.add('ports', ports);
+  yield* table.add('pods', redirects.values().flatMap(podElements));
+}
+
+function* podElements(redirect: Redirect): Generator<SetElement, undefined> {
+  const key = keyOf(redirect);
+  let index = 0;
+  for (const { ips, port } of redirect.targets)
+    for (const ip of ips)
+      yield {
+        key: Uint8Array.of(...key, ...u32Host(index++)),
+        value: Uint8Array.of(...ipToBytes(ip), ...portBytes(port)),
+      };
+}
+
+/** Each part of a key fills whole registers of 32 bits. */
+function keyOf({ vip, protocol, port }: Redirect): Uint8Array {
+  return Uint8Array.of(...ipToBytes(vip), protocol, 0, 0, 0, ...portBytes(port));
+}
+
+function portBytes(port: number): readonly number[] {
+  return [port >> 8, port & 0xff, 0, 0];
+}
+
+/** Puts `keyOf()` of the packet into NFT_REG_1 and the registers behind it. */
+function portKey(family: Family): readonly Attribute[] {
+  return [
+    payload(destination(family), NFT_REG_1),
+    meta(NFT_META_L4PROTO, keyRegister(family, 0)),
+    payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 1)),
+  ];
+}
+
+function choosePod(family: Family, count: number): readonly Attribute[] {
+  return [
+    counter(),
+    ...setMarkBit(MASQUERADE_MARK),
+    ...portKey(family),
+    randomBelow(count, keyRegister(family, 1) + 1),
+    lookup('pods', NFT_REG_1, NFT_REG_3),
+    destinationNat(NFT_REG_3, FAMILIES[family].family, family === 'v4' ? NFT_REG32_09 : NFT_REG_4),
+  ];
+}
+
+function setMarkBit(value: number): readonly Attribute[] {
+  return [
+    meta(NFT_META_MARK, NFT_REG_1),
+    bitwise(NFT_REG_1, u32Host(~MASQUERADE_MARK), u32Host(value)),
+    setMeta(NFT_META_MARK, NFT_REG_1),
+  ];
+}
+
+function isFrom(family: Family, { network, length }: Prefix): readonly Attribute[] {
+  const bytes = ipToBytes(network);
+  const mask = bytes.map((_, at) => 0xff00 >> Math.min(8, Math.max(0, length - 8 * at)));
+  return [
+    payload(source(family), NFT_REG_1),
+    bitwise(NFT_REG_1, mask, new Uint8Array(bytes.length)),
+    compare(NFT_REG_1, NFT_CMP_EQ, bytes),
+  ];
+}

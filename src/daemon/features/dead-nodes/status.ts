@@ -1,0 +1,50 @@
+import type { EbpfProxy } from '../../../election/types.ts';
+import type { Service } from '../../../kube/types.ts';
+import type { ServiceDetails } from '../../tell/explain.ts';
+import { type Metric, metric } from '../../tell/metrics-text.ts';
+import { EBPF_PROXIES } from '../forwarding/ebpf-proxies.ts';
+import { exemptionOf, type Outcome } from './redirects.ts';
+
+/** Why this host leaves all Services to kube-proxy. */
+export type HostObstacle = 'disabled' | 'ipvs' | EbpfProxy | 'outdated' | 'refused';
+
+const REASONS = {
+  ...EBPF_PROXIES,
+  disabled: '[dead_nodes] enabled is false',
+  ipvs: 'kube-proxy runs in IPVS mode',
+  outdated: "this host's copy of the endpoints may be outdated, because it cannot watch the API server",
+  refused: 'the kernel refuses the rules',
+  affinity: 'the Service has sessionAffinity ClientIP',
+  'other-proxy': 'another proxy than kube-proxy serves the Service',
+  'no-other-pods': 'the Service has no ready pod on another node for a TCP or UDP port that clients may use',
+  'too-large': "the Service's pods, ports and source ranges exceed the limits of the rules",
+} as const;
+
+export function explainDeadNodes(
+  service: Service,
+  host: HostObstacle | undefined,
+  outcome: Outcome | undefined,
+): ServiceDetails {
+  const exemption = exemptionOf(service);
+  // With the policy Local, no node sends connections to pods on another one.
+  if (exemption === 'local') return {};
+  const obstacle = host ?? exemption ?? outcome?.obstacle;
+  const nodes = outcome?.nodes ?? [];
+  if (obstacle !== undefined) return { deadNodes: { nodes, reason: REASONS[obstacle] } };
+  return nodes.length === 0 ? {} : { deadNodes: { nodes } };
+}
+
+export type Figures = { readonly nodes: number; readonly services: number; readonly flows: number };
+
+export function deadNodeMetrics({ nodes, services, flows }: Figures): readonly Metric[] {
+  return [
+    metric('gauge', 'lbd_dead_nodes', 'Dead nodes whose pods get no new connections from this host.', nodes),
+    metric('gauge', 'lbd_dead_node_services', 'Services for which this host avoids such pods.', services),
+    metric(
+      'counter',
+      'lbd_dead_node_flows_total',
+      'TCP connections and UDP flows to such pods that this host removed from conntrack.',
+      flows,
+    ),
+  ];
+}

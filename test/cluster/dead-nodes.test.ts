@@ -1,0 +1,87 @@
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { labTimeMs } from '../support/lab/lab-time.ts';
+import { settledOwner, usePatientTimers } from './support/lbd.ts';
+import type { Node } from './support/node.ts';
+import { allPodsAnswer, serveEverywhere } from './support/pods-everywhere.ts';
+import { RealCluster, until } from './support/real-cluster.ts';
+import { SKIP } from './support/requirements.ts';
+import { distinct, failed, Traffic } from './support/traffic.ts';
+
+/** So many that the dead node's pod has one of them, except once in 10 million runs. */
+const HELD = 40;
+
+for (const proxyMode of ['iptables', 'nftables'] as const)
+  describe(`a dead node, with kube-proxy in ${proxyMode} mode`, { skip: SKIP }, () => {
+    let cluster: RealCluster;
+    let vips: readonly [string, ...string[]];
+
+    before(async () => {
+      cluster = await RealCluster.boot();
+      vips = await serveEverywhere(cluster, { proxyMode, isDualStack: true });
+      await usePatientTimers(cluster);
+      // Kubernetes never removes the pods of a dead node now, so only lbd can make the tests pass.
+      await cluster.first.type('mv /etc/kubernetes/manifests/kube-controller-manager.yaml /root');
+    });
+    after(() => cluster?.close());
+
+    const hasRules = async (node: Node) => (await node.type('nft list tables')).includes('lbd-dead-nodes');
+
+    async function assertAvoided(dead: Node): Promise<void> {
+      const living = cluster.others(dead);
+      for (const node of living) await until(`rules on ${node.name}`, () => hasRules(node));
+      for (const vip of vips) {
+        await cluster.ownerOf(vip, dead);
+        using traffic = await Traffic.start(cluster.client, vip);
+        const { opened } = await traffic.stop(labTimeMs());
+        assert.deepEqual(failed(opened), []);
+        assert.deepEqual(
+          distinct(opened, 'node'),
+          living.map(({ name }) => name),
+        );
+        assert.ok(!distinct(opened, 'client').includes(cluster.client.ip), 'clients are masqueraded');
+      }
+    }
+
+    test('while the cable of a node is out, its pod gets no connections, and those that it had are reset', async () => {
+      const [vip] = vips;
+      const [dead = assert.fail()] = cluster.others(cluster.first, await settledOwner(cluster, vip));
+      using traffic = await Traffic.start(cluster.client, vip, HELD);
+      await cluster.lab.segment().carrierDown(dead.host);
+      await until('a reset', async () =>
+        /removed \d+ TCP/.test(
+          (await await cluster.others(cluster.first, dead)[0]?.type('lbctl events')) ?? '',
+        ),
+      );
+      const { held } = await traffic.stop(labTimeMs());
+      assert.deepEqual(distinct(failed(held), 'node'), [dead.name]);
+      assert.deepEqual(
+        failed(held),
+        held.filter(({ node }) => node === dead.name),
+      );
+      for (const { error = '' } of failed(held)) assert.match(error, /ECONNRESET/);
+      await cluster.lab.segment().carrierUp(dead.host);
+      await allPodsAnswer(cluster, vip);
+      for (const node of cluster.nodes)
+        await until(`no rules on ${node.name}`, async () => !(await hasRules(node)));
+    });
+
+    test('when the owner loses power, the next owner avoids its pod', async () => {
+      const owner = await settledOwner(cluster, vips[0]);
+      await owner.losePower();
+      await assertAvoided(owner);
+    });
+
+    test('loadBalancerSourceRanges still apply, also when they change meanwhile', async () => {
+      const [vip] = vips;
+      const answers = async (from = cluster.client) =>
+        (await from.run(['curl', '-sf', '-m', '2', `http://${vip}/`], { mayFail: true })).stdout !== '';
+      await until('an answer to the remote client', () => answers(cluster.remote));
+      const spec = { loadBalancerSourceRanges: [`${cluster.client.ip}/32`] };
+      await cluster.kubectl(`patch service web --type=merge -p '${JSON.stringify({ spec })}'`);
+      await until('no answer to the remote client', async () => !(await answers(cluster.remote)));
+      using traffic = await Traffic.start(cluster.client, vip);
+      assert.deepEqual(failed((await traffic.stop()).opened), []);
+      assert.equal(await answers(cluster.remote), false);
+    });
+  });

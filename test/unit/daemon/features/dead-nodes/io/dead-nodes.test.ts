@@ -1,0 +1,170 @@
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import type { AddressPlan } from '../../../../../../src/daemon/decide/address-plan.ts';
+import type { Flow } from '../../../../../../src/daemon/features/dead-nodes/flows.ts';
+import {
+  DeadNodes,
+  type DeadNodesOptions,
+} from '../../../../../../src/daemon/features/dead-nodes/io/dead-nodes.ts';
+import { missedNodes } from '../../../../../../src/daemon/features/dead-nodes/missed-nodes.ts';
+import type { Redirect } from '../../../../../../src/daemon/features/dead-nodes/redirects.ts';
+import { isOutdated, UNVERIFIED_MS } from '../../../../../../src/daemon/features/dead-nodes/view-age.ts';
+import { EMPTY_HOST } from '../../../../../../src/iface/host/nic-selection.ts';
+import { type Ip, prefixOf } from '../../../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
+import { bootTimeMs } from '../../../../../../src/sys/clock.ts';
+import { waitFor } from '../../../../../support/wait.ts';
+import { PODS, service, slice, VIP } from '../cluster-view.ts';
+
+const OWN = '10.0.0.1' as Ip;
+const NIC = { ifIndex: 2, name: 'eth0', mac: '02:00:00:00:00:01', up: true, subnets: [prefixOf(OWN, 24)] };
+const HOST = {
+  ...EMPTY_HOST,
+  nics: [NIC],
+  selected: { v4: new Set([NIC.ifIndex]), v6: new Set() },
+  ownAddresses: new Map([[OWN, NIC.name]]),
+};
+const WEB = service('web');
+const FLOWS = {
+  connecting: { protocol: 6, port: 80, pod: '10.1.0.2', isAnswered: false },
+  established: { protocol: 6, port: 80, pod: '10.1.0.2', isAnswered: true },
+  'to a living pod': { protocol: 6, port: 80, pod: '10.1.0.1', isAnswered: false },
+  'to another port': { protocol: 6, port: 81, pod: '10.1.0.2', isAnswered: false },
+};
+
+/** A host on which gossip misses the node `dead`, which answers no probe. A test changes `world`. */
+function running(context: TestContext) {
+  const world = {
+    links: [] as { readonly name: string }[],
+    mayBeFrozen: true,
+    watchError: undefined as string | undefined,
+    proxyChangedAtMs: 1,
+    proxyQuestions: 0,
+    refusal: undefined as string | undefined,
+    rules: [] as readonly Redirect[],
+    deleted: [] as string[],
+  };
+  const meta = { node: 'dead', segments: [{ ip: '10.0.0.2', mac: '02:00:00:00:00:02' }] };
+  const members = new Map([['dead', { name: 'dead', state: 'dead', meta }]]);
+  const swim = { members: () => members, silence: () => undefined };
+  const nodes = new DeadNodes({
+    currentConfig: () => ({ host: { node: 'alive' } }),
+    election: () => ({ swim }),
+    endpointSlices: () => new Map([['web', slice('web', PODS)]]),
+    services: () => new Map([[WEB.key, WEB]]),
+    nodes: () => new Map([['alive', {}]]),
+    watches: () => [{ resource: 'services', synced: true, error: world.watchError }],
+    host: () => HOST,
+    observed: () => ({ links: world.links }),
+    proxy: () => undefined,
+    send: () => {},
+    logger: SILENT_LOGGER,
+    now: bootTimeMs,
+    peers: { useAlso: () => {}, answers: () => world.mayBeFrozen },
+    askProxy: async () => {
+      world.proxyQuestions += 1;
+      return world.proxyChangedAtMs;
+    },
+    driver: {
+      replace: async (redirects: readonly Redirect[]) => {
+        const refusal = redirects.length === 0 ? undefined : world.refusal;
+        world.rules = refusal === undefined ? redirects : [];
+        return refusal;
+      },
+      deleteFlows: async (isSwept: (flow: Flow) => boolean) => {
+        const swept = Object.entries(FLOWS).filter(([, flow]) => isSwept({ vip: VIP, ...flow } as Flow));
+        world.deleted = swept.map(([name]) => name);
+        return swept.length;
+      },
+    },
+  } as unknown as DeadNodesOptions);
+  context.after(() => nodes.close());
+  nodes.start();
+  nodes.plan({ addresses: [{ ip: VIP, services: [WEB.key] }] } as unknown as AddressPlan);
+  return { world, nodes, reason: () => nodes.explain(WEB).deadNodes?.reason ?? '' };
+}
+
+const until = (describe: string, isTrue: () => boolean) => waitFor(isTrue, { describe, everyMs: 5 });
+
+test('established connections are reset only when a freeze is ruled out', async (context) => {
+  const { world, nodes } = running(context);
+  await until('the first sweep', () => world.deleted.length > 0);
+  assert.deepEqual([world.rules.length, world.deleted], [1, ['connecting']]);
+  world.mayBeFrozen = false;
+  nodes.answersChanged();
+  await until('the second sweep', () => world.deleted.length > 1);
+  assert.deepEqual(world.deleted, ['connecting', 'established']);
+  assert.deepEqual(nodes.figures, { nodes: 1, services: 1, flows: 3 });
+});
+
+test('without the API server, the rules stay until kube-proxy knows more than lbd', async (context) => {
+  const { world, nodes, reason } = running(context);
+  await until('rules', () => world.rules.length > 0);
+  world.watchError = 'unauthorized';
+  for (const count of [1, 2]) {
+    nodes.schedule();
+    await until('a question to kube-proxy', () => world.proxyQuestions >= count);
+  }
+  assert.equal(world.rules.length, 1);
+  world.proxyChangedAtMs = Date.now() + 60_000;
+  nodes.schedule();
+  await until('no rules', () => world.rules.length === 0);
+  assert.match(reason(), /may be outdated/);
+});
+
+test('without the metrics of kube-proxy, a copy is outdated after five minutes', () => {
+  assert.deepEqual(
+    [UNVERIFIED_MS, UNVERIFIED_MS + 1].map((now) => isOutdated(0, undefined, now)),
+    [false, true],
+  );
+});
+
+test('in IPVS mode there are no rules, and explain says so', async (context) => {
+  const { world, nodes, reason } = running(context);
+  await until('rules', () => world.rules.length > 0);
+  world.links.push({ name: 'kube-ipvs0' });
+  nodes.schedule();
+  await until('no rules', () => world.rules.length === 0);
+  assert.match(reason(), /IPVS/);
+});
+
+test('rules that the kernel refuses are a problem until a later attempt succeeds, and reset nothing', async (context) => {
+  const { world, nodes, reason } = running(context);
+  world.refusal = 'ENOENT';
+  await until('a problem', () => nodes.problems().length > 0);
+  assert.deepEqual([reason(), world.deleted], ['the kernel refuses the rules', []]);
+  world.refusal = undefined;
+  await until('no problem', () => nodes.problems().length === 0);
+  assert.equal(world.rules.length, 1);
+});
+
+test('a node is probed once for each NIC, only in a subnet of this host, and until it has booted', () => {
+  const member = (node: string, state: string, ...ips: readonly string[]) => ({
+    state,
+    meta: {
+      node,
+      isBooting: node.startsWith('boots'),
+      segments: ips.map((ip) => ({ ip, mac: '02:00:00:00:00:02' })),
+    },
+  });
+  const members = [
+    member('near', 'dead', '10.9.0.2', '10.0.0.2', '10.0.0.3'),
+    member('boots', 'alive', '10.0.0.6'),
+    member('boots-after-death', 'alive', '10.0.0.7'),
+    member('far', 'dead', '10.9.0.4'),
+    member('private-bridge', 'dead', OWN),
+    member('renamed', 'left', '10.0.0.5'),
+    member('renamed', 'alive', '10.0.0.5'),
+  ];
+  const swim = { members: () => members, silence: () => undefined };
+  const missed = missedNodes(
+    ...([swim, HOST, new Set(['boots-after-death'])] as unknown as Parameters<typeof missedNodes>),
+  );
+  assert.deepEqual(
+    [...missed].map(([node, stations]) => [node, ...stations.map(({ ip }) => ip)]),
+    [
+      ['near', '10.0.0.2'],
+      ['boots-after-death', '10.0.0.7'],
+    ],
+  );
+});

@@ -1,0 +1,119 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  findCandidates,
+  planRedirects,
+  RULES_MAX,
+  TARGETS_MAX,
+} from '../../../../../src/daemon/features/dead-nodes/redirects.ts';
+import type { EndpointSlice, NodeName, Service } from '../../../../../src/kube/types.ts';
+import { formatPrefix, type Ip } from '../../../../../src/lib/ip.ts';
+import { resultOf } from '../../../../../src/lib/steps.ts';
+import { PODS, service, slice, VIP } from './cluster-view.ts';
+
+const DEAD = new Set(['dead' as NodeName]);
+
+function plan(services: readonly Service[], slices: readonly EndpointSlice[], vips: readonly Ip[] = [VIP]) {
+  const addresses = vips.map((ip) => ({ ip, services: services.map(({ key }) => key) }));
+  const view = { addresses, services: new Map(services.map((each) => [each.key, each])), slices };
+  const { redirects, outcomes } = resultOf(
+    planRedirects(resultOf(findCandidates(view, DEAD)).candidates, DEAD),
+  );
+  return {
+    redirects,
+    obstacles: Object.fromEntries([...outcomes].map(([key, { obstacle }]) => [key, obstacle])),
+  };
+}
+
+test('a port goes to the ready pods on other nodes, by name, protocol and family', () => {
+  const v6 = '2001:db8::1' as Ip;
+  const ports = [
+    { name: 'web', port: 80 },
+    { name: 'dns', port: 53, protocol: 'UDP' },
+    { name: 'other', port: 9, protocol: 'SCTP' },
+  ];
+  const { redirects } = plan(
+    [service('web', { ports }, [{ ip: VIP }, { ip: v6 }])],
+    [
+      slice(
+        'web',
+        PODS,
+        ports.map((each) => ({ ...each, port: 8000 + each.port })),
+      ),
+      slice('web', { '10.1.0.4': 'alive' }, [{ name: 'web', port: 9090 }]),
+      slice('web', { 'fd00::1': 'alive', 'fd00::2': 'dead' }, [{ name: 'web', port: 8080 }]),
+    ],
+    [VIP, v6],
+  );
+  assert.deepEqual(
+    redirects.map(({ vip, protocol, port, targets }) => [
+      vip,
+      protocol,
+      port,
+      ...targets.map((to) => `${to.ips} ${to.port}`),
+    ]),
+    [
+      [VIP, 6, 80, '10.1.0.1 8080', '10.1.0.4 9090'],
+      [VIP, 17, 53, '10.1.0.1 8053'],
+      [v6, 6, 80, 'fd00::1 8080'],
+    ],
+  );
+});
+
+for (const [name, left, pods] of [
+  ['has no pod on the dead node', service('web'), { '10.1.0.1': 'alive' }],
+  ['has no ready pod elsewhere', service('web'), { '10.1.0.2': 'dead', '10.1.0.3': 'unready' }],
+  ['has the policy Local', service('web', { externalTrafficPolicy: 'Local' }), PODS],
+  ['has session affinity', service('web', { sessionAffinity: 'ClientIP' }), PODS],
+  ['has its VIP in the mode Proxy', service('web', {}, [{ ip: VIP, ipMode: 'Proxy' }]), PODS],
+  ['has an address that is not in the plan', service('web', {}, [{ ip: '192.0.2.9' }]), PODS],
+  [
+    'has another proxy',
+    service('web', {}, undefined, { 'service.kubernetes.io/service-proxy-name': 'x' }),
+    PODS,
+  ],
+  [
+    'has only unreadable source ranges',
+    service('web', { loadBalancerSourceRanges: ['10.0.0.0/33', 7] }),
+    PODS,
+  ],
+  ['has source ranges of the other family', service('web', { loadBalancerSourceRanges: ['fd00::/8'] }), PODS],
+] as const)
+  test(`a Service that ${name} stays with kube-proxy`, () => {
+    assert.deepEqual(plan([left], [slice('web', pods)]).redirects, []);
+  });
+
+test('source ranges may have spaces and host bits', () => {
+  const guarded = service('web', { loadBalancerSourceRanges: [' 10.2.3.4/16 ', 'fd00::/8'] });
+  const [redirect] = plan([guarded], [slice('web', PODS)]).redirects;
+  assert.deepEqual(redirect?.sources?.map(formatPrefix), ['10.2.0.0/16']);
+});
+
+test('at the limit of targets, the largest Service is left out', () => {
+  const ports = Array.from({ length: 64 }, (_, index) => ({ name: `p${index}`, port: 1_000 + index }));
+  const pods = Array.from({ length: TARGETS_MAX / 64 }, (_, index) => [
+    `10.2.${index >> 8}.${index & 255}`,
+    'alive',
+  ]);
+  const slices = [
+    slice('large', { ...Object.fromEntries(pods), '10.1.0.2': 'dead' }, ports),
+    slice('web', PODS),
+  ];
+  const large = service('large', { ports });
+  assert.deepEqual(plan([large], slices).obstacles, { 'default/large': undefined });
+  assert.deepEqual(plan([large, service('web')], slices).obstacles, {
+    'default/large': 'too-large',
+    'default/web': undefined,
+  });
+});
+
+test('at the limit of rules, the Service with the most source ranges is left out', () => {
+  const loadBalancerSourceRanges = Array.from({ length: RULES_MAX }, (_, index) => `10.3.0.${index}/32`);
+  const large = service('large', { loadBalancerSourceRanges, ports: [{ port: 81 }] });
+  const slices = [slice('large', PODS), slice('web', PODS)];
+  assert.deepEqual(plan([large], slices).obstacles, { 'default/large': undefined });
+  assert.deepEqual(plan([large, service('web')], slices).obstacles, {
+    'default/large': 'too-large',
+    'default/web': undefined,
+  });
+});
