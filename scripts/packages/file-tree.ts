@@ -46,7 +46,7 @@ export function putFiles(stage: string, product: Product, distribution: Distribu
   };
   copy(product.executable, 'usr/bin/lbd', 0o755);
   symlinkSync('lbd', join(stage, 'usr/bin/lbctl'));
-  for (const unit of globSync('packaging/systemd/*.service').sort())
+  for (const unit of globSync('packaging/systemd/*.{service,slice}').sort())
     copy(unit, unit.replace('packaging/systemd', 'usr/lib/systemd/system'));
   copy('packaging/systemd/modules-load.conf', 'usr/lib/modules-load.d/lbd.conf');
   copy('packaging/firewall/firewalld.xml', 'usr/lib/firewalld/services/lbd.xml');

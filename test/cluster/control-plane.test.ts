@@ -2,9 +2,10 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
+import { NO_RELEASED } from '../support/released.ts';
 import { PATIENT_TIMERS } from '../support/timers.ts';
 import { deploy } from './support/app.ts';
-import { installPackage, joined, settledOwner, uploadPackage } from './support/lbd.ts';
+import { cpuSlice, installPackage, joined, settledOwner, uploadPackage } from './support/lbd.ts';
 import type { Node } from './support/node.ts';
 import { RealCluster, until } from './support/real-cluster.ts';
 import { SKIP } from './support/requirements.ts';
@@ -13,6 +14,7 @@ import { assertHealthy, assertNoPastWarnings } from './support/warnings.ts';
 
 const VIP = '10.0.0.100';
 const POOL = '[[pool]]\nname = "default"\naddresses = ["10.0.0.200-10.0.0.209"]\n';
+const IN_OWN_SLICE = { slice: 'lbd.slice', weight: 1_000 };
 const MANIFEST = '/etc/kubernetes/manifests/kube-apiserver.yaml';
 
 /** The steps of docs/control-plane.md: lbd runs first, and kubeadm builds the cluster on its VIP. */
@@ -48,6 +50,10 @@ describe('three control plane nodes behind a VIP', { skip: SKIP }, () => {
 
   test('no node has the VIP before there is an API server', async () => {
     for (const node of cluster.nodes) assert.equal(await node.has(VIP), false);
+  });
+
+  test('lbd runs in a top-level slice with ten times the default CPU weight', async () => {
+    for (const node of cluster.nodes) assert.deepEqual(await cpuSlice(node), IN_OWN_SLICE);
   });
 
   test('kubeadm init and two joins work through the VIP, and no Node takes it for its own address', async () => {
@@ -99,5 +105,29 @@ describe('three control plane nodes behind a VIP', { skip: SKIP }, () => {
     await former.powerOn();
     await joined(cluster);
     await writes(former, 'returned');
+  });
+
+  test('a downgrade and an upgrade move the running lbd between slices, and the VIP stays', {
+    skip: NO_RELEASED,
+  }, async () => {
+    const owner = await settledOwner(cluster, VIP);
+    for (const [which, slice] of [
+      ['released', 'system.slice'],
+      ['current', 'lbd.slice'],
+    ] as const) {
+      await uploadPackage([owner], which);
+      await owner.type('dpkg --force-confold -i ./build/lbd_*.deb');
+      await joined(cluster);
+      assert.equal((await cpuSlice(owner)).slice, slice);
+      assert.equal(await settledOwner(cluster, VIP), owner);
+    }
+    assert.deepEqual(await cpuSlice(owner), IN_OWN_SLICE);
+  });
+
+  test('a removal hands the VIP over, and stops the slice', async () => {
+    const former = await settledOwner(cluster, VIP);
+    await former.type('apt remove -y lbd');
+    await cluster.ownerOf(VIP, former);
+    assert.equal(await former.type('systemctl show --value -p ActiveState lbd.slice'), 'inactive\n');
   });
 });

@@ -60,6 +60,17 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
     }
   });
 
+  test('contains the units with their slice, and stops them all at a removal', () => {
+    const units = ['lbd.service', 'lbd-cleanup.service', 'lbd.slice'];
+    for (const unit of units)
+      assert.equal(
+        inTree(`usr/lib/systemd/system/${unit}`),
+        readFileSync(join(ROOT, 'packaging/systemd', unit), 'utf8'),
+      );
+    const prerm = execFileSync('dpkg-deb', ['--info', deb, 'prerm'], { encoding: 'utf8' });
+    assert.ok(prerm.includes(` stop ${units.join(' ')} `), prerm);
+  });
+
   test('contains a valid configuration, and the schema that it names', () => {
     const config = join(tree, 'etc/lbd.toml');
     ranAlone(join(tree, 'usr/bin/lbctl'), ['config', 'check', config]);

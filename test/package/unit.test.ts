@@ -66,8 +66,7 @@ const KEPT: Readonly<Record<string, string>> = {
   Group: 'lbd',
   OOMScoreAdjust: '-900',
   MemorySwapMax: '0',
-  CPUWeight: '1000',
-  IOWeight: '1000',
+  Slice: 'lbd.slice',
 };
 
 for (const [directive, value] of Object.entries(KEPT)) {
@@ -75,6 +74,14 @@ for (const [directive, value] of Object.entries(KEPT)) {
     assert.deepEqual(valuesOf('lbd.service', directive), [value]);
   });
 }
+
+// Within the slice lbd has no sibling, so a weight on the service would have no effect.
+test('the CPU and I/O weights are on lbd.slice', () => {
+  for (const directive of ['CPUWeight', 'IOWeight']) {
+    assert.deepEqual(valuesOf('lbd.slice', directive), ['1000']);
+    assert.deepEqual(valuesOf('lbd.service', directive), []);
+  }
+});
 
 // A process before lbd would delay every restart. lbd checks its configuration itself.
 test('lbd.service starts nothing before lbd, and waits for no network that is "online"', () => {

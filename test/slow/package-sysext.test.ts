@@ -38,7 +38,12 @@ describe('the image for systemd-sysext', { skip: skipWithout('mksquashfs', 'unsq
     assert.ok(linked.includes(`libatomic.so.1 => ${tree}/usr/lib/libatomic.so.1`), linked);
     const dropIn = inTree('usr/lib/systemd/system/multi-user.target.d/lbd.conf');
     assert.match(dropIn, /^Upholds=lbd\.service$/m);
-    for (const file of ['sysusers.d/lbd.conf', 'tmpfiles.d/lbd.conf', 'systemd/system/lbd.service'])
+    for (const file of [
+      'sysusers.d/lbd.conf',
+      'tmpfiles.d/lbd.conf',
+      'systemd/system/lbd.service',
+      'systemd/system/lbd.slice',
+    ])
       assert.ok(existsSync(join(tree, 'usr/lib', file)), file);
   });
 

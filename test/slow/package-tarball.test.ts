@@ -133,7 +133,7 @@ describe('install.sh of the tarball', { skip: minimalDebianObstacle() }, () => {
     assert.match(said, /^arp_ignore: 0$/m);
     assert.match(
       asked(),
-      /^stop lbd\.service lbd-cleanup\.service\n.* disable lbd\.service\ndaemon-reload\nreset-failed /,
+      /^stop lbd\.service lbd-cleanup\.service lbd\.slice\n.* disable lbd\.service\ndaemon-reload\nreset-failed /,
     );
     assert.deepEqual(globSync('usr/**/*lbd*', { cwd: root }), []);
     assert.ok(existsSync(inRoot('etc/lbd.toml')) && existsSync(inRoot('etc/lbd/kubeconfig')));

@@ -114,7 +114,7 @@ describe('the RPM package', { skip: obstacle }, () => {
     assert.match(succeeds('remove', 'lbd'), /set net\.ipv4\.conf\.lo\.arp_ignore back to 0/);
     assert.match(
       asked(),
-      /^stop lbd\.service lbd-cleanup\.service\n.*disable lbd\.service\ndaemon-reload\nreset-failed /,
+      /^stop lbd\.service lbd-cleanup\.service lbd\.slice\n.*disable lbd\.service\ndaemon-reload\nreset-failed /,
     );
     assert.deepEqual(globSync('usr/{bin,lib,share}/**/lbd*', { cwd: root }), []);
     assert.ok(existsSync(inRoot('etc/lbd/kubeconfig')));

@@ -90,12 +90,13 @@ export const READINGS: readonly Source[] = [
     'show',
     'lbd.service',
     'lbd-cleanup.service',
+    'lbd.slice',
     // By name, because all of them would include the environment.
     `--property=${[
       ...['Id', 'LoadState', 'ActiveState', 'SubState', 'Result', 'UnitFileState', 'FragmentPath'],
       ...['DropInPaths', 'NeedDaemonReload', 'NRestarts', 'MainPID', 'ExecMainCode', 'ExecMainStatus'],
       ...['ExecMainStartTimestamp', 'ExecMainExitTimestamp', 'ActiveEnterTimestamp', 'StateChangeTimestamp'],
-      ...['MemoryCurrent', 'CPUUsageNSec', 'TasksCurrent'],
+      ...['MemoryCurrent', 'CPUUsageNSec', 'TasksCurrent', 'ControlGroup', 'CPUWeight', 'IOWeight'],
     ].join()}`,
   ]),
   { file: 'versions.txt', origin: 'lbctl version, and the system', limits: USUAL, read: readVersions },

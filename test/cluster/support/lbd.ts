@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { join } from 'node:path';
+import { join, relative } from 'node:path';
 import { buildPackage, scratchDirectory } from '../../package/support/built.ts';
 import { aliveMembers } from '../../support/cluster.ts';
 import { furtherHost } from '../../support/quick-start.ts';
@@ -92,4 +92,25 @@ export function settledOwner(cluster: RealCluster, vip: string): Promise<Node> {
     const views = statuses.map(({ election }) => election?.owners.find(({ ip }) => ip === vip));
     return views.every((view) => view?.owner === owner.name && view.heir !== undefined) && owner;
   });
+}
+
+/** The top-level cgroup of the node in which the kernel schedules lbd, and its CPU weight in systemd's unit. */
+export async function cpuSlice(node: Node): Promise<{ readonly slice: string; readonly weight: number }> {
+  const cgroupOf = async (pid: string) => {
+    const lines = await node.type(`cat /proc/${pid}/cgroup`);
+    const [, controllers = '', path = ''] =
+      /^\d+:(cpu(?:,\w+)*):(.*)$/m.exec(lines) ?? /^0:():(.*)$/m.exec(lines) ?? [];
+    return { controllers, path };
+  };
+  // Commands run outside the node's cgroup namespace, so their paths begin with the cgroup of the node.
+  const root = (await cgroupOf('1')).path.replace(/\/init\.scope$/, '');
+  const { controllers, path } = await cgroupOf('$(systemctl show --value -p MainPID lbd)');
+  const [slice = ''] = relative(root || '/', path).split('/');
+  const read = async (file: string) =>
+    Number(await node.type(`cat ${join('/sys/fs/cgroup', controllers, slice, file)}`));
+  // With cgroup v1, systemd writes the weight 100 as 1,024 shares.
+  return {
+    slice,
+    weight: controllers === '' ? await read('cpu.weight') : ((await read('cpu.shares')) * 100) / 1_024,
+  };
 }
