@@ -83,6 +83,14 @@ describe('the address of a control plane', { skip: SKIP }, () => {
     assert.equal(await shown(third, ROUTED, 'kube-lb0'), undefined);
     await plane.server(first).answer('ending');
     await onNic(first, ROUTED, false, undefined, 'kube-lb0');
+    const { incarnation = 0 } = (await cluster.lbd(first).status()).election ?? {};
+    await cluster
+      .lbd(second)
+      .waitForStatus(
+        ({ election }) =>
+          election?.members.some((one) => one.name === first.name && one.incarnation >= incarnation),
+        { describe: `${second.name} to know that the check fails on ${first.name}` },
+      );
     // No other host passes now, so the address stays.
     await plane.server(second).answer('ending');
     await cluster.lbd(second).waitForLog('check.fails', { name: 'routed' });
