@@ -22,6 +22,8 @@ export function buildCluster(context: Context) {
     onChange: changes.emitter('cluster'),
     onConfigMap: changes.emitter('config-map'),
     onRecovered: changes.emitter('api-recovered'),
+    // The plan tells the election whether this host's view of the cluster is current.
+    onReachability: changes.emitter('plan-input'),
     standsBack: () => former.mayLack(client.services()),
     isOutvoted: context.isOutvoted,
     // VIPs of [[address]] need no cluster.

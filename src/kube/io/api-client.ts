@@ -75,10 +75,13 @@ export type Reachability = {
 export class ApiClient {
   readonly #credentials: Credentials;
   readonly #now: () => Instant;
+  readonly #onReachability: () => void;
   #reachability: Reachability = { reachable: false, heardAt: undefined, error: undefined };
   #address: Ip | undefined;
 
-  constructor(credentials: Credentials, now: () => Instant) {
+  /** `onReachability` is called when `reachability.reachable` has changed. */
+  constructor(credentials: Credentials, now: () => Instant, onReachability: () => void = () => {}) {
+    this.#onReachability = onReachability;
     this.#credentials = credentials;
     this.#now = now;
   }
@@ -162,7 +165,7 @@ export class ApiClient {
     for (let attempt = 0; ; attempt++) {
       const outcome = await exchange(request, connection);
       if (outcome.kind === 'answered') {
-        this.#reachability = { reachable: true, heardAt: this.#now(), error: undefined };
+        this.#setReachability({ reachable: true, heardAt: this.#now(), error: undefined });
         this.#address = parseIp(outcome.response.socket.remoteAddress ?? '') ?? this.#address;
         return outcome.response;
       }
@@ -171,9 +174,15 @@ export class ApiClient {
     }
   }
 
+  #setReachability(reachability: Reachability): void {
+    const isNews = reachability.reachable !== this.#reachability.reachable;
+    this.#reachability = reachability;
+    if (isNews) this.#onReachability();
+  }
+
   #failed(request: ApiRequest, failure: ApiFailure): ApiError {
     if (request.signal?.aborted !== true && (failure.kind === 'network' || failure.kind === 'timeout')) {
-      this.#reachability = { ...this.#reachability, reachable: false, error: failure.message };
+      this.#setReachability({ ...this.#reachability, reachable: false, error: failure.message });
     }
     // The other idle connections are as old as the dead one. Close them, so that the next attempt does not try them in turn.
     if (failure.kind === 'timeout') this.#credentials.closeIdle();

@@ -81,6 +81,8 @@ export type KubeClusterOptions = {
   readonly onChange: (change: ClusterChange) => void;
   /** Called when the API server answers again after a failure, or the kubeconfig changed: what waits may try again. */
   readonly onRecovered: () => void;
+  /** Called when `reachable` changed. */
+  readonly onReachability?: () => void;
   /** Called when the result of `configMap()` may have changed, before `onChange`. */
   readonly onConfigMap?: () => void;
   /** Whether this host leaves the Lease to another host, if there is one. Default: no. */
@@ -164,7 +166,7 @@ export class KubeCluster {
     const renewedToken = readRenewedToken(options.stateDirectory);
     const mayBeMissing = options.mayLackKubeconfig === true;
     this.#credentials = new Credentials({ path, context, logger, now, renewedToken, mayBeMissing });
-    const client = new ApiClient(this.#credentials, now);
+    const client = new ApiClient(this.#credentials, now, options.onReachability);
     this.#client = client;
     this.#cache = serviceCacheFile({
       directory: options.stateDirectory,
