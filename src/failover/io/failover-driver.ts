@@ -27,6 +27,9 @@ export type FailoverDriverOptions = Omit<LocalDriverOptions, 'machine' | 'dispat
   readonly onReport: (report: NamedReport) => void;
 };
 
+/** One call of `dispatch()` handles at most this many events that its own steps caused. Further ones wait for the next turn. */
+export const CAUSED_LIMIT = 64;
+
 type Waiting = { readonly event: Event; readonly arrivedAt: Instant | undefined };
 
 /** Runs `Failover` on the clock, the kernel, the wire and, after `join()`, the network. Owns its timer. */
@@ -35,8 +38,9 @@ export class FailoverDriver {
   readonly #options: FailoverDriverOptions;
   readonly #failover: Failover;
   #shell: MemberShell | undefined;
-  /** The event of the present step, and those that its effects caused. */
+  /** Events that wait for their step. */
   readonly #inbox: Waiting[] = [];
+  #isStepping = false;
   readonly #timer = new DeadlineTimer((readSince) => this.dispatch({ kind: 'time-passed', readSince }));
   #closed = false;
 
@@ -62,12 +66,16 @@ export class FailoverDriver {
    */
   dispatch(event: Event, arrivedAt?: Instant): void {
     if (this.#closed) return;
-    if (this.#inbox.push({ event, arrivedAt }) > 1) return;
+    this.#inbox.push({ event, arrivedAt });
+    if (this.#isStepping) return;
+    this.#isStepping = true;
     try {
-      for (let next = this.#inbox[0]; next !== undefined; next = this.#inbox[0]) {
+      // On a starved host each step can notice a pause and cause more events. The event loop must go on meanwhile.
+      for (let left = this.#inbox.length + CAUSED_LIMIT; left > 0; left--) {
+        const next = this.#inbox.shift();
+        if (next === undefined) break;
         const moment = { now: bootTimeMs(), arrivedAt: next.arrivedAt, pulses: this.#shell?.takePulses() };
         this.#perform(this.#failover.step(next.event, moment));
-        this.#inbox.shift();
       }
     } catch (error) {
       // A step that ended halfway leaves nothing to go on from. End the process, even if the caller catches this.
@@ -76,7 +84,8 @@ export class FailoverDriver {
       });
       throw error;
     }
-    this.#timer.set(this.#failover.deadline());
+    this.#isStepping = false;
+    this.#timer.set(this.#inbox.length > 0 ? bootTimeMs() : this.#failover.deadline());
   }
 
   /** A station on the wire claims an address. Most claims do not concern the addresses of this host. */

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { mock, type TestContext, test } from 'node:test';
 import type { Acquisition, MemberName } from '../../../src/election/types.ts';
 import { Failover } from '../../../src/failover/failover.ts';
-import { FailoverDriver } from '../../../src/failover/io/failover-driver.ts';
+import { CAUSED_LIMIT, FailoverDriver } from '../../../src/failover/io/failover-driver.ts';
 import type { JoinOptions } from '../../../src/failover/types.ts';
 import { type AddressKey, addressKey, type Observed } from '../../../src/iface/host/observed.ts';
 import type { LocalDriver, NamedReport } from '../../../src/iface/io/local-driver.ts';
@@ -401,6 +401,18 @@ test('an exception in a step ends the process, even when the caller catches it',
   assert.throws(() => kernel.grant(HAND_OVER, X), /a bug/);
   const [call] = immediates.mock.calls as unknown as { readonly arguments: readonly [() => void] }[];
   assert.throws(() => call?.arguments[0](), /a bug/);
+});
+
+test('events that cause each other without end do not keep the event loop', async (t) => {
+  const { failover } = new OldKernel(t);
+  const [events, steps] = [3 * CAUSED_LIMIT, t.mock.method(Failover.prototype, 'step', () => [])];
+  steps.mock.mockImplementation(() => {
+    if (steps.mock.callCount() < events) failover.dispatch({ kind: 'time-passed' });
+    return [];
+  });
+  failover.dispatch({ kind: 'time-passed' });
+  assert.equal(steps.mock.callCount(), 1 + CAUSED_LIMIT);
+  await waitFor(() => steps.mock.callCount() > events, { describe: 'the remaining events' });
 });
 
 test('a frame that has waited in its socket does not tell the election that the NIC receives', (t) => {
