@@ -83,6 +83,7 @@ async function faults(cluster: Cluster, record: Record): Promise<void> {
   await restart(cluster, record);
   await freeze(cluster, record);
   await drain(cluster, record);
+  await silence(cluster, record);
   await lossy(cluster, record);
   await blocked(cluster, record);
 }
@@ -183,6 +184,26 @@ export async function cutOwnerOff(
   // For a while after its return, a host takes over no addresses. The next round may need it to.
   await sleep(3_500);
   return { found, returnMs };
+}
+
+/** The owner stays alive, but its kernel drops all ARP requests. */
+async function silence(cluster: Cluster, record: Record): Promise<void> {
+  const { ip } = await cluster.serve({ name: 'silence' });
+  const seen = await rounds(async () => {
+    // Until then, a new report would mean that the last move did not help.
+    await sleep(sized(15_000, 0) + 1_500 * Math.random());
+    const owner = await cluster.ownerOf(ip);
+    const clients = await cluster.watch(ip, PROBE);
+    const fromMs = labTimeMs();
+    const stdin =
+      'table arp silence { chain input { type filter hook input priority 0; arp operation request drop; }; }';
+    await owner.run(['nft', '-f', '-'], { stdin });
+    await clients.firstOther(macOf(owner), fromMs);
+    await onNic(owner, ip, false);
+    await owner.run(['nft', 'delete table arp silence']);
+    return clients.stop(fromMs);
+  });
+  recordSeen(record, 'live owner stops answering', seen, { median: 5_000, max: 5_000, double: 50 });
 }
 
 async function kill(cluster: Cluster, record: Record): Promise<void> {

@@ -335,6 +335,8 @@ export type OwnerStatus = {
   readonly reason: string | undefined;
   /** Another host owns it and does not hold it, because a machine outside the cluster answers for it. */
   readonly isInConflict?: true;
+  /** Its owner is alive, but a neighbour's ARP or NDP probes for it get no answer. */
+  readonly isSilent?: true;
   /** Another host holds it, and defends it against a machine outside the cluster. */
   readonly isDefended?: true;
   /** How many other hosts serve its connections, too ([local] spread). Absent when the owner serves them alone. */

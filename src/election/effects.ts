@@ -73,6 +73,13 @@ export type Report =
   | { readonly kind: 'isolated' | 'reconnected'; readonly segment: SegmentKey }
   /** This host was paused for `forMs`, by its own clock, or else the neighbour `by` was: it did not hear this host for so long. */
   | { readonly kind: 'paused'; readonly forMs: number; readonly by?: MemberName }
+  /** A live member claims these VIPs, and `more`, but a neighbour's probes for them get no answer. */
+  | {
+      readonly kind: 'no-answer';
+      readonly name: MemberName;
+      readonly addresses: readonly Ip[];
+      readonly more?: number;
+    }
   | { readonly kind: 'claimed' | 'superseded' | 'released'; readonly claim: Claim }
   | { readonly kind: 'handed-over'; readonly claim: Claim; readonly tookMs: number }
   /** Addresses that went from one host to another, here or elsewhere. */
@@ -93,5 +100,6 @@ export type Move = {
     | 'yielding'
     | 'check-fails'
     | 'check-late'
+    | 'no-answer'
     | undefined;
 };

@@ -50,6 +50,8 @@ export type ElectionEvent =
       readonly segment: SegmentKey | undefined;
       /** The TCP connection that it came on, for a reply. */
       readonly connection: number | undefined;
+      /** For an offer, whose time limit runs while it waits in the socket. Default: now. */
+      readonly arrivedAt?: Instant;
     }
   /**
    * News from the pulse listener, which the shell delivers before any other event. `dueAt`: when this host's

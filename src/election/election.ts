@@ -298,7 +298,7 @@ export class Election {
       case 'declined':
       case 'request':
       case 'released':
-        return this.#ownership.message(message, from, now);
+        return this.#ownership.message(message, from, now, event.arrivedAt);
       case 'state':
         this.#swim.merge(message.members, now, message.from);
         this.#ownership.claimsExchanged(message.claims, now);

@@ -1,7 +1,10 @@
 import { Election } from '../election/election.ts';
 import type { ElectionEvent } from '../election/election-types.ts';
+import { verifyIntervalMs } from '../election/ownership/silent-vips.ts';
 import type { Answered, MemberName, SegmentKey } from '../election/types.ts';
+import { silenceTags } from '../election/wire/silence-tags.ts';
 import { MAX_CONFLICTS } from '../election/wire/unready.ts';
+import { LINK_LOCAL } from '../iface/host/host-subnets.ts';
 import { LocalAddresses } from '../iface/local/local-addresses.ts';
 import type {
   Frame,
@@ -17,13 +20,14 @@ import type { IfIndex, WireMember } from '../iface/types.ts';
 import { RecentClaims } from '../iface/wire/recent-claims.ts';
 import type { WireClaim } from '../iface/wire/wire-claims.ts';
 import { isSameList } from '../lib/comparison.ts';
-import { type Ip, prefixContains } from '../lib/ip.ts';
+import { familyOf, type Ip, prefixContains } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../lib/time.ts';
 import { Entitlement } from './entitlement.ts';
 import { memberMeta, type OwnMeta } from './own-meta.ts';
 import type { OwnSegment } from './own-segments.ts';
 import type { ClaimEvent, Effect, Event, JoinOptions, MemberEvent, Moment } from './types.ts';
+import { VipVerifier } from './vip-verifier.ts';
 
 /**
  * The failover of one host: the election, and the local addresses that it grants to this host. The daemon runs it on the
@@ -32,6 +36,7 @@ import type { ClaimEvent, Effect, Event, JoinOptions, MemberEvent, Moment } from
  *
  *   message, watch, seeds … ──► election ──orders──► local addresses ──► kernel, wire
  *   host, kernel, wire ───────► local addresses ──news──► election ──► other hosts, state file
+ *   wire ─────────────────────► verifier ──VIPs of neighbours that do not answer──► election
  *
  * One step takes one event and runs to its end. The election's orders are carried out at once: forbid renewals, withdraw
  * what this host lost, take what it was granted, allow renewals. What the addresses report back waits in `#news` until the
@@ -47,12 +52,14 @@ const NOTHING: readonly Effect[] = [];
 
 type Member = {
   readonly election: Election;
+  readonly verifier: VipVerifier;
   readonly name: MemberName;
   readonly overrunMs: number;
   own: OwnMeta;
   /** What this host has announced last. */
   lifetimeMs: number;
   unready: ReadonlySet<Ip>;
+  silenceTags: readonly number[];
   /** The time of the election's last step. It never goes back. */
   at: Instant;
   hasLeft: boolean;
@@ -119,8 +126,25 @@ export class Failover {
     this.#electionDueAt = undefined;
     const { name, settings } = options;
     const { overrunMs } = settings;
+    const verifier = new VipVerifier(
+      {
+        election,
+        intervalMs: verifyIntervalMs(settings),
+        pace: this.local.pace,
+        segments: () => (this.#member?.own ?? own).segments,
+        gateways: ({ subnet }) =>
+          [...this.local.host().gateways].filter(
+            (ip) =>
+              prefixContains(subnet, ip) ||
+              (familyOf(subnet.network) === 'v6' && prefixContains(LINK_LOCAL, ip)),
+          ),
+      },
+      now,
+    );
     this.#member = {
       election,
+      verifier,
+      silenceTags: [],
       name,
       overrunMs,
       own,
@@ -142,17 +166,20 @@ export class Failover {
 
   /** When `step()` wants a `time-passed` event next. */
   deadline(): Instant {
-    return earliest(this.#member?.hasLeft === true ? NEVER : this.#electionDeadline(), this.#localDueAt);
+    const member = this.#member;
+    if (member === undefined || member.hasLeft) return this.#localDueAt;
+    return earliest(this.#electionDeadline(), member.verifier.deadline(), this.#localDueAt);
   }
 
   /**
-   * Notes a claim on the wire. Returns whether it concerns an address of this host, so that `step()` has to hear it. Most
+   * Notes a claim on the wire. Returns whether it concerns an address of this host or ends a report, so that `step()` has to hear it. Most
    * do not, and this is cheap.
    */
   isConcernedBy(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
+    const endsReport = this.#member?.verifier.heard(claim, ifIndex) === true;
     if (this.local.isInterestedIn(claim.ip, ifIndex)) return true;
     this.#recentClaims.note(claim, ifIndex, now);
-    return false;
+    return endsReport;
   }
 
   /** The other member that has a NIC with this hardware address. */
@@ -175,6 +202,7 @@ export class Failover {
       this.#elect({ kind: 'pulses', dueAt: pulses.dueAt, heard: pulses.heard }, pulses.readAt);
     this.#handle(event, arrivedAt, dueAt);
     this.#advertiseConflicts();
+    this.#advertiseSilence();
     this.#reportNews();
     return this.#takeEffects();
   }
@@ -193,6 +221,7 @@ export class Failover {
   #handle(event: Event, arrivedAt: Instant, dueAt: Instant): void {
     switch (event.kind) {
       case 'message':
+        return this.#elect(event.message.kind === 'offer' ? { ...event, arrivedAt } : event, arrivedAt);
       case 'watch-opened':
       case 'watch-closed':
       case 'reference-heard':
@@ -214,6 +243,8 @@ export class Failover {
         if (event.readSince === undefined) return;
         if (this.#localDueAt <= event.readSince || this.local.hasEarlyWork(event.readSince))
           this.#order(TIME_PASSED, latest(this.#localAt, event.readSince));
+        if (this.#member?.hasLeft === false && this.#member.verifier.deadline() <= event.readSince)
+          this.#frames.push(...this.#member.verifier.advance(this.#now));
         return;
       case 'stopped':
         this.#isStopped = true;
@@ -265,9 +296,9 @@ export class Failover {
     this.#elect(this.#metaChanged(member), this.#now);
   }
 
-  #metaChanged({ own, lifetimeMs, unready }: Member): ElectionEvent {
+  #metaChanged({ own, lifetimeMs, unready, silenceTags: tags }: Member): ElectionEvent {
     const { ips, defended } = this.#advertisedConflicts;
-    return { kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready, ips, defended) };
+    return { kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready, ips, defended, tags) };
   }
 
   // --- the election -----------------------------------------------------------------------------------------------
@@ -418,6 +449,15 @@ export class Failover {
     this.#advertisedConflicts = { ips, defended, at: this.#now };
     if (!isSameList(ips, before.ips) || !isSameList(defended, before.defended))
       this.#news.push(this.#metaChanged(this.#member));
+  }
+
+  /** Tells all hosts, this one too, which VIPs of its neighbours do not answer. */
+  #advertiseSilence(): void {
+    const member = this.#member;
+    const reports = member?.verifier.takeReports();
+    if (member === undefined || reports === undefined) return;
+    member.silenceTags = silenceTags(reports);
+    this.#news.push(this.#metaChanged(member));
   }
 
   /** Events of a late turn may come before answers that wait in a socket, so they do not end a question by silence. */

@@ -1,6 +1,7 @@
 import type { AddressState, MemberMeta, Outage, SegmentKey } from '../election/types.ts';
 import { metaBytes } from '../election/wire/codec.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS } from '../election/wire/message.ts';
+import { withSilence } from '../election/wire/silence-tags.ts';
 import {
   advertisedStates,
   advertisedUnready,
@@ -26,8 +27,8 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
 };
 
 /**
- * Adds the kernel lifetime of its addresses, those that it is not ready for, those that other machines answer for or claim, and its
- * outage. Keeps the whole within its limit.
+ * Adds the kernel lifetime of its addresses, those that it is not ready for, those that other machines answer for or claim, its
+ * outage, and the tags of its reports of silent VIPs. Keeps the whole within its limit.
  */
 export function memberMeta(
   { outage, ...own }: OwnMeta,
@@ -35,6 +36,7 @@ export function memberMeta(
   unreadyFor: Iterable<Ip> = [],
   conflicts: readonly Ip[] = [],
   defended: readonly Ip[] = [],
+  silence: readonly number[] = [],
 ): MemberMeta {
   const meta = decisiveMeta(own, lifetimeMs, unreadyFor);
   const withFitting = (advertised: MemberMeta, unready: MemberMeta['unready']): MemberMeta =>
@@ -43,8 +45,9 @@ export function memberMeta(
     metaBytes({ ...advertised, unready }) > MAX_META_BYTES
       ? advertised
       : { ...advertised, unready };
-  const advertised = withFitting(meta, withConflicts(meta.unready, conflicts, defended));
-  return withFitting(advertised, withOutage(advertised.unready, outage));
+  const withOwn = withFitting(meta, withConflicts(meta.unready, conflicts, defended));
+  const advertised = withFitting(withOwn, withOutage(withOwn.unready, outage));
+  return withFitting(advertised, withSilence(advertised.unready, silence));
 }
 
 /** What other hosts decide by. */

@@ -91,6 +91,7 @@ export class GossipStatistics {
         this.handedOverMs += report.tookMs;
         break;
       case 'reconnected':
+      case 'no-answer':
       case 'claimed':
       case 'moved':
         break;

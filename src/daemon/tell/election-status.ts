@@ -158,12 +158,12 @@ function withoutHeir(state: OwnershipState, place: AddressPlacement, now: Instan
   if (owner === undefined) return { ...known, state: 'free', reason: NOT_EXPLAINED };
   if (owner === state.name) {
     const isHeld = state.holdings.local(ip) === 'held' && state.outgoing.moveOf(ip) === undefined;
-    return { ...known, state: 'mine', reason: isHeld ? undefined : NOT_EXPLAINED };
+    return withObserved(state, { ...known, state: 'mine', reason: isHeld ? undefined : NOT_EXPLAINED });
   }
   const { member, isGone } = state.standings.of(owner);
   const serves = member !== undefined && !isGone && state.eligibility.reaches(owner, place);
   return serves
-    ? withConflict(state, { ...known, state: 'theirs', reason: undefined })
+    ? withObserved(state, { ...known, state: 'theirs', reason: undefined })
     : { ...known, state: 'orphaned', reason: NOT_EXPLAINED };
 }
 
@@ -231,7 +231,7 @@ function toOwnerStatus(
   }
   const detail = state === 'nobody' ? whyNobody(ip) : undefined;
   const reason = detail === undefined ? view.reason : `${view.reason}: ${detail}`;
-  return withConflict(ownership, { ip, state, owner, epoch, sinceMs, heir, reason });
+  return withObserved(ownership, { ip, state, owner, epoch, sinceMs, heir, reason });
 }
 
 /** Its kernel keeps its VIPs meanwhile. If lbd does not come back, the member soon counts as dead. */
@@ -240,9 +240,18 @@ function isRestarting({ standings }: OwnershipState, name: MemberName | undefine
   return standing?.member?.state === 'suspect' && standing.silence?.why === 'restarting';
 }
 
-/** Adds that another owner does not hold the address, or has to defend it, if it says so. */
-function withConflict(state: OwnershipState, status: OwnerStatus): OwnerStatus {
+/** Adds that the VIP does not answer, or that another owner says that it does not hold it or has to defend it. */
+function withObserved(state: OwnershipState, status: OwnerStatus): OwnerStatus {
   const { ip, owner } = status;
+  const silent = state.silentVips.get(ip);
+  if (silent !== undefined) {
+    const next = silent.moves > 0 ? '; a move did not help, so lbd waits before the next one' : '';
+    return {
+      ...status,
+      reason: `${owner} claims it, but ARP or NDP probes get no answer${next}`,
+      isSilent: true,
+    };
+  }
   const meta = status.state === 'theirs' ? state.members().get(owner as MemberName)?.meta : undefined;
   if (meta === undefined) return status;
   const more = '"lbctl status" there names the machine';

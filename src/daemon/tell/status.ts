@@ -285,6 +285,7 @@ function serviceProblems(sources: ProblemSources): readonly Problem[] {
 const SILENCE_WORDS: readonly (readonly [SilenceCode, (ip: Ip) => string])[] = [
   ['address-unowned', (ip) => `${ip} has no owner`],
   ['address-moving', (ip) => `${ip} has no owner now`],
+  ['address-silent', (ip) => `${ip} does not answer`],
   ['address-without-subnet', (ip) => `no host announces ${ip}`],
   ['address-conflict', (ip) => `${ip}: conflict`],
   ['address-not-here', (ip) => `${ip} is not announced here`],

@@ -37,7 +37,12 @@ const NO_OTHER_KNOWN = 'no other host is known yet that serves it';
 /** The kinds of problems of addresses that do not answer. */
 export type SilenceCode = Extract<
   ProblemCode,
-  'address-unowned' | 'address-moving' | 'address-without-subnet' | 'address-not-here' | 'address-conflict'
+  | 'address-unowned'
+  | 'address-moving'
+  | 'address-silent'
+  | 'address-without-subnet'
+  | 'address-not-here'
+  | 'address-conflict'
 >;
 
 type Known<T> = { readonly get: (ip: Ip) => T | undefined };
@@ -51,7 +56,9 @@ export type WhereFacts = {
     Pick<AddressStatus, 'state' | 'reason'> & Partial<Pick<AddressStatus, 'heldSinceMs'>>
   >;
   /** Undefined on a host that does not gossip. */
-  readonly owners: Known<Pick<OwnerStatus, 'state' | 'owner' | 'reason' | 'isInConflict'>> | undefined;
+  readonly owners:
+    | Known<Pick<OwnerStatus, 'state' | 'owner' | 'reason' | 'isInConflict' | 'isSilent'>>
+    | undefined;
   readonly unserved: readonly UnservedService[];
   /** For an address of a host that the Service has by a pool with `addresses = ["host"]`. */
   readonly ofHost?: ((ip: Ip, service: ServiceKey) => Where | undefined) | undefined;
@@ -99,6 +106,7 @@ function whereIsAddress(ip: Ip, facts: WhereFacts): Where {
   const problem = problemOf(planned, own, owner);
   if (planned?.kind === 'virtual') return whereIsVirtual(planned, problem, facts);
   if (owner?.isInConflict) return { reason: owner.reason ?? '', problem: 'address-conflict' };
+  if (owner?.isSilent) return { reason: owner.reason ?? '', problem: 'address-silent' };
   if (owner?.state === 'theirs') return { place: `on ${owner.owner}` };
   // This host also answers for an address that it defends against another machine.
   if (own?.state === 'held' || own?.heldSinceMs !== undefined) return { place: `on ${facts.host}` };

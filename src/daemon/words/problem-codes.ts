@@ -226,6 +226,16 @@ export const PROBLEM_KINDS = {
       'The line says what speaks against the first hosts: excluded, no endpoint of the Service there, no NIC in the subnet. Where no node has a usable endpoint, `kubectl -n NAMESPACE get pods,endpointslices` shows whether the Service has pods and which are ready. Where a host has no BGP session or no `kube-lb0`, `lbctl status` on that host says why.',
     remedy: 'lbctl explain {address}',
   },
+  'address-silent': {
+    severity: 'error',
+    topic: 'Addresses',
+    lines: ['{address} does not answer: {reason}'],
+    meaning:
+      'The owner of the VIP is alive, but ARP or NDP probes for the VIP get no answer, while another host or the gateway answers them. A standby takes the VIP. If it stays silent there, the next move waits for a minute, and then twice as long each time, up to an hour.',
+    action:
+      'If the VIP answers after the move, read the log of its former owner, and look there for ARP filters, VPN routes and programs that remove addresses. If it stays silent, check ARP inspection and anti-spoofing rules of the switch or hypervisor.',
+    remedy: 'lbctl explain {address}',
+  },
   'address-moving': {
     severity: 'warning',
     topic: 'Addresses',

@@ -10,6 +10,9 @@ import type { HandOver } from '../wire/message.ts';
  *
  *   accepted ──held──► taken ──"released", or TAKEN_TRIES──► (nothing)
  *      └──too late, or the wire or the kernel refused──► declined
+ *
+ * A decline is final for that offer. The owner asks the next standby at once, while copies of the offer may still wait in this
+ * host's socket. If this host accepted one of them, two hosts would take the VIP with the same epoch.
  */
 
 /** How often and how fast `taken` is repeated: both hosts have the address until it arrives. */
@@ -19,6 +22,8 @@ const TAKEN_RETRY_MS = 15;
 const TAKEN_GATHER_MS = 2;
 /** Addresses accepted at a time; what is offered beyond is declined, and offered again later. */
 const INCOMING_LIMIT = 4_096;
+/** Offers whose declines this host remembers. Each owner has at most two open offers for it. */
+const DECLINED_LIMIT = 256;
 
 type Batch = {
   readonly seq: number;
@@ -37,6 +42,8 @@ export class IncomingHandOvers {
   readonly #send: (to: Endpoint, message: HandOver) => void;
   readonly #batches = new Map<string, Batch>();
   readonly #pending = new Map<Ip, Batch>();
+  /** By offer, the oldest first. */
+  readonly #declined = new Map<string, Set<Ip>>();
 
   constructor(self: MemberName, settings: ElectionSettings, send: (to: Endpoint, message: HandOver) => void) {
     this.#self = self;
@@ -68,16 +75,18 @@ export class IncomingHandOvers {
     endpoint: Endpoint,
     now: Instant,
     judge: (claim: Claim) => 'accept' | 'decline' | Claim,
+    arrivedAt = now,
   ): readonly Ip[] {
     const key = keyOf(offer);
     const known = this.#batches.get(key);
-    const batch = known ?? this.#newBatch(offer, endpoint, now);
+    const batch = known ?? this.#newBatch(offer, endpoint, arrivedAt);
     const accepted: Ip[] = [];
     const declined: Claim[] = [];
     for (const claim of offer.claims) {
       if (batch.pending.has(claim.ip) || batch.taken.has(claim.ip)) continue;
       const verdict = this.#pending.size >= INCOMING_LIMIT ? 'decline' : judge(claim);
-      if (verdict === 'decline') declined.push(claim);
+      const isOver = now >= batch.expiresAt || this.#declined.get(key)?.has(claim.ip) === true;
+      if (verdict === 'decline' || (verdict === 'accept' && isOver)) declined.push(claim);
       else if (verdict === 'accept') {
         this.#pending.get(claim.ip)?.pending.delete(claim.ip);
         batch.pending.add(claim.ip);
@@ -88,7 +97,7 @@ export class IncomingHandOvers {
         batch.resendAt = now;
       }
     }
-    if (declined.length > 0) this.#send(endpoint, this.#message('declined', offer.seq, declined));
+    if (declined.length > 0) this.#sendDeclined(batch, declined);
     if (batch.taken.size > 0 && known !== undefined) batch.resendAt = now;
     if (batch.pending.size + batch.taken.size > 0) this.#batches.set(key, batch);
     return accepted;
@@ -118,7 +127,15 @@ export class IncomingHandOvers {
     const batch = this.#pending.get(ip);
     this.forget(ip);
     if (batch === undefined || standing === undefined) return;
-    this.#send(batch.endpoint, this.#message('declined', batch.seq, [standing]));
+    this.#sendDeclined(batch, [standing]);
+  }
+
+  #sendDeclined(batch: Batch, claims: readonly Claim[]): void {
+    const key = keyOf(batch);
+    this.#declined.set(key, new Set([...(this.#declined.get(key) ?? []), ...claims.map(({ ip }) => ip)]));
+    const [oldest] = this.#declined.size > DECLINED_LIMIT ? this.#declined.keys() : [];
+    if (oldest !== undefined) this.#declined.delete(oldest);
+    this.#send(batch.endpoint, this.#message('declined', batch.seq, claims));
   }
 
   /** Ends the hand-over of an address without a message: the owner knows, or is gone. */
@@ -175,9 +192,9 @@ export class IncomingHandOvers {
     if (batch.pending.size + batch.taken.size === 0) this.#batches.delete(keyOf(batch));
   }
 
-  #newBatch({ seq, from }: HandOver, endpoint: Endpoint, now: Instant): Batch {
+  #newBatch({ seq, from }: HandOver, endpoint: Endpoint, arrivedAt: Instant): Batch {
     // Expire before the owner's own timeout, so that two heirs never take the same address.
-    const expiresAt = after(now, this.#settings.handOverTimeoutMs * 0.8);
+    const expiresAt = after(arrivedAt, this.#settings.handOverTimeoutMs * 0.8);
     const pending = new Set<Ip>();
     return { seq, from, endpoint, pending, taken: new Map(), expiresAt, resendAt: NEVER, tries: 0 };
   }

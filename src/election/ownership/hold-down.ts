@@ -78,6 +78,14 @@ export class HoldDown {
     return keys.some((key) => this.#segments.get(key)?.doubt === undefined);
   }
 
+  /** Since when no peer confirms this host's claims on any of these segments; NEVER if it does not wait for that. */
+  unconfirmedSince(keys: readonly SegmentKey[]): Instant {
+    const since = keys
+      .map((key) => this.#segments.get(key))
+      .map((one) => (one?.doubt === 'paused' ? one.doubtedAt : NEVER));
+    return keys.length === 0 ? NEVER : (Math.max(...since) as Instant);
+  }
+
   /**
    * Whether this host may take addresses without an owner on one of these segments. The cold start waits for owners that
    * may still appear. `isOutlived`: this host has heard the owner, which is gone since, so it need not wait.

@@ -19,6 +19,8 @@ export type Standing = {
   /** The subnets that it had before they last changed, and when they did. */
   readonly formerSegments: readonly Segment[];
   readonly movedAt: Instant;
+  /** When it last came back, or got a subnet. */
+  readonly backAt: Instant;
 };
 
 export type StandingNews = {
@@ -95,10 +97,11 @@ export class OwnerHealth {
     const formerSegments = isMoved ? segments : before.formerSegments;
     const movedAt = isMoved ? now : before.movedAt;
     const wasHeard = before.wasHeard || this.#isHeard(name);
-    const standing: Standing = { member, silence, isGone, wasHeard, formerSegments, movedAt };
-    this.#known.set(name, standing);
     const isGrown = isMoved && member.meta.segments.length > segments.length;
     const isBack = !isGone && (before.isGone || before.member === undefined || isGrown);
+    const backAt = isBack ? now : before.backAt;
+    const standing: Standing = { member, silence, isGone, wasHeard, formerSegments, movedAt, backAt };
+    this.#known.set(name, standing);
     const concernsClaims =
       isBack ||
       isGone !== before.isGone ||
@@ -164,4 +167,5 @@ const UNKNOWN: Standing = {
   wasHeard: false,
   formerSegments: [],
   movedAt: instant(0),
+  backAt: instant(0),
 };

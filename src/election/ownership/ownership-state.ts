@@ -6,6 +6,7 @@ import type { OutgoingHandOvers } from './hand-over-out.ts';
 import type { HoldDown } from './hold-down.ts';
 import type { OwnClaims } from './own-claims.ts';
 import type { OwnerHealth } from './owner-health.ts';
+import type { SilentVips } from './silent-vips.ts';
 
 /** The live state of `Ownership`, read-only, for `explain.ts`. */
 export type OwnershipState = {
@@ -17,6 +18,7 @@ export type OwnershipState = {
   readonly standings: OwnerHealth;
   readonly settling: HoldDown;
   readonly outgoing: OutgoingHandOvers;
+  readonly silentVips: SilentVips;
   readonly members: () => ReadonlyMap<MemberName, Member>;
   /** Why this host and a member that counts as gone do not understand each other. */
   readonly refusal: (member: Member) => Refusal | undefined;

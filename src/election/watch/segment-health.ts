@@ -103,7 +103,10 @@ export class SegmentHealth {
   woke(forMs: number, now: Instant): void {
     this.isolation.woke(now);
     this.answers.woke();
-    if (this.isolation.hadPeers && !this.isolation.isolated) this.doubt(forMs, now);
+    // If each pause restarted a running confirmation, hosts that get the CPU in turns would never finish one. An answer from
+    // before this pause is safe: the ARP or NDP probes that follow every pause decide.
+    if (this.#confirmation.asking) this.advance(now);
+    else if (this.isolation.hadPeers && !this.isolation.isolated) this.doubt(forMs, now);
   }
 
   /** A neighbour acknowledged this host's heartbeat `beat.ackSeq`; until now it had acknowledged `knownSeq`. */

@@ -307,12 +307,11 @@ export class LocalDriver {
     const nic = this.#nics.find((known) => known.ifIndex === ifIndex);
     if (kind === 'announce') return batches.announce(nic, ip, form);
     if (nic === undefined) return;
-    if (isRoutine) return batches.probe(nic, ip, routineProbeFrame(nic.mac, ip));
     const frame =
       to === undefined
         ? probeFrame(nic.mac, ip)
         : unicastProbeFrame(nic.mac, ip, to, ownAddress(this.#machine.host(), nic, ip));
-    batches.probe(nic, ip, frame);
+    batches.probe(nic, ip, isRoutine ? routineProbeFrame(nic.mac, ip, frame) : frame);
   }
 
   /**

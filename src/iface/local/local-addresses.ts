@@ -137,6 +137,11 @@ export class LocalAddresses {
     return this.#held;
   }
 
+  /** For other frames that count towards the same limit. */
+  get pace(): FramePace {
+    return this.#pace;
+  }
+
   /** How long lbd's addresses stay in the kernel. */
   get lifetimes(): Pick<HeldAddresses, 'lifetimeMs' | 'lifetimeLeftMs' | 'lastRenewedAt' | 'roundMs'> {
     return this.#held;

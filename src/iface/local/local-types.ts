@@ -119,7 +119,7 @@ export type Effect =
       readonly ifIndex: IfIndex;
       /** Send the probe to this MAC alone; undefined asks the whole segment. */
       readonly to: Mac | undefined;
-      /** A probe for an address that this host holds. Other hosts need not hear it. */
+      /** This host does not mean to take the address, so lbd on other hosts need not hear the probe. */
       readonly isRoutine?: true;
       /** For announcements only. */
       readonly form?: Announcement['form'];

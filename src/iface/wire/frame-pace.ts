@@ -8,14 +8,15 @@ import type { IfIndex } from '../types.ts';
  * MAC of others.
  *
  *   urgent     never waits: a client or a Service waits for it. Report it with `sent()`
- *   check      waits only for the limit: it asks once more for the address of a new Service
+ *   check      waits only for the limit: it asks once more for the address of a new Service, or for a VIP that did not answer
  *   wanted     announces a new address, or repeats a probe for it
  *   round      asks whether another machine has taken an address that this host holds
+ *   verify     asks whether a VIP of a neighbour answers
  *   repeat     announces an address again
  *   spare      asks for addresses that no Service has yet
  *   reminder   announces an address that clients most likely know
  *
- * The last four leave room for urgent frames. When urgent frames alone exceed the limit, the port has none, or is off: then
+ * The last five leave room for urgent frames. When urgent frames alone exceed the limit, the port has none, or is off: then
  * nothing waits for it (`isOpen()`).
  *
  * Services often come in a batch, and each needs an urgent probe unless lbd probed its address ahead. So other frames leave
@@ -29,13 +30,14 @@ const ROOM = 12;
 /** In the first second of a batch of new Services, at most this many frames leave beside their probes. */
 const BESIDE_BATCH = 4;
 
-export type FrameNeed = 'check' | 'wanted' | 'round' | 'repeat' | 'spare' | 'reminder';
+export type FrameNeed = 'check' | 'wanted' | 'round' | 'verify' | 'repeat' | 'spare' | 'reminder';
 
 /** A frame may leave while fewer than `all` frames, and fewer than `own` of its need, have left in the last second. */
 const SHARES: Readonly<Record<FrameNeed, { readonly all: number; readonly own: number }>> = {
   check: { all: ROOM, own: ROOM },
   wanted: { all: ROOM, own: ROOM },
   round: { all: 9, own: 5 },
+  verify: { all: 10, own: 4 },
   repeat: { all: 8, own: 8 },
   spare: { all: 7, own: 5 },
   reminder: { all: 5, own: 5 },
@@ -121,6 +123,7 @@ export class FramePace {
       check: new Recent(),
       wanted: new Recent(),
       round: new Recent(),
+      verify: new Recent(),
       repeat: new Recent(),
       spare: new Recent(),
       reminder: new Recent(),

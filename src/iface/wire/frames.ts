@@ -13,11 +13,10 @@ export function probeFrame(mac: Mac, ip: Ip): Uint8Array {
 export const ROUTINE_MARK = 0x6c62_643f;
 
 /**
- * A probe for an address that this host holds. Its mark lets the kernels of the other hosts drop it before it wakes their lbd
+ * Marks a probe for an address that this host does not mean to take. The mark lets the kernels of the other hosts drop it before it wakes their lbd
  * (`io/wire.ts`). IPv6 needs no mark, because a NIC takes only solicitations for its own groups.
  */
-export function routineProbeFrame(mac: Mac, ip: Ip): Uint8Array {
-  const probe = probeFrame(mac, ip);
+export function routineProbeFrame(mac: Mac, ip: Ip, probe = probeFrame(mac, ip)): Uint8Array {
   if (familyOf(ip) === 'v6') return probe;
   return new ByteWriter(probe.length + 4).bytes(probe).u32(ROUTINE_MARK).finish();
 }

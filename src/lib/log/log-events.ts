@@ -382,6 +382,11 @@ export const LOG_EVENTS = {
     text: '{name} is heard over TCP only on {segment}',
     remedy: 'let UDP through between the hosts, on the port of `[gossip]`',
   },
+  'gossip.no-answer': {
+    level: 'warn',
+    text: '{name} claims {addresses}[ and {more} more], but ARP or NDP probes get no answer',
+    remedy: 'see `address-silent` in troubleshooting.md',
+  },
   'gossip.isolated': {
     level: 'warn',
     mayFollowPause: true,
@@ -483,6 +488,7 @@ export const LOG_EVENTS = {
         drained: 'is drained',
         yielding: 'leaves its addresses to others',
         'check-fails': 'fails the check of the address',
+        'no-answer': 'did not answer ARP or NDP probes',
         'check-late': 'gave no good answer to the check of the address in time',
       },
     },

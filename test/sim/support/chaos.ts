@@ -6,6 +6,7 @@ import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import type { CheckOptions } from './check.ts';
 import type { SimHost } from './host.ts';
 import { STRICT } from './invariants.ts';
+import { forbidOrphans } from './orphans.ts';
 import { allAlive } from './partition.ts';
 import { type Cluster, disagreement, mostMoves, seedsOf, vips } from './scenario.ts';
 import { World, type WorldOptions } from './world.ts';
@@ -21,6 +22,8 @@ const LIFETIMES_MS = [5_000, 10_000, 30_000];
 /** The longest lifetime, plus the delay of the kernel's expiry, plus one settle time. */
 const REST_MS = 45_000;
 const QUIET_MS = 5_000;
+/** With several faults at once, a host may have to wait for the longest lifetime, and then for standbys that rank before it. */
+const ORPHAN_MS = 45_000;
 /** How long two hosts may answer for one address after one of them came back. */
 const RETURN_MS = 2_000;
 
@@ -89,6 +92,7 @@ export class Chaos {
     this.world.invariants.limits = { ...STRICT, unheardMs };
     this.world.invariants.doubleLimit = (ip, hosts) => this.#doubleLimit(ip, hosts);
     this.world.want(this.#ips);
+    forbidOrphans(this.world, ORPHAN_MS);
     const { hosts, management, gateway } = options;
     this.#say(
       `${hosts} hosts, ${this.#ips.length} addresses, ${management ?? 'one network'}, gateway ${gateway}`,

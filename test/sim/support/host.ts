@@ -45,6 +45,7 @@ export class SimHost {
   #power: Power = 'on';
   #isStopped = false;
   #hasCarrier = true;
+  #isFiltered: (ip: Ip) => boolean = () => false;
   /** What the clock showed when the simulation began, minus the pauses that a virtual machine did not notice. */
   #clockFrom: number;
   readonly #clockRate: number;
@@ -133,7 +134,14 @@ export class SimHost {
   }
 
   answersFor(ip: Ip): boolean {
-    return this.#power === 'on' && this.kernel.has(ip);
+    return this.#power === 'on' && this.kernel.has(ip) && !this.#isFiltered(ip);
+  }
+
+  /** The host stops answering ARP for these VIPs, as with a filter in its kernel or switch port. lbd there cannot notice that. */
+  filter(isFiltered: (ip: Ip) => boolean): void {
+    this.#isFiltered = isFiltered;
+    this.world.noteChange(this);
+    this.#allChanged();
   }
 
   save(state: PersistentState): void {
@@ -250,7 +258,7 @@ export class SimHost {
   receive(frame: Frame, claim = claimOf(frame)): void {
     if (this.#power !== 'on') return;
     this.world.queue.note(this.index);
-    if (frame.kind === 'ask' && (this.kernel.has(frame.ip) || frame.ip === this.ip)) {
+    if (frame.kind === 'ask' && (this.answersFor(frame.ip) || frame.ip === this.ip)) {
       const answer: Frame = {
         kind: 'tell',
         ip: frame.ip,
@@ -261,7 +269,7 @@ export class SimHost {
       this.world.queue.in(ARP_ANSWER_MS, () => this.world.transmit(this, answer));
     }
     const { process } = this;
-    if (process === undefined) return;
+    if (process === undefined || frame.isRoutine) return;
     if (this.isRunning) process.claimHeard(NIC_INDEX, claim);
     else if (process.isInterestedIn(claim))
       this.#packetToProcess(() => this.process?.claimHeard(NIC_INDEX, claim));

@@ -55,6 +55,8 @@ type Ears = {
   /** By the index of each other host: when the last packet that it received from this host was sent. */
   readonly heardBy: (number | undefined)[];
   wokeAt: number;
+  /** The end of the pause that started the present or last confirmation of its claims. Further pauses do not restart that. */
+  doubtedAt: number;
   /** When it last sent an ARP probe for an address that it holds. */
   askedAt: number;
   /** When this process added each address to its kernel. */
@@ -105,6 +107,7 @@ export class Invariants {
       aloneAt: Number.NEGATIVE_INFINITY,
       heardBy: [],
       wokeAt: now,
+      doubtedAt: now,
       askedAt: now,
       addedAt: new Map(),
       lost: new Set(),
@@ -194,6 +197,7 @@ export class Invariants {
     const ears = this.#ears[host.index];
     if (ears === undefined) return;
     ears.wokeAt = this.#world.now;
+    if (host.process?.election.mayRenew(SEGMENTS.data) !== false) ears.doubtedAt = ears.wokeAt;
   }
 
   /** A host sends an ARP probe for an address. */
@@ -279,7 +283,7 @@ export class Invariants {
     if ((this.#programmedAt.get(request) ?? 0) < ears.wokeAt) return;
     if (this.#isDeaf(host, ears)) this.#breach(host, ip, `${op} while it hears nobody`);
     const provenAt = Math.max(ears.heardSentAt, ears.referenceAt);
-    const isProven = !ears.heardPeer || provenAt >= ears.wokeAt || host.pausedMs < MATTERING_PAUSE_MS;
+    const isProven = !ears.heardPeer || provenAt >= ears.doubtedAt || host.pausedMs < MATTERING_PAUSE_MS;
     // In a cluster of two, neither host can tell which one is cut off. Both go on without an answer.
     if (!isProven && this.#releases(host))
       this.#breach(host, ip, `${op} after a pause, before anybody answered`);
@@ -369,7 +373,7 @@ export class Invariants {
   #isOverFloor(host: SimHost, ip: Ip, owner: MemberName): void {
     const other = this.#hostNamed(owner);
     const mouth = other && this.#ears[other.index];
-    if (other?.process === undefined || mouth === undefined || !other.kernel.has(ip)) return;
+    if (other?.process === undefined || mouth === undefined || !other.answersFor(ip)) return;
     const { takeoverFloorMs } = other.process.settings;
     if (this.#world.now - mouth.startedAt < LIFE_MS) return;
     // The owner came back, or its lbd resumed, while it was being probed. The heir may not be the first to hear that.

@@ -226,7 +226,8 @@ export class SimProcess {
     if (claim.ip === GATEWAY_IP) {
       this.#host.world.invariants.heardReference(this.#host);
       this.#step({ kind: 'reference-heard', segment: SEGMENTS.data, isReply: claim.isReply === true });
-    } else if (this.#failover.isConcernedBy(claim, ifIndex, this.#host.clock()))
+    }
+    if (this.#failover.isConcernedBy(claim, ifIndex, this.#host.clock()))
       this.#step({ kind: 'claim-heard', ifIndex, claim });
   }
 
@@ -315,7 +316,7 @@ export class SimProcess {
     });
   }
 
-  #transmit({ frame, ip, to }: Frame): void {
+  #transmit({ frame, ip, to, isRoutine }: Frame): void {
     const host = this.#host;
     const isAnnouncement = frame === 'announce';
     host.world.transmit(host, {
@@ -324,6 +325,7 @@ export class SimProcess {
       senderIp: isAnnouncement ? ip : undefined,
       senderMac: host.mac,
       to,
+      ...(isRoutine && { isRoutine }),
     });
   }
 

@@ -24,6 +24,8 @@ export type Frame = {
   readonly senderMac: Mac;
   /** Undefined for a broadcast. */
   readonly to: Mac | undefined;
+  /** A probe that kernels answer, and that lbd's socket filter drops. */
+  readonly isRoutine?: true;
 };
 
 export type WorldOptions = {

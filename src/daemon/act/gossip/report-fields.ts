@@ -33,6 +33,7 @@ const WARNINGS: ReadonlySet<Report['kind']> = new Set([
   'name-conflict',
   'verdict',
   'udp-lost',
+  'no-answer',
   'isolated',
   'paused',
   'superseded',

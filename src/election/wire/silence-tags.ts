@@ -1,0 +1,43 @@
+import type { Ip } from '../../lib/ip.ts';
+import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
+import { MAX_UNREADY } from './message.ts';
+import { hashText } from './rank.ts';
+
+/** The tags in a member's list `unready` (`unready.ts`) by which it reports VIPs of its neighbours that do not answer. */
+
+/** `isAll`: no VIP of the owner answers on that segment. Otherwise `ips` do not. */
+export type SilenceReport = {
+  readonly owner: MemberName;
+  readonly segment: SegmentKey;
+  readonly isAll: boolean;
+  readonly ips: ReadonlySet<Ip>;
+};
+
+/** Marks a member with reports, so that readers need not hash anything for other members. */
+export const HAS_SILENCE = hashText('silence');
+/** Marks an owner that has a report against it, so that readers hash only the VIPs of that owner. */
+export const ownerTag = (owner: MemberName): number => hashText(`silence of ${owner}`);
+export const segmentTag = (owner: MemberName, key: SegmentKey): number =>
+  hashText(`silence of ${owner} on ${key}`);
+export const vipTag = (owner: MemberName, ip: Ip): number => hashText(`silence of ${owner} at ${ip}`);
+
+/** The most important first. */
+export function silenceTags(reports: readonly SilenceReport[]): readonly number[] {
+  if (reports.length === 0) return [];
+  const whole = reports.filter(({ isAll }) => isAll);
+  const single = reports.filter(({ isAll }) => !isAll);
+  return [
+    HAS_SILENCE,
+    ...whole.flatMap(({ owner, segment }) => [ownerTag(owner), segmentTag(owner, segment)]),
+    ...single.flatMap(({ owner, ips }) => [ownerTag(owner), ...ips.values().map((ip) => vipTag(owner, ip))]),
+  ];
+}
+
+/** Adds as many of the tags as fit. They displace nothing. */
+export function withSilence(unready: MemberMeta['unready'], tags: readonly number[]): MemberMeta['unready'] {
+  if (unready === 'all') return unready;
+  // One place is for the weight of a member that is booting.
+  const fitting = tags.slice(0, Math.max(0, MAX_UNREADY - 1 - (unready?.length ?? 0)));
+  if (fitting.length === 0) return unready;
+  return [...new Set([...(unready ?? []), ...fitting])].sort((left, right) => left - right);
+}
