@@ -55,10 +55,11 @@ export function isSweptBy(
   redirects: readonly Redirect[],
   sweepOf: (node: NodeName) => Sweep | undefined,
 ): (flow: Flow) => boolean {
-  const byVip = Map.groupBy(redirects, ({ vip }) => vip);
+  const nodes = new Map<string, NodeName>();
+  for (const { vip, protocol, port, dead } of redirects)
+    for (const { ip, node } of dead.flat()) nodes.set(`${vip} ${protocol} ${port} ${ip}`, node);
   return ({ vip, protocol, port, pod, isAnswered }) => {
-    const redirect = byVip.get(vip)?.find((each) => each.protocol === protocol && each.port === port);
-    const node = redirect?.dead.flat().find(({ ip }) => ip === pod)?.node;
+    const node = nodes.get(`${vip} ${protocol} ${port} ${pod}`);
     const sweep = node && sweepOf(node);
     return sweep === 'all' || (sweep === 'unanswered' && protocol === IPPROTO_TCP && !isAnswered);
   };

@@ -1,9 +1,9 @@
 import type { Election } from '../../../election/election.ts';
+import type { Segment } from '../../../election/types.ts';
 import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
 import { ownAddress } from '../../../iface/host/own-address.ts';
 import type { NodeName } from '../../../kube/types.ts';
 import { lifeOf, segmentsOf } from '../kept-connections/former-hosts.ts';
-import type { Station } from './node-probes.ts';
 
 /**
  * The nodes whose lbd is silent or has exited, and those of `dead` that are still booting. Each has one address for every NIC that this
@@ -13,8 +13,8 @@ export function missedNodes(
   swim: Pick<Election['swim'], 'members' | 'silence'>,
   host: HostView,
   dead: ReadonlySet<NodeName>,
-): Map<NodeName, readonly Station[]> {
-  const missed = new Map<NodeName, readonly Station[]>();
+): Map<NodeName, readonly Segment[]> {
+  const missed = new Map<NodeName, readonly Segment[]>();
   const running: NodeName[] = [];
   for (const member of swim.members().values()) {
     const node = member.meta.node as NodeName;
@@ -32,7 +32,7 @@ export function missedNodes(
   return missed;
 }
 
-function canProbe({ ip }: Station, host: HostView): boolean {
+function canProbe({ ip }: Segment, host: HostView): boolean {
   const selection = selectNic(ip, host);
   const source = selection.kind === 'nic' ? ownAddress(host, selection.nic, ip) : undefined;
   // Bridges that are private to a host have the same address on all of them.

@@ -1,4 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
+import { segmentKey } from '../../../../election/segment-key.ts';
+import type { Segment } from '../../../../election/types.ts';
 import { KUBE_IPVS_DEVICE } from '../../../../iface/host/nic-selection.ts';
 import type { WireClaim } from '../../../../iface/wire/wire-claims.ts';
 import type { NodeName, Service } from '../../../../kube/types.ts';
@@ -15,7 +17,7 @@ import { KernelWork } from '../../forwarding/io/kernel-work.ts';
 import type { Peers } from '../../kept-connections/feature.ts';
 import { isSweptBy, type Sweep } from '../flows.ts';
 import { missedNodes } from '../missed-nodes.ts';
-import { NodeProbes, type Station } from '../node-probes.ts';
+import { NodeProbes } from '../node-probes.ts';
 import { type Candidate, findCandidates, NO_REDIRECTS, planRedirects, type Redirect } from '../redirects.ts';
 import { explainDeadNodes, type Figures, type HostObstacle } from '../status.ts';
 import { isOutdated } from '../view-age.ts';
@@ -45,6 +47,13 @@ export type DeadNodesOptions = Pick<
   readonly askProxy: () => Promise<number | undefined>;
 };
 
+type Avoided = {
+  /** Which flows to the node have been deleted. */
+  swept?: Sweep;
+  /** This host was cut off meanwhile, so the node may be alive, and its connections may survive. */
+  wasIsolated?: boolean;
+};
+
 /** Keeps connections away from the pods of dead nodes: probes the nodes, writes the rules, and then clears conntrack. */
 export class DeadNodes implements Part {
   readonly problemCode = 'dead-nodes';
@@ -63,11 +72,11 @@ export class DeadNodes implements Part {
   #stopChecking: () => void = () => {};
   #addresses: AddressPlan['addresses'] = [];
   /** The nodes that lbd probes. */
-  #missed: ReadonlyMap<NodeName, readonly Station[]> = new Map();
+  #missed: ReadonlyMap<NodeName, readonly Segment[]> = new Map();
   /** What the kernel has. */
   #plan = NO_REDIRECTS;
-  /** The nodes whose pods it avoids, and which of their flows have been deleted. */
-  readonly #avoided = new Map<NodeName, { swept?: Sweep }>();
+  /** The nodes whose pods it avoids. */
+  readonly #avoided = new Map<NodeName, Avoided>();
   #refusal: string | undefined;
   #mayRetry = false;
   /** The time of day at which the watches last worked; undefined before their first lists. */
@@ -116,6 +125,7 @@ export class DeadNodes implements Part {
 
   /** A short freeze of a node may have been ruled out. */
   answersChanged(): void {
+    for (const [node, state] of this.#avoided) state.wasIsolated ||= this.#isIsolatedFrom(node);
     if (this.#avoided.size > 0) this.#sweeping.schedule();
   }
 
@@ -202,7 +212,7 @@ export class DeadNodes implements Part {
     const swim = this.#isInCluster ? election()?.swim : undefined;
     const missed =
       swim === undefined
-        ? new Map<NodeName, readonly Station[]>()
+        ? new Map<NodeName, readonly Segment[]>()
         : missedNodes(swim, host(), this.#probes.silent);
     const view = { addresses: this.#addresses, services: services(), slices: endpointSlices().values() };
     const found =
@@ -246,20 +256,25 @@ export class DeadNodes implements Part {
 
   async #sweep(): Promise<void> {
     const { peers, driver, logger } = this.#options;
-    const sweeps = new Map<NodeName, Sweep>();
+    const sweeps = new Map<NodeName, { readonly state: Avoided; readonly sweep: Sweep }>();
     for (const [node, state] of this.#avoided) {
       const ips = this.#ipsOf(node);
-      const sweep = ips.some((ip) => peers.answers(ip)) ? 'unanswered' : 'all';
+      const sweep = state.wasIsolated || ips.some((ip) => peers.answers(ip)) ? 'unanswered' : 'all';
       if (ips.length === 0 || state.swept === 'all' || state.swept === sweep) continue;
-      state.swept = sweep;
-      sweeps.set(node, sweep);
+      sweeps.set(node, { state, sweep });
     }
     if (sweeps.size === 0) return;
     // A node may return while conntrack is read.
-    const sweepOf = (node: NodeName) => (this.#avoided.has(node) ? sweeps.get(node) : undefined);
+    const sweepOf = (node: NodeName) => (this.#avoided.has(node) ? sweeps.get(node)?.sweep : undefined);
     const flows = await driver.deleteFlows(isSweptBy(this.#plan.redirects, sweepOf));
+    for (const { state, sweep } of sweeps.values()) state.swept = sweep;
     this.#flows += flows;
     if (flows > 0) logger.info({ nodes: [...sweeps.keys()].join(', '), flows }, 'dead-nodes.reset');
+  }
+
+  #isIsolatedFrom(node: NodeName): boolean {
+    const watch = this.#options.election()?.watch;
+    return this.#missed.get(node)?.every(({ subnet }) => watch?.isIsolated(segmentKey(subnet))) === true;
   }
 
   #ipsOf(node: NodeName) {

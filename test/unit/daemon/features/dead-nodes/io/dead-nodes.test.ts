@@ -37,6 +37,9 @@ function running(context: TestContext) {
   const world = {
     links: [] as { readonly name: string }[],
     mayBeFrozen: true,
+    isIsolated: false,
+    failedSweeps: 0,
+    canSweep: true,
     watchError: undefined as string | undefined,
     proxyChangedAtMs: 1,
     proxyQuestions: 0,
@@ -44,12 +47,15 @@ function running(context: TestContext) {
     rules: [] as readonly Redirect[],
     deleted: [] as string[],
   };
-  const meta = { node: 'dead', segments: [{ ip: '10.0.0.2', mac: '02:00:00:00:00:02' }] };
+  const meta = {
+    node: 'dead',
+    segments: [{ ip: '10.0.0.2', mac: '02:00:00:00:00:02', subnet: NIC.subnets[0] }],
+  };
   const members = new Map([['dead', { name: 'dead', state: 'dead', meta }]]);
   const swim = { members: () => members, silence: () => undefined };
   const nodes = new DeadNodes({
     currentConfig: () => ({ host: { node: 'alive' } }),
-    election: () => ({ swim }),
+    election: () => ({ swim, watch: { isIsolated: () => world.isIsolated } }),
     endpointSlices: () => new Map([['web', slice('web', PODS)]]),
     services: () => new Map([[WEB.key, WEB]]),
     nodes: () => new Map([['alive', {}]]),
@@ -72,6 +78,10 @@ function running(context: TestContext) {
         return refusal;
       },
       deleteFlows: async (isSwept: (flow: Flow) => boolean) => {
+        if (!world.canSweep) {
+          world.failedSweeps += 1;
+          throw new Error('ENOBUFS');
+        }
         const swept = Object.entries(FLOWS).filter(([, flow]) => isSwept({ vip: VIP, ...flow } as Flow));
         world.deleted = swept.map(([name]) => name);
         return swept.length;
@@ -95,6 +105,26 @@ test('established connections are reset only when a freeze is ruled out', async 
   await until('the second sweep', () => world.deleted.length > 1);
   assert.deepEqual(world.deleted, ['connecting', 'established']);
   assert.deepEqual(nodes.figures, { nodes: 1, services: 1, flows: 3 });
+});
+
+test('a host that was cut off resets no established connection, also just after it is back', async (context) => {
+  const { world, nodes } = running(context);
+  Object.assign(world, { isIsolated: true, mayBeFrozen: false, canSweep: false });
+  await until('a sweep while cut off', () => world.failedSweeps > 0);
+  Object.assign(world, { isIsolated: false, canSweep: true });
+  nodes.answersChanged();
+  await until('a sweep after that', () => world.deleted.length > 0);
+  assert.deepEqual(world.deleted, ['connecting']);
+});
+
+test('a sweep that fails is repeated', async (context) => {
+  const { world, nodes } = running(context);
+  Object.assign(world, { mayBeFrozen: false, canSweep: false });
+  await until('a failure', () => world.failedSweeps > 0);
+  world.canSweep = true;
+  nodes.schedule();
+  await until('a sweep', () => world.deleted.length > 0);
+  assert.deepEqual(world.deleted, ['connecting', 'established']);
 });
 
 test('without the API server, the rules stay until kube-proxy knows more than lbd', async (context) => {
