@@ -196,7 +196,7 @@ export class VipVerifier {
       send(inquiry.ip, probe === 'unicast' ? watched.mac : undefined);
       return;
     }
-    const ip = probe === 'other' ? this.#next(watched, now, inquiry.ip) : this.#nextWitness(watched);
+    const ip = probe === 'other' ? this.#other(watched, inquiry, now) : this.#nextWitness(watched);
     if (ip !== undefined && send(ip)) (probe === 'other' ? inquiry.others : inquiry.witnesses).add(ip);
   }
 
@@ -239,16 +239,26 @@ export class VipVerifier {
   }
 
   /** The owner's next VIP that should answer and is not reported yet. */
-  #next(watched: Watched, now: Instant, except?: Ip): Ip | undefined {
+  #next(watched: Watched, now: Instant): Ip | undefined {
     const owned = this.#options.election.ownership.claims().ownedBy(watched.owner);
     // One more, for the end of the set.
     for (let left = owned.size + 1; left > 0; left--) {
       watched.cursor ??= owned.values();
       const { done, value: ip } = watched.cursor.next();
       if (done) watched.cursor = undefined;
-      else if (ip !== except && !watched.ips.has(ip) && this.#isDue(watched, ip, now)) return ip;
+      else if (!watched.ips.has(ip) && this.#isDue(watched, ip, now)) return ip;
     }
     return undefined;
+  }
+
+  /** The same, a third of the owner's claims further each time. Adjacent VIPs often share a pool, and so a cause of silence. */
+  #other(watched: Watched, inquiry: Inquiry, now: Instant): Ip | undefined {
+    const owned = [...this.#options.election.ownership.claims().ownedBy(watched.owner)];
+    const distance = Math.round((owned.length * (inquiry.others.size + 1)) / 3);
+    const start = (owned.indexOf(inquiry.ip) + distance) % owned.length;
+    return [...owned.slice(start), ...owned.slice(0, start)].find(
+      (ip) => ip !== inquiry.ip && !watched.ips.has(ip) && this.#isDue(watched, ip, now),
+    );
   }
 
   #nextWitness(watched: Watched): Ip | undefined {

@@ -98,6 +98,21 @@ test('one silent VIP among many is found, and handed over alone', () => {
   });
 });
 
+test('a few adjacent silent VIPs do not move the other VIPs of their owner', () => {
+  forSeeds(seeds(50, 3), (seed) => {
+    const { world, first } = settledCluster({ seed, hosts: 3, addresses: 60 });
+    const owner = ownerOf(world, first);
+    const observer = world.hosts.find((host) => host !== owner)?.process?.election;
+    const name = observer?.ownership.claims().get(first)?.owner;
+    assert.ok(observer !== undefined && name !== undefined);
+    const silent = [...observer.ownership.claims().ownedBy(name)].slice(0, 3);
+    const claims = countClaims(world);
+    owner.filter((ip) => silent.includes(ip));
+    world.run(60_000);
+    assert.deepEqual(new Map(claims), new Map(silent.map((ip) => [ip, 1])));
+  });
+});
+
 test('a standby that is no neighbour of the owner takes a silent VIP by the report of one that is', () => {
   forSeeds(seeds(50, 3), (seed) => {
     const { world, first } = settledCluster({ seed, hosts: 7, addresses: 1 });
@@ -132,6 +147,16 @@ test('a VIP that stays silent after the move is reported, and further moves back
       [],
     );
   });
+});
+
+test('moves back off also when many VIPs are silent on every host', () => {
+  const { world, ips } = settledCluster({ seed: 1, hosts: 3, addresses: 30, gateway: true });
+  const silent = ips.slice(0, 20);
+  const claims = countClaims(world);
+  for (const host of world.hosts) host.filter((ip) => silent.includes(ip));
+  world.run(300_000);
+  // The back-off allows three moves in that time. A report that covers all VIPs of an owner can add one.
+  assert.ok(Math.max(...claims.values()) <= 4, `moves: ${[...claims.values()]}`);
 });
 
 test('nothing is reported or moved where the network drops all probes', () => {

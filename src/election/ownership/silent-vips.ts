@@ -16,6 +16,9 @@ const FIRST_BACK_OFF_MS = 60_000;
 const LONGEST_BACK_OFF_MS = 3_600_000;
 /** A report against the new owner within this many verification intervals means that the move did not help. */
 const REMEMBERED_INTERVALS = 8;
+/** Moved VIPs are verified in turn, so each further one adds to that time, up to a limit. */
+const INTERVALS_PER_VIP = 2;
+const MOST_REMEMBERED_INTERVALS = 40;
 
 /** How often a host verifies one VIP of each neighbour. Slower failure detection slows this down, too. */
 export function verifyIntervalMs(settings: ElectionSettings): number {
@@ -43,7 +46,6 @@ export type SilentVipsOptions = {
 
 export class SilentVips {
   readonly #options: SilentVipsOptions;
-  readonly #rememberMs: number;
   /** The lists of live members that have reports. */
   readonly #reports = new Map<MemberName, readonly number[]>();
   /** Bounded by the wanted VIPs. */
@@ -54,7 +56,6 @@ export class SilentVips {
 
   constructor(options: SilentVipsOptions) {
     this.#options = options;
-    this.#rememberMs = REMEMBERED_INTERVALS * verifyIntervalMs(options.settings);
   }
 
   get(ip: Ip): SilentVip | undefined {
@@ -128,7 +129,11 @@ export class SilentVips {
   }
 
   #isOver({ endedAt }: Entry, now: Instant): boolean {
-    return now - endedAt > this.#rememberMs;
+    const intervals = REMEMBERED_INTERVALS + INTERVALS_PER_VIP * (this.#entries.size - 1);
+    return (
+      now - endedAt >
+      Math.min(intervals, MOST_REMEMBERED_INTERVALS) * verifyIntervalMs(this.#options.settings)
+    );
   }
 
   #forget(ip: Ip): void {
