@@ -1,6 +1,7 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { familyOf, type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
+import type { Instant } from '../../../lib/time.ts';
 import type { Endpoint, MemberName, SegmentKey } from '../../types.ts';
 import { decodeMessage, encodeMessage } from '../../wire/codec.ts';
 import type { Hello, Message, State } from '../../wire/message.ts';
@@ -32,6 +33,7 @@ export type LinksOptions = {
   readonly envelope: Envelope;
   readonly filter: SourceFilter;
   readonly logger: Logger;
+  readonly nowMs: () => Instant;
   /** The first messages of a push/pull and of a watch connection. */
   readonly state: () => State;
   readonly hello: () => Hello;
@@ -198,7 +200,8 @@ export class Links {
       readonly onEnd: (how: LinkEnd) => void;
     },
   ): Link {
-    const { logger, onKeyJudged } = this.#options;
+    const { logger, nowMs, onKeyJudged } = this.#options;
+    const startedAt = nowMs();
     const family = familyOf(to.ip);
     let isOpen = false;
     let isAnswered = false;
@@ -222,7 +225,9 @@ export class Links {
       onEnd: (how, failure) => {
         logger.debug({ to: to.ip, how, failure }, 'gossip.connection.ended');
         // A host that cannot read this one's preamble sends its own, then closes. Nobody else knows a key of this host.
-        if (!isAnswered) onKeyJudged(to.ip, isOpen && how !== 'timeout');
+        // It does so at once. A later close may be its own timeout, because one of the two hosts stalled.
+        const isPrompt = nowMs() - startedAt < OPEN_MS / 2;
+        if (!isAnswered) onKeyJudged(to.ip, isOpen && how !== 'timeout' && isPrompt);
         events.onEnd(how);
       },
     });

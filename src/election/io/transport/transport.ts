@@ -127,6 +127,7 @@ export class Transport {
       ...options,
       envelope: this.#envelope,
       filter: this.#filter,
+      nowMs: this.#nowMs,
       onMessage: (message, link) => this.#deliverFromLink(message, link),
       onRefused: (why, from) => this.#refuse(why, from),
       onKeyJudged: (by, isRefused) => this.#keyJudged(by, isRefused),

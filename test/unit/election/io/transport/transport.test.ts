@@ -501,6 +501,21 @@ test('a host learns that another one refuses its key, until that one accepts it'
   assert.deepEqual(bob.transport.refusals(60_000), [], 'the warning ends with its cause');
 });
 
+test('a peer that closes a connection after a stall does not count as refusing the key', async () => {
+  let stalledMs = 0;
+  const alice = await start('alice', ALICE_IP, { nowMs: () => after(nowMs(), stalledMs) });
+  const server = createServer((socket) => {
+    stalledMs = 2_000;
+    socket.resume().end(new SealedStream(new Envelope('default', KEYS)).preamble());
+  });
+  closers.push(() => server.close());
+  server.listen(PORT, BOB_IP);
+  await once(server, 'listening');
+  alice.watch(new Host('bob', BOB_IP));
+  await alice.event('closed');
+  assert.deepEqual([[...alice.transport.refusing], alice.warnings], [[], []]);
+});
+
 test('refusals() has every sender, up to a limit for each reason', async () => {
   const bob = await start('bob', BOB_IP);
   const senders = Array.from({ length: 66 }, (_, index) => `127.0.1.${index + 1}` as Ip);
