@@ -18,6 +18,7 @@ export const BENCHES: Readonly<Record<string, () => Promise<{ run(figures: Figur
   operations: () => import('./operations.ts'),
   ownership: () => import('./ownership.ts'),
   'ownership-connections': () => import('./ownership-connections.ts'),
+  'ownership-silent': async () => ({ run: (await import('./ownership.ts')).runSilent }),
   package: () => import('./package.ts'),
   'real-cluster': () => import('./real-cluster.ts'),
   released: () => import('./released.ts'),

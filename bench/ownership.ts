@@ -66,6 +66,11 @@ export async function runSeven(figures: Figures): Promise<void> {
   await idle(recorderOf(figures, ''), { hosts, services: hosts, mostPercent: 1 });
 }
 
+/** One VIP only: with more of them, a second silence counts for longer as a move that did not help. */
+export async function runSilent(figures: Figures): Promise<void> {
+  await withCluster(3, (cluster) => silence(cluster, recorderOf(figures, '')));
+}
+
 function recorderOf(figures: Figures, before: string): Record {
   return (name, value, unit, atMost, against = '') =>
     figures.record({
@@ -83,7 +88,6 @@ async function faults(cluster: Cluster, record: Record): Promise<void> {
   await restart(cluster, record);
   await freeze(cluster, record);
   await drain(cluster, record);
-  await silence(cluster, record);
   await lossy(cluster, record);
   await blocked(cluster, record);
 }
