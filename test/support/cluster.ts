@@ -29,6 +29,9 @@ const FORWARDING = { 'net.ipv4.ip_forward': '1' };
  */
 const NO_DRAIN = 'drain_on_stop = false';
 
+/** In `gossip`, this line selects the shipped profile `wan` in place of `PATIENT_TIMERS`. */
+export const SLOW_TIMERS = 'profile = "wan"';
+
 export type ClusterOptions = {
   readonly hosts: number;
   readonly pool?: readonly string[];
@@ -102,7 +105,7 @@ export class Cluster {
       this.#options.toml ?? '',
       '[gossip]',
       lines.includes('drain_on_stop') ? lines : `${lines}\n${NO_DRAIN}`,
-      this.#options.timers ?? PATIENT_TIMERS,
+      this.#options.timers ?? (lines.includes(SLOW_TIMERS) ? '' : PATIENT_TIMERS),
       '[[pool]]',
       'name = "default"',
       `addresses = ${pool}`,
