@@ -154,7 +154,7 @@ function unheard({ subnet }: SegmentStatus): Problem {
 }
 
 function doubt({ subnet }: SegmentStatus): Problem {
-  const text = `this host was paused: it waits until a neighbour on ${subnet} confirms which addresses it owns`;
+  const text = `this host was paused or cut off: it waits until a neighbour on ${subnet} confirms which addresses it owns`;
   return problem('host-paused', text);
 }
 

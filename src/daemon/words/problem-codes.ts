@@ -112,13 +112,13 @@ export const PROBLEM_KINDS = {
     severity: 'warning',
     topic: 'Hosts',
     lines: [
-      'this host was paused: it waits until a neighbour on {subnet} confirms which addresses it owns',
+      'this host was paused or cut off: it waits until a neighbour on {subnet} confirms which addresses it owns',
       'this host was paused for {time} ms lately, and misses answers of other hosts',
     ],
     meaning:
-      'This host did not run for a moment: a snapshot or migration of a virtual machine, or no processor time. Others may have taken its addresses meanwhile, so it asks before it renews them. For 10 s after a long pause, this problem replaces those that blame the network for missing answers.',
+      'This host did not run for a moment (a VM snapshot or migration, or no CPU time), or its neighbours did not hear it. Others may have taken its VIPs meanwhile, so it asks before it renews them. For 10 s after a long pause, this problem replaces those that blame the network for missing answers.',
     action:
-      'It goes away by itself. If it comes back, exempt the host from live migration, or give it more processor time.',
+      'It goes away by itself. If it comes back, exempt the host from live migration, or give it more CPU time. If it stays, check with `ip route get` that packets to the other hosts leave by the NIC of that subnet, and not through a VPN.',
     remedy: 'lbctl members',
   },
   'host-slow': {

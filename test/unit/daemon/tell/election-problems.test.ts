@@ -71,7 +71,7 @@ const CASES: readonly (readonly [Partial<ElectionProblemSources>, string])[] = [
   ],
   [
     segmentWith({ confirmed: false }),
-    'warning: this host was paused: it waits until a neighbour on 192.0.2.0/24 confirms which addresses it owns',
+    'warning: this host was paused or cut off: it waits until a neighbour on 192.0.2.0/24 confirms which addresses it owns',
   ],
   [
     electionWith({ nameConflict: ['192.0.2.1 port 7946', '192.0.2.9 port 7946'] }),

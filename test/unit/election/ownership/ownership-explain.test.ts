@@ -66,7 +66,10 @@ test('viewAddress() says what an address waits for', () => {
   deaf.want(wantedOf([IP]));
   for (const [doubt, reason] of [
     ['unheard', 'this host has heard no other host in this subnet yet'],
-    ['paused', 'this host was paused and waits until a neighbour confirms which addresses it owns'],
+    [
+      'paused',
+      'this host was paused or cut off, and waits until a neighbour confirms which addresses it owns',
+    ],
   ] as const) {
     deaf.do(deaf.host(0), () => deaf.host(0).ownership.doubtsChanged(new Map([[SEGMENT, doubt]]), deaf.now));
     deaf.run(SETTINGS.settleMs);
