@@ -236,13 +236,22 @@ protocol bgp uplink { connect delay time 1; local ${host.ip} as 64512; neighbor 
       }
       for (const { routes } of [first, second, core])
         assert.deepEqual(routes.lossesSince(vipOf(host), sinceMs), [], service.output);
-      await host.ipBatch([`route replace default via ${second.host.ip}`]);
-      await waitForPeer(host, `gateway ${first.host.ip}`, isUp);
+    });
+
+    test('follows when the gateways swap their roles, although no session changes', async () => {
+      for (const [gateway, former] of [
+        [second, first],
+        [first, second],
+        [second, first],
+      ] as const) {
+        await host.ipBatch([`route replace default via ${gateway.host.ip}`]);
+        await waitForPeer(host, `gateway ${former.host.ip}`, isUp);
+        await recordedAsFormer(former);
+      }
     });
 
     test('is enough to restart lbd without the API server', async () => {
       const sinceMs = labTimeMs();
-      await recordedAsFormer(first);
       const cut = await lab.lab.segment().drop({ from: host, match: 'tcp dport 6443' });
       await service.restart('kill');
       await waitFor(

@@ -55,7 +55,7 @@ export type SpeakerOptions = {
   readonly readPassword: (file: string) => Uint8Array;
   readonly logger: Logger;
   readonly random: () => number;
-  /** The state of a session changed. */
+  /** The state of a session changed, or whether its peer is a former gateway. */
   readonly onChange: () => void;
   /** A peer was sent new routes or withdrawals. */
   readonly onAdvertised: () => void;
@@ -224,6 +224,7 @@ export class Speaker {
       const upAt = lastUp(session, known?.upAt) ?? (isFormer ? bootTimeMs() : undefined);
       this.#peers.set(key, { target, rules, session, scopeId, before, bfd, excess: NO_KEYS, upAt, isFormer });
       session.hostChanged();
+      if (known !== undefined && known.isFormer !== isFormer) this.#options.onChange();
     }
     this.#problems = [...problems, ...failures];
     this.#bfd.set(this.#bfdTargets(), this.#remainingBfd);
