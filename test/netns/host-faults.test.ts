@@ -153,8 +153,8 @@ describe('a running lbd', { skip: SKIP }, () => {
     await held(lbd, ip);
     await onNic(host, ip);
     await scenario.ping(ip);
-    // lbd sends the Event when it can reach the API server again.
-    await scenario.event('web', /^NotAnnounced: .*eth0.* is down/);
+    // Not the Event: it is lost if the API server is out of reach, as it is without this NIC.
+    await lbd.waitForLog('address.waiting', { ip, why: 'no-interface' });
     // Pull the cable: the carrier goes, the addresses of the host stay.
     await scenario.lab.segment().carrierDown(host);
     await inState(lbd, ip, 'no-interface');
