@@ -139,6 +139,8 @@ export class Election {
       this.#ownership.deadline(),
       this.#duplicateOwners.deadline(),
     );
+    // A heartbeat would tell the neighbours that the announced restart is over.
+    if (event.kind === 'farewell') return this.#out.splice(0).filter((effect) => !isHeartbeat(effect));
     return this.#out.length === 0 ? NOTHING : this.#out.splice(0);
   }
 
@@ -492,3 +494,7 @@ function keysOf({ segments }: MemberMeta): ReadonlySet<SegmentKey> {
 }
 
 const NOTHING: readonly Effect[] = [];
+
+function isHeartbeat(effect: Effect): boolean {
+  return 'message' in effect && effect.message.kind === 'heartbeat';
+}

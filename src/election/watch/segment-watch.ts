@@ -214,8 +214,10 @@ export class SegmentWatch {
   farewell(message: Farewell, now: Instant): void {
     const session = this.#session(message.from);
     // A farewell of an older incarnation may have been delayed or replayed on the path: it does not excuse silence now.
-    if (session !== undefined && message.incarnation >= session.incarnation)
-      session.excuse(message, this.#context.takeoverFloorMs, now);
+    if (session === undefined || message.incarnation < session.incarnation) return;
+    session.excuse(message, this.#context.takeoverFloorMs, now);
+    // The end of its connection arrives on another socket, and may have been read first.
+    if (session.connection === 'verifying') this.#connections.closeForNow(session, now);
   }
 
   #learn(session: NeighbourSession, beat: Heartbeat, gapMs: number, now: Instant): void {

@@ -137,6 +137,19 @@ test('Watch judges a host that does not return from an announced restart, so tha
   }
 });
 
+test('Watch accepts the announcement of a restart that it reads after the end of the connection', () => {
+  const network = settled({ hosts: 5 });
+  const host = network.host(2);
+  network.killProcess(host);
+  for (const other of network.hosts) other.watch.watchClosed(host.name, DATA, 'fin', network.clock(other));
+  farewell(network, host, 'restarting', 3_000);
+  network.run(4_000);
+  assert.deepEqual(
+    network.of('verdict').map(({ silence }) => silence.why),
+    ['restarting', 'restarting'],
+  );
+});
+
 test('Watch does not judge a host that announced that it leaves', () => {
   const network = settled({ hosts: 5 });
   const host = network.host(2);
