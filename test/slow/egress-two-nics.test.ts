@@ -97,10 +97,11 @@ describe('pods on nodes with two NICs', { skip: SKIP }, () => {
     assert.ok(host);
     const own = `${addressOn(host, 'eth1')}/24`;
     await host.ipBatch([`addr del ${own} dev eth1`]);
-    const { ip } = await lab.serve('apart', cluster.hosts, {
+    const { ip, owner } = await lab.serve('apart', cluster.hosts, {
       annotations: { 'lbd.io/addresses': ON_SAN },
     });
-    await lab.untilSeenAs(ip, cluster.others(host), { server: BY_ROUTE });
+    // The other host cannot verify its path: that takes a third host or a gateway in the subnet.
+    await lab.untilSeenAs(ip, [owner], { server: BY_ROUTE });
     await untilExplained('apart', /this host is not in the subnet of the address/);
     assert.equal((await lab.seen(host, 'tcp', { server: BY_DEFAULT }))?.ip, host.ip);
     await host.ipBatch([`addr add ${own} dev eth1`]);
