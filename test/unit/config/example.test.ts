@@ -21,9 +21,12 @@ const KEYS: readonly Key[] = TABLES.flatMap((table) =>
   table.keys.map(([name, schema]) => ({ table, name, schema })),
 );
 
-/** The header as the example has it: commented out if the table has an effect. A [[pool]] without keys has none. */
+/** Some release does not know them, and would refuse the file after a downgrade. */
+const NEWER_TABLES: ReadonlySet<string> = new Set(['[egress]', '[dead_nodes]']);
+
+/** The header as the example has it: commented out if the table is newer, or has an effect. A [[pool]] without keys has none. */
 function headerOf({ header, isOptional }: SchemaTable): string {
-  return isOptional && header !== '[[pool]]' ? `#${header}` : header;
+  return NEWER_TABLES.has(header) || (isOptional && header !== '[[pool]]') ? `#${header}` : header;
 }
 
 /** The prose directly above the first line that starts with `start`, below the header of its table, as one line. */
@@ -91,6 +94,8 @@ test('parseConfig() names the right table when a key is uncommented but its tabl
     ['#v4 = 24', '[pool.aggregate], whose line'],
     ['#"shop/web" = ', '[pool.reserve], whose line'],
     ['#name = "eth1"', '[[interface]], whose line'],
+    ['#enabled = false', '[egress], whose line'],
+    ['#enabled = true', '[dead_nodes], whose line'],
     ['#seeds = []', '[gossip], whose line'],
     ['#router_id = "192.0.2.10"', '[bgp], whose line'],
     ['#ttl_security = false', '[[bgp.peer]], whose line'],

@@ -1,0 +1,18 @@
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { test } from 'node:test';
+import { NO_RELEASED } from '../../support/released.ts';
+import { loadReleased, RELEASES } from './releases.ts';
+
+const SHIPPED = readFileSync(new URL('../../../etc/lbd.toml.example', import.meta.url), 'utf8');
+
+// A downgrade keeps an edited /etc/lbd.toml, and lbd refuses a table that it does not know, even an empty one.
+for (const [release, commit] of RELEASES)
+  test(`${release} accepts the shipped lbd.toml`, { skip: NO_RELEASED }, async () => {
+    const { parseConfig } = await loadReleased<typeof import('../../../src/config/parse.ts')>(
+      'src/config/parse.ts',
+      commit,
+    );
+    const parsed = parseConfig(SHIPPED, 'lbd.toml', { hostName: 'edge' });
+    assert.deepEqual(parsed.ok ? [] : parsed.error, []);
+  });
