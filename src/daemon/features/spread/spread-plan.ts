@@ -188,7 +188,7 @@ export class SpreadPlanner {
     const first = this.#firsts.get(subnet);
     if (first === undefined || compareIps(ip, first.ip) < 0) this.#firsts.set(subnet, address);
     this.#nics.set(nic.ifIndex, nic.name);
-    const spreadHosts = bucketHostsOf(address);
+    const spreadHosts = bucketHostsOf({ ...address, spreadHosts: targetsOf(address) });
     if (spreadHosts.every((host) => host.ip === undefined)) return;
     const shares = this.shares.indexOf(keyOf(spreadHosts), () => ({
       family,
@@ -218,6 +218,22 @@ export class SpreadPlanner {
       },
     };
   }
+}
+
+/**
+ * The hosts to which this one forwards new connections. If it is no node, it needs some even while another owner serves the VIP alone:
+ * it may take the VIP over before its next plan, and would refuse all connections.
+ */
+function targetsOf({
+  spreadHosts,
+  able,
+  obstacles,
+  hosts,
+  isLimited,
+}: SpreadAddress): ReadonlySet<MemberName> {
+  const self = hosts.find(({ ip }) => ip === undefined)?.name;
+  if (spreadHosts.size > 0 || isLimited === true || self === undefined) return spreadHosts;
+  return spreadHostsOf(able, obstacles, self, false);
 }
 
 /**

@@ -65,6 +65,15 @@ test('an address that one host serves alone is searched for connections, and not
   assert.equal(search.addresses.length, 1);
 });
 
+test('a host that is no node has the rules for a VIP that another owner serves alone, in case it takes the VIP over', () => {
+  const [h1, h2] = ['h1', 'h2'] as [MemberName, MemberName];
+  const alone = { owner: h2, able: new Set([h2]), spreadHosts: new Set<MemberName>() };
+  const targets = (obstacles: SpreadAddress['obstacles']) =>
+    planOf(address(1, 20, { ...alone, obstacles })).spread.shares.map(({ buckets }) => [...new Set(buckets)]);
+  assert.deepEqual(targets(new Map([[h1, 'no-node']])), [['10.0.1.2']]);
+  assert.deepEqual(targets(new Map()), []);
+});
+
 test('a search begins at the host that served the address alone, if that host passes packets on or owns the address', () => {
   const lone = (search: SearchRole, owner: string) => {
     const { hosts: two } = address(1, 20);
