@@ -207,8 +207,9 @@ describe('lbd that holds an address', { skip: SKIP }, () => {
         timeoutMs: 180_000,
         describe: 'a keepalive of the new lbd',
       });
-      assert.equal(events().filter(({ event }) => event === 'up').length, 1);
-      assert.ok(events().every(({ event }) => event !== 'down'));
+      const changes = events().flatMap(({ event }) => (event === 'up' || event === 'down' ? event : []));
+      const journal = await machine.output('journalctl --no-pager -o short-monotonic -u lbd -n 60');
+      assert.deepEqual(changes, ['up'], `${JSON.stringify(events())}\n${journal}`);
 
       await machine.run('systemctl stop lbd');
       await receiver.waitForLine((line) => line.includes('"down"'));
