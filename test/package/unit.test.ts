@@ -67,6 +67,7 @@ const KEPT: Readonly<Record<string, string>> = {
   OOMScoreAdjust: '-900',
   MemorySwapMax: '0',
   Slice: 'lbd.slice',
+  KillMode: 'mixed',
 };
 
 for (const [directive, value] of Object.entries(KEPT)) {
