@@ -40,7 +40,7 @@ test('an upgrade from the released version fails no connection and moves no VIP'
   for (const node of cluster.nodes) {
     const pid = () => node.type('systemctl show --value -p MainPID lbd');
     const former = await pid();
-    await installPackage(node);
+    await node.type('apt install -y -o Dpkg::Options::=--force-confold ./build/lbd_*.deb');
     assert.notEqual(await pid(), former);
     await joined(cluster);
   }
