@@ -252,6 +252,7 @@ protocol bgp uplink { connect delay time 1; local ${host.ip} as 64512; neighbor 
 
     test('is enough to restart lbd without the API server', async () => {
       const sinceMs = labTimeMs();
+      await recordedAsFormer(first);
       const cut = await lab.lab.segment().drop({ from: host, match: 'tcp dport 6443' });
       await service.restart('kill');
       await waitFor(

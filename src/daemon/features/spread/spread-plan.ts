@@ -221,7 +221,7 @@ export class SpreadPlanner {
 }
 
 /**
- * The hosts to which this one forwards new connections. If it is no node, it needs some even while another owner serves the VIP alone:
+ * The hosts to which this one forwards new connections. If it is not a node, it needs some even while another owner serves the VIP alone:
  * it may take the VIP over before its next plan, and would refuse all connections.
  */
 function targetsOf({

@@ -65,7 +65,7 @@ test('an address that one host serves alone is searched for connections, and not
   assert.equal(search.addresses.length, 1);
 });
 
-test('a host that is no node has the rules for a VIP that another owner serves alone, in case it takes the VIP over', () => {
+test('a host that is not a node has the rules for a VIP that another owner serves alone, in case it takes the VIP over', () => {
   const [h1, h2] = ['h1', 'h2'] as [MemberName, MemberName];
   const alone = { owner: h2, able: new Set([h2]), spreadHosts: new Set<MemberName>() };
   const targets = (obstacles: SpreadAddress['obstacles']) =>
