@@ -9,6 +9,7 @@ import {
   NFT_NG_RANDOM,
   NFT_PAYLOAD_CSUM_INET,
   NFT_PAYLOAD_CSUM_NONE,
+  NFT_PAYLOAD_L4CSUM_PSEUDOHDR,
   NFT_PAYLOAD_NETWORK_HEADER,
   NFT_REG_VERDICT,
   NFT_REJECT_TCP_RST,
@@ -23,6 +24,7 @@ import {
   NFTA_CT_DIRECTION,
   NFTA_CT_DREG,
   NFTA_CT_KEY,
+  NFTA_CT_SREG,
   NFTA_DATA_VALUE,
   NFTA_DATA_VERDICT,
   NFTA_DUP_SREG_ADDR,
@@ -62,6 +64,7 @@ import {
   NFTA_NG_MODULUS,
   NFTA_NG_TYPE,
   NFTA_PAYLOAD_BASE,
+  NFTA_PAYLOAD_CSUM_FLAGS,
   NFTA_PAYLOAD_CSUM_OFFSET,
   NFTA_PAYLOAD_CSUM_TYPE,
   NFTA_PAYLOAD_DREG,
@@ -98,7 +101,11 @@ export function conntrack(key: number, register: number): Attribute {
   return expression('ct', [NFTA_CT_DREG, register], [NFTA_CT_KEY, key]);
 }
 
-/** The same for a value that each direction has: that of the packets that the client sends, as it sent the first one. */
+export function setConntrack(key: number, register: number): Attribute {
+  return expression('ct', [NFTA_CT_SREG, register], [NFTA_CT_KEY, key]);
+}
+
+/** Reads a value that each direction has: that of the packets that the client sends, as it sent the first one. */
 export function originalConntrack(key: number, register: number): Attribute {
   const original = Uint8Array.of(0);
   return expression('ct', [NFTA_CT_DREG, register], [NFTA_CT_KEY, key], [NFTA_CT_DIRECTION, original]);
@@ -133,11 +140,15 @@ export function payload({ header, offset, length }: Field, register: number): At
   );
 }
 
-/** Writes into the network header. `checksumAt`: where its checksum is, if it has one. */
+/**
+ * Writes into the network header. `checksumAt`: where its checksum is, if it has one. `isAddress`: the checksum of TCP or UDP covers the
+ * field, too.
+ */
 export function setPayload(
   { offset, length }: Field,
   register: number,
   checksumAt: number | undefined,
+  isAddress = false,
 ): Attribute {
   return expression(
     'payload',
@@ -147,6 +158,7 @@ export function setPayload(
     [NFTA_PAYLOAD_LEN, length],
     [NFTA_PAYLOAD_CSUM_TYPE, checksumAt === undefined ? NFT_PAYLOAD_CSUM_NONE : NFT_PAYLOAD_CSUM_INET],
     [NFTA_PAYLOAD_CSUM_OFFSET, checksumAt ?? 0],
+    [NFTA_PAYLOAD_CSUM_FLAGS, isAddress ? NFT_PAYLOAD_L4CSUM_PSEUDOHDR : 0],
   );
 }
 
@@ -201,9 +213,10 @@ export function verdict(code: number, chain?: string): Attribute {
   );
 }
 
-/** Sends a copy of the packet to the station with the address in one register, over the NIC in the other. */
-export function duplicate(address: number, nic: number): Attribute {
-  return expression('dup', [NFTA_DUP_SREG_ADDR, address], [NFTA_DUP_SREG_DEV, nic]);
+/** Sends a copy of the packet to the station with the address in one register, over the NIC in the other, or else by its route. */
+export function duplicate(address: number, nic?: number): Attribute {
+  const device: readonly Attribute[] = nic === undefined ? [] : [[NFTA_DUP_SREG_DEV, nic]];
+  return expression('dup', [NFTA_DUP_SREG_ADDR, address], ...device);
 }
 
 /** Sends the frame on to the station with the address in one register, over the NIC in the other, and ends its way here. */

@@ -53,6 +53,8 @@ export const PASSED_TTL_MIN = 8;
 /** `ct state`: NF_CT_STATE_INVALID_BIT and NF_CT_STATE_BIT(IP_CT_NEW) (net/netfilter/nf_conntrack.h). */
 export const STATE_INVALID = 1;
 export const STATE_NEW = 8;
+/** NF_CT_STATE_UNTRACKED_BIT. */
+export const STATE_UNTRACKED = 64;
 const TCP_FLAGS_AT = 13;
 export const TCP_SYN = 0x02;
 export const TCP_ACK = 0x10;
@@ -118,12 +120,7 @@ export function ofUnknownConnections(family: Family): readonly {
     {
       comment: 'in the middle of a connection that began on another host',
       isError: false,
-      expressions: [
-        ...inState(STATE_NEW),
-        conntrack(NFT_CT_STATUS, NFT_REG_1),
-        ...hasBits(NFT_REG_1, u32Host(IPS_CONFIRMED), false),
-        ...isNoFirstPacket(),
-      ],
+      expressions: [...inState(STATE_NEW), ...isUnconfirmed(), ...isNoFirstPacket()],
     },
     // To conntrack, no connection begins with FIN or RST. Other packets have numbers that do not fit: a client uses a port again after 60 s,
     // and conntrack remembers for 120 s that an earlier connection from that port has ended here.
@@ -184,6 +181,16 @@ export function setTtl(family: Family, ttl: number): readonly Attribute[] {
     bitwise(NFT_REG_4, Uint8Array.of(0, 0xff), Uint8Array.of(ttl, 0)),
     setPayload(field, NFT_REG_4, IPV4_CHECKSUM_AT),
   ];
+}
+
+/** Changes the destination of this packet alone: conntrack does not learn of it. */
+export function setDestination(family: Family, register: number): Attribute {
+  return setPayload(destination(family), register, family === 'v4' ? IPV4_CHECKSUM_AT : undefined, true);
+}
+
+/** The first packet of a connection, until it has passed all hooks. */
+export function isUnconfirmed(): readonly Attribute[] {
+  return [conntrack(NFT_CT_STATUS, NFT_REG_1), ...hasBits(NFT_REG_1, u32Host(IPS_CONFIRMED), false)];
 }
 
 /** To the host in NFT_REG_3. */

@@ -1,21 +1,42 @@
 import {
+  NF_DROP,
+  NFT_CMP_EQ,
   NFT_CT_DST_IP,
   NFT_CT_DST_IP6,
   NFT_CT_PROTO_DST,
+  NFT_CT_ZONE,
+  NFT_META_OIF,
   NFT_PAYLOAD_TRANSPORT_HEADER,
   NFT_REG_1,
   NFT_REG_3,
 } from '../../../../iface/netfilter/netfilter-constants.ts';
 import type { Attribute, NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
 import {
+  compare,
   destinationNat,
+  duplicate,
+  immediate,
   lookup,
+  meta,
   originalConntrack,
   payload,
+  setConntrack,
   sourceNat,
+  u32Host,
+  verdict,
 } from '../../../../iface/netfilter/nft-expressions.ts';
 import { NftTable, TYPE } from '../../../../iface/netfilter/nft-table.ts';
-import { destination, FAMILIES, keyRegister, ofProtocol } from '../../../../iface/netfilter/passing-rules.ts';
+import {
+  destination,
+  FAMILIES,
+  inState,
+  isUnconfirmed,
+  keyRegister,
+  ofProtocol,
+  STATE_UNTRACKED,
+  setDestination,
+  source,
+} from '../../../../iface/netfilter/passing-rules.ts';
 import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { addressAndPort } from './spread-table.ts';
@@ -26,6 +47,10 @@ import { addressAndPort } from './spread-table.ts';
  *
  * Each connection goes to the host's own address, where its server listens, also on the owner: so it goes on when the owner changes. While
  * that server fails, new connections go to the server of another host.
+ *
+ * The host's firewall decides first, without DNAT: firewalld accepts every connection that has one. So the first packet goes round twice.
+ *
+ *   prerouting ─► before-firewall ─► INPUT chains of the host ─► after-firewall ─► a copy: track ─► output (DNAT) ─► postrouting
  *
  * Change the elements, never the table: a connection that begins without its rule ends when the owner changes.
  */
@@ -48,6 +73,13 @@ const ARRIVING = { number: 0, priority: -100, type: 'nat' } as const;
 export const OF_THIS_HOST = { number: 3, priority: -100, type: 'nat' } as const;
 /** NF_INET_POST_ROUTING; shortly before NF_IP_PRI_NAT_SRC, where network plugins hide the addresses of pods. */
 export const LEAVING = { number: 4, priority: 95, type: 'nat' } as const;
+/** NF_INET_LOCAL_IN, around all other chains. Only conntrack's confirmation has a later priority. */
+const BEFORE_FIREWALL = { number: 1, priority: -1_000 };
+const AFTER_FIREWALL = { number: 1, priority: 2 ** 31 - 2 };
+/** NF_INET_LOCAL_OUT with NF_IP_PRI_RAW. */
+const BEFORE_CONNTRACK = { number: 3, priority: -300 };
+const LOOPBACK_IFINDEX = 1;
+const ORIGINAL_ADDRESS = { v4: NFT_CT_DST_IP, v6: NFT_CT_DST_IP6 };
 
 export function* replaceServerTable(
   family: Family,
@@ -59,33 +91,76 @@ export function* replaceServerTable(
   yield* table.replace();
   yield table.set('servers', { id: 1, ...byPort });
   yield table.set('own-address', { id: 2, ...byPort });
+  yield table.set('ports', { id: 3, key: byPort.key, keyBytes: byPort.keyBytes });
+  yield table.set('addresses', { id: 4, key: [type], keyBytes: bytes });
   yield* addServers(family, served);
-  for (const [chain, hook] of [
-    ['prerouting', ARRIVING],
-    ['output', OF_THIS_HOST],
-  ] as const) {
-    yield table.chain(chain, hook);
-    yield table.rule(chain, undefined, [
-      ...ofProtocol(IPPROTO_TCP),
-      payload(destination(family), NFT_REG_1),
-      payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 0)),
-      lookup('servers', NFT_REG_1, NFT_REG_3),
-      destinationNat(NFT_REG_3, number),
-    ]);
-  }
+  yield* firewallPass(family);
+  yield table.chain('output', OF_THIS_HOST);
+  yield table.rule('output', undefined, [
+    ...packetDestination(family),
+    lookup('servers', NFT_REG_1, NFT_REG_3),
+    destinationNat(NFT_REG_3, number),
+  ]);
   yield table.chain('postrouting', LEAVING);
-  yield table.rule('postrouting', 'answers have to come back through this host', [
-    ...ofProtocol(IPPROTO_TCP),
+  const fromHere = [
     ...originalDestination(family),
     lookup('own-address', NFT_REG_1, NFT_REG_3),
     sourceNat(NFT_REG_3, number),
+  ];
+  yield table.rule('postrouting', 'the VIP may move away from a local client', [
+    payload(source(family), NFT_REG_1),
+    lookup('addresses', NFT_REG_1, undefined),
+    ...fromHere,
+  ]);
+  yield table.rule('postrouting', 'the server of this host sees the client, whatever a CNI masquerades', [
+    ...toThisHost(),
+    ...originalDestination(family),
+    lookup('ports', NFT_REG_1, undefined),
+    payload(source(family), NFT_REG_3),
+    sourceNat(NFT_REG_3, number),
+  ]);
+  yield table.rule('postrouting', 'answers have to come back through this host', fromHere);
+}
+
+/** Shows the first packet of each connection to the firewall, and sends it to `output` if the firewall accepts it. */
+function* firewallPass(family: Family): Iterable<NetfilterRequest> {
+  const table = TABLES[family];
+  yield table.chain('prerouting', ARRIVING);
+  yield table.rule('prerouting', 'deliver it locally, also if another host has the VIP', [
+    ...packetDestination(family),
+    lookup('own-address', NFT_REG_1, NFT_REG_3),
+    setDestination(family, NFT_REG_3),
+  ]);
+  const isFirst = [...isUnconfirmed(), ...originalDestination(family)];
+  yield table.chain('before-firewall', BEFORE_FIREWALL);
+  yield table.rule('before-firewall', 'the firewall sees the packet as the client sent it', [
+    ...isFirst,
+    lookup('ports', NFT_REG_1, undefined),
+    originalConntrack(ORIGINAL_ADDRESS[family], NFT_REG_1),
+    setDestination(family, NFT_REG_1),
+  ]);
+  yield table.chain('after-firewall', AFTER_FIREWALL);
+  yield table.rule('after-firewall', 'accepted: a copy begins the connection', [
+    ...isFirst,
+    lookup('own-address', NFT_REG_1, NFT_REG_3),
+    duplicate(NFT_REG_3),
+    verdict(NF_DROP),
+  ]);
+  yield table.chain('track', BEFORE_CONNTRACK);
+  yield table.rule('track', 'the kernel marks a copy as untracked; setting a zone undoes that', [
+    ...inState(STATE_UNTRACKED),
+    // Not the copies that a search passes to other hosts.
+    ...toThisHost(),
+    ...packetDestination(family),
+    lookup('ports', NFT_REG_1, undefined),
+    immediate(NFT_REG_1, Uint8Array.of(0, 0)),
+    setConntrack(NFT_CT_ZONE, NFT_REG_1),
   ]);
 }
 
 /** Replaces the elements. The kernel makes all changes at once, so no connection misses them. */
 export function* changeServers(family: Family, served: readonly ServedAddress[]): Iterable<NetfilterRequest> {
-  yield TABLES[family].empty('servers');
-  yield TABLES[family].empty('own-address');
+  for (const set of ['servers', 'own-address', 'ports', 'addresses']) yield TABLES[family].empty(set);
   yield* addServers(family, served);
 }
 
@@ -99,12 +174,34 @@ function* addServers(family: Family, served: readonly ServedAddress[]): Iterable
     served.map((one) => ({ key: addressAndPort(one), value: ipToBytes(one[value]) }));
   yield* table.add('servers', elements('server'));
   yield* table.add('own-address', elements('here'));
+  yield* table.add(
+    'ports',
+    served.map((one) => ({ key: addressAndPort(one) })),
+  );
+  yield* table.add(
+    'addresses',
+    served.map(({ ip }) => ({ key: ipToBytes(ip) })),
+  );
 }
 
-/** Puts the address and the port that the client asked for into NFT_REG_1 and behind it. */
+function toThisHost(): readonly Attribute[] {
+  return [meta(NFT_META_OIF, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, u32Host(LOOPBACK_IFINDEX))];
+}
+
+/** Puts the address and the port of a TCP packet into NFT_REG_1 and behind it. */
+function packetDestination(family: Family): readonly Attribute[] {
+  return [
+    ...ofProtocol(IPPROTO_TCP),
+    payload(destination(family), NFT_REG_1),
+    payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 0)),
+  ];
+}
+
+/** The same for those that the client asked for. */
 function originalDestination(family: Family): readonly Attribute[] {
   return [
-    originalConntrack(family === 'v4' ? NFT_CT_DST_IP : NFT_CT_DST_IP6, NFT_REG_1),
+    ...ofProtocol(IPPROTO_TCP),
+    originalConntrack(ORIGINAL_ADDRESS[family], NFT_REG_1),
     originalConntrack(NFT_CT_PROTO_DST, keyRegister(family, 0)),
   ];
 }
