@@ -18,6 +18,7 @@ import { staticAddressProblems } from './static-addresses.ts';
 import { withoutEmptyTables } from './toml/empty-tables.ts';
 import { createLocator, type Locator } from './toml/locate.ts';
 import { type Layer, type MergedDocument, mergeLayers } from './toml/merge.ts';
+import { withShippedPool } from './toml/shipped-pool.ts';
 import { parseToml, type TomlTable } from './toml/syntax.ts';
 import { commentedHeadersAbove, type KnownTables, type Surroundings } from './toml/unknown-keys.ts';
 import type { ConfigProblem, LoadedConfig } from './types.ts';
@@ -68,7 +69,7 @@ export function parseConfigFiles(
 }
 
 function toLayer({ file, text: written }: ConfigText, problems: ConfigProblem[]): Layer {
-  const text = withoutEmptyTables(written);
+  const text = withoutEmptyTables(withShippedPool(written));
   // Parse the file a second time for line numbers only if a message needs one.
   let locator: Locator | undefined;
   const locate: Locator = (path) => {

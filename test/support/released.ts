@@ -11,6 +11,9 @@ const RELEASED = '4329bb10b4e982d5fa86c2a1148dc4db139df04f';
 /** Earlier releases, which may still run on some hosts of a cluster. */
 export const OLDER_RELEASES = { f07af1c8: 'f07af1c86b6691c9c1bd79adb548e20e1b514201' } as const;
 
+/** Version 0.1.0. */
+export const FIRST_RELEASE = '04aa40e6c2a5766fff9051352e0fd027c3d30097';
+
 const ROOT = join(import.meta.dirname, '../..');
 
 /** Why it cannot run here; false when it can. A clone without history lacks its commit. */

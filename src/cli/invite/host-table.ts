@@ -1,4 +1,5 @@
 import { withoutEmptyTables } from '../../config/toml/empty-tables.ts';
+import { withShippedPool } from '../../config/toml/shipped-pool.ts';
 import { parseToml, type TomlTable } from '../../config/toml/syntax.ts';
 import { toToml } from '../render/render-config.ts';
 
@@ -38,7 +39,7 @@ export function isUntouched(text: string): boolean {
 }
 
 function tablesOf(text: string): TomlTable | undefined {
-  const parsed = parseToml(withoutEmptyTables(text));
+  const parsed = parseToml(withoutEmptyTables(withShippedPool(text)));
   return parsed.ok ? parsed.value : undefined;
 }
 

@@ -24,9 +24,9 @@ const KEYS: readonly Key[] = TABLES.flatMap((table) =>
 /** Some release does not know them, and would refuse the file after a downgrade. */
 const NEWER_TABLES: ReadonlySet<string> = new Set(['[egress]', '[dead_nodes]']);
 
-/** The header as the example has it: commented out if the table is newer, or has an effect. A [[pool]] without keys has none. */
+/** The header as the example has it: commented out if the table is newer, or has an effect. */
 function headerOf({ header, isOptional }: SchemaTable): string {
-  return NEWER_TABLES.has(header) || (isOptional && header !== '[[pool]]') ? `#${header}` : header;
+  return NEWER_TABLES.has(header) || isOptional ? `#${header}` : header;
 }
 
 /** The prose directly above the first line that starts with `start`, below the header of its table, as one line. */
@@ -61,10 +61,12 @@ test("the example with the '#' taken off the lines of a pool has that pool", () 
     ['name', 'addresses'],
     ['name', 'addresses', 'auto_assign', 'interfaces'],
   ]) {
+    // With three keys or more, the header is uncommented, too.
+    const start = keys.length > 2 ? EXAMPLE.replace('#[[pool]]', '[[pool]]') : EXAMPLE;
     const text = keys.reduce((edited, key) => {
       const from = edited.indexOf('[[pool]]');
       return edited.slice(0, from) + edited.slice(from).replace(`#${key} =`, `${key} =`);
-    }, EXAMPLE);
+    }, start);
     const parsed = parseConfig(text, 'f', { hostName: 'edge' });
     assert.ok(parsed.ok, parsed.ok ? '' : parsed.error.map(formatProblem).join('\n'));
     assert.deepEqual(parsed.value.warnings, []);

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { NO_RELEASED } from '../../support/released.ts';
+import { FIRST_RELEASE, NO_RELEASED } from '../../support/released.ts';
 import { loadReleased, RELEASES } from './releases.ts';
 
 const SHIPPED = readFileSync(new URL('../../../etc/lbd.toml.example', import.meta.url), 'utf8');
 
 // A downgrade keeps an edited /etc/lbd.toml, and lbd refuses a table that it does not know, even an empty one.
-for (const [release, commit] of RELEASES)
+for (const [release, commit] of [...RELEASES, ['the release 04aa40e', FIRST_RELEASE]])
   test(`${release} accepts the shipped lbd.toml`, { skip: NO_RELEASED }, async () => {
     const { parseConfig } = await loadReleased<typeof import('../../../src/config/parse.ts')>(
       'src/config/parse.ts',
