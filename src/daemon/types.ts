@@ -341,6 +341,16 @@ export type OwnerStatus = {
   readonly isDefended?: true;
   /** How many other hosts serve its connections, too ([local] spread). Absent when the owner serves them alone. */
   readonly otherSharers?: number;
+  /** Only on the owner of such a VIP, and only if it had connections. */
+  readonly measured?: MeasuredStatus;
+};
+
+/** The recent TCP connections to a VIP with `spread`, as the owner's kernel counted them. */
+export type MeasuredStatus = {
+  readonly connections: number;
+  readonly forMs: number;
+  /** Shares are from 0 to 1. Empty without connections. */
+  readonly hosts: readonly { readonly name: string; readonly share: number; readonly planned: number }[];
 };
 
 /** `GET /v1/events?after=ID&subject=TEXT`: what happened on this host since lbd started, the oldest first. */
@@ -501,9 +511,11 @@ export type AddressExplanation = {
 export type SpreadStatus = {
   /** What keeps the owner from sharing; absent when it shares. */
   readonly obstacle?: string;
+  /** Only on the owner. */
+  readonly measured?: MeasuredStatus;
   readonly hosts: readonly {
     readonly name: string;
-    /** Its part of all new connections, from 0 to 1. */
+    /** Its planned part of all new connections, from 0 to 1. */
     readonly share: number;
     /** Why it has none. */
     readonly reason?: string;

@@ -39,16 +39,15 @@ describe('the firewall decides about an [[address]] with spread as it does witho
       // As the owner passes packets on to a host without the VIP.
       clients.ip(`route add ${prefix}${VIP} via ${prefix}${HERE}`);
     }
-    // The first three rules are firewalld's. A CNI masquerades whatever it takes for a pod.
+    // The first three rules are firewalld's, and the fourth is ufw's. A CNI masquerades whatever it takes for a pod.
     const allowed = FAMILIES.map(
-      ({ match, prefix }) =>
-        `${match} saddr ${prefix}${ALLOWED} ${match} daddr ${prefix}${VIP} iifname eth0 accept`,
+      ({ match, prefix }) => `${match} saddr ${prefix}${ALLOWED} iifname eth0 accept`,
     );
     run(
       'nft',
       `table inet host {
         chain input { type filter hook input priority 10; ct state established,related accept; ct status dnat accept; iifname lo accept
-          ${allowed.join('; ')}; tcp dport ${PORT} reject with tcp reset; }
+          fib daddr type != { local, multicast } drop; ${allowed.join('; ')}; tcp dport ${PORT} reject with tcp reset; }
         chain postrouting { type nat hook postrouting priority 100; tcp dport ${PORT} masquerade; }
       }`,
     );
@@ -67,7 +66,7 @@ describe('the firewall decides about an [[address]] with spread as it does witho
     });
   }
 
-  for (const { name, prefix, length } of FAMILIES) {
+  for (const { name, match, prefix, length } of FAMILIES) {
     const at = (last: number) => `${prefix}${last}` as Ip;
     const serveBy = async (last: number) =>
       assert.equal(
@@ -81,6 +80,15 @@ describe('the firewall decides about an [[address]] with spread as it does witho
       assert.deepEqual(await outcomes(), [at(ALLOWED), 'ECONNREFUSED']);
       ipBatch([`addr add ${at(VIP)}/${length} dev eth0 nodad`]);
       assert.deepEqual(await outcomes(), [at(ALLOWED), 'ECONNREFUSED']);
+    });
+
+    test(`${name}: the owner's firewall sees the VIP`, async () => {
+      run(
+        'nft',
+        `table inet vip { chain input { type filter hook input priority 20; ${match} daddr ${at(VIP)} reject with tcp reset; }; }`,
+      );
+      assert.equal(await connect(at(VIP), at(ALLOWED)), 'ECONNREFUSED');
+      run('nft', 'delete table inet vip');
     });
 
     test(`${name}: while connections go to the server of another host`, async () => {

@@ -16,7 +16,7 @@ import { membersCell } from './render-members.ts';
 import { OWNER_HEADER, ownerCells } from './render-owner.ts';
 import { fitHeight, leftOutText, renderStatusTable, type StatusTable } from './status-table.ts';
 import { type Cell, dispensable, type Paint, renderColumns, type Style } from './table.ts';
-import { formatAge, formatCount, plural, printable } from './text.ts';
+import { formatAge, formatCount, formatShare, plural, printable } from './text.ts';
 
 /** Further ones are only counted; the whole list is in `--json`. */
 const MAX_BLOCKED_SHOWN = 5;
@@ -31,7 +31,12 @@ export type Room = { readonly columns: number; readonly rows?: number };
  */
 export function renderStatus(document: StatusDocument, paint: Paint, room?: Room): string {
   const width = room?.columns;
-  const tables = [servicesTable(document), poolsTable(document.pools), sysctlsTable(document.sysctls)];
+  const tables = [
+    servicesTable(document),
+    sharesTable(document.election?.owners ?? []),
+    poolsTable(document.pools),
+    sysctlsTable(document.sysctls),
+  ];
   const top = [renderHeader(document, paint, width), renderProblems(document.problems, paint, width)];
   const textOf = (shown: readonly StatusTable[]): string =>
     joinBlocks([...top, ...shown.map((table) => renderStatusTable(table, paint, width))]);
@@ -273,6 +278,25 @@ export function addressStateCell(state: AddressStatus['state']): Cell {
   return {
     text: state,
     style: state === 'probing' || state === 'adding' || state === 'removing' ? 'yellow' : 'red',
+  };
+}
+
+/** The VIPs of this host with `spread` that had connections. */
+function sharesTable(owners: readonly OwnerStatus[]): StatusTable {
+  return {
+    header: ['SPREAD', 'CONNECTIONS', 'HOST', 'PLANNED', 'MEASURED'],
+    groups: owners.flatMap(({ ip, measured }) => {
+      if (measured === undefined) return [];
+      const first = [ip, `${measured.connections} in ${formatAge(measured.forMs)}`];
+      const rows = measured.hosts.map(({ name, planned, share }, index) => [
+        ...(index === 0 ? first : ['', '']),
+        name,
+        formatShare(planned),
+        formatShare(share),
+      ]);
+      return [{ rows, isWell: true }];
+    }),
+    unit: 'measured VIP',
   };
 }
 

@@ -49,6 +49,11 @@ export function twoDigits(value: number): string {
   return String(value).padStart(2, '0');
 }
 
+/** `33 %`, of a number from 0 to 1. */
+export function formatShare(share: number): string {
+  return `${Math.round(share * 100)} %`;
+}
+
 /** `1 Service`, `2 Services`. */
 export function plural(count: number, singular: string): string {
   return `${count} ${singular}${count === 1 ? '' : 's'}`;

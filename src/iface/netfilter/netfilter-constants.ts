@@ -52,6 +52,7 @@ export const NFTA_SET_DESC_SIZE = 1;
 export const NFT_SET_INTERVAL = 0x4;
 export const NFT_SET_MAP = 0x8;
 export const NFT_SET_TIMEOUT = 0x10;
+export const NFT_SET_EVAL = 0x20;
 /** The type of a map whose elements are verdicts. */
 export const NFT_DATA_VERDICT = 0xffffff00;
 
@@ -142,6 +143,7 @@ export const NFTA_FIB_DREG = 1;
 export const NFTA_FIB_RESULT = 2;
 export const NFTA_FIB_FLAGS = 3;
 export const NFT_FIB_RESULT_OIFNAME = 2;
+export const NFT_FIB_RESULT_ADDRTYPE = 3;
 export const NFTA_FIB_F_SADDR = 1 << 0;
 export const NFTA_FIB_F_DADDR = 1 << 1;
 export const NFTA_CT_DREG = 1;
@@ -154,6 +156,11 @@ export const NFT_CT_PROTO_DST = 12;
 export const NFT_CT_ZONE = 17;
 export const NFT_CT_DST_IP = 20;
 export const NFT_CT_DST_IP6 = 22;
+export const NFTA_DYNSET_SET_NAME = 1;
+export const NFTA_DYNSET_OP = 3;
+export const NFTA_DYNSET_SREG_KEY = 4;
+export const NFTA_DYNSET_EXPR = 7;
+export const NFT_DYNSET_OP_ADD = 0;
 export const NFTA_DUP_SREG_ADDR = 1;
 export const NFTA_DUP_SREG_DEV = 2;
 export const NFTA_FWD_SREG_DEV = 1;

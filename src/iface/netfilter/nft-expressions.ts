@@ -2,6 +2,8 @@ import {
   NF_NAT_RANGE_PROTO_RANDOM_FULLY,
   NFT_CMP_EQ,
   NFT_CMP_NEQ,
+  NFT_DYNSET_OP_ADD,
+  NFT_FIB_RESULT_ADDRTYPE,
   NFT_FIB_RESULT_OIFNAME,
   NFT_HASH_JENKINS,
   NFT_NAT_DNAT,
@@ -29,6 +31,10 @@ import {
   NFTA_DATA_VERDICT,
   NFTA_DUP_SREG_ADDR,
   NFTA_DUP_SREG_DEV,
+  NFTA_DYNSET_EXPR,
+  NFTA_DYNSET_OP,
+  NFTA_DYNSET_SET_NAME,
+  NFTA_DYNSET_SREG_KEY,
   NFTA_EXPR_DATA,
   NFTA_EXPR_NAME,
   NFTA_FIB_DREG,
@@ -119,6 +125,16 @@ export function outgoingNic(register: number): Attribute {
 /** The name of the NIC by which the host would send to the packet's source. */
 export function nicOfSource(register: number): Attribute {
   return nicTo(NFTA_FIB_F_SADDR, register);
+}
+
+/** The RTN_* type of the packet's destination. */
+export function destinationType(register: number): Attribute {
+  return expression(
+    'fib',
+    [NFTA_FIB_DREG, register],
+    [NFTA_FIB_RESULT, NFT_FIB_RESULT_ADDRTYPE],
+    [NFTA_FIB_FLAGS, NFTA_FIB_F_DADDR],
+  );
 }
 
 function nicTo(address: number, register: number): Attribute {
@@ -295,6 +311,17 @@ export function resetConnection(): Attribute {
 
 export function counter(): Attribute {
   return expression('counter');
+}
+
+/** Counts the packet at the element of the set that has the key in this register, and adds that element if it is missing. */
+export function countIn(set: string, key: number): Attribute {
+  return expression(
+    'dynset',
+    [NFTA_DYNSET_SET_NAME, set],
+    [NFTA_DYNSET_OP, NFT_DYNSET_OP_ADD],
+    [NFTA_DYNSET_SREG_KEY, key],
+    [NFTA_DYNSET_EXPR, expressionBody('counter')],
+  );
 }
 
 function expression(name: string, ...data: readonly Attribute[]): Attribute {

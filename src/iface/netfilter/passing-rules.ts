@@ -27,6 +27,7 @@ import {
   type Field,
   hasBits,
   immediate,
+  lookup,
   meta,
   payload,
   setPayload,
@@ -57,6 +58,7 @@ export const STATE_NEW = 8;
 export const STATE_UNTRACKED = 64;
 const TCP_FLAGS_AT = 13;
 export const TCP_SYN = 0x02;
+const TCP_RST = 0x04;
 export const TCP_ACK = 0x10;
 const IPV4_CHECKSUM_AT = 10;
 
@@ -196,6 +198,24 @@ export function isUnconfirmed(): readonly Attribute[] {
 /** To the host in NFT_REG_3. */
 export function passOn(): readonly Attribute[] {
   return [counter(), meta(NFT_META_IIF, NFT_REG_1), duplicate(NFT_REG_3, NFT_REG_1), verdict(NF_DROP)];
+}
+
+/**
+ * Sends a reset on to its client. With bridge-nf-call-iptables, the kernel sends the reset of a `reject` rule back to the MAC from which the
+ * packet came (nf_send_reset), and that is the host that passed it on. `vips`: a set of `addressOnNic()`.
+ */
+export function relayReset(family: Family, vips: string): readonly Attribute[] {
+  return [
+    ...inState(STATE_INVALID),
+    ...tcpFlags(),
+    ...hasBits(NFT_REG_1, Uint8Array.of(TCP_RST), true),
+    payload(source(family), NFT_REG_1),
+    meta(NFT_META_IIF, keyRegister(family, 0)),
+    lookup(vips, NFT_REG_1, undefined),
+    payload(destination(family), NFT_REG_3),
+    duplicate(NFT_REG_3),
+    verdict(NF_DROP),
+  ];
 }
 
 /** The register behind an address in NFT_REG_1, for the next parts of a key. */

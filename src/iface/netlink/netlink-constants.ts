@@ -147,6 +147,7 @@ export const RT_SCOPE_UNIVERSE = 0;
 export const RT_SCOPE_LINK = 253;
 export const RT_SCOPE_HOST = 254;
 export const RTN_UNICAST = 1;
+export const RTN_LOCAL = 2;
 /** rtm_flags: the gateway is on the link, whatever the routes say. */
 export const RTNH_F_ONLINK = 4;
 /** rtm_flags: a route that the kernel cloned for one destination, no entry of the table. */

@@ -18,7 +18,7 @@ type Question = {
 
 /** For `lbctl explain`: each host's share of a VIP, and which host serves the client. */
 export function explainSpread(
-  spreading: Pick<Spreading, 'spreadAddresses' | 'refused' | 'problems' | 'nodesWithoutLbd'>,
+  spreading: Pick<Spreading, 'spreadAddresses' | 'refused' | 'problems' | 'nodesWithoutLbd' | 'measured'>,
   { ip, owner, client, election, seed }: Question,
 ): AddressDetails {
   const address = spreading.spreadAddresses.get(ip);
@@ -34,6 +34,7 @@ export function explainSpread(
     obstacleOf: (name: MemberName) => whyNotSpreadHost(state, address.place, name, address.yieldingNodes),
     refusal: spreading.problems()[0],
     nodes: spreading.nodesWithoutLbd,
+    measured: spreading.measured(ip),
   };
   return { sharing: spreadStatus(facts), ...(client && { client: clientStatuses(facts, client, seed) }) };
 }

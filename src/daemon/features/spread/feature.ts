@@ -12,7 +12,7 @@ import { TrialRecord } from './io/trial-record.ts';
 import { spreadMetrics } from './metrics.ts';
 import { nodesOutsideGossip } from './nodes-without-lbd.ts';
 import { isSpreadAddress } from './spread-ports.ts';
-import { refusalTexts, spreadProblems, withSpreadHosts } from './status.ts';
+import { refusalTexts, spreadProblems, withMeasuredShares, withSpreadHosts } from './status.ts';
 import { spreadTags } from './tags.ts';
 
 /** `spread`: several hosts serve the connections to one layer 2 VIP, with direct server return. */
@@ -46,7 +46,12 @@ export function spreadFeature(core: Core, peers: Peers): Feature {
     meta: () => ({ spread: spreadTags(spreading.advertised) }),
     isSpread: (ip, users) => isSpreadAddress(ip, users, currentConfig()),
     lacksRules: (ip) => spreading.lacksRules(ip),
-    owners: (owners) => withSpreadHosts(owners, spreading.spreadAddresses),
+    owners: (owners) => {
+      const { spreadAddresses } = spreading;
+      return withMeasuredShares(withSpreadHosts(owners, spreadAddresses), spreadAddresses, (ip) =>
+        spreading.measured(ip),
+      );
+    },
     problems: (ownerOf) => [
       ...spreadProblems(spreading.spreadAddresses, ownerOf, spreading.unanswered),
       ...refusalTexts(spreading.refused, currentConfig()).map((text) => problem('config-warning', text)),

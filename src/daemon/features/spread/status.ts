@@ -2,9 +2,10 @@ import type { Config } from '../../../config/types.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { ALONE, type Client } from '../../tell/explain.ts';
-import type { ClientStatus, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';
+import type { ClientStatus, MeasuredStatus, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';
 import { problem, problemList } from '../../words/problem.ts';
 import { sharesOf } from './buckets.ts';
+import type { Measured } from './measured-shares.ts';
 import { bucketOfClient } from './nft/client-bucket.ts';
 import { BUCKETS } from './nft/spread-table.ts';
 import type { NodeWithoutLbd } from './nodes-without-lbd.ts';
@@ -24,6 +25,8 @@ export type SpreadFacts = {
   /** Why the kernel of this host does not share connections out; undefined when it does. */
   readonly refusal: string | undefined;
   readonly nodes: readonly NodeWithoutLbd[];
+  /** Only the owner knows it. */
+  readonly measured?: Measured | undefined;
 };
 
 const OBSTACLES: Readonly<Record<SpreadObstacle, string>> = {
@@ -38,15 +41,16 @@ const OBSTACLES: Readonly<Record<SpreadObstacle, string>> = {
 export function spreadStatus(facts: SpreadFacts): SpreadStatus {
   const { address, members, owner, obstacleOf } = facts;
   const buckets = refusalOf(facts) === undefined ? hostsOfBuckets(address) : undefined;
-  const counts = Map.groupBy(buckets ?? [], (name) => name);
+  const planned = plannedShares(buckets ?? []);
   const obstacle = refusalOf(facts);
   const unused = unusedNodes(facts);
   return {
     ...(obstacle === undefined ? {} : { obstacle }),
+    ...(facts.measured && buckets && { measured: measuredStatus(facts.measured, planned) }),
     hosts: [...new Set([...members, ...address.nodes.map(({ name }) => name), ...unused.keys()])].map(
       (name) => {
         const isAlone = buckets === undefined && name === owner && address.obstacles.get(name) !== 'no-node';
-        const share = isAlone ? 1 : Math.round(((counts.get(name)?.length ?? 0) / BUCKETS) * 1000) / 1000;
+        const share = isAlone ? 1 : (planned.get(name) ?? 0);
         if (share > 0) return { name, share };
         const refusal = address.obstacles.get(name);
         const node = address.nodes.find((each) => each.name === name);
@@ -60,6 +64,26 @@ export function spreadStatus(facts: SpreadFacts): SpreadStatus {
       },
     ),
   };
+}
+
+function plannedShares(buckets: readonly MemberName[]): ReadonlyMap<string, number> {
+  const groups = Map.groupBy(buckets, (name) => name);
+  return new Map([...groups].map(([name, { length }]) => [name, shareOf(length, BUCKETS)]));
+}
+
+function shareOf(part: number, whole: number): number {
+  return Math.round((part / whole) * 1000) / 1000;
+}
+
+function measuredStatus({ byHost, forMs }: Measured, planned: ReadonlyMap<string, number>): MeasuredStatus {
+  const connections = byHost.values().reduce((sum, count) => sum + count, 0);
+  const names = connections === 0 ? [] : [...new Set([...planned.keys(), ...byHost.keys()])].sort();
+  const hosts = names.map((name) => ({
+    name,
+    share: shareOf(byHost.get(name) ?? 0, connections),
+    planned: planned.get(name) ?? 0,
+  }));
+  return { connections, forMs, hosts };
 }
 
 /** `limitSets()`. */
@@ -111,6 +135,28 @@ export function withSpreadHosts(
     const spreadHosts = spreadAddresses.get(owner.ip)?.spreadHosts ?? new Set<string>();
     const otherSharers = spreadHosts.size - Number(spreadHosts.has(owner.owner as MemberName));
     return otherSharers === 0 ? owner : { ...owner, otherSharers };
+  });
+}
+
+/** Adds the measured shares to the VIPs of this host that had connections. */
+export function withMeasuredShares(
+  owners: readonly OwnerStatus[],
+  spreadAddresses: ReadonlyMap<Ip, SpreadAddress>,
+  measuredOf: (ip: Ip) => Measured | undefined,
+): readonly OwnerStatus[] {
+  if (spreadAddresses.size === 0) return owners;
+  // Most VIPs have the same hosts, and dividing the buckets takes long.
+  const plans = new Map<string, ReadonlyMap<string, number>>();
+  return owners.map((owner) => {
+    const address = spreadAddresses.get(owner.ip);
+    const measured = address && measuredOf(owner.ip);
+    if (address === undefined || measured === undefined || measured.byHost.size === 0) return owner;
+    const key = bucketHostsOf(address)
+      .map(({ name }) => name)
+      .join();
+    const planned = plans.get(key) ?? plannedShares(hostsOfBuckets(address) ?? []);
+    plans.set(key, planned);
+    return planned.size === 0 ? owner : { ...owner, measured: measuredStatus(measured, planned) };
   });
 }
 
@@ -175,7 +221,7 @@ export function refusalTexts(
 }
 
 /** The same for one address. */
-export function refusedSpread(reason: SpreadRefusal): Required<SpreadStatus> {
+export function refusedSpread(reason: SpreadRefusal): SpreadStatus & { readonly obstacle: string } {
   return { obstacle: `the owner serves all connections: ${SPREAD_REFUSALS[reason]}`, hosts: [] };
 }
 

@@ -1,14 +1,19 @@
 import type { Member, MemberName } from '../../../../election/types.ts';
 import { segmentsOf } from '../../kept-connections/former-hosts.ts';
+import { MeasuredShares } from '../measured-shares.ts';
 import type { Passed } from '../nft/passed-counters.ts';
 import { chainTo } from '../nft/spread-table.ts';
 import type { NodeWithoutLbd } from '../nodes-without-lbd.ts';
 import type { SpreadDriver } from './spread-driver.ts';
 
+export const COUNT_EVERY_S = 10;
+
 /** How much of the traffic of its addresses this host has given to each host since lbd started. */
 export class PassedByHost {
   readonly #driver: Pick<SpreadDriver, 'takePassed'>;
   readonly #totals = new Map<string, Passed>();
+  /** The recent connections to each VIP. */
+  readonly recent = new MeasuredShares();
 
   constructor(driver: Pick<SpreadDriver, 'takePassed'>) {
     this.#driver = driver;
@@ -18,17 +23,22 @@ export class PassedByHost {
     return this.#totals;
   }
 
-  /** Asks the kernel. */
+  /** Asks the kernel. Call it every COUNT_EVERY_S. */
   async count(members: Iterable<Member>, nodes: readonly NodeWithoutLbd[], self: MemberName): Promise<void> {
-    const counted = await this.#driver.takePassed();
-    if (counted.size === 0) return;
+    const { byHost, byVip } = await this.#driver.takePassed();
+    if (byHost.size === 0) return this.recent.add([], COUNT_EVERY_S * 1_000);
     const names = new Map<string, string>([[chainTo(undefined), self]]);
     for (const { name, ips } of nodes) for (const ip of ips) names.set(chainTo(ip), name);
     for (const member of members)
       for (const { ip } of segmentsOf(member)) names.set(chainTo(ip), member.name);
-    for (const [chain, { connections, bytes }] of counted) {
-      // Gossip forgets a host that is gone for long.
-      const name = names.get(chain) ?? chain;
+    // Gossip forgets a host that is gone for long.
+    const nameOf = (chain: string): string => names.get(chain) ?? chain;
+    this.recent.add(
+      byVip.map((count) => ({ ...count, host: nameOf(count.host) })),
+      COUNT_EVERY_S * 1_000,
+    );
+    for (const [chain, { connections, bytes }] of byHost) {
+      const name = nameOf(chain);
       const before = this.#totals.get(name);
       this.#totals.set(name, {
         connections: connections + (before?.connections ?? 0),

@@ -5,9 +5,12 @@ import {
   type NetfilterRequest,
 } from '../../../../iface/netfilter/netfilter-message.ts';
 import { type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import type { ConnectionCount } from '../measured-shares.ts';
+import { countsIn } from '../nft/connection-counts.ts';
 import { changeNodePorts, type NodePort, removeNodePorts, replaceNodePorts } from '../nft/node-port-table.ts';
 import { type Passed, PassedSum, passedIn } from '../nft/passed-counters.ts';
 import { removeSearchTables, replaceSearchTables, type SearchRules } from '../nft/search-table.ts';
+import { dumpServed, removeServedTables, replaceServedTables, servedFamilies } from '../nft/served-table.ts';
 import {
   changeServers,
   removeServerTables,
@@ -15,6 +18,8 @@ import {
   type ServedAddress,
 } from '../nft/server-table.ts';
 import {
+  chainTo,
+  dumpPassed,
   dumpSpreadTable,
   removeSpreadTable,
   renewAddresses,
@@ -34,6 +39,9 @@ export class SpreadDriver {
   /** The table is of this process, not of an earlier one. */
   #isOwn = false;
   readonly #passed = new PassedSum();
+  /** The same by chain and VIP, with a space between them. */
+  readonly #passedByVip = new PassedSum();
+  #servedFamilies: readonly Family[] = [];
   /** The servers in the kernel, as text, for each family whose table is of this process. */
   readonly #served = new Map<Family, string>();
   /** The same for the ports of nodes. */
@@ -61,13 +69,15 @@ export class SpreadDriver {
     this.#present = undefined;
     // The counters go with the table. Misses only what comes in before the kernel has the new one.
     if (isNew) await this.#count();
-    const spreadRequests = isNew ? replaceSpreadTable(spread, addresses) : renewAddresses(addresses);
+    const spreadRequests = isNew
+      ? inOrder(replaceSpreadTable(spread, addresses), replaceServedTables(spread.ports))
+      : renewAddresses(addresses);
     const failure = await this.#socket.change(
       isSearchNew ? inOrder(spreadRequests, replaceSearchTables(search)) : spreadRequests,
     );
     if (failure !== undefined) return failure;
     this.#present = wanted;
-    if (isNew) this.#passed.restart();
+    if (isNew) this.#restartCounts(servedFamilies(spread.ports));
     this.#isOwn = true;
     return undefined;
   }
@@ -107,10 +117,17 @@ export class SpreadDriver {
     return undefined;
   }
 
-  /** What each chain of a host counted since the last call, also in tables that are gone. */
-  async takePassed(): Promise<ReadonlyMap<string, Passed>> {
+  /** What was counted since the last call, also in tables that are gone. Hosts have the names of their chains. */
+  async takePassed(): Promise<{
+    readonly byHost: ReadonlyMap<string, Passed>;
+    readonly byVip: readonly ConnectionCount[];
+  }> {
     await this.#count();
-    return this.#passed.take();
+    const byVip = [...this.#passedByVip.take()].flatMap(([key, { connections }]) => {
+      const [host = '', ip = ''] = key.split(' ');
+      return connections === 0 ? [] : [{ ip: ip as Ip, host, connections }];
+    });
+    return { byHost: this.#passed.take(), byVip };
   }
 
   async remove(): Promise<void> {
@@ -119,6 +136,7 @@ export class SpreadDriver {
     this.#forget();
     await this.#socket.remove([
       ...removeSpreadTable(),
+      ...removeServedTables(),
       ...removeSearchTables(),
       ...removeServerTables(),
       ...removeNodePorts(),
@@ -136,16 +154,36 @@ export class SpreadDriver {
     this.#isOwn = false;
     this.#served.clear();
     this.#reached.clear();
+    this.#restartCounts([]);
+  }
+
+  #restartCounts(families: readonly Family[]): void {
     this.#passed.restart();
+    this.#passedByVip.restart();
+    this.#servedFamilies = families;
   }
 
   async #count(): Promise<void> {
     if (!this.#isOwn) return;
-    const count = (message: NetfilterMessage) => {
-      const counted = passedIn(message);
-      if (counted !== undefined) this.#passed.saw(counted.chain, counted.passed);
-    };
     // Figures are no reason to keep hosts from their shares.
-    await this.#socket.ask(dumpSpreadTable(), count).catch(() => {});
+    const ask = (request: NetfilterRequest, take: (message: NetfilterMessage) => void) =>
+      this.#socket.ask(request, take).catch(() => {});
+    const here = chainTo(undefined);
+    const busy: string[] = [];
+    await ask(dumpSpreadTable(), (message) => {
+      const counted = passedIn(message);
+      if (counted === undefined) return;
+      const added = this.#passed.saw(counted.chain, counted.passed);
+      if (added.connections > 0 && counted.chain !== here) busy.push(counted.chain);
+    });
+    const sets = [
+      ...busy.map((chain) => [chain, dumpPassed(chain)] as const),
+      ...this.#servedFamilies.map((family) => [here, dumpServed(family)] as const),
+    ];
+    for (const [chain, request] of sets)
+      await ask(request, (message) => {
+        for (const { ip, connections } of countsIn(message))
+          this.#passedByVip.saw(`${chain} ${ip}`, { connections });
+      });
   }
 }

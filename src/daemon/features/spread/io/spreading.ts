@@ -5,7 +5,7 @@ import type { AddressPlacement } from '../../../../election/ownership/eligibilit
 import { segmentKey } from '../../../../election/segment-key.ts';
 import type { AddressState, EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
-import type { ObservedChanges } from '../../../../iface/host/observed.ts';
+import type { Observed, ObservedChanges } from '../../../../iface/host/observed.ts';
 import { ownAddress } from '../../../../iface/host/own-address.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import { compareIps, type Ip, type Prefix, prefixContains } from '../../../../lib/ip.ts';
@@ -24,7 +24,9 @@ import { trialPorts } from '../../forwarding/trial-ports.ts';
 import { segmentsOf } from '../../kept-connections/former-hosts.ts';
 import type { KeptConnections } from '../../kept-connections/io/kept-connections.ts';
 import { KEPT_MS } from '../../kept-connections/owner-history.ts';
+import { withBridgePorts } from '../bridge-ports.ts';
 import { FormerSpreadHosts } from '../former-spread-hosts.ts';
+import type { Measured } from '../measured-shares.ts';
 import { NearHosts, type Neighbour } from '../near-hosts.ts';
 import type { SpreadAddressEntry } from '../nft/spread-table.ts';
 import { nodePortsOf } from '../node-ports.ts';
@@ -48,7 +50,7 @@ import { serversOf } from '../static-servers.ts';
 import { isEbpfProxy, type SearchRole, type SpreadState, type SpreadTerms } from '../tags.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from '../words.ts';
 import type { EndpointRecord } from './endpoint-record.ts';
-import { PassedByHost } from './passed-by-host.ts';
+import { COUNT_EVERY_S, PassedByHost } from './passed-by-host.ts';
 import type { PlainNodes } from './plain-nodes.ts';
 import type { SpreadDriver } from './spread-driver.ts';
 import type { TrialRecord } from './trial-record.ts';
@@ -69,7 +71,6 @@ const RECHECK_MS = 200;
 const AGAIN_MS = 60_000;
 /** Then the event loop has its turn. */
 const ADDRESSES_AT_ONCE = 250;
-const COUNT_EVERY_S = 10;
 /** In each subnet. One of them may die together with a node without lbd. */
 const WITNESSES = 2;
 
@@ -78,6 +79,7 @@ export type SpreadingOptions = {
   /** Undefined until the host gossips. */
   readonly election: () => Election | undefined;
   readonly host: () => HostView;
+  readonly observed: () => Pick<Observed, 'links'>;
   readonly isHeld: (ip: Ip) => boolean;
   /** The present kernel lifetime of local addresses; 0: they are permanent. */
   readonly lifetimeMs: () => number;
@@ -269,6 +271,11 @@ export class Spreading implements Part {
     return this.#passed.totals;
   }
 
+  /** Undefined unless this host has the VIP: only the owner sees all its connections. */
+  measured(ip: Ip): Measured | undefined {
+    return this.#options.isHeld(ip) ? this.#passed.recent.of(ip) : undefined;
+  }
+
   /** Call it before gossip ends when no lbd follows. */
   async leave(): Promise<void> {
     const election = this.#options.election();
@@ -385,7 +392,8 @@ export class Spreading implements Part {
     this.#trials.update(this.#proxy === undefined ? this.#owners(election, near) : new Map());
     const { spread, search } = planner.finish(seed());
     const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), spreadAddresses.values());
-    const failure = (await driver.update(spread, search, held)) ?? (await driver.reach(ports)) ?? refusal;
+    const rules = withBridgePorts(spread, this.#options.observed().links);
+    const failure = (await driver.update(rules, search, held)) ?? (await driver.reach(ports)) ?? refusal;
     if (failure !== undefined) return this.#failed(failure);
     this.#problem = undefined;
     if (this.#search === 'never') this.#search = 'passes-on';

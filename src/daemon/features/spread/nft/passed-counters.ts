@@ -52,16 +52,18 @@ export class PassedSum {
   #seen = new Map<string, Passed>();
   #grown = new Map<string, Passed>();
 
-  /** A counter of the present table. */
-  saw(chain: string, now: Partial<Passed>): void {
+  /** A counter of the present table. Returns by how much it has grown. */
+  saw(chain: string, now: Partial<Passed>): Passed {
     const seen = this.#seen.get(chain) ?? NOTHING;
     const grown = this.#grown.get(chain) ?? NOTHING;
     const { connections, bytes } = { ...seen, ...now };
     this.#seen.set(chain, { connections, bytes });
+    const added = { connections: connections - seen.connections, bytes: bytes - seen.bytes };
     this.#grown.set(chain, {
-      connections: grown.connections + connections - seen.connections,
-      bytes: grown.bytes + bytes - seen.bytes,
+      connections: grown.connections + added.connections,
+      bytes: grown.bytes + added.bytes,
     });
+    return added;
   }
 
   /** The kernel has a new table. */

@@ -24,6 +24,7 @@ import {
   PASSED_TTL_MAX,
   PASSED_TTL_MIN,
   passOn,
+  relayReset,
   setTtl,
   ttlIs,
 } from '../../../../iface/netfilter/passing-rules.ts';
@@ -102,6 +103,8 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
       ...destinationAndNic(family),
       jumpBy(isError ? 'errors' : 'connections', NFT_REG_1),
     ]);
+  yield table.set('addresses', { id: id++, key: byAddress.key, keyBytes: byAddress.keyBytes });
+  yield table.rule(HOOK_CHAIN, 'a reset from a host with a bridge', relayReset(family, 'addresses'));
   for (const [index, order] of orders.entries()) {
     if (order.family !== family) continue;
     for (const map of ['first', 'next'] as const) {
@@ -120,6 +123,10 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
       key: addressOnNic(address),
       value: chainBy(address.by, where, address.order),
     });
+  yield* table.add(
+    'addresses',
+    Iterator.from(addresses).map((address) => ({ key: addressOnNic(address) })),
+  );
   yield* table.add('connections', Iterator.from(addresses).map(toElement('header')));
   yield* table.add('errors', Iterator.from(addresses).map(toElement('quoted')));
   yield* table.add(

@@ -1,6 +1,7 @@
 import {
   NF_DROP,
   NFT_CMP_EQ,
+  NFT_CMP_NEQ,
   NFT_CT_DST_IP,
   NFT_CT_DST_IP6,
   NFT_CT_PROTO_DST,
@@ -14,6 +15,7 @@ import type { Attribute, NetfilterRequest } from '../../../../iface/netfilter/ne
 import {
   compare,
   destinationNat,
+  destinationType,
   duplicate,
   immediate,
   lookup,
@@ -37,6 +39,7 @@ import {
   setDestination,
   source,
 } from '../../../../iface/netfilter/passing-rules.ts';
+import { RTN_LOCAL } from '../../../../iface/netlink/netlink-constants.ts';
 import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { addressAndPort } from './spread-table.ts';
@@ -50,7 +53,7 @@ import { addressAndPort } from './spread-table.ts';
  *
  * The host's firewall decides first, without DNAT: firewalld accepts every connection that has one. So the first packet goes round twice.
  *
- *   prerouting ─► before-firewall ─► INPUT chains of the host ─► after-firewall ─► a copy: track ─► output (DNAT) ─► postrouting
+ *   prerouting ─► INPUT chains of the host ─► after-firewall ─► a copy: track ─► output (DNAT) ─► postrouting
  *
  * Change the elements, never the table: a connection that begins without its rule ends when the owner changes.
  */
@@ -73,8 +76,7 @@ const ARRIVING = { number: 0, priority: -100, type: 'nat' } as const;
 export const OF_THIS_HOST = { number: 3, priority: -100, type: 'nat' } as const;
 /** NF_INET_POST_ROUTING; shortly before NF_IP_PRI_NAT_SRC, where network plugins hide the addresses of pods. */
 export const LEAVING = { number: 4, priority: 95, type: 'nat' } as const;
-/** NF_INET_LOCAL_IN, around all other chains. Only conntrack's confirmation has a later priority. */
-const BEFORE_FIREWALL = { number: 1, priority: -1_000 };
+/** NF_INET_LOCAL_IN, after all other chains. Only conntrack's confirmation has a later priority. */
 const AFTER_FIREWALL = { number: 1, priority: 2 ** 31 - 2 };
 /** NF_INET_LOCAL_OUT with NF_IP_PRI_RAW. */
 const BEFORE_CONNTRACK = { number: 3, priority: -300 };
@@ -126,22 +128,24 @@ export function* replaceServerTable(
 function* firewallPass(family: Family): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   yield table.chain('prerouting', ARRIVING);
-  yield table.rule('prerouting', 'deliver it locally, also if another host has the VIP', [
+  // The firewall cannot see the VIP of another host: ufw drops packets whose destination is not local.
+  yield table.rule('prerouting', 'another host has the VIP', [
+    ...packetDestination(family),
+    lookup('ports', NFT_REG_1, undefined),
+    destinationType(NFT_REG_1),
+    compare(NFT_REG_1, NFT_CMP_NEQ, u32Host(RTN_LOCAL)),
     ...packetDestination(family),
     lookup('own-address', NFT_REG_1, NFT_REG_3),
     setDestination(family, NFT_REG_3),
   ]);
-  const isFirst = [...isUnconfirmed(), ...originalDestination(family)];
-  yield table.chain('before-firewall', BEFORE_FIREWALL);
-  yield table.rule('before-firewall', 'the firewall sees the packet as the client sent it', [
-    ...isFirst,
+  yield table.chain('after-firewall', AFTER_FIREWALL);
+  yield table.rule('after-firewall', 'accepted: a copy begins the connection', [
+    ...isUnconfirmed(),
+    ...originalDestination(family),
     lookup('ports', NFT_REG_1, undefined),
     originalConntrack(ORIGINAL_ADDRESS[family], NFT_REG_1),
     setDestination(family, NFT_REG_1),
-  ]);
-  yield table.chain('after-firewall', AFTER_FIREWALL);
-  yield table.rule('after-firewall', 'accepted: a copy begins the connection', [
-    ...isFirst,
+    ...packetDestination(family),
     lookup('own-address', NFT_REG_1, NFT_REG_3),
     duplicate(NFT_REG_3),
     verdict(NF_DROP),
@@ -189,7 +193,7 @@ function toThisHost(): readonly Attribute[] {
 }
 
 /** Puts the address and the port of a TCP packet into NFT_REG_1 and behind it. */
-function packetDestination(family: Family): readonly Attribute[] {
+export function packetDestination(family: Family): readonly Attribute[] {
   return [
     ...ofProtocol(IPPROTO_TCP),
     payload(destination(family), NFT_REG_1),

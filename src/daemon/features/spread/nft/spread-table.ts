@@ -19,7 +19,6 @@ import {
 } from '../../../../iface/netfilter/netfilter-constants.ts';
 import type { Attribute, NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
 import {
-  bitwise,
   compare,
   counter,
   forward,
@@ -34,19 +33,12 @@ import {
   verdict,
 } from '../../../../iface/netfilter/nft-expressions.ts';
 import { NftTable, type SetElement, TYPE } from '../../../../iface/netfilter/nft-table.ts';
-import {
-  destination,
-  FAMILIES,
-  keyRegister,
-  ofProtocol,
-  TCP_ACK,
-  TCP_SYN,
-  tcpFlags,
-} from '../../../../iface/netfilter/passing-rules.ts';
+import { destination, FAMILIES, keyRegister, ofProtocol } from '../../../../iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import type { Mac } from '../../../../lib/mac.ts';
 import { ETH_P_IP, ETH_P_IPV6, IPPROTO_TCP } from '../../../../sys/constants.ts';
+import { countByVip, countingSet, isFirstPacket } from './connection-counts.ts';
 
 /**
  * The table by which the owner of an address shares its traffic out among hosts: `nft list table netdev lbd`. It sees each frame of a NIC
@@ -96,11 +88,17 @@ export type TrialPort = {
   readonly host: Ip;
 };
 
+type SpreadNic = {
+  readonly ifIndex: IfIndex;
+  readonly name: string;
+  readonly bridge?: { readonly mac: Mac; readonly ports: readonly string[] };
+};
+
 export type SpreadRules = {
   /** The same on all hosts, and unknown outside. */
   readonly seed: number;
   /** The NICs with such addresses. */
-  readonly nics: readonly { readonly ifIndex: IfIndex; readonly name: string }[];
+  readonly nics: readonly SpreadNic[];
   /** The NICs of the other hosts. */
   readonly macs: readonly Mac[];
   readonly shares: readonly HostShares[];
@@ -170,12 +168,15 @@ export function* replaceSpreadTable(
     yield* rulesOf(family);
   }
   yield* addAddresses(addresses);
-  yield* hostChains([
-    ...shares.flatMap(({ family, ifIndex, buckets }) =>
-      [...new Set(buckets)].map((host) => ({ family, ifIndex, host })),
-    ),
-    ...trials.map(({ ip, ifIndex, host }) => ({ family: familyOf(ip), ifIndex, host })),
-  ]);
+  yield* hostChains(
+    () => id++,
+    [
+      ...shares.flatMap(({ family, ifIndex, buckets }) =>
+        [...new Set(buckets)].map((host) => ({ family, ifIndex, host })),
+      ),
+      ...trials.map(({ ip, ifIndex, host }) => ({ family: familyOf(ip), ifIndex, host })),
+    ],
+  );
   for (const [index, { family, buckets }] of shares.entries()) {
     const [only, ...others] = new Set(buckets);
     if (others.length === 0) {
@@ -217,7 +218,7 @@ export function* replaceSpreadTable(
       toProtocolElements(own, ({ shares }) => chainBy('client', 'header', shares)),
     );
   }
-  for (const { name } of nics) yield* nicChain(name);
+  for (const nic of nics) yield* nicChain(nic);
 }
 
 /** Sets how long the kernel goes on for each address. Others end at once. */
@@ -236,15 +237,34 @@ function* addAddresses(addresses: readonly SpreadAddressEntry[]): Iterable<Netfi
     );
 }
 
-function nicChain(name: string): readonly NetfilterRequest[] {
+/** Creates the chain of the NIC, and leads the frames for this host there. */
+function nicHooks({ name, bridge }: SpreadNic): readonly NetfilterRequest[] {
+  if (bridge === undefined)
+    return [
+      TABLE.chain(name, { ...INGRESS, device: name }),
+      TABLE.rule(name, 'a switch that forgot a MAC floods: the frame is for another host', [
+        meta(NFT_META_PKTTYPE, NFT_REG_1),
+        compare(NFT_REG_1, NFT_CMP_NEQ, Uint8Array.of(PACKET_HOST)),
+        verdict(NF_ACCEPT),
+      ]),
+    ];
+  // With bridge-nf-call-iptables, kube-proxy's DNAT comes before the hook of the bridge, but after those of its ports.
+  const ports = bridge.ports.flatMap((port) => [
+    TABLE.chain(port, { ...INGRESS, device: port }),
+    TABLE.rule(port, 'for this host, not through the bridge', [
+      payload({ header: NFT_PAYLOAD_LL_HEADER, offset: 0, length: MAC_BYTES }, NFT_REG_1),
+      compare(NFT_REG_1, NFT_CMP_EQ, macToBytes(bridge.mac)),
+      verdict(NFT_GOTO, name),
+    ]),
+  ]);
+  return [TABLE.chain(name), ...ports];
+}
+
+function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
+  const { name } = nic;
   const ofHosts = { header: NFT_PAYLOAD_LL_HEADER, offset: SOURCE_MAC_AT, length: MAC_BYTES };
   return [
-    TABLE.chain(name, { ...INGRESS, device: name }),
-    TABLE.rule(name, 'a switch that forgot a MAC floods: the frame is for another host', [
-      meta(NFT_META_PKTTYPE, NFT_REG_1),
-      compare(NFT_REG_1, NFT_CMP_NEQ, Uint8Array.of(PACKET_HOST)),
-      verdict(NF_ACCEPT),
-    ]),
+    ...nicHooks(nic),
     ...BOTH.map((family) =>
       TABLE.rule(name, 'a host tries whether its answers to clients arrive', [
         ...isFamily(family),
@@ -357,28 +377,26 @@ export function dumpSpreadTable(): NetfilterRequest {
   return TABLE.dumpRules();
 }
 
+/** Asks for the new connections to each VIP that went to another host. `chain`: see `chainTo()`. */
+export function dumpPassed(chain: string): NetfilterRequest {
+  return TABLE.dumpElements(chain);
+}
+
 type Way = { readonly family: Family; readonly ifIndex: IfIndex; readonly host: Ip | undefined };
 
-function* hostChains(ways: readonly Way[]): Iterable<NetfilterRequest> {
+function* hostChains(nextId: () => number, ways: readonly Way[]): Iterable<NetfilterRequest> {
   const made = new Set<string>();
   for (const { family, ifIndex, host } of ways) {
     const chain = chainTo(host);
     if (made.has(chain)) continue;
     made.add(chain);
     yield TABLE.chain(chain);
-    yield TABLE.rule(chain, 'new connections', [...isFirstPacket(), counter()]);
+    if (host !== undefined) yield countingSet(TABLE, chain, nextId(), family);
+    const byVip = host === undefined ? [] : [...isFamily(family), ...countByVip(chain, family)];
+    yield TABLE.rule(chain, 'new connections', [...isFirstPacket(), counter(), ...byVip]);
     const there = host === undefined ? [verdict(NF_ACCEPT)] : forwardTo(host, family, ifIndex);
     yield TABLE.rule(chain, undefined, [counter(), ...there]);
   }
-}
-
-function isFirstPacket(): readonly Attribute[] {
-  const mask = Uint8Array.of(TCP_SYN | TCP_ACK);
-  return [
-    ...tcpFlags(),
-    bitwise(NFT_REG_1, mask, Uint8Array.of(0)),
-    compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(TCP_SYN)),
-  ];
 }
 
 function forwardTo(host: Ip, family: Family, ifIndex: IfIndex): readonly Attribute[] {

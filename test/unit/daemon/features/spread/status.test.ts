@@ -8,9 +8,11 @@ import {
   type SpreadFacts,
   spreadProblems,
   spreadStatus,
+  withMeasuredShares,
   withSpreadHosts,
 } from '../../../../../src/daemon/features/spread/status.ts';
 import { unspreadClient } from '../../../../../src/daemon/tell/explain.ts';
+import type { OwnerStatus } from '../../../../../src/daemon/types.ts';
 import type { AddressPlacement } from '../../../../../src/election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
@@ -283,4 +285,36 @@ test('a client is on the owner of an address that is not shared out', () => {
   assert.deepEqual(clientStatuses(facts({ spreadHosts: [] }), client, 7), [{ host: 'h1', ports, reason }]);
   assert.deepEqual(unspreadClient('local', 'h1'), { host: 'h1', ports: [], reason });
   assert.equal(unspreadClient('virtual', undefined).reason, 'routers choose the host');
+});
+
+test('the measured share of each host stands beside the planned one, also where they differ', () => {
+  const known = facts();
+  const measured = {
+    byHost: new Map([
+      ['h1', 120],
+      ['h3', 40],
+    ]),
+    forMs: 20_000,
+  };
+  const status = spreadStatus({ ...known, measured });
+  const [first, second] = status.hosts.map(({ share }) => share);
+  const expected = {
+    connections: 160,
+    forMs: 20_000,
+    hosts: [
+      { name: 'h1', share: 0.75, planned: first },
+      { name: 'h2', share: 0, planned: second },
+      { name: 'h3', share: 0.25, planned: 0 },
+    ],
+  };
+  assert.deepEqual(status.measured, expected);
+  assert.equal(spreadStatus(known).measured, undefined);
+  const { ip } = known.address;
+  const inStatus = (byHost: ReadonlyMap<string, number>) =>
+    withMeasuredShares([{ ip } as OwnerStatus], new Map([[ip, known.address]]), () => ({
+      ...measured,
+      byHost,
+    }));
+  assert.deepEqual(inStatus(measured.byHost), [{ ip, measured: expected }]);
+  assert.deepEqual(inStatus(new Map()), [{ ip }]);
 });

@@ -165,6 +165,7 @@ async function workOfHeir(
     config,
     election: () => election,
     host: () => HOST,
+    observed: () => ({ links: new Map() }),
     isHeld: () => false,
     lifetimeMs: () => 10_000,
     services: () => new Map([[KEY, service('web', { status: [IP] })]]),

@@ -1,0 +1,41 @@
+import type { Ip } from '../../../lib/ip.ts';
+
+/** Which hosts got the recent TCP connections to each VIP of this host, as its kernel counted them. Pure. */
+
+/** Counts are kept for one to two such periods, so that they follow a change of the shares. */
+export const PERIOD_MS = 120_000;
+
+export type Measured = {
+  /** New connections by host. */
+  readonly byHost: ReadonlyMap<string, number>;
+  readonly forMs: number;
+};
+
+export type ConnectionCount = { readonly ip: Ip; readonly host: string; readonly connections: number };
+
+/** Bounded by the VIPs of this host and the hosts with a share. */
+type Period = { forMs: number; readonly counts: Map<Ip, Map<string, number>> };
+
+export class MeasuredShares {
+  #previous: Period | undefined;
+  #current: Period = { forMs: 0, counts: new Map() };
+
+  /** What was counted in the time since the last call. */
+  add(counts: Iterable<ConnectionCount>, forMs: number): void {
+    for (const { ip, host, connections } of counts) {
+      const byHost = this.#current.counts.get(ip) ?? new Map<string, number>();
+      this.#current.counts.set(ip, byHost.set(host, (byHost.get(host) ?? 0) + connections));
+    }
+    this.#current.forMs += forMs;
+    if (this.#current.forMs < PERIOD_MS) return;
+    this.#previous = this.#current;
+    this.#current = { forMs: 0, counts: new Map() };
+  }
+
+  of(ip: Ip): Measured {
+    const byHost = new Map(this.#previous?.counts.get(ip));
+    for (const [host, count] of this.#current.counts.get(ip) ?? [])
+      byHost.set(host, count + (byHost.get(host) ?? 0));
+    return { byHost, forMs: (this.#previous?.forMs ?? 0) + this.#current.forMs };
+  }
+}

@@ -1,0 +1,61 @@
+import { NFT_REG_1 } from '../../../../iface/netfilter/netfilter-constants.ts';
+import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+import { lookup } from '../../../../iface/netfilter/nft-expressions.ts';
+import { NftTable, TYPE } from '../../../../iface/netfilter/nft-table.ts';
+import { FAMILIES } from '../../../../iface/netfilter/passing-rules.ts';
+import { type Family, familyOf } from '../../../../lib/ip.ts';
+import { IPPROTO_TCP } from '../../../../sys/constants.ts';
+import { countByVip, countingSet, isFirstPacket } from './connection-counts.ts';
+import { packetDestination } from './server-table.ts';
+import { addressAndPort, type SpreadPortEntry } from './spread-table.ts';
+
+/**
+ * Counts the connections that the owner of a VIP serves itself: `nft list table ip lbd-served`, and `ip6 lbd-served`. The table that
+ * divides connections cannot count these, because it would miss all that bypass it.
+ */
+
+const TABLES = {
+  v4: new NftTable(FAMILIES.v4.family, 'lbd-served'),
+  v6: new NftTable(FAMILIES.v6.family, 'lbd-served'),
+};
+/** NF_INET_PRE_ROUTING with NF_IP_PRI_RAW, before any DNAT. */
+const ARRIVING = { number: 0, priority: -300 };
+const COUNTS = 'connections';
+
+/** The families that have a table for these ports. */
+export function servedFamilies(ports: readonly SpreadPortEntry[]): readonly Family[] {
+  return [...new Set(ports.filter(({ protocol }) => protocol === IPPROTO_TCP).map(({ ip }) => familyOf(ip)))];
+}
+
+export function* replaceServedTables(ports: readonly SpreadPortEntry[]): Iterable<NetfilterRequest> {
+  yield* removeServedTables();
+  for (const family of servedFamilies(ports)) {
+    const table = TABLES[family];
+    const { type, bytes } = FAMILIES[family];
+    yield* table.replace();
+    yield countingSet(table, COUNTS, 1, family);
+    yield table.set('ports', { id: 2, key: [type, TYPE.port], keyBytes: bytes + 4 });
+    const own = Iterator.from(ports).filter(
+      ({ ip, protocol }) => protocol === IPPROTO_TCP && familyOf(ip) === family,
+    );
+    yield* table.add(
+      'ports',
+      own.map((port) => ({ key: addressAndPort(port) })),
+    );
+    yield table.chain('prerouting', ARRIVING);
+    yield table.rule('prerouting', undefined, [
+      ...isFirstPacket(),
+      ...packetDestination(family),
+      lookup('ports', NFT_REG_1, undefined),
+      ...countByVip(COUNTS, family),
+    ]);
+  }
+}
+
+export function removeServedTables(): readonly NetfilterRequest[] {
+  return [...TABLES.v4.remove(), ...TABLES.v6.remove()];
+}
+
+export function dumpServed(family: Family): NetfilterRequest {
+  return TABLES[family].dumpElements(COUNTS);
+}
