@@ -10,6 +10,8 @@ export type NicRules = {
   /** Empty: the NICs in `chosen`, or those with the default route. */
   readonly interfaces: readonly NicRule[];
   readonly chosen?: NicChoice;
+  /** Cilium's link was on this host earlier. After a boot it is missing until the agent starts. */
+  readonly hadCilium?: boolean;
   /** Used instead of `interfaces` for the addresses of a pool. */
   readonly pools?: readonly PoolNicRules[];
 };

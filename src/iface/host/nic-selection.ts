@@ -13,6 +13,7 @@ import {
 import type { Mac } from '../../lib/mac.ts';
 import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type Link } from '../types.ts';
 import { isVirtualLink } from '../virtual/virtual-link.ts';
+import { hasCilium } from './ebpf-proxy.ts';
 import { HostSubnets } from './host-subnets.ts';
 import { isLinkUp } from './link-damping.ts';
 import {
@@ -72,6 +73,8 @@ export type HostView = {
   readonly ownAddresses: ReadonlyMap<Ip, string>;
   readonly gateways: ReadonlySet<Ip>;
   readonly macs: ReadonlySet<Mac>;
+  /** Cilium is this host's CNI, whether its agent runs or not. IPv4 VIPs then get no anchor (ADR 11). */
+  readonly isCiliumNode?: boolean;
   readonly signature: string;
 };
 
@@ -179,6 +182,7 @@ export function viewHost(
   );
   const macs = new Set([...links.values()].flatMap((link) => (link.mac === undefined ? [] : [link.mac])));
   const isConfigured = rules.interfaces.length > 0;
+  const isCiliumNode = rules.hadCilium === true || hasCilium(links.values());
   const signature = JSON.stringify([
     nics,
     isConfigured,
@@ -188,8 +192,20 @@ export function viewHost(
     [...ownAddresses].sort(),
     [...gateways].sort(),
     [...macs].sort(),
+    isCiliumNode,
   ]);
-  return { nics, selected, isConfigured, pools, unusable, ownAddresses, gateways, macs, signature };
+  return {
+    nics,
+    selected,
+    isConfigured,
+    pools,
+    unusable,
+    ownAddresses,
+    gateways,
+    macs,
+    isCiliumNode,
+    signature,
+  };
 }
 
 function byIndex(left: IfIndex, right: IfIndex): number {

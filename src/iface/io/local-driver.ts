@@ -92,6 +92,8 @@ export class LocalDriver {
   #gateways:
     | { readonly routes: readonly KernelRoute[]; readonly byNic: ReadonlyMap<IfIndex, readonly Ip[]> }
     | undefined;
+  /** Stays true if Cilium's link goes, so that VIPs do not move back and forth while Cilium is reinstalled. */
+  #hadCilium = false;
   #closed = false;
 
   constructor(options: LocalDriverOptions) {
@@ -101,8 +103,9 @@ export class LocalDriver {
     this.#rules = options.rules;
   }
 
-  /** Takes over what the kernel has. Call it once, after `Rtnetlink.start()`. */
-  start(): void {
+  /** Takes over what the kernel has. Call it once, after `Rtnetlink.start()`. `hadCilium`: see `NicRules`. */
+  start(hadCilium = false): void {
+    this.#hadCilium = hadCilium;
     const addresses = [...this.#options.rtnetlink.observed().addresses.values()];
     this.#options.ownership.forgetAllBut(addresses);
     this.#viewHost();
@@ -271,9 +274,10 @@ export class LocalDriver {
     const { links, addresses, routes } = this.#options.rtnetlink.observed();
     const facts = { links: this.#steady.believed(links), addresses: addresses.values(), routes };
     const now = bootTimeMs();
-    const rules = { ...this.#rules, chosen: this.chosenNics.at(now) };
+    const rules = { ...this.#rules, chosen: this.chosenNics.at(now), hadCilium: this.#hadCilium };
     const host = viewHost(facts, rules, (address) => this.#isOurs(address), this.#names.all);
     this.#names.learn(host);
+    this.#hadCilium = host.isCiliumNode === true;
     if (rules.interfaces.length === 0 && this.chosenNics.learn(host, routes, now)) return this.#viewHost();
     if (host.signature === this.#machine.host().signature) return;
     this.#watch(interfacesInUse(host));

@@ -7,6 +7,7 @@ import { HeldRounds } from '../probing/held-rounds.ts';
 import type { ProbeFrame } from '../probing/probing.ts';
 import { isIn, ResumeChecks, type Scope } from '../probing/resume-checks.ts';
 import type { KernelRequests } from '../programming/kernel-requests.ts';
+import { retryAfterRefusal } from '../programming/refusal-pace.ts';
 import type { IfIndex } from '../types.ts';
 import type { FramePace } from '../wire/frame-pace.ts';
 import { defendAddress, followRival, hearMember, isRivalThere, RIVAL_ASK_MS } from './address-defence.ts';
@@ -261,6 +262,32 @@ export class HeldAddresses {
     kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(entry));
     announcing.start(ip, target.ifIndex, now);
     report({ kind: 'repaired', ip, ifIndex: target.ifIndex, was: 'removed', repairs });
+  }
+
+  /**
+   * Gives a held VIP another prefix length without an interruption (`canOverlap()`): adds it at `target`, and removes it from
+   * its old place once the kernel has both. Until then it is held at the old place.
+   */
+  move(ip: Ip, entry: Held, target: Target, now: Instant): void {
+    const { kernel, wakeAt, lost } = this.#parts;
+    const added = kernel.get(ip, target);
+    if (added !== undefined) {
+      kernel.remove(ip, entry.target);
+      entry.target = target;
+      entry.move = undefined;
+      entry.validUntil = earliest(entry.validUntil, added.validUntil);
+      this.renewals.found(added.validUntil);
+      return;
+    }
+    if (now >= renewDeadline(entry)) return lost(ip, entry, now);
+    // lbd looks at it again when renewals are allowed.
+    if (!this.mayRenew(ip, entry)) return;
+    if (entry.move === undefined || now >= entry.move.retryAt) {
+      const attempts = (entry.move?.attempts ?? 0) + 1;
+      entry.move = { target, attempts, retryAt: retryAfterRefusal(attempts, now) };
+      kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(entry));
+    }
+    wakeAt.set(ip, entry.move.retryAt);
   }
 
   /** The host's own address is back, so lbd puts `ip` back where it was. */

@@ -53,6 +53,7 @@ export function newlyHeld(target: Target, validUntil: Instant, now: Instant): He
     renewedAt: now,
     graceUntil: undefined,
     aside: undefined,
+    move: undefined,
     rival: undefined,
     member: undefined,
     failure: undefined,

@@ -35,7 +35,7 @@ import type {
   Report,
   Target,
 } from './local-types.ts';
-import { isSecondary, NicAssignment } from './nic-assignment.ts';
+import { canOverlap, isSecondary, NicAssignment } from './nic-assignment.ts';
 
 /**
  * The state machine of the local addresses of one host. For each address it chooses the NIC, probes the segment, adds the
@@ -158,7 +158,7 @@ export class LocalAddresses {
     const entry = this.#addressStates.get(request.ip);
     if (entry?.status !== 'held' && entry?.status !== 'adding') return false;
     if (entry.status === 'held' && entry.aside !== undefined) return false;
-    if (!samePlace(entry.target, request)) return false;
+    if (!samePlace(entry.target, request) && !isMove(entry, request)) return false;
     if (entry.status === 'held') return this.#held.mayRenew(request.ip, entry);
     return this.#held.renewals.isAllowed(request.ifIndex, request.ip);
   }
@@ -369,9 +369,10 @@ export class LocalAddresses {
         this.#onRemoved(outcome, now);
         continue;
       }
-      const entry = this.#addressStates.at(request.ip, request);
       if (!outcome.ok) {
+        const entry = this.#addressStates.at(request.ip, request);
         if (entry !== undefined) this.#onProgramFailed(entry, outcome, now);
+        else this.#onMoveFailed(outcome);
         continue;
       }
       const validUntil = after(sentAt, request.lifetimeMs === 0 ? NEVER : request.lifetimeMs);
@@ -379,6 +380,9 @@ export class LocalAddresses {
       const address = { ip, ifIndex, prefixLength, validUntil };
       if (request.op === 'add') this.#kernel.appeared(address);
       else this.#kernel.renewed(address);
+      // Finish a move first, so that its addition counts as a renewal.
+      if (isMove(this.#addressStates.get(ip), request)) this.#settle(ip, now);
+      const entry = this.#addressStates.at(ip, request);
       if (entry === undefined) {
         this.#settle(request.ip, now);
         this.#removeOrphans([request]);
@@ -402,6 +406,13 @@ export class LocalAddresses {
       return this.#kernel.vanished(ip, outcome.request);
     this.#kernel.kept(ip, outcome.request, now);
     this.#report({ kind: 'remove-failed', ip, ifIndex, reason: outcome.message });
+  }
+
+  /** The VIP still answers at its old place, and `HeldAddresses.move()` tries again. */
+  #onMoveFailed({ request, errno, message }: Extract<Outcome, { ok: false }>): void {
+    const { ip, ifIndex } = request;
+    if (errno === 'ETIME' || errno === 'EEXIST' || !isMove(this.#addressStates.get(ip), request)) return;
+    this.#report({ kind: 'add-failed', ip, ifIndex, reason: message });
   }
 
   #onProgramFailed(entry: Entry, outcome: Extract<Outcome, { ok: false }>, now: Instant): void {
@@ -440,18 +451,33 @@ export class LocalAddresses {
     if (place.kind === 'none') return this.#withoutNic(ip, entry, place.reason, now);
     const { target } = place;
     if (entry?.status === 'held') {
-      entry.graceUntil = undefined;
-      if (samePlace(entry.target, target)) {
-        if (entry.aside !== undefined) return this.#held.resume(ip, entry, now);
-        return this.#held.keep(ip, entry, now);
-      }
+      if (this.#settleHeld(ip, entry, target, now)) return;
       this.#kernel.remove(ip, entry.target);
       this.#forget(ip);
     }
     if (entry?.status === 'adding' && samePlace(entry.target, target)) return;
     const present = this.#kernel.get(ip, target);
     if (present !== undefined) return this.#hold(ip, target, present.validUntil, now, 'adopted');
-    this.#approach(ip, target, now);
+    const former = this.#kernel.placesOf(ip).find((place) => canOverlap(ip, place, target));
+    if (former === undefined) return this.#approach(ip, target, now);
+    // The previous lbd left it with another prefix length.
+    const { ifIndex, prefixLength, validUntil } = former;
+    this.#hold(ip, { ifIndex, prefixLength }, validUntil, now, 'adopted');
+    this.#settle(ip, now);
+  }
+
+  /** Keeps a held VIP at `target`, or moves it there. Returns false if lbd has to remove it and probe first. */
+  #settleHeld(ip: Ip, entry: Held, target: Target, now: Instant): boolean {
+    entry.graceUntil = undefined;
+    if (samePlace(entry.target, target)) {
+      entry.move = undefined;
+      if (entry.aside === undefined) this.#held.keep(ip, entry, now);
+      else this.#held.resume(ip, entry, now);
+      return true;
+    }
+    if (!canOverlap(ip, entry.target, target) || !this.#kernel.has(ip)) return false;
+    this.#held.move(ip, entry, target, now);
+    return true;
   }
 
   /** The next step towards holding `ip`: probe, wait or add, by what the wire said. */
@@ -601,4 +627,10 @@ export class LocalAddresses {
   #report(report: Report): void {
     this.#effects.push({ kind: 'report', report });
   }
+}
+
+/** Whether the request adds a held VIP at the place to which it moves. */
+function isMove(entry: Entry | undefined, request: Program): boolean {
+  const move = entry?.status === 'held' ? entry.move : undefined;
+  return move !== undefined && request.op === 'add' && samePlace(move.target, request);
 }

@@ -188,7 +188,9 @@ export type Rival = {
 
 export type Held = {
   readonly status: 'held';
-  readonly target: Target;
+  target: Target;
+  /** Set while lbd adds it with another prefix length. It stays at `target` until the kernel has both. */
+  move: { readonly target: Target; readonly attempts: number; readonly retryAt: Instant } | undefined;
   readonly since: Instant;
   /** When the kernel removes it unless renewed; NEVER when permanent. */
   validUntil: Instant;

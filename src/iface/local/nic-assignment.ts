@@ -60,14 +60,16 @@ export class NicAssignment {
     const chosen = this.select(ip);
     const selection = heldOn === undefined ? chosen : stayOnNic(ip, this.#host, heldOn, chosen);
     if (selection.kind !== 'nic') return selection;
-    if (prefix === 'subnet' && selection.nic.displaced?.includes(selection.subnet) === true) {
+    // Cilium would take the anchor of a /32 as its SNAT source (ADR 11).
+    const isOfSubnet = prefix === 'subnet' || (this.#host.isCiliumNode === true && familyOf(ip) === 'v4');
+    if (isOfSubnet && selection.nic.displaced?.includes(selection.subnet) === true) {
       const { nic, subnet } = selection;
       return {
         kind: 'none',
         reason: `lbd takes its address off ${nic.name} until the host's own address in ${formatPrefix(subnet)} is the primary one`,
       };
     }
-    const prefixLength = prefix === 'subnet' ? selection.subnet.length : FAMILY_BITS[familyOf(ip)];
+    const prefixLength = isOfSubnet ? selection.subnet.length : FAMILY_BITS[familyOf(ip)];
     return { kind: 'target', target: { ifIndex: selection.nic.ifIndex, prefixLength } };
   }
 
@@ -86,4 +88,12 @@ export class NicAssignment {
  */
 export function isSecondary(ip: Ip, { prefixLength }: Target): boolean {
   return familyOf(ip) === 'v4' && prefixLength < FAMILY_BITS.v4;
+}
+
+/**
+ * Whether the VIP goes from beside the anchor to the host's subnet on the same NIC, or back. The kernel allows both places at
+ * once, so the VIP can answer throughout. A NIC has an IPv6 address only once.
+ */
+export function canOverlap(ip: Ip, from: Target, to: Target): boolean {
+  return from.ifIndex === to.ifIndex && isSecondary(ip, from) !== isSecondary(ip, to);
 }

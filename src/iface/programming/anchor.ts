@@ -9,11 +9,11 @@ import { type AddressRequest, type IfIndex, type KernelAddress, LBD_PROTOCOL } f
  * never uses one as a source (__inet_insert_ifa and inet_select_addr in net/ipv4/devinet.c). An address is secondary when
  * the NIC has another one with the same scope, prefix length and peer:
  *
- *   169.254.255.108/32 scope host                        the anchor: one on each NIC; no tool takes it, as it is link-local
+ *   169.254.255.108/32 scope host                        the anchor: one on each NIC; they skip it, as it is link-local
  *   10.77.0.12/24 scope global                           the host's own
  *   10.77.0.200 peer 169.254.255.108/32 scope host secondary
  *
- * docs/adr/0011-the-hosts-own-address-stays-first.md says what else was measured.
+ * Cilium does take the anchor, so its hosts have none. docs/adr/0011-the-hosts-own-address-stays-first.md has the alternatives.
  */
 
 /** From the part of 169.254.0.0/16 that no host chooses for itself (RFC 3927 2.1). */

@@ -32,6 +32,10 @@ export class KernelRequests {
     return this.#present.get(ip, target);
   }
 
+  placesOf(ip: Ip): readonly Adopted[] {
+    return this.#present.ofIp(ip);
+  }
+
   has(ip: Ip): boolean {
     return this.#present.ofIp(ip).length > 0;
   }

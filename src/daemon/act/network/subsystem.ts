@@ -9,6 +9,7 @@ import { staticAddresses } from '../../decide/static-addresses.ts';
 import type { ClusterSubsystem } from '../cluster-subsystem.ts';
 import type { Context } from '../context.ts';
 import { addressRecord } from './address-record.ts';
+import { CiliumRecord } from './cilium-record.ts';
 import { nicRules } from './nic-rules.ts';
 import { type WireQuestions, wireQuestions } from './wire-questions.ts';
 
@@ -50,6 +51,13 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     election: context.election,
   });
   const { local } = failover;
+  const cilium = new CiliumRecord({
+    directory: config.state.directory,
+    links: () => rtnetlink.observed().links.values(),
+    now: context.now,
+    logger,
+  });
+  changes.on('kernel', ({ links }) => cilium.saw(links.present));
   return {
     ownership,
     rtnetlink,
@@ -65,9 +73,10 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     async start(): Promise<void> {
       await moveToAnchor({ ownership, logger });
       await rtnetlink.start();
-      local.start();
+      local.start(cilium.start());
     },
     close(): void {
+      cilium.close();
       wire.close();
       rtnetlink.close();
     },

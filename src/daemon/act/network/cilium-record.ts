@@ -1,0 +1,70 @@
+import { existsSync, rmSync } from 'node:fs';
+import { hasCilium } from '../../../iface/host/ebpf-proxy.ts';
+import type { Link } from '../../../iface/types.ts';
+import { errorText } from '../../../lib/errors.ts';
+import type { Logger } from '../../../lib/log/logger.ts';
+import { after, type Instant, NEVER } from '../../../lib/time.ts';
+import { replaceStateFileSync } from '../../../sys/files/state-file.ts';
+
+/** An lbd that exits without Cilium's link after running this long assumes that Cilium was uninstalled. */
+export const FORGET_AFTER_MS = 600_000;
+
+type Links = Iterable<Pick<Link, 'name'>>;
+
+export type CiliumRecordOptions = {
+  readonly directory: string;
+  readonly links: () => Links;
+  readonly now: () => Instant;
+  readonly logger: Logger;
+};
+
+/**
+ * Remembers Cilium across boots, as an empty file in the state directory. After a boot, lbd may add VIPs before the agent has
+ * created its link, and the agent reads the NIC's addresses before it does that.
+ */
+export class CiliumRecord {
+  readonly #options: CiliumRecordOptions;
+  #isRecorded = false;
+  #forgetAt: Instant = NEVER;
+
+  constructor(options: CiliumRecordOptions) {
+    this.#options = options;
+  }
+
+  /** Returns whether this host has or had Cilium. Call it when the links are known. */
+  start(): boolean {
+    const { directory, links, now } = this.#options;
+    this.#isRecorded = isCiliumRecorded(directory);
+    this.#forgetAt = after(now(), FORGET_AFTER_MS);
+    this.saw(links());
+    return this.#isRecorded;
+  }
+
+  saw(links: Links): void {
+    if (this.#isRecorded || !hasCilium(links)) return;
+    this.#isRecorded = true;
+    this.#change((file) => replaceStateFileSync(file, ''));
+  }
+
+  close(): void {
+    const { links, now } = this.#options;
+    if (now() >= this.#forgetAt && !hasCilium(links())) this.#change((file) => rmSync(file, { force: true }));
+  }
+
+  #change(write: (file: string) => void): void {
+    const file = fileIn(this.#options.directory);
+    try {
+      write(file);
+    } catch (error) {
+      this.#options.logger.warn({ file, error: errorText(error) }, 'state.write-failed');
+    }
+  }
+}
+
+export function isCiliumRecorded(stateDirectory: string): boolean {
+  return existsSync(fileIn(stateDirectory));
+}
+
+function fileIn(stateDirectory: string): string {
+  return `${stateDirectory}/cilium`;
+}
