@@ -1,3 +1,4 @@
+import type { EbpfProxy } from '../election/types.ts';
 import type { AddressStatus, SysctlState } from '../iface/types.ts';
 import type { VirtualLinkStatus } from '../iface/virtual/virtual-types.ts';
 import type { PoolUsage } from '../ipam/types.ts';
@@ -386,6 +387,8 @@ export type Explanation = {
   readonly host: string;
   /** Without gossip addresses have no owners: each host takes every address that it can. */
   readonly gossips: boolean;
+  /** What serves Services on this host in place of kube-proxy. */
+  readonly proxy?: EbpfProxy;
   /** Empty when the subject is an address that no Service has. */
   readonly services: readonly {
     readonly name: string;

@@ -21,6 +21,7 @@ import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { colourPaint, plainPaint } from '../render/table.ts';
 import { checkAddresses } from './check-addresses.ts';
 import { checkBgp } from './check-bgp.ts';
+import { checkCilium } from './check-cilium.ts';
 import { checkDhcp } from './check-dhcp.ts';
 import { loadOrExplain } from './check-file.ts';
 import { checkHost } from './check-host.ts';
@@ -87,6 +88,7 @@ export async function check(
   const cluster = [describeAccess(config, access, ownIps), describeNodes(config, access)];
   const sections = [
     ...checkHost(config, observed, isCalicoNode),
+    checkCilium(config, observed, nodes),
     await checkSpread(config, observed),
     await checkAddresses(config, typeof observed === 'string' ? undefined : observed.host, options.offline),
     describeNeeds(config, needs),

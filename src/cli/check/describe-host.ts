@@ -64,7 +64,7 @@ export function describeNetwork(
         warning(`${rule} matches no NIC that can carry addresses; there is ${listed(known) || 'none'}.`),
       ),
       ...sourceRouted(config, host, routes),
-      note(`${howAdded(config.local.prefix)} ${howLong(config.local.lifetimeMs)}`),
+      note(`${howAdded(config.local.prefix, host)} ${howLong(config.local.lifetimeMs)}`),
       ...strangeListeners(config, host),
     ],
   };
@@ -148,7 +148,9 @@ function describeNic(nic: Nic, subnets: Nic['subnets'], what: string, why: strin
   return nic.up ? note(`${place}.`) : warning(`${place}; but it is down.`);
 }
 
-function howAdded(prefix: Config['local']['prefix']): string {
+function howAdded(prefix: Config['local']['prefix'], { isCiliumNode }: HostView): string {
+  if (prefix === 'host' && isCiliumNode === true)
+    return 'They are added with the prefix length of their subnet (IPv4) or as /128.';
   return prefix === 'host'
     ? 'They are added as /32 or /128.'
     : 'They are added with the prefix length of their subnet.';

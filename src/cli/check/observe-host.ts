@@ -1,6 +1,7 @@
 import { type HostSeen, isLinkLocal } from '../../bgp/peers.ts';
 import type { Config } from '../../config/types.ts';
 import { addressRecord } from '../../daemon/act/network/address-record.ts';
+import { isCiliumRecorded } from '../../daemon/act/network/cilium-record.ts';
 import { nicRules } from '../../daemon/act/network/nic-rules.ts';
 import { presentNetwork } from '../../daemon/decide/present-network.ts';
 import { hostSeen } from '../../daemon/facts/host-seen.ts';
@@ -21,6 +22,8 @@ export type ObservedHost = {
   readonly host: HostView;
   readonly defaults: DefaultRoutes;
   readonly links: readonly Link[];
+  /** In the kernel's order, lbd's included. */
+  readonly addresses: readonly KernelAddress[];
   readonly routes: readonly KernelRoute[];
   /** The IPv6 network for host parts in pools; undefined when there is none now. */
   readonly network?: Prefix | undefined;
@@ -41,7 +44,8 @@ export async function observeHost(config: Config): Promise<ObservedHost | string
     const facts = { links: [...links.values()], addresses: [...addresses.values()], routes };
     const record = new SubnetRecord({ directory: config.state.directory, logger: SILENT_LOGGER });
     const { chosen = {} } = record.load(bootTimeMs());
-    const host = viewHost(facts, { ...nicRules(config), chosen }, isOurs);
+    const hadCilium = isCiliumRecorded(config.state.directory);
+    const host = viewHost(facts, { ...nicRules(config), chosen, hadCilium }, isOurs);
     const hasDefault = (family: Family) =>
       routes.some((route) => route.family === family && route.destination.length === 0);
     const defaults = { v4: hasDefault('v4'), v6: hasDefault('v6') };
@@ -49,7 +53,7 @@ export async function observeHost(config: Config): Promise<ObservedHost | string
     const routers = routersOf(neighbours.ok ? neighbours.value : [], facts.links);
     const seen = hostSeen({ name: config.host.name, facts, isOurs, routers });
     const network = presentNetwork(host, facts.addresses);
-    return { host, defaults, links: facts.links, routes, network, seen, neighbours };
+    return { ...facts, host, defaults, network, seen, neighbours };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
     return errorText(error);

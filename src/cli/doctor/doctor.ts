@@ -10,6 +10,7 @@ import { checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { askProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { COMMIT, VERSION } from '../../lib/version.ts';
+import { checkCilium } from '../check/check-cilium.ts';
 import { checkHost } from '../check/check-host.ts';
 import { checkRegisters } from '../check/check-registers.ts';
 import { checkMerging } from '../check/check-spread.ts';
@@ -170,6 +171,7 @@ async function inspect(
   const sections = [
     ...checkHost(config, observed, hasCalico, advertisesRoutes),
     checkMerging(config, observed),
+    checkCilium(config, observed, nodes),
   ];
   const { diagnosis, cutOff } = diagnoseHost(config, observed, sections, roomIn(config), status);
   const seen = typeof observed === 'string' ? undefined : observed;

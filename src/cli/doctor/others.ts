@@ -1,5 +1,7 @@
 import { basename } from 'node:path';
 import type { Config } from '../../config/types.ts';
+import { proxyName } from '../../daemon/features/forwarding/ebpf-proxies.ts';
+import { ebpfProxyOf, hasCilium } from '../../iface/host/ebpf-proxy.ts';
 import { KUBE_IPVS_DEVICE } from '../../iface/host/nic-selection.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 import type { Listener, Program } from './processes.ts';
@@ -61,9 +63,21 @@ function proxyText(
   links: readonly { readonly name: string }[],
   mode: string | undefined,
 ): string {
+  const kubeProxy = kubeProxyText(programs, links, mode);
+  const proxy = ebpfProxyOf(links, kubeProxy === undefined);
+  if (proxy !== undefined) return `${proxyName(proxy)} in place of kube-proxy`;
+  if (kubeProxy === undefined) return 'no kube-proxy seen';
+  return hasCilium(links) ? `${kubeProxy}, beside Cilium` : kubeProxy;
+}
+
+function kubeProxyText(
+  programs: readonly Program[],
+  links: readonly { readonly name: string }[],
+  mode: string | undefined,
+): string | undefined {
   if (mode !== undefined) return `kube-proxy in mode ${mode}`;
   if (links.some(({ name }) => name === KUBE_IPVS_DEVICE)) return 'kube-proxy in mode ipvs';
-  return programs.some(({ name }) => name === 'kube-proxy') ? 'kube-proxy runs' : 'no kube-proxy seen';
+  return programs.some(({ name }) => name === 'kube-proxy') ? 'kube-proxy runs' : undefined;
 }
 
 /** Names a port of lbd that another program has while lbd does not run; undefined when all are free. */

@@ -1,3 +1,4 @@
+import { proxyName } from '../../daemon/features/forwarding/ebpf-proxies.ts';
 import type { AddressExplanation, Explanation, WireDocument } from '../../daemon/types.ts';
 import { someOf } from '../../daemon/words/endpoint-words.ts';
 import { whySilent } from '../../daemon/words/service-reason.ts';
@@ -38,7 +39,8 @@ export async function followPath(socket: string, subject: string): Promise<reado
   const wire = diagnoseAnswer(address.ip, asked);
   const begin = [service, owner, wire, endpoints];
   if (endpoints.findings.some(isError)) return withRest(begin, 'no pod would answer');
-  return [...begin, diagnoseTraffic(address.ip, await tryPorts(address.ip, explanation.services))];
+  const tried = await tryPorts(address.ip, explanation.services);
+  return [...begin, diagnoseTraffic(address.ip, tried, explanation.proxy)];
 }
 
 function isError({ severity }: Finding): boolean {
@@ -151,25 +153,21 @@ function tryPorts(ip: Ip, services: Explanation['services']): Promise<readonly T
   return Promise.all(tried.map(async (port) => ({ port, problem: await connectOnce(ip, port) })));
 }
 
-/** Whether connections are accepted. kube-proxy on this host handles them before they would reach the network. */
-export function diagnoseTraffic(ip: Ip, tried: readonly Tried[]): Diagnosis {
+/** Whether connections are accepted. kube-proxy or its replacement on this host handles them before they would reach the network. */
+export function diagnoseTraffic(ip: Ip, tried: readonly Tried[], proxy?: Explanation['proxy']): Diagnosis {
   const title = 'Traffic';
+  const name = proxyName(proxy);
   if (tried.length === 0) return { title, summary: 'no TCP port to try', findings: [] };
   const findings = tried.flatMap(({ port, problem }) =>
     problem === undefined
       ? []
-      : [
-          finding(
-            'error',
-            `${ip} port ${port}: ${problem}: look at kube-proxy and firewalls`,
-            'lbctl doctor',
-          ),
-        ],
+      : [finding('error', `${ip} port ${port}: ${problem}: look at ${name} and firewalls`, 'lbctl doctor')],
   );
   const ports = `${plural(tried.length, 'TCP port')} of ${ip} ${tried.length === 1 ? 'accepts' : 'accept'} connections`;
-  return {
-    title,
-    summary: `${ports}; from a node, that proves kube-proxy and pods, not the network`,
-    findings,
-  };
+  // These translate a local connection in connect(2), so it passes neither their programs on the NIC nor their SNAT.
+  const proof =
+    proxy === undefined
+      ? 'kube-proxy and pods, not the network'
+      : `the pods, not the network or how ${name} forwards traffic from outside`;
+  return { title, summary: `${ports}; from a node, that proves ${proof}`, findings };
 }

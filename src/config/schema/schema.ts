@@ -223,7 +223,7 @@ function localKeys() {
       ._default(z.enum(['host', 'subnet']), 'host')
       .check(
         z.describe(
-          'The prefix length of the addresses: "host" means /32 or /128, "subnet" that of the subnet. With "subnet", the kernel removes the IPv4 addresses together with the own address of the host.',
+          'The prefix length of the addresses: "host" means /32 or /128, "subnet" that of the subnet. With "subnet", the kernel removes the IPv4 addresses together with the own address of the host. With Cilium, IPv4 always uses "subnet".',
         ),
       ),
     lifetime: z

@@ -110,6 +110,7 @@ export type DocumentSources = {
   readonly nics: Pick<NicWatch, 'troubles'>;
   readonly bgp: Pick<BgpService, 'peers' | 'routeOf' | 'document'>;
   readonly features: Features;
+  readonly proxy?: () => Explanation['proxy'];
   readonly sourceRouting: Pick<SourceRouting, 'repairs'>;
   readonly sysctls: Pick<SysctlGuard, 'states'>;
   /** Undefined when the configuration turns the health checks of kube-proxy off. */
@@ -321,6 +322,7 @@ export class HostDocuments {
     const { allocator } = cluster.status();
     return explain(subject, {
       hostName: config.host.name,
+      proxy: this.#daemon.proxy?.(),
       served: config.kubernetes,
       services: cluster.services(),
       allocations: reconciler.allocations,

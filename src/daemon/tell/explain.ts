@@ -1,5 +1,6 @@
 import type { PoolConfig } from '../../config/types.ts';
 import type { MemberView } from '../../election/explain.ts';
+import type { EbpfProxy } from '../../election/types.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import type { Release } from '../../ipam/former-addresses.ts';
 import type { Allocation } from '../../ipam/types.ts';
@@ -24,6 +25,8 @@ import { ControlRefusal } from '../words/control-refusal.ts';
 
 export type ExplainSources = {
   readonly hostName: string;
+  /** What serves Services on this host in place of kube-proxy. */
+  readonly proxy?: EbpfProxy | undefined;
   readonly served: ServedClasses;
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly allocations: readonly Allocation[];
@@ -88,6 +91,7 @@ export function explain(subject: string, sources: ExplainSources): Explanation {
     version: STATUS_VERSION,
     host: sources.hostName,
     gossips: sources.ownerOf !== undefined,
+    ...(sources.proxy === undefined ? {} : { proxy: sources.proxy }),
     services: found,
     addresses: [...new Set(ips)].map((each) => explainAddress(each, sources)),
   };
@@ -168,6 +172,7 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
   const users = usersOf(ip, sources);
   const isWaiting = users.some(({ key }) => sources.isUnwritten(key));
   const ofHost = users[0] && sources.hostOf?.(ip, users[0].key);
+  const { formerHost, ...details } = sources.addressDetails?.(ip) ?? {};
   return {
     ip,
     pool: pool?.name,
@@ -179,7 +184,9 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
     obstacle: sources.obstacle(ip),
     ...(release === undefined ? {} : { released: releaseStatus(release, pool?.rules?.keepReleasedMs) }),
     ...(isWaiting ? { isUnwritten: true } : {}),
-    ...sources.addressDetails?.(ip),
+    // An eBPF proxy takes the packets before lbd's rules can forward them to the former owner.
+    ...(formerHost === undefined || sources.proxy !== undefined ? {} : { formerHost }),
+    ...details,
   };
 }
 

@@ -1,3 +1,4 @@
+import { ebpfProxyOf } from '../../../iface/host/ebpf-proxy.ts';
 import { inTurns } from '../../../sys/in-turns.ts';
 import type { AllocationSubsystem } from '../../act/allocation/subsystem.ts';
 import type { ChecksSubsystem } from '../../act/checks-subsystem.ts';
@@ -112,6 +113,7 @@ function buildDocuments(context: Context, sources: Sources, parts: DocumentSourc
     nics: guards.nics,
     sysctls: guards.sysctls,
     features: sources.features,
+    proxy: () => ebpfProxyOf(network.observed().links.values(), hosts.forwarding.lacksProxy),
     reconciler: sources.planner.reconciler,
     gossip: sources.gossip.service,
     parts,

@@ -149,3 +149,13 @@ test('diagnoseTraffic() says which port does not answer', () => {
     /^ERROR Traffic 192\.0\.2\.10 port 443: refused/,
   );
 });
+
+test('diagnoseTraffic() names Cilium where it replaces kube-proxy', () => {
+  const text = (problem: string | undefined) =>
+    said([diagnoseTraffic(IP, [{ port: 80, problem }], 'cilium')]);
+  assert.match(
+    text(undefined),
+    /proves the pods, not the network or how Cilium forwards traffic from outside/,
+  );
+  assert.match(text('refused'), /look at Cilium and firewalls/);
+});

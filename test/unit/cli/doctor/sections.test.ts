@@ -176,6 +176,7 @@ function nic(subnets: readonly string[], up = true): Nic {
 
 function observed(one: Nic, hasDefault = true): ObservedHost {
   return {
+    addresses: [],
     host: { ...EMPTY_HOST, nics: [one], selected: { v4: new Set([one.ifIndex]), v6: new Set() } },
     defaults: { v4: hasDefault, v6: false },
     links: [],
@@ -356,6 +357,9 @@ test('diagnoseOthers() and portObstacle() name the programs that are in the way'
     'ok Others no other load balancer; keepalived runs here too; kube-proxy in mode nftables',
   );
   assert.match(said(diagnoseOthers([], [{ name: 'kube-ipvs0' }], undefined)), /mode ipvs$/);
+  const cilium = [{ name: 'cilium_host' }];
+  assert.match(said(diagnoseOthers([], cilium, undefined)), /; Cilium in place of kube-proxy$/);
+  assert.match(said(diagnoseOthers([], cilium, 'iptables')), /mode iptables, beside Cilium$/);
   assert.equal(hasRoutingDaemon([{ pid: 1, name: 'bird', command: 'bird' }]), true);
   const own = config(`${POOL}[gossip]\nseeds = ["10.0.0.2"]\ninsecure = true\n`);
   const taken = { protocol: 'UDP', port: 7946, inode: '1' } as const;

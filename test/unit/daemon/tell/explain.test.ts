@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { renderExplanation } from '../../../../src/cli/render/render-explain.ts';
+import { plainPaint } from '../../../../src/cli/render/table.ts';
 import { type ExplainSources, explain } from '../../../../src/daemon/tell/explain.ts';
 import { ControlRefusal } from '../../../../src/daemon/words/control-refusal.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
@@ -141,4 +143,18 @@ test('explain() tells who had an address until when, and how long it is kept', (
   assert.deepEqual(released(), { by: services, agoMs: 600 });
   assert.deepEqual(released(500), { by: services, agoMs: 600 });
   assert.deepEqual(released(1_000), { by: services, agoMs: 600, keptForMs: 400 });
+});
+
+test('with Cilium, explain says that a move resets connections, and not that the former owner serves them', () => {
+  const members = ['edge-1', 'edge-2'].map((name) => ({ name, role: 'candidate', rank: 0, reason: '' }));
+  const moved = { addressDetails: () => ({ formerHost: 'edge-2' }), membersOf: () => members as never };
+  const withKubeProxy = renderExplanation(explain(X, sources(moved)), plainPaint);
+  assert.match(withKubeProxy, /edge-2 +still serves/);
+  assert.doesNotMatch(withKubeProxy, /reset/);
+  const explanation = explain(X, sources({ ...moved, proxy: 'cilium' }));
+  assert.equal(explanation.addresses[0]?.formerHost, undefined);
+  assert.match(
+    renderExplanation(explanation, plainPaint),
+    /moves +reset connections +Cilium .* DSR .* reloads all endpoints of both nodes/,
+  );
 });

@@ -15,7 +15,7 @@ import type { Part } from '../../../act/part.ts';
 import { type StaticAddresses, staticAddresses } from '../../../decide/static-addresses.ts';
 import type { FlowCounts } from '../../../types.ts';
 import { askHost, type SendFrame } from '../../forwarding/ask-host.ts';
-import { EBPF_PROXIES } from '../../forwarding/ebpf-proxies.ts';
+import { EBPF_MOVES } from '../../forwarding/ebpf-proxies.ts';
 import { KernelWork } from '../../forwarding/io/kernel-work.ts';
 import type { Element } from '../former-host-table.ts';
 import { FormerHosts } from '../former-hosts.ts';
@@ -144,7 +144,7 @@ export class KeptConnections implements Part {
     if (election.ownership.claims().size === 0) return undefined;
     if (this.#problem !== undefined) return this.#problem;
     const proxy = this.#options.proxy();
-    if (proxy !== undefined) return `${LOSS}: ${EBPF_PROXIES[proxy]}`;
+    if (proxy !== undefined) return `${LOSS}: ${EBPF_MOVES[proxy]}`;
     return this.#isWanted ? undefined : `${LOSS}: [local] keep_connections is false`;
   }
 

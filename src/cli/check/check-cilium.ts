@@ -1,0 +1,116 @@
+import type { Config } from '../../config/types.ts';
+import { hostPoolOf } from '../../daemon/decide/host-pool.ts';
+import { interfacesInUse, type Nic } from '../../iface/host/nic-selection.ts';
+import { placeRange } from '../../iface/host/range-placement.ts';
+import type { KernelAddress } from '../../iface/types.ts';
+import { isVirtualLink } from '../../iface/virtual/virtual-link.ts';
+import type { Node } from '../../kube/types.ts';
+import { compareIps, familyOf, type Ip, prefixContains } from '../../lib/ip.ts';
+import { note, type Remark, type Section, warning } from './check-report.ts';
+import type { ObservedHost } from './observe-host.ts';
+
+/** Where Cilium may mistake one of lbd's addresses for the node's own. ADR 11 has the rules by which it chooses. Pure. */
+
+const TITLE = 'Cilium';
+
+type Observed = Pick<ObservedHost, 'host' | 'links' | 'addresses'>;
+
+/** `nodes` is undefined when the API server was not asked. */
+export function checkCilium(
+  config: Config,
+  observed: Observed | string,
+  nodes: readonly Pick<Node, 'internalIps'>[] | undefined,
+): Section {
+  if (typeof observed === 'string' || observed.host.isCiliumNode !== true)
+    return { title: TITLE, remarks: [] };
+  const { host, links } = observed;
+  const nodeIps = (nodes ?? []).flatMap(({ internalIps }) => internalIps);
+  const own = nodeIps.filter((ip) => host.ownAddresses.has(ip));
+  const ofNics = interfacesInUse(host).flatMap((nic) => {
+    const nodeIpsOfNic = own.filter((ip) => host.ownAddresses.get(ip) === nic.name);
+    // By default, Cilium's direct routing device is the one with the Node's IP.
+    const mayRoute = own.length === 0 || nodeIpsOfNic.length > 0;
+    const vip = lowestV6Vip(config, observed, nic);
+    const isNamed = nodes === undefined || nodeIpsOfNic.some(isV6);
+    return [
+      ...(mayRoute ? v4Source(observed, nic) : []),
+      ...(mayRoute && vip !== undefined ? [v6Source(nic)] : []),
+      ...(vip === undefined || isNamed ? [] : v6NodeAddress(observed, nic, vip)),
+    ];
+  });
+  const ofRouted = links
+    .filter(isVirtualLink)
+    .filter(({ kind }) => kind === 'dummy')
+    .map(({ name }) =>
+      note(
+        `Cilium may serve NodePorts at a routed VIP on ${name}. To prevent that, list the nodes' subnets in its nodePort.addresses.`,
+      ),
+    );
+  const general = [
+    note(
+      "Layer 2 IPv4 VIPs get the prefix length of their subnet, so that Cilium keeps the node's IP as its SNAT source.",
+    ),
+    note('Each move of a VIP makes Cilium reload all endpoints of both nodes.'),
+  ];
+  return { title: TITLE, remarks: [...general, ...ofNics, ...ofRouted] };
+}
+
+/** An older lbd still uses the anchor beside Cilium. */
+function v4Source({ host, addresses }: Observed, { ifIndex, name }: Nic): readonly Remark[] {
+  const first = addresses.find((address) => address.ifIndex === ifIndex && !isV6(address.ip));
+  if (first === undefined || host.ownAddresses.has(first.ip)) return [];
+  return [
+    warning(
+      `lbd's ${first.ip} is the first IPv4 address of ${name}. When cilium-agent starts, it may take that as its SNAT source, and ` +
+        'connections to backends on other nodes time out. Run this version of lbd (systemctl restart lbd), or set prefix = "subnet" under [local].',
+    ),
+  ];
+}
+
+function v6Source({ name }: Nic): Remark {
+  return warning(
+    `If cilium-agent starts while ${name} has an IPv6 VIP, it takes the VIP as its SNAT source, and IPv6 connections to backends on ` +
+      "other nodes may time out. Set the pool's interfaces to a NIC without the Node's IP, or use routed IPv6 VIPs. Otherwise run " +
+      '"lbctl drain --wait" before the agent restarts, and "lbctl undrain" afterwards.',
+  );
+}
+
+/** Without the Node's IP on the NIC, Cilium takes the lowest address. */
+function v6NodeAddress(observed: Observed, nic: Nic, vip: Ip): readonly Remark[] {
+  const own = v6Of(observed, nic).filter(({ ip }) => observed.host.ownAddresses.has(ip));
+  const [lowest] = own.map(({ ip }) => ip).sort(compareIps);
+  if (lowest === undefined || compareIps(lowest, vip) < 0) return [];
+  return [
+    warning(
+      `Cilium may take ${vip} for NodePorts and BPF masquerading on ${nic.name}, because it is lower than the host's ${lowest}. ` +
+        `Add ${lowest} to kubelet's --node-ip, or use VIPs above it.`,
+    ),
+  ];
+}
+
+/** The lowest IPv6 VIP that the NIC has or may get. */
+function lowestV6Vip({ pools, addresses = [] }: Config, observed: Observed, nic: Nic): Ip | undefined {
+  const { host } = observed;
+  const ranges = [
+    ...pools.filter((pool) => pool !== hostPoolOf(pools)).flatMap((pool) => pool.ranges),
+    ...addresses.flatMap(({ ips }) => ips.map((ip) => ({ first: ip, last: ip }))),
+  ];
+  const configured = ranges
+    .filter(({ first }) => isV6(first))
+    .flatMap((range) => placeRange(range, host))
+    .flatMap((part) => (part.kind === 'local' && part.nic.ifIndex === nic.ifIndex ? [part.range.first] : []));
+  const present = v6Of(observed, nic).flatMap(({ ip }) => (host.ownAddresses.has(ip) ? [] : [ip]));
+  return [...configured, ...present].sort(compareIps)[0];
+}
+
+/** Without link-local addresses, which are in no subnet of the NIC. */
+function v6Of({ addresses }: Observed, nic: Nic): readonly KernelAddress[] {
+  return addresses.filter(
+    ({ ifIndex, ip }) =>
+      ifIndex === nic.ifIndex && isV6(ip) && nic.subnets.some((subnet) => prefixContains(subnet, ip)),
+  );
+}
+
+function isV6(ip: Ip): boolean {
+  return familyOf(ip) === 'v6';
+}
