@@ -147,15 +147,16 @@ install_test_packages() {
   fi
 }
 
-# DHCP servers whose packages bring services, which could answer on this machine's own network before they are off. So they are only
-# unpacked. Tests find them in .cache/dhcp.
-unpack_dhcp_servers() {
-  local directory=.cache/dhcp each
+# DHCP servers and firewalls bring services, which would act on this machine's own network before they could be turned off. So their
+# packages are only unpacked. The first argument is the directory in which tests find them.
+unpack_packages() {
+  local directory=$1 each
+  shift
   if [[ -e $directory || $(id -u) != 0 ]] || ! command -v apt-get >/dev/null; then return 0; fi
-  say 'unpacking DHCP servers for tests'
+  say "unpacking for tests: $*"
   mkdir -p "$directory/packages/partial"
   apt-get -qq -o DPkg::Lock::Timeout=300 update || true
-  for each in isc-dhcp-server kea-dhcp4-server; do
+  for each in "$@"; do
     apt-get -qq install -y --download-only --no-install-recommends -o Dir::Cache::archives="$PWD/$directory/packages" "$each" >&2 ||
       say "$each could not be fetched (above): tests that need it are skipped"
   done
@@ -250,7 +251,8 @@ case ${1-} in
     install_test_packages missing_heavy_packages
     (
       flock 8
-      unpack_dhcp_servers 8>&-
+      unpack_packages .cache/dhcp isc-dhcp-server kea-dhcp4-server 8>&-
+      unpack_packages .cache/firewalls firewalld ufw 8>&-
     ) 8>.cache/packages.lock
     ;;
   kubernetes)

@@ -17,11 +17,14 @@ const FAMILIES = [
 ] as const;
 const [HERE, ALLOWED, DENIED, OTHER_SERVER, VIP] = [1, 2, 3, 4, 100];
 
-/** Prints what the server sends, or why the connection failed. */
+/** How long a client waits that should not get through. On a host without the VIP, the firewall's reset has the wrong source. */
+const DENIED_MS = 1_000;
+
+/** Prints what the server sends, or `denied`. */
 const CLIENT = `
-import errno, socket, sys
-try: print(socket.create_connection((sys.argv[1], ${PORT}), ${TIMEOUT_MS / 1_000}, (sys.argv[2], 0)).recv(99).decode(), end='')
-except OSError as error: print(errno.errorcode.get(error.errno, error), end='')`;
+import socket, sys
+try: print(socket.create_connection((sys.argv[1], ${PORT}), int(sys.argv[3]) / 1000, (sys.argv[2], 0)).recv(99).decode(), end='')
+except OSError: print('denied', end='')`;
 
 describe('the firewall decides about an [[address]] with spread as it does without', {
   skip: SKIP,
@@ -59,8 +62,8 @@ describe('the firewall decides about an [[address]] with spread as it does witho
   });
 
   /** Not with `clients.run()`, which would block the server. */
-  function connect(to: string, from: string): Promise<string> {
-    const command = ['-t', String(clients.pid), '-n', 'python3', '-c', CLIENT, to, from];
+  function connect(to: string, from: string, timeoutMs = TIMEOUT_MS): Promise<string> {
+    const command = ['-t', String(clients.pid), '-n', 'python3', '-c', CLIENT, to, from, String(timeoutMs)];
     return new Promise((resolve, reject) => {
       execFile('nsenter', command, (error, stdout) => (error === null ? resolve(stdout) : reject(error)));
     });
@@ -73,13 +76,16 @@ describe('the firewall decides about an [[address]] with spread as it does witho
         await driver.serve([{ ip: at(VIP), port: PORT, here: at(HERE), server: at(last) }]),
         undefined,
       );
-    const outcomes = async () => [await connect(at(VIP), at(ALLOWED)), await connect(at(VIP), at(DENIED))];
+    const outcomes = async () => [
+      await connect(at(VIP), at(ALLOWED)),
+      await connect(at(VIP), at(DENIED), DENIED_MS),
+    ];
 
     test(`${name}: on a host with a share, and on the owner; the server sees the client's address`, async () => {
       await serveBy(HERE);
-      assert.deepEqual(await outcomes(), [at(ALLOWED), 'ECONNREFUSED']);
+      assert.deepEqual(await outcomes(), [at(ALLOWED), 'denied']);
       ipBatch([`addr add ${at(VIP)}/${length} dev eth0 nodad`]);
-      assert.deepEqual(await outcomes(), [at(ALLOWED), 'ECONNREFUSED']);
+      assert.deepEqual(await outcomes(), [at(ALLOWED), 'denied']);
     });
 
     test(`${name}: the owner's firewall sees the VIP`, async () => {
@@ -87,13 +93,13 @@ describe('the firewall decides about an [[address]] with spread as it does witho
         'nft',
         `table inet vip { chain input { type filter hook input priority 20; ${match} daddr ${at(VIP)} reject with tcp reset; }; }`,
       );
-      assert.equal(await connect(at(VIP), at(ALLOWED)), 'ECONNREFUSED');
+      assert.equal(await connect(at(VIP), at(ALLOWED)), 'denied');
       run('nft', 'delete table inet vip');
     });
 
     test(`${name}: while connections go to the server of another host`, async () => {
       await serveBy(OTHER_SERVER);
-      assert.equal(await connect(at(VIP), at(DENIED)), 'ECONNREFUSED');
+      assert.equal(await connect(at(VIP), at(DENIED), DENIED_MS), 'denied');
     });
   }
 });

@@ -55,6 +55,8 @@ export type ClusterOptions = {
   /** As in LbdOptions; default: the binary of all tests. */
   readonly binary?: string;
   readonly apiServer?: ApiServerOptions;
+  /** Changes each of h1, h2, … after its boot. */
+  readonly prepareHost?: (host: LabHost) => Promise<void>;
 };
 
 export class Cluster {
@@ -87,6 +89,7 @@ export class Cluster {
     if (options.gateway !== false)
       await lab.host('api').ipBatch(GATEWAYS.map((ip) => `addr add ${ip} dev eth0 nodad`));
     try {
+      for (const name of names) await options.prepareHost?.(lab.host(name));
       await lab.startApiServer('api', options.apiServer);
       return new Cluster(lab, options);
     } catch (error) {
