@@ -8,6 +8,7 @@ import type { SocketStore } from '../../src/iface/io/netfilter/table-socket.ts';
 import { PASSED_TTL_MAX } from '../../src/iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../src/iface/types.ts';
 import { formatPrefix, type Ip, type Prefix, parsePrefix } from '../../src/lib/ip.ts';
+import { cutOut } from '../support/nft-listing.ts';
 import { waitFor } from '../support/wait.ts';
 import { enterOwnNamespace, indexOf, ip, run, SKIP, startOtherHost } from './own-namespace.ts';
 
@@ -17,6 +18,10 @@ const NO_STORE: SocketStore = { descriptor: undefined, keep: () => {}, drop: () 
 const LO = 1 as IfIndex;
 const ADDRESS = '10.0.0.200' as Ip;
 const SIX = 'fd00::200' as Ip;
+
+function list(what: string): string {
+  return cutOut(run('nft', 'list', 'ruleset'), what);
+}
 
 function prefix(text: string): Prefix {
   const parsed = parsePrefix(text);
@@ -44,22 +49,19 @@ const PODS = [
 test('the tables are as wanted, readable, and gone with their socket', { skip: SKIP }, async () => {
   const driver = new EgressDriver(NO_STORE);
   assert.equal(await driver.update(RULES, PODS, 30_000), undefined);
-  const listed = run('nft', 'list', 'table', 'ip', 'lbd-egress');
+  const listed = list('table ip lbd-egress');
   for (const expected of [
     /10\.244\.0\.0-10\.244\.1\.127/,
     /224\.0\.0\.0\/3/,
-    /10\.244\.1\.2 \. "lo" timeout 30s expires \S+ : 10\.0\.0\.200/,
-    /snat to ip saddr \. oif map @pods:40960-41983/,
-    /snat to ip saddr \. oif map @pods:50176-51199/,
-    /ip daddr \. iif @addresses goto answers/,
-    /1024 \. "lo" : 10\.0\.0\.2/,
+    /1000000001 \. 10\.244\.1\.2 timeout 30s expires \S+ : 10\.0\.0\.200/,
+    /snat to oif \^ 1000000000 \. ip saddr map @pods:40960-41983/,
+    /snat to oif \^ 1000000000 \. ip saddr map @pods:50176-51199/,
+    /iif \^ 1000000000 \. ip daddr @addresses goto answers/,
+    /1000000001 \. 0x7 : 10\.0\.0\.2/,
     /10\.0\.0\.200 \. 39936/,
   ])
     assert.match(listed, expected);
-  assert.match(
-    run('nft', 'list', 'table', 'ip6', 'lbd-egress'),
-    /fd24::2 \. "lo" timeout 30s expires \S+ : fd00::200/,
-  );
+  assert.match(list('table ip6 lbd-egress'), /1000000001 \. fd24::2 timeout 30s expires \S+ : fd00::200/);
   const earlier = await driver.earlier();
   assert.deepEqual(earlier.pods, PODS);
   assert.deepEqual(earlier.hosts, RULES.hosts);
@@ -67,9 +69,9 @@ test('the tables are as wanted, readable, and gone with their socket', { skip: S
 
   assert.equal(await driver.update({ ...RULES, inside: [] }, PODS.slice(1), 30_000), undefined);
   assert.deepEqual((await driver.earlier()).pods, PODS.slice(1));
-  assert.doesNotMatch(run('nft', 'list', 'table', 'ip', 'lbd-egress'), /10\.244/);
+  assert.doesNotMatch(list('table ip lbd-egress'), /10\.244/);
   assert.equal(await driver.update({ ...RULES, own: [], from: [] }, [], 30_000), undefined);
-  assert.doesNotMatch(run('nft', 'list', 'table', 'ip', 'lbd-egress'), /snat/);
+  assert.doesNotMatch(list('table ip lbd-egress'), /snat/);
   await driver.close();
   assert.equal(run('nft', 'list', 'tables'), '');
 });
@@ -107,7 +109,7 @@ test('late answers end: on the node that had the connection, and soon when a hos
     client.run('python3', '-c', program);
   };
   const packetsOf = (chain: string) => {
-    const counters = run('nft', 'list', 'chain', 'ip', 'lbd-egress', chain).matchAll(/packets (\d+)/g);
+    const counters = list(`chain ip lbd-egress ${chain}`).matchAll(/packets (\d+)/g);
     return [...counters].reduce((sum, [, packets]) => sum + Number(packets), 0);
   };
   send(1_030);

@@ -44,15 +44,18 @@ test('the table is as wanted, readable, and gone with its socket', { skip: SKIP 
   const driver = new FormerHostDriver(NO_STORE);
   assert.equal(await driver.change([], [element(200), element(201)]), undefined);
   assert.equal(await driver.change([element(200)], [element(202)]), undefined);
-  assert.equal(tables(), 'table ip lbd\n', 'no table for a family without addresses');
-  const listed = run('nft', 'list', 'table', 'ip', 'lbd');
-  const elements = [...listed.matchAll(/([\d.]+) \. "eth0" counter packets 0 bytes 0 : ([\d.]+)/g)];
+  assert.equal(tables(), 'table ip lbd \n', 'no table for a family without addresses');
+  const listed = run('nft', 'list', 'ruleset');
+  const elements = [...listed.matchAll(/\d{10} \. ([\d.]+) counter packets 0 bytes 0 : ([\d.]+)/g)];
   assert.deepEqual(elements.map(([, ...each]) => each.join(' ')).sort(), [
     '10.0.0.201 10.0.0.1',
     '10.0.0.202 10.0.0.1',
   ]);
   assert.match(listed, /ct state new .*tcp flags ! syn goto unknown-connection/);
-  assert.match(listed, /dup to ip daddr \. iif map @last-host device iif drop comment "from a client"/);
+  assert.match(
+    listed,
+    /dup to iif \^ 1000000000 \. ip daddr map @last-host device iif drop comment "from a client"/,
+  );
 
   const other = new FormerHostDriver(NO_STORE);
   assert.equal(await other.change([], [element(203)]), 'EPERM', 'the table belongs to the first socket');

@@ -25,7 +25,7 @@ import { NftTable } from './nft-table.ts';
 import { destination, FAMILIES } from './passing-rules.ts';
 
 /**
- * lbd's second table of nf_tables: `nft list table ip lbd-aggregates`, and `ip6 lbd-aggregates`. It drops a packet that a router sends for
+ * lbd's second table of nf_tables: `table ip lbd-aggregates`, and `ip6 lbd-aggregates`. It drops a packet that a router sends for
  * an address of an aggregate that no Service has, and that the host would send back to a router (RFC 4632, 5.1).
  *
  * A packet is from a router if its NIC has one, or if the host would send an answer to one. So lbd need not know each router: a routing

@@ -13,6 +13,7 @@ export const NFNL_MSG_BATCH_END = 0x11;
 
 // nf_tables
 export const NFT_MSG_NEWTABLE = 0;
+export const NFT_MSG_GETTABLE = 1;
 export const NFT_MSG_DELTABLE = 2;
 export const NFT_MSG_NEWCHAIN = 3;
 export const NFT_MSG_NEWRULE = 6;
@@ -24,6 +25,8 @@ export const NFT_MSG_DELSETELEM = 14;
 
 export const NFTA_TABLE_NAME = 1;
 export const NFTA_TABLE_FLAGS = 2;
+export const NFTA_TABLE_USERDATA = 6;
+export const NFTA_TABLE_OWNER = 7;
 /** The kernel removes the table when the socket that created it is closed (Linux 5.12). */
 export const NFT_TABLE_F_OWNER = 0x2;
 
@@ -34,6 +37,7 @@ export const NFTA_CHAIN_TYPE = 7;
 export const NFTA_HOOK_HOOKNUM = 1;
 export const NFTA_HOOK_PRIORITY = 2;
 export const NFTA_HOOK_DEV = 3;
+export const NFPROTO_UNSPEC = 0;
 /** The family of tables whose chains see each frame of a NIC before anything else does. */
 export const NFPROTO_NETDEV = 5;
 
@@ -136,6 +140,7 @@ export const NFT_META_MARK = 3;
 export const NFT_META_IIF = 4;
 export const NFT_META_OIF = 5;
 export const NFT_META_IIFNAME = 6;
+export const NFT_META_IIFTYPE = 8;
 export const NFT_META_L4PROTO = 16;
 export const NFT_META_PKTTYPE = 19;
 export const NFT_META_PRANDOM = 24;

@@ -35,7 +35,13 @@ export type NetfilterRequest = {
 /** `sequence`: the number of the request that it answers. `errno`: what became of that; 0 is success. */
 export type NetfilterMessage = { readonly sequence: number } & (
   | { readonly kind: 'answer'; readonly errno: number }
-  | { readonly kind: 'object'; readonly type: number; readonly attributes: Uint8Array }
+  | {
+      readonly kind: 'object';
+      readonly type: number;
+      readonly attributes: Uint8Array;
+      /** `portId`: the address of the socket that asked. */
+      readonly header?: { readonly portId: number; readonly family: number };
+    }
 );
 
 /** struct nfgenmsg. */
@@ -102,15 +108,16 @@ export function decodeMessages(datagram: Uint8Array): readonly NetfilterMessage[
     const type = reader.u16Host();
     reader.skip(2);
     const sequence = reader.u32Host();
-    reader.skip(4);
+    const portId = reader.u32Host();
     const body = new ByteReader(reader.bytes(length - NLMSG_HDRLEN));
     if (reader.overrun) return undefined;
     if (type === NLMSG_ERROR || type === NLMSG_DONE) {
       const errno = Math.max(0, -body.i32Host());
       messages.push({ kind: 'answer', sequence, errno });
     } else {
-      body.skip(NFGENMSG_BYTES);
-      messages.push({ kind: 'object', sequence, type, attributes: body.bytes(body.remaining) });
+      const header = { portId, family: body.u8() };
+      body.skip(NFGENMSG_BYTES - 1);
+      messages.push({ kind: 'object', sequence, type, header, attributes: body.bytes(body.remaining) });
     }
     if (body.overrun) return undefined;
     reader.skip(Math.min(padding(length), reader.remaining));
@@ -123,6 +130,13 @@ export function countAt(attributes: Uint8Array, ...path: readonly number[]): num
   const reader = new ByteReader(attributeAt(attributes, ...path) ?? new Uint8Array(8));
   return reader.u32() * 2 ** 32 + reader.u32();
 }
+
+/** A text without its zero byte; empty when the attribute is not there. */
+export function textAt(attributes: Uint8Array, ...path: readonly number[]): string {
+  return utf8Decoder.decode(attributeAt(attributes, ...path)?.subarray(0, -1));
+}
+
+const utf8Decoder = new TextDecoder();
 
 /** The value of the attribute at this path of types; undefined when it is not there. */
 export function attributeAt(attributes: Uint8Array, ...path: readonly number[]): Uint8Array | undefined {

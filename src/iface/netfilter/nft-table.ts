@@ -49,6 +49,7 @@ import {
   NFTA_SET_USERDATA,
   NFTA_TABLE_FLAGS,
   NFTA_TABLE_NAME,
+  NFTA_TABLE_USERDATA,
   NFTA_VERDICT_CHAIN,
   NFTA_VERDICT_CODE,
 } from './netfilter-constants.ts';
@@ -57,23 +58,32 @@ import {
   attributeAt,
   type NetfilterMessage,
   type NetfilterRequest,
+  textAt,
 } from './netfilter-message.ts';
-import { u32Host } from './nft-expressions.ts';
+import { commentData, type DataType, setUserData, TYPE, typeId } from './nft-types.ts';
 
 /**
  * Requests for one table of nf_tables. The table belongs to the socket that creates it: other programs cannot change it, and the kernel
  * removes it when no process has the socket open any more.
+ *
+ * Administrators save the output of `nft list ruleset` and load it again, at boot and while lbd runs. nft refuses the whole file if one line
+ * fails, so it must be able to parse everything that it prints of a table (ADR 21). test/netns/saved-firewall.test.ts checks each rule.
  */
 
-/** Types of keys and values, by which nft prints them (enum datatypes in its include/datatype.h). A key can have several parts. */
-export const TYPE = { ipv4: 7, ipv6: 8, mac: 9, protocol: 12, port: 13, mark: 19, nic: 20 } as const;
-/** Each type takes so many bits in the type of a key. */
-const TYPE_BITS = 6;
+/**
+ * nft prints this space and ignores it when it parses the name. So a saved copy is another table, and loading it does not fail with EPERM
+ * on the live one. The copy has `flags owner` too, so the kernel removes it when nft exits.
+ */
+export const NAME_SUFFIX = ' ';
+/** `lbd check` recognises a saved copy by it. */
+export const MANAGED_BY_LBD = 'managed by lbd';
+/** nft prints a comment without escaping it. So the copy is dormant, and its outdated rules see no packet while nft runs. */
+const TABLE_COMMENT = `${MANAGED_BY_LBD}"; flags dormant # applies only to a saved copy`;
+
+export { TYPE };
+
 /** One attribute has at most 64 KiB. */
 const ELEMENTS_PER_MESSAGE = 500;
-
-/** Without it, nft prints the numbers in network order (NFTNL_UDATA_SET_KEYBYTEORDER in libnftnl/udata.h). */
-const HOST_ORDER: Attribute = [NFTA_SET_USERDATA, Uint8Array.of(0, 4, ...u32Host(1))];
 
 export type Hook = {
   readonly number: number;
@@ -85,10 +95,10 @@ export type Hook = {
 
 export type SetOptions = {
   readonly id: number;
-  readonly key: readonly number[];
+  readonly key: readonly DataType[];
   readonly keyBytes: number;
   /** `verdict`: each element names a chain. Without a value it is a set. */
-  readonly value?: 'verdict' | { readonly type: readonly number[]; readonly bytes: number };
+  readonly value?: 'verdict' | { readonly type: readonly DataType[]; readonly bytes: number };
   readonly flags?: number;
   readonly more?: readonly Attribute[];
 };
@@ -108,7 +118,7 @@ export class NftTable {
 
   constructor(family: number, name: string) {
     this.#family = family;
-    this.#name = name;
+    this.#name = `${name}${NAME_SUFFIX}`;
   }
 
   /** Creates the table, without what an earlier one had. */
@@ -126,6 +136,7 @@ export class NftTable {
     return this.request(NFT_MSG_NEWTABLE, [
       [NFTA_TABLE_NAME, this.#name],
       [NFTA_TABLE_FLAGS, NFT_TABLE_F_OWNER],
+      [NFTA_TABLE_USERDATA, commentData(TABLE_COMMENT)],
     ]);
   }
 
@@ -163,23 +174,24 @@ export class NftTable {
 
   set(name: string, { id, key, keyBytes, value, flags = 0, more = [] }: SetOptions): NetfilterRequest {
     const isMap = value !== undefined;
+    const userData = setUserData(key, value === 'verdict' ? value : value?.type);
     const data: readonly Attribute[] = !isMap
       ? []
       : value === 'verdict'
         ? [[NFTA_SET_DATA_TYPE, NFT_DATA_VERDICT]]
         : [
-            [NFTA_SET_DATA_TYPE, typeOf(value.type)],
+            [NFTA_SET_DATA_TYPE, typeId(value.type)],
             [NFTA_SET_DATA_LEN, value.bytes],
           ];
     return this.request(NFT_MSG_NEWSET, [
       [NFTA_SET_TABLE, this.#name],
       [NFTA_SET_NAME, name],
       [NFTA_SET_FLAGS, flags | (isMap ? NFT_SET_MAP : 0)],
-      [NFTA_SET_KEY_TYPE, typeOf(key)],
+      [NFTA_SET_KEY_TYPE, typeId(key)],
       [NFTA_SET_KEY_LEN, keyBytes],
       ...data,
       [NFTA_SET_ID, id],
-      ...(key.length === 1 && key[0] === TYPE.mark ? [HOST_ORDER] : []),
+      ...(userData === undefined ? [] : [[NFTA_SET_USERDATA, userData] as const]),
       ...more,
     ]);
   }
@@ -225,15 +237,18 @@ export class NftTable {
   }
 }
 
-function typeOf(parts: readonly number[]): number {
-  return parts.reduce((type, part) => (type << TYPE_BITS) | part, 0);
-}
+export type DumpedElement = {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly element: Uint8Array;
+  /** From a table that an older version left (`legacy-tables.ts`). Its keys may have another layout. */
+  readonly isLegacy: boolean;
+};
 
-/** The keys and values in a part of the answer to `dumpElements()`. */
-export function elementsOfDump(
-  message: NetfilterMessage,
-): readonly { readonly key: Uint8Array; readonly value: Uint8Array; readonly element: Uint8Array }[] {
+/** The elements in a part of the answer to `dumpElements()`. */
+export function elementsOfDump(message: NetfilterMessage): readonly DumpedElement[] {
   if (message.kind !== 'object') return [];
+  const isLegacy = !textAt(message.attributes, NFTA_SET_ELEM_LIST_TABLE).endsWith(NAME_SUFFIX);
   const list = attributeAt(message.attributes, NFTA_SET_ELEM_LIST_ELEMENTS);
   const attributes = new NetlinkAttributes(new ByteReader(list ?? NOTHING));
   const found = [];
@@ -241,7 +256,7 @@ export function elementsOfDump(
     const element = attributes.value();
     const key = attributeAt(element, NFTA_SET_ELEM_KEY, NFTA_DATA_VALUE) ?? NOTHING;
     const value = attributeAt(element, NFTA_SET_ELEM_DATA, NFTA_DATA_VALUE) ?? NOTHING;
-    found.push({ key, value, element });
+    found.push({ key, value, element, isLegacy });
   }
   return found;
 }
@@ -276,10 +291,4 @@ function u64(value: number): Uint8Array {
     .u32(Math.floor(value / 2 ** 32))
     .u32(value >>> 0)
     .finish();
-}
-
-/** The kernel only keeps it. nft reads a type, a length and a text (NFTNL_UDATA_RULE_COMMENT in libnftnl/udata.h). */
-function commentData(comment: string): Uint8Array {
-  const text = new TextEncoder().encode(`${comment}\0`);
-  return Uint8Array.of(0, text.length, ...text);
 }

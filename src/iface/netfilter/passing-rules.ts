@@ -1,4 +1,5 @@
-import { type Family, type Ip, ipToBytes } from '../../lib/ip.ts';
+import { ByteReader } from '../../lib/bytes.ts';
+import { type Family, type Ip, ipFromBytes, ipToBytes } from '../../lib/ip.ts';
 import { AF_INET, AF_INET6, IPPROTO_ICMP, IPPROTO_ICMPV6, IPPROTO_TCP } from '../../sys/constants.ts';
 import type { IfIndex } from '../types.ts';
 import {
@@ -12,7 +13,6 @@ import {
   NFT_PAYLOAD_NETWORK_HEADER,
   NFT_PAYLOAD_TRANSPORT_HEADER,
   NFT_REG_1,
-  NFT_REG_2,
   NFT_REG_3,
   NFT_REG_4,
   NFT_REG32_01,
@@ -34,7 +34,7 @@ import {
   u32Host,
   verdict,
 } from './nft-expressions.ts';
-import { TYPE } from './nft-table.ts';
+import { type DumpedElement, type SetOptions, TYPE } from './nft-table.ts';
 
 /**
  * Parts of rules for packets of TCP connections that this host's conntrack does not know: they began on another host. The rules pass them
@@ -99,16 +99,65 @@ export function source(family: Family): Field {
   return { header: NFT_PAYLOAD_NETWORK_HEADER, offset, length };
 }
 
-/** Puts the destination and the NIC by which the packet came into NFT_REG_1 and behind it: the key `addressOnNic()`. */
-export function destinationAndNic(family: Family): readonly Attribute[] {
+/**
+ * nft prints an interface index as the name of its NIC, and refuses a file with the name of a NIC that does not exist. At boot, it runs before
+ * bonds, bridges and VLANs are created. So rules and keys have the index XOR this number, which nft prints as it is: 1000000002 for index 2.
+ */
+const NIC_OFFSET = 1_000_000_000;
+
+export function nicBytes(ifIndex: IfIndex): Uint8Array {
+  return u32Host(ifIndex ^ NIC_OFFSET);
+}
+
+/** The reverse of `nicBytes()`. */
+export function nicFromBytes(bytes: Uint8Array): IfIndex {
+  return (new ByteReader(bytes).u32Host() ^ NIC_OFFSET) as IfIndex;
+}
+
+/** Turns the interface index in this register into `nicBytes()`, or back. */
+function convertNic(register: number): Attribute {
+  return bitwise(register, u32Host(~0), u32Host(NIC_OFFSET));
+}
+
+/** Puts this interface index into the register. nft would print an `immediate()` as a name, and cannot parse its own print of a converted one. */
+export function nicIndex(ifIndex: IfIndex, register: number): readonly Attribute[] {
   return [
-    payload(destination(family), NFT_REG_1),
-    meta(NFT_META_IIF, family === 'v4' ? NFT_REG32_01 : NFT_REG_2),
+    meta(NFT_META_IIF, register),
+    bitwise(register, u32Host(0), nicBytes(ifIndex)),
+    convertNic(register),
   ];
 }
 
-export function addressOnNic({ ip, ifIndex }: { readonly ip: Ip; readonly ifIndex: IfIndex }): Uint8Array {
-  return Uint8Array.of(...ipToBytes(ip), ...u32Host(ifIndex));
+/**
+ * Puts a NIC, as `nicBytes()`, and a field of the packet into NFT_REG_1 and behind it. `nic`: NFT_META_IIF or NFT_META_OIF. The NIC comes
+ * first, because after `dup to` and `snat to`, nft parses an operator only in the first part of a key.
+ */
+export function nicKey(nic: number, field: Field): readonly Attribute[] {
+  return [meta(nic, NFT_REG_1), convertNic(NFT_REG_1), payload(field, NFT_REG32_01)];
+}
+
+/** Puts the NIC by which the packet came and its destination into NFT_REG_1 and behind it: the key `addressOnNic()`. */
+export function destinationAndNic(family: Family): readonly Attribute[] {
+  return nicKey(NFT_META_IIF, destination(family));
+}
+
+type AddressOnNic = { readonly ip: Ip; readonly ifIndex: IfIndex };
+
+export function addressOnNic({ ip, ifIndex }: AddressOnNic): Uint8Array {
+  return Uint8Array.of(...nicBytes(ifIndex), ...ipToBytes(ip));
+}
+
+/** Declares a set with the keys of `addressOnNic()`. */
+export function byAddressOnNic(family: Family): Pick<SetOptions, 'key' | 'keyBytes'> {
+  const { type, bytes } = FAMILIES[family];
+  return { key: [TYPE.nic, type], keyBytes: 4 + bytes };
+}
+
+/** The reverse of `addressOnNic()`; undefined for a malformed key. Legacy tables have the address first, and then the plain index. */
+export function addressOnNicOf({ key, isLegacy }: DumpedElement): AddressOnNic | undefined {
+  const ip = ipFromBytes(isLegacy ? key.subarray(0, -4) : key.subarray(4));
+  const ifIndex = isLegacy ? (new ByteReader(key.subarray(-4)).u32Host() as IfIndex) : nicFromBytes(key);
+  return ip === undefined ? undefined : { ip, ifIndex };
 }
 
 /** The packets that can belong to a connection of another host. */

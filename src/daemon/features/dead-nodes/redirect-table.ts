@@ -33,7 +33,7 @@ import { type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.t
 import { chainKey, type Redirect, targetCount } from './redirects.ts';
 
 /**
- * `nft list table ip lbd-dead-nodes`, and `ip6`. It exists only while a dead node has ready pods. Its NAT chains come just before
+ * `table ip lbd-dead-nodes`, and `ip6`. It exists only while a dead node has ready pods. Its NAT chains come just before
  * those of kube-proxy, and do what these would do, with the living pods only (ADR 20). A packet that they do not match goes on to
  * kube-proxy.
  */
@@ -67,7 +67,7 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
   yield table.set('vips', { id: 1, key: [type], keyBytes: bytes });
   yield table.set('ports', { id: 2, key: port, keyBytes: bytes + 8, value: 'verdict' });
   const value = { type: [type, TYPE.port], bytes: bytes + 4 };
-  yield table.set('pods', { id: 3, key: [...port, TYPE.mark], keyBytes: bytes + 12, value });
+  yield table.set('pods', { id: 3, key: [...port, TYPE.number], keyBytes: bytes + 12, value });
 
   const chains = new Map<string, string>();
   const chainOfEach: string[] = [];

@@ -12,7 +12,6 @@ import {
   NFT_REG_2,
   NFT_REG_3,
   NFT_REG_4,
-  NFT_REG32_01,
   NFT_SET_ELEM_INTERVAL_END,
   NFT_SET_INTERVAL,
   NFT_SET_TIMEOUT,
@@ -40,11 +39,16 @@ import {
 import { elementsOfDump, NftTable, type SetElement, TYPE } from '../../../iface/netfilter/nft-table.ts';
 import {
   addressOnNic,
+  addressOnNicOf,
+  byAddressOnNic,
   destination,
   destinationAndNic,
   FAMILIES,
   inState,
   keyRegister,
+  nicBytes,
+  nicFromBytes,
+  nicKey,
   ofProtocol,
   PASSED_TTL_MAX,
   passOn,
@@ -73,7 +77,7 @@ import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 
 /**
- * The table by which pods leave the cluster with the address of their Service: `nft list table ip lbd-egress`, and `ip6 lbd-egress`.
+ * The table by which pods leave the cluster with the address of their Service: `table ip lbd-egress`, and `ip6 lbd-egress`.
  *
  *   out      on the pod's node: SNAT to the Service's address, with a port of a block that only this host has, on NICs by which answers
  *            find back. The masquerading of network plugins comes later and finds the connection done
@@ -135,13 +139,13 @@ export function* replaceEgressTable(
   const value = { type: [type], bytes };
   yield* table.replace();
   yield table.set('inside', { id: 1, ...address, flags: NFT_SET_INTERVAL });
-  const onNic = { key: [type, TYPE.nic], keyBytes: bytes + 4 };
+  const onNic = byAddressOnNic(family);
   yield table.set('pods', { id: 2, ...onNic, value, flags: NFT_SET_TIMEOUT });
   yield table.set('addresses', { id: 3, ...onNic });
-  yield table.set('hosts', { id: 4, key: [TYPE.port, TYPE.nic], keyBytes: 8, value });
+  yield table.set('hosts', { id: 4, key: [TYPE.nic, TYPE.byte], keyBytes: 8, value });
   yield table.set('left-out', { id: 5, key: [type, TYPE.port], keyBytes: bytes + 4 });
-  yield table.set('own', { id: 6, key: [TYPE.port], keyBytes: 2 });
-  yield table.set('from', { id: 7, key: [TYPE.mark], keyBytes: 4, value: 'verdict' });
+  yield table.set('own', { id: 6, key: [TYPE.byte], keyBytes: 1 });
+  yield table.set('from', { id: 7, key: [TYPE.number], keyBytes: 4, value: 'verdict' });
   for (const block of rules.own) yield table.chain(chainOf(block));
   yield* elementsOf(family, rules);
   yield* podElements(family, pods, timeoutMs);
@@ -174,10 +178,9 @@ export function dumpPods(family: Family): NetfilterRequest {
 
 /** The pods in a part of the answer. */
 export function podsIn(message: NetfilterMessage): readonly LeavingPod[] {
-  return elementsOfDump(message).flatMap(({ key, value }) => {
-    const [pod, address] = [ipFromBytes(key.subarray(0, value.length)), ipFromBytes(value)];
-    const ifIndex = new ByteReader(key.subarray(value.length)).u32Host() as IfIndex;
-    return pod === undefined || address === undefined ? [] : [{ pod, address, ifIndex }];
+  return elementsOfDump(message).flatMap((dumped) => {
+    const [pod, address] = [addressOnNicOf(dumped), ipFromBytes(dumped.value)];
+    return pod === undefined || address === undefined ? [] : [{ pod: pod.ip, address, ifIndex: pod.ifIndex }];
   });
 }
 
@@ -188,12 +191,12 @@ export function dumpHosts(family: Family): NetfilterRequest {
 
 /** The hosts in a part of the answer. */
 export function hostsIn(message: NetfilterMessage): EgressRules['hosts'] {
-  return elementsOfDump(message).flatMap(({ key, value }) => {
-    const reader = new ByteReader(key);
-    const block = reader.u32() >>> 16;
-    const ifIndex = reader.u32Host() as IfIndex;
+  return elementsOfDump(message).flatMap(({ key, value, isLegacy }) => {
+    // Legacy tables have the first port of the block, and then the plain index.
+    const block = (key[isLegacy ? 0 : 4] ?? 0) << 8;
+    const ifIndex = isLegacy ? (new ByteReader(key.subarray(4)).u32Host() as IfIndex) : nicFromBytes(key);
     const host = ipFromBytes(value);
-    return host === undefined ? [] : [{ block, ifIndex, host }];
+    return host === undefined || block % BLOCK_PORTS !== 0 ? [] : [{ block, ifIndex, host }];
   });
 }
 
@@ -258,10 +261,12 @@ function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequ
     'hosts',
     hosts
       .filter(({ host: ip }) => isOf({ ip }))
-      .map(({ block, ifIndex, host }) => ({
-        key: Uint8Array.of(...portBytes(block), 0, 0, ...u32Host(ifIndex)),
-        value: ipToBytes(host),
-      })),
+      .flatMap(({ block, ifIndex, host }) =>
+        highBytesOf(block).map((high) => ({
+          key: Uint8Array.of(...nicBytes(ifIndex), high, 0, 0, 0),
+          value: ipToBytes(host),
+        })),
+      ),
   );
   yield* table.add(
     'left-out',
@@ -271,7 +276,7 @@ function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequ
   );
   yield* table.add(
     'own',
-    own.map((block) => ({ key: portBytes(block) })),
+    own.flatMap(highBytesOf).map((high) => ({ key: Uint8Array.of(high) })),
   );
   const slots = Array.from({ length: SLOTS }, (_, slot) => ({ slot, block: from[slot % from.length] }));
   yield* table.add(
@@ -311,27 +316,29 @@ function* outRules(family: Family, blocks: readonly number[]): Iterable<Netfilte
     lookup('inside', NFT_REG_1, undefined),
     verdict(NF_ACCEPT),
   ]);
-  for (const [protocol, number] of [
+  for (const [protocol, number, mask] of [
     // The first packet finds no free port when the block is full. TCP repeats it, with another slot.
-    [IPPROTO_TCP, meta(NFT_META_PRANDOM, NFT_REG_1)],
+    [IPPROTO_TCP, meta(NFT_META_PRANDOM, NFT_REG_1), u32Host(SLOTS - 1)],
     // All servers see a socket with the same port, which STUN needs (RFC 4787, 4.1).
-    [IPPROTO_UDP, payload(SOURCE_PORT_END, NFT_REG_1)],
+    [IPPROTO_UDP, payload(SOURCE_PORT_END, NFT_REG_1), Uint8Array.of(SLOTS - 1)],
   ] as const)
     yield table.rule('out', undefined, [
       ...ofProtocol(protocol),
       number,
-      bitwise(NFT_REG_1, u32Host(SLOTS - 1), u32Host(0)),
+      bitwise(NFT_REG_1, mask, new Uint8Array(mask.length)),
       jumpBy('from', NFT_REG_1),
     ]);
+  // nft accepts a port range only in a rule that names the protocol.
   for (const block of blocks)
-    yield table.rule(chainOf(block), undefined, [
-      payload(source(family), NFT_REG_1),
-      meta(NFT_META_OIF, keyRegister(family, 0)),
-      lookup('pods', NFT_REG_1, NFT_REG_2),
-      immediate(NFT_REG_3, portBytes(block)),
-      immediate(NFT_REG_4, portBytes(block + BLOCK_PORTS - 1)),
-      sourceNat(NFT_REG_2, FAMILIES[family].family, { first: NFT_REG_3, last: NFT_REG_4 }),
-    ]);
+    for (const protocol of PROTOCOLS)
+      yield table.rule(chainOf(block), undefined, [
+        ...ofProtocol(protocol),
+        ...nicKey(NFT_META_OIF, source(family)),
+        lookup('pods', NFT_REG_1, NFT_REG_2),
+        immediate(NFT_REG_3, portBytes(block)),
+        immediate(NFT_REG_4, portBytes(block + BLOCK_PORTS - 1)),
+        sourceNat(NFT_REG_2, FAMILIES[family].family, { first: NFT_REG_3, last: NFT_REG_4 }),
+      ]);
 }
 
 function* backRules(family: Family): Iterable<NetfilterRequest> {
@@ -349,8 +356,7 @@ function* backRules(family: Family): Iterable<NetfilterRequest> {
       yield table.rule('answers', undefined, [
         ...expressions,
         ...ttlIs(family, NFT_CMP_GT, ttlAbove),
-        ...blockOf(port, NFT_REG_1),
-        meta(NFT_META_IIF, NFT_REG32_01),
+        ...nicKey(NFT_META_IIF, highByteOf(port)),
         lookup('hosts', NFT_REG_1, NFT_REG_3),
         ...change,
         ...passOn(),
@@ -370,7 +376,7 @@ function* strayRules(family: Family): Iterable<NetfilterRequest> {
   for (const { port, expressions } of answersTo(family))
     yield table.rule('strays', undefined, [
       ...expressions,
-      ...blockOf(port, NFT_REG_1),
+      payload(highByteOf(port), NFT_REG_1),
       lookup('own', NFT_REG_1, undefined),
       counter(),
       verdict(NF_DROP),
@@ -419,6 +425,18 @@ const ERROR_TYPES = { v4: [3, 11], v6: [1, 2, 3] } as const;
 /** Puts the first port of the block to which a port belongs into the register. */
 function blockOf(port: typeof PORT, register: number): readonly Attribute[] {
   return [payload(port, register), bitwise(register, BLOCK_MASK, NOTHING)];
+}
+
+/**
+ * The sets `hosts` and `own` have the high byte of a port. nft gives a whole port different types in a TCP header and in an ICMP error, and
+ * would refuse one of the rules.
+ */
+function highByteOf(port: typeof PORT): typeof PORT {
+  return { ...port, length: 1 };
+}
+
+function highBytesOf(block: number): readonly number[] {
+  return Array.from({ length: BLOCK_PORTS >> 8 }, (_, index) => (block >> 8) + index);
 }
 
 function portBytes(port: number): Uint8Array {

@@ -26,10 +26,12 @@ import {
   resetConnection,
   verdict,
 } from '../../../iface/netfilter/nft-expressions.ts';
-import { elementsOfDump, NftTable, TYPE } from '../../../iface/netfilter/nft-table.ts';
+import { elementsOfDump, NftTable } from '../../../iface/netfilter/nft-table.ts';
 import {
   AFTER_CONNTRACK,
   addressOnNic,
+  addressOnNicOf,
+  byAddressOnNic,
   destinationAndNic,
   FAMILIES,
   ofProtocol,
@@ -41,12 +43,11 @@ import {
   ttlIs,
 } from '../../../iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../iface/types.ts';
-import { ByteReader } from '../../../lib/bytes.ts';
 import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
 /**
- * lbd's table of nf_tables: `nft list table ip lbd`, and `ip6 lbd`. A TCP packet in the middle of a connection that conntrack does
+ * lbd's table of nf_tables: `table ip lbd`, and `ip6 lbd`. A TCP packet in the middle of a connection that conntrack does
  * not know belongs to a connection that began on another host, before the address moved. The rules pass it there by its MAC, before
  * kube-proxy takes it for a new connection:
  *
@@ -92,8 +93,7 @@ export function replaceTable(family: Family): readonly NetfilterRequest[] {
     ...MAPS.map((map, index) =>
       table.set(map, {
         id: index + 1,
-        key: [type, TYPE.nic],
-        keyBytes: bytes + 4,
+        ...byAddressOnNic(family),
         value: { type: [type], bytes },
         more: [
           [NFTA_SET_DESC, [[NFTA_SET_DESC_SIZE, ELEMENTS_MAX]]],
@@ -158,14 +158,11 @@ export function dumpElements(family: Family, map: MapName): NetfilterRequest {
 
 /** The elements in a part of the answer to `dumpElements()`. */
 export function elementsIn(map: MapName, message: NetfilterMessage): readonly CountedElement[] {
-  return elementsOfDump(message).flatMap(({ key, value, element }) => {
-    const host = ipFromBytes(value);
-    const reader = new ByteReader(key);
-    const ip = ipFromBytes(reader.bytes(key.length - 4));
-    const ifIndex = reader.u32Host() as IfIndex;
-    const packets = countAt(element, NFTA_SET_ELEM_EXPR, NFTA_EXPR_DATA, NFTA_COUNTER_PACKETS);
-    if (ip === undefined || host === undefined || reader.overrun) return [];
-    return [{ map, ip, ifIndex, host, packets }];
+  return elementsOfDump(message).flatMap((dumped) => {
+    const address = addressOnNicOf(dumped);
+    const host = ipFromBytes(dumped.value);
+    const packets = countAt(dumped.element, NFTA_SET_ELEM_EXPR, NFTA_EXPR_DATA, NFTA_COUNTER_PACKETS);
+    return address === undefined || host === undefined ? [] : [{ map, ...address, host, packets }];
   });
 }
 

@@ -1,4 +1,11 @@
 import { errorText } from '../../../lib/errors.ts';
+import {
+  DUMP_TABLES,
+  type LegacyTables,
+  legacyTableIn,
+  succeeding,
+  toLegacyTable,
+} from '../../netfilter/legacy-tables.ts';
 import type { NetfilterMessage, NetfilterRequest } from '../../netfilter/netfilter-message.ts';
 import { NetfilterSocket } from './netfilter-socket.ts';
 
@@ -17,10 +24,20 @@ export type SocketStore = {
 export class TableSocket {
   readonly #store: SocketStore;
   #socket: NetfilterSocket | undefined;
+  #legacy: LegacyTables = new Set();
+  /** Resolves when `#legacy` is known. Every request and `close()` wait for it, so they keep their order. */
+  readonly #ready: Promise<unknown> | undefined;
 
   constructor(store: SocketStore) {
     this.#store = store;
-    if (store.descriptor !== undefined) this.#socket = new NetfilterSocket(store.descriptor);
+    if (store.descriptor === undefined) return;
+    this.#socket = new NetfilterSocket(store.descriptor);
+    const take = (message: NetfilterMessage): void => {
+      const table = legacyTableIn(message);
+      if (table !== undefined) this.#legacy.add(table);
+    };
+    // A socket that fails here fails for the first change too, which reports it.
+    this.#ready = this.#socket.ask(DUMP_TABLES, take).catch(() => {});
   }
 
   /** The kernel still has the tables of an earlier process. */
@@ -38,7 +55,9 @@ export class TableSocket {
     request: NetfilterRequest,
     take: (message: NetfilterMessage) => void,
   ): Promise<string | undefined> {
-    return this.#socket?.ask(request, take);
+    const socket = this.#socket;
+    await this.#ready;
+    return socket?.ask(toLegacyTable(request, this.#legacy), take);
   }
 
   /** The kernel makes all changes together or not at all. Resolves with the reason when it refuses. */
@@ -48,7 +67,12 @@ export class TableSocket {
         this.#socket = NetfilterSocket.open();
         this.#store.keep(this.#socket.fd);
       }
-      return await this.#socket.change(requests);
+      const socket = this.#socket;
+      await this.#ready;
+      const left = new Set(this.#legacy);
+      const failure = await socket.change(left.size === 0 ? requests : succeeding(requests, left));
+      if (failure === undefined) this.#legacy = this.#legacy.intersection(left);
+      return failure;
     } catch (error) {
       return errorText(error);
     }
@@ -66,6 +90,8 @@ export class TableSocket {
   async close(): Promise<void> {
     const socket = this.#socket;
     this.#socket = undefined;
+    await this.#ready;
+    this.#legacy = new Set();
     await socket?.close();
   }
 }

@@ -28,6 +28,8 @@ import {
   type SpreadRules,
 } from '../nft/spread-table.ts';
 
+const BOTH = ['v4', 'v6'] as const;
+
 /**
  * Has the kernel share out the traffic of addresses. Addresses have a timeout, so that sharing ends when lbd hangs: the tables stay for as
  * long as their socket.
@@ -46,6 +48,8 @@ export class SpreadDriver {
   readonly #served = new Map<Family, string>();
   /** The same for the ports of nodes. */
   readonly #reached = new Map<Family, string>();
+  /** Those of these two maps for which no unused table of an earlier process is left. */
+  readonly #swept = new Set<Map<Family, string>>();
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
@@ -89,12 +93,12 @@ export class SpreadDriver {
 
   /** Has connections to these addresses reach a server, on whichever host they arrive. Resolves with the reason when the kernel refuses. */
   async serve(addresses: readonly ServedAddress[]): Promise<string | undefined> {
-    return this.#place(this.#served, addresses, replaceServerTable, changeServers);
+    return this.#place(this.#served, addresses, replaceServerTable, changeServers, removeServerTables);
   }
 
   /** Has connections of this host to shared addresses reach a node. Resolves with the reason when the kernel refuses. */
   async reach(ports: readonly NodePort[]): Promise<string | undefined> {
-    return this.#place(this.#reached, ports, replaceNodePorts, changeNodePorts);
+    return this.#place(this.#reached, ports, replaceNodePorts, changeNodePorts, removeNodePorts);
   }
 
   /** Creates the table of each family when it is needed first, and then changes only its elements. */
@@ -103,8 +107,16 @@ export class SpreadDriver {
     wanted: readonly Entry[],
     replace: (family: Family, entries: readonly Entry[]) => Iterable<NetfilterRequest>,
     change: (family: Family, entries: readonly Entry[]) => Iterable<NetfilterRequest>,
+    remove: (families: readonly Family[]) => Iterable<NetfilterRequest>,
   ): Promise<string | undefined> {
-    for (const family of ['v4', 'v6'] as const) {
+    if (this.hasEarlierRules && this.#socket.isOpen && !this.#swept.has(present)) {
+      // Nothing else would replace the tables of an earlier process that this one does not need.
+      const unused = BOTH.filter((family) => !wanted.some(({ ip }) => familyOf(ip) === family));
+      const failure = unused.length === 0 ? undefined : await this.#socket.change(remove(unused));
+      if (failure !== undefined) return failure;
+    }
+    this.#swept.add(present);
+    for (const family of BOTH) {
       const entries = wanted.filter(({ ip }) => familyOf(ip) === family);
       const text = JSON.stringify(entries);
       const before = present.get(family);
@@ -138,8 +150,8 @@ export class SpreadDriver {
       ...removeSpreadTable(),
       ...removeServedTables(),
       ...removeSearchTables(),
-      ...removeServerTables(),
-      ...removeNodePorts(),
+      ...removeServerTables(BOTH),
+      ...removeNodePorts(BOTH),
     ]);
   }
 

@@ -24,7 +24,7 @@ import { LEAVING, OF_THIS_HOST } from './server-table.ts';
 import { portKey } from './spread-table.ts';
 
 /**
- * The table by which a host that is no node reaches shared addresses itself: `nft list table ip lbd-node-ports`, and `ip6 lbd-node-ports`. No
+ * The table by which a host that is no node reaches shared addresses itself: `table ip lbd-node-ports`, and `ip6 lbd-node-ports`. No
  * kube-proxy serves them there, so its own connections go to the NodePort of a node.
  */
 
@@ -82,8 +82,8 @@ export function* changeNodePorts(family: Family, ports: readonly NodePort[]): It
   yield* addNodePorts(family, ports);
 }
 
-export function removeNodePorts(): readonly NetfilterRequest[] {
-  return [...TABLES.v4.remove(), ...TABLES.v6.remove()];
+export function removeNodePorts(families: readonly Family[]): readonly NetfilterRequest[] {
+  return families.flatMap((family) => TABLES[family].remove());
 }
 
 function* addNodePorts(family: Family, ports: readonly NodePort[]): Iterable<NetfilterRequest> {

@@ -10,6 +10,7 @@ import {
   attributeAt,
   countAt,
   type NetfilterMessage,
+  textAt,
 } from '../../../../iface/netfilter/netfilter-message.ts';
 import { NetlinkAttributes } from '../../../../iface/netlink/netlink-attributes.ts';
 import { ByteReader } from '../../../../lib/bytes.ts';
@@ -28,10 +29,10 @@ export function passedIn(
   const expressions = new NetlinkAttributes(new ByteReader(list ?? new Uint8Array(0)));
   for (let isConditional = false; expressions.next(); isConditional = true) {
     const expression = expressions.value();
-    if (textOf(attributeAt(expression, NFTA_EXPR_NAME)) !== 'counter') continue;
+    if (textAt(expression, NFTA_EXPR_NAME) !== 'counter') continue;
     const countOf = (type: number) => countAt(expression, NFTA_EXPR_DATA, type);
     return {
-      chain: textOf(attributeAt(message.attributes, NFTA_RULE_CHAIN)),
+      chain: textAt(message.attributes, NFTA_RULE_CHAIN),
       passed: isConditional
         ? { connections: countOf(NFTA_COUNTER_PACKETS) }
         : { bytes: countOf(NFTA_COUNTER_BYTES) },
@@ -39,12 +40,6 @@ export function passedIn(
   }
   return undefined;
 }
-
-function textOf(bytes: Uint8Array | undefined): string {
-  return utf8.decode(bytes?.subarray(0, -1));
-}
-
-const utf8 = new TextDecoder();
 
 /** Adds up counters that begin at 0 whenever the kernel gets a new table. Pure. */
 export class PassedSum {

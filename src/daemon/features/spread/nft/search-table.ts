@@ -17,6 +17,7 @@ import { NftTable, type SetElement, TYPE } from '../../../../iface/netfilter/nft
 import {
   AFTER_CONNTRACK,
   addressOnNic,
+  byAddressOnNic,
   destinationAndNic,
   FAMILIES,
   ofProtocol,
@@ -34,7 +35,7 @@ import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { bucketChains, chainBy } from './spread-table.ts';
 
 /**
- * The tables by which a host finds the one that has a connection, when the hosts that share an address have changed: `nft list table ip
+ * The tables by which a host finds the one that has a connection, when the hosts that share an address have changed: `table ip
  * lbd-spread`, and `ip6 lbd-spread`. Each bucket has an order of hosts. A packet that no conntrack knows goes from the first to the next, and
  * the last one resets its connection.
  */
@@ -90,7 +91,7 @@ export function* replaceSearchTables(rules: SearchRules): Iterable<NetfilterRequ
 function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   const { type, bytes } = FAMILIES[family];
-  const byAddress = { key: [type, TYPE.nic], keyBytes: bytes + 4, value: 'verdict' } as const;
+  const byAddress = { ...byAddressOnNic(family), value: 'verdict' } as const;
   let id = 1;
   yield* table.replace();
   yield table.chain(HOOK_CHAIN, HOOK);
@@ -109,7 +110,7 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
     if (order.family !== family) continue;
     for (const map of ['first', 'next'] as const) {
       const name = `${map}-${index}`;
-      yield table.set(name, { id: id++, key: [TYPE.mark], keyBytes: 4, value: { type: [type], bytes } });
+      yield table.set(name, { id: id++, key: [TYPE.number], keyBytes: 4, value: { type: [type], bytes } });
       yield* table.add(name, elementsOf(order[map]));
     }
     for (const { chain, bucket } of bucketChains(family, index, order.seed)) {

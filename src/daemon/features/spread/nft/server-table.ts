@@ -45,7 +45,7 @@ import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { addressAndPort } from './spread-table.ts';
 
 /**
- * The table by which a host serves connections to an [[address]] that hosts share: `nft list table ip lbd-servers`, and `ip6 lbd-servers`. For
+ * The table by which a host serves connections to an [[address]] that hosts share: `table ip lbd-servers`, and `ip6 lbd-servers`. For
  * Services, kube-proxy does that.
  *
  * Each connection goes to the host's own address, where its server listens, also on the owner: so it goes on when the owner changes. While
@@ -168,8 +168,8 @@ export function* changeServers(family: Family, served: readonly ServedAddress[])
   yield* addServers(family, served);
 }
 
-export function removeServerTables(): readonly NetfilterRequest[] {
-  return [...TABLES.v4.remove(), ...TABLES.v6.remove()];
+export function removeServerTables(families: readonly Family[]): readonly NetfilterRequest[] {
+  return families.flatMap((family) => TABLES[family].remove());
 }
 
 function* addServers(family: Family, served: readonly ServedAddress[]): Iterable<NetfilterRequest> {

@@ -5,6 +5,7 @@ import {
   NFT_CMP_EQ,
   NFT_CMP_NEQ,
   NFT_GOTO,
+  NFT_META_IIFTYPE,
   NFT_META_L4PROTO,
   NFT_META_PKTTYPE,
   NFT_META_PROTOCOL,
@@ -33,7 +34,7 @@ import {
   verdict,
 } from '../../../../iface/netfilter/nft-expressions.ts';
 import { NftTable, type SetElement, TYPE } from '../../../../iface/netfilter/nft-table.ts';
-import { destination, FAMILIES, keyRegister, ofProtocol } from '../../../../iface/netfilter/passing-rules.ts';
+import { destination, FAMILIES, keyRegister, nicIndex, ofProtocol } from '../../../../iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import type { Mac } from '../../../../lib/mac.ts';
@@ -41,10 +42,10 @@ import { ETH_P_IP, ETH_P_IPV6, IPPROTO_TCP } from '../../../../sys/constants.ts'
 import { countByVip, countingSet, isFirstPacket } from './connection-counts.ts';
 
 /**
- * The table by which the owner of an address shares its traffic out among hosts: `nft list table netdev lbd`. It sees each frame of a NIC
+ * The table by which the owner of an address shares its traffic out among hosts: `table netdev lbd`. It sees each frame of a NIC
  * before routing and conntrack do.
  *
- *   chain eth0          frames to an address that is shared out
+ *   chain nic-2         frames to an address that is shared out
  *   └─ v4               by address, protocol and port
  *      └─ connections-0 the client's address and port give a bucket, and `hosts-0` has the host of each bucket
  *         └─ to-10.0.0.12
@@ -112,6 +113,8 @@ const INGRESS = { number: 0, priority: 0 };
 const MAC_BYTES = 6;
 const SOURCE_MAC_AT = 6;
 const PACKET_HOST = 0;
+/** ARPHRD_ETHER, 16 bits in host order. */
+const ETHERNET = new Uint8Array(Uint16Array.of(1).buffer);
 const ICMP_BYTES = 8;
 const BOTH = ['v4', 'v6'] as const;
 
@@ -161,9 +164,11 @@ export function* replaceSpreadTable(
     yield TABLE.set(`ports-${family}`, { id: id++, ...byPort });
     const ofTrial = { key: [type, TYPE.port], keyBytes: bytes + 4, ...verdicts };
     yield TABLE.set(`trials-${family}`, { id: id++, ...ofTrial });
-    const byProtocol = { key: [type, TYPE.protocol], keyBytes: bytes + 4, ...verdicts };
+    const byProtocol = { key: [type, TYPE.byte], keyBytes: bytes + 4, ...verdicts };
     yield TABLE.set(`errors-${family}`, { id: id++, ...byProtocol });
-    yield TABLE.set(`fragments-${family}`, { id: id++, ...byProtocol });
+    // nft has a name for this field in the IPv4 header, but not in the fragment header of IPv6.
+    const key = [type, family === 'v4' ? TYPE.protocol : TYPE.byte];
+    yield TABLE.set(`fragments-${family}`, { id: id++, ...byProtocol, key });
     yield TABLE.chain(family);
     yield* rulesOf(family);
   }
@@ -187,7 +192,7 @@ export function* replaceSpreadTable(
       continue;
     }
     const map = `hosts-${index}`;
-    yield TABLE.set(map, { id: id++, key: [TYPE.mark], keyBytes: 4, value: 'verdict' });
+    yield TABLE.set(map, { id: id++, key: [TYPE.number], keyBytes: 4, value: 'verdict' });
     yield* TABLE.add(
       map,
       buckets.map((host, bucket) => ({ key: u32Host(bucket), value: chainTo(host) })),
@@ -238,10 +243,10 @@ function* addAddresses(addresses: readonly SpreadAddressEntry[]): Iterable<Netfi
 }
 
 /** Creates the chain of the NIC, and leads the frames for this host there. */
-function nicHooks({ name, bridge }: SpreadNic): readonly NetfilterRequest[] {
+function nicHooks(name: string, { name: device, bridge }: SpreadNic): readonly NetfilterRequest[] {
   if (bridge === undefined)
     return [
-      TABLE.chain(name, { ...INGRESS, device: name }),
+      TABLE.chain(name, { ...INGRESS, device }),
       TABLE.rule(name, 'a switch that forgot a MAC floods: the frame is for another host', [
         meta(NFT_META_PKTTYPE, NFT_REG_1),
         compare(NFT_REG_1, NFT_CMP_NEQ, Uint8Array.of(PACKET_HOST)),
@@ -249,9 +254,9 @@ function nicHooks({ name, bridge }: SpreadNic): readonly NetfilterRequest[] {
       ]),
     ];
   // With bridge-nf-call-iptables, kube-proxy's DNAT comes before the hook of the bridge, but after those of its ports.
-  const ports = bridge.ports.flatMap((port) => [
-    TABLE.chain(port, { ...INGRESS, device: port }),
-    TABLE.rule(port, 'for this host, not through the bridge', [
+  const ports = bridge.ports.flatMap((port, index) => [
+    TABLE.chain(`${name}-port-${index}`, { ...INGRESS, device: port }),
+    TABLE.rule(`${name}-port-${index}`, 'for this host, not through the bridge', [
       payload({ header: NFT_PAYLOAD_LL_HEADER, offset: 0, length: MAC_BYTES }, NFT_REG_1),
       compare(NFT_REG_1, NFT_CMP_EQ, macToBytes(bridge.mac)),
       verdict(NFT_GOTO, name),
@@ -261,10 +266,11 @@ function nicHooks({ name, bridge }: SpreadNic): readonly NetfilterRequest[] {
 }
 
 function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
-  const { name } = nic;
+  // nft cannot parse every name of a NIC as the name of a chain, for example `10g0` or `bridge`.
+  const name = `nic-${nic.ifIndex}`;
   const ofHosts = { header: NFT_PAYLOAD_LL_HEADER, offset: SOURCE_MAC_AT, length: MAC_BYTES };
   return [
-    ...nicHooks(nic),
+    ...nicHooks(name, nic),
     ...BOTH.map((family) =>
       TABLE.rule(name, 'a host tries whether its answers to clients arrive', [
         ...isFamily(family),
@@ -275,6 +281,9 @@ function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
       ]),
     ),
     TABLE.rule(name, 'passed on once already', [
+      // Without this condition, nft does not take the field for a MAC, and refuses its own print of the rule.
+      meta(NFT_META_IIFTYPE, NFT_REG_1),
+      compare(NFT_REG_1, NFT_CMP_EQ, ETHERNET),
       payload(ofHosts, NFT_REG_1),
       lookup('hosts', NFT_REG_1, undefined),
       verdict(NF_ACCEPT),
@@ -401,7 +410,7 @@ function* hostChains(nextId: () => number, ways: readonly Way[]): Iterable<Netfi
 
 function forwardTo(host: Ip, family: Family, ifIndex: IfIndex): readonly Attribute[] {
   return [
-    immediate(NFT_REG_1, u32Host(ifIndex)),
+    ...nicIndex(ifIndex, NFT_REG_1),
     immediate(NFT_REG_2, ipToBytes(host)),
     forward(NFT_REG_2, NFT_REG_1, FAMILIES[family].family),
   ];

@@ -15,7 +15,7 @@ import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { fc } from '../../../fast-check.ts';
 
-/** What Linux 6.18 answered to a dump of a map with one element, and then the end of the dump. */
+/** What Linux 6.18 answered to a dump of a map with one element in a legacy table, and then the end of the dump. */
 const DUMPED = Uint8Array.fromHex(
   [
     '940000000c0a020002000000b16c00000a000002080001006c6264000e000200',
@@ -54,7 +54,7 @@ test('nothing from the kernel makes the decoder throw', () => {
   );
 });
 
-/** The messages as `nft` itself sent them for the same change, read with strace. */
+/** The messages as `nft` itself sent them for such a change, read with strace, but with today's table name and key. */
 test('an element is added and deleted as nft does it', () => {
   const element: Element = {
     map: 'last-host',
@@ -62,9 +62,9 @@ test('an element is added and deleted as nft does it', () => {
     ifIndex: 3 as IfIndex,
     host: '10.9.0.11' as Ip,
   };
-  const key = '10000180' + '0c000100' + '0a090101' + '03000000';
+  const key = '10000180' + '0c000100' + '03ca9a3b' + '0a090101';
   const data = '0c000280' + '08000100' + '0a09000b';
-  const head = '02000000' + '08000100' + '6c626400' + '0e000200' + '6c6173742d686f73740000' + '00';
+  const head = '02000000' + '09000100' + '6c62642000000000' + '0e000200' + '6c6173742d686f73740000' + '00';
   const elementOf = (body: string) => {
     const inside = `${lengthOf(body)}0180${body}`;
     return `${lengthOf(inside)}0380${inside}`;

@@ -1,0 +1,109 @@
+import { replaceTables } from '../../src/daemon/features/dead-nodes/redirect-table.ts';
+import { replaceEgressTable } from '../../src/daemon/features/egress/egress-table.ts';
+import { trialTable } from '../../src/daemon/features/forwarding/trial-table.ts';
+import {
+  addElements,
+  MAPS,
+  replaceTable,
+} from '../../src/daemon/features/kept-connections/former-host-table.ts';
+import { replaceNodePorts } from '../../src/daemon/features/spread/nft/node-port-table.ts';
+import { replaceSearchTables } from '../../src/daemon/features/spread/nft/search-table.ts';
+import { replaceServerTable } from '../../src/daemon/features/spread/nft/server-table.ts';
+import { BUCKETS, replaceSpreadTable } from '../../src/daemon/features/spread/nft/spread-table.ts';
+import { replaceFreeAddressTables } from '../../src/iface/netfilter/free-address-table.ts';
+import type { NetfilterRequest } from '../../src/iface/netfilter/netfilter-message.ts';
+import type { IfIndex } from '../../src/iface/types.ts';
+import { type Family, type Ip, type Prefix, parsePrefix } from '../../src/lib/ip.ts';
+import type { Mac } from '../../src/lib/mac.ts';
+import { IPPROTO_TCP, IPPROTO_UDP } from '../../src/sys/constants.ts';
+
+/** Every kind of nftables table that lbd writes, with all its rules and with elements in all its sets. Add a new table here. */
+
+export type Nic = { readonly name: string; readonly ifIndex: IfIndex };
+
+const BOTH = ['v4', 'v6'] as const;
+const TIMEOUT_MS = 600_000;
+
+function addressesOf(family: Family) {
+  const ip = (last: number) => (family === 'v4' ? `10.0.0.${last}` : `fd00::${last}`) as Ip;
+  const ranges =
+    family === 'v4'
+      ? ['10.1.0.0/16', '10.2.0.64/27', '10.3.0.1/32']
+      : ['fd01::/64', 'fd02::/61', 'fd03::1/128'];
+  return { vip: ip(200), here: ip(1), other: ip(2), pod: ip(99), ranges: ranges.map(prefix) };
+}
+
+function prefix(text: string): Prefix {
+  const parsed = parsePrefix(text);
+  if (!parsed.ok) throw new Error(parsed.error);
+  return parsed.value;
+}
+
+/** The requests that create all tables, for a host with these NICs. The first one has the VIPs. */
+export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<NetfilterRequest> {
+  const [{ ifIndex }] = nics;
+  const all = BOTH.map((family) => ({ family, ...addressesOf(family) }));
+  for (const { family, vip: ip, here, other: host, pod, ranges } of all) {
+    yield* replaceTable(family);
+    yield* addElements(MAPS.map((map) => ({ map, ip, ifIndex, host })));
+    yield* trialTable({ as: ip, port: 61_000, to: host, toPort: 7_946 });
+    yield* replaceServerTable(family, [{ ip, port: 6_443, here, server: host }]);
+    yield* replaceNodePorts(family, [
+      { ip, protocol: IPPROTO_TCP, port: 80, here, node: host, nodePort: 30_080 },
+    ]);
+    const egress = {
+      own: [40_960, 50_176],
+      from: [40_960, 50_176],
+      inside: [...ranges, prefix(family === 'v4' ? '224.0.0.0/3' : 'ff00::/8')],
+      addresses: [{ ip, ifIndex }],
+      hosts: [{ block: 1_024, ifIndex, host }],
+      leftOut: [{ ip, block: 39_936 }],
+    };
+    yield* replaceEgressTable(family, egress, [{ pod, address: ip, ifIndex }], TIMEOUT_MS);
+  }
+  yield* replaceFreeAddressTables({
+    aggregates: all.flatMap(({ ranges }) => ranges),
+    routerNics: nics.map(({ name }) => name),
+    link: 'kube-lb0',
+  });
+  yield* replaceTables(
+    all.flatMap(({ family, vip, pod, ranges }) => {
+      const common = { vip, targets: [{ ips: [pod], port: 8_080 }], dead: [] };
+      const everybody = prefix(family === 'v4' ? '0.0.0.0/0' : '::/0');
+      return [
+        { ...common, protocol: IPPROTO_TCP, port: 80, sources: undefined },
+        { ...common, protocol: IPPROTO_UDP, port: 53, sources: [...ranges, everybody] },
+      ];
+    }),
+  );
+
+  const seed = 0xfedc_ba98;
+  const everyOther = (host: Ip) =>
+    Array.from({ length: BUCKETS }, (_, at) => (at % 2 === 0 ? host : undefined));
+  yield* replaceSearchTables({
+    orders: all.map(({ family, other }) => ({
+      family,
+      seed,
+      first: everyOther(other),
+      next: everyOther(other),
+    })),
+    addresses: all.map(({ vip: ip, other: lone }, order) => ({ ip, ifIndex, by: 'connection', order, lone })),
+  });
+  yield* replaceSpreadTable(
+    {
+      seed,
+      nics,
+      macs: ['02:00:00:00:00:02' as Mac],
+      shares: all.flatMap(({ family, other }) => [
+        { family, ifIndex, buckets: everyOther(other) },
+        { family, ifIndex, buckets: Array.from({ length: BUCKETS }, () => other) },
+      ]),
+      ports: all.flatMap(({ vip: ip }, at) => [
+        { ip, protocol: IPPROTO_TCP, port: 80, by: 'connection', shares: 2 * at },
+        { ip, protocol: IPPROTO_UDP, port: 53, by: 'client', shares: 2 * at + 1 },
+      ]),
+      trials: all.map(({ vip: ip, other: host }) => ({ ip, ifIndex, port: 61_000, host })),
+    },
+    all.map(({ vip: ip }) => ({ ip, timeoutMs: TIMEOUT_MS })),
+  );
+}
