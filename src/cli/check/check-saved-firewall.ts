@@ -1,0 +1,124 @@
+import { globSync, readFileSync, statSync } from 'node:fs';
+import { dirname, resolve } from 'node:path';
+import { MANAGED_BY_LBD } from '../../iface/netfilter/nft-table.ts';
+import { errorText } from '../../lib/errors.ts';
+import { type Remark, type Section, unseen, warning } from './check-report.ts';
+
+/**
+ * Finds copies of lbd's tables in the files from which nftables.service loads the firewall. nft refuses all these files together when one
+ * line fails, and the host then boots without a firewall. Most copies are harmless (ADR 21); this reports the others.
+ */
+
+/** Those of Debian, Ubuntu and Arch; of Fedora and RHEL; of openSUSE. */
+const FIRST_FILES = ['/etc/nftables.conf', '/etc/sysconfig/nftables.conf', '/etc/nftables/rules/main.nft'];
+/** Where nft looks for a relative include. Since 1.1.0, it first looks next to the file that it was given. */
+const INCLUDE_DIRECTORY = '/etc';
+
+/** Limits. Overflow: the report says what was not read. */
+export const FILES_MAX = 256;
+export const FILE_BYTES_MAX = 64 * 1024 * 1024;
+
+/** A table as nft prints it, perhaps indented. */
+const TABLE =
+  /^(?<indent>[ \t]*)table (?<name>(?:ip6?|netdev) lbd[\w-]*) +\{ *(?:#.*)?\r?\n[\s\S]*?^\k<indent>\}/gm;
+const INCLUDE = /^[^#"\n]*\binclude[ \t]+"(?<pattern>[^"\n]+)"/gm;
+/** Tells a copy from an administrator's own table with such a name, even if somebody has deleted `flags owner`. */
+const OF_OLDER_VERSION =
+  /^\s*flags owner\b|^\s*(?:set|map|chain) (?:last-host|lone-hosts|addresses-v4|left-out|own-address|to-aggregate|choose-1) \{/m;
+const DEVICE = /\bhook ingress devices? (?:= \{ )?"?(?<name>[^"\s]+)/g;
+
+type Copy = { readonly name: string; readonly text: string; readonly isIndented: boolean };
+
+export function checkSavedFirewall(
+  firstFiles: readonly string[] = FIRST_FILES,
+  includeDirectory = INCLUDE_DIRECTORY,
+): Section {
+  const remarks: Remark[] = [];
+  // The loop also visits the files that it adds, each of them once.
+  const files = new Map(firstFiles.map((file) => [file, [dirname(file), includeDirectory]]));
+  let count = 0;
+  for (const [file, directories] of files) {
+    if (++count > FILES_MAX) {
+      remarks.push(notRead(file, `lbd reads at most ${FILES_MAX} files`));
+      break;
+    }
+    const text = read(file);
+    if (typeof text !== 'string') remarks.push(text);
+    else {
+      remarks.push(...remarksOn(file, copiesIn(text)));
+      for (const included of includesOf(text, directories)) files.set(included, directories);
+    }
+  }
+  return { title: 'Saved firewall', remarks };
+}
+
+/** Empty for what does not exist or is not a regular file. */
+function read(file: string): string | Remark {
+  try {
+    const stats = statSync(file, { throwIfNoEntry: false });
+    if (stats?.isFile() !== true) return '';
+    if (stats.size > FILE_BYTES_MAX) return notRead(file, `it has more than ${FILE_BYTES_MAX >> 20} MiB`);
+    return readFileSync(file, 'utf8');
+  } catch (error) {
+    return notRead(file, errorText(error));
+  }
+}
+
+function notRead(file: string, reason: string): Remark {
+  return unseen(`whether ${file} has a copy of lbd's nftables rules: ${reason}`);
+}
+
+function includesOf(text: string, directories: readonly string[]): readonly string[] {
+  return [...text.matchAll(INCLUDE)].flatMap(({ groups: { pattern = '' } = {} }) =>
+    // nft resolves "./" in its working directory, which is / for a service.
+    (pattern.startsWith('./') ? ['/'] : directories).flatMap((directory) => {
+      const path = resolve(directory, pattern);
+      // A glob would silently skip a file in a directory that this user cannot read.
+      return /[*?[]/.test(pattern) ? globSync(path).sort() : [path];
+    }),
+  );
+}
+
+function copiesIn(text: string): readonly Copy[] {
+  return [...text.matchAll(TABLE)]
+    .map(({ 0: text, groups: { name = '', indent = '' } = {} }) => ({
+      name,
+      text,
+      isIndented: indent !== '',
+    }))
+    .filter(({ text }) => text.includes(MANAGED_BY_LBD) || OF_OLDER_VERSION.test(text));
+}
+
+function remarksOn(file: string, copies: readonly Copy[]): readonly Remark[] {
+  const older = copies.filter(({ text }) => !text.includes(MANAGED_BY_LBD));
+  if (older.length > 0) {
+    const effect = older.every(({ text }) => /^\s*flags owner\b/m.test(text))
+      ? 'nft may refuse the whole file, and the host then boots without its firewall.'
+      : 'nft either refuses the whole file, or loads outdated rules that misdirect traffic to VIPs.';
+    return [
+      warning(
+        `${file} has nftables rules that an older version of lbd wrote. ${effect} ${remedy(file, copies)}`,
+      ),
+    ];
+  }
+  const hooked = copies.filter(({ name }) => name.startsWith('netdev '));
+  const nics = new Set(
+    hooked.flatMap(({ text }) => [...text.matchAll(DEVICE)].map(({ groups }) => groups?.['name'])),
+  );
+  if (nics.size === 0) return [];
+  return [
+    warning(
+      `${file} has lbd's nftables rules for ${[...nics].join(', ')}. If such an interface does not exist yet at boot, as with bonds, ` +
+        `bridges and VLANs, nft may refuse the whole file, and the host then boots without its firewall. ${remedy(file, hooked)}`,
+    ),
+  ];
+}
+
+function remedy(file: string, copies: readonly Copy[]): string {
+  const names = [...new Set(copies.map(({ name }) => name))];
+  const what = `lbd does not need the copy. Delete ${names.map((name) => `"table ${name}"`).join(', ')} from the file`;
+  // The command relies on nft's own layout.
+  if (copies.some(({ isIndented }) => isIndented)) return `${what}.`;
+  const path = `'${file.replaceAll("'", `'\\''`)}'`;
+  return `${what}: sed -i --follow-symlinks -E '/^table (${names.join('|')}) +\\{/,/^\\}/d' ${path}`;
+}
