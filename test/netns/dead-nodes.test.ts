@@ -3,6 +3,7 @@ import { after, before, describe, test } from 'node:test';
 import { LongConnections } from '../support/clients/long-connections.ts';
 import { Cluster } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
+import { listed } from '../support/nft-listing.ts';
 import { POOL, SKIP } from '../support/scenario.ts';
 import { Nodes } from '../support/stand-ins/kube-proxy.ts';
 import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
@@ -137,9 +138,9 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
     assert.match(await explain('v4'), /dead nodes new connections avoid the pods on h3/);
     assert.match(await explain('sticky'), /until Kubernetes removes them: the Service has sessionAffinity/);
     assert.match(await explain('lonely'), /pods on h3 get new connections .* no ready pod on another node/);
-    const { stdout } = await h1.run(['nft', 'list', 'set', 'ip', 'lbd-dead-nodes', 'vips']);
-    const listed = [vips.v4, vips.spread, vips.routed, vips.guarded];
-    assert.deepEqual(stdout.match(/\d+(\.\d+){3}/g)?.sort(), listed.sort());
+    const stdout = await listed(h1, 'set ip lbd-dead-nodes vips');
+    const expected = [vips.v4, vips.spread, vips.routed, vips.guarded];
+    assert.deepEqual(stdout.match(/\d+(\.\d+){3}/g)?.sort(), expected.sort());
   });
 
   test('clients outside the source ranges are left to kube-proxy', async () => {

@@ -5,6 +5,7 @@ import { LongConnections } from '../support/clients/long-connections.ts';
 import { EgressLab, inPod } from '../support/egress-lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { IS_TEST_ALL } from '../support/level.ts';
+import { listed } from '../support/nft-listing.ts';
 import { POOL, SKIP } from '../support/scenario.ts';
 import type { FlannelMode } from '../support/stand-ins/flannel.ts';
 import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
@@ -164,9 +165,9 @@ function testsWith(mode: FlannelMode): void {
       lab.podOf(host),
       'to a pod',
     );
-    const listed = await host.run(['nft', 'list', 'set', 'ip', 'lbd-egress', 'inside']);
+    const inside = await listed(host, 'set ip lbd-egress inside');
     for (const part of ['10.244.', `${hosts[0]?.ip}-`, '224.0.0.0/4', ip])
-      assert.ok(listed.stdout.includes(part), part);
+      assert.ok(inside.includes(part), part);
 
     // The pod on the owner answers the client itself.
     await lab.proxy({ [ip]: 'Local' });

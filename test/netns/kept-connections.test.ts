@@ -5,6 +5,7 @@ import { LongConnections } from '../support/clients/long-connections.ts';
 import { Cluster } from '../support/cluster.ts';
 import { moveByDrain, untilOthersPrepared } from '../support/former-owners.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
+import { listed } from '../support/nft-listing.ts';
 import { POOL, SKIP } from '../support/scenario.ts';
 import { Nodes } from '../support/stand-ins/kube-proxy.ts';
 import { ServiceManager } from '../support/stand-ins/service-manager.ts';
@@ -30,7 +31,7 @@ raw.sendto(h[:16] + struct.pack('!H', csum(p + h)) + h[18:], (to, 0))
 `;
 
 async function hasTable(host: LabHost): Promise<boolean> {
-  return (await host.run(['nft', 'list', 'tables'])).stdout.includes('table ip lbd\n');
+  return (await host.run(['nft', 'list', 'tables'])).stdout.includes('table ip lbd \n');
 }
 
 describe('connections to a local address that moves', { skip: SKIP }, () => {
@@ -149,9 +150,9 @@ describe('connections to a local address that moves', { skip: SKIP }, () => {
     /** How many packets the hosts have passed on, and reset. */
     const counted = async (): Promise<readonly [passed: number, reset: number]> => {
       const chains = await Promise.all(
-        cluster.hosts.map((host) => host.run(['nft', 'list', 'chain', 'ip', 'lbd', 'unknown-connection'])),
+        cluster.hosts.map((host) => listed(host, 'chain ip lbd unknown-connection')),
       );
-      const lines = chains.flatMap(({ stdout }) => stdout.split('\n'));
+      const lines = chains.flatMap((chain) => chain.split('\n'));
       const sumOf = (verb: string): number =>
         lines
           .filter((line) => line.includes(verb))

@@ -45,7 +45,7 @@ describe('two hosts with lbd in front of nodes without it', { skip: SKIP }, () =
 
   /** The nodes to which the kernel of a host passes new connections to the address on. */
   async function sharersOn(host: LabHost, ip: string): Promise<readonly string[]> {
-    const { stdout } = await host.run(['nft', 'list', 'table', 'netdev', 'lbd'], { mayFail: true });
+    const stdout = await listed(host, 'table netdev lbd');
     const hosts = new RegExp(`${ip} . tcp . 80 : goto connections-(\\d+)`).exec(stdout)?.[1];
     // A node that gets all connections needs no map.
     const alone = new RegExp(`chain connections-${hosts} \\{[^}]*\\}`).exec(stdout)?.[0] ?? '';

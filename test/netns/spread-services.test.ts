@@ -3,6 +3,7 @@ import { after, before, describe, test } from 'node:test';
 import { followOwner } from '../support/clients/follow-owner.ts';
 import type { Cluster } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
+import { listed } from '../support/nft-listing.ts';
 import { SKIP } from '../support/scenario.ts';
 import { SpreadLab } from '../support/spread-lab.ts';
 import { HealthServer } from '../support/stand-ins/health-server.ts';
@@ -79,9 +80,7 @@ describe('Services whose address all hosts serve together', { skip: SKIP }, () =
     const owner = await cluster.ownerOf(ip);
     await lab.nodes.serve({ [ip]: 'Local' });
     const hasBoth = async () => {
-      const { stdout } = await owner.run(['nft', 'list', 'map', 'netdev', 'lbd', 'ports-v4'], {
-        mayFail: true,
-      });
+      const stdout = await listed(owner, 'map netdev lbd ports-v4');
       return [`${ip} . tcp . 80`, `${ip} . udp . 80`].every((port) => stdout.includes(port));
     };
     await waitFor(hasBoth, { describe: 'both ports' });

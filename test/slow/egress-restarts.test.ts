@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { EgressLab } from '../support/egress-lab.ts';
+import { listed } from '../support/nft-listing.ts';
 import { SKIP } from '../support/scenario.ts';
 import { ServiceManager } from '../support/stand-ins/service-manager.ts';
 import { sleep, waitFor } from '../support/wait.ts';
@@ -67,7 +68,7 @@ describe('egress IPs while a service manager restarts lbd', { skip: SKIP }, () =
     await cluster.lab.segment().disconnect(api);
     await manager.restartUntilRules(TABLE);
     // The pods of all nodes.
-    assert.match(await nft('list', 'set', 'ip', 'lbd-egress', 'inside'), /10\.244\.1\.0-10\.244\.3\.255/);
+    assert.match(await listed(host, 'set ip lbd-egress inside'), /10\.244\.1\.0-10\.244\.3\.255/);
     assert.equal((await lab.seen(host))?.ip, ip);
     await cluster.lab.segment().connect(api);
 

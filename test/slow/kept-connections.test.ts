@@ -43,7 +43,7 @@ describe('connections to a VIP whose owner has lost its lbd', { skip: SKIP }, ()
   test('they live on when only lbd on their host was killed, and are reset when that host dies later', async () => {
     const { ip, owner, connections } = await serve('killed');
     await cluster.lbd(owner).stop('SIGKILL');
-    assert.doesNotMatch((await owner.run(['nft', 'list', 'tables'])).stdout, /^table ip lbd$/m);
+    assert.doesNotMatch((await owner.run(['nft', 'list', 'tables'])).stdout, /^table ip lbd $/m);
     await followOwner(cluster, ip, owner);
     assert.equal((await connections.roundTrip()).alive, COUNT);
     await cluster.lab.segment().disconnect(owner);

@@ -4,6 +4,7 @@ import { followOwner } from '../support/clients/follow-owner.ts';
 import { LongConnections } from '../support/clients/long-connections.ts';
 import { Cluster } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
+import { listed } from '../support/nft-listing.ts';
 import { SKIP } from '../support/scenario.ts';
 import { isSpreading } from '../support/spread-lab.ts';
 import { Nodes } from '../support/stand-ins/kube-proxy.ts';
@@ -26,7 +27,7 @@ const ADDRESSES = 6;
 const CONNECTIONS = 10;
 
 async function hasRules(host: LabHost, ips: readonly string[]): Promise<boolean> {
-  const { stdout } = await host.run(['nft', 'list', 'table', 'netdev', 'lbd'], { mayFail: true });
+  const stdout = await listed(host, 'table netdev lbd');
   return ips.every((ip) => stdout.includes(`${ip} . tcp . 80`));
 }
 

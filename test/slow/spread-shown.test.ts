@@ -150,7 +150,7 @@ describe('what people see of an address that hosts serve together', { skip: SKIP
 
   test('the seed of the shares comes from the gossip key, as in every version of lbd', async () => {
     const { owner } = await serve('seed');
-    const { stdout } = await owner.run(['nft', 'list', 'table', 'netdev', 'lbd']);
+    const stdout = await listed(owner, 'table netdev lbd');
     const seeds = new Set([...stdout.matchAll(/ seed (0x[0-9a-f]+)/g)].map(([, seed]) => Number(seed)));
     const parsed = parseKeys(keys);
     const { secret } = (parsed.ok && parsed.value[0]) || assert.fail();
@@ -201,12 +201,13 @@ describe('what people see of an address that hosts serve together', { skip: SKIP
 
   test('the documentation explains each chain, set and map of the table that shares connections out', async () => {
     const { owner } = await serve('documented');
-    const { stdout } = await owner.run(['nft', 'list', 'table', 'netdev', 'lbd']);
+    const stdout = await listed(owner, 'table netdev lbd');
     const page = readFileSync(new URL('../../docs/spread.md', import.meta.url), 'utf8');
     const names = [...stdout.matchAll(/^\t(?:chain|set|map) (\S+) \{$/gm)].map(([, name = '']) =>
       name
         .replace(/^to-.*/, 'to-10.0.0.12')
         .replace(/-\d+$/, '-0')
+        .replace(/^nic-0$/, 'nic-2')
         .replace(/v6$/, 'v4'),
     );
     assert.ok(names.includes('hosts-0'), stdout);
@@ -246,7 +247,7 @@ describe('what people see of an address that hosts serve together', { skip: SKIP
   test('hosts get connections by their weight', async () => {
     const { ip, owner } = await serve('weights');
     const [heavy] = cluster.hosts;
-    const { stdout } = await owner.run(['nft', 'list', 'table', 'netdev', 'lbd']);
+    const stdout = await listed(owner, 'table netdev lbd');
     const index = new RegExp(`${ip} . tcp . 80 : goto connections-(\\d+)`).exec(stdout)?.[1];
     const map = new RegExp(`map hosts-${index} \\{[^}]*\\}[^}]*\\}`).exec(stdout)?.[0] ?? '';
     const buckets = [...map.matchAll(/goto ([\w.-]+)/g)].map(([, chain]) => chain);

@@ -3,6 +3,7 @@ import { after, afterEach, before, describe, test } from 'node:test';
 import { LongConnections } from '../support/clients/long-connections.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { IS_TEST_ALL } from '../support/level.ts';
+import { listed } from '../support/nft-listing.ts';
 import {
   example,
   expectLearnt,
@@ -197,8 +198,8 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
   /** Waits until lbd has its rules for the free addresses of both families. */
   async function untilDropping(): Promise<void> {
     for (const [family, aggregate] of Object.entries({ ip: '10.79.2.0/24', ip6: 'fd99:2::/64' })) {
-      const table = ['nft', 'list', 'table', family, 'lbd-aggregates'];
-      await waitFor(async () => (await h1.run(table)).stdout.includes(aggregate), {
+      const table = `table ${family} lbd-aggregates`;
+      await waitFor(async () => (await listed(h1, table)).includes(aggregate), {
         describe: `rules for ${aggregate}`,
       });
     }
@@ -276,8 +277,8 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
     await held(lbd, '10.79.2.3');
     const second = lab.host('second');
     await h1.run(['ip', 'route', 'add', '10.92.0.0/16', 'via', '10.91.0.1', 'proto', 'bird']);
-    const table = ['nft', 'list', 'table', 'ip', 'lbd-aggregates'];
-    await waitFor(async () => (await h1.run(table)).stdout.includes('"eth2"'), {
+    const table = 'table ip lbd-aggregates';
+    await waitFor(async () => (await listed(h1, table)).includes('"eth2"'), {
       describe: 'rules for eth2',
     });
     await expectPing(second, '10.79.2.3');

@@ -256,9 +256,7 @@ export class EgressLab {
   /** The blocks of ports with which new connections of the host's pods leave, once there are so many. */
   async untilBlocks(host: LabHost, count: number): Promise<ReadonlySet<number>> {
     const blocks = async (): Promise<ReadonlySet<number>> => {
-      const { stdout } = await host.run(['nft', 'list', 'map', 'ip', 'lbd-egress', 'from'], {
-        mayFail: true,
-      });
+      const stdout = await listed(host, 'map ip lbd-egress from');
       return new Set(stdout.matchAll(/goto from-(\d+)/g).map(([, block]) => Number(block)));
     };
     const look = async () => {

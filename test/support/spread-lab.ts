@@ -4,6 +4,7 @@ import { LongConnections } from './clients/long-connections.ts';
 import { Cluster, type ClusterOptions } from './cluster.ts';
 import type { NewService } from './lab/lab-api.ts';
 import type { LabHost } from './lab/lab-host.ts';
+import { listed } from './nft-listing.ts';
 import { POOL } from './scenario.ts';
 import { Nodes, type Policy } from './stand-ins/kube-proxy.ts';
 import { unixRequest } from './unix-http.ts';
@@ -52,7 +53,7 @@ export class SpreadLab {
     await this.untilSharedBy(ip, this.cluster.hosts.length);
     const table = `${ip.includes(':') ? 'ip6' : 'ip'} lbd-spread`;
     for (const host of this.cluster.hosts)
-      await waitFor(async () => (await listed(host, `table ${table}`)).includes(`${ip} . `), {
+      await waitFor(async () => (await listed(host, `table ${table}`)).includes(` . ${ip} `), {
         describe: `${host.name} to search for connections to ${ip}`,
         everyMs: TABLE_POLL_MS,
       });
@@ -105,10 +106,7 @@ export class SpreadLab {
   }
 }
 
-/** The output of `nft list`, as for `table netdev lbd`; empty when there is no such object. */
-export async function listed(host: LabHost, what: string): Promise<string> {
-  return (await host.run(['nft', 'list', ...what.split(' ')], { mayFail: true })).stdout;
-}
+export { listed };
 
 /** Whether the host's kernel passes connections to the VIP on. */
 export async function isSpreading(host: LabHost, ip: string): Promise<boolean> {

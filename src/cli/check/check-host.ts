@@ -7,6 +7,7 @@ import { moduleState } from '../../sys/kernel-module.ts';
 import { readSysctlNumber, sysctlPath } from '../../sys/sysctl.ts';
 import { checkFirewall } from './check-firewall.ts';
 import { type Section, unseen } from './check-report.ts';
+import { checkSavedFirewall } from './check-saved-firewall.ts';
 import { describeNetwork, describePools, describeSysctls } from './describe-host.ts';
 import { describeVirtual } from './describe-virtual.ts';
 import { describeManagers } from './managers/describe-managers.ts';
@@ -37,6 +38,7 @@ export function checkHost(
     describeSysctls(config, host, plan, locked),
     describeManagers(findManagers(interfacesInUse(host)), config.local.lifetimeMs),
     checkFirewall(config.gossip, interfacesInUse(host)),
+    checkSavedFirewall(),
   ];
 }
 

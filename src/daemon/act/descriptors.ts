@@ -19,11 +19,20 @@ export function divideStore(store: DescriptorStore): Descriptors {
   const rest = new Map(store.descriptors);
   return {
     socket: (name) => {
-      rest.delete(name);
+      // Older versions use the plain name, and do not know today's table names (ADR 21). After a downgrade they close this socket, which
+      // removes the tables.
+      const stored = `${name}-2`;
+      const legacy = store.descriptors.get(name);
+      for (const each of [name, stored]) rest.delete(each);
+      if (legacy !== undefined) {
+        // In this order, because systemd ignores a descriptor that it has already.
+        store.drop(name);
+        store.keep(stored, legacy);
+      }
       return {
-        descriptor: store.descriptors.get(name),
-        keep: (fd) => store.keep(name, fd),
-        drop: () => store.drop(name),
+        descriptor: legacy ?? store.descriptors.get(stored),
+        keep: (fd) => store.keep(stored, fd),
+        drop: () => store.drop(stored),
       };
     },
     rest: { ...store, descriptors: rest },

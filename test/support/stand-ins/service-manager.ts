@@ -8,6 +8,7 @@ import { type LogLine, lbdCommand, logLines } from '../lab/lab-lbd.ts';
 import { keepLog } from '../lab/lab-logs.ts';
 import { NotifySocket } from '../lab/lab-notify.ts';
 import { favoured, type LabProcess } from '../lab/lab-process.ts';
+import { listed } from '../nft-listing.ts';
 import { BINARY } from '../scenario.ts';
 import { waitFor } from '../wait.ts';
 
@@ -91,14 +92,7 @@ export class ServiceManager {
   /** As `restart()`, and waits until the new lbd has replaced this nftables table, such as `ip lbd`. */
   async restartUntilRules(table: string, how: 'restart' | 'kill' = 'restart'): Promise<void> {
     const handle = async () => {
-      const { stdout } = await this.host.run([
-        'nft',
-        '--handle',
-        '--terse',
-        'list',
-        'table',
-        ...table.split(' '),
-      ]);
+      const stdout = await listed(this.host, `table ${table}`, '--handle', '--terse');
       return /^table .*handle (\d+)/m.exec(stdout)?.[1];
     };
     const before = await waitFor(handle, { describe: `the table ${table} on ${this.host.name}` });
@@ -109,9 +103,9 @@ export class ServiceManager {
     });
   }
 
-  /** Restarts lbd as the version under test, with this configuration. */
-  async upgrade(toml: string): Promise<void> {
-    await install(this.host, toml, BINARY);
+  /** Restarts lbd as the version under test, or as `binary`, with this configuration. */
+  async upgrade(toml: string, binary = BINARY): Promise<void> {
+    await install(this.host, toml, binary);
     await this.restart();
   }
 

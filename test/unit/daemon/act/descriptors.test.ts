@@ -6,7 +6,7 @@ test('BGP does not get a socket that a feature reserves, even if BGP was built f
   const calls: string[] = [];
   const { socket, rest } = divideStore({
     descriptors: new Map([
-      ['egress', 3],
+      ['egress-2', 3],
       ['router', 4],
     ]),
     keep: (name, fd) => calls.push(`keep ${name} ${fd}`) > 0,
@@ -17,5 +17,16 @@ test('BGP does not get a socket that a feature reserves, even if BGP was built f
   assert.deepEqual([egress.descriptor, spread.descriptor, [...descriptors]], [3, undefined, [['router', 4]]]);
   spread.keep(5);
   egress.drop();
-  assert.deepEqual(calls, ['keep spread 5', 'drop egress']);
+  assert.deepEqual(calls, ['keep spread-2 5', 'drop egress-2']);
+});
+
+test('the socket of an older version moves to a name that the older version would close after a downgrade', () => {
+  const calls: string[] = [];
+  const { socket, rest } = divideStore({
+    descriptors: new Map([['egress', 3]]),
+    keep: (name, fd) => calls.push(`keep ${name} ${fd}`) > 0,
+    drop: (name) => calls.push(`drop ${name}`),
+  });
+  assert.deepEqual([socket('egress').descriptor, rest.descriptors.size], [3, 0]);
+  assert.deepEqual(calls, ['drop egress', 'keep egress-2 3']);
 });
