@@ -30,6 +30,18 @@ p = socket.inet_aton(me) + socket.inet_aton(to) + struct.pack('!BBH', 0, 6, 20)
 raw.sendto(h[:16] + struct.pack('!H', csum(p + h)) + h[18:], (to, 0))
 `;
 
+/** Lets out only replies, ICMP and what the host itself needs. */
+const OUTPUT_FIREWALL = `table inet filter {
+  chain output {
+    type filter hook output priority filter; policy drop
+    oif lo accept
+    ct state established,related accept
+    meta l4proto { icmp, ipv6-icmp } accept
+    meta l4proto { tcp, udp } th dport { 6443, 7946 } accept
+  }
+}
+`;
+
 async function hasTable(host: LabHost): Promise<boolean> {
   return (await host.run(['nft', 'list', 'tables'])).stdout.includes('table ip lbd \n');
 }
@@ -177,6 +189,31 @@ describe('connections to a local address that moves', { skip: SKIP }, () => {
     await cluster.lab.segment().connect(owner);
     await cluster.joined();
     await cluster.settled();
+  });
+
+  test('a firewall that drops forwarded packets has them reset, and the rule that status names keeps them', async () => {
+    const { ip, owner } = await serve('firewall', 'Cluster');
+    const connections = await connect(ip);
+    // It comes after the last trial, so the move itself has to cause another one.
+    for (const host of cluster.hosts) await host.run(['nft', '-f', '-'], { stdin: OUTPUT_FIREWALL });
+    const now = await drainOwner(cluster, ip, owner);
+    await connections.closeAndAssert({ ended: COUNT });
+    const blockage = async (host: LabHost) =>
+      (await cluster.lbd(host).status()).problems.find(({ code }) => code === 'connections-blocked');
+    const { remedy = '' } = (await blockage(now)) ?? assert.fail('status names no problem');
+    for (const host of cluster.hosts) await host.run(remedy.split(' '));
+    for (const host of cluster.hosts)
+      await waitFor(async () => (await blockage(host)) === undefined, {
+        describe: `a trial on ${host.name}`,
+      });
+    await cluster.undrain(owner);
+    await untilOthersPrepared(cluster, ip, now);
+    const kept = await connect(ip);
+    await moveByDrain(cluster, ip, now);
+    await kept.roundTrip();
+    await kept.closeAndAssert();
+    await cluster.undrain(now);
+    for (const host of cluster.hosts) await host.run(['nft', 'delete', 'table', 'inet', 'filter']);
   });
 
   test('keep_connections = false lets them end, and removes the rules', async () => {

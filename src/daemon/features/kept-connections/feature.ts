@@ -4,10 +4,11 @@ import { ConntrackWatch } from './io/conntrack-watch.ts';
 import { countConnections } from './io/count-connections.ts';
 import { FormerHostDriver } from './io/former-host-driver.ts';
 import { KeptConnections } from './io/kept-connections.ts';
+import { tryForwarding } from './io/try-forwarding.ts';
 import { keptMetrics } from './metrics.ts';
 
 /** For features that also forward packets to other hosts: one probe of each host serves them all. */
-export type Peers = Pick<KeptConnections, 'useAlso' | 'answers'> & {
+export type Peers = Pick<KeptConnections, 'useAlso' | 'answers' | 'mayForward'> & {
   /** Has a drain count the connections to these VIPs of other hosts, too. */
   countAlso(vips: () => ReadonlySet<Ip>): void;
 };
@@ -20,6 +21,7 @@ export function keptConnectionsFeature(core: Core): Feature & { readonly peers: 
     ...core,
     driver: new FormerHostDriver(core.socket('netfilter')),
     countConnections,
+    tryForwarding,
     served: () => new Set(counted.flatMap((vips) => [...vips()])),
     onAnswers: changes.emitter('host-answers'),
   });
@@ -30,6 +32,7 @@ export function keptConnectionsFeature(core: Core): Feature & { readonly peers: 
     peers: {
       useAlso: (why, hosts) => kept.useAlso(why, hosts),
       answers: (host) => kept.answers(host),
+      mayForward: (vip) => kept.mayForward(vip),
       countAlso: (vips) => counted.push(vips),
     },
     parts: [kept, new ConntrackWatch(core.config)],

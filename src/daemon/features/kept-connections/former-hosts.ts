@@ -58,7 +58,7 @@ export class FormerHosts {
   /** The packets that each element had passed on. */
   #counts: ReadonlyMap<string, number> = new Map();
 
-  /** `nicOf`: the NIC on which this host has the address, or would have it. */
+  /** `nicOf`: the NIC on which this host has the address, or would have it; undefined if its connections are not kept. */
   constructor(self: MemberName, nicOf: (ip: Ip) => IfIndex | undefined) {
     this.#self = self;
     this.#nicOf = nicOf;
@@ -278,8 +278,10 @@ export class FormerHosts {
     this.#news.delete(ip);
     const owners = this.#history.ownersOf(ip, now);
     const passing = passingOf(owners, (host) => this.#answers.answers(host));
-    const ifIndex = passing.lastHost === undefined ? undefined : this.#nicOf(ip);
-    const placed = ifIndex === undefined ? undefined : { ...passing, ifIndex, isHere: owners[0] === 'here' };
+    // Also for a VIP that needs no rule yet: its path is verified before the first move.
+    const ifIndex = owners.length === 0 ? undefined : this.#nicOf(ip);
+    const needsRule = ifIndex !== undefined && passing.lastHost !== undefined;
+    const placed = needsRule ? { ...passing, ifIndex, isHere: owners[0] === 'here' } : undefined;
     for (const host of usedBy(placed)) this.#use(host, 1);
     for (const host of usedBy(this.#placed.get(ip))) this.#use(host, -1);
     if (placed === undefined) this.#placed.delete(ip);

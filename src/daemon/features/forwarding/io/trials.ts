@@ -1,7 +1,7 @@
 import type { MemberName } from '../../../../election/types.ts';
 import { errorText } from '../../../../lib/errors.ts';
 import type { Ip } from '../../../../lib/ip.ts';
-import { after, type Instant, NEVER } from '../../../../lib/time.ts';
+import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import type { TrialOwner, WayState } from '../trial-owners.ts';
 import type { Trial } from '../trial-table.ts';
@@ -19,6 +19,8 @@ const AGAIN_MS = 600_000;
 const FIRST_PAUSE_MS = 250;
 const LONGEST_PAUSE_MS = 30_000;
 const FAILURES = 3;
+/** `retry()` may be called for each of thousands of moves. */
+const RETRY_PAUSE_MS = 2_000;
 /** Ways to owners that have no shared address now are forgotten beyond this number. */
 const WAYS_MAX = 4_096;
 
@@ -31,6 +33,8 @@ type Way = {
   failures: number;
   count: number;
   nextAt: Instant;
+  /** The earliest time for a trial that `retry()` asks for. */
+  retryAt: Instant;
 };
 
 export type TrialsOptions = {
@@ -88,7 +92,13 @@ export class Trials {
       for (const key of this.#ways.keys()) if (!owners.has(key)) this.#ways.delete(key);
     for (const [key, { name: owner }] of owners)
       if (!this.#ways.has(key))
-        this.#ways.set(key, { owner, state: 'untried', failures: 0, count: 0, nextAt: now });
+        this.#ways.set(key, { owner, state: 'untried', failures: 0, count: 0, nextAt: now, retryAt: now });
+    this.#wait();
+  }
+
+  /** Tries all ways again soon, because traffic is about to depend on them. */
+  retry(): void {
+    for (const way of this.#ways.values()) way.nextAt = earliest(way.nextAt, way.retryAt);
     this.#wait();
   }
 
@@ -143,7 +153,9 @@ export class Trials {
     else if (way.failures >= FAILURES && isSure) way.state = 'blocked';
     const pause =
       failure === undefined ? AGAIN_MS : Math.min(LONGEST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** way.failures);
-    way.nextAt = after(this.#options.now(), pause);
+    const now = this.#options.now();
+    way.nextAt = after(now, pause);
+    way.retryAt = after(now, RETRY_PAUSE_MS);
     if (way.state === before) return;
     this.#earlier.delete(name);
     if (failure !== undefined) this.#options.onFailure(name, failure);

@@ -3,7 +3,7 @@ import type { Config } from '../../../../config/types.ts';
 import type { Move } from '../../../../election/effects.ts';
 import type { Election } from '../../../../election/election.ts';
 import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
-import { type HostView, nicOf, selectNic } from '../../../../iface/host/nic-selection.ts';
+import type { HostView } from '../../../../iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
 import type { WireClaim } from '../../../../iface/wire/wire-claims.ts';
 import type { Ip } from '../../../../lib/ip.ts';
@@ -13,7 +13,8 @@ import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Part } from '../../../act/part.ts';
 import { type StaticAddresses, staticAddresses } from '../../../decide/static-addresses.ts';
-import type { FlowCounts } from '../../../types.ts';
+import type { FlowCounts, Problem } from '../../../types.ts';
+import { problem } from '../../../words/problem.ts';
 import { askHost, type SendFrame } from '../../forwarding/ask-host.ts';
 import { EBPF_MOVES } from '../../forwarding/ebpf-proxies.ts';
 import { KernelWork } from '../../forwarding/io/kernel-work.ts';
@@ -21,6 +22,7 @@ import type { Element } from '../former-host-table.ts';
 import { FormerHosts } from '../former-hosts.ts';
 import type { countConnections } from './count-connections.ts';
 import type { FormerHostDriver } from './former-host-driver.ts';
+import { ForwardingPaths, type ForwardingPathsOptions } from './forwarding-paths.ts';
 
 /** How often lbd reads which rules are used, and tries again after the kernel refused them. */
 const COUNT_EVERY_S = 60;
@@ -36,13 +38,14 @@ export type KeptConnectionsOptions = {
   readonly send: SendFrame;
   readonly driver: Pick<FormerHostDriver, 'elements' | 'change' | 'remove' | 'close'>;
   readonly countConnections: typeof countConnections;
+  readonly tryForwarding: ForwardingPathsOptions['tryForwarding'];
   /** What serves Services on this host by eBPF. Then lbd's rules have no effect, and conntrack knows no connections. */
   readonly proxy: () => EbpfProxy | undefined;
   /** Addresses of other hosts whose connections this one serves as well. */
   readonly served: () => ReadonlySet<Ip>;
   /** Whether an earlier lbd ran on this host since its boot, and could forward traffic. */
   readonly ranBefore: () => boolean;
-  /** A host has fallen silent, or answers again. */
+  /** `answers()` or `mayForward()` has changed. */
   readonly onAnswers: () => void;
   readonly logger: Logger;
   readonly now: () => Instant;
@@ -54,8 +57,7 @@ export class KeptConnections implements Part {
   readonly #options: KeptConnectionsOptions;
   readonly #driver: KeptConnectionsOptions['driver'];
   readonly #formers: FormerHosts;
-  /** The NIC of each address, as long as the host stays the same. */
-  readonly #nics = new Map<Ip, IfIndex | undefined>();
+  readonly #paths: ForwardingPaths;
   #view: HostView | undefined;
   #isWanted: boolean;
   #statics: StaticAddresses;
@@ -78,6 +80,14 @@ export class KeptConnections implements Part {
     this.#statics = staticAddresses(config.addresses);
     this.#driver = driver;
     this.#formers = new FormerHosts(config.host.name as MemberName, (ip) => this.#nicOf(ip));
+    this.#paths = new ForwardingPaths({
+      ...options,
+      onChange: () => {
+        this.#formers.invalidateAll();
+        this.#work.scheduleNow();
+        options.onAnswers();
+      },
+    });
   }
 
   /** Goes on with the rules of the previous lbd. Call it when lbd knows which addresses the kernel has. */
@@ -104,6 +114,9 @@ export class KeptConnections implements Part {
   /** Addresses went from one host to another. */
   moved(moves: readonly Move[]): void {
     this.#formers.moved(moves);
+    const self = this.#options.config.host.name;
+    // The firewall may have changed since the last trial.
+    if (moves.some(({ from, to }) => from === self || to === self)) this.#paths.retry();
     this.schedule();
   }
 
@@ -133,8 +146,20 @@ export class KeptConnections implements Part {
     return this.#formers.answers(host);
   }
 
+  /** For `spread`: false if this host's firewall drops the packets for this VIP that `dup` forwards. Their connections would hang. */
+  mayForward(vip: Ip): boolean {
+    // The subnet may be new to the trials.
+    this.schedule();
+    return this.#paths.nicOf(vip) !== undefined;
+  }
+
   problems(): readonly string[] {
     return this.#problem === undefined ? [] : [this.#problem];
+  }
+
+  codedProblems(): readonly Problem[] {
+    const { blockage } = this.#paths;
+    return blockage === undefined ? [] : [problem('connections-blocked', blockage)];
   }
 
   /** Why the connections to a local address end when it moves; undefined when they go on, and when no other host could take one. */
@@ -145,7 +170,7 @@ export class KeptConnections implements Part {
     if (this.#problem !== undefined) return this.#problem;
     const proxy = this.#options.proxy();
     if (proxy !== undefined) return `${LOSS}: ${EBPF_MOVES[proxy]}`;
-    return this.#isWanted ? undefined : `${LOSS}: [local] keep_connections is false`;
+    return this.#isWanted ? this.#paths.blockage : `${LOSS}: [local] keep_connections is false`;
   }
 
   /** The host that serves the connections to `ip` that began before this host got it: its name, or its address if lbd ended there. */
@@ -167,7 +192,8 @@ export class KeptConnections implements Part {
   async #countConnections(): Promise<FlowCounts | undefined> {
     const served = this.#options.served();
     if (this.#problem !== undefined || this.#options.proxy() !== undefined) return undefined;
-    if (!this.#isWanted && served.size === 0) return undefined;
+    // Other hosts probably have the same firewall, and have reset connections that conntrack here still lists.
+    if ((!this.#isWanted || this.#paths.blockage !== undefined) && served.size === 0) return undefined;
     // An address may have left a moment ago, as at the end of a drain.
     await this.#work.do(() => this.#follow());
     const addresses = this.#formers.left(this.#options.now()).union(served);
@@ -186,6 +212,7 @@ export class KeptConnections implements Part {
     this.#timer.close();
     this.#stopCounting();
     await this.#work.close();
+    this.#paths.close();
     await this.#driver.close();
   }
 
@@ -206,7 +233,7 @@ export class KeptConnections implements Part {
     if (election === undefined) return;
     if (host() !== this.#view) {
       this.#view = host();
-      this.#nics.clear();
+      this.#paths.hostChanged();
       this.#formers.invalidateAll();
     }
     const { swim, ownership } = election;
@@ -214,6 +241,11 @@ export class KeptConnections implements Part {
     this.#formers.update({ members: swim.members(), silence: (name) => swim.silence(name), claims }, now());
     // Also without rules of its own, lbd asks hosts to which it passes packets for other reasons.
     if (this.#isWanted) await this.#change();
+    const isSpread = (this.#usedAlso.get('spread')?.size ?? 0) > 0;
+    const isForwarding =
+      (this.#isWanted || isSpread) && claims.length > 0 && this.#options.proxy() === undefined;
+    const others = [...swim.members().values()].filter(({ name }) => name !== this.#options.config.host.name);
+    this.#paths.update(isForwarding ? others : []);
     this.#timer.set(this.#formers.deadline());
   }
 
@@ -243,7 +275,8 @@ export class KeptConnections implements Part {
 
   async #count(): Promise<void> {
     if (this.#problem !== undefined) return this.#carryOut();
-    if (!this.#formers.isInUse) return;
+    // Hosts are also in use by `spread` and egress, which must not bring the table back.
+    if (!this.#isWanted || !this.#formers.isInUse) return;
     this.#packets += this.#formers.counted(await this.#driver.elements(), this.#options.now());
     this.#formers.invalidateAll();
     await this.#change();
@@ -259,11 +292,10 @@ export class KeptConnections implements Part {
     if (silent.size > 0) this.#options.onAnswers();
   }
 
-  /** Undefined for an address of [[address]], whose connections end when it moves: what it is for may have ended. */
+  /** Undefined for an address of [[address]], whose connections end when it moves: what it is for may have ended. Also where the path is blocked. */
   #nicOf(ip: Ip): IfIndex | undefined {
     if (this.#statics.has(ip)) return undefined;
-    if (!this.#nics.has(ip)) this.#nics.set(ip, nicOf(selectNic(ip, this.#options.host())));
-    return this.#nics.get(ip);
+    return this.#paths.nicOf(ip);
   }
 }
 

@@ -14,6 +14,7 @@ import type { Ip } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../../../src/lib/mac.ts';
 import { instant } from '../../../../../../src/lib/time.ts';
+import { waitFor } from '../../../../../support/wait.ts';
 
 const CONFIG = { host: { name: 'h1' }, local: { keepConnections: true }, gossip: {} } as unknown as Config;
 const ELECTION = {
@@ -36,6 +37,7 @@ function keptWith(options: Partial<KeptConnectionsOptions>): KeptConnections {
     send: () => {},
     driver: DRIVER,
     countConnections: async () => ({ connections: 0, udpFlows: 0 }),
+    tryForwarding: async () => 'passed',
     ranBefore: () => false,
     proxy: () => undefined,
     served: () => new Set(),
@@ -121,7 +123,10 @@ const IP = '10.0.0.7' as Ip;
 const MAC = '02:00:00:00:00:02' as Mac;
 
 /** h2 has the address, and h3 is a member as well. `changes`: the hosts that the kernel's maps get and lose. */
-function besideOwner(silence?: { readonly why: string }): {
+function besideOwner(
+  silence?: { readonly why: string },
+  options: Partial<KeptConnectionsOptions> = {},
+): {
   readonly kept: KeptConnections;
   readonly changes: readonly string[];
 } {
@@ -132,7 +137,7 @@ function besideOwner(silence?: { readonly why: string }): {
   const claims = [{ ip: IP, owner: 'h2', epoch: 1 }];
   const election = {
     swim: { members: () => members, silence: () => silence },
-    ownership: { claims: () => ({ list: () => claims }) },
+    ownership: { claims: () => ({ list: () => claims, size: 1 }) },
   } as unknown as Election;
   const nic = { ifIndex: 2, name: 'eth0', up: true, subnets: [subnet] };
   const host = {
@@ -151,6 +156,7 @@ function besideOwner(silence?: { readonly why: string }): {
         return undefined;
       },
     },
+    ...options,
   });
   return { kept, changes };
 }
@@ -194,4 +200,69 @@ test('with Cilium or Calico in place of kube-proxy, the count is unknown, and a 
   kept.reconfigure({ ...CONFIG, local: { ...CONFIG.local, keepConnections: false } });
   assert.match(kept.loss ?? '', /keep_connections is false$/);
   await kept.close();
+});
+
+test('keep_connections = false holds while spread uses other hosts', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const config = { ...CONFIG, local: { ...CONFIG.local, keepConnections: false } };
+  const tryForwarding = t.mock.fn(async () => 'passed' as const);
+  const { kept, changes } = besideOwner(undefined, { config, tryForwarding });
+  await kept.start();
+  kept.useAlso('spread', new Set(['10.0.0.3' as Ip]));
+  kept.schedule();
+  for (let second = 0; second < 130; second++) {
+    t.mock.timers.tick(1_010);
+    for (let count = 0; count < 10; count++) await turn();
+  }
+  await kept.close();
+  assert.deepEqual(changes, []);
+  assert.equal(tryForwarding.mock.callCount(), 0);
+});
+
+/** Each look takes a minute, and all of it is long ago: the next trial is due at once. */
+function hurriedClock(): KeptConnectionsOptions['now'] {
+  let now = -1e12;
+  return () => {
+    now += 60_000;
+    return instant(now);
+  };
+}
+
+test('a firewall that drops forwarded packets removes the rules and is reported, until a trial passes', async () => {
+  let outcome: 'passed' | 'dropped' | 'unknown' = 'dropped';
+  const tried: unknown[] = [];
+  const { kept, changes } = besideOwner(undefined, {
+    now: hurriedClock(),
+    tryForwarding: async (trial) => {
+      tried.push(trial);
+      return outcome;
+    },
+  });
+  const untilChanges = (count: number) => waitFor(() => changes.length === count, { describe: 'the rules' });
+  try {
+    await kept.start();
+    kept.schedule();
+    await untilChanges(2);
+    assert.deepEqual(changes, ['+ 10.0.0.2', '- 10.0.0.2']);
+    assert.deepEqual(tried[0], { vip: IP, host: '10.0.0.2', port: 9, nic: 'eth0' });
+    const [problem] = kept.codedProblems();
+    assert.match(
+      problem?.text ?? '',
+      /^connections are reset .* firewall .* on eth0; accept "ct state untracked"/,
+    );
+    assert.equal(problem?.remedy, 'nft insert rule inet filter output ct state untracked accept');
+    assert.equal(kept.loss, problem?.text);
+    assert.equal(await kept.connections(), undefined);
+
+    outcome = 'unknown';
+    const before = tried.length;
+    await waitFor(() => tried.length > before + 3, { describe: 'trials without a result' });
+    assert.equal(changes.length, 2);
+
+    outcome = 'passed';
+    await untilChanges(3);
+    assert.deepEqual([changes[2], kept.codedProblems(), kept.loss], ['+ 10.0.0.2', [], undefined]);
+  } finally {
+    await kept.close();
+  }
 });
