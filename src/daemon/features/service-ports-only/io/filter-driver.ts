@@ -1,0 +1,98 @@
+import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
+import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+import { type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import {
+  changeFilter,
+  elementCount,
+  type FilterEntry,
+  removeFilterTable,
+  replaceFilterTable,
+} from '../filter-table.ts';
+import type { VipPorts } from '../vip-ports.ts';
+
+const FAMILIES: readonly Family[] = ['v4', 'v6'];
+/** A batch ends with the VIP that reaches this number of elements, so that it fits into the socket's buffer. */
+export const BATCH_ELEMENTS = 50_000;
+
+type Filters = ReadonlyMap<Ip, { readonly ports: VipPorts }>;
+type Batch = { readonly removed: FilterEntry[]; readonly added: FilterEntry[] };
+
+/** Keeps the tables `lbd-ports` as wanted. */
+export class FilterDriver {
+  readonly #socket: TableSocket;
+  /** What the kernel has. A family is missing while that is unknown: at the start, and after a refusal. */
+  readonly #present = new Map<Family, Filters>();
+
+  constructor(store: SocketStore) {
+    this.#socket = new TableSocket(store);
+  }
+
+  /** Changes the VIPs whose `ports` are another object than before. Resolves with the reason when the kernel refuses. One call at a time. */
+  async update(wanted: Filters): Promise<string | undefined> {
+    if (wanted.size === 0) {
+      await this.remove();
+      return undefined;
+    }
+    let failure: string | undefined;
+    for (const family of FAMILIES) {
+      const ofFamily = new Map(wanted.entries().filter(([ip]) => familyOf(ip) === family));
+      const refusal = await this.#updateFamily(family, ofFamily);
+      if (refusal === undefined) this.#present.set(family, ofFamily);
+      else this.#present.delete(family);
+      failure ??= refusal;
+    }
+    return failure;
+  }
+
+  async remove(): Promise<void> {
+    this.#present.clear();
+    await this.#socket.remove(FAMILIES.flatMap(removeFilterTable));
+  }
+
+  /** The tables stay as long as the service manager has the socket. */
+  async close(): Promise<void> {
+    this.#present.clear();
+    await this.#socket.close();
+  }
+
+  /** A family without VIPs has no table. */
+  async #updateFamily(family: Family, wanted: Filters): Promise<string | undefined> {
+    const present = this.#present.get(family);
+    if (wanted.size === 0)
+      return present?.size === 0 ? undefined : this.#socket.change(removeFilterTable(family));
+    let first = present === undefined || present.size === 0 ? replaceFilterTable(family) : [];
+    for (const batch of batchesOf(present ?? new Map(), wanted)) {
+      const failure = await this.#socket.change(requestsOf(family, first, batch));
+      if (failure !== undefined) return failure;
+      first = [];
+    }
+    return undefined;
+  }
+}
+
+/** All changes of one VIP are in the same batch. */
+function* batchesOf(present: Filters, wanted: Filters): Iterable<Batch> {
+  let batch: Batch = { removed: [], added: [] };
+  let elements = 0;
+  for (const ip of new Set([...present.keys(), ...wanted.keys()])) {
+    const [before, now] = [present.get(ip)?.ports, wanted.get(ip)?.ports];
+    if (before === now) continue;
+    if (before !== undefined) batch.removed.push({ ip, ports: before });
+    if (now !== undefined) batch.added.push({ ip, ports: now });
+    for (const ports of [before, now]) if (ports !== undefined) elements += elementCount(ports);
+    if (elements < BATCH_ELEMENTS) continue;
+    yield batch;
+    batch = { removed: [], added: [] };
+    elements = 0;
+  }
+  if (elements > 0) yield batch;
+}
+
+function* requestsOf(
+  family: Family,
+  first: readonly NetfilterRequest[],
+  { removed, added }: Batch,
+): Iterable<NetfilterRequest> {
+  yield* first;
+  yield* changeFilter(family, removed, added);
+}

@@ -1,0 +1,93 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { drainOwner } from '../support/clients/follow-owner.ts';
+import { Cluster } from '../support/cluster.ts';
+import { lbdCommand } from '../support/lab/lab-lbd.ts';
+import { BINARY, POOL, SKIP } from '../support/scenario.ts';
+import { Nodes } from '../support/stand-ins/kube-proxy.ts';
+import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
+
+const KEY = '[firewall]\nservice_ports_only = true\n';
+const [ROUTED, STATIC] = ['192.0.2.7', '10.77.0.100'];
+const SSHD = `require('node:http').createServer((_, answer) => answer.end('sshd')).listen(22, () => console.log('listening'))`;
+
+test("service_ports_only closes the host's ports at the VIPs of Services", {
+  skip: SKIP,
+}, async (context) => {
+  const cluster = await Cluster.start({
+    hosts: 2,
+    pool: [...POOL, 'fd77::200-fd77::220', ROUTED],
+    toml: `[[address]]\nname = "control-plane"\nv4 = "${STATIC}"\n`,
+  });
+  context.after(() => cluster.close());
+  const { hosts, client, lab } = cluster;
+  const nodes = await Nodes.start(hosts);
+  for (const host of hosts) await (await host.spawn([process.execPath, '-e', SSHD])).waitForLine(/listening/);
+  await cluster.startAll();
+  const v4 = await cluster.serve({ name: 'v4', spec: { loadBalancerIP: '10.77.0.200' } });
+  const v6 = await cluster.serve({ name: 'v6', spec: { ipFamilies: ['IPv6'] } });
+  await lab.api.createService({ name: 'routed', spec: { loadBalancerIP: ROUTED } });
+  await client.run(['ip', 'route', 'add', ROUTED, 'via', v4.owner.ip]);
+  const vips = [v4.ip, v6.ip, ROUTED];
+  await nodes.serve(Object.fromEntries(vips.map((vip) => [vip, 'Cluster'])));
+
+  const answers = async (ip: string, port: number, withinS: number): Promise<boolean> => {
+    const url = `http://${ip.includes(':') ? `[${ip}]` : ip}:${port}/`;
+    return (
+      (await client.run(['curl', '-gs', '--connect-timeout', String(withinS), url], { mayFail: true }))
+        .code === 0
+    );
+  };
+  const untilOpen = async (ips: readonly string[], port: number): Promise<void> => {
+    for (const ip of ips)
+      await waitFor(() => answers(ip, port, TIMEOUT_MS / 4_000), { describe: `${ip} port ${port}` });
+  };
+  const assertNoSsh = async (ips: readonly string[]): Promise<void> =>
+    assert.deepEqual(
+      await Promise.all(ips.map((ip) => answers(ip, 22, 0.3))),
+      ips.map(() => false),
+    );
+  const untilRules = async (isAsWanted: (ruleset: string) => boolean): Promise<void> => {
+    for (const host of hosts)
+      await waitFor(
+        async () =>
+          isAsWanted(
+            (await host.run(['nft', 'list', 'ruleset'])).stdout
+              .split(/^table /m)
+              .filter((table) => table.includes('lbd-ports'))
+              .join(),
+          ),
+        {
+          describe: `the filter on ${host.name}`,
+        },
+      );
+  };
+  const reload = async (toml: string): Promise<void> => {
+    for (const host of hosts) await cluster.lbd(host).reload(`${toml}${cluster.toml(host)}`);
+  };
+
+  await untilOpen(vips, 22);
+  const { stdout } = await v4.owner.run([...lbdCommand('lbd', BINARY), 'check', '--offline'], {
+    mayFail: true,
+  });
+  assert.match(stdout, /WARNING: These ports of the host also answer at the VIPs .*22\/tcp \(SSH\)/);
+
+  await reload(KEY);
+  await untilRules((rules) => vips.every((vip) => rules.includes(`${vip} . tcp . 80`)));
+  await untilOpen(vips, 80);
+  await untilOpen([STATIC, v4.owner.ip], 22);
+  await assertNoSsh(vips);
+
+  await drainOwner(cluster, v4.ip, v4.owner);
+  await untilOpen([v4.ip], 80);
+  await assertNoSsh([v4.ip]);
+
+  await lab.api.patchService('v4', { spec: { ports: [{ port: 22 }] } });
+  await untilRules(
+    (rules) => rules.includes(`${v4.ip} . tcp . 22`) && !rules.includes(`${v4.ip} . tcp . 80`),
+  );
+
+  await reload('');
+  await untilRules((rules) => rules === '');
+  await untilOpen([v6.ip], 22);
+});

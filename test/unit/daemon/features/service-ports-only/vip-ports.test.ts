@@ -1,0 +1,83 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { StaticAddresses } from '../../../../../src/daemon/decide/static-addresses.ts';
+import {
+  type FilteredVip,
+  filteredVips,
+  PORTS_MAX,
+} from '../../../../../src/daemon/features/service-ports-only/vip-ports.ts';
+import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { resultOf } from '../../../../../src/lib/steps.ts';
+
+const [A, B] = ['192.0.2.1', '2001:db8::1'] as [Ip, Ip];
+
+function service(key: string, ...ports: readonly (number | `${string}/${number}`)[]): Service {
+  const parts = ports.map((port) => (typeof port === 'number' ? ['TCP', port] : port.split('/')));
+  return {
+    key,
+    ports: parts.map(([protocol, port]) => ({ protocol, port: Number(port) })),
+  } as unknown as Service;
+}
+
+function filtered(
+  users: Readonly<Record<string, readonly string[]>>,
+  services: readonly Service[],
+  before: ReadonlyMap<Ip, FilteredVip> = new Map(),
+  statics: StaticAddresses = new Map(),
+): ReadonlyMap<Ip, FilteredVip> {
+  const addresses = Object.entries(users).map(([ip, keys]) => ({
+    ip: ip as Ip,
+    services: keys as ServiceKey[],
+  }));
+  return resultOf(
+    filteredVips({ addresses, services: new Map(services.map((each) => [each.key, each])), statics, before }),
+  );
+}
+
+test('a VIP accepts the ports of all Services that share it, each once', () => {
+  const services = [
+    service('a/dns', 53, 'UDP/53'),
+    service('a/other', 53, 'SCTP/38412'),
+    service('b/web', 80),
+  ];
+  const vips = filtered({ [A]: ['a/dns', 'a/other'], [B]: ['b/web'] }, services);
+  assert.deepEqual(vips.get(A)?.ports, [
+    { protocol: 6, port: 53 },
+    { protocol: 17, port: 53 },
+    { protocol: 132, port: 38_412 },
+  ]);
+  assert.deepEqual(vips.get(B)?.ports, [{ protocol: 6, port: 80 }]);
+});
+
+test('an [[address]] is never filtered, even if a Service has it too, or had it before', () => {
+  const services = [service('a/web', 80)];
+  const before = filtered({ [A]: ['a/web'] }, services);
+  const statics = new Map([[A, {}]]) as unknown as StaticAddresses;
+  assert.equal(filtered({ [A]: ['a/web', 'control-plane'] }, services, before, statics).size, 0);
+});
+
+test('a VIP whose Service is unknown keeps its filter, and gets no new one', () => {
+  const before = filtered({ [A]: ['a/web'] }, [service('a/web', 80)]);
+  assert.deepEqual(filtered({ [A]: ['a/web'], [B]: [] }, [], before), before);
+});
+
+test('a Service with too many ports loses only its own list', () => {
+  const range = (length: number) => Array.from({ length }, (_, index) => index + 1);
+  const users = { [A]: ['a/many'], [B]: ['b/web'] };
+  const web = service('b/web', 80);
+  const atLimit = filtered(users, [service('a/many', ...range(PORTS_MAX)), web]);
+  assert.equal(atLimit.get(A)?.ports.length, PORTS_MAX);
+  const over = filtered(users, [service('a/many', ...range(PORTS_MAX + 1)), web], atLimit);
+  assert.equal(over.get(A)?.ports, 'too-many');
+  assert.equal(over.get(B), atLimit.get(B));
+});
+
+test('the ports stay the same object until they change', () => {
+  const users = { [A]: ['a/web'] };
+  const before = filtered(users, [service('a/web', 80)]);
+  assert.equal(filtered(users, [service('a/web', 80)], before).get(A)?.ports, before.get(A)?.ports);
+  assert.deepEqual(filtered(users, [service('a/web', 'UDP/80')], before).get(A)?.ports, [
+    { protocol: 17, port: 80 },
+  ]);
+});
