@@ -33,7 +33,7 @@ describe('lbctl setup', { skip: SKIP }, () => {
   test('asks with proposals, prints the commands that do the same, and changes nothing after a "no"', async () => {
     const before = await filesOf(first);
     const { code, stdout } = await first.lbctl(['setup'], {
-      typed: '\n\n10.77.0.200 - 210\n\n\nno\n',
+      typed: '\n\n10.77.0.200 - 210\n\n\n\nno\n',
     });
     assert.equal(code, 1, stdout);
     const [questions = '', commands = ''] = stdout.replaceAll('\r', '').split(/^These commands .*:\n\n/m);
@@ -46,6 +46,10 @@ describe('lbctl setup', { skip: SKIP }, () => {
       ['Addresses for Services', '10.77.0.241-10.77.0.250'],
       ['Addresses for Services', '10.77.0.200-10.77.0.210'],
       ['Address at which other hosts reach this one', '10.77.0.11'],
+      [
+        "Close this host's own ports, such as SSH, at VIPs (older versions of lbd refuse the key service_ports_only)",
+        'yes',
+      ],
     ]);
     assert.equal(
       commands,
@@ -59,6 +63,9 @@ discover = "kubernetes"
 [[pool]]
 name = "default"
 addresses = ["10.77.0.200-10.77.0.210"]
+
+[firewall]
+service_ports_only = true
 END
 lbd check
 systemctl enable --now lbd
@@ -81,10 +88,11 @@ Do this now [yes]: nothing is changed
     const { code, stdout, stderr } = await first.lbctl([
       'setup',
       '--dry-run',
+      '--service-ports-only=no',
       ...Object.entries(answers).flat(),
     ]);
     assert.deepEqual([code, stderr], [0, '']);
-    assert.doesNotMatch(stdout, /\]: /);
+    assert.doesNotMatch(stdout, /\]: |\[firewall\]/);
     for (const answer of Object.values(answers)) assert.ok(stdout.includes(answer), `${answer}\n${stdout}`);
     assert.equal(await filesOf(first), before);
   });

@@ -23,6 +23,12 @@ export function misread(expected: string, answer: string, meant?: string): { ok:
   return fail({ problem: `expected ${expected}, got ${JSON.stringify(answer)}`, meant });
 }
 
+export function readYesOrNo(answer: string): Result<boolean, Misread> {
+  if (/^(?:y|yes)$/i.test(answer)) return ok(true);
+  if (/^(?:n|no)$/i.test(answer)) return ok(false);
+  return misread('yes or no', answer);
+}
+
 const TAKE_PROPOSALS = '--yes';
 /** So many wrong answers to one question come from no person. */
 const WRONG_ANSWERS_MAX = 10;
@@ -62,11 +68,7 @@ export class Questions {
       flag: TAKE_PROPOSALS,
       given: undefined,
       proposal: 'yes',
-      read: (answer) => {
-        if (/^(?:y|yes)$/i.test(answer)) return ok(true);
-        if (/^(?:n|no)$/i.test(answer)) return ok(false);
-        return misread('yes or no', answer);
-      },
+      read: readYesOrNo,
     });
   }
 

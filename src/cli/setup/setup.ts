@@ -9,6 +9,7 @@ import { printable } from '../render/text.ts';
 import { type AccessOptions, findAccess } from './access.ts';
 import { askForPool } from './addresses.ts';
 import { AGAIN, appendStep, type PresentConfig, readPresent } from './configuration.ts';
+import { askForFirewall } from './firewall.ts';
 import { homeSubnet } from './free-addresses.ts';
 import { askForGossip, findKeys } from './gossip.ts';
 import { Questions } from './questions.ts';
@@ -18,6 +19,7 @@ import { type Findings, runSteps } from './steps.ts';
 export type SetupOptions = AccessOptions & {
   readonly addresses?: string;
   readonly hostAddress?: string;
+  readonly servicePortsOnly?: string;
   readonly yes: boolean;
   readonly dryRun: boolean;
 };
@@ -78,6 +80,7 @@ async function find(
   const access = await findAccess(config, ownIp, options, questions, io);
   const there: string[] = [];
   const tables: string[] = [];
+  const isNew = config.pools.length === 0 && config.kubernetes.configMap === undefined;
   if (config.pools.length > 0) {
     const pools = config.pools.map(({ name, addresses }) => `${name} (${addresses.join(', ')})`);
     there.push(`${file} has addresses, which stay: ${pools.join(', ')}`);
@@ -86,6 +89,12 @@ async function find(
   else tables.push(await askForPool(config, host, options.addresses, questions, io));
   if (config.gossip !== undefined) there.push(`${file} has [gossip], which stays`);
   else tables.unshift(await askForGossip(host, ownIp, options.hostAddress, questions));
+  // A configuration that already has VIPs keeps its behaviour, unless the flag asks for the key.
+  if (config.servicePortsOnly !== undefined) there.push(`${file} has service_ports_only, which stays`);
+  else if (isNew || options.servicePortsOnly !== undefined) {
+    const firewall = await askForFirewall(options.servicePortsOnly, questions);
+    if (firewall !== undefined) tables.push(firewall);
+  }
   const steps = tables.length === 0 ? [] : [appendStep(present, tables.join('\n'), io)];
   return [access, findKeys(config, host, io), { present: there, steps }];
 }

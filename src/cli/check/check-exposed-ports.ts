@@ -1,0 +1,47 @@
+import type { Config } from '../../config/types.ts';
+import { familyOf } from '../../lib/ip.ts';
+import { socketsOf } from '../../sys/sockets/socket-queries.ts';
+import { note, type Section, warning } from './check-report.ts';
+
+/** The host's own ports that answer at the VIPs of Services, because their programs listen on all addresses. */
+
+const TITLE = 'Ports at VIPs';
+const KEY = '[firewall] service_ports_only';
+const PROGRAMS: Readonly<Record<string, string>> = {
+  '22/tcp': 'SSH',
+  '2379/tcp': 'etcd',
+  '6443/tcp': 'API server',
+  '10250/tcp': 'kubelet',
+};
+
+/** An explicit `false` is the operator's decision, so it gets a note instead of a warning. */
+export function checkExposedPorts(
+  { pools, servicePortsOnly }: Pick<Config, 'pools' | 'servicePortsOnly'>,
+  sockets = socketsOf,
+): Section {
+  const withVips = pools.filter(({ rules }) => rules?.isOfHost !== true);
+  if (withVips.length === 0 || servicePortsOnly === true) return { title: TITLE, remarks: [] };
+  const hasV4 = withVips.some(({ ranges }) => ranges.some(({ first }) => familyOf(first) === 'v4'));
+  const ports = openPorts(sockets, hasV4);
+  if (ports.length === 0) return { title: TITLE, remarks: [] };
+  const names = ports.map((port) => (port in PROGRAMS ? `${port} (${PROGRAMS[port]})` : port));
+  const text =
+    `These ports of the host also answer at the VIPs of Services, unless a firewall blocks them: ${names.join(', ')}. ` +
+    `To close them there, set ${KEY} = true on all hosts. Older versions of lbd refuse that key.`;
+  return { title: TITLE, remarks: [servicePortsOnly === false ? note(text) : warning(text)] };
+}
+
+/** As in `22/tcp`. A socket on `::` counts for both families. */
+function openPorts(sockets: typeof socketsOf, hasV4: boolean): readonly string[] {
+  return (['tcp', 'udp'] as const).flatMap((protocol) => {
+    const rows = (hasV4 ? (['v4', 'v6'] as const) : (['v6'] as const)).flatMap((family) =>
+      sockets({ protocol, family, port: 'any' }),
+    );
+    // A UDP socket with a remote port is a client's.
+    const open = rows.filter(
+      ({ local, remote }) => ['0.0.0.0', '::'].includes(local.ip) && remote.port === 0,
+    );
+    const numbers = [...new Set(open.map(({ local }) => local.port))].sort((left, right) => left - right);
+    return numbers.map((port) => `${port}/${protocol}`);
+  });
+}

@@ -1,0 +1,16 @@
+import { type Questions, readYesOrNo } from './questions.ts';
+
+/** Resolves with the table [firewall], or with undefined after a "no": older versions also refuse the key with `false`. */
+export async function askForFirewall(
+  given: string | undefined,
+  questions: Questions,
+): Promise<string | undefined> {
+  const isWanted = await questions.ask({
+    text: "Close this host's own ports, such as SSH, at VIPs (older versions of lbd refuse the key service_ports_only)",
+    flag: '--service-ports-only',
+    given,
+    proposal: 'yes',
+    read: readYesOrNo,
+  });
+  return isWanted ? '[firewall]\nservice_ports_only = true\n' : undefined;
+}
