@@ -236,13 +236,17 @@ function addSetupCommands(program: Command, io: CliIo): void {
     .option('--server <url>', "the API server's URL, as every host reaches it")
     .option('--addresses <ranges>', 'the addresses for Services, such as 192.0.2.240-192.0.2.250')
     .option('--host-address <address>', 'the address at which other hosts reach this one')
+    .option(
+      '--service-ports-only <yes|no>',
+      "close this host's ports at VIPs; older versions refuse that key",
+    )
     .option('-y, --yes', 'ask nothing: take what lbctl proposes', false)
     .option('--dry-run', 'print the commands that do the same by hand, and change nothing', false)
     .addOption(
       new Option(
         '--join <host>',
         'instead, share the addresses of a host where "lbctl invite" runs; - reads what its --print prints',
-      ).conflicts(['adminKubeconfig', 'server', 'addresses', 'hostAddress', 'dryRun']),
+      ).conflicts(['adminKubeconfig', 'server', 'addresses', 'hostAddress', 'servicePortsOnly', 'dryRun']),
     )
     .action(async ({ join: host, ...options }: SetupOptions & { join?: string }) => {
       if (host === undefined) exitWith(await (await import('./setup/setup.ts')).setUp(options, io));

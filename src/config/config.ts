@@ -77,6 +77,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
     },
     ...present({ egress: egress.enabled ? { inside: egress.inside.map(toPrefix) } : undefined }),
     ...present({ ignoresDeadNodes: !document.dead_nodes.enabled || undefined }),
+    ...present({ servicePortsOnly: document.firewall.service_ports_only }),
     arp: { enforceSysctls: document.arp.enforce_sysctls },
     /** Undefined: this host works alone and takes every address that it can. */
     gossip: gossip && toGossip(gossip),

@@ -44,7 +44,7 @@ describe('a kubeadm cluster with kube-proxy in iptables mode', { skip: SKIP }, (
     for (const command of quickStart().filter((line) => !BUILDS_THE_PACKAGE.test(line))) {
       const line = [...exports, command].join('\n');
       if (command.startsWith('export ')) exports.push(command);
-      else if (command === 'lbctl setup') await answer(first, command, '\n'.repeat(5));
+      else if (command === 'lbctl setup') await answer(first, command, '\n'.repeat(6));
       // No command of the README waits for kube-proxy, which is faster than a reader.
       else if (command.startsWith('curl ')) printed = await until('an answer', () => first.type(line));
       else await first.type(line);

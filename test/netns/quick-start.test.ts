@@ -20,7 +20,7 @@ const SECOND = '10.77.0.246';
 /** Commands to skip: the lab already has the program, and has no container runtime. */
 const ELSEWHERE = /^(apt|make) |^kubectl (create deployment|rollout) /;
 /** Takes each proposal. */
-const ENTER = '\n'.repeat(5);
+const ENTER = '\n'.repeat(6);
 
 test('the quick start of the README ends with an answer on a control plane node of kubeadm, and two hosts join it', {
   skip: SKIP,
@@ -91,7 +91,7 @@ test('docs/quick-start.md shows what lbctl setup and lbd check print', { skip: S
     host: first.host.ip,
   };
   const typed = readmeAnswers('lbctl setup', substitutions).map((answer) => `${answer}\n`);
-  assert.equal(typed.length, 5);
+  assert.equal(typed.length, 6);
   const said = await finished(first, ['setup'], typed.join(''));
   const shown = readmeTranscript('lbctl setup', substitutions);
   const [questions = '', commands = ''] = shown.split('\nThese commands ');

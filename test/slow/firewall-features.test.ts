@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { drainOwner } from '../support/clients/follow-owner.ts';
+import { Cluster } from '../support/cluster.ts';
 import { EgressLab } from '../support/egress-lab.ts';
 import { SKIP } from '../support/scenario.ts';
 import { SpreadLab } from '../support/spread-lab.ts';
+import { ServiceManager } from '../support/stand-ins/service-manager.ts';
 
 /** `spread` and egress beside packet filters: lbd's own, and an output chain that drops what lbd forwards. */
 
@@ -64,4 +66,21 @@ test('with spread, a blocked output chain has the connections of a drained host 
   const { ended, hanging } = await connections.close({ ended: served });
   assert.ok(ended >= served, `${ended} of ${served} were reset`);
   assert.equal(hanging, 0);
+});
+
+test('the next lbd replaces the filter after a restart or a kill, and a stop removes it', {
+  skip: SKIP,
+}, async (context) => {
+  ServiceManager.build();
+  const cluster = await Cluster.start({ hosts: 1, toml: KEY });
+  context.after(() => cluster.close());
+  const [manager = assert.fail()] = await ServiceManager.startAll(cluster);
+  const { ip, owner } = await cluster.serve({ name: 'web' });
+  const ruleset = async () => (await owner.run(['nft', 'list', 'ruleset'])).stdout;
+  for (const how of ['restart', 'kill'] as const) {
+    await manager.restartUntilRules('ip lbd-ports', how);
+    assert.ok((await ruleset()).includes(`${ip} . tcp . 80`), how);
+  }
+  await manager.stop();
+  assert.doesNotMatch(await ruleset(), /lbd-ports/);
 });

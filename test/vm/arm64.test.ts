@@ -58,7 +58,7 @@ describe('lbd for arm64 on a machine with pages of 16 KiB', {
   test('lbd check finds no error, and the daemon serves an address', async () => {
     await configure(lab, machine);
     await startWebServer(machine);
-    assert.match(await machine.output('lbd check'), /\nno errors$/);
+    assert.match(await machine.output('lbd check'), /\nno errors(, 1 warning)?$/);
     await machine.run('systemctl enable --now lbd');
     assert.equal(await serve(lab), VIP);
     await holds(machine, VIP);

@@ -23,6 +23,7 @@ import { checkAddresses } from './check-addresses.ts';
 import { checkBgp } from './check-bgp.ts';
 import { checkCilium } from './check-cilium.ts';
 import { checkDhcp } from './check-dhcp.ts';
+import { checkExposedPorts } from './check-exposed-ports.ts';
 import { loadOrExplain } from './check-file.ts';
 import { checkHost } from './check-host.ts';
 import { checkKeys } from './check-keys.ts';
@@ -89,6 +90,7 @@ export async function check(
   const sections = [
     ...checkHost(config, observed, isCalicoNode),
     checkCilium(config, observed, nodes),
+    checkExposedPorts(config),
     await checkSpread(config, observed),
     await checkAddresses(config, typeof observed === 'string' ? undefined : observed.host, options.offline),
     describeNeeds(config, needs),

@@ -117,6 +117,7 @@ function createConfigSchema() {
       'Nodes that have died, while Kubernetes still counts their pods as ready.',
       deadNodesKeys(),
     ),
+    firewall: section('Filters for the traffic to VIPs.', firewallKeys()),
     arp: section('The ARP settings of this host.', arpKeys()),
     gossip: z
       .optional(z.strictObject(gossipKeys()))
@@ -344,6 +345,18 @@ function egressKeys() {
       .check(
         z.describe(
           'Networks to which pods keep their own address, as CIDR prefixes. lbd knows the nodes, the Services, and the pod ranges in the Node objects. Name the pod range here if the network plugin has another one, and networks behind a VPN that pods reach by their own addresses.',
+        ),
+      ),
+  };
+}
+
+function firewallKeys() {
+  return {
+    service_ports_only: z
+      .optional(z.boolean())
+      .check(
+        z.describe(
+          'The VIP of a Service accepts only the ports of its Services, ICMP and established traffic, so that SSH, kubelet and NodePorts do not answer there. Never applies to the "host" pool or to [[address]]. Set it on every host. Default: false, and lbd check warns of exposed ports.',
         ),
       ),
   };

@@ -756,6 +756,27 @@ export const PROBLEM_KINDS = {
       'The command loads the modules or names the missing one; lbd tries again every 5 s. To do without, set `[dead_nodes] enabled = false`.',
     remedy: 'modprobe --all nf_tables nft_ct nft_chain_nat nft_nat nft_masq nft_numgen',
   },
+  'connections-blocked': {
+    severity: 'warning',
+    topic: 'The host itself',
+    lines: [
+      'connections are reset when a VIP moves to this host: its firewall drops the packets that lbd forwards to other hosts on {nics}; accept "ct state untracked" in the output chain',
+    ],
+    meaning:
+      'The new owner of a VIP forwards the packets of older connections to the former owner, and with `spread` to the host that has the connection. They pass the output chain as untracked packets. A trial packet did not get through, so lbd lets these connections be reset instead of letting them hang.',
+    action:
+      'Add the rule to the chain that drops them, and to its saved configuration. The command is for the table `inet filter`. With iptables and ip6tables, the rule is `-I OUTPUT -m conntrack --ctstate UNTRACKED -j ACCEPT`; for ufw, see [security.md](security.md#filter-outgoing-traffic). lbd notices it within 30 s. Without `spread`, `[local] keep_connections = false` also ends the warning.',
+    remedy: 'nft insert rule inet filter output ct state untracked accept',
+  },
+  'ports-not-filtered': {
+    severity: 'warning',
+    topic: 'The host itself',
+    lines: ['service_ports_only is not in effect: the kernel refuses its rules ({reason})'],
+    meaning:
+      'The ports of the host may answer at VIPs, and a port that was just added to a Service may be closed. The rules need nf_tables with `ct` and `fib`, and Linux 5.12.',
+    action: 'The command loads the modules or names the missing one; lbd tries again every 5 s.',
+    remedy: 'modprobe --all nf_tables nft_ct nft_fib_ipv4 nft_fib_ipv6',
+  },
   'conntrack-strict': {
     severity: 'warning',
     topic: 'The host itself',

@@ -414,6 +414,16 @@ export const LOG_EVENTS = {
     text: 'a move of a local address ends its connections: the kernel refuses the rules that keep them: {reason}',
     remedy: STATUS,
   },
+  'connections.blocked': {
+    level: 'warn',
+    text: 'connections are reset when a VIP moves to this host: its firewall drops the packets that lbd forwards to other hosts on {nics}',
+    remedy: STATUS,
+  },
+  'ports.not-filtered': {
+    level: 'warn',
+    text: 'service_ports_only is not in effect: the kernel refuses its rules: {reason}',
+    remedy: STATUS,
+  },
   'spread.refused': {
     level: 'warn',
     text: 'the owner of an address serves its connections alone: the kernel refuses the rules that share them out: {reason}',

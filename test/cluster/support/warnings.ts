@@ -86,7 +86,8 @@ async function currentWarnings(node: Node): Promise<Record<string, readonly stri
         ({ severity, text }) => ['warning', 'error'].includes(severity) && !SLOW_MACHINE_TEXT.test(text),
       )
       .map(({ text }) => text),
-    check: check.match(/(WARNING|ERROR): .*/g) ?? [],
+    // A configuration of a released version has no service_ports_only.
+    check: check.match(/(WARNING|ERROR): (?!These ports of the host).*/g) ?? [],
   };
 }
 

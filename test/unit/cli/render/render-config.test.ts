@@ -104,6 +104,9 @@ inside = []      # default
 [dead_nodes]
 enabled = true  # default
 
+[firewall]
+# service_ports_only is not set
+
 [arp]
 enforce_sysctls = true  # default
 

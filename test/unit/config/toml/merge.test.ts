@@ -140,6 +140,7 @@ test('parseConfigFiles() returns the file and line of each value', () => {
     'egress.enabled = false default',
     'egress.inside = [] default',
     'dead_nodes.enabled = true default',
+    'firewall.service_ports_only = undefined default',
     'arp.enforce_sysctls = true default',
     'control.socket = "/run/lbd/lbd.sock" default',
     'metrics.listen = undefined default',

@@ -98,7 +98,7 @@ export type SpreadingOptions = {
   /** Whether the check of each [[address]] passes here. */
   readonly states: () => ReadonlyMap<string, AddressState>;
   readonly tryConnection: TrialsOptions['run'];
-  readonly kept: Pick<KeptConnections, 'useAlso' | 'answers'>;
+  readonly kept: Pick<KeptConnections, 'useAlso' | 'answers' | 'mayForward'>;
   readonly nodes: Pick<PlainNodes, 'update' | 'known' | 'isSettled' | 'silent' | 'in' | 'close'>;
   readonly driver: Pick<
     SpreadDriver,
@@ -390,7 +390,9 @@ export class Spreading implements Part {
     this.#spreadAddresses = spreadAddresses;
     const refusal = await this.#serve();
     this.#trials.update(this.#proxy === undefined ? this.#owners(election, near) : new Map());
-    const { spread, search } = planner.finish(seed());
+    const { spread, search: wanted } = planner.finish(seed());
+    // Where the firewall drops a search, a reset is better than a connection that hangs.
+    const search = { ...wanted, addresses: wanted.addresses.filter(({ ip }) => kept.mayForward(ip)) };
     const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), spreadAddresses.values());
     const rules = withBridgePorts(spread, this.#options.observed().links);
     const failure = (await driver.update(rules, search, held)) ?? (await driver.reach(ports)) ?? refusal;

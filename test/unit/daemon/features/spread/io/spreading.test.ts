@@ -177,7 +177,7 @@ async function workOfHeir(
     announce: () => {},
     states: () => new Map(),
     tryConnection: async () => undefined,
-    kept: { useAlso: () => {}, answers: () => false },
+    kept: { useAlso: () => {}, answers: () => false, mayForward: () => true },
     nodes: {
       update: (_, ips) => {
         witnesses = ips;
