@@ -3,6 +3,7 @@
  * the same Services as before (safety rule 7).
  */
 
+import { fairOrder } from '../../lib/fair-order.ts';
 import { formatPrefix } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import type { Steps } from '../../lib/steps.ts';
@@ -17,6 +18,8 @@ const CACHE_VERSION = 1;
 const CACHE_FIELDS = 7;
 export const MOST_CACHED_SERVICES = 10_000;
 export const LARGEST_CACHE_BYTES = 16 * 1_024 * 1_024;
+/** Room for all but the Services. */
+const HEAD_BYTES = 1_024;
 
 export type CachedServices = {
   readonly services: readonly Item<Service>[];
@@ -29,29 +32,42 @@ export type CachedServices = {
 export type CacheText = { readonly text: string /** How many did not fit. */; readonly omitted: number };
 
 /**
- * The file's content, oldest Services first. A Service that does not fit is left out. One JSON object per line, so that
- * people can read it. Objects have the format of the Kubernetes API, so that the same functions read both.
+ * The file's content, oldest Services first. One JSON object per line, so that people can read it.
+ * Objects have the format of the Kubernetes API, so that the same functions read both.
  */
 export function* cacheText(services: Iterable<Service>, cluster: ClusterIdentity): Steps<CacheText> {
   const sorted = [...services].sort((left, right) => left.createdAt - right.createdAt);
   const head = { version: CACHE_VERSION, fields: CACHE_FIELDS, ...identityFields(cluster) };
+  const all: Line[] = [];
+  for (const service of sorted) {
+    yield;
+    const text = JSON.stringify(apiShape(service));
+    all.push({ namespace: service.namespace, text, bytes: mostBytes(text) + 2 });
+  }
+  const lines = fitting(all);
+  yield;
   // One `join()` for all: each further step would copy megabytes again.
   const parts = [JSON.stringify(head).slice(0, -1), ',"services":[\n'];
-  let bytes = 1_024;
-  let count = 0;
-  for (const service of sorted) {
-    if (count === MOST_CACHED_SERVICES) break;
-    yield;
-    const line = JSON.stringify(apiShape(service));
-    const lineBytes = mostBytes(line) + 2;
-    if (bytes + lineBytes > LARGEST_CACHE_BYTES) continue;
-    bytes += lineBytes;
-    if (count > 0) parts.push(',\n');
-    parts.push(line);
-    count += 1;
-  }
+  for (const [index, { text }] of lines.entries()) parts.push(index === 0 ? '' : ',\n', text);
   parts.push('\n]}\n');
-  return { text: parts.join(''), omitted: sorted.length - count };
+  return { text: parts.join(''), omitted: all.length - lines.length };
+}
+
+type Line = { readonly namespace: string; readonly text: string; readonly bytes: number };
+
+/** The lines that fit the limits. Overflow: the newest Services of the namespaces that use most of the file are left out. */
+function fitting(all: readonly Line[]): readonly Line[] {
+  let room = LARGEST_CACHE_BYTES - HEAD_BYTES;
+  if (all.length <= MOST_CACHED_SERVICES && all.reduce((sum, { bytes }) => sum + bytes, 0) <= room)
+    return all;
+  const shareOf = ({ bytes }: Line) => Math.max(bytes / LARGEST_CACHE_BYTES, 1 / MOST_CACHED_SERVICES);
+  const kept = new Set<Line>();
+  for (const line of fairOrder(all, ({ namespace }) => namespace, shareOf)) {
+    if (kept.size === MOST_CACHED_SERVICES || line.bytes > room) continue;
+    room -= line.bytes;
+    kept.add(line);
+  }
+  return all.filter((line) => kept.has(line));
 }
 
 /**

@@ -1,3 +1,4 @@
+import type { PoolConfig } from '../../../config/types.ts';
 import type { NeededAddress } from '../../../ipam/types.ts';
 import { CLUSTER_SERVICE } from '../../../kube/cluster-identity.ts';
 import type { EndpointSlice, Node, Service } from '../../../kube/types.ts';
@@ -12,7 +13,10 @@ const LIMIT_MS = 3_000;
 const NOBODY: readonly NeededAddress[] = [];
 
 export type FindNeedsOptions = {
-  readonly config: TalkingConfig & { readonly kubernetes: ServedClasses };
+  readonly config: TalkingConfig & {
+    readonly kubernetes: ServedClasses;
+    readonly pools?: readonly PoolConfig[];
+  };
   /** The URL of the API server; undefined when the kubeconfig does not tell it. */
   readonly server: string | undefined;
   readonly proxyUrl: string | undefined;
@@ -37,6 +41,7 @@ export async function findNeeds(options: FindNeedsOptions): Promise<NeededAddres
     cluster: () => ({
       services,
       served: config.kubernetes,
+      pools: config.pools,
       clusterIps,
       nodes,
       endpointSlices: new Map(serverEndpoints && [[CLUSTER_SERVICE, serverEndpoints]]),

@@ -147,6 +147,14 @@ describe('cacheText()', () => {
     assert.ok(big.omitted > 0 && Buffer.byteLength(big.text) <= LARGEST_CACHE_BYTES);
   });
 
+  it('leaves out Services of the namespace that uses most of the file', () => {
+    const small = { ...service('small'), namespace: 'tenant' };
+    const large = { ...small, labels: { note: 'x'.repeat(LARGEST_CACHE_BYTES / 100) } };
+    const late = { ...large, namespace: 'shop', name: 'late', createdAt: small.createdAt + 1 };
+    for (const flood of [Array(MOST_CACHED_SERVICES).fill(small), Array(100).fill(large)])
+      assert(resultOf(cacheText([...flood, late], SERVER)).text.includes('"late"'));
+  });
+
   it('leaves out only a Service that does not fit', () => {
     const large = { ...service('large'), labels: { note: 'x'.repeat(LARGEST_CACHE_BYTES) }, createdAt: 1 };
     const { text, omitted } = resultOf(cacheText([large, { ...service('small'), createdAt: 2 }], SERVER));

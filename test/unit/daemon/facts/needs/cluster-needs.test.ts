@@ -4,7 +4,7 @@ import { type ClusterFacts, ClusterNeeds } from '../../../../../src/daemon/facts
 import { endpointSliceItem } from '../../../../../src/kube/objects.ts';
 import type { NodeName } from '../../../../../src/kube/types.ts';
 import { formatPrefix } from '../../../../../src/lib/ip.ts';
-import { ip, service } from '../../../ipam/fixtures.ts';
+import { ip, pool, service } from '../../../ipam/fixtures.ts';
 
 const NOTHING: ClusterFacts = {
   services: [],
@@ -44,7 +44,7 @@ test('an externalIP is needed; only Services of lbd that have it there may ask f
   const gateway = service('gateway', { externalIps: [first, second] });
   const inside = service('inside', { type: 'ClusterIP', externalIps: [second] });
   const foreign = service('foreign', { loadBalancerClass: 'other', externalIps: [ip('192.0.2.3')] });
-  assert.deepEqual(found({ services: [service('web'), gateway, inside, foreign] }), [
+  assert.deepEqual(found({ services: [service('web'), gateway, inside, foreign] }).toSorted(), [
     '192.0.2.1/32 one of the externalIPs of default/gateway, asked by default/gateway',
     '192.0.2.2/32 one of the externalIPs of default/inside',
     '192.0.2.3/32 one of the externalIPs of default/foreign',
@@ -68,4 +68,27 @@ test('of more than 10,000 externalIPs, those of the oldest Services count', () =
   const needs = found({ services: many });
   assert.equal(needs.length, 9_984);
   assert.match(needs[0] ?? '', /default\/s199,/);
+});
+
+test('a namespace with more than 10,000 externalIPs does not displace those of others', () => {
+  const many = Array.from({ length: 10_000 }, (_, index) =>
+    service(`s${index}`, { namespace: 'tenant', externalIps: [ip(`10.0.${index >> 8}.${index & 255}`)] }),
+  );
+  const late = service('late', { createdAt: 1, externalIps: [ip('192.0.2.1')] });
+  assert(found({ services: [...many, late] }).some((text) => text.includes('default/late')));
+});
+
+test('externalIPs keep addresses of a pool from others only within the rules of the pool', () => {
+  const pools = [
+    pool('small', ['192.0.2.0/29'], true, { maxPerNamespace: 2, reserve: { 'shop/web': [ip('192.0.2.0')] } }),
+    pool('shop', ['198.51.100.0/29'], true, { namespaces: ['shop'] }),
+  ];
+  const externalIps = ['192.0.2.0', '192.0.2.1', '192.0.2.2', '192.0.2.3', '198.51.100.1', '10.0.0.1'].map(
+    ip,
+  );
+  const needs = found({ pools, services: [service('greedy', { type: 'ClusterIP', externalIps })] });
+  assert.deepEqual(
+    needs.map((text) => text.split('/')[0]),
+    ['192.0.2.1', '192.0.2.2', '10.0.0.1'],
+  );
 });
