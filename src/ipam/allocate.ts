@@ -25,10 +25,10 @@ import type {
 /**
  * Decides which Service has which addresses. It starts from scratch on each change and reads only the Services and their
  * status, so a restart, another allocator or a second run gives the same result. `former` is used only for Services whose
- * status has no address that they can keep.
+ * status has no address that they can keep, and for conflicts that the statuses do not decide.
  *
  * 1. Addresses in a Service's status are kept (claimant.ts, plan.ts), except those of hosts. If two Services that cannot
- *    share have the same address, the older one keeps it (ledger.ts).
+ *    share have the same address, the one that changed loses it (contest.ts).
  * 2. A Service whose status another controller emptied keeps its former addresses (decide.ts).
  * 3. Services that still need an address choose one (choose.ts), in the order of `byPrecedence` (decide.ts).
  *    They take former addresses, shared addresses (sharing.ts) or the lowest free ones (free-addresses.ts). Only here the rules of
@@ -52,12 +52,13 @@ export function allocate(input: AllocationInput): AllocationResult {
  */
 export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
   const pools = compilePools(input.pools);
-  const { ofHost } = input;
+  const { ofHost, former = NOTHING_FORMER } = input;
   const ledger = new Ledger(pools, input.hostOf ?? (() => undefined), input.foundTaken, ofHost?.isGiven);
   const allocations: Allocation[] = [];
   const owners: Claimant[] = [];
+  const strangers: Claimant[] = [];
   const exists = uidFinder(owners);
-  const kept = new KeptAddresses((ip) => input.releaseOf?.(ip, exists), input.register);
+  const kept = new KeptAddresses((ip) => input.releaseOf?.(ip, exists), input.register, { pools, former });
   const needOf = input.needOf ?? (() => undefined);
   const freeAddresses = new FreeAddresses(ledger, input.verdict, kept, needOf);
   const { loadBalancerClass, compat, namespaces, renumberings } = input;
@@ -77,10 +78,11 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
       owners.push(claimant);
     } else if (claimant.role === 'stranger') {
       ledger.claimStranger(claimant);
+      strangers.push(claimant);
       if (claimant.decided !== undefined) allocations.push(claimant.decided);
     }
   }
-  const disputes = ledger.resolve();
+  const disputes = ledger.resolve(former);
   const lacking: Pending[] = [];
   for (const claimant of owners) {
     const dispute = disputes.size === 0 ? undefined : disputes.get(claimant);
@@ -88,10 +90,9 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
     else lacking.push(pendingOf(claimant, dispute, pools));
   }
   lacking.sort(byPrecedence);
-  const { former = NOTHING_FORMER } = input;
   const pending = restore(lacking, former, ledger, pools);
   const reserved = reserveHostParts(owners, ledger);
-  const quotas = new Quotas(() => [...holdingsOf(owners, pending), ...reserved]);
+  const quotas = new Quotas(() => [...holdingsOf([...owners, ...strangers], pending), ...reserved]);
   const leaving = new Set(renumberings?.values().flatMap(({ old }) => old));
   const leasing = new Map();
   const unprobed: Ip[] = [];
@@ -101,7 +102,7 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
     if (index % DECIDED_AT_ONCE === DECIDED_AT_ONCE - 1) yield;
     const allocation =
       choices >= mostChoices && hasNothing(each)
-        ? postponed(each)
+        ? postponed(each, 'waits for the allocator, which chooses its addresses')
         : decide(each, { ledger, freeAddresses, former, quotas, kept, leaving, needOf, leasing, ofHost });
     if (allocation === undefined) continue;
     allocations.push(allocation);
@@ -148,10 +149,14 @@ function uidFinder(owners: readonly Claimant[]): (uid: string) => boolean {
   };
 }
 
-/** The addresses that each Service has, before any of `pending` chooses one. */
-function* holdingsOf(owners: readonly Claimant[], pending: readonly Pending[]): Iterable<Holding> {
+/**
+ * The addresses that each Service has, before any of `pending` chooses one. Those that lbd does not handle count, too: an annotation
+ * can turn a Service into one of them.
+ */
+function* holdingsOf(claimants: readonly Claimant[], pending: readonly Pending[]): Iterable<Holding> {
   const undecided = new Set(pending.map(({ claimant }) => claimant));
-  for (const claimant of owners) if (!undecided.has(claimant)) yield { claimant, current: claimant.current };
+  for (const claimant of claimants)
+    if (!undecided.has(claimant)) yield { claimant, current: claimant.current };
   yield* pending;
 }
 

@@ -1,10 +1,19 @@
-import { isReleased, type NamespaceLabels, type Service } from '../kube/types.ts';
+import { ALLOCATED, hasHostAddress, isReleased, type NamespaceLabels, type Service } from '../kube/types.ts';
 import { type Compat, isServed, type ServedClasses } from '../lib/compat.ts';
 import { hostPartOf, inNetwork, isHostPart, isUniqueLocal } from '../lib/host-part.ts';
 import { familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
+import { grantOf, recordedGrant } from './grant.ts';
 import { ignoredPool, type Plan, planFor, requestsWith } from './plan.ts';
-import { isDhcp, isInPool, locate, networkOfPools, type PoolPosition, type Pools } from './pools.ts';
+import {
+  isDhcp,
+  isInPool,
+  isOfHost,
+  locate,
+  networkOfPools,
+  type PoolPosition,
+  type Pools,
+} from './pools.ts';
 import {
   type AddressRequest,
   dhcpRequest,
@@ -20,7 +29,7 @@ import {
   sharedByName,
   sharingKey,
 } from './requests.ts';
-import type { Allocation, Refusal } from './types.ts';
+import type { Allocation, Grant, Refusal } from './types.ts';
 
 /**
  * A Service with all that depends only on the Service and the pools. It is computed once per Service object, so that a run
@@ -51,6 +60,8 @@ export type Claimant = ServiceRequests & {
   readonly ports: readonly string[];
   /** See `sharedByName()`. */
   readonly sharedByName: readonly Ip[];
+  /** Its ports or its sharing key changed, and its status does not record that yet (grant.ts). */
+  readonly hasOutdatedGrant: boolean;
   /** A warning about a Service that gets what it asks for. */
   readonly remark: Refusal | undefined;
   /** What to change about `current`, unless another Service has a better claim to an address. */
@@ -164,15 +175,21 @@ function readClaimant(
   };
   const current = ours ? status.current : status.current.filter(isInPool);
   const role = ours && !(service.deleting && current.length === 0) ? 'owner' : otherRole(ours, current);
+  const sharing = {
+    sharingKey: sharingKey(service, compat),
+    sharedByName: sharedByName(asked.request, compat),
+  };
   const draft = {
     role,
     ...status,
     current,
     hasHomeless: !current.every(isInPool) || hasOnlyNames(status),
     ...asked,
-    sharingKey: sharingKey(service, compat),
+    ...sharing,
     ports: service.ports.map(({ protocol, port }) => `${protocol}/${port}`),
-    sharedByName: sharedByName(asked.request, compat),
+    hasOutdatedGrant:
+      service.conditions?.[ALLOCATED]?.status === 'True' &&
+      recordedGrant(service) !== grantFor({ service, ...sharing }, current).grant,
     remark: ours
       ? (ignoredAnnotation(service, compat) ?? ignoredPool(requestsWith(current, asked).wantedPools, pools))
       : undefined,
@@ -350,7 +367,7 @@ function releaseOf(claimant: Pick<Claimant, 'service' | 'current'>): Allocation 
 
 /** The allocation of a Service that keeps `current`, which is every address in its status. */
 export function settle(
-  claimant: Pick<Claimant, 'service' | 'hostnames'> & ServiceRequests,
+  claimant: Pick<Claimant, 'service' | 'hostnames' | 'sharingKey' | 'sharedByName'> & ServiceRequests,
   current: readonly PoolPosition[],
   unmet: Refusal | undefined,
 ): Allocation {
@@ -369,11 +386,25 @@ export function settle(
     foreign: [...homeless, ...claimant.hostnames],
     unmet,
     ...(isElsewhere(claimant, current) ? { isElsewhere: true } : {}),
+    ...grantFor(claimant, current),
     explain: parts.join('; '),
   };
 }
 
-/** Orders Services by age. When two want the same address, the older one gets it. Two Services never compare as equal. */
+/** What an allocation records for a Service that has `places`. */
+export function grantFor(
+  claimant: Pick<Claimant, 'service' | 'sharingKey' | 'sharedByName'>,
+  places: readonly PoolPosition[],
+): { readonly grant?: Grant } {
+  const isHosts =
+    hasHostAddress(claimant.service) ||
+    places.some(({ range }) => range !== undefined && isOfHost(range.pool));
+  const addresses = places.map(({ ip }) => ip);
+  const grant = grantOf(claimant, addresses, isHosts);
+  return grant === undefined ? {} : { grant };
+}
+
+/** Orders Services by age. When two want the same free address, the older one gets it. Two Services never compare as equal. */
 export function byAge(left: Claimant, right: Claimant): number {
   const a = left.service;
   const b = right.service;

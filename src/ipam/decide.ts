@@ -1,11 +1,11 @@
 import { isRefused } from '../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../lib/ip.ts';
 import { type Choice, choose, type Pick, type Supply } from './choose.ts';
-import { byAge, type Claimant, settle } from './claimant.ts';
+import { byAge, type Claimant, grantFor, settle } from './claimant.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import { type Dispute, describeStranger, type Ledger } from './ledger.ts';
 import { type Plan, planFor } from './plan.ts';
-import { isInPool, locate, type PoolPosition, type Pools } from './pools.ts';
+import { isInPool, isOfHost, locate, type PoolPosition, type Pools } from './pools.ts';
 import { quote } from './requests.ts';
 import type { Allocation, OfHosts, Refusal } from './types.ts';
 
@@ -52,9 +52,12 @@ export function restore(
     const isOver = deleting || isRefused(claimant.service);
     const had = each.current.length > 0 || isOver ? undefined : former.of(key);
     if (had === undefined || had.uid !== uid) return each;
+    // Judged as if the status still had them: the Service may have got a port of the host since.
+    const ingress = had.addresses.map((ip) => ({ ip, hostname: undefined, ipMode: undefined }));
+    const asBefore = { ...claimant, service: { ...claimant.service, ingress } };
     const current = had.addresses
       .map((ip) => locate(pools, ip))
-      .filter((place) => ledger.objection(place, claimant) === undefined);
+      .filter((place) => ledger.objection(place, asBefore) === undefined);
     if (current.length === 0) return each;
     for (const place of current) ledger.take(place, claimant, false);
     return { ...each, current, plan: planFor(claimant, current, pools), isRestored: true };
@@ -62,19 +65,24 @@ export function restore(
 }
 
 /**
- * Services that name an address choose first, so that no Service content with any address takes it. Those whose address is
- * replaced are next, so that they keep their ports on the host's new address. The others follow by age.
+ * Services that follow the host to its new address choose first, so that they keep their ports. Those that name an address are
+ * next, so that no Service content with any address takes it, then those whose address is replaced. The others follow by age.
  */
 export function byPrecedence(left: Pending, right: Pending): number {
   return (
+    Number(followsHost(right)) - Number(followsHost(left)) ||
     Number(namesAddress(right)) - Number(namesAddress(left)) ||
     Number(isRenumbered(right)) - Number(isRenumbered(left)) ||
     byAge(left.claimant, right.claimant)
   );
 }
 
-function isRenumbered({ claimant }: Pending): boolean {
-  return claimant.renumbering !== undefined;
+function followsHost(pending: Pending): boolean {
+  return isRenumbered(pending) && pending.plan.kind === 'possible' && pending.plan.sources.some(isOfHost);
+}
+
+function isRenumbered({ claimant, lost }: Pending): boolean {
+  return claimant.renumbering !== undefined && lost.size === 0;
 }
 
 function namesAddress(pending: Pending): boolean {
@@ -88,6 +96,9 @@ function namesAddress(pending: Pending): boolean {
 export function decide(pending: Pending, supply: Supply): Allocation | undefined {
   const { claimant, current, plan } = pending;
   if (claimant.service.deleting) {
+    // A finalizer can keep the Service for ever, and kube-proxy serves what its status says.
+    const taken = pending.lost.values().find(({ code }) => code === 'address-taken');
+    if (taken !== undefined) return refuse(pending, taken);
     const unmet = conflictAmong(pending, current);
     return current.length === 0 ? undefined : settle(claimant, current, unmet);
   }
@@ -99,7 +110,14 @@ export function decide(pending: Pending, supply: Supply): Allocation | undefined
   if (isWaiting && pending.isRestored) return keep(pending, current, undefined);
   if (choice.kind === 'leasing') return awaitLease(pending, plan.keep, choice);
   if (choice.picks.length === 0) return keep(pending, plan.keep, choice.unmet);
-  return give(pending, plan.keep, choice);
+  return awaitGrant(pending, choice.picks, supply.ledger) ?? give(pending, plan.keep, choice);
+}
+
+/** Only a Service without an address waits for the grant of another one, so that no two wait for each other. */
+function awaitGrant(pending: Pending, picks: readonly Pick[], ledger: Ledger): Allocation | undefined {
+  if (!hasNothing(pending)) return undefined;
+  const [other] = picks.flatMap(({ place }) => ledger.awaited(place.ip, pending.claimant) ?? []);
+  return other && postponed(pending, `waits until the status of ${other.service.key} records its change`);
 }
 
 /** Whether the Service has no address, neither one that it keeps nor one to remove from its status. */
@@ -110,9 +128,8 @@ export function hasNothing({ claimant, current }: Pending): boolean {
   );
 }
 
-/** Another host chooses the addresses of this Service. */
-export function postponed({ claimant }: Pending): Allocation {
-  const explain = 'waits for the allocator, which chooses its addresses';
+/** The Service gets its addresses later; `explain` says what it waits for. */
+export function postponed({ claimant }: Pending, explain: string): Allocation {
   const nothing = { addresses: [], current: [], unprobed: [], pool: undefined };
   return { kind: 'probing', service: claimant.service.key, ...nothing, explain };
 }
@@ -166,6 +183,7 @@ function keep(pending: Pending, kept: readonly PoolPosition[], refusal: Refusal 
     current: pending.current.map((each) => each.ip),
     pool: kept.find(isInPool)?.range.pool.name,
     unmet,
+    ...grantFor(claimant, kept),
     // A controller that writes addresses of hosts there is reported by an Event of its own.
     ...(pending.isRestored ? { isRestored: true } : ofHosts(pending)),
     explain: [explainKept(pending, kept), ...leaving].join('; '),
@@ -197,7 +215,12 @@ function give(pending: Pending, kept: readonly PoolPosition[], { picks, unmet }:
     explain: explainGift(pending, kept, picks),
   };
   if (unprobed.length > 0) return { kind: 'probing', ...shared, unprobed };
-  return { kind: 'assign', ...shared, unmet: unmet ?? conflictAmong(pending, kept) };
+  return {
+    kind: 'assign',
+    ...shared,
+    ...grantFor(claimant, chosen),
+    unmet: unmet ?? conflictAmong(pending, kept),
+  };
 }
 
 type Given = Extract<Choice, { kind: 'chosen' }>;

@@ -3,9 +3,18 @@ import { isReleased, type Service, type ServiceKey } from '../kube/types.ts';
 import { type Ip, parseIp } from '../lib/ip.ts';
 import { resultOf, type Steps } from '../lib/steps.ts';
 import { type Instant, instant } from '../lib/time.ts';
-import { compilePools, isDhcp, isInPool, locate, type PoolPlace, withheldReason } from './pools.ts';
+import {
+  compilePools,
+  isDhcp,
+  isInPool,
+  locate,
+  type PoolPlace,
+  type Pools,
+  withheldReason,
+} from './pools.ts';
+import { namespaceOf } from './quotas.ts';
 import { requestedPools } from './requests.ts';
-import type { Allocation, RegisterLookup } from './types.ts';
+import type { Allocation, Grant, RegisterLookup } from './types.ts';
 
 /**
  * The last addresses of each Service. `allocate()` needs them for `keep_released`, and when a status has none:
@@ -16,7 +25,7 @@ import type { Allocation, RegisterLookup } from './types.ts';
  * Only the last Service that had an address is recorded with it, or all Services that share it.
  */
 
-/** Services remembered. Overflow: the one whose addresses changed longest ago is forgotten. */
+/** Services remembered. Overflow: in the namespace with most of them, the one whose addresses changed longest ago is forgotten. */
 export const FORMER_LIMIT = 10_000;
 /** Changed allocations in one step of `learnInSteps()`. */
 const TAKEN_AT_ONCE = 1_000;
@@ -30,12 +39,14 @@ export type Former = {
   readonly pools?: string | undefined;
   /** When it released them; undefined while it owns them, and when that is not known. */
   readonly releasedAt?: Instant | undefined;
+  /** What it was granted when this process last saw it with them. Not saved. */
+  readonly grant?: Grant | undefined;
 };
 
 /** The Services that had an address last, and how long ago the last of them released it. */
 export type Release = { readonly services: readonly ServiceKey[]; readonly agoMs: number };
 
-export type FormerLookup = Pick<FormerAddresses, 'of'>;
+export type FormerLookup = Pick<FormerAddresses, 'of'> & Partial<Pick<FormerAddresses, 'addressesIn'>>;
 
 type Entry = Former & {
   /** The allocation this entry comes from; it stays the same object while nothing about the Service changes. */
@@ -45,6 +56,8 @@ type Entry = Former & {
 export class FormerAddresses {
   /** Oldest first. */
   readonly #entries = new Map<ServiceKey, Entry>();
+  /** The keys of `#entries` by namespace, in the same order. */
+  readonly #byNamespace = new Map<string, Set<ServiceKey>>();
   readonly #holders = new Map<Ip, readonly ServiceKey[]>();
   /** The allocations of the last `learn()`. */
   #seen: readonly Allocation[] = [];
@@ -66,6 +79,12 @@ export class FormerAddresses {
 
   of(service: ServiceKey): Former | undefined {
     return this.#entries.get(service);
+  }
+
+  /** The addresses that Services of the namespace have or had last. */
+  addressesIn(namespace: string): readonly Ip[] {
+    const keys = [...(this.#byNamespace.get(namespace) ?? [])];
+    return keys.flatMap((key) => this.#entries.get(key)?.addresses ?? []);
   }
 
   /** Whether the address belongs to this Service, even if its status does not have it now. */
@@ -169,10 +188,11 @@ export class FormerAddresses {
     const { uid, key } = service;
     const isSettled = allocation.kind === 'settled' && allocation.isElsewhere !== true;
     const pools = isSettled ? poolsOf(service) : (known?.pools ?? poolsOf(service));
+    const grant = allocation.kind === 'settled' ? allocation.grant : known?.grant;
     if (addresses.length === 0 || (known?.uid === uid && isSame(known.addresses, addresses))) {
       if (known === undefined) return;
       if (known.uid === uid && known.pools !== pools) this.#generation += 1;
-      this.#entries.set(key, { ...known, allocation, ...(known.uid === uid ? { pools } : {}) });
+      this.#entries.set(key, { ...known, allocation, ...(known.uid === uid ? { pools, grant } : {}) });
       return;
     }
     for (const ip of addresses) {
@@ -181,7 +201,7 @@ export class FormerAddresses {
         if (other !== key && (sharer === undefined || !hasInStatus(sharer, ip))) this.#remove(other, ip);
       }
     }
-    this.#put({ service: key, uid, addresses, allocation, pools });
+    this.#put({ service: key, uid, addresses, allocation, pools, grant });
   }
 
   /**
@@ -202,7 +222,7 @@ export class FormerAddresses {
     this.#generation += 1;
   }
 
-  /** The Service loses these addresses to older Services. */
+  /** The Service loses these addresses to other Services. */
   #lose(service: ServiceKey, addresses: readonly string[]): void {
     const lost = this.#entries.get(service)?.addresses.filter((ip) => addresses.includes(ip)) ?? [];
     for (const ip of lost) this.#remove(service, ip);
@@ -212,12 +232,14 @@ export class FormerAddresses {
   #put(entry: Entry): void {
     this.#forget(entry.service);
     this.#entries.set(entry.service, entry);
+    const namespace = namespaceOf(entry.service);
+    this.#byNamespace.set(namespace, (this.#byNamespace.get(namespace) ?? new Set()).add(entry.service));
     for (const ip of entry.addresses)
       this.#holders.set(ip, [...(this.#holders.get(ip) ?? []), entry.service]);
     this.#generation += 1;
     if (this.#entries.size <= FORMER_LIMIT) return;
-    const oldest = this.#entries.keys().next();
-    if (!oldest.done) this.#forget(oldest.value);
+    const [oldest] = this.#byNamespace.values().reduce((most, keys) => (keys.size > most.size ? keys : most));
+    if (oldest !== undefined) this.#forget(oldest);
   }
 
   #remove(service: ServiceKey, ip: Ip): void {
@@ -225,13 +247,17 @@ export class FormerAddresses {
     if (entry === undefined) return;
     this.#leave(service, ip);
     const addresses = entry.addresses.filter((each) => each !== ip);
-    if (addresses.length === 0) this.#entries.delete(service);
+    if (addresses.length === 0) this.#forget(service);
     else this.#entries.set(service, { ...entry, addresses });
   }
 
   #forget(service: ServiceKey): void {
     for (const ip of this.#entries.get(service)?.addresses ?? []) this.#leave(service, ip);
     this.#entries.delete(service);
+    const namespace = namespaceOf(service);
+    const keys = this.#byNamespace.get(namespace);
+    keys?.delete(service);
+    if (keys?.size === 0) this.#byNamespace.delete(namespace);
   }
 
   #leave(service: ServiceKey, ip: Ip): void {
@@ -247,13 +273,17 @@ export function obstacleInPool(
   ip: Ip,
   releaseOf: (ip: Ip) => Release | undefined,
   register?: RegisterLookup,
+  former?: FormerLookup,
 ): string | undefined {
-  const place = locate(compilePools(config), ip);
+  const pools = compilePools(config);
+  const place = locate(pools, ip);
   if (!isInPool(place)) return undefined;
   if (isDhcp(place.range.pool)) return 'only a DHCP server gives out the addresses of its pool';
-  const kept = new KeptAddresses(releaseOf, register);
+  const kept = new KeptAddresses(releaseOf, register, { pools, former });
   return withheldReason(place, undefined) ?? kept.recorded(place, undefined) ?? kept.reason(place, undefined);
 }
+
+type Remembered = { readonly pools: Pools; readonly former: FormerLookup | undefined };
 
 /**
  * Free addresses that only some Services get: released ones, for as long as `keep_released` of their pool says, and those that
@@ -262,9 +292,17 @@ export function obstacleInPool(
 export class KeptAddresses {
   readonly #releaseOf: (ip: Ip) => Release | undefined;
   readonly #register: RegisterLookup | undefined;
+  readonly #remembered: Remembered;
+  /** The results of `#keptFor()`, by pool, family and namespace. */
+  readonly #withinQuota = new Map<string, ReadonlySet<Ip>>();
   #endsInMs = Number.POSITIVE_INFINITY;
 
-  constructor(releaseOf: (ip: Ip) => Release | undefined, register?: RegisterLookup) {
+  constructor(
+    releaseOf: (ip: Ip) => Release | undefined,
+    register: RegisterLookup | undefined,
+    remembered: Remembered,
+  ) {
+    this.#remembered = remembered;
     this.#releaseOf = releaseOf;
     this.#register = register;
   }
@@ -290,13 +328,39 @@ export class KeptAddresses {
   }
 
   /** Why `service` does not get the free address; undefined when it does. Without `service`: any that did not have it. */
-  reason({ ip, range: { pool } }: PoolPlace, service: ServiceKey | undefined): string | undefined {
+  reason(place: PoolPlace, service: ServiceKey | undefined): string | undefined {
+    const { ip } = place;
+    const { pool } = place.range;
     const keepMs = pool.rules?.keepReleasedMs;
     const release = keepMs === undefined ? undefined : this.#releaseOf(ip);
     if (keepMs === undefined || release === undefined || release.agoMs >= keepMs) return undefined;
     if (service !== undefined && release.services.includes(service)) return undefined;
+    if (release.services.every((key) => this.#keptFor(namespaceOf(key), place)?.has(ip) === false))
+      return undefined;
     this.#endsInMs = Math.min(this.#endsInMs, keepMs - release.agoMs);
     return `pool "${pool.name}" keeps it for ${release.services.join(' and ')}, which had it before (keep_released)`;
+  }
+
+  /**
+   * The addresses of the pool and family of `place` that the namespace released last, at most `max_per_namespace`. Otherwise it could
+   * use up the pool by creating and deleting Services. Undefined: there is no limit.
+   */
+  #keptFor(namespace: string, { range: { pool, family } }: PoolPlace): ReadonlySet<Ip> | undefined {
+    const { pools, former } = this.#remembered;
+    const most = pool.rules?.maxPerNamespace;
+    if (most === undefined || former?.addressesIn === undefined) return undefined;
+    const key = `${pool.index} ${family} ${namespace}`;
+    const known = this.#withinQuota.get(key);
+    if (known !== undefined) return known;
+    const released = [...new Set(former.addressesIn(namespace))].reverse().flatMap((ip) => {
+      const { range } = locate(pools, ip);
+      const release = range?.pool === pool && range.family === family ? this.#releaseOf(ip) : undefined;
+      return release === undefined ? [] : [{ ip, agoMs: release.agoMs }];
+    });
+    released.sort((left, right) => left.agoMs - right.agoMs);
+    const kept = new Set(released.slice(0, most).map(({ ip }) => ip));
+    this.#withinQuota.set(key, kept);
+    return kept;
   }
 }
 

@@ -3,8 +3,11 @@ import { assert } from '../lib/assert.ts';
 import { ignoringAnnotation } from '../lib/compat.ts';
 import type { Family, Ip } from '../lib/ip.ts';
 import { byAge, type Claimant } from './claimant.ts';
+import { byClaim, isInTheWay } from './contest.ts';
+import type { FormerLookup } from './former-addresses.ts';
 import { Holders } from './holders.ts';
 import {
+  comparePlaces,
   isInPool,
   type Pool,
   type PoolPlace,
@@ -23,13 +26,17 @@ import type { HostAddressLookup, Refusal } from './types.ts';
  */
 export class Ledger {
   readonly pools: Pools;
-  /** The only or oldest Service with the address; a stranger only where no Service of ours has it. */
+  /** The only or first Service with the address; a stranger only where no Service of ours has it. */
   readonly #holders: Holders;
   /** For addresses with several claims, all claimants; after `resolve()`, the Services that share the address. */
   readonly #contested = new Map<Ip, Claimant[]>();
   readonly #strangers = new Map<Ip, Claimant>();
+  /** By `portAt()`: the ports of strangers on the address of a host. The other ports there stay free. */
+  readonly #strangePorts = new Map<string, Claimant>();
+  /** The Services with `hasOutdatedGrant`, by their addresses. */
+  readonly #outdated = new Map<Ip, Claimant[]>();
   readonly #shared = new Map<Ip, SharedAddress>();
-  /** By sharing key. Few runs need `shareable`, so it gets the addresses in `offered` when a Service asks for them. */
+  /** By `groupOf()`. Few runs need `shareable`, so it gets the addresses in `offered` when a Service asks for them. */
   readonly #byKey = new Map<string, { readonly offered: PoolPlace[]; shareable?: ShareableAddresses }>();
   /** Addresses chosen in this run that have not been probed yet. */
   readonly #unprobed = new Set<Ip>();
@@ -65,6 +72,7 @@ export class Ledger {
 
   /** Claims the addresses in the status of a Service that lbd handles. */
   claim(claimant: Claimant): void {
+    if (claimant.hasOutdatedGrant) this.#noteOutdated(claimant);
     for (const place of claimant.current) {
       const other = this.#hasOther(place.ip, claimant);
       const first = this.#holders.get(place);
@@ -72,6 +80,21 @@ export class Ledger {
       else if (first === undefined) this.#hold(place, claimant);
       else this.#contend(place.ip, first, claimant);
     }
+  }
+
+  #noteOutdated(claimant: Claimant): void {
+    for (const { ip } of claimant.current) {
+      const known = this.#outdated.get(ip);
+      if (known === undefined) this.#outdated.set(ip, [claimant]);
+      else known.push(claimant);
+    }
+  }
+
+  /** The Service whose change must be recorded before `joining` gets the address; undefined when there is none. */
+  awaited(ip: Ip, joining: Claimant): Claimant | undefined {
+    return this.#outdated
+      .get(ip)
+      ?.find((holder) => isInTheWay(holder, joining, this.#isOfHost(joining.service, ip)));
   }
 
   /** A host or another machine has the address, so that no Service can have it. */
@@ -84,29 +107,43 @@ export class Ledger {
 
   /** Claims the addresses in the status of a Service that lbd does not handle, so that no other Service gets them. */
   claimStranger(claimant: Claimant): void {
+    if (claimant.hasOutdatedGrant) this.#noteOutdated(claimant);
     for (const { ip } of claimant.current) {
+      if (this.#isOfHost(claimant.service, ip)) {
+        for (const port of claimant.ports) this.#strangePorts.set(portAt(ip, port), claimant);
+        continue;
+      }
       const known = this.#strangers.get(ip);
       if (known === undefined || byAge(claimant, known) < 0) this.#strangers.set(ip, claimant);
     }
   }
 
   /**
-   * Settles conflicting claims: of Services that cannot share an address, the older one keeps it. A Service that lbd does
-   * not handle never takes an address from one that lbd does (safety rule 6), but the conflict is reported.
+   * Settles conflicting claims: of Services that cannot share an address, the one that changed loses it. A Service that lbd
+   * does not handle never takes an address from one that lbd does (safety rule 6), but the conflict is reported.
    */
-  resolve(): Disputes {
+  resolve(former: FormerLookup): Disputes {
     const disputes = this.#disputes;
     for (const [ip, claimants] of this.#contested) {
-      claimants.sort(byAge);
-      const oldest = assertedFirst(claimants);
-      const winners = this.#compatible(ip, oldest, claimants);
-      const place = placeOf(oldest, ip);
-      if (this.#holders.get(place)?.sharingKey !== oldest.sharingKey) this.#offer(place, oldest.sharingKey);
-      this.#holders.set(place, oldest);
+      let winners = this.#compatible(ip, claimants.sort(byAge));
+      if (winners.size < claimants.length) winners = this.#compatible(ip, byClaim(ip, claimants, former));
+      const first = assertedFirst([...winners]);
+      const place = placeOf(first, ip);
+      if (groupOf(place, this.#holders.get(place)) !== groupOf(place, first)) this.#offer(place, first);
+      this.#holders.set(place, first);
       this.#contested.set(ip, [...winners]);
-      for (const claimant of claimants)
-        if (!winners.has(claimant)) disputeOf(disputes, claimant).lost.set(ip, OLDER_HAS_IT);
+      for (const claimant of claimants) {
+        if (winners.has(claimant)) continue;
+        const { reason } = this.#sharingObjection(ip, first, claimant) ?? {};
+        assert(reason !== undefined, `${claimant.service.key} cannot share ${ip}`);
+        disputeOf(disputes, claimant).lost.set(ip, { code: 'address-taken', reason });
+      }
     }
+    for (const claimant of this.#strangePorts.size === 0 ? [] : this.#owners())
+      for (const { ip } of claimant.current) {
+        const stranger = this.#strangerOnPort(ip, claimant);
+        if (stranger !== undefined) disputeOf(disputes, claimant).strangers.set(ip, stranger);
+      }
     for (const [ip, stranger] of this.#strangers) {
       const place = placeOf(stranger, ip);
       const holder = this.#holders.get(place);
@@ -162,15 +199,28 @@ export class Ledger {
     const { ip } = place;
     const other = this.#hasOther(ip, claimant);
     if (other !== undefined) return other;
-    const stranger = this.#strangers.get(ip);
+    const stranger = this.#strangers.get(ip) ?? this.#strangerOnPort(ip, claimant);
     if (stranger !== undefined) return { code: 'address-taken', reason: describeStranger(ip, stranger) };
     const holder = this.#holders.get(place);
     if (holder === undefined || this.#promised.get(ip)?.has(claimant)) return undefined;
+    return this.#sharingObjection(ip, holder, claimant);
+  }
+
+  #strangerOnPort(ip: Ip, { ports }: Claimant): Claimant | undefined {
+    if (this.#strangePorts.size === 0) return undefined;
+    const port = ports.find((each) => this.#strangePorts.has(portAt(ip, each)));
+    return port === undefined ? undefined : this.#strangePorts.get(portAt(ip, port));
+  }
+
+  #owners(): ReadonlySet<Claimant> {
+    return new Set([...this.#holders.claimants(), ...[...this.#contested.values()].flat()]);
+  }
+
+  #sharingObjection(ip: Ip, holder: Claimant, claimant: Claimant): Refusal | undefined {
     const shared = this.#sharedOf(ip, holder);
     if (!shared.mayJoin(claimant)) {
-      const hint =
-        claimant.sharingKey === undefined ? '' : `, whose sharing key is ${describeKey(holder.sharingKey)}`;
-      return { code: 'address-taken', reason: `${ip} is taken by ${holder.service.key}${hint}` };
+      const reason = `${ip} is taken by ${holder.service.key}${keyHint(holder, claimant)}`;
+      return { code: 'address-taken', reason };
     }
     const clash = shared.clash(claimant);
     if (clash === undefined) return undefined;
@@ -189,8 +239,8 @@ export class Ledger {
       const shared = this.#sharedOf(ip, first);
       this.#contend(ip, first, claimant);
       shared.add(claimant);
-      if (claimant.sharingKey !== undefined)
-        this.#byKey.get(claimant.sharingKey)?.shareable?.joined(ip, claimant);
+      const group = groupOf(place, claimant);
+      if (group !== undefined) this.#byKey.get(group)?.shareable?.joined(ip, claimant);
     }
     if (isUnprobed) this.#unprobed.add(ip);
   }
@@ -202,7 +252,14 @@ export class Ledger {
 
   /** The lowest addresses of Services with the same sharing key that have none of its ports, lowest first. */
   shareable(claimant: Claimant): readonly PoolPlace[] {
-    const known = claimant.sharingKey === undefined ? undefined : this.#byKey.get(claimant.sharingKey);
+    const { sharingKey, service } = claimant;
+    if (sharingKey === undefined) return [];
+    const groups = [groupName('', sharingKey), groupName(service.namespace, sharingKey)];
+    return groups.flatMap((group) => this.#shareableIn(group, claimant)).sort(comparePlaces);
+  }
+
+  #shareableIn(group: string, claimant: Claimant): readonly PoolPlace[] {
+    const known = this.#byKey.get(group);
     if (known === undefined) return [];
     known.shareable ??= new ShareableAddresses();
     for (const place of known.offered) known.shareable.offer(place, this.#sharedAt);
@@ -240,10 +297,11 @@ export class Ledger {
   #hold(place: PoolPosition, claimant: Claimant): void {
     this.#holders.set(place, claimant);
     this.#count(place);
-    if (claimant.sharingKey !== undefined) this.#offer(place, claimant.sharingKey);
+    if (claimant.sharingKey !== undefined) this.#offer(place, claimant);
   }
 
-  #offer(place: PoolPosition, key: string | undefined): void {
+  #offer(place: PoolPosition, holder: Claimant): void {
+    const key = groupOf(place, holder);
     if (key === undefined || !isInPool(place)) return;
     const known = this.#byKey.get(key);
     if (known === undefined) this.#byKey.set(key, { offered: [place] });
@@ -266,9 +324,11 @@ export class Ledger {
     else others.push(claimant);
   }
 
-  #compatible(ip: Ip, oldest: Claimant, claimants: readonly Claimant[]): ReadonlySet<Claimant> {
-    const winners = new Set([oldest]);
-    const shared = new SharedAddress(ip, oldest, this.#isOfHost(oldest.service, ip));
+  /** The first of the Services, and each one that can share the address with those before it. */
+  #compatible(ip: Ip, claimants: readonly Claimant[]): ReadonlySet<Claimant> {
+    const first = assertedFirst(claimants);
+    const winners = new Set([first]);
+    const shared = new SharedAddress(ip, first, this.#isOfHost(first.service, ip));
     for (const claimant of claimants) {
       if (!shared.mayJoin(claimant) || shared.clash(claimant) !== undefined) continue;
       winners.add(claimant);
@@ -304,13 +364,37 @@ export type AddressCount = { readonly used: number; readonly withheld: bigint };
 export type Disputes = Map<Claimant, Dispute>;
 
 export type Dispute = {
-  /** Addresses in the Service's status that belong to a host, to another machine or to an older Service. */
+  /** Addresses in the Service's status that belong to a host, to another machine or to another Service. */
   readonly lost: Map<Ip, Refusal>;
   /** Addresses of this Service that are also in the status of a Service that lbd does not handle. */
   readonly strangers: Map<Ip, Claimant>;
 };
 
-const OLDER_HAS_IT: Refusal = { code: 'address-taken', reason: 'an older Service has it' };
+function portAt(ip: Ip, port: string): string {
+  return `${ip} ${port}`;
+}
+
+/**
+ * The Services that may join `holder` on its address by their sharing key. Only the lowest addresses of a group are tried, so those
+ * that a Service may not join must not count for it.
+ */
+function groupOf({ range }: PoolPosition, holder: Claimant | undefined): string | undefined {
+  const share = range?.pool.rules?.share;
+  if (holder?.sharingKey === undefined) return undefined;
+  return groupName(share === undefined ? '' : holder.service.namespace, holder.sharingKey);
+}
+
+function groupName(namespace: string, sharingKey: string): string {
+  return `${namespace}/${sharingKey}`;
+}
+
+/** Whoever knows a key can join the VIP, so it is not shown in another namespace. */
+function keyHint(holder: Claimant, { sharingKey, service }: Claimant): string {
+  if (sharingKey === undefined) return '';
+  return holder.service.namespace === service.namespace
+    ? `, whose sharing key is ${describeKey(holder.sharingKey)}`
+    : ', which does not have this sharing key';
+}
 
 function disputeOf(disputes: Disputes, claimant: Claimant): Dispute {
   const known = disputes.get(claimant);

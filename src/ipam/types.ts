@@ -16,6 +16,7 @@ export type Allocation =
       readonly unmet: Refusal | undefined;
       /** The Service names other pools than that of an address. */
       readonly isElsewhere?: true;
+      readonly grant?: Grant;
       readonly explain: string;
     }
   /** Write `addresses` to the status. Until that is done, the Service has `current`. */
@@ -29,6 +30,7 @@ export type Allocation =
       readonly unmet: Refusal | undefined;
       /** The status had `addresses` until another controller emptied or overwrote it. */
       readonly isRestored?: true;
+      readonly grant?: Grant;
       readonly ofHosts?: OfHosts;
       readonly explain: string;
     }
@@ -64,6 +66,9 @@ export type Allocation =
       readonly stale: readonly string[];
       readonly ofHosts?: OfHosts;
     };
+
+/** The ports and the sharing key with which a Service has a VIP that others may share, as `grant.ts` writes them. */
+export type Grant = string & { readonly __brand: 'Grant' };
 
 export type NeededLease = {
   /** The address that the Service names or had before. */

@@ -3,6 +3,7 @@
 import type { Ip } from '../lib/ip.ts';
 import type { ApiFailure } from './api-failure.ts';
 import {
+  ALLOCATED,
   type ConditionChanges,
   type ConditionType,
   isRefused,
@@ -50,12 +51,19 @@ function conditionEntries(service: Service, changes: ConditionChanges, at: strin
 
 /**
  * Whether only lbd's conditions and the resourceVersion differ, in a way that no plan depends on. Whether the allocator refused
- * the Service matters: then no host keeps a former address for it.
+ * the Service matters: then no host keeps a former address for it. So does a new grant, for which other Services may wait.
  */
 export function isOfConditions({ before, after }: ServiceChange): boolean {
   if (before === undefined || after === undefined) return false;
   if (JSON.stringify(before.conditions) === JSON.stringify(after.conditions)) return false;
+  if (mayChangeGrant(before, after)) return false;
   return isRefused(before) === isRefused(after) && withoutConditions(before) === withoutConditions(after);
+}
+
+/** A grant is the part of the message in brackets (`ipam/grant.ts`). */
+function mayChangeGrant(before: Service, after: Service): boolean {
+  const [was, is] = [before, after].map(({ conditions }) => conditions?.[ALLOCATED]?.message);
+  return was !== undefined && was !== is && `${was}${is}`.includes(' [ports ');
 }
 
 function withoutConditions(service: Service): string {

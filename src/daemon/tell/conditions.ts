@@ -1,3 +1,4 @@
+import { allocatedMessage } from '../../ipam/grant.ts';
 import type { Allocation, Refusal } from '../../ipam/types.ts';
 import { LONGEST_MESSAGE } from '../../kube/objects.ts';
 import { textOf } from '../../kube/raw.ts';
@@ -30,11 +31,12 @@ export type OriginOf = (service: Service, ips: readonly Ip[]) => Origin | undefi
 
 /** The conditions that go with a write of addresses. Whether a host answers for them shows only later. */
 export function conditionsOfWrite(
-  { service, addresses, unmet, isRestored }: StatusWrite,
+  write: StatusWrite,
   originOf: OriginOf = () => undefined,
 ): ConditionChanges {
+  const { service, addresses, isRestored } = write;
   if (addresses.length === 0) return NONE;
-  const conditions = { [ALLOCATED]: allocated(addresses, unmet, originOf(service, addresses)) };
+  const conditions = { [ALLOCATED]: allocated(write, originOf(service, addresses)) };
   // Hosts never stopped answering for an address that is only written back.
   return isRestored ? conditions : { ...conditions, [ANNOUNCED]: null };
 }
@@ -51,7 +53,7 @@ export function wantedConditions(
   if (allocation.kind === 'refused')
     return { ...NONE, [ALLOCATED]: condition('False', codeOf(allocation), allocation.reason) };
   if (allocation.kind !== 'settled' || service.ingress.length === 0) return undefined;
-  const { addresses, unmet } = allocation;
+  const { addresses } = allocation;
   if (addresses.length === 0) return NONE;
   const places = addresses.map((ip) => {
     const where = whereOf(ip, service);
@@ -61,7 +63,7 @@ export function wantedConditions(
   const taken = isTakenOver(service, allocation) ? TAKEN_OVER : undefined;
   const origin = originOf(service, addresses) ?? taken;
   return {
-    [ALLOCATED]: allocated(addresses, unmet, origin),
+    [ALLOCATED]: allocated(allocation, origin),
     ...announced(places, service.conditions?.[ANNOUNCED]),
     [EGRESS]: egress && condition(egress.status, egress.reason, egress.message),
   };
@@ -141,12 +143,16 @@ function isTakenOver(
   return foreign.length === 0 || conditions?.[ALLOCATED]?.reason === TAKEN_OVER;
 }
 
+/** The grant comes from the allocation: the Service may have changed since. */
 function allocated(
-  addresses: readonly Ip[],
-  unmet: Refusal | undefined,
+  {
+    addresses,
+    unmet,
+    grant,
+  }: Pick<StatusWrite, 'addresses' | 'grant'> & { readonly unmet?: Refusal | undefined },
   origin: Origin | undefined,
 ): Condition {
-  const message = `The Service has ${addresses.join(', ')}`;
+  const message = allocatedMessage(addresses, grant);
   if (unmet === undefined) return condition('True', origin ?? 'Allocated', message);
   return condition('True', origin ?? codeOf(unmet), `${message}; ${unmet.reason}`);
 }

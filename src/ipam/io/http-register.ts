@@ -89,9 +89,13 @@ export class HttpRegister implements RegisterClient {
       'PUT',
       `/addresses/${encodeURIComponent(ip)}`,
       body,
-      [409],
+      // A Service chooses its host name, and must not stop the records of others by that (safety rule 14).
+      hostName === undefined ? [409] : [400, 409, 422],
     );
-    return status === 409 ? [{ ip, service, reason: detail || TAKEN, isAboutAddress: true }] : [];
+    if (status < 400) return [];
+    const isAboutAddress = status === 409;
+    const reason = detail || (isAboutAddress ? TAKEN : `it answers ${status} for the host name`);
+    return [{ ip, service, reason, isAboutAddress }];
   }
 
   /** Throws when it cannot read an address: to leave it out would mean that it is free. */

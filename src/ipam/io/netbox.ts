@@ -172,7 +172,9 @@ export class NetBox implements RegisterClient {
     });
     const reasons = new Set(refused.map(({ reason, isAboutAddress }) => (isAboutAddress ? '' : reason)));
     const [reason] = reasons;
-    if (refused.length > 1 && refused.length === records.length && reasons.size === 1 && reason)
+    // Services choose their host names, and must not stop the records of others by that (safety rule 14).
+    const isOfNames = errors.values().some((found) => 'dns_name' in fieldsOf(found));
+    if (refused.length > 1 && refused.length === records.length && reasons.size === 1 && reason && !isOfNames)
       throw this.#error(`it refuses every record: ${reason}`);
     const others = records.filter((_, index) => !errors.has(index));
     return [...refused, ...(await this.#post(others, prefixes))];

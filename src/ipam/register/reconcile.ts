@@ -1,6 +1,7 @@
 import type { ServiceKey } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
+import { namespaceOf } from '../quotas.ts';
 import type { RegisterContent, RegisterRecord, WantedRecord } from './types.ts';
 
 /**
@@ -26,6 +27,8 @@ export type ReconcileInput = {
   readonly isKept: (record: RegisterRecord) => boolean;
   /** `keep_released` of the pool of an address. */
   readonly keepMs: (ip: Ip) => number | undefined;
+  /** `max_per_namespace` of the pool of an address, and a name for that pool and family. */
+  readonly quotaOf?: ((ip: Ip) => { readonly name: string; readonly most: number } | undefined) | undefined;
   /** Whether lbd gives the Service addresses. */
   readonly exists: (service: ServiceKey) => boolean;
 };
@@ -58,6 +61,7 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, Register
   const rename: RegisterChanges['rename'][number][] = [];
   const remove: RegisterRecord[] = [];
   const leftSince = new Map<string, Instant>();
+  const left: Leftover[] = [];
   for (const [ip, records] of byIp) {
     yield;
     const [first, ...others] = records.toSorted((left, right) => left.id - right.id);
@@ -68,7 +72,9 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, Register
         const since = input.leftSince.get(keyOf(record)) ?? now;
         leftSince.set(keyOf(record), since);
         const isOver = now >= after(since, input.keepMs(ip) ?? LEFTOVER_MS);
-        if (mayRemove && isOver && !input.isKept(record)) remove.push(record);
+        if (!mayRemove || input.isKept(record)) continue;
+        if (isOver) remove.push(record);
+        else if (input.exists(record.service)) left.push({ record, service: record.service, since });
       } else if (record !== first) {
         // Somebody was faster, or an answer got lost and lbd made the record twice. The lowest id has the address.
         if (mayRemove && !input.isKept(record)) remove.push(record);
@@ -76,7 +82,28 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, Register
         rename.push({ record, wanted: request });
     }
   }
-  return { make, rename, remove, leftSince };
+  return { make, rename, remove: [...(yield* beyondQuota(left, input)), ...remove], leftSince };
+}
+
+type Leftover = { readonly record: RegisterRecord; readonly service: ServiceKey; readonly since: Instant };
+
+/**
+ * A leftover record of a Service that exists keeps its address from all others. So a namespace keeps only its newest ones, as many as
+ * its quota: otherwise one Service could use up the pool by asking for one address after the other.
+ */
+function* beyondQuota(left: Leftover[], { quotaOf }: ReconcileInput): Generator<undefined, RegisterRecord[]> {
+  const counts = new Map<string, number>();
+  const beyond: RegisterRecord[] = [];
+  for (const { record, service } of left.sort((one, other) => other.since - one.since)) {
+    yield;
+    const quota = quotaOf?.(record.ip);
+    if (quota === undefined) continue;
+    const key = `${quota.name} ${namespaceOf(service)}`;
+    const count = (counts.get(key) ?? 0) + 1;
+    counts.set(key, count);
+    if (count > quota.most) beyond.push(record);
+  }
+  return beyond;
 }
 
 /**

@@ -125,7 +125,8 @@ describe('allocate() on shared addresses', () => {
     );
     const result = run([pool('full', ['10.0.0.0/27'])], services);
     assert.equal(result.allocations.filter(({ kind }) => kind === 'refused').length, 68);
-    assert.equal(reads, 200);
+    // The 32 that have an address are read once more, for their grants.
+    assert.equal(reads, 2 * (100 + 32));
   });
 
   it('allocate() tries the lowest addresses of a key, also when lower ones come later', () => {

@@ -113,6 +113,16 @@ describe('statusPatch()', () => {
 });
 
 describe('isOfConditions()', () => {
+  it('is false for a new grant, for which another Service may wait', () => {
+    const [before, after] = [80, 81].map((port) => {
+      const message = `The Service has 192.0.2.1 [ports TCP/${port}]`;
+      return {
+        conditions: { 'lbd.io/Allocated': { status: 'True', reason: 'Allocated', message } },
+      } as Service;
+    });
+    assert.equal(isOfConditions({ before, after }), false);
+  });
+
   it('is true only when lbd’s conditions and nothing else changed', () => {
     const before = { uid: 'u', resourceVersion: '9', type: 'LoadBalancer' } as Service;
     const conditions = { 'lbd.io/Allocated': { status: 'True', reason: 'Allocated', message: '' } } as const;

@@ -1,5 +1,11 @@
 import type { RegisterConfig } from '../../../config/types.ts';
-import { type RegisterChanges, reconcile, withoutChanged } from '../../../ipam/register/reconcile.ts';
+import { namespaceOf } from '../../../ipam/quotas.ts';
+import {
+  type ReconcileInput,
+  type RegisterChanges,
+  reconcile,
+  withoutChanged,
+} from '../../../ipam/register/reconcile.ts';
 import { RegisterView } from '../../../ipam/register/register-view.ts';
 import type {
   RegisterClient,
@@ -10,6 +16,7 @@ import type {
 } from '../../../ipam/register/types.ts';
 import type { ServiceKey } from '../../../kube/types.ts';
 import { errorText, LbdError } from '../../../lib/errors.ts';
+import { fairOrder } from '../../../lib/fair-order.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, doublingPauseMs, type Instant } from '../../../lib/time.ts';
@@ -47,6 +54,7 @@ export type RegisterLoopOptions = {
   readonly wanted: () => ReadonlyMap<Ip, WantedRecord>;
   readonly exists: (service: ServiceKey) => boolean;
   readonly keepMs: (ip: Ip) => number | undefined;
+  readonly quotaOf?: ReconcileInput['quotaOf'];
   /** This host is still the allocator. */
   readonly mayWrite: () => boolean;
   /** Whether the list of Services is doubted. */
@@ -191,7 +199,7 @@ export class RegisterLoop {
    * which would be changed may be in use.
    */
   *#compare(content: RegisterContent): Generator<undefined, RegisterChanges | undefined> {
-    const { config, wanted, exists, keepMs, isDoubted, now } = this.#options;
+    const { config, wanted, exists, keepMs, quotaOf, isDoubted, now } = this.#options;
     for (const [what, { until }] of this.#refused) if (now() >= until) this.#refused.delete(what);
     const requests = wanted();
     yield;
@@ -204,12 +212,14 @@ export class RegisterLoop {
       isRefused: (request) => this.#isRefused(request),
       isKept: (record) => this.#refused.has(refusedDeletion(record)),
       keepMs,
+      quotaOf,
       exists,
     });
+    // Namespaces take turns, so that one with many changes does not delay the others.
     const changes = {
       ...all,
-      make: all.make.slice(0, MADE_AT_ONCE),
-      rename: all.rename.slice(0, CHANGED_AT_ONCE),
+      make: fairOrder(all.make, ({ service }) => namespaceOf(service)).slice(0, MADE_AT_ONCE),
+      rename: fairOrder(all.rename, ({ wanted }) => namespaceOf(wanted.service)).slice(0, CHANGED_AT_ONCE),
       remove: all.remove.slice(0, CHANGED_AT_ONCE),
     };
     const refusalOf = (ip: Ip) => this.#refused.get(refusedAddress(ip))?.reason;

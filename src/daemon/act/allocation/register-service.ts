@@ -231,6 +231,11 @@ export class RegisterService implements Part, RegisterLookup {
         const place = locate(compilePools(this.#config.pools), ip);
         return isInPool(place) ? place.range.pool.rules?.keepReleasedMs : undefined;
       },
+      quotaOf: (ip) => {
+        const { range } = locate(compilePools(this.#config.pools), ip);
+        const most = range?.pool.rules?.maxPerNamespace;
+        return most === undefined ? undefined : { name: `${range?.pool.name} ${range?.family}`, most };
+      },
       mayWrite: () => cluster.allocatorUid() === leaseUid,
       isDoubted: () => cluster.servicesDoubted(),
       onChange,

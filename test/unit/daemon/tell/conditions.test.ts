@@ -152,6 +152,16 @@ test('a refusal is written with its code, and another sentence with the same cod
   assert.equal(bench.conditions('web')?.[ALLOCATED]?.reason, 'NoPool');
 });
 
+test('a new grant is written at once', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const bench = new Bench((ms) => t.mock.timers.tick(ms));
+  await bench.put(web).pass(300);
+  await bench
+    .put({ ...(bench.store.get(web.key) ?? web), annotations: { 'lbd.io/sharing-key': 'k' } })
+    .pass(300);
+  assert.match(bench.conditions('web')?.[ALLOCATED]?.message ?? '', / \[ports TCP\/80; sharing key k\]$/);
+});
+
 test('a new allocator writes what is missing at once, and another sentence only after 5 minutes', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new Bench((ms) => t.mock.timers.tick(ms));

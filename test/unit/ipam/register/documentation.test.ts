@@ -143,7 +143,14 @@ describe('the documentation of pools and Services', () => {
     };
     const keys = Object.keys(schema.properties.pool.items.properties);
     // These are about hosts, routers and DHCP, and have their own pages.
-    const elsewhere = ['interfaces', 'aggregate', 'max_leases', 'spread', ANNOTATIONS.spread];
+    const elsewhere = [
+      'interfaces',
+      'aggregate',
+      'max_leases',
+      'cilium_lb_ipam',
+      'spread',
+      ANNOTATIONS.spread,
+    ];
     const wanted = (names: readonly string[]) => names.filter((name) => !elsewhere.includes(name));
     const annotations = wanted(Object.values(ANNOTATIONS)).map((name) => `\`${name}: `);
     assert.deepEqual(

@@ -111,3 +111,21 @@ test('HttpRegister takes no address for free because it is written in another wa
     /expected an IP address.*192\.0\.2\.0\/28/,
   );
 });
+
+test('HttpRegister takes the refusal of a host name for one of that Service alone', async (t) => {
+  const server = createServer((_, response) => response.writeHead(422).end()).listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const register = new HttpRegister(
+    { name: 'csv', type: 'http', url, owner: 'edge-1' },
+    markOf('edge-1', '3f2a91c0-0000'),
+  );
+  t.after(() => {
+    register.close();
+    server.close();
+  });
+  const plain = wanted('192.0.2.1', 'tenant/web');
+  const [refused] = await register.make([{ ...plain, hostName: 'not-allowed.example' }]);
+  assert.deepEqual([refused?.service, refused?.isAboutAddress], ['tenant/web', false]);
+  await assert.rejects(register.make([plain]), /422/);
+});

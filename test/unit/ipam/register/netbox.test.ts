@@ -273,3 +273,17 @@ test('coveringPrefixes() has all addresses of the range in at most two prefixes'
   ] as const)
     assert.deepEqual(coveringPrefixes(range(text)).map(formatPrefix), prefixes);
 });
+
+netboxTest(
+  'make() does not fail for all Services because NetBox refuses the host names of some',
+  async ({ netbox }) => {
+    await netbox.read(POOLS);
+    const refused = await netbox.make(
+      [1, 2].map((last) => wanted(`192.0.2.${last}`, `tenant/s${last}`, 'a.invalid')),
+    );
+    assert.deepEqual(
+      refused.map(({ service }) => service),
+      ['tenant/s1', 'tenant/s2'],
+    );
+  },
+);

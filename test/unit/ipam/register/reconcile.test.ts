@@ -112,3 +112,12 @@ test('reconcile() counts the age of a leftover from when it first saw it, until 
   assert.equal(remove.length, 1);
   assert.deepEqual(leftSince, since);
 });
+
+test('reconcile() keeps only the newest leftover records of a namespace, as many as its quota', () => {
+  const owners = ['tenant/a', 'tenant/b', 'shop/web', 'tenant/a'];
+  const records = owners.map((owner, id) => ({ ...record(id, owner), ip: ip(`192.0.2.${id}`) }));
+  const leftSince = new Map(records.map((each) => [`${each.ip} ${each.id}`, instant(each.id + 1)]));
+  assert.equal(done(records, undefined, { leftSince }), '');
+  const quotaOf = () => ({ name: 'web', most: 1 });
+  assert.equal(done(records, undefined, { leftSince, quotaOf }), 'remove 1, remove 0');
+});

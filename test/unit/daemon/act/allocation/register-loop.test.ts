@@ -171,3 +171,32 @@ test('RegisterLoop looks for Services that need a record while it deletes many o
   await lookOnce(loop);
   assert.deepEqual(seen, [2 * CHANGED_AT_ONCE + 1, CHANGED_AT_ONCE + 1, 1, 0]);
 });
+
+test('RegisterLoop lets namespaces take turns', async (context) => {
+  const owners = [...Array.from({ length: MADE_AT_ONCE }, (_, index) => `tenant/s${index}`), 'shop/web'];
+  const wanted = owners.map((owner, index): WantedRecord => {
+    const how = { hostName: undefined, pool: 'web', isInUse: false, isReady: true };
+    return { ip: ip(`192.0.2.${index}`), service: owner as ServiceKey, ...how };
+  });
+  let first: readonly WantedRecord[] | undefined;
+  const make = async (records: readonly WantedRecord[]) => {
+    first ??= records;
+    return [];
+  };
+  const loop = new RegisterLoop({
+    config: { name: 'netbox', type: 'netbox', url: 'http://netbox.invalid', owner: 'edge-1' },
+    client: Object.assign(new Leftovers(), { records: [], make }),
+    pools: () => [],
+    wanted: () => new Map(wanted.map((each) => [each.ip, each])),
+    exists: () => true,
+    keepMs: () => 0,
+    mayWrite: () => first === undefined,
+    isDoubted: () => false,
+    onChange: () => {},
+    logger: SILENT_LOGGER,
+    now: bootTimeMs,
+  });
+  context.after(() => loop.close());
+  await lookOnce(loop);
+  assert.equal(first?.[1]?.service, 'shop/web');
+});

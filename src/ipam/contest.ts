@@ -1,0 +1,81 @@
+import { ALLOCATED } from '../kube/types.ts';
+import type { Ip } from '../lib/ip.ts';
+import { byAge, type Claimant, grantFor } from './claimant.ts';
+import type { FormerLookup } from './former-addresses.ts';
+import { grantedPorts, recordedGrant, termsFor, termsOf } from './grant.ts';
+
+/**
+ * Orders Services that have the same VIP in their status and cannot all share it, best claim first. The Service that changed comes
+ * last, so that no edit takes a VIP from another Service (safety rule 14). The first of these that differs decides:
+ *
+ * 1. It has a port that was granted to another Service, and not to itself (grant.ts).
+ * 2. It has another sharing key than was granted, or no condition says that lbd gave it a VIP.
+ * 3. What this host remembers, which no writer of a status can forge: see `strangeness()`.
+ * 4. Age.
+ */
+export function byClaim(ip: Ip, claimants: readonly Claimant[], former: FormerLookup): readonly Claimant[] {
+  const taking = takingPorts(claimants);
+  const ranked = claimants.map((claimant) => ({
+    claimant,
+    takesPort: Number(taking.has(claimant)),
+    hasOtherTerms: Number(hasOtherTerms(claimant)),
+    strangeness: strangeness(ip, claimant, former),
+  }));
+  ranked.sort(
+    (left, right) =>
+      left.takesPort - right.takesPort ||
+      left.hasOtherTerms - right.hasOtherTerms ||
+      left.strangeness - right.strangeness ||
+      byAge(left.claimant, right.claimant),
+  );
+  return ranked.map(({ claimant }) => claimant);
+}
+
+/** The Services with a port to which another one has a better right. */
+function takingPorts(claimants: readonly Claimant[]): ReadonlySet<Claimant> {
+  const users = new Map<string, number>();
+  for (const { ports } of claimants) for (const name of ports) users.set(name, (users.get(name) ?? 0) + 1);
+  const rights = new Map<Claimant, ReadonlyMap<string, number>>();
+  const best = new Map<string, number>();
+  for (const claimant of claimants) {
+    const isGranted = grantedPorts(recordedGrant(claimant.service));
+    const own = new Map<string, number>();
+    for (const [index, port] of claimant.service.ports.entries()) {
+      const name = claimant.ports[index] ?? '';
+      if (users.get(name) === 1) continue;
+      const right = RIGHTS.indexOf(isGranted(port));
+      own.set(name, right);
+      best.set(name, Math.max(right, best.get(name) ?? 0));
+    }
+    rights.set(claimant, own);
+  }
+  const isOutranked = ([name, right]: readonly [string, number]) => right < (best.get(name) ?? 0);
+  return new Set(claimants.filter((claimant) => rights.get(claimant)?.entries().some(isOutranked)));
+}
+
+/** The answers of `grantedPorts()`, weakest first. */
+const RIGHTS = [false, undefined, true];
+
+/**
+ * Whether the outdated grant of `holder` would still count against a Service that joins it. That one has to wait for the new grant:
+ * otherwise the holder could undo its change, and both would look unchanged.
+ */
+export function isInTheWay(holder: Claimant, joining: Claimant, isOfHost: boolean): boolean {
+  const isGranted = grantedPorts(recordedGrant(holder.service));
+  return joining.service.ports.some((port) => isGranted(port)) || (!isOfHost && hasOtherTerms(holder));
+}
+
+function hasOtherTerms(claimant: Claimant): boolean {
+  const { service, current } = claimant;
+  if (service.conditions?.[ALLOCATED]?.status !== 'True') return true;
+  const addresses = current.map(({ ip }) => ip);
+  return termsOf(recordedGrant(service)) !== termsFor(claimant, addresses);
+}
+
+/** 0: this host last saw the Service with the VIP, as it is now. 1: never with any. 2: with other ports or another key. 3: with another VIP. */
+function strangeness(ip: Ip, claimant: Claimant, former: FormerLookup): number {
+  const had = former.of(claimant.service.key);
+  if (had?.uid !== claimant.service.uid) return 1;
+  if (!had.addresses.includes(ip)) return 3;
+  return had.grant === undefined || had.grant === grantFor(claimant, claimant.current).grant ? 0 : 2;
+}
