@@ -140,6 +140,7 @@ function toRules(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
     register: isDhcp ? undefined : pool.ipam,
     /** `addresses` is ["host"]: Services get the host's own addresses, which are in no `ranges`. */
     isOfHost: pool.addresses?.includes(HOST) || undefined,
+    ciliumLbIpam: pool.cilium_lb_ipam,
     /** A DHCP server gives the addresses of the pool, at most this many of them. */
     maxLeases: isDhcp ? (pool.max_leases ?? DEFAULT_LEASES) : undefined,
     /** The addresses for single Services, by `namespace/name`. */

@@ -44,10 +44,15 @@ export function hostPoolProblems(pools: unknown, { key, place }: Places): readon
   if (!Array.isArray(pools)) return [];
   const first = pools.findIndex(isHostPool);
   return pools.flatMap((pool: unknown, index): readonly PoolProblem[] => {
-    if (!isHostPool(pool)) return [];
     const error = (name: string, message: string): PoolProblem => {
       return { severity: 'error', path: ['pool', index, name], message };
     };
+    if (!isHostPool(pool)) {
+      const message = 'expected addresses = ["host"] in the same pool, without which this has no effect';
+      return field(pool, 'cilium_lb_ipam') === undefined
+        ? []
+        : [{ ...error('cilium_lb_ipam', message), severity: 'warning' }];
+    }
     const others = addressesOf(pool).filter((each) => each !== HOST);
     return [
       ...(others.length === 0

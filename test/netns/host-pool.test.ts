@@ -103,7 +103,7 @@ describe('with addresses = ["host"] on the only host', { skip: SKIP }, () => {
   test('a port that the host needs is refused with the reason', async () => {
     await host.run(['nft', '-f', '-'], { stdin: PORTMAP });
     await host.run(['sysctl', '-qw', 'net.ipv4.conf.pod0.route_localnet=1']);
-    const listen = `require('node:net').createServer().listen(${OWN_PORT}, () => console.log('listening'))`;
+    const listen = `require('node:net').createServer().listen(22); require('node:net').createServer().listen(${OWN_PORT}, () => console.log('listening'))`;
     await (await host.spawn([process.execPath, '-e', listen])).waitForLine(/listening/);
     await create('ssh', 22);
     await create('node-port', 30_100);
@@ -149,6 +149,20 @@ describe('with addresses = ["host"] on the only host', { skip: SKIP }, () => {
     assert.deepEqual(addressesOf(await api.getService('web')), [host.ip]);
     await api.expect('DELETE', '/api/v1/nodes/h2');
     await given('late', host.ip);
+  });
+
+  test('beside Cilium, new Services get no address, and status and check say why', async () => {
+    await host.ipBatch(['link add cilium_host type veth peer name cilium_net']);
+    const hasWarning = (status: { readonly problems: readonly { readonly code?: string }[] }) =>
+      status.problems.some(({ code }) => code === 'host-pool-cilium');
+    await cluster.lbd(host).waitForStatus(hasWarning, { describe: 'a warning about Cilium' });
+    await create('beside-cilium', 84);
+    await refused('beside-cilium', /defaultLBServiceIPAM=none/);
+    assert.deepEqual(addressesOf(await cluster.lab.api.getService('web')), [host.ip]);
+    const check = await host.run([...lbdCommand('lbd', BINARY), 'check', '--services'], { mayFail: true });
+    assert.match(check.stdout, /The pool "default" gives new Services no address/);
+    assert.match(check.stdout, /default\/beside-cilium would get no address: pool "default" gives/);
+    await host.ipBatch(['link del cilium_host']);
   });
 
   test('the status follows when the host gets another address', async () => {

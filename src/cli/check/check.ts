@@ -26,6 +26,7 @@ import { checkDhcp } from './check-dhcp.ts';
 import { checkExposedPorts } from './check-exposed-ports.ts';
 import { loadOrExplain } from './check-file.ts';
 import { checkHost } from './check-host.ts';
+import { checkHostPool } from './check-host-pool.ts';
 import { checkKeys } from './check-keys.ts';
 import { checkRegisters } from './check-registers.ts';
 import { countRemarks, renderReport, type Section, unseen } from './check-report.ts';
@@ -94,6 +95,7 @@ export async function check(
     await checkSpread(config, observed),
     await checkAddresses(config, typeof observed === 'string' ? undefined : observed.host, options.offline),
     describeNeeds(config, needs),
+    checkHostPool(config, observed),
     ...(typeof observed === 'string' ? [] : [describeAggregates(config, observed.host, outside)]),
     checkKeys(config.gossip),
     checkBgp(loaded, observed),
@@ -154,5 +156,7 @@ async function checkServices(
   // What this host remembers of earlier addresses, if it has run lbd before. It is only read here.
   const { lookups } = new FormerAddressFile(config.state.directory, SILENT_LOGGER);
   const host = typeof observed === 'string' ? undefined : observed.host;
-  return describeServices(config, { ...api.cluster.value, nodes: api.nodes ?? [], host, lookups, needs });
+  const links = typeof observed === 'string' ? [] : observed.links;
+  const view = { ...api.cluster.value, nodes: api.nodes ?? [], host, links, lookups, needs };
+  return describeServices(config, view);
 }

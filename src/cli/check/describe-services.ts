@@ -5,8 +5,10 @@ import { hostPoolOf } from '../../daemon/decide/host-pool.ts';
 import type { NeededAddresses } from '../../daemon/facts/needs/needed-addresses.ts';
 import { spreadRefusals } from '../../daemon/features/spread/spread-ports.ts';
 import { refusalTexts } from '../../daemon/features/spread/status.ts';
+import { ciliumObjection } from '../../daemon/words/cilium-host-pool.ts';
 import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
+import type { Link } from '../../iface/types.ts';
 import { type AllocationInput, allocate } from '../../ipam/allocate.ts';
 import type { AddressAvailability, Allocation, HostAddressLookup } from '../../ipam/types.ts';
 import type { ClusterReport, ListedService } from '../../kube/io/credentials/access-check.ts';
@@ -22,6 +24,7 @@ export type ClusterView = ClusterReport & {
   readonly nodes: readonly Node[];
   /** Undefined when this host could not be observed. */
   readonly host: HostView | undefined;
+  readonly links?: readonly Link[];
   /** What this host remembers of earlier addresses. */
   readonly lookups?: Pick<AllocationInput, 'former' | 'releaseOf' | 'wantsOtherPool'>;
   readonly needs?: NeededAddresses;
@@ -46,7 +49,7 @@ export function describeServices(config: Config, view: ClusterView): Section {
     namespaces: view.namespaces,
     verdict: (ip) => verdictOn(ip, hostOf, view.host),
     hostOf,
-    ofHost: ownLookup(config.pools),
+    ofHost: ownLookup(config.pools, view.links ?? []),
     needOf: (...asked) => view.needs?.of(...asked),
     ...view.lookups,
     probeAheadCount: 0,
@@ -83,13 +86,14 @@ function hostLookup(nodes: readonly Node[], ofServices: ReadonlySet<Ip>): (ip: I
 }
 
 /** Nothing is asked: a program or a pod may have the port on the host. */
-function ownLookup(pools: Config['pools']): HostAddressLookup {
+function ownLookup(pools: Config['pools'], links: readonly Link[]): HostAddressLookup {
   const own = hostPoolOf(pools)?.ranges.map(({ first }) => first) ?? [];
   return {
     isGiven: (service, ip) => own.includes(ip) || hasHostAddress(service),
     judge: (service, ip) => {
       const port = service.ports.find(reservedPort);
-      const reason = port && portRefusal(port, ip, reservedPort(port) ?? '');
+      const ofCilium = hasHostAddress(service) ? undefined : ciliumObjection(hostPoolOf(pools), links);
+      const reason = ofCilium ?? (port && portRefusal(port, ip, reservedPort(port) ?? ''));
       return reason === undefined ? { kind: 'usable' } : { kind: 'blocked', reason };
     },
   };

@@ -156,6 +156,13 @@ export function poolKeys() {
           `With ipam = "dhcp": the most addresses of the pool that Services get, 1 to 1000. Default: ${DEFAULT_LEASES}.`,
         ),
       ),
+    cilium_lb_ipam: z
+      .optional(z.enum(['none']))
+      .check(
+        z.describe(
+          'With addresses = ["host"] beside Cilium: "none" confirms that Cilium has defaultLBServiceIPAM=none. Until then, new Services get no address of the pool. Default: not confirmed.',
+        ),
+      ),
     interfaces: z
       ._default(interfaceRules(), [])
       .check(

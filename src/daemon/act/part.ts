@@ -12,6 +12,7 @@ type PartProblemCode =
   | 'conntrack-strict'
   | 'dead-nodes'
   | 'dhcp'
+  | 'host-pool-cilium'
   | 'kube-proxy'
   | 'metrics-port'
   | 'neighbours-full'

@@ -1,5 +1,5 @@
 import type { DesiredAddress } from '../../iface/types.ts';
-import type { Allocation, OfHosts, Refusal } from '../../ipam/types.ts';
+import type { Allocation, Grant, OfHosts, Refusal } from '../../ipam/types.ts';
 import type { EventNote, Service, ServiceKey } from '../../kube/types.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
@@ -53,6 +53,7 @@ export type StatusWrite = {
   readonly isRestored?: true;
   /** What the Service asks for and cannot have, although it gets the addresses. */
   readonly unmet?: Refusal;
+  readonly grant?: Grant;
 };
 
 export type PlanInput = {
@@ -84,12 +85,13 @@ export function* computePlan(input: PlanInput): Steps<Plan> {
       else known.push(service.key);
     }
     if (!input.mayAllocate) return;
+    const granted = 'grant' in allocation && { grant: allocation.grant };
     if (allocation.kind === 'assign') {
       const { addresses, pool, isRestored, unmet } = allocation;
       const more = { ...(isRestored && { isRestored }), ...(unmet && { unmet }) };
-      writes.push({ service, addresses, kind: 'assign', pool, ...more });
+      writes.push({ service, addresses, kind: 'assign', pool, ...more, ...granted });
     } else if (allocation.kind === 'settled' && (input.followed?.(service) ?? service) !== service) {
-      writes.push({ service, addresses: allocation.addresses, kind: 'assign', pool: undefined });
+      writes.push({ service, addresses: allocation.addresses, kind: 'assign', pool: undefined, ...granted });
     } else if (
       allocation.kind === 'release' ||
       (allocation.kind === 'refused' && allocation.stale.length > 0)

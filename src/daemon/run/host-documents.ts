@@ -344,7 +344,7 @@ export class HostDocuments {
         if (answer.kind === 'blocked') return answer.reason;
         const need = needed.of(ip);
         return need === undefined
-          ? obstacleInPool(config.pools, ip, (one) => former.releaseOf(one), registers)
+          ? obstacleInPool(config.pools, ip, (one) => former.releaseOf(one), registers, former.addresses)
           : describeNeed(ip, need);
       },
       ownerOf: election && ownerOf,

@@ -432,6 +432,16 @@ export const PROBLEM_KINDS = {
       'See that the register runs, and that its token may write. If a required custom field is missing, give it a default in NetBox.',
     remedy: 'lbd check',
   },
+  'host-pool-cilium': {
+    severity: 'warning',
+    topic: 'Services and pools',
+    lines: ['pool "{pool}" gives new Services no address: {reason}'],
+    meaning:
+      'With its default `defaultLBServiceIPAM: lbipam`, Cilium drops all other ports of an IP that a Service has. With `addresses = ["host"]`, these are the ports of the host. Services that have the address keep it.',
+    action:
+      'Set `defaultLBServiceIPAM` to `none` in Cilium and restart its agent. Then add `cilium_lb_ipam = "none"` to the pool, and reload lbd.',
+    remedy: 'kubectl --namespace kube-system get configmap cilium-config --output yaml',
+  },
   dhcp: {
     severity: 'warning',
     topic: 'Services and pools',

@@ -602,6 +602,17 @@ export const LOG_EVENTS = {
     text: 'cannot write the conditions of {service}: {error}',
     remedy: 'nothing at first: lbd tries again',
   },
+  'api-path.bypassing': {
+    level: 'info',
+    ends: ['api-path.blocked'],
+    text: 'the API server on this host was unreachable: lbd bypasses kube-proxy for port {port}, in case a Service has it',
+  },
+  'api-path.blocked': {
+    level: 'warn',
+    text: 'cannot bypass kube-proxy for port {port} of the API server: {error}',
+    remedy:
+      'if a Service has this port, remove it with kubectl --server https://127.0.0.1:PORT --tls-server-name kubernetes',
+  },
   'register.answers': {
     level: 'info',
     ends: ['register.failed'],

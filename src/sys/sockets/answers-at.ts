@@ -27,7 +27,7 @@ async function takesUdp(host: Ip, port: number): Promise<boolean> {
 }
 
 /** Connects and closes the connection at once. Undefined without an answer: the host is not there, or a firewall drops packets. */
-export function connected(host: Ip, port: number): Promise<'accepted' | 'refused' | undefined> {
+export function connected(host: string, port: number): Promise<'accepted' | 'refused' | undefined> {
   return new Promise((resolve) => {
     const socket = connect({ host, port });
     const finish = (answer: 'accepted' | 'refused' | undefined): void => {

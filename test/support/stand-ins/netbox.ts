@@ -167,12 +167,13 @@ export class NetBoxServer {
   }
 
   #errorsOf(
-    { address, description = '', vrf = null, tenant }: Partial<NetBoxRecord>,
+    { address, description = '', vrf = null, tenant, dns_name }: Partial<NetBoxRecord>,
     others: readonly NetBoxRecord[],
   ): object {
     const ip = ipOf(address ?? '');
     if (this.requiredField !== undefined)
       return { __all__: [`Missing required custom field '${this.requiredField}'.`] };
+    if (dns_name?.endsWith('.invalid')) return { dns_name: ['A custom validator refuses this zone.'] };
     if (description.length > 200)
       return { description: ['Ensure this field has no more than 200 characters.'] };
     if (tenant !== undefined && (tenant as { slug: string }).slug !== 'edge')

@@ -45,3 +45,11 @@ for (const [text, problem] of CASES)
     const parsed = parse(text);
     assert.deepEqual(parsed.ok ? [] : parsed.error.map(formatProblem), [problem]);
   });
+
+test('parseConfig() warns of cilium_lb_ipam in another pool', () => {
+  const parsed = parse('[[pool]]\naddresses = ["192.0.2.0/24"]\ncilium_lb_ipam = "none"\n');
+  assert.match(
+    parsed.ok ? parsed.value.warnings.map(formatProblem).join() : '',
+    /expected addresses = \["host"\] in the same pool/,
+  );
+});

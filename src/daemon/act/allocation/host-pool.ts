@@ -4,6 +4,7 @@ import { type HostView, hasLbdTag } from '../../../iface/host/nic-selection.ts';
 import type { ObservedChanges } from '../../../iface/host/observed.ts';
 import { IFA_F_DEPRECATED } from '../../../iface/netlink/netlink-constants.ts';
 import type { KernelAddress } from '../../../iface/types.ts';
+import { grantedPorts, recordedGrant } from '../../../ipam/grant.ts';
 import { compilePools, isInPool, locate } from '../../../ipam/pools.ts';
 import type { Renumberings } from '../../../ipam/renumber.ts';
 import type { AddressAvailability, HostAddressLookup } from '../../../ipam/types.ts';
@@ -16,8 +17,9 @@ import { hostSeen } from '../../facts/host-seen.ts';
 import { statusAddresses } from '../../tell/status.ts';
 import type { Where } from '../../tell/where.ts';
 import type { AddressExplanation } from '../../types.ts';
+import { ciliumObjection } from '../../words/cilium-host-pool.ts';
 import { NO_HOST_HAS_IT } from '../../words/unserved-status.ts';
-import { ANSWER_COUNTS_MS, type HostPorts, portRefusal, reservedPort } from './host-ports.ts';
+import { ANSWER_COUNTS_MS, type HostPorts, isSshPort, portRefusal, reservedPort } from './host-ports.ts';
 
 export type HostPoolOptions = {
   readonly host: string;
@@ -72,8 +74,10 @@ export class HostPool implements HostAddressLookup {
   };
   /** The ports with which each Service got the address. */
   readonly #ports = new Map<ServiceKey, readonly ServicePort[]>();
-  /** Some Service waits for a port of the host. */
+  /** Some Service waits for a port of the host, or has one that the host may take back. */
   #isPortInUse = false;
+  /** Why new Services get no address beside Cilium, as of the last plan. */
+  #ciliumObjection: string | undefined;
 
   constructor(options: HostPoolOptions) {
     this.#options = options;
@@ -88,6 +92,7 @@ export class HostPool implements HostAddressLookup {
       this.#made = { of: pools, pools: pool === undefined ? pools : withHostAddresses(pools, this.#own) };
     }
     this.#isPortInUse = false;
+    this.#ciliumObjection = pool && ciliumObjection(pool, this.#options.facts().links);
     if (pool === undefined) return pools;
     this.#others = this.#options.others();
     this.#options.ports.refresh();
@@ -127,6 +132,13 @@ export class HostPool implements HostAddressLookup {
     return this.#made.pools;
   }
 
+  /** What is wrong with the pool, for status. */
+  problems(): readonly string[] {
+    const pool = hostPoolOf(this.#made.of);
+    const reason = pool && ciliumObjection(pool, this.#options.facts().links);
+    return reason === undefined ? [] : [reason];
+  }
+
   /** After this time the host's addresses have settled, or a port may be free that a Service waits for. */
   get validForMs(): number {
     if (this.#settling.size > 0)
@@ -154,7 +166,8 @@ export class HostPool implements HostAddressLookup {
     if (this.#others === undefined || this.#settling.has(ip)) return { kind: 'unknown' };
     // Its ports are in use, by itself.
     if (statusAddresses(service).some((each) => this.isGiven(service, each))) return { kind: 'usable' };
-    const verdicts = service.ports.map((port) => this.#judgePort(port, ip));
+    if (this.#ciliumObjection !== undefined) return { kind: 'blocked', reason: this.#ciliumObjection };
+    const verdicts = service.ports.map((port) => this.#judgePort(port, ip, service.namespace));
     const obstacle =
       verdicts.find(({ kind }) => kind === 'blocked') ?? verdicts.find(({ kind }) => kind === 'unknown');
     // Now, because the Service may change before a plan sees it with the address.
@@ -164,7 +177,7 @@ export class HostPool implements HostAddressLookup {
 
   /**
    * Why the Service cannot keep the address of a host: it got a port that the host needs. A program of the host that comes later takes no
-   * address away. After a start, lbd does not know which came first.
+   * address away, except on the port of SSH. After a start, the grant in the status tells which ports are new.
    */
   lost(service: Service, ip: Ip): string | undefined {
     if (!this.isGiven(service, ip)) {
@@ -173,10 +186,16 @@ export class HostPool implements HostAddressLookup {
     }
     if (!statusAddresses(service).includes(ip)) return undefined;
     const { ports } = this.#options;
+    const ssh = service.ports.find(isSshPort);
+    if (ssh !== undefined) {
+      this.#isPortInUse = true;
+      const reason = ports.inUse(ssh, ip);
+      if (reason !== undefined) return this.#refusal(ssh, ip, reason);
+    }
     const before = this.#ports.get(service.key);
     if (before === service.ports) return undefined;
-    const isNew = ({ port, protocol }: ServicePort) =>
-      before?.some((each) => each.port === port && each.protocol === protocol) === false;
+    const had = before === undefined ? grantedPorts(recordedGrant(service)) : portsAmong(before);
+    const isNew = (port: ServicePort) => had(port) === false;
     for (const port of service.ports) {
       const reason = isNew(port) ? ports.inUse(port, ip) : reservedPort(port);
       if (reason !== undefined) return this.#refusal(port, ip, reason);
@@ -185,7 +204,7 @@ export class HostPool implements HostAddressLookup {
     const hasV4 = statusAddresses(service).some((each) => familyOf(each) === 'v4');
     let isKnown = true;
     for (const port of hasV4 ? service.ports.filter(isNew) : []) {
-      const verdict = ports.judge(port, OTHER_LOCAL);
+      const verdict = ports.judge(port, OTHER_LOCAL, service.namespace);
       if (verdict.kind === 'blocked') return this.#refusal(port, ip, verdict.reason);
       if (verdict.kind === 'unknown') isKnown = false;
     }
@@ -230,8 +249,8 @@ export class HostPool implements HostAddressLookup {
     return isInPool(locate(compilePools(this.#made.pools), ip));
   }
 
-  #judgePort(port: ServicePort, ip: Ip): AddressAvailability {
-    const verdict = this.#options.ports.judge(port, ip);
+  #judgePort(port: ServicePort, ip: Ip, namespace: string): AddressAvailability {
+    const verdict = this.#options.ports.judge(port, ip, namespace);
     return verdict.kind === 'blocked'
       ? { kind: 'blocked', reason: this.#refusal(port, ip, verdict.reason) }
       : verdict;
@@ -250,4 +269,9 @@ export class HostPool implements HostAddressLookup {
     const isOurs = ({ ip }: KernelAddress) => !ownAddresses.has(ip);
     return hostSeen({ name: this.#options.host, facts: { ...facts, addresses }, isOurs });
   }
+}
+
+function portsAmong(ports: readonly ServicePort[]): (port: ServicePort) => boolean {
+  const names = new Set(ports.map(({ protocol, port }) => `${protocol}/${port}`));
+  return ({ protocol, port }) => names.has(`${protocol}/${port}`);
 }

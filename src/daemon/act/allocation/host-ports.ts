@@ -2,7 +2,7 @@ import type { AddressAvailability } from '../../../ipam/types.ts';
 import type { ServicePort } from '../../../kube/types.ts';
 import { familyOf, type Ip } from '../../../lib/ip.ts';
 import { NODE_PORTS } from '../../../lib/port-ranges.ts';
-import { after, type Instant } from '../../../lib/time.ts';
+import { after, type Instant, instant } from '../../../lib/time.ts';
 import type { answersAt } from '../../../sys/sockets/answers-at.ts';
 import type { socketsOf } from '../../../sys/sockets/socket-queries.ts';
 
@@ -13,10 +13,15 @@ import type { socketsOf } from '../../../sys/sockets/socket-queries.ts';
 
 /** They stay with the host, whether something listens there now or not. */
 const OF_HOST: ReadonlyMap<string, string> = new Map([
-  ['TCP/22', 'is for SSH'],
   ['TCP/6443', 'is for the API server'],
   ['TCP/10250', 'is for kubelet'],
 ]);
+const SSH_PORT = 22;
+/**
+ * Port 22 is free once nothing has listened there for this long, and the host has been up as long. So sshd keeps it while it starts or
+ * restarts.
+ */
+export const SSH_GONE_MS = 60_000;
 /** How long the answer of a port counts. That something has the port counts until lbd knows better. */
 export const ANSWER_COUNTS_MS = 10_000;
 /** No Service asks for the port any more. */
@@ -29,6 +34,11 @@ export function reservedPort({ protocol, port }: ServicePort): string | undefine
   return OF_HOST.get(`${protocol}/${port}`);
 }
 
+/** Whether the host takes the port back from a Service when one of its programs listens there. */
+export function isSshPort({ protocol, port }: ServicePort): boolean {
+  return protocol === 'TCP' && port === SSH_PORT;
+}
+
 /** `reason`: what this file says of the port. */
 export function portRefusal({ protocol, port }: ServicePort, ip: Ip, reason: string): string {
   return `${ip} is the host's own address, and its port ${port} (${protocol}) ${reason}`;
@@ -36,9 +46,16 @@ export function portRefusal({ protocol, port }: ServicePort, ip: Ip, reason: str
 
 type Answer = { readonly isTaken: boolean; readonly until: Instant };
 
+type Questions = {
+  readonly open: Map<string, () => Promise<boolean>>;
+  /** An answer differed from the one before. */
+  isNew: boolean;
+};
+
 export type HostPortsOptions = {
   readonly sockets: typeof socketsOf;
   readonly answersAt: typeof answersAt;
+  /** Since the host booted. */
   readonly now: () => Instant;
   /** Another verdict than before holds for a port. */
   readonly onChange: () => void;
@@ -50,7 +67,9 @@ export class HostPorts {
   #listening: ReadonlyMap<string, ReadonlySet<Ip>> | undefined;
   /** What answered lately, by address, protocol and port. Bounded by the ports that Services wait for. */
   readonly #answers = new Map<string, Answer>();
-  readonly #toAsk = new Map<string, () => Promise<boolean>>();
+  /** The ports to ask, by the namespace that waits for them, and with the keys of `#answers`. */
+  readonly #toAsk = new Map<string, Questions>();
+  #sshSeenAt = instant(0);
   #isAsking = false;
 
   constructor(options: HostPortsOptions) {
@@ -72,19 +91,27 @@ export class HostPorts {
     if (reason !== undefined) return reason;
     const own = this.#listeners().get(`${protocol}/${port}`);
     const any = familyOf(ip) === 'v4' ? ['0.0.0.0' as Ip, '::' as Ip] : ['::' as Ip];
-    return [ip, ...any].some((each) => own?.has(each)) ? 'is in use by a program of the host' : undefined;
+    const isListening = [ip, ...any].some((each) => own?.has(each));
+    if (!isSshPort(asked) || !isListening)
+      return isListening ? 'is in use by a program of the host' : undefined;
+    this.#sshSeenAt = this.#options.now();
+    return 'is for SSH';
   }
 
   /** Whether a Service can get the port. lbd also asks there, because the pods with a `hostPort` are in no list of the host. */
-  judge(asked: ServicePort, ip: Ip): AddressAvailability {
+  judge(asked: ServicePort, ip: Ip, namespace: string): AddressAvailability {
     const reason = this.inUse(asked, ip);
     if (reason !== undefined) return { kind: 'blocked', reason };
+    if (isSshPort(asked) && this.#options.now() < after(this.#sshSeenAt, SSH_GONE_MS))
+      return { kind: 'blocked', reason: 'is for SSH until nothing has listened there for a minute' };
     const { protocol, port } = asked;
     if (protocol !== 'TCP' && protocol !== 'UDP') return { kind: 'usable' };
     const key = `${ip} ${protocol}/${port}`;
     const answer = this.#answers.get(key);
     if (answer === undefined || this.#options.now() >= answer.until) {
-      this.#toAsk.set(key, () => this.#options.answersAt(ip, protocol, port));
+      const questions = this.#toAsk.get(namespace) ?? { open: new Map(), isNew: false };
+      questions.open.set(key, () => this.#options.answersAt(ip, protocol, port));
+      this.#toAsk.set(namespace, questions);
       void this.#ask();
     }
     if (answer === undefined) return { kind: 'unknown' };
@@ -110,18 +137,22 @@ export class HostPorts {
     return found;
   }
 
-  /** One port after the other: most answer within a fraction of a millisecond. */
+  /** One port after the other: most answer within a fraction of a millisecond. Namespaces take turns, as one may wait for thousands. */
   async #ask(): Promise<void> {
     if (this.#isAsking) return;
     this.#isAsking = true;
-    let isNew = false;
-    for (const [key, ask] of this.#toAsk) {
-      const isTaken = await ask();
-      isNew ||= this.#answers.get(key)?.isTaken !== isTaken;
-      this.#answers.set(key, { isTaken, until: after(this.#options.now(), ANSWER_COUNTS_MS) });
-      this.#toAsk.delete(key);
+    for (const [namespace, questions] of this.#toAsk) {
+      for (const [key, ask] of questions.open.entries().take(1)) {
+        const isTaken = await ask();
+        questions.isNew ||= this.#answers.get(key)?.isTaken !== isTaken;
+        this.#answers.set(key, { isTaken, until: after(this.#options.now(), ANSWER_COUNTS_MS) });
+        questions.open.delete(key);
+      }
+      // To the end of the map, where this loop meets it again.
+      this.#toAsk.delete(namespace);
+      if (questions.open.size > 0) this.#toAsk.set(namespace, questions);
+      else if (questions.isNew) this.#options.onChange();
     }
     this.#isAsking = false;
-    if (isNew) this.#options.onChange();
   }
 }

@@ -1,6 +1,10 @@
+import { selectsNamespaces } from '../../../config/pool-rules.ts';
+import { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
 import type { Ip } from '../../../lib/ip.ts';
-import { answersAt } from '../../../sys/sockets/answers-at.ts';
+import { pollEvery } from '../../../sys/poll-every.ts';
+import { answersAt, connected } from '../../../sys/sockets/answers-at.ts';
 import { socketsOf } from '../../../sys/sockets/socket-queries.ts';
+import { hostPoolOf } from '../../decide/host-pool.ts';
 import { otherHostNames } from '../../facts/host-facts.ts';
 import { MemberNeeds } from '../../facts/needs/member-needs.ts';
 import { NeedsService } from '../../facts/needs/needs-service.ts';
@@ -8,7 +12,9 @@ import type { ClusterSubsystem } from '../cluster-subsystem.ts';
 import type { Context } from '../context.ts';
 import type { HostsSubsystem } from '../hosts-subsystem.ts';
 import type { NetworkSubsystem } from '../network/subsystem.ts';
+import type { Part } from '../part.ts';
 import type { RoutedSubsystem } from '../routed-subsystem.ts';
+import { ApiPath } from './api-path.ts';
 import { HostPool } from './host-pool.ts';
 import { HostPorts } from './host-ports.ts';
 import { Reassignments } from './reassignments.ts';
@@ -37,16 +43,45 @@ export function buildAllocation(context: Context, sources: Sources) {
     leases: sources.dhcp,
   });
   const needs = buildNeeds(context, sources);
+  const apiPath = buildApiPath(context, sources);
+  let stopPolling = (): void => {};
+  const ofHost: Part = {
+    problemCode: 'host-pool-cilium',
+    problems: () => hostPool.problems(),
+    close: () => apiPath.close(),
+  };
   return {
     hostPool,
     registers,
     needs,
     reassignments: new Reassignments({ host: config.host.name, cluster, onChange, logger }),
-    parts: [registers],
-    start: () => needs.start(),
+    parts: [registers, ofHost],
+    start(): void {
+      needs.start();
+      stopPolling = pollEvery(1, () => void apiPath.poll());
+    },
     /** Stops polling. The state stays readable. */
-    quiesce: () => needs.close(),
+    quiesce(): void {
+      needs.close();
+      stopPolling();
+    },
   };
+}
+
+function buildApiPath({ currentConfig, logger, now }: Context, { cluster: { client } }: Sources): ApiPath {
+  return new ApiPath({
+    hasHostPool: () => hostPoolOf(currentConfig().pools) !== undefined,
+    contact: () => client.contact,
+    isAway: () => client.isAway,
+    listensOn: (port) =>
+      (['v4', 'v6'] as const).some((family) => socketsOf({ protocol: 'tcp', family, port }).length > 0),
+    accepts: async (host, port) => (await connected(host, port)) === 'accepted',
+    // The table is for this process only, so systemd does not keep its socket.
+    socket: new TableSocket({ descriptor: undefined, keep: () => {}, drop: () => {} }),
+    uid: process.geteuid?.() ?? 0,
+    logger,
+    now,
+  });
 }
 
 function buildHostPool({ config, election, now, onChange }: Context, sources: Sources): HostPool {
@@ -78,6 +113,8 @@ function buildNeeds(context: Context, { cluster: { client }, network, hosts, dhc
     cluster: () => ({
       services: client.services().values(),
       served: config.kubernetes,
+      pools: hosts.prefixPool.known,
+      namespaces: client.namespaceLabels(selectsNamespaces(context.currentConfig().pools)),
       clusterIps: client.clusterIpRanges(),
       nodes: client.nodes(),
       endpointSlices: client.endpointSlices(),

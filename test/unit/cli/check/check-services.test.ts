@@ -91,7 +91,7 @@ test('describeServices() warns of each Service that would lose its address or ge
   };
   assert.deepEqual(lines([older, younger]), [
     'note: 1 keeps its address',
-    'warning: default/b would lose 192.0.2.1 (192.0.2.0: lowest free address of pool "default"; 192.0.2.1 is taken out of the status: an older Service has it)',
+    'warning: default/b would lose 192.0.2.1 (192.0.2.0: lowest free address of pool "default"; 192.0.2.1 is taken out of the status: 192.0.2.1 is taken by default/a)',
   ]);
   const compat = `kubernetes.compat = ["metallb"]\n${POOLS}`;
   assert.deepEqual(lines([older, younger], {}, compat), ['note: 2 keep their addresses']);

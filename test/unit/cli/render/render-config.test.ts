@@ -61,6 +61,7 @@ multi = false                                  # default
 order = "lowest"                               # default
 # ipam is not set
 # max_leases is not set
+# cilium_lb_ipam is not set
 interfaces = []                                # default
 
 [[pool]]
@@ -81,6 +82,7 @@ multi = false                    # default
 order = "lowest"                 # default
 # ipam is not set
 # max_leases is not set
+# cilium_lb_ipam is not set
 interfaces = []                  # default
 
 [local]

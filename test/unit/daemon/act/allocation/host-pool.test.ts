@@ -27,6 +27,9 @@ class Bench {
   listens: string | undefined;
   /** What lbd knows of port 9000 at 127.0.0.2. At the host's address, the Service itself answers there. */
   hostPort: AddressAvailability = { kind: 'unknown' };
+  /** What the host says of port 22. */
+  ssh: string | undefined = 'is for SSH';
+  secondLink = 'eth1';
   nowMs = 0;
   readonly pool = new HostPool({
     host: 'h1',
@@ -37,7 +40,7 @@ class Bench {
     services: () => new Map(this.services.map((each) => [each.key, each])),
     ports: {
       refresh: () => {},
-      inUse: ({ port }) => (port === 22 ? 'is for SSH' : port === 8_080 ? this.listens : undefined),
+      inUse: ({ port }) => (port === 22 ? this.ssh : port === 8_080 ? this.listens : undefined),
       judge: ({ port }, ip): AddressAvailability => {
         if (port === 9_000) return ip === '127.0.0.2' ? this.hostPort : ANSWERS;
         return port === 8_080 && this.listens
@@ -50,7 +53,7 @@ class Bench {
   });
 
   #facts() {
-    const links = [link(ETH0, 'eth0'), link(ETH1, 'eth1')];
+    const links = [link(ETH0, 'eth0'), link(ETH1, this.secondLink)];
     return { links, addresses: this.addresses, routes: [defaultRoute(ETH0, '10.0.0.254' as Ip)] };
   }
 
@@ -230,4 +233,44 @@ test('after a start, a Service with a NodePort loses the address', () => {
   bench.ranges();
   const web = of('web', { status: [OLD], ports: [{ protocol: 'TCP', port: 30_100 }] });
   assert.match(bench.pool.lost(web, OLD) ?? '', /is in the range of NodePorts/);
+});
+
+test('after a start, the grant tells whether the Service or the program of the host came later', () => {
+  const granted = (port: number) => {
+    const message = `The Service has ${OLD} [ports TCP/${port}]`;
+    const conditions = { [ALLOCATED]: { ...CONDITIONS[ALLOCATED], message } };
+    const bench = new Bench();
+    bench.listens = 'is in use by a program of the host';
+    bench.ranges();
+    return bench.pool.lost(
+      of('web', { status: [OLD], ports: [{ protocol: 'TCP', port: 8_080 }], conditions }),
+      OLD,
+    );
+  };
+  assert.equal(granted(8_080), undefined);
+  assert.match(granted(80) ?? '', /its port 8080 \(TCP\) is in use/);
+});
+
+test('the host takes port 22 back when sshd listens there again', () => {
+  const bench = new Bench();
+  const git = of('git', { status: [OLD], ports: [{ protocol: 'TCP', port: 22 }] });
+  bench.services = [git];
+  bench.ssh = undefined;
+  bench.ranges();
+  assert.equal(bench.pool.lost(git, OLD), undefined);
+  assert.equal(bench.pool.validForMs, 10_000, 'lbd looks again');
+  bench.ssh = 'is for SSH';
+  assert.match(bench.pool.lost(git, OLD) ?? '', /is for SSH/);
+});
+
+test('beside Cilium, only Services that have the address get it until the operator confirms its setting', () => {
+  const bench = new Bench();
+  bench.secondLink = 'cilium_host';
+  bench.ranges();
+  assert.match(bench.judge(), /defaultLBServiceIPAM=none/);
+  assert.deepEqual(bench.pool.problems(), [bench.judge()]);
+  assert.equal(bench.judge({ status: [OLD] }), 'usable');
+  assert.equal(bench.pool.lost(of('web', { status: [OLD] }), OLD), undefined);
+  bench.ranges([{ ...HOST_POOL, rules: { isOfHost: true, ciliumLbIpam: 'none' } }]);
+  assert.deepEqual([bench.judge(), bench.pool.problems()], ['usable', []]);
 });

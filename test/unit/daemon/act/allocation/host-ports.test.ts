@@ -1,6 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ANSWER_COUNTS_MS, HostPorts } from '../../../../../src/daemon/act/allocation/host-ports.ts';
+import {
+  ANSWER_COUNTS_MS,
+  HostPorts,
+  SSH_GONE_MS,
+} from '../../../../../src/daemon/act/allocation/host-ports.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { after, instant } from '../../../../../src/lib/time.ts';
 import type { SocketQuery, SocketRow } from '../../../../../src/sys/sockets/socket-table.ts';
@@ -31,8 +35,8 @@ function started(sockets: readonly string[], answering: string[] = []) {
     now: () => now,
     onChange: () => changed.resolve(),
   });
-  const judge = (protocol: string, port: number) => {
-    const verdict = ports.judge({ protocol, port }, OWN);
+  const judge = (protocol: string, port: number, namespace = 'default') => {
+    const verdict = ports.judge({ protocol, port }, OWN, namespace);
     return verdict.kind === 'blocked' ? verdict.reason : verdict.kind;
   };
   const pass = (ms: number) => {
@@ -55,7 +59,6 @@ test('a port is refused that the host needs, or on which it listens for others',
     `UDP ${OWN}:85 192.0.2.1:53`,
   ]);
   const inUse = 'is in use by a program of the host';
-  assert.equal(judge('TCP', 22), 'is for SSH');
   assert.equal(judge('TCP', 6443), 'is for the API server');
   assert.equal(judge('TCP', 10250), 'is for kubelet');
   assert.equal(judge('UDP', 30_000), 'is in the range of NodePorts, 30000 to 32767');
@@ -84,4 +87,31 @@ test('lbd asks whether something answers at the other ports, and again when the 
   await changed();
   assert.deepEqual(both(), ['usable', 'usable']);
   assert.equal(asked.length, 4);
+});
+
+test('port 22 is free once nothing has listened there for a minute since the boot', async () => {
+  const sockets: string[] = [];
+  const { judge, changed, pass } = started(sockets);
+  const waits = 'is for SSH until nothing has listened there for a minute';
+  assert.equal(judge('TCP', 22), waits);
+  sockets.push('TCP 0.0.0.0:22');
+  pass(SSH_GONE_MS);
+  assert.equal(judge('TCP', 22), 'is for SSH');
+  sockets[0] = 'TCP 0.0.0.0:2222';
+  pass(SSH_GONE_MS - 1);
+  assert.equal(judge('TCP', 22), waits);
+  pass(1);
+  assert.equal(judge('TCP', 22), 'unknown');
+  await changed();
+  assert.equal(judge('TCP', 22), 'usable');
+});
+
+test('a namespace that waits for many ports does not delay the answer for another one', async () => {
+  const { judge, asked, changed } = started([]);
+  for (let port = 1_000; port < 2_000; port++) judge('UDP', port, 'tenant');
+  judge('TCP', 443, 'shop');
+  await changed();
+  assert.equal(judge('TCP', 443, 'shop'), 'usable');
+  assert.equal(asked.indexOf('TCP/443'), 1);
+  assert(asked.length < 1_000, 'the plan does not wait for the other namespace');
 });

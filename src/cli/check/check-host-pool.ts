@@ -1,0 +1,17 @@
+import type { Config } from '../../config/types.ts';
+import { hostPoolOf } from '../../daemon/decide/host-pool.ts';
+import { ciliumObjection } from '../../daemon/words/cilium-host-pool.ts';
+import { type Section, warning } from './check-report.ts';
+import type { ObservedHost } from './observe-host.ts';
+
+/** What keeps the pool with `addresses = ["host"]` from serving Services on this host. */
+export function checkHostPool(
+  { pools }: Pick<Config, 'pools'>,
+  observed: Pick<ObservedHost, 'links'> | string,
+): Section {
+  const reason =
+    typeof observed === 'string' ? undefined : ciliumObjection(hostPoolOf(pools), observed.links);
+  const remarks =
+    reason === undefined ? [] : [warning(`The ${reason}. Services that have the address keep it.`)];
+  return { title: "The host's own address", remarks };
+}
