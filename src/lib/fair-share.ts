@@ -1,0 +1,115 @@
+/**
+ * Shares a limit between tenants (safety rule 14). A tenant is a namespace. It may use whatever the others leave free, and with n tenants it
+ * always gets 1/n of the limit, whatever they ask for. Pure.
+ */
+
+/** Who accounts for what these Services use. Namespaces that share a VIP count as another tenant, so neither spends the other's share. */
+export function tenantOf(keys: readonly string[]): string {
+  const [only = ''] = keys;
+  return keys.length <= 1 ? namespaceOf(only) : [...new Set(keys.map(namespaceOf))].sort().join();
+}
+
+/** Of a key `namespace/name`; empty for the name of an [[address]]. */
+export function namespaceOf(key: string): string {
+  return key.slice(0, Math.max(0, key.indexOf('/')));
+}
+
+/**
+ * The order in which to admit or serve items: by how much their tenant has used with them, as in weighted fair queueing. Each tenant's items
+ * keep their order, and so do ties. `costOf` is called once for each item, in the given order.
+ */
+export function fairOrder<Item>(
+  items: Iterable<Item>,
+  tenantOfItem: (item: Item) => string,
+  costOf: (item: Item) => number = () => 1,
+): Item[] {
+  const used = new Map<string, number>();
+  const ranked = Array.from(items, (item) => {
+    const tenant = tenantOfItem(item);
+    const total = (used.get(tenant) ?? 0) + costOf(item);
+    used.set(tenant, total);
+    return { item, total };
+  });
+  if (used.size > 1) ranked.sort((left, right) => left.total - right.total);
+  return ranked.map(({ item }) => item);
+}
+
+/** The items for which `limit` has no room. Within a tenant, earlier items come first. */
+export function beyondLimit<Item>(
+  items: readonly Item[],
+  limit: number,
+  tenantOfItem: (item: Item) => string,
+  costOf: (item: Item) => number = () => 1,
+): ReadonlySet<Item> {
+  const refused = new Set<Item>();
+  let room = limit;
+  for (const item of fairOrder(items, tenantOfItem, costOf)) {
+    if (costOf(item) <= room) room -= costOf(item);
+    else refused.add(item);
+  }
+  return refused;
+}
+
+/** The same for a limit of distinct values, where items with the same key share one. */
+export function beyondDistinct<Item>(
+  items: readonly Item[],
+  limit: number,
+  tenantOfItem: (item: Item) => string,
+  keyOf: (item: Item) => string,
+): ReadonlySet<Item> {
+  const keyed = items.map((item) => ({ item, key: keyOf(item) }));
+  const byTenant = Map.groupBy(keyed, ({ item }) => tenantOfItem(item));
+  const asked = [...byTenant].flatMap(([tenant, own]) =>
+    [...new Set(own.map(({ key }) => key))].map((key) => ({ tenant, key })),
+  );
+  const admitted = new Set<string>();
+  for (const { key } of fairOrder(asked, ({ tenant }) => tenant))
+    if (admitted.size < limit) admitted.add(key);
+  return new Set(keyed.flatMap(({ item, key }) => (admitted.has(key) ? [] : [item])));
+}
+
+/** A queue that serves tenants in turn, and each tenant's items in order. */
+export class FairQueue<Item> {
+  /** The next tenant first. No list is empty. */
+  readonly #lists = new Map<string, Item[]>();
+  #length = 0;
+
+  get length(): number {
+    return this.#length;
+  }
+
+  push(tenant: string, item: Item): void {
+    const list = this.#lists.get(tenant);
+    if (list === undefined) this.#lists.set(tenant, [item]);
+    else list.push(item);
+    this.#length += 1;
+  }
+
+  shift(): Item | undefined {
+    const [next] = this.#lists;
+    if (next === undefined) return undefined;
+    const [tenant, list] = next;
+    this.#lists.delete(tenant);
+    this.#lists.set(tenant, list);
+    return this.#take(tenant, list);
+  }
+
+  /** Makes room: removes the oldest item of the tenant that has the most. */
+  evict(): Item | undefined {
+    if (this.#length === 0) return undefined;
+    const longest = this.#lists
+      .entries()
+      .reduce((most, each) => (each[1].length > most[1].length ? each : most));
+    return this.#take(...longest);
+  }
+
+  *[Symbol.iterator](): Iterator<Item> {
+    for (const list of this.#lists.values()) yield* list;
+  }
+
+  #take(tenant: string, list: Item[]): Item | undefined {
+    if (list.length === 1) this.#lists.delete(tenant);
+    this.#length -= 1;
+    return list.shift();
+  }
+}
