@@ -2,14 +2,15 @@
  * Decides which Events are written, and when. A bounded queue without repetitions and a token bucket keep flapping Services
  * from loading the API server. Events inform people; lbd never waits for one, and may lose some.
  *
- * Limits: QUEUE_LIMIT waiting (overflow: the oldest is dropped and counted), RECENT_LIMIT remembered. An equal Event within
- * REPEAT_MS is not written again but counted (events.k8s.io/v1 `series`, updated at most every SERIES_MS). BURST Events at
- * once, then RATE_PER_S.
+ * Limits: QUEUE_LIMIT waiting (overflow: the oldest of the namespace with the most is dropped and counted), RECENT_LIMIT
+ * remembered. An equal Event within REPEAT_MS is not written again but counted (events.k8s.io/v1 `series`, updated at most
+ * every SERIES_MS). BURST Events at once, then RATE_PER_S. Namespaces take turns.
  *
  * The last Event of a Service shows its present state. So "Allocated" after "Released" is written again, but for a flapping
  * Service at most every AGAIN_MS.
  */
 
+import { FairQueue } from '../lib/fair-share.ts';
 import type { Instant } from '../lib/time.ts';
 import { after, earliest, NEVER } from '../lib/time.ts';
 import type { ConfigMapEventNote, EventNote, NodeEventNote } from './types.ts';
@@ -72,7 +73,7 @@ type Latest = { readonly digest: string; readonly note: AnyNote; readonly dueAt:
 
 /** Mutable; only the functions here change it. */
 export type EventQueue = {
-  readonly waiting: EventWrite[];
+  readonly waiting: FairQueue<EventWrite>;
   /** In the order in which they were first offered, so that the oldest is forgotten first. */
   readonly recent: Map<string, Recent>;
   /** The last Event of each Service, by uid. `dueAt`: when to write it again; NEVER if it need not be. At most RECENT_LIMIT. */
@@ -86,7 +87,7 @@ export type EventQueue = {
 
 export function emptyEventQueue(now: Instant): EventQueue {
   return {
-    waiting: [],
+    waiting: new FairQueue(),
     recent: new Map(),
     latest: new Map(),
     dueAt: NEVER,
@@ -177,9 +178,12 @@ export function eventWritten(queue: EventQueue, digest: string, eventName: strin
 }
 
 function enqueue(queue: EventQueue, write: EventWrite): void {
-  queue.waiting.push(write);
+  queue.waiting.push(
+    write.kind === 'create' ? eventNamespace(subjectOf(write.note)) : write.namespace,
+    write,
+  );
   if (queue.waiting.length <= QUEUE_LIMIT) return;
-  const lost = queue.waiting.shift();
+  const lost = queue.waiting.evict();
   queue.dropped++;
   if (lost?.kind === 'create') queue.recent.delete(lost.digest);
 }

@@ -1,3 +1,4 @@
+import { fairOrder, namespaceOf } from '../lib/fair-share.ts';
 import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
 import type { ServiceKey } from './types.ts';
 
@@ -31,7 +32,7 @@ export const FORGIVE_MS = 60_000;
 export const CHECKS_PER_SECOND = 100;
 /** Checks without an answer yet. Overflow: the next ones wait. */
 export const UNDER_WAY_MAX = 16;
-/** Services that are checked. Overflow: the others count as ready. */
+/** Services that are checked. Namespaces share it fairly. Overflow: the others count as ready. */
 export const CHECKED_MAX = 4_096;
 
 export type CheckTarget = {
@@ -73,7 +74,7 @@ export class HealthChecks {
   /** Sets the Services to check from now on. */
   want(targets: Iterable<CheckTarget>, now: Instant): void {
     const wanted = new Set<ServiceKey>();
-    for (const { service, port, isServed } of targets) {
+    for (const { service, port, isServed } of fairOrder(targets, (target) => namespaceOf(target.service))) {
       if (wanted.size >= CHECKED_MAX) break;
       wanted.add(service);
       const known = this.#checks.get(service);
@@ -102,7 +103,10 @@ export class HealthChecks {
     due.sort(
       ([, left], [, right]) => Number(isCalm(left)) - Number(isCalm(right)) || left.askAt - right.askAt,
     );
-    const taken = due.slice(0, UNDER_WAY_MAX - this.#underWay);
+    const taken = fairOrder(due, ([service]) => namespaceOf(service)).slice(
+      0,
+      UNDER_WAY_MAX - this.#underWay,
+    );
     for (const [, check] of taken) check.isUnderWay = true;
     this.#underWay += taken.length;
     this.#roomAt = after(now, (taken.length * 1_000) / CHECKS_PER_SECOND);
@@ -133,6 +137,11 @@ export class HealthChecks {
     for (const [service, { state, reason }] of this.#checks)
       if (state !== 'ready') found.set(service, reason);
     return found;
+  }
+
+  /** The Services for which kube-proxy is ready on this host. */
+  ready(): readonly ServiceKey[] {
+    return [...this.#checks].flatMap(([service, { state }]) => (state === 'ready' ? [service] : []));
   }
 
   /** Services for which kube-proxy answered badly or not at all, with the reason. */

@@ -7,6 +7,7 @@ import { FOREIGN_ANNOTATIONS, HOST_NAME_ANNOTATION } from '../lib/compat.ts';
 import { FAMILY_BITS, familyOf, type Ip, type Prefix, parseIp, parsePrefix, prefixOf } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
 import { CLUSTER_SERVICE } from './cluster-identity.ts';
+import { isIgnoredByKubeProxy } from './proxy-labels.ts';
 import {
   epochMsOf,
   listOf,
@@ -302,7 +303,13 @@ export function endpointSliceItem(raw: unknown, node?: string): Item<EndpointSli
   };
 }
 
+/**
+ * Only what kube-proxy would send traffic to. The API server refuses loopback and link-local endpoints, but does not check them in a slice
+ * of the type FQDN, where an IPv4 address passes as a name.
+ */
 function targetsOf(slice: RawRecord): Pick<EndpointSlice, 'ready' | 'ports'> {
+  const labels = recordOf(recordOf(slice['metadata'])['labels']);
+  if (wordOf(slice['addressType'], IP_FAMILIES) === undefined || isIgnoredByKubeProxy(labels)) return {};
   const ports = portsOf(listOf(slice['ports'], MOST_SLICE_PORTS));
   const ready = listOf(slice['endpoints'], MOST_ENDPOINTS).flatMap((entry) => {
     const { node, ready: isReady } = endpointOf(recordOf(entry));

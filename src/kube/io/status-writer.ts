@@ -1,6 +1,7 @@
 /** Writes addresses and conditions into the status of Services: a bounded number at a time, one at a time for each Service. */
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import { FairQueue } from '../../lib/fair-share.ts';
 import type { Item } from '../objects.ts';
 import { serviceItem } from '../objects.ts';
 import { patchVerdict, type StatusChange, statusPatch } from '../status-patch.ts';
@@ -29,10 +30,10 @@ export class StatusWriter {
   readonly #busy = new Set<ServiceKey>();
   /** Writes of conditions alone that are under way. */
   readonly #conditions = new Map<ServiceKey, Promise<StatusOutcome>>();
-  /** Writes that wait for a free slot, oldest first. Each Service has at most one. */
-  readonly #waiting: (() => void)[] = [];
+  /** Writes that wait for a free slot. Namespaces take turns. Each Service has at most one. */
+  readonly #waiting = new FairQueue<() => void>();
   /** Writes of conditions alone: they come after all addresses that wait. */
-  readonly #behind: (() => void)[] = [];
+  readonly #behind = new FairQueue<() => void>();
   readonly #idle: (() => void)[] = [];
   #running = 0;
   #withIpMode = true;
@@ -61,7 +62,7 @@ export class StatusWriter {
     // Wait for a write of its conditions. If that fails, no newer object comes that would ask for this write again.
     const earlier = this.#conditions.get(key);
     if (earlier !== undefined) await earlier;
-    await this.#enter(this.#waiting);
+    await this.#enter(this.#waiting, service);
     try {
       return await this.#patch(service, change);
     } finally {
@@ -72,7 +73,7 @@ export class StatusWriter {
 
   async #writeConditions(service: Service, change: StatusChange): Promise<StatusOutcome> {
     const { key } = service;
-    await this.#enter(this.#behind);
+    await this.#enter(this.#behind, service);
     try {
       if (this.#busy.has(key) || this.#conditions.has(key)) return 'stale';
       const patch = this.#patch(service, change);
@@ -121,12 +122,12 @@ export class StatusWriter {
     }
   }
 
-  async #enter(queue: (() => void)[]): Promise<void> {
+  async #enter(queue: FairQueue<() => void>, { namespace }: Service): Promise<void> {
     if (this.#running < MOST_AT_ONCE) this.#running++;
-    else await new Promise<void>((resolve) => queue.push(resolve));
+    else await new Promise<void>((resolve) => queue.push(namespace, resolve));
   }
 
-  /** Gives the free slot to the write that has waited longest, addresses first. */
+  /** Gives the free slot to the next write, addresses first. */
   #leave(): void {
     const next = this.#waiting.shift() ?? this.#behind.shift();
     if (next !== undefined) next();

@@ -213,8 +213,12 @@ function onPage<Value>(
   for (const item of page.items) items.set(item.key, item);
   const resourceVersion = state.phase.resourceVersion ?? page.resourceVersion;
   const { continueToken } = page;
-  if (continueToken !== undefined)
-    return listPage({ ...state, phase: { ...state.phase, resourceVersion, continueToken } }, continueToken);
+  if (continueToken !== undefined) {
+    // Pages grow again, or a single large object would make this list and all later ones take a request for each object.
+    const pageLimit = Math.min(2 * state.pageLimit, state.config.pageLimit ?? PAGE_LIMIT);
+    const phase = { ...state.phase, resourceVersion, continueToken };
+    return listPage({ ...state, pageLimit, phase }, continueToken);
+  }
   if (page.isOtherCluster === true && !state.synced) forgetAll(state.store);
   const hadDoubt = state.store.doubted.size > 0;
   // The list contains writes up to its own version. Keep the result of later ones.

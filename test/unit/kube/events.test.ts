@@ -99,6 +99,20 @@ describe('EventQueue', () => {
     assert.equal(queue.waiting.length, QUEUE_LIMIT);
   });
 
+  it('neither drops nor delays the Event of one namespace in a flood from another', () => {
+    const queue = emptyEventQueue(instant(0));
+    const flood = (from: number) => {
+      for (let index = from; index < from + QUEUE_LIMIT; index++)
+        offerEvent(queue, note(`${index}`), instant(0));
+    };
+    flood(0);
+    offerEvent(queue, { ...note('mine'), service: { namespace: 'bank', name: 'api', uid: 'u' } }, instant(0));
+    flood(QUEUE_LIMIT);
+    takeEvent(queue, instant(0));
+    const second = takeEvent(queue, instant(0));
+    assert.equal(second?.kind === 'create' && second.note.note, 'mine');
+  });
+
   it('allows 25 Events at once, then 5 a second', () => {
     const queue = emptyEventQueue(instant(0));
     for (let index = 0; index < 40; index++) offerEvent(queue, note(`${index}`), instant(0));

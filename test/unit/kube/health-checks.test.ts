@@ -152,3 +152,17 @@ test('Services over the limit are not checked, and count as ready', () => {
   const bench = new Bench().want(CHECKED_MAX + 10);
   assert.equal(bench.checks.unready().size, CHECKED_MAX);
 });
+
+test('a namespace with very many Services neither displaces nor delays the check of another', () => {
+  const { checks, now } = new Bench();
+  const many = Array.from({ length: CHECKED_MAX }, (_, index) => `greedy/s${index}` as ServiceKey);
+  const targets = (services: readonly ServiceKey[]) =>
+    services.map((service) => ({ service, port: PORT, isServed: false }));
+  checks.want(targets(many), now);
+  const later = after(now, 1);
+  checks.want(targets([...many, WEB]), later);
+  assert.equal(checks.unready().size, CHECKED_MAX);
+  assert.ok(checks.take(later).some(({ service }) => service === WEB));
+  checks.answered(WEB, PORT, { reason: undefined }, later);
+  assert.deepEqual(checks.ready(), [WEB]);
+});

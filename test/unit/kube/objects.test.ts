@@ -360,3 +360,19 @@ describe('epochMsOf()', () => {
     }
   });
 });
+
+describe('the targets of an EndpointSlice', () => {
+  it('are only those that kube-proxy would use', () => {
+    const readyIn = (addressType: string, labels: object = {}) =>
+      endpointSliceItem({
+        metadata: { namespace: 'shop', name: 'web-1', labels },
+        addressType,
+        ports: [{ port: 80 }],
+        endpoints: [{ addresses: ['10.1.0.1'] }],
+      })?.value?.ready?.length;
+    assert.equal(readyIn('IPv4'), 1);
+    assert.equal(readyIn('FQDN'), undefined);
+    assert.equal(readyIn('IPv4', { 'service.kubernetes.io/headless': '' }), undefined);
+    assert.equal(readyIn('IPv4', { 'service.kubernetes.io/service-proxy-name': 'x' }), undefined);
+  });
+});

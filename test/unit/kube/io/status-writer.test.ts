@@ -103,3 +103,21 @@ test('StatusWriter writes addresses right after the conditions of the same Servi
   assert.equal(await addresses, 'written');
   assert.deepEqual(sent[1], { loadBalancer: { ingress: [{ ip: '192.0.2.10', ipMode: 'VIP' }] } });
 });
+
+test('StatusWriter lets namespaces take turns', async () => {
+  const sent: string[] = [];
+  const client = { request: async ({ path }: { readonly path: string }) => void sent.push(path) };
+  const writer = new StatusWriter(
+    client as unknown as ApiClient,
+    () => true,
+    () => undefined,
+  );
+  const flood = Array.from({ length: 200 }, (_, index) => service(`s${index}`));
+  await Promise.all(
+    [...flood, service('web', { namespace: 'shop' })].map((each) => writer.write(each, { ips: [] })),
+  );
+  assert.equal(
+    sent.findIndex((path) => path.includes('/shop/')),
+    33,
+  );
+});

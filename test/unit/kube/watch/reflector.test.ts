@@ -304,6 +304,17 @@ describe('stepReflector()', () => {
     assert.deepEqual(driver.log, ['kube.request.failed']);
   });
 
+  it('returns to full pages after a large object', () => {
+    const driver = new Driver();
+    for (let round = 0; round < 3; round++) driver.fail(otherFailure('too-large', 'an answer'));
+    const limits = Array.from({ length: 8 }, (_, index) => {
+      driver.page([item(`o${index}`, 5)], 40, 'next');
+      const asked = driver.asked();
+      return asked?.kind === 'list' && asked.limit;
+    });
+    assert.deepEqual(limits, [2, 4, 8, 16, 32, 64, PAGE_LIMIT, PAGE_LIMIT]);
+  });
+
   it('goes on with the same list when a later page is too large', () => {
     const driver = new Driver();
     driver.page([item('a', 5)], 40, 'next');
