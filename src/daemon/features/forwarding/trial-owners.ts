@@ -17,6 +17,8 @@ export type TrialOwner = {
   readonly name: MemberName;
   /** One of its addresses. */
   readonly as: Ip;
+  /** Another one, which takes turns with `as` while trials fail. */
+  readonly spare?: Ip | undefined;
   /** This host's own address there. */
   readonly from: Ip;
   readonly ports: readonly number[];

@@ -2,6 +2,7 @@ import type { AddressPlacement } from '../../../election/ownership/eligibility.t
 import type { MemberName, SegmentKey } from '../../../election/types.ts';
 import { hashText } from '../../../election/wire/rank.ts';
 import type { IfIndex } from '../../../iface/types.ts';
+import { beyondDistinct } from '../../../lib/fair-share.ts';
 import { compareIps, familyOf, type Ip } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
 import { trialPorts } from '../forwarding/trial-ports.ts';
@@ -10,6 +11,7 @@ import type { SearchedAddress, SearchOrder, SearchRules } from './nft/search-tab
 import type { HostShares, SpreadPortEntry, SpreadRules, TrialPort } from './nft/spread-table.ts';
 import type { SpreadPort } from './spread-ports.ts';
 import { isEbpfProxy, type SpreadTag } from './tags.ts';
+import type { TrialVip } from './trial-vips.ts';
 
 /**
  * Which host serves which connections to the addresses that hosts serve together, as rules for the kernel. The owner of an address needs to
@@ -32,11 +34,13 @@ export type PlainNode = BucketHost & {
  */
 export type SpreadObstacle = Exclude<SpreadTag, 'able'>;
 
-/** For the trials of other hosts. */
-type FirstAddress = Pick<SpreadAddress, 'ip' | 'nic' | 'hosts' | 'ports'>;
+/** A VIP of this host at which other hosts run their trials. */
+type TrialTarget = Pick<SpreadAddress, 'nic' | 'hosts'> & Pick<TrialVip, 'ip' | 'takenPorts'>;
 
 export type SpreadAddress = {
   readonly ip: Ip;
+  /** Whose share of the limits it uses (`tenantOf()`). */
+  readonly tenant: string;
   readonly ports: readonly SpreadPort[];
   readonly owner: MemberName;
   /** With `nodes`, only hosts with an endpoint serve it, so its hosts can be others than those of the next address. */
@@ -116,31 +120,64 @@ export type SpreadPlan = { readonly spread: SpreadRules; readonly search: Search
 
 /** Limit of different sets of hosts to search, for the kernel's sake. Beyond it, all hosts of the subnet are searched. */
 const ORDERS_MAX = 32;
-/** Limit of different sets of hosts for the addresses of one owner. */
+/** Limit of different sets of hosts for the VIPs of one owner in one IP family. */
 const SETS_MAX = 64;
 
 /**
- * Beyond that limit, the owner serves an address alone, or gives all its connections to one host if it cannot serve any. The lowest addresses
- * keep their sharers, so all hosts find the same.
+ * Beyond that limit, the owner serves a VIP alone, or gives all its connections to one host if it cannot serve any. Tenants share the limit
+ * fairly. Within a tenant the lowest VIPs keep their hosts, so all hosts find the same.
  */
 export function limitSets(all: readonly SpreadAddress[], limit = SETS_MAX): readonly SpreadAddress[] {
   const local = all.filter(({ place, spreadHosts }) => place.nodes !== undefined && spreadHosts.size > 1);
-  if (local.length <= limit) return all;
-  const setsOf = new Map<MemberName, Set<string>>();
-  const limited = new Map<Ip, SpreadAddress>();
-  for (const address of local.sort((left, right) => compareIps(left.ip, right.ip))) {
+  const byOwner = Map.groupBy(local, ({ owner, ip }) => `${owner} ${familyOf(ip)}`).values();
+  const limited = new Set(byOwner.flatMap((own) => beyondSets(own, limit, ({ spreadHosts }) => spreadHosts)));
+  if (limited.size === 0) return all;
+  return all.map((address) => {
+    if (!limited.has(address)) return address;
     const { ip, owner, spreadHosts, obstacles } = address;
-    const names = [...spreadHosts].sort();
-    const sets = setsOf.get(owner) ?? new Set();
-    setsOf.set(owner, sets);
-    if (sets.size < limit || sets.has(names.join())) sets.add(names.join());
-    else {
-      const at = hashText(ip) % names.length;
-      const left = obstacles.get(owner) === 'no-node' ? names.slice(at, at + 1) : [];
-      limited.set(ip, { ...address, spreadHosts: new Set(left), isLimited: true });
-    }
-  }
-  return limited.size === 0 ? all : all.map((address) => limited.get(address.ip) ?? address);
+    const left = obstacles.get(owner) === 'no-node' ? oneOf(spreadHosts, ip) : new Set<MemberName>();
+    return { ...address, spreadHosts: left, isLimited: true };
+  });
+}
+
+/**
+ * Limits what only this host's tables have to hold: the sets of hosts to search, and the sets that it prepares for VIPs of other owners.
+ * Beyond the second limit, one host gets the VIP's connections from a failover until the next plan.
+ */
+export function limitRules(all: readonly SpreadAddress[], self: MemberName): readonly SpreadAddress[] {
+  const fewer = all.filter(({ searched, hosts }) => searched.length < hosts.length);
+  const searchAll = beyondSets(fewer, ORDERS_MAX, ({ searched }) => searched.map(({ name }) => name));
+  const prepared = all.filter((address) => {
+    const { isHere, place, owner, spreadHosts } = address;
+    const isCounted = owner === self && spreadHosts.size > 0;
+    return isHere && place.nodes !== undefined && !isCounted && targetsOf(address).size > 1;
+  });
+  const toOneHost = beyondSets(prepared, SETS_MAX, targetsOf);
+  if (searchAll.size + toOneHost.size === 0) return all;
+  return all.map((address) => ({
+    ...address,
+    ...(searchAll.has(address) && { searched: address.hosts }),
+    ...(toOneHost.has(address) && { spreadHosts: oneOf(targetsOf(address), address.ip) }),
+  }));
+}
+
+function beyondSets(
+  addresses: readonly SpreadAddress[],
+  limit: number,
+  hostsOf: (address: SpreadAddress) => Iterable<MemberName>,
+): ReadonlySet<SpreadAddress> {
+  if (addresses.length <= limit) return new Set();
+  return beyondDistinct(
+    addresses.toSorted((left, right) => compareIps(left.ip, right.ip)),
+    limit,
+    ({ tenant }) => tenant,
+    (address) => `${address.subnet} ${[...hostsOf(address)].sort()}`,
+  );
+}
+
+function oneOf(hosts: ReadonlySet<MemberName>, ip: Ip): ReadonlySet<MemberName> {
+  const at = hashText(ip) % hosts.size;
+  return new Set([...hosts].sort().slice(at, at + 1));
 }
 
 /**
@@ -151,7 +188,7 @@ export function limitSets(all: readonly SpreadAddress[], limit = SETS_MAX): read
 export const VISITED_MAX = 8;
 const SEARCH_SEED = 0;
 
-/** Makes one plan: `add()` each address, then `finish()`. */
+/** Makes one plan: `add()` each address of `limitRules()`, then `finish()`. */
 export class SpreadPlanner {
   /** Few addresses have hosts of their own. */
   readonly shares: Interned<HostShares>;
@@ -160,8 +197,6 @@ export class SpreadPlanner {
   readonly #searched: SearchedAddress[] = [];
   readonly #nics = new Map<IfIndex, string>();
   readonly #macs = new Set<Mac>();
-  /** The lowest address of this host in each subnet. */
-  readonly #firsts = new Map<SegmentKey, FirstAddress>();
 
   /** `before`: the last planner, which has computed most of the same. */
   constructor(before?: SpreadPlanner) {
@@ -170,23 +205,19 @@ export class SpreadPlanner {
   }
 
   add(address: SpreadAddress): void {
-    const { ip, nic, subnet, hosts, searched } = address;
+    const { ip, nic, hosts, searched } = address;
     const family = familyOf(ip);
     const keyOf = (some: readonly BucketHost[]): string => `${family} ${nic.ifIndex} ${namesOf(some)}`;
     const by = address.ports.every((port) => port.by === 'client') ? 'client' : 'connection';
     // While no other host has had a share, the last owner has all connections: the table `lbd` passes packets on to it.
     if (searched.some((host) => host.ip !== undefined && host.search !== 'never')) {
       const areMany = hosts.length > VISITED_MAX;
-      const orderOf = (some: readonly NearHost[]) =>
-        this.orders.indexOf(keyOf(some), () => ({ family, areMany, ...searchOf(some) }));
-      const order = orderOf(this.orders.hasRoomFor(keyOf(searched), ORDERS_MAX) ? searched : hosts);
+      const order = this.orders.indexOf(keyOf(searched), () => ({ family, areMany, ...searchOf(searched) }));
       this.#searched.push({ ip, ifIndex: nic.ifIndex, by, order, lone: loneHostOf(address) });
     }
     for (const { ip: other, mac } of hosts) if (other !== undefined) this.#macs.add(mac);
     if (!address.isHere) return;
     for (const { mac } of address.nodes) if (mac !== undefined) this.#macs.add(mac);
-    const first = this.#firsts.get(subnet);
-    if (first === undefined || compareIps(ip, first.ip) < 0) this.#firsts.set(subnet, address);
     this.#nics.set(nic.ifIndex, nic.name);
     const spreadHosts = bucketHostsOf({ ...address, spreadHosts: targetsOf(address) });
     if (spreadHosts.every((host) => host.ip === undefined)) return;
@@ -199,7 +230,8 @@ export class SpreadPlanner {
   }
 
   /** `seed`: the same on all hosts. */
-  finish(seed: number): SpreadPlan {
+  finish(seed: number, trials: readonly TrialTarget[] = []): SpreadPlan {
+    for (const { nic } of trials) this.#nics.set(nic.ifIndex, nic.name);
     return {
       spread: {
         seed,
@@ -207,7 +239,7 @@ export class SpreadPlanner {
         macs: [...this.#macs].sort(),
         shares: this.shares.values,
         ports: this.#ports,
-        trials: this.#firsts.values().flatMap(trialsAt).toArray(),
+        trials: trials.flatMap(trialsAt),
       },
       search: {
         orders: this.orders.values.map(({ areMany, ...order }) => ({
@@ -247,9 +279,10 @@ function loneHostOf({ hosts, loneHost, owner }: SpreadAddress): Ip | undefined {
     : undefined;
 }
 
-function trialsAt({ ip, nic, hosts, ports: ofServices }: FirstAddress): readonly TrialPort[] {
+function trialsAt({ ip, nic, hosts, takenPorts }: TrialTarget): readonly TrialPort[] {
   const ports = trialPorts(hosts.map(({ name }) => name));
-  const isFree = (port: number): boolean => !ofServices.some((one) => one.port === port);
+  const taken = new Set(takenPorts);
+  const isFree = (port: number): boolean => !taken.has(port);
   return hosts.flatMap(({ name, ip: host }) =>
     host === undefined
       ? []
@@ -271,10 +304,6 @@ class Interned<Value> {
 
   get values(): readonly Value[] {
     return [...this.#values.values()];
-  }
-
-  hasRoomFor(key: string, limit: number): boolean {
-    return this.#indexes.size < limit || this.#indexes.has(key);
   }
 
   indexOf(key: string, make: () => Value): number {

@@ -1,11 +1,14 @@
 import type { Config } from '../../../config/types.ts';
 import { requestedSpread } from '../../../ipam/requests.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
-import { formatRange, type Ip, rangeContains } from '../../../lib/ip.ts';
+import { beyondLimit, tenantOf } from '../../../lib/fair-share.ts';
+import { compareIps, formatRange, type Ip, rangeContains } from '../../../lib/ip.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import type { PlannedAddress } from '../../decide/address-plan.ts';
+import { isTrialPort } from '../forwarding/trial-ports.ts';
 import type { SpreadTerms } from './tags.ts';
-import type { SpreadRefusal } from './words.ts';
+import type { TrialVip } from './trial-vips.ts';
+import { PORTS_MAX, SERVICE_PORTS_MAX, type SpreadRefusal } from './words.ts';
 
 /** A port of a local address whose connections hosts serve together. */
 export type SpreadPort = {
@@ -39,16 +42,48 @@ export function spreadPorts(
   config: SpreadConfig,
 ): ReadonlyMap<Ip, readonly SpreadPort[]> {
   const found = new Map<Ip, readonly SpreadPort[]>();
-  for (const [ip, users] of askedToSpread(addresses, services, config))
-    if (!hasProxyMode(users, ip)) found.set(ip, portsOf(users));
+  for (const { ip, users, refusal } of requests(addresses, services, config))
+    if (refusal === undefined) found.set(ip, portsOf(users));
+  for (const [ip, port] of staticPorts(addresses, config))
+    found.set(ip, [{ protocol: IPPROTO_TCP, port, by: 'connection' }]);
+  return found;
+}
+
+/** The VIPs at which hosts may run trials. Released versions know no limit of ports, so they also use VIPs that exceed it. */
+export function trialVips(
+  addresses: Addresses,
+  services: ReadonlyMap<ServiceKey, Service>,
+  config: SpreadConfig,
+): ReadonlyMap<Ip, TrialVip> {
+  const found = new Map<Ip, TrialVip>();
+  for (const { ip, keys, users, refusal } of askedToSpread(addresses, services, config))
+    if (refusal !== 'proxy-mode' && refusal !== 'forbidden')
+      found.set(ip, { ip, tenant: tenantOf(keys), takenPorts: users.flatMap(trialPortsOf) });
+  for (const [ip, port] of staticPorts(addresses, config))
+    found.set(ip, { ip, tenant: '', takenPorts: [port].filter(isTrialPort) });
+  return found;
+}
+
+/** A Service can have tens of thousands of ports. */
+const knownTrialPorts = new WeakMap<Service, readonly number[]>();
+
+function trialPortsOf(service: Service): readonly number[] {
+  const taken =
+    knownTrialPorts.get(service) ??
+    service.ports
+      .filter(({ protocol, port }) => protocol === 'TCP' && isTrialPort(port))
+      .map(({ port }) => port);
+  knownTrialPorts.set(service, taken);
+  return taken;
+}
+
+function* staticPorts(addresses: Addresses, config: SpreadConfig): Iterable<readonly [Ip, number]> {
   const statics = new Map(spreadStatics(config).flatMap(({ ips, port }) => ips.map((ip) => [ip, port])));
-  if (statics.size === 0) return found;
+  if (statics.size === 0) return;
   for (const { ip, kind } of addresses) {
     const port = statics.get(ip);
-    if (port !== undefined && kind === 'local')
-      found.set(ip, [{ protocol: IPPROTO_TCP, port, by: 'connection' }]);
+    if (port !== undefined && kind === 'local') yield [ip, port];
   }
-  return found;
 }
 
 /** The local addresses that hosts are to serve together and cannot. Pure. */
@@ -58,8 +93,8 @@ export function spreadRefusals(
   config: SpreadConfig & Pick<Config, 'gossip'>,
 ): ReadonlyMap<Ip, SpreadRefusal> {
   const found = new Map<Ip, SpreadRefusal>();
-  for (const [ip, users] of askedToSpread(addresses, services, config))
-    if (hasProxyMode(users, ip)) found.set(ip, 'proxy-mode');
+  for (const { ip, refusal } of requests(addresses, services, config))
+    if (refusal !== undefined) found.set(ip, refusal);
     else if (config.gossip === undefined) found.set(ip, 'no-gossip');
   return found;
 }
@@ -102,29 +137,53 @@ export function spreadTerms(config: SpreadConfig & Pick<Config, 'gossip'>): {
   );
   const { excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady } = config.gossip ?? {};
   const excluded = [excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady].join();
+  // Empty by default: released versions must compute the same text.
+  const forbidden = config.local.forbidsSpreadAnnotation ? ' forbidden' : '';
   const ofStatics = spreadStatics(config).map(({ name, port }) => `${name} ${port}`);
   return {
     services: {
-      settings: `${config.local.spread === true} ${ofPools.sort().join()} ${excluded}`,
+      settings: `${config.local.spread === true} ${ofPools.sort().join()} ${excluded}${forbidden}`,
       needsNode: true,
     },
     statics: { settings: `[[address]] ${ofStatics.sort().join()}`, needsNode: false },
   };
 }
 
+/** A layer 2 VIP whose Services ask for spread. */
+type Request = {
+  readonly ip: Ip;
+  readonly keys: readonly string[];
+  readonly users: readonly Service[];
+  readonly refusal: SpreadRefusal | undefined;
+};
+
+/** Applies `PORTS_MAX`. Within a namespace the lowest VIPs come first, so all hosts find the same. */
+function requests(
+  addresses: Addresses,
+  services: ReadonlyMap<ServiceKey, Service>,
+  config: SpreadConfig,
+): readonly Request[] {
+  const all = [...askedToSpread(addresses, services, config)];
+  const granted = all.filter(({ refusal }) => refusal === undefined);
+  const portCount = ({ users }: Request) => users.reduce((sum, { ports }) => sum + ports.length, 0);
+  if (granted.reduce((sum, request) => sum + portCount(request), 0) <= PORTS_MAX) return all;
+  granted.sort((left, right) => compareIps(left.ip, right.ip));
+  const refused = beyondLimit(granted, PORTS_MAX, ({ keys }) => tenantOf(keys), portCount);
+  return all.map((request) => (refused.has(request) ? { ...request, refusal: 'ports-exhausted' } : request));
+}
+
 function* askedToSpread(
   addresses: Addresses,
   services: ReadonlyMap<ServiceKey, Service>,
   config: Pick<Config, 'local' | 'pools'>,
-): Iterable<readonly [Ip, readonly Service[]]> {
+): Iterable<Request> {
   for (const { ip, kind, services: keys } of addresses) {
     if (kind !== 'local') continue;
     // Each plan asks for all addresses, and most are not spread.
     const first = services.get(keys[0] as ServiceKey);
-    if (first !== undefined && !isSpread(first, ip, config)) continue;
+    if (first !== undefined && !asksForSpread(first, ip, config)) continue;
     const users = keys.flatMap((key) => services.get(key as ServiceKey) ?? []);
-    // Someone else's word counts for the whole address: its packets have one way.
-    if (users.length > 0 && users.every((user) => isSpread(user, ip, config))) yield [ip, users];
+    if (allAsk(users, ip, config)) yield { ip, keys, users, refusal: refusalOf(users, ip, config) };
   }
 }
 
@@ -134,8 +193,22 @@ export function isSpreadAddress(
   users: readonly Service[],
   config: Pick<Config, 'local' | 'pools'>,
 ): boolean {
-  // Someone else's word counts for the whole address: its packets have one way.
-  return users.length > 0 && users.every((user) => isSpread(user, ip, config)) && !hasProxyMode(users, ip);
+  return allAsk(users, ip, config) && refusalOf(users, ip, config) === undefined;
+}
+
+/** Services that share a VIP have to agree, because its packets take one path. */
+function allAsk(users: readonly Service[], ip: Ip, config: Pick<Config, 'local' | 'pools'>): boolean {
+  return users.length > 0 && users.every((user) => asksForSpread(user, ip, config));
+}
+
+function refusalOf(
+  users: readonly Service[],
+  ip: Ip,
+  config: Pick<Config, 'local' | 'pools'>,
+): SpreadRefusal | undefined {
+  if (config.local.forbidsSpreadAnnotation && !isSpreadByDefault(ip, config)) return 'forbidden';
+  if (hasProxyMode(users, ip)) return 'proxy-mode';
+  return users.some(({ ports }) => ports.length > SERVICE_PORTS_MAX) ? 'too-many-ports' : undefined;
 }
 
 /** kube-proxy has no rule for such an address, so no other host could serve it. */
@@ -143,9 +216,11 @@ function hasProxyMode(users: readonly Service[], ip: Ip): boolean {
   return users.some(({ ingress }) => ingress.some((entry) => entry.ip === ip && entry.ipMode === 'Proxy'));
 }
 
-function isSpread(service: Service, ip: Ip, { local, pools }: Pick<Config, 'local' | 'pools'>): boolean {
-  const requested = requestedSpread(service);
-  if (requested !== undefined) return requested;
+function asksForSpread(service: Service, ip: Ip, config: Pick<Config, 'local' | 'pools'>): boolean {
+  return requestedSpread(service) ?? isSpreadByDefault(ip, config);
+}
+
+function isSpreadByDefault(ip: Ip, { local, pools }: Pick<Config, 'local' | 'pools'>): boolean {
   // Few pools have a word on it, and there are thousands of addresses.
   const pool = pools.find(
     ({ rules, ranges }) => rules?.spread !== undefined && ranges.some((range) => rangeContains(range, ip)),
@@ -156,12 +231,16 @@ function isSpread(service: Service, ip: Ip, { local, pools }: Pick<Config, 'loca
 function portsOf(users: readonly Service[]): readonly SpreadPort[] {
   // For all Services of an address, because a host that looks for a connection does not know its Service.
   const isSticky = users.some((user) => user.isSticky);
-  return users.flatMap(({ ports }) =>
-    ports.flatMap(({ protocol: name, port, nodePort }) => {
+  // Each port once: the kernel refuses a whole table for a key with two values.
+  const found = new Map<number, SpreadPort>();
+  for (const { ports } of users)
+    for (const { protocol: name, port, nodePort } of ports) {
       const protocol = PROTOCOLS[name];
-      if (protocol === undefined) return [];
+      if (protocol === undefined) continue;
+      const key = (protocol << 16) | port;
       const by = isSticky || protocol !== IPPROTO_TCP ? 'client' : 'connection';
-      return [{ protocol, port, by, ...(nodePort === undefined ? {} : { nodePort }) }];
-    }),
-  );
+      if (!found.has(key))
+        found.set(key, { protocol, port, by, ...(nodePort === undefined ? {} : { nodePort }) });
+    }
+  return [...found.values()];
 }

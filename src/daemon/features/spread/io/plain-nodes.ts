@@ -1,6 +1,7 @@
 import type { MemberName } from '../../../../election/types.ts';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
 import type { WireClaim } from '../../../../iface/wire/wire-claims.ts';
+import { isIgnoredByKubeProxy } from '../../../../kube/proxy-labels.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import type { Ip, Prefix } from '../../../../lib/ip.ts';
 import type { Instant } from '../../../../lib/time.ts';
@@ -62,8 +63,8 @@ export class PlainNodes {
 
   /** kube-proxy opens the port of such a Service on every node, when it has written its first rules. */
   #findHealthPort(): number {
-    for (const { healthCheckNodePort } of this.#options.services().values())
-      if (healthCheckNodePort !== undefined) return healthCheckNodePort;
+    for (const { healthCheckNodePort, labels } of this.#options.services().values())
+      if (healthCheckNodePort !== undefined && !isIgnoredByKubeProxy(labels)) return healthCheckNodePort;
     return KUBE_PROXY_HEALTH_PORT;
   }
 

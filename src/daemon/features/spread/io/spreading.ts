@@ -8,7 +8,8 @@ import { type HostView, selectNic } from '../../../../iface/host/nic-selection.t
 import type { Observed, ObservedChanges } from '../../../../iface/host/observed.ts';
 import { ownAddress } from '../../../../iface/host/own-address.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
-import { compareIps, type Ip, type Prefix, prefixContains } from '../../../../lib/ip.ts';
+import { fairOrder } from '../../../../lib/fair-share.ts';
+import { type Ip, type Prefix, prefixContains } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
@@ -31,6 +32,7 @@ import { NearHosts, type Neighbour } from '../near-hosts.ts';
 import type { SpreadAddressEntry } from '../nft/spread-table.ts';
 import { nodePortsOf } from '../node-ports.ts';
 import {
+  limitRules,
   limitSets,
   type PlainNode,
   type SpreadAddress,
@@ -45,9 +47,11 @@ import {
   spreadPorts,
   spreadRefusals,
   spreadTerms,
+  trialVips,
 } from '../spread-ports.ts';
 import { serversOf } from '../static-servers.ts';
 import { isEbpfProxy, type SearchRole, type SpreadState, type SpreadTerms } from '../tags.ts';
+import { chooseTrialVips, type TrialVip } from '../trial-vips.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from '../words.ts';
 import type { EndpointRecord } from './endpoint-record.ts';
 import { COUNT_EVERY_S, PassedByHost } from './passed-by-host.ts';
@@ -73,6 +77,16 @@ const AGAIN_MS = 60_000;
 const ADDRESSES_AT_ONCE = 250;
 /** In each subnet. One of them may die together with a node without lbd. */
 const WITNESSES = 2;
+/** Limit of remembered VIPs that are no longer spread. Overflow: lbd forgets those that no Service has. */
+const FORMER_MAX = 10_000;
+
+type Remembered = Pick<SpreadAddress, 'ports' | 'tenant'> & { readonly until: Instant };
+
+/** The VIPs at which hosts try one owner in one subnet. */
+type Tried = Pick<SpreadAddress, 'nic' | 'hosts'> & {
+  readonly owner: MemberName;
+  readonly vips: readonly TrialVip[];
+};
 
 export type SpreadingOptions = {
   readonly config: Config;
@@ -134,7 +148,7 @@ export class Spreading implements Part {
   #refused: ReadonlyMap<Ip, SpreadRefusal> = new Map();
   #said: ReadonlySet<SpreadRefusal> = new Set();
   /** The addresses that hosts served together within a day. */
-  readonly #once = new Map<Ip, { readonly ports: readonly SpreadPort[]; readonly until: Instant }>();
+  readonly #once = new Map<Ip, Remembered>();
   /** Until when this host shares out the addresses that it has or had. */
   readonly #until = new Map<Ip, Instant>();
   readonly #trials: Trials;
@@ -324,10 +338,11 @@ export class Spreading implements Part {
     this.#advertise();
     if (!election.ownership.inspect().settling.isSettled) return this.#timer.set(after(now(), RECHECK_MS));
     this.#ports = spreadPorts(this.#plan.addresses, services(), this.#config);
+    const vips = trialVips(this.#plan.addresses, services(), this.#config);
     this.#proxy = this.#options.proxy();
     this.#say();
     this.#advertise();
-    this.#remember(now());
+    this.#remember(vips, now());
     if (this.#once.size === 0) {
       this.#trials.update(new Map());
       kept.useAlso('spread', new Set());
@@ -363,8 +378,8 @@ export class Spreading implements Part {
     const yieldingNodes =
       (endpointsSynced ? undefined : endpoints.known?.yielding) ?? new Map<string, string>();
     const found: SpreadAddress[] = [];
-    for (const [index, [ip, { ports }]] of [...this.#once].entries()) {
-      const address = this.#address(ip, ports, election, near, {
+    for (const [index, [ip, remembered]] of [...this.#once].entries()) {
+      const address = this.#address(ip, remembered, election, near, {
         isUnlisted: unlisted.has(ip),
         yieldingNodes,
       });
@@ -373,7 +388,12 @@ export class Spreading implements Part {
     }
     if (endpointsSynced) {
       const { wanted } = this.#plan;
-      const bound = [...this.#ports.keys()].filter((ip) => localPolicy.has(ip));
+      // The record drops the last ones when it is full.
+      const bound = fairOrder(
+        this.#ports.keys().filter((ip) => localPolicy.has(ip)),
+        (ip) => vips.get(ip)?.tenant ?? '',
+        (ip) => (wanted.addresses.get(ip)?.nodes?.size ?? 0) + 1,
+      );
       endpoints.learn({
         endpoints: new Map(bound.map((ip) => [ip, wanted.addresses.get(ip)?.nodes])),
         yielding: yieldingSpreadHosts(wanted),
@@ -381,16 +401,22 @@ export class Spreading implements Part {
     }
     const spreadAddresses = new Map<Ip, SpreadAddress>();
     const planner = new SpreadPlanner(this.#planner);
-    for (const [index, address] of limitSets(found).entries()) {
-      if (this.#ports.has(address.ip)) spreadAddresses.set(address.ip, address);
+    const limited = limitSets(found);
+    for (const address of limited) if (this.#ports.has(address.ip)) spreadAddresses.set(address.ip, address);
+    for (const [index, address] of limitRules(limited, this.#self).entries()) {
       planner.add(address);
       if (index % ADDRESSES_AT_ONCE === 0) await nextTurn();
     }
     this.#planner = planner;
     this.#spreadAddresses = spreadAddresses;
     const refusal = await this.#serve();
-    this.#trials.update(this.#proxy === undefined ? this.#owners(election, near) : new Map());
-    const { spread, search: wanted } = planner.finish(seed());
+    const tried = this.#tried(vips, election, near);
+    this.#trials.update(this.#proxy === undefined ? this.#owners(tried, near) : new Map());
+    const own = [...tried.values()].filter(({ owner }) => owner === this.#self);
+    const targets = own.flatMap(({ nic, hosts, vips: chosen }) =>
+      chosen.map((vip) => ({ ...vip, nic, hosts })),
+    );
+    const { spread, search: wanted } = planner.finish(seed(), targets);
     // Where the firewall drops a search, a reset is better than a connection that hangs.
     const search = { ...wanted, addresses: wanted.addresses.filter(({ ip }) => kept.mayForward(ip)) };
     const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), spreadAddresses.values());
@@ -423,10 +449,16 @@ export class Spreading implements Part {
   }
 
   /** When one host serves an address alone again, connections to it are still on others. */
-  #remember(now: Instant): void {
-    for (const [ip, ports] of this.#ports) this.#once.set(ip, { ports, until: after(now, KEPT_MS) });
-    for (const [ip, { until }] of this.#once) {
-      if (until > now) continue;
+  #remember(vips: ReadonlyMap<Ip, TrialVip>, now: Instant): void {
+    for (const [ip, ports] of this.#ports)
+      this.#once.set(ip, { ports, tenant: vips.get(ip)?.tenant ?? '', until: after(now, KEPT_MS) });
+    for (const [ip, known] of this.#once) {
+      const { ports, until } = known;
+      // A search only needs to know whether some port goes by connection.
+      if (ports.length > 1 && !this.#ports.has(ip))
+        this.#once.set(ip, { ...known, ports: ports.filter(({ by }) => by === 'connection').slice(0, 1) });
+      const isFull = this.#once.size > this.#ports.size + FORMER_MAX;
+      if (until > now && !(isFull && this.#plan?.wanted.addresses.has(ip) === false)) continue;
       this.#once.delete(ip);
       this.#former.forget(ip);
     }
@@ -441,21 +473,37 @@ export class Spreading implements Part {
     this.#options.announce();
   }
 
+  /** By subnet and owner, this host included. */
+  #tried(vips: ReadonlyMap<Ip, TrialVip>, election: Election, near: NearHosts): ReadonlyMap<string, Tried> {
+    const host = this.#options.host();
+    const claims = election.ownership.claims();
+    const subnetOf = (ip: Ip) => {
+      const selection = selectNic(ip, host);
+      return selection.kind === 'nic' ? segmentKey(selection.subnet) : undefined;
+    };
+    const groups = Map.groupBy(
+      vips.values(),
+      ({ ip }) => `${this.#spreadAddresses.get(ip)?.subnet ?? subnetOf(ip)} ${claims.get(ip)?.owner}`,
+    );
+    const tried = new Map<string, Tried>();
+    for (const [key, group] of groups) {
+      const ip = group[0]?.ip;
+      const [owner, selection] = ip === undefined ? [] : [claims.get(ip)?.owner, selectNic(ip, host)];
+      if (owner === undefined || selection?.kind !== 'nic') continue;
+      const hosts = near.in(selection.subnet);
+      tried.set(key, { owner, nic: selection.nic, hosts, vips: chooseTrialVips(group, hosts.length) });
+    }
+    return tried;
+  }
+
   /** The other owners of shared addresses, by subnet, each with what a trial needs. */
-  #owners(election: Election, near: NearHosts): ReadonlyMap<string, TrialOwner> {
+  #owners(tried: ReadonlyMap<string, Tried>, near: NearHosts): ReadonlyMap<string, TrialOwner> {
     const host = this.#options.host();
     const self = this.#self;
-    const claims = election.ownership.claims();
-    const firsts = new Map<string, { readonly name: MemberName; readonly as: Ip }>();
-    for (const [as, { subnet }] of this.#spreadAddresses) {
-      const name = claims.get(as)?.owner;
-      if (name === undefined || name === self) continue;
-      const key = `${subnet} ${name}`;
-      const first = firsts.get(key);
-      if (first === undefined || compareIps(as, first.as) < 0) firsts.set(key, { name, as });
-    }
     const owners = new Map<string, TrialOwner>();
-    for (const [key, { name, as }] of firsts) {
+    for (const [key, { owner: name, vips }] of tried) {
+      const [as, spare] = vips.map(({ ip }) => ip);
+      if (as === undefined || name === self) continue;
       const selection = selectNic(as, host);
       const from = selection.kind === 'nic' ? ownAddress(host, selection.nic, as) : undefined;
       if (selection.kind !== 'nic' || from === undefined) continue;
@@ -467,14 +515,21 @@ export class Spreading implements Part {
       const members = hosts.flatMap(({ ip, name: other, port, runs }) =>
         ip === undefined || other === name || !runs ? [] : [{ ip, port }],
       );
-      owners.set(key, { name, as, from, ports, thirds: thirdsIn(selection.subnet, members, host.gateways) });
+      owners.set(key, {
+        name,
+        as,
+        spare,
+        from,
+        ports,
+        thirds: thirdsIn(selection.subnet, members, host.gateways),
+      });
     }
     return owners;
   }
 
   #address(
     ip: Ip,
-    ports: readonly SpreadPort[],
+    { ports, tenant }: Remembered,
     election: Election,
     near: NearHosts,
     { isUnlisted, yieldingNodes }: Pick<SpreadAddress, 'yieldingNodes'> & { readonly isUnlisted: boolean },
@@ -510,6 +565,7 @@ export class Spreading implements Part {
     const { ifIndex, name } = selection.nic;
     return {
       ip,
+      tenant,
       ports,
       owner,
       place,

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   bucketHostsOf,
+  limitRules,
   limitSets,
   type PlainNode,
   type SpreadAddress,
@@ -29,6 +30,7 @@ function address(subnet: number, last: number, more: Partial<SpreadAddress> = {}
   }));
   return {
     ip: `10.0.${subnet}.${last}` as Ip,
+    tenant: 'shop',
     owner: 'h1' as MemberName,
     place: { nodes: undefined } as AddressPlacement,
     yieldingNodes: new Map(),
@@ -53,10 +55,14 @@ function planOf(...addresses: readonly SpreadAddress[]) {
   return planner.finish(7);
 }
 
-test('other hosts can try the lowest address of each subnet, also where one NIC has several', () => {
-  const { spread } = planOf(address(1, 30), address(1, 20), address(2, 40));
-  const tried = new Set(spread.trials.map(({ ip, host }) => `${ip} by ${host}`));
-  assert.deepEqual(tried, new Set(['10.0.1.20 by 10.0.1.2', '10.0.2.40 by 10.0.2.2']));
+test('the owner forwards the trial ports that no Service uses, also at a VIP that it serves alone', () => {
+  const { ip, nic, hosts } = address(1, 20);
+  const { spread } = new SpreadPlanner().finish(7, [{ ip, nic, hosts, takenPorts: [61_008, 61_015] }]);
+  assert.deepEqual(spread.nics, [nic]);
+  assert.deepEqual(
+    spread.trials.map((trial) => `${trial.ip}:${trial.port} to ${trial.host}`),
+    [9, 10, 11, 12, 13, 14].map((port) => `10.0.1.20:${61_000 + port} to 10.0.1.2`),
+  );
 });
 
 test('an address that one host serves alone is searched for connections, and not shared out', () => {
@@ -151,4 +157,34 @@ test('limitSets() leaves the lowest addresses of each owner their hosts; one hos
   const sizes = limitSets(all, 2).map(({ ip, spreadHosts }) => `${ip.slice(-2)}: ${spreadHosts.size}`);
   assert.deepEqual(sizes, ['13: 0', '11: 2', '12: 2', '14: 2', '15: 1', '21: 2', '22: 2', '23: 1']);
   assert.equal(limitSets(all, 9), all);
+});
+
+/** 100 VIPs of `greedy` and then one of `shop`, each with its own set of hosts. */
+function crowded(more: Partial<SpreadAddress> = {}): readonly SpreadAddress[] {
+  const [self = assert.fail(), other = assert.fail()] = address(1, 1).hosts;
+  const others = Array.from({ length: 101 }, (_, index) => ({ ...other, name: `n${index}` as MemberName }));
+  return others.map((host, index) =>
+    address(1, 10 + index, {
+      tenant: index < 100 ? 'greedy' : 'shop',
+      place: { nodes: new Set() as ReadonlySet<string> } as AddressPlacement,
+      hosts: [self, ...others],
+      searched: [self, host],
+      spreadHosts: new Set([self.name, host.name]),
+      ...more,
+    }),
+  );
+}
+
+test('one namespace cannot use up the sets of hosts, nor those to search', () => {
+  const all = crowded();
+  const limited = limitRules(limitSets(all), 'h1' as MemberName);
+  assert.deepEqual(limited.at(-1), all.at(-1));
+  assert.equal(limited.filter(({ isLimited }) => !isLimited).length, 64);
+  assert.equal(limited.filter(({ searched }) => searched.length === 2).length, 32);
+});
+
+test('a host prepares a limited number of sets for the VIPs of all other owners together', () => {
+  const all = crowded().map((each, index) => ({ ...each, owner: `n${index}` as MemberName }));
+  const sizes = limitRules(limitSets(all), 'h1' as MemberName).map(({ spreadHosts }) => spreadHosts.size);
+  assert.deepEqual(sizes, [...Array(63).fill(2), ...Array(37).fill(1), 2]);
 });

@@ -2,10 +2,13 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Config } from '../../../../../src/config/types.ts';
 import {
+  isSpreadAddress,
   spreadPorts,
   spreadRefusals,
   spreadTerms,
+  trialVips,
 } from '../../../../../src/daemon/features/spread/spread-ports.ts';
+import { PORTS_MAX, SERVICE_PORTS_MAX } from '../../../../../src/daemon/features/spread/words.ts';
 import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import { type Ip, parseRange } from '../../../../../src/lib/ip.ts';
 
@@ -49,7 +52,8 @@ test('the annotation counts before the pool, and the pool before [local]', () =>
 test('Services that share an address have to agree', () => {
   const no = service({ annotations: { 'lbd.io/spread': 'false' } });
   assert.equal(found(config(true), service(), no), undefined);
-  assert.equal(found(config(true), service(), service())?.length, 4);
+  const other = service({ ports: [{ protocol: 'TCP', port: 443 }] });
+  assert.equal(found(config(true), service(), other)?.length, 3);
 });
 
 test('an address with ipMode Proxy stays with its owner, and so does one on a host without gossip', () => {
@@ -96,4 +100,94 @@ test('hosts that exclude other Nodes do not share the connections of Services: e
   assert.deepEqual(one, same);
   assert.notDeepEqual(one?.services, other?.services);
   assert.deepEqual(one?.statics, other?.statics, 'an [[address]] needs no Node');
+});
+
+test('a port that two Services of a VIP name enters the tables once', () => {
+  const [one, other] = [30_001, 30_002].map((nodePort) =>
+    service({ ports: [{ protocol: 'TCP', port: 80, nodePort }] }),
+  );
+  assert.deepEqual(found(config(true), one ?? assert.fail(), other ?? assert.fail()), [
+    { protocol: 6, port: 80, by: 'connection', nodePort: 30_001 },
+  ]);
+});
+
+function withPorts(length: number): Service {
+  return service({ ports: Array.from({ length }, (_, index) => ({ protocol: 'TCP', port: index + 1 })) });
+}
+
+/** Each Service has its own VIP, from 10.0.0.200 on. */
+function cluster(
+  settings: Pick<Config, 'local' | 'pools'>,
+  services: readonly (readonly [string, Service])[],
+) {
+  const addresses = services.map(([key], index) => ({
+    ip: `10.0.0.${200 + index}` as Ip,
+    kind: 'local' as const,
+    services: [key],
+  }));
+  return [
+    addresses,
+    new Map(services) as Map<ServiceKey, Service>,
+    { ...settings, gossip: {} } as Config,
+  ] as const;
+}
+
+test('a Service with too many ports is not spread, and released hosts can still run trials at its VIP', () => {
+  const [large, fitting] = [withPorts(SERVICE_PORTS_MAX + 1), withPorts(SERVICE_PORTS_MAX)];
+  const facts = cluster(config(true), [
+    ['a/large', large],
+    ['a/fitting', fitting],
+  ]);
+  assert.deepEqual([...spreadRefusals(...facts)], [[IP, 'too-many-ports']]);
+  assert.deepEqual([...spreadPorts(...facts).keys()], ['10.0.0.201']);
+  assert.deepEqual(
+    [large, fitting].map((one) => isSpreadAddress(IP, [one], config(true))),
+    [false, true],
+  );
+  assert.ok(trialVips(...facts).has(IP));
+});
+
+test('many Services of one namespace get only the ports that other namespaces leave', () => {
+  const large = withPorts(SERVICE_PORTS_MAX);
+  const greedy = Array.from(
+    { length: PORTS_MAX / SERVICE_PORTS_MAX },
+    (_, index) => [`greedy/s${index}`, large] as const,
+  );
+  assert.equal(spreadRefusals(...cluster(config(true), greedy)).size, 0);
+  const [addresses, ...rest] = cluster(config(true), [...greedy, ['shop/web', large]]);
+  for (const order of [addresses, addresses.toReversed()]) {
+    assert.deepEqual([...spreadRefusals(order, ...rest)], [['10.0.0.215', 'ports-exhausted']]);
+    assert.equal([...spreadPorts(order, ...rest).values()].flat().length, PORTS_MAX);
+  }
+});
+
+test('where the annotation is forbidden, it can only turn spread off', () => {
+  const annotated = (spread: string) => service({ annotations: { 'lbd.io/spread': spread } });
+  const forbidding = ({ local, pools }: Pick<Config, 'local' | 'pools'>) => ({
+    local: { ...local, forbidsSpreadAnnotation: true as const },
+    pools,
+  });
+  for (const settings of [config(false), config(true, false)].map(forbidding)) {
+    const facts = cluster(settings, [['a/web', annotated('true')]]);
+    assert.deepEqual([...spreadRefusals(...facts)], [[IP, 'forbidden']]);
+    assert.deepEqual([spreadPorts(...facts).size, trialVips(...facts).size], [0, 0]);
+    assert.equal(isSpreadAddress(IP, [annotated('true')], settings), false);
+  }
+  assert.ok(found(forbidding(config(false, true)), annotated('true')));
+  assert.equal(found(forbidding(config(true)), annotated('false')), undefined);
+  const [allowed, forbidden] = [config(true), forbidding(config(true))].map(
+    (settings) => spreadTerms(settings as Config).services.settings,
+  );
+  assert.equal(allowed, 'true  ,,', 'the text of released versions');
+  assert.notEqual(forbidden, allowed);
+});
+
+test('only TCP ports of a Service are in the way of trials', () => {
+  const ports = [
+    { protocol: 'UDP', port: 61_000 },
+    { protocol: 'TCP', port: 61_001 },
+    { protocol: 'TCP', port: 80 },
+  ];
+  const vips = trialVips(...cluster(config(true), [['a/turn', service({ ports })]]));
+  assert.deepEqual(vips.get(IP), { ip: IP, tenant: 'a', takenPorts: [61_001] });
 });

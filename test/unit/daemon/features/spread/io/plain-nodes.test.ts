@@ -7,6 +7,7 @@ import type { Ip } from '../../../../../../src/lib/ip.ts';
 import { bootTimeMs } from '../../../../../../src/sys/clock.ts';
 import { TIMEOUT_MS } from '../../../../../support/wait.ts';
 import { macOf, metaOf, SUBNET } from '../../../../election/ownership-cluster.ts';
+import { service } from '../../../../ipam/fixtures.ts';
 
 const [SELF, NODE, WITH_LBD] = [0, 1, 2].map((index) => metaOf(index).endpoint.ip) as [Ip, Ip, Ip];
 const NIC = { ifIndex: 2 as IfIndex, name: 'eth0', mac: macOf(0), up: true, subnets: [SUBNET] };
@@ -56,4 +57,31 @@ test('the only node without lbd is out when it dies, because a node with lbd sti
   } finally {
     nodes.close();
   }
+});
+
+test('nodes are not asked at the health check port of a Service that kube-proxy ignores', {
+  timeout: TIMEOUT_MS,
+}, async () => {
+  const services = [
+    service('proxy', {
+      healthCheckNodePort: 30_001,
+      labels: { 'service.kubernetes.io/service-proxy-name': 'x' },
+    }),
+    service('headless', { healthCheckNodePort: 30_002, labels: { 'service.kubernetes.io/headless': '' } }),
+    service('web', { healthCheckNodePort: 30_003 }),
+  ];
+  const asked = Promise.withResolvers<number>();
+  const nodes = new PlainNodes({
+    host: () => HOST,
+    known: () => [{ name: 'n1', ips: [NODE], isExcluded: false, isLast: false }],
+    send: () => nodes.heard({ ip: NODE, mac: macOf(1), kind: 'has' }),
+    services: () => new Map(services.map((each) => [each.key, each])),
+    connect: async (_, port) => void asked.resolve(port),
+    onChange: () => {},
+    now: bootTimeMs,
+  });
+  nodes.update(true, []);
+  const port = await asked.promise;
+  nodes.close();
+  assert.equal(port, 30_003);
 });
