@@ -1,16 +1,19 @@
+import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../kube/types.ts';
+import { fairOrder } from '../../../lib/fair-share.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, parseIp } from '../../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 
 /** Decides for which ports of which VIPs lbd chooses the pod instead of kube-proxy, and among which pods. */
 
-/** Limits of the table. Overflow: the largest Services stay with kube-proxy, so that one tenant cannot displace the others. */
+/** Limits of the table. Namespaces share them fairly. Overflow: the largest Services of a namespace stay with kube-proxy. */
 export const TARGETS_MAX = 32_768;
 export const RULES_MAX = 256;
+/** The same for combinations of VIP, port and pod on dead nodes, whose flows lbd looks for. */
+export const DEAD_MAX = 32_768;
 
 const PROTOCOLS: Readonly<Record<string, number>> = { TCP: IPPROTO_TCP, UDP: IPPROTO_UDP };
-const PROXY_NAME_LABEL = 'service.kubernetes.io/service-proxy-name';
 
 type Pod = { readonly ip: Ip; readonly node: NodeName };
 
@@ -57,7 +60,7 @@ export type ClusterView = {
 export function exemptionOf(service: Service): 'local' | 'affinity' | 'other-proxy' | undefined {
   if (service.externalTrafficPolicy === 'Local') return 'local';
   if (service.isSticky) return 'affinity';
-  return service.labels?.[PROXY_NAME_LABEL] === undefined ? undefined : 'other-proxy';
+  return isIgnoredByKubeProxy(service.labels) ? 'other-proxy' : undefined;
 }
 
 /** The Services with ready pods on the `missed` nodes, and those of the nodes that have such pods. */
@@ -89,37 +92,100 @@ export function* findCandidates(
   return { candidates: [...candidates], nodes };
 }
 
+/** What the redirects of one Service need of each limit. */
+type Demand = {
+  readonly service: Service;
+  readonly nodes: readonly NodeName[];
+  readonly redirects: readonly Redirect[];
+  readonly targets: number;
+  readonly dead: number;
+  /** The number of rules in each chain. Other Services may have the same chains. */
+  readonly chains: ReadonlyMap<string, number>;
+};
+
 export function* planRedirects(
   candidates: readonly Candidate[],
-  dead: ReadonlySet<NodeName>,
+  deadNodes: ReadonlySet<NodeName>,
 ): Steps<RedirectPlan> {
   const outcomes = new Map<ServiceKey, Outcome>();
-  const wanted = [];
+  const demands: Demand[] = [];
+  const taken = new Set<string>();
   for (const candidate of candidates) {
-    const { nodes, redirects } = yield* redirectsOf(candidate, dead);
-    const size = redirects.reduce((sum, redirect) => sum + targetCount(redirect), 0);
-    const { key } = candidate.service;
-    if (redirects.length > 0) wanted.push({ key, nodes, redirects, size });
-    else if (nodes.length > 0) outcomes.set(key, { nodes, obstacle: 'no-other-pods' });
+    const { service } = candidate;
+    const { nodes, redirects } = yield* redirectsOf(candidate, deadNodes);
+    const demand = yield* demandOf(service, nodes, redirects);
+    if (shareOf(demand, new Set()) > 1) outcomes.set(service.key, { nodes, obstacle: 'too-large' });
+    else if (redirects.length > 0) demands.push(demand);
+    else if (nodes.length > 0) outcomes.set(service.key, { nodes, obstacle: 'no-other-pods' });
   }
   const accepted: Redirect[] = [];
   const chains = new Set<string>();
-  let [targets, rules] = [0, 0];
-  const ruleCount = ({ redirects }: { readonly redirects: readonly Redirect[] }) =>
-    redirects[0]?.sources?.length ?? 1;
-  wanted.sort((left, right) => left.size * ruleCount(left) - right.size * ruleCount(right));
-  yield* eachInSteps(wanted, ({ key, nodes, redirects, size }) => {
-    const added = new Map(redirects.map((redirect) => [chainKey(redirect), redirect.sources?.length ?? 1]));
-    for (const chain of added.keys()) if (chains.has(chain)) added.delete(chain);
-    const addedRules = added.values().reduce((sum, count) => sum + count, 0);
-    const fits = targets + size <= TARGETS_MAX && rules + addedRules <= RULES_MAX;
-    outcomes.set(key, fits ? { nodes } : { nodes, obstacle: 'too-large' });
+  const used = { targets: 0, dead: 0, rules: 0 };
+  yield* eachInSteps(inFairOrder(demands), (demand) => {
+    const { service, nodes, redirects } = demand;
+    const targets = used.targets + demand.targets;
+    const dead = used.dead + demand.dead;
+    const rules = used.rules + newRules(demand, chains);
+    const fits = targets <= TARGETS_MAX && dead <= DEAD_MAX && rules <= RULES_MAX;
+    outcomes.set(service.key, fits ? { nodes } : { nodes, obstacle: 'too-large' });
     if (!fits) return;
-    [targets, rules] = [targets + size, rules + addedRules];
-    for (const chain of added.keys()) chains.add(chain);
-    accepted.push(...redirects);
+    Object.assign(used, { targets, dead, rules });
+    for (const chain of demand.chains.keys()) chains.add(chain);
+    for (const redirect of redirects) {
+      // Services on one VIP may name the same port. The kernel refuses the whole table for a key with two values.
+      const key = `${redirect.vip} ${redirect.protocol} ${redirect.port}`;
+      if (!taken.has(key)) accepted.push(redirect);
+      taken.add(key);
+    }
   });
   return { redirects: accepted, outcomes };
+}
+
+function* demandOf(
+  service: Service,
+  nodes: readonly NodeName[],
+  redirects: readonly Redirect[],
+): Steps<Demand> {
+  const chains = new Map<string, number>();
+  let [targets, dead] = [0, 0];
+  yield* eachInSteps(redirects, (redirect) => {
+    targets += targetCount(redirect);
+    dead += redirect.dead.reduce((sum, pods) => sum + pods.length, 0);
+    chains.set(chainKey(redirect), redirect.sources?.length ?? 1);
+  });
+  return { service, nodes, redirects, targets, dead, chains };
+}
+
+/** Within a namespace, the smallest first. A namespace pays once for each chain. */
+function inFairOrder(demands: readonly Demand[]): readonly Demand[] {
+  const none = new Set<string>();
+  const sized = demands.map((demand) => ({ demand, size: shareOf(demand, none) }));
+  const sorted = sized.sort((left, right) => left.size - right.size).map(({ demand }) => demand);
+  const paid = new Map<string, Set<string>>();
+  return fairOrder(
+    sorted,
+    ({ service }) => service.namespace,
+    (demand) => {
+      const chains = paid.get(demand.service.namespace) ?? new Set();
+      paid.set(demand.service.namespace, chains);
+      const share = shareOf(demand, chains);
+      for (const chain of demand.chains.keys()) chains.add(chain);
+      return share;
+    },
+  );
+}
+
+/** The largest fraction of any limit that the Service needs, if the `present` chains exist already. */
+function shareOf(demand: Demand, present: ReadonlySet<string>): number {
+  return Math.max(
+    demand.targets / TARGETS_MAX,
+    demand.dead / DEAD_MAX,
+    newRules(demand, present) / RULES_MAX,
+  );
+}
+
+function newRules({ chains }: Demand, present: ReadonlySet<string>): number {
+  return chains.entries().reduce((sum, [chain, rules]) => sum + (present.has(chain) ? 0 : rules), 0);
 }
 
 export function targetCount({ targets }: Redirect): number {
@@ -128,8 +194,14 @@ export function targetCount({ targets }: Redirect): number {
 
 /** Redirects with the same key share their rules. */
 export function chainKey(redirect: Redirect): string {
-  return `${familyOf(redirect.vip)} ${targetCount(redirect)} ${redirect.sources?.map(formatPrefix)}`;
+  const { vip, sources } = redirect;
+  if (sources !== undefined && !sourceTexts.has(sources))
+    sourceTexts.set(sources, sources.map(formatPrefix).join());
+  return `${familyOf(vip)} ${targetCount(redirect)} ${sources && sourceTexts.get(sources)}`;
 }
+
+/** All ports of a VIP have the same list, which may be long. */
+const sourceTexts = new WeakMap<readonly Prefix[], string>();
 
 function* redirectsOf(
   { service, vips, slices }: Candidate,

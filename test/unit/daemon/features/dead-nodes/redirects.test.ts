@@ -1,12 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
+  DEAD_MAX,
   findCandidates,
   planRedirects,
   RULES_MAX,
   TARGETS_MAX,
 } from '../../../../../src/daemon/features/dead-nodes/redirects.ts';
-import type { EndpointSlice, NodeName, Service } from '../../../../../src/kube/types.ts';
+import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import { formatPrefix, type Ip } from '../../../../../src/lib/ip.ts';
 import { resultOf } from '../../../../../src/lib/steps.ts';
 import { PODS, service, slice, VIP } from './cluster-view.ts';
@@ -116,4 +117,45 @@ test('at the limit of rules, the Service with the most source ranges is left out
     'default/large': 'too-large',
     'default/web': undefined,
   });
+});
+
+function podsOn(node: string, length: number): Record<string, string> {
+  return Object.fromEntries(
+    Array.from({ length }, (_, index) => [`10.2.${index >> 8}.${index & 255}`, node]),
+  );
+}
+
+test('many small Services of one namespace do not displace a larger one of another', () => {
+  const greedy = Array.from({ length: RULES_MAX }, (_, index) => {
+    const key = `greedy/s${index}` as ServiceKey;
+    const spec = { loadBalancerSourceRanges: [`10.3.0.${index}/32`], ports: [{ port: 1_000 + index }] };
+    return [
+      { ...service('any', spec), namespace: 'greedy', key },
+      { ...slice('any', PODS), service: key },
+    ] as const;
+  });
+  const web = service('web', { loadBalancerSourceRanges: ['10.4.0.0/16', '10.5.0.0/16'] });
+  const { obstacles } = plan(
+    [...greedy.map(([one]) => one), web],
+    [...greedy.map(([, one]) => one), slice('web', PODS)],
+  );
+  const left = Object.keys(obstacles).filter((key) => obstacles[key] === 'too-large');
+  assert.deepEqual(left, ['greedy/s254', 'greedy/s255']);
+});
+
+test('pods on dead nodes count against a limit, too', () => {
+  const ports = Array.from({ length: 64 }, (_, index) => ({ name: `p${index}`, port: 1_000 + index }));
+  const obstacleWith = (count: number) =>
+    plan(
+      [service('web', { ports })],
+      [slice('web', { ...podsOn('dead', count), '10.1.0.1': 'alive' }, ports)],
+    ).obstacles['default/web'];
+  assert.deepEqual([DEAD_MAX / 64, DEAD_MAX / 64 + 1].map(obstacleWith), [undefined, 'too-large']);
+});
+
+test('a port that two Services of a VIP name is redirected once', () => {
+  assert.equal(
+    plan([service('one'), service('two')], [slice('one', PODS), slice('two', PODS)]).redirects.length,
+    1,
+  );
 });
