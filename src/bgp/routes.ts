@@ -26,7 +26,7 @@ export type RoutedAddress = {
   readonly endpointsHere: number | undefined;
   /** Whether any host has a usable endpoint; undefined when lbd does not know. */
   readonly hasEndpoints: boolean | undefined;
-  /** When the oldest of the Services was created, ms since 1970. */
+  /** Its rank when a router has no room for all routes, lowest first. In ms since 1970: see `RoutedAddresses`. */
   readonly createdAt: number;
 };
 
@@ -39,7 +39,7 @@ export type AdvertisableRoute = {
   readonly services: readonly string[];
   /** `endpointsHere` of its address; undefined for a route with several addresses. */
   readonly endpoints: number | undefined;
-  /** The creation time of the oldest Service under the route. */
+  /** The lowest `createdAt` of the addresses under the route. */
   readonly createdAt: number;
   /** Why lbd announces it to no router; undefined when it does. */
   readonly obstacle: string | undefined;
@@ -101,7 +101,7 @@ function toRoute(first: RoutedAddress, group: readonly RoutedAddress[]): Adverti
     isLocal,
     services: isAlone ? first.services : [...new Set(group.flatMap(({ services }) => services))],
     endpoints: isAlone ? first.endpointsHere : undefined,
-    createdAt: Math.min(...group.map(({ createdAt }) => createdAt)),
+    createdAt: group.reduce((least, { createdAt }) => Math.min(least, createdAt), first.createdAt),
     obstacle: obstacles.includes(undefined) ? undefined : obstacles[0],
     note: isAlone || pool === undefined ? undefined : `aggregate of pool ${pool}`,
   };

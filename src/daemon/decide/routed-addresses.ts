@@ -1,6 +1,7 @@
 import type { RoutedAddress } from '../../bgp/routes.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
+import { namespaceOf } from '../../lib/fair-share.ts';
 import { familyOf, type Ip, isSamePrefix } from '../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import { type EndpointsOf, hasEndpoints } from '../facts/endpoint-counts.ts';
@@ -22,6 +23,9 @@ export type RoutingFacts = {
   readonly isLeaving: boolean;
 };
 
+/** The rank of an address whose Services are not known. */
+const UNRANKED = Number.MAX_SAFE_INTEGER;
+
 const ROUTED: Comparison<RoutedAddress> = {
   ip: isSame,
   services: isSameList,
@@ -35,10 +39,17 @@ const ROUTED: Comparison<RoutedAddress> = {
   createdAt: isSame,
 };
 
-/** Keeps the result for each address until its facts change: there are thousands, and few change at a time. */
+/**
+ * Keeps the result for each address until its facts change: there are thousands, and few change at a time.
+ *
+ * It also ranks the routes for routers with `max_prefixes`: those of [[address]] first, then by the age of their Services. A route that appears
+ * later ranks after all that exist, so an old Service cannot displace others by adding VIPs or by leaving an aggregate (safety rule 14).
+ */
 export class RoutedAddresses {
   readonly #known = new Map<Ip, Known>();
   #all: readonly RoutedAddress[] = [];
+  /** A rank after those of all routes of the last reading. */
+  #nextRank = 0;
 
   /** Reads all facts of the addresses, in steps. */
   *read(facts: RoutingFacts): Steps<Reading> {
@@ -46,6 +57,8 @@ export class RoutedAddresses {
     yield* eachInSteps(facts.addresses, (address) => {
       if (isAdvertised(address, facts)) reading.push(this.#routed(address, facts));
     });
+    for (const { routed } of reading)
+      if (routed.createdAt < UNRANKED) this.#nextRank = Math.max(this.#nextRank, routed.createdAt + 1);
     if (reading.length < this.#known.size) {
       const present = new Set(reading.map(({ address }) => address.ip));
       for (const ip of this.#known.keys()) if (!present.has(ip)) this.#known.delete(ip);
@@ -83,9 +96,11 @@ export class RoutedAddresses {
     ];
     const before = this.#known.get(ip);
     if (before !== undefined && others.length === 0 && isSameList(before.from, from)) return before;
-    const now = routedAddress(address, facts);
+    const isNew = before === undefined || hasLeftAggregate(before.address, address, facts);
+    const leastRank = isNew ? this.#nextRank : before.leastRank;
+    const now = routedAddress(address, facts, leastRank);
     const routed = before !== undefined && isEqual(before.routed, now, ROUTED) ? before.routed : now;
-    const known = { address, isLeaving: facts.isLeaving, from, routed };
+    const known = { address, isLeaving: facts.isLeaving, leastRank, from, routed };
     this.#known.set(ip, known);
     return known;
   }
@@ -95,6 +110,7 @@ export class RoutedAddresses {
 type Known = {
   readonly address: PlannedAddress;
   readonly isLeaving: boolean;
+  readonly leastRank: number;
   readonly from: readonly unknown[];
   readonly routed: RoutedAddress;
 };
@@ -106,7 +122,13 @@ function isAdvertised({ kind }: PlannedAddress, { advertisesLocal }: RoutingFact
   return kind === 'virtual' || advertisesLocal;
 }
 
-function routedAddress(address: PlannedAddress, facts: RoutingFacts): RoutedAddress {
+/** By a change of its own Services, not of the configuration. */
+function hasLeftAggregate(before: PlannedAddress, now: PlannedAddress, { services }: RoutingFacts): boolean {
+  const isLocal = (key: string) => services.get(key as ServiceKey)?.externalTrafficPolicy === 'Local';
+  return now.route.length > before.route.length && now.services.some(isLocal);
+}
+
+function routedAddress(address: PlannedAddress, facts: RoutingFacts, leastRank: number): RoutedAddress {
   const { ip, kind, route } = address;
   const keys = address.services as readonly ServiceKey[];
   const services = keys.flatMap((key) => facts.services.get(key) ?? []);
@@ -114,6 +136,8 @@ function routedAddress(address: PlannedAddress, facts: RoutingFacts): RoutedAddr
   const { endpointsOf } = facts;
   const countOf = ({ key }: Service) => endpointsOf?.(key, familyOf(ip)) ?? { here: 0, anywhere: 0 };
   const isKnown = endpointsOf !== undefined && services.length > 0;
+  const isStatic = keys.some((key) => namespaceOf(key) === '');
+  const oldest = services.reduce((first, { createdAt }) => Math.min(first, createdAt), UNRANKED);
   return {
     ip,
     services: address.services,
@@ -125,7 +149,7 @@ function routedAddress(address: PlannedAddress, facts: RoutingFacts): RoutedAddr
     endpointsHere:
       isKnown && bound.length > 0 ? bound.reduce((sum, one) => sum + countOf(one).here, 0) : undefined,
     hasEndpoints: hasEndpoints(address, facts),
-    createdAt: Math.min(Number.MAX_SAFE_INTEGER, ...services.map(({ createdAt }) => createdAt)),
+    createdAt: isStatic ? 0 : Math.max(leastRank, oldest),
   };
 }
 

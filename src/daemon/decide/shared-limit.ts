@@ -2,13 +2,14 @@ import { WANTED_LIMIT } from '../../election/ownership/claims.ts';
 import type { Wanted } from '../../election/types.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
+import { fairOrder, tenantOf } from '../../lib/fair-share.ts';
 import { compareIps, type Ip } from '../../lib/ip.ts';
 import { unservedStatus } from '../words/unserved-status.ts';
 
 /**
  * Limits the local addresses that the hosts with gossip share out. Beyond the limit their tables of claims would differ, and
- * an address could have two owners. The addresses of the oldest Services stay, which is the same choice on every host and
- * after every restart. No host announces the others, and status says so. Pure.
+ * an address could have two owners. Namespaces share the limit fairly, and within each the oldest Services come first. That is
+ * the same choice on every host and after every restart. No host announces the others, and status says so. Pure.
  */
 export function limitShared(
   local: readonly DesiredAddress[],
@@ -26,13 +27,18 @@ export function limitShared(
   const since = new Map<Ip, number>(
     local.map((address) => [address.ip, isStatic(address) ? 0 : oldestUser(address, services)]),
   );
-  const sorted = local.toSorted(
+  const byAge = local.toSorted(
     (left, right) => ageOf(since, left) - ageOf(since, right) || compareIps(left.ip, right.ip),
+  );
+  const sorted = fairOrder(
+    byAge,
+    (address) => (isStatic(address) ? '' : tenantOf(address.services)),
+    (address) => (isStatic(address) ? 0 : address.services.length === 0 ? limit : 1),
   );
   const refused = sorted.slice(limit);
   const addresses = new Map(wanted.addresses);
   for (const { ip } of refused) addresses.delete(ip);
-  const reason = `lbd shares out at most ${limit} local addresses among its hosts, those of older Services first`;
+  const reason = `lbd shares out at most ${limit} local addresses among its hosts: a fair share for each namespace, those of older Services first`;
   return {
     local: sorted.slice(0, limit),
     wanted: { ...wanted, addresses },

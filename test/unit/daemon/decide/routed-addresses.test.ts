@@ -4,7 +4,7 @@ import { advertisableRoutes } from '../../../../src/bgp/routes.ts';
 import type { PlannedAddress } from '../../../../src/daemon/decide/address-plan.ts';
 import { RoutedAddresses, type RoutingFacts } from '../../../../src/daemon/decide/routed-addresses.ts';
 import type { Service } from '../../../../src/kube/types.ts';
-import { formatPrefix, type Ip } from '../../../../src/lib/ip.ts';
+import { formatPrefix, type Ip, prefixOf } from '../../../../src/lib/ip.ts';
 import { resultOf } from '../../../../src/lib/steps.ts';
 import { prefix } from '../../iface/virtual-kernel.ts';
 import { service } from '../../ipam/fixtures.ts';
@@ -136,4 +136,49 @@ test('RoutedAddresses keeps the objects of what has not changed, and finds every
     assert.deepEqual(now, readAll(new RoutedAddresses(), { ...before, ...change }));
     if (change.endpointsOf !== undefined || !('endpointsOf' in change)) assert.equal(now.at(-1), then.at(-1));
   }
+});
+
+test('for max_prefixes, an [[address]] ranks first, and a route that an old Service adds ranks last', () => {
+  const routed = new RoutedAddresses();
+  const ranked = (
+    policy: Service['externalTrafficPolicy'],
+    ...vips: readonly (readonly [last: number, user: string, length?: number])[]
+  ) => {
+    const services = [
+      service('old', { createdAt: 10, externalTrafficPolicy: policy }),
+      service('new', { createdAt: 20 }),
+    ];
+    const addresses = readAll(routed, {
+      addresses: vips.map(([last, user, length = 32]) => {
+        const ip = `203.0.113.${last}` as Ip;
+        return {
+          ip,
+          services: [user],
+          kind: 'virtual',
+          route: prefixOf(ip, length),
+          standing: 'here',
+          reason: undefined,
+        };
+      }),
+      services: new Map(services.map((each) => [each.key, each])),
+      endpointsOf: () => ({ here: 1, anywhere: 1 }),
+      isHeld: () => true,
+      poolOf: () => 'public',
+      advertisesLocal: false,
+      isLeaving: false,
+    });
+    return addresses
+      .toSorted((left, right) => left.createdAt - right.createdAt)
+      .map(({ ip }) => Number(ip.split('.').at(-1)));
+  };
+  const others = [
+    [101, 'default/new'],
+    [102, 'api'],
+  ] as const;
+  assert.deepEqual(ranked('Cluster', ...others, [1, 'default/old', 26]), [102, 1, 101]);
+  assert.deepEqual(
+    ranked('Cluster', [2, 'default/old'], [1, 'default/old', 26], ...others),
+    [102, 1, 101, 2],
+  );
+  assert.deepEqual(ranked('Local', [2, 'default/old'], [1, 'default/old'], ...others), [102, 101, 2, 1]);
 });

@@ -48,7 +48,7 @@ test('limitShared() keeps the addresses of the oldest Services, in whatever orde
         address(index),
         'unserved',
         [`a/${index}`],
-        'lbd shares out at most 3 local addresses among its hosts, those of older Services first',
+        'lbd shares out at most 3 local addresses among its hosts: a fair share for each namespace, those of older Services first',
       ]),
     );
   }
@@ -73,4 +73,15 @@ test('limitShared() dates a shared address by its oldest Service, and drops addr
 
 test('WANTED_LIMIT leaves room in the claim table for addresses that no Service has any more', () => {
   assert.ok(WANTED_LIMIT <= 0.8 * CLAIM_LIMIT);
+});
+
+test('limitShared() does not let the older Services of one namespace displace those of another', () => {
+  const { local, wanted, services } = cluster([1, 2, 3]);
+  const newest = { ip: address(9), services: ['b/web'] };
+  services.set('b/web' as ServiceKey, { createdAt: 9 });
+  const { unserved } = limitShared([...local, newest], wanted, services, 3);
+  assert.deepEqual(
+    unserved.map(({ ip }) => ip),
+    [address(2)],
+  );
 });
