@@ -63,6 +63,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       announceIntervalMs: durationMs(local.announce_interval),
       keepConnections: local.keep_connections,
       ...present({ spread: local.spread || undefined }),
+      ...present({ forbidsSpreadAnnotation: !local.allow_spread_annotation || undefined }),
     },
     interfaces: document.interface.map((table) => ({
       name: table.name,

@@ -283,6 +283,13 @@ function localKeys() {
           'The owner of an address passes its connections on to all hosts that can serve them, and these answer the clients directly. Set it on every host. [[pool]] spread and the annotation lbd.io/spread say otherwise for some addresses.',
         ),
       ),
+    allow_spread_annotation: z
+      ._default(z.boolean(), true)
+      .check(
+        z.describe(
+          'Whether a Service may turn spread on for itself with the annotation lbd.io/spread. It may always turn it off. Set it on every host.',
+        ),
+      ),
   };
 }
 

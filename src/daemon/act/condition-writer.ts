@@ -7,6 +7,7 @@ import {
   type Service,
   type ServiceKey,
 } from '../../kube/types.ts';
+import { fairOrder } from '../../lib/fair-share.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { after, doublingPauseMs, earliest, type Instant, instant, NEVER } from '../../lib/time.ts';
 import { inTurns } from '../../sys/in-turns.ts';
@@ -162,7 +163,7 @@ export class ConditionWriter {
       });
     }
     if (this.#isClosed) return;
-    this.#due = due.reverse();
+    this.#due = fairOrder(due, ({ service }) => service.namespace).reverse();
     this.#scheduleAt(next);
     this.#writeNext();
   }

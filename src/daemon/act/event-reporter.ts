@@ -5,6 +5,7 @@ import type { DesiredAddress } from '../../iface/types.ts';
 import type { Allocation } from '../../ipam/types.ts';
 import { QUEUE_LIMIT } from '../../kube/events.ts';
 import { type EventNote, isReleased, type Service, type ServiceKey } from '../../kube/types.ts';
+import { beyondLimit } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Steps } from '../../lib/steps.ts';
 import type { UnservedService } from '../decide/wanted.ts';
@@ -94,7 +95,13 @@ class LastingEvents {
     }
     this.#known = known;
     this.#unwritten = this.#unwritten.filter(([key, { note }]) => known.get(key) === note);
-    this.skipped += this.#unwritten.splice(0, this.#unwritten.length - QUEUE_LIMIT).length;
+    const dropped = beyondLimit(
+      this.#unwritten.toReversed(),
+      QUEUE_LIMIT,
+      ([, note]) => note.service.namespace,
+    );
+    this.#unwritten = this.#unwritten.filter((each) => !dropped.has(each));
+    this.skipped += dropped.size;
     for (let next = this.#unwritten.shift(); next !== undefined; next = this.#unwritten.shift()) {
       write(next[1]);
       yield;

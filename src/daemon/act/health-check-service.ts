@@ -8,6 +8,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
+import { limitUnready } from '../decide/unready-limit.ts';
 import type { WantedForServices } from '../decide/wanted.ts';
 import { listed } from '../words/problem.ts';
 
@@ -59,12 +60,11 @@ export class HealthCheckService {
     const held = new Set(isNew ? heldOf(this.#options.addresses()) : []);
     this.#checks.want(targetsOf(users, services, held), bootTimeMs());
     this.#known = new Set(users.keys());
-    const unready = new Map<Ip, string>();
-    for (const [service, reason] of this.#checks.unready()) {
-      for (const ip of users.get(service) ?? []) {
-        unready.set(ip, refusalText(service, reason));
-      }
-    }
+    const vips = [...this.#checks.unready()].flatMap(([service, reason]) =>
+      (users.get(service) ?? []).map((ip) => ({ ip, service, reason })),
+    );
+    const refused = limitUnready(vips, this.#checks.ready());
+    const unready = new Map(refused.map(({ ip, service, reason }) => [ip, refusalText(service, reason)]));
     return { ...wanted, unready };
   }
 

@@ -18,8 +18,8 @@ import { KEEPALIVE_MS } from './credentials/agents.ts';
 import type { Connection, Credentials } from './credentials/credentials.ts';
 
 export const LARGEST_BODY_BYTES = 32 * 1_024 * 1_024;
-/** etcd stores objects of up to 1.5 MiB; escapes make their JSON larger. */
-export const LONGEST_LINE_BYTES = 8 * 1_024 * 1_024;
+/** etcd stores objects of up to 1.5 MiB; escapes make their JSON up to six times as large. */
+export const LONGEST_LINE_BYTES = 10 * 1_024 * 1_024;
 const DEFAULT_TIMEOUT_MS = 10_000;
 /** To parse a longer body takes a millisecond or more. */
 const LONG_BODY_BYTES = 32 * 1_024;

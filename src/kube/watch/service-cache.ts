@@ -3,7 +3,7 @@
  * the same Services as before (safety rule 7).
  */
 
-import { fairOrder } from '../../lib/fair-order.ts';
+import { fairOrder } from '../../lib/fair-share.ts';
 import { formatPrefix } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import type { Steps } from '../../lib/steps.ts';

@@ -16,7 +16,7 @@ import type {
 } from '../../../ipam/register/types.ts';
 import type { ServiceKey } from '../../../kube/types.ts';
 import { errorText, LbdError } from '../../../lib/errors.ts';
-import { fairOrder } from '../../../lib/fair-order.ts';
+import { fairOrder } from '../../../lib/fair-share.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, doublingPauseMs, type Instant } from '../../../lib/time.ts';

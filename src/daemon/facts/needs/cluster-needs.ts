@@ -5,7 +5,7 @@ import type { NeededAddress } from '../../../ipam/types.ts';
 import { CLUSTER_SERVICE } from '../../../kube/cluster-identity.ts';
 import type { EndpointSlice, NamespaceLabels, Node, NodeName, Service } from '../../../kube/types.ts';
 import { isServed, type ServedClasses } from '../../../lib/compat.ts';
-import { fairOrder } from '../../../lib/fair-order.ts';
+import { fairOrder } from '../../../lib/fair-share.ts';
 import { type Ip, type Prefix, unusableReason } from '../../../lib/ip.ts';
 import { alone } from './needed-addresses.ts';
 import { PodNetworks } from './pod-networks.ts';

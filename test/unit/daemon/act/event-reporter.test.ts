@@ -257,3 +257,11 @@ test('homelessOf() and withoutTrafficOf() give each Service the reason why its a
   const passedOver = withoutTrafficOf([{ ip: X, key: b, reason: 'no endpoint' }], services);
   assert.deepEqual(names(passedOver), [[`${X} does not serve this Service: no endpoint`, [b]]]);
 });
+
+test('a flood of Events from one namespace does not displace that of another', () => {
+  const told = new Told();
+  const flood = Array.from({ length: 2 * QUEUE_LIMIT }, (_, index) => service(`s${index}`));
+  const services = [service('web', { namespace: 'shop' }), ...flood];
+  resultOf(told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]));
+  assert.equal(told.take()[0], 'web: Warning NoEligibleHost: no endpoint');
+});

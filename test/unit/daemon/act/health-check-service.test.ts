@@ -127,3 +127,26 @@ test('the service sends no health check when no endpoint is here, none is needed
   await new Promise((resolve) => setTimeout(resolve, 50));
   assert.deepEqual(bench.requests, []);
 });
+
+test('while kube-proxy is ready for one namespace, the unready VIPs of another fit into gossip', async (t) => {
+  const bench = await Bench.start(t);
+  bench.held = [IP];
+  const local = { externalTrafficPolicy: 'Local', healthCheckNodePort: bench.port } as const;
+  const many = Array.from({ length: 100 }, (_, index) =>
+    service(`s${index}`, { ...local, namespace: 'greedy' }),
+  );
+  const services = [service('web', local), ...many];
+  const desired = services.map(({ key }, index) => ({
+    ip: index === 0 ? IP : (`10.0.1.${index}` as Ip),
+    services: [key],
+  }));
+  const addresses = new Map(desired.map(({ ip }) => [ip, { ip, nodes: new Set(['n1']) }]));
+  const wanted = { addresses, excludedNodes: new Set<string>(), fresh: true, unserved: [] };
+  const { unready } = bench.checks.checked(
+    wanted,
+    desired,
+    new Map(services.map((each) => [each.key, each])),
+    new Map(),
+  );
+  assert.equal(unready?.size, 32);
+});

@@ -222,3 +222,12 @@ describe('serviceCacheFile()', () => {
     assert.match(readFileSync(join(directory, 'services.json'), 'utf8'), /"name":"a"/);
   });
 });
+
+describe('cacheText() with tenants', () => {
+  it('keeps the newest Service of one namespace when another has filled the cache', () => {
+    const old = service('old');
+    const web = { ...service('web', { namespace: 'bank' }), createdAt: old.createdAt + 1 };
+    const { text, omitted } = resultOf(cacheText([...Array(MOST_CACHED_SERVICES).fill(old), web], SERVER));
+    assert.deepEqual([text.includes('"bank"'), omitted], [true, 1]);
+  });
+});

@@ -39,6 +39,7 @@ function facts({
     ip: '192.0.2.10' as Ip,
     owner: 'h1' as MemberName,
     place: { nodes: undefined } as AddressPlacement,
+    tenant: 'default',
     yieldingNodes: new Map(),
     ports: [
       { protocol: IPPROTO_TCP, port: 80, by: 'connection' },

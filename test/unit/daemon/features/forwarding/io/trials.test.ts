@@ -107,3 +107,20 @@ test('the way to one owner may work in one subnet and be blocked in another', as
   assert.deepEqual([trials.triedBy, trials.blockedBy], [[OWNER], [OWNER]], 'gossip names the owner only');
   trials.close();
 });
+
+test('a trial that fails at one VIP of the owner passes at the spare, and the way is never blocked', async () => {
+  const changed = Promise.withResolvers<void>();
+  const [as, spare, from, to] = ['10.0.0.200', '10.0.0.201', '10.0.0.2', '10.0.0.3'] as [Ip, Ip, Ip, Ip];
+  const trials = new Trials({
+    run: async (trial) => (trial.as === spare ? undefined : 'no answer'),
+    onChange: changed.resolve,
+    onFailure: () => {},
+    now: fastClock(),
+  });
+  const thirds = [{ ip: to, port: 7946, isHost: true }];
+  trials.update(new Map([['subnet h1', { name: OWNER, as, spare, from, ports: [40_000], thirds }]]));
+  await changed.promise;
+  const state = trials.stateOf('subnet h1');
+  trials.close();
+  assert.equal(state, 'works');
+});

@@ -1,0 +1,235 @@
+import assert from 'node:assert/strict';
+import { advertisableRoutes } from '../../../src/bgp/routes.ts';
+import type { Config } from '../../../src/config/types.ts';
+import { type AddressPlan, planAddresses } from '../../../src/daemon/decide/address-plan.ts';
+import { computePlan } from '../../../src/daemon/decide/plan.ts';
+import { RoutedAddresses } from '../../../src/daemon/decide/routed-addresses.ts';
+import { wantedAddresses } from '../../../src/daemon/decide/wanted.ts';
+import { EndpointCounts } from '../../../src/daemon/facts/endpoint-counts.ts';
+import { findCandidates, planRedirects } from '../../../src/daemon/features/dead-nodes/redirects.ts';
+import { FormerHosts } from '../../../src/daemon/features/kept-connections/former-hosts.ts';
+import { Spreading, type SpreadingOptions } from '../../../src/daemon/features/spread/io/spreading.ts';
+import type { SpreadPlan } from '../../../src/daemon/features/spread/spread-plan.ts';
+import { isSpreadAddress, spreadTerms } from '../../../src/daemon/features/spread/spread-ports.ts';
+import { spreadTags } from '../../../src/daemon/features/spread/tags.ts';
+import type { Election } from '../../../src/election/election.ts';
+import type { Claim, Member, MemberName } from '../../../src/election/types.ts';
+import { advertisedStates, advertisedUnready } from '../../../src/election/wire/unready.ts';
+import { EMPTY_HOST, type HostView } from '../../../src/iface/host/nic-selection.ts';
+import type { IfIndex } from '../../../src/iface/types.ts';
+import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../src/kube/types.ts';
+import { type Ip, prefixContains, prefixOf } from '../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
+import { resultOf } from '../../../src/lib/steps.ts';
+import { instant } from '../../../src/lib/time.ts';
+import { macOf, metaOf, nameOf } from '../election/ownership-cluster.ts';
+import { pool, run } from '../ipam/fixtures.ts';
+
+/**
+ * Runs the daemon's decisions on host 0 of ten, from Services and EndpointSlices to what the drivers get. Only the election is a stand-in:
+ * the first eligible host owns a VIP, and has taken it over from the last host.
+ */
+
+export type Objects = { readonly services: readonly Service[]; readonly slices: readonly EndpointSlice[] };
+type Services = ReadonlyMap<ServiceKey, Service>;
+
+const SUBNET = prefixOf(metaOf(0).endpoint.ip, 16);
+const NIC = { ifIndex: 2 as IfIndex, name: 'eth0', mac: macOf(0), up: true, subnets: [SUBNET] };
+const HOST: HostView = {
+  ...EMPTY_HOST,
+  nics: [NIC],
+  selected: { v4: new Set([NIC.ifIndex]), v6: new Set() },
+  ownAddresses: new Map([[metaOf(0).endpoint.ip, NIC.name]]),
+};
+const POOLS = [pool('layer2', ['10.0.16.1-10.0.63.254']), pool('routed', ['10.9.16.1-10.9.63.254'])];
+const SELF = nameOf(0);
+const CONFIG = {
+  host: { name: SELF },
+  local: { spread: true },
+  pools: POOLS,
+  gossip: {},
+} as unknown as Config;
+const NOW = instant(1_000);
+
+const NAMES = Array.from({ length: 10 }, (_, index) => nameOf(index));
+const TAGS = spreadTags({
+  settings: [spreadTerms(CONFIG).services.settings],
+  isNode: true,
+  search: 'passes-on',
+  triedBy: NAMES,
+  blockedBy: [],
+  ownsForNodes: false,
+  silentNodes: [],
+});
+const MEMBERS = new Map<MemberName, Member>(
+  NAMES.map((name, index) => {
+    const segments = metaOf(index).segments.map((segment) => ({ ...segment, subnet: SUBNET }));
+    const meta = metaOf(index, { segments, unready: advertisedUnready([], advertisedStates([], TAGS)) });
+    return [name, { name, meta, incarnation: 1, state: 'alive', since: instant(0) }];
+  }),
+);
+
+export const NODES = [...MEMBERS.values()].map(({ meta }) => meta.node);
+export const DEAD_NODE = 'dead' as NodeName;
+
+/** Everything that lbd decides for the VIPs of one namespace. */
+export async function decisionsFor(namespace: string, { services: list, slices }: Objects) {
+  const services = new Map(list.map((service) => [service.key, service]));
+  const plan = planOf(services, slices);
+  const isOwn = (key: string) => key.startsWith(`${namespace}/`);
+  const addresses = plan.addresses.filter((address) => address.services.some(isOwn));
+  const vips = new Set(addresses.map(({ ip }) => ip));
+  const own = <Entry extends { readonly ip: Ip }>(all: readonly Entry[]) =>
+    all.filter(({ ip }) => vips.has(ip));
+  const { spread, search } = await spreadRulesOf(plan, services);
+  const view = { addresses: plan.addresses, services, slices };
+  const dead = new Set([DEAD_NODE]);
+  const { redirects } = resultOf(planRedirects(resultOf(findCandidates(view, dead)).candidates, dead));
+  const trials = Map.groupBy(spread.trials, ({ ip }) => ip);
+  return {
+    addresses,
+    wanted: own([...plan.wanted.addresses.values()]),
+    spread: own(spread.ports).map((port) => ({ ...port, shares: spread.shares[port.shares] })),
+    search: own(search.addresses).map((address) => ({ ...address, order: search.orders[address.order] })),
+    // Trials may run at any VIP. One must have the ports of all hosts.
+    trialPorts: Math.max(...trials.values().map(({ length }) => length)),
+    redirects: redirects
+      .filter(({ vip }) => vips.has(vip))
+      .sort((left, right) => left.vip.localeCompare(right.vip)),
+    kept: own(keptElementsOf(plan)),
+    routes: routesOf(plan, services, slices)
+      .filter((route) => route.services.some(isOwn))
+      .map(({ prefix, pool: name, endpoints, obstacle }) => ({ prefix, name, endpoints, obstacle }))
+      .sort((left, right) => left.prefix.network.localeCompare(right.prefix.network)),
+  };
+}
+
+function planOf(services: Services, slices: readonly EndpointSlice[]): AddressPlan {
+  const { allocations } = run(POOLS, services.values());
+  const { desired } = resultOf(
+    computePlan({ services, allocations, isReserved: () => false, isOwn: () => false, mayAllocate: false }),
+  );
+  const known = { desired, services, endpointsSynced: true };
+  const wanted = resultOf(
+    wantedAddresses({
+      ...known,
+      endpointSlices: new Map(slices.map((slice) => [`${slice.namespace}/${slice.name}`, slice])),
+      nodes: new Map(),
+      isSpread: (ip, users) => prefixContains(SUBNET, ip) && isSpreadAddress(ip, users, CONFIG),
+      fresh: true,
+      excludeLabelled: false,
+      excludeNetworkUnavailable: false,
+      yieldingNodes: new Map(),
+      nodesWithHost: () => new Set(NODES),
+    }),
+  );
+  const aggregate = {
+    route: prefixOf('10.9.0.0' as Ip, 16),
+    reason: undefined,
+    reserved: undefined,
+    isPooled: true,
+  };
+  return resultOf(
+    planAddresses({
+      ...known,
+      wanted,
+      withheld: [],
+      host: SELF,
+      node: metaOf(0).node,
+      others: [],
+      gossips: true,
+      isComplete: true,
+      isAllocator: false,
+      isBooting: false,
+      isDrained: false,
+      candidates: () => [],
+      unsure: { v4: undefined, v6: undefined },
+      placeOf: (ip) => (prefixContains(SUBNET, ip) ? undefined : aggregate),
+    }),
+  );
+}
+
+function eligible({ nodes }: { readonly nodes: ReadonlySet<string> | undefined }): ReadonlySet<MemberName> {
+  return new Set(NAMES.filter((_, index) => nodes?.has(NODES[index] ?? '') !== false));
+}
+
+function claimsOf({ elected }: AddressPlan): readonly Claim[] {
+  return [...elected.addresses.values()].map(
+    (place) => ({ ip: place.ip, owner: [...eligible(place)][0] }) as Claim,
+  );
+}
+
+async function spreadRulesOf(plan: AddressPlan, services: Services): Promise<SpreadPlan> {
+  const claims = new Map(claimsOf(plan).map((claim) => [claim.ip, claim]));
+  const state = {
+    settling: { isSettled: true },
+    items: new Map(plan.elected.addresses.values().map((place) => [place.ip, { place }])),
+    eligibility: { spreadHosts: eligible },
+  };
+  const election = {
+    swim: { members: () => MEMBERS, silence: () => undefined },
+    ownership: { inspect: () => state, claims: () => claims },
+  } as unknown as Election;
+  const updated = Promise.withResolvers<SpreadPlan>();
+  const done = async () => undefined;
+  const spreading = new Spreading({
+    config: CONFIG,
+    election: () => election,
+    host: () => HOST,
+    isHeld: (ip) => claims.get(ip)?.owner === SELF,
+    lifetimeMs: () => 10_000,
+    services: () => services,
+    isNode: () => true,
+    endpoints: { known: undefined, learn: () => {}, close: done },
+    tried: { owners: [], save: () => {}, close: done },
+    proxy: () => undefined,
+    seed: () => 0,
+    announce: () => {},
+    states: () => new Map(),
+    tryConnection: done,
+    kept: { useAlso: () => {}, answers: () => true },
+    nodes: { update: () => {}, known: [], isSettled: true, silent: [], in: () => [], close: () => {} },
+    driver: {
+      hasEarlierRules: false,
+      update: async (spread, search) => void updated.resolve({ spread, search }),
+      serve: done,
+      reach: done,
+      renew: done,
+      remove: async () => updated.reject(new Error('no VIP is spread')),
+      close: done,
+      takePassed: async () => new Map(),
+    } as Partial<SpreadingOptions['driver']>,
+    logger: {
+      ...SILENT_LOGGER,
+      warn: (fields, event) => event === 'spread.refused' && updated.reject(fields),
+    },
+    now: () => NOW,
+  } as Partial<SpreadingOptions> as SpreadingOptions);
+  spreading.plan(plan);
+  spreading.start();
+  return updated.promise.finally(() => spreading.close());
+}
+
+function keptElementsOf(plan: AddressPlan) {
+  const hosts = new FormerHosts(SELF, () => NIC.ifIndex);
+  const claims = claimsOf(plan);
+  const added = [];
+  for (const owners of [claims.map((claim) => ({ ...claim, owner: NAMES.at(-1) ?? assert.fail() })), claims])
+    hosts.update({ members: MEMBERS, silence: () => undefined, claims: owners }, NOW);
+  while (hosts.hasChanges) added.push(...(hosts.takeChanges(NOW)?.added ?? []));
+  return added;
+}
+
+function routesOf({ addresses }: AddressPlan, services: Services, slices: readonly EndpointSlice[]) {
+  const facts = {
+    addresses,
+    services,
+    endpointsOf: new EndpointCounts(metaOf(0).node).count(slices),
+    isHeld: () => true,
+    poolOf: () => 'routed',
+    advertisesLocal: false,
+    isLeaving: false,
+  };
+  const routed = new RoutedAddresses();
+  return [...advertisableRoutes(routed.of(resultOf(routed.read(facts)), facts)).values()];
+}
