@@ -1,5 +1,6 @@
 import type { PoolConfig } from '../config/types.ts';
 import { isReleased, type Service, type ServiceKey } from '../kube/types.ts';
+import { namespaceOf } from '../lib/fair-share.ts';
 import { type Ip, parseIp } from '../lib/ip.ts';
 import { resultOf, type Steps } from '../lib/steps.ts';
 import { type Instant, instant } from '../lib/time.ts';
@@ -12,7 +13,6 @@ import {
   type Pools,
   withheldReason,
 } from './pools.ts';
-import { namespaceOf } from './quotas.ts';
 import { requestedPools } from './requests.ts';
 import type { Allocation, Grant, RegisterLookup } from './types.ts';
 

@@ -1,4 +1,3 @@
-import type { ServiceKey } from '../kube/types.ts';
 import { FAMILY_NAMES, type Family, type Ip } from '../lib/ip.ts';
 import type { Claimant } from './claimant.ts';
 import type { Pool, PoolPlace, PoolPosition } from './pools.ts';
@@ -100,10 +99,6 @@ export class Quotas {
       for (const place of current) this.#change(place, claimant, 1);
     return this.#counted;
   }
-}
-
-export function namespaceOf(service: ServiceKey): string {
-  return service.slice(0, service.indexOf('/'));
 }
 
 function keyOf({ index }: Pool, family: Family, namespace: string): string {

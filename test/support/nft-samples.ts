@@ -6,14 +6,24 @@ import {
   MAPS,
   replaceTable,
 } from '../../src/daemon/features/kept-connections/former-host-table.ts';
+import { trialTable as packetTrialTable } from '../../src/daemon/features/kept-connections/trial-packet.ts';
+import {
+  changeFilter,
+  replaceFilterTable,
+} from '../../src/daemon/features/service-ports-only/filter-table.ts';
 import { replaceNodePorts } from '../../src/daemon/features/spread/nft/node-port-table.ts';
 import { replaceSearchTables } from '../../src/daemon/features/spread/nft/search-table.ts';
+import { replaceServedTables } from '../../src/daemon/features/spread/nft/served-table.ts';
 import { replaceServerTable } from '../../src/daemon/features/spread/nft/server-table.ts';
-import { BUCKETS, replaceSpreadTable } from '../../src/daemon/features/spread/nft/spread-table.ts';
+import { BUCKETS, chainTo, replaceSpreadTable } from '../../src/daemon/features/spread/nft/spread-table.ts';
+import { replaceApiPathTable } from '../../src/iface/netfilter/api-path-table.ts';
 import { replaceFreeAddressTables } from '../../src/iface/netfilter/free-address-table.ts';
+import { NFPROTO_INET, NFPROTO_NETDEV } from '../../src/iface/netfilter/netfilter-constants.ts';
 import type { NetfilterRequest } from '../../src/iface/netfilter/netfilter-message.ts';
+import { NftTable } from '../../src/iface/netfilter/nft-table.ts';
+import { FAMILIES } from '../../src/iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../src/iface/types.ts';
-import { type Family, type Ip, type Prefix, parsePrefix } from '../../src/lib/ip.ts';
+import { type Family, type Ip, ipToBytes, type Prefix, parsePrefix } from '../../src/lib/ip.ts';
 import type { Mac } from '../../src/lib/mac.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../src/sys/constants.ts';
 
@@ -41,12 +51,22 @@ function prefix(text: string): Prefix {
 
 /** The requests that create all tables, for a host with these NICs. The first one has the VIPs. */
 export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<NetfilterRequest> {
-  const [{ ifIndex }] = nics;
+  const [{ ifIndex, name: nic }] = nics;
   const all = BOTH.map((family) => ({ family, ...addressesOf(family) }));
   for (const { family, vip: ip, here, other: host, pod, ranges } of all) {
     yield* replaceTable(family);
     yield* addElements(MAPS.map((map) => ({ map, ip, ifIndex, host })));
     yield* trialTable({ as: ip, port: 61_000, to: host, toPort: 7_946 });
+    yield* packetTrialTable({ vip: ip, host, nic, port: 9 });
+    yield* replaceFilterTable(family);
+    yield* changeFilter(
+      family,
+      [],
+      [
+        { ip, ports: [{ protocol: IPPROTO_TCP, port: 80 }] },
+        { ip: here, ports: 'too-many' },
+      ],
+    );
     yield* replaceServerTable(family, [{ ip, port: 6_443, here, server: host }]);
     yield* replaceNodePorts(family, [
       { ip, protocol: IPPROTO_TCP, port: 80, here, node: host, nodePort: 30_080 },
@@ -61,6 +81,10 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
     };
     yield* replaceEgressTable(family, egress, [{ pod, address: ip, ifIndex }], TIMEOUT_MS);
   }
+  yield* replaceApiPathTable(6_443, 0);
+  yield* replaceServedTables(
+    all.map(({ vip: ip }) => ({ ip, protocol: IPPROTO_TCP, port: 80, by: 'connection', shares: 0 })),
+  );
   yield* replaceFreeAddressTables({
     aggregates: all.flatMap(({ ranges }) => ranges),
     routerNics: nics.map(({ name }) => name),
@@ -92,7 +116,11 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
   yield* replaceSpreadTable(
     {
       seed,
-      nics,
+      // Also a bridge, whose port is the first NIC.
+      nics: [
+        ...nics,
+        { name: 'br0', ifIndex: 1 as IfIndex, bridge: { mac: '02:00:00:00:00:01' as Mac, ports: [nic] } },
+      ],
       macs: ['02:00:00:00:00:02' as Mac],
       shares: all.flatMap(({ family, other }) => [
         { family, ifIndex, buckets: everyOther(other) },
@@ -106,4 +134,12 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
     },
     all.map(({ vip: ip }) => ({ ip, timeoutMs: TIMEOUT_MS })),
   );
+
+  // The sets that only packets fill.
+  yield* new NftTable(NFPROTO_INET, 'lbd-api').add('own-ports', [{ key: Uint8Array.of(200, 0) }]);
+  for (const { family, vip, other } of all) {
+    const elements = [{ key: ipToBytes(vip) }];
+    yield* new NftTable(FAMILIES[family].family, 'lbd-served').add('connections', elements);
+    yield* new NftTable(NFPROTO_NETDEV, 'lbd').add(chainTo(other), elements);
+  }
 }

@@ -1,17 +1,22 @@
 import { ByteWriter } from '../../lib/bytes.ts';
 import { IPPROTO_TCP } from '../../sys/constants.ts';
 import {
+  NFPROTO_INET,
   NFT_CMP_EQ,
   NFT_META_OIF,
   NFT_PAYLOAD_TRANSPORT_HEADER,
   NFT_REG_1,
+  NFT_SET_EVAL,
   NFT_SET_TIMEOUT,
+  NFTA_DYNSET_OP,
+  NFTA_DYNSET_SET_NAME,
+  NFTA_DYNSET_SREG_KEY,
   NFTA_LIST_ELEM,
 } from './netfilter-constants.ts';
 import type { Attribute, NetfilterRequest } from './netfilter-message.ts';
 import { compare, expressionBody, lookup, meta, payload, u32Host } from './nft-expressions.ts';
 import { NftTable, TYPE } from './nft-table.ts';
-import { ofProtocol } from './passing-rules.ts';
+import { byLoopback, ofProtocol } from './passing-rules.ts';
 
 /**
  * The table `inet lbd-api`. It exempts lbd's own connections to an API server on this host from conntrack. kube-proxy's rules then neither
@@ -22,17 +27,11 @@ import { ofProtocol } from './passing-rules.ts';
  */
 
 // linux/netfilter.h, linux/netfilter/nf_tables.h.
-const NFPROTO_INET = 1;
 const NFT_META_SKUID = 10;
-const NFT_SET_EVAL = 0x20;
 const NFTA_SET_TIMEOUT = 11;
-const NFTA_DYNSET_SET_NAME = 1;
-const NFTA_DYNSET_OP = 3;
-const NFTA_DYNSET_SREG_KEY = 4;
 const NFT_DYNSET_OP_UPDATE = 1;
 /** NF_INET_LOCAL_OUT and NF_IP_PRI_RAW. */
 const BEFORE_CONNTRACK = { number: 3, priority: -300 };
-const LOOPBACK_IFINDEX = 1;
 
 const TABLE = new NftTable(NFPROTO_INET, 'lbd-api');
 const CHAIN = 'output';
@@ -56,11 +55,7 @@ const ADD_OWN_PORT: Attribute = [
 /** `port`: that of the API server. `uid`: the user that lbd runs as. */
 export function replaceApiPathTable(port: number, uid: number): readonly NetfilterRequest[] {
   const is = (value: Uint8Array) => compare(NFT_REG_1, NFT_CMP_EQ, value);
-  const isLocalTcp = [
-    meta(NFT_META_OIF, NFT_REG_1),
-    is(u32Host(LOOPBACK_IFINDEX)),
-    ...ofProtocol(IPPROTO_TCP),
-  ];
+  const isLocalTcp = [...byLoopback(NFT_META_OIF), ...ofProtocol(IPPROTO_TCP)];
   const isServerPort = is(new ByteWriter(2).u16(port).finish());
   return [
     ...TABLE.replace(),

@@ -39,6 +39,7 @@ export const NFTA_HOOK_PRIORITY = 2;
 export const NFTA_HOOK_DEV = 3;
 export const NFPROTO_UNSPEC = 0;
 /** The family of tables whose chains see each frame of a NIC before anything else does. */
+export const NFPROTO_INET = 1;
 export const NFPROTO_NETDEV = 5;
 
 export const NFTA_SET_TABLE = 1;

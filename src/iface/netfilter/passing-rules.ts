@@ -1,11 +1,13 @@
 import { ByteReader } from '../../lib/bytes.ts';
 import { type Family, type Ip, ipFromBytes, ipToBytes } from '../../lib/ip.ts';
 import { AF_INET, AF_INET6, IPPROTO_ICMP, IPPROTO_ICMPV6, IPPROTO_TCP } from '../../sys/constants.ts';
+import { RTN_LOCAL } from '../netlink/netlink-constants.ts';
 import type { IfIndex } from '../types.ts';
 import {
   IPS_CONFIRMED,
   NF_DROP,
   NFT_CMP_EQ,
+  NFT_CMP_NEQ,
   NFT_CT_STATE,
   NFT_CT_STATUS,
   NFT_META_IIF,
@@ -23,11 +25,11 @@ import {
   compare,
   conntrack,
   counter,
+  destinationType,
   duplicate,
   type Field,
   hasBits,
   immediate,
-  lookup,
   meta,
   payload,
   setPayload,
@@ -61,6 +63,7 @@ export const TCP_SYN = 0x02;
 const TCP_RST = 0x04;
 export const TCP_ACK = 0x10;
 const IPV4_CHECKSUM_AT = 10;
+const LOOPBACK_IFINDEX = 1;
 
 /** What differs between the families. */
 export const FAMILIES = {
@@ -251,20 +254,41 @@ export function passOn(): readonly Attribute[] {
 
 /**
  * Sends a reset on to its client. With bridge-nf-call-iptables, the kernel sends the reset of a `reject` rule back to the MAC from which the
- * packet came (nf_send_reset), and that is the host that passed it on. `vips`: a set of `addressOnNic()`.
+ * packet came (nf_send_reset), and that is the host that passed it on. `isVip` looks up a key of `addressOnNic()`.
  */
-export function relayReset(family: Family, vips: string): readonly Attribute[] {
+export function relayReset(family: Family, isVip: Attribute): readonly Attribute[] {
   return [
     ...inState(STATE_INVALID),
     ...tcpFlags(),
     ...hasBits(NFT_REG_1, Uint8Array.of(TCP_RST), true),
-    payload(source(family), NFT_REG_1),
-    meta(NFT_META_IIF, keyRegister(family, 0)),
-    lookup(vips, NFT_REG_1, undefined),
+    ...nicKey(NFT_META_IIF, source(family)),
+    isVip,
     payload(destination(family), NFT_REG_3),
     duplicate(NFT_REG_3),
     verdict(NF_DROP),
   ];
+}
+
+/** Puts the address and the port of a TCP packet into NFT_REG_1 and behind it. */
+export function tcpDestination(family: Family): readonly Attribute[] {
+  return [
+    ...ofProtocol(IPPROTO_TCP),
+    payload(destination(family), NFT_REG_1),
+    payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 0)),
+  ];
+}
+
+/** Whether this host has the packet's destination, or not. */
+export function isToThisHost(isLocal: boolean): readonly Attribute[] {
+  return [
+    destinationType(NFT_REG_1),
+    compare(NFT_REG_1, isLocal ? NFT_CMP_EQ : NFT_CMP_NEQ, u32Host(RTN_LOCAL)),
+  ];
+}
+
+/** Whether the packet comes in (NFT_META_IIF) or leaves (NFT_META_OIF) by the loopback. */
+export function byLoopback(nic: number): readonly Attribute[] {
+  return [meta(nic, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, u32Host(LOOPBACK_IFINDEX))];
 }
 
 /** The register behind an address in NFT_REG_1, for the next parts of a key. */

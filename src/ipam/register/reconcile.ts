@@ -1,7 +1,7 @@
 import type { ServiceKey } from '../../kube/types.ts';
+import { namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
-import { namespaceOf } from '../quotas.ts';
 import type { RegisterContent, RegisterRecord, WantedRecord } from './types.ts';
 
 /**

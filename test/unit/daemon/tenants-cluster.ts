@@ -176,6 +176,7 @@ async function spreadRulesOf(plan: AddressPlan, services: Services): Promise<Spr
     config: CONFIG,
     election: () => election,
     host: () => HOST,
+    observed: () => ({ links: new Map() }),
     isHeld: (ip) => claims.get(ip)?.owner === SELF,
     lifetimeMs: () => 10_000,
     services: () => services,
@@ -187,7 +188,7 @@ async function spreadRulesOf(plan: AddressPlan, services: Services): Promise<Spr
     announce: () => {},
     states: () => new Map(),
     tryConnection: done,
-    kept: { useAlso: () => {}, answers: () => true },
+    kept: { useAlso: () => {}, answers: () => true, mayForward: () => true },
     nodes: { update: () => {}, known: [], isSettled: true, silent: [], in: () => [], close: () => {} },
     driver: {
       hasEarlierRules: false,
@@ -197,7 +198,7 @@ async function spreadRulesOf(plan: AddressPlan, services: Services): Promise<Spr
       renew: done,
       remove: async () => updated.reject(new Error('no VIP is spread')),
       close: done,
-      takePassed: async () => new Map(),
+      takePassed: async () => ({ byHost: new Map(), byVip: [] }),
     } as Partial<SpreadingOptions['driver']>,
     logger: {
       ...SILENT_LOGGER,

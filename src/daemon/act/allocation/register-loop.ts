@@ -1,5 +1,4 @@
 import type { RegisterConfig } from '../../../config/types.ts';
-import { namespaceOf } from '../../../ipam/quotas.ts';
 import {
   type ReconcileInput,
   type RegisterChanges,
@@ -16,7 +15,7 @@ import type {
 } from '../../../ipam/register/types.ts';
 import type { ServiceKey } from '../../../kube/types.ts';
 import { errorText, LbdError } from '../../../lib/errors.ts';
-import { fairOrder } from '../../../lib/fair-share.ts';
+import { fairOrder, namespaceOf } from '../../../lib/fair-share.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, doublingPauseMs, type Instant } from '../../../lib/time.ts';

@@ -39,6 +39,7 @@ import {
   PASSED_TTL_MAX,
   PASSED_TTL_MIN,
   passOn,
+  relayReset,
   setTtl,
   ttlIs,
 } from '../../../iface/netfilter/passing-rules.ts';
@@ -104,6 +105,12 @@ export function replaceTable(family: Family): readonly NetfilterRequest[] {
     ...ofUnknownConnections(family).map(({ comment, expressions }) =>
       table.rule(HOOK_CHAIN, comment, [...expressions, verdict(NFT_GOTO, PASS_CHAIN)]),
     ),
+    // Linux before 6.5 refuses a lookup in a map without a register. nft does not print a lookup whose register is unused.
+    table.rule(
+      PASS_CHAIN,
+      'a reset from a former owner with a bridge, if its source is in last-host',
+      relayReset(family, lookup('last-host', NFT_REG_1, NFT_REG_3)),
+    ),
     table.rule(PASS_CHAIN, 'from a client', [
       ...ttlIs(family, NFT_CMP_GT, PASSED_TTL_MAX),
       ...findHost(family, 'last-host'),
@@ -115,11 +122,9 @@ export function replaceTable(family: Family): readonly NetfilterRequest[] {
       ...findHost(family, 'host-before'),
       ...passOn(),
     ]),
-    table.rule(PASS_CHAIN, 'no host knows it', [
+    table.rule(PASS_CHAIN, 'no host knows it, if its destination is in last-host', [
       ...ttlIs(family, NFT_CMP_LTE, PASSED_TTL_MAX),
-      // Without a register, nft shows the condition.
-      ...destinationAndNic(family),
-      lookup('last-host', NFT_REG_1, undefined),
+      ...findHost(family, 'last-host'),
       ...ofProtocol(IPPROTO_TCP),
       counter(),
       resetConnection(),

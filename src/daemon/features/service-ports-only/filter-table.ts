@@ -1,7 +1,6 @@
 import {
   NF_ACCEPT,
   NF_DROP,
-  NFT_CMP_EQ,
   NFT_GOTO,
   NFT_META_IIF,
   NFT_META_L4PROTO,
@@ -9,28 +8,16 @@ import {
   NFT_MSG_NEWSETELEM,
   NFT_PAYLOAD_TRANSPORT_HEADER,
   NFT_REG_1,
-  NFTA_FIB_DREG,
-  NFTA_FIB_F_DADDR,
-  NFTA_FIB_FLAGS,
-  NFTA_FIB_RESULT,
-  NFTA_LIST_ELEM,
 } from '../../../iface/netfilter/netfilter-constants.ts';
 import type { Attribute, NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
-import {
-  compare,
-  counter,
-  expressionBody,
-  lookup,
-  meta,
-  payload,
-  u32Host,
-  verdict,
-} from '../../../iface/netfilter/nft-expressions.ts';
+import { counter, lookup, meta, payload, verdict } from '../../../iface/netfilter/nft-expressions.ts';
 import { NftTable, type SetElement, TYPE } from '../../../iface/netfilter/nft-table.ts';
 import {
+  byLoopback,
   destination,
   FAMILIES,
   inState,
+  isToThisHost,
   keyRegister,
   ofProtocol,
 } from '../../../iface/netfilter/passing-rules.ts';
@@ -69,9 +56,6 @@ const AFTER_IPVS = { number: 1, priority: 110 };
 
 /** `ct state`: NF_CT_STATE_BIT of IP_CT_ESTABLISHED and IP_CT_RELATED. */
 const ESTABLISHED_OR_RELATED = 2 | 4;
-const LOOPBACK_IFINDEX = 1;
-const NFT_FIB_RESULT_ADDRTYPE = 3;
-const RTN_LOCAL = 2;
 const DESTINATION_PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
 
 /** Replaces the table of this family by one without elements, or creates it. */
@@ -82,7 +66,8 @@ export function replaceFilterTable(family: Family): readonly NetfilterRequest[] 
   const filter = (set: string) => [
     address,
     lookup(set, NFT_REG_1, undefined),
-    ...isToThisHost(),
+    // Traffic that the host only routes or bridges is left alone: the address may be in use by another machine.
+    ...isToThisHost(true),
     verdict(NFT_GOTO, FILTER_CHAIN),
   ];
   const pass = (comment: string, match: readonly Attribute[]) =>
@@ -105,10 +90,7 @@ export function replaceFilterTable(family: Family): readonly NetfilterRequest[] 
       lookup(PORTS, NFT_REG_1, undefined),
     ]),
     pass('ICMP', ofProtocol(icmp)),
-    pass('from this host', [
-      meta(NFT_META_IIF, NFT_REG_1),
-      compare(NFT_REG_1, NFT_CMP_EQ, u32Host(LOOPBACK_IFINDEX)),
-    ]),
+    pass('from this host', byLoopback(NFT_META_IIF)),
     table.rule(FILTER_CHAIN, 'service_ports_only', [counter(), verdict(NF_DROP)]),
   ];
 }
@@ -151,15 +133,4 @@ function portElements({ ip, ports }: FilterEntry): readonly SetElement[] {
   return ports.map(({ protocol, port }) => ({
     key: Uint8Array.of(...address, protocol, 0, 0, 0, port >> 8, port & 0xff, 0, 0),
   }));
-}
-
-/** `fib daddr type local`. Traffic that the host only routes or bridges is left alone: the address may be in use by another machine. */
-function isToThisHost(): readonly Attribute[] {
-  const addressType = expressionBody(
-    'fib',
-    [NFTA_FIB_DREG, NFT_REG_1],
-    [NFTA_FIB_RESULT, NFT_FIB_RESULT_ADDRTYPE],
-    [NFTA_FIB_FLAGS, NFTA_FIB_F_DADDR],
-  );
-  return [[NFTA_LIST_ELEM, addressType], compare(NFT_REG_1, NFT_CMP_EQ, u32Host(RTN_LOCAL))];
 }

@@ -105,7 +105,11 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
       jumpBy(isError ? 'errors' : 'connections', NFT_REG_1),
     ]);
   yield table.set('addresses', { id: id++, key: byAddress.key, keyBytes: byAddress.keyBytes });
-  yield table.rule(HOOK_CHAIN, 'a reset from a host with a bridge', relayReset(family, 'addresses'));
+  yield table.rule(
+    HOOK_CHAIN,
+    'a reset from a host with a bridge',
+    relayReset(family, lookup('addresses', NFT_REG_1, undefined)),
+  );
   for (const [index, order] of orders.entries()) {
     if (order.family !== family) continue;
     for (const map of ['first', 'next'] as const) {

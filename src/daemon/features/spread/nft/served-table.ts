@@ -2,15 +2,14 @@ import { NFT_REG_1 } from '../../../../iface/netfilter/netfilter-constants.ts';
 import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
 import { lookup } from '../../../../iface/netfilter/nft-expressions.ts';
 import { NftTable, TYPE } from '../../../../iface/netfilter/nft-table.ts';
-import { FAMILIES } from '../../../../iface/netfilter/passing-rules.ts';
+import { FAMILIES, tcpDestination } from '../../../../iface/netfilter/passing-rules.ts';
 import { type Family, familyOf } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { countByVip, countingSet, isFirstPacket } from './connection-counts.ts';
-import { packetDestination } from './server-table.ts';
 import { addressAndPort, type SpreadPortEntry } from './spread-table.ts';
 
 /**
- * Counts the connections that the owner of a VIP serves itself: `nft list table ip lbd-served`, and `ip6 lbd-served`. The table that
+ * Counts the connections that the owner of a VIP serves itself: `table ip lbd-served`, and `ip6 lbd-served`. The table that
  * divides connections cannot count these, because it would miss all that bypass it.
  */
 
@@ -45,7 +44,7 @@ export function* replaceServedTables(ports: readonly SpreadPortEntry[]): Iterabl
     yield table.chain('prerouting', ARRIVING);
     yield table.rule('prerouting', undefined, [
       ...isFirstPacket(),
-      ...packetDestination(family),
+      ...tcpDestination(family),
       lookup('ports', NFT_REG_1, undefined),
       ...countByVip(COUNTS, family),
     ]);

@@ -1,45 +1,39 @@
 import {
   NF_DROP,
-  NFT_CMP_EQ,
-  NFT_CMP_NEQ,
   NFT_CT_DST_IP,
   NFT_CT_DST_IP6,
   NFT_CT_PROTO_DST,
   NFT_CT_ZONE,
   NFT_META_OIF,
-  NFT_PAYLOAD_TRANSPORT_HEADER,
   NFT_REG_1,
   NFT_REG_3,
 } from '../../../../iface/netfilter/netfilter-constants.ts';
 import type { Attribute, NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
 import {
-  compare,
   destinationNat,
-  destinationType,
   duplicate,
   immediate,
   lookup,
-  meta,
   originalConntrack,
   payload,
   setConntrack,
   sourceNat,
-  u32Host,
   verdict,
 } from '../../../../iface/netfilter/nft-expressions.ts';
 import { NftTable, TYPE } from '../../../../iface/netfilter/nft-table.ts';
 import {
-  destination,
+  byLoopback,
   FAMILIES,
   inState,
+  isToThisHost,
   isUnconfirmed,
   keyRegister,
   ofProtocol,
   STATE_UNTRACKED,
   setDestination,
   source,
+  tcpDestination,
 } from '../../../../iface/netfilter/passing-rules.ts';
-import { RTN_LOCAL } from '../../../../iface/netlink/netlink-constants.ts';
 import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { addressAndPort } from './spread-table.ts';
@@ -80,7 +74,6 @@ export const LEAVING = { number: 4, priority: 95, type: 'nat' } as const;
 const AFTER_FIREWALL = { number: 1, priority: 2 ** 31 - 2 };
 /** NF_INET_LOCAL_OUT with NF_IP_PRI_RAW. */
 const BEFORE_CONNTRACK = { number: 3, priority: -300 };
-const LOOPBACK_IFINDEX = 1;
 const ORIGINAL_ADDRESS = { v4: NFT_CT_DST_IP, v6: NFT_CT_DST_IP6 };
 
 export function* replaceServerTable(
@@ -99,7 +92,7 @@ export function* replaceServerTable(
   yield* firewallPass(family);
   yield table.chain('output', OF_THIS_HOST);
   yield table.rule('output', undefined, [
-    ...packetDestination(family),
+    ...tcpDestination(family),
     lookup('servers', NFT_REG_1, NFT_REG_3),
     destinationNat(NFT_REG_3, number),
   ]);
@@ -115,7 +108,7 @@ export function* replaceServerTable(
     ...fromHere,
   ]);
   yield table.rule('postrouting', 'the server of this host sees the client, whatever a CNI masquerades', [
-    ...toThisHost(),
+    ...byLoopback(NFT_META_OIF),
     ...originalDestination(family),
     lookup('ports', NFT_REG_1, undefined),
     payload(source(family), NFT_REG_3),
@@ -130,11 +123,10 @@ function* firewallPass(family: Family): Iterable<NetfilterRequest> {
   yield table.chain('prerouting', ARRIVING);
   // The firewall cannot see the VIP of another host: ufw drops packets whose destination is not local.
   yield table.rule('prerouting', 'another host has the VIP', [
-    ...packetDestination(family),
+    ...tcpDestination(family),
     lookup('ports', NFT_REG_1, undefined),
-    destinationType(NFT_REG_1),
-    compare(NFT_REG_1, NFT_CMP_NEQ, u32Host(RTN_LOCAL)),
-    ...packetDestination(family),
+    ...isToThisHost(false),
+    ...tcpDestination(family),
     lookup('own-address', NFT_REG_1, NFT_REG_3),
     setDestination(family, NFT_REG_3),
   ]);
@@ -145,7 +137,7 @@ function* firewallPass(family: Family): Iterable<NetfilterRequest> {
     lookup('ports', NFT_REG_1, undefined),
     originalConntrack(ORIGINAL_ADDRESS[family], NFT_REG_1),
     setDestination(family, NFT_REG_1),
-    ...packetDestination(family),
+    ...tcpDestination(family),
     lookup('own-address', NFT_REG_1, NFT_REG_3),
     duplicate(NFT_REG_3),
     verdict(NF_DROP),
@@ -154,8 +146,8 @@ function* firewallPass(family: Family): Iterable<NetfilterRequest> {
   yield table.rule('track', 'the kernel marks a copy as untracked; setting a zone undoes that', [
     ...inState(STATE_UNTRACKED),
     // Not the copies that a search passes to other hosts.
-    ...toThisHost(),
-    ...packetDestination(family),
+    ...byLoopback(NFT_META_OIF),
+    ...tcpDestination(family),
     lookup('ports', NFT_REG_1, undefined),
     immediate(NFT_REG_1, Uint8Array.of(0, 0)),
     setConntrack(NFT_CT_ZONE, NFT_REG_1),
@@ -188,20 +180,7 @@ function* addServers(family: Family, served: readonly ServedAddress[]): Iterable
   );
 }
 
-function toThisHost(): readonly Attribute[] {
-  return [meta(NFT_META_OIF, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, u32Host(LOOPBACK_IFINDEX))];
-}
-
-/** Puts the address and the port of a TCP packet into NFT_REG_1 and behind it. */
-export function packetDestination(family: Family): readonly Attribute[] {
-  return [
-    ...ofProtocol(IPPROTO_TCP),
-    payload(destination(family), NFT_REG_1),
-    payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 0)),
-  ];
-}
-
-/** The same for those that the client asked for. */
+/** Puts the address and the port that the client asked for into NFT_REG_1 and behind it. */
 function originalDestination(family: Family): readonly Attribute[] {
   return [
     ...ofProtocol(IPPROTO_TCP),

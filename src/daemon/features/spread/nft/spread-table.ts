@@ -34,7 +34,13 @@ import {
   verdict,
 } from '../../../../iface/netfilter/nft-expressions.ts';
 import { NftTable, type SetElement, TYPE } from '../../../../iface/netfilter/nft-table.ts';
-import { destination, FAMILIES, keyRegister, nicIndex, ofProtocol } from '../../../../iface/netfilter/passing-rules.ts';
+import {
+  destination,
+  FAMILIES,
+  keyRegister,
+  nicIndex,
+  ofProtocol,
+} from '../../../../iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import type { Mac } from '../../../../lib/mac.ts';
@@ -257,6 +263,7 @@ function nicHooks(name: string, { name: device, bridge }: SpreadNic): readonly N
   const ports = bridge.ports.flatMap((port, index) => [
     TABLE.chain(`${name}-port-${index}`, { ...INGRESS, device: port }),
     TABLE.rule(`${name}-port-${index}`, 'for this host, not through the bridge', [
+      ...isEthernet(),
       payload({ header: NFT_PAYLOAD_LL_HEADER, offset: 0, length: MAC_BYTES }, NFT_REG_1),
       compare(NFT_REG_1, NFT_CMP_EQ, macToBytes(bridge.mac)),
       verdict(NFT_GOTO, name),
@@ -281,9 +288,7 @@ function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
       ]),
     ),
     TABLE.rule(name, 'passed on once already', [
-      // Without this condition, nft does not take the field for a MAC, and refuses its own print of the rule.
-      meta(NFT_META_IIFTYPE, NFT_REG_1),
-      compare(NFT_REG_1, NFT_CMP_EQ, ETHERNET),
+      ...isEthernet(),
       payload(ofHosts, NFT_REG_1),
       lookup('hosts', NFT_REG_1, undefined),
       verdict(NF_ACCEPT),
@@ -448,6 +453,11 @@ function toProtocolElements(
     });
   }
   return [...elements.values()];
+}
+
+/** Without this condition, nft does not take a field for a MAC, and refuses its own print of the rule. */
+function isEthernet(): readonly Attribute[] {
+  return [meta(NFT_META_IIFTYPE, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, ETHERNET)];
 }
 
 function isFamily(family: Family): readonly Attribute[] {
