@@ -1,8 +1,9 @@
 import { once } from 'node:events';
-import type { AddressInfo } from 'node:net';
+import type { AddressInfo, Socket } from 'node:net';
 import { connect, createServer, type Server, type TLSSocket } from 'node:tls';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { formatEndpoint, type Ip, parseIp } from '../../lib/ip.ts';
+import { HANDSHAKES_MAX, Handshakes } from './handshakes.ts';
 
 /**
  * Hands a text over between two hosts whose administrator knows a code. TLS 1.3 has the code as its pre-shared key: both sides prove
@@ -24,7 +25,8 @@ const NAME_LENGTH_MAX = 253;
 /** The text needs requests to the API server, which take at most 5 s each. */
 const EXCHANGE_TIMEOUT_MS = 30_000;
 const HANDSHAKE_TIMEOUT_MS = 10_000;
-const CONNECTIONS_MAX = 16;
+/** Connections of guests that know the code. */
+const EXCHANGES_MAX = 16;
 
 export type Guest = { readonly name: string; readonly address: string };
 
@@ -44,6 +46,7 @@ export type HostOptions = {
   readonly onFailure: (address: string, problem: string) => void;
   /** For one guest. */
   readonly timeoutMs?: number;
+  readonly handshakeTimeoutMs?: number;
 };
 
 /** How many guests got the text, and how many of them joined. */
@@ -53,6 +56,7 @@ type Outcome = { readonly served: number; readonly joined: number };
 export class Invitation {
   readonly #options: HostOptions;
   readonly #server: Server;
+  readonly #handshakes: Handshakes;
   readonly #finished = Promise.withResolvers<void>();
   /** The names of this host, and of guests that have joined or are joining. */
   readonly #names: Set<string>;
@@ -65,16 +69,17 @@ export class Invitation {
   private constructor(options: HostOptions) {
     this.#options = options;
     this.#names = new Set([options.ownName]);
+    this.#handshakes = new Handshakes(options.handshakeTimeoutMs ?? HANDSHAKE_TIMEOUT_MS);
     const psk = Buffer.from(options.code);
     this.#server = createServer(
       {
         minVersion: 'TLSv1.3',
-        handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
         pskCallback: (_socket, identity) => (identity === IDENTITY ? psk : null),
       },
       (socket) => void this.#serve(socket),
     );
-    this.#server.maxConnections = CONNECTIONS_MAX;
+    this.#server.maxConnections = HANDSHAKES_MAX + EXCHANGES_MAX;
+    this.#server.on('connection', (socket: Socket) => this.#handshakes.begin(socket));
     this.#server.on('tlsClientError', (error, socket) => {
       if (isWrongCode(error)) options.onFailure(socket.remoteAddress ?? 'somebody', 'a wrong code');
     });
@@ -107,6 +112,7 @@ export class Invitation {
     await this.#finished.promise;
     clearTimeout(timer);
     this.#server.close();
+    this.#handshakes.close();
     return { served: this.#served, joined: this.#joined };
   }
 
@@ -118,6 +124,7 @@ export class Invitation {
   async #serve(socket: TLSSocket): Promise<void> {
     const { timeoutMs = EXCHANGE_TIMEOUT_MS, onGuest, onFailure } = this.#options;
     const address = socket.remoteAddress ?? '';
+    this.#handshakes.complete(socket);
     try {
       await withinTime(socket, timeoutMs, async () => {
         const lines = linesOf(socket, GUEST_LINE_BYTES_MAX);

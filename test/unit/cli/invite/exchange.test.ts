@@ -6,6 +6,7 @@ import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises'
 import { connect, getCACertificates, setDefaultCACertificates } from 'node:tls';
 import { formatCode, newCode, readCode } from '../../../../src/cli/invite/code.ts';
 import { acceptInvitation, type Guest, Invitation } from '../../../../src/cli/invite/exchange.ts';
+import { HANDSHAKES_MAX } from '../../../../src/cli/invite/handshakes.ts';
 import { LbdError } from '../../../../src/lib/errors.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { startApiServer } from '../../../support/apiserver/server.ts';
@@ -57,7 +58,7 @@ test('a wrong code ends that connection only', async () => {
 });
 
 /** An invitation, by default for one host, and what it tells. */
-async function inviteOne(validMs: number, guests = 1) {
+async function inviteOne(validMs: number, guests = 1, handshakeTimeoutMs = 600_000) {
   const told: string[] = [];
   const single = await Invitation.open({
     ip: HERE,
@@ -66,6 +67,7 @@ async function inviteOne(validMs: number, guests = 1) {
     ownName: 'first',
     guests,
     validMs,
+    handshakeTimeoutMs,
     textFor: async () => 'keys',
     onGuest: ({ name }, hasJoined) => told.push(`${name} joined: ${hasJoined}`),
     onFailure: (_address, problem) => told.push(problem),
@@ -130,11 +132,39 @@ test('a host that connects in time and asks after the code has ended gets nothin
   const { single, told, guest } = await inviteOne(1);
   const psk = { psk: Buffer.from(code), identity: 'lbd-invite' };
   const late = connect({ host: HERE, port: guest.port, pskCallback: () => psk });
-  await once(late, 'secureConnect');
+  // The server sends a session ticket when its side of the handshake is complete, too.
+  await once(late, 'session');
   await single.finish();
   late.write('{"host":"h5"}\n');
   assert.deepEqual(await late.toArray(), []);
   assert.deepEqual(told, ['h5 came after the code had ended']);
+});
+
+/** A connection that sends nothing. */
+async function idle(port: number, localAddress: string = HERE) {
+  const socket = connectPlain({ host: HERE, port, localAddress }).on('error', () => {});
+  const closed = new Promise((resolve) => socket.resume().on('close', resolve));
+  await once(socket, 'connect');
+  return { socket, closed };
+}
+
+test('idle connections displace only their own, keep no guest out, and are closed with the invitation', async () => {
+  const { single, guest } = await inviteOne(600_000, 2);
+  const slow = await idle(guest.port);
+  const scans = [];
+  for (let count = 0; count < 4 * HANDSHAKES_MAX; count++) scans.push(await idle(guest.port, '127.0.0.2'));
+  await Promise.all(scans.slice(0, 3 * HANDSHAKES_MAX).map(({ closed }) => closed));
+  assert.equal(await join('h5', guest.port), 'keys');
+  assert.equal(slow.socket.closed, false);
+  assert.equal(await join('h6', guest.port), 'keys');
+  await single.finish();
+  await Promise.all([slow, ...scans].map(({ closed }) => closed));
+});
+
+test('a connection that does not complete its handshake in time is closed', async () => {
+  const { single, guest } = await inviteOne(1, 1, 20);
+  await (await idle(guest.port)).closed;
+  assert.deepEqual(await single.finish(), { served: 0, joined: 0 });
 });
 
 test('a text that is too long is refused', async () => {
@@ -181,6 +211,7 @@ test('the code is for so many hosts, and the place of one that got no text is fr
     onGuest: ({ name }) => told.push(name),
     onFailure: (_address, problem) => told.push(problem),
     timeoutMs: 2_000,
+    handshakeTimeoutMs: 2 ** 30,
   });
   const { port } = small;
   t.mock.timers.enable({ apis: ['setTimeout'] });
