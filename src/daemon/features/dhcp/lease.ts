@@ -137,7 +137,7 @@ export function stepLease(lease: Lease, event: LeaseEvent, moment: Moment): Step
       return onAnswer(lease, event.answer, moment);
     case 'moved-here':
       // In the other states, lbd is asking already.
-      return lease.status === 'bound' ? begin(lease, moment) : { lease };
+      return { lease: lease.status === 'bound' ? { ...lease, at: earliest(lease.at, moment.now) } : lease };
     case 'found-taken':
       return decline(lease, moment);
     default:

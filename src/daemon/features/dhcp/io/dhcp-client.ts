@@ -4,7 +4,7 @@ import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import type { Mac } from '../../../../lib/mac.ts';
 import type { Random } from '../../../../lib/prng.ts';
-import { earliest, type Instant, NEVER } from '../../../../lib/time.ts';
+import { earliest, type Instant, latest, NEVER } from '../../../../lib/time.ts';
 import { bootTimeMs } from '../../../../sys/clock.ts';
 import { ETH_P_IP, IPPROTO_UDP } from '../../../../sys/constants.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
@@ -37,6 +37,7 @@ import {
   type LeaseRequest,
   stepLease,
 } from '../lease.ts';
+import { Outbox } from '../outbox.ts';
 
 /** Runs a DHCP client for each Service, on packet sockets: port 68 belongs to the host's own client. */
 
@@ -56,7 +57,12 @@ export type DhcpClientOptions = {
   readonly random: Random;
   /** A lease came, ended or was refused, or no server answers. Not called from within `want()`. */
   readonly onChange: () => void;
+  /** For tests. */
+  readonly sockets?: Sockets;
 };
+
+type Sockets = Pick<FrameSockets<DhcpAnswer>, 'watch' | 'unwatch' | 'send' | 'close'>;
+type Frame = { readonly nic: NonNullable<WantedLease['nic']>; readonly bytes: Uint8Array };
 
 type Entry = {
   wanted: WantedLease;
@@ -87,7 +93,8 @@ const DHCP: FrameProtocol<DhcpAnswer> = {
 
 export class DhcpClient {
   readonly #options: DhcpClientOptions;
-  readonly #sockets: FrameSockets<DhcpAnswer>;
+  readonly #sockets: Sockets;
+  readonly #outbox = new Outbox<Frame>();
   /** By the MAC in requests. Bounded by the caller. */
   readonly #entries = new Map<Mac, Entry>();
   #watched: ReadonlySet<IfIndex> = new Set();
@@ -95,11 +102,13 @@ export class DhcpClient {
 
   constructor(options: DhcpClientOptions) {
     this.#options = options;
-    this.#sockets = new FrameSockets({
-      logger: options.logger,
-      protocols: [DHCP],
-      onFrame: (ifIndex, answer) => this.#heard(ifIndex, answer),
-    });
+    this.#sockets =
+      options.sockets ??
+      new FrameSockets({
+        logger: options.logger,
+        protocols: [DHCP],
+        onFrame: (ifIndex, answer) => this.#heard(ifIndex, answer),
+      });
   }
 
   /**
@@ -115,7 +124,6 @@ export class DhcpClient {
       const { granted } = entry.lease;
       if (granted !== undefined && isOver(entry.wanted.name, granted.ip)) this.#release(entry, granted);
     }
-    this.#watch(all);
     const now = bootTimeMs();
     for (const [mac, each] of wanted) {
       const known = this.#entries.get(mac);
@@ -124,6 +132,7 @@ export class DhcpClient {
         this.#entries.set(mac, { wanted: each, lease, reported: summaryOf(lease, now) });
       } else known.wanted = each;
     }
+    this.#watch();
     this.#setTimer();
   }
 
@@ -131,7 +140,7 @@ export class DhcpClient {
     return this.#entries.get(mac)?.lease;
   }
 
-  /** This host got the address of the lease. Asks for it now, also if this host kept the lease before. */
+  /** This host got the address of the lease. Asks for it as soon as the pace allows, also if this host kept the lease before. */
   confirm(mac: Mac): void {
     const entry = this.#entries.get(mac);
     if (entry !== undefined) this.#dispatch([entry], { kind: 'moved-here' });
@@ -150,7 +159,9 @@ export class DhcpClient {
     this.#sockets.close();
   }
 
-  #watch(all: readonly WantedLease[]): void {
+  /** Also the NICs on which releases still have to leave. */
+  #watch(): void {
+    const all = [...this.#outbox.waiting, ...this.#entries.values().map(({ wanted }) => wanted)];
     const nics = new Map(all.flatMap(({ nic }) => (nic === undefined ? [] : [[nic.ifIndex, nic.mac]])));
     for (const ifIndex of this.#watched) if (!nics.has(ifIndex)) this.#sockets.unwatch(ifIndex);
     for (const [ifIndex, mac] of nics) this.#sockets.watch(ifIndex, mac);
@@ -164,7 +175,11 @@ export class DhcpClient {
   }
 
   #timePassed(): void {
-    this.#dispatch([...this.#entries.values()], { kind: 'time-passed' });
+    const isWaiting = this.#outbox.waiting.length > 0;
+    this.#flush();
+    if (isWaiting) this.#watch();
+    const longestDueFirst = [...this.#entries.values()].sort((left, right) => left.lease.at - right.lease.at);
+    this.#dispatch(longestDueFirst, { kind: 'time-passed' });
   }
 
   #dispatch(entries: readonly Entry[], event: LeaseEvent): void {
@@ -178,7 +193,9 @@ export class DhcpClient {
     const { request, isUsable } = entry.wanted;
     const now = bootTimeMs();
     const moment = { now, random: this.#options.random, request, isUsable };
-    const { lease, send } = stepLease(entry.lease, event, moment);
+    // The lease waits, not its frame: otherwise the time in the outbox would count as silence of the server.
+    const waits = event.kind === 'time-passed' && !this.#outbox.hasRoom(now);
+    const { lease, send } = waits ? { lease: entry.lease } : stepLease(entry.lease, event, moment);
     if (send !== undefined) this.#send(entry, send);
     this.#log(entry.wanted, entry.lease, lease);
     entry.lease = lease;
@@ -188,9 +205,14 @@ export class DhcpClient {
     return isNews;
   }
 
-  /** lbd asks again, so it drops what the NIC does not take now. */
   #send({ wanted: { nic, identity } }: Entry, question: DhcpQuestion): void {
-    if (nic !== undefined) this.#sockets.send(nic.ifIndex, [encodeDhcp(nic.mac, identity, question)]);
+    if (nic !== undefined) this.#outbox.add({ nic, bytes: encodeDhcp(nic.mac, identity, question) });
+    this.#flush();
+  }
+
+  /** lbd asks again, so it drops what the NIC does not take now. */
+  #flush(): void {
+    for (const { nic, bytes } of this.#outbox.take(bootTimeMs())) this.#sockets.send(nic.ifIndex, [bytes]);
   }
 
   #release(entry: Entry, { ip, server }: Grant): void {
@@ -216,10 +238,11 @@ export class DhcpClient {
 
   #setTimer(): void {
     const now = bootTimeMs();
-    let at = NEVER;
+    const { readyAt, waiting } = this.#outbox;
+    let at = waiting.length > 0 ? readyAt : NEVER;
     for (const { lease } of this.#entries.values()) {
       const until = lease.granted?.until ?? NEVER;
-      at = earliest(at, lease.at, until > now ? until : NEVER);
+      at = earliest(at, latest(lease.at, readyAt), until > now ? until : NEVER);
     }
     this.#timer.set(at);
   }

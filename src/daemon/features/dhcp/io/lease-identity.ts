@@ -21,3 +21,24 @@ export function leaseIdentity(cluster: string, service: ServiceKey): DhcpIdentit
   const mark = digest.toString('hex', 0, 4);
   return { mac, hostName: `${name.slice(0, LONGEST_LABEL - mark.length - 1)}-${mark}` };
 }
+
+/**
+ * The identities of these Services, given oldest first. `shop/prod-web` and `shop-prod/web` have the same host name, and a router would
+ * answer for it with the VIP of the last one that asked. So the oldest keeps the name, and others get their MAC behind `lbd`:
+ * no other name has a digit there.
+ */
+export function leaseIdentities(
+  cluster: string,
+  services: readonly ServiceKey[],
+): ReadonlyMap<ServiceKey, DhcpIdentity> {
+  const taken = new Set<string>();
+  return new Map(
+    services.map((service) => {
+      const { mac, hostName: usual } = leaseIdentity(cluster, service);
+      const marked = usual.replace('lbd', `lbd${mac.replaceAll(':', '')}`).slice(0, LONGEST_LABEL);
+      const hostName = taken.has(usual) ? marked.replace(/-+$/, '') : usual;
+      taken.add(usual);
+      return [service, { mac, hostName }];
+    }),
+  );
+}

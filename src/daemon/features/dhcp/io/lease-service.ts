@@ -14,10 +14,11 @@ import { bootTimeMs } from '../../../../sys/clock.ts';
 import type { Part } from '../../../act/part.ts';
 import type { ServiceLease } from '../../../types.ts';
 import { listed } from '../../../words/problem.ts';
+import type { DhcpIdentity } from '../dhcp-codec.ts';
 import { isLost, type Lease } from '../lease.ts';
 import { isTaken, type LeasePlan, type PlannedLease, planLeases, renumberingFor } from '../leases.ts';
 import { DhcpClient, type WantedLease } from './dhcp-client.ts';
-import { leaseIdentity } from './lease-identity.ts';
+import { leaseIdentities } from './lease-identity.ts';
 
 export type LeaseServiceOptions = {
   readonly config: Config;
@@ -45,6 +46,8 @@ export class LeaseService implements Part {
   readonly #client: DhcpClient;
   #pools: readonly PoolConfig[];
   #plan: LeasePlan | undefined;
+  /** Of all leases of the plan, so that hosts agree on the names. Empty until lbd knows the ID of the cluster. */
+  #identities: ReadonlyMap<ServiceKey, DhcpIdentity> = new Map();
   /** What this host keeps, by Service. */
   #kept: ReadonlyMap<ServiceKey, Kept> = new Map();
 
@@ -70,6 +73,9 @@ export class LeaseService implements Part {
     const isIdle = this.#plan === undefined && plan.leases.length === 0;
     if (isIdle) return;
     this.#plan = plan;
+    const uid = cluster.clusterUid();
+    const services = plan.leases.map(({ service }) => service);
+    this.#identities = uid === undefined ? new Map() : leaseIdentities(uid, services);
     this.#keep(plan);
     for (const kept of this.#kept.values())
       if (this.#isGrantTaken(kept)) this.#client.decline(kept.identity.mac);
@@ -86,19 +92,17 @@ export class LeaseService implements Part {
 
   #keep(plan: LeasePlan): void {
     const { cluster, isHeld } = this.#options;
-    const uid = cluster.clusterUid();
     const isAllocator = cluster.mayAllocate();
-    const kept =
-      uid === undefined
-        ? []
-        : plan.leases.flatMap((lease): readonly Kept[] => {
-            const { ip } = lease.request;
-            if (!isAllocator && (ip === undefined || !isHeld(ip))) return [];
-            const nic = this.#nicFor(lease);
-            // Other hosts have a NIC there, and one of them has the address.
-            if (nic === undefined && lease.request.hasIt) return [];
-            return [{ ...lease, nic, identity: leaseIdentity(uid, lease.service) }];
-          });
+    const kept = plan.leases.flatMap((lease): readonly Kept[] => {
+      const identity = this.#identities.get(lease.service);
+      if (identity === undefined) return [];
+      const { ip } = lease.request;
+      if (!isAllocator && (ip === undefined || !isHeld(ip))) return [];
+      const nic = this.#nicFor(lease);
+      // Other hosts have a NIC there, and one of them has the address.
+      if (nic === undefined && lease.request.hasIt) return [];
+      return [{ ...lease, nic, identity }];
+    });
     this.#kept = new Map(kept.map((lease) => [lease.service, lease]));
     const mayRelease = isAllocator && !cluster.servicesDoubted();
     this.#client.want(
@@ -156,14 +160,13 @@ export class LeaseService implements Part {
 
   /** Undefined for a Service without an address from DHCP. */
   explain(service: ServiceKey): ServiceLease | undefined {
-    const uid = this.#options.cluster.clusterUid();
-    if (uid === undefined || this.#plan?.leases.some((lease) => lease.service === service) !== true)
-      return undefined;
+    const identity = this.#identities.get(service);
+    if (identity === undefined) return undefined;
     const kept = this.#kept.get(service);
     const granted = this.#leaseOf(service)?.granted;
     const trouble = kept && this.#troubleOf(kept);
     return {
-      ...leaseIdentity(uid, service),
+      ...identity,
       ...(granted && { ip: granted.ip, server: granted.server }),
       ...(granted && Number.isFinite(granted.until) && { leftMs: Math.round(granted.until - bootTimeMs()) }),
       ...(trouble === undefined ? {} : { problem: trouble }),

@@ -106,7 +106,7 @@ test('an heir confirms the address at once, with no DISCOVER', () => {
 test('so does an heir that has kept the lease as the allocator, unless it is asking already', () => {
   const client = new Client(ALLOCATOR).wait().answer('ack', OWN);
   client.takeSaid();
-  client.step({ kind: 'moved-here' }).step({ kind: 'moved-here' });
+  for (let count = 0; count < 2; count++) client.step({ kind: 'moved-here' }).step({ kind: 'time-passed' });
   assert.deepEqual(client.takeSaid(), [`request ${OWN}`]);
   assert.equal(isLost(client.lease, OWN, client.now), false);
 });
