@@ -1,7 +1,7 @@
 # What lbd may do in the cluster: kubectl apply -f rbac.yaml
 #
 # "lbctl kubeconfig" makes the same objects, and a token with them. The list is that of src/kube/permissions.ts;
-# "lbd check" asks the API server for each verb of it.
+# "lbd check" asks the API server for each verb of it. Egress needs rbac-egress.yaml as well.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,6 +1,6 @@
 /**
  * Every permission that lbd needs in the Kubernetes API, with its reason. This list is the source for
- * packaging/kubernetes/rbac.yaml, `lbctl kubeconfig`, `lbd check` and the tests' own user.
+ * the files in packaging/kubernetes, `lbctl kubeconfig`, `lbd check` and the tests' own user.
  */
 
 import { LEASE_NAME } from './lease.ts';
@@ -30,6 +30,8 @@ export type AccessOptions = {
   readonly leaseNamespace: string;
   /** `namespace/name` of the ConfigMap with the configuration. Default: `DEFAULT_CONFIG_MAP`. */
   readonly configMap?: string | undefined;
+  /** Also grant `EGRESS_PERMISSIONS`. */
+  readonly egress?: boolean;
 };
 
 /** The name of the ServiceAccount, the roles and the bindings. */
@@ -98,6 +100,20 @@ export const PERMISSIONS: readonly Permission[] = [
   ofConfigMap('watch', 'learn at once when it changes'),
 ];
 
+/** Only with `[egress]`. They have their own role, so that applying the others again does not revoke them. */
+export const EGRESS_PERMISSIONS: readonly Permission[] = [
+  everywhere(
+    '',
+    'pods',
+    'list',
+    'verify that a pod is in the namespace of the Service whose VIP is its egress IP',
+    false,
+  ),
+  everywhere('', 'pods', 'watch', 'learn at once when a pod gets or loses its IP', false),
+];
+const EGRESS_ROLE = 'lbd-egress';
+export const GRANT_EGRESS = 'kubectl apply -f /usr/share/lbd/kubernetes/rbac-egress.yaml';
+
 function everywhere(
   group: string,
   resource: string,
@@ -161,9 +177,9 @@ function configMapIn({ configMap = DEFAULT_CONFIG_MAP }: AccessOptions): {
 }
 
 /** Converts the permissions into RBAC rules. Permissions that differ only by their verb share a rule. */
-export function accessRules(options: AccessOptions): readonly AccessRule[] {
+export function accessRules(options: AccessOptions, granted = PERMISSIONS): readonly AccessRule[] {
   const groups = new Map<string, [Permission, ...Permission[]]>();
-  for (const permission of PERMISSIONS) {
+  for (const permission of granted) {
     const { group, resource, scope, name } = permission;
     const key = JSON.stringify([group, resource, scope, name]);
     const known = groups.get(key);
@@ -206,26 +222,28 @@ export function accessManifests(options: AccessOptions): readonly Manifest[] {
   };
   const roles = namespaces.flatMap((namespace) => {
     const own = rules.filter((rule) => rule.namespace === namespace);
-    return roleManifests(options, namespace, own);
+    return roleManifests(options, ACCOUNT_NAME, namespace, own);
   });
-  return [account, ...roles];
+  const egress = roleManifests(options, EGRESS_ROLE, undefined, accessRules(options, EGRESS_PERMISSIONS));
+  return [account, ...roles, ...(options.egress === true ? egress : [])];
 }
 
 function roleManifests(
   options: AccessOptions,
+  name: string,
   namespace: string | undefined,
   rules: readonly AccessRule[],
 ): readonly Manifest[] {
   const kind = namespace === undefined ? 'ClusterRole' : 'Role';
   const apiVersion = `${RBAC_GROUP}/v1`;
-  const metadata = { name: ACCOUNT_NAME, ...(namespace === undefined ? {} : { namespace }) };
+  const metadata = { name, ...(namespace === undefined ? {} : { namespace }) };
   return [
     { apiVersion, kind, metadata, rules: rules.map(({ namespace: _, ...rule }) => rule) },
     {
       apiVersion,
       kind: `${kind}Binding`,
       metadata,
-      roleRef: { apiGroup: RBAC_GROUP, kind, name: ACCOUNT_NAME },
+      roleRef: { apiGroup: RBAC_GROUP, kind, name },
       subjects: [{ kind: 'ServiceAccount', name: ACCOUNT_NAME, namespace: options.namespace }],
     },
   ];

@@ -7,10 +7,16 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, it } from 'node:test';
 import { promisify } from 'node:util';
-import { DEFAULT_ACCESS, nameOf, namespaceOf, PERMISSIONS } from '../../src/kube/permissions.ts';
+import {
+  DEFAULT_ACCESS,
+  EGRESS_PERMISSIONS,
+  nameOf,
+  namespaceOf,
+  PERMISSIONS,
+} from '../../src/kube/permissions.ts';
 import type { Client } from '../support/apiserver/client.ts';
 import { at, type JsonObject, stringOf } from '../support/apiserver/json.ts';
-import { contract, created } from './target.ts';
+import { contract, created, eventually } from './target.ts';
 
 const run = promisify(execFile);
 const RBAC = join(import.meta.dirname, '../../packaging/kubernetes/rbac.yaml');
@@ -64,6 +70,11 @@ contract('rbac.yaml', (context) => {
       assert.equal(await mayI(lbd, attributes), true, JSON.stringify(attributes));
       assert.equal(await mayI(lbd, { ...attributes, verb: 'delete' }), false);
     }
+    const pods = { resource: 'pods', verb: 'list' };
+    assert.equal(await mayI(lbd, pods), false);
+    await kubectl('apply', '-f', RBAC.replace('rbac.yaml', 'rbac-egress.yaml'));
+    for (const { resource, verb } of EGRESS_PERMISSIONS)
+      await eventually(async () => assert.equal(await mayI(lbd, { resource, verb }), true));
     const another = {
       resource: 'serviceaccounts',
       subresource: 'token',

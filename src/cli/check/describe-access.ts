@@ -6,7 +6,7 @@ import type { TokenStatus } from '../../kube/account-token.ts';
 import { loopbackHint } from '../../kube/api-failure.ts';
 import type { AccessReport, ApiReport, KubeconfigReport } from '../../kube/io/credentials/access-check.ts';
 import type { CertificateStatus } from '../../kube/io/credentials/tls-material.ts';
-import type { Permission } from '../../kube/permissions.ts';
+import { EGRESS_PERMISSIONS, GRANT_EGRESS, type Permission } from '../../kube/permissions.ts';
 import { type Compat, type ServedClasses, servedClasses } from '../../lib/compat.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { formatAge } from '../render/text.ts';
@@ -162,10 +162,20 @@ function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly 
   const who = version === undefined ? 'The API server' : `The API server, Kubernetes ${version},`;
   const answers = note(`${who} answered in ${Math.max(1, Math.round(tookMs))} ms.`);
   if (missing.length === 0) return [answers, note(`It allows lbd all ${asked} things that lbd asks of it.`)];
+  const { basic = [], egress = [] } = Object.groupBy(missing, (permission) =>
+    EGRESS_PERMISSIONS.includes(permission) ? 'egress' : 'basic',
+  );
+  const describe = (permissions: readonly Permission[], remedy: string): readonly Remark[] =>
+    permissions.length === 0
+      ? []
+      : [...permissions.map((permission) => describeMissing(permission, kubernetes)), note(remedy)];
   return [
     answers,
-    ...missing.map((permission) => describeMissing(permission, kubernetes)),
-    note('/usr/share/lbd/kubernetes/rbac.yaml grants all of them, and so does "lbctl kubeconfig".'),
+    ...describe(
+      basic,
+      '/usr/share/lbd/kubernetes/rbac.yaml grants all of them, and so does "lbctl kubeconfig".',
+    ),
+    ...describe(egress, `To grant the permissions of egress: ${GRANT_EGRESS}`),
   ];
 }
 

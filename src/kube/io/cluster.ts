@@ -22,6 +22,7 @@ import type {
   NamespaceLabels,
   Node,
   NodeName,
+  NodePods,
   ReflectorStatus,
   Service,
   ServiceKey,
@@ -36,13 +37,14 @@ import { readRenewedToken, TokenRenewal } from './credentials/token-renewal.ts';
 import { EventWriter } from './event-writer.ts';
 import { LeaseShell } from './lease-shell.ts';
 import { NamespaceWatch } from './namespace-watch.ts';
+import { PodWatch } from './pod-watch.ts';
 import { ReflectorShell } from './reflector-shell.ts';
 import { NO_CACHE, serviceCacheFile } from './service-cache-file.ts';
 import { ServiceCidrs } from './service-cidrs.ts';
 import { type StatusOutcome, StatusWriter } from './status-writer.ts';
 
 /**
- * Each tick verifies one of the three watches in turn, so each is verified every 24 s (32 s with the watch of namespaces). A
+ * Each tick verifies one of the three watches in turn, so each is verified every 24 s (8 s more for each optional watch). A
  * connection that died silently is noticed within that time + the reflector's 2 s of grace, and a server that hangs within
  * 8 s + 8 s.
  */
@@ -136,6 +138,7 @@ export class KubeCluster {
   readonly #endpointSlices: ReflectorShell<EndpointSlice>;
   readonly #nodes: ReflectorShell<Node>;
   readonly #namespaces: NamespaceWatch;
+  readonly #pods: PodWatch;
   /** Undefined when the configuration names no ConfigMap. */
   readonly #configMap: ConfigMapWatch | undefined;
   readonly #lease: LeaseShell;
@@ -227,6 +230,15 @@ export class KubeCluster {
     });
     this.#serviceCidrs = new ServiceCidrs({ client, clusterIps: this.#clusterIps, onChange: notify });
     this.#namespaces = new NamespaceWatch({ client, logger, random, now, recovered, onChange: notify });
+    this.#pods = new PodWatch({
+      client,
+      logger,
+      random,
+      now,
+      recovered,
+      node: options.node ?? hostName,
+      onChange: () => this.#notify('endpoints'),
+    });
     this.#configMap =
       config.configMap === undefined
         ? undefined
@@ -350,6 +362,15 @@ export class KubeCluster {
   namespaceLabels(isNeeded: boolean): NamespaceLabels | undefined {
     this.#namespaces.setNeeded(isNeeded);
     return this.#namespaces.labels();
+  }
+
+  /**
+   * The Pods of this node. lbd watches them only while the last call said that it needs them, and only after the Services were listed:
+   * an API server that has just started refuses everything for a moment.
+   */
+  pods(isNeeded: boolean): NodePods {
+    this.#pods.setNeeded(isNeeded && this.synced() && !this.#stopped);
+    return this.#pods.pods();
   }
 
   /** Since when `nodes()` has followed the API server without a break; undefined while it does not. */
@@ -490,7 +511,10 @@ export class KubeCluster {
 
   status(): KubeStatus {
     const { reachable, error } = this.#client.reachability;
-    const reflectors = this.#reflectors().map((reflector) => reflector.status());
+    // Egress works without the permission for Pods, and has its own warning.
+    const reflectors = this.#reflectors()
+      .map((reflector) => reflector.status())
+      .filter(({ resource }) => resource !== 'pods' || this.#pods.pods() !== 'forbidden');
     return {
       server: this.#credentials.server || undefined,
       reachable,
@@ -518,7 +542,8 @@ export class KubeCluster {
     'start' | 'stop' | 'status' | 'verify' | 'interrupt' | 'serverRecovered'
   >[] {
     const configMap = this.#configMap === undefined ? [] : [this.#configMap.reflector];
-    return [this.#services, this.#endpointSlices, this.#nodes, ...this.#namespaces.reflectors, ...configMap];
+    const optional = [...this.#namespaces.reflectors, ...this.#pods.reflectors, ...configMap];
+    return [this.#services, this.#endpointSlices, this.#nodes, ...optional];
   }
 
   #notify(change?: ClusterChange): void {

@@ -1,6 +1,11 @@
 /** The interface of the API server for tests and labs, the same for the stand-in and a real one. */
 
-import { accessRules, DEFAULT_ACCESS } from '../../../src/kube/permissions.ts';
+import {
+  accessRules,
+  DEFAULT_ACCESS,
+  EGRESS_PERMISSIONS,
+  PERMISSIONS,
+} from '../../../src/kube/permissions.ts';
 
 /** One RBAC rule; with a namespace it becomes a Role there, otherwise a ClusterRole. */
 export interface Rule {
@@ -45,5 +50,8 @@ export interface ApiTarget {
   close(): Promise<void>;
 }
 
-/** Exactly the permissions that lbd needs. */
-export const LBD_RULES: readonly Rule[] = accessRules(DEFAULT_ACCESS);
+/** Exactly the permissions that lbd needs, with egress. */
+export const LBD_RULES: readonly Rule[] = accessRules(DEFAULT_ACCESS, [
+  ...PERMISSIONS,
+  ...EGRESS_PERMISSIONS,
+]);

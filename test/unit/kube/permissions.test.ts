@@ -6,6 +6,7 @@ import {
   accessManifests,
   accessRules,
   DEFAULT_ACCESS,
+  EGRESS_PERMISSIONS,
   nameOf,
   PERMISSIONS,
 } from '../../../src/kube/permissions.ts';
@@ -23,6 +24,18 @@ test('rbac.yaml states the reason of each verb', () => {
   }
 });
 
+test('rbac-egress.yaml is what egress adds, with the reason of each verb', () => {
+  const text = readFileSync(
+    new URL('../../../packaging/kubernetes/rbac-egress.yaml', import.meta.url),
+    'utf8',
+  );
+  assert.deepEqual(
+    [...loadAll(RBAC), ...loadAll(text)],
+    accessManifests({ ...DEFAULT_ACCESS, egress: true }),
+  );
+  for (const { verb, reason } of EGRESS_PERMISSIONS) assert.ok(text.includes(`  # ${verb}: ${reason}\n`));
+});
+
 test('LBD_RULES grant each required permission once, and no others', () => {
   const granted = LBD_RULES.flatMap(({ apiGroups, resources, verbs, resourceNames = [''], namespace = '' }) =>
     apiGroups.flatMap((group) =>
@@ -33,7 +46,7 @@ test('LBD_RULES grant each required permission once, and no others', () => {
       ),
     ),
   );
-  const wanted = PERMISSIONS.map((permission) => {
+  const wanted = [...PERMISSIONS, ...EGRESS_PERMISSIONS].map((permission) => {
     const { verb, resource, group, scope } = permission;
     const name = nameOf(permission, DEFAULT_ACCESS) ?? '';
     return `${verb} ${resource} ${group} ${scope === 'cluster' ? '' : 'kube-system'} ${name}`;

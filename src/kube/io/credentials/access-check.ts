@@ -17,7 +17,14 @@ import { type AccountToken, parseAccountToken, type TokenStatus, tokenStatus } f
 import { CLUSTER_SERVICE } from '../../cluster-identity.ts';
 import { ClusterIps } from '../../cluster-ips.ts';
 import { endpointSliceItem, namespaceItem, nodeItem, serviceItem } from '../../objects.ts';
-import { ACCOUNT_NAME, nameOf, namespaceOf, PERMISSIONS, type Permission } from '../../permissions.ts';
+import {
+  ACCOUNT_NAME,
+  EGRESS_PERMISSIONS,
+  nameOf,
+  namespaceOf,
+  PERMISSIONS,
+  type Permission,
+} from '../../permissions.ts';
 import { recordOf, shortTextOf, wholeListOf } from '../../raw.ts';
 import type { EndpointSlice, NamespaceLabels, Node, Service } from '../../types.ts';
 import { ApiClient, ApiError } from '../api-client.ts';
@@ -36,6 +43,8 @@ export type AccessCheckOptions = {
   readonly node?: string;
   /** False: ask for no permission to read namespaces. */
   readonly selectsNamespaces?: boolean;
+  /** True: also ask for the permissions of egress. */
+  readonly hasEgress?: boolean;
   /** Check only the kubeconfig, without sending anything. */
   readonly isOffline: boolean;
   /** Time limit for all requests together, except those for the Services. */
@@ -209,7 +218,7 @@ async function askApi(
     const tookMs = performance.now() - startedAt;
     const leftMs = Math.max(1, timeoutMs - tookMs);
     // Only a ServiceAccount token that expires is renewed, so only then does lbd need the permission for it.
-    const permissions = PERMISSIONS.filter(
+    const permissions = [...PERMISSIONS, ...(options.hasEgress === true ? EGRESS_PERMISSIONS : [])].filter(
       ({ scope, resource }) =>
         (scope !== 'self' || token !== undefined) &&
         (resource !== 'namespaces' || options.selectsNamespaces !== false) &&

@@ -176,6 +176,23 @@ export const NODE = kind('Node', {
   }),
 });
 
+/** Only what tells whose IP a pod has, and what a real server requires. */
+export const POD = kind('Pod', {
+  spec: s.struct('PodSpec', {
+    containers: s.list(s.struct('Container', { name: s.always(s.string), image: s.string }), {
+      mergeKey: 'name',
+      applyKeys: ['name'],
+    }),
+    nodeName: s.string,
+    hostNetwork: s.bool,
+  }),
+  status: s.struct('PodStatus', {
+    phase: s.string,
+    podIP: s.string,
+    podIPs: s.list(s.struct('PodIP', { ip: s.always(s.string) }), { mergeKey: 'ip', applyKeys: ['ip'] }),
+  }),
+});
+
 export const NAMESPACE = kind('Namespace', {
   spec: s.struct('NamespaceSpec', { finalizers: s.list(s.string) }),
   status: s.struct('NamespaceStatus', {

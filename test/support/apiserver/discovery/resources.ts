@@ -7,6 +7,7 @@ import { CoreEventStrategy, coreFromEvent, EventStrategy, eventFromCore } from '
 import { LeaseStrategy } from '../objects/lease.ts';
 import type { NameRule } from '../objects/names.ts';
 import { NamespaceStrategy, NodeStrategy } from '../objects/node.ts';
+import { PodStrategy } from '../objects/pod.ts';
 import { type ServiceNetworks, ServiceStrategy } from '../objects/service.ts';
 import {
   CORE_EVENT_COLUMNS,
@@ -156,6 +157,17 @@ export function createResources(networks: ServiceNetworks): Resource[] {
         strategy: new NodeStrategy(),
         selectable: { ...METADATA_FIELDS, 'spec.unschedulable': ['spec', 'unschedulable'] },
         columns: NODE_COLUMNS,
+      },
+    ),
+    resource(
+      { ...core, plural: 'pods', kind: 'Pod', namespaced: true, schema: kinds.POD },
+      {
+        shortNames: ['po'],
+        categories: ['all'],
+        hasStatus: true,
+        strategy: new PodStrategy(),
+        selectable: { ...METADATA_FIELDS, 'spec.nodeName': ['spec', 'nodeName'] },
+        returnsDeleted: true,
       },
     ),
     resource(

@@ -5,7 +5,7 @@ import { parseConfig } from '../../../../src/config/parse.ts';
 import { withHostAddresses } from '../../../../src/daemon/decide/host-pool.ts';
 import type { AccessReport, ApiReport } from '../../../../src/kube/io/credentials/access-check.ts';
 import { nodeItem } from '../../../../src/kube/objects.ts';
-import { PERMISSIONS } from '../../../../src/kube/permissions.ts';
+import { EGRESS_PERMISSIONS, PERMISSIONS } from '../../../../src/kube/permissions.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 
 const DAY_MS = 86_400_000;
@@ -144,6 +144,14 @@ test('describeAccess() lists each missing permission and what lbd needs it for',
     'error: The API server does not let lbd get leases.coordination.k8s.io lbd-allocator in namespace lb, which it needs to see which host allocates, and whether it still does.',
     'warning: The API server does not let lbd create serviceaccounts/token lbd in its own namespace, which it needs to renew its own token before that expires.',
     'note: /usr/share/lbd/kubernetes/rbac.yaml grants all of them, and so does "lbctl kubeconfig".',
+  ]);
+});
+
+test('describeAccess() warns of the permissions of egress, and prints the command that grants them', () => {
+  const api = answers({ missing: EGRESS_PERMISSIONS.slice(1) });
+  assert.deepEqual(lines({ kubeconfig: USABLE, api }).slice(-2), [
+    'warning: The API server does not let lbd watch pods, which it needs to learn at once when a pod gets or loses its IP.',
+    'note: To grant the permissions of egress: kubectl apply -f /usr/share/lbd/kubernetes/rbac-egress.yaml',
   ]);
 });
 

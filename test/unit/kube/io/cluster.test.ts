@@ -180,6 +180,39 @@ describe('KubeCluster', () => {
     assert.equal(cluster.view.isAllocator(), true, 'other Services still get addresses');
   });
 
+  it('watches the Pods of its node while they are needed, also once the permission is granted, and keeps them in an outage', async () => {
+    const withoutPods = { rules: LBD_RULES.filter(({ resources }) => !resources.includes('pods')) };
+    await harness.api.createUser('old', withoutPods);
+    const path = '/api/v1/namespaces/default/pods';
+    const addPod = async (name: string, nodeName: string, podIP: string) => {
+      await harness.admin('POST', path, { metadata: { name }, spec: { nodeName } });
+      await harness.admin('PATCH', `${path}/${name}/status`, { status: { phase: 'Running', podIP } });
+    };
+    await addPod('here', 'host-a', '10.244.1.2');
+    await addPod('there', 'host-b', '10.244.2.2');
+    const cluster = harness.cluster({ kubeconfig: harness.kubeconfig('old') });
+    await cluster.ready();
+    const pods = () => {
+      const found = cluster.view.pods(true);
+      return typeof found === 'string' ? found : [...found].join(' ');
+    };
+    const status = () => cluster.view.status().reflectors.find(({ resource }) => resource === 'pods');
+    assert.equal(pods(), 'unknown');
+    await cluster.until(() => pods() === 'forbidden', 'the refusal is known');
+    assert.deepEqual([status(), cluster.view.status().error], [undefined, undefined], 'it is not an error');
+
+    await harness.api.createUser('old', { rules: LBD_RULES });
+    await cluster.until(() => pods() === '10.244.1.2,default', 'the Pods are listed');
+    await addPod('new', 'host-a', '10.244.1.3');
+    await harness.admin('PATCH', `${path}/here/status`, { status: { phase: 'Succeeded' } });
+    await cluster.until(() => pods() === '10.244.1.3,default', 'the changes are known');
+
+    await harness.api.close();
+    await cluster.until(() => status()?.error !== undefined, 'the outage is known');
+    assert.equal(pods(), '10.244.1.3,default');
+    assert.deepEqual([cluster.view.pods(false), status()], ['unknown', undefined]);
+  });
+
   it('survives Services with hostile values', async () => {
     const hostile = serviceObject('hostile');
     harness.api.load(

@@ -27,6 +27,7 @@ function checked(
     readonly configMap?: string;
     readonly node?: string;
     readonly selectsNamespaces?: boolean;
+    readonly hasEgress?: boolean;
   } = {},
 ): Promise<AccessReport> {
   const {
@@ -70,6 +71,13 @@ async function closedPort(): Promise<string> {
 }
 
 describe('checkAccess()', () => {
+  it('asks for the permission to read Pods only with egress', async () => {
+    await harness.api.createUser('old', { rules: accessRules(DEFAULT_ACCESS) });
+    const path = harness.kubeconfig('old');
+    assert.deepEqual(missing(await checked(path)), []);
+    assert.deepEqual(missing(await checked(path, { hasEgress: true })), ['list pods', 'watch pods']);
+  });
+
   it('reports no missing permission for lbd itself', async () => {
     const report = await checked(harness.kubeconfig());
     assert.deepEqual(report.kubeconfig, {
