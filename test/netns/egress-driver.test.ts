@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { test } from 'node:test';
 import type { EgressRules } from '../../src/daemon/features/egress/egress-table.ts';
 import { EgressDriver } from '../../src/daemon/features/egress/io/egress-driver.ts';
+import { countLeaving, endLeaving } from '../../src/daemon/features/egress/io/leaving-connections.ts';
 import type { SocketStore } from '../../src/iface/io/netfilter/table-socket.ts';
 import { PASSED_TTL_MAX } from '../../src/iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../src/iface/types.ts';
@@ -160,4 +161,39 @@ test('a port of a Service reaches the Service, in a block of another host and in
       client.run('bash', '-c', `echo >/dev/udp/${address}/${port}`);
       await waitFor(() => hasArrived, { describe: `a datagram to port ${port} of ${address}` });
     }
+});
+
+test('a pod with a detour skips that block, and other pods still use it', { skip: SKIP }, async (t) => {
+  const server = await startOtherHost();
+  ip(`link add eth3 type veth peer name eth0 netns ${server.pid}`);
+  server.ip('address add 10.3.0.2/24 dev eth0');
+  server.ip('link set eth0 up');
+  // Addresses of the host stand in for pods.
+  const [first, second, address] = ['10.3.0.11', '10.3.0.12', '10.3.0.200'] as [Ip, Ip, Ip];
+  for (const each of [first, second]) ip(`address add ${each}/24 dev eth3`);
+  ip('link set eth3 up');
+  const pods = [first, second].map((pod) => ({ pod, address, ifIndex: indexOf('eth3') }));
+  const [low = 0, high = 0] = RULES.own;
+  const driver = new EgressDriver(NO_STORE);
+  t.after(() => driver.close());
+  let port = 20_000;
+  /** Successive source ports take successive slots, and so both blocks. */
+  const blocksOf = async (pod: Ip) => {
+    for (const sourcePort of [port++, port++]) {
+      const socket = createSocket('udp4').bind(sourcePort, pod);
+      await new Promise((resolve) => socket.send('x', 9, '10.3.0.2', resolve));
+      socket.close();
+    }
+    const use = await countLeaving([address], new Set(RULES.own));
+    assert.equal(await endLeaving([address], new Set(RULES.own)), 2);
+    return [...(use?.addresses.get(address)?.blocks.keys() ?? [])].sort();
+  };
+  const detours = [
+    { pod: first, block: low, to: high },
+    { pod: second, block: high, to: low },
+  ];
+  assert.equal(await driver.update({ ...RULES, detours }, pods, 30_000), undefined);
+  assert.deepEqual([await blocksOf(first), await blocksOf(second)], [[high], [low]]);
+  assert.equal(await driver.update({ ...RULES, detours: detours.slice(0, 1) }, pods, 30_000), undefined);
+  assert.deepEqual([await blocksOf(first), await blocksOf(second)], [[high], [low, high]]);
 });

@@ -4,7 +4,7 @@ import { drainOwner } from '../support/clients/follow-owner.ts';
 import { EgressLab, inPod } from '../support/egress-lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { POOL, SKIP } from '../support/scenario.ts';
-import { sharesOn } from '../support/spread-lab.ts';
+import { listed, sharesOn } from '../support/spread-lab.ts';
 import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
 
 const TOML = `[egress]
@@ -123,8 +123,45 @@ describe('what happens to pods that leave with the address of their Service', { 
         ],
       },
     });
-    assert.ok(!(await lab.untilBlocks(first, 7)).has(port));
+    await waitFor(
+      async () => (await listed(first, `map ip lbd-egress detours-${port}`)).includes(lab.podOf(first)),
+      {
+        describe: 'the pod to skip the block',
+      },
+    );
     assert.equal((await lab.seen(first))?.ip, ip);
+  });
+
+  test('an EndpointSlice names a pod of another namespace: its connections go on, with the address of the node', async () => {
+    const { api } = lab.cluster.lab;
+    await lab.stopServing();
+    await lab.untilSeenAs(first.ip, [first]);
+    const connections = await lab.connections(first, COUNT);
+    await api.expect('POST', '/api/v1/namespaces', {
+      apiVersion: 'v1',
+      kind: 'Namespace',
+      metadata: { name: 'tenant' },
+    });
+    await lab.setPods('forged', [first], [first], ['IPv4'], 'tenant');
+    const annotations = { 'lbd.io/egress': 'true' };
+    await api.createService({
+      name: 'forged',
+      namespace: 'tenant',
+      annotations,
+      spec: { selector: { app: 'none' } },
+    });
+    await lab.cluster
+      .lbd(first)
+      .waitForStatus(
+        ({ problems }) =>
+          problems.some(({ text }) =>
+            /tenant\/forged .* no running Pod of the Service's namespace/.test(text),
+          ),
+        { describe: 'the refusal' },
+      );
+    assert.equal((await lab.seen(first))?.ip, first.ip);
+    await connections.closeAndAssert();
+    await api.expect('DELETE', '/api/v1/namespaces/tenant/services/forged');
   });
 
   test('a host that could have the address and does not take part: pods leave with the address of their node', async () => {

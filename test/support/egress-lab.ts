@@ -101,8 +101,19 @@ export class EgressLab {
         v4: { cluster: PODS.v4, node: v4 },
         v6: { cluster: PODS.v6, node: v6 },
       });
+      await this.#createPod(host);
     }
     await this.answer(client);
+  }
+
+  /** What kubelet writes of the host's pod. */
+  async #createPod(host: LabHost): Promise<void> {
+    const { api } = this.cluster.lab;
+    const path = '/api/v1/namespaces/default/pods';
+    const spec = { nodeName: host.name, containers: [{ name: 'main', image: 'none' }] };
+    await api.expect('POST', path, { apiVersion: 'v1', kind: 'Pod', metadata: { name: host.name }, spec });
+    const status = { phase: 'Running', podIPs: [{ ip: this.podOf(host) }, { ip: this.podOf(host, 'IPv6') }] };
+    await api.expect('PATCH', `${path}/${host.name}/status`, { status }, 'application/merge-patch+json');
   }
 
   /** Starts the server that says what it sees of each connection. `prefix`: what enters another network namespace. */
@@ -168,8 +179,9 @@ export class EgressLab {
     hosts: readonly LabHost[],
     ready: readonly LabHost[] = hosts,
     families: readonly string[] = ['IPv4'],
+    namespace = 'default',
   ) {
-    const path = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
+    const path = `/apis/discovery.k8s.io/v1/namespaces/${namespace}/endpointslices`;
     const { api } = this.cluster.lab;
     for (const family of families) {
       const slice = {
@@ -257,7 +269,7 @@ export class EgressLab {
   async untilBlocks(host: LabHost, count: number): Promise<ReadonlySet<number>> {
     const blocks = async (): Promise<ReadonlySet<number>> => {
       const stdout = await listed(host, 'map ip lbd-egress from');
-      return new Set(stdout.matchAll(/goto from-(\d+)/g).map(([, block]) => Number(block)));
+      return new Set(stdout.matchAll(/goto (?:via|from)-(\d+)/g).map(([, block]) => Number(block)));
     };
     const look = async () => {
       const found = await blocks();

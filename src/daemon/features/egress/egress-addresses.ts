@@ -4,6 +4,7 @@ import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import type { PlannedAddress } from '../../decide/address-plan.ts';
 import type { WayState } from '../forwarding/trial-owners.ts';
 import type { EgressService } from './egress-pods.ts';
+import { abridged, namespaceOf } from './namespaces.ts';
 import type { EgressRefusal } from './words.ts';
 
 /**
@@ -11,21 +12,55 @@ import type { EgressRefusal } from './words.ts';
  * its owner has been tried. Pure.
  */
 
-/** Limit of addresses of which an owner tells that another machine has them. Overflow: pods leave with none of its addresses. */
+/**
+ * Limit of addresses of which an owner tells that another machine has them. Overflow: it names the namespaces with most of them, whose pods
+ * leave with none of its addresses. With more namespaces than that, and on hosts with an older lbd, no pods do.
+ */
 const TAKEN_MAX = 4;
 const MANY_TAKEN = 'many taken';
+const BY_NAMESPACE = 'taken by namespace';
+
+type Used = Pick<PlannedAddress, 'ip' | 'services'>;
 
 /** What the owner of these addresses tells the other hosts, because another machine has them. */
-export function takenTexts(ips: ReadonlySet<Ip>): readonly string[] {
-  return ips.size > TAKEN_MAX ? [MANY_TAKEN] : [...ips].map(takenText);
+export function takenTexts(addresses: readonly Used[]): readonly string[] {
+  const short = abridged(addresses, ({ services }) => services[0], TAKEN_MAX);
+  if (short === undefined) return [MANY_TAKEN];
+  const texts = [...short.items.map(({ ip }) => ip), ...short.namespaces].map(takenText);
+  return short.namespaces.length === 0 ? texts : [MANY_TAKEN, BY_NAMESPACE, ...texts];
 }
 
-export function isAdvertisedAsTaken(ip: Ip, knows: (text: string) => boolean): boolean {
-  return knows(takenText(ip)) || knows(MANY_TAKEN);
+export function isAdvertisedAsTaken({ ip, services }: Used, knows: (text: string) => boolean): boolean {
+  if (knows(takenText(ip))) return true;
+  return knows(MANY_TAKEN) && (!knows(BY_NAMESPACE) || knows(takenText(namespaceOf(services[0]))));
 }
 
-function takenText(ip: Ip): string {
-  return `taken ${ip}`;
+function takenText(ipOrNamespace: string): string {
+  return `taken ${ipOrNamespace}`;
+}
+
+/** The addresses with which the pods of each namespace leave, in the same order on all hosts: that of its oldest Service. */
+export function addressGroups(asking: readonly EgressService[]): readonly (readonly Ip[])[] {
+  const groups = Map.groupBy(asking, ({ key }) => namespaceOf(key));
+  return [...groups.values()].map(addressesOf).filter(({ length }) => length > 0);
+}
+
+function addressesOf(services: readonly EgressService[]): readonly Ip[] {
+  const all = services.flatMap(({ addresses }) => [...addresses.values()]);
+  return [...new Set(all.map(({ ip }) => ip))].sort(compareIps);
+}
+
+/**
+ * Those of the addresses that no Service has any more, or only Services of other namespaces, which could take the answers to earlier
+ * connections by adding their ports. `served`: the Services that had each; none where lbd does not know them.
+ */
+export function lostAddresses(served: EgressAddresses['served'], planned: readonly Used[]): ReadonlySet<Ip> {
+  const lost = new Set(served.keys());
+  for (const { ip, services } of planned) {
+    const before = served.get(ip)?.map(namespaceOf);
+    if (before?.length === 0 || services.some((key) => before?.includes(namespaceOf(key)))) lost.delete(ip);
+  }
+  return lost;
 }
 
 /** An address has lost its owner: its pods go on as before while another host takes it, and this host tries the way by that one. */
@@ -50,9 +85,9 @@ export class EgressAddresses {
     return this.#known.keys();
   }
 
-  /** Those that a Service has now. */
-  get served(): ReadonlySet<Ip> {
-    return new Set(this.all.flatMap(({ ip, services }) => (services.length === 0 ? [] : [ip])));
+  /** Those that Services have now, with these Services. */
+  get served(): ReadonlyMap<Ip, PlannedAddress['services']> {
+    return new Map(this.all.flatMap(({ ip, services }) => (services.length === 0 ? [] : [[ip, services]])));
   }
 
   get all(): readonly PlannedAddress[] {
@@ -83,8 +118,7 @@ export class EgressAddresses {
         this.#known.set(ip, { address: other, until });
       }
     }
-    const present = asking.flatMap(({ addresses }) => [...addresses.values()]);
-    return [...new Set(present.map(({ ip }) => ip))].sort(compareIps);
+    return addressesOf(asking);
   }
 
   /** After a restart, pods go on with these addresses for so long without a trial. */

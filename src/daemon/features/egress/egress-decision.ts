@@ -5,12 +5,14 @@ import type { ServiceKey } from '../../../kube/types.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
 import type { PlannedAddress } from '../../decide/address-plan.ts';
-import { type TrialOwner, thirdsIn, wayKey } from '../forwarding/trial-owners.ts';
+import { type TrialOwner, thirdsIn, type WayState, wayKey } from '../forwarding/trial-owners.ts';
+import type { Detour } from './detour-rules.ts';
 import type { EgressNeighbour, EgressPlace } from './egress-plan.ts';
 import type { EgressPods } from './egress-pods.ts';
 import type { EgressRules, LeavingPod } from './egress-table.ts';
-import type { PortUse } from './io/leaving-connections.ts';
+import type { AddressUse, PortUse } from './io/leaving-connections.ts';
 import type { LeavingConnection } from './leaving-connections.ts';
+import { namespaceOf } from './namespaces.ts';
 import type { BlocksView, PortBlocks } from './port-blocks.ts';
 import type { EgressRefusal } from './words.ts';
 
@@ -20,6 +22,8 @@ import type { EgressRefusal } from './words.ts';
 const TRIAL_PORTS = 8;
 /** A block with so many connections to one server gets no more while another one has fewer. The kernel hardly finds its free ports. */
 const NEARLY_FULL = (BLOCK_PORTS * 15) / 16;
+/** A host avoids the blocks with ports of a namespace only up to this number, so that it has a choice left for other namespaces. */
+export const AVOIDED_MAX = 8;
 
 export type EgressFacts = {
   readonly places: ReadonlyMap<Ip, EgressPlace>;
@@ -44,22 +48,31 @@ export function blocksView(
   const isHere = ({ runs, ways }: EgressNeighbour): boolean => runs || ways.some(({ ip }) => answers(ip));
   const present = new Set([self, ...neighbours.filter(isHere).map(({ name }) => name)]);
   const mayLeave = pods.values().some(({ address: { ip } }) => places.get(ip)?.refusal === undefined);
-  const ips = new Set(pods.values().map(({ address }) => address.ip));
+  const namespaces = new Map(
+    pods.values().map(({ address: { ip, services } }) => [ip, namespaceOf(services[0])]),
+  );
+  const here = Map.groupBy(
+    leftOut.filter(({ ip }) => namespaces.has(ip)),
+    ({ ip }) => namespaces.get(ip),
+  );
+  const avoided = here.values().map((own) => new Set(own.map(({ block }) => block)));
   return {
     hosts: new Map(
       neighbours.flatMap(({ name, tag }) => (tag === undefined ? [] : [[name, tag.knows] as const])),
     ),
     isGone: (name) => !present.has(name),
     isWanted: proxy === undefined && mayLeave,
-    leftOut: new Set(leftOut.flatMap(({ ip, block }) => (ips.has(ip) ? [block] : []))),
+    leftOut: new Set(avoided.filter(({ size }) => size <= AVOIDED_MAX).flatMap((own) => own.values())),
   };
 }
 
 export type EgressDecision = {
   /** The address with which each pod leaves. */
   readonly pods: ReadonlyMap<Ip, Ip>;
-  /** The blocks of ports with which they leave. */
-  readonly blocks: readonly number[];
+  /** The blocks of ports among which the kernel picks. */
+  readonly from: readonly number[];
+  /** Those of them that can be used with each address of pods here. */
+  readonly blocks: ReadonlyMap<Ip, readonly number[]>;
   /** Why pods of a Service leave with another address. */
   readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
 };
@@ -71,26 +84,36 @@ export function decideEgress({ pods: found, refused: before }: EgressPods, all: 
   const ips = new Set(found.values().map(({ address }) => address.ip));
   // Thousands of Services may have their pods elsewhere.
   const facts = { ...all, leftOut: all.leftOut.filter(({ ip }) => ips.has(ip)) };
-  const blocks = blocksFor([...ips], facts);
+  const { kept } = facts.blocks;
+  const usableWith = (ip: Ip) => kept.filter((block) => blockRefusal(ip, block, facts) === undefined);
+  const blocks = new Map(ips.values().map((ip) => [ip, usableWith(ip)]));
   for (const [pod, { service, address }] of found) {
     const { ip } = address;
-    if (!refusals.has(ip)) refusals.set(ip, refusalOf(address, blocks, facts));
+    if (!refusals.has(ip)) refusals.set(ip, refusalOf(address, blocks.get(ip)?.[0] ?? kept[0], facts));
     const refusal = refusals.get(ip);
     if (refusal === undefined) pods.set(pod, ip);
     const reason = refusal ?? facts.places.get(ip)?.limit;
     if (reason !== undefined) refused.set(service, reason);
   }
-  return { pods, blocks, refused };
+  const isKnown = (block: number): boolean =>
+    ips.size === 0 || ips.values().some((ip) => facts.blocks.isAgreed(ip, block) || facts.isContinuing(ip));
+  return { pods, from: kept.filter(isKnown), blocks, refused };
 }
 
-/** The kernel takes any of these blocks for any pod. So each can be used with the same addresses, which are as many as possible. */
-function blocksFor(ips: readonly Ip[], facts: EgressFacts): readonly number[] {
-  const usable = facts.blocks.kept.map((block) => ({
-    block,
-    with: new Set(ips.filter((ip) => blockRefusal(ip, block, facts) === undefined)),
-  }));
-  const [best] = usable.toSorted((left, right) => right.with.size - left.with.size);
-  return usable.flatMap((each) => (best?.with.isSubsetOf(each.with) ? [each.block] : []));
+/**
+ * Gives each pod other blocks in place of those that its address cannot use or has nearly filled. So the ports and connections of one Service
+ * take no block from the pods of another.
+ */
+export function detoursOf(
+  { pods, from, blocks }: Omit<EgressDecision, 'refused'>,
+  use: PortUse['addresses'],
+): readonly Detour[] {
+  return [...pods].flatMap(([pod, ip]) => {
+    const usable = roomyBlocks(blocks.get(ip) ?? [], use.get(ip));
+    return from
+      .filter((block) => !usable.includes(block))
+      .map((block, index) => ({ pod, block, to: usable[index % usable.length] ?? block }));
+  });
 }
 
 function blockRefusal(
@@ -104,14 +127,14 @@ function blockRefusal(
 }
 
 /** Those of the blocks that have ports for more connections to any server. */
-export function roomyBlocks(blocks: readonly number[], use: Pick<PortUse, 'blocks'>): readonly number[] {
-  const roomy = blocks.filter((block) => (use.blocks.get(block)?.most ?? 0) < NEARLY_FULL);
+function roomyBlocks(blocks: readonly number[], use: AddressUse | undefined): readonly number[] {
+  const roomy = blocks.filter((block) => (use?.blocks.get(block) ?? 0) < NEARLY_FULL);
   return roomy.length > 0 ? roomy : blocks;
 }
 
 function refusalOf(
   address: PlannedAddress,
-  [block]: readonly number[],
+  block: number | undefined,
   facts: EgressFacts,
 ): EgressRefusal | undefined {
   const { places, proxy, wayRefusal } = facts;
@@ -152,7 +175,23 @@ export function hasOtherAddress(
   return own !== undefined && !nics.some(({ ifIndex, name }) => name === own && exits.includes(ifIndex));
 }
 
-/** The other owners of addresses with which pods here are to leave, by `wayKey()`, each with what a trial needs. */
+/** Each namespace has its own trials, because a tenant can make those with its address fail. `way`: see `wayKey()`. */
+function trialKey(way: string, { services }: Pick<PlannedAddress, 'services'>): string {
+  return `${way} ${namespaceOf(services[0])}`;
+}
+
+/** A trial that works shows it for all addresses of the owner. `tried`: the keys of the present trials. */
+export function wayState(
+  way: string,
+  address: Pick<PlannedAddress, 'services'>,
+  tried: readonly string[],
+  stateOf: (key: string) => WayState,
+): WayState {
+  const works = tried.some((key) => key.startsWith(`${way} `) && stateOf(key) === 'works');
+  return works ? 'works' : stateOf(trialKey(way, address));
+}
+
+/** The other owners of addresses with which pods here are to leave, by `trialKey()`, each with what a trial needs. */
 export function ownersToTry(
   { pods }: EgressPods,
   { places, blocks, leftOut }: Pick<EgressFacts, 'places' | 'blocks' | 'leftOut'>,
@@ -168,7 +207,7 @@ export function ownersToTry(
     const selection = selectNic(as, host);
     if (selection.kind !== 'nic' || places.get(as)?.refusal !== undefined) continue;
     const from = ownAddress(host, selection.nic, as);
-    const key = wayKey(selection.subnet, name);
+    const key = trialKey(wayKey(selection.subnet, name), address);
     if (from === undefined || owners.has(key)) continue;
     const facts = { blocks, leftOut, isContinuing: () => false };
     const block = blocks.kept.find((each) => blockRefusal(as, each, facts) === undefined);

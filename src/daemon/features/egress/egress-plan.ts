@@ -187,7 +187,6 @@ const NEVER_OUTSIDE: readonly Prefix[] = ['169.254.0.0/16', '224.0.0.0/4', 'fe80
 export type ClusterFacts = {
   /** All addresses of Services. */
   readonly planned: readonly Pick<PlannedAddress, 'ip'>[];
-  readonly services: Iterable<Pick<Service, 'externalIps'>>;
   /** Undefined until lbd knows them. */
   readonly nodes: Iterable<Pick<Node, 'internalIps' | 'externalIps' | 'podNetworks'>> | undefined;
   readonly neighbours: readonly Pick<EgressNeighbour, 'ways'>[];
@@ -198,13 +197,15 @@ export type ClusterFacts = {
   readonly earlier: readonly Prefix[];
 };
 
-/** The networks of the cluster, ascending, without overlaps: those of pods, and the addresses of nodes, hosts and Services. */
+/**
+ * The networks of the cluster, ascending, without overlaps: those of pods, and the addresses of nodes, hosts and Services. Not `externalIPs`,
+ * by which any tenant could name the server of another one. What kube-proxy serves there has a pod as its destination by then.
+ */
 export function clusterNetworks(facts: ClusterFacts): readonly Prefix[] {
-  const { planned, services, neighbours, ownIps, inside, earlier } = facts;
+  const { planned, neighbours, ownIps, inside, earlier } = facts;
   const nodes = facts.nodes && [...facts.nodes];
   const ips = new Set([
     ...planned.map(({ ip }) => ip),
-    ...Iterator.from(services).flatMap(({ externalIps = [] }) => externalIps),
     ...(nodes ?? []).flatMap(({ internalIps, externalIps }) => [...internalIps, ...externalIps]),
     ...neighbours.flatMap(({ ways }) => ways.map(({ ip }) => ip)),
     ...ownIps,

@@ -4,17 +4,20 @@ import { hasCilium } from '../../../iface/host/ebpf-proxy.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
 import type { Observed } from '../../../iface/host/observed.ts';
 import { requestedEgress } from '../../../ipam/requests.ts';
-import type { EndpointSlice, Service, ServiceKey } from '../../../kube/types.ts';
+import type { EndpointSlice, NodePods, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Compat } from '../../../lib/compat.ts';
 import { type Family, familyOf, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
+import { nameMatcher } from '../../../lib/text/glob.ts';
 import type { PlannedAddress } from '../../decide/address-plan.ts';
 import type { EgressNeighbour } from './egress-plan.ts';
+import { namespaceOf } from './namespaces.ts';
 import type { EgressRefusal, EgressWhy } from './words.ts';
 
 /**
  * Finds the pods on this host that leave the cluster with the address of their Service. Pure.
  *
- * A pod counts from its start to its end, ready or not: one that needs the network to become ready would never be.
+ * A pod counts from its start to its end, ready or not: one that needs the network to become ready would never be. EndpointSlices say which
+ * pods a Service has, but a tenant can forge them. So the Pod with that IP has to be in the Service's namespace.
  */
 
 /** A Service with `lbd.io/egress`. */
@@ -43,6 +46,12 @@ export type PodFacts = {
   readonly isRoutedHere: (ip: Ip) => boolean;
   /** Whether the address belongs to the cluster, as far as lbd knows its networks. */
   readonly isInside: (ip: Ip) => boolean;
+};
+
+export type PodProofs = {
+  readonly pods: NodePods;
+  /** The address with which the kernel has each pod leave. After a restart, these are the proofs of the previous lbd. */
+  readonly leaving: ReadonlyMap<Ip, Ip>;
 };
 
 /** `networks`: those of the cluster, as far as lbd knows them. */
@@ -98,7 +107,13 @@ export function isForEgress(
   },
 ): boolean {
   const isEnabled = egress !== undefined && gossip !== undefined;
-  return isEnabled && service !== undefined && requestedEgress(service, kubernetes.compat);
+  if (!isEnabled || service === undefined || !requestedEgress(service, kubernetes.compat)) return false;
+  return allowedNamespaces(egress)(service.namespace);
+}
+
+/** Whether Services of a namespace may use egress. */
+export function allowedNamespaces(egress: Config['egress']): (namespace: string) => boolean {
+  return egress?.namespaces === undefined ? () => true : nameMatcher(egress.namespaces);
 }
 
 /** Whether a Service has only addresses of the host itself (`addresses = ["host"]`). Pods leave with these anyway. */
@@ -115,10 +130,12 @@ export function egressServices(
   services: ReadonlyMap<ServiceKey, Service>,
   compat: Compat,
   ownAddresses: HostView['ownAddresses'] = new Map(),
+  isAllowed: (namespace: string) => boolean = () => true,
 ): readonly EgressService[] {
   const asking = services
     .values()
     .filter((service) => requestedEgress(service, compat) && !hasHostAddress(service, ownAddresses))
+    .filter(({ namespace }) => isAllowed(namespace))
     .toArray();
   if (asking.length === 0) return [];
   const planned = new Map(addresses.map((address) => [address.ip, address]));
@@ -140,6 +157,7 @@ export function egressPods(
   services: readonly EgressService[],
   slices: Iterable<EndpointSlice>,
   facts: PodFacts,
+  proofs: PodProofs,
 ): EgressPods {
   const found = new Map<ServiceKey, Ip[]>(services.map(({ key }) => [key, []]));
   for (const { service, pods = [] } of slices) if (service !== undefined) found.get(service)?.push(...pods);
@@ -150,7 +168,9 @@ export function egressPods(
     else
       for (const ip of found.get(key) ?? []) {
         const address = addresses.get(familyOf(ip));
-        const refusal = refusalOf(ip, facts);
+        const refusal = facts.isOfHost(ip)
+          ? 'host-network'
+          : (doubtOf(ip, key, address, proofs) ?? refusalOf(ip, facts));
         const older = pods.get(ip);
         if (refusal !== undefined) refused.set(key, { why: refusal });
         else if (addresses.size === 0) refused.set(key, { why: 'no-address' });
@@ -163,8 +183,20 @@ export function egressPods(
   return { pods, refused };
 }
 
+/** Why the pod may be that of another namespace. */
+function doubtOf(
+  ip: Ip,
+  service: ServiceKey,
+  address: PlannedAddress | undefined,
+  { pods, leaving }: PodProofs,
+): EgressWhy | undefined {
+  // An upgrade does not bring the permission, and must not stop egress. Status warns.
+  if (pods === 'forbidden') return undefined;
+  if (pods !== 'unknown') return pods.get(ip) === namespaceOf(service) ? undefined : 'foreign-pod';
+  return address === undefined || leaving.get(ip) === address.ip ? undefined : 'pods-unknown';
+}
+
 function refusalOf(ip: Ip, facts: PodFacts): EgressWhy | undefined {
-  if (facts.isOfHost(ip)) return 'host-network';
   if (facts.proxy !== undefined) return facts.proxy;
   // Cilium routes the pods of all nodes alike, by a gateway on its own link, and its eBPF programs decide where packets go.
   if (!facts.isRoutedHere(ip)) return facts.hasCilium ? 'cilium-routes' : 'not-routed';

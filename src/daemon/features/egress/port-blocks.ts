@@ -19,7 +19,8 @@ import type { PortUse } from './io/leaving-connections.ts';
  * Hosts have to know the block and the address. One that joins later learns of both before it gets the address.
  *
  * A host takes one block at once, and its share of the others when no host has come for a moment. If Services have ports in all its blocks,
- * it takes another one at once, and closes one of them when all hosts know the new one.
+ * it takes another one at once, and closes one of them when all hosts know the new one. Any tenant chooses its ports, so these never change
+ * the share of a host, and cost the others at most one block for each host and half of the spare ones.
  */
 
 /** A block rests for so long after it was given up: servers may still send to connections that its last host had. */
@@ -39,6 +40,8 @@ export type BlocksView = {
   readonly claims: Pick<Claims, 'get' | 'since'>;
   /** The addresses with which pods of any host are to leave, in the same order on all hosts. */
   readonly addresses: readonly Ip[];
+  /** The same for each namespace: see `addressGroups()`. */
+  readonly groups?: readonly (readonly Ip[])[];
   /** The other living hosts that take part, and whether the kernel of each knows what is in this text. */
   readonly hosts: ReadonlyMap<MemberName, (text: string) => boolean>;
   /** Whether nothing is heard of the host any more, neither by gossip nor on the wire. */
@@ -125,12 +128,12 @@ export class PortBlocks {
     }
   }
 
-  /** The share of this host. Until it has a block that all its pods can use, one more than those that are left out. */
+  /** The share of this host. One more while as many are left out, until it has a block that all its pods can use. */
   #wantedCount({ leftOut }: BlocksView): number {
     const share = shareOf(this.#participants.size);
     const others = [...this.#own].filter(([block]) => !leftOut.has(block));
     if (others.some(([, { missing }]) => missing.values().some(({ size }) => size === 0))) return share;
-    return Math.min(OWN_MAX, Math.max(share, this.#own.size - others.length + 1));
+    return Math.min(OWN_MAX, this.#own.size - others.length >= share ? share + 1 : share);
   }
 
   /**
@@ -158,17 +161,17 @@ export class PortBlocks {
     );
   }
 
-  #agree({ claims, addresses, hosts }: BlocksView): void {
+  #agree({ claims, addresses, groups, hosts }: BlocksView): void {
     const own = [...this.#own.values()];
     for (const { missing } of own)
       for (const ip of missing.keys()) if (!addresses.includes(ip)) missing.delete(ip);
     // A host that has known both once still does.
     const pending = addresses.filter((ip) => own.some(({ missing }) => missing.get(ip)?.size !== 0));
     if (pending.length === 0) return;
-    const [blocks, all] = [blocksText(claims), addresses.join()];
+    const [blocks, textsOf] = [blocksText(claims), addressTexts(addresses, groups)];
     const informed = [...hosts].filter(([, knows]) => knows(blocks));
     for (const ip of pending) {
-      const aware = new Set(informed.flatMap(([name, knows]) => (knows(ip) || knows(all) ? [name] : [])));
+      const aware = new Set(informed.flatMap(([name, knows]) => (textsOf(ip).some(knows) ? [name] : [])));
       const unaware = new Set(hosts.keys()).difference(aware);
       for (const { missing } of own) missing.set(ip, missing.get(ip)?.intersection(unaware) ?? unaware);
     }
@@ -196,8 +199,10 @@ export class PortBlocks {
    * rest.
    */
   #choose(count: number, { claims, leftOut }: BlocksView, now: Instant): readonly number[] {
-    const isFirst = this.own.every((block) => leftOut.has(block));
-    if (!isFirst && after(this.#participantsSince ?? now, SETTLED_MS) > now) return [];
+    const isFirst = this.#own.size === 0;
+    const lacksUsable = this.own.every((block) => leftOut.has(block));
+    const isSettled = after(this.#participantsSince ?? now, SETTLED_MS) <= now;
+    if (!lacksUsable && !isSettled) return [];
     const self = hashText(this.#self);
     const rested = after(now, -REST_MS);
     const isFree = (block: number): boolean => {
@@ -218,8 +223,11 @@ export class PortBlocks {
     const blocks = [...order.filter(isFree), ...order.filter(isLeft)];
     const usable = blocks.filter((block) => !leftOut.has(block));
     // Pods of other Services can use a block that is left out.
-    if (usable.length === 0 && this.#own.size === 0) return blocks.slice(0, 1);
-    return usable.slice(0, isFirst ? 1 : Math.min(count, Math.max(0, blocks.length - SPARE)));
+    const preferred = [...usable, ...blocks.filter((block) => leftOut.has(block))];
+    if (isFirst || (lacksUsable && usable.length > 0 && blocks.length > SPARE / 2))
+      return preferred.slice(0, 1);
+    const lacking = Math.min(count, shareOf(this.#participants.size) - this.#own.size, blocks.length - SPARE);
+    return isSettled ? preferred.slice(0, Math.max(0, lacking)) : [];
   }
 }
 
@@ -247,13 +255,35 @@ export function blockOwners(claims: Pick<Claims, 'get'>): ReadonlyMap<number, Me
 
 /** Limit of addresses that hosts compare one by one, as gossip has little room. Overflow: they compare all addresses together. */
 const COMPARED_MAX = 4;
+/**
+ * Beside all addresses together, hosts compare those of so many namespaces. They never agree on all while one namespace keeps changing its
+ * Services. Overflow: the namespaces with the newest Services depend on that.
+ */
+const GROUPS_MAX = 8;
 
 /**
  * What a host has to know for passing answers on, by which hosts compare it: the blocks, and each address. A host that cannot reach the API
  * server may know other addresses than the rest. That concerns only pods with these addresses.
  */
-export function knownTexts(claims: Pick<Claims, 'get'>, addresses: readonly Ip[]): readonly string[] {
-  return [blocksText(claims), ...(addresses.length > COMPARED_MAX ? [addresses.join()] : addresses)];
+export function knownTexts(
+  claims: Pick<Claims, 'get'>,
+  addresses: readonly Ip[],
+  groups: BlocksView['groups'] = [],
+): readonly string[] {
+  const lists = new Set([addresses, ...groups.slice(0, GROUPS_MAX)].map((ips) => ips.join()));
+  return [blocksText(claims), ...(addresses.length > COMPARED_MAX ? lists : addresses)];
+}
+
+/** The texts of which each shows that a host knows an address. */
+export function addressTexts(
+  addresses: readonly Ip[],
+  groups: BlocksView['groups'] = [],
+): (ip: Ip) => readonly string[] {
+  const lists = [...groups.slice(0, GROUPS_MAX), addresses].map((ips) => ({
+    ips: new Set(ips),
+    text: ips.join(),
+  }));
+  return (ip) => [ip, ...lists.flatMap(({ ips, text }) => (ips.has(ip) ? [text] : []))];
 }
 
 function blocksText(claims: Pick<Claims, 'get'>): string {

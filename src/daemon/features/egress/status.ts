@@ -7,7 +7,8 @@ import type { Ip } from '../../../lib/ip.ts';
 import type { Problem, ServiceEgress } from '../../types.ts';
 import { problem, problemList } from '../../words/problem.ts';
 import { hasHostAddress } from './egress-pods.ts';
-import type { PortUse } from './io/leaving-connections.ts';
+import type { AddressUse } from './io/leaving-connections.ts';
+import { addressTexts, type BlocksView } from './port-blocks.ts';
 import { egressTag } from './tags.ts';
 import { type EgressRefusal, egressReason } from './words.ts';
 
@@ -28,6 +29,9 @@ export type EgressFacts = {
   };
   /** The addresses with which pods of any host leave. */
   readonly addresses: readonly Ip[];
+  readonly groups?: BlocksView['groups'];
+  /** Whether Services of a namespace may use egress. Default: all may. */
+  readonly isAllowed?: (namespace: string) => boolean;
   /** This host's own. */
   readonly ownAddresses: HostView['ownAddresses'];
 };
@@ -38,13 +42,15 @@ export function egressOf(facts: EgressFacts): (service: Service) => ServiceEgres
   // Most clusters have no such Service, and there may be thousands of others.
   let counts: ReadonlyMap<ServiceKey, ReadonlyMap<string, number>> | undefined;
   const hosts = new Map(Iterator.from(members).map((member) => [member.meta.node, member]));
+  const textsOf = addressTexts(addresses, facts.groups);
   /** A host refuses no Service before it has decided about it. It tells of both together. */
   const hasDecided = ({ ingress }: Service, knows: (text: string) => boolean): boolean => {
     const own = addresses.filter((address) => ingress.some(({ ip }) => ip === address));
-    return own.length > 0 && (own.every(knows) || knows(addresses.join()));
+    return own.length > 0 && own.every((ip) => textsOf(ip).some(knows));
   };
   const reasonOn = (node: string, service: Service): NodeReason => {
-    const { key, hasSelector } = service;
+    const { key, namespace, hasSelector } = service;
+    if (facts.isAllowed?.(namespace) === false) return { reason: egressReason({ why: 'not-allowed' }) };
     if (node === here.node) {
       if (!here.isEnabled) return { reason: NOT_ENABLED };
       const refusal = here.refused.get(key);
@@ -120,25 +126,30 @@ export function egressCondition(service: Service, egress: ServiceEgress | undefi
 export function egressProblems({
   refused,
   fewPorts,
+  isUnverified,
 }: {
   readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
-  readonly fewPorts: FewPorts | undefined;
+  readonly fewPorts: readonly FewPorts[];
+  readonly isUnverified: boolean;
 }): readonly Problem[] {
   const problems = problemList([...refused], ([service, refusal]) => {
     const text = `leave with another address: ${egressReason(refusal)}`;
     return problem('egress', `pods of ${service} on this host ${text}`, { service });
   });
-  if (fewPorts === undefined) return problems;
-  const { service } = fewPorts;
   return [
+    ...(isUnverified
+      ? [problem('egress-unverified', 'lbd may not list Pods, so egress trusts EndpointSlices')]
+      : []),
     ...problems,
-    problem('egress', `pods of ${service} on this host ${useText(fewPorts)}`, { service }),
+    ...problemList(fewPorts, ({ service, ...use }) =>
+      problem('egress', `pods of ${service} on this host ${useText(use)}`, { service }),
+    ),
   ];
 }
 
 /** The ports of a host towards one server are almost used up. */
 export type FewPorts = { readonly service: ServiceKey; readonly possible: number } & Pick<
-  PortUse,
+  AddressUse,
   'most' | 'server'
 >;
 

@@ -1,6 +1,7 @@
 import type { MemberMeta } from '../../../election/types.ts';
 import { hashText } from '../../../election/wire/rank.ts';
 import { type EgressTags, hasTag } from '../../../election/wire/unready.ts';
+import { abridged, namespaceOf } from './namespaces.ts';
 
 /** What hosts advertise to each other about egress IPs, as tags in gossip. The texts are released: their hashes are on the wire. */
 
@@ -14,14 +15,20 @@ export type EgressState = {
   readonly hasLeaving: boolean;
 };
 
-/** A host names at most this many refused Services. With more, it says whether these are all, and `lbctl explain` there names them. */
+/**
+ * A host names at most this many refused Services. With more, it names the namespaces that have most of them, or else says whether these are
+ * all. `lbctl explain` there names them.
+ */
 const MAX_REFUSED = 16;
 
 const EGRESS = hashText('egress');
 const ALL_REFUSED = hashText('egress not for many');
 const SOME_REFUSED = hashText('egress not for some');
+/** Beside SOME_REFUSED, which is all that older versions read: the other tags are complete. */
+const BY_NAMESPACE = hashText('egress not for some by namespace');
 const knownTag = (text: string): number => hashText(`egress knows ${text}`);
 const refusedTag = (service: string): number => hashText(`egress not for ${service}`);
+const namespaceTag = (namespace: string): number => hashText(`egress not for some in ${namespace}`);
 
 export function egressTags(egress: EgressState | undefined): EgressTags | undefined {
   if (egress === undefined) return undefined;
@@ -29,9 +36,18 @@ export function egressTags(egress: EgressState | undefined): EgressTags | undefi
   const overflow = hasLeaving ? SOME_REFUSED : ALL_REFUSED;
   return {
     always: [EGRESS, ...known.map(knownTag)],
-    refused: refused.length > MAX_REFUSED ? [overflow] : refused.map(refusedTag),
+    refused:
+      refused.length > MAX_REFUSED
+        ? (hasLeaving && byNamespace(refused)) || [overflow]
+        : refused.map(refusedTag),
     overflow,
   };
+}
+
+function byNamespace(refused: readonly string[]): readonly number[] | undefined {
+  const marks = [SOME_REFUSED, BY_NAMESPACE];
+  const short = abridged(refused, (service) => service, MAX_REFUSED - marks.length);
+  return short && [...marks, ...short.items.map(refusedTag), ...short.namespaces.map(namespaceTag)];
 }
 
 /** What a member advertises about egress IPs; undefined if it has egress off. */
@@ -46,7 +62,11 @@ export function egressTag(meta: Pick<MemberMeta, 'unready'>):
   if (!hasTag(meta, EGRESS)) return undefined;
   return {
     knows: (text) => hasTag(meta, knownTag(text)),
-    refuses: (service) =>
-      hasTag(meta, SOME_REFUSED) ? undefined : hasTag(meta, refusedTag(service)) || hasTag(meta, ALL_REFUSED),
+    refuses: (service) => {
+      const unnamed = hasTag(meta, BY_NAMESPACE) ? namespaceTag(namespaceOf(service)) : SOME_REFUSED;
+      return hasTag(meta, unnamed)
+        ? undefined
+        : hasTag(meta, refusedTag(service)) || hasTag(meta, ALL_REFUSED);
+    },
   };
 }

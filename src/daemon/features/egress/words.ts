@@ -3,6 +3,10 @@ const REASONS = {
   'no-gossip': 'this host has no [gossip], and hosts have to agree on the ports for their pods',
   'no-address': 'the Service has no address yet',
   'no-selector': 'the Service has no selector, so Kubernetes does not know its pods',
+  'not-allowed': 'its namespace is not in [egress] namespaces',
+  'foreign-pod':
+    "an EndpointSlice names an IP that no running Pod of the Service's namespace has on this node",
+  'pods-unknown': 'the API server has not listed the Pods of this node yet',
   'older-service': 'an older Service has the same pods, and its address counts',
   'host-network':
     'a pod uses the network of the node (hostNetwork): the node itself would change its address',

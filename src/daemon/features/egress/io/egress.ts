@@ -9,6 +9,7 @@ import type {
   EventNote,
   Node,
   NodeName,
+  NodePods,
   Service,
   ServiceKey,
 } from '../../../../kube/types.ts';
@@ -27,15 +28,23 @@ import { type WayState, wayKey } from '../../forwarding/trial-owners.ts';
 import { segmentsOf } from '../../kept-connections/former-hosts.ts';
 import type { KeptConnections } from '../../kept-connections/io/kept-connections.ts';
 import { KEPT_MS } from '../../kept-connections/owner-history.ts';
-import { EgressAddresses, isAdvertisedAsTaken, takenTexts } from '../egress-addresses.ts';
+import {
+  addressGroups,
+  EgressAddresses,
+  isAdvertisedAsTaken,
+  lostAddresses,
+  takenTexts,
+} from '../egress-addresses.ts';
 import {
   blocksView,
   decideEgress,
+  detoursOf,
+  type EgressDecision,
   type EgressFacts,
   hasOtherAddress,
   leavingPods,
   ownersToTry,
-  roomyBlocks,
+  wayState,
 } from '../egress-decision.ts';
 import {
   blocksOfServices,
@@ -48,6 +57,7 @@ import {
   withEarlierHosts,
 } from '../egress-plan.ts';
 import {
+  allowedNamespaces,
   type EgressPods,
   type EgressService,
   egressPods,
@@ -56,7 +66,7 @@ import {
   podsOfKernel,
 } from '../egress-pods.ts';
 import type { EgressRules, LeavingPod } from '../egress-table.ts';
-import { type BlockOrder, blockOwners, knownTexts, PortBlocks } from '../port-blocks.ts';
+import { type BlockOrder, type BlocksView, blockOwners, knownTexts, PortBlocks } from '../port-blocks.ts';
 import { egressOf, type FewPorts, useText } from '../status.ts';
 import type { EgressState } from '../tags.ts';
 import type { EgressRefusal } from '../words.ts';
@@ -75,7 +85,8 @@ const COUNT_EVERY_S = 10;
 /** Warn when connections to one server have so many of the ports. */
 const MANY = 3 / 4;
 
-const NO_USE = { total: 0, most: 0, address: undefined, server: undefined, blocks: new Map() };
+const NO_USE: PortUse = { total: 0, most: 0, blocks: new Map(), addresses: new Map() };
+const NO_BLOCKS = { from: [], blocks: new Map() };
 
 export type EgressOptions = {
   readonly config: Config;
@@ -88,6 +99,8 @@ export type EgressOptions = {
   /** Undefined until lbd knows them. */
   readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
   readonly endpointsSynced: () => boolean;
+  /** The Pods of this node. They are watched while the last call said that they are needed. */
+  readonly pods: (isNeeded: boolean) => NodePods;
   /** What serves Services on this host by eBPF. */
   readonly proxy: () => EbpfProxy | undefined;
   readonly kept: Pick<KeptConnections, 'useAlso' | 'answers'>;
@@ -121,7 +134,7 @@ export class Egress implements Part {
   /** What the kernel has: the address of each pod. After a start, that of an earlier lbd. */
   #leaving: ReadonlyMap<Ip, Ip> = new Map();
   /** The addresses that Services had when the kernel last took the rules. */
-  #served: ReadonlySet<Ip> = new Set();
+  #served: EgressAddresses['served'] = new Map();
   /** By which NICs pods leave with each address, as `exitText()`. */
   #exits: ReadonlySet<string> = new Set();
   /** When the kernel last took the pods. It forgets them after TIMEOUT_MS. */
@@ -136,14 +149,15 @@ export class Egress implements Part {
   /** This lbd or an earlier one may have left rules or a block of ports. They go when `[egress]` is off. */
   #needsEnd = true;
   /** The addresses with which pods of any host leave. */
-  #present: readonly Ip[] = [];
+  #present: Pick<BlocksView, 'addresses' | 'groups'> = { addresses: [] };
+  #nodePods: NodePods = 'unknown';
   /** What the kernel knows, as texts. */
   #known: readonly string[] = [];
   #lastAdvertised = '';
   #use: PortUse & { readonly countedAt?: Instant } = NO_USE;
   /** From which blocks pods leave. */
-  #from: readonly number[] = [];
-  #fewPorts: FewPorts | undefined;
+  #decided: Pick<EgressDecision, 'from' | 'blocks'> = NO_BLOCKS;
+  #fewPorts: readonly FewPorts[] = [];
   #problem: string | undefined;
 
   constructor(options: EgressOptions) {
@@ -192,11 +206,16 @@ export class Egress implements Part {
 
   /** How many ports new connections can have: so many to one port of one server are possible. */
   get portCount(): number {
-    return this.#from.length * BLOCK_PORTS;
+    return this.#decided.from.length * BLOCK_PORTS;
   }
 
-  get fewPorts(): FewPorts | undefined {
+  get fewPorts(): readonly FewPorts[] {
     return this.#fewPorts;
+  }
+
+  /** Whether lbd trusts EndpointSlices, because it lacks the permission to read Pods. */
+  get isUnverified(): boolean {
+    return this.#nodePods === 'forbidden';
   }
 
   get #self(): MemberName {
@@ -213,7 +232,8 @@ export class Egress implements Part {
       members: election === undefined ? [] : livingMembers(election),
       here: { node: host.node, isEnabled: egress !== undefined, refused: this.#refused, known: this.#known },
       ownAddresses: this.#options.host().ownAddresses,
-      addresses: this.#present,
+      isAllowed: allowedNamespaces(egress),
+      ...this.#present,
     });
   }
 
@@ -222,7 +242,7 @@ export class Egress implements Part {
     const { driver, now } = this.#options;
     this.#earlier = await driver.earlier().catch(() => this.#earlier);
     this.#leaving = new Map(this.#earlier.pods.map(({ pod, address }) => [pod, address]));
-    this.#served = new Set(this.#leaving.values());
+    this.#served = new Map(this.#leaving.values().map((ip) => [ip, []]));
     this.#continuesUntil = after(now(), CONTINUE_MS);
     this.#addresses.goOn(this.#leaving.values(), this.#continuesUntil);
     this.#work.open();
@@ -262,6 +282,9 @@ export class Egress implements Part {
   async #follow(): Promise<void> {
     const { driver, election: electionOf, endpointsSynced, now } = this.#options;
     const { egress, gossip, kubernetes } = this.#config;
+    const wasUnverified = this.isUnverified;
+    this.#nodePods = this.#options.pods(egress !== undefined);
+    if (this.isUnverified && !wasUnverified) this.#options.logger.warn({}, 'egress.unverified');
     if (egress === undefined) return this.#end();
     this.#needsEnd = true;
     const plan = this.#plan;
@@ -271,6 +294,7 @@ export class Egress implements Part {
       this.#options.services(),
       kubernetes.compat,
       this.#options.host().ownAddresses,
+      allowedNamespaces(egress),
     );
     if (gossip === undefined) {
       this.#refuse(this.#pods(plan, asking, [], []).pods, { why: 'no-gossip' });
@@ -334,7 +358,8 @@ export class Egress implements Part {
     const { host, driver, now, proxy } = this.#options;
     const claims = election.ownership.claims();
     const neighbours = this.#neighbours(election);
-    const present = this.#addresses.remember(plan.addresses, asking, now());
+    const addresses = this.#addresses.remember(plan.addresses, asking, now());
+    const present = { addresses, groups: addressGroups(asking) };
     // There may be such Services that lbd does not know yet. The rules of the previous lbd stay.
     if (this.#addresses.size === 0 && !plan.isComplete) return;
     if (this.#networks === undefined && this.#addresses.size > 0)
@@ -349,17 +374,16 @@ export class Egress implements Part {
       const owner = claims.get(ip)?.owner;
       return owner === this.#self ? undefined : owner;
     };
-    this.#trials.update(
-      ownersToTry(found, { places, blocks: this.#blocks, leftOut }, ownerOf, neighbours, host()),
-    );
+    const toTry = ownersToTry(found, { places, blocks: this.#blocks, leftOut }, ownerOf, neighbours, host());
+    this.#trials.update(toTry);
     const { holdings } = election.ownership.inspect();
-    const own = present.filter((ip) => claims.get(ip)?.owner === this.#self);
+    const own = addresses.filter((ip) => claims.get(ip)?.owner === this.#self);
     const taken = new Set(own.filter((ip) => holdings.local(ip) === 'conflict'));
-    const isAdvertisedByOwner = (ip: Ip): boolean => {
-      const tag = neighbours.find(({ name }) => name === ownerOf(ip))?.tag;
-      return tag !== undefined && isAdvertisedAsTaken(ip, tag.knows);
+    const isAdvertisedByOwner = (address: PlannedAddress): boolean => {
+      const tag = neighbours.find(({ name }) => name === ownerOf(address.ip))?.tag;
+      return tag !== undefined && isAdvertisedAsTaken(address, tag.knows);
     };
-    const { pods, blocks, refused } = decideEgress(found, {
+    const decision = decideEgress(found, {
       places,
       proxy: proxy(),
       blocks: this.#blocks,
@@ -367,15 +391,22 @@ export class Egress implements Part {
         now() < this.#continuesUntil && this.#leaving.values().some((each) => each === ip),
       leftOut,
       wayRefusal: (address) => {
-        if (taken.has(address.ip) || isAdvertisedByOwner(address.ip)) return { why: 'taken' };
+        if (taken.has(address.ip) || isAdvertisedByOwner(address)) return { why: 'taken' };
         if (isUnowned(address, election)) return this.#addresses.unownedRefusal(address.ip, now());
         const owner = ownerOf(address.ip);
-        return this.#addresses.wayRefusal(address, owner, this.#wayState(address.ip, owner), now());
+        return this.#addresses.wayRefusal(
+          address,
+          owner,
+          this.#wayState(address, owner, [...toTry.keys()]),
+          now(),
+        );
       },
     });
-    const known = [...knownTexts(claims, present), ...takenTexts(taken)];
-    const from = roomyBlocks(blocks, this.#use);
-    const rules = { own: this.#blocks.own, from, inside: networks, ...answerRules };
+    const { pods, from, refused } = decision;
+    const ofOthers = [...taken].flatMap((ip) => this.#addresses.get(ip) ?? []);
+    const known = [...knownTexts(claims, addresses, present.groups), ...takenTexts(ofOthers)];
+    const detours = detoursOf(decision, this.#use.addresses);
+    const rules = { own: this.#blocks.own, from, detours, inside: networks, ...answerRules };
     const leaving = leavingPods(pods, places);
     // The entries of the previous lbd may have expired since the start.
     if (this.#renewedAt === NEVER && leaving.length > 0)
@@ -392,7 +423,7 @@ export class Egress implements Part {
     this.#present = present;
     this.#known = known;
     this.#refused = refused;
-    this.#from = blocks;
+    this.#decided = decision;
     // The kernel had forgotten the pods, so they may have connections with the address of the node.
     const areForgotten = after(this.#renewedAt, TIMEOUT_MS) <= renewedAt;
     this.#renewedAt = renewedAt;
@@ -417,23 +448,21 @@ export class Egress implements Part {
     if (ended > 0) this.#options.logger.info({ connections: ended }, 'egress.connections-ended');
   }
 
-  /** Ends the connections with an address that no Service has any more. They would send from it for ever, and get no answers. */
+  /** Ends the connections with an address that their namespace has lost. They would send from it for ever, and get no answers. */
   async #endLost({ addresses }: AddressPlan): Promise<void> {
-    const { served } = this.#addresses;
-    const lost = new Set(this.#served.difference(served));
-    this.#served = served;
     // lbd forgets the address of a Service that has stopped asking, but its connections go on.
-    if (lost.size > 0) for (const { ip } of addresses) lost.delete(ip);
+    const lost = lostAddresses(this.#served, addresses);
+    this.#served = this.#addresses.served;
     const { own } = this.#blocks;
     if (lost.size === 0 || own.length === 0) return;
     const ended = await this.#options.endLeaving(lost, new Set(own));
     if (ended > 0) this.#options.logger.info({ connections: ended }, 'egress.connections-ended');
   }
 
-  #wayState(ip: Ip, owner: MemberName | undefined): WayState {
-    const selection = selectNic(ip, this.#options.host());
+  #wayState(address: PlannedAddress, owner: MemberName | undefined, tried: readonly string[]): WayState {
+    const selection = selectNic(address.ip, this.#options.host());
     if (owner === undefined || selection.kind !== 'nic') return 'untried';
-    return this.#trials.stateOf(wayKey(selection.subnet, owner));
+    return wayState(wayKey(selection.subnet, owner), address, tried, (key) => this.#trials.stateOf(key));
   }
 
   /** While lbd does not know the endpoints, those pods count that the kernel has. */
@@ -447,14 +476,16 @@ export class Egress implements Part {
     if (!plan.isComplete || !endpointsSynced())
       return { pods: podsOfKernel(this.#leaving, plan.addresses), refused: new Map() };
     const facts = podFacts(observed(), host(), neighbours, networks, proxy());
-    return egressPods(asking, endpointSlices().values(), facts);
+    return egressPods(asking, endpointSlices().values(), facts, {
+      pods: this.#nodePods,
+      leaving: this.#leaving,
+    });
   }
 
   #clusterNetworks(plan: AddressPlan, neighbours: readonly EgressNeighbour[]): readonly Prefix[] {
-    const { host, nodes, services } = this.#options;
+    const { host, nodes } = this.#options;
     return clusterNetworks({
       planned: plan.addresses,
-      services: services().values(),
       nodes: nodes()?.values(),
       neighbours,
       ownIps: host().ownAddresses.keys(),
@@ -465,7 +496,7 @@ export class Egress implements Part {
 
   #updateBlocks(
     election: Election,
-    addresses: readonly Ip[],
+    present: Pick<BlocksView, 'addresses' | 'groups'>,
     neighbours: readonly EgressNeighbour[],
     found: EgressPods,
     facts: Pick<EgressFacts, 'places' | 'leftOut'>,
@@ -478,7 +509,7 @@ export class Egress implements Part {
     const answers = (ip: Ip): boolean => kept.answers(ip);
     const view = blocksView(this.#self, neighbours, answers, found, { ...facts, proxy: proxy() });
     const use = { countedAt: undefined, ...this.#use };
-    for (const next of this.#blocks.update({ claims, addresses, ...view, use }, now())) order(next);
+    for (const next of this.#blocks.update({ claims, ...present, ...view, use }, now())) order(next);
   }
 
   /** Tells other hosts what has changed. */
@@ -498,23 +529,27 @@ export class Egress implements Part {
   async #count(): Promise<void> {
     if (this.#config.egress === undefined) return this.schedule();
     const { own } = this.#blocks;
-    const { services, event, countLeaving, now } = this.#options;
+    const { services, countLeaving, now } = this.#options;
     // While the kernel refuses new rules, pods may still leave from blocks that this host wants to give up.
     if (own.length === 0 || this.#problem !== undefined) return;
     const countedAt = now();
     const use = await countLeaving(this.#addresses.ips, new Set(own));
     if (use === undefined) return;
     this.#use = { ...use, countedAt };
-    const { most, server, address } = this.#use;
-    const possible = this.portCount;
-    const before = this.#fewPorts;
-    const service = services().get(this.#addresses.get(address as Ip)?.services[0] as ServiceKey);
-    const isMany = most >= MANY * possible;
-    this.#fewPorts = service && isMany ? { service: service.key, most, server, possible } : undefined;
-    if (before !== undefined || this.#fewPorts === undefined || service === undefined) return;
-    this.#options.logger.warn({ connections: most, server, possible }, 'egress.few-ports');
-    const { namespace, name, uid } = service;
-    const note = `Pods on ${this.#config.host.name} ${useText(this.#fewPorts)}`;
+    const warned = new Set(this.#fewPorts.map(({ service }) => service));
+    this.#fewPorts = [...use.addresses].flatMap(([ip, { most, server }]) => {
+      const service = services().get(this.#addresses.get(ip)?.services[0] as ServiceKey);
+      const possible = (this.#decided.blocks.get(ip) ?? this.#decided.from).length * BLOCK_PORTS;
+      if (service === undefined || possible === 0 || most < MANY * possible) return [];
+      if (!warned.has(service.key)) this.#warnOfPorts(service, { most, server, possible });
+      return [{ service: service.key, most, server, possible }];
+    });
+  }
+
+  #warnOfPorts({ namespace, name, uid }: Service, use: Omit<FewPorts, 'service'>): void {
+    const { event, logger } = this.#options;
+    logger.warn({ connections: use.most, server: use.server, possible: use.possible }, 'egress.few-ports');
+    const note = `Pods on ${this.#config.host.name} ${useText(use)}`;
     event({ service: { namespace, name, uid }, type: 'Warning', reason: 'FewPorts', action: 'Egress', note });
   }
 
@@ -526,8 +561,8 @@ export class Egress implements Part {
     this.#known = [];
     this.#advertise();
     this.#use = NO_USE;
-    this.#from = [];
-    this.#fewPorts = undefined;
+    this.#decided = NO_BLOCKS;
+    this.#fewPorts = [];
     await this.#options.driver.remove();
     this.#needsEnd = await this.#keepsBlock();
   }

@@ -10,7 +10,7 @@ import {
   leavingConnection,
 } from '../leaving-connections.ts';
 
-/** Limit of connections that are ended at a time. Overflow: the others go on with the address that they have. */
+/** Limit of connections of one pod or address that are ended at a time. Overflow: the others go on with the address that they have. */
 const ENDED_MAX = 65_536;
 
 /**
@@ -22,45 +22,69 @@ export async function endMisaddressed(
   isRight: (connection: LeavingConnection) => boolean,
 ): Promise<number> {
   return withSocket(async (ask) => {
-    const found: LeavingConnection[] = [];
+    let count = 0;
     for (const [pod, address] of pods)
-      await ask(dumpFrom(pod), (connection) => {
-        if (connection.pod !== pod || connection.address === address || isRight(connection)) return;
-        if (found.length < ENDED_MAX) found.push(connection);
-      });
-    for (const connection of found) await ask(deleteConnection(connection), () => {});
-    return found.length;
+      count += await end(
+        ask,
+        dumpFrom(pod),
+        (each) => each.pod === pod && each.address !== address && !isRight(each),
+      );
+    return count;
   });
 }
 
 /** Forgets the connections that leave with these addresses and a port of these blocks. Resolves with their number. */
 export async function endLeaving(addresses: Iterable<Ip>, blocks: ReadonlySet<number>): Promise<number> {
   return withSocket(async (ask) => {
-    const found: LeavingConnection[] = [];
+    let count = 0;
+    // Without SNAT, it is a connection of the host itself.
     for (const address of addresses)
-      await ask(dumpSeenAs(address), (connection) => {
-        // Without SNAT, it is a connection of the host itself.
-        if (connection.address !== address || connection.pod === address) return;
-        if (blocks.has(blockOf(connection)) && found.length < ENDED_MAX) found.push(connection);
-      });
-    for (const connection of found) await ask(deleteConnection(connection), () => {});
-    return found.length;
+      count += await end(
+        ask,
+        dumpSeenAs(address),
+        (each) => each.address === address && each.pod !== address && blocks.has(blockOf(each)),
+      );
+    return count;
   });
+}
+
+async function end(
+  ask: Ask,
+  dump: NetfilterRequest,
+  isOver: (connection: LeavingConnection) => boolean,
+): Promise<number> {
+  const found: LeavingConnection[] = [];
+  await ask(dump, (connection) => {
+    if (found.length < ENDED_MAX && isOver(connection)) found.push(connection);
+  });
+  for (const connection of found) await ask(deleteConnection(connection), () => {});
+  return found.length;
 }
 
 function blockOf({ port }: LeavingConnection): number {
   return port - (port % BLOCK_PORTS);
 }
 
-/** The connections of some ports: all, and those from one address to one port of a server, of which there are most. */
-type Counts = { readonly total: number; readonly most: number };
-
-export type PortUse = Counts & {
-  readonly address: string | undefined;
-  readonly server: string | undefined;
-  /** Those blocks of ports that have connections. */
-  readonly blocks: ReadonlyMap<number, Counts>;
+/** Ports run out for each address, server and port of that server by themselves. */
+export type AddressUse = {
+  /** The most connections to one port of one server, and that server. */
+  readonly most: number;
+  readonly server: string;
+  /** The same number for each block. */
+  readonly blocks: ReadonlyMap<number, number>;
 };
+
+export type PortUse = {
+  readonly total: number;
+  /** The highest of all addresses. */
+  readonly most: number;
+  /** Those blocks of ports and those addresses that have connections. */
+  readonly blocks: ReadonlyMap<number, { readonly total: number }>;
+  readonly addresses: ReadonlyMap<Ip, AddressUse>;
+};
+
+/** By server, its port and protocol: the connections of each block. */
+type Servers = ReadonlyMap<string, ReadonlyMap<number, number>>;
 
 /**
  * How many connections leave with the ports of these blocks. Towards one port of one server, no two of them can have the same port. Undefined
@@ -71,37 +95,44 @@ export async function countLeaving(
   blocks: ReadonlySet<number>,
 ): Promise<PortUse | undefined> {
   return withSocket(async (ask) => {
-    const servers = new Map<string, Map<number, number>>();
+    const all = new Map<Ip, Servers>();
     for (const address of addresses) {
+      const servers = new Map<string, Map<number, number>>();
+      all.set(address, servers);
       const failure = await ask(dumpSeenAs(address), (connection) => {
         const { address: seen, protocol, server, serverPort } = connection;
         const block = blockOf(connection);
         if (seen !== address || !blocks.has(block)) return;
-        const key = `${protocol} ${address} ${server} ${serverPort}`;
+        const key = `${server} ${serverPort} ${protocol}`;
         const counts = servers.get(key) ?? new Map<number, number>();
         servers.set(key, counts.set(block, (counts.get(block) ?? 0) + 1));
       });
       if (failure !== undefined) return undefined;
     }
-    return useOf(servers);
+    return portUseOf(all);
   });
 }
 
-/** `servers`: how many connections of each block each port of a server has. */
-function useOf(servers: ReadonlyMap<string, ReadonlyMap<number, number>>): PortUse {
-  const blocks = new Map<number, Counts>();
-  let [total, most, fullest] = [0, 0, ''];
-  for (const [server, counts] of servers) {
-    const sum = Iterator.from(counts.values()).reduce((left, right) => left + right, 0);
-    total += sum;
-    if (sum > most) [most, fullest] = [sum, server];
-    for (const [block, count] of counts) {
-      const others = blocks.get(block) ?? { total: 0, most: 0 };
-      blocks.set(block, { total: others.total + count, most: Math.max(others.most, count) });
+/** `servers`: how many connections of each block each port of a server has, for each address. */
+export function portUseOf(servers: ReadonlyMap<Ip, Servers>): PortUse {
+  const blocks = new Map<number, { readonly total: number }>();
+  const addresses = new Map<Ip, AddressUse>();
+  let total = 0;
+  for (const [address, own] of servers) {
+    const use = { most: 0, server: '', blocks: new Map<number, number>() };
+    for (const [key, counts] of own) {
+      const sum = Iterator.from(counts.values()).reduce((left, right) => left + right, 0);
+      total += sum;
+      if (sum > use.most) [use.most, use.server] = [sum, key.split(' ', 1).join()];
+      for (const [block, count] of counts) {
+        blocks.set(block, { total: (blocks.get(block)?.total ?? 0) + count });
+        use.blocks.set(block, Math.max(use.blocks.get(block) ?? 0, count));
+      }
     }
+    if (use.most > 0) addresses.set(address, use);
   }
-  const [, address, server] = fullest.split(' ');
-  return { total, most, address, server, blocks };
+  const most = addresses.values().reduce((highest, use) => Math.max(highest, use.most), 0);
+  return { total, most, blocks, addresses };
 }
 
 type Ask = (

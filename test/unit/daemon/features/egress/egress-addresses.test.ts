@@ -1,7 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { PlannedAddress } from '../../../../../src/daemon/decide/address-plan.ts';
-import { EgressAddresses, TRIAL_MS } from '../../../../../src/daemon/features/egress/egress-addresses.ts';
+import {
+  EgressAddresses,
+  isAdvertisedAsTaken,
+  lostAddresses,
+  TRIAL_MS,
+  takenTexts,
+} from '../../../../../src/daemon/features/egress/egress-addresses.ts';
 import type { EgressService } from '../../../../../src/daemon/features/egress/egress-pods.ts';
 import type { WayState } from '../../../../../src/daemon/features/forwarding/trial-owners.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
@@ -43,7 +49,7 @@ test('an address that is not the first of its Service is known for as long as th
   const all = [first, old, planned('10.0.0.202', 'b')];
   for (const now of [START, after(START, KEPT_MS)]) {
     assert.deepEqual(known.remember(all, asking(first), now), [first.ip]);
-    assert.deepEqual(known.served, new Set([first.ip, old.ip]));
+    assert.deepEqual(new Set(known.served.keys()), new Set([first.ip, old.ip]));
   }
 });
 
@@ -72,4 +78,26 @@ test('after a restart, pods go on without a trial for a while', () => {
   assert.equal(known.deadline(START), until);
   assert.equal(known.wayRefusal(address, OWNER, 'untried', until)?.why, 'untried');
   assert.equal(known.deadline(until), NEVER);
+});
+
+function used(host: number, ...services: readonly string[]) {
+  return { ip: `10.0.0.${host}`, services } as unknown as PlannedAddress;
+}
+
+test('many addresses of one namespace that other machines have stop no pods of another', () => {
+  const taken = [used(1, 'shop/a'), ...[10, 11, 12, 13, 14].map((host) => used(host, `tenant/s${host}`))];
+  const texts = takenTexts(taken);
+  const isTaken = (address: PlannedAddress) => isAdvertisedAsTaken(address, (text) => texts.includes(text));
+  assert.ok(taken.every(isTaken));
+  assert.equal(isTaken(used(2, 'shop/b')), false);
+  assert.ok(texts.includes('many taken'), 'for older hosts');
+  const everywhere = takenTexts([1, 2, 3, 4, 5].map((host) => used(host, `n${host}/a`)));
+  assert.deepEqual(everywhere, ['many taken']);
+});
+
+test('an address is lost when it is gone or has passed to another namespace', () => {
+  const before = [used(1, 'shop/a'), used(2, 'shop/a'), used(3, 'shop/a'), used(4)];
+  const now = [used(2, 'tenant/x'), used(3, 'shop/b'), used(4, 'shop/a')];
+  const served = new Map(before.map(({ ip, services }) => [ip, services]));
+  assert.deepEqual([...lostAddresses(served, now)], ['10.0.0.1', '10.0.0.2']);
 });

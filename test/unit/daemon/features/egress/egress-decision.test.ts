@@ -2,16 +2,21 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { PlannedAddress } from '../../../../../src/daemon/decide/address-plan.ts';
 import {
+  AVOIDED_MAX,
   blocksView,
   decideEgress,
+  detoursOf,
   type EgressFacts,
   hasOtherAddress,
   leavingPods,
   ownersToTry,
-  roomyBlocks,
+  wayState,
 } from '../../../../../src/daemon/features/egress/egress-decision.ts';
 import type { EgressNeighbour, EgressPlace } from '../../../../../src/daemon/features/egress/egress-plan.ts';
 import type { EgressPods } from '../../../../../src/daemon/features/egress/egress-pods.ts';
+import { portUseOf } from '../../../../../src/daemon/features/egress/io/leaving-connections.ts';
+import { type WayState, wayKey } from '../../../../../src/daemon/features/forwarding/trial-owners.ts';
+import { PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
@@ -44,9 +49,9 @@ const HOST = {
   gateways: new Set(['10.0.0.254', '10.1.0.254']),
 } as unknown as HostView;
 
-function found(ip = ADDRESS, kind = 'local', pod = POD): EgressPods {
-  const address = { ip, kind, services: [WEB] } as unknown as PlannedAddress;
-  return { pods: new Map([[pod, { service: WEB, address }]]), refused: new Map() };
+function found(ip = ADDRESS, kind = 'local', pod = POD, service: string = WEB): EgressPods {
+  const address = { ip, kind, services: [service] } as unknown as PlannedAddress;
+  return { pods: new Map([[pod, { service: service as ServiceKey, address }]]), refused: new Map() };
 }
 
 function neighbour(name: string, ip: string, runs = true): EgressNeighbour {
@@ -89,36 +94,68 @@ test('pods leave with the address when nothing keeps them from it, and their Ser
   assert.deepEqual(decide({ places: limited }), [ADDRESS, 'other-nic'], 'only some connections have it');
 });
 
-test('pods leave with all ports of their host that can be used with the same addresses', () => {
-  const [second, pod] = ['10.0.0.201' as Ip, '10.244.1.3' as Ip];
-  const both = { pods: new Map([...found().pods, ...found(second, 'local', pod).pods]), refused: new Map() };
-  const blocks = [BLOCK, BLOCK + 1_024, BLOCK + 2_048];
-  const decide = (facts: Partial<EgressFacts>, isAgreed = (_ip: Ip, _block: number) => true) => {
-    const decision = decideEgress(both, {
-      ...FACTS,
-      ...facts,
-      blocks: { ...BLOCKS, kept: blocks, isAgreed },
-    });
-    return [decision.blocks, [...decision.pods.values()].sort()];
+const [SECOND, OTHER_POD] = ['10.0.0.201' as Ip, '10.244.1.3' as Ip];
+const THREE = [BLOCK, BLOCK + 1_024, BLOCK + 2_048] as const;
+const BOTH = {
+  pods: new Map([...found().pods, ...found(SECOND, 'local', OTHER_POD, 'tenant/x').pods]),
+  refused: new Map(),
+};
+
+function decideBoth(facts: Partial<EgressFacts>, isAgreed = (_ip: Ip, _block: number) => true) {
+  return decideEgress(BOTH, { ...FACTS, ...facts, blocks: { ...BLOCKS, kept: THREE, isAgreed } });
+}
+
+test('pods leave with all ports of their host that can be used with their own address', () => {
+  const decide = (...parameters: Parameters<typeof decideBoth>) => {
+    const decision = decideBoth(...parameters);
+    return [decision.from, [...decision.pods.values()].sort(), detoursOf(decision, new Map())];
   };
-  assert.deepEqual(decide({}), [blocks, [ADDRESS, second]]);
-  assert.deepEqual(decide({ leftOut: [{ ip: second, block: BLOCK }] }), [blocks.slice(1), [ADDRESS, second]]);
+  assert.deepEqual(decide({}), [THREE, [ADDRESS, SECOND], []]);
+  const detour = { pod: OTHER_POD, block: BLOCK, to: THREE[1] };
+  assert.deepEqual(decide({ leftOut: [{ ip: SECOND, block: BLOCK }] }), [THREE, [ADDRESS, SECOND], [detour]]);
   // Other hosts do not know the last block yet.
   const isKnown = (_ip: Ip, block: number) => block < BLOCK + 2_048;
-  assert.deepEqual(decide({}, isKnown), [blocks.slice(0, 2), [ADDRESS, second]]);
+  assert.deepEqual(decide({}, isKnown), [THREE.slice(0, 2), [ADDRESS, SECOND], []]);
   // A host does not know the second address.
   assert.deepEqual(
     decide({}, (ip) => ip === ADDRESS),
-    [blocks, [ADDRESS]],
+    [THREE, [ADDRESS], []],
   );
 });
 
-test('a block that is nearly full towards one server gets no more connections while another one has room', () => {
-  const use = (...most: readonly number[]) => ({
-    blocks: new Map(most.map((count, index) => [index, { total: 2_000, most: count }])),
-  });
-  assert.deepEqual(roomyBlocks([0, 1, 2], use(960, 959)), [1, 2]);
-  assert.deepEqual(roomyBlocks([0, 1], use(1_000, 960)), [0, 1]);
+test('a block that is nearly full towards one server gets no more connections with that address while another one has room', () => {
+  const detours = (...most: readonly number[]) => {
+    const counts = new Map(THREE.map((block, index) => [block, most[index] ?? 0]));
+    return detoursOf(
+      decideBoth({}),
+      portUseOf(new Map([[SECOND, new Map([['198.51.100.1 80 6', counts]])]])).addresses,
+    );
+  };
+  assert.deepEqual(detours(960, 959), [{ pod: OTHER_POD, block: BLOCK, to: THREE[1] }]);
+  assert.deepEqual(detours(1_000, 960, 960), []);
+});
+
+test('a namespace with ports in very many blocks has no say in which blocks the host takes', () => {
+  const avoided = (count: number) => {
+    const leftOut = [
+      { ip: ADDRESS, block: BLOCK },
+      ...PORT_BLOCKS.slice(0, count).map((block) => ({ ip: SECOND, block })),
+    ];
+    return blocksView('h1' as MemberName, [], () => true, BOTH, { ...FACTS, leftOut }).leftOut.size;
+  };
+  assert.deepEqual([avoided(AVOIDED_MAX), avoided(AVOIDED_MAX + 1)], [AVOIDED_MAX + 1, 1]);
+});
+
+test('a failed trial counts only for its namespace, and one that works for all', () => {
+  const hosts = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3')];
+  const keys = [...ownersToTry(BOTH, FACTS, () => 'h2' as MemberName, hosts, HOST).keys()];
+  const way = wayKey(prefix('10.0.0.0/24'), 'h2' as MemberName);
+  const states = (...tried: readonly WayState[]) =>
+    [...BOTH.pods.values()].map(({ address }) =>
+      wayState(way, address, keys, (key) => tried[keys.indexOf(key)] ?? assert.fail(key)),
+    );
+  assert.deepEqual(states('untried', 'blocked'), ['untried', 'blocked']);
+  assert.deepEqual(states('works', 'untried'), ['works', 'works']);
 });
 
 test('pods leave with the address by the NICs where answers find back', () => {

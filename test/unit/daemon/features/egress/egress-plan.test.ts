@@ -149,18 +149,17 @@ test('clusterNetworks() joins what overlaps, because the kernel refuses it', () 
   assert.deepEqual(inside({ planned: [LOCAL], nodes }), ['10.0.0.200/32', '10.244.0.0/23']);
 });
 
-test('clusterNetworks() has pods, nodes, hosts and Services, and what the configuration adds', () => {
+test('clusterNetworks() has pods, nodes and hosts, and what the configuration adds', () => {
   const facts = {
-    services: [{ externalIps: ['192.0.2.1' as Ip] }],
     neighbours: neighbours(member('h2', '10.0.0.2')),
     ownIps: ['10.0.0.1' as Ip],
     inside: [prefix('10.42.0.0/16')],
     earlier: [prefix('10.244.0.0/16')],
   };
   const others = ['10.0.0.1/32', '10.0.0.2/32', '10.42.0.0/16'];
-  assert.deepEqual(inside(facts), [...others, '10.244.0.0/16', '192.0.2.1/32']);
+  assert.deepEqual(inside(facts), [...others, '10.244.0.0/16']);
   const nodes = [{ internalIps: ['10.0.0.3' as Ip], externalIps: ['198.51.100.3' as Ip] }];
-  const known = ['10.0.0.1/32', '10.0.0.2/31', '10.42.0.0/16', '192.0.2.1/32', '198.51.100.3/32'];
+  const known = ['10.0.0.1/32', '10.0.0.2/31', '10.42.0.0/16', '198.51.100.3/32'];
   assert.deepEqual(inside({ ...facts, nodes }), known, 'the Nodes are known');
 });
 

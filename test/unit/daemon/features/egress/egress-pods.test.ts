@@ -6,6 +6,7 @@ import {
   egressServices,
   isForEgress,
   type PodFacts,
+  type PodProofs,
   podFacts,
 } from '../../../../../src/daemon/features/egress/egress-pods.ts';
 import type { IfIndex, KernelRoute, Link } from '../../../../../src/iface/types.ts';
@@ -65,11 +66,17 @@ function found(
   services: readonly Service[],
   slices: readonly EndpointSlice[],
   facts: Partial<PodFacts> = {},
+  proofs: Partial<PodProofs> = {},
 ) {
   const asking = egressServices(planned(services), new Map(services.map((each) => [each.key, each])), [
     'kube-vip',
   ]);
-  const { pods, refused } = egressPods(asking, slices, { ...FACTS, ...facts });
+  const { pods, refused } = egressPods(
+    asking,
+    slices,
+    { ...FACTS, ...facts },
+    { pods: 'forbidden', leaving: new Map(), ...proofs },
+  );
   return {
     pods: [...pods].map(([pod, { address }]) => `${pod} ${address.ip}`),
     refused: [...refused].map(([key, { why }]) => `${key} ${why}`),
@@ -121,6 +128,34 @@ test('nobody but Kubernetes names pods', () => {
   const { hasSelector, ...without } = one;
   assert.ok(hasSelector);
   assert.deepEqual(found([without], [slice(one, [POD])]).refused, ['default/web no-selector']);
+});
+
+test('a pod counts only if its Pod is in the namespace of the Service', () => {
+  const one = web('web', [FIRST]);
+  const withPods = (pods: PodProofs['pods']) => found([one], [slice(one, [POD])], {}, { pods });
+  assert.deepEqual(withPods(new Map([[POD, 'default']])), { pods: [`${POD} ${FIRST}`], refused: [] });
+  for (const pods of [new Map([[POD, 'other']]), new Map()])
+    assert.deepEqual(withPods(pods), { pods: [], refused: ['default/web foreign-pod'] });
+});
+
+test('until the Pods are listed, only those count that the kernel has with the same address', () => {
+  const forger = web('forger', [SECOND], { createdAt: 1 });
+  const one = web('web', [FIRST], { createdAt: 2 });
+  const slices = [slice(forger, [POD]), slice(one, [POD, '10.244.1.3'])];
+  assert.deepEqual(found([forger, one], slices, {}, { pods: 'unknown', leaving: new Map([[POD, FIRST]]) }), {
+    pods: [`${POD} ${FIRST}`],
+    refused: ['default/forger pods-unknown', 'default/web pods-unknown'],
+  });
+});
+
+test('isForEgress() is true only in the namespaces of [egress] namespaces', () => {
+  const isFor = (...namespaces: readonly string[]) =>
+    isForEgress(web('web', [FIRST]), {
+      egress: { inside: [], namespaces },
+      gossip: {} as never,
+      kubernetes: {},
+    });
+  assert.deepEqual([isFor('mail', 'def*'), isFor('mail')], [true, false]);
 });
 
 test('pods that cannot leave with the address are refused with the reason', () => {

@@ -27,6 +27,7 @@ class Bench {
   addresses: readonly Ip[] = [ADDRESS];
   /** What the other host knows. */
   known: readonly string[] = [];
+  groups: readonly (readonly Ip[])[] = [];
   isWanted = true;
   gone: readonly string[] = [];
   leftOut: readonly number[] = [];
@@ -47,6 +48,7 @@ class Bench {
       {
         claims: this.claims,
         addresses: this.addresses,
+        groups: this.groups,
         hosts: new Map([[OTHER, (text: string) => this.known.includes(text)]]),
         isGone: (name) => this.gone.includes(name),
         isWanted: this.isWanted,
@@ -245,7 +247,7 @@ test('a block that was idle before it was closed is given back only when it stil
   assert.equal(bench.look().length, OWN_MAX - 1);
 });
 
-test('a host takes a block with a port of a Service only when it has none and no other is free', () => {
+test('a host takes a block with a port of a Service only when no other is free', () => {
   const favourite = new Bench().first();
   const bench = new Bench();
   bench.leftOut = [favourite];
@@ -255,7 +257,7 @@ test('a host takes a block with a port of a Service only when it has none and no
 
   const last = new Bench();
   last.leftOut = PORT_BLOCKS;
-  assert.equal(last.share().length, 1, 'pods of other Services can use it');
+  assert.equal(last.share().length, OWN_MAX, 'pods of other Services can use it');
 });
 
 test('a host replaces its only block when a Service has a port of it', () => {
@@ -285,6 +287,41 @@ test('a host replaces its only block when a Service has a port of it', () => {
   assert.deepEqual(bench.look(), [{ command: 'release', block: old }]);
   assert.deepEqual(bench.look(), []);
   assert.deepEqual(bench.blocks.own, [next]);
+});
+
+test('ports of Services make a host take one more block at most, and never one of the last spare ones', () => {
+  for (const [others, expected] of [
+    [30, 2],
+    [PORT_BLOCKS.length - 1 - SPARE / 2, 1],
+  ] as const) {
+    const bench = new Bench();
+    const old = bench.first();
+    for (const [index, block] of PORT_BLOCKS.filter((each) => each !== old)
+      .slice(0, others)
+      .entries())
+      bench.claim(block, `other-${index}` as MemberName);
+    for (let round = 0; round < OWN_MAX; round++) {
+      bench.leftOut = bench.blocks.own;
+      bench.look();
+      bench.wait(10_000);
+    }
+    assert.equal(bench.blocks.own.length, expected);
+  }
+});
+
+test('hosts agree on the addresses of one namespace while they differ about those of another', () => {
+  const bench = new Bench();
+  const block = bench.first();
+  const ips = (...hosts: readonly number[]) => hosts.map((host) => `10.0.0.${host}` as Ip);
+  const [shop, here, there] = [ips(200, 201), ips(10, 11, 12, 13), ips(10, 11, 12, 14)];
+  bench.groups = [here, shop];
+  bench.addresses = [...here, ...shop];
+  bench.known = knownTexts(bench.claims, [...there, ...shop], [there, shop]);
+  bench.look();
+  assert.deepEqual(
+    bench.addresses.filter((ip) => bench.blocks.isAgreed(ip, block)),
+    shop,
+  );
 });
 
 test('a host that does not know one address does not keep pods from leaving with others', () => {

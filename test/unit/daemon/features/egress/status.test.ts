@@ -124,6 +124,15 @@ test('of 20 Services, a host refuses 9: only they have the condition False. It s
     });
 });
 
+test('many refused Services of one namespace leave the conditions of others alone, and older hosts know that there are many', () => {
+  const many = Array.from({ length: 40 }, (_, index) => `tenant/s${index}`);
+  const status = (...refused: readonly string[]) =>
+    told(undefined, member('h1', []), member('h2', [...many, ...refused])).condition?.status;
+  assert.deepEqual([status(), status(WEB.key)], ['True', 'False']);
+  const tags = egressTags({ known: [], refused: many, hasLeaving: true });
+  assert.ok(tags?.refused.includes(tags.overflow));
+});
+
 test('every host knows why pods of a Service without a selector leave with another address', () => {
   const { hasSelector, ...without } = WEB;
   assert.ok(hasSelector);
@@ -145,6 +154,17 @@ test('a host without [egress] says so of itself', () => {
   assert.equal(reason, 'its lbd has no [egress] enabled = true');
 });
 
+test('a Service outside of [egress] namespaces says so for each node', () => {
+  const endpoints = [{ node: 'node-h2' as NodeName, ready: true, serving: true, terminating: false }];
+  const slices = [{ namespace: 'default', name: 'web-1', service: WEB.key, addressType: 'IPv4', endpoints }];
+  const facts = { compat: [], slices, members: [member('h2', [])], addresses: [], ownAddresses: new Map() };
+  const egress = egressOf({ ...facts, here: { ...HERE, refused: new Map() }, isAllowed: () => false })(WEB);
+  assert.equal(
+    egressCondition(WEB, egress)?.message,
+    'Pods leave with another address on node-h2 (its namespace is not in [egress] namespaces)',
+  );
+});
+
 test('a Service that does not ask for it has no such condition', () => {
   const other = service('other', { status: ['10.0.0.201' as Ip] });
   const here = { ...HERE, refused: new Map() };
@@ -157,8 +177,8 @@ test('a Service that does not ask for it has no such condition', () => {
 
 test('lbctl status names Services with pods that leave with another address, and ports that are almost used up', () => {
   const refused = new Map([[WEB.key, { why: 'host-network' } as const]]);
-  const fewPorts = { service: WEB.key, most: 800, server: '198.51.100.2', possible: 1_024 };
-  const problems = egressProblems({ refused, fewPorts });
+  const fewPorts = [{ service: WEB.key, most: 800, server: '198.51.100.2', possible: 1_024 }];
+  const problems = egressProblems({ refused, fewPorts, isUnverified: false });
   assert.match(
     problems[0]?.text ?? '',
     /^pods of default\/web on this host leave with another address: a pod uses/,

@@ -7,14 +7,17 @@ import { TRIAL_MS } from '../../../../../../src/daemon/features/egress/egress-ad
 import type { EgressRules, LeavingPod } from '../../../../../../src/daemon/features/egress/egress-table.ts';
 import { Egress, type EgressOptions } from '../../../../../../src/daemon/features/egress/io/egress.ts';
 import type { BlockOrder } from '../../../../../../src/daemon/features/egress/port-blocks.ts';
+import { egressProblems } from '../../../../../../src/daemon/features/egress/status.ts';
 import { egressTags } from '../../../../../../src/daemon/features/egress/tags.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
 import { claimedAs, PORT_BLOCKS } from '../../../../../../src/election/ownership/port-blocks.ts';
 import type { Claim, Member, MemberName } from '../../../../../../src/election/types.ts';
 import { advertisedStates, advertisedUnready } from '../../../../../../src/election/wire/unready.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
-import type { Node, NodeName, Service } from '../../../../../../src/kube/types.ts';
+import { GRANT_EGRESS } from '../../../../../../src/kube/permissions.ts';
+import type { Node, NodeName, NodePods, Service } from '../../../../../../src/kube/types.ts';
 import { formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../../../../src/lib/ip.ts';
+import { LOG_EVENTS } from '../../../../../../src/lib/log/log-events.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import { after, type Instant } from '../../../../../../src/lib/time.ts';
 import { bootTimeMs } from '../../../../../../src/sys/clock.ts';
@@ -34,8 +37,8 @@ function prefix(text: string): Prefix {
   return parsed.ok ? parsed.value : assert.fail(parsed.error);
 }
 
-function config(isEnabled = true): Config {
-  const egress = isEnabled ? { inside: [] } : undefined;
+function config(isEnabled = true, namespaces?: readonly string[]): Config {
+  const egress = isEnabled ? { inside: [], namespaces } : undefined;
   return {
     host: { name: SELF, node: 'n1' },
     egress,
@@ -56,6 +59,9 @@ class Host {
   isSettled = true;
   /** Whether lbd knows the endpoints. There are none. */
   isSynced = false;
+  nodePods: NodePods = 'unknown';
+  arePodsWatched = false;
+  readonly warnings: string[] = [];
   /** The subnet of each NIC. */
   subnets = new Map([[NIC, '10.0.0.0/24']]);
   /** Told of each trial. Returns why it fails. */
@@ -98,6 +104,10 @@ class Host {
       services: () => new Map(this.services.map((each) => [each.key, each])),
       endpointSlices: () => new Map(),
       endpointsSynced: () => this.isSynced,
+      pods: (isNeeded: boolean) => {
+        this.arePodsWatched = isNeeded;
+        return isNeeded ? this.nodePods : 'unknown';
+      },
       nodes: () => this.nodes,
       proxy: () => undefined,
       kept: { useAlso: () => {}, answers: () => this.isAnswered },
@@ -134,9 +144,13 @@ class Host {
       countLeaving: async () => {
         if (this.connections === undefined) return undefined;
         const counts = { total: this.connections, most: this.connections };
-        return { ...counts, blocks: new Map(this.connections === 0 ? [] : [[1_024, counts]]) };
+        return {
+          ...counts,
+          addresses: new Map(),
+          blocks: new Map(this.connections === 0 ? [] : [[1_024, counts]]),
+        };
       },
-      logger: SILENT_LOGGER,
+      logger: { ...SILENT_LOGGER, warn: (_: unknown, event: string) => this.warnings.push(event) },
       now: () => this.now,
     } as unknown as EgressOptions);
     t.after(() => this.egress.close());
@@ -279,6 +293,39 @@ async function startedHost(t: TestContext): Promise<Host> {
   assert.deepEqual(host.calls, ['update']);
   return host;
 }
+
+test('without the permission for Pods, lbd warns once and names the command, until it has it or egress is off', async (t) => {
+  const host = await startedHost(t);
+  const remedies = async (pods: NodePods) => {
+    host.nodePods = pods;
+    host.plan();
+    await host.called();
+    return egressProblems(host.egress).map(({ remedy }) => remedy);
+  };
+  assert.deepEqual(
+    [await remedies('forbidden'), await remedies('forbidden')],
+    [[GRANT_EGRESS], [GRANT_EGRESS]],
+  );
+  assert.deepEqual(host.warnings, ['egress.unverified']);
+  assert.equal(LOG_EVENTS['egress.unverified'].remedy, GRANT_EGRESS);
+  assert.deepEqual(await remedies(new Map()), []);
+  assert.equal(host.arePodsWatched, true);
+  host.egress.reconfigure(config(false));
+  assert.deepEqual(await remedies('forbidden'), []);
+  assert.equal(host.arePodsWatched, false);
+});
+
+test('a Service outside of [egress] namespaces gets no rules, also none from an earlier lbd', async (t) => {
+  const host = new Host(t, config(true, ['mail']));
+  const mail = { ...WEB, ...service('out', { status: ['10.0.0.201'] }), annotations: WEB.annotations };
+  host.services = [WEB, { ...mail, namespace: 'mail', key: 'mail/out' as Service['key'] }];
+  host.claim(1_024);
+  await host.egress.start();
+  host.plan();
+  await host.called();
+  assert.deepEqual(host.pods, []);
+  assert.deepEqual(host.rules?.addresses, [{ ip: '10.0.0.201', ifIndex: NIC }]);
+});
 
 test('after a restart, connections with the address of the node end if the kernel has forgotten the pods meanwhile', async (t) => {
   const host = new Host(t);

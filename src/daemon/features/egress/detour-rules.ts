@@ -1,0 +1,56 @@
+import { NFT_GOTO, NFT_REG_1 } from '../../../iface/netfilter/netfilter-constants.ts';
+import type { NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
+import { jumpBy, payload, verdict } from '../../../iface/netfilter/nft-expressions.ts';
+import type { NftTable } from '../../../iface/netfilter/nft-table.ts';
+import { FAMILIES, source } from '../../../iface/netfilter/passing-rules.ts';
+import { type Family, familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
+
+/**
+ * The part of `lbd-egress` by which a pod skips a block of ports. The kernel picks a block from one list for all pods, and goes to its chain
+ * `via-BLOCK`. There the map `detours-BLOCK` sends some pods to the SNAT of another block.
+ */
+
+/** New connections of the pod for which the kernel picks `block` get a port of `to`. Both are blocks of this host. */
+export type Detour = { readonly pod: Ip; readonly block: number; readonly to: number };
+
+/** Above those of the table's other sets. */
+const FIRST_SET_ID = 100;
+
+export function viaChain(block: number): string {
+  return `via-${block}`;
+}
+
+export function detourMap(block: number): string {
+  return `detours-${block}`;
+}
+
+/** `snatChain`: the chain that gives a connection a port of the block. */
+export function* detourChains(
+  table: NftTable,
+  family: Family,
+  blocks: readonly number[],
+  snatChain: (block: number) => string,
+): Iterable<NetfilterRequest> {
+  const { type, bytes } = FAMILIES[family];
+  for (const [index, block] of blocks.entries()) {
+    const [map, chain] = [detourMap(block), viaChain(block)];
+    yield table.set(map, { id: FIRST_SET_ID + index, key: [type], keyBytes: bytes, value: 'verdict' });
+    yield table.chain(chain);
+    yield table.rule(chain, undefined, [payload(source(family), NFT_REG_1), jumpBy(map, NFT_REG_1)]);
+    yield table.rule(chain, undefined, [verdict(NFT_GOTO, snatChain(block))]);
+  }
+}
+
+export function* detourElements(
+  table: NftTable,
+  family: Family,
+  detours: readonly Detour[],
+  snatChain: (block: number) => string,
+): Iterable<NetfilterRequest> {
+  const own = detours.filter(({ pod }) => familyOf(pod) === family);
+  for (const [block, ofBlock] of Map.groupBy(own, (detour) => detour.block))
+    yield* table.add(
+      detourMap(block),
+      ofBlock.map(({ pod, to }) => ({ key: ipToBytes(pod), value: snatChain(to) })),
+    );
+}

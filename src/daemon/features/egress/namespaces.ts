@@ -1,0 +1,30 @@
+/** Keeps the namespaces apart where egress Services share a limit (safety rule 14). Pure. */
+
+/** `service`: `namespace/name`. */
+export function namespaceOf(service = ''): string {
+  return service.split('/', 1).join();
+}
+
+export type Abridged<Item> = { readonly items: readonly Item[]; readonly namespaces: readonly string[] };
+
+/**
+ * Fits a list into `most` entries: the namespaces with the most items get one entry for all of theirs. Undefined when there are too many
+ * namespaces even for that.
+ */
+export function abridged<Item>(
+  items: readonly Item[],
+  serviceOf: (item: Item) => string | undefined,
+  most: number,
+): Abridged<Item> | undefined {
+  const groups = Map.groupBy(items, (item) => namespaceOf(serviceOf(item)));
+  if (groups.size > most) return undefined;
+  const namespaces: string[] = [];
+  let count = items.length;
+  for (const [namespace, own] of [...groups].sort(([, left], [, right]) => right.length - left.length)) {
+    if (count <= most) break;
+    groups.delete(namespace);
+    namespaces.push(namespace);
+    count -= own.length - 1;
+  }
+  return { items: [...groups.values()].flat(), namespaces };
+}
