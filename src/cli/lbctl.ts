@@ -275,6 +275,7 @@ function addKubeconfigCommand(program: Command, io: CliIo): void {
     .option('--admin-context <name>', 'the context in it; default: the current one')
     .option('--lease-namespace <name>', 'kubernetes.lease_namespace of the configuration', 'kube-system')
     .option('--config-map <name>', 'kubernetes.config_map of the configuration', 'kube-system/lbd')
+    .option('--egress', 'also grant the permission to read Pods, which [egress] needs')
     .option('--token-lifetime <duration>', 'lifetime of the token; lbd renews it after half of that', '720h')
     .option('-o, --output <file>', 'the file to write, - for standard output', DEFAULT_KUBECONFIG)
     .option('--no-verify', 'do not test the kubeconfig against the API server')

@@ -76,7 +76,14 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       type: virtual.type,
       routes: ownRoutes(virtual),
     },
-    ...present({ egress: egress.enabled ? { inside: egress.inside.map(toPrefix) } : undefined }),
+    ...present({
+      egress: egress.enabled
+        ? {
+            inside: egress.inside.map(toPrefix),
+            ...present({ namespaces: filled(egress.namespaces.toSorted()) }),
+          }
+        : undefined,
+    }),
     ...present({ ignoresDeadNodes: !document.dead_nodes.enabled || undefined }),
     ...present({ servicePortsOnly: document.firewall.service_ports_only }),
     arp: { enforceSysctls: document.arp.enforce_sysctls },

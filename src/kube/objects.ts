@@ -285,8 +285,10 @@ export function endpointSliceItem(raw: unknown, node?: string): Item<EndpointSli
   const labels = recordOf(recordOf(object['metadata'])['labels']);
   const service = shortTextOf(labels[SERVICE_NAME_LABEL], 63);
   const isOfServer = identity.key === CLUSTER_SERVICE;
-  // The controller corrects what others change in its objects, so nobody can name other pods there for long.
-  const pods = labels[MANAGED_BY_LABEL] === SLICE_CONTROLLER ? podsOn(node, object['endpoints']) : [];
+  // The controller corrects what others change in its objects, but not in a deleted one that a finalizer keeps.
+  const isDeleting = typeof recordOf(object['metadata'])['deletionTimestamp'] === 'string';
+  const isMaintained = labels[MANAGED_BY_LABEL] === SLICE_CONTROLLER && !isDeleting;
+  const pods = isMaintained ? podsOn(node, object['endpoints']) : [];
   return {
     key: identity.key,
     resourceVersion: identity.resourceVersion,

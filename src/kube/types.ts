@@ -162,6 +162,12 @@ export type Namespace = { readonly name: string; readonly labels: Labels };
 /** The labels of each namespace. */
 export type NamespaceLabels = ReadonlyMap<string, Labels>;
 
+/** The namespace of the pod with each IP on this node. */
+export type PodOwners = ReadonlyMap<Ip, string>;
+
+/** `unknown`: the API server has not listed the Pods yet. `forbidden`: lbd lacks the permission. */
+export type NodePods = PodOwners | 'unknown' | 'forbidden';
+
 export type EndpointSlice = {
   readonly namespace: string;
   readonly name: string;
@@ -170,7 +176,7 @@ export type EndpointSlice = {
   readonly endpoints: readonly Endpoint[];
   /** The addresses of its endpoints, only for the API server's own Service. */
   readonly addresses?: readonly Ip[];
-  /** The pods on this host, ready or not. Absent when there are none, and when Kubernetes' own controller did not write the object. */
+  /** The pods on this host, ready or not. Absent when there are none, and when Kubernetes' own controller does not maintain the object. */
   readonly pods?: readonly Ip[];
   /** The ready endpoints, and the ports at which they listen. Both are absent when either is empty. */
   readonly ready?: readonly { readonly ip: Ip; readonly node: NodeName | undefined }[];
@@ -206,7 +212,7 @@ export type Node = {
 
 /** The state of a reflector. Status shows it, so that operators notice outdated data. */
 export type ReflectorStatus = {
-  readonly resource: 'services' | 'endpointslices' | 'nodes' | 'namespaces' | 'configmaps';
+  readonly resource: 'services' | 'endpointslices' | 'nodes' | 'namespaces' | 'configmaps' | 'pods';
   readonly phase: 'listing' | 'watching' | 'backing-off' | 'doubting';
   readonly synced: boolean;
   readonly objects: number;

@@ -109,6 +109,7 @@ describe('a dual-stack cluster with kube-proxy in nftables mode', { skip: SKIP }
 
   test('with egress, pods on every node connect from the VIP of their Service', async () => {
     const since = new Date();
+    await cluster.kubectl('apply -f /usr/share/lbd/kubernetes/rbac-egress.yaml');
     await share('[egress]\nenabled = true\n');
     const [vip] = await deploy(cluster, { name: 'mail', nodes: cluster.nodes });
     await (await cluster.remote.spawn([process.execPath, '-e', MIRROR])).waitForLine(/listening/);

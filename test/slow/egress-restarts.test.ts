@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { LBD_RULES } from '../support/apiserver/types.ts';
 import { EgressLab } from '../support/egress-lab.ts';
 import { listed } from '../support/nft-listing.ts';
 import { SKIP } from '../support/scenario.ts';
@@ -45,6 +46,27 @@ describe('egress IPs while a service manager restarts lbd', { skip: SKIP }, () =
         await Promise.all([restarted, keepsAddress()]);
       }
     for (const each of opened) await each.closeAndAssert();
+  });
+
+  test('an lbd without the permission for Pods, as after an upgrade, warns and keeps egress working', async () => {
+    const {
+      hosts,
+      lab: { apiServer },
+    } = lab.cluster;
+    const manager = managers[1] ?? assert.fail();
+    const { host } = manager;
+    const connections = await lab.connections(host, COUNT);
+    await apiServer.createUser('lbd', {
+      rules: LBD_RULES.filter(({ resources }) => !resources.includes('pods')),
+    });
+    await manager.restartUntilRules(TABLE);
+    await waitFor(() => manager.output.includes('egress.unverified'), { describe: 'the warning' });
+    await connections.closeAndAssert();
+    await lab.setPods('managed', lab.cluster.others(host));
+    await lab.untilSeenAs(host.ip, [host]);
+    await lab.setPods('managed', hosts);
+    await lab.untilSeenAs(ip, [host]);
+    await apiServer.createUser('lbd', { rules: LBD_RULES });
   });
 
   test('a node without lbd: the connections of its pods go on, also when the other lbd restarts', async () => {

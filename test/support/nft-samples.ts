@@ -77,6 +77,10 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
       inside: [...ranges, prefix(family === 'v4' ? '224.0.0.0/3' : 'ff00::/8')],
       addresses: [{ ip, ifIndex }],
       hosts: [{ block: 1_024, ifIndex, host }],
+      detours: [
+        { pod, block: 40_960, to: 50_176 },
+        { pod, block: 50_176, to: 40_960 },
+      ],
       leftOut: [{ ip, block: 39_936 }],
     };
     yield* replaceEgressTable(family, egress, [{ pod, address: ip, ifIndex }], TIMEOUT_MS);

@@ -61,6 +61,7 @@ export async function check(
     node: written.host.node,
     stateDirectory: written.state.directory,
     selectsNamespaces: selectsNamespaces(written.pools),
+    hasEgress: written.egress !== undefined,
     isOffline: options.offline,
     timeoutMs: API_TIMEOUT_MS,
     listForMs: options.services ? SERVICES_TIMEOUT_MS : undefined,

@@ -31,6 +31,7 @@ export type KubeconfigOptions = {
   readonly leaseNamespace: string;
   /** Default: `DEFAULT_CONFIG_MAP`. */
   readonly configMap?: string;
+  readonly egress?: boolean;
   readonly tokenLifetime: string;
   readonly output: string;
   readonly verify: boolean;
@@ -50,7 +51,12 @@ export async function makeKubeconfig(options: KubeconfigOptions, io: CliIo): Pro
     adminContext: options.adminContext,
     server: options.server,
     caFile: options.ca,
-    access: { ...DEFAULT_ACCESS, leaseNamespace: options.leaseNamespace, configMap: configMapOf(options) },
+    access: {
+      ...DEFAULT_ACCESS,
+      leaseNamespace: options.leaseNamespace,
+      configMap: configMapOf(options),
+      egress: options.egress === true,
+    },
     lifetimeMs,
     onApplied: (manifest) => say(`${nameOf(manifest)} is in place`),
   });

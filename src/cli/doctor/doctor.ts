@@ -157,6 +157,7 @@ async function inspect(
       node: config.host.node,
       stateDirectory: config.state.directory,
       selectsNamespaces: selectsNamespaces(config.pools),
+      hasEgress: config.egress !== undefined,
       isOffline: false,
       timeoutMs: API_TIMEOUT_MS,
     }),

@@ -44,7 +44,9 @@ export async function findAccess(
   });
   const namespace = leaseNamespace === 'kube-system' ? [] : ['--lease-namespace', leaseNamespace];
   const read = configMap === undefined ? [] : ['--config-map', configMap];
+  const egress = config.egress !== undefined;
   const args = ['--admin-kubeconfig', admin.path, '--server', server, ...namespace, ...read];
+  if (egress) args.push('--egress');
   const elsewhere = output === '/etc/lbd/kubeconfig' ? [] : ['--output', output];
   return {
     present: [],
@@ -53,7 +55,7 @@ export async function findAccess(
         command: ['lbctl', 'kubeconfig', ...args, ...elsewhere].map(shellWord).join(' '),
         run: async () => {
           const named = configMap === undefined ? {} : { configMap };
-          const made = { adminKubeconfig: admin.path, server, leaseNamespace, output, ...named };
+          const made = { adminKubeconfig: admin.path, server, leaseNamespace, output, egress, ...named };
           const quiet = { ...io, out: () => {} };
           await makeKubeconfig({ ...made, tokenLifetime: TOKEN_LIFETIME, verify: true }, quiet);
           return `${output} is written: lbd's access to ${server}`;

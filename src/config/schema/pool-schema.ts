@@ -22,6 +22,13 @@ const NAMESPACE_PATTERN = /^(?=.{1,63}$)[a-z0-9*?](?:[-a-z0-9*?]*[a-z0-9*?])?$/;
 const SERVICE_KEY =
   /^(?=[^/]{1,63}\/.{1,63}$)[a-z0-9](?:[-a-z0-9]*[a-z0-9])?\/[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$/;
 
+/** Names of namespaces, or patterns. */
+export function namespaceList() {
+  return z
+    .array(text(NAMESPACE_PATTERN, 'expected the name of a namespace, or a pattern such as "shop-*"'))
+    .check(z.maxLength(MAX_SELECTORS, `expected at most ${MAX_SELECTORS} names`));
+}
+
 export function poolKeys() {
   return {
     name: z
@@ -57,12 +64,7 @@ export function poolKeys() {
       ._default(z.boolean(), true)
       .check(z.describe('Use this pool for Services that do not ask for a pool.')),
     namespaces: z
-      ._default(
-        z
-          .array(text(NAMESPACE_PATTERN, 'expected the name of a namespace, or a pattern such as "shop-*"'))
-          .check(z.maxLength(MAX_SELECTORS, `expected at most ${MAX_SELECTORS} names`)),
-        [],
-      )
+      ._default(namespaceList(), [])
       .check(
         z.describe(
           'Only Services in these namespaces get addresses of the pool: names, or patterns with * and ?. If empty, those in all.',

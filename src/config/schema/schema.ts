@@ -7,7 +7,7 @@ import { parseSeed } from '../seed.ts';
 import { addressKeys, MAX_STATIC_ADDRESSES } from './address-schema.ts';
 import { bgpSchema } from './bgp-schema.ts';
 import { gossipKeys } from './gossip-schema.ts';
-import { poolKeys } from './pool-schema.ts';
+import { namespaceList, poolKeys } from './pool-schema.ts';
 import { MAX_REGISTERS, registerKeys } from './register-schema.ts';
 import {
   absolutePath,
@@ -352,6 +352,13 @@ function egressKeys() {
       .check(
         z.describe(
           'Networks to which pods keep their own address, as CIDR prefixes. lbd knows the nodes, the Services, and the pod ranges in the Node objects. Name the pod range here if the network plugin has another one, and networks behind a VPN that pods reach by their own addresses.',
+        ),
+      ),
+    namespaces: z
+      ._default(namespaceList(), [])
+      .check(
+        z.describe(
+          'Only Services in these namespaces may use egress: names, or patterns with * and ?. If empty, those in all. Set the same list on every host.',
         ),
       ),
   };

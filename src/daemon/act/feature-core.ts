@@ -30,6 +30,7 @@ export function buildCore(context: Context, { cluster, network, hosts, checks }:
     services: () => client.services(),
     endpointSlices: () => client.endpointSlices(),
     endpointsSynced: () => client.endpointsSynced(),
+    pods: (isNeeded) => client.pods(isNeeded),
     event: (note) => client.event(note),
     watches: () => client.status().reflectors,
     nodes: cluster.nodes,

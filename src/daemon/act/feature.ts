@@ -19,7 +19,7 @@ export type Core = Pick<
   Context,
   'config' | 'currentConfig' | 'logger' | 'now' | 'changes' | 'election' | 'seed'
 > &
-  Pick<KubeCluster, 'services' | 'endpointSlices' | 'endpointsSynced' | 'event'> & {
+  Pick<KubeCluster, 'services' | 'endpointSlices' | 'endpointsSynced' | 'pods' | 'event'> & {
     readonly socket: Context['descriptors']['socket'];
     readonly host: () => HostView;
     readonly observed: () => Observed;

@@ -84,6 +84,7 @@ export type ReconcilerOptions = {
     | 'allocatorUid'
     | 'clusterUid'
     | 'configMap'
+    | 'pods'
     | 'servicesDoubted'
     | 'contact'
     | 'onThisHost'

@@ -208,6 +208,15 @@ export const PROBLEM_KINDS = {
       '[egress-limits.md](egress-limits.md) says what lbd needs, and how many connections a node can have.',
     remedy: 'lbctl explain {service}',
   },
+  'egress-unverified': {
+    severity: 'warning',
+    topic: 'Hosts',
+    lines: ['lbd may not list Pods, so egress trusts EndpointSlices'],
+    meaning:
+      'Egress works, but whoever may write EndpointSlices can give pods of other namespaces their egress IP, and reset their connections.',
+    action: 'Grant the permission ([egress.md](egress.md)). lbd notices it within a minute.',
+    remedy: 'kubectl apply -f /usr/share/lbd/kubernetes/rbac-egress.yaml',
+  },
   drained: {
     severity: 'warning',
     topic: 'Hosts',

@@ -477,6 +477,11 @@ export const LOG_EVENTS = {
     level: 'info',
     text: 'this host has ended {connections} connections of pods that had the address of the node instead of that of their Service, or an address that no Service has any more',
   },
+  'egress.unverified': {
+    level: 'warn',
+    text: 'lbd may not list Pods, so egress trusts EndpointSlices: whoever may write one can capture the traffic of pods in other namespaces',
+    remedy: 'kubectl apply -f /usr/share/lbd/kubernetes/rbac-egress.yaml',
+  },
   'egress.few-ports': {
     level: 'warn',
     text: 'pods on this host have {connections} connections to one port of {server}, and at most {possible} are possible',

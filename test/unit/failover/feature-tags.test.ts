@@ -32,7 +32,8 @@ const spread: fc.Arbitrary<SpreadState> = fc.record({
 });
 const egress: fc.Arbitrary<EgressState> = fc.record({
   known: upTo(20, (index) => `${1024 * index} h1`),
-  refused: upTo(18, (index) => `default/s${index}`),
+  // A namespace each: otherwise a host adds tags for whole namespaces, which released versions ignore.
+  refused: upTo(18, (index) => `n${index}/s`),
   hasLeaving: fc.boolean(),
 });
 

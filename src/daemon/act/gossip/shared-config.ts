@@ -148,6 +148,7 @@ function sharedItems(config: Config): readonly Item[] {
     newerItem('local.spread', local.spread === true ? 'true' : ''),
     newerItem('egress', egress === undefined ? '' : JSON.stringify(egress.inside)),
     newerItem('firewall.service_ports_only', config.servicePortsOnly === true ? 'true' : ''),
+    newerItem('egress.namespaces', egress?.namespaces?.join() ?? ''),
     item('kubernetes.lease_namespace', kubernetes.leaseNamespace),
     // All hosts use the same routing daemon configuration, which names the link and the table.
     item('virtual.interface', virtual.interface),

@@ -75,6 +75,7 @@ import {
 } from '../../../lib/ip.ts';
 import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
+import { type Detour, detourChains, detourElements, detourMap, viaChain } from './detour-rules.ts';
 
 /**
  * The table by which pods leave the cluster with the address of their Service: `table ip lbd-egress`, and `ip6 lbd-egress`.
@@ -92,6 +93,8 @@ export type EgressRules = {
   readonly own: readonly number[];
   /** Those of them from which new connections leave. */
   readonly from: readonly number[];
+  /** Pods that skip some of these. */
+  readonly detours?: readonly Detour[];
   /** The networks of the cluster. They do not overlap. */
   readonly inside: readonly Prefix[];
   /** The addresses with which pods of any host leave, each with the NICs on which answers come. */
@@ -147,6 +150,7 @@ export function* replaceEgressTable(
   yield table.set('own', { id: 6, key: [TYPE.byte], keyBytes: 1 });
   yield table.set('from', { id: 7, key: [TYPE.number], keyBytes: 4, value: 'verdict' });
   for (const block of rules.own) yield table.chain(chainOf(block));
+  yield* detourChains(table, family, rules.own, chainOf);
   yield* elementsOf(family, rules);
   yield* podElements(family, pods, timeoutMs);
   yield* outRules(family, rules.own);
@@ -156,7 +160,7 @@ export function* replaceEgressTable(
 
 /** Replaces all elements but the pods. The kernel makes all changes at once, so no connection misses them. */
 export function* changeEgressRules(family: Family, rules: EgressRules): Iterable<NetfilterRequest> {
-  for (const set of ['inside', 'addresses', 'hosts', 'left-out', 'own', 'from'])
+  for (const set of ['inside', 'addresses', 'hosts', 'left-out', 'own', 'from', ...rules.own.map(detourMap)])
     yield TABLES[family].empty(set);
   yield* elementsOf(family, rules);
 }
@@ -282,9 +286,10 @@ function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequ
   yield* table.add(
     'from',
     slots.flatMap(({ slot, block }) =>
-      block === undefined ? [] : [{ key: u32Host(slot), value: chainOf(block) }],
+      block === undefined ? [] : [{ key: u32Host(slot), value: viaChain(block) }],
     ),
   );
+  yield* detourElements(table, family, rules.detours ?? [], chainOf);
 }
 
 function chainOf(block: number): string {

@@ -170,3 +170,16 @@ test('lbctl kubeconfig reports what prevents it from working', async () => {
   const lost = await run([], { HOME: directory });
   assert.match(lost.stderr(), /^lbctl: expected an administrator's kubeconfig, found none at \$KUBECONFIG, /);
 });
+
+test('lbctl kubeconfig grants the permission for Pods only with --egress, and a later run keeps it', async () => {
+  const output = join(directory, 'egress/kubeconfig');
+  const missingAfter = async (...flags: readonly string[]) => {
+    const made = await run(['--admin-kubeconfig', admin, '-o', output, ...flags]);
+    assert.equal(made.status, 0, made.stderr());
+    const config = { kubeconfig: output, context: undefined, leaseNamespace: 'kube-system' };
+    const options = { config, stateDirectory: directory, isOffline: false, timeoutMs: 60_000 };
+    const { api: asked } = await checkAccess({ ...options, hasEgress: true });
+    return asked?.kind === 'answers' ? asked.missing.length : assert.fail();
+  };
+  assert.deepEqual([await missingAfter(), await missingAfter('--egress'), await missingAfter()], [2, 0, 0]);
+});

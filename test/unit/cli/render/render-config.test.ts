@@ -102,6 +102,7 @@ type = "auto"             # default
 [egress]
 enabled = false  # default
 inside = []      # default
+namespaces = []  # default
 
 [dead_nodes]
 enabled = true  # default

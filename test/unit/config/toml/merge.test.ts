@@ -140,6 +140,7 @@ test('parseConfigFiles() returns the file and line of each value', () => {
     'virtual.protocol = undefined default',
     'egress.enabled = false default',
     'egress.inside = [] default',
+    'egress.namespaces = [] default',
     'dead_nodes.enabled = true default',
     'firewall.service_ports_only = undefined default',
     'arp.enforce_sysctls = true default',
