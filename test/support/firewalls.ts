@@ -127,10 +127,14 @@ export const FIREWALLS = {
   },
   ufw: {
     skip: lacks('/usr/sbin/ufw'),
-    async start(host, { subnets, pods, guarded, open }) {
+    async start(host, { pods, guarded, open }) {
       await install(host, ['ufw', 'default']);
       // What the package's postinst does.
       await host.run(['sh', '-ec', 'cd /usr/share/ufw; cp -n ufw.conf iptables/*.rules /etc/ufw']);
+      for (const six of ['', '6']) {
+        const rule = `-A ufw${six}-before-output -m conntrack --ctstate UNTRACKED -j ACCEPT`;
+        await host.run(['sed', '-i', `/^COMMIT/i ${rule}`, `/etc/ufw/before${six}.rules`]);
+      }
       const commands = [
         ...['incoming', 'outgoing', 'routed'].map((way) => `default deny ${way}`),
         'allow 7946',
@@ -138,7 +142,6 @@ export const FIREWALLS = {
         `allow ${VXLAN_PORT}/udp`,
         `allow out ${VXLAN_PORT}/udp`,
         'allow out 179,6443/tcp',
-        ...subnets.map((prefix) => `allow out to ${prefix}`),
         ...pods.flatMap((prefix) => [`route allow from ${prefix}`, `route allow to ${prefix}`]),
         `allow from ${guarded.from} to any port ${guarded.port} proto tcp`,
         `allow ${open}/tcp`,

@@ -21,6 +21,8 @@ const ROUTED = '198.51.100.1';
 const [GUARDED, OPEN] = [9345, 2222];
 
 const toml = (router: string) => `
+[firewall]
+service_ports_only = true
 [egress]
 enabled = true
 [bgp]
@@ -213,6 +215,13 @@ export function describeHardenedHosts(name: keyof typeof FIREWALLS): void {
     test('the firewall decides who reaches an [[address]] with spread', async () => {
       await untilSpread(CONTROL_PLANE, GUARDED);
       assert.equal(await opened(cluster.lab.host('stranger'), CONTROL_PLANE, GUARDED), 0);
+    });
+
+    test('a port that the firewall opens answers on the node and at the [[address]], but not at a Service’s VIP', async () => {
+      const owner = await cluster.ownerOf(vips.plain);
+      assert.equal(await answering(owner.ip, { port: OPEN, count: 1 }), owner.name);
+      assert.match(await answering(CONTROL_PLANE, { port: OPEN, count: 1 }), /^h\d$/);
+      assert.equal(await opened(cluster.client, vips.plain, OPEN), 0);
     });
 
     test('pods use their egress IP', () => lab.untilSeenAs(vips.egress));
