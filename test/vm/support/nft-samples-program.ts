@@ -1,0 +1,14 @@
+import { execFileSync } from 'node:child_process';
+import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
+import type { IfIndex } from '../../../src/iface/types.ts';
+import { sampleTables } from '../../support/nft-samples.ts';
+
+/** Prints `nft list ruleset` of a host that has all of lbd's tables. Run it on a host of a lab, with the name of a NIC to create. */
+
+const nic = { name: process.argv[2] ?? '', ifIndex: 200 as IfIndex };
+execFileSync('ip', ['link', 'add', nic.name, 'index', String(nic.ifIndex), 'type', 'bridge']);
+const socket = NetfilterSocket.open();
+const failure = await socket.change(sampleTables([nic]));
+if (failure !== undefined) throw new Error(failure);
+execFileSync('nft', ['list', 'ruleset'], { stdio: 'inherit' });
+await socket.close();
