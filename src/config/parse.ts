@@ -18,7 +18,7 @@ import { staticAddressProblems } from './static-addresses.ts';
 import { withoutEmptyTables } from './toml/empty-tables.ts';
 import { createLocator, type Locator } from './toml/locate.ts';
 import { type Layer, type MergedDocument, mergeLayers } from './toml/merge.ts';
-import { withShippedPool } from './toml/shipped-pool.ts';
+import { shippedPoolWarnings, withShippedPool } from './toml/shipped-pool.ts';
 import { parseToml, type TomlTable } from './toml/syntax.ts';
 import { commentedHeadersAbove, type KnownTables, type Surroundings } from './toml/unknown-keys.ts';
 import type { ConfigProblem, LoadedConfig } from './types.ts';
@@ -54,6 +54,7 @@ export function parseConfigFiles(
   const shared = texts[0]?.isConfigMap === true ? layers[0] : undefined;
   const merged = mergeLayers(shared === undefined ? layers : [ofConfigMap(shared), ...layers.slice(1)]);
   const report = createReport(merged, texts);
+  for (const { file, text } of texts) report.problems.push(...shippedPoolWarnings(file, text));
   if (shared !== undefined && syntaxProblems.length === 0) reportConfigMap(shared, merged, report);
   const document = checkDocument(merged.document, report, defaults);
   if (syntaxProblems.length > 0) {

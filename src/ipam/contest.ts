@@ -11,7 +11,8 @@ import { grantedPorts, recordedGrant, termsFor, termsOf } from './grant.ts';
  * 1. It has a port that was granted to another Service, and not to itself (grant.ts).
  * 2. It has another sharing key than was granted, or no condition says that lbd gave it a VIP.
  * 3. What this host remembers, which no writer of a status can forge: see `strangeness()`.
- * 4. Age.
+ * 4. Its grant is outdated. That decides where the lists of ports are too long for the first rule.
+ * 5. Age.
  */
 export function byClaim(ip: Ip, claimants: readonly Claimant[], former: FormerLookup): readonly Claimant[] {
   const taking = takingPorts(claimants);
@@ -26,6 +27,7 @@ export function byClaim(ip: Ip, claimants: readonly Claimant[], former: FormerLo
       left.takesPort - right.takesPort ||
       left.hasOtherTerms - right.hasOtherTerms ||
       left.strangeness - right.strangeness ||
+      Number(left.claimant.hasOutdatedGrant) - Number(right.claimant.hasOutdatedGrant) ||
       byAge(left.claimant, right.claimant),
   );
   return ranked.map(({ claimant }) => claimant);

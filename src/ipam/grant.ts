@@ -1,4 +1,5 @@
 import { ALLOCATED, type Condition, type Service, type ServicePort } from '../kube/types.ts';
+import { shortDigest } from '../lib/digest.ts';
 import type { Ip } from '../lib/ip.ts';
 import type { Grant } from './types.ts';
 
@@ -11,7 +12,7 @@ import type { Grant } from './types.ts';
  * Not a condition of its own: an older lbd would leave that stale, whereas it overwrites this message.
  */
 
-/** Characters of the list of ports. Overflow: the list ends with `MORE`, and the other ports are unknown. */
+/** Characters of the list of ports. Overflow: the list ends with `MORE` and a hash of all ports, which shows a change but not which. */
 export const LONGEST_PORT_LIST = 512;
 /** Characters of the encoded sharing key. Overflow: a change of the rest is not noticed. */
 const LONGEST_KEY = 128;
@@ -66,7 +67,7 @@ export function grantedPorts(grant: Grant | undefined): (port: ServicePort) => b
       return { protocol, first, last };
     }),
   );
-  const otherwise = list.endsWith(MORE) ? undefined : false;
+  const otherwise = list.includes(MORE) ? undefined : false;
   return ({ protocol, port }) =>
     ranges.some((each) => port >= each.first && port <= each.last && each.protocol === protocol) || otherwise;
 }
@@ -76,12 +77,18 @@ function portList(ports: readonly ServicePort[]): string {
   for (const protocol of ['TCP', 'UDP', 'SCTP']) {
     let lead = `${text === '' ? '' : ' '}${protocol}/`;
     for (const range of rangesOf(ports.filter((each) => each.protocol === protocol))) {
-      if (text.length + lead.length + range.length > LONGEST_PORT_LIST) return `${text} ${MORE}`;
+      if (text.length + lead.length + range.length > LONGEST_PORT_LIST)
+        return `${text} ${MORE}${hashOf(ports)}`;
       text += lead + range;
       lead = ',';
     }
   }
   return text === '' ? 'none' : text;
+}
+
+function hashOf(ports: readonly ServicePort[]): string {
+  const names = ports.map(({ protocol, port }) => `${protocol}/${port}`).sort();
+  return shortDigest(names.join());
 }
 
 function* rangesOf(ports: readonly ServicePort[]): Iterable<string> {

@@ -70,7 +70,7 @@ test('a filtered VIP accepts only its ports, and the firewall still decides', { 
   const wanted = new Map([
     [VIP, tcp(80, 443)],
     [VIP6, tcp(443)],
-    [MANY, { ports: 'too-many' } as const],
+    [MANY, { ports: 'unlisted' } as const],
   ]);
   assert.equal(await driver.update(wanted), undefined);
   assertPorts(
@@ -114,7 +114,7 @@ test('nft reads its own listing of the tables', { skip: SKIP }, async () => {
   const wanted = new Map([
     [VIP, tcp(80)],
     [VIP6, tcp(443)],
-    [MANY, { ports: 'too-many' } as const],
+    [MANY, { ports: 'unlisted' } as const],
   ]);
   assert.equal(await driver.update(wanted), undefined);
   const saved = run('nft', 'list', 'ruleset');

@@ -64,7 +64,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
       [],
       [
         { ip, ports: [{ protocol: IPPROTO_TCP, port: 80 }] },
-        { ip: here, ports: 'too-many' },
+        { ip: here, ports: 'unlisted' },
       ],
     );
     yield* replaceServerTable(family, [{ ip, port: 6_443, here, server: host }]);
@@ -85,7 +85,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
     };
     yield* replaceEgressTable(family, egress, [{ pod, address: ip, ifIndex }], TIMEOUT_MS);
   }
-  yield* replaceApiPathTable(6_443, 0);
+  yield* replaceApiPathTable(6_443);
   yield* replaceServedTables(
     all.map(({ vip: ip }) => ({ ip, protocol: IPPROTO_TCP, port: 80, by: 'connection', shares: 0 })),
   );

@@ -108,8 +108,8 @@ function remarksOn(file: string, copies: readonly Copy[]): readonly Remark[] {
   if (nics.size === 0) return [];
   return [
     warning(
-      `${file} has lbd's nftables rules for ${[...nics].join(', ')}. If such an interface does not exist yet at boot, as with bonds, ` +
-        `bridges and VLANs, nft may refuse the whole file, and the host then boots without its firewall. ${remedy(file, hooked)}`,
+      `${file} has lbd's nftables rules for ${[...nics].join(', ')}. If such an interface is missing, as a bond or a VLAN at boot ` +
+        `or the bridge port of a stopped VM, nft may refuse the whole file, and the host then boots without its firewall. ${remedy(file, hooked)}`,
     ),
   ];
 }

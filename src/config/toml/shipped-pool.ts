@@ -1,15 +1,29 @@
+import type { ConfigProblem } from '../types.ts';
+
 /**
  * The shipped file has its [[pool]] commented out, because the first release refuses a pool without keys. People and their scripts
- * uncomment only its keys, as other releases allow. So this one header counts once a key below it is set.
+ * uncomment only its keys, as the files of other releases allow. So this one header counts once a key below it is set.
  */
 
 const SHIPPED_HEADER = /^(# The addresses for Services\..*\r?\n)#(?=\[\[pool\]\]\r?\n)/m;
 const KEY_OR_HEADER = /^[ \t]*(?:#?\[|[^\s#])/m;
 
 export function withShippedPool(text: string): string {
+  return headerLine(text) === undefined ? text : text.replace(SHIPPED_HEADER, '$1');
+}
+
+export function shippedPoolWarnings(file: string, text: string): readonly ConfigProblem[] {
+  const line = headerLine(text);
+  const message =
+    'expected [[pool]] before its keys, got #[[pool]]: remove the "#", or older versions of lbd refuse this file';
+  return line === undefined ? [] : [{ severity: 'warning', file, line, key: '', message }];
+}
+
+/** Undefined unless the header is commented out and has keys. */
+function headerLine(text: string): number | undefined {
   const found = SHIPPED_HEADER.exec(text);
-  if (found === null) return text;
-  const below = text.slice(text.indexOf('\n', found.index + found[0].length));
-  const next = KEY_OR_HEADER.exec(below)?.[0] ?? '[';
-  return next.endsWith('[') ? text : text.replace(SHIPPED_HEADER, '$1');
+  if (found === null) return undefined;
+  const end = text.indexOf('\n', found.index + found[0].length);
+  const next = KEY_OR_HEADER.exec(text.slice(end))?.[0] ?? '[';
+  return next.endsWith('[') ? undefined : text.slice(0, end).split('\n').length;
 }

@@ -1,5 +1,5 @@
 import { MAX_UNREADY } from '../../election/wire/message.ts';
-import { namespaceOf } from '../../lib/fair-share.ts';
+import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 
 /** So many VIPs always fit into a member's list `unready`. Tags and [[address]] may take the other half. */
@@ -10,7 +10,7 @@ export type UnreadyVip = { readonly ip: Ip; readonly service: string };
 /**
  * The VIPs that this host refuses because its kube-proxy is not ready. When they do not fit into gossip, the host refuses all VIPs with the
  * policy Local. That is right when kube-proxy is down, but one namespace must not cause it (safety rule 14). So while kube-proxy is ready
- * for another namespace, the one with the most unready VIPs gets only the room that the others leave, and its other VIPs count as ready. Pure.
+ * for another namespace, namespaces share the room fairly, and the VIPs that do not fit count as ready. Pure.
  */
 export function limitUnready<Vip extends UnreadyVip>(
   unready: readonly Vip[],
@@ -21,8 +21,7 @@ export function limitUnready<Vip extends UnreadyVip>(
   const [namespace, most] = groups
     .entries()
     .reduce((one, other) => (other[1].length > one[1].length ? other : one));
-  const others = unready.filter(({ service }) => namespaceOf(service) !== namespace);
   const isProxyUp = readyServices.some((service) => namespaceOf(service) !== namespace);
-  if (others.length > LISTED_MAX || !isProxyUp) return unready;
-  return [...others, ...most.slice(0, LISTED_MAX - others.length)];
+  if (unready.length - most.length > LISTED_MAX || !isProxyUp) return unready;
+  return fairOrder(unready, ({ service }) => namespaceOf(service)).slice(0, LISTED_MAX);
 }

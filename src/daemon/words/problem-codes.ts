@@ -784,7 +784,7 @@ export const PROBLEM_KINDS = {
     meaning:
       'The new owner of a VIP forwards the packets of older connections to the former owner, and with `spread` to the host that has the connection. They pass the output chain as untracked packets. A trial packet did not get through, so lbd lets these connections be reset instead of letting them hang.',
     action:
-      'Add the rule to the chain that drops them, and to its saved configuration. The command is for the table `inet filter`. With iptables and ip6tables, the rule is `-I OUTPUT -m conntrack --ctstate UNTRACKED -j ACCEPT`; for ufw, see [security.md](firewalls.md#filter-outgoing-traffic). lbd notices it within 30 s. Without `spread`, `[local] keep_connections = false` also ends the warning.',
+      'Add the rule to the chain that drops them, and to its saved configuration. The command is for the table `inet filter`. With iptables and ip6tables, the rule is `-I OUTPUT -m conntrack --ctstate UNTRACKED -j ACCEPT`; for ufw, see [firewalls.md](firewalls.md#filter-outgoing-traffic). lbd notices it within 30 s. Without `spread`, `[local] keep_connections = false` also ends the warning.',
     remedy: 'nft insert rule inet filter output ct state untracked accept',
   },
   'ports-not-filtered': {

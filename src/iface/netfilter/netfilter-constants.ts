@@ -38,8 +38,8 @@ export const NFTA_HOOK_HOOKNUM = 1;
 export const NFTA_HOOK_PRIORITY = 2;
 export const NFTA_HOOK_DEV = 3;
 export const NFPROTO_UNSPEC = 0;
-/** The family of tables whose chains see each frame of a NIC before anything else does. */
 export const NFPROTO_INET = 1;
+/** The family of tables whose chains see each frame of a NIC before anything else does. */
 export const NFPROTO_NETDEV = 5;
 
 export const NFTA_SET_TABLE = 1;
@@ -52,6 +52,7 @@ export const NFTA_SET_DATA_LEN = 7;
 export const NFTA_SET_DESC = 9;
 export const NFTA_SET_ID = 10;
 export const NFTA_SET_USERDATA = 13;
+export const NFTA_SET_TIMEOUT = 11;
 export const NFTA_SET_EXPR = 17;
 export const NFTA_SET_DESC_SIZE = 1;
 export const NFT_SET_INTERVAL = 0x4;
@@ -167,6 +168,7 @@ export const NFTA_DYNSET_OP = 3;
 export const NFTA_DYNSET_SREG_KEY = 4;
 export const NFTA_DYNSET_EXPR = 7;
 export const NFT_DYNSET_OP_ADD = 0;
+export const NFT_DYNSET_OP_UPDATE = 1;
 export const NFTA_DUP_SREG_ADDR = 1;
 export const NFTA_DUP_SREG_DEV = 2;
 export const NFTA_FWD_SREG_DEV = 1;

@@ -3,6 +3,7 @@ import {
   NFT_CMP_EQ,
   NFT_CMP_NEQ,
   NFT_DYNSET_OP_ADD,
+  NFT_DYNSET_OP_UPDATE,
   NFT_FIB_RESULT_ADDRTYPE,
   NFT_FIB_RESULT_OIFNAME,
   NFT_HASH_JENKINS,
@@ -322,6 +323,21 @@ export function countIn(set: string, key: number): Attribute {
     [NFTA_DYNSET_SREG_KEY, key],
     [NFTA_DYNSET_EXPR, expressionBody('counter')],
   );
+}
+
+/** Adds the key in this register to a set with a timeout, or renews it. */
+export function renewIn(set: string, key: number): Attribute {
+  return expression(
+    'dynset',
+    [NFTA_DYNSET_SET_NAME, set],
+    [NFTA_DYNSET_OP, NFT_DYNSET_OP_UPDATE],
+    [NFTA_DYNSET_SREG_KEY, key],
+  );
+}
+
+/** Exempts the packet from conntrack. */
+export function noTracking(): Attribute {
+  return expression('notrack');
 }
 
 function expression(name: string, ...data: readonly Attribute[]): Attribute {

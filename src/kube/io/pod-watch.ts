@@ -50,7 +50,8 @@ export class PodWatch {
       cached: [],
       notify: () => {
         // Before its first list, a reflector notifies only of refusals.
-        if (!reflector.synced && this.#pods === 'forbidden') return;
+        // A 401 says nothing about the permission.
+        if (!reflector.synced && (this.#pods === 'forbidden' || !reflector.isForbidden)) return;
         this.#pods = reflector.synced ? podOwners(reflector.objects.values()) : 'forbidden';
         onChange();
       },

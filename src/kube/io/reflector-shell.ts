@@ -78,6 +78,11 @@ export class ReflectorShell<Value> {
     return this.#state.synced;
   }
 
+  /** The last failure was for lack of a permission. */
+  get isForbidden(): boolean {
+    return this.#state.isForbidden === true;
+  }
+
   /** Whether the known objects are no older than `instant`: a complete list was started after it. */
   isListedSince(instant: Instant): boolean {
     return this.#state.listedSince !== undefined && this.#state.listedSince >= instant;

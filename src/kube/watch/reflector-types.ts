@@ -69,6 +69,8 @@ export type ReflectorState<Value> = {
   readonly listedSince: Instant | undefined;
   /** When the last list was started, if the server refused it (401, 403). */
   readonly refusedSince: Instant | undefined;
+  /** The last failure was a 403. */
+  readonly isForbidden?: boolean;
   readonly relists: number;
   readonly heardAt: Instant | undefined;
   readonly error: string | undefined;

@@ -347,7 +347,11 @@ function onFailure<Value>(
   if (failure.status === 410 && steady.expirations === 0)
     return startList({ ...steady, expirations: 1 }, now);
   const refusedSince = state.phase.kind === 'listing' && isRefusal(failure) ? state.phase.since : undefined;
-  const failed = blamed({ ...steady, refusedSince }, failure, watching ? 'watch' : 'list');
+  const failed = blamed(
+    { ...steady, refusedSince, isForbidden: failure.status === 403 },
+    failure,
+    watching ? 'watch' : 'list',
+  );
   // Callers that wait for the first list may continue without it.
   const notify: readonly ReflectorEffect[] =
     refusedSince === undefined || state.synced ? [] : [{ kind: 'notify' }];

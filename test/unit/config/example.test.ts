@@ -69,7 +69,8 @@ test("the example with the '#' taken off the lines of a pool has that pool", () 
     }, start);
     const parsed = parseConfig(text, 'f', { hostName: 'edge' });
     assert.ok(parsed.ok, parsed.ok ? '' : parsed.error.map(formatProblem).join('\n'));
-    assert.deepEqual(parsed.value.warnings, []);
+    const warned = parsed.value.warnings.map(({ line = 0 }) => text.split('\n')[line - 1]);
+    assert.deepEqual(warned, keys.length > 2 ? [] : ['#[[pool]]']);
     assert.deepEqual(
       parsed.value.config.pools.map(({ name, ranges }) => [name, ranges.length]),
       [['default', 3]],
@@ -81,7 +82,7 @@ test("the example with the '#' taken off [bgp], its ASN and a peer speaks with t
   const lines = ['[bgp]', 'asn = 64512', '[[bgp.peer]]'];
   const text = lines.reduce(
     (edited, line) => edited.replace(`\n#${line}\n`, `\n${line}\n`),
-    EXAMPLE.replace('#addresses', 'addresses'),
+    EXAMPLE.replace('#[[pool]]', '[[pool]]').replace('#addresses', 'addresses'),
   );
   const parsed = parseConfig(text, 'f', { hostName: 'edge' });
   assert.ok(parsed.ok, parsed.ok ? '' : parsed.error.map(formatProblem).join('\n'));

@@ -47,6 +47,6 @@ test('text that a Service brings into the reason is no grant', () => {
 
 test('ports beyond the limit of a grant are unknown', () => {
   const written = grant(tcp(...Array.from({ length: 1_000 }, (_, index) => 2 * index + 1)));
-  assert(written !== undefined && written.length < LONGEST_PORT_LIST + 16);
+  assert(written !== undefined && written.length < LONGEST_PORT_LIST + 32);
   assert.deepEqual(tcp(1, 1_999).map(grantedPorts(written)), [true, undefined]);
 });

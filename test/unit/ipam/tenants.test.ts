@@ -186,3 +186,17 @@ test('the record of former addresses forgets Services of the namespace that has 
   );
   assert.deepEqual(known, [true, false, true]);
 });
+
+test('a Service that adds a port also loses when the port lists are too long for the records', () => {
+  const many = (first: number) => tcp(...Array.from({ length: 120 }, (_, index) => first + 2 * index));
+  const dns = { protocol: 'UDP', port: 53 } as const;
+  const cluster = new TenantCluster([HOST_POOL])
+    .apply('tenant/old', { ports: many(11_000) })
+    .apply('shop/web', { ports: [...many(12_000), dns] })
+    .settle();
+  cluster
+    .apply('tenant/old', { ports: [...many(11_000), dns] })
+    .restart()
+    .settle();
+  assert.deepEqual(both(cluster), [OWN, '']);
+});

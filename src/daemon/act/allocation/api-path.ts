@@ -28,7 +28,6 @@ export type ApiPathOptions = {
   readonly listensOn: (port: number) => boolean;
   readonly accepts: (host: string, port: number) => Promise<boolean>;
   readonly socket: Pick<TableSocket, 'change' | 'remove' | 'close'>;
-  readonly uid: number;
   readonly logger: Pick<Logger, 'info' | 'warn'>;
   readonly now: () => Instant;
 };
@@ -63,7 +62,7 @@ export class ApiPath {
   }
 
   async #advance(): Promise<void> {
-    const { socket, uid, accepts, logger, now } = this.#options;
+    const { socket, accepts, logger, now } = this.#options;
     const server = this.#blockedServer();
     if (server === undefined) {
       this.#failure = undefined;
@@ -73,7 +72,7 @@ export class ApiPath {
     if (this.#retryAt !== undefined && now() < this.#retryAt) return;
     const { host, port } = server;
     const isNew = this.#bypass?.port !== port;
-    const refusal = isNew ? await socket.change(replaceApiPathTable(port, uid)) : undefined;
+    const refusal = isNew ? await socket.change(replaceApiPathTable(port)) : undefined;
     const error = refusal ?? ((await accepts(host, port)) ? undefined : 'untracked connections fail, too');
     if (error === undefined) {
       if (isNew) logger.info({ port }, 'api-path.bypassing');

@@ -18,8 +18,8 @@ const OF_HOST: ReadonlyMap<string, string> = new Map([
 ]);
 const SSH_PORT = 22;
 /**
- * Port 22 is free once nothing has listened there for this long, and the host has been up as long. So sshd keeps it while it starts or
- * restarts.
+ * Port 22 is free once lbd has seen no listener there for this long, and the host has been up as long. lbd looks only while a Service asks
+ * for the port. One that first asks during a restart of sshd gets it, and loses it when sshd is back.
  */
 export const SSH_GONE_MS = 60_000;
 /** How long the answer of a port counts. That something has the port counts until lbd knows better. */

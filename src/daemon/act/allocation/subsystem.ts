@@ -78,7 +78,6 @@ function buildApiPath({ currentConfig, logger, now }: Context, { cluster: { clie
     accepts: async (host, port) => (await connected(host, port)) === 'accepted',
     // The table is for this process only, so systemd does not keep its socket.
     socket: new TableSocket({ descriptor: undefined, keep: () => {}, drop: () => {} }),
-    uid: process.geteuid?.() ?? 0,
     logger,
     now,
   });

@@ -1,10 +1,11 @@
 import type { MemberName } from '../../../election/types.ts';
+import { namespaceOf } from '../../../lib/fair-share.ts';
 import { compareIps, type Ip } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import type { PlannedAddress } from '../../decide/address-plan.ts';
 import type { WayState } from '../forwarding/trial-owners.ts';
 import type { EgressService } from './egress-pods.ts';
-import { abridged, namespaceOf } from './namespaces.ts';
+import { abridged } from './namespaces.ts';
 import type { EgressRefusal } from './words.ts';
 
 /**
@@ -32,7 +33,7 @@ export function takenTexts(addresses: readonly Used[]): readonly string[] {
 
 export function isAdvertisedAsTaken({ ip, services }: Used, knows: (text: string) => boolean): boolean {
   if (knows(takenText(ip))) return true;
-  return knows(MANY_TAKEN) && (!knows(BY_NAMESPACE) || knows(takenText(namespaceOf(services[0]))));
+  return knows(MANY_TAKEN) && (!knows(BY_NAMESPACE) || knows(takenText(namespaceOf(services[0] ?? ''))));
 }
 
 function takenText(ipOrNamespace: string): string {

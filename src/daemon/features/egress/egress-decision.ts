@@ -2,6 +2,7 @@ import type { EbpfProxy, MemberName } from '../../../election/types.ts';
 import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
 import { ownAddress } from '../../../iface/host/own-address.ts';
 import type { ServiceKey } from '../../../kube/types.ts';
+import { namespaceOf } from '../../../lib/fair-share.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
 import type { PlannedAddress } from '../../decide/address-plan.ts';
@@ -12,7 +13,6 @@ import type { EgressPods } from './egress-pods.ts';
 import type { EgressRules, LeavingPod } from './egress-table.ts';
 import type { AddressUse, PortUse } from './io/leaving-connections.ts';
 import type { LeavingConnection } from './leaving-connections.ts';
-import { namespaceOf } from './namespaces.ts';
 import type { BlocksView, PortBlocks } from './port-blocks.ts';
 import type { EgressRefusal } from './words.ts';
 
@@ -49,7 +49,7 @@ export function blocksView(
   const present = new Set([self, ...neighbours.filter(isHere).map(({ name }) => name)]);
   const mayLeave = pods.values().some(({ address: { ip } }) => places.get(ip)?.refusal === undefined);
   const namespaces = new Map(
-    pods.values().map(({ address: { ip, services } }) => [ip, namespaceOf(services[0])]),
+    pods.values().map(({ address: { ip, services } }) => [ip, namespaceOf(services[0] ?? '')]),
   );
   const here = Map.groupBy(
     leftOut.filter(({ ip }) => namespaces.has(ip)),
@@ -177,7 +177,7 @@ export function hasOtherAddress(
 
 /** Each namespace has its own trials, because a tenant can make those with its address fail. `way`: see `wayKey()`. */
 function trialKey(way: string, { services }: Pick<PlannedAddress, 'services'>): string {
-  return `${way} ${namespaceOf(services[0])}`;
+  return `${way} ${namespaceOf(services[0] ?? '')}`;
 }
 
 /** A trial that works shows it for all addresses of the owner. `tried`: the keys of the present trials. */

@@ -6,11 +6,11 @@ import type { Observed } from '../../../iface/host/observed.ts';
 import { requestedEgress } from '../../../ipam/requests.ts';
 import type { EndpointSlice, NodePods, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Compat } from '../../../lib/compat.ts';
+import { namespaceOf } from '../../../lib/fair-share.ts';
 import { type Family, familyOf, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { nameMatcher } from '../../../lib/text/glob.ts';
 import type { PlannedAddress } from '../../decide/address-plan.ts';
 import type { EgressNeighbour } from './egress-plan.ts';
-import { namespaceOf } from './namespaces.ts';
 import type { EgressRefusal, EgressWhy } from './words.ts';
 
 /**

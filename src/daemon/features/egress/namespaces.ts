@@ -1,9 +1,6 @@
-/** Keeps the namespaces apart where egress Services share a limit (safety rule 14). Pure. */
+import { namespaceOf } from '../../../lib/fair-share.ts';
 
-/** `service`: `namespace/name`. */
-export function namespaceOf(service = ''): string {
-  return service.split('/', 1).join();
-}
+/** Keeps the namespaces apart where egress Services share a limit (safety rule 14). Pure. */
 
 export type Abridged<Item> = { readonly items: readonly Item[]; readonly namespaces: readonly string[] };
 
@@ -16,7 +13,7 @@ export function abridged<Item>(
   serviceOf: (item: Item) => string | undefined,
   most: number,
 ): Abridged<Item> | undefined {
-  const groups = Map.groupBy(items, (item) => namespaceOf(serviceOf(item)));
+  const groups = Map.groupBy(items, (item) => namespaceOf(serviceOf(item) ?? ''));
   if (groups.size > most) return undefined;
   const namespaces: string[] = [];
   let count = items.length;

@@ -1,7 +1,8 @@
 import type { MemberMeta } from '../../../election/types.ts';
 import { hashText } from '../../../election/wire/rank.ts';
 import { type EgressTags, hasTag } from '../../../election/wire/unready.ts';
-import { abridged, namespaceOf } from './namespaces.ts';
+import { namespaceOf } from '../../../lib/fair-share.ts';
+import { abridged } from './namespaces.ts';
 
 /** What hosts advertise to each other about egress IPs, as tags in gossip. The texts are released: their hashes are on the wire. */
 

@@ -110,10 +110,10 @@ export function* changeFilter(
     [removed, NFT_MSG_DELSETELEM],
     [added, NFT_MSG_NEWSETELEM],
   ] as const) {
-    const vips = (hasTooMany: boolean) =>
+    const vips = (isUnlisted: boolean) =>
       entries
         .values()
-        .filter(({ ports }) => (ports === 'too-many') === hasTooMany)
+        .filter(({ ports }) => (ports === 'unlisted') === isUnlisted)
         .map(({ ip }) => ({ key: ipToBytes(ip) }));
     yield* table.add(VIPS, vips(false), type);
     yield* table.add(MANY_PORTS, vips(true), type);
@@ -123,11 +123,11 @@ export function* changeFilter(
 
 /** How many elements of sets a VIP takes. */
 export function elementCount(ports: VipPorts): number {
-  return ports === 'too-many' ? 1 : 1 + ports.length;
+  return ports === 'unlisted' ? 1 : 1 + ports.length;
 }
 
 function portElements({ ip, ports }: FilterEntry): readonly SetElement[] {
-  if (ports === 'too-many') return [];
+  if (ports === 'unlisted') return [];
   const address = ipToBytes(ip);
   // Each part of a key is padded to 32 bits.
   return ports.map(({ protocol, port }) => ({

@@ -1,3 +1,4 @@
+import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { isSameList } from '../../../lib/comparison.ts';
 import type { Ip } from '../../../lib/ip.ts';
@@ -14,7 +15,7 @@ export const PORTS_MAX = 256;
 export type Port = { readonly protocol: number; readonly port: number };
 
 /** Without duplicates. Equal ports stay the same object from one plan to the next. */
-export type VipPorts = readonly Port[] | 'too-many';
+export type VipPorts = readonly Port[] | 'unlisted';
 
 export type FilteredVip = { readonly users: readonly Service[]; readonly ports: VipPorts };
 
@@ -49,7 +50,9 @@ export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, Filtere
 }
 
 function portsOf(users: readonly Service[]): VipPorts {
-  if (users.reduce((sum, { ports }) => sum + ports.length, 0) > PORTS_MAX) return 'too-many';
+  // Without kube-proxy's rule, a listed port would reach the host's program. After kube-proxy, only another proxy's DNAT passes.
+  if (users.some(({ labels }) => isIgnoredByKubeProxy(labels))) return 'unlisted';
+  if (users.reduce((sum, { ports }) => sum + ports.length, 0) > PORTS_MAX) return 'unlisted';
   const found = new Map<number, Port>();
   for (const { protocol: name, port } of users.flatMap(({ ports }) => ports)) {
     const protocol = PROTOCOLS[name];
@@ -59,7 +62,7 @@ function portsOf(users: readonly Service[]): VipPorts {
 }
 
 function unchanged(ports: VipPorts, before: VipPorts | undefined): VipPorts {
-  if (ports === 'too-many' || typeof before !== 'object' || ports.length !== before.length) return ports;
+  if (ports === 'unlisted' || typeof before !== 'object' || ports.length !== before.length) return ports;
   const isSame = ports.every(
     ({ protocol, port }, at) => before[at]?.protocol === protocol && before[at].port === port,
   );

@@ -86,12 +86,13 @@ order = "lowest"                 # default
 interfaces = []                  # default
 
 [local]
-interfaces = []          # default
-prefix = "host"          # default
-lifetime = "30s"         # default
-announce_interval = 0    # default
-keep_connections = true  # default
-spread = false           # default
+interfaces = []                 # default
+prefix = "host"                 # default
+lifetime = "30s"                # default
+announce_interval = 0           # default
+keep_connections = true         # default
+spread = false                  # default
+allow_spread_annotation = true  # default
 
 [virtual]
 # interface = "kube-lb0"  # default

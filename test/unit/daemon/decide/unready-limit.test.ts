@@ -36,3 +36,8 @@ test('a host whose kube-proxy stops refuses all VIPs before it has checked each 
   assert.equal(isRefused(READY_VIP, vips('shop', 1, 33), ['shop/web']), true);
   assert.equal(isRefused(READY_VIP, [...vips('a', 1, 33), ...vips('b', 2, 33)], ['shop/web']), true);
 });
+
+test('the namespace with the most unready VIPs keeps its share of the list', () => {
+  const listed = limitUnready([...vips('shop', 1, 32), ...vips('tenant', 2, 31)], ['tenant/web']);
+  assert.equal(listed.filter(({ service }) => service.startsWith('shop/')).length, 16);
+});

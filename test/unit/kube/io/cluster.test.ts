@@ -213,6 +213,17 @@ describe('KubeCluster', () => {
     assert.deepEqual([cluster.view.pods(false), status()], ['unknown', undefined]);
   });
 
+  it('does not take a refused token for a missing permission for Pods', async () => {
+    await harness.api.createUser('revoked', { rules: LBD_RULES });
+    const cluster = harness.cluster({ kubeconfig: harness.kubeconfig('revoked') });
+    await cluster.ready();
+    harness.api.revokeTokens('revoked');
+    const status = () => cluster.view.status().reflectors.find(({ resource }) => resource === 'pods');
+    cluster.view.pods(true);
+    await cluster.until(() => /401/.test(status()?.error ?? ''), 'the refusal is known');
+    assert.equal(cluster.view.pods(true), 'unknown');
+  });
+
   it('survives Services with hostile values', async () => {
     const hostile = serviceObject('hostile');
     harness.api.load(

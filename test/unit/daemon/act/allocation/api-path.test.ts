@@ -31,7 +31,6 @@ class Bench {
       },
       close: async () => {},
     },
-    uid: 0,
     logger: { info: this.#log, warn: this.#log },
     now: () => instant(this.#nowMs),
   });

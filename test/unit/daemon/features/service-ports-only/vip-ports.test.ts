@@ -16,6 +16,7 @@ function service(key: string, ...ports: readonly (number | `${string}/${number}`
   const parts = ports.map((port) => (typeof port === 'number' ? ['TCP', port] : port.split('/')));
   return {
     key,
+    labels: {},
     ports: parts.map(([protocol, port]) => ({ protocol, port: Number(port) })),
   } as unknown as Service;
 }
@@ -69,7 +70,7 @@ test('a Service with too many ports loses only its own list', () => {
   const atLimit = filtered(users, [service('a/many', ...range(PORTS_MAX)), web]);
   assert.equal(atLimit.get(A)?.ports.length, PORTS_MAX);
   const over = filtered(users, [service('a/many', ...range(PORTS_MAX + 1)), web], atLimit);
-  assert.equal(over.get(A)?.ports, 'too-many');
+  assert.equal(over.get(A)?.ports, 'unlisted');
   assert.equal(over.get(B), atLimit.get(B));
 });
 
@@ -80,4 +81,9 @@ test('the ports stay the same object until they change', () => {
   assert.deepEqual(filtered(users, [service('a/web', 'UDP/80')], before).get(A)?.ports, [
     { protocol: 17, port: 80 },
   ]);
+});
+
+test('a Service that kube-proxy ignores opens no port of the host', () => {
+  const ignored = { ...service('a/ssh', 22), labels: { 'service.kubernetes.io/service-proxy-name': 'none' } };
+  assert.equal(filtered({ [A]: ['a/ssh'] }, [ignored]).get(A)?.ports, 'unlisted');
 });
