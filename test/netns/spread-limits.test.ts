@@ -82,6 +82,7 @@ test('the kernel accepts the tables when one namespace exceeds all limits of spr
   const driver = new SpreadDriver({ descriptor: undefined, keep: () => {}, drop: () => {} });
   t.after(() => driver.close());
   assert.equal(await driver.update(spread, search, []), undefined);
-  const web = `{ ${vips.at(-1)?.ip} . tcp . 80 }`;
-  assert.match(run('nft', 'get', 'element', 'netdev', 'lbd', 'ports-v6', web), /goto connections-/);
+  const web = `${vips.at(-1)?.ip} . tcp . 80 : goto connections-`;
+  // grep, because the listing has megabytes.
+  assert.equal(run('sh', '-c', `nft list ruleset netdev | grep -cF '${web}'`), '1\n');
 });

@@ -70,8 +70,8 @@ const ARRIVING = { number: 0, priority: -100, type: 'nat' } as const;
 export const OF_THIS_HOST = { number: 3, priority: -100, type: 'nat' } as const;
 /** NF_INET_POST_ROUTING; shortly before NF_IP_PRI_NAT_SRC, where network plugins hide the addresses of pods. */
 export const LEAVING = { number: 4, priority: 95, type: 'nat' } as const;
-/** NF_INET_LOCAL_IN, after all other chains. Only conntrack's confirmation has a later priority. */
-const AFTER_FIREWALL = { number: 1, priority: 2 ** 31 - 2 };
+/** NF_INET_LOCAL_IN, after all firewalls, but before conntrack confirms the connection: for IPv6, that has the priority INT_MAX - 1. */
+const AFTER_FIREWALL = { number: 1, priority: 2_000_000_000 };
 /** NF_INET_LOCAL_OUT with NF_IP_PRI_RAW. */
 const BEFORE_CONNTRACK = { number: 3, priority: -300 };
 const ORIGINAL_ADDRESS = { v4: NFT_CT_DST_IP, v6: NFT_CT_DST_IP6 };
