@@ -27,6 +27,7 @@ export function egressFeature(core: Core, peers: Peers): Feature {
     start: () => egress.start(),
     meta: () => ({ egress: egressTags(egress.advertised) }),
     isForEgress: (service) => isForEgress(service, core.currentConfig()),
+    lacksRules: (ip) => egress.lacksRules(ip),
     isNeeded: (member) => egress.needs(member),
     problems: () => egressProblems(egress),
     metrics: () => egressMetrics(egress),

@@ -62,6 +62,7 @@ import {
   type EgressService,
   egressPods,
   egressServices,
+  isForEgress,
   podFacts,
   podsOfKernel,
 } from '../egress-pods.ts';
@@ -151,6 +152,8 @@ export class Egress implements Part {
   /** The addresses with which pods of any host leave. */
   #present: Pick<BlocksView, 'addresses' | 'groups'> = { addresses: [] };
   #nodePods: NodePods = 'unknown';
+  /** This lbd has written rules. */
+  #hasRules = false;
   /** What the kernel knows, as texts. */
   #known: readonly string[] = [];
   #lastAdvertised = '';
@@ -211,6 +214,23 @@ export class Egress implements Part {
 
   get fewPorts(): readonly FewPorts[] {
     return this.#fewPorts;
+  }
+
+  /** Whether the VIP is an egress IP, and this host has booted and not written its first rules yet. It would reset the connections of all pods. */
+  lacksRules(ip: Ip): boolean {
+    const { driver, services } = this.#options;
+    if (
+      this.#config.egress === undefined ||
+      this.#hasRules ||
+      driver.hasEarlierRules ||
+      this.#problem !== undefined
+    )
+      return false;
+    const users = this.#plan?.addresses.find((address) => address.ip === ip)?.services;
+    return (
+      users?.some((key) => isForEgress(services().get(key as ServiceKey), this.#config)) ??
+      this.#plan === undefined
+    );
   }
 
   /** Whether lbd trusts EndpointSlices, because it lacks the permission to read Pods. */
@@ -326,7 +346,8 @@ export class Egress implements Part {
     const neighbours = this.#neighbours(election);
     const rules = this.#answerRules(election, neighbours, this.#places(neighbours));
     const failure = await driver.update({ own: [], from: [], inside: [], ...rules }, [], TIMEOUT_MS);
-    if (failure !== undefined) this.#failed(failure);
+    if (failure === undefined) this.#hasRules = true;
+    else this.#failed(failure);
   }
 
   #neighbours({ swim, ownership }: Election): readonly EgressNeighbour[] {
@@ -420,6 +441,7 @@ export class Egress implements Part {
       return this.#refuse(found.pods, { why: 'kernel' });
     }
     this.#problem = undefined;
+    this.#hasRules = true;
     this.#present = present;
     this.#known = known;
     this.#refused = refused;

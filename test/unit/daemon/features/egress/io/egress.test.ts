@@ -498,6 +498,22 @@ test('a host that boots passes answers on before the election lets it have an ad
   }
 });
 
+test('a host that boots declines the hand-over of an egress IP until the kernel has its rules', async (t) => {
+  const host = new Host(t, config(), true);
+  const taken = Promise.withResolvers<void>();
+  host.taken = taken.promise;
+  await host.egress.start();
+  host.plan();
+  await host.called();
+  assert.deepEqual(
+    [ADDRESS, '10.0.0.201' as Ip].map((ip) => host.egress.lacksRules(ip)),
+    [true, false],
+  );
+  taken.resolve();
+  await setImmediate();
+  assert.equal(host.egress.lacksRules(ADDRESS), false);
+});
+
 test('a host without lbd keeps its block, and answers go on to it, while it answers on the wire', async (t) => {
   const host = new Host(t);
   const other = 'h2' as MemberName;
