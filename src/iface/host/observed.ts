@@ -3,6 +3,7 @@ import type { NetlinkMessage } from '../netlink/netlink-codec.ts';
 import {
   IFA_F_NOPREFIXROUTE,
   IFA_F_SECONDARY,
+  IFA_F_TENTATIVE,
   RT_TABLE_LOCAL,
   RT_TABLE_MAIN,
   RTN_UNICAST,
@@ -300,7 +301,8 @@ export class ObservedState implements Observed {
       const isSame = known?.addedCs !== undefined && known.addedCs === dumped.addedCs;
       const address = isSame ? asKnownAddress(dumped, known) : dumped;
       if (known !== undefined && sameAddress(known, address, lifetimesRun)) continue;
-      differing.add(addressKey(address));
+      // The kernel announces an address that it has configured itself only after duplicate address detection (addrconf_dad_completed).
+      if ((address.flags & IFA_F_TENTATIVE) === 0) differing.add(addressKey(address));
       this.#setAddress(address);
     }
     this.#routesAreRead();

@@ -91,6 +91,7 @@ export const IFA_F_NODAD = 0x02;
 export const IFA_F_DADFAILED = 0x08;
 /** Connections that use it go on; new ones take another address. */
 export const IFA_F_DEPRECATED = 0x20;
+export const IFA_F_TENTATIVE = 0x40;
 export const IFA_F_NOPREFIXROUTE = 0x200;
 /** A lifetime without an end, in ifa_cacheinfo. */
 export const INFINITY_LIFE_TIME = 0xffff_ffff;

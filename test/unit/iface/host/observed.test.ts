@@ -509,6 +509,14 @@ test('a dump shows that an address has lost its tag, unless the address was dele
   ]);
 });
 
+test('replaceAll() learns a tentative address, but does not take it for a missed notification', () => {
+  const state = new ObservedState();
+  const dump = { links: [link(1)], addresses: [], routes: [] };
+  state.replaceAll(dump);
+  const differing = state.replaceAll({ ...dump, addresses: [address('fe80::1', 64, { flags: 0xc0 })] });
+  assert.deepEqual([differing.size, state.addresses.size], [0, 1]);
+});
+
 test('a lost tag is reported only in the first dump that shows it', () => {
   const state = new ObservedState();
   const ours = address('192.0.2.13', 32, { protocol: 108, addedCs: 1_234 });
