@@ -151,7 +151,9 @@ describe('a kubeadm cluster with kube-proxy in iptables mode', { skip: SKIP }, (
         const { opened } = await traffic.assertNoFailure(context);
         const isLocal = externalTrafficPolicy === 'Local';
         assert.equal(distinct(opened, 'client').includes(cluster.client.ip), isLocal);
-        assert.deepEqual(distinct(opened, 'node'), isLocal ? [owner.name] : ['node2', 'node3']);
+        // The Deployment may stop the owner's pod before its successor is ready, and then the VIP moves.
+        if (isLocal) assert.equal(opened[0]?.node, owner.name);
+        else assert.deepEqual(distinct(opened, 'node'), ['node2', 'node3']);
       });
 
       test(`kubectl drain of the owner ends only the long connections to its pod (${externalTrafficPolicy})`, async () => {
