@@ -40,7 +40,10 @@ describe('lbd’s nftables rules on the kernel of Debian 12', { skip: SKIP }, ()
   test('a saved copy of all tables loads, but only once the NIC of spread exists', async () => {
     const { stdout } = await lab.client.run([process.execPath, PRINT_SAMPLES, 'br7']);
     await machine.run(`base64 -d <<<${gzipSync(stdout).toString('base64')} | gunzip >/run/saved.nft`);
-    assert.notEqual((await machine.run('nft -f /run/saved.nft', { mayFail: true })).code, 0);
+    assert.match(
+      (await machine.run('nft -f /run/saved.nft', { mayFail: true })).stderr,
+      /No such file or directory/,
+    );
     assert.equal(
       await machine.output('ip link add br7 type bridge; nft -f /run/saved.nft && nft list tables'),
       '',

@@ -10,5 +10,6 @@ execFileSync('ip', ['link', 'add', nic.name, 'index', String(nic.ifIndex), 'type
 const socket = NetfilterSocket.open();
 const failure = await socket.change(sampleTables([nic]));
 if (failure !== undefined) throw new Error(failure);
-execFileSync('nft', ['list', 'ruleset'], { stdio: 'inherit' });
+// The machines have no /etc/protocols.
+execFileSync('nft', ['--numeric-protocol', 'list', 'ruleset'], { stdio: 'inherit' });
 await socket.close();
