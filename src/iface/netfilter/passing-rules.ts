@@ -291,6 +291,11 @@ export function byLoopback(nic: number): readonly Attribute[] {
   return [meta(nic, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, u32Host(LOOPBACK_IFINDEX))];
 }
 
+/** The key of an address, a protocol and a port. Each part is padded to 32 bits. */
+export function portKey(ip: Ip, protocol: number, port: number): Uint8Array {
+  return Uint8Array.of(...ipToBytes(ip), protocol, 0, 0, 0, port >> 8, port & 0xff, 0, 0);
+}
+
 /** The register behind an address in NFT_REG_1, for the next parts of a key. */
 export function keyRegister(family: Family, part: 0 | 1): number {
   // NFT_REG_1 has four registers of 32 bits, of which an IPv4 address fills one.

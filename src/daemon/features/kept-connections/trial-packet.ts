@@ -6,17 +6,8 @@ import {
   NFT_PAYLOAD_TRANSPORT_HEADER,
   NFT_REG_1,
   NFT_REG_3,
-  NFTA_COUNTER_PACKETS,
-  NFTA_EXPR_DATA,
-  NFTA_EXPR_NAME,
-  NFTA_RULE_EXPRESSIONS,
 } from '../../../iface/netfilter/netfilter-constants.ts';
-import {
-  attributeAt,
-  countAt,
-  type NetfilterMessage,
-  type NetfilterRequest,
-} from '../../../iface/netfilter/netfilter-message.ts';
+import type { NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
 import {
   compare,
   counter,
@@ -37,8 +28,7 @@ import {
   TCP_ACK,
   ttlIs,
 } from '../../../iface/netfilter/passing-rules.ts';
-import { NetlinkAttributes } from '../../../iface/netlink/netlink-attributes.ts';
-import { ByteReader, ByteWriter } from '../../../lib/bytes.ts';
+import { ByteWriter } from '../../../lib/bytes.ts';
 import { familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
@@ -100,18 +90,6 @@ export function trialTable(trial: PacketTrial): readonly NetfilterRequest[] {
 /** The answer has the rule that forwards, then the one that counts the copy. */
 export function dumpTrialRules(trial: PacketTrial): NetfilterRequest {
   return tableOf(trial).dumpRules();
-}
-
-/** The packets that a rule in that answer has counted. */
-export function packetsOfRule(message: NetfilterMessage): number {
-  const list = message.kind === 'object' ? attributeAt(message.attributes, NFTA_RULE_EXPRESSIONS) : undefined;
-  const expressions = new NetlinkAttributes(new ByteReader(list ?? new Uint8Array(0)));
-  while (expressions.next()) {
-    const expression = expressions.value();
-    if (new TextDecoder().decode(attributeAt(expression, NFTA_EXPR_NAME)) === 'counter\0')
-      return countAt(expression, NFTA_EXPR_DATA, NFTA_COUNTER_PACKETS);
-  }
-  return 0;
 }
 
 /** With its IP header. The TCP checksum is left wrong, so that a `reject` rule sends no reply to the other host. */

@@ -20,6 +20,7 @@ import {
   isToThisHost,
   keyRegister,
   ofProtocol,
+  portKey,
 } from '../../../iface/netfilter/passing-rules.ts';
 import { type Family, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import type { VipPorts } from './vip-ports.ts';
@@ -128,9 +129,5 @@ export function elementCount(ports: VipPorts): number {
 
 function portElements({ ip, ports }: FilterEntry): readonly SetElement[] {
   if (ports === 'unlisted') return [];
-  const address = ipToBytes(ip);
-  // Each part of a key is padded to 32 bits.
-  return ports.map(({ protocol, port }) => ({
-    key: Uint8Array.of(...address, protocol, 0, 0, 0, port >> 8, port & 0xff, 0, 0),
-  }));
+  return ports.map(({ protocol, port }) => ({ key: portKey(ip, protocol, port) }));
 }

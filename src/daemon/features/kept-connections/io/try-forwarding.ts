@@ -1,10 +1,11 @@
 import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
 import { FAMILIES } from '../../../../iface/netfilter/passing-rules.ts';
+import { counterOfRule } from '../../../../iface/netfilter/rule-counter.ts';
 import { familyOf, ipToBytes } from '../../../../lib/ip.ts';
 import { SO_BINDTODEVICE, SOCK_RAW, SOL_SOCKET } from '../../../../sys/constants.ts';
 import { sockaddrInet, sockaddrInet6 } from '../../../../sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../../sys/sockets/socket.ts';
-import { dumpTrialRules, type PacketTrial, packetsOfRule, trialPacket, trialTable } from '../trial-packet.ts';
+import { dumpTrialRules, type PacketTrial, trialPacket, trialTable } from '../trial-packet.ts';
 
 /** The program supplies the IP header (raw(7)). */
 const IPPROTO_RAW = 255;
@@ -20,7 +21,7 @@ export async function tryForwarding(trial: PacketTrial): Promise<TrialOutcome> {
     if ((await rules.change(trialTable(trial))) !== undefined) return 'unknown';
     send(trial);
     const counts: number[] = [];
-    await rules.ask(dumpTrialRules(trial), (rule) => counts.push(packetsOfRule(rule)));
+    await rules.ask(dumpTrialRules(trial), (rule) => counts.push(counterOfRule(rule)?.packets ?? 0));
     const [forwarded = 0, passed] = counts;
     if (forwarded === 0 || passed === undefined) return 'unknown';
     return passed > 0 ? 'passed' : 'dropped';

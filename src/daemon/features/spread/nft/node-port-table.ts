@@ -18,13 +18,12 @@ import {
   sourceNat,
 } from '../../../../iface/netfilter/nft-expressions.ts';
 import { NftTable, TYPE } from '../../../../iface/netfilter/nft-table.ts';
-import { destination, FAMILIES, keyRegister } from '../../../../iface/netfilter/passing-rules.ts';
+import { destination, FAMILIES, keyRegister, portKey } from '../../../../iface/netfilter/passing-rules.ts';
 import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { LEAVING, OF_THIS_HOST } from './server-table.ts';
-import { portKey } from './spread-table.ts';
 
 /**
- * The table by which a host that is no node reaches shared addresses itself: `table ip lbd-node-ports`, and `ip6 lbd-node-ports`. No
+ * The table by which a host that is not a node reaches spread VIPs itself: `table ip lbd-node-ports`, and `ip6 lbd-node-ports`. No
  * kube-proxy serves them there, so its own connections go to the NodePort of a node.
  */
 

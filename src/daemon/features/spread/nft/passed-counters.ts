@@ -1,19 +1,5 @@
-import {
-  NFTA_COUNTER_BYTES,
-  NFTA_COUNTER_PACKETS,
-  NFTA_EXPR_DATA,
-  NFTA_EXPR_NAME,
-  NFTA_RULE_CHAIN,
-  NFTA_RULE_EXPRESSIONS,
-} from '../../../../iface/netfilter/netfilter-constants.ts';
-import {
-  attributeAt,
-  countAt,
-  type NetfilterMessage,
-  textAt,
-} from '../../../../iface/netfilter/netfilter-message.ts';
-import { NetlinkAttributes } from '../../../../iface/netlink/netlink-attributes.ts';
-import { ByteReader } from '../../../../lib/bytes.ts';
+import type { NetfilterMessage } from '../../../../iface/netfilter/netfilter-message.ts';
+import { counterOfRule } from '../../../../iface/netfilter/rule-counter.ts';
 
 /** What the owner of shared addresses gave to one host: new TCP connections, and the bytes of all packets. */
 export type Passed = { readonly connections: number; readonly bytes: number };
@@ -24,21 +10,10 @@ const NOTHING: Passed = { connections: 0, bytes: 0 };
 export function passedIn(
   message: NetfilterMessage,
 ): { readonly chain: string; readonly passed: Partial<Passed> } | undefined {
-  if (message.kind !== 'object') return undefined;
-  const list = attributeAt(message.attributes, NFTA_RULE_EXPRESSIONS);
-  const expressions = new NetlinkAttributes(new ByteReader(list ?? new Uint8Array(0)));
-  for (let isConditional = false; expressions.next(); isConditional = true) {
-    const expression = expressions.value();
-    if (textAt(expression, NFTA_EXPR_NAME) !== 'counter') continue;
-    const countOf = (type: number) => countAt(expression, NFTA_EXPR_DATA, type);
-    return {
-      chain: textAt(message.attributes, NFTA_RULE_CHAIN),
-      passed: isConditional
-        ? { connections: countOf(NFTA_COUNTER_PACKETS) }
-        : { bytes: countOf(NFTA_COUNTER_BYTES) },
-    };
-  }
-  return undefined;
+  const counted = counterOfRule(message);
+  if (counted === undefined) return undefined;
+  const { chain, packets, bytes, isConditional } = counted;
+  return { chain, passed: isConditional ? { connections: packets } : { bytes } };
 }
 
 /** Adds up counters that begin at 0 whenever the kernel gets a new table. Pure. */

@@ -40,6 +40,7 @@ import {
   keyRegister,
   nicIndex,
   ofProtocol,
+  portKey,
 } from '../../../../iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
@@ -432,10 +433,6 @@ export function chainBy(by: 'connection' | 'client', where: 'header' | 'quoted',
 
 function toPortElement({ ip, protocol, port, by, shares }: SpreadPortEntry): SetElement {
   return { key: portKey(ip, protocol, port), value: chainBy(by, 'header', shares) };
-}
-
-export function portKey(ip: Ip, protocol: number, port: number): Uint8Array {
-  return Uint8Array.of(...ipToBytes(ip), protocol, 0, 0, 0, port >> 8, port & 0xff, 0, 0);
 }
 
 /** For each address and protocol. Of several ports with one protocol, the first decides. */

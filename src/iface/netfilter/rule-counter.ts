@@ -1,0 +1,37 @@
+import { ByteReader } from '../../lib/bytes.ts';
+import { NetlinkAttributes } from '../netlink/netlink-attributes.ts';
+import {
+  NFTA_COUNTER_BYTES,
+  NFTA_COUNTER_PACKETS,
+  NFTA_EXPR_DATA,
+  NFTA_EXPR_NAME,
+  NFTA_RULE_CHAIN,
+  NFTA_RULE_EXPRESSIONS,
+} from './netfilter-constants.ts';
+import { attributeAt, countAt, type NetfilterMessage, textAt } from './netfilter-message.ts';
+
+export type RuleCounter = {
+  readonly chain: string;
+  readonly packets: number;
+  readonly bytes: number;
+  /** Other expressions come before the counter. */
+  readonly isConditional: boolean;
+};
+
+/** The counter of a rule in the answer to `NftTable.dumpRules()`; undefined for a rule without one. */
+export function counterOfRule(message: NetfilterMessage): RuleCounter | undefined {
+  if (message.kind !== 'object') return undefined;
+  const list = attributeAt(message.attributes, NFTA_RULE_EXPRESSIONS);
+  const expressions = new NetlinkAttributes(new ByteReader(list ?? new Uint8Array(0)));
+  for (let isConditional = false; expressions.next(); isConditional = true) {
+    const expression = expressions.value();
+    if (textAt(expression, NFTA_EXPR_NAME) !== 'counter') continue;
+    return {
+      chain: textAt(message.attributes, NFTA_RULE_CHAIN),
+      packets: countAt(expression, NFTA_EXPR_DATA, NFTA_COUNTER_PACKETS),
+      bytes: countAt(expression, NFTA_EXPR_DATA, NFTA_COUNTER_BYTES),
+      isConditional,
+    };
+  }
+  return undefined;
+}
