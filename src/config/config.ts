@@ -137,6 +137,9 @@ function toRules(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
     /** Selectors as `parseLabelSelector()` takes them, of which one has to fit. */
     namespaceSelector: toSelectors(pool.namespace_selector),
     serviceSelector: toSelectors(pool.service_selector),
+    nodeSelector: toSelectors(pool.node_selector),
+    /** The most preferred first. */
+    preferNodes: pool.prefer_nodes === undefined ? undefined : [pool.prefer_nodes].flat(),
     confine: pool.confine || undefined,
     maxPerNamespace: pool.max_per_namespace,
     share: pool.share === 'all' ? undefined : pool.share,
@@ -253,6 +256,10 @@ export function toBgp(bgp: BgpDocument) {
       pools: rule.pools,
       peers: rule.peers,
       hosts: rule.hosts,
+      ...present({
+        nodeSelector: toSelectors(rule.node_selector),
+        serviceSelector: toSelectors(rule.service_selector),
+      }),
       communities: rule.communities.map((text) => checked(parseCommunity(text))),
       med: rule.med,
       localPref: rule.local_pref,
@@ -286,6 +293,7 @@ function toPeer(peer: BgpDocument['peer'][number], asn: number) {
     ttlSecurity: peer.ttl_security,
     maxPrefixes: peer.max_prefixes,
     hosts: peer.hosts,
+    ...present({ nodeSelector: toSelectors(peer.node_selector) }),
   };
 }
 

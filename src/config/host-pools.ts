@@ -15,6 +15,8 @@ const WITHOUT_EFFECT = [
   'ipam',
   'aggregate',
   'reserve',
+  'node_selector',
+  'prefer_nodes',
 ] as const;
 
 /** They find a pool by its addresses as written. */

@@ -1,7 +1,6 @@
 import type { PoolRules } from '../config/types.ts';
 import type { Service } from '../kube/types.ts';
-import { assert } from '../lib/assert.ts';
-import { type LabelSelector, type Labels, parseLabelSelector, selects } from '../lib/label-selector.ts';
+import { checkedSelector, type LabelSelector, type Labels, selects } from '../lib/label-selector.ts';
 import { isPattern, nameMatcher } from '../lib/text/glob.ts';
 import type { Refusal } from './types.ts';
 
@@ -24,16 +23,10 @@ export function audienceOf(rules: PoolRules | undefined): Audience | undefined {
   const isForSome = namespaces !== undefined || namespaceSelector !== undefined;
   return {
     namespaces: isForSome
-      ? { isNamed: nameMatcher(namespaces ?? []), selectors: (namespaceSelector ?? []).map(toSelector) }
+      ? { isNamed: nameMatcher(namespaces ?? []), selectors: (namespaceSelector ?? []).map(checkedSelector) }
       : undefined,
-    serviceSelectors: serviceSelector?.map(toSelector),
+    serviceSelectors: serviceSelector?.map(checkedSelector),
   };
-}
-
-function toSelector(text: string): LabelSelector {
-  const selector = parseLabelSelector(text);
-  assert(selector.ok, 'the schema checked the selectors of the pool');
-  return selector.value;
 }
 
 /** What this file reads of a pool. */

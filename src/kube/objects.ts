@@ -227,7 +227,7 @@ function annotationsOf(raw: unknown): Readonly<Record<string, string>> {
 }
 
 /** All labels, however many: a pool's selector may name any of them, or want it absent. */
-function labelsOf(raw: unknown): Labels | undefined {
+export function labelsOf(raw: unknown): Labels | undefined {
   const labels = Object.entries(recordOf(raw)).filter(
     ([name, value]) => name.length <= LONGEST_CLASS && isLabelValue(value),
   );
@@ -371,6 +371,7 @@ export function nodeItem(raw: unknown): Item<Node> | undefined {
   const bootId = shortTextOf(recordOf(status['nodeInfo'])['bootID'], 64);
   const hasCalico = CALICO_ANNOTATIONS.some((name) => Object.hasOwn(annotations, name));
   const podNetworks = podNetworksOf(recordOf(object['spec']));
+  const labels = labelsOf(recordOf(object['metadata'])['labels']);
   const conditions = wholeListOf(status['conditions']).map(recordOf);
   const isTrue = (type: string) =>
     conditions.some((entry) => entry['type'] === type && entry['status'] === 'True');
@@ -379,6 +380,7 @@ export function nodeItem(raw: unknown): Item<Node> | undefined {
     resourceVersion: identity.resourceVersion,
     value: {
       name: identity.name as NodeName,
+      ...(labels === undefined ? {} : { labels }),
       isExcluded: Object.hasOwn(recordOf(recordOf(object['metadata'])['labels']), EXCLUDE_LABEL),
       ...(hasCalico ? { hasCalico } : {}),
       internalIps: addressesOf(status['addresses'], 'InternalIP'),

@@ -1,5 +1,5 @@
 import type { Ip, Prefix } from '../lib/ip.ts';
-import type { Labels } from '../lib/label-selector.ts';
+import type { Labels, LabelsByName } from '../lib/label-selector.ts';
 
 /** `namespace/name`: how people and maps name a Service. */
 export type ServiceKey = string & { readonly __brand: 'ServiceKey' };
@@ -160,7 +160,7 @@ export type ConfigMap = {
 export type Namespace = { readonly name: string; readonly labels: Labels };
 
 /** The labels of each namespace. */
-export type NamespaceLabels = ReadonlyMap<string, Labels>;
+export type NamespaceLabels = LabelsByName;
 
 /** The namespace of the pod with each IP on this node. */
 export type PodOwners = ReadonlyMap<Ip, string>;
@@ -194,6 +194,8 @@ export type Endpoint = {
 
 export type Node = {
   readonly name: NodeName;
+  /** Absent when it has none. */
+  readonly labels?: Labels;
   /** A label excludes the Node from load balancing. */
   readonly isExcluded: boolean;
   /** Calico runs on the node: it has written the node's address into an annotation. */

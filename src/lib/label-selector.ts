@@ -1,6 +1,9 @@
+import { assert } from './assert.ts';
 import { fail, ok, type Result } from './result.ts';
 
 export type Labels = Readonly<Record<string, string>>;
+
+export type LabelsByName = ReadonlyMap<string, Labels>;
 
 /** All requirements must fit. */
 export type LabelSelector = readonly Requirement[];
@@ -18,6 +21,9 @@ const KEY =
   /^(?:(?=.{1,253}\/)[a-z0-9](?:[-.a-z0-9]*[a-z0-9])?\/)?(?=[^/]{1,63}$)[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?$/;
 const VALUE = /^(?:(?=.{1,63}$)[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?)?$/;
 
+/** The most entries in a list of selectors that ranks nodes. */
+export const MOST_PREFERENCES = 16;
+
 const EXPECTED = 'expected labels as for "kubectl get -l", such as "app=web" or "tier in (front,edge),!test"';
 
 /**
@@ -32,6 +38,13 @@ export function parseLabelSelector(text: string): Result<LabelSelector, string> 
     requirements.push(requirement);
   }
   return ok(requirements);
+}
+
+/** For a text of the configuration, which the schema has checked. */
+export function checkedSelector(text: string): LabelSelector {
+  const selector = parseLabelSelector(text);
+  assert(selector.ok, 'the schema checked all selectors');
+  return selector.value;
 }
 
 function parseRequirement(text: string): Requirement | undefined {

@@ -2,7 +2,7 @@ import * as z from 'zod/mini';
 import { familyOf, parseIp, parsePrefix } from '../../lib/ip.ts';
 import { communityProblem } from '../community.ts';
 import { parseFineDuration } from '../duration.ts';
-import { absolutePath, checkText, patterns, text, wholeNumber } from './schema-text.ts';
+import { absolutePath, checkText, patterns, selector, text, wholeNumber } from './schema-text.ts';
 
 /** The keys of [bgp], [[bgp.peer]] and [[bgp.advertise]]. */
 
@@ -130,6 +130,13 @@ function peerKeys() {
         ),
       ),
     hosts: patterns('The hosts that have this peer, by host.name. If empty, all.'),
+    node_selector: z
+      .optional(selector())
+      .check(
+        z.describe(
+          'Only nodes with these labels have this peer, written as for "kubectl get -l". In a list, one entry has to match. With hosts as well, both have to match. Default: all hosts.',
+        ),
+      ),
   };
 }
 
@@ -138,6 +145,20 @@ function advertiseKeys() {
     pools: patterns('The pools of the routes. If empty, all.'),
     peers: patterns('The names of the peers. If empty, all.'),
     hosts: patterns('The hosts that follow this rule, by host.name. If empty, all.'),
+    node_selector: z
+      .optional(selector())
+      .check(
+        z.describe(
+          'Only nodes with these labels follow this rule, written as for "kubectl get -l". In a list, one entry has to match. With hosts as well, both have to match. Default: all hosts.',
+        ),
+      ),
+    service_selector: z
+      .optional(selector())
+      .check(
+        z.describe(
+          'The rule applies only to Services with these labels, written as for "kubectl get -l". In a list, one entry has to match. Default: all routes.',
+        ),
+      ),
     communities: z
       ._default(
         z

@@ -1,15 +1,23 @@
 import * as z from 'zod/mini';
 import { parseRange } from '../../lib/ip.ts';
-import { parseLabelSelector } from '../../lib/label-selector.ts';
+import { MOST_PREFERENCES } from '../../lib/label-selector.ts';
 import { DEFAULT_LEASES, DEFAULT_POOL, HOST } from '../defaults.ts';
 import { DURATION_PATTERN, parseDuration } from '../duration.ts';
-import { checkText, DNS_SUBDOMAIN, interfaceRules, ipProblem, text, wholeNumber } from './schema-text.ts';
+import {
+  checkText,
+  DNS_SUBDOMAIN,
+  interfaceRules,
+  ipProblem,
+  selector,
+  text,
+  wholeNumber,
+} from './schema-text.ts';
 
 /** The keys of [[pool]]. */
 
 const MAX_ADDRESSES_PER_POOL = 1000;
 const MAX_RESERVATIONS = 1000;
-const MAX_SELECTORS = 1000;
+const MAX_NAMESPACES = 1000;
 const LONGEST_KEEP_MS = 720 * 3_600_000;
 const MOST_PER_NAMESPACE = 1_000_000;
 const MOST_LEASES = 1_000;
@@ -26,7 +34,7 @@ const SERVICE_KEY =
 export function namespaceList() {
   return z
     .array(text(NAMESPACE_PATTERN, 'expected the name of a namespace, or a pattern such as "shop-*"'))
-    .check(z.maxLength(MAX_SELECTORS, `expected at most ${MAX_SELECTORS} names`));
+    .check(z.maxLength(MAX_NAMESPACES, `expected at most ${MAX_NAMESPACES} names`));
 }
 
 export function poolKeys() {
@@ -172,6 +180,20 @@ export function poolKeys() {
           'The network interfaces for the addresses of this pool, written as in [local]. If empty, those of [local] apply.',
         ),
       ),
+    node_selector: z
+      .optional(selector())
+      .check(
+        z.describe(
+          'Only nodes with these labels serve the VIPs of the pool, written as for "kubectl get -l". In a list, one entry has to match. Default: all hosts.',
+        ),
+      ),
+    prefer_nodes: z
+      .optional(selector(MOST_PREFERENCES))
+      .check(
+        z.describe(
+          'Up to 16 label selectors, the most preferred first. Nodes that match serve the VIPs of the pool while they can; then any other allowed node does. Default: no preference.',
+        ),
+      ),
     aggregate: z
       .optional(z.strictObject(aggregateKeys()))
       .check(
@@ -197,17 +219,6 @@ function addressList(problemOf = addressesProblem) {
     );
 }
 
-function selector() {
-  const one = z.string().check(checkText(selectorProblem));
-  const several = z
-    .array(one)
-    .check(
-      z.minLength(1, 'expected at least one selector'),
-      z.maxLength(MAX_SELECTORS, `expected at most ${MAX_SELECTORS} selectors`),
-    );
-  return z.union([one, several], 'expected a selector or a list of them');
-}
-
 function keepError(issue: { readonly input?: unknown }): string {
   return keepProblem(String(issue.input)) ?? '';
 }
@@ -216,11 +227,6 @@ function keepProblem(value: string): string | undefined {
   const duration = parseDuration(value);
   if (!duration.ok) return duration.error;
   return duration.value <= LONGEST_KEEP_MS ? undefined : 'expected at most 720h';
-}
-
-function selectorProblem(value: string): string | undefined {
-  const parsed = parseLabelSelector(value);
-  return parsed.ok ? undefined : parsed.error;
 }
 
 function reservations() {

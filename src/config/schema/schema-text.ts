@@ -1,5 +1,6 @@
 import * as z from 'zod/mini';
 import { parseIp, parsePrefix } from '../../lib/ip.ts';
+import { parseLabelSelector } from '../../lib/label-selector.ts';
 
 /** Checks for the schema's texts and numbers, with messages that say what was expected. */
 
@@ -12,6 +13,7 @@ export const DNS_SUBDOMAIN =
 const INTERFACE_PATTERN = /^[^\s/:]{1,15}$/;
 export const MAX_INTERFACES = 100;
 const MAX_PATTERNS = 100;
+const MAX_SELECTORS = 1000;
 const NAME_PATTERN = /^[-_.:*?A-Za-z0-9]{1,253}$/;
 
 export function text(pattern: RegExp, expected: string) {
@@ -55,6 +57,23 @@ export function patterns(description: string) {
       [],
     )
     .check(z.describe(description));
+}
+
+/** A label selector, or a list of them. */
+export function selector(most = MAX_SELECTORS) {
+  const one = z.string().check(checkText(selectorProblem));
+  const several = z
+    .array(one)
+    .check(
+      z.minLength(1, 'expected at least one selector'),
+      z.maxLength(most, `expected at most ${most} selectors`),
+    );
+  return z.union([one, several], 'expected a selector or a list of them');
+}
+
+function selectorProblem(value: string): string | undefined {
+  const parsed = parseLabelSelector(value);
+  return parsed.ok ? undefined : parsed.error;
 }
 
 export function interfaceProblem(value: string): string | undefined {

@@ -30,7 +30,7 @@ export function correctionOf(
  * select more than the whole.
  */
 function isSelector(path: KeyPath): boolean {
-  return path.some((part) => typeof part === 'string' && part.endsWith('_selector'));
+  return path.some((part) => typeof part === 'string' && /_selector$|^prefer_nodes$/.test(part));
 }
 
 /** Reads also a table such as `{ app = "web" }`. */

@@ -81,6 +81,7 @@ export type ReconcilerOptions = {
     | 'status'
     | 'missed'
     | 'nodesSynced'
+    | 'nodeLabels'
     | 'allocatorUid'
     | 'clusterUid'
     | 'configMap'

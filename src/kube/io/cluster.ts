@@ -6,6 +6,7 @@
 import type { KubernetesConfig } from '../../config/types.ts';
 import { isServed } from '../../lib/compat.ts';
 import type { Ip, Prefix } from '../../lib/ip.ts';
+import type { LabelsByName } from '../../lib/label-selector.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import type { Random } from '../../lib/prng.ts';
 import type { Instant } from '../../lib/time.ts';
@@ -37,6 +38,7 @@ import { readRenewedToken, TokenRenewal } from './credentials/token-renewal.ts';
 import { EventWriter } from './event-writer.ts';
 import { LeaseShell } from './lease-shell.ts';
 import { NamespaceWatch } from './namespace-watch.ts';
+import { NodeLabels } from './node-labels.ts';
 import { PodWatch } from './pod-watch.ts';
 import { ReflectorShell } from './reflector-shell.ts';
 import { NO_CACHE, serviceCacheFile } from './service-cache-file.ts';
@@ -137,6 +139,7 @@ export class KubeCluster {
   readonly #services: ReflectorShell<Service>;
   readonly #endpointSlices: ReflectorShell<EndpointSlice>;
   readonly #nodes: ReflectorShell<Node>;
+  readonly #nodeLabels: NodeLabels;
   readonly #namespaces: NamespaceWatch;
   readonly #pods: PodWatch;
   /** Undefined when the configuration names no ConfigMap. */
@@ -226,7 +229,15 @@ export class KubeCluster {
       path: '/api/v1/nodes',
       convert: nodeItem,
       cached: [],
-      notify,
+      notify: () => {
+        if (this.#nodes.synced) this.#nodeLabels.update(this.nodes().values());
+        notify();
+      },
+    });
+    this.#nodeLabels = new NodeLabels({
+      directory: options.stateDirectory,
+      cluster: () => this.identity(),
+      logger,
     });
     this.#serviceCidrs = new ServiceCidrs({ client, clusterIps: this.#clusterIps, onChange: notify });
     this.#namespaces = new NamespaceWatch({ client, logger, random, now, recovered, onChange: notify });
@@ -333,7 +344,12 @@ export class KubeCluster {
     for (const reflector of this.#reflectors()) reflector.stop();
     this.#events.stop();
     this.#serviceCidrs.stop();
-    await Promise.all([this.#release(), this.#cache.close(), this.#tokenRenewal.stop()]);
+    await Promise.all([
+      this.#release(),
+      this.#cache.close(),
+      this.#nodeLabels.close(),
+      this.#tokenRenewal.stop(),
+    ]);
     this.#credentials.close();
   }
 
@@ -353,6 +369,14 @@ export class KubeCluster {
   /** The map is live: it is changed in place. */
   nodes(): ReadonlyMap<NodeName, Node> {
     return this.#nodes.objects as ReadonlyMap<NodeName, Node>;
+  }
+
+  /**
+   * The labels of each Node, from the state directory until the Nodes are listed; undefined while lbd has neither. The same objects as
+   * long as the labels are the same.
+   */
+  nodeLabels(): LabelsByName | undefined {
+    return this.#nodeLabels.labels;
   }
 
   /**

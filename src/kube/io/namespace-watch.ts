@@ -1,7 +1,6 @@
-import { isDeepStrictEqual } from 'node:util';
-import type { Labels } from '../../lib/label-selector.ts';
 import { namespaceItem } from '../objects.ts';
 import type { Namespace, NamespaceLabels } from '../types.ts';
+import { labelsByName } from './label-copy.ts';
 import { ReflectorShell, type ReflectorShellOptions } from './reflector-shell.ts';
 
 export type NamespaceWatchOptions = Pick<
@@ -54,15 +53,8 @@ export class NamespaceWatch {
   #changed(): void {
     const reflector = this.#reflector;
     if (reflector?.synced !== true) return;
-    const before = this.#labels;
-    const kept = ({ name, labels }: Namespace): Labels => {
-      const known = before?.get(name);
-      return known !== undefined && isDeepStrictEqual(known, labels) ? known : labels;
-    };
-    const after = new Map(reflector.objects.values().map((each) => [each.name, kept(each)]));
-    const isSame =
-      after.size === before?.size && after.entries().every(([name, labels]) => before.get(name) === labels);
-    if (isSame) return;
+    const after = labelsByName(reflector.objects.values(), this.#labels);
+    if (after === this.#labels) return;
     this.#labels = after;
     this.#options.onChange();
   }

@@ -149,6 +149,9 @@ export const LOG_EVENTS = {
   'state.nodes-ignored': { level: 'warn', text: 'cannot use {file}: {error}', remedy: STATE_IGNORED },
   'state.nodes.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
   'state.nodes.recovered': { level: 'info', text: '{file} is written again' },
+  'state.node-labels-ignored': { level: 'warn', text: 'cannot use {file}: {error}', remedy: STATE_IGNORED },
+  'state.node-labels.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
+  'state.node-labels.recovered': { level: 'info', text: '{file} is written again' },
   'state.former-addresses-ignored': {
     level: 'warn',
     text: 'cannot use {file}: {error}',

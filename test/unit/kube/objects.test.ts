@@ -276,6 +276,7 @@ describe('nodeItem()', () => {
     });
     assert.deepEqual(item?.value, {
       name: 'n1',
+      labels: { zone: 'a' },
       isExcluded: false,
       internalIps: ['192.0.2.1', '2001:db8::1'],
       externalIps: ['198.51.100.1'],
@@ -333,6 +334,7 @@ describe('nodeItem()', () => {
     });
     assert.deepEqual(item?.value, {
       name: 'n1',
+      labels,
       isExcluded: true,
       internalIps: ['192.0.2.1'],
       externalIps: [],

@@ -1,0 +1,17 @@
+import { isDeepStrictEqual } from 'node:util';
+import type { Labels, LabelsByName } from '../../lib/label-selector.ts';
+
+/** The labels of `objects`. What is equal to `before` stays the same object, so that readers can compare by identity. */
+export function labelsByName(
+  objects: Iterable<{ readonly name: string; readonly labels?: Labels }>,
+  before: LabelsByName | undefined,
+): LabelsByName {
+  const after = new Map<string, Labels>();
+  for (const { name, labels = {} } of objects) {
+    const known = before?.get(name);
+    after.set(name, known !== undefined && isDeepStrictEqual(known, labels) ? known : labels);
+  }
+  const isSame =
+    after.size === before?.size && after.entries().every(([name, labels]) => before.get(name) === labels);
+  return isSame ? before : after;
+}
