@@ -98,6 +98,8 @@ export type Move = {
     | 'died'
     | 'drained'
     | 'yielding'
+    | 'not-selected'
+    | 'not-preferred'
     | 'check-fails'
     | 'check-late'
     | 'no-answer'

@@ -1,4 +1,5 @@
 import type { Ip, Prefix } from '../lib/ip.ts';
+import type { LabelSelector, LabelsByName } from '../lib/label-selector.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Instant } from '../lib/time.ts';
 
@@ -125,7 +126,24 @@ export type WantedAddress = {
   readonly isSpread?: boolean;
   /** For an address of [[address]]. The same object until the configuration changes. */
   readonly rule?: HostRule | undefined;
+  /** Absent when neither its pool nor its Services have label selectors for nodes. */
+  readonly choice?: NodeChoice | undefined;
 };
+
+/** Which nodes may serve a VIP and which come first, by their labels. */
+export type NodeChoice = {
+  /** Equal for equal choices, also on other hosts. */
+  readonly key: string;
+  /** A node must match all of them. */
+  readonly required: readonly NodeSelector[];
+  /** The most preferred first. */
+  readonly preferred: readonly NodeSelector[];
+  /** An annotation contributes, so other VIPs of the pool may be on other nodes. */
+  readonly isOfService: boolean;
+};
+
+/** `name`: its text and where it was written, for messages. */
+export type NodeSelector = { readonly name: string; readonly anyOf: readonly LabelSelector[] };
 
 /** Decides which hosts may have an address of [[address]], instead of Nodes and endpoints. */
 export type HostRule = {
@@ -167,6 +185,10 @@ export type Wanted = {
    * drain.
    */
   readonly yieldingNodes?: ReadonlyMap<string, string>;
+  /** The labels of each Node; undefined while lbd does not know them. The same object until they change. */
+  readonly labels?: LabelsByName | undefined;
+  /** The choice that a new Service would have for a free address. */
+  readonly poolChoiceOf?: ((ip: Ip) => NodeChoice | undefined) | undefined;
   /** False while the API server is away. Then this host trusts a member with a fresh view that asks for an address. */
   readonly fresh: boolean;
   /** Addresses that this host may not have by its own checks, and why. */

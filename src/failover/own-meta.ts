@@ -8,6 +8,7 @@ import {
   type EgressTags,
   withConflicts,
   withOutage,
+  withTags,
 } from '../election/wire/unready.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
 import { type OtherAddress, withOthers } from './other-addresses.ts';
@@ -24,6 +25,8 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
   readonly spread?: readonly number[] | undefined;
   readonly egress?: EgressTags | undefined;
   readonly outage?: Outage | undefined;
+  /** See `election/wire/serving-tags.ts`. Sent whole or not at all. */
+  readonly serving?: readonly number[] | undefined;
 };
 
 /**
@@ -31,7 +34,7 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
  * outage, and the tags of its reports of silent VIPs. Keeps the whole within its limit.
  */
 export function memberMeta(
-  { outage, ...own }: OwnMeta,
+  { outage, serving = [], ...own }: OwnMeta,
   lifetimeMs: number,
   unreadyFor: Iterable<Ip> = [],
   conflicts: readonly Ip[] = [],
@@ -47,7 +50,8 @@ export function memberMeta(
       : { ...advertised, unready };
   const withOwn = withFitting(meta, withConflicts(meta.unready, conflicts, defended));
   const advertised = withFitting(withOwn, withOutage(withOwn.unready, outage));
-  return withFitting(advertised, withSilence(advertised.unready, silence));
+  const reporting = withFitting(advertised, withSilence(advertised.unready, silence));
+  return withFitting(reporting, withTags(reporting.unready, serving));
 }
 
 /** What other hosts decide by. */

@@ -5,6 +5,7 @@ import { remembered } from '../lib/remembered.ts';
 import { lookalikeIn } from '../lib/text/lookalikes.ts';
 import { meantAddress } from '../lib/text/meant-address.ts';
 import { nearest } from '../lib/text/suggest.ts';
+import { requestedNodes } from './node-requests.ts';
 import type { Refusal } from './types.ts';
 
 /** The addresses that a Service asks for by name, and where it does so. */
@@ -58,7 +59,7 @@ type RequestedValue = { readonly source: string; readonly text: string; readonly
 /** The annotation of lbd, or else the first one of `compat` that is set, which means the same. */
 function requestedValue(
   service: Service,
-  what: Exclude<keyof typeof ANNOTATIONS, 'spread'>,
+  what: Exclude<keyof typeof ANNOTATIONS, 'spread' | 'nodeSelector' | 'preferNodes'>,
   compat: Compat,
 ): RequestedValue | undefined {
   const own = annotationOf(service, ANNOTATIONS[what]);
@@ -243,6 +244,12 @@ export function ignoredAnnotation(service: Service, compat: Compat = []): Refusa
   const spread = annotationOf(service, ANNOTATIONS.spread);
   if (spread !== undefined && requestedSpread(service) === undefined) {
     const reason = `${ANNOTATIONS.spread}: expected "true" or "false", got ${quote(spread)}; lbd ignores it`;
+    return { code: 'annotation-ignored', reason };
+  }
+  for (const name of [ANNOTATIONS.nodeSelector, ANNOTATIONS.preferNodes]) {
+    const selectors = requestedNodes(service, name);
+    if (selectors.ok) continue;
+    const reason = `${name}: ${selectors.error}, got ${quote(annotationOf(service, name) ?? '')}; lbd ignores it`;
     return { code: 'annotation-ignored', reason };
   }
   const [name] = unknownAnnotations(service);

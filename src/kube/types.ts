@@ -22,6 +22,10 @@ export const ANNOTATIONS = {
   spread: 'lbd.io/spread',
   /** `true`: the pods of the Service leave the cluster with its address. */
   egress: 'lbd.io/egress',
+  /** A label selector: of the nodes that its pool allows, only these serve its VIPs. */
+  nodeSelector: 'lbd.io/node-selector',
+  /** Label selectors separated by semicolons, the most preferred nodes first. */
+  preferNodes: 'lbd.io/prefer-nodes',
 } as const;
 
 /**

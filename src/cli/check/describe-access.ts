@@ -2,6 +2,7 @@ import { includes } from '../../config/pool-rules.ts';
 import type { Config, KubernetesConfig } from '../../config/types.ts';
 import { hostPoolOf } from '../../daemon/decide/host-pool.ts';
 import { missingNodeText } from '../../daemon/facts/hosts/own-node.ts';
+import { unmatchedSelectors } from '../../daemon/tell/selector-problems.ts';
 import type { TokenStatus } from '../../kube/account-token.ts';
 import { loopbackHint } from '../../kube/api-failure.ts';
 import type { AccessReport, ApiReport, KubeconfigReport } from '../../kube/io/credentials/access-check.ts';
@@ -114,8 +115,9 @@ function describeCertificate({ expiresInMs }: CertificateStatus): Remark {
   );
 }
 
-/** Addresses of Nodes in the pools, which no Service gets. */
-export function describeNodes({ pools, host, gossip }: Config, { api }: AccessReport): Section {
+/** Addresses of Nodes in the pools, which no Service gets, and what the labels of Nodes mean for this configuration. */
+export function describeNodes(config: Config, { api }: AccessReport): Section {
+  const { pools, host, gossip } = config;
   const title = 'Nodes';
   if (api?.kind !== 'answers') return { title, remarks: [] };
   if (api.nodes === undefined)
@@ -153,7 +155,9 @@ export function describeNodes({ pools, host, gossip }: Config, { api }: AccessRe
           ),
     );
   }
-  return { title, remarks: shown };
+  const labels = new Map(api.nodes.map(({ name, labels = {} }) => [name, labels]));
+  const unmatched = unmatchedSelectors(config, labels).map((text) => warning(capitalised(`${text}.`)));
+  return { title, remarks: [...shown, ...unmatched] };
 }
 
 function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly Remark[] {

@@ -44,6 +44,7 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
     places: routed.places,
     virtual: routed.virtual,
     outages: routed.outages,
+    departures: routed.selectors.departures,
     needs: allocation.needs,
     registers: allocation.registers,
     reassignments: allocation.reassignments,

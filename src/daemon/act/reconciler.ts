@@ -1,11 +1,12 @@
 import { selectsNamespaces } from '../../config/pool-rules.ts';
 import type { Config } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
+import { allowsSome } from '../../election/ownership/node-choice.ts';
 import type { LocalDriver } from '../../iface/io/local-driver.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import { type Allocated, type Outlook, prepareAllocation } from '../../ipam/allocate.ts';
 import { Ledger, type ReadonlyLedger } from '../../ipam/ledger.ts';
-import { compilePools } from '../../ipam/pools.ts';
+import { compilePools, locateNow } from '../../ipam/pools.ts';
 import type { AddressAvailability, Allocation, PoolUsage } from '../../ipam/types.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { StatusChange } from '../../kube/status-patch.ts';
@@ -25,6 +26,7 @@ import type { Steps } from '../../lib/steps.ts';
 import type { Instant } from '../../lib/time.ts';
 import { inTurns } from '../../sys/in-turns.ts';
 import { type AddressPlan, planAddresses } from '../decide/address-plan.ts';
+import { selectsNodes } from '../decide/node-choices.ts';
 import { computePlan, holdBasis, type Plan, type StatusWrite } from '../decide/plan.ts';
 import { nodesWithHost, refusingHosts } from '../decide/shared-endpoints.ts';
 import { type StaticAddresses, staticAddresses, withStatic } from '../decide/static-addresses.ts';
@@ -41,6 +43,7 @@ import { machineAt, outsideAggregates } from '../facts/needs/needed-addresses.ts
 import { NeedsInPools } from '../facts/needs/needs-in-pools.ts';
 import type { NeedsService } from '../facts/needs/needs-service.ts';
 import type { PodMoves } from '../facts/pod-moves.ts';
+import type { RoutedDepartures } from '../facts/routed-departures.ts';
 import { conditionsOfWrite, type OriginOf, WantedConditions } from '../tell/conditions.ts';
 import { answeringHosts, homelessAddresses, livingMembers } from '../tell/election-status.ts';
 import { homelessIn, whereIs } from '../tell/where.ts';
@@ -81,7 +84,6 @@ export type ReconcilerOptions = {
     | 'status'
     | 'missed'
     | 'nodesSynced'
-    | 'nodeLabels'
     | 'allocatorUid'
     | 'clusterUid'
     | 'configMap'
@@ -123,7 +125,8 @@ export type ReconcilerOptions = {
   readonly nodeWatch: Pick<NodeWatch, 'update'>;
   readonly health: Pick<HealthCheckService, 'checked'> | undefined;
   readonly podMoves?: Pick<PodMoves, 'usable'>;
-  readonly outages?: Pick<OutageWatch, 'outage'>;
+  readonly outages?: Pick<OutageWatch, 'outage' | 'isFaulty'>;
+  readonly departures?: Pick<RoutedDepartures, 'keeps'>;
   readonly checks?: Pick<CheckService, 'advertised' | 'untaken'>;
   /** Its owner makes it call `plan()`. */
   readonly schedule: Pick<
@@ -522,7 +525,7 @@ export class Reconciler {
 
   /** Makes the address plan, in steps. */
   *#decide(claimed: readonly DesiredAddress[], candidates: AddressPlan['candidates']): Steps<AddressPlan> {
-    const { cluster, places, health, checks, features } = this.#options;
+    const { cluster, places, health, checks, features, departures, local, virtual, now } = this.#options;
     const statics = this.#statics;
     for (const ip of statics.keys()) this.#everStatic.add(ip);
     const { free: desired, withheld } = this.#options.hostAddresses.withhold(
@@ -542,12 +545,15 @@ export class Reconciler {
       steadySince: cluster.nodesSteadySince(),
       excludeNotReady: gossip?.excludeNotReady === true,
     });
+    const { pools } = this.ledger;
     const known = yield* wantedAddresses({
       desired,
       statics,
       services,
       endpointSlices: cluster.endpointSlices(),
       nodes,
+      labels: cluster.nodeLabels(),
+      poolOf: pools.list.some(selectsNodes) ? (ip) => locateNow(pools, ip).range?.pool : undefined,
       endpointsSynced,
       isSpread: (ip, users) => !places.isVirtual(ip) && features?.isSpread(ip, users) === true,
       usable: this.#usableWhilePodsMove(services),
@@ -574,6 +580,11 @@ export class Reconciler {
     const hasCalico = endpointsSynced ? nodes.values().some((each) => each.hasCalico === true) : undefined;
     const checked = health?.checked(known, desired, services, nodes) ?? known;
     const untaken = election === undefined ? checks?.untaken() : undefined;
+    let routed: ReadonlySet<Ip> | undefined;
+    const isHeld = (ip: Ip): boolean => {
+      routed ??= virtual.present();
+      return routed.has(ip) || local.state(ip) === 'held';
+    };
     this.addressPlan = yield* planAddresses({
       before: this.addressPlan,
       desired,
@@ -581,6 +592,9 @@ export class Reconciler {
       wanted: untaken ? { ...checked, unready: new Map([...(checked.unready ?? []), ...untaken]) } : checked,
       states: checks?.advertised(),
       outage: this.#options.outages?.outage,
+      isFaulty: this.#options.outages?.isFaulty,
+      isHeld,
+      ...(departures && { keeps: (ip, departure) => departures.keeps(ip, departure, now()) }),
       host: host.name,
       node: host.node,
       others: election ? otherMembers(election, host.name) : otherNodes(nodes, host.node),
@@ -668,9 +682,11 @@ export class Reconciler {
     const unheard = unheardNodes(election, config().host.name, cluster.nodes()).difference(
       wanted.excludedNodes,
     );
-    return (ip) =>
-      local.isStillServed(ip) ||
-      (unheard.size > 0 && wanted.addresses.get(ip)?.nodes?.isDisjointFrom(unheard) !== true);
+    return (ip) => {
+      const { nodes, choice } = wanted.addresses.get(ip) ?? {};
+      const possible = nodes?.intersection(unheard) ?? unheard;
+      return local.isStillServed(ip) || (possible.size > 0 && allowsSome(choice, wanted.labels, possible));
+    };
   }
 
   #bgpFacts(): EndpointFacts | undefined {

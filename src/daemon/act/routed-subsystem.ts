@@ -11,6 +11,7 @@ import { makeBgpService } from './make-bgp-service.ts';
 import { AggregateBypass } from './network/aggregate-bypass.ts';
 import { type SourceRouting, sourceRoutingOf } from './network/source-routing.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
+import { SelectorService } from './selector-service.ts';
 import { VirtualService } from './virtual-service.ts';
 
 export type RoutedSubsystem = ReturnType<typeof buildRouted>;
@@ -81,6 +82,12 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
       isIpv6Disabled(virtual.linkName),
     now: context.now,
     onChange: context.onOwnChange,
+    onFault: context.onChange,
+  });
+  const selectors = new SelectorService({
+    config: currentConfig,
+    cluster: cluster.client,
+    onChange: context.onChange,
   });
   return {
     places,
@@ -88,8 +95,9 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     sourceRouting,
     bgp,
     outages,
+    selectors,
     // BGP withdraws a route before its last VIP is removed.
-    parts: [bgp, places, virtual],
+    parts: [bgp, places, virtual, selectors],
     /** Whether a Service may get the address, and if not, why. */
     verdict: (ip: Ip): WireVerdict => {
       const here = places.verdict(ip) ?? local.verdict(ip);

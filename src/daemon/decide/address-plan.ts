@@ -1,7 +1,9 @@
 import type { Election } from '../../election/election.ts';
+import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
 import type { HostFacts } from '../../election/ownership/obstacle.ts';
-import type { AddressState, Outage, Wanted, WantedAddress } from '../../election/types.ts';
+import type { AddressState, NodeChoice, Outage, Wanted, WantedAddress } from '../../election/types.ts';
 import { hashText } from '../../election/wire/rank.ts';
+import { advertisedServing, servingTag } from '../../election/wire/serving-tags.ts';
 import { advertisedOutage, advertisedStates } from '../../election/wire/unready.ts';
 import type { AddressStatus, Candidate, DesiredAddress } from '../../iface/types.ts';
 import type { DesiredVirtual } from '../../iface/virtual/virtual-types.ts';
@@ -49,6 +51,7 @@ const WANTED: Comparison<WantedAddress> = {
   isLastResort: isSame,
   isSpread: isSame,
   rule: isSame,
+  choice: (left, right) => left?.key === right?.key,
   nodes: (left, right) =>
     left === right || (left?.size === right?.size && right?.isSubsetOf(left ?? new Set()) === true),
 };
@@ -73,6 +76,8 @@ export type AddressPlan = {
   readonly unserved: readonly AddressStatus[];
   /** The hosts by which virtual addresses were decided. */
   readonly hosts: EligibleHosts;
+  /** Tags for gossip that confirm which routed VIPs with selectors this host serves. Absent when there are no such VIPs. */
+  readonly serving?: readonly number[];
 };
 
 /** A subject with what else it is found by: for a Service, with or without its namespace, its addresses. */
@@ -95,7 +100,7 @@ export function usersOf(ips: ReadonlySet<Ip>, plan: AddressPlan | undefined): re
 
 export type AddressPlanInput = Pick<
   VirtualFacts,
-  'services' | 'endpointsSynced' | 'unsure' | 'needHere' | 'gossips'
+  'services' | 'endpointsSynced' | 'unsure' | 'needHere' | 'gossips' | 'isHeld' | 'keeps'
 > &
   Pick<AddressPlan, 'wanted' | 'isComplete' | 'candidates' | 'isAllocator' | 'isDrained'> & {
     /** Every address that some Service has. */
@@ -111,6 +116,8 @@ export type AddressPlanInput = Pick<
     readonly states?: ReadonlyMap<string, AddressState> | undefined;
     /** Why no traffic to virtual addresses reaches this host. */
     readonly outage?: Outage | undefined;
+    /** The same, also when it has just begun. */
+    readonly isFaulty?: boolean | undefined;
     /** Undefined while lbd cannot know them. */
     readonly others: readonly HostFacts[] | undefined;
     /** Undefined for a local address. */
@@ -152,7 +159,27 @@ export function* planAddresses(input: AddressPlanInput): Steps<AddressPlan> {
     isDrained: input.isDrained,
     unserved: [...input.withheld, ...shared.unserved],
     hosts,
+    ...(yield* servingOf(virtual, hosts, input)),
   };
+}
+
+function* servingOf(
+  virtual: readonly PlannedAddress[],
+  { facts: { self, rules } }: EligibleHosts,
+  { wanted, isFaulty }: AddressPlanInput,
+): Steps<Pick<AddressPlan, 'serving'>> {
+  const served = new Map<NodeChoice, boolean>();
+  yield* eachInSteps(virtual, ({ ip, standing }) => {
+    const choice = wanted.addresses.get(ip)?.choice;
+    if (choice !== undefined && served.get(choice) !== true)
+      served.set(choice, standing === 'here' && !isFaulty);
+  });
+  if (served.size === 0) return {};
+  const labels = rules.labels?.get(self.node);
+  const tags = [...served]
+    .filter(([choice, isServed]) => isServed && excludingSelector(choice, labels) === undefined)
+    .map(([choice]) => servingTag(choice, preferenceRank(choice, labels)));
+  return { serving: advertisedServing(new Set(tags)) };
 }
 
 /** `now`, with the addresses of `before` that are equal; all of `before` if nothing changed. */
@@ -193,7 +220,7 @@ function* withoutVirtual(wanted: Wanted, virtual: readonly PlannedAddress[]): St
 
 function hostsOf(input: AddressPlanInput): EligibleHosts {
   const { host, node, isDrained, isBooting, others, wanted, states = [] } = input;
-  const { excludedNodes, yieldingNodes = new Map(), unready = new Map<Ip, string>() } = wanted;
+  const { excludedNodes, yieldingNodes = new Map(), labels, unready = new Map<Ip, string>() } = wanted;
   const hashes = new Set([
     ...unready.keys().map(hashText),
     ...advertisedStates(states),
@@ -207,7 +234,7 @@ function hostsOf(input: AddressPlanInput): EligibleHosts {
     isBooting,
     unready: { list: undefined, hashes },
   };
-  return new EligibleHosts({ self, others, rules: { excludedNodes, yieldingNodes } });
+  return new EligibleHosts({ self, others, rules: { excludedNodes, yieldingNodes, labels } });
 }
 
 function toLocal({ ip, services }: DesiredAddress): PlannedAddress {
@@ -225,7 +252,7 @@ export function plannedEvent(plan: AddressPlan, election: Election | undefined) 
   const { elected, isAllocator } = plan;
   const candidates = plan.candidates();
   const ownership = election?.ownership.inspect();
-  const isOwn = ({ ip }: Candidate) => ownership?.eligibility.heirToBe(ip) === ownership?.name;
+  const isOwn = ({ ip }: Candidate) => election?.ownership.firstOwnerOf(ip) === ownership?.name;
   return {
     kind: 'planned',
     wanted: elected,

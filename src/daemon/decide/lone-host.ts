@@ -9,7 +9,7 @@ import { targetOf, type VirtualFacts, whyNotHere } from './virtual.ts';
  */
 export function splitLone(
   desired: readonly DesiredAddress[],
-  facts: Pick<VirtualFacts, 'hosts' | 'wanted' | 'unready'>,
+  facts: Pick<VirtualFacts, 'hosts' | 'wanted' | 'unready' | 'isHeld'>,
 ): { readonly local: readonly DesiredAddress[]; readonly unserved: readonly AddressStatus[] } {
   const { self, rules } = facts.hosts.facts;
   const here = { ...contenderOf(self, rules), isExcluded: false };
@@ -18,7 +18,8 @@ export function splitLone(
   for (const address of desired) {
     const target = targetOf(address.ip, facts.wanted);
     const obstacle = lastingObstacle(target, here);
-    if (obstacle === undefined) local.push(address);
+    const isUnknown = obstacle === 'not-selected' && rules.labels === undefined;
+    if (obstacle === undefined || (isUnknown && facts.isHeld?.(address.ip) === true)) local.push(address);
     else unserved.push(unservedStatus(address, whyNotHere(obstacle, target, facts)));
   }
   return { local, unserved };

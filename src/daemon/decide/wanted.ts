@@ -1,9 +1,12 @@
-import type { Wanted, WantedAddress } from '../../election/types.ts';
+import { allowsSome, excludingSelector } from '../../election/ownership/node-choice.ts';
+import type { NodeChoice, Wanted, WantedAddress } from '../../election/types.ts';
 import type { EndpointSlice, Node, NodeName, Service, ServiceKey } from '../../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
+import type { LabelsByName } from '../../lib/label-selector.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import type { EndpointNodes, Usable } from '../facts/pod-moves.ts';
 import { withoutHost } from '../words/endpoint-words.ts';
+import { type ChoosingPool, nodeChoice } from './node-choices.ts';
 import { placeShared, type SharedPlace, type Sharer } from './shared-endpoints.ts';
 import type { StaticAddresses } from './static-addresses.ts';
 
@@ -15,6 +18,9 @@ export type WantedInput = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly endpointSlices: ReadonlyMap<string, EndpointSlice>;
   readonly nodes: ReadonlyMap<NodeName, Node>;
+  readonly labels?: LabelsByName | undefined;
+  /** The pool of an address, at least if that has label selectors for nodes. */
+  readonly poolOf?: ((ip: Ip) => ChoosingPool | undefined) | undefined;
   /** Whether lbd knows all EndpointSlices and Nodes, so that a missing one does not exist. */
   readonly endpointsSynced: boolean;
   /** Whether hosts serve the connections to an address of these Services together. */
@@ -57,11 +63,7 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
   const excluded = excludedNodes(input);
   const addresses = new Map<Ip, WantedAddress>();
   const unserved: UnservedService[] = [];
-  const isSpread = (ip: Ip, keys: readonly ServiceKey[]) =>
-    input.isSpread?.(
-      ip,
-      keys.flatMap((key) => input.services.get(key) ?? []),
-    ) === true;
+  const { labels, poolOf } = input;
   const endpointsOf = (key: ServiceKey, ip: Ip): Usable | undefined => {
     if (!locals.has(key)) return undefined;
     const endpoints = endpointNodes.get(key)?.[familyOf(ip)] ?? NO_NODES;
@@ -73,31 +75,42 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
       addresses.set(ip, { ip, nodes: undefined, rule });
       return;
     }
-    const keys = services as readonly ServiceKey[];
+    const keys = byAge(services as readonly ServiceKey[], input.services);
+    const users = keys.flatMap((key) => input.services.get(key) ?? []);
+    const choice = nodeChoice(poolOf?.(ip), users);
+    const isSpread = () => input.isSpread?.(ip, users) === true;
+    const add = (place: Place | undefined): void => {
+      const nodes = place?.nodes;
+      const hasNodes = (nodes ?? choice) !== undefined && allowsSome(choice, labels, nodes);
+      addresses.set(ip, wantedAddress(ip, place, choice, hasNodes && isSpread()));
+    };
     const [only, ...others] = keys;
     const isForPods = keys.some((key) => leaving.has(key));
-    if (others.length === 0 && !isForPods) {
-      const endpoints = only && endpointsOf(only, ip);
-      addresses.set(ip, wantedAddress(ip, endpoints, endpoints !== undefined && isSpread(ip, keys)));
-      return;
-    }
-    const sharers = byAge(keys, input.services).map(
-      (key): Sharer => ({ key, endpoints: endpointsOf(key, ip) }),
-    );
-    const isSpreadAddress = isSpread(ip, keys);
+    if (others.length === 0 && !isForPods) return add(only && endpointsOf(only, ip));
+    const sharers = keys.map((key): Sharer => ({ key, endpoints: endpointsOf(key, ip) }));
     let hosts: ReadonlySet<string> | undefined;
     const hasHost = (nodes: ReadonlySet<string>) => {
-      hosts ??= input.nodesWithHost(ip, isSpreadAddress);
-      return nodes.values().some((node) => !excluded.has(node) && hosts?.has(node) !== false);
+      hosts ??= input.nodesWithHost(ip, isSpread());
+      const isAllowed = (node: string) => excludingSelector(choice, labels?.get(node)) === undefined;
+      return nodes
+        .values()
+        .some((node) => !excluded.has(node) && hosts?.has(node) !== false && isAllowed(node));
     };
     const found = placeShared(sharers, hasHost);
     // Pods that leave with the address need a host that passes answers on, also when no host can serve clients.
     const place = isForPods && found.nodes !== undefined && !hasHost(found.nodes) ? anywhere(sharers) : found;
-    addresses.set(ip, wantedAddress(ip, place, isSpreadAddress));
+    add(place);
     for (const { key, reason } of place.unserved) unserved.push({ ip, key: key as ServiceKey, reason });
   });
-  const { fresh } = input;
-  return { addresses, excludedNodes: excluded, yieldingNodes: yieldingNodes(input), fresh, unserved };
+  return {
+    addresses,
+    excludedNodes: excluded,
+    yieldingNodes: yieldingNodes(input),
+    ...(labels && { labels }),
+    ...(poolOf && { poolChoiceOf: (ip: Ip) => nodeChoice(poolOf(ip)) }),
+    fresh: input.fresh,
+    unserved,
+  };
 }
 
 /** Any host may have the address, though none of them has an endpoint of these Services. */
@@ -125,18 +138,29 @@ export function yieldingSpreadHosts({
   return new Map([...reasons, ...(yieldingNodes ?? [])]);
 }
 
+type Place = Pick<SharedPlace, 'nodes' | 'isLastResort'>;
+
 function wantedAddress(
   ip: Ip,
-  place: { readonly nodes: ReadonlySet<string> | undefined; readonly isLastResort: boolean } | undefined,
+  place: Place | undefined,
+  choice: NodeChoice | undefined,
   isSpread: boolean,
 ): WantedAddress {
-  const nodes = place?.nodes;
   return {
     ip,
-    nodes,
+    nodes: place?.nodes,
     ...(place?.isLastResort === true ? { isLastResort: true } : {}),
-    ...(isSpread && nodes !== undefined ? { isSpread } : {}),
+    ...(isSpread ? { isSpread } : {}),
+    ...(choice && { choice }),
   };
+}
+
+/** The known Services among `keys`, oldest first. */
+export function oldestFirst(
+  keys: readonly string[],
+  services: ReadonlyMap<ServiceKey, Service>,
+): readonly Service[] {
+  return byAge(keys as readonly ServiceKey[], services).flatMap((key) => services.get(key) ?? []);
 }
 
 /** Oldest first, in the same order on every host. */

@@ -1,16 +1,20 @@
+import { preferenceRank } from '../../election/ownership/node-choice.ts';
 import {
   type AddressFacts,
   type Contender,
   contenderOf,
   type HostFacts,
+  lastingObstacle,
   mayTake,
   type NodeRules,
   type Obstacle,
   obstacleOf,
   type Reluctance,
 } from '../../election/ownership/obstacle.ts';
-import { outageOf } from '../../election/wire/unready.ts';
-import { type Family, familyOf } from '../../lib/ip.ts';
+import type { NodeChoice } from '../../election/types.ts';
+import { saysItServes } from '../../election/wire/serving-tags.ts';
+import { outageOf, UNHEARD } from '../../election/wire/unready.ts';
+import { familyOf } from '../../lib/ip.ts';
 
 /** The hosts as one plan sees them. A snapshot: what explains an address later is what decided about it. */
 export type HostsFacts = {
@@ -26,12 +30,8 @@ export class EligibleHosts {
   readonly #all: readonly HostFacts[];
   readonly #byNode: ReadonlyMap<string, readonly HostFacts[]>;
   readonly #contenders = new Map<HostFacts, Contender>();
-  /** What `#has()` found for addresses that need no certain host: the same for thousands of them. */
-  readonly #found = new Map<Reluctance, boolean>();
-  /** The same for `isServedByOthers()`. */
-  #doOthersServe: boolean | undefined;
-  /** The same for `isInOutage()`. */
-  readonly #areAllOut: Partial<Record<Family, boolean>> = {};
+  /** Answers for addresses that differ only in their selectors: the same for thousands of them. */
+  readonly #answers = new Map<NodeChoice | undefined, Map<string | number, unknown>>();
   readonly #hasOutage: boolean;
 
   constructor(facts: HostsFacts) {
@@ -59,9 +59,22 @@ export class EligibleHosts {
     if (address.nodes?.size === 0) return false;
     if (others === undefined) return undefined;
     const serves = (host: HostFacts) => host !== self && this.#obstacle(host, address) === undefined;
-    if (needsCertainHosts(address)) return this.#someNear(address, serves);
-    this.#doOthersServe ??= others.some(serves);
-    return this.#doOthersServe;
+    return this.#shared(address, 'others serve', () => this.#someNear(address, serves));
+  }
+
+  /** Whether this host could serve the address if it had the labels. */
+  isAbleHere(address: AddressFacts): boolean {
+    return (
+      lastingObstacle({ ...address, choice: undefined }, this.#contenderOf(this.facts.self)) === undefined
+    );
+  }
+
+  /** Whether other hosts may serve an address with selectors, and none of them confirms that it does. */
+  awaitsOthers(address: AddressFacts): boolean {
+    return this.#shared(address, 'awaited', () => {
+      const others = this.#eligible(address).filter((host) => host !== this.facts.self);
+      return others.length > 0 && !others.some((host) => this.#confirms(host, address));
+    });
   }
 
   /** Whether there are hosts that serve the address, and each of them has an outage. */
@@ -70,10 +83,11 @@ export class EligibleHosts {
     const serves = (host: HostFacts) => this.#obstacle(host, address) === undefined;
     const family = familyOf(address.ip);
     const works = (host: HostFacts) => outageOf(host.unready, family) === undefined && serves(host);
-    const areAllOut = () => !this.#someNear(address, works) && this.#someNear(address, serves);
-    if (needsCertainHosts(address)) return areAllOut();
-    this.#areAllOut[family] ??= areAllOut();
-    return this.#areAllOut[family];
+    return this.#shared(
+      address,
+      family,
+      () => !this.#someNear(address, works) && this.#someNear(address, serves),
+    );
   }
 
   /** Each host with what speaks against it, for people who ask. `isNear`: only those with an endpoint of a bound address. */
@@ -83,17 +97,53 @@ export class EligibleHosts {
   }
 
   #obstacle(host: HostFacts, address: AddressFacts): Obstacle | undefined {
-    return obstacleOf(host, address, this.facts.rules, true, (than) => this.#has(address, than));
+    const obstacle = this.#beforePreference(host, address);
+    return obstacle ?? (this.#isOutranked(host, address) ? 'not-preferred' : undefined);
+  }
+
+  #beforePreference(host: HostFacts, address: AddressFacts): Obstacle | undefined {
+    const hasBetter = (than: Reluctance) => this.#shared(address, than, () => this.#find(address, than));
+    return obstacleOf(host, address, this.facts.rules, true, hasBetter);
+  }
+
+  #eligible(address: AddressFacts): readonly HostFacts[] {
+    return this.#near(address).filter((host) => this.#beforePreference(host, address) === undefined);
+  }
+
+  /** Whether a preferred host serves the address. Another host that still confirms it is waiting to withdraw it. */
+  #isOutranked(host: HostFacts, address: AddressFacts): boolean {
+    const { choice } = address;
+    const rank = this.#rankOf(host, address);
+    if (choice === undefined || rank === 0 || saysItServes(host.unready, choice, rank)) return false;
+    const best = this.#shared(address, 'best rank', () =>
+      this.#eligible(address)
+        .filter((other) => !other.isDrained && !other.isBooting && this.#confirms(other, address))
+        .reduce((least, other) => Math.min(least, this.#rankOf(other, address)), Number.POSITIVE_INFINITY),
+    );
+    return best < rank;
+  }
+
+  /** Without gossip, nothing shows that another node runs lbd or is alive. */
+  #confirms(host: HostFacts, address: AddressFacts): boolean {
+    const { unready } = host;
+    if (unready === UNHEARD || outageOf(unready, familyOf(address.ip)) !== undefined) return false;
+    return (address.choice && saysItServes(unready, address.choice, this.#rankOf(host, address))) !== false;
+  }
+
+  #rankOf(host: HostFacts, { choice }: AddressFacts): number {
+    return preferenceRank(choice, this.facts.rules.labels?.get(host.node));
+  }
+
+  /** Computes the answer once for all addresses with the same selectors, unless endpoints or a list of hosts also decide. */
+  #shared<Answer>(address: AddressFacts, question: string | number, compute: () => Answer): Answer {
+    if (address.nodes !== undefined || address.rule !== undefined) return compute();
+    const answers = this.#answers.get(address.choice) ?? new Map<string | number, unknown>();
+    this.#answers.set(address.choice, answers);
+    if (!answers.has(question)) answers.set(question, compute());
+    return answers.get(question) as Answer;
   }
 
   /** Whether a host may serve the address, and is less reluctant `than` that. */
-  #has(address: AddressFacts, than: Reluctance): boolean {
-    if (needsCertainHosts(address)) return this.#find(address, than);
-    const found = this.#found.get(than) ?? this.#find(address, than);
-    this.#found.set(than, found);
-    return found;
-  }
-
   #find(address: AddressFacts, than: Reluctance): boolean {
     const { self, others } = this.facts;
     // A host that boots or is drained leaves its addresses to hosts that it does not know. One with a bad Node does not.
@@ -120,8 +170,4 @@ export class EligibleHosts {
     if (nodes === undefined) return this.#all.some(fits);
     return nodes.values().some((node) => this.#byNode.get(node)?.some(fits));
   }
-}
-
-function needsCertainHosts({ nodes, rule }: AddressFacts): boolean {
-  return nodes !== undefined || rule !== undefined;
 }

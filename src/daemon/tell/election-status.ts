@@ -200,7 +200,7 @@ export function membersOf(election: Election, ip: Ip): readonly MemberView[] {
 
 /**
  * Why no host may have an address. Thousands of addresses can share a reason, so lbd finds it once for each combination of
- * subnets. For addresses that follow endpoints it also depends on the address.
+ * subnets and selectors. For addresses that follow endpoints it also depends on the address.
  */
 function nobodyReasons(state: OwnershipState): (ip: Ip) => string | undefined {
   const known = new Map<string, string | undefined>();
@@ -211,7 +211,7 @@ function nobodyReasons(state: OwnershipState): (ip: Ip) => string | undefined {
       const hosts = explainNobody(state, place);
       return hosts === undefined ? withoutHost(place.nodes) : `${withoutHost(place.nodes)}: ${hosts}`;
     }
-    const key = state.eligibility.keysOf(place).join();
+    const key = `${state.eligibility.keysOf(place)} ${place.choice?.key}`;
     if (!known.has(key)) known.set(key, explainNobody(state, place));
     return known.get(key);
   };

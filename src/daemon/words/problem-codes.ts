@@ -592,6 +592,19 @@ export const PROBLEM_KINDS = {
       'Set `node` in `[host]` to the name that `kubectl get nodes` shows. If the Node was deleted, restart kubelet. A host that is no Node of the cluster can leave it so.',
     remedy: 'kubectl get nodes --output wide',
   },
+  'node-selector': {
+    severity: 'warning',
+    topic: 'Kubernetes',
+    lines: [
+      'no node matches {selector}: {effect}',
+      'the labels of Nodes are not known yet, so no node matches {selector}: {effect}',
+      '{service} cannot choose nodes for {address}: it shares the VIP with the older {other}',
+    ],
+    meaning: 'A label selector for nodes matches none, or an annotation that chooses nodes has no effect.',
+    action:
+      'Label a node, or correct the selector. lbd needs the permission to list Nodes. Of Services that share a VIP, only those in the namespace of the oldest can choose nodes.',
+    remedy: 'kubectl get nodes --show-labels',
+  },
 
   'reload-refused': {
     severity: 'error',

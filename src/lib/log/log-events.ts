@@ -505,6 +505,8 @@ export const LOG_EVENTS = {
         died: 'is dead',
         drained: 'is drained',
         yielding: 'leaves its addresses to others',
+        'not-selected': 'does not match the node selector',
+        'not-preferred': 'is less preferred',
         'check-fails': 'fails the check of the address',
         'no-answer': 'did not answer ARP or NDP probes',
         'check-late': 'gave no good answer to the check of the address in time',

@@ -9,6 +9,7 @@ import type { Endpoint, MemberName } from '../../../election/types.ts';
 import type { FailoverDriver } from '../../../failover/io/failover-driver.ts';
 import type { Event } from '../../../failover/types.ts';
 import type { Node } from '../../../kube/types.ts';
+import { isSameList } from '../../../lib/comparison.ts';
 import { errorText } from '../../../lib/errors.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
@@ -97,6 +98,7 @@ export class GossipService {
   #lastSeeds = '';
   #keyProblem: string | undefined;
   #seed = 0;
+  #serving: readonly number[] = [];
   readonly #startedAt = bootTimeMs();
 
   /** Throws LbdError `gossip.bad-keys` when the keys cannot be used. */
@@ -181,7 +183,9 @@ export class GossipService {
   }
 
   /** Call it before the election learns of the plan. With `discover = "kubernetes"`, the InternalIPs of Nodes are seeds. */
-  plan({ addresses }: AddressPlan): void {
+  plan({ addresses, serving = [] }: AddressPlan): void {
+    if (!isSameList(serving, this.#serving)) this.announce();
+    this.#serving = serving;
     this.#gossip.useFor(addresses.map(({ ip }) => ip));
     const { discover, port } = this.#options.config;
     if (discover !== 'kubernetes') return;

@@ -44,7 +44,7 @@ export type GossipOptions = {
   /** Addresses on which this host lives, the most important first. Call `announce()` when they change. */
   readonly needed: () => readonly Ip[];
   /** What this host advertises of [[address]], features and outages. Call `announce()` when that changes. */
-  readonly tags: () => Pick<OwnMeta, 'states' | 'spread' | 'egress' | 'outage'>;
+  readonly tags: () => Pick<OwnMeta, 'states' | 'spread' | 'egress' | 'outage' | 'serving'>;
   readonly isNeeded?: ElectionOptions['isNeeded'];
   readonly lacksRules?: ElectionOptions['lacksRules'];
   readonly settings: ElectionOptions['settings'];

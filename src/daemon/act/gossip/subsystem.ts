@@ -61,7 +61,12 @@ function join(context: Context, table: GossipConfig, sources: Sources): GossipSe
     isBooting: () => hosts.forwarding.isBooting,
     nodes: () => cluster.client.nodes().values(),
     needed: () => allocation.needs.forOthers(hosts.prefixPool.known),
-    tags: () => ({ states: checks.statics.advertised(), ...features.meta(), outage: routed.outages.outage }),
+    tags: () => ({
+      states: checks.statics.advertised(),
+      ...features.meta(),
+      outage: routed.outages.outage,
+      serving: planner.reconciler.addressPlan?.serving,
+    }),
     isNeeded: features.isNeeded,
     lacksRules: features.lacksRules,
     servicesOf: (ips) => usersOf(ips, planner.reconciler.addressPlan),

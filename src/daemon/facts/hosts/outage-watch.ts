@@ -15,9 +15,11 @@ export type OutageWatchOptions = {
   readonly lacksIpv6: () => boolean;
   readonly now: () => Instant;
   readonly onChange: () => void;
+  /** Only `isFaulty` changed. */
+  readonly onFault?: () => void;
 };
 
-/** Detects that no traffic to routed VIPs reaches this host. This changes what hosts report, not what they do. */
+/** Detects that no traffic to routed VIPs reaches this host. An outage changes what hosts report, not what they do. */
 export class OutageWatch {
   readonly #options: OutageWatchOptions;
   #stopPolling: () => void = () => {};
@@ -44,9 +46,14 @@ export class OutageWatch {
     return this.#outage ?? (this.#lacksIpv6 ? 'no-ipv6' : undefined);
   }
 
+  /** Whether there is a fault now, however short. Then other hosts do not leave VIPs to this one because of labels. */
+  get isFaulty(): boolean {
+    return this.#faultSince !== undefined;
+  }
+
   poll(): void {
     const { lacksLink, lacksRouter, lacksIpv6, onChange } = this.#options;
-    const before = this.outage;
+    const [before, wasFaulty] = [this.outage, this.isFaulty];
     const now = this.#options.now();
     const fault = lacksLink() ? 'no-link' : lacksRouter() ? 'no-router' : undefined;
     this.#faultSince = fault && (this.#faultSince ?? now);
@@ -54,6 +61,7 @@ export class OutageWatch {
     this.#outage = hasLasted || this.#outage !== undefined ? fault : undefined;
     this.#lacksIpv6 = lacksIpv6();
     if (this.outage !== before) onChange();
+    else if (this.isFaulty !== wasFaulty) this.#options.onFault?.();
   }
 
   close(): void {

@@ -34,6 +34,7 @@ export function explainSpread(
     obstacleOf: (name: MemberName) => whyNotSpreadHost(state, address.place, name, address.yieldingNodes),
     refusal: spreading.problems()[0],
     nodes: spreading.nodesWithoutLbd,
+    labels: state.eligibility.rules.labels,
     measured: spreading.measured(ip),
   };
   return { sharing: spreadStatus(facts), ...(client && { client: clientStatuses(facts, client, seed) }) };

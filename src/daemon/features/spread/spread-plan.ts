@@ -60,6 +60,8 @@ export type SpreadAddress = {
   readonly able: ReadonlySet<MemberName>;
   /** The hosts that get new connections; empty: the owner serves all of them. */
   readonly spreadHosts: ReadonlySet<MemberName>;
+  /** Hosts that get none only because of the preferences for labels. */
+  readonly outranked?: ReadonlySet<MemberName>;
   /** Why a host in the subnet gets none, though it may own the address. */
   readonly obstacles: ReadonlyMap<MemberName, SpreadObstacle>;
   /** All hosts in the subnet, this one among them. */
@@ -104,6 +106,25 @@ export function withPlainNodes(
   return spreadHosts.union(new Set(chosen.map(({ name }) => name)));
 }
 
+/**
+ * The hosts with the best preference rank. Ranks before `ownerRank` come last: a preferred host gets connections again when it gets
+ * the VIP back, so a flapping one does not move shares either.
+ */
+export function mostPreferred(
+  hosts: ReadonlySet<MemberName>,
+  rankOf: (host: MemberName) => number,
+  ownerRank: number,
+): ReadonlySet<MemberName> {
+  const byRank = Map.groupBy(hosts, rankOf);
+  const ranks = [...byRank.keys()].sort((left, right) => left - right);
+  return new Set(byRank.get(ranks.find((rank) => rank >= ownerRank) ?? ranks[0] ?? 0));
+}
+
+/** Whether endpoints or labels give the VIP other hosts than the rest of its subnet. */
+function hasOwnHosts({ nodes, choice }: SpreadAddress['place']): boolean {
+  return (nodes ?? choice) !== undefined;
+}
+
 /** The hosts that get new connections, with those without lbd. A host on which lbd has ended may be in both lists. */
 export function bucketHostsOf({
   hosts,
@@ -128,7 +149,7 @@ const SETS_MAX = 64;
  * fairly. Within a tenant the lowest VIPs keep their hosts, so all hosts find the same.
  */
 export function limitSets(all: readonly SpreadAddress[], limit = SETS_MAX): readonly SpreadAddress[] {
-  const local = all.filter(({ place, spreadHosts }) => place.nodes !== undefined && spreadHosts.size > 1);
+  const local = all.filter(({ place, spreadHosts }) => hasOwnHosts(place) && spreadHosts.size > 1);
   const byOwner = Map.groupBy(local, ({ owner, ip }) => `${owner} ${familyOf(ip)}`).values();
   const limited = new Set(byOwner.flatMap((own) => beyondSets(own, limit, ({ spreadHosts }) => spreadHosts)));
   if (limited.size === 0) return all;
@@ -150,7 +171,7 @@ export function limitRules(all: readonly SpreadAddress[], self: MemberName): rea
   const prepared = all.filter((address) => {
     const { isHere, place, owner, spreadHosts } = address;
     const isCounted = owner === self && spreadHosts.size > 0;
-    return isHere && place.nodes !== undefined && !isCounted && targetsOf(address).size > 1;
+    return isHere && hasOwnHosts(place) && !isCounted && targetsOf(address).size > 1;
   });
   const toOneHost = beyondSets(prepared, SETS_MAX, targetsOf);
   if (searchAll.size + toOneHost.size === 0) return all;

@@ -1,6 +1,8 @@
 import type { Config } from '../../../config/types.ts';
+import { excludingSelector } from '../../../election/ownership/node-choice.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import type { LabelsByName } from '../../../lib/label-selector.ts';
 import { ALONE, type Client } from '../../tell/explain.ts';
 import type { ClientStatus, MeasuredStatus, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';
 import { problem, problemList } from '../../words/problem.ts';
@@ -25,6 +27,7 @@ export type SpreadFacts = {
   /** Why the kernel of this host does not share connections out; undefined when it does. */
   readonly refusal: string | undefined;
   readonly nodes: readonly NodeWithoutLbd[];
+  readonly labels?: LabelsByName | undefined;
   /** Only the owner knows it. */
   readonly measured?: Measured | undefined;
 };
@@ -52,6 +55,7 @@ export function spreadStatus(facts: SpreadFacts): SpreadStatus {
         const isAlone = buckets === undefined && name === owner && address.obstacles.get(name) !== 'no-node';
         const share = isAlone ? 1 : (planned.get(name) ?? 0);
         if (share > 0) return { name, share };
+        if (address.outranked?.has(name)) return { name, share, reason: OUTRANKED };
         const refusal = address.obstacles.get(name);
         const node = address.nodes.find((each) => each.name === name);
         const ofNode = node?.isThere === false ? SILENT : node?.isLast === true ? LAST : unused.get(name);
@@ -87,7 +91,8 @@ function measuredStatus({ byHost, forMs }: Measured, planned: ReadonlyMap<string
 }
 
 /** `limitSets()`. */
-const MANY_SETS = 'the addresses with externalTrafficPolicy Local have too many different sets of hosts';
+const MANY_SETS =
+  'the addresses with externalTrafficPolicy Local or node selectors have too many different sets of hosts';
 const UNCLEAR =
   'lbd here has started while the API server is away, and never knew which hosts have endpoints; an owner in this state serves all connections';
 const EXCLUDED = 'it is excluded from load balancing';
@@ -97,6 +102,7 @@ const SILENT = 'it does not answer the owner';
 const LAST = 'others can serve the address, and come first';
 const NO_NODES =
   'the owner is no node, and there is none in its subnet to which it could pass connections on';
+const OUTRANKED = 'hosts with another preference rank serve all connections';
 const NOT_YET = 'it gets its share in a moment';
 
 /** The other nodes without lbd, and why an owner that is no node passes nothing on to them. */
@@ -108,7 +114,9 @@ function unusedNodes(facts: SpreadFacts): ReadonlyMap<MemberName, string> {
   return new Map(
     others.map(({ name, isExcluded }) => {
       const hasEndpoint = address.place.nodes?.has(name) !== false;
-      return [name as MemberName, isExcluded ? EXCLUDED : hasEndpoint ? FAR : NO_ENDPOINT];
+      const selector = excludingSelector(address.place.choice, facts.labels?.get(name));
+      const reason = selector ? `it does not match ${selector.name}` : hasEndpoint ? FAR : NO_ENDPOINT;
+      return [name as MemberName, isExcluded ? EXCLUDED : reason];
     }),
   );
 }

@@ -323,6 +323,7 @@ function started(
       endpointSlices: () => new Map(),
       nodes: () => new Map(),
       namespaceLabels: () => undefined,
+      nodeLabels: () => undefined,
       nodesSteadySince: () => undefined,
       isConfigured: true,
       synced: () => true,

@@ -56,6 +56,7 @@ import type {
   ServiceKey,
 } from '../../../../src/kube/types.ts';
 import type { Ip, Prefix } from '../../../../src/lib/ip.ts';
+import type { Labels } from '../../../../src/lib/label-selector.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { resultOf } from '../../../../src/lib/steps.ts';
@@ -84,6 +85,8 @@ export type Situation = {
   readonly excluded?: readonly string[];
   /** Hosts whose Node has the label that kubeadm gives to control plane nodes. */
   readonly labelled?: readonly string[];
+  /** The labels of each Node. Default: lbd does not know them. */
+  readonly labels?: Readonly<Record<string, Labels>>;
   readonly notReady?: readonly string[];
   readonly drained?: readonly string[];
   /** Hosts that are silent, and why. */
@@ -232,6 +235,7 @@ class ToldHost {
     const slices = slicesOf(situation);
     const { drained = [], ofHosts = {} } = situation;
     const nodes = new Map(HOSTS.map((name) => [name as string as NodeName, nodeOf(name, situation)]));
+    const labels = situation.labels && new Map(Object.entries(situation.labels));
     const isDraining = drained.includes('h1');
     const former = new FormerAddresses();
     const { router } = situation;
@@ -243,6 +247,7 @@ class ToldHost {
       endpointSlices: () => slices,
       nodes: () => nodes,
       namespaceLabels: () => undefined,
+      nodeLabels: () => labels,
       nodesSteadySince: () => after(now, -60_000),
       synced: () => situation.isUnanswered !== true,
       isServedWithoutNodes: () => false,
@@ -288,7 +293,7 @@ class ToldHost {
         isTakenByOther: () => false,
         isStillServed: (ip) => situation.isStillServed === true && places.of(ip) === undefined,
       },
-      outages: { outage: situation.outages?.['h1'] },
+      outages: { outage: situation.outages?.['h1'], isFaulty: false },
       virtual,
       places: {
         isVirtual: (ip) => places.of(ip) !== undefined,

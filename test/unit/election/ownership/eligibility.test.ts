@@ -15,7 +15,10 @@ function sharersOf(
   const eligibility = new Eligibility();
   for (const index of [0, 1, 2])
     eligibility.memberChanged(nameOf(index), metaOf(index, changes[index]), true);
-  eligibility.nodesChanged(new Set(excluded), new Map(yielding.map((node) => [node, 'does not work'])));
+  eligibility.nodesChanged({
+    excludedNodes: new Set(excluded),
+    yieldingNodes: new Map(yielding.map((node) => [node, 'does not work'])),
+  });
   return [...eligibility.spreadHosts(eligibility.addPlace({ ip: IP, nodes: undefined, ...wanted }))].sort();
 }
 

@@ -165,12 +165,18 @@ test('drained members, excluded nodes and nodes without an endpoint are not cand
   assert.deepEqual(candidates(), ['b', 'c', 'd']);
   eligibility.memberChanged('b' as MemberName, metaOf(1, { drained: true }), true);
   assert.deepEqual(candidates(), ['c', 'd']);
-  assert.equal(eligibility.nodesChanged(new Set(['node-3']), new Map()), true);
+  assert.equal(
+    eligibility.nodesChanged({ excludedNodes: new Set(['node-3']), yieldingNodes: new Map() }),
+    true,
+  );
   assert.deepEqual(candidates(), ['c']);
   assert.equal(eligibility.heir(place), 'c');
   // Nothing relevant changed.
   assert.equal(eligibility.memberChanged('c' as MemberName, metaOf(2, { version: '2.0.0' }), true), false);
-  assert.equal(eligibility.nodesChanged(new Set(['node-3', 'node-9']), new Map()), false);
+  assert.equal(
+    eligibility.nodesChanged({ excludedNodes: new Set(['node-3', 'node-9']), yieldingNodes: new Map() }),
+    false,
+  );
 });
 
 test('a host that is no node may own an address whose endpoints are on other nodes, if hosts share its connections', () => {

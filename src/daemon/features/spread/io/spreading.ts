@@ -2,6 +2,7 @@ import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promi
 import type { Config } from '../../../../config/types.ts';
 import type { Election } from '../../../../election/election.ts';
 import type { AddressPlacement } from '../../../../election/ownership/eligibility.ts';
+import { excludingSelector, preferenceRank } from '../../../../election/ownership/node-choice.ts';
 import { segmentKey } from '../../../../election/segment-key.ts';
 import type { AddressState, EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
@@ -34,6 +35,7 @@ import { nodePortsOf } from '../node-ports.ts';
 import {
   limitRules,
   limitSets,
+  mostPreferred,
   type PlainNode,
   type SpreadAddress,
   SpreadPlanner,
@@ -555,13 +557,19 @@ export class Spreading implements Part {
         : [];
     const first = eligibility.spreadHosts(place, (host) => serves(host) && !yields(host), restarting);
     const able = first.size > 0 ? first : eligibility.spreadHosts(place, serves, restarting);
-    const nodes =
-      obstacles.get(owner) === 'no-node' ? this.#nodesFor(place, selection.subnet, owner, hosts) : [];
+    const labelsOf = (host: MemberName) =>
+      eligibility.rules.labels?.get(members.get(host)?.meta.node ?? host);
+    const plain = serves(owner) ? [] : this.#nodesFor(place, selection.subnet, owner, hosts);
+    const nodes = plain.filter(({ name }) => excludingSelector(place.choice, labelsOf(name)) === undefined);
     // An address with the policy Local has sharers of its own.
     const subnet = segmentKey(selection.subnet);
     const scope = place.nodes === undefined ? subnet : ip;
     const searched = this.#former.searched(scope, hosts, able, this.#options.now());
-    const spreadHosts = withPlainNodes(spreadHostsOf(able, obstacles, owner, !isUnclear), nodes);
+    const allowed = withPlainNodes(spreadHostsOf(able, obstacles, owner, !isUnclear), nodes);
+    const rankOf = (host: MemberName) => preferenceRank(place.choice, labelsOf(host));
+    const spreadHosts = place.choice
+      ? mostPreferred(allowed, rankOf, serves(owner) ? rankOf(owner) : 0)
+      : allowed;
     const { ifIndex, name } = selection.nic;
     return {
       ip,
@@ -576,6 +584,7 @@ export class Spreading implements Part {
       isHere: this.#until.has(ip),
       able,
       spreadHosts,
+      ...(spreadHosts.size < allowed.size && { outranked: allowed.difference(spreadHosts) }),
       obstacles,
       hosts,
       searched,

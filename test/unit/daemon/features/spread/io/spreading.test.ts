@@ -151,6 +151,7 @@ async function workOfHeir(
     settling: { isSettled: true },
     items: new Map([[IP, { place: {} }]]),
     eligibility: {
+      rules: {},
       spreadHosts: ({ nodes }: Pick<AddressPlacement, 'nodes'>, serves: (name: MemberName) => boolean) =>
         new Set([...(nodes ?? [])].filter((name) => serves(name as MemberName))),
     },

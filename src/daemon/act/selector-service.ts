@@ -1,0 +1,50 @@
+import type { Config } from '../../config/types.ts';
+import type { KubeCluster } from '../../kube/io/cluster.ts';
+import { DeadlineTimer } from '../../sys/deadline-timer.ts';
+import type { AddressPlan } from '../decide/address-plan.ts';
+import { oldestFirst } from '../decide/wanted.ts';
+import { RoutedDepartures } from '../facts/routed-departures.ts';
+import { overruledServices, unmatchedSelectors } from '../tell/selector-problems.ts';
+import type { Problem } from '../types.ts';
+import { problem, problemList } from '../words/problem.ts';
+import type { Part } from './part.ts';
+
+export type SelectorServiceOptions = {
+  readonly config: () => Config;
+  readonly cluster: Pick<KubeCluster, 'nodeLabels' | 'services'>;
+  /** A wait of `departures` is over. */
+  readonly onChange: () => void;
+};
+
+/** Runs the timer of `RoutedDepartures`, and reports label selectors that have no effect or match no node. */
+export class SelectorService implements Part {
+  readonly departures = new RoutedDepartures();
+  readonly #options: SelectorServiceOptions;
+  readonly #timer: DeadlineTimer;
+  #plan: AddressPlan | undefined;
+
+  constructor(options: SelectorServiceOptions) {
+    this.#options = options;
+    this.#timer = new DeadlineTimer(options.onChange);
+  }
+
+  plan(plan: AddressPlan): void {
+    this.#plan = plan;
+    this.#timer.set(this.departures.finish());
+  }
+
+  codedProblems(): readonly Problem[] {
+    const { config, cluster } = this.#options;
+    const shared = this.#plan?.addresses.filter(({ services }) => services.length > 1) ?? [];
+    const overruled = shared.flatMap(({ ip, services }) =>
+      overruledServices(ip, oldestFirst(services, cluster.services())),
+    );
+    return [unmatchedSelectors(config(), cluster.nodeLabels()), overruled].flatMap((texts) =>
+      problemList(texts, (text) => problem('node-selector', text)),
+    );
+  }
+
+  close(): void {
+    this.#timer.close();
+  }
+}

@@ -1,0 +1,49 @@
+import { Failback } from '../../election/ownership/failback.ts';
+import type { Ip } from '../../lib/ip.ts';
+import { earliest, type Instant, NEVER } from '../../lib/time.ts';
+
+/** Delays the withdrawal of routed VIPs that labels move to other hosts, so that routers have the new path first. Pure. */
+
+export type Departure = {
+  /** Undefined: labels do not keep the VIP off this host. */
+  readonly obstacle: 'not-selected' | 'not-preferred' | undefined;
+  readonly isHeld: boolean;
+  /** Another host should serve the VIP and has not confirmed that it does. */
+  readonly isAwaited: boolean;
+  /** This host has the best possible preference rank. */
+  readonly isFirstChoice: boolean;
+};
+
+export class RoutedDepartures {
+  readonly #failback = new Failback();
+  /** Whether this host has left each VIP to a preferred host. Bounded by the VIPs of the last plan. */
+  #hasLeft = new Map<Ip, boolean>();
+  #hadLeft: ReadonlyMap<Ip, boolean> = new Map();
+  #deadline: Instant = NEVER;
+
+  /** Whether this host still serves the VIP in spite of the obstacle. Call it for each VIP with selectors in a plan, then `finish()`. */
+  keeps(ip: Ip, { obstacle, isHeld, isAwaited, isFirstChoice }: Departure, now: Instant): boolean {
+    const hadLeft = this.#hasLeft.get(ip) ?? this.#hadLeft.get(ip) ?? false;
+    this.#hasLeft.set(ip, obstacle === 'not-preferred' && !isHeld);
+    if (hadLeft && obstacle === undefined && !isFirstChoice) this.#failback.failed(ip, now);
+    if (obstacle === undefined || !isHeld || isAwaited) {
+      this.#failback.reset(ip);
+      return obstacle !== undefined && isHeld;
+    }
+    const at =
+      obstacle === 'not-selected'
+        ? this.#failback.withdrawAt(ip, now)
+        : this.#failback.returnAt(ip, 'any', now);
+    if (now < at) this.#deadline = earliest(this.#deadline, at);
+    else this.#hasLeft.set(ip, obstacle === 'not-preferred');
+    return now < at;
+  }
+
+  /** Forgets the VIPs that the plan did not have. Returns when to plan again. */
+  finish(): Instant {
+    for (const ip of this.#hadLeft.keys()) if (!this.#hasLeft.has(ip)) this.#failback.forget(ip);
+    const deadline = this.#deadline;
+    [this.#hadLeft, this.#hasLeft, this.#deadline] = [this.#hasLeft, new Map(), NEVER];
+    return deadline;
+  }
+}

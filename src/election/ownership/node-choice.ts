@@ -1,0 +1,34 @@
+import { type Labels, type LabelsByName, selects } from '../../lib/label-selector.ts';
+import type { NodeChoice, NodeSelector } from '../types.ts';
+
+/** Applies the label selectors of a VIP to a host. `labels` is undefined for a host without a Node, which matches no selector. */
+
+export function matches({ anyOf }: NodeSelector, labels: Labels | undefined): boolean {
+  return labels !== undefined && anyOf.some((selector) => selects(selector, labels));
+}
+
+/** The first required selector that the labels do not match; undefined when the host is allowed. */
+export function excludingSelector(
+  choice: NodeChoice | undefined,
+  labels: Labels | undefined,
+): NodeSelector | undefined {
+  return choice?.required.find((selector) => !matches(selector, labels));
+}
+
+/** The index of the first preference that the labels match, so 0 is best. Without a match, the number of preferences. */
+export function preferenceRank(choice: NodeChoice | undefined, labels: Labels | undefined): number {
+  if (choice === undefined) return 0;
+  const index = choice.preferred.findIndex((selector) => matches(selector, labels));
+  return index < 0 ? choice.preferred.length : index;
+}
+
+/** Whether the required selectors allow one of these nodes. Undefined `nodes`: all nodes. */
+export function allowsSome(
+  choice: NodeChoice | undefined,
+  labels: LabelsByName | undefined,
+  nodes?: ReadonlySet<string>,
+): boolean {
+  if (choice === undefined || choice.required.length === 0) return true;
+  const isAllowed = (node: string) => excludingSelector(choice, labels?.get(node)) === undefined;
+  return (nodes ?? labels)?.keys().some(isAllowed) === true;
+}
