@@ -2,7 +2,7 @@ import { includes } from '../../config/pool-rules.ts';
 import type { Config, KubernetesConfig } from '../../config/types.ts';
 import { hostPoolOf } from '../../daemon/decide/host-pool.ts';
 import { missingNodeText } from '../../daemon/facts/hosts/own-node.ts';
-import { unmatchedSelectors } from '../../daemon/tell/selector-problems.ts';
+import { matchedSelectors, unmatchedSelectors } from '../../daemon/tell/selector-problems.ts';
 import type { TokenStatus } from '../../kube/account-token.ts';
 import { loopbackHint } from '../../kube/api-failure.ts';
 import type { AccessReport, ApiReport, KubeconfigReport } from '../../kube/io/credentials/access-check.ts';
@@ -157,7 +157,8 @@ export function describeNodes(config: Config, { api }: AccessReport): Section {
   }
   const labels = new Map(api.nodes.map(({ name, labels = {} }) => [name, labels]));
   const unmatched = unmatchedSelectors(config, labels).map((text) => warning(capitalised(`${text}.`)));
-  return { title, remarks: [...shown, ...unmatched] };
+  const matched = matchedSelectors(config, labels).map((text) => note(`${text}.`));
+  return { title, remarks: [...shown, ...matched, ...unmatched] };
 }
 
 function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly Remark[] {

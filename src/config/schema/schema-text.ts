@@ -68,7 +68,7 @@ export function selector(most = MAX_SELECTORS) {
       z.minLength(1, 'expected at least one selector'),
       z.maxLength(most, `expected at most ${most} selectors`),
     );
-  return z.union([one, several], 'expected a selector or a list of them');
+  return z.union([one, several], `expected a selector or a list of at most ${most}`);
 }
 
 function selectorProblem(value: string): string | undefined {

@@ -33,6 +33,7 @@ import { type StaticAddresses, staticAddresses, withStatic } from '../decide/sta
 import { isWaitedFor } from '../decide/waited-for.ts';
 import { type UnservedService, type WantedInput, wantedAddresses } from '../decide/wanted.ts';
 import type { AddressPlaces } from '../facts/address-places.ts';
+import type { Departures } from '../facts/departures.ts';
 import type { EndpointFacts, EndpointsOf } from '../facts/endpoint-counts.ts';
 import { otherMembers, otherNodes, unheardNodes } from '../facts/host-facts.ts';
 import type { FormerAddressFile } from '../facts/hosts/former-address-file.ts';
@@ -43,7 +44,6 @@ import { machineAt, outsideAggregates } from '../facts/needs/needed-addresses.ts
 import { NeedsInPools } from '../facts/needs/needs-in-pools.ts';
 import type { NeedsService } from '../facts/needs/needs-service.ts';
 import type { PodMoves } from '../facts/pod-moves.ts';
-import type { RoutedDepartures } from '../facts/routed-departures.ts';
 import { conditionsOfWrite, type OriginOf, WantedConditions } from '../tell/conditions.ts';
 import { answeringHosts, homelessAddresses, livingMembers } from '../tell/election-status.ts';
 import { homelessIn, whereIs } from '../tell/where.ts';
@@ -126,7 +126,7 @@ export type ReconcilerOptions = {
   readonly health: Pick<HealthCheckService, 'checked'> | undefined;
   readonly podMoves?: Pick<PodMoves, 'usable'>;
   readonly outages?: Pick<OutageWatch, 'outage' | 'isFaulty'>;
-  readonly departures?: Pick<RoutedDepartures, 'keeps'>;
+  readonly departures?: Pick<Departures, 'keeps'>;
   readonly checks?: Pick<CheckService, 'advertised' | 'untaken'>;
   /** Its owner makes it call `plan()`. */
   readonly schedule: Pick<

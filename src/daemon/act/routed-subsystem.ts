@@ -77,6 +77,7 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
   const outages = new OutageWatch({
     lacksLink: () => virtual.lacksLink,
     lacksRouter: () => bgp.lacksRouter,
+    lacksPeer: () => currentConfig().bgp !== undefined && bgp.peers().length === 0,
     lacksIpv6: () =>
       currentConfig().pools.some(({ ranges }) => ranges.some(({ first }) => familyOf(first) === 'v6')) &&
       isIpv6Disabled(virtual.linkName),

@@ -3,7 +3,7 @@ import type { KubeCluster } from '../../kube/io/cluster.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import type { AddressPlan } from '../decide/address-plan.ts';
 import { oldestFirst } from '../decide/wanted.ts';
-import { RoutedDepartures } from '../facts/routed-departures.ts';
+import { Departures } from '../facts/departures.ts';
 import { overruledServices, unmatchedSelectors } from '../tell/selector-problems.ts';
 import type { Problem } from '../types.ts';
 import { problem, problemList } from '../words/problem.ts';
@@ -16,9 +16,9 @@ export type SelectorServiceOptions = {
   readonly onChange: () => void;
 };
 
-/** Runs the timer of `RoutedDepartures`, and reports label selectors that have no effect or match no node. */
+/** Runs the timer of `Departures`, and reports label selectors that have no effect or match no node. */
 export class SelectorService implements Part {
-  readonly departures = new RoutedDepartures();
+  readonly departures = new Departures();
   readonly #options: SelectorServiceOptions;
   readonly #timer: DeadlineTimer;
   #plan: AddressPlan | undefined;

@@ -1,4 +1,9 @@
-import { contenderOf, lastingObstacle } from '../../election/ownership/obstacle.ts';
+import {
+  type AddressFacts,
+  contenderOf,
+  lastingObstacle,
+  type Obstacle,
+} from '../../election/ownership/obstacle.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import { unservedStatus } from '../words/unserved-status.ts';
 import { targetOf, type VirtualFacts, whyNotHere } from './virtual.ts';
@@ -9,17 +14,24 @@ import { targetOf, type VirtualFacts, whyNotHere } from './virtual.ts';
  */
 export function splitLone(
   desired: readonly DesiredAddress[],
-  facts: Pick<VirtualFacts, 'hosts' | 'wanted' | 'unready' | 'isHeld'>,
+  facts: Pick<VirtualFacts, 'hosts' | 'wanted' | 'unready' | 'isHeld' | 'keeps'>,
 ): { readonly local: readonly DesiredAddress[]; readonly unserved: readonly AddressStatus[] } {
   const { self, rules } = facts.hosts.facts;
   const here = { ...contenderOf(self, rules), isExcluded: false };
+  const keeps = (target: AddressFacts, obstacle: Obstacle | undefined): boolean =>
+    target.choice !== undefined &&
+    facts.keeps?.(target.ip, {
+      obstacle: obstacle === 'not-selected' ? obstacle : undefined,
+      isHeld: facts.isHeld?.(target.ip) === true && facts.hosts.isAbleHere(target),
+      isAwaited: rules.labels === undefined,
+      isFirstChoice: true,
+    }) === true;
   const local: DesiredAddress[] = [];
   const unserved: AddressStatus[] = [];
   for (const address of desired) {
     const target = targetOf(address.ip, facts.wanted);
     const obstacle = lastingObstacle(target, here);
-    const isUnknown = obstacle === 'not-selected' && rules.labels === undefined;
-    if (obstacle === undefined || (isUnknown && facts.isHeld?.(address.ip) === true)) local.push(address);
+    if (keeps(target, obstacle) || obstacle === undefined) local.push(address);
     else unserved.push(unservedStatus(address, whyNotHere(obstacle, target, facts)));
   }
   return { local, unserved };

@@ -5,8 +5,9 @@ import type { Service } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
 import { choosesNodes, nodeChoice, nodeSelector } from '../decide/node-choices.ts';
+import { someOf } from '../words/endpoint-words.ts';
 
-/** Warnings about label selectors for nodes, for `lbctl status` and `lbd check`. Pure. */
+/** Texts about label selectors for nodes, for `lbctl status` and `lbd check`. Pure. */
 
 type Use = { readonly selector: NodeSelector; readonly effect: string };
 
@@ -21,6 +22,17 @@ export function unmatchedSelectors(
   return usesOf(config)
     .filter(isUnmatched)
     .map(({ selector, effect }) => `${start} matches ${selector.name}: ${effect}`);
+}
+
+/** One text for each selector of the configuration that matches nodes, with their names. */
+export function matchedSelectors(
+  config: Pick<Config, 'pools' | 'bgp'>,
+  labels: LabelsByName,
+): readonly string[] {
+  return usesOf(config).flatMap(({ selector }) => {
+    const nodes = new Set(labels.keys().filter((node) => matches(selector, labels.get(node))));
+    return nodes.size === 0 ? [] : `${selector.name} matches ${someOf(nodes)}`;
+  });
 }
 
 function usesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly Use[] {

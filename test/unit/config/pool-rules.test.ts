@@ -81,7 +81,7 @@ const PROBLEMS: readonly (readonly [string, string])[] = [
   ['service_selector = []', 'service_selector: expected at least one selector, got an empty array'],
   [
     'service_selector = 7',
-    'service_selector: expected a selector or a list of them, got 7; did you mean "7"?',
+    'service_selector: expected a selector or a list of at most 1000, got 7; did you mean "7"?',
   ],
   ['confine = true', 'confine: expected namespaces or namespace_selector in the same pool, got neither'],
   ['max_per_namespace = 0', 'max_per_namespace: expected a whole number from 1 to 1000000, got 0'],

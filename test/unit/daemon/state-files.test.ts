@@ -30,6 +30,7 @@ import type { IfIndex, KernelAddress } from '../../../src/iface/types.ts';
 import { NO_CLUSTER } from '../../../src/kube/cluster-identity.ts';
 import { configMapWriter, savedConfigMap } from '../../../src/kube/io/config-map-file.ts';
 import { readRenewedToken } from '../../../src/kube/io/credentials/token-renewal.ts';
+import { NodeLabels } from '../../../src/kube/io/node-labels.ts';
 import { serviceCacheFile } from '../../../src/kube/io/service-cache-file.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
@@ -84,6 +85,15 @@ const FILES: readonly Kept[] = [
       return file.close();
     },
     read: (directory) => nodes(directory).load(),
+  },
+  {
+    name: 'node-labels.json',
+    write: (directory) => {
+      const labels = new NodeLabels({ directory, cluster, logger });
+      labels.update([]);
+      return labels.close();
+    },
+    read: (directory) => new NodeLabels({ directory, cluster, logger }).labels,
   },
   {
     name: 'endpoints.json',

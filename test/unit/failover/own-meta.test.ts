@@ -77,3 +77,13 @@ test('memberMeta() tells an outage if there is room, and displaces nothing', () 
   }
   assert.deepEqual([...told], ['no-router', undefined]);
 });
+
+test('memberMeta() sends the tags of served VIPs whole or not at all', () => {
+  const serving = [1, 2, 3];
+  const sent = (count: number) => {
+    const unready = Array.from({ length: count }, (_, index) => `10.1.0.${index}` as Ip);
+    const { hashes } = unreadyOf(memberMeta({ ...OWN, serving }, 30_000, unready));
+    return serving.filter((tag) => hashes?.has(tag));
+  };
+  assert.deepEqual([0, MAX_UNREADY - 4, MAX_UNREADY - 3].map(sent), [serving, serving, []]);
+});

@@ -11,6 +11,8 @@ export type OutageWatchOptions = {
   readonly lacksLink: () => boolean;
   /** Whether `[bgp]` names routers for this host, and none of them is connected. */
   readonly lacksRouter: () => boolean;
+  /** Whether there is a table `[bgp]`, and it has no peer for this host. That is no outage: another program may advertise. */
+  readonly lacksPeer?: () => boolean;
   /** Whether a pool has IPv6 addresses, and the kernel would refuse them on that link. */
   readonly lacksIpv6: () => boolean;
   readonly now: () => Instant;
@@ -26,6 +28,7 @@ export class OutageWatch {
   #faultSince: Instant | undefined;
   #outage: Outage | undefined;
   #lacksIpv6 = false;
+  #isFaulty = false;
 
   constructor(options: OutageWatchOptions) {
     this.#options = options;
@@ -46,9 +49,9 @@ export class OutageWatch {
     return this.#outage ?? (this.#lacksIpv6 ? 'no-ipv6' : undefined);
   }
 
-  /** Whether there is a fault now, however short. Then other hosts do not leave VIPs to this one because of labels. */
+  /** Whether there is a fault now, however short, or no peer. Then other hosts do not leave VIPs to this one because of labels. */
   get isFaulty(): boolean {
-    return this.#faultSince !== undefined;
+    return this.#isFaulty;
   }
 
   poll(): void {
@@ -57,6 +60,7 @@ export class OutageWatch {
     const now = this.#options.now();
     const fault = lacksLink() ? 'no-link' : lacksRouter() ? 'no-router' : undefined;
     this.#faultSince = fault && (this.#faultSince ?? now);
+    this.#isFaulty = fault !== undefined || this.#options.lacksPeer?.() === true;
     const hasLasted = this.#faultSince !== undefined && now >= after(this.#faultSince, OUTAGE_AFTER_MS);
     this.#outage = hasLasted || this.#outage !== undefined ? fault : undefined;
     this.#lacksIpv6 = lacksIpv6();

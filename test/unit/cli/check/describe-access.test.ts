@@ -230,3 +230,20 @@ test('describeNodes() says why a control plane node owns no addresses among host
   assert.deepEqual(remarks('[gossip]\ninsecure = true\nexclude_labelled_nodes = false'), []);
   assert.deepEqual(remarks(''), []);
 });
+
+test('describeNodes() lists the nodes that each selector matches, and warns of one that matches none', () => {
+  const toml = '[[pool]]\naddresses = ["192.0.2.0/28"]\nnode_selector = "dmz"\nprefer_nodes = ["fast"]\n';
+  const parsed = parseConfig(toml, 'f', { hostName: 'n1' });
+  assert.ok(parsed.ok);
+  const nodes = ['n1', 'n2'].flatMap(
+    (name) => nodeItem({ metadata: { name, labels: { fast: '' } } })?.value ?? [],
+  );
+  const { remarks } = describeNodes(parsed.value.config, { kubeconfig: USABLE, api: answers({ nodes }) });
+  assert.deepEqual(
+    remarks.map(({ severity, text }) => `${severity}: ${text}`),
+    [
+      'note: "fast" (prefer_nodes of pool default) matches n1, n2.',
+      'warning: No node matches "dmz" (node_selector of pool default): the VIPs of the pool are withdrawn.',
+    ],
+  );
+});

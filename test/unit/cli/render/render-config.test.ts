@@ -63,6 +63,8 @@ order = "lowest"                               # default
 # max_leases is not set
 # cilium_lb_ipam is not set
 interfaces = []                                # default
+# node_selector is not set
+# prefer_nodes is not set
 
 [[pool]]
 name = "named"                   # /etc/lbd.toml:7
@@ -84,6 +86,8 @@ order = "lowest"                 # default
 # max_leases is not set
 # cilium_lb_ipam is not set
 interfaces = []                  # default
+# node_selector is not set
+# prefer_nodes is not set
 
 [local]
 interfaces = []                 # default

@@ -8,16 +8,22 @@ function setUp(t: TestContext) {
     lacksLink: false,
     lacksRouter: false,
     lacksIpv6: false,
+    lacksPeer: false,
     nowMs: 0,
     changes: 0,
+    faults: 0,
   };
   const watch = new OutageWatch({
     lacksLink: () => host.lacksLink,
     lacksRouter: () => host.lacksRouter,
     lacksIpv6: () => host.lacksIpv6,
+    lacksPeer: () => host.lacksPeer,
     now: () => instant(host.nowMs),
     onChange: () => {
       host.changes += 1;
+    },
+    onFault: () => {
+      host.faults += 1;
     },
   });
   t.after(() => watch.close());
@@ -85,4 +91,18 @@ test('disabled IPv6 is an outage from the start, and one of all families goes be
   Object.assign(host, { lacksIpv6: false, lacksRouter: false });
   assert.equal(outageAfter(0), undefined);
   assert.equal(host.changes, 2);
+});
+
+test('a fault is reported at once, before it counts as an outage', (t) => {
+  const { host, watch, outageAfter } = setUp(t);
+  host.lacksRouter = true;
+  assert.deepEqual([outageAfter(1), watch.isFaulty, host.faults], [undefined, true, 1]);
+  host.lacksRouter = false;
+  assert.deepEqual([outageAfter(1), watch.isFaulty, host.faults, host.changes], [undefined, false, 2, 0]);
+});
+
+test('a host without a BGP peer is faulty, and has no outage', (t) => {
+  const { host, watch, outageAfter } = setUp(t);
+  host.lacksPeer = true;
+  assert.deepEqual([outageAfter(OUTAGE_AFTER_MS), watch.isFaulty], [undefined, true]);
 });

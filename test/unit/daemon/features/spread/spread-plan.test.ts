@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { nodeChoice } from '../../../../../src/daemon/decide/node-choices.ts';
 import {
   bucketHostsOf,
   limitRules,
   limitSets,
+  mostPreferred,
   type PlainNode,
   type SpreadAddress,
   type SpreadObstacle,
@@ -187,4 +189,26 @@ test('a host prepares a limited number of sets for the VIPs of all other owners 
   const all = crowded().map((each, index) => ({ ...each, owner: `n${index}` as MemberName }));
   const sizes = limitRules(limitSets(all), 'h1' as MemberName).map(({ spreadHosts }) => spreadHosts.size);
   assert.deepEqual(sizes, [...Array(63).fill(2), ...Array(37).fill(1), 2]);
+});
+
+test('VIPs with node selectors count against the limit of sets', () => {
+  const choice = nodeChoice({ name: 'dmz', rules: { nodeSelector: ['dmz'] } });
+  const all = [2, 3].map((other) =>
+    address(1, other, {
+      place: { nodes: undefined, choice } as AddressPlacement,
+      spreadHosts: new Set(['h1', `h${other}`] as MemberName[]),
+    }),
+  );
+  assert.deepEqual(
+    limitSets(all, 1).map(({ spreadHosts }) => spreadHosts.size),
+    [2, 0],
+  );
+});
+
+test("mostPreferred() gives shares to hosts of the owner's rank, or else of the next one", () => {
+  const hosts = new Set(['0a', '0b', '1a', '3a', '3b'] as MemberName[]);
+  const sharing = (ownerRank: number) =>
+    [...mostPreferred(hosts, (host) => Number(host[0]), ownerRank)].join();
+  assert.deepEqual([0, 1, 2, 4].map(sharing), ['0a,0b', '1a', '3a,3b', '0a,0b']);
+  assert.equal(mostPreferred(new Set(), () => 0, 0).size, 0);
 });

@@ -2,19 +2,22 @@ import { Failback } from '../../election/ownership/failback.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { earliest, type Instant, NEVER } from '../../lib/time.ts';
 
-/** Delays the withdrawal of routed VIPs that labels move to other hosts, so that routers have the new path first. Pure. */
+/**
+ * Delays the withdrawal of VIPs that labels move to other hosts, so that routers have the new path first. For VIPs without an election:
+ * routed ones, and all of a host without gossip. Pure.
+ */
 
 export type Departure = {
   /** Undefined: labels do not keep the VIP off this host. */
   readonly obstacle: 'not-selected' | 'not-preferred' | undefined;
   readonly isHeld: boolean;
-  /** Another host should serve the VIP and has not confirmed that it does. */
+  /** Another host should serve the VIP and has not confirmed that it does, or the labels are not known yet. */
   readonly isAwaited: boolean;
   /** This host has the best possible preference rank. */
   readonly isFirstChoice: boolean;
 };
 
-export class RoutedDepartures {
+export class Departures {
   readonly #failback = new Failback();
   /** Whether this host has left each VIP to a preferred host. Bounded by the VIPs of the last plan. */
   #hasLeft = new Map<Ip, boolean>();

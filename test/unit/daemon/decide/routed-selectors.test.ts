@@ -1,0 +1,276 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { type AddressPlan, planAddresses } from '../../../../src/daemon/decide/address-plan.ts';
+import type { ChoosingPool } from '../../../../src/daemon/decide/node-choices.ts';
+import { wantedAddresses } from '../../../../src/daemon/decide/wanted.ts';
+import { Departures } from '../../../../src/daemon/facts/departures.ts';
+import { FAILBACK_WAIT_MS, LABEL_WAIT_MS } from '../../../../src/election/ownership/failback.ts';
+import type { HostFacts } from '../../../../src/election/ownership/obstacle.ts';
+import { advertisedServing, MOST_SERVING_TAGS } from '../../../../src/election/wire/serving-tags.ts';
+import { UNHEARD } from '../../../../src/election/wire/unready.ts';
+import { formatPrefix, type Ip } from '../../../../src/lib/ip.ts';
+import type { Labels, LabelsByName } from '../../../../src/lib/label-selector.ts';
+import { resultOf } from '../../../../src/lib/steps.ts';
+import { instant, NEVER } from '../../../../src/lib/time.ts';
+import { prefix } from '../../iface/virtual-kernel.ts';
+import { service } from '../../ipam/fixtures.ts';
+
+/** Three hosts plan one VIP in virtual time. Each has its own copy of the labels, and hears the tags of the others' plans. */
+
+const VIP = '203.0.113.9' as Ip;
+const STEP_MS = 250;
+const DMZ: ChoosingPool = { name: 'dmz', rules: { nodeSelector: ['dmz'] } };
+const FAST: ChoosingPool = { name: 'fast', rules: { preferNodes: ['fast'] } };
+
+type Host = {
+  readonly name: string;
+  readonly departures: Departures;
+  pool: ChoosingPool;
+  labels: LabelsByName | undefined;
+  isUp: boolean;
+  isDrained: boolean;
+  isBooting: boolean;
+  isFaulty: boolean;
+  isHeld: boolean;
+  plan: AddressPlan | undefined;
+  deadline: number;
+};
+
+/** Gives each label to the named hosts. */
+function labelled(label: string, ...names: readonly string[]): LabelsByName {
+  return new Map(
+    ['a', 'b', 'c'].map((name): [string, Labels] => [name, names.includes(name) ? { [label]: '' } : {}]),
+  );
+}
+
+class Cluster {
+  readonly a: Host;
+  readonly b: Host;
+  readonly c: Host;
+  gossips = true;
+  isRouted = true;
+  service = service('web');
+  now = 0;
+
+  constructor(pool: ChoosingPool, labels: LabelsByName | undefined) {
+    const flags = { isUp: true, isDrained: false, isBooting: false, isFaulty: false, isHeld: false };
+    const host = (name: string): Host => {
+      return { name, pool, labels, ...flags, departures: new Departures(), plan: undefined, deadline: NEVER };
+    };
+    [this.a, this.b, this.c] = [host('a'), host('b'), host('c')];
+  }
+
+  get hosts(): readonly Host[] {
+    return [this.a, this.b, this.c];
+  }
+
+  relabel(labels: LabelsByName, hosts = this.hosts): void {
+    for (const host of hosts) host.labels = labels;
+  }
+
+  /** The sets of serving hosts during that time, in their order. `''`: none. */
+  run(ms: number): readonly string[] {
+    const seen: string[] = [];
+    for (const end = this.now + ms; this.now < end; this.now += STEP_MS) {
+      for (const host of this.hosts) this.#plan(host);
+      const serving = this.hosts.flatMap(({ name, isHeld }) => (isHeld ? name : [])).join('');
+      if (seen.at(-1) !== serving) seen.push(serving);
+    }
+    return seen;
+  }
+
+  settle(): string | undefined {
+    return this.run(2 * LABEL_WAIT_MS).at(-1);
+  }
+
+  #plan(host: Host): void {
+    if (!host.isUp) {
+      host.isHeld = false;
+      return;
+    }
+    const services = new Map([[this.service.key, this.service]]);
+    const common = { desired: [{ ip: VIP, services: [this.service.key] }], services, endpointsSynced: true };
+    const wanted = wantedAddresses({
+      ...common,
+      endpointSlices: new Map(),
+      nodes: new Map(),
+      labels: host.labels,
+      poolOf: () => host.pool,
+      fresh: true,
+      excludeLabelled: false,
+      excludeNetworkUnavailable: false,
+      yieldingNodes: new Map(),
+      nodesWithHost: () => undefined,
+    });
+    const place = { route: prefix('203.0.113.0/24'), reason: undefined, reserved: undefined, isPooled: true };
+    const planning = planAddresses({
+      ...common,
+      withheld: [],
+      wanted: resultOf(wanted),
+      host: host.name,
+      node: host.name,
+      isComplete: true,
+      candidates: () => [],
+      isAllocator: false,
+      gossips: this.gossips,
+      others: this.hosts.filter((other) => other !== host).map((other) => this.#heard(other)),
+      isBooting: host.isBooting,
+      isDrained: host.isDrained,
+      isFaulty: host.isFaulty,
+      unsure: { v4: undefined, v6: undefined },
+      placeOf: () => (this.isRouted ? place : undefined),
+      isHeld: () => host.isHeld,
+      keeps: (ip, departure) => host.departures.keeps(ip, departure, instant(this.now)),
+    });
+    host.plan = resultOf(planning);
+    host.deadline = host.departures.finish();
+    const standing = host.plan.addresses[0]?.standing;
+    host.isHeld = standing === 'here' || (standing === 'unknown' && host.isHeld);
+  }
+
+  #heard({ name, isUp, isDrained, isBooting, plan }: Host): HostFacts {
+    const named = { name, node: name };
+    if (!this.gossips)
+      return { ...named, isUsable: true, isDrained: false, isBooting: false, unready: UNHEARD };
+    const list = plan?.serving;
+    return { ...named, isUsable: isUp, isDrained, isBooting, unready: { list, hashes: new Set(list) } };
+  }
+}
+
+function settled(pool: ChoosingPool, labels: LabelsByName, serving: string): Cluster {
+  const cluster = new Cluster(pool, labels);
+  assert.equal(cluster.settle(), serving);
+  return cluster;
+}
+
+test('only selected nodes ever serve a routed VIP', () => {
+  assert.deepEqual(new Cluster(DMZ, labelled('dmz', 'a', 'c')).run(20_000), ['ac']);
+});
+
+test('a label change adds the new path before it withdraws the old one', () => {
+  const cluster = settled(DMZ, labelled('dmz', 'a'), 'a');
+  cluster.relabel(labelled('dmz', 'b'));
+  assert.deepEqual(cluster.run(LABEL_WAIT_MS), ['ab']);
+  assert.ok(cluster.a.deadline >= cluster.now && cluster.a.deadline < cluster.now + 1_000);
+  assert.deepEqual(cluster.run(2_000), ['ab', 'b']);
+  assert.equal(cluster.a.deadline, NEVER);
+});
+
+test('the old node serves for as long as the new one lacks its label, its configuration or a BGP session', () => {
+  const lagging = settled(DMZ, labelled('dmz', 'a'), 'a');
+  lagging.relabel(labelled('dmz', 'b'), [lagging.a, lagging.c]);
+  assert.deepEqual(lagging.run(60_000), ['a']);
+  lagging.relabel(labelled('dmz', 'b'));
+  assert.deepEqual(lagging.run(20_000), ['ab', 'b']);
+
+  const reloading = settled(DMZ, labelled('dmz', 'a'), 'a');
+  const other = { name: 'dmz', rules: { nodeSelector: ['!dmz'] } };
+  reloading.a.pool = other;
+  assert.deepEqual(reloading.run(60_000), ['a']);
+  reloading.b.pool = other;
+  assert.deepEqual(reloading.run(20_000), ['ab', 'b']);
+
+  const faulty = settled(DMZ, labelled('dmz', 'a'), 'a');
+  faulty.b.isFaulty = true;
+  faulty.relabel(labelled('dmz', 'b'));
+  assert.deepEqual(faulty.run(60_000), ['ab']);
+});
+
+test('a VIP is withdrawn when no node matches, but not between two label commands', () => {
+  const cluster = settled(DMZ, labelled('dmz', 'a'), 'a');
+  cluster.relabel(labelled('dmz'));
+  assert.deepEqual(cluster.run(LABEL_WAIT_MS - 1_000), ['a']);
+  cluster.relabel(labelled('dmz', 'b'));
+  assert.deepEqual(cluster.run(20_000), ['ab', 'b']);
+  cluster.relabel(labelled('dmz'));
+  assert.deepEqual(cluster.run(20_000), ['b', '']);
+  const { standing, reason = '' } = cluster.b.plan?.addresses[0] ?? {};
+  assert.equal(standing, 'nowhere');
+  assert.match(reason, /b: its node b does not match "dmz" \(node_selector of pool dmz\)/);
+});
+
+test('a drain does not wait for labels', () => {
+  const cluster = settled(DMZ, labelled('dmz', 'a'), 'a');
+  cluster.relabel(labelled('dmz', 'b'));
+  cluster.a.isDrained = true;
+  assert.deepEqual(cluster.run(1_000), ['b']);
+});
+
+test('a host that does not know the labels keeps what it has, and adds nothing', () => {
+  for (const isRouted of [true, false]) {
+    const cluster = Object.assign(new Cluster(DMZ, undefined), { isRouted, gossips: isRouted });
+    cluster.b.isHeld = true;
+    assert.deepEqual(cluster.run(60_000), ['b']);
+  }
+});
+
+test('a host without gossip gives up a layer 2 VIP when it loses the label', () => {
+  const cluster = Object.assign(new Cluster(DMZ, labelled('dmz', 'a')), { isRouted: false, gossips: false });
+  assert.equal(cluster.settle(), 'a');
+  cluster.relabel(labelled('dmz'));
+  assert.deepEqual(cluster.run(20_000), ['a', '']);
+});
+
+test('other nodes serve only while the preferred one is dead, drained, booting or without a BGP session', () => {
+  for (const [fault, during] of [
+    [{ isUp: false }, 'bc'],
+    [{ isDrained: true }, 'bc'],
+    [{ isBooting: true }, 'bc'],
+    [{ isFaulty: true }, 'abc'],
+  ] as const) {
+    const cluster = settled(FAST, labelled('fast', 'a'), 'a');
+    Object.assign(cluster.a, fault);
+    assert.deepEqual(cluster.run(60_000), [during]);
+    Object.assign(cluster.a, { isUp: true, isDrained: false, isBooting: false, isFaulty: false });
+    assert.deepEqual(cluster.run(FAILBACK_WAIT_MS), ['abc']);
+    assert.deepEqual(cluster.run(2_000).at(-1), 'a');
+  }
+});
+
+test('the other nodes keep advertising beside a preferred one that flaps', () => {
+  const cluster = settled(FAST, labelled('fast', 'a'), 'a');
+  const alone = Array.from({ length: 10 }, () => {
+    cluster.a.isUp = false;
+    cluster.run(2_000);
+    cluster.a.isUp = true;
+    return cluster.run(20_000).includes('a');
+  });
+  assert.deepEqual(alone, [true, ...Array.from({ length: 9 }, () => false)]);
+});
+
+test('hosts that each prefer the other do not both withdraw', () => {
+  const cluster = settled(FAST, labelled('fast', 'a'), 'a');
+  cluster.relabel(labelled('fast', 'b'), [cluster.a]);
+  assert.ok(cluster.run(120_000).every((serving) => serving.includes('a')));
+});
+
+test('without gossip, preference does not apply to routed VIPs, and selectors do', () => {
+  const preferring = Object.assign(new Cluster(FAST, labelled('fast', 'a')), { gossips: false });
+  assert.deepEqual(preferring.run(60_000), ['abc']);
+  const selecting = Object.assign(new Cluster(DMZ, labelled('dmz', 'a')), { gossips: false });
+  selecting.settle();
+  selecting.relabel(labelled('dmz', 'b'));
+  assert.deepEqual(selecting.run(20_000), ['ab', 'b']);
+});
+
+test('a host that sends no tags, as an older lbd, is taken to serve', () => {
+  const cluster = settled(DMZ, labelled('dmz', 'a'), 'a');
+  cluster.b.pool = { name: 'dmz' };
+  cluster.relabel(labelled('dmz', 'b'));
+  assert.deepEqual(cluster.run(20_000), ['ab', 'b']);
+  assert.equal(cluster.b.plan?.serving, undefined);
+  const tags = (count: number) => advertisedServing(new Set(Array.from({ length: count }).keys()));
+  assert.deepEqual(
+    [tags(MOST_SERVING_TAGS).length, tags(MOST_SERVING_TAGS + 1)],
+    [MOST_SERVING_TAGS + 1, []],
+  );
+});
+
+test('a Service that chooses nodes gets a host route under the aggregate of its pool', () => {
+  const cluster = settled(DMZ, labelled('dmz', 'a'), 'a');
+  const route = () => cluster.a.plan?.addresses.map((address) => formatPrefix(address.route));
+  assert.deepEqual(route(), ['203.0.113.0/24']);
+  cluster.service = service('web', { annotations: { 'lbd.io/node-selector': 'dmz' } });
+  cluster.settle();
+  assert.deepEqual(route(), ['203.0.113.9/32']);
+});
