@@ -1,0 +1,30 @@
+import type { MemberView } from '../../election/explain.ts';
+import type { AddressStatus } from '../../iface/types.ts';
+import type { Service } from '../../kube/types.ts';
+import type { Ip } from '../../lib/ip.ts';
+
+type Sources = {
+  readonly localOf: (ip: Ip) => Pick<AddressStatus, 'kind'> | undefined;
+  readonly membersOf: (ip: Ip) => readonly Pick<MemberView, 'role'>[];
+};
+
+/**
+ * A warning for a Service with `sessionAffinity: ClientIP` whose routed VIP several nodes serve, whichever program advertises it.
+ * Each node remembers the pods of its own clients only. Without gossip no members are known, and any node may serve the VIP.
+ */
+export function affinityWarning(
+  { isSticky }: Pick<Service, 'isSticky'>,
+  addresses: readonly Ip[],
+  { localOf, membersOf }: Sources,
+): string | undefined {
+  const hasSeveralNodes = (ip: Ip) => {
+    if (localOf(ip)?.kind !== 'virtual') return false;
+    const members = membersOf(ip);
+    return members.length === 0 || members.filter(({ role }) => role === 'owner').length > 1;
+  };
+  if (isSticky !== true || !addresses.some(hasSeveralNodes)) return undefined;
+  return (
+    'sessionAffinity ClientIP holds only while a client reaches the same node, and ECMP that hashes on ports sends it to several. ' +
+    'Make the routers hash on the source and destination IP only'
+  );
+}
