@@ -50,6 +50,11 @@ export class AdjRibOut {
     return this.#advertised.has(key);
   }
 
+  /** The attributes with which the peer has the route; undefined when it does not have it. */
+  attributesOf(key: string): RouteAttributes | undefined {
+    return this.#advertised.get(key)?.attributes;
+  }
+
   /** The routes that the peer has now, for the next lbd. */
   *routes(): Iterable<Route> {
     this.#restart();

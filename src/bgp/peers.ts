@@ -1,12 +1,14 @@
 import type { BgpConfig, BgpPeerConfig } from '../config/types.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, prefixContains } from '../lib/ip.ts';
 import { appliesTo, patternToRegExp } from '../lib/text/glob.ts';
+import { type OwnLabels, selectorText, selectsNode } from './selectors.ts';
 
 /** Finds the routers with which this host has BGP sessions, from the shared configuration and the state of this host. */
 
 /** The state of the host that decides which peers it has. */
 export type HostSeen = {
   readonly name: string;
+  readonly labels?: OwnLabels;
   /** The next hops of the default routes with the lowest metric: the IPv4 ones, or the IPv6 ones if there are none. */
   readonly gateways: readonly Gateway[];
   /** The IPv6 ones, also beside IPv4 ones. */
@@ -54,6 +56,12 @@ export type PeerProblem = { readonly name: string; readonly problem: string };
 
 export type Peers = { readonly targets: readonly PeerTarget[]; readonly problems: readonly PeerProblem[] };
 
+/** A `[[bgp.peer]]` that is not for this host because of a `node_selector`, and why. */
+export type ExcludedPeer = { readonly name: string; readonly reason: string };
+
+/** The source address of a session; undefined when it is not known. */
+type SourceOf = (target: PeerTarget) => Ip | undefined;
+
 /**
  * The gateways to use, from the previous ones and those that the host has now. If the default route disappears for a moment,
  * keep the sessions, because the router may still work. Do not switch from IPv4 to IPv6 gateways meanwhile: `Speaker` does
@@ -65,8 +73,68 @@ export function followedGateways(before: readonly Gateway[], now: readonly Gatew
   return isAway ? before : now;
 }
 
-/** The sessions that this host should have. `host.gateways` must come from `followedGateways()`. */
-export function peersOf({ peers }: BgpConfig, host: HostSeen): Peers {
+/**
+ * The sessions that this host should have. `host.gateways` must come from `followedGateways()`. If selectors give a node the same
+ * session twice, the first peer applies, and the other one is in `shadowed`.
+ */
+export function peersOf(
+  { peers }: BgpConfig,
+  host: HostSeen,
+  ownAddress: SourceOf = ({ source }) => source,
+): Peers & { readonly shadowed: readonly ExcludedPeer[] } {
+  const selected = peers.filter(({ nodeSelector }) => selectsNode(nodeSelector, host.labels) === true);
+  const { targets: all, problems } = sessionsOf(selected, host);
+  const targets: PeerTarget[] = [];
+  const shadowed: ExcludedPeer[] = [];
+  for (const target of all) {
+    const others = targets.filter(({ config }) => config.nodeSelector ?? target.config.nodeSelector);
+    const first = others.find((other) => isSameSession(other, target, ownAddress));
+    if (first === undefined) targets.push(withOwnName(target, others));
+    else if (first.config !== target.config)
+      shadowed.push({ name: target.name, reason: `the earlier peer ${first.name} is the same session` });
+  }
+  return { targets, problems, shadowed };
+}
+
+/** The sessions that this host would have with other labels, or may have once it knows its labels. */
+export function unselectedSessions({ peers }: BgpConfig, host: HostSeen): readonly PeerTarget[] {
+  const others = peers.filter(({ nodeSelector }) => selectsNode(nodeSelector, host.labels) !== true);
+  return sessionsOf(others, host).targets;
+}
+
+/** The peers whose `node_selector` does not match this host, or cannot be checked yet. */
+export function excludedPeers({ peers }: BgpConfig, { name, labels }: HostSeen): readonly ExcludedPeer[] {
+  return peers.flatMap((peer) => {
+    if (!appliesTo(peer.hosts, name) || selectsNode(peer.nodeSelector, labels) === true) return [];
+    const selector = selectorText('node_selector', peer.nodeSelector);
+    const reason =
+      labels === undefined
+        ? `${selector} needs the labels of this node, which are not known yet`
+        : `${selector} does not match ${labels === 'not-a-node' ? 'a host that is not a node' : 'this node'}`;
+    return [{ name: nameOf(peer), reason }];
+  });
+}
+
+/** Whether the router would take both for one session, so that they would close each other. */
+export function isSameSession(left: PeerTarget, right: PeerTarget, ownAddress: SourceOf): boolean {
+  return (
+    isSameRouter(left, right) &&
+    left.config.port === right.config.port &&
+    ownAddress(left) === ownAddress(right)
+  );
+}
+
+/** Peers with different selectors may have one name. Metrics need a name for each session. */
+export function withOwnName(target: PeerTarget, others: readonly PeerTarget[]): PeerTarget {
+  const { name, address, nic, source, config } = target;
+  const twins = others.filter((other) => other.name === name);
+  if (twins.length === 0) return target;
+  const isOtherRouter = !twins.some((other) => isSameRouter(other, target));
+  const detail = isOtherRouter ? (nic ?? address) : source ? `from ${source}` : `port ${config.port}`;
+  return withOwnName({ ...target, name: `${name} ${detail}` }, others);
+}
+
+function sessionsOf(peers: readonly BgpPeerConfig[], host: HostSeen): Peers {
   const targets: PeerTarget[] = [];
   const problems: PeerProblem[] = [];
   for (const config of peers) {
@@ -107,9 +175,13 @@ export function unnumberedNics(
   nics: readonly string[],
   gateways: readonly Gateway[] = [],
   ipv6Gateways: readonly Gateway[] = [],
+  labels: OwnLabels = undefined,
 ): ReadonlySet<string> {
   const host = { nics, gateways, ipv6Gateways, routers: new Map() };
-  const places = peers.flatMap((peer) => (appliesTo(peer.hosts, hostName) ? placesOf(peer, host) : []));
+  const own = peers.filter(
+    (peer) => appliesTo(peer.hosts, hostName) && selectsNode(peer.nodeSelector, labels),
+  );
+  const places = own.flatMap((peer) => placesOf(peer, host));
   return new Set(places.flatMap(({ nic }) => nic ?? []));
 }
 

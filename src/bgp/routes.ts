@@ -1,4 +1,5 @@
 import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix } from '../lib/ip.ts';
+import type { Labels } from '../lib/label-selector.ts';
 
 /**
  * Lists every route that this host may announce, and why it does or does not. BGP, `lbctl`, explanations and metrics all read
@@ -9,12 +10,24 @@ import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix } from '../li
  * one. What lbd does not know changes nothing.
  */
 
+/** What the rules need to know of an aggregate. */
+export type Aggregate = {
+  /** All pools with addresses in it. */
+  readonly pools: readonly string[];
+  /** Some peer gets host routes in its place, so these are listed as well. */
+  readonly hasParts: boolean;
+};
+
 /** An address of a Service, with the facts that matter to routers. */
 export type RoutedAddress = {
   readonly ip: Ip;
   readonly services: readonly string[];
   /** An aggregate of its pool, or the address alone. */
   readonly route: Prefix;
+  /** Undefined when the route is the address alone. */
+  readonly aggregate?: Aggregate | undefined;
+  /** The labels of each Service that counts for `service_selector`: none for an [[address]]. Undefined when lbd does not know. */
+  readonly labels?: readonly Labels[] | undefined;
   readonly pool: string | undefined;
   /** One host owns it, in a subnet that routers reach anyway. */
   readonly isLocal: boolean;
@@ -35,6 +48,12 @@ export type AdvertisableRoute = {
   /** The pool of the first address under the route. */
   readonly pool: string | undefined;
   readonly isLocal: boolean;
+  /** Set for an aggregate, and for a host route that replaces it for some peers. */
+  readonly aggregate?: Aggregate | undefined;
+  /** It is such a host route. */
+  readonly isPart?: boolean;
+  /** `labels` of its first address. No `service_selector` applies to an aggregate. */
+  readonly labels?: readonly Labels[] | undefined;
   /** The Services of all addresses under the route, without duplicates. */
   readonly services: readonly string[];
   /** `endpointsHere` of its address; undefined for a route with several addresses. */
@@ -54,13 +73,14 @@ export function advertisableRoutes(
   const routes = new Map<string, AdvertisableRoute>();
   const groups = new Map<string, RoutedAddress[]>();
   for (const address of addresses) {
-    const { key, route } = aloneOf(address);
+    const { key, route, part } = aloneOf(address);
     const group = groups.get(key);
     if (group !== undefined) group.push(address);
     else {
       routes.set(key, route);
       if (isPrefixOfMany(address)) groups.set(key, [address]);
     }
+    if (part !== undefined) routes.set(part.key, part.route);
   }
   for (const [key, group] of groups) {
     const [first] = group;
@@ -69,12 +89,13 @@ export function advertisableRoutes(
   return routes;
 }
 
-/** The text of the address's route. */
-export function routeKey(address: RoutedAddress): string {
-  return aloneOf(address).key;
+/** The texts of the address's routes: its host route, its aggregate, or both in this order. */
+export function routeKeys(address: RoutedAddress): readonly string[] {
+  return aloneOf(address).keys;
 }
 
-type Alone = { readonly key: string; readonly route: AdvertisableRoute };
+type Keyed = { readonly key: string; readonly route: AdvertisableRoute };
+type Alone = Keyed & { readonly part: Keyed | undefined; readonly keys: readonly string[] };
 
 /** The route of each address as if it were the only one under it. There are thousands, and few change at a time. */
 const known = new WeakMap<RoutedAddress, Alone>();
@@ -82,9 +103,18 @@ const known = new WeakMap<RoutedAddress, Alone>();
 function aloneOf(address: RoutedAddress): Alone {
   const before = known.get(address);
   if (before !== undefined) return before;
-  const alone = { key: formatPrefix(address.route), route: toRoute(address, [address]) };
+  const key = formatPrefix(address.route);
+  const part = address.aggregate?.hasParts === true ? partOf(address) : undefined;
+  const keys = part === undefined ? [key] : [part.key, key];
+  const alone = { key, route: toRoute(address, [address]), part, keys };
   known.set(address, alone);
   return alone;
+}
+
+function partOf(address: RoutedAddress): Keyed {
+  const { ip } = address;
+  const single = { ...address, route: { network: ip, length: FAMILY_BITS[familyOf(ip)] } };
+  return { key: formatPrefix(single.route), route: { ...toRoute(single, [single]), isPart: true } };
 }
 
 function isPrefixOfMany({ route: { network, length } }: RoutedAddress): boolean {
@@ -92,13 +122,15 @@ function isPrefixOfMany({ route: { network, length } }: RoutedAddress): boolean 
 }
 
 function toRoute(first: RoutedAddress, group: readonly RoutedAddress[]): AdvertisableRoute {
-  const { route, pool, isLocal } = first;
+  const { route, pool, isLocal, aggregate, labels } = first;
   const isAlone = group.length === 1 && first.ip === route.network;
   const obstacles = group.map(obstacleOf);
   return {
     prefix: route,
     pool,
     isLocal,
+    aggregate,
+    labels,
     services: isAlone ? first.services : [...new Set(group.flatMap(({ services }) => services))],
     endpoints: isAlone ? first.endpointsHere : undefined,
     createdAt: group.reduce((least, { createdAt }) => Math.min(least, createdAt), first.createdAt),

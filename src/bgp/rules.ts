@@ -1,14 +1,19 @@
 import type { BgpRuleConfig } from '../config/types.ts';
 import { appliesTo } from '../lib/text/glob.ts';
+import type { AdvertisableRoute } from './routes.ts';
+import { matches, type OwnLabels, selectorText, selectsNode, splitsAggregate } from './selectors.ts';
 import type { LargeCommunity, RouteAttributes } from './types.ts';
 
 /**
  * The rules of [[bgp.advertise]]. For each route and peer, the first matching rule applies. Without a matching rule, the peer
  * gets the route of a virtual address and not that of a local one.
+ *
+ * Of Services that share a VIP, each has its own first rule. The VIP is withheld if one of them is; otherwise the earliest of
+ * these rules applies.
  */
 
 /** The properties of a route that rules use. */
-export type Subject = {
+export type Subject = Pick<AdvertisableRoute, 'aggregate' | 'isPart' | 'labels'> & {
   /** If pools share an aggregate, the pool of the first address. */
   readonly pool: string | undefined;
   readonly isLocal: boolean;
@@ -19,7 +24,16 @@ export type Subject = {
 export type ExportDecision =
   | { readonly kind: 'tell'; readonly attributes: RouteAttributes }
   /** `rule`: the index of the rule in [[bgp.advertise]]. Undefined: no rule allows this local address. */
-  | { readonly kind: 'withhold'; readonly rule: number | undefined };
+  | { readonly kind: 'withhold'; readonly rule: number | undefined }
+  /** An aggregate, in place of which the peer gets host routes because of the `service_selector` of `rule`. */
+  | { readonly kind: 'split'; readonly rule: number }
+  /** A host route that only other peers need: this one gets the aggregate. */
+  | { readonly kind: 'covered' }
+  /** lbd lacks the labels to decide. The peer keeps the route if it has it. */
+  | { readonly kind: 'unknown' };
+
+/** A selector that explains a decision. `text`: `node_selector "rack=7"`. */
+export type SelectorResult = { readonly rule: number; readonly text: string; readonly isMatch: boolean };
 
 /** Bytes per second for each ready endpoint. FRR loses paths with a bandwidth of only a few bytes. */
 const BANDWIDTH_OF_ENDPOINT = 1_000_000;
@@ -35,35 +49,111 @@ const NO_ATTRIBUTES: RouteAttributes = {
 
 const ADVERTISED: ExportDecision = { kind: 'tell', attributes: NO_ATTRIBUTES };
 const WITHHELD: ExportDecision = { kind: 'withhold', rule: undefined };
+const COVERED: ExportDecision = { kind: 'covered' };
+export const UNKNOWN: ExportDecision = { kind: 'unknown' };
 
 /** The rules of this host for one peer. Returns the same object for the same attributes, because `AdjRibOut` compares objects. */
 export class PeerRules {
   readonly #from: readonly BgpRuleConfig[];
+  readonly #labels: OwnLabels;
+  /** All rules for the peer, also those of other hosts. */
   readonly #rules: readonly Prepared[];
   readonly #byBandwidth = new Map<Prepared, Map<number, RouteAttributes>>();
+  /** Whether a rule for the peer has a `node_selector`. */
+  readonly dependsOnNode: boolean;
 
-  constructor(rules: readonly BgpRuleConfig[], hostName: string, peerName: string) {
+  constructor(rules: readonly BgpRuleConfig[], hostName: string, peerName: string, labels?: OwnLabels) {
     this.#from = rules;
+    this.#labels = labels;
     this.#rules = rules.flatMap((rule, index) => {
-      const isOurs = appliesTo(rule.hosts, hostName) && appliesTo(rule.peers, peerName);
-      return isOurs ? [{ rule, index, attributes: attributesOf(rule) }] : [];
+      if (!appliesTo(rule.peers, peerName)) return [];
+      const isForHost = appliesTo(rule.hosts, hostName) && selectsNode(rule.nodeSelector, labels);
+      return [{ rule, index, isForHost, attributes: attributesOf(rule) }];
     });
+    this.dependsOnNode = this.#rules.some(({ rule }) => rule.nodeSelector !== undefined);
   }
 
-  /** Whether this was made from the same rules object, so that attributes stay the same objects. */
-  isOf(rules: readonly BgpRuleConfig[]): boolean {
-    return this.#from === rules;
+  /** Whether this was made from the same objects, so that attributes stay the same objects. */
+  isOf(rules: readonly BgpRuleConfig[], labels: OwnLabels): boolean {
+    return this.#from === rules && this.#labels === labels;
   }
 
-  verdict({ pool, isLocal, endpoints }: Subject): ExportDecision {
-    const found = this.#rules.find(
-      ({ rule }) =>
-        (!isLocal || rule.local) && (rule.pools.length === 0 || appliesTo(rule.pools, pool ?? '')),
-    );
+  verdict(subject: Subject): ExportDecision {
+    const { isLocal, endpoints } = subject;
+    const replaced = this.#otherForm(subject);
+    if (replaced !== undefined) return replaced;
+    const found = this.#decisive(subject);
+    if (found === 'unknown') return UNKNOWN;
     if (found === undefined) return isLocal ? WITHHELD : ADVERTISED;
     if (found.rule.withhold) return { kind: 'withhold', rule: found.index };
     const isWeighted = found.rule.weight === 'endpoints' && endpoints !== undefined && endpoints > 0;
     return { kind: 'tell', attributes: isWeighted ? this.#weighted(found, endpoints) : found.attributes };
+  }
+
+  /** Whether this node withholds a route that a node with other labels may advertise. */
+  leavesToOtherNodes(subject: Subject): boolean {
+    const verdict = this.verdict(subject);
+    if (verdict.kind !== 'withhold') return false;
+    const last = verdict.rule ?? Number.POSITIVE_INFINITY;
+    return this.#rules.some(
+      ({ rule, index }) =>
+        rule.nodeSelector !== undefined &&
+        (index === last || (index < last && !rule.withhold)) &&
+        isForRoute(rule, subject) &&
+        selectsService(rule, subject.labels) === true,
+    );
+  }
+
+  /** The selectors of the rule that applies. If it has none, the selector that kept the first earlier rule from applying. */
+  selectorOf(subject: Subject): SelectorResult | undefined {
+    const found = this.#decisive(subject);
+    if (found === 'unknown' || this.#otherForm(subject) !== undefined) return undefined;
+    const { nodeSelector, serviceSelector } = found?.rule ?? {};
+    const texts = [
+      ...(nodeSelector === undefined ? [] : [selectorText('node_selector', nodeSelector)]),
+      ...(serviceSelector === undefined ? [] : [selectorText('service_selector', serviceSelector)]),
+    ];
+    if (found !== undefined && texts.length > 0)
+      return { rule: found.index, text: texts.join(' and '), isMatch: true };
+    for (const { rule, index } of this.#rules) {
+      if (index === found?.index) break;
+      if (!isForRoute(rule, subject)) continue;
+      if (selectsNode(rule.nodeSelector, this.#labels) === false)
+        return { rule: index, text: selectorText('node_selector', rule.nodeSelector), isMatch: false };
+      if (subject.labels?.some((labels) => !selectsService(rule, [labels])))
+        return { rule: index, text: selectorText('service_selector', rule.serviceSelector), isMatch: false };
+    }
+    return undefined;
+  }
+
+  /** A peer gets either an aggregate or the host routes under it. Undefined when the route has the form for this peer. */
+  #otherForm({ aggregate, isPart }: Subject): ExportDecision | undefined {
+    if (aggregate === undefined) return undefined;
+    const splitter = this.#rules.find(({ rule }) => splitsAggregate(rule, aggregate.pools));
+    if (splitter === undefined) return isPart ? COVERED : undefined;
+    if (isPart) return undefined;
+    // A reload brings new rules before the host routes that they need.
+    return aggregate.hasParts ? { kind: 'split', rule: splitter.index } : UNKNOWN;
+  }
+
+  #decisive(subject: Subject): Prepared | 'unknown' | undefined {
+    const { labels, isLocal } = subject;
+    if (labels === undefined || labels.length <= 1) return this.#first(subject, labels);
+    const firsts = labels.map((each) => this.#first(subject, [each]));
+    const known = this.#rules.filter((prepared) => firsts.includes(prepared));
+    const withholding = known.find(({ rule }) => rule.withhold);
+    if (withholding !== undefined || (isLocal && firsts.includes(undefined))) return withholding;
+    return firsts.includes('unknown') ? 'unknown' : known[0];
+  }
+
+  #first(subject: Subject, labels: Subject['labels']): Prepared | 'unknown' | undefined {
+    for (const prepared of this.#rules) {
+      const { rule, isForHost } = prepared;
+      if (isForHost === false || !isForRoute(rule, subject)) continue;
+      const isForService = selectsService(rule, labels);
+      if (isForService !== false) return isForHost && isForService ? prepared : 'unknown';
+    }
+    return undefined;
   }
 
   #weighted(prepared: Prepared, endpoints: number): RouteAttributes {
@@ -81,8 +171,19 @@ export class PeerRules {
 type Prepared = {
   readonly rule: BgpRuleConfig;
   readonly index: number;
+  /** By `hosts` and `node_selector`; undefined while the labels of the node are unknown. */
+  readonly isForHost: boolean | undefined;
   readonly attributes: RouteAttributes;
 };
+
+function isForRoute({ local, pools }: BgpRuleConfig, { isLocal, pool }: Subject): boolean {
+  return (!isLocal || local) && (pools.length === 0 || appliesTo(pools, pool ?? ''));
+}
+
+/** Undefined while the Services are unknown. An [[address]] matches no selector. */
+function selectsService({ serviceSelector }: BgpRuleConfig, labels: Subject['labels']): boolean | undefined {
+  return serviceSelector === undefined || labels?.some((each) => matches(serviceSelector, each));
+}
 
 function attributesOf(rule: BgpRuleConfig): RouteAttributes {
   return {

@@ -86,6 +86,18 @@ export function sharedAggregates(pools: unknown): readonly SharedAggregate[] {
   return [...found.values()];
 }
 
+/** For each pool, the names of all pools with addresses in its aggregates. */
+export function poolsUnderAggregates(
+  pools: readonly { readonly name: string }[],
+): readonly (readonly string[])[] {
+  const ranges = pools.map(rangesOf);
+  return pools.map((pool, index) => {
+    const covers = coversOf(pool, index);
+    const isUnder = (range: IpRange) => covers.some((cover) => rangesOverlap(cover.range, range));
+    return pools.flatMap(({ name }, other) => (ranges[other]?.some(isUnder) ? name : []));
+  });
+}
+
 function overlap({ earlier, later, inner }: SharedAggregate, { place }: Places): PoolProblem {
   const { family, length } = later;
   const [own, other] = [later, earlier].map((cover) =>

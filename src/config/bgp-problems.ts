@@ -2,7 +2,7 @@ import { parseIp } from '../lib/ip.ts';
 import { isPattern, nameMatcher } from '../lib/text/glob.ts';
 import { addressBeforePort } from '../lib/text/meant-address.ts';
 import { nearest } from '../lib/text/suggest.ts';
-import { sharedAggregates } from './aggregates.ts';
+import { poolsUnderAggregates, sharedAggregates } from './aggregates.ts';
 import type { Places } from './pools.ts';
 import { type KeyPath, MAX_PROBLEMS, quote } from './problem.ts';
 import { BGP_PORT, type BgpDocument, MAX_PEERS, peerSchema } from './schema/bgp-schema.ts';
@@ -14,8 +14,13 @@ type RuleDocument = BgpDocument['advertise'][number];
 type PoolDocument = { readonly name: string };
 type Problem = { readonly path: KeyPath; readonly message: string };
 
-/** `hosts` of a peer or a rule. Compiled once, because each is compared with all the others. */
-type HostFilter = { readonly hosts: readonly string[]; readonly matches: (name: string) => boolean };
+/** `hosts` and `node_selector` of a peer or a rule. Compiled once, because each is compared with all the others. */
+type HostFilter = {
+  readonly hosts: readonly string[];
+  readonly matches: (name: string) => boolean;
+  /** The selectors as one text; undefined without any. */
+  readonly selector: string | undefined;
+};
 
 /** A peer with its position among all [[bgp.peer]]. */
 type Peer = PeerDocument & { readonly index: number; readonly filter: HostFilter };
@@ -66,6 +71,8 @@ export function bgpHazards(
     ...(peerNames.length < bgp.peer.length ? [] : unknownNames('peers', rules, peerNames)),
     ...rules.flatMap((rule, index) => foreignLocalPref(rule, index, bgp, hostFilters, places)),
     ...rulesWithinAggregates(rules, pools, places),
+    ...splitAggregates(rules, pools, places),
+    ...selectorsWithoutEffect(rules),
     ...bgp.peer.flatMap(portInAddress),
   ];
 }
@@ -95,7 +102,12 @@ function gatewayBesideAddress(peers: readonly Peer[]): readonly Problem[] {
 function repeatedNames(peers: readonly Peer[], { place }: Places): readonly Problem[] {
   return peers.flatMap((peer) => {
     const { name, index } = peer;
-    const first = peers.find((other) => other.name === name && mayShareHost(other.filter, peer.filter));
+    const first = peers.find(
+      (other) =>
+        other.name === name &&
+        other.filter.selector === peer.filter.selector &&
+        mayShareHost(other.filter, peer.filter),
+    );
     if (name === undefined || first === undefined || first.index >= index) return [];
     const where = place(['bgp', 'peer', first.index, 'name']);
     const message = `expected a name of its own, got ${quote(name)}, which the peer on ${where} has too`;
@@ -105,12 +117,15 @@ function repeatedNames(peers: readonly Peer[], { place }: Places): readonly Prob
 
 /**
  * Finds peers with the same pair of addresses. A router identifies a session by them, so two such sessions would close each
- * other.
+ * other. A peer with a `node_selector` may come before another one for the same session: on a node that matches both, the first applies.
  */
 function repeatedPeers(peers: readonly Peer[], { place }: Places): readonly Problem[] {
   return peers.flatMap((peer) => {
     const first = peers.find(
-      (other) => isSameSession(other, peer) && mayShareHost(other.filter, peer.filter),
+      (other) =>
+        isSameSession(other, peer) &&
+        mayShareHost(other.filter, peer.filter) &&
+        (other.filter.selector === undefined || other.filter.selector === peer.filter.selector),
     );
     if (first === undefined || first.index >= peer.index) return [];
     const target = peer.address ?? peer.interface ?? 'the default gateway';
@@ -137,16 +152,18 @@ function canonical(address: string | undefined): string | undefined {
 }
 
 /**
- * Whether some host certainly matches both filters. For `a*` and `*b` that depends on the hosts' names, so `lbd check`
- * reports it on the host.
+ * Whether some host certainly matches both filters. For `a*` and `*b` that depends on the hosts' names, and for two
+ * selectors on the labels of nodes, so `lbd check` reports it on the host.
  */
 function mayShareHost(left: HostFilter, right: HostFilter): boolean {
+  if ((left.selector ?? right.selector) !== (right.selector ?? left.selector)) return false;
   if (left.hosts.length === 0 || right.hosts.length === 0) return true;
   return left.hosts.some(right.matches) || right.hosts.some(left.matches);
 }
 
-function hostFilter({ hosts }: Pick<PeerDocument, 'hosts'>): HostFilter {
-  return { hosts, matches: nameMatcher(hosts) };
+function hostFilter({ hosts, node_selector }: Pick<PeerDocument, 'hosts' | 'node_selector'>): HostFilter {
+  const selector = node_selector === undefined ? undefined : [node_selector].flat().toSorted().join('\n');
+  return { hosts, matches: nameMatcher(hosts), selector };
 }
 
 function unknownNames(
@@ -217,6 +234,45 @@ function rulesWithinAggregates(
     const message = `expected one rule for all pools of an aggregate, got one that is not for both of ${first} and ${second}, which share a route for ${inner.family}`;
     return [{ path: ['bgp', 'advertise', rule, 'pools'], message }];
   });
+}
+
+/** Warns once for each pool whose aggregate some peers do not get (`splitsAggregate()` in src/bgp). */
+function splitAggregates(
+  rules: readonly RuleDocument[],
+  pools: readonly PoolDocument[],
+  { place }: Places,
+): readonly Problem[] {
+  const filters = rules.map((rule) => rule.service_selector !== undefined && nameFilter(rule.pools));
+  if (!filters.some(Boolean)) return [];
+  const covered = poolsUnderAggregates(pools);
+  return pools.flatMap(({ name }, index) => {
+    const under = covered[index] ?? [];
+    const rule = filters.findIndex((isFor) => isFor !== false && under.some(isFor));
+    if (rule < 0) return [];
+    const message =
+      `expected pools without an aggregate, got ${quote(name)} on ${place(['pool', index])}: the peers of this rule get a host route for each VIP ` +
+      'in place of its aggregate. To keep it, limit the rule with pools or peers';
+    return [{ path: ['bgp', 'advertise', rule, 'service_selector'], message }];
+  });
+}
+
+/** Warns of a last rule that reads like "only these", but changes nothing. */
+function selectorsWithoutEffect(rules: readonly RuleDocument[]): readonly Problem[] {
+  const rule = rules.at(-1);
+  if (rule === undefined || (rule.service_selector ?? rule.node_selector) === undefined) return [];
+  const { communities, med, local_pref, prepend, weight, local, withhold } = rule;
+  if (
+    withhold ||
+    local ||
+    communities.length > 0 ||
+    prepend > 0 ||
+    (med ?? local_pref ?? weight) !== undefined
+  )
+    return [];
+  const key = rule.service_selector === undefined ? 'node_selector' : 'service_selector';
+  const message =
+    'expected a rule with withhold = true after this one, got none: a routed VIP that matches no rule is advertised as well';
+  return [{ path: ['bgp', 'advertise', rules.length - 1, key], message }];
 }
 
 /** An empty list matches every name. */

@@ -411,6 +411,8 @@ export type Explanation = {
     readonly egress?: ServiceEgress;
     /** Absent while no dead node has pods of the Service and this host could avoid them. */
     readonly deadNodes?: ServiceDeadNodes;
+    /** Why routers may break its `sessionAffinity: ClientIP`; absent when they cannot. */
+    readonly affinity?: string;
   }[];
   readonly addresses: readonly AddressExplanation[];
 };
@@ -539,6 +541,8 @@ export type BgpDocument = {
   readonly asn: number;
   readonly routerId: Ip;
   readonly peers: readonly BgpPeerStatus[];
+  /** The peers that this host does not have because of a `node_selector`; absent when there are none. */
+  readonly excluded?: readonly { readonly name: string; readonly reason: string }[];
   readonly routes: readonly BgpRouteStatus[];
 };
 
@@ -582,6 +586,8 @@ export type BgpExportStatus = {
   readonly told: boolean;
   /** `64512:100`, `med 7`, `weight 3`. */
   readonly attributes: readonly string[];
+  /** The selector of a rule that explains the decision: `matches node_selector "edge" (/etc/lbd.toml:12)`. */
+  readonly selector?: string;
   /** Why this peer does not get the route although others do; undefined when it does. */
   readonly reason: string | undefined;
 };

@@ -23,19 +23,25 @@ import type { SessionEnd, SessionState } from '../fsm.ts';
 import { cease } from '../notification.ts';
 import type { OwnOpen, PeerOpen } from '../open.ts';
 import {
+  type ExcludedPeer,
+  excludedPeers,
   followedGateways,
   type Gateway,
   type HostSeen,
   isGateway,
   isLinkLocal,
   isSameRouter,
+  isSameSession,
   type PeerProblem,
   type PeerTarget,
   peersOf,
+  unselectedSessions,
+  withOwnName,
 } from '../peers.ts';
 import type { BfdSessionRestartState, PeerRestartState, RestartState } from '../restart-state.ts';
 import type { AdvertisableRoute } from '../routes.ts';
-import { type ExportDecision, PeerRules, type Subject } from '../rules.ts';
+import { type ExportDecision, PeerRules, type SelectorResult, type Subject, UNKNOWN } from '../rules.ts';
+import { selectsNode } from '../selectors.ts';
 import type { Asn, BgpError, NextHops, Route, RouteAttributes, Session } from '../types.ts';
 import { type BfdChange, BfdSessions, type BfdTarget } from './bfd-thread.ts';
 import type { ConnectionTarget } from './connection.ts';
@@ -82,6 +88,10 @@ type Peer = {
   readonly upAt: Instant | undefined;
   /** It was a gateway of this host, and another one has replaced it. */
   readonly isFormer: boolean;
+  /** Its `node_selector` no longer matches, and the session ends at this time. */
+  readonly endsAt: Instant | undefined;
+  /** Routes that it has although this node now leaves them to other nodes, and when each is withdrawn. */
+  fading: ReadonlyMap<string, Instant>;
 };
 
 /** The state of a peer, for status. */
@@ -117,10 +127,13 @@ export type RouteExport = {
   readonly isAdvertised: boolean;
   /** The result of the rules. */
   readonly verdict: ExportDecision;
+  readonly selector?: SelectorResult | undefined;
   /** Why the peer does not have it although the rules allow it: `it takes no IPv6 routes`. */
   readonly obstacle: string | undefined;
 };
 
+/** RFC 8326: how long a host still serves while routers move to other paths, after a drain or a change of labels. */
+export const LEAVING_MS = 5_000;
 /** A new number of endpoints moves connections to other hosts. So lbd announces one for a route at most this often. */
 const WEIGHT_PAUSE_MS = 10_000;
 
@@ -143,6 +156,10 @@ export class Speaker {
   readonly #gatewayTimer = new DeadlineTimer(() => this.#forgetGateways());
   /** Looks again whether former gateways answer. */
   readonly #formerTimer = new DeadlineTimer(() => this.#updateAgain());
+  /** Ends sessions with peers that no longer select this node. */
+  readonly #endTimer = new DeadlineTimer(() => this.#updateAgain());
+  readonly #fadeTimer = new DeadlineTimer(() => this.#advertiseAll());
+  #excluded: readonly ExcludedPeer[] = [];
   #routerId: Ip | undefined;
   #problems: readonly PeerProblem[] = [];
   #remainingBfd: readonly BfdSessionRestartState[];
@@ -174,12 +191,14 @@ export class Speaker {
   /** Sets the peers of this host. Call this again when the configuration or the host changed. */
   update(config: BgpConfig, host: HostSeen): void {
     this.#followGateways(config, host.gateways);
-    const { targets, problems } = peersOf(config, { ...host, gateways: this.#gateways });
+    const seen = { ...host, gateways: this.#gateways };
+    const { targets, problems, shadowed } = peersOf(config, seen, (target) => this.#sourceOf(target));
     const failures: PeerProblem[] = [];
     if (config !== this.#config) this.#passwords.clear();
     this.#config = config;
     this.#host = host;
     const wanted = new Map(targets.map((target) => [this.#sessionKey(target), target]));
+    this.#keepUnselected(unselectedSessions(config, seen), wanted);
     for (const [key, { target }] of this.#peers)
       if (!wanted.has(key) && this.#isOnlyAway(target, targets)) wanted.set(key, target);
     const former = this.#formerGateways(wanted);
@@ -192,16 +211,22 @@ export class Speaker {
         ([otherKey, other]) => isSameRouter(other, target) && !this.#peers.has(otherKey),
       );
       const isConfigured = config.peers.some((peer) => isDeepStrictEqual(peer, target.config));
-      const why = isConfigured ? 'this host has another router now' : 'removed from the configuration';
+      const why =
+        this.#selects(target) === false
+          ? 'its node_selector no longer matches this node'
+          : isConfigured
+            ? 'this host has another router now'
+            : 'removed from the configuration';
       session.stop(isReplaced ? undefined : cease(PEER_DE_CONFIGURED, why));
       this.#peers.delete(key);
     }
     for (const [key, target] of wanted) {
       const known = this.#peers.get(key);
-      const isSame = known?.rules.isOf(config.rules) === true && known.target.ruleName === target.ruleName;
+      const isSame =
+        known?.rules.isOf(config.rules, host.labels) === true && known.target.ruleName === target.ruleName;
       const rules = isSame
         ? known.rules
-        : new PeerRules(config.rules, this.#options.hostName, target.ruleName);
+        : new PeerRules(config.rules, this.#options.hostName, target.ruleName, host.labels);
       const before = known?.before ?? this.#restartState.get(key)?.told ?? [];
       const scopeId = this.#scopeOf(target.nic) || (known?.scopeId ?? 0);
       const connection = this.#connectionOf(target);
@@ -222,14 +247,53 @@ export class Speaker {
       const isFormer = former.has(key);
       // A former gateway of the previous lbd has the hold time to answer this one.
       const upAt = lastUp(session, known?.upAt) ?? (isFormer ? bootTimeMs() : undefined);
-      this.#peers.set(key, { target, rules, session, scopeId, before, bfd, excess: NO_KEYS, upAt, isFormer });
+      const isEnding = this.#selects(target) === false;
+      const endsAt = isEnding ? (known?.endsAt ?? after(bootTimeMs(), LEAVING_MS)) : undefined;
+      const kept = { before, bfd, upAt, endsAt, fading: known?.fading ?? NOT_FADING };
+      this.#peers.set(key, { target, rules, session, scopeId, excess: NO_KEYS, isFormer, ...kept });
       session.hostChanged();
       if (known !== undefined && known.isFormer !== isFormer) this.#options.onChange();
     }
-    this.#problems = [...problems, ...failures];
+    const peers = [...this.#peers.values()];
+    this.#endTimer.set(peers.reduce((next, { endsAt = NEVER }) => earliest(next, endsAt), NEVER));
+    const excluded = excludedPeers(config, seen);
+    // A session that the previous lbd had shows which of the peers is this node's.
+    const isWaiting = host.labels === undefined && peers.every(({ target }) => this.#selects(target));
+    const waiting = new Map(isWaiting ? excluded.map(({ name, reason }) => [name, reason]) : []);
+    for (const { target } of peers) waiting.delete(target.name);
+    this.#excluded = [...(host.labels === undefined ? [] : excluded), ...shadowed];
+    this.#problems = [
+      ...problems,
+      ...failures,
+      ...waiting.entries().map(([name, problem]) => ({ name, problem })),
+    ];
     this.#bfd.set(this.#bfdTargets(), this.#remainingBfd);
     this.#remainingBfd = this.#remainingBfd.filter(({ key }) => this.#bfd.state(key) === undefined);
     this.#advertiseAll();
+  }
+
+  /**
+   * Adds to `wanted` the sessions of this lbd or the previous one whose `node_selector` does not match: until routers had time to
+   * prefer other nodes, or for as long as the labels are unknown.
+   */
+  #keepUnselected(unselected: readonly PeerTarget[], wanted: Map<string, PeerTarget>): void {
+    for (const first of unselected) {
+      const key = this.#sessionKey(first);
+      const known = this.#peers.get(key);
+      const isKept =
+        known === undefined ? this.#restartState.has(key) : bootTimeMs() < (known.endsAt ?? NEVER);
+      if (!isKept) continue;
+      // Several peers may describe this session. It keeps the settings that it has.
+      const target =
+        unselected.find((each) => each.key === first.key && each.config === known?.target.config) ?? first;
+      const others = [...wanted.values()];
+      if (!this.#clashes(target, others)) wanted.set(key, withOwnName(target, others));
+    }
+  }
+
+  /** Whether the peer's `node_selector` allows this host; undefined while the labels are unknown. */
+  #selects({ config }: PeerTarget): boolean | undefined {
+    return selectsNode(config.nodeSelector, this.#host?.labels);
   }
 
   /**
@@ -262,7 +326,7 @@ export class Speaker {
     const former = new Map(this.#inheritedGateways(wanted));
     for (const { target: known, session, upAt, isFormer } of this.#peers.values()) {
       const isConfigured = this.#config?.peers.some((peer) => isDeepStrictEqual(peer, known.config)) === true;
-      if (!isGateway(known.config) || !(isConfigured || isFormer)) continue;
+      if (!isGateway(known.config) || !(isConfigured || isFormer) || this.#selects(known) === false) continue;
       const target = isConfigured ? known : this.#withPresentSettings(known);
       if (target === undefined) continue;
       const { config, address, nic } = target;
@@ -291,8 +355,9 @@ export class Speaker {
   /** The peers that the configuration makes of these gateways. */
   #gatewayTargets(gateways: readonly Gateway[]): readonly PeerTarget[] {
     if (this.#config === undefined || this.#host === undefined) return [];
-    const { targets } = peersOf(this.#config, { ...this.#host, gateways, ipv6Gateways: gateways });
-    return targets.filter(({ config }) => isGateway(config));
+    const host = { ...this.#host, gateways, ipv6Gateways: gateways };
+    const unsure = host.labels === undefined ? unselectedSessions(this.#config, host) : [];
+    return [...peersOf(this.#config, host).targets, ...unsure].filter(({ config }) => isGateway(config));
   }
 
   /** The former gateways with which the previous lbd had a session that no session here has continued yet. */
@@ -309,7 +374,13 @@ export class Speaker {
     const isConfigured = this.#config?.peers.some((peer) => isDeepStrictEqual(peer, config)) === true;
     const hasOther = targets.some((other) => isDeepStrictEqual(other.config, config) && other.nic === nic);
     const mayBeBack = nic === undefined ? source !== undefined : this.#scopeOf(nic) !== 0;
-    return isConfigured && !hasOther && mayBeBack;
+    const isUnwanted = this.#selects(target) === false || this.#clashes(target, targets);
+    return isConfigured && !hasOther && mayBeBack && !isUnwanted;
+  }
+
+  /** Whether the session and one of `others` would close each other. */
+  #clashes(target: PeerTarget, others: readonly PeerTarget[]): boolean {
+    return others.some((other) => isSameSession(other, target, (each) => this.#sourceOf(each)));
   }
 
   /**
@@ -327,9 +398,11 @@ export class Speaker {
     this.#advertiseAll();
   }
 
-  /** The NICs over which former gateways with a link-local address are peers. */
+  /** The NICs of link-local sessions that can outlive their reason: with former gateways, and with peers that have a selector. */
   formerNics(): readonly string[] {
-    return this.#routersKnown().formerGateways.flatMap(({ nic }) => nic || []);
+    return [...this.#peers.values()].flatMap(({ isFormer, target: { config, nic } }) =>
+      isFormer || config.nodeSelector !== undefined ? (nic ?? []) : [],
+    );
   }
 
   #routersKnown(): Pick<RestartState, 'routers' | 'formerGateways'> {
@@ -392,6 +465,10 @@ export class Speaker {
     return this.#problems;
   }
 
+  excluded(): readonly ExcludedPeer[] {
+    return this.#excluded;
+  }
+
   get routerId(): Ip {
     return this.#config?.routerId ?? this.#ownRouterId();
   }
@@ -399,12 +476,15 @@ export class Speaker {
   /** For each peer, whether it has the route, and why or why not. */
   routeExports(route: AdvertisableRoute): readonly RouteExport[] {
     const key = formatPrefix(route.prefix);
-    return [...this.#peers.values()].map(({ target, rules, session }) => {
-      const verdict = rules.verdict(this.#subjectOf(route, key));
+    // `excluded()` explains the peers whose sessions are about to end.
+    const staying = [...this.#peers.values()].filter(({ endsAt }) => endsAt === undefined);
+    return staying.map((peer) => {
+      const { target, rules, session } = peer;
+      const verdict = this.#verdictOf(peer, route, key);
       const isAdvertised = session.adjRibOut.has(key);
       const isMissing = !isAdvertised && verdict.kind === 'tell' && route.obstacle === undefined;
       const obstacle = isMissing ? session.obstacleTo(familyOf(route.prefix.network)) : undefined;
-      return { peer: target.name, isAdvertised, verdict, obstacle };
+      return { peer: target.name, isAdvertised, verdict, selector: rules.selectorOf(route), obstacle };
     });
   }
 
@@ -451,6 +531,8 @@ export class Speaker {
     this.#weightTimer.close();
     this.#gatewayTimer.close();
     this.#formerTimer.close();
+    this.#endTimer.close();
+    this.#fadeTimer.close();
   }
 
   /** Closes inherited connections that no peer of this host has continued. To the routers it looks as if lbd had died. */
@@ -622,24 +704,69 @@ export class Speaker {
       return;
     }
     this.#dampWeights(routes);
+    const now = bootTimeMs();
+    let fadesAt: Instant = NEVER;
     for (const peer of this.#peers.values()) {
       if (this.#isEarly && peer.before.length > 0) {
         this.#keepAdvertised(peer);
         continue;
       }
       peer.excess = this.#excessOf(peer, routes);
-      peer.session.want(routes, (route, key) => {
-        if (route.obstacle !== undefined || peer.excess.has(key)) return undefined;
-        const verdict = peer.rules.verdict(this.#subjectOf(route, key));
-        if (verdict.kind === 'withhold') return undefined;
-        return this.#isLeaving ? this.#leavingAttributes(verdict.attributes) : verdict.attributes;
-      });
+      peer.fading = this.#fadingOf(peer, routes);
+      fadesAt = peer.fading.values().reduce((next, at) => (at > now ? earliest(next, at) : next), fadesAt);
+      peer.session.want(routes, this.#attributesFor(peer));
     }
+    this.#fadeTimer.set(fadesAt);
+  }
+
+  /** The attributes with which the peer should have each route; undefined when it should not have it. */
+  #attributesFor(peer: Peer): (route: AdvertisableRoute, key: string) => RouteAttributes | undefined {
+    const { adjRibOut } = peer.session;
+    const inherited = this.#awaitsLabels(peer) ? peer.before : [];
+    const before = new Map(inherited.map(({ prefix, attributes }) => [formatPrefix(prefix), attributes]));
+    const now = bootTimeMs();
+    return (route, key) => {
+      if (route.obstacle !== undefined || peer.excess.has(key)) return undefined;
+      const verdict = this.#verdictOf(peer, route, key);
+      const isFading = peer.endsAt !== undefined || now < (peer.fading.get(key) ?? now);
+      let attributes: RouteAttributes | undefined;
+      if (verdict.kind === 'unknown') attributes = before.get(key) ?? adjRibOut.attributesOf(key);
+      else if (isFading) attributes = adjRibOut.attributesOf(key);
+      else if (verdict.kind === 'tell') attributes = verdict.attributes;
+      return attributes && (this.#isLeaving || isFading) ? this.#leavingAttributes(attributes) : attributes;
+    };
+  }
+
+  /** A peer whose `node_selector` is not known to match keeps the routes that it has, and gets no others. */
+  #verdictOf({ target, rules }: Peer, route: AdvertisableRoute, key: string): ExportDecision {
+    return this.#selects(target) === true ? rules.verdict(this.#subjectOf(route, key)) : UNKNOWN;
+  }
+
+  #awaitsLabels({ target, rules }: Peer): boolean {
+    return (
+      this.#host?.labels === undefined && (rules.dependsOnNode || target.config.nodeSelector !== undefined)
+    );
+  }
+
+  /** Another node may be about to advertise these routes, and it learns of the labels at its own time. So they leave as in a drain. */
+  #fadingOf(
+    { rules, session, fading }: Peer,
+    routes: ReadonlyMap<string, AdvertisableRoute>,
+  ): Peer['fading'] {
+    if (!rules.dependsOnNode) return NOT_FADING;
+    const until = after(bootTimeMs(), LEAVING_MS);
+    const found = new Map<string, Instant>();
+    for (const [key, route] of routes)
+      if (session.adjRibOut.has(key) && rules.leavesToOtherNodes(route))
+        found.set(key, fading.get(key) ?? until);
+    return found;
   }
 
   /** The peer keeps the routes of the previous lbd that are still valid. */
-  #keepAdvertised({ session, before }: Peer): void {
-    session.want(this.#stillHere(before), ({ attributes }) => attributes);
+  #keepAdvertised({ session, before, endsAt }: Peer): void {
+    session.want(this.#stillHere(before), ({ attributes }) =>
+      endsAt === undefined ? attributes : this.#leavingAttributes(attributes),
+    );
   }
 
   #stillHere(routes: readonly Route[]): ReadonlyMap<string, Route> {
@@ -657,6 +784,7 @@ export class Speaker {
    * same attributes.
    */
   #leavingAttributes(attributes: RouteAttributes): RouteAttributes {
+    if (attributes.localPref === 0 && attributes.communities.includes(GRACEFUL_SHUTDOWN)) return attributes;
     const known = this.#leaving.get(attributes);
     if (known !== undefined) return known;
     const communities = [...attributes.communities, GRACEFUL_SHUTDOWN];
@@ -688,9 +816,19 @@ export class Speaker {
   }
 
   /** Why the peer does not get all routes that the rules allow. */
-  #shortagesOf({ session: { state }, rules, excess, target }: Peer): readonly string[] {
+  #shortagesOf(peer: Peer): readonly string[] {
+    const { session, rules, excess, target } = peer;
+    const { state } = session;
     if (state.status !== 'established' || this.#routes === undefined) return [];
     const shortages: string[] = [];
+    const isWaiting = ([key, route]: readonly [string, AdvertisableRoute]) =>
+      route.obstacle === undefined &&
+      !session.adjRibOut.has(key) &&
+      this.#verdictOf(peer, route, key).kind === 'unknown';
+    if (this.#awaitsLabels(peer) && this.#routes.entries().some(isWaiting))
+      shortages.push(
+        'it gets no new routes until the API server has listed the Nodes, because of a node_selector',
+      );
     if (excess.size > 0)
       shortages.push(
         `it takes at most ${target.config.maxPrefixes} routes of a family (max_prefixes): ${excess.size} of the youngest Services are not announced`,
@@ -764,6 +902,7 @@ function lastUp(session: PeerSession, before: Instant | undefined): Instant | un
 }
 
 const NO_KEYS: ReadonlySet<string> = new Set();
+const NOT_FADING: ReadonlyMap<string, Instant> = new Map();
 const NO_BYTES = new Uint8Array(0);
 /** How long inherited connections wait for their peer: lbd may not know the router or this host's address at once. */
 const UNCLAIMED_MS = 3_000;

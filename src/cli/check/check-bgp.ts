@@ -1,7 +1,9 @@
 import { readPassword } from '../../bgp/io/password.ts';
 import type { PeerTarget } from '../../bgp/peers.ts';
+import { type OwnLabels, ownLabels, selectsNode } from '../../bgp/selectors.ts';
 import type { LoadedFile } from '../../config/io/load.ts';
 import type { BgpConfig } from '../../config/types.ts';
+import type { Node } from '../../kube/types.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
 import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
 import { sourceTowards } from '../../sys/sockets/source-address.ts';
@@ -10,12 +12,17 @@ import { checkSecret, describeSecret } from './check-secret.ts';
 import { describeBgp } from './describe-bgp.ts';
 import type { ObservedHost } from './observe-host.ts';
 
-/** The effect of [bgp] on this host. `observed`: the state of the host, or why it could not be read. */
-export function checkBgp(loaded: LoadedFile, observed: ObservedHost | string): Section {
+/** The effect of [bgp] on this host. `observed`: the state of the host, or why it could not be read. `nodes`: undefined when they were not listed. */
+export function checkBgp(
+  loaded: LoadedFile,
+  observed: ObservedHost | string,
+  nodes?: readonly Node[],
+): Section {
   const title = 'BGP';
   const { bgp, host } = loaded.config;
   if (bgp === undefined) return { title, remarks: [] };
-  const passwords = passwordFiles(bgp, host.name).map((file) =>
+  const labels = ownLabels(nodes && new Map(nodes.map((node) => [node.name, node.labels ?? {}])), host.node);
+  const passwords = passwordFiles(bgp, host.name, labels).map((file) =>
     checkSecret(file, groupId(SERVICE_GROUP), () =>
       describeSecret(file, 'a password', Buffer.from(readPassword(file)).toString()),
     ),
@@ -25,7 +32,7 @@ export function checkBgp(loaded: LoadedFile, observed: ObservedHost | string): S
   const { links, neighbours, seen } = observed;
   const indexOf = ({ nic }: PeerTarget) => links.find(({ name }) => name === nic)?.index;
   const remarks = describeBgp(bgp, {
-    seen,
+    seen: { ...seen, labels },
     sourceOf: (target) => {
       const chosen = sourceTowards(target.address, indexOf(target) ?? 0);
       return chosen === undefined ? undefined : (target.source ?? chosen);
@@ -42,8 +49,10 @@ export function checkBgp(loaded: LoadedFile, observed: ObservedHost | string): S
 }
 
 /** The password files that this host needs, each once. */
-function passwordFiles({ peers }: BgpConfig, hostName: string): readonly string[] {
-  const own = peers.filter(({ hosts }) => appliesTo(hosts, hostName));
+function passwordFiles({ peers }: BgpConfig, hostName: string, labels: OwnLabels): readonly string[] {
+  const own = peers.filter(
+    ({ hosts, nodeSelector }) => appliesTo(hosts, hostName) && selectsNode(nodeSelector, labels),
+  );
   return [...new Set(own.flatMap(({ passwordFile }) => (passwordFile === undefined ? [] : [passwordFile])))];
 }
 

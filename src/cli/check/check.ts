@@ -99,7 +99,7 @@ export async function check(
     checkHostPool(config, observed),
     ...(typeof observed === 'string' ? [] : [describeAggregates(config, observed.host, outside)]),
     checkKeys(config.gossip),
-    checkBgp(loaded, observed),
+    checkBgp(loaded, observed, nodes),
     ...cluster,
     checkService(loaded),
     await checkRegisters(config, options.offline),

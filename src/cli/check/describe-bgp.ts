@@ -1,11 +1,12 @@
-import { type HostSeen, type PeerTarget, peersOf } from '../../bgp/peers.ts';
+import { excludedPeers, type HostSeen, type PeerTarget, peersOf } from '../../bgp/peers.ts';
+import { selectorText, selectsNode } from '../../bgp/selectors.ts';
 import type { BgpConfig } from '../../config/types.ts';
 import { sharingProtocol } from '../../iface/shared-gateway.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { appliesTo, matchesAny } from '../../lib/text/glob.ts';
 import { plural } from '../render/text.ts';
-import { error, note, type Remark, warning } from './check-report.ts';
+import { error, note, type Remark, unseen, warning } from './check-report.ts';
 
 /** Lists this host's BGP peers, with errors and warnings that can be found only on the host. Pure. */
 
@@ -23,7 +24,7 @@ type Session = { readonly target: PeerTarget; readonly source: Ip | undefined };
 
 export function describeBgp(bgp: BgpConfig, surroundings: BgpSurroundings): readonly Remark[] {
   const { seen, sourceOf, macOf } = surroundings;
-  const { targets, problems } = peersOf(bgp, seen);
+  const { targets, problems, shadowed } = peersOf(bgp, seen, sourceOf);
   // A gateway found in two ways has only one session.
   const sessions = [
     ...new Map(targets.map((target) => [`${bgp.peers.indexOf(target.config)} ${target.key}`, target])),
@@ -31,7 +32,9 @@ export function describeBgp(bgp: BgpConfig, surroundings: BgpSurroundings): read
   return [
     ...sessions.map(describeSession),
     ...problems.map(({ name, problem }) => warning(`${name}: ${problem}.`)),
+    ...shadowed.map(({ name, reason }) => warning(`${name} is not used on this node: ${reason}.`)),
     ...ofOtherHosts(bgp, seen.name),
+    ...bySelectors(bgp, seen),
     ...sessions.flatMap((session, index) => repeated(session, sessions.slice(0, index), bgp, surroundings)),
     ...sessions.flatMap(({ target }) => sharedGateway(target, macOf(target))),
   ];
@@ -49,6 +52,34 @@ function describeSession({ target, source }: Session): Remark {
     `from ${source}, AS ${config.localAsn}`,
   ];
   return note(`${name}: ${parts.join(', ')}.`);
+}
+
+/** A node that no peer selects is no mistake: often only some nodes speak BGP. */
+function bySelectors(bgp: BgpConfig, seen: HostSeen): readonly Remark[] {
+  const { peers, rules } = bgp;
+  const { name: hostName, labels } = seen;
+  if (labels === undefined) {
+    const isNeeded = [...peers, ...rules].some(
+      ({ hosts, nodeSelector }) => nodeSelector && appliesTo(hosts, hostName),
+    );
+    return isNeeded
+      ? [unseen('the peers and rules with a node_selector, because the Nodes were not listed.')]
+      : [];
+  }
+  const ofRules = rules.flatMap(({ hosts, nodeSelector }, index) => {
+    if (nodeSelector === undefined || !appliesTo(hosts, hostName)) return [];
+    const verb = selectsNode(nodeSelector, labels) ? 'applies' : 'does not apply';
+    return [
+      note(
+        `Rule ${index + 1} of [[bgp.advertise]] ${verb} on this host: ${selectorText('node_selector', nodeSelector)}.`,
+      ),
+    ];
+  });
+  const excluded = excludedPeers(bgp, seen);
+  return [
+    ...excluded.map(({ name, reason }) => note(`${name} is not a peer of this host: ${reason}.`)),
+    ...ofRules,
+  ];
 }
 
 function ofOtherHosts({ peers }: BgpConfig, hostName: string): readonly Remark[] {

@@ -13,7 +13,7 @@ export function diagnoseRouters(
 ): Diagnosis | undefined {
   if (sessions === undefined && reported.length === 0 && registers.remarks.length === 0) return undefined;
   const summary = [
-    ...(sessions === undefined ? [] : [`${plural(sessions, 'session')} with routers`]),
+    ...(sessions === undefined ? [] : [sessionsText(sessions)]),
     ...(registers.remarks.length === 0 ? [] : ['the registers answer']),
   ];
   return {
@@ -21,4 +21,8 @@ export function diagnoseRouters(
     summary: summary.join('; '),
     findings: mostUrgentFirst([...reported, ...findingsOf([registers])]),
   };
+}
+
+function sessionsText(sessions: number): string {
+  return sessions === 0 ? 'no [[bgp.peer]] is for this host' : `${plural(sessions, 'session')} with routers`;
 }

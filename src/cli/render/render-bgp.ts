@@ -15,10 +15,13 @@ const PEER_HEADER = [
 const ROUTE_HEADER = ['ROUTE', 'TOLD TO', dispensable('ATTRIBUTES'), dispensable('SERVICES'), 'REASON'];
 /** Services named per route; further ones are only counted. */
 const SERVICES_NAMED = 2;
+/** Reasons named per route: with a router in each rack, most peers have their own. */
+const REASONS_NAMED = 6;
 
 /** The BGP peers of this host. */
-export function renderPeers({ peers }: BgpDocument, paint: Paint, width?: number): string {
-  return `${renderTable(PEER_HEADER, peers.map(peerRow), paint, width).join('\n')}\n`;
+export function renderPeers({ peers, excluded = [] }: BgpDocument, paint: Paint, width?: number): string {
+  const rows = [...peers.map(peerRow), ...excluded.map(excludedRow)];
+  return `${renderTable(PEER_HEADER, rows, paint, width).join('\n')}\n`;
 }
 
 /** The routes that this host could advertise, and the state of each. */
@@ -28,6 +31,7 @@ export function renderRoutes({ routes }: BgpDocument, paint: Paint, width?: numb
 
 /** The line of `lbctl status`. */
 export function bgpCell(peers: readonly BgpPeerStatus[]): Cell {
+  if (peers.length === 0) return 'no [[bgp.peer]] is for this host';
   const up = peers.filter(({ state }) => state === 'established');
   const advertised = Math.max(0, ...up.map((peer) => peer.told.v4 + peer.told.v6));
   const text = `${up.length} of ${plural(peers.length, 'router')} connected, ${plural(advertised, 'route')} told`;
@@ -62,6 +66,10 @@ function peerRow({ name, address, asn, state, sinceMs, told, bfd, reason }: BgpP
   ];
 }
 
+function excludedRow({ name, reason }: NonNullable<BgpDocument['excluded']>[number]): readonly Cell[] {
+  return [name, '–', '–', { text: 'not selected', style: 'dim' }, '–', '–', '–', reason];
+}
+
 function bfdCell(bfd: BgpPeerStatus['bfd']): Cell {
   if (bfd === undefined) return '–';
   const text = bfd.state === 'off' ? 'off at the router' : `${bfd.state}, ${bfd.intervalMs}ms`;
@@ -85,7 +93,7 @@ function routeRow(route: BgpRouteStatus): readonly Cell[] {
   ];
 }
 
-/** Why some peers do not get the route, each reason once. */
+/** Why some peers do not get the route, and the selectors that decided. Each reason once. */
 function reasonsOf({ peers }: BgpRouteStatus): readonly string[] {
   const byReason = new Map<string, string[]>();
   for (const { name, told, reason } of peers) {
@@ -94,10 +102,17 @@ function reasonsOf({ peers }: BgpRouteStatus): readonly string[] {
     if (names === undefined) byReason.set(reason, [name]);
     else names.push(name);
   }
-  return [...byReason].map(([reason, names]) => {
+  const selectors = new Set(peers.flatMap(({ selector }) => selector ?? []));
+  const reasons = [...byReason].map(([reason, names]) => {
     const [, rule] = /^withheld: (.*)$/.exec(reason) ?? [];
     return rule === undefined
       ? `not to ${names.join(', ')}: ${reason}`
       : `withheld from ${names.join(', ')}: ${rule}`;
   });
+  const more = reasons.length - REASONS_NAMED;
+  return [
+    ...reasons.slice(0, REASONS_NAMED),
+    ...(more > 0 ? [plural(more, 'more reason')] : []),
+    ...selectors,
+  ];
 }

@@ -1,6 +1,6 @@
 import { closeSync } from 'node:fs';
 import { ADMINISTRATIVE_SHUTDOWN } from '../../bgp/constants.ts';
-import { Speaker } from '../../bgp/io/speaker.ts';
+import { LEAVING_MS, Speaker } from '../../bgp/io/speaker.ts';
 import { cease } from '../../bgp/notification.ts';
 import { type HostSeen, unnumberedNics } from '../../bgp/peers.ts';
 import {
@@ -14,8 +14,9 @@ import {
   advertisableRoutes,
   isAdvertisable,
   type RoutedAddress,
-  routeKey,
+  routeKeys,
 } from '../../bgp/routes.ts';
+import type { OwnLabels } from '../../bgp/selectors.ts';
 import type { BgpConfig, Config } from '../../config/types.ts';
 import type { ObservedChanges } from '../../iface/host/observed.ts';
 import { RouterDiscovery } from '../../iface/io/router-discovery.ts';
@@ -33,9 +34,20 @@ import { isAbsent, readStateFile } from '../../sys/files/state-file.ts';
 import { StateFileWriter } from '../../sys/files/state-file-writer.ts';
 import { inOwnTurn, inTurns, ownTurn } from '../../sys/in-turns.ts';
 import type { AddressPlan } from '../decide/address-plan.ts';
-import { type Reading, RoutedAddresses, type RoutingFacts } from '../decide/routed-addresses.ts';
+import {
+  type Reading,
+  RoutedAddresses,
+  type RoutingFacts,
+  type RoutingPolicy,
+} from '../decide/routed-addresses.ts';
 import type { EndpointsOf } from '../facts/endpoint-counts.ts';
-import { type PlaceOfSetting, peerStatus, routeStatus, unreachablePeer } from '../tell/bgp-status.ts';
+import {
+  excludedExports,
+  type PlaceOfSetting,
+  peerStatus,
+  routeStatus,
+  unreachablePeer,
+} from '../tell/bgp-status.ts';
 import { type BgpDocument, type BgpPeerStatus, type BgpRouteStatus, STATUS_VERSION } from '../types.ts';
 import type { DescriptorStore } from './descriptors.ts';
 import type { Part } from './part.ts';
@@ -44,8 +56,6 @@ import type { Part } from './part.ts';
 const WITHDRAWAL_LIMIT_MS = 1_000;
 /** After a withdrawal, a router still sends traffic here until its forwarding table has changed. */
 const FORWARDING_MS = 200;
-/** RFC 8326: how long a drained host still serves while routers move to other paths. */
-const LEAVING_MS = 5_000;
 /** EndpointSlices are listed at the same time as Services; a busy API server takes a while. */
 const ENDPOINTS_WAIT_MS = 30_000;
 /** If the record of the previous lbd is unusable, routers get no routes for at most this long after the first plan. */
@@ -58,8 +68,10 @@ export type BgpServiceOptions = {
   readonly config: Config;
   readonly store: DescriptorStore;
   readonly environment: Environment;
-  /** The host as it is now, without `routers`. */
+  /** The host as it is now, without `routers` and `labels`. */
   readonly host: () => HostSeen;
+  /** The same object as long as the labels are the same. */
+  readonly labels: () => OwnLabels;
   readonly links: () => Iterable<Link>;
   /** The names of NICs with a carrier. */
   readonly nicsUp: () => readonly string[];
@@ -116,6 +128,9 @@ export class BgpService implements Part {
   /** lbd is ending: sessions begin and end only by `handOver()` and `end()` from now on. */
   #isOver = false;
   #config: BgpConfig | undefined;
+  #policy: RoutingPolicy;
+  /** The labels that the speaker goes by. */
+  #labels: OwnLabels;
   #speaker: Speaker | undefined;
   #plan: AddressPlan | undefined;
   readonly #routedAddresses = new RoutedAddresses();
@@ -130,8 +145,8 @@ export class BgpService implements Part {
     | undefined;
   /** The result of `held()` when lbd last told routers. */
   #held: ReadonlySet<Ip> = new Set();
-  /** The route of each address for which routers send traffic here. */
-  #carried: ReadonlyMap<Ip, string> = new Map();
+  /** The routes of each address for which routers send traffic here. */
+  #carried: ReadonlyMap<Ip, readonly string[]> = new Map();
   /** Addresses that get no more traffic once their route is withdrawn, and how long they wait for that. */
   readonly #leaving = new Map<Ip, Leaving>();
   /** The record of the previous lbd is unusable, and this one waits for Services and endpoints before it tells routers. */
@@ -150,6 +165,7 @@ export class BgpService implements Part {
     this.#options = options;
     const { config, environment, store, logger } = options;
     this.#config = config.bgp;
+    this.#policy = policyOf(config);
     this.#descriptors = store.descriptors;
     const path = runtimeFile(environment, 'bgp.json');
     const restartState = path === undefined ? NO_RESTART_STATE : readRestartState(path, logger);
@@ -183,8 +199,9 @@ export class BgpService implements Part {
     this.#descriptors = new Map();
   }
 
-  reconfigure({ bgp }: Config): void {
-    this.#config = bgp;
+  reconfigure(config: Config): void {
+    this.#config = config.bgp;
+    this.#policy = policyOf(config);
     this.#hostText = '';
     this.#readings = new WeakMap();
     this.#updateSpeaker();
@@ -201,7 +218,7 @@ export class BgpService implements Part {
     const reading = yield* this.#routedAddresses.read(
       this.#factsOf(plan, this.#isLeavingWith(plan), this.#options.held()),
     );
-    yield* eachInSteps(reading, ({ routed }) => routeKey(routed));
+    yield* eachInSteps(reading, ({ routed }) => routeKeys(routed));
     readings.set(plan, reading);
   }
 
@@ -247,6 +264,8 @@ export class BgpService implements Part {
   plan(plan: AddressPlan): void {
     this.#plan = plan;
     this.#update();
+    // After the routes: new labels of the node must not expose a Service by labels that it no longer has.
+    if (this.#speaker !== undefined && this.#options.labels() !== this.#labels) this.#updateSpeaker();
   }
 
   /** Whether routers should no longer send traffic for `ip` here, by what this host told them. */
@@ -266,6 +285,7 @@ export class BgpService implements Part {
       asn: config.asn,
       routerId: speaker.routerId,
       peers: this.peers(placeOfSetting),
+      ...(speaker.excluded().length === 0 ? {} : { excluded: speaker.excluded() }),
       routes: yield* mapInSteps(this.#routes.values(), (route) =>
         routeStatus(route, speaker.routeExports(route), placeOf),
       ),
@@ -276,8 +296,15 @@ export class BgpService implements Part {
   routeOf(ip: Ip, placeOf: (rule: number) => string): BgpRouteStatus | undefined {
     const speaker = this.#speaker;
     const address = this.#addresses.find((each) => each.ip === ip);
-    const route = address && this.#routes.get(routeKey(address));
-    return speaker && route && routeStatus(route, speaker.routeExports(route), placeOf);
+    if (speaker === undefined || address === undefined) return undefined;
+    const [route, aggregate] = routeKeys(address).flatMap((key) => this.#routes.get(key) ?? []);
+    if (route === undefined) return undefined;
+    const ofAggregate = aggregate && speaker.routeExports(aggregate);
+    const exports = speaker
+      .routeExports(route)
+      .map((own, peer) => (own.verdict.kind === 'covered' && ofAggregate?.[peer]) || own);
+    const status = routeStatus(route, exports, placeOf);
+    return { ...status, peers: [...status.peers, ...excludedExports(speaker.excluded(), status.peers)] };
   }
 
   peers(placeOf?: PlaceOfSetting): readonly BgpPeerStatus[] {
@@ -342,7 +369,8 @@ export class BgpService implements Part {
     if (this.#isOver) return;
     if (this.#config === undefined) return this.#endSessions('[bgp] was removed from the configuration');
     const { host, links, nicsUp } = this.#options;
-    const seen = host();
+    this.#labels = this.#options.labels();
+    const seen = { ...host(), labels: this.#labels };
     this.#discover(this.#config, seen);
     this.#speaker ??= this.#newSpeaker();
     const known = { ...seen, routers: this.#discovery?.routers ?? seen.routers };
@@ -358,9 +386,12 @@ export class BgpService implements Part {
   }
 
   /** Looks for the routers at the other ends of NICs with unnumbered sessions. */
-  #discover(config: BgpConfig, { name, nics, gateways, ipv6Gateways }: HostSeen): void {
-    const former = this.#speaker?.formerNics() ?? this.#restartState.formerGateways.map(({ nic }) => nic);
-    const names = unnumberedNics(config, name, nics, gateways, ipv6Gateways).union(new Set(former));
+  #discover(config: BgpConfig, { name, nics, gateways, ipv6Gateways, labels }: HostSeen): void {
+    const { formerGateways, routers } = this.#restartState;
+    const hasSelector = config.peers.some(({ nodeSelector }) => nodeSelector !== undefined);
+    const inherited = [...formerGateways.map(({ nic }) => nic), ...(hasSelector ? routers.keys() : [])];
+    const former = this.#speaker?.formerNics() ?? inherited;
+    const names = unnumberedNics(config, name, nics, gateways, ipv6Gateways, labels).union(new Set(former));
     if (this.#discovery === undefined && names.size === 0) return;
     this.#discovery ??= new RouterDiscovery({
       logger: this.#options.logger,
@@ -455,6 +486,7 @@ export class BgpService implements Part {
       poolOf,
       advertisesLocal: this.#config?.rules.some(({ local }) => local) === true,
       isLeaving,
+      policy: this.#policy,
     };
   }
 
@@ -488,11 +520,11 @@ export class BgpService implements Part {
   }
 
   #noteCarried(addresses: readonly RoutedAddress[]): void {
-    const carried = new Map<Ip, string>();
-    for (const address of addresses) if (isAdvertisable(address)) carried.set(address.ip, routeKey(address));
+    const carried = new Map<Ip, readonly string[]>();
+    for (const address of addresses) if (isAdvertisable(address)) carried.set(address.ip, routeKeys(address));
     const until = after(bootTimeMs(), WITHDRAWAL_LIMIT_MS);
-    for (const [ip, route] of this.#carried)
-      if (!carried.has(ip)) this.#leaving.set(ip, { route, until, isWithdrawn: false });
+    for (const [ip, routes] of this.#carried)
+      if (!carried.has(ip)) this.#leaving.set(ip, { routes, until, isWithdrawn: false });
     for (const ip of carried.keys()) this.#leaving.delete(ip);
     this.#carried = carried;
   }
@@ -504,13 +536,14 @@ export class BgpService implements Part {
     // Also when that time is over: only `#update()` ends the drain.
     let next: Instant = this.#isLeaving && this.#leavesAt !== undefined ? this.#leavesAt : NEVER;
     for (const [ip, leaving] of this.#leaving) {
-      const { route } = leaving;
-      const isCarried = this.#routes.get(route)?.obstacle === undefined && this.#routes.has(route);
-      if (!leaving.isWithdrawn && this.#speaker?.mayBeAdvertised(route) !== true) {
+      const ending = leaving.routes.filter(
+        (key) => !this.#routes.has(key) || this.#routes.get(key)?.obstacle !== undefined,
+      );
+      if (!leaving.isWithdrawn && !ending.some((key) => this.#speaker?.mayBeAdvertised(key))) {
         leaving.isWithdrawn = true;
         leaving.until = earliest(leaving.until, after(now, FORWARDING_MS));
       }
-      if (isCarried || now >= leaving.until) this.#leaving.delete(ip);
+      if (ending.length === 0 || now >= leaving.until) this.#leaving.delete(ip);
       else next = earliest(next, leaving.until);
     }
     this.#timer.set(next);
@@ -520,12 +553,16 @@ export class BgpService implements Part {
 
 /** An address that lbd is about to remove. */
 type Leaving = {
-  readonly route: string;
+  readonly routes: readonly string[];
   /** When lbd may remove it, whatever routers do. */
   until: Instant;
   /** As far as lbd knows, no router has the route any more. */
   isWithdrawn: boolean;
 };
+
+function policyOf({ bgp, pools }: Config): RoutingPolicy {
+  return { rules: bgp?.rules ?? [], pools };
+}
 
 /** Undefined when there is a file that lbd cannot use. */
 function readRestartState(path: string, logger: Logger): RestartState | undefined {

@@ -1,4 +1,5 @@
 import { readPassword } from '../../bgp/io/password.ts';
+import { ownLabels } from '../../bgp/selectors.ts';
 import type { Config } from '../../config/types.ts';
 import type { LocalDriver } from '../../iface/io/local-driver.ts';
 import type { ManagedAddresses } from '../../iface/io/managed-addresses.ts';
@@ -21,7 +22,7 @@ export type BgpSources = {
   readonly local: LocalDriver;
   readonly virtual: VirtualService;
   readonly places: Pick<AddressPlaces, 'poolOf'>;
-  readonly cluster: Pick<KubeCluster, 'services'>;
+  readonly cluster: Pick<KubeCluster, 'services' | 'nodeLabels'>;
   /** Undefined until lbd knows the endpoints. */
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly logger: Logger;
@@ -41,6 +42,7 @@ export function makeBgpService(sources: BgpSources): BgpService {
       const facts = { links: links.values(), addresses: addresses.values(), routes };
       return hostSeen({ name: config.host.name, facts, isOurs });
     },
+    labels: () => ownLabels(cluster.nodeLabels(), config.host.node),
     links: () => rtnetlink.observed().links.values(),
     nicsUp: () => local.host().nics.flatMap(({ name, up }) => (up ? [name] : [])),
     ifIndexOf: (nic) => {

@@ -1,8 +1,11 @@
-import type { RoutedAddress } from '../../bgp/routes.ts';
+import type { Aggregate, RoutedAddress } from '../../bgp/routes.ts';
+import { matches, poolsUnder, splitsAggregate } from '../../bgp/selectors.ts';
+import type { BgpRuleConfig, PoolConfig } from '../../config/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
 import { namespaceOf } from '../../lib/fair-share.ts';
-import { familyOf, type Ip, isSamePrefix } from '../../lib/ip.ts';
+import { FAMILY_BITS, familyOf, formatPrefix, type Ip, isSamePrefix, type Prefix } from '../../lib/ip.ts';
+import type { Labels } from '../../lib/label-selector.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import { type EndpointsOf, hasEndpoints } from '../facts/endpoint-counts.ts';
 import type { PlannedAddress } from './address-plan.ts';
@@ -21,7 +24,16 @@ export type RoutingFacts = {
   readonly advertisesLocal: boolean;
   /** This host is drained, but still announces its routes until routers had time to prefer other hosts. */
   readonly isLeaving: boolean;
+  /** The same object until a reload. */
+  readonly policy?: RoutingPolicy;
 };
+
+export type RoutingPolicy = {
+  readonly rules: readonly Pick<BgpRuleConfig, 'serviceSelector' | 'pools'>[];
+  readonly pools: readonly Pick<PoolConfig, 'name' | 'ranges'>[];
+};
+
+const NO_LABELS: Labels = {};
 
 /** The rank of an address whose Services are not known. */
 const UNRANKED = Number.MAX_SAFE_INTEGER;
@@ -30,6 +42,8 @@ const ROUTED: Comparison<RoutedAddress> = {
   ip: isSame,
   services: isSameList,
   route: isSamePrefix,
+  aggregate: isSameJson,
+  labels: isSameJson,
   pool: isSame,
   isLocal: isSame,
   absence: isSame,
@@ -43,17 +57,22 @@ const ROUTED: Comparison<RoutedAddress> = {
  * Keeps the result for each address until its facts change: there are thousands, and few change at a time.
  *
  * It also ranks the routes for routers with `max_prefixes`: those of [[address]] first, then by the age of their Services. A route that appears
- * later ranks after all that exist, so an old Service cannot displace others by adding VIPs or by leaving an aggregate (safety rule 14).
+ * later ranks after all that exist, so an old Service cannot displace others by adding VIPs, by leaving an aggregate or by
+ * matching other rules (safety rule 14).
  */
 export class RoutedAddresses {
   readonly #known = new Map<Ip, Known>();
   #all: readonly RoutedAddress[] = [];
   /** A rank after those of all routes of the last reading. */
   #nextRank = 0;
+  /** For the addresses of one reading, by the text of the prefix. */
+  #aggregates = new Map<string, Aggregate>();
+  #policy: RoutingPolicy | undefined;
 
   /** Reads all facts of the addresses, in steps. */
   *read(facts: RoutingFacts): Steps<Reading> {
     const reading: Known[] = [];
+    this.#aggregates = new Map();
     yield* eachInSteps(facts.addresses, (address) => {
       if (isAdvertised(address, facts)) reading.push(this.#routed(address, facts));
     });
@@ -93,16 +112,42 @@ export class RoutedAddresses {
       facts.isHeld(address),
       facts.poolOf(ip),
       facts.isLeaving,
+      facts.policy,
     ];
     const before = this.#known.get(ip);
     if (before !== undefined && others.length === 0 && isSameList(before.from, from)) return before;
-    const isNew = before === undefined || hasLeftAggregate(before.address, address, facts);
+    const labels = labelsOf(address, facts);
+    const isNew =
+      before === undefined ||
+      hasLeftAggregate(before.address, address, facts) ||
+      matchesOtherRules(before.lastLabels, labels, facts);
     const leastRank = isNew ? this.#nextRank : before.leastRank;
-    const now = routedAddress(address, facts, leastRank);
+    const aggregate = this.#aggregateOf(address.route, facts);
+    const now = { ...routedAddress(address, facts, leastRank), aggregate, labels };
     const routed = before !== undefined && isEqual(before.routed, now, ROUTED) ? before.routed : now;
-    const known = { address, isLeaving: facts.isLeaving, leastRank, from, routed };
+    const known = {
+      address,
+      isLeaving: facts.isLeaving,
+      leastRank,
+      lastLabels: labels ?? before?.lastLabels,
+      from,
+      routed,
+    };
     this.#known.set(ip, known);
     return known;
+  }
+
+  #aggregateOf(route: Prefix, { policy }: RoutingFacts): Aggregate | undefined {
+    if (policy === undefined || route.length === FAMILY_BITS[familyOf(route.network)]) return undefined;
+    if (policy !== this.#policy) this.#aggregates = new Map();
+    this.#policy = policy;
+    const key = formatPrefix(route);
+    const known = this.#aggregates.get(key);
+    if (known !== undefined) return known;
+    const pools = poolsUnder(route, policy.pools);
+    const aggregate = { pools, hasParts: policy.rules.some((rule) => splitsAggregate(rule, pools)) };
+    this.#aggregates.set(key, aggregate);
+    return aggregate;
   }
 }
 
@@ -111,12 +156,18 @@ type Known = {
   readonly address: PlannedAddress;
   readonly isLeaving: boolean;
   readonly leastRank: number;
+  /** The labels when lbd last knew them. */
+  readonly lastLabels: RoutedAddress['labels'];
   readonly from: readonly unknown[];
   readonly routed: RoutedAddress;
 };
 
 /** The addresses of one plan. It is valid until the next plan or configuration. `of()` keeps it up to date. */
 export type Reading = Known[];
+
+function isSameJson(left: unknown, right: unknown): boolean {
+  return left === right || JSON.stringify(left) === JSON.stringify(right);
+}
 
 function isAdvertised({ kind }: PlannedAddress, { advertisesLocal }: RoutingFacts): boolean {
   return kind === 'virtual' || advertisesLocal;
@@ -126,6 +177,32 @@ function isAdvertised({ kind }: PlannedAddress, { advertisesLocal }: RoutingFact
 function hasLeftAggregate(before: PlannedAddress, now: PlannedAddress, { services }: RoutingFacts): boolean {
   const isLocal = (key: string) => services.get(key as ServiceKey)?.externalTrafficPolicy === 'Local';
   return now.route.length > before.route.length && now.services.some(isLocal);
+}
+
+/** Only the Services in the namespace of the oldest one count, so that no other tenant can expose or hide its VIP (safety rule 14). */
+function labelsOf({ services: keys }: PlannedAddress, facts: RoutingFacts): RoutedAddress['labels'] {
+  if (keys.some((key) => namespaceOf(key) === '')) return [];
+  const services = keys.flatMap((key) => facts.services.get(key as ServiceKey) ?? []);
+  const [oldest] = services.sort(
+    (left, right) => left.createdAt - right.createdAt || (left.key < right.key ? -1 : 1),
+  );
+  if (oldest === undefined || services.length < keys.length) return undefined;
+  return services.flatMap(({ namespace, labels = NO_LABELS }) =>
+    namespace === oldest.namespace ? [labels] : [],
+  );
+}
+
+/** By a change of labels, not of the configuration. A peer may get the route only now. */
+function matchesOtherRules(
+  before: RoutedAddress['labels'],
+  now: RoutedAddress['labels'],
+  { policy }: RoutingFacts,
+): boolean {
+  if (before === undefined || now === undefined || policy === undefined) return false;
+  const selectors = policy.rules.flatMap(({ serviceSelector }) => (serviceSelector ? [serviceSelector] : []));
+  const matched = (all: readonly Labels[]) =>
+    new Set(all.map((labels) => selectors.map((selector) => matches(selector, labels)).join()));
+  return selectors.length > 0 && matched(before).symmetricDifference(matched(now)).size > 0;
 }
 
 function routedAddress(address: PlannedAddress, facts: RoutingFacts, leastRank: number): RoutedAddress {

@@ -1,6 +1,7 @@
 import type { PeerView, RouteExport } from '../../bgp/io/speaker.ts';
-import type { PeerProblem } from '../../bgp/peers.ts';
+import type { ExcludedPeer, PeerProblem } from '../../bgp/peers.ts';
 import type { AdvertisableRoute } from '../../bgp/routes.ts';
+import type { ExportDecision } from '../../bgp/rules.ts';
 import type { PeerSetting, RouteAttributes } from '../../bgp/types.ts';
 import { formatCommunity } from '../../config/community.ts';
 import type { ConfigListing, ConfigValue } from '../../config/types.ts';
@@ -72,17 +73,42 @@ export function routeStatus(
 }
 
 function exportStatus(
-  { peer, isAdvertised, verdict, obstacle }: RouteExport,
+  { peer, isAdvertised, verdict, selector, obstacle }: RouteExport,
   placeOf: (rule: number) => string,
 ): BgpExportStatus {
   const attributes = verdict.kind === 'tell' ? attributeTexts(verdict.attributes) : [];
-  const withheld =
-    verdict.kind === 'withhold'
-      ? verdict.rule === undefined
-        ? 'it is a local address'
-        : `withheld: ${placeOf(verdict.rule)}`
-      : undefined;
-  return { name: peer, told: isAdvertised, attributes, reason: withheld ?? obstacle };
+  const reason = whyNot(verdict, placeOf) ?? obstacle;
+  const status = { name: peer, told: isAdvertised, attributes, reason };
+  if (selector === undefined) return status;
+  const { isMatch, text, rule } = selector;
+  return { ...status, selector: `${isMatch ? 'matches' : 'does not match'} ${text} (${placeOf(rule)})` };
+}
+
+function whyNot(verdict: ExportDecision, placeOf: (rule: number) => string): string | undefined {
+  switch (verdict.kind) {
+    case 'tell':
+      return undefined;
+    case 'withhold':
+      return verdict.rule === undefined ? 'it is a local address' : `withheld: ${placeOf(verdict.rule)}`;
+    case 'split':
+      return `it gets host routes, because of the service_selector of ${placeOf(verdict.rule)}`;
+    case 'covered':
+      return 'it gets the aggregate';
+    case 'unknown':
+      return 'a selector cannot be checked, because labels are not known';
+    default:
+      return verdict satisfies never;
+  }
+}
+
+/** For `lbctl explain`: the peers that this node does not have, unless it has one of the same name. */
+export function excludedExports(
+  excluded: readonly ExcludedPeer[],
+  present: readonly BgpExportStatus[],
+): readonly BgpExportStatus[] {
+  return excluded
+    .filter(({ name }) => !present.some((peer) => peer.name === name))
+    .map(({ name, reason }) => ({ name, told: false, attributes: [], reason }));
 }
 
 function attributeTexts(attributes: RouteAttributes): readonly string[] {

@@ -20,6 +20,7 @@ import type {
 } from '../types.ts';
 import { STATUS_VERSION } from '../types.ts';
 import { ControlRefusal } from '../words/control-refusal.ts';
+import { affinityWarning } from './affinity.ts';
 
 /** Answers `lbctl explain`: why a Service has its address, and why a host serves it or does not. */
 
@@ -133,6 +134,7 @@ function explainService(service: Service, sources: ExplainSources): Explanation[
   const text = isUnwritten ? UNWRITTEN : ((state === 'refused' ? reason : refusal) ?? chosen);
   const traffic = sources.trafficOf?.(service);
   const dhcp = sources.leaseOf?.(service);
+  const affinity = affinityWarning(service, addresses, sources);
   return {
     name: service.key,
     state,
@@ -144,6 +146,7 @@ function explainService(service: Service, sources: ExplainSources): Explanation[
     ...(isLeftToOthers === undefined ? {} : { isLeftToOthers }),
     ...(traffic === undefined ? {} : { traffic }),
     ...(dhcp === undefined ? {} : { dhcp }),
+    ...(affinity === undefined ? {} : { affinity }),
     ...sources.serviceDetails?.(service),
   };
 }

@@ -26,7 +26,8 @@ function answer(subject: Subject, ...rules: readonly Partial<BgpRuleConfig>[]): 
     'tor',
   );
   const verdict = peer.verdict(subject);
-  return verdict.kind === 'tell' ? `tell ${verdict.attributes.med}` : `withhold ${verdict.rule}`;
+  if (verdict.kind === 'tell') return `tell ${verdict.attributes.med}`;
+  return verdict.kind === 'withhold' ? `withhold ${verdict.rule}` : verdict.kind;
 }
 
 describe('PeerRules', () => {

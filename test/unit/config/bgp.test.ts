@@ -35,6 +35,50 @@ function problems(toml: string, pools = POOLS): readonly string[] {
   return found.map(({ path, message }) => `${formatKey(path)}: ${message}`);
 }
 
+describe('selectors in [bgp]', () => {
+  const peer = (address: string, selector?: string) =>
+    `[[peer]]\nname = "tor"\naddress = "${address}"\n${selector ? `node_selector = "${selector}"` : ''}\n`;
+  const PLAIN_POOLS = [{ name: 'public', addresses: ['203.0.113.0/25'] }] as typeof POOLS;
+
+  test('peers may share a name or a session if their selectors differ', () => {
+    assert.deepEqual(problems(peer('10.7.0.1', 'rack=7') + peer('10.8.0.1', 'rack=8')), []);
+    assert.deepEqual(problems(peer('10.0.0.1', 'rack=7') + peer('10.0.0.1', 'rack=8')), []);
+    assert.deepEqual(problems(peer('10.0.0.1', 'rack=7') + peer('10.0.0.1')), []);
+  });
+
+  test('a peer that an earlier one always hides is refused', () => {
+    const isRefused = /^bgp\.peer\[1\]: expected one peer for each address and source/m;
+    assert.match(problems(peer('10.0.0.1', 'rack=7') + peer('10.0.0.1', 'rack=7')).join('\n'), isRefused);
+    assert.match(problems(peer('10.0.0.1') + peer('10.0.0.1', 'rack=7')).join('\n'), isRefused);
+  });
+
+  test('warns of each aggregate that a service_selector replaces, also through a pool inside it', () => {
+    const pools = [
+      ...POOLS,
+      { name: 'inside', addresses: ['203.0.113.128/25'] },
+      { name: 'apart', addresses: ['198.51.100.0/24'] },
+    ] as typeof POOLS;
+    const of = (pool: string) =>
+      problems(
+        `[[peer]]\n[[advertise]]\npools = ["${pool}"]\nservice_selector = "private"\nwithhold = true`,
+        pools,
+      ).join();
+    for (const pool of ['public', 'inside'])
+      assert.match(
+        of(pool),
+        /^bgp\.advertise\[0\]\.service_selector: .* got "public" on pool\[0\]: .* a host route for each VIP/,
+      );
+    assert.equal(of('apart'), '');
+  });
+
+  test('warns of a selector that reads like "only these" and has no closing rule', () => {
+    const only = '[[peer]]\n[[advertise]]\nservice_selector = "public"\n';
+    assert.match(problems(only, PLAIN_POOLS).join(), /expected a rule with withhold = true after this one/);
+    assert.deepEqual(problems(`${only}[[advertise]]\nwithhold = true`, PLAIN_POOLS), []);
+    assert.deepEqual(problems(`${only}med = 0`, PLAIN_POOLS), []);
+  });
+});
+
 describe('the table [bgp]', () => {
   test('an ASN and a peer are enough: each host connects to its gateway', () => {
     const { peers, rules, asn } = toBgp(document('[[peer]]\n'));

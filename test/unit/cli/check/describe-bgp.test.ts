@@ -34,6 +34,41 @@ function said(peers: string, host: Partial<HostSeen> = {}, macs: typeof MACS = {
   return remarks.map(({ severity, text }) => `${severity}: ${text}`);
 }
 
+const RACKS = ['7', '8']
+  .map((rack) => `[[bgp.peer]]\naddress = "10.${rack}.0.1"\nnode_selector = "rack=${rack}"`)
+  .join('\n');
+
+describe('describeBgp() with selectors', () => {
+  test('names the selector of each peer and rule that is not for this node', () => {
+    const rule = '[[bgp.advertise]]\nnode_selector = "edge"\nmed = 1';
+    assert.deepEqual(said(`${RACKS}\n${rule}`, { labels: { rack: '7' } }), [
+      'note: 10.7.0.1: any AS, from 10.0.0.12, AS 64512.',
+      'note: 10.8.0.1 is not a peer of this host: node_selector "rack=8" does not match this node.',
+      'note: Rule 1 of [[bgp.advertise]] does not apply on this host: node_selector "edge".',
+    ]);
+  });
+
+  test('does not warn on a host that no peer selects', () => {
+    const remarks = said(RACKS, { labels: 'not-a-node' });
+    assert.equal(remarks.length, 2);
+    for (const remark of remarks)
+      assert.match(remark, /^note: .* does not match a host that is not a node\.$/);
+  });
+
+  test('says what it could not check without the Nodes', () => {
+    assert.match(said(RACKS).join('\n'), /^[^\n]*with a node_selector, because the Nodes were not listed\.$/);
+  });
+
+  test('warns when a node matches two peers with the same session, also if only one names the source', () => {
+    const peers = `[[bgp.peer]]\nname = "a"\naddress = "10.0.0.1"\nnode_selector = "a"
+[[bgp.peer]]\nname = "b"\nsource = "10.0.0.0/24"\nnode_selector = "b"`;
+    assert.deepEqual(said(peers, { labels: { a: '', b: '' } }), [
+      'note: a: 10.0.0.1, any AS, from 10.0.0.12, AS 64512.',
+      'warning: b is not used on this node: the earlier peer a is the same session.',
+    ]);
+  });
+});
+
 describe('describeBgp()', () => {
   for (const [what, found, expected] of [
     [

@@ -82,7 +82,7 @@ function setUp(
   const held = new Set<Ip>([IP]);
   const shown = { hasEndpoints: true, endpoints: 1, removable: 0, onUpdate: () => {} };
   const bgpService = new BgpService({
-    config: { bgp, host: { name: 'h1', node: 'h1' } } as unknown as Config,
+    config: { bgp, pools: [], host: { name: 'h1', node: 'h1' } } as unknown as Config,
     store: { descriptors: new Map(), keep: () => true, drop() {} },
     environment: { RUNTIME_DIRECTORY: directory },
     host: () => ({
@@ -94,6 +94,7 @@ function setUp(
       primary: undefined,
       routers: new Map(),
     }),
+    labels: () => undefined,
     links: () => [],
     nicsUp: () => ['lo'],
     ifIndexOf: () => 1,
