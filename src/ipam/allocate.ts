@@ -4,12 +4,13 @@ import type { NamespaceLabels, Service } from '../kube/types.ts';
 import type { ServedClasses } from '../lib/compat.ts';
 import type { Ip } from '../lib/ip.ts';
 import { resultOf, type Steps } from '../lib/steps.ts';
-import { type Claimant, claimantsOf, keepingItsPools, readAhead, withoutOthers } from './claimant.ts';
+import { type Claimant, claimantsOf, keepingItsPools, readAhead } from './claimant.ts';
 import { byPrecedence, decide, hasNothing, type Pending, pendingOf, postponed, restore } from './decide.ts';
 import { type FormerLookup, KeptAddresses, type Release } from './former-addresses.ts';
 import { FreeAddresses } from './free-addresses.ts';
 import { reserveHostParts } from './host-parts.ts';
 import { Ledger, type ReadonlyLedger } from './ledger.ts';
+import { leftAlone, withoutOthers } from './left-alone.ts';
 import { compilePools, familyOfPool, type Pools } from './pools.ts';
 import { type Holding, Quotas } from './quotas.ts';
 import { type Renumberings, renumbered } from './renumber.ts';
@@ -17,6 +18,7 @@ import type {
   AddressAvailability,
   Allocation,
   HostAddressLookup,
+  LeftAlone,
   NeedLookup,
   PoolUsage,
   RegisterLookup,
@@ -55,6 +57,7 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
   const { ofHost, former = NOTHING_FORMER } = input;
   const ledger = new Ledger(pools, input.hostOf ?? (() => undefined), input.foundTaken, ofHost?.isGiven);
   const allocations: Allocation[] = [];
+  const left: LeftAlone[] = [];
   const owners: Claimant[] = [];
   const strangers: Claimant[] = [];
   const exists = uidFinder(owners);
@@ -68,6 +71,7 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
   for (const [index, whole] of claimants.entries()) {
     if (index % READ_AT_ONCE === READ_AT_ONCE - 1) yield;
     const each = withoutThoseOfOthers(whole, input);
+    if (each?.role !== 'owner' && whole.service.type === 'LoadBalancer') left.push(leftAlone(whole));
     if (each === undefined) continue;
     const isOpen = each.decided === undefined && each.wantedPools !== undefined;
     const settled = isOpen && input.wantsOtherPool?.(each.service) === false ? keepingItsPools(each) : each;
@@ -104,7 +108,10 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
       choices >= mostChoices && hasNothing(each)
         ? postponed(each, 'waits for the allocator, which chooses its addresses')
         : decide(each, { ledger, freeAddresses, former, quotas, kept, leaving, needOf, leasing, ofHost });
-    if (allocation === undefined) continue;
+    if (allocation === undefined) {
+      left.push(leftAlone(each.claimant));
+      continue;
+    }
     allocations.push(allocation);
     if (allocation.kind === 'probing' || allocation.kind === 'assign') choices += 1;
     if (allocation.kind === 'probing') for (const ip of allocation.unprobed) unprobed.push(ip);
@@ -117,7 +124,7 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
       usage: usageOf(pools, ledger, freeAddresses),
       validForMs: kept.endsInMs,
     });
-  return { allocations, ledger, outlook };
+  return { allocations, leftAlone: left, ledger, outlook };
 }
 
 /**
@@ -132,12 +139,16 @@ export function prepareAllocation(input: Services, isTimeUp: () => boolean): boo
 
 function withoutThoseOfOthers(
   claimant: Claimant,
-  { isOthers, former }: Pick<AllocationInput, 'isOthers' | 'former'>,
+  { isOthers, former, hostOf }: Pick<AllocationInput, 'isOthers' | 'former' | 'hostOf'>,
 ): Claimant | undefined {
   if (isOthers === undefined || !claimant.hasHomeless || claimant.role !== 'owner') return claimant;
   const { key, uid } = claimant.service;
   const had = former?.of(key);
-  return withoutOthers(claimant, isOthers, had?.uid === uid ? had.addresses : []);
+  return withoutOthers(claimant, {
+    isOthers,
+    isOfHost: (ip) => hostOf?.(ip) !== undefined,
+    former: had?.uid === uid ? had.addresses : [],
+  });
 }
 
 /** Whether one of the Services has the uid. Reads the list at the first question, of which there are few. */
@@ -197,8 +208,8 @@ export type AllocationInput = Services & {
   /** The addresses of a pool with `addresses = ["host"]`, the exception from `hostOf`. Undefined: there are none. */
   readonly ofHost?: HostAddressLookup | undefined;
   /**
-   * Whether another controller gave the Service an address that is in its status and in no pool. lbd leaves those alone. Without an
-   * address: whether another controller wrote the status. Undefined: lbd gave all.
+   * Whether another controller gave the Service an address that is in its status and in no pool. lbd leaves those alone (left-alone.ts).
+   * Without an address: whether another controller wrote the status. Undefined: lbd gave all.
    */
   readonly isOthers?: ((service: Service, ip?: Ip) => boolean) | undefined;
   /**
@@ -220,6 +231,8 @@ export type AllocationResult = Omit<Allocated, 'outlook'> & Outlook;
 export type Allocated = {
   /** First those that needed no choice, in input order; then the others, in the order in which they chose. */
   readonly allocations: readonly Allocation[];
+  /** Each LoadBalancer Service is either here or in `allocations`. */
+  readonly leftAlone: readonly LeftAlone[];
   /** Tells who has which address after this run. */
   readonly ledger: ReadonlyLedger;
   /** Computed at the first call, so that the statuses of new Services need not wait for it. */

@@ -271,7 +271,7 @@ export function keepingItsPools(claimant: Claimant): Claimant {
 }
 
 /** A load balancer outside of the cluster may write its host name alone. */
-function hasOnlyNames({
+export function hasOnlyNames({
   current,
   invalidEntries,
   hostnames,
@@ -279,22 +279,9 @@ function hasOnlyNames({
   return hostnames.length > 0 && current.length + invalidEntries.length === 0;
 }
 
-/**
- * The Service without addresses that another controller gave it: lbd neither serves nor changes them. Undefined when it has no
- * others, and had none from lbd: then it is not lbd's. `isOthers` without an address: whether another controller wrote the status.
- */
-export function withoutOthers(
-  claimant: Claimant,
-  isOthers: (service: Service, ip?: Ip) => boolean,
-  former: readonly Ip[],
-): Claimant | undefined {
-  const { service } = claimant;
-  if (hasOnlyNames(claimant)) return former.length === 0 && isOthers(service) ? undefined : claimant;
-  const others = claimant.current.filter((place) => !isInPool(place) && isOthers(service, place.ip));
-  if (others.length === 0) return claimant;
-  const current = claimant.current.filter((place) => !others.includes(place));
-  const texts = others.map(({ ip }) => ip);
-  if (current.length === 0 && former.every((ip) => texts.includes(ip))) return undefined;
+/** The Service with only `current` of the addresses in its status. lbd does not serve the others. */
+export function withOnly(claimant: Claimant, current: readonly PoolPosition[]): Claimant {
+  const texts = claimant.current.filter((place) => !current.includes(place)).map(({ ip }) => ip);
   const { decided: _, ...rest } = claimant;
   const plan = planFor(claimant, current, claimant.pools);
   const draft = { ...rest, current, plan, hostnames: [...claimant.hostnames, ...texts] };

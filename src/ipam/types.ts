@@ -67,6 +67,23 @@ export type Allocation =
       readonly ofHosts?: OfHosts;
     };
 
+/** A LoadBalancer Service without an `Allocation`: lbd neither serves it nor changes its addresses. */
+export type LeftAlone = {
+  readonly service: Service;
+  readonly cause:
+    | 'class'
+    /** An annotation leaves it to another load balancer. */
+    | 'annotation'
+    /** Another controller wrote addresses that are in no pool. */
+    | 'foreign-address'
+    /** Another controller wrote only host names. */
+    | 'host-name'
+    /** It is being deleted and has no VIP. */
+    | 'deleting';
+  /** Its status has an address of lbd's pools, which no other Service gets. */
+  readonly hasPoolAddress: boolean;
+};
+
 /** The ports and the sharing key with which a Service has a VIP that others may share, as `grant.ts` writes them. */
 export type Grant = string & { readonly __brand: 'Grant' };
 

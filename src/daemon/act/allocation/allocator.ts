@@ -155,7 +155,7 @@ export class Allocator {
       isWriting = true;
       void this.#write(each, failures);
     };
-    const wanted = new Map(writes.map((write) => [write.service.key, write]));
+    const wanted = new Map(writes.map((write) => [write.service.key, this.#asRestore(write)]));
     const now = this.#options.now();
     for (const [key, { uid, until, taken }] of this.#gifts) {
       const isOver = until < now && (taken === undefined || taken.until < now) && !this.#attempts.has(key);
@@ -186,6 +186,13 @@ export class Allocator {
     }
     if (given.length > 0) this.#options.onGiven(given);
     return isWriting;
+  }
+
+  /** Another controller may write its status back before any plan has seen lbd's, so that no host remembers the addresses. */
+  #asRestore(write: StatusWrite): StatusWrite {
+    return isReplacement(write) && this.#restores.isContested(write.service)
+      ? { ...write, isRestored: true }
+      : write;
   }
 
   /** The addresses that the Service gets by this write and did not have before. */
@@ -265,6 +272,7 @@ export class Allocator {
     if (outcome.kind === 'failed') this.#retryLater(write, failures + 1, outcome);
     else this.#answered(write, outcome);
     if (outcome.kind === 'written') this.#hurried.delete(service.key);
+    if (outcome.kind === 'written' && isReplacement(write)) this.#restores.replaced(service);
     // After a successful write the store has the new status and reports the change itself.
     const wasOvertaken = this.#overtaken.delete(service.key);
     if (outcome.kind === 'written') this.#reportWrite(write);
@@ -346,6 +354,12 @@ export class Allocator {
       note: kind === 'assign' ? `Allocated ${addresses.join(', ')}${from}` : `Released ${before.join(', ')}`,
     });
   }
+}
+
+/** Whether the write gives other addresses than all that another controller wrote. */
+function isReplacement({ service, addresses, kind }: StatusWrite): boolean {
+  const isKept = service.ingress.some(({ ip }) => addresses.includes(ip as Ip));
+  return kind === 'assign' && service.ingressManager !== undefined && !isKept;
 }
 
 function overwrittenEvent(service: Service, addresses: readonly Ip[], before: readonly string[]): EventNote {

@@ -38,7 +38,7 @@ export class Provenance {
 }
 
 /** Whether the Service itself says that its addresses are of lbd, whatever the pools have. */
-export function isOfLbd(service: Service): boolean {
+function isOfLbd(service: Service): boolean {
   const { isIngressOwn, conditions } = service;
   return (
     isIngressOwn === true ||

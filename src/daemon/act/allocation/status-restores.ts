@@ -7,6 +7,8 @@ import { doublingPauseMs } from '../../../lib/time.ts';
  *
  *   (none) ──write──► pausing ──pause over──► watched ──QUIET_MS without another write──► (none)
  *                        ▲──────────write────────┘
+ *
+ * A Service whose status lbd took from another controller starts as `watched`, with no restore so far.
  */
 
 const PAUSE_FIRST_MS = 1_000;
@@ -43,15 +45,31 @@ export class StatusRestores {
     clearTimeout(known?.timer);
     const count = known?.uid === uid ? known.count + 1 : 1;
     const timer = setTimeout(
-      () => this.#watch(key, { uid, count }),
+      () => {
+        this.#watch(key, { uid, count });
+        this.#onDue();
+      },
       doublingPauseMs(count, PAUSE_FIRST_MS, PAUSE_LAST_MS),
     );
     this.#restored.set(key, { uid, count, isPausing: true, timer: timer.unref() });
   }
 
+  /** Call this when lbd has replaced the status that another controller wrote. */
+  replaced({ key, uid }: Service): void {
+    const known = this.#restored.get(key);
+    if (known?.uid === uid) return;
+    clearTimeout(known?.timer);
+    this.#watch(key, { uid, count: 0 });
+  }
+
+  /** Whether lbd replaced or restored the status lately. */
+  isContested({ key, uid }: Service): boolean {
+    return this.#restored.get(key)?.uid === uid;
+  }
+
   /** Services whose status another controller changed lately. */
   services(): readonly ServiceKey[] {
-    return [...this.#restored.keys()];
+    return [...this.#restored].flatMap(([key, { count }]) => (count > 0 ? [key] : []));
   }
 
   close(): void {
@@ -62,6 +80,5 @@ export class StatusRestores {
   #watch(key: ServiceKey, of: Pick<Restored, 'uid' | 'count'>): void {
     const timer = setTimeout(() => this.#restored.delete(key), QUIET_MS);
     this.#restored.set(key, { ...of, isPausing: false, timer: timer.unref() });
-    this.#onDue();
   }
 }

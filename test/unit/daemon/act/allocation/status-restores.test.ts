@@ -108,3 +108,28 @@ test('the allocator writes another address that the user requests meanwhile at o
   bench.put(asking).plan();
   assert.deepEqual(bench.said(), [`web=${IP}`, 'web=192.0.2.11']);
 });
+
+test('the allocator backs off when ServiceLB writes the nodes back before any plan has seen the VIP', async (context) => {
+  context.mock.timers.enable({ apis: ['setTimeout'] });
+  const bench = new AllocatorBench();
+  bench.ofHosts = [HOST_IP];
+  let web = service('web', { status: [HOST_IP], ingressManager: 'k3s' });
+  const writeBack = async () => {
+    await bench.write(bench.writes.length - 1).answer({ kind: 'written' });
+    web = written(written(web, ['192.0.2.10']), [HOST_IP]);
+    bench.put(web).plan();
+  };
+  bench.put(web).plan();
+  await bench.write(0).answer({ kind: 'written' });
+  assert.deepEqual(bench.allocator.overwritten(), [], 'to replace a leftover is no conflict');
+  await writeBack();
+  await writeBack();
+  assert.equal(bench.writes.length, 2, 'the third write waits');
+  assert.deepEqual(bench.allocator.overwritten(), ['default/web']);
+  assert.deepEqual(
+    bench.events.map(({ reason }) => reason),
+    ['Allocated', 'StatusOverwritten'],
+  );
+  context.mock.timers.tick(1_000);
+  assert.equal(bench.writes.length, 3);
+});
