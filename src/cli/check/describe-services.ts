@@ -1,19 +1,20 @@
 import type { Config } from '../../config/types.ts';
 import { portRefusal, reservedPort } from '../../daemon/act/allocation/host-ports.ts';
-import { isOfLbd } from '../../daemon/act/allocation/provenance.ts';
+import { Provenance } from '../../daemon/act/allocation/provenance.ts';
 import { hostPoolOf } from '../../daemon/decide/host-pool.ts';
 import type { NeededAddresses } from '../../daemon/facts/needs/needed-addresses.ts';
 import { spreadRefusals } from '../../daemon/features/spread/spread-ports.ts';
 import { refusalTexts } from '../../daemon/features/spread/status.ts';
 import { ciliumObjection } from '../../daemon/words/cilium-host-pool.ts';
+import { finalizerWords, inOneLine, isDeliberate, leftAloneWords } from '../../daemon/words/left-alone.ts';
 import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import type { Link } from '../../iface/types.ts';
 import { type AllocationInput, allocate } from '../../ipam/allocate.ts';
-import type { AddressAvailability, Allocation, HostAddressLookup } from '../../ipam/types.ts';
+import type { AddressAvailability, Allocation, HostAddressLookup, LeftAlone } from '../../ipam/types.ts';
 import type { ClusterReport, ListedService } from '../../kube/io/credentials/access-check.ts';
 import { hasHostAddress, type Node, type Service } from '../../kube/types.ts';
-import { ignoringAnnotation, isServed } from '../../lib/compat.ts';
+import { ignoringAnnotation } from '../../lib/compat.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import { note, type Remark, type Section, warning } from './check-report.ts';
 
@@ -39,9 +40,13 @@ export function describeServices(config: Config, view: ClusterView): Section {
     const former = view.lookups?.former?.of(key);
     return former?.uid === uid ? former.addresses : [];
   });
-  const recorded = new Set(known);
-  const hostOf = hostLookup(view.nodes, recorded);
-  const { allocations } = allocate({
+  const hostOf = hostLookup(view.nodes, new Set(known));
+  // Nothing is probed, so no machine answers and the record stays as it is.
+  const provenance = new Provenance(
+    () => ({ of: (key) => view.lookups?.former?.of(key), disown: () => {} }),
+    () => false,
+  );
+  const { allocations, leftAlone } = allocate({
     pools: config.pools,
     services,
     loadBalancerClass,
@@ -49,6 +54,7 @@ export function describeServices(config: Config, view: ClusterView): Section {
     namespaces: view.namespaces,
     verdict: (ip) => verdictOn(ip, hostOf, view.host),
     hostOf,
+    isOthers: (service, ip) => provenance.isOthers(service, ip),
     ofHost: ownLookup(config.pools, view.links ?? []),
     needOf: (...asked) => view.needs?.of(...asked),
     ...view.lookups,
@@ -57,7 +63,7 @@ export function describeServices(config: Config, view: ClusterView): Section {
   const byKey = new Map(services.map((service) => [service.key, service]));
   const found = allocations.map((allocation) => {
     const service = byKey.get(allocation.service);
-    return service && describeAllocation(allocation, service, view.host, recorded);
+    return service && describeAllocation(allocation, service, view.host);
   });
   const kept = found.filter((remark) => remark === 'kept').length;
   const notable = found.filter((remark) => remark !== undefined && remark !== 'kept');
@@ -65,7 +71,7 @@ export function describeServices(config: Config, view: ClusterView): Section {
     ...(kept === 0 ? [] : [note(kept === 1 ? '1 keeps its address' : `${kept} keep their addresses`)]),
     ...limited(notable.filter(({ severity }) => severity === 'note')),
     ...limited(notable.filter(({ severity }) => severity === 'warning')),
-    ...describeOthers(services, config),
+    ...describeLeftAlone(leftAlone, config),
     ...describeSpread(services, config, view.host),
     ...limited(view.services.flatMap(describeFinalizers)),
   ];
@@ -115,7 +121,6 @@ function describeAllocation(
   allocation: Allocation,
   service: Service,
   host: HostView | undefined,
-  recorded: ReadonlySet<Ip>,
 ): Remark | 'kept' {
   const { key } = service;
   const had = service.ingress.flatMap(({ ip }) => (ip === undefined ? [] : (parseIp(ip) ?? [])));
@@ -133,8 +138,6 @@ function describeAllocation(
       if (unmet !== undefined) return warning(`${kept}, but: ${unmet.reason}`);
       const homeless = addresses.filter((ip) => foreign.includes(ip));
       if (homeless.length === 0) return 'kept';
-      if (!isOfLbd(service) && !homeless.some((ip) => recorded.has(ip)))
-        return warning(`${key} has ${homeless.join(', ')}, in no pool: lbd leaves it to another controller`);
       const text = `${key} keeps ${homeless.join(', ')}, in no pool any more`;
       const isStranded = host !== undefined && homeless.some((ip) => !isLocal(ip, host));
       return isStranded ? warning(`${text}: no NIC here would take it`) : note(text);
@@ -154,19 +157,25 @@ function isLocal(ip: Ip, host: HostView): boolean {
   return placeRange({ first: ip, last: ip }, host).every(({ kind }) => kind === 'local');
 }
 
-/** Services of classes that lbd does not serve. */
-function describeOthers(services: readonly Service[], { kubernetes }: Config): readonly Remark[] {
-  const others = services.filter(
-    (service) => service.type === 'LoadBalancer' && !isServed(service, kubernetes),
-  );
-  const reasons = Map.groupBy(others, (service) => {
+/** Services that ask for another load balancer are only counted. */
+function describeLeftAlone(all: readonly LeftAlone[], { kubernetes }: Config): readonly Remark[] {
+  const reasons = Map.groupBy(all.filter(isDeliberate), ({ service }) => {
     const { loadBalancerClass: name } = service;
     const ignoring = ignoringAnnotation(service, kubernetes);
     return ignoring ?? (name === undefined ? 'no class' : `class ${name}`);
   });
-  return limited(
-    [...reasons].map(([reason, { length }]) => note(`${length} with ${reason}, which lbd does not serve`)),
-  );
+  // `describeFinalizers()` has those that are being deleted.
+  const leftovers = all.filter((left) => !isDeliberate(left) && left.cause !== 'deleting');
+  return [
+    ...limited(
+      leftovers.map((left) =>
+        warning(`${left.service.key} would be left alone: ${inOneLine(leftAloneWords(left, kubernetes))}`),
+      ),
+    ),
+    ...limited(
+      [...reasons].map(([reason, { length }]) => note(`${length} with ${reason}, which lbd does not serve`)),
+    ),
+  ];
 }
 
 /** Addresses whose connections hosts are to share, and cannot. */
@@ -191,15 +200,10 @@ function describeSpread(
   return refusalTexts(refused, config).map((text) => warning(text));
 }
 
-function describeFinalizers({ key, foreignFinalizers }: ListedService): readonly Remark[] {
-  const [namespace, name] = key.split('/');
-  return foreignFinalizers.map((finalizer) => {
-    const patch = JSON.stringify({ metadata: { '$deleteFromPrimitiveList/finalizers': [finalizer] } });
-    return warning(
-      `${key} has the finalizer ${finalizer}: without its controller it can never be deleted. ` +
-        `Remove it: kubectl patch service -n ${namespace} ${name} -p '${patch}'`,
-    );
-  });
+function describeFinalizers({ key, service, foreignFinalizers }: ListedService): readonly Remark[] {
+  const [namespace = '', name = ''] = key.split('/');
+  const words = finalizerWords({ namespace, name, deleting: service?.deleting === true, foreignFinalizers });
+  return words === undefined ? [] : [warning(`${key}: ${inOneLine(words)}`)];
 }
 
 function limited(remarks: readonly Remark[]): readonly Remark[] {

@@ -2,13 +2,21 @@ import type { Acquisition } from '../../election/types.ts';
 import type { NamedReport } from '../../iface/io/local-driver.ts';
 import { RIVAL_ADVICE } from '../../iface/local/address-defence.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
-import type { Allocation } from '../../ipam/types.ts';
-import { QUEUE_LIMIT } from '../../kube/events.ts';
+import type { Allocation, LeftAlone } from '../../ipam/types.ts';
+import { LONGEST_NOTE, QUEUE_LIMIT } from '../../kube/events.ts';
 import { type EventNote, isReleased, type Service, type ServiceKey } from '../../kube/types.ts';
+import type { ServedClasses } from '../../lib/compat.ts';
 import { beyondLimit } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
-import type { Steps } from '../../lib/steps.ts';
+import { mapInSteps, type Steps } from '../../lib/steps.ts';
 import type { UnservedService } from '../decide/wanted.ts';
+import { inOneLine, isDeliberate, leftAloneWords } from '../words/left-alone.ts';
+
+/**
+ * At most so many Events of one plan say that lbd leaves a Service alone. A second load balancer may have thousands of Services, and
+ * their Events must leave room in the queue for those of lbd's own. Overflow: the others get none.
+ */
+export const LEFT_ALONE_EVENTS_MAX = QUEUE_LIMIT / 4;
 
 /** Writes Events on the Services whose addresses something happened to. Does not repeat an Event while its reason holds. */
 export class EventReporter {
@@ -16,6 +24,11 @@ export class EventReporter {
   readonly #host: string;
   readonly #refusals = new LastingEvents();
   readonly #unserved = new LastingEvents();
+  readonly #leftAlone = new LastingEvents(LEFT_ALONE_EVENTS_MAX);
+  /** The Event of each Service that is left alone, so that a plan does not word thousands of them again. */
+  readonly #notes = new WeakMap<Service, WordedNote>();
+  /** Counts the calls of `leftAlone()`. */
+  #round = 0;
   /** Bounded by the Services. */
   #allocated = new Map<
     ServiceKey,
@@ -36,6 +49,37 @@ export class EventReporter {
   refused(notes: readonly EventNote[]): Steps<void> {
     const keyed = notes.values().map((note) => [`${note.service.uid} ${note.reason}`, note] as const);
     return this.#refusals.write(keyed, this.#write);
+  }
+
+  /** Takes all LoadBalancer Services that lbd leaves alone now. */
+  *leftAlone(all: readonly LeftAlone[], served: ServedClasses): Steps<void> {
+    const round = ++this.#round;
+    const notes = yield* mapInSteps(all, (left) => this.#leftAloneNote(left, served));
+    if (round === this.#round) yield* this.#leftAlone.write(notes, this.#write);
+  }
+
+  #leftAloneNote(left: LeftAlone, served: ServedClasses): KeyedNote {
+    const { service, cause, hasPoolAddress } = left;
+    const known = this.#notes.get(service);
+    if (known?.served === served && known.cause === cause && known.hasPoolAddress === hasPoolAddress)
+      return known.keyed;
+    const { namespace, name, uid } = service;
+    const words = leftAloneWords(left, served);
+    const text = `lbd leaves this Service alone: ${inOneLine(words)}`;
+    // Half a command would do harm.
+    const isTooLong = Buffer.byteLength(text) > LONGEST_NOTE;
+    const note: EventNote = {
+      service: { namespace, name, uid },
+      type: isDeliberate(left) ? 'Normal' : 'Warning',
+      reason: 'LeftAlone',
+      action: 'Allocate',
+      note: isTooLong
+        ? `lbd leaves this Service alone, see "lbctl explain ${service.key}": ${words.reason}`
+        : text,
+    };
+    const keyed = [uid, note] as const;
+    this.#notes.set(service, { served, cause, hasPoolAddress, keyed });
+    return keyed;
   }
 
   /** Takes all Services with an address that does not serve them now. */
@@ -78,13 +122,20 @@ export class EventReporter {
 /** An Event, and what it is about: it replaces an earlier one with the same key. */
 type KeyedNote = readonly [key: string, note: EventNote];
 
+type WordedNote = Omit<LeftAlone, 'service'> & { readonly served: ServedClasses; readonly keyed: KeyedNote };
+
 /** Events about states that last. Each is written when its state begins, and when its text changes. */
 class LastingEvents {
   skipped = 0;
   /** The text for each key. Bounded by the states that hold now. */
   #known: ReadonlyMap<string, string> = new Map();
-  /** At most QUEUE_LIMIT. After a start there may be thousands, and the queue would drop all but the last. */
+  /** At most `#limit`. After a start there may be thousands, and the queue would drop all but the last. */
   #unwritten: KeyedNote[] = [];
+  readonly #limit: number;
+
+  constructor(limit = QUEUE_LIMIT) {
+    this.#limit = limit;
+  }
 
   /** Takes all that hold now, and writes one a step. If the caller stops early, the next call writes those that still hold. */
   *write(notes: Iterable<KeyedNote>, write: (note: EventNote) => void): Steps<void> {
@@ -95,11 +146,12 @@ class LastingEvents {
     }
     this.#known = known;
     this.#unwritten = this.#unwritten.filter(([key, { note }]) => known.get(key) === note);
-    const dropped = beyondLimit(
+    // Within a namespace, warnings get room first, and then the newest.
+    const { Warning = [], Normal = [] } = Object.groupBy(
       this.#unwritten.toReversed(),
-      QUEUE_LIMIT,
-      ([, note]) => note.service.namespace,
+      ([, { type }]) => type,
     );
+    const dropped = beyondLimit([...Warning, ...Normal], this.#limit, ([, note]) => note.service.namespace);
     this.#unwritten = this.#unwritten.filter((each) => !dropped.has(each));
     this.skipped += dropped.size;
     for (let next = this.#unwritten.shift(); next !== undefined; next = this.#unwritten.shift()) {

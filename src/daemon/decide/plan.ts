@@ -3,6 +3,7 @@ import type { Allocation, Grant, OfHosts, Refusal } from '../../ipam/types.ts';
 import type { EventNote, Service, ServiceKey } from '../../kube/types.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
+import { finalizerWords, inOneLine } from '../words/left-alone.ts';
 
 /**
  * What this host should do now, computed whole from the latest snapshots: which addresses it should hold and, if it
@@ -102,6 +103,9 @@ export function* computePlan(input: PlanInput): Steps<Plan> {
     if (refusal !== undefined) refusals.push(refusalEvent(service, refusal));
     if ('ofHosts' in allocation && allocation.ofHosts !== undefined)
       refusals.push(hostAddressEvent(service, allocation.ofHosts));
+    const blocked = service.deleting ? finalizerWords(service) : undefined;
+    if (blocked !== undefined)
+      refusals.push({ ...warningOn(service), reason: 'DeletionBlocked', note: inOneLine(blocked) });
   });
   const desired = yield* mapInSteps(users, ([ip, services]) => ({ ip, services }));
   return { desired, writes, refusals };

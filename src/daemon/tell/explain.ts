@@ -3,9 +3,9 @@ import type { MemberView } from '../../election/explain.ts';
 import type { EbpfProxy } from '../../election/types.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import type { Release } from '../../ipam/former-addresses.ts';
-import type { Allocation } from '../../ipam/types.ts';
+import type { Allocation, LeftAlone } from '../../ipam/types.ts';
 import { type EndpointSlice, isReleased, type Service, type ServiceKey } from '../../kube/types.ts';
-import { ignoringAnnotation, isServed, type ServedClasses, servedClasses } from '../../lib/compat.ts';
+import type { ServedClasses } from '../../lib/compat.ts';
 import { type Ip, parseIp, rangeContains } from '../../lib/ip.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import type {
@@ -20,6 +20,7 @@ import type {
 } from '../types.ts';
 import { STATUS_VERSION } from '../types.ts';
 import { ControlRefusal } from '../words/control-refusal.ts';
+import { finalizerWords, isDeliberate, leftAloneWords } from '../words/left-alone.ts';
 import { affinityWarning } from './affinity.ts';
 
 /** Answers `lbctl explain`: why a Service has its address, and why a host serves it or does not. */
@@ -31,6 +32,7 @@ export type ExplainSources = {
   readonly served: ServedClasses;
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly allocations: readonly Allocation[];
+  readonly leftAlone?: readonly LeftAlone[];
   readonly pools: readonly Pick<PoolConfig, 'name' | 'ranges' | 'rules'>[];
   readonly statusOf: (service: Service, allocation: Allocation) => ServiceStatus | undefined;
   /** The addresses of [[address]]. */
@@ -65,6 +67,9 @@ export type AddressDetails = Pick<AddressExplanation, 'formerHost' | 'sharing' |
 /** A client, as `lbctl explain --from` names it. */
 export type Client = { readonly ip: Ip; readonly port: number | undefined };
 
+/** Another load balancer may give one address to all its Services. */
+const LEFT_ALONE_AT_ADDRESS_MAX = 20;
+
 export const ALONE = 'the owner serves all connections';
 
 /** Which host serves a client of a VIP that is not spread. */
@@ -85,7 +90,11 @@ export function explain(subject: string, sources: ExplainSources): Explanation {
   );
   const isNamed = ip === undefined && named.length > 0;
   const services =
-    ip !== undefined ? usersOf(ip, sources) : isNamed ? [] : [findService(subject, sources.services)];
+    ip !== undefined
+      ? [...usersOf(ip, sources), ...leftAloneWith(ip, sources)]
+      : isNamed
+        ? []
+        : [findService(subject, sources.services)];
   const found = [...named, ...services.map((service) => explainService(service, sources))];
   const ips = ip === undefined ? found.flatMap(({ addresses }) => addresses) : [ip];
   return {
@@ -120,12 +129,14 @@ function usersOf(ip: Ip, { services, allocations }: ExplainSources): readonly Se
   return users.flatMap(({ service }) => services.get(service) ?? []);
 }
 
+function leftAloneWith(ip: Ip, { leftAlone = [] }: ExplainSources): readonly Service[] {
+  const found = leftAlone.filter(({ service }) => service.ingress.some((entry) => entry.ip === ip));
+  return found.slice(0, LEFT_ALONE_AT_ADDRESS_MAX).map(({ service }) => service);
+}
+
 function explainService(service: Service, sources: ExplainSources): Explanation['services'][number] {
   const allocation = sources.allocations.find((one) => one.service === service.key);
-  if (allocation === undefined) {
-    const text = notServed(service, sources.served);
-    return { name: service.key, state: undefined, addresses: [], allocation: text, reason: undefined };
-  }
+  if (allocation === undefined) return notServed(service, sources);
   const status = sources.statusOf(service, allocation);
   const isUnwritten = sources.isUnwritten(service.key);
   const { state, addresses = [], reason, reasons, isIdle, isLeftToOthers } = status ?? {};
@@ -135,6 +146,7 @@ function explainService(service: Service, sources: ExplainSources): Explanation[
   const traffic = sources.trafficOf?.(service);
   const dhcp = sources.leaseOf?.(service);
   const affinity = affinityWarning(service, addresses, sources);
+  const finalizer = finalizerWords(service);
   return {
     name: service.key,
     state,
@@ -147,6 +159,7 @@ function explainService(service: Service, sources: ExplainSources): Explanation[
     ...(traffic === undefined ? {} : { traffic }),
     ...(dhcp === undefined ? {} : { dhcp }),
     ...(affinity === undefined ? {} : { affinity }),
+    ...(finalizer === undefined ? {} : { finalizer }),
     ...sources.serviceDetails?.(service),
   };
 }
@@ -154,18 +167,21 @@ function explainService(service: Service, sources: ExplainSources): Explanation[
 const UNWRITTEN =
   'lbd has chosen these addresses; hosts serve them only once they are in the status of the Service';
 
-function notServed(service: Service, served: ServedClasses): string {
-  if (service.type !== 'LoadBalancer') return `its type is ${service.type}, not LoadBalancer`;
-  const ignoring = ignoringAnnotation(service, served);
-  if (ignoring !== undefined) return `its annotation ${ignoring} leaves it to another load balancer`;
-  const asked = classWords(service.loadBalancerClass);
-  if (isServed(service, served)) return 'lbd has not decided about it yet';
-  const own = servedClasses(served).map(classWords).join(' or ');
-  return `it is not for this lbd: it has ${asked}, and this lbd serves Services with ${own}`;
-}
-
-function classWords(name: string | undefined): string {
-  return name === undefined ? 'no loadBalancerClass' : `loadBalancerClass "${name}"`;
+function notServed(service: Service, { leftAlone, served }: ExplainSources): Explanation['services'][number] {
+  const common = { name: service.key, state: undefined, addresses: [], reason: undefined };
+  if (service.type !== 'LoadBalancer')
+    return { ...common, allocation: `its type is ${service.type}, not LoadBalancer` };
+  const left = leftAlone?.find((one) => one.service.uid === service.uid);
+  if (left === undefined) return { ...common, allocation: 'lbd has not decided about it yet' };
+  const words = leftAloneWords(left, served);
+  // The load balancer that a Service asks for needs its finalizer.
+  const finalizer = isDeliberate(left) || left.cause === 'deleting' ? undefined : finalizerWords(service);
+  return {
+    ...common,
+    allocation: words.reason,
+    leftAlone: { cause: left.cause, ...words },
+    ...(finalizer === undefined ? {} : { finalizer }),
+  };
 }
 
 function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {

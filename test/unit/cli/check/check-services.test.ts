@@ -78,8 +78,17 @@ test('describeServices() names addresses in no pool, and says when no NIC here w
   const stranded = 'default/a keeps 192.0.2.77, in no pool any more';
   assert.deepEqual(lines(has('192.0.2.77')), [`warning: ${stranded}: no NIC here would take it`]);
   assert.deepEqual(lines(has('192.0.2.77'), { host: undefined }), [`note: ${stranded}`]);
-  const others = 'warning: default/a has 10.0.0.7, in no pool: lbd leaves it to another controller';
-  assert.deepEqual(lines([service('a', { status: ['10.0.0.7'] })]), [others]);
+});
+
+test('describeServices() names Services that another controller left behind, as the daemon decides', () => {
+  const [line] = lines([service('a', { status: ['10.0.0.7'] })]);
+  assert.match(
+    line ?? '',
+    /^warning: default\/a would be left alone: .* in no pool .*: 10\.0\.0\.7\. .*kubectl patch/,
+  );
+  const ingress = [{ ip: undefined, hostname: 'lb.example', ipMode: undefined }];
+  const [named] = lines([service('a', { ingress, ingressManager: 'cloud' })]);
+  assert.match(named ?? '', /^warning: default\/a would be left alone: .* a host name .*: lb\.example\. /);
 });
 
 test('describeServices() warns of each Service that would lose its address or get none', () => {
@@ -155,7 +164,7 @@ test('lbd check --services lists the Services of the cluster and changes nothing
     section,
     `  1 keeps its address
   default/new would get an address of pool "public"
-  WARNING: default/old has the finalizer service.kubernetes.io/load-balancer-cleanup: without its controller it can never be deleted. Remove it: kubectl patch service -n default old -p '{"metadata":{"$deleteFromPrimitiveList/finalizers":["service.kubernetes.io/load-balancer-cleanup"]}}'
+  WARNING: default/old: another load balancer's finalizer will block its deletion: service.kubernetes.io/load-balancer-cleanup. If that load balancer is gone, run: kubectl patch service -n default old -p '{"metadata":{"$deleteFromPrimitiveList/finalizers":["service.kubernetes.io/load-balancer-cleanup"]}}'
 `,
   );
   assert.deepEqual(await harness.admin('GET', '/api/v1/services'), before);
@@ -172,7 +181,7 @@ test('lbd check --services lists the Services of the cluster and changes nothing
 test('describeServices() names local addresses that hosts are to share and cannot', () => {
   const asks = { annotations: { 'lbd.io/spread': 'true' }, isIngressOwn: true } as const;
   const told = (text: string, ...services: readonly Service[]) =>
-    lines(services, {}, text).filter((line) => line.includes('alone'));
+    lines(services, {}, text).filter((line) => line.includes('connections alone'));
   const reason = 'serves its connections alone: this host has no [gossip], so it knows no other one';
   const both = [service('a', { ...asks, status: ['10.0.0.7'] }), service('b', { status: ['10.0.0.7'] })];
   assert.deepEqual(told(POOLS, ...both.slice(0, 1)), [`warning: the owner of 10.0.0.7 ${reason}`]);

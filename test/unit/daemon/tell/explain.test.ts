@@ -90,16 +90,29 @@ test('explain() says why this lbd does not serve a Service', () => {
   const other = { ...service('c'), loadBalancerClass: 'example.com/x' };
   const cluster = { ...service('d'), type: 'ClusterIP' };
   const services = new Map([other, cluster].map((each) => [each.key, each]));
-  const texts = ['c', 'd'].map((name) => explain(name, sources({ services })).services[0]?.allocation);
+  const leftAlone = [{ service: other, cause: 'class', hasPoolAddress: false }] as const;
+  const texts = ['c', 'd'].map(
+    (name) => explain(name, sources({ services, leftAlone })).services[0]?.allocation,
+  );
   assert.deepEqual(texts, [
-    'it is not for this lbd: it has loadBalancerClass "example.com/x", and this lbd serves Services with no loadBalancerClass',
+    'it has loadBalancerClass "example.com/x", and this lbd serves Services with no loadBalancerClass',
     'its type is ClusterIP, not LoadBalancer',
   ]);
   const served = { loadBalancerClass: undefined, compat: ['kube-vip'] } as const;
   assert.equal(
-    explain('c', sources({ services, served })).services[0]?.allocation,
-    'it is not for this lbd: it has loadBalancerClass "example.com/x", and this lbd serves Services with no loadBalancerClass or loadBalancerClass "kube-vip.io/kube-vip-class"',
+    explain('c', sources({ services, served, leftAlone })).services[0]?.allocation,
+    'it has loadBalancerClass "example.com/x", and this lbd serves Services with no loadBalancerClass or loadBalancerClass "kube-vip.io/kube-vip-class"',
   );
+});
+
+test('explain() finds a Service that lbd leaves alone by its address, and gives the command', () => {
+  const theirs = service('c', { status: ['198.51.100.7'], ingressManager: 'cloud' });
+  const leftAlone = [{ service: theirs, cause: 'foreign-address', hasPoolAddress: false }] as const;
+  const known = sources({ services: new Map([[theirs.key, theirs]]), leftAlone });
+  assert.deepEqual(explain('198.51.100.7', known).services, explain('c', known).services);
+  const lines = renderExplanation(explain('c', known), plainPaint, 60).split('\n');
+  const patch = `'{"status":{"loadBalancer":{"ingress":null}}}'`;
+  assert.ok(lines.includes(`    kubectl patch service -n default c --subresource=status -p ${patch}`));
 });
 
 test('explain() accepts an address that no Service has', () => {

@@ -1,0 +1,136 @@
+import type { LeftAlone } from '../../ipam/types.ts';
+import type { Service } from '../../kube/types.ts';
+import { ignoringAnnotation, type ServedClasses, servedClasses } from '../../lib/compat.ts';
+import { formatPrefix } from '../../lib/ip.ts';
+import type { LeftAloneWords } from '../types.ts';
+
+/** Why lbd leaves a Service alone, and the command that hands it to lbd. Status, `explain`, Events and `lbd check` share these texts. */
+
+/** Further entries of a status are only counted. */
+const ENTRIES_NAMED_MAX = 2;
+/** The command that changes the class repeats the source ranges. Of a very long list, lbd knows only the first. */
+export const RANGES_IN_COMMAND_MAX = 64;
+
+/** Whether the Service asks for another load balancer. Otherwise it is probably left over from one. */
+export function isDeliberate({ cause }: Pick<LeftAlone, 'cause'>): boolean {
+  return cause === 'class' || cause === 'annotation';
+}
+
+export function leftAloneWords(left: LeftAlone, served: ServedClasses): LeftAloneWords {
+  const { service, cause } = left;
+  switch (cause) {
+    case 'class':
+      return classWords(service, served);
+    case 'annotation':
+      return {
+        reason: `its annotation ${ignoringAnnotation(service, served)} leaves it to another load balancer`,
+        advice: 'To hand it to lbd, run',
+        command: [...withoutAnnotation(service, served), ...withoutForeignStatus(left)].join(' && '),
+      };
+    case 'foreign-address':
+    case 'host-name': {
+      const writer = service.ingressManager === undefined ? '' : ` (${service.ingressManager})`;
+      const what = cause === 'host-name' ? 'a host name' : 'an address that is in no pool';
+      return {
+        reason: `another controller${writer} wrote ${what} into its status: ${entriesOf(service)}`,
+        advice: 'If that controller no longer serves it, get a VIP from lbd with',
+        command: emptyStatus(service),
+      };
+    }
+    case 'deleting':
+      return (
+        finalizerWords(service) ?? {
+          reason: 'it is being deleted, and a finalizer keeps it',
+          advice: 'It gets no VIP unless it is created again',
+        }
+      );
+    default:
+      return cause satisfies never;
+  }
+}
+
+/** Undefined when the Service has no finalizer of another load balancer. */
+export function finalizerWords(
+  service: Pick<Service, 'namespace' | 'name' | 'deleting' | 'foreignFinalizers'>,
+): LeftAloneWords | undefined {
+  const { foreignFinalizers = [], deleting } = service;
+  if (foreignFinalizers.length === 0) return undefined;
+  const effect = deleting ? 'blocks its deletion' : 'will block its deletion';
+  return {
+    reason: `another load balancer's finalizer ${effect}: ${foreignFinalizers.join(', ')}`,
+    advice: 'If that load balancer is gone, run',
+    command: patch(service, { metadata: { '$deleteFromPrimitiveList/finalizers': foreignFinalizers } }),
+  };
+}
+
+/** All in one line, with the command last, so that it is easy to copy. */
+export function inOneLine({ reason, advice, command }: LeftAloneWords): string {
+  return `${reason}. ${advice}${command === undefined ? '' : `: ${command}`}`;
+}
+
+/**
+ * spec.loadBalancerClass can change only together with the type. So the command gives the Service another type for a moment, which
+ * also empties its status, and then restores the fields that only a LoadBalancer may have.
+ */
+function classWords(service: Service, served: ServedClasses): LeftAloneWords {
+  const own = servedClasses(served).map(className).join(' or ');
+  const reason = `it has ${className(service.loadBalancerClass)}, and this lbd serves Services with ${own}`;
+  const ranges = service.sourceRanges?.map(formatPrefix);
+  if (ranges !== undefined && ranges.length > RANGES_IN_COMMAND_MAX)
+    return {
+      reason,
+      advice: `To hand it to lbd, create it again with ${className(served.loadBalancerClass)}`,
+    };
+  // The type NodePort would give node ports to a Service that has opted out of them.
+  const hasNodePorts = service.ports.every(({ nodePort }) => nodePort !== undefined);
+  const between = { type: hasNodePorts ? 'NodePort' : 'ClusterIP', loadBalancerSourceRanges: ranges && null };
+  const spec = {
+    type: 'LoadBalancer',
+    loadBalancerClass: served.loadBalancerClass,
+    loadBalancerSourceRanges: ranges,
+    ...(!hasNodePorts && {
+      allocateLoadBalancerNodePorts: false,
+      externalTrafficPolicy: service.externalTrafficPolicy,
+    }),
+  };
+  const patches = [patch(service, { spec: between }), patch(service, { spec })];
+  return {
+    reason,
+    advice: 'To give up its present address and hand it to lbd, run',
+    command: [...withoutAnnotation(service, served), ...patches].join(' && '),
+  };
+}
+
+function className(name: string | undefined): string {
+  return name === undefined ? 'no loadBalancerClass' : `loadBalancerClass "${name}"`;
+}
+
+function withoutAnnotation(service: Service, served: ServedClasses): readonly string[] {
+  const name = ignoringAnnotation(service, served);
+  return name === undefined ? [] : [`kubectl annotate ${objectOf(service)} ${name}-`];
+}
+
+/** lbd takes over an address of its pools, and one that it gave. */
+function withoutForeignStatus({ service, hasPoolAddress }: LeftAlone): readonly string[] {
+  return service.ingress.length === 0 || hasPoolAddress || service.isIngressOwn ? [] : [emptyStatus(service)];
+}
+
+function emptyStatus(service: Service): string {
+  return patch(service, { status: { loadBalancer: { ingress: null } } }, ' --subresource=status');
+}
+
+type Named = Pick<Service, 'namespace' | 'name'>;
+
+function patch(service: Named, body: unknown, flags = ''): string {
+  return `kubectl patch ${objectOf(service)}${flags} -p '${JSON.stringify(body)}'`;
+}
+
+function objectOf({ namespace, name }: Named): string {
+  return `service -n ${namespace} ${name}`;
+}
+
+function entriesOf({ ingress }: Service): string {
+  const named = ingress.slice(0, ENTRIES_NAMED_MAX).map(({ ip, hostname }) => ip ?? hostname);
+  const more = ingress.length - named.length;
+  return `${named.join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
+}
