@@ -1,7 +1,7 @@
 import type { EbpfProxy } from '../election/types.ts';
 import type { AddressStatus, SysctlState } from '../iface/types.ts';
 import type { VirtualLinkStatus } from '../iface/virtual/virtual-types.ts';
-import type { PoolUsage } from '../ipam/types.ts';
+import type { LeftAlone, PoolUsage } from '../ipam/types.ts';
 import type { TokenStatus } from '../kube/account-token.ts';
 import type { CertificateStatus } from '../kube/io/credentials/tls-material.ts';
 import type { ReflectorStatus } from '../kube/types.ts';
@@ -56,6 +56,11 @@ export type StatusDocument = {
   };
   readonly pools: readonly PoolStatus[];
   readonly services: readonly ServiceStatus[];
+  /** LoadBalancer Services that lbd does not serve. `count` includes those beyond the limit of the list. Absent when there are none. */
+  readonly leftAlone?: {
+    readonly count: number;
+    readonly services: readonly (LeftAloneStatus & { readonly name: string })[];
+  };
   readonly addresses: readonly AddressStatus[];
   /** The link of virtual addresses. Absent in a document of an older lbd. */
   readonly virtual?: VirtualLinkStatus;
@@ -83,6 +88,16 @@ export type ConfigMapStatus = {
   /** The last one, if this host rolled it back because it lost the API server. */
   readonly rolledBack?: string;
 };
+
+export type LeftAloneWords = {
+  readonly reason: string;
+  /** What to do. With a `command`, the words that lead to it. */
+  readonly advice: string;
+  /** One line for a shell. It contains nothing that a tenant can choose freely. */
+  readonly command?: string;
+};
+
+export type LeftAloneStatus = LeftAloneWords & Pick<LeftAlone, 'cause'>;
 
 export type ServiceStatus = {
   readonly name: string;
@@ -403,6 +418,10 @@ export type Explanation = {
     readonly reasons?: ServiceStatus['reasons'];
     readonly isIdle?: ServiceStatus['isIdle'];
     readonly isLeftToOthers?: ServiceStatus['isLeftToOthers'];
+    /** Absent unless lbd leaves this LoadBalancer Service alone. */
+    readonly leftAlone?: LeftAloneStatus;
+    /** Absent unless another load balancer has left a finalizer on a Service of lbd. */
+    readonly finalizer?: LeftAloneWords;
     /** Where its traffic goes; absent while lbd does not know the endpoints, and in a document of an older lbd. */
     readonly traffic?: ServiceTraffic;
     /** Absent for a Service without an address from DHCP. */

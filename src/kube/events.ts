@@ -25,7 +25,7 @@ const RATE_PER_S = 5;
 /** A backlog is written in groups of this size. That wakes the process less often, at the same rate of Events. */
 const GROUP = 20;
 /** events.k8s.io/v1 allows 1,024 bytes. */
-const LONGEST_NOTE = 1_000;
+export const LONGEST_NOTE = 1_000;
 
 export type AnyNote = EventNote | NodeEventNote | ConfigMapEventNote;
 

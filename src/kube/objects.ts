@@ -3,7 +3,7 @@
  * fields of a wrong type or size. An object without a usable name is dropped (undefined).
  */
 
-import { FOREIGN_ANNOTATIONS, HOST_NAME_ANNOTATION } from '../lib/compat.ts';
+import { FOREIGN_ANNOTATIONS, FOREIGN_FINALIZERS, HOST_NAME_ANNOTATION } from '../lib/compat.ts';
 import { FAMILY_BITS, familyOf, type Ip, type Prefix, parseIp, parsePrefix, prefixOf } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
 import { CLUSTER_SERVICE } from './cluster-identity.ts';
@@ -118,6 +118,7 @@ function serviceFrom(object: RawRecord, identity: Identity): Service {
     resourceVersion: identity.resourceVersion,
     createdAt: epochMsOf(metadata['creationTimestamp']) ?? 0,
     deleting: typeof metadata['deletionTimestamp'] === 'string',
+    ...foreignFinalizersOf(metadata),
     type: wordOf(spec['type'], SERVICE_TYPES) ?? textOf(spec['type'], 64) ?? 'ClusterIP',
     loadBalancerClass: textOf(spec['loadBalancerClass'], LONGEST_CLASS),
     loadBalancerIp: textOf(spec['loadBalancerIP'], LONGEST_ADDRESS) || undefined,
@@ -136,6 +137,12 @@ function serviceFrom(object: RawRecord, identity: Identity): Service {
     ...ingressManagerOf(metadata['managedFields']),
     ...(conditions === undefined ? {} : { conditions }),
   };
+}
+
+export function foreignFinalizersOf(metadata: RawRecord): Pick<Service, 'foreignFinalizers'> {
+  const all = wholeListOf(metadata['finalizers']);
+  const foreignFinalizers = FOREIGN_FINALIZERS.filter((name) => all.includes(name));
+  return foreignFinalizers.length === 0 ? {} : { foreignFinalizers };
 }
 
 function conditionsOf(raw: unknown): Conditions | undefined {

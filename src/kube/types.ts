@@ -44,6 +44,8 @@ export type Service = {
   /** Milliseconds since the epoch, by the API server's clock. Only for ordering Services, never for timing. */
   readonly createdAt: number;
   readonly deleting: boolean;
+  /** Finalizers of other load balancers. lbd sets none. Absent when there are none. */
+  readonly foreignFinalizers?: readonly string[];
   readonly type: string;
   readonly loadBalancerClass: string | undefined;
   readonly loadBalancerIp: string | undefined;

@@ -78,9 +78,11 @@ export const FOREIGN_ANNOTATIONS: readonly string[] = Object.values(DIALECTS).fl
   ],
 );
 
-export const FOREIGN_FINALIZERS: readonly string[] = Object.values(DIALECTS).flatMap(
-  ({ finalizer }) => finalizer ?? [],
-);
+/** Cloud controllers and ServiceLB of k3s set the same one as kube-vip. Older versions of ServiceLB had their own. */
+export const FOREIGN_FINALIZERS: readonly string[] = [
+  ...Object.values(DIALECTS).flatMap(({ finalizer }) => finalizer ?? []),
+  'svccontroller.k3s.cattle.io/daemonset',
+];
 
 /** The settings that decide which Services are lbd's. */
 export type ServedClasses = {
@@ -105,10 +107,11 @@ type Served = {
 
 /** Whether lbd serves the Service. All of lbd uses this one function to decide that. */
 export function isServed(service: Served, served: ServedClasses): boolean {
-  const { loadBalancerClass } = service;
-  const isOfClass =
-    loadBalancerClass === served.loadBalancerClass || servedClasses(served).includes(loadBalancerClass);
-  return isOfClass && ignoringAnnotation(service, served) === undefined;
+  return isServedClass(service, served) && ignoringAnnotation(service, served) === undefined;
+}
+
+export function isServedClass({ loadBalancerClass }: Served, served: ServedClasses): boolean {
+  return loadBalancerClass === served.loadBalancerClass || servedClasses(served).includes(loadBalancerClass);
 }
 
 /** The annotation that leaves the Service to another load balancer. */

@@ -117,7 +117,7 @@ describe('a Service', { skip: SKIP }, () => {
 
   async function nothingDoneFor(lbd: { status(): Promise<StatusDocument> }, name: string): Promise<void> {
     assert.deepEqual(addressesOf(await scenario.api.getService(name)), []);
-    assert.deepEqual(await scenario.api.eventsOf(name), []);
+    assert.deepEqual([await scenario.event(name, /^LeftAlone: /)], await scenario.api.eventsOf(name));
     assert.equal(serviceOf(await lbd.status(), name), undefined);
   }
 

@@ -12,6 +12,7 @@ import type { AddressStatus, SysctlState } from '../../iface/types.ts';
 import type { PoolUsage } from '../../ipam/types.ts';
 import type { ReflectorStatus } from '../../kube/types.ts';
 import { bgpCell } from './render-bgp.ts';
+import { renderLeftAlone } from './render-left-alone.ts';
 import { membersCell } from './render-members.ts';
 import { OWNER_HEADER, ownerCells } from './render-owner.ts';
 import { fitHeight, leftOutText, renderStatusTable, type StatusTable } from './status-table.ts';
@@ -38,8 +39,9 @@ export function renderStatus(document: StatusDocument, paint: Paint, room?: Room
     sysctlsTable(document.sysctls),
   ];
   const top = [renderHeader(document, paint, width), renderProblems(document.problems, paint, width)];
+  const leftAlone = renderLeftAlone(document, paint, room);
   const textOf = (shown: readonly StatusTable[]): string =>
-    joinBlocks([...top, ...shown.map((table) => renderStatusTable(table, paint, width))]);
+    joinBlocks([...top, ...shown.map((table) => renderStatusTable(table, paint, width)), leftAlone]);
   if (room?.rows === undefined) return textOf(tables);
   const shown = fitHeight(tables, (some) => textOf(some).split('\n').length - 1, room.rows);
   const count = leftOutText(tables, shown);
@@ -111,7 +113,8 @@ function verdict(document: StatusDocument, paint: Paint): string {
     return `${name}: ${paint('red', plural(errors, 'error'))}${rest}`;
   }
   if (warnings > 0) return `${name}: ${paint('yellow', plural(warnings, 'warning'))}`;
-  return `${name}: ${paint('green', 'ok')}, ${countServices(document.services)}`;
+  const left = document.leftAlone === undefined ? '' : `; ${document.leftAlone.count} left alone`;
+  return `${name}: ${paint('green', 'ok')}, ${countServices(document.services)}${left}`;
 }
 
 function countServices(services: readonly ServiceStatus[]): string {

@@ -27,8 +27,6 @@ export class EventReporter {
   readonly #leftAlone = new LastingEvents(LEFT_ALONE_EVENTS_MAX);
   /** The Event of each Service that is left alone, so that a plan does not word thousands of them again. */
   readonly #notes = new WeakMap<Service, WordedNote>();
-  /** Counts the calls of `leftAlone()`. */
-  #round = 0;
   /** Bounded by the Services. */
   #allocated = new Map<
     ServiceKey,
@@ -53,9 +51,8 @@ export class EventReporter {
 
   /** Takes all LoadBalancer Services that lbd leaves alone now. */
   *leftAlone(all: readonly LeftAlone[], served: ServedClasses): Steps<void> {
-    const round = ++this.#round;
     const notes = yield* mapInSteps(all, (left) => this.#leftAloneNote(left, served));
-    if (round === this.#round) yield* this.#leftAlone.write(notes, this.#write);
+    yield* this.#leftAlone.write(notes, this.#write);
   }
 
   #leftAloneNote(left: LeftAlone, served: ServedClasses): KeyedNote {
@@ -108,6 +105,7 @@ export class EventReporter {
   notAllocating(): void {
     this.#allocated.clear();
     this.#unserved.forget();
+    this.#leftAlone.forget();
   }
 
   /** Something happened to an address that `services` use. `entry` says how this host got an address that it holds now. */

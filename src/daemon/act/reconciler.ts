@@ -7,7 +7,7 @@ import type { DesiredAddress } from '../../iface/types.ts';
 import { type Allocated, type Outlook, prepareAllocation } from '../../ipam/allocate.ts';
 import { Ledger, type ReadonlyLedger } from '../../ipam/ledger.ts';
 import { compilePools, locateNow } from '../../ipam/pools.ts';
-import type { AddressAvailability, Allocation, PoolUsage } from '../../ipam/types.ts';
+import type { AddressAvailability, Allocation, LeftAlone, PoolUsage } from '../../ipam/types.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { StatusChange } from '../../kube/status-patch.ts';
 import {
@@ -175,6 +175,7 @@ export class Reconciler {
   readonly events: EventReporter;
   // What the last plan decided.
   allocations: readonly Allocation[] = [];
+  leftAlone: readonly LeftAlone[] = [];
   /** Who has which address of the pools. */
   ledger: ReadonlyLedger = new Ledger(compilePools([]), () => undefined);
   /** Undefined until lbd knows the Services. */
@@ -399,13 +400,14 @@ export class Reconciler {
   }
 
   #carryOut(
-    { allocations, ledger, outlook, plan }: Allocated & { readonly plan: Plan },
+    { allocations, leftAlone, ledger, outlook, plan }: Allocated & { readonly plan: Plan },
     { isListed, mayAllocate: couldAllocate, hasChanged }: Circumstances,
   ): void {
     const { cluster, registers, schedule } = this.#options;
     const services = cluster.services();
     const mayAllocate = couldAllocate && cluster.mayAllocate();
     this.allocations = allocations;
+    this.leftAlone = leftAlone;
     this.ledger = ledger;
     this.#outlook = outlook;
     this.#isSettled = allocations.every((each) => each.kind === 'settled' && each.unmet === undefined);
@@ -493,6 +495,7 @@ export class Reconciler {
       ...homelessOf(homeless, plan.desired, services),
       ...withoutTrafficOf(this.unservedServices, services),
     ]);
+    yield* this.events.leftAlone(this.leftAlone, this.#options.config().kubernetes);
   }
 
   /** The addresses of Services that this host may hold; undefined: it keeps what it holds. */

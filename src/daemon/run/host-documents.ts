@@ -47,6 +47,7 @@ import {
 } from '../tell/bgp-status.ts';
 import { closedSubnets, membersOf, ownerStatus } from '../tell/election-status.ts';
 import { type AddressDetails, type Client, explain, trafficOf, unspreadClient } from '../tell/explain.ts';
+import { leftAloneStatus } from '../tell/left-alone-status.ts';
 import {
   type PoolSources,
   poolFigures,
@@ -165,7 +166,8 @@ export class HostDocuments {
     const addresses = this.addresses();
     if (addresses.length > AT_ONCE) yield;
     const { origin, cluster, virtual, places, drain, features } = this.#daemon;
-    const { allocations, allocator, pools, addressPlan, unservedServices } = this.#daemon.reconciler;
+    const { allocations, leftAlone, allocator, pools, addressPlan, unservedServices } =
+      this.#daemon.reconciler;
     const { host, bgp: routing } = this.#daemon.config();
     const now = bootTimeMs();
     const uptimeMs = now - this.#startedAt;
@@ -231,6 +233,7 @@ export class HostDocuments {
       kubernetes,
       pools: poolStatuses,
       services: statuses,
+      ...leftAloneStatus(leftAlone, this.#daemon.config().kubernetes),
       addresses,
       virtual: link,
       ...(roundMs >= LONG_ROUND_MS ? { conflictCheckMs: Math.round(roundMs) } : {}),
@@ -326,6 +329,7 @@ export class HostDocuments {
       served: config.kubernetes,
       services: cluster.services(),
       allocations: reconciler.allocations,
+      leftAlone: reconciler.leftAlone,
       pools: hostPool?.known ?? config.pools,
       hostOf: hostPool && ((ip, service) => hostPool.hostOf(ip, service)),
       statusOf: (service, allocation) =>

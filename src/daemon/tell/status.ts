@@ -8,6 +8,7 @@ import { familyOf, type Ip, parseIp } from '../../lib/ip.ts';
 import type { UnservedService } from '../decide/wanted.ts';
 import type { EndpointsOf } from '../facts/endpoint-counts.ts';
 import type { ElectionStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
+import { finalizerWords } from '../words/left-alone.ts';
 import { problem, problemList } from '../words/problem.ts';
 import { joined, reasonsOf } from '../words/service-reason.ts';
 import { OTHER_CONTROLLER_REMEDY, type UnwrittenStatus } from '../words/unwritten-status.ts';
@@ -91,7 +92,11 @@ function serviceStatus(
   const reasons = places.map((found) => (found.place === undefined ? found.reason : undefined));
   const served = reasons.filter((reason) => reason === undefined);
   if (isSettled && served.length === wanted.length && served.length > 0) {
-    const remark = allocation.unmet?.reason ?? (isRestored ? allocation.explain : undefined);
+    const blocked = service.deleting ? finalizerWords(service) : undefined;
+    const remark = joined([
+      allocation.unmet?.reason ?? (isRestored ? allocation.explain : undefined),
+      blocked?.reason,
+    ]);
     const silent = withoutEndpoints(service.key, wanted, where.endpoints);
     const remarks = wanted.map((ip, index) =>
       joined([index === 0 ? remark : undefined, silent.families.has(familyOf(ip)) ? silent.text : undefined]),

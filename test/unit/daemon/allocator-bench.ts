@@ -84,6 +84,7 @@ export class AllocatorBench {
         this.allocator.isNew(service, ip) && this.taken.has(ip) ? ANSWERS : undefined,
       former,
       hostOf: (ip) => (this.ofHosts.includes(ip) ? 'a host has it' : undefined),
+      isOthers: ({ ingressManager }) => ingressManager !== undefined,
       probeAheadCount: 0,
     });
     this.allocations = allocations;

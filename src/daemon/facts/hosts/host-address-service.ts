@@ -263,8 +263,18 @@ export class HostAddressService {
       settled ??= new Set(allocations.flatMap((each) => (each.kind === 'settled' ? each.addresses : [])));
       return settled.has(ip);
     };
+    let poolless: ReadonlySet<Ip> | undefined;
+    const isKeptWithoutPool = (ip: Ip): boolean => {
+      poolless ??= new Set(
+        allocations.flatMap((each) =>
+          each.kind === 'settled' ? each.addresses.filter((own) => each.foreign.includes(own)) : [],
+        ),
+      );
+      return poolless.has(ip);
+    };
     return (ip) => {
-      if (!pools.some(({ ranges }) => ranges.some((range) => rangeContains(range, ip)))) return false;
+      if (!pools.some(({ ranges }) => ranges.some((range) => rangeContains(range, ip))))
+        return this.#knowsNodes && isKeptWithoutPool(ip);
       // If an earlier run kept no record of Nodes, claims and the kernel show which addresses Services had.
       if (claims?.get(ip)?.owner !== undefined || this.#options.isHeld(ip)) return true;
       // Before lbd knew the Nodes, a Service may have had the address of a Node. So its status proves nothing.

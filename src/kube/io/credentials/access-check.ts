@@ -7,7 +7,6 @@ import type { IncomingMessage } from 'node:http';
 import { performance } from 'node:perf_hooks';
 import { TLSSocket } from 'node:tls';
 import type { KubernetesConfig } from '../../../config/types.ts';
-import { FOREIGN_FINALIZERS } from '../../../lib/compat.ts';
 import { errorText, LbdError } from '../../../lib/errors.ts';
 import type { Prefix } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
@@ -16,7 +15,13 @@ import { type Instant, instant } from '../../../lib/time.ts';
 import { type AccountToken, parseAccountToken, type TokenStatus, tokenStatus } from '../../account-token.ts';
 import { CLUSTER_SERVICE } from '../../cluster-identity.ts';
 import { ClusterIps } from '../../cluster-ips.ts';
-import { endpointSliceItem, namespaceItem, nodeItem, serviceItem } from '../../objects.ts';
+import {
+  endpointSliceItem,
+  foreignFinalizersOf,
+  namespaceItem,
+  nodeItem,
+  serviceItem,
+} from '../../objects.ts';
 import {
   ACCOUNT_NAME,
   EGRESS_PERMISSIONS,
@@ -343,11 +348,10 @@ async function readServiceCidrs(client: ApiClient, clusterIps: ClusterIps, timeo
 function listedService(raw: unknown): ListedService | undefined {
   const item = serviceItem(raw);
   if (item === undefined) return undefined;
-  const finalizers = wholeListOf(recordOf(recordOf(raw)['metadata'])['finalizers']);
   return {
     key: item.key,
     service: item.value,
-    foreignFinalizers: FOREIGN_FINALIZERS.filter((name) => finalizers.includes(name)),
+    foreignFinalizers: foreignFinalizersOf(recordOf(recordOf(raw)['metadata'])).foreignFinalizers ?? [],
   };
 }
 

@@ -263,3 +263,14 @@ test('the first IPv6 address of a NIC belongs to its host, also where that annou
   assert.match(service.hostOf(first) ?? '', /^fd00::12 is an address of the host n2/);
   assert.equal(service.hostOf(second), undefined, 'a Service may have it there');
 });
+
+test('a Service keeps a VIP whose pool was removed when a Node reports that address later', (t) => {
+  const { facts, start } = setUp(t);
+  const poolless = '10.0.0.230' as Ip;
+  facts.nodes = nodesOf({ n1: OWN });
+  const service = start();
+  service.update([]);
+  facts.nodes = nodesOf({ n1: OWN, n2: poolless });
+  service.update([{ ...settled(poolless), foreign: [poolless] } as Allocation]);
+  assert.equal(service.hostOf(poolless), undefined);
+});
