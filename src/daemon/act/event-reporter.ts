@@ -9,14 +9,16 @@ import type { ServedClasses } from '../../lib/compat.ts';
 import { beyondLimit } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { mapInSteps, type Steps } from '../../lib/steps.ts';
+import { after, type Instant } from '../../lib/time.ts';
 import type { UnservedService } from '../decide/wanted.ts';
 import { inOneLine, isDeliberate, leftAloneWords } from '../words/left-alone.ts';
 
 /**
- * At most so many Events of one plan say that lbd leaves a Service alone. A second load balancer may have thousands of Services, and
- * their Events must leave room in the queue for those of lbd's own. Overflow: the others get none.
+ * At most so many Events at once say that lbd leaves a Service alone. A second load balancer may have thousands of Services, and
+ * their Events must leave room in the queue for those of lbd's own. The others follow in batches.
  */
 export const LEFT_ALONE_EVENTS_MAX = QUEUE_LIMIT / 4;
+export const LEFT_ALONE_PAUSE_MS = 30_000;
 
 /** Writes Events on the Services whose addresses something happened to. Does not repeat an Event while its reason holds. */
 export class EventReporter {
@@ -24,7 +26,9 @@ export class EventReporter {
   readonly #host: string;
   readonly #refusals = new LastingEvents();
   readonly #unserved = new LastingEvents();
-  readonly #leftAlone = new LastingEvents(LEFT_ALONE_EVENTS_MAX);
+  readonly #leftAlone = new LastingEvents();
+  /** When the next batch may be written; undefined while no Service waits for one. */
+  #nextBatchAt: Instant | undefined;
   /** The Event of each Service that is left alone, so that a plan does not word thousands of them again. */
   readonly #notes = new WeakMap<Service, WordedNote>();
   /** Bounded by the Services. */
@@ -49,10 +53,13 @@ export class EventReporter {
     return this.#refusals.write(keyed, this.#write);
   }
 
-  /** Takes all LoadBalancer Services that lbd leaves alone now. */
-  *leftAlone(all: readonly LeftAlone[], served: ServedClasses): Steps<void> {
+  /** Takes all LoadBalancer Services that lbd leaves alone now. Returns when to call it again; undefined if all have their Event. */
+  *leftAlone(all: readonly LeftAlone[], served: ServedClasses, now: Instant): Steps<Instant | undefined> {
+    if (this.#nextBatchAt !== undefined && now < this.#nextBatchAt) return this.#nextBatchAt;
     const notes = yield* mapInSteps(all, (left) => this.#leftAloneNote(left, served));
-    yield* this.#leftAlone.write(notes, this.#write);
+    const isDone = yield* this.#leftAlone.writeSome(notes, this.#write, LEFT_ALONE_EVENTS_MAX);
+    this.#nextBatchAt = isDone ? undefined : after(now, LEFT_ALONE_PAUSE_MS);
+    return this.#nextBatchAt;
   }
 
   #leftAloneNote(left: LeftAlone, served: ServedClasses): KeyedNote {
@@ -126,17 +133,26 @@ type WordedNote = Omit<LeftAlone, 'service'> & { readonly served: ServedClasses;
 class LastingEvents {
   skipped = 0;
   /** The text for each key. Bounded by the states that hold now. */
-  #known: ReadonlyMap<string, string> = new Map();
-  /** At most `#limit`. After a start there may be thousands, and the queue would drop all but the last. */
+  #known = new Map<string, string>();
+  /** At most QUEUE_LIMIT. After a start there may be thousands, and the queue would drop all but the last. */
   #unwritten: KeyedNote[] = [];
-  readonly #limit: number;
-
-  constructor(limit = QUEUE_LIMIT) {
-    this.#limit = limit;
-  }
 
   /** Takes all that hold now, and writes one a step. If the caller stops early, the next call writes those that still hold. */
   *write(notes: Iterable<KeyedNote>, write: (note: EventNote) => void): Steps<void> {
+    this.skipped += this.#admit(notes, QUEUE_LIMIT).size;
+    yield* this.#flush(write);
+  }
+
+  /** The same, but those beyond the limit are left for the next call. Returns whether there were none. */
+  *writeSome(notes: Iterable<KeyedNote>, write: (note: EventNote) => void, limit: number): Steps<boolean> {
+    const deferred = this.#admit(notes, limit);
+    for (const [key] of deferred) this.#known.delete(key);
+    yield* this.#flush(write);
+    return deferred.size === 0;
+  }
+
+  /** Returns the new Events that exceed the limit. */
+  #admit(notes: Iterable<KeyedNote>, limit: number): ReadonlySet<KeyedNote> {
     const known = new Map<string, string>();
     for (const [key, note] of notes) {
       if (this.#known.get(key) !== note.note) this.#unwritten.push([key, note]);
@@ -149,9 +165,12 @@ class LastingEvents {
       this.#unwritten.toReversed(),
       ([, { type }]) => type,
     );
-    const dropped = beyondLimit([...Warning, ...Normal], this.#limit, ([, note]) => note.service.namespace);
-    this.#unwritten = this.#unwritten.filter((each) => !dropped.has(each));
-    this.skipped += dropped.size;
+    const excess = beyondLimit([...Warning, ...Normal], limit, ([, note]) => note.service.namespace);
+    this.#unwritten = this.#unwritten.filter((each) => !excess.has(each));
+    return excess;
+  }
+
+  *#flush(write: (note: EventNote) => void): Steps<void> {
     for (let next = this.#unwritten.shift(); next !== undefined; next = this.#unwritten.shift()) {
       write(next[1]);
       yield;

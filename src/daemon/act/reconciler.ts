@@ -197,6 +197,8 @@ export class Reconciler {
   /** Addresses that were in [[address]] since lbd started. */
   readonly #everStatic = new Set<Ip>();
   #takenTimer: NodeJS.Timeout | undefined;
+  /** Asks for the plan that writes the next batch of Events. */
+  #eventsTimer: NodeJS.Timeout | undefined;
 
   constructor(options: ReconcilerOptions) {
     this.#options = options;
@@ -260,6 +262,7 @@ export class Reconciler {
   close(): void {
     this.#isRunning = false;
     clearTimeout(this.#takenTimer);
+    clearTimeout(this.#eventsTimer);
     this.allocator.close();
     this.conditions.close();
   }
@@ -495,7 +498,9 @@ export class Reconciler {
       ...homelessOf(homeless, plan.desired, services),
       ...withoutTrafficOf(this.unservedServices, services),
     ]);
-    yield* this.events.leftAlone(this.leftAlone, this.#options.config().kubernetes);
+    const nextAt = yield* this.events.leftAlone(this.leftAlone, this.#options.config().kubernetes, now());
+    clearTimeout(this.#eventsTimer);
+    if (nextAt !== undefined) this.#eventsTimer = setTimeout(() => schedule.later(), nextAt - now()).unref();
   }
 
   /** The addresses of Services that this host may hold; undefined: it keeps what it holds. */

@@ -2,12 +2,17 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderStatus } from '../../../../src/cli/render/render-status.ts';
 import { plainPaint } from '../../../../src/cli/render/table.ts';
-import { EventReporter, LEFT_ALONE_EVENTS_MAX } from '../../../../src/daemon/act/event-reporter.ts';
+import {
+  EventReporter,
+  LEFT_ALONE_EVENTS_MAX,
+  LEFT_ALONE_PAUSE_MS,
+} from '../../../../src/daemon/act/event-reporter.ts';
 import { LEFT_ALONE_LISTED_MAX, leftAloneStatus } from '../../../../src/daemon/tell/left-alone-status.ts';
 import { leftAloneWords, RANGES_IN_COMMAND_MAX } from '../../../../src/daemon/words/left-alone.ts';
 import type { LeftAlone } from '../../../../src/ipam/types.ts';
 import type { EventNote } from '../../../../src/kube/types.ts';
 import { resultOf } from '../../../../src/lib/steps.ts';
+import { instant } from '../../../../src/lib/time.ts';
 import { statusDocument } from '../../cli/support/status-document.ts';
 import { ip, type ServiceChange, service } from '../../ipam/fixtures.ts';
 
@@ -35,11 +40,11 @@ const MANY = Array.from({ length: 2 * LEFT_ALONE_LISTED_MAX }, (_, index) => ofC
 const OF_TENANT = ofClass('api', { namespace: 'shop' });
 const LEFTOVER = left('old', 'foreign-address', { status: ['198.51.100.7'], ingressManager: 'cloud' });
 
-function reporter(): (all: readonly LeftAlone[]) => readonly EventNote[] {
+function reporter(): (all: readonly LeftAlone[], nowMs?: number) => readonly EventNote[] {
   const notes: EventNote[] = [];
   const events = new EventReporter((note) => void notes.push(note), 'edge-1');
-  return (all) => {
-    resultOf(events.leftAlone(all, SERVED));
+  return (all, nowMs = 0) => {
+    resultOf(events.leftAlone(all, SERVED, instant(nowMs)));
     assert.equal(events.skipped, 0);
     return notes.splice(0);
   };
@@ -73,13 +78,16 @@ test('a Service that is left alone gets one Event, which is a warning only for a
   assert.deepEqual(report([changed, LEFTOVER]), []);
 });
 
-test('thousands of Services of another class cause few Events, and displace no leftover and no other namespace', () => {
+test('thousands of Services of another class get their Events in batches, and displace no leftover and no other namespace', () => {
   const report = reporter();
   const all = [LEFTOVER, OF_TENANT, ...MANY];
   const names = report(all).map(({ service: { name } }) => name);
   assert.equal(names.length, LEFT_ALONE_EVENTS_MAX);
   assert.ok(names.includes('old') && names.includes('api'));
-  assert.equal(report([...all, ofClass('later')]).length, 1);
+  assert.deepEqual(report(all, LEFT_ALONE_PAUSE_MS - 1), []);
+  for (let batch = 1; batch * LEFT_ALONE_EVENTS_MAX < all.length; batch++)
+    names.push(...report(all, batch * LEFT_ALONE_PAUSE_MS).map(({ service: { name } }) => name));
+  assert.deepEqual(names.sort(), all.map(({ service: { name } }) => name).sort());
 });
 
 test('no text has a command that would lose source ranges', () => {

@@ -149,7 +149,11 @@ describe('the documentation of pools and Services', () => {
       'max_leases',
       'cilium_lb_ipam',
       'spread',
+      'node_selector',
+      'prefer_nodes',
       ANNOTATIONS.spread,
+      ANNOTATIONS.nodeSelector,
+      ANNOTATIONS.preferNodes,
     ];
     const wanted = (names: readonly string[]) => names.filter((name) => !elsewhere.includes(name));
     const annotations = wanted(Object.values(ANNOTATIONS)).map((name) => `\`${name}: `);
