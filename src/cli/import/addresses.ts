@@ -61,16 +61,20 @@ export function endsOf(entry: string): readonly string[] {
   return [first, last];
 }
 
+export function familiesOf(addresses: readonly string[]): readonly Family[] {
+  return [...new Set(addresses.map((entry) => (entry.includes(':') ? 'v6' : 'v4')))];
+}
+
 /** The longest prefixes that lbd takes as an aggregate, and the shortest. A full length means a route for each address. */
-const AGGREGATES: Readonly<Record<Family, readonly [number, number]>> = { v4: [8, 31], v6: [16, 127] };
+export const AGGREGATES: Readonly<Record<Family, readonly [number, number]>> = { v4: [8, 31], v6: [16, 127] };
 
 /** The aggregate of a pool with these addresses. It has only families of the pool, and no length that means no aggregate. */
 export function aggregateOf(addresses: readonly string[], lengths: Aggregate): Aggregate | undefined {
-  const families = new Set(addresses.map((entry) => (entry.includes(':') ? 'v6' : 'v4')));
+  const families = familiesOf(addresses);
   const [v4, v6] = (['v4', 'v6'] as const).map((family) => {
     const [least, most] = AGGREGATES[family];
     const length = lengths[family];
-    return families.has(family) && length !== undefined && length >= least && length <= most
+    return families.includes(family) && length !== undefined && length >= least && length <= most
       ? length
       : undefined;
   });
@@ -78,14 +82,14 @@ export function aggregateOf(addresses: readonly string[], lengths: Aggregate): A
 }
 
 /**
- * Leaves each address in one pool, because lbd refuses pools that share addresses. Pools with rules are served first, then the
- * others in their order. Each name is left to its first pool.
+ * Leaves each address in one pool, because lbd refuses pools that share addresses. Pools for named namespaces are served first,
+ * then those with selectors, then the others. Each name is left to its first pool.
  */
 export function separatePools(pools: readonly PoolTable[], leftovers: Leftovers): readonly PoolTable[] {
   const taken = new AddressSet();
   const names = new Set<string>();
   const separated = new Map<PoolTable, PoolTable>();
-  for (const pool of [...pools.filter(hasRules), ...pools.filter((one) => !hasRules(one))]) {
+  for (const pool of pools.toSorted((left, right) => rankOf(left) - rankOf(right))) {
     if (names.has(pool.name)) {
       leftovers.add(pool.origin, '', `another pool is called "${pool.name}", too; this one is left out`);
       continue;
@@ -103,8 +107,9 @@ export function separatePools(pools: readonly PoolTable[], leftovers: Leftovers)
   return pools.flatMap((pool) => separated.get(pool) ?? []);
 }
 
-function hasRules(pool: PoolTable): boolean {
-  return [pool.namespaces, pool.namespace_selector, pool.service_selector].some((rule) => rule !== undefined);
+function rankOf(pool: PoolTable): number {
+  if (pool.namespaces !== undefined) return 0;
+  return (pool.namespace_selector ?? pool.service_selector) === undefined ? 2 : 1;
 }
 
 class AddressSet {

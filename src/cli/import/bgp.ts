@@ -1,10 +1,9 @@
 import { formatCommunity, parseCommunity } from '../../config/community.ts';
 import { formatFineDuration, parseFineDuration } from '../../config/duration.ts';
 import { parseIp } from '../../lib/ip.ts';
-import type { Fields, Leftovers } from './leftovers.ts';
-import type { AdvertiseTable, BgpTable, PeerTable, PoolTable } from './types.ts';
+import type { Fields } from './leftovers.ts';
 
-/** What the projects have in common about BGP, in the limits of lbd (`config/schema/bgp-schema.ts`). */
+/** Reads the BGP settings that the projects have in common, in the limits of lbd (`config/schema/bgp-schema.ts`). */
 
 export const LAST_ASN = 4_294_967_294;
 export const LAST_PORT = 65_535;
@@ -15,95 +14,10 @@ const SHORTEST_BFD_MS = 50;
 const LONGEST_BFD_MS = 10_000;
 const LONGEST_PEER_NAME = 63;
 
-/** A peer with the ASN of the host. `local_asn` is only for an ASN that the host has towards this peer alone. */
-export type Neighbour = Omit<PeerTable, 'name'> & {
-  readonly name: string;
-  readonly ownAsn: number | undefined;
-};
-
-/** A rule that names all pools and peers that it is for. Without a list, it is for each. */
-export type Advertisement = Omit<AdvertiseTable, 'withhold'>;
-
 /** Texts for leftovers that several projects have. */
 export const NEVER_LISTENS = 'lbd connects and never listens: the router has to take the connection';
 export const ONE_ROUTER_ID =
   'lbd chooses one for each host; to set it, write "router_id" in the file of that host';
-
-/**
- * The table [bgp]. The other projects tell routers only of addresses that an advertisement selects. In lbd, addresses without a
- * rule are told too, so the last rule withholds the rest. Undefined without a peer.
- */
-export function bgpTable(
-  neighbours: readonly Neighbour[],
-  advertisements: readonly Advertisement[],
-  pools: readonly PoolTable[],
-  leftovers: Leftovers,
-): BgpTable | undefined {
-  const asn = neighbours.find(({ ownAsn }) => ownAsn !== undefined)?.ownAsn;
-  if (asn === undefined) return undefined;
-  const peer = neighbours.map(({ ownAsn, name, local_asn: localAsn = ownAsn, ...rest }): PeerTable => {
-    return {
-      // By default a peer is named after its address.
-      name: name === rest.address ? undefined : name,
-      ...rest,
-      local_asn: localAsn === asn ? undefined : localAsn,
-    };
-  });
-  const poolNames = pools.map(({ name }) => name);
-  const peerNames = neighbours.map(({ name }) => name);
-  // LOCAL_PREF is for peers of the same ASN.
-  const ownPeers = neighbours.filter(
-    (peer) => peer.asn === undefined || peer.asn === (peer.local_asn ?? peer.ownAsn),
-  );
-  const rules = advertisements.map((rule): AdvertiseTable => {
-    const isForOwn = ownPeers.some(({ name }) => rule.peers?.includes(name) ?? true);
-    return {
-      ...rule,
-      pools: unlessAll(rule.pools, poolNames),
-      peers: unlessAll(rule.peers, peerNames),
-      local_pref: isForOwn ? rule.local_pref : undefined,
-    };
-  });
-  return { asn, peer, advertise: withRest(firstOfEach(rules, leftovers)) };
-}
-
-/** Leaves out rules for the same routes, peers and hosts as an earlier one, because lbd tells each route once. */
-function firstOfEach(rules: readonly AdvertiseTable[], leftovers: Leftovers): readonly AdvertiseTable[] {
-  const seen = new Map<string, string>();
-  return rules.filter(({ origin, pools, peers, hosts, ...attributes }) => {
-    const [place, advertised] = [[pools, peers, hosts], attributes].map((part) => JSON.stringify(part)) as [
-      string,
-      string,
-    ];
-    const before = seen.get(place);
-    if (before === undefined) return seen.set(place, advertised);
-    const text = 'another one is for the same routes, and lbd tells each route once';
-    if (before !== advertised) leftovers.add(origin, '', text);
-    return false;
-  });
-}
-
-/** Of the rules that fit a route, lbd follows the first: so those with more conditions come first. */
-function withRest(rules: readonly AdvertiseTable[]): readonly AdvertiseTable[] {
-  const sorted = rules.toSorted((left, right) => conditionsOf(right) - conditionsOf(left));
-  const last = sorted.at(-1);
-  if (last === undefined || conditionsOf(last) > 0) {
-    return [...sorted, { origin: 'Nothing else was told to routers.', withhold: true }];
-  }
-  // lbd tells virtual addresses without attributes by itself.
-  return last.communities === undefined && last.local_pref === undefined ? sorted.slice(0, -1) : sorted;
-}
-
-function conditionsOf({ pools, peers, hosts }: AdvertiseTable): number {
-  return [pools, peers, hosts].filter((names) => names !== undefined).length;
-}
-
-function unlessAll(
-  names: readonly string[] | undefined,
-  all: readonly string[],
-): readonly string[] | undefined {
-  return names === undefined || all.every((name) => names.includes(name)) ? undefined : names;
-}
 
 /** The address of a router, also with a full prefix length. */
 export function routerAddress(fields: Fields, key: string): string | undefined {
@@ -115,9 +29,13 @@ export function routerAddress(fields: Fields, key: string): string | undefined {
   return undefined;
 }
 
-/** A name that lbd takes for a peer. */
-export function peerName(text: string): string {
-  return text.replaceAll(/[^-_.:A-Za-z0-9]/g, '-').slice(0, LONGEST_PEER_NAME);
+/** A name that lbd takes for a peer, and that is not in `taken`. Adds it there. */
+export function peerName(text: string, taken: Set<string>): string {
+  const name = text.replaceAll(/[^-_.:A-Za-z0-9]/g, '-').slice(0, LONGEST_PEER_NAME) || 'peer';
+  let own = name;
+  for (let count = 2; taken.has(own); count++) own = `${name.slice(0, LONGEST_PEER_NAME - 6)}-${count}`;
+  taken.add(own);
+  return own;
 }
 
 /**
@@ -154,18 +72,14 @@ function durationMs(text: string): number | undefined {
   return parseFineDuration(/^\d+$/.test(text) ? `${text}s` : text);
 }
 
-/** Communities as lbd writes them; undefined for none. Others are reported as leftovers of `fields[key]`. */
-export function communitiesOf(
-  fields: Fields,
-  key: string,
-  texts: readonly string[],
-): readonly string[] | undefined {
+/** Communities as lbd writes them. Others put `fields[key]` in doubt: an unknown alias may stand for no-export. */
+export function communitiesOf(fields: Fields, key: string, texts: readonly string[]): readonly string[] {
   const communities = texts.flatMap((text) => {
     const number = /^\d{1,10}$/.test(text) && Number(text) <= MAX_U32 ? Number(text) : undefined;
     const community = number ?? parseCommunity(text);
     if (community !== undefined) return [formatCommunity(community)];
-    fields.leave(key, `expected a community such as 64512:100, got ${text}`);
+    fields.doubt(key, `expected a community such as 64512:100, got ${text}`);
     return [];
   });
-  return communities.length === 0 ? undefined : [...new Set(communities)];
+  return [...new Set(communities)];
 }

@@ -1,80 +1,114 @@
-import { parseRange, rangeSize } from '../../lib/ip.ts';
+import { type Family, parseRange, rangeSize } from '../../lib/ip.ts';
 import { aggregateOf } from './addresses.ts';
 import {
-  type Advertisement,
-  bgpTable,
   communitiesOf,
   holdTime,
   LAST_ASN,
   LAST_PORT,
   MAX_U32,
   NEVER_LISTENS,
-  type Neighbour,
   passwordFile,
   peerName,
   routerAddress,
 } from './bgp.ts';
+import { exclusiveNodes, labelsOnly, within } from './cilium-selectors.ts';
 import { interfaceName } from './interfaces.ts';
 import type { Fields, Leftovers } from './leftovers.ts';
-import { fits, hostsOf, type Selector, selectorOf } from './selectors.ts';
-import type { Aggregate, PoolTable, Resource, Tables } from './types.ts';
+import { type Advertisement, BOTH_FAMILIES, type Neighbour, type Routing, routingOf } from './routing.ts';
+import { selectorIn } from './selector-fields.ts';
+import { covers, EVERYTHING, matches, NOTHING, type Selection } from './selectors.ts';
+import type { SourcePool } from './serving.ts';
+import type { Aggregate, Labels, Resource } from './types.ts';
 
 /**
  * The BGP control plane of Cilium. A cluster configuration has peers, their peer configurations select advertisements by
  * labels, and these select Services. Before Cilium 1.16, a peering policy had it all.
  */
 
-type Router = { readonly neighbour: Neighbour; readonly advertisements: readonly Advertisement[] };
+/** An advertisement before its peers are known. Without `pools`, it is for all. */
+type Advert = Omit<Advertisement, 'pools' | 'peers' | 'nodes'> & { readonly pools?: readonly string[] };
 
-/** What is told of the addresses of Services, and to which prefix length. */
-type Advert = {
-  readonly communities: readonly string[];
-  readonly localPref: number | undefined;
-  readonly lengths: Aggregate;
-};
+/** A peer gets this advertisement for this address family. */
+type Offer = { readonly advert: Advert; readonly family: Family };
+
+type Router = { readonly neighbour: Neighbour; readonly offers: readonly Offer[] };
+
+/** A CiliumBGPAdvertisement. */
+type AdvertObject = { readonly spec: Fields; readonly labels: Labels; readonly adverts: readonly Advert[] };
 
 const ONLY_SERVICES = 'lbd announces only addresses of LoadBalancer Services; Cilium can go on with the rest';
 
-/** Returns the pools with their aggregates, and the routers. */
 export function ciliumRouters(
   resources: readonly Resource[],
-  pools: readonly PoolTable[],
+  pools: readonly SourcePool[],
   leftovers: Leftovers,
-): Pick<Tables, 'pool' | 'bgp'> {
+): Routing {
   const ofKind = (kind: string): readonly Resource[] =>
     resources.filter(({ type }) => type === `cilium.io/${kind}`);
-  const nodes = resources.filter(({ type }) => type === 'Node');
-  const adverts = ofKind('CiliumBGPAdvertisement').map(({ labels, ...resource }) => {
-    const spec = leftovers.specOf({ labels, ...resource });
-    return { labels, adverts: spec.tables('advertisements').flatMap(advertOf) };
+  const objects = ofKind('CiliumBGPAdvertisement').map((resource): AdvertObject => {
+    const spec = leftovers.specOf(resource);
+    return { spec, labels: resource.labels, adverts: spec.tables('advertisements').flatMap(advertOf) };
   });
   const peerConfigs = new Map(
     ofKind('CiliumBGPPeerConfig').map((resource) => [resource.name, leftovers.specOf(resource)]),
   );
   const names = new Set<string>();
+  const routersOf = (kind: string, read: (spec: Fields, nodes: Selection) => readonly Router[]) => {
+    const specs = ofKind(kind).map((resource) => leftovers.specOf(resource));
+    const nodes = exclusiveNodes(specs);
+    return specs.flatMap((spec, index) => read(spec, nodes[index] ?? NOTHING));
+  };
   const routers = [
-    ...ofKind('CiliumBGPClusterConfig').flatMap((resource) =>
-      clusterRouters(leftovers.specOf(resource), names, nodes, (reference) => {
-        const config = reference === undefined ? undefined : peerConfigs.get(reference);
-        const selectors = (config?.tables('families') ?? []).flatMap((family) => {
-          family.ignore('afi', 'safi');
-          return family.isSet('advertisements') ? [selectorOf(family.table('advertisements'))] : [];
-        });
-        const selected = adverts.filter(({ labels }) => selectors.some((selector) => fits(selector, labels)));
-        return { config, adverts: selected.flatMap((each) => each.adverts) };
-      }),
+    ...routersOf('CiliumBGPClusterConfig', (spec, nodes) =>
+      clusterRouters(spec, nodes, names, peerConfigs, objects),
     ),
-    ...ofKind('CiliumBGPPeeringPolicy').flatMap((resource) =>
-      policyRouters(leftovers.specOf(resource), names, nodes, resources),
+    ...routersOf('CiliumBGPPeeringPolicy', (spec, nodes) =>
+      policyRouters(spec, nodes, names, ofKind('CiliumLoadBalancerIPPool')),
     ),
   ];
-  const [lengths = {}] = adverts.flatMap((each) => each.adverts).map((advert) => advert.lengths);
-  const neighbours = routers.map(({ neighbour }) => neighbour);
-  const rules = joinPeers(routers.flatMap(({ advertisements }) => advertisements));
-  return {
-    pool: pools.map((pool) => ({ ...pool, aggregate: aggregateWithin(pool.addresses, lengths) })),
-    bgp: bgpTable(neighbours, rules, pools, leftovers),
-  };
+  const offers = Map.groupBy(
+    routers.flatMap(({ neighbour, offers }) => offers.map((offer) => ({ ...offer, peer: neighbour.name }))),
+    ({ advert }) => advert,
+  );
+  for (const { spec, adverts } of objects)
+    if (adverts.some((advert) => !offers.has(advert)))
+      spec.leaveOut('advertisements', 'left out, because no peer selects it');
+  for (const config of peerConfigs.values())
+    if (!routers.some(({ neighbour }) => neighbour.sources.includes(config)))
+      config.leaveOut('families', 'left out, because no peer refers to it');
+  const advertisements = [...offers].flatMap(([advert, all]) => {
+    const byPeer = [...Map.groupBy(all, ({ peer }) => peer)];
+    const peers = new Map(byPeer.map(([peer, own]) => [peer, [...new Set(own.map(({ family }) => family))]]));
+    return pools.flatMap((pool) => forPool(advert, peers, pool, leftovers));
+  });
+  return routingOf(
+    routers.map(({ neighbour }) => neighbour),
+    advertisements,
+    pools.map(({ table }) => table),
+    resources.filter(({ type }) => type === 'Node'),
+    leftovers,
+  );
+}
+
+/** Rules of lbd know only the labels of Services. A pool that is for certain namespaces can stand for these. */
+function forPool(
+  advert: Advert,
+  peers: Advertisement['peers'],
+  { table: { name, addresses }, audience = EVERYTHING }: SourcePool,
+  leftovers: Leftovers,
+): readonly Advertisement[] {
+  if (advert.pools?.includes(name) === false) return [];
+  const selected = within(audience, advert.services);
+  const services = labelsOnly(selected);
+  const lengths = aggregateWithin(addresses, advert.lengths ?? {}) ?? {};
+  if (JSON.stringify(aggregateOf(addresses, advert.lengths ?? {}) ?? {}) !== JSON.stringify(lengths))
+    leftovers.add(
+      advert.origin,
+      '',
+      `its aggregate is larger than pool "${name}", so lbd advertises each VIP instead`,
+    );
+  const isExpressible = covers(selected, services);
+  return [{ ...advert, pools: [name], peers, nodes: EVERYTHING, services, lengths, isExpressible }];
 }
 
 /** The aggregate, unless it is larger than each entry of the pool. */
@@ -87,51 +121,48 @@ function aggregateWithin(addresses: readonly string[], lengths: Aggregate): Aggr
   return aggregateOf(addresses.filter(isWithin), lengths);
 }
 
-/** Rules that differ only in their peers become one. */
-function joinPeers(rules: readonly Advertisement[]): readonly Advertisement[] {
-  const groups = Map.groupBy(rules, ({ pools, communities, local_pref }) =>
-    JSON.stringify([pools, communities, local_pref]),
-  );
-  return [...groups.values()].flatMap(([first, ...more]) => {
-    const peers = [first, ...more].flatMap((rule) => rule?.peers ?? []);
-    return first === undefined ? [] : [{ ...first, peers: [...new Set(peers)] }];
-  });
-}
-
-// --- Since 1.16 ---
-
-const GATEWAYS: ReadonlyMap<string, 'v4' | 'v6'> = new Map([
+const FAMILIES: ReadonlyMap<string, Family> = new Map([
   ['ipv4', 'v4'],
   ['ipv6', 'v6'],
 ]);
 
-/** What a peer configuration says, and what it selects. */
-type PeerSettings = { readonly config: Fields | undefined; readonly adverts: readonly Advert[] };
+/** None for other routes than unicast ones. */
+function familyIn(fields: Fields): readonly Family[] {
+  const family = FAMILIES.get(fields.text('afi') ?? '');
+  if (fields.text('safi') === 'unicast' && family !== undefined) return [family];
+  fields.leaveOut('afi', 'left out, because lbd advertises only IPv4 and IPv6 unicast routes');
+  return [];
+}
+
+// --- Since 1.16 ---
 
 function clusterRouters(
   spec: Fields,
+  nodes: Selection,
   names: Set<string>,
-  nodes: readonly Resource[],
-  settingsOf: (reference: string | undefined) => PeerSettings,
+  peerConfigs: ReadonlyMap<string, Fields>,
+  objects: readonly AdvertObject[],
 ): readonly Router[] {
-  const hosts = hostsOf(spec, 'nodeSelector', [selectorOf(spec.table('nodeSelector'))], nodes);
   return spec.tables('bgpInstances').flatMap((instance) => {
     instance.ignore('name');
     if (instance.has('localPort')) instance.leave('localPort', NEVER_LISTENS);
     const ownAsn = instance.number('localASN', 1, LAST_ASN);
     return instance.tables('peers').flatMap((peer): readonly Router[] => {
-      const { config, adverts } = settingsOf(peer.table('peerConfigRef').text('name'));
-      config?.ignore('gracefulRestart', 'ebgpMultihop');
-      config?.table('timers').ignore('keepAliveTimeSeconds');
-      const name = ownName(peer.text('name') ?? '', names);
+      const reference = peer.table('peerConfigRef');
+      reference.ignore('group', 'kind');
+      const config = peerConfigs.get(reference.text('name') ?? '');
+      if (config === undefined && reference.has('name'))
+        reference.leave('name', 'the CiliumBGPPeerConfig is not imported, so this peer gets no routes');
+      const name = peerName(peer.text('name') ?? '', names);
       const address = routerAddress(peer, 'peerAddress');
       const discovery = peer.table('autoDiscovery');
       const nic =
         interfaceName(peer, 'peerInterface') ?? interfaceName(discovery.table('unnumbered'), 'interface');
       // Without an address and an interface, lbd connects to the default gateway.
-      const isGateway = discovery.text('mode') === 'DefaultGateway';
-      const family = discovery.table('defaultGateway').text('addressFamily');
-      if (address === undefined && nic === undefined && !isGateway) {
+      const isGateway =
+        discovery.text('mode') === 'DefaultGateway' && !peer.has('peerAddress') && nic === undefined;
+      const gateway = FAMILIES.get(discovery.table('defaultGateway').text('addressFamily') ?? '');
+      if (address === undefined && nic === undefined && !(isGateway && gateway !== undefined)) {
         peer.leaveOut('peerAddress', 'without an address this peer is left out');
         return [];
       }
@@ -140,94 +171,101 @@ function clusterRouters(
         name,
         address,
         interface: address === undefined ? nic : undefined,
-        gateway: isGateway ? GATEWAYS.get(family ?? '') : undefined,
+        gateway: isGateway ? gateway : undefined,
         port: config?.table('transport').number('peerPort', 1, LAST_PORT),
         asn: peer.number('peerASN', 1, LAST_ASN),
         ownAsn,
         password_file: config && passwordFile(config, 'authSecretRef', name),
         hold_time: config && holdTime(config.table('timers'), 'holdTimeSeconds'),
-        hosts,
+        nodes,
+        sources: config === undefined ? [peer] : [peer, config],
       };
-      return [{ neighbour, advertisements: adverts.length === 0 ? [] : [jointRule(adverts, name)] }];
+      return [{ neighbour, offers: config === undefined ? [] : offersOf(config, objects) }];
     });
   });
 }
 
-/** Where several advertisements select a Service, it is told with all communities and the highest preference. */
-function jointRule(adverts: readonly Advert[], peer: string): Advertisement {
-  const communities = [...new Set(adverts.flatMap((advert) => advert.communities))];
-  const preferences = adverts.flatMap(({ localPref }) => localPref ?? []);
-  return {
-    origin: 'CiliumBGPAdvertisement',
-    peers: [peer],
-    communities: communities.length === 0 ? undefined : communities,
-    local_pref: preferences.length === 0 ? undefined : Math.max(...preferences),
-  };
+/** What a peer configuration selects. Also reads its fields that lbd does not need. */
+function offersOf(config: Fields, objects: readonly AdvertObject[]): readonly Offer[] {
+  config.ignore('ebgpMultihop');
+  config.table('gracefulRestart').ignore('enabled', 'restartTimeSeconds');
+  config.table('timers').ignore('keepAliveTimeSeconds');
+  config.table('timers').drop('connectRetryTimeSeconds');
+  config.table('transport').drop('localPort', 'sourceInterface');
+  return config.tables('families').flatMap((fields) => {
+    const selection = fields.isSet('advertisements') ? selectorIn(fields, 'advertisements') : NOTHING;
+    const adverts = objects.flatMap(({ labels, adverts }) => (matches(selection, labels) ? adverts : []));
+    return familyIn(fields).flatMap((family) => adverts.map((advert) => ({ advert, family })));
+  });
 }
 
 /** None when it is not for addresses of LoadBalancer Services. */
 function advertOf(fields: Fields): readonly Advert[] {
-  const service = fields.table('service');
-  const addresses = service.texts('addresses');
   if (fields.text('advertisementType') !== 'Service') {
     fields.leaveOut('advertisementType', ONLY_SERVICES);
     return [];
   }
+  const service = fields.table('service');
+  const addresses = service.texts('addresses');
+  const lengths = {
+    v4: service.number('aggregationLengthIPv4', 0, 32),
+    v6: service.number('aggregationLengthIPv6', 0, 128),
+  };
+  if (!addresses.includes('LoadBalancerIP')) {
+    fields.leaveOut('service', ONLY_SERVICES);
+    return [];
+  }
   if (addresses.some((kind) => kind !== 'LoadBalancerIP')) service.leave('addresses', ONLY_SERVICES);
-  if (!addresses.includes('LoadBalancerIP')) return [];
   if (!fields.isSet('selector')) {
     fields.leaveOut('selector', 'left out, because without a selector it is for no Service');
     return [];
   }
-  reportSelector(fields, 'selector', selectorOf(fields.table('selector')));
   const attributes = fields.table('attributes');
   return [
     {
+      origin: fields.resource,
+      source: fields,
+      services: selectorIn(fields, 'selector', EVERYTHING),
       communities: listedCommunities(attributes.table('communities')),
       localPref: attributes.number('localPreference', 0, MAX_U32),
-      lengths: {
-        v4: service.number('aggregationLengthIPv4', 0, 32),
-        v6: service.number('aggregationLengthIPv6', 0, 128),
-      },
+      lengths,
+      hasCommunities: attributes.has('communities') || !attributes.isReadable(),
     },
   ];
 }
 
 function listedCommunities(fields: Fields): readonly string[] {
-  return ['standard', 'wellKnown', 'large'].flatMap(
-    (key) => communitiesOf(fields, key, fields.texts(key)) ?? [],
-  );
-}
-
-/** The usual selector for every Service is a label that has not a value that nobody uses. */
-function reportSelector(fields: Fields, key: string, selector: Selector): void {
-  if (selector.every(({ operator }) => operator === 'NotIn')) return;
-  fields.leave(
-    key,
-    'lbd chooses what it announces by pools, not by labels of Services: here it announces all',
-  );
+  const keys = ['standard', 'wellKnown', 'large'];
+  return [...new Set(keys.flatMap((key) => communitiesOf(fields, key, fields.texts(key))))];
 }
 
 // --- Before 1.16 ---
 
 function policyRouters(
   spec: Fields,
+  nodes: Selection,
   names: Set<string>,
-  nodes: readonly Resource[],
-  resources: readonly Resource[],
+  pools: readonly Resource[],
 ): readonly Router[] {
-  const hosts = hostsOf(spec, 'nodeSelector', [selectorOf(spec.table('nodeSelector'))], nodes);
   return spec.tables('virtualRouters').flatMap((router) => {
     for (const key of ['exportPodCIDR', 'podIPPoolSelector'])
       if (router.has(key)) router.leave(key, ONLY_SERVICES);
     const ownAsn = router.number('localASN', 1, LAST_ASN);
-    const isForServices = router.has('serviceSelector') && advertisesLoadBalancers(router);
-    reportSelector(router, 'serviceSelector', selectorOf(router.table('serviceSelector')));
+    const selected = selectorIn(router, 'serviceSelector');
+    if (!router.has('serviceSelector'))
+      router.leave('serviceSelector', 'empty, so lbd advertises nothing to these routers');
+    const services = advertisesLoadBalancers(router) && router.has('serviceSelector') ? selected : NOTHING;
+    const plain: Advert = { origin: spec.resource, services, communities: [] };
     return router.tables('neighbors').flatMap((fields): readonly Router[] => {
-      fields.ignore('gracefulRestart', 'eBGPMultihopTTL', 'families', 'keepAliveTimeSeconds');
+      fields.ignore('eBGPMultihopTTL', 'keepAliveTimeSeconds');
+      fields.drop('connectRetryTimeSeconds');
+      fields.table('gracefulRestart').ignore('enabled', 'restartTimeSeconds');
       const address = routerAddress(fields, 'peerAddress');
-      if (address === undefined) return [];
-      const name = ownName(address, names);
+      if (address === undefined) {
+        fields.leaveOut('peerAddress', 'without an address this peer is left out');
+        return [];
+      }
+      const name = peerName(address, names);
       const neighbour = {
         origin: `${spec.resource}, neighbour ${name}`,
         name,
@@ -237,13 +275,18 @@ function policyRouters(
         ownAsn,
         password_file: passwordFile(fields, 'authSecretRef', name),
         hold_time: holdTime(fields, 'holdTimeSeconds'),
-        hosts,
+        nodes,
+        sources: [fields],
       };
+      const listed = fields.tables('families');
+      const families = listed.length === 0 ? BOTH_FAMILIES : listed.flatMap(familyIn);
       const attributes = fields
         .tables('advertisedPathAttributes')
-        .flatMap((one) => attributeRule(one, name, resources));
-      const all = { origin: `${spec.resource}`, peers: [name] };
-      return [{ neighbour, advertisements: isForServices ? [...attributes, all] : [] }];
+        .flatMap((one) => withAttributes(one, plain, pools));
+      const offers = [plain, ...attributes].flatMap((advert) =>
+        families.map((family) => ({ advert, family })),
+      );
+      return [{ neighbour, offers }];
     });
   });
 }
@@ -258,36 +301,19 @@ function advertisesLoadBalancers(router: Fields): boolean {
   return isIncluded;
 }
 
-function attributeRule(
-  fields: Fields,
-  peer: string,
-  resources: readonly Resource[],
-): readonly Advertisement[] {
+/** The routes of `plain` that get these path attributes. */
+function withAttributes(fields: Fields, plain: Advert, pools: readonly Resource[]): readonly Advert[] {
   if (fields.text('selectorType') !== 'CiliumLoadBalancerIPPool') {
     fields.leaveOut('selectorType', ONLY_SERVICES);
     return [];
   }
-  const selector = selectorOf(fields.table('selector'));
-  const pools = resources.filter(
-    ({ type, labels }) => type === 'cilium.io/CiliumLoadBalancerIPPool' && fits(selector, labels),
-  );
-  const communities = listedCommunities(fields.table('communities'));
+  const selection = selectorIn(fields, 'selector');
   return [
     {
-      origin: fields.resource,
-      pools: pools.map(({ name }) => name),
-      peers: [peer],
-      communities: communities.length === 0 ? undefined : communities,
-      local_pref: fields.number('localPreference', 0, MAX_U32),
+      ...plain,
+      pools: pools.filter(({ labels }) => matches(selection, labels)).map(({ name }) => name),
+      communities: listedCommunities(fields.table('communities')),
+      localPref: fields.number('localPreference', 0, MAX_U32),
     },
   ];
-}
-
-/** A name that no other peer has. */
-function ownName(wanted: string, names: Set<string>): string {
-  const name = peerName(wanted);
-  let own = name;
-  for (let count = 2; names.has(own); count++) own = `${name.slice(0, 58)}-${count}`;
-  names.add(own);
-  return own;
 }

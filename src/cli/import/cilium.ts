@@ -1,13 +1,16 @@
 import { parseRange } from '../../lib/ip.ts';
 import { endsOf, entriesOf } from './addresses.ts';
 import { ciliumRouters } from './cilium-bgp.ts';
-import { patternsOf } from './interfaces.ts';
+import { audienceKeys, NAME, NAMESPACE, within } from './cilium-selectors.ts';
+import { interfacePatterns } from './interfaces.ts';
 import { type Fields, isMapping, type Leftovers, titleOf } from './leftovers.ts';
 import type { Project } from './project.ts';
-import { type Selector, selectorOf, selectorTexts } from './selectors.ts';
+import { selectorIn } from './selector-fields.ts';
+import { MATCHES_NOTHING, matches, type Selection, type Selector } from './selectors.ts';
+import { type Announcement, type SourcePool, servedPool } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
 
-/** Cilium: the pools of its LB IPAM, the interfaces of its L2 announcements and the routers of its BGP control plane. */
+/** Cilium: the pools of its LB IPAM, its L2 announcements and the routers of its BGP control plane. */
 export const CILIUM: Project = {
   title: 'Cilium',
   types: [
@@ -21,27 +24,25 @@ export const CILIUM: Project = {
   convert,
 };
 
-/** In selectors of Services, these are no labels but the namespace and the name. */
-const NAMESPACE = 'io.kubernetes.service.namespace';
-const NAME = 'io.kubernetes.service.name';
-/** Each namespace has its name as this label. */
-const NAMESPACE_LABEL = 'kubernetes.io/metadata.name';
-
 function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
-  const ofKind = (kind: string): readonly Resource[] =>
-    resources.filter(({ type }) => type === `cilium.io/${kind}`);
-  const pools = ofKind('CiliumLoadBalancerIPPool').flatMap((resource) =>
-    poolTable(resource, leftovers.specOf(resource)),
+  const specsOf = (kind: string) =>
+    resources
+      .filter(({ type }) => type === `cilium.io/${kind}`)
+      .map((resource) => ({ resource, spec: leftovers.specOf(resource) }));
+  const policies = specsOf('CiliumL2AnnouncementPolicy').flatMap(({ spec }) => announcementOf(spec));
+  const pools = specsOf('CiliumLoadBalancerIPPool').flatMap(({ resource, spec }) =>
+    sourcePool(resource, spec, policies, leftovers),
   );
-  const interfaces = ofKind('CiliumL2AnnouncementPolicy').flatMap((resource) =>
-    interfacesOf(leftovers.specOf(resource)),
-  );
-  const { pool, bgp } = ciliumRouters(resources, pools, leftovers);
-  const local = interfaces.length === 0 ? undefined : { interfaces: [...new Set(interfaces)] };
-  return { local, pool, bgp };
+  const routing = ciliumRouters(resources, pools, leftovers);
+  return { pool: pools.map((pool) => servedPool(pool, routing, resources, leftovers)), bgp: routing.bgp };
 }
 
-function poolTable(resource: Resource, spec: Fields): readonly PoolTable[] {
+function sourcePool(
+  resource: Resource,
+  spec: Fields,
+  policies: readonly Announcement[],
+  leftovers: Leftovers,
+): readonly SourcePool[] {
   const { name } = resource;
   // Their name until Cilium 1.14.
   const blocks = [...spec.tables('cidrs'), ...spec.tables('blocks')];
@@ -55,29 +56,59 @@ function poolTable(resource: Resource, spec: Fields): readonly PoolTable[] {
       : entriesOf(block, 'start', [start === stop ? start : `${start}-${stop}`]);
   });
   const addresses = [...prefixes, ...ranges];
-  if (addresses.length === 0) return [];
+  if (addresses.length === 0) {
+    spec.leaveOut('blocks', 'without addresses this pool is left out');
+    return [];
+  }
   const exclude = givesEnds(resource, spec) ? [] : prefixes.flatMap(endsOf);
   const isDisabled = spec.flag('disabled');
-  if (isDisabled) spec.leave('disabled', 'lbd still gives its addresses to Services that ask for them');
-  const selector = selectorOf(spec.table('serviceSelector'));
-  const reserve = reservationOf(selector, addresses);
-  const isForNames = selector.some(({ key }) => key === NAME) && reserve === undefined;
-  if (isForNames) {
-    const text = `lbd cannot choose a Service by its name: annotate it with "lbd.io/pool: ${name}"`;
-    spec.leave('serviceSelector', text);
-  }
-  return [
-    {
-      origin: titleOf(resource),
-      name,
-      addresses,
-      exclude: exclude.length === 0 ? undefined : exclude,
-      auto_assign: isDisabled || isForNames ? false : undefined,
-      ...namespaceRules(selector),
-      service_selector: selectorTexts([selector.filter(({ key }) => key !== NAMESPACE && key !== NAME)]),
-      // Without an annotation that says otherwise, Services of other namespaces share no address.
+  if (isDisabled)
+    spec.leave(
+      'disabled',
+      '"service_selector" matches no Service, so only those that have an address keep it',
+    );
+  const audience = selectorIn(spec, 'serviceSelector');
+  const keysFor = (services: Selection): Partial<PoolTable> => {
+    const [only, another] = services;
+    const isForNames = services.flat().some(({ key }) => key === NAME);
+    const reserve = only && !another && !isDisabled ? reservationOf(only, addresses) : undefined;
+    const isForNobody = isDisabled || (isForNames && reserve === undefined);
+    const { keys, isWhole } = audienceKeys(services);
+    if (isForNames && reserve === undefined) {
+      const text =
+        'a pool of lbd cannot select Services by name, so "service_selector" matches none: list new ones in [pool.reserve]';
+      spec.leave('serviceSelector', text);
+    }
+    if (!isWhole)
+      leftovers.add(
+        spec.resource,
+        '',
+        'its L2 policies differ in their namespaces: only those of the first get addresses',
+      );
+    // Without an annotation that says otherwise, Services of other namespaces share no address.
+    return {
+      ...keys,
+      ...(isForNobody && { service_selector: MATCHES_NOTHING }),
       share: 'namespace',
       reserve,
+    };
+  };
+  const table = {
+    origin: titleOf(resource),
+    name,
+    addresses,
+    exclude: exclude.length === 0 ? undefined : exclude,
+    ...keysFor(audience),
+  };
+  return [
+    {
+      table,
+      source: spec,
+      audience,
+      announcements: policies.map((policy) => ({ ...policy, services: within(audience, policy.services) })),
+      narrowed: keysFor,
+      isAnnounced: ({ labels, namespace, name: service }, services) =>
+        matches(services, { ...labels, [NAMESPACE]: namespace, [NAME]: service }),
     },
   ];
 }
@@ -97,16 +128,7 @@ function givesEnds({ body }: Resource, spec: Fields): boolean {
   return isNew;
 }
 
-function namespaceRules(selector: Selector): Pick<PoolTable, 'namespaces' | 'namespace_selector'> {
-  const rules = selector.filter(({ key }) => key === NAMESPACE);
-  const excluded = rules.filter(({ operator }) => operator === 'NotIn');
-  const [listed] = rules.filter(({ operator }) => operator === 'In');
-  const isExcluded = (name: string): boolean => excluded.some(({ values }) => values.includes(name));
-  if (listed !== undefined) return { namespaces: listed.values.filter((name) => !isExcluded(name)) };
-  return { namespace_selector: selectorTexts([excluded.map((rule) => ({ ...rule, key: NAMESPACE_LABEL }))]) };
-}
-
-/** Pools of one address are often for one Service. In lbd, this Service has the address reserved. */
+/** Pools of one address are often for one Service. In lbd, this Service has the address reserved, whatever its labels. */
 function reservationOf(selector: Selector, addresses: readonly string[]): PoolTable['reserve'] {
   const [namespace, name] = [NAMESPACE, NAME].map((key) => {
     const rule = selector.find((one) => one.key === key && one.operator === 'In');
@@ -118,12 +140,12 @@ function reservationOf(selector: Selector, addresses: readonly string[]): PoolTa
   });
   const families = new Set(single.map((ip) => ip.includes(':')));
   const isOneEach = single.length === addresses.length && families.size === single.length;
-  return namespace === undefined || name === undefined || !isOneEach
+  return namespace === undefined || name === undefined || !isOneEach || selector.length > 2
     ? undefined
     : { [`${namespace}/${name}`]: single };
 }
 
-function interfacesOf(spec: Fields): readonly string[] {
+function announcementOf(spec: Fields): readonly Announcement[] {
   if (!spec.flag('loadBalancerIPs')) {
     spec.leaveOut(
       'loadBalancerIPs',
@@ -133,11 +155,14 @@ function interfacesOf(spec: Fields): readonly string[] {
   }
   if (spec.has('externalIPs'))
     spec.leave('externalIPs', 'lbd answers only for addresses of LoadBalancer Services');
-  for (const key of ['serviceSelector', 'nodeSelector'])
-    if (spec.has(key)) spec.leave(key, 'lbd answers for every Service, from any host in the subnet');
   const expressions = spec.texts('interfaces');
-  const patterns = expressions.map(patternsOf);
-  if (patterns.every((each) => each !== undefined)) return patterns.flat();
-  spec.leave('interfaces', 'set "interfaces" in [local], which takes names and patterns with * and ?');
-  return [];
+  return [
+    {
+      origin: spec.resource,
+      source: spec,
+      nodes: selectorIn(spec, 'nodeSelector'),
+      services: selectorIn(spec, 'serviceSelector'),
+      interfaces: expressions.length === 0 ? undefined : interfacePatterns(spec, 'interfaces', expressions),
+    },
+  ];
 }

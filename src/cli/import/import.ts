@@ -4,10 +4,11 @@ import { decodeText } from '../../lib/text/decode-text.ts';
 import type { CliIo } from '../cli-io.ts';
 import { inputName, readInput } from '../read-input.ts';
 import { plural, printable } from '../render/text.ts';
+import { acceptedTables } from './accepted.ts';
 import { separatePools } from './addresses.ts';
 import { CILIUM } from './cilium.ts';
 import { KUBE_VIP } from './kube-vip.ts';
-import { type Leftover, Leftovers } from './leftovers.ts';
+import { type Leftover, Leftovers, titleOf } from './leftovers.ts';
 import { METALLB } from './metallb.ts';
 import { OPENELB } from './openelb.ts';
 import type { Project } from './project.ts';
@@ -49,7 +50,10 @@ export async function importFiles(
   }
   if (resources.length > MAX_OBJECTS)
     throw refusal(`expected at most ${MAX_OBJECTS} objects, got ${resources.length}`);
-  const tables = convert(project, lastOfEach(resources), leftovers);
+  const last = new Set(lastOfEach(resources));
+  for (const resource of resources.filter((each) => !last.has(each)))
+    leftovers.add(titleOf(resource), '', 'it is in the input more than once, and only the last one counts');
+  const tables = convert(project, [...last], leftovers);
   io.err(renderLeftovers(leftovers.all()));
   if (tables.pool.length === 0 && tables.bgp === undefined) {
     const kinds = project.types.map((type) => type.replace(/^.*\//, '')).join(', ');
@@ -60,10 +64,9 @@ export async function importFiles(
 
 /** Converts the resources of the project. Pure. */
 export function convert(project: Project, resources: readonly Resource[], leftovers: Leftovers): Tables {
-  const isRead = ({ type }: Resource): boolean => project.types.includes(type) || type === 'Node';
-  const tables = project.convert(resources.filter(isRead), leftovers);
+  const tables = project.convert(resources, leftovers);
   const others = Map.groupBy(
-    resources.filter((resource) => !isRead(resource)),
+    resources.filter((resource) => resource.type !== 'Node' && !leftovers.wasRead(resource)),
     ({ type }) => type,
   );
   for (const [type, { length }] of others) {
@@ -73,7 +76,7 @@ export function convert(project: Project, resources: readonly Resource[], leftov
       `${plural(length, 'object')} of this kind ${length === 1 ? 'is' : 'are'} not read`,
     );
   }
-  return { ...tables, pool: separatePools(tables.pool, leftovers) };
+  return acceptedTables({ ...tables, pool: separatePools(tables.pool, leftovers) }, leftovers);
 }
 
 /** One line for each. */

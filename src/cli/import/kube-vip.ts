@@ -1,8 +1,9 @@
 import { parseRange } from '../../lib/ip.ts';
 import { distinctEntries, endsOf, entriesOf } from './addresses.ts';
 import { interfaceName } from './interfaces.ts';
-import { type Fields, isMapping, type Leftovers, titleOf } from './leftovers.ts';
+import { type Fields, isMapping, type Leftovers, NOT_UNDERSTOOD, titleOf } from './leftovers.ts';
 import type { Project } from './project.ts';
+import { disabled } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
 
 /** kube-vip: the ConfigMap of its allocator, kube-vip-cloud-provider. */
@@ -23,7 +24,11 @@ function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
     const data = isMapping(resource.body) ? resource.body['data'] : undefined;
     const keys = isMapping(data) ? Object.keys(data) : [];
     const isPools = resource.name === 'kubevip' || keys.some((key) => POOL_KEY.test(key));
-    return isPools ? poolTables(leftovers.fieldsOf(data, titleOf(resource), 'data'), keys) : [];
+    if (resource.type !== 'ConfigMap' || !isPools) return [];
+    leftovers.markRead(resource);
+    const fields = leftovers.fieldsOf(data, titleOf(resource), 'data');
+    const tables = poolTables(fields, keys);
+    return fields.isUnderstood() ? tables : tables.map((table) => disabled(table, NOT_UNDERSTOOD, leftovers));
   });
   return { pool: pools };
 }
@@ -31,14 +36,35 @@ function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
 function poolTables(data: Fields, keys: readonly string[]): readonly PoolTable[] {
   const names = new Set(keys.flatMap((key) => POOL_KEY.exec(key)?.[2] ?? []));
   const tables = [...names].flatMap((name) => poolTable(data, name));
+  data.drop('search-order');
+  data.ignore('skip-end-ips-in-cidr');
   for (const key of keys) {
     const [, setting, name = ''] = /^(interface|allow-share)-(.+)$/.exec(key) ?? [];
-    if (setting === 'interface' && name !== GLOBAL && !names.has(name))
-      data.leave(key, 'in lbd an interface belongs to a pool, and this namespace has none of its own');
+    if (setting === 'interface') data.ignore(key);
+    if (
+      setting === 'interface' &&
+      name !== GLOBAL &&
+      !names.has(name) &&
+      data.text(key) !== data.text(`interface-${GLOBAL}`)
+    )
+      data.leave(
+        key,
+        'in lbd an interface belongs to a pool, and this namespace has none of its own: it gets no new addresses',
+      );
     if (setting === 'allow-share' && data.flag(key))
       data.leave(key, 'in lbd, Services share an address when they have the same lbd.io/sharing-key');
   }
-  return tables;
+  // The global pool is not for namespaces with other addresses or another interface. `confine` needs a pool to say so.
+  const special = keys.flatMap((key) => {
+    const [, setting, name = GLOBAL] = /^(cidr|range|interface)-([-a-z0-9]+)$/.exec(key) ?? [];
+    const isSameInterface = setting === 'interface' && data.text(key) === data.text(`interface-${GLOBAL}`);
+    return name === GLOBAL || isSameInterface || (setting === 'range' && data.has(`cidr-${GLOBAL}`))
+      ? []
+      : [name];
+  });
+  if (special.every((name) => tables.some((table) => table.name === name && table.confine))) return tables;
+  const others = `kubernetes.io/metadata.name notin (${[...new Set(special)].join(',')})`;
+  return tables.map((table) => (table.name === GLOBAL ? { ...table, namespace_selector: others } : table));
 }
 
 /**

@@ -11,26 +11,40 @@ export type Leftover = {
 };
 
 const NO_COUNTERPART = 'lbd has no counterpart';
+const UNKNOWN = 'lbctl import does not know this field';
+/** The reason in notes about an object for which `isUnderstood()` is false. */
+export const NOT_UNDERSTOOD = 'a field that is not imported may restrict it';
 
 /** Collects leftovers. Each field that the conversion never reads becomes one. */
 export class Leftovers {
   readonly #found = new Map<string, Leftover>();
   readonly #fields: Fields[] = [];
+  readonly #resources = new Set<Resource>();
 
   /** A leftover that is added twice is reported once. */
   add(resource: string, field: string, text: string): void {
     this.#found.set(JSON.stringify([resource, field, text]), { resource, field, text });
   }
 
+  markRead(resource: Resource): void {
+    this.#resources.add(resource);
+  }
+
+  wasRead(resource: Resource): boolean {
+    return this.#resources.has(resource);
+  }
+
   /** The `spec` of a resource. */
   specOf(resource: Resource): Fields {
-    const spec = isMapping(resource.body) ? resource.body['spec'] : undefined;
-    return this.fieldsOf(spec, titleOf(resource), 'spec');
+    this.markRead(resource);
+    const object = this.fieldsOf(resource.body, titleOf(resource), '');
+    object.ignore('apiVersion', 'kind', 'metadata', 'status');
+    return object.table('spec');
   }
 
   /** Reads `value`, which is at `path` in the resource. Without a mapping there, the result has no fields. */
-  fieldsOf(value: unknown, resource: string, path: string, spelling?: Spelling): Fields {
-    const fields = new Fields(value, { resource, path, leftovers: this, spelling: spelling ?? asWritten });
+  fieldsOf(value: unknown, resource: string, path: string, spelling = asWritten, parent?: Fields): Fields {
+    const fields = new Fields(value, { resource, path, leftovers: this, spelling, parent });
     this.#fields.push(fields);
     return fields;
   }
@@ -38,7 +52,7 @@ export class Leftovers {
   /** Returns all leftovers, those of one resource together. Call this once, after the conversion. */
   all(): readonly Leftover[] {
     for (const fields of this.#fields) {
-      for (const field of fields.unread()) this.add(fields.resource, field, NO_COUNTERPART);
+      for (const field of fields.unread()) this.add(fields.resource, field, UNKNOWN);
     }
     const found = Map.groupBy(this.#found.values(), ({ resource }) => resource);
     const resources = new Set([...this.#fields.map(({ resource }) => resource), ...found.keys()]);
@@ -61,11 +75,13 @@ type FieldLocation = {
   readonly path: string;
   readonly leftovers: Leftovers;
   readonly spelling: Spelling;
+  readonly parent: Fields | undefined;
 };
 
 /**
- * One mapping of a resource. It remembers which fields were read. A value of a wrong type is reported as a leftover and counts
- * as absent. Leftovers quote no value unless it was expected to be an address or a number, because some values are secrets.
+ * One mapping of a resource. It remembers which fields were read. A value of a wrong type is reported as a leftover, counts
+ * as absent, and makes the mapping not understood. Leftovers quote no value unless it was expected to be an address or a number,
+ * because some values are secrets.
  */
 export class Fields {
   readonly #values: Readonly<Record<string, unknown>>;
@@ -73,10 +89,15 @@ export class Fields {
   readonly #read = new Set<string>();
   /** So that each is read as one, however often it is asked for. */
   readonly #inner = new Map<string, Fields>();
+  #hasDoubt = false;
+  #isLeftOut = false;
 
   constructor(value: unknown, place: FieldLocation) {
     this.#values = isMapping(value) ? value : {};
     this.#place = place;
+    if (isMapping(value) || value === undefined) return;
+    this.#hasDoubt = true;
+    place.leftovers.add(place.resource, place.path, 'expected a mapping');
   }
 
   get resource(): string {
@@ -104,12 +125,12 @@ export class Fields {
 
   /** Whether the field is true. As in Kubernetes, `yes` and `on` are true. */
   flag(key: string): boolean {
-    return /^(?:true|yes|on)$/i.test(this.text(key) ?? '');
+    return this.#truth(key) === true;
   }
 
   /** Whether the field is false, and not only absent. */
   isOff(key: string): boolean {
-    return /^(?:false|no|off)$/i.test(String(this.#get(key)));
+    return this.#truth(key) === false;
   }
 
   /** A whole number in these bounds, both included. */
@@ -131,7 +152,7 @@ export class Fields {
   texts(key: string): readonly string[] {
     return this.#list(key).flatMap((value, index) => {
       if (typeof value !== 'object') return [String(value).trim()];
-      this.leave(`${key}[${index}]`, 'expected a text');
+      this.doubt(`${key}[${index}]`, 'expected a text');
       return [];
     });
   }
@@ -139,13 +160,14 @@ export class Fields {
   /** A mapping of names to texts. */
   labels(key: string): Labels {
     const value = this.#get(key);
-    return isMapping(value) ? labelsOf(value) : {};
+    const labels = labelsOf(value);
+    const isWhole = isMapping(value) && Object.keys(value).length === Object.keys(labels).length;
+    if (this.isSet(key) && !isWhole) this.#refuse(key, 'a mapping of names to texts');
+    return labels;
   }
 
   table(key: string): Fields {
-    const value = this.#get(key);
-    if (!isEmpty(value) && !isMapping(value)) this.#refuse(key, 'a mapping');
-    return this.#fieldsAt(this.#spelled(key), value);
+    return this.#fieldsAt(this.#spelled(key), this.#get(key) ?? undefined);
   }
 
   tables(key: string): readonly Fields[] {
@@ -157,6 +179,36 @@ export class Fields {
     for (const key of keys) this.#get(key);
   }
 
+  /** Reports those of these fields that are set: lbd has nothing like them, and exposes no more without them. */
+  drop(...keys: readonly string[]): void {
+    for (const key of keys) if (this.has(key)) this.leave(key, NO_COUNTERPART);
+  }
+
+  /** Reports those of these fields that are set: lbd has nothing like them, and could expose more without them. */
+  miss(...keys: readonly string[]): void {
+    for (const key of keys) if (this.has(key)) this.doubt(key, NO_COUNTERPART);
+  }
+
+  /** Reports a field without which lbd could expose more. The mapping is then not understood. */
+  doubt(key: string, text: string): void {
+    this.leave(key, text);
+    this.#hasDoubt = true;
+  }
+
+  /** Whether this mapping and those in it have no unknown field and none in doubt. Ask after all are read. */
+  isReadable(): boolean {
+    return (
+      this.#isLeftOut || (this.#isSound() && [...this.#inner.values()].every((inner) => inner.isReadable()))
+    );
+  }
+
+  /** Whether it is readable, and the mappings around it have no such field of their own. */
+  isUnderstood(): boolean {
+    for (let outer = this.#place.parent; outer !== undefined; outer = outer.#place.parent)
+      if (!outer.#isSound()) return false;
+    return this.isReadable();
+  }
+
   /** Reports why a field is left over, or what is different in lbd. */
   leave(key: string, text: string): void {
     this.#get(key);
@@ -166,15 +218,28 @@ export class Fields {
   /** Reports why the whole mapping is left out. Its other fields are not reported. */
   leaveOut(key: string, text: string): void {
     this.leave(key, text);
-    for (const name of Object.keys(this.#values)) this.#read.add(name);
+    this.#isLeftOut = true;
   }
 
-  /** The paths of fields that are set and were not read. */
+  /** The paths of fields that were not read. Also `false` and `{}` count: in an unknown field they can mean anything. */
   unread(): readonly string[] {
+    if (this.#isLeftOut) return [];
     const left = Object.keys(this.#values).filter(
-      (key) => !this.#read.has(key) && !isEmpty(this.#values[key]),
+      (key) => !this.#read.has(key) && this.#values[key] !== null,
     );
     return left.map((key) => this.#pathOf(key));
+  }
+
+  #isSound(): boolean {
+    return !this.#hasDoubt && this.unread().length === 0;
+  }
+
+  #truth(key: string): boolean | undefined {
+    const value = this.#get(key) ?? '';
+    const text = typeof value === 'object' ? undefined : String(value).trim();
+    if (text === '') return undefined;
+    if (/^(?:true|yes|on)$/i.test(text ?? '')) return true;
+    return /^(?:false|no|off)$/i.test(text ?? '') ? false : this.#refuse(key, 'true or false');
   }
 
   #get(key: string): unknown {
@@ -189,19 +254,19 @@ export class Fields {
 
   #list(key: string): readonly unknown[] {
     const value = this.#get(key);
-    if (isEmpty(value)) return [];
+    if (!this.isSet(key)) return [];
     return Array.isArray(value) ? value : (this.#refuse(key, 'a list') ?? []);
   }
 
   #refuse(key: string, expected: string): undefined {
-    this.leave(key, `expected ${expected}`);
+    this.doubt(key, `expected ${expected}`);
     return undefined;
   }
 
   #fieldsAt(name: string, value: unknown): Fields {
     const { leftovers, spelling } = this.#place;
     const known = this.#inner.get(name);
-    const fields = known ?? leftovers.fieldsOf(value, this.resource, this.#pathOf(name), spelling);
+    const fields = known ?? leftovers.fieldsOf(value, this.resource, this.#pathOf(name), spelling, this);
     this.#inner.set(name, fields);
     return fields;
   }

@@ -1,25 +1,27 @@
-import { aggregateOf, entriesOf } from './addresses.ts';
+import type { Family } from '../../lib/ip.ts';
+import { entriesOf, familiesOf } from './addresses.ts';
 import {
-  type Advertisement,
   bfdInterval,
-  bgpTable,
   communitiesOf,
   holdTime,
   LAST_ASN,
   LAST_PORT,
   MAX_U32,
-  type Neighbour,
   ONE_ROUTER_ID,
   passwordFile,
   peerName,
   routerAddress,
 } from './bgp.ts';
+import { MAX_RULES } from './bgp-rules.ts';
 import { interfaceName, interfaceNames } from './interfaces.ts';
 import { type Fields, isMapping, type Leftovers, titleOf } from './leftovers.ts';
 import type { Project } from './project.ts';
 import { parseDocuments } from './read.ts';
-import { fits, hostsOf, selectorOf, selectorTexts } from './selectors.ts';
-import type { Aggregate, Labels, PoolTable, Resource } from './types.ts';
+import { type Advertisement, BOTH_FAMILIES, type Neighbour, routingOf } from './routing.ts';
+import { selectorIn, selectorsIn } from './selector-fields.ts';
+import { EVERYTHING, intersection, matches, NOTHING, type Selection, selectionText } from './selectors.ts';
+import { type Announcement, type SourcePool, servedPool } from './serving.ts';
+import type { Labels, PoolTable, Resource, Tables } from './types.ts';
 
 /**
  * MetalLB: custom resources of metallb.io v1beta1 and v1beta2, the AddressPool before them, and the ConfigMap of the versions
@@ -48,18 +50,19 @@ type Part = {
   readonly fields: Fields;
 };
 
-/** An advertisement of one of the two kinds. Without `pools`, it is for all. */
-type Advert = {
-  readonly origin: string;
-  readonly fields: Fields;
-  readonly pools: readonly string[] | undefined;
-};
+/** A peer with the name by which advertisements refer to it, and the address families of its session. */
+type Peer = { readonly name: string; readonly families: readonly Family[]; readonly neighbour: Neighbour };
+
+type Layer2 = Announcement & { readonly pools: readonly string[]; readonly hasServiceSelectors: boolean };
 
 /** Used after all pools with a priority. */
 const LOWEST_PRIORITY = Number.MAX_SAFE_INTEGER;
 const DEFAULT_BFD_MS = 300;
+const USUAL_NAMESPACE = 'metallb-system';
+const SHARING_ANNOTATIONS = ['metallb.io/allow-shared-ip', 'metallb.universe.tf/allow-shared-ip'];
 
-function convert(resources: readonly Resource[], leftovers: Leftovers): ReturnType<Project['convert']> {
+function convert(input: readonly Resource[], leftovers: Leftovers): Tables {
+  const resources = inOwnNamespace(input, leftovers);
   const partsOf = (kind: string): readonly Part[] =>
     resources
       .filter(({ type }) => type === `metallb.io/${kind}`)
@@ -69,65 +72,103 @@ function convert(resources: readonly Resource[], leftovers: Leftovers): ReturnTy
       });
   const old = resources.flatMap((resource) => oldConfig(resource, leftovers));
   const oldPools = [...partsOf('AddressPool'), ...old.flatMap((config) => oldParts(config, 'addressPools'))];
-  const pools = [...partsOf('IPAddressPool'), ...oldPools];
-  const adverts = [
-    ...partsOf('BGPAdvertisement').flatMap((part) => advertOf(part, pools)),
-    ...oldAdverts(oldPools),
+  const parts = [...partsOf('IPAddressPool'), ...oldPools];
+  const layer2 = [
+    ...partsOf('L2Advertisement').map((part) => announcementOf(part, poolsOf(part.fields, parts, NOTHING))),
+    ...oldPools.flatMap(oldAnnouncement),
   ];
-  const layer2 = partsOf('L2Advertisement').flatMap((part) => advertOf(part, pools));
-  for (const { fields } of layer2) {
-    fields.ignore('enableL2Lease');
-    if (fields.has('nodeSelectors'))
-      fields.leave('nodeSelectors', 'in lbd any host in the subnet can have an address');
-  }
-  const tables = pools
+  const pools = parts
     .map((pool) => ({ pool, priority: priorityOf(pool) }))
     .toSorted((left, right) => left.priority - right.priority)
-    .map(({ pool }) => poolTable(pool, adverts, layer2));
-  const peers = [...partsOf('BGPPeer'), ...old.flatMap((config) => oldParts(config, 'peers'))];
+    .flatMap(({ pool }) => sourcePool(pool, layer2));
   const profiles = bfdProfiles([
     ...partsOf('BFDProfile'),
     ...old.flatMap((config) => oldParts(config, 'bfdProfiles')),
   ]);
-  const nodes = resources.filter(({ type }) => type === 'Node');
-  const neighbours = peers.flatMap((peer) => neighbourOf(peer, profiles, nodes));
+  const names = new Set<string>();
+  const peers = [...partsOf('BGPPeer'), ...old.flatMap((config) => oldParts(config, 'peers'))].flatMap(
+    (part) => peerOf(part, profiles, names),
+  );
   const aliases = new Map([
     ...partsOf('Community').flatMap(({ fields }) =>
       fields.tables('communities').map((one) => [one.text('name') ?? '', one.text('value') ?? ''] as const),
     ),
     ...old.flatMap((config) => Object.entries(config.labels('bgpCommunities'))),
   ]);
-  const names = neighbours.map(({ name }) => name);
-  const rules = adverts.flatMap((advert) => ruleOf(advert, aliases, names, nodes));
-  return { pool: tables, bgp: bgpTable(neighbours, rules, tables, leftovers) };
+  const adverts = [
+    ...partsOf('BGPAdvertisement').map((part) => ({
+      ...part,
+      pools: poolsOf(part.fields, parts, EVERYTHING),
+    })),
+    ...oldPools.flatMap(oldAdverts),
+  ].map((part) => advertisementOf(part, aliases, peers));
+  const tables = pools.map(({ table }) => table);
+  const routing = routingOf(
+    peers.map(({ neighbour }) => neighbour),
+    [...adverts, ...conflictsOf(adverts, tables, peers, leftovers)],
+    tables,
+    resources.filter(({ type }) => type === 'Node'),
+    leftovers,
+  );
+  return { pool: pools.map((pool) => servedPool(pool, routing, resources, leftovers)), bgp: routing.bgp };
+}
+
+/** MetalLB reads its resources only in its own namespace, which has to be that of its pools. */
+function inOwnNamespace(resources: readonly Resource[], leftovers: Leftovers): readonly Resource[] {
+  const placed = new Set(
+    resources.filter(({ type, namespace }) => type.startsWith('metallb.io/') && namespace !== ''),
+  );
+  const homes = [...placed]
+    .filter(({ type }) => type.endsWith('AddressPool'))
+    .map(({ namespace }) => namespace);
+  const home = homes.includes(USUAL_NAMESPACE) ? USUAL_NAMESPACE : homes[0];
+  return resources.filter((resource) => {
+    if (home === undefined || !placed.has(resource) || resource.namespace === home) return true;
+    leftovers.markRead(resource);
+    const text = `left out, because it is in namespace "${resource.namespace}", and MetalLB reads only "${home}"`;
+    leftovers.add(titleOf(resource), '', text);
+    return false;
+  });
 }
 
 // --- Pools ---
 
-function poolTable(pool: Part, adverts: readonly Advert[], layer2: readonly Advert[]): PoolTable {
-  const { fields, name, origin } = pool;
-  const isFor = ({ pools }: Advert): boolean => pools === undefined || pools.includes(name);
+function sourcePool({ fields, name, origin }: Part, layer2: readonly Layer2[]): readonly SourcePool[] {
   const addresses = entriesOf(fields, 'addresses', fields.texts('addresses'));
+  if (!fields.has('addresses')) fields.leave('addresses', 'expected addresses, got none');
   const allocation = fields.table('serviceAllocation');
   const namespaces = allocation.texts('namespaces');
-  const namespaceSelectors = allocation.tables('namespaceSelectors').map(selectorOf);
-  const serviceSelectors = allocation.tables('serviceSelectors').map(selectorOf);
-  // MetalLB gives addresses of such a pool only to Services that ask for it.
+  const namespaceSelection = selectorsIn(allocation, 'namespaceSelectors');
+  const audience = selectorsIn(allocation, 'serviceSelectors');
+  // Not every version of MetalLB gives addresses of such a pool to Services that do not ask for it.
   const isForNobody =
     fields.has('serviceAllocation') &&
-    namespaces.length + namespaceSelectors.length + serviceSelectors.length === 0;
-  return {
+    !['namespaces', 'namespaceSelectors', 'serviceSelectors'].some((key) => allocation.has(key));
+  if (isForNobody)
+    fields.leave(
+      'serviceAllocation',
+      'selects nothing, so "auto_assign" is false; newer versions of MetalLB take it for all Services',
+    );
+  const namespaceSelector = selectionText(namespaceSelection);
+  const isForAll = allocation.has('namespaceSelectors') && namespaceSelector === undefined;
+  const table = {
     origin,
     name,
     addresses,
     avoid_buggy_ips: fields.flag('avoidBuggyIPs') || undefined,
-    auto_assign: fields.isOff('autoAssign') || isForNobody ? false : undefined,
-    namespaces: namespaces.length === 0 ? undefined : namespaces,
-    namespace_selector: selectorTexts(namespaceSelectors),
-    service_selector: selectorTexts(serviceSelectors),
-    interfaces: interfacesOf(layer2.filter(isFor)),
-    aggregate: aggregateOf(addresses, lengthsOf(adverts.find(isFor))),
+    auto_assign: fields.isOff('autoAssign') || isForNobody ? (false as const) : undefined,
+    namespaces: namespaces.length === 0 || isForAll ? undefined : namespaces,
+    namespace_selector: namespaceSelector,
+    service_selector: selectionText(audience),
   };
+  const announcements = layer2.filter(({ pools }) => pools.includes(name));
+  const isAnnounced = ({ labels, annotations }: Resource, services: Selection): boolean =>
+    matches(services, labels) &&
+    !(
+      SHARING_ANNOTATIONS.some((key) => Object.hasOwn(annotations, key)) &&
+      announcements.some((each) => each.hasServiceSelectors && matches(each.services, labels))
+    );
+  return addresses.length === 0 ? [] : [{ table, source: fields, audience, announcements, isAnnounced }];
 }
 
 /** The lowest goes first, 0 and none last. */
@@ -135,83 +176,162 @@ function priorityOf({ fields }: Part): number {
   return fields.table('serviceAllocation').number('priority', 0, LOWEST_PRIORITY) || LOWEST_PRIORITY;
 }
 
-/** The interfaces of all advertisements of a pool; undefined when one of them is for every interface. */
-function interfacesOf(adverts: readonly Advert[]): readonly string[] | undefined {
-  const lists = adverts.map(({ fields }) => interfaceNames(fields, 'interfaces'));
-  return lists.length === 0 || lists.some((names) => names.length === 0)
-    ? undefined
-    : [...new Set(lists.flat())];
-}
-
-function lengthsOf(advert: Advert | undefined): Aggregate {
-  return {
-    v4: advert?.fields.number('aggregationLength', 0, 32),
-    v6: advert?.fields.number('aggregationLengthV6', 0, 128),
-  };
-}
-
 // --- Advertisements ---
 
-/** None when it selects pools, but none of those in the input. */
-function advertOf({ origin, fields }: Part, pools: readonly Part[]): readonly Advert[] {
+/** The names of the pools that an advertisement of either kind is for. */
+function poolsOf(fields: Fields, pools: readonly Part[], unreadable: Selection): readonly string[] {
   const named = fields.texts('ipAddressPools');
-  const selectors = fields.tables('ipAddressPoolSelectors').map(selectorOf);
-  if (named.length + selectors.length === 0) return [{ origin, fields, pools: undefined }];
+  const hasSelectors = fields.has('ipAddressPoolSelectors');
+  const selection = selectorsIn(fields, 'ipAddressPoolSelectors', unreadable);
   const selected = pools.filter(
-    ({ name, labels }) => named.includes(name) || selectors.some((selector) => fits(selector, labels)),
+    ({ name, labels }) =>
+      named.includes(name) || ((hasSelectors || named.length === 0) && matches(selection, labels)),
   );
-  if (selected.length > 0) return [{ origin, fields, pools: selected.map(({ name }) => name) }];
-  fields.leaveOut('ipAddressPools', 'selects no pool that is imported');
-  return [];
+  reportMissing(fields, 'ipAddressPools', named, pools);
+  if (hasSelectors && selected.length === 0)
+    fields.leave('ipAddressPoolSelectors', 'selects no pool that is imported');
+  return selected.map(({ name }) => name);
 }
 
-/** The advertisements in pools. A pool of the protocol BGP without any has one with the defaults. */
-function oldAdverts(pools: readonly Part[]): readonly Advert[] {
-  return pools.flatMap(({ origin, name, fields }) => {
-    const isBgp = fields.text('protocol') === 'bgp';
-    const written = fields.tables('bgpAdvertisements');
-    const adverts = written.length === 0 ? [fields.table('bgpAdvertisements')] : written;
-    return isBgp ? adverts.map((advert) => ({ origin, fields: advert, pools: [name] })) : [];
-  });
+function reportMissing(
+  fields: Fields,
+  key: string,
+  named: readonly string[],
+  known: readonly { readonly name: string }[],
+): void {
+  const missing = named.filter((wanted) => !known.some(({ name }) => name === wanted));
+  if (missing.length > 0) fields.leave(key, `names what is not imported: ${missing.join(', ')}`);
 }
 
-function ruleOf(
-  { origin, fields, pools }: Advert,
-  aliases: ReadonlyMap<string, string>,
-  peers: readonly string[],
-  nodes: readonly Resource[],
-): readonly Advertisement[] {
-  // The first advertisement of a pool decides about its aggregate.
-  fields.ignore('aggregationLength', 'aggregationLengthV6');
-  const chosen = fields.texts('peers').map(peerName);
-  const known = chosen.filter((name) => peers.includes(name));
-  const communities = fields.texts('communities').map((text) => aliases.get(text) ?? text);
-  const rule = {
+function announcementOf({ origin, fields }: Part, pools: readonly string[]): Layer2 {
+  fields.ignore('enableL2Lease');
+  const hasServiceSelectors = fields.has('serviceSelectors');
+  if (hasServiceSelectors)
+    fields.leave(
+      'serviceSelectors',
+      'lbd also announces those of these Services that have allow-shared-ip, which MetalLB does not',
+    );
+  return {
     origin,
+    source: fields,
     pools,
-    peers: chosen.length === 0 ? undefined : known,
-    hosts: hostsOf(fields, 'nodeSelectors', fields.tables('nodeSelectors').map(selectorOf), nodes),
-    communities: communitiesOf(fields, 'communities', communities),
-    local_pref: fields.number('localPref', 0, MAX_U32),
+    hasServiceSelectors,
+    nodes: selectorsIn(fields, 'nodeSelectors'),
+    services: selectorsIn(fields, 'serviceSelectors'),
+    interfaces: interfaceNames(fields, 'interfaces'),
+    preferences: fields.tables('preferredNodeSelectors').flatMap((preference) => {
+      const [weight, nodes] = [preference.number('weight', 1, 100), selectorIn(preference, 'preference')];
+      if (!preference.has('weight')) preference.doubt('weight', 'expected a number from 1 to 100');
+      return weight === undefined ? [] : [{ weight, nodes }];
+    }),
   };
-  if (known.length === chosen.length || known.length > 0) return [rule];
-  fields.leaveOut('peers', 'names no BGPPeer that is imported');
-  return [];
+}
+
+function oldAnnouncement({ origin, name, fields }: Part): readonly Layer2[] {
+  if (fields.text('protocol') !== 'layer2') return [];
+  const everywhere = { nodes: EVERYTHING, services: EVERYTHING, interfaces: undefined };
+  return [{ origin, pools: [name], hasServiceSelectors: false, ...everywhere }];
+}
+
+type AdvertPart = Pick<Part, 'origin' | 'fields'> & { readonly pools: readonly string[] };
+
+/** The advertisements in a pool. A pool of the protocol BGP without any has one with the defaults. */
+function oldAdverts({ origin, name, fields }: Part): readonly AdvertPart[] {
+  if (fields.text('protocol') !== 'bgp') return [];
+  const written = fields.tables('bgpAdvertisements');
+  // A mapping without fields.
+  const adverts = written.length === 0 ? [fields.table('defaultAdvertisement')] : written;
+  return adverts.map((advert) => ({ origin, fields: advert, pools: [name] }));
+}
+
+function advertisementOf(
+  { origin, fields, pools }: AdvertPart,
+  aliases: ReadonlyMap<string, string>,
+  peers: readonly Peer[],
+): Advertisement {
+  const named = fields.texts('peers');
+  reportMissing(fields, 'peers', named, peers);
+  const chosen = peers.filter(({ name }) => named.length === 0 || named.includes(name));
+  const communities = fields.texts('communities').map((text) => aliases.get(text) ?? text);
+  return {
+    origin,
+    source: fields,
+    pools,
+    peers: new Map(chosen.map(({ neighbour, families }) => [neighbour.name, families])),
+    nodes: selectorsIn(fields, 'nodeSelectors', EVERYTHING),
+    services: selectorsIn(fields, 'serviceSelectors', EVERYTHING),
+    communities: communitiesOf(fields, 'communities', communities),
+    hasCommunities: fields.has('communities'),
+    localPref: fields.number('localPref', 0, MAX_U32),
+    lengths: {
+      v4: fields.number('aggregationLength', 0, 32) ?? 32,
+      v6: fields.number('aggregationLengthV6', 0, 128) ?? 128,
+    },
+  };
+}
+
+/**
+ * Where two advertisements give one route different values of localPref, and one of them has Service selectors, the node
+ * advertises that Service to no peer (checkBGPAdvConflicts). Without Service selectors, only older versions accept the two.
+ */
+function conflictsOf(
+  adverts: readonly Advertisement[],
+  pools: readonly PoolTable[],
+  peers: readonly Peer[],
+  leftovers: Leftovers,
+): readonly Advertisement[] {
+  const families = new Map(pools.map(({ name, addresses }) => [name, familiesOf(addresses)]));
+  const everybody = new Map(peers.map(({ neighbour }) => [neighbour.name, BOTH_FAMILIES]));
+  const conflicts: Advertisement[] = [];
+  for (const [index, one] of adverts.entries()) {
+    for (const other of adverts.slice(0, index).filter(({ localPref }) => localPref !== one.localPref)) {
+      const [named = [], others = []] = [one, other].map(({ source }) => source?.texts('peers'));
+      if (named.length > 0 && others.length > 0 && !named.some((name) => others.includes(name))) continue;
+      const isSameLength = (family: Family): boolean => one.lengths?.[family] === other.lengths?.[family];
+      const shared = one.pools.filter(
+        (name) => other.pools.includes(name) && families.get(name)?.some(isSameLength),
+      );
+      const nodes = intersection(one.nodes, other.nodes) ?? one.nodes;
+      const services = intersection(one.services, other.services) ?? one.services;
+      if (shared.length === 0 || nodes.length === 0 || services.length === 0) continue;
+      const isWithheld = [one, other].some(({ source }) => source?.has('serviceSelectors'));
+      const effect = isWithheld
+        ? 'MetalLB does not advertise what both select, nor does lbd'
+        : 'lbd sends the higher one';
+      leftovers.add(one.origin, '', `its localPref differs from that of ${other.origin}: ${effect}`);
+      if (!isWithheld) continue;
+      const conflict = {
+        origin: `${other.origin} conflicts with ${one.origin}`,
+        peers: everybody,
+        communities: [],
+        isWithheld,
+      };
+      if (conflicts.length < MAX_RULES) conflicts.push({ ...conflict, pools: shared, nodes, services });
+      else {
+        const text = `more than ${MAX_RULES} pairs of advertisements differ in localPref, so all routes are withheld`;
+        leftovers.add(one.origin, '', text);
+        return [{ ...conflict, pools: [...families.keys()], nodes: EVERYTHING, services: EVERYTHING }];
+      }
+    }
+  }
+  return conflicts;
 }
 
 // --- Peers ---
 
-function neighbourOf(
+function peerOf(
   { origin, name, fields }: Part,
   profiles: ReadonlyMap<string, string>,
-  nodes: readonly Resource[],
-): readonly Neighbour[] {
-  fields.ignore('ebgpMultiHop', 'enableGracefulRestart', 'dualStackAddressFamily');
+  names: Set<string>,
+): readonly Peer[] {
+  fields.ignore('ebgpMultiHop', 'enableGracefulRestart', 'disableMP');
+  fields.drop('connectTime');
+  fields.miss('vrf');
   const ownAsn = fields.number('myASN', 1, LAST_ASN);
   const localAsn = fields.number('localASN', 1, LAST_ASN);
   const address = routerAddress(fields, 'peerAddress');
   const nic = interfaceName(fields, 'interface');
-  const peer = peerName(name);
+  const peer = peerName(name, names);
   const isInternal = fields.text('dynamicASN') === 'internal';
   const neighbour = {
     origin,
@@ -226,12 +346,15 @@ function neighbourOf(
     password_file: passwordFile(fields, 'password', peer) ?? passwordFile(fields, 'passwordSecret', peer),
     hold_time: holdTime(fields, 'holdTime'),
     bfd: bfdOf(fields, profiles),
-    hosts: hostsOf(fields, 'nodeSelectors', fields.tables('nodeSelectors').map(selectorOf), nodes),
+    nodes: selectorsIn(fields, 'nodeSelectors'),
+    sources: [fields],
   };
   if (fields.has('routerID')) fields.leave('routerID', ONE_ROUTER_ID);
   if (fields.has('keepaliveTime') && !fields.has('holdTime'))
     fields.leave('keepaliveTime', 'lbd sends three in each "hold_time"');
-  if (address !== undefined || nic !== undefined) return [neighbour];
+  const isDualStack = fields.flag('dualStackAddressFamily') || address === undefined;
+  const families = isDualStack ? BOTH_FAMILIES : familiesOf([address]);
+  if (address !== undefined || nic !== undefined) return [{ name, families, neighbour }];
   fields.leaveOut('peerAddress', 'without an address or an interface this peer is left out');
   return [];
 }
@@ -252,6 +375,7 @@ function bfdProfiles(parts: readonly Part[]): ReadonlyMap<string, string> {
         'receiveInterval',
         'transmitInterval',
       ].map((key) => fields.number(key, 10, 60_000));
+      fields.drop('echoInterval', 'echoMode', 'passiveMode', 'minimumTtl');
       if (fields.has('detectMultiplier') && fields.text('detectMultiplier') !== '3')
         fields.leave('detectMultiplier', 'in lbd a session ends after three missing packets');
       return [name, bfdInterval(fields, 'transmitInterval', Math.max(receive, transmit))];
@@ -262,10 +386,12 @@ function bfdProfiles(parts: readonly Part[]): ReadonlyMap<string, string> {
 // --- The old ConfigMap ---
 
 /** The text of the ConfigMap has the same fields in another spelling. */
-function oldConfig({ type, name, body }: Resource, leftovers: Leftovers): readonly Fields[] {
+function oldConfig(resource: Resource, leftovers: Leftovers): readonly Fields[] {
+  const { type, name, body } = resource;
   const data = type === 'ConfigMap' && isMapping(body) ? body['data'] : undefined;
   const text = isMapping(data) ? data['config'] : undefined;
   if (typeof text !== 'string') return [];
+  leftovers.markRead(resource);
   const origin = `ConfigMap ${name}`;
   const parsed = parseDocuments(text);
   if (parsed.ok) return parsed.value.map((config) => leftovers.fieldsOf(config, origin, '', kebabCase));

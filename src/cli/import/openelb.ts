@@ -1,11 +1,10 @@
-import { entriesOf } from './addresses.ts';
+import type { Family } from '../../lib/ip.ts';
+import { entriesOf, familiesOf } from './addresses.ts';
 import {
-  bgpTable,
   holdTime,
   LAST_ASN,
   LAST_PORT,
   NEVER_LISTENS,
-  type Neighbour,
   ONE_ROUTER_ID,
   passwordFile,
   peerName,
@@ -14,8 +13,11 @@ import {
 import { interfaceName } from './interfaces.ts';
 import { type Fields, type Leftovers, titleOf } from './leftovers.ts';
 import type { Project } from './project.ts';
-import { hostsOf, selectorOf, selectorTexts } from './selectors.ts';
-import type { PoolTable, Resource, Tables } from './types.ts';
+import { type Neighbour, routingOf } from './routing.ts';
+import { labelsIn, selectorIn } from './selector-fields.ts';
+import { EVERYTHING, MATCHES_NOTHING, selectionText } from './selectors.ts';
+import { type SourcePool, servedPool } from './serving.ts';
+import type { Resource, Tables } from './types.ts';
 
 /** OpenELB, which was called Porter: resources of network.kubesphere.io v1alpha1 and v1alpha2. */
 export const OPENELB: Project = {
@@ -38,18 +40,29 @@ function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
   const eips = partsOf('Eip')
     .map((eip) => ({ ...eip, priority: priorityOf(eip) }))
     .toSorted((left, right) => left.priority - right.priority);
-  const pool = eips.flatMap(poolTable);
+  const pools = eips.flatMap(sourcePool);
+  const pool = pools.map(({ table }) => table);
   if (pool.length > 0 && pool.every((table) => table.auto_assign === false)) {
     const text = `no Eip has the annotation ${DEFAULT_ANNOTATION}: lbd gives addresses only to Services that name a pool`;
     leftovers.add('Eip', '', text);
   }
   const nodes = resources.filter(({ type }) => type === 'Node');
-  const [asn] = partsOf('BgpConf').flatMap((configuration) => ownAsn(configuration) ?? []);
-  const neighbours = partsOf('BgpPeer').flatMap((peer) => neighbourOf(peer, asn, nodes));
-  const routed = eips.filter(({ spec }) => (spec.text('protocol') ?? 'bgp') === 'bgp');
-  const pools = routed.map(({ resource }) => resource.name);
-  const advertisements = pools.length === 0 ? [] : [{ origin: 'Each Eip of the protocol bgp', pools }];
-  return { pool, bgp: bgpTable(neighbours, advertisements, pool, leftovers) };
+  const [own] = partsOf('BgpConf').flatMap(configurationOf);
+  const names = new Set<string>();
+  const peers = partsOf('BgpPeer').flatMap((peer) => peerOf(peer, own, names));
+  const advertisement = {
+    origin: 'Each Eip of the protocol bgp',
+    pools: pools
+      .filter(({ source }) => (source.text('protocol') ?? 'bgp') === 'bgp')
+      .map(({ table }) => table.name),
+    peers: new Map(peers.map(({ neighbour, families }) => [neighbour.name, families])),
+    nodes: EVERYTHING,
+    services: EVERYTHING,
+    communities: [],
+  };
+  const neighbours = peers.map(({ neighbour }) => neighbour);
+  const routing = routingOf(neighbours, [advertisement], pool, nodes, leftovers);
+  return { pool: pools.map((each) => servedPool(each, routing, resources, leftovers)), bgp: routing.bgp };
 }
 
 // --- Pools ---
@@ -59,11 +72,10 @@ function priorityOf({ spec }: Part): number {
   return spec.number('priority', 0, LOWEST_PRIORITY) ?? 0;
 }
 
-function poolTable({ resource, spec }: Part): readonly PoolTable[] {
+function sourcePool({ resource, spec }: Part): readonly SourcePool[] {
   const isDefault = resource.annotations[DEFAULT_ANNOTATION] === 'true';
   const namespaces = spec.texts('namespaces');
-  const labels = Object.entries(spec.labels('namespaceSelector'));
-  const selector = labels.map(([key, value]) => ({ key, operator: 'In' as const, values: [value] }));
+  const selector = labelsIn(spec, 'namespaceSelector');
   const isBound = namespaces.length + selector.length > 0;
   for (const key of ['namespaces', 'namespaceSelector'].filter((each) => spec.has(each))) {
     const text = isDefault
@@ -72,72 +84,115 @@ function poolTable({ resource, spec }: Part): readonly PoolTable[] {
     spec.leave(key, text);
   }
   const isDisabled = spec.flag('disable');
-  if (isDisabled) spec.leave('disable', 'lbd still gives its addresses to Services that ask for them');
-  const nic = spec.text('interface')?.startsWith('can_reach:') ? undefined : interfaceName(spec, 'interface');
-  if (spec.has('interface') && nic === undefined)
+  if (isDisabled)
     spec.leave(
-      'interface',
-      'lbd takes the interface that has the default route at its first start; set "interfaces" for another one',
+      'disable',
+      '"service_selector" matches no Service, so only those that have an address keep it',
     );
+  spec.drop('usingKnownIPs');
+  const protocol = spec.text('protocol') ?? 'bgp';
+  const isLayer2 = protocol === 'layer2' || protocol === 'vip';
+  if (!isLayer2 && protocol !== 'bgp') spec.doubt('protocol', 'expected bgp, layer2 or vip');
+  const isByRoute = spec.text('interface')?.startsWith('can_reach:') === true;
+  if (isByRoute && isLayer2)
+    spec.doubt(
+      'interface',
+      'lbd cannot choose an interface by a route: set "interfaces" to its name or subnet',
+    );
+  const nic = isByRoute ? undefined : interfaceName(spec, 'interface');
   const addresses = entriesOf(spec, 'address', [spec.text('address') ?? '']);
   if (addresses.length === 0) return [];
-  return [
-    {
-      origin: titleOf(resource),
-      name: resource.name,
-      addresses,
-      auto_assign: (isDefault || isBound) && !isDisabled ? undefined : false,
-      namespaces: isDefault || namespaces.length === 0 ? undefined : namespaces,
-      namespace_selector: isDefault ? undefined : selectorTexts([selector]),
-      interfaces: nic === undefined ? undefined : [nic],
-    },
-  ];
+  const origin = titleOf(resource);
+  const table = {
+    origin,
+    name: resource.name,
+    addresses,
+    auto_assign: (isDefault || isBound) && !isDisabled ? undefined : (false as const),
+    namespaces: isDefault || namespaces.length === 0 ? undefined : namespaces,
+    namespace_selector: isDefault ? undefined : selectionText([selector]),
+    service_selector: isDisabled ? MATCHES_NOTHING : undefined,
+  };
+  const interfaces = nic === undefined ? undefined : [nic];
+  const announcements = isLayer2 ? [{ origin, nodes: EVERYTHING, services: EVERYTHING, interfaces }] : [];
+  return [{ table, source: spec, announcements }];
 }
 
 // --- Routers ---
 
-function ownAsn({ resource, spec }: Part): number | undefined {
+type Configuration = { readonly spec: Fields; readonly asn: number | undefined };
+
+function configurationOf({ resource, spec }: Part): readonly Configuration[] {
   if (resource.name !== 'default') {
     spec.leaveOut('as', 'left out, because OpenELB follows only the BgpConf called "default"');
-    return undefined;
+    return [];
   }
   spec.ignore('families', 'useMultiplePaths', 'gracefulRestart');
+  spec.drop('asPerRack', 'listenAddresses');
+  spec.miss('policy');
   if (spec.has('routerId')) spec.leave('routerId', ONE_ROUTER_ID);
   if (spec.has('listenPort')) spec.leave('listenPort', NEVER_LISTENS);
-  return spec.number('as', 1, LAST_ASN);
+  return [{ spec, asn: spec.number('as', 1, LAST_ASN) }];
 }
 
-function neighbourOf(
+type Peer = { readonly neighbour: Neighbour; readonly families: readonly Family[] };
+
+function peerOf(
   { resource, spec }: Part,
-  asn: number | undefined,
-  nodes: readonly Resource[],
-): readonly Neighbour[] {
-  // Each host tells its own path, to both families.
-  spec.ignore('afiSafis', 'ebgpMultihop', 'gracefulRestart');
+  configuration: Configuration | undefined,
+  names: Set<string>,
+): readonly Peer[] {
+  spec.ignore('gracefulRestart');
+  spec.table('ebgpMultihop').ignore('enabled', 'multihopTtl');
   const conf = spec.table('conf');
+  conf.ignore('description');
+  conf.drop(
+    'peerType',
+    'removePrivateAs',
+    'routeFlapDamping',
+    'sendCommunity',
+    'allowOwnAs',
+    'replacePeerAs',
+  );
+  conf.miss('peerGroup', 'neighborInterface', 'vrf', 'adminDown');
   const transport = spec.table('transport');
+  transport.drop('mtuDiscovery', 'remoteAddress', 'tcpMss');
   const timers = spec.table('timers').table('config');
   timers.ignore('keepaliveInterval');
+  timers.drop('connectRetry', 'minimumAdvertisementInterval');
   if (transport.has('passiveMode')) transport.leave('passiveMode', NEVER_LISTENS);
   const address = routerAddress(conf, 'neighborAddress');
-  const name = peerName(resource.name);
-  const own = conf.number('localAs', 1, LAST_ASN) ?? asn;
-  if (own === undefined)
+  const name = peerName(resource.name, names);
+  const ownAsn = conf.number('localAs', 1, LAST_ASN) ?? configuration?.asn;
+  const neighbour = {
+    origin: titleOf(resource),
+    name,
+    address,
+    port: transport.number('remotePort', 1, LAST_PORT),
+    asn: conf.number('peerAs', 1, LAST_ASN),
+    ownAsn,
+    password_file: passwordFile(conf, 'authPassword', name),
+    hold_time: holdTime(timers, 'holdTime'),
+    nodes: selectorIn(spec, 'nodeSelector'),
+    sources: configuration === undefined ? [spec] : [spec, configuration.spec],
+  };
+  const listed = spec.tables('afiSafis');
+  const families = listed.flatMap(familyIn);
+  if (ownAsn === undefined)
     conf.leaveOut('localAs', 'import the BgpConf, too: without an ASN this peer is left out');
   else if (address === undefined)
     conf.leaveOut('neighborAddress', 'without an address this peer is left out');
-  if (own === undefined || address === undefined) return [];
-  return [
-    {
-      origin: titleOf(resource),
-      name,
-      address,
-      port: transport.number('remotePort', 1, LAST_PORT),
-      asn: conf.number('peerAs', 1, LAST_ASN),
-      ownAsn: own,
-      password_file: passwordFile(conf, 'authPassword', name),
-      hold_time: holdTime(timers, 'holdTime'),
-      hosts: hostsOf(spec, 'nodeSelector', [selectorOf(spec.table('nodeSelector'))], nodes),
-    },
-  ];
+  else return [{ neighbour, families: listed.length === 0 ? familiesOf([address]) : families }];
+  return [];
+}
+
+function familyIn(afiSafi: Fields): readonly Family[] {
+  // Each host advertises its own path.
+  afiSafi.ignore('addPaths', 'mpGracefulRestart');
+  const config = afiSafi.table('config');
+  const [afi, safi] = ['afi', 'safi'].map((key) => config.table('family').text(key));
+  if (config.isOff('enabled')) return [];
+  if (safi === 'SAFI_UNICAST' && (afi === 'AFI_IP' || afi === 'AFI_IP6'))
+    return [afi === 'AFI_IP' ? 'v4' : 'v6'];
+  config.leave('family', 'left out, because lbd advertises only IPv4 and IPv6 unicast routes');
+  return [];
 }

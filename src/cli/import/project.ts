@@ -6,6 +6,6 @@ export type Project = {
   readonly title: string;
   /** The types of resources that tell pools, routers and interfaces. */
   readonly types: readonly string[];
-  /** Converts resources of these types and Nodes. What has no place in lbd goes to `leftovers`. */
+  /** Converts the resources that it knows among these. What has no place in lbd goes to `leftovers`. */
   readonly convert: (resources: readonly Resource[], leftovers: Leftovers) => Tables;
 };

@@ -1,19 +1,30 @@
-import { aggregateOf, entriesOf } from './addresses.ts';
+import type { Family } from '../../lib/ip.ts';
+import { nameMatcher } from '../../lib/text/glob.ts';
+import { aggregateOf, entriesOf, familiesOf } from './addresses.ts';
 import {
-  bgpTable,
   holdTime,
   LAST_ASN,
   NEVER_LISTENS,
-  type Neighbour,
   ONE_ROUTER_ID,
   passwordFile,
   peerName,
   routerAddress,
 } from './bgp.ts';
-import { interfaceName, patternsOf } from './interfaces.ts';
-import type { Fields, Leftovers } from './leftovers.ts';
+import { interfaceName, interfaceNames, interfacePatterns } from './interfaces.ts';
+import { type Fields, isMapping, type Leftovers, NOT_UNDERSTOOD } from './leftovers.ts';
 import type { Project } from './project.ts';
-import { hostsOf, selectorOf } from './selectors.ts';
+import { type Neighbour, routingOf } from './routing.ts';
+import { selectorIn } from './selector-fields.ts';
+import {
+  covers,
+  difference,
+  EVERYTHING,
+  NOTHING,
+  type Selection,
+  selectionText,
+  union,
+} from './selectors.ts';
+import { disabled } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
 
 /** PureLB: resources of purelb.io v1 and v2, and the BGPConfiguration of its router k8gobgp. */
@@ -27,6 +38,7 @@ export const PURELB: Project = {
 const DEFAULT_GROUP = 'default';
 /** lbd's own limit for `multi`. */
 const MAX_MULTI = 16;
+const DEFAULT_DUMMY = 'kube-lb0';
 
 type Group = {
   readonly name: string;
@@ -36,29 +48,56 @@ type Group = {
   readonly isEnforced: boolean;
   /** Whether it is the one for Services of its namespaces, where others are for these, too. */
   readonly isMarked: boolean;
+  /** Whether its addresses can be on the dummy interface. In v1, those of every group can. */
+  readonly mayBeRemote: boolean;
 };
 
 function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
-  const specsOf = (type: string): readonly Fields[] =>
-    resources.filter((resource) => resource.type === type).map((resource) => leftovers.specOf(resource));
-  const groups = resources
-    .filter(({ type }) => type === 'purelb.io/ServiceGroup')
-    .map((resource) => groupOf(resource.name, leftovers.specOf(resource)))
+  const ofType = (type: string): readonly Resource[] =>
+    resources.filter((resource) => resource.type === type);
+  const groups = ofType('purelb.io/ServiceGroup')
+    .map((resource) => groupOf(resource, leftovers.specOf(resource)))
     .toSorted((left, right) => Number(right.isMarked) - Number(left.isMarked));
-  const pool = groups.flatMap((group) => poolTable(group, groups));
-  const nodes = resources.filter(({ type }) => type === 'Node');
-  const neighbours = specsOf('bgp.purelb.io/BGPConfiguration').flatMap((spec) => neighboursOf(spec, nodes));
+  const pools = groups.flatMap((group) => poolTable(group, groups).map((table) => ({ group, table })));
+  const agents = agentsOf(ofType('purelb.io/LBNodeAgent'), leftovers);
+  const names = new Set<string>();
+  const peers = ofType('bgp.purelb.io/BGPConfiguration').flatMap((resource) =>
+    peersOf(leftovers.specOf(resource), agents.dummy, names),
+  );
+  // The router advertises every address on the dummy interface to each neighbour.
+  const advertisement = {
+    origin: 'Each remote ServiceGroup',
+    pools: groups.filter(({ mayBeRemote }) => mayBeRemote).map(({ name }) => name),
+    peers: new Map(peers.map(({ neighbour, families }) => [neighbour.name, families])),
+    nodes: EVERYTHING,
+    services: EVERYTHING,
+    communities: [],
+  };
+  const { bgp } = routingOf(
+    peers.map(({ neighbour }) => neighbour),
+    [advertisement],
+    pools.map(({ table }) => table),
+    ofType('Node'),
+    leftovers,
+  );
+  const pool = pools.map(({ group: { spec }, table }) => {
+    const nodes = spec.has('remote') ? agents.remoteNodes : agents.localNodes;
+    if (nodes.length === 0) return disabled(table, 'no imported LBNodeAgent announces it', leftovers);
+    const served = { ...table, node_selector: selectionText(nodes) };
+    return spec.isUnderstood() ? served : disabled(served, NOT_UNDERSTOOD, leftovers);
+  });
+  const { interfaces, dummy } = agents;
   return {
-    ...specsOf('purelb.io/LBNodeAgent').map(agentTables).at(0),
+    local: interfaces?.length ? { interfaces } : undefined,
+    virtual: dummy === DEFAULT_DUMMY ? undefined : { interface: dummy },
     pool,
-    // The router tells each neighbour of every address on the dummy interface.
-    bgp: bgpTable(neighbours, [{ origin: '' }], pool, leftovers),
+    bgp,
   };
 }
 
 // --- Pools ---
 
-function groupOf(name: string, spec: Fields): Group {
+function groupOf({ name, body }: Resource, spec: Fields): Group {
   return {
     name,
     origin: spec.resource,
@@ -66,6 +105,7 @@ function groupOf(name: string, spec: Fields): Group {
     namespaces: [...new Set(spec.texts('namespaces'))],
     isEnforced: spec.flag('enforceNamespaces'),
     isMarked: spec.flag('namespaceDefault'),
+    mayBeRemote: spec.has('remote') || (isMapping(body) && body['apiVersion'] === 'purelb.io/v1'),
   };
 }
 
@@ -75,6 +115,7 @@ function poolTable(group: Group, groups: readonly Group[]): readonly PoolTable[]
     if (spec.has(register)) spec.leave(register, 'lbd has no pool whose addresses another system gives');
   const isRemote = spec.has('remote');
   const settings = spec.table(isRemote ? 'remote' : 'local');
+  settings.drop('skipIPv6DAD');
   const ranges = rangesOf(settings);
   const addresses = ranges.flatMap((range) => entriesOf(range, 'pool', [range.text('pool') ?? '']));
   if (addresses.length === 0) return [];
@@ -139,72 +180,154 @@ function lengthFor(family: 'v4' | 'v6', ranges: readonly Fields[], isRemote: boo
     const [, length] = /\/(\d{1,3})$/.exec(written) ?? [];
     return subnet.includes(':') === (family === 'v6') && length !== undefined ? [Number(length)] : [];
   });
+  if (new Set(lengths).size > 1)
+    ranges[0]?.leave(
+      'aggregation',
+      `a pool of lbd has one prefix length for ${family}: the longest of its ranges`,
+    );
   return lengths.length === 0 ? undefined : Math.max(...lengths);
 }
 
-// --- Interfaces ---
+// --- Nodes and interfaces ---
 
-function agentTables(spec: Fields): Pick<Tables, 'local' | 'virtual'> {
-  if (spec.has('nodeSelector')) {
-    spec.leaveOut('nodeSelector', 'left out: settings of some hosts belong in the files of these hosts');
-    return {};
+type Agent = {
+  readonly spec: Fields;
+  readonly nodes: Selection;
+  /** Undefined: the one with the default route. */
+  readonly interfaces: readonly string[] | undefined;
+  readonly dummy: string;
+};
+
+/** The settings of the most general agent, and the nodes that serve local and remote groups with them. */
+type Agents = Pick<Agent, 'interfaces' | 'dummy'> & {
+  readonly localNodes: Selection;
+  readonly remoteNodes: Selection;
+};
+
+/** A node follows the first agent that selects it: those with a selector first, then by namespace and name. Without one, it announces nothing. */
+function agentsOf(resources: readonly Resource[], leftovers: Leftovers): Agents {
+  const keyOf = ({ namespace, name }: Resource): string => `${namespace}/${name}`;
+  const isGeneral = ({ spec, nodes }: Agent): boolean =>
+    spec.table('nodeSelector').isReadable() && covers(nodes, EVERYTHING);
+  const agents = resources
+    .toSorted((left, right) => (keyOf(left) < keyOf(right) ? -1 : 1))
+    .flatMap((resource) => agentOf(leftovers.specOf(resource)))
+    .toSorted((left, right) => Number(isGeneral(left)) - Number(isGeneral(right)));
+  const understood = agents.filter(({ spec }) => spec.isUnderstood());
+  const { interfaces, dummy = DEFAULT_DUMMY } =
+    understood.find(isGeneral) ?? understood[0] ?? agents.at(-1) ?? {};
+  for (const { spec } of agents.filter((agent) => !understood.includes(agent)))
+    leftovers.add(spec.resource, '', `its nodes serve no pool, because ${NOT_UNDERSTOOD}`);
+  const nodesWith = (key: 'interfaces' | 'dummy', value: unknown, kind: string): Selection =>
+    agents.reduceRight((nodes, agent) => {
+      const isSame = JSON.stringify(agent[key]) === JSON.stringify(value);
+      if (!understood.includes(agent)) return difference(nodes, agent.nodes);
+      if (!isSame)
+        agent.spec.leave(
+          'local',
+          `its nodes serve no ${kind} group, because they need other interfaces: set these in the files of these hosts, and widen "node_selector"`,
+        );
+      return isSame ? union(agent.nodes, nodes) : difference(nodes, agent.nodes);
+    }, NOTHING);
+  return {
+    interfaces,
+    dummy,
+    localNodes: interfaces?.length === 0 ? NOTHING : nodesWith('interfaces', interfaces, 'local'),
+    remoteNodes: nodesWith('dummy', dummy, 'remote'),
+  };
+}
+
+function agentOf(spec: Fields): readonly Agent[] {
+  if (!spec.isSet('local')) {
+    spec.leaveOut('local', 'left out, because PureLB skips an agent without it');
+    return [];
   }
   const local = spec.table('local');
   local.ignore('sendgarp');
-  const dummy = interfaceName(local, 'dummyInterface') ?? interfaceName(local, 'extlbint');
+  local.drop('garpConfig', 'addressConfig');
+  if (local.isSet('addressGuard'))
+    local.doubt('addressGuard', 'this filter is not imported: see "service_ports_only" in [firewall]');
+  const dummy = interfaceName(local, 'dummyInterface') ?? interfaceName(local, 'extlbint') ?? DEFAULT_DUMMY;
   const key = local.has('localInterface') ? 'localInterface' : 'localint';
   const chosen = local.text(key) ?? 'default';
-  const more = local.texts('interfaces');
+  const more = interfaceNames(local, 'interfaces') ?? [];
   if (chosen === 'default' && more.length > 0)
     local.leave('interfaces', 'set "interfaces" in [local] to these and the one with the default route');
-  const patterns = chosen === 'default' ? undefined : patternsOf(chosen);
-  if (chosen !== 'default' && patterns === undefined)
-    local.leave(key, 'set "interfaces" in [local], which takes names and patterns with * and ?');
-  return {
-    local: patterns && { interfaces: [...new Set([...patterns, ...more])] },
-    virtual: dummy === undefined || dummy === 'kube-lb0' ? undefined : { interface: dummy },
-  };
+  const interfaces =
+    chosen === 'default' ? undefined : [...new Set([...interfacePatterns(local, key, [chosen]), ...more])];
+  return [{ spec, nodes: selectorIn(spec, 'nodeSelector', EVERYTHING), interfaces, dummy }];
 }
 
 // --- Routers ---
 
-function neighboursOf(spec: Fields, nodes: readonly Resource[]): readonly Neighbour[] {
+type Peer = { readonly neighbour: Neighbour; readonly families: readonly Family[] };
+
+function peersOf(spec: Fields, dummy: string, names: Set<string>): readonly Peer[] {
   const global = spec.table('global');
   global.ignore('families', 'gracefulRestart', 'useMultiplePaths', 'nodeStatus', 'routerIDPool');
-  spec.ignore('netlinkImport');
+  global.drop('listenAddresses', 'routeSelectionOptions', 'defaultRouteDistance', 'confederation');
+  global.miss('applyPolicy', 'bindToDevice');
+  // They have an effect only where a field that is missed refers to them.
+  spec.drop('peerGroups', 'dynamicNeighbors', 'vrfs', 'policyDefinitions', 'definedSets', 'netlinkExport');
   if (global.has('routerID')) global.leave('routerID', ONE_ROUTER_ID);
   if (global.has('listenPort')) global.leave('listenPort', NEVER_LISTENS);
   const asn = global.number('asn', 1, LAST_ASN);
-  return spec.tables('neighbors').flatMap((neighbour): readonly Neighbour[] => {
-    const config = neighbour.table('config');
-    const transport = neighbour.table('transport');
-    const timers = neighbour.table('timers').table('config');
-    timers.ignore('keepaliveInterval');
-    neighbour.ignore('afiSafis', 'ebgpMultihop', 'gracefulRestart');
+  const routes = spec.table('netlinkImport');
+  routes.miss('vrf');
+  const isListed = nameMatcher(routes.texts('interfaceList'))(dummy);
+  const hasRoutes = routes.flag('enabled') && isListed;
+  if (!hasRoutes)
+    spec.leave('netlinkImport', `does not import ${dummy}, so lbd advertises nothing to these routers`);
+  return spec.tables('neighbors').flatMap((fields): readonly Peer[] => {
+    const config = fields.table('config');
     const address = routerAddress(config, 'neighborAddress');
     const nic = interfaceName(config, 'neighborInterface');
-    const name = peerName(address ?? nic ?? '');
+    const transport = fields.table('transport');
+    const timers = fields.table('timers').table('config');
+    timers.ignore('keepaliveInterval');
+    timers.drop('connectRetry', 'minimumAdvertisementInterval');
+    fields.ignore('ebgpMultihop', 'gracefulRestart');
+    fields.drop('routeReflector');
+    fields.miss('applyPolicy');
     config.ignore('description');
+    config.miss('peerGroup', 'vrf');
+    transport.miss('bindInterface');
     if (transport.has('passiveMode')) transport.leave('passiveMode', NEVER_LISTENS);
-    if (config.has('adminDown')) {
-      config.leaveOut('adminDown', 'this neighbour is left out');
-      return [];
-    }
-    if (address === undefined && nic === undefined) return [];
-    return [
-      {
-        origin: `${spec.resource}, neighbour ${name}`,
-        name,
-        address,
-        interface: address === undefined ? nic : undefined,
-        asn: config.number('peerAsn', 1, LAST_ASN),
-        ownAsn: config.number('localAsn', 1, LAST_ASN) ?? asn,
-        source: transport.address('localAddress'),
-        password_file:
-          passwordFile(config, 'authPassword', name) ?? passwordFile(config, 'authPasswordSecretRef', name),
-        hold_time: holdTime(timers, 'holdTime'),
-        hosts: hostsOf(neighbour, 'nodeSelector', [selectorOf(neighbour.table('nodeSelector'))], nodes),
-      },
-    ];
+    const name = peerName(address ?? nic ?? '', names);
+    const neighbour = {
+      origin: `${spec.resource}, neighbour ${name}`,
+      name,
+      address,
+      interface: address === undefined ? nic : undefined,
+      asn: config.number('peerAsn', 1, LAST_ASN),
+      ownAsn: config.number('localAsn', 1, LAST_ASN) ?? asn,
+      source: transport.address('localAddress'),
+      password_file:
+        passwordFile(config, 'authPassword', name) ?? passwordFile(config, 'authPasswordSecretRef', name),
+      hold_time: holdTime(timers, 'holdTime'),
+      nodes: selectorIn(fields, 'nodeSelector'),
+      sources: [fields, global, routes],
+    };
+    const listed = fields.tables('afiSafis');
+    // Without a list, GoBGP takes the family of the address.
+    const families = listed.length === 0 ? familiesOf([address ?? '::']) : listed.flatMap(familyIn);
+    if (config.has('adminDown')) config.leaveOut('adminDown', 'this neighbour is left out');
+    else if (address === undefined && nic === undefined)
+      config.leaveOut('neighborAddress', 'without an address or an interface this neighbour is left out');
+    else return [{ neighbour, families: hasRoutes ? families : [] }];
+    return [];
   });
+}
+
+function familyIn(afiSafi: Fields): readonly Family[] {
+  afiSafi.ignore('addPaths');
+  afiSafi.drop('prefixLimit');
+  const family = afiSafi.text('family');
+  if (afiSafi.flag('enabled') && (family === 'ipv4-unicast' || family === 'ipv6-unicast'))
+    return [family === 'ipv4-unicast' ? 'v4' : 'v6'];
+  afiSafi.leave(
+    'family',
+    'left out, because lbd advertises only enabled families of IPv4 and IPv6 unicast routes',
+  );
+  return [];
 }

@@ -1,7 +1,6 @@
-import type { Fields } from './leftovers.ts';
-import type { Labels, Resource } from './types.ts';
+import type { Labels } from './types.ts';
 
-/** Label selectors of Kubernetes (metav1.LabelSelector). */
+/** Label selectors of Kubernetes (metav1.LabelSelector) as sets: intersection, union, difference and inclusion. */
 
 export type Requirement = {
   readonly key: string;
@@ -9,38 +8,94 @@ export type Requirement = {
   readonly values: readonly string[];
 };
 
-/** All of them must fit. An empty selector fits everything. */
+/** All requirements must match. An empty selector matches everything. */
 export type Selector = readonly Requirement[];
 
-const HOST_NAME_LABEL = 'kubernetes.io/hostname';
-/** lbd's own limit for lists of names (`config/schema/bgp-schema.ts`). */
-const MAX_HOSTS = 100;
+/** One of the selectors must match. An empty selection matches nothing. */
+export type Selection = readonly Selector[];
 
-export function selectorOf(fields: Fields): Selector {
-  const labels = Object.entries(fields.labels('matchLabels'));
-  const equal = labels.map(([key, value]): Requirement => ({ key, operator: 'In', values: [value] }));
-  const expressions = fields.tables('matchExpressions').flatMap((expression): Selector => {
-    const [key = '', operator = ''] = [expression.text('key'), expression.text('operator')];
-    const values = expression.texts('values');
-    if (isOperator(operator)) return [{ key, operator, values }];
-    expression.leave('operator', 'expected In, NotIn, Exists or DoesNotExist');
-    return [];
-  });
-  return [...equal, ...expressions];
+export const EVERYTHING: Selection = [[]];
+export const NOTHING: Selection = [];
+
+/** lbd's own limit for a list of selectors (`config/schema/schema-text.ts`). */
+export const MAX_SELECTORS = 1_000;
+
+/** lbd has no empty list of selectors. No labels can match this text, whoever sets them. */
+export const MATCHES_NOTHING = 'lbd.io/none,!lbd.io/none';
+
+export function matches(selection: Selection, labels: Labels): boolean {
+  return selection.some((selector) =>
+    selector.every((each) => allows(each, Object.hasOwn(labels, each.key) ? labels[each.key] : undefined)),
+  );
 }
 
-function isOperator(text: string): text is Requirement['operator'] {
-  return ['In', 'NotIn', 'Exists', 'DoesNotExist'].includes(text);
+/** `value` is undefined for a label that is not set. */
+function allows({ operator, values }: Requirement, value: string | undefined): boolean {
+  const isListed = value !== undefined && values.includes(value);
+  if (operator === 'In') return isListed;
+  if (operator === 'NotIn') return !isListed;
+  return (value !== undefined) === (operator === 'Exists');
 }
 
-export function fits(selector: Selector, labels: Labels): boolean {
-  return selector.every(({ key, operator, values }) => {
-    const value = Object.hasOwn(labels, key) ? labels[key] : undefined;
-    const isListed = value !== undefined && values.includes(value);
-    if (operator === 'In') return isListed;
-    if (operator === 'NotIn') return !isListed;
-    return (value !== undefined) === (operator === 'Exists');
-  });
+/** No label has this value, so it stands for all values that no requirement lists. */
+const UNLISTED = ' ';
+
+/** Whether some value of the label `key`, or its absence, meets all requirements for that label. */
+function isPossible(selector: Selector, key: string): boolean {
+  const own = selector.filter((each) => each.key === key);
+  const candidates = own.find(({ operator }) => operator === 'In')?.values ?? [undefined, UNLISTED];
+  return candidates.some((value) => own.every((each) => allows(each, value)));
+}
+
+const OPPOSITES = { In: 'NotIn', NotIn: 'In', Exists: 'DoesNotExist', DoesNotExist: 'Exists' } as const;
+
+function opposite(requirement: Requirement): Requirement {
+  return { ...requirement, operator: OPPOSITES[requirement.operator] };
+}
+
+/** Whether all labels that match the selector meet the requirement. */
+export function implies(selector: Selector, requirement: Requirement): boolean {
+  return !isPossible([...selector, opposite(requirement)], requirement.key);
+}
+
+/** Whether `outer` matches all that `inner` matches. False also where only several selectors of `outer` together do so. */
+export function covers(outer: Selection, inner: Selection): boolean {
+  if (outer === inner) return true;
+  return inner.every((one) => outer.some((other) => other.every((each) => implies(one, each))));
+}
+
+/** Without selectors that match nothing, or only what another one matches. */
+export function union(...selections: readonly Selection[]): Selection {
+  let kept: Selector[] = [];
+  for (const selector of selections.flat()) {
+    if (!selector.every(({ key }) => isPossible(selector, key)) || covers(kept, [selector])) continue;
+    kept = [...kept.filter((other) => !covers([selector], [other])), selector];
+  }
+  return kept;
+}
+
+/** Undefined when it could take more than `MAX_SELECTORS` selectors. */
+export function intersection(left: Selection, right: Selection): Selection | undefined {
+  if (covers(right, left)) return left;
+  if (covers(left, right)) return right;
+  if (left.length * right.length > MAX_SELECTORS) return undefined;
+  return union(
+    left.flatMap((one) =>
+      right.map((other) => {
+        const added = other.filter((each) => !implies(one, each));
+        return [...one.filter((each) => !implies(added, each)), ...added];
+      }),
+    ),
+  );
+}
+
+/** What `left` matches and `right` does not. Nothing when that takes too many selectors. */
+export function difference(left: Selection, right: Selection): Selection {
+  return right.reduce<Selection>((rest, selector) => {
+    if (intersection(rest, [selector])?.length === 0) return rest;
+    const outside = selector.map((each) => [opposite(each)]);
+    return intersection(rest, outside) ?? NOTHING;
+  }, left);
 }
 
 /** The text of `kubectl get -l`. */
@@ -55,41 +110,9 @@ export function selectorText(selector: Selector): string {
     .join(',');
 }
 
-/** The texts of selectors of which one must fit. Undefined when they fit everything. */
-export function selectorTexts(selectors: readonly Selector[]): string | readonly string[] | undefined {
-  if (selectors.some((selector) => selector.length === 0)) return undefined;
-  const texts = selectors.map(selectorText);
-  return texts.length > 1 ? texts : texts[0];
-}
-
-/**
- * The names of the hosts that fit one of the selectors in `fields[key]`; undefined for all hosts. Selectors of other labels
- * than the host name need the Nodes. Without them, the field is reported as a leftover.
- */
-export function hostsOf(
-  fields: Fields,
-  key: string,
-  selectors: readonly Selector[],
-  nodes: readonly Resource[],
-): readonly string[] | undefined {
-  if (selectors.length === 0 || selectors.some((selector) => selector.length === 0)) return undefined;
-  const names = selectors.flatMap((selector) => namedHosts(selector) ?? []);
-  const isNamed = selectors.every((selector) => namedHosts(selector) !== undefined);
-  const fitting = nodes.filter(({ labels }) => selectors.some((selector) => fits(selector, labels)));
-  const hosts = isNamed ? names : fitting.map(({ name, labels }) => labels[HOST_NAME_LABEL] ?? name);
-  if (hosts.length > 0 && hosts.length <= MAX_HOSTS) return [...new Set(hosts)];
-  const wanted = selectors.map((selector) => `"${selectorText(selector)}"`).join(' or ');
-  const remedy =
-    nodes.length === 0
-      ? 'import the Nodes, too, or set "hosts"'
-      : `${hosts.length} Nodes fit; set "hosts", which takes 1 to ${MAX_HOSTS} names or patterns`;
-  fields.leave(key, `only for Nodes with ${wanted}, but in lbd now for every host: ${remedy}`);
-  return undefined;
-}
-
-/** The hosts of a selector that asks for nothing but names of hosts. */
-function namedHosts(selector: Selector): readonly string[] | undefined {
-  const [only, ...more] = selector;
-  const isName = only?.key === HOST_NAME_LABEL && only.operator === 'In' && more.length === 0;
-  return isName ? only.values : undefined;
+/** The value of a key such as `node_selector`; undefined for everything. */
+export function selectionText(selection: Selection): string | readonly string[] | undefined {
+  if (covers(selection, EVERYTHING)) return undefined;
+  const texts = selection.map(selectorText);
+  return texts.length > 1 ? texts : (texts[0] ?? MATCHES_NOTHING);
 }

@@ -37,6 +37,8 @@ export type PoolTable = {
   readonly multi?: true | undefined;
   readonly order?: 'balanced' | undefined;
   readonly interfaces?: readonly string[] | undefined;
+  readonly node_selector?: string | readonly string[] | undefined;
+  readonly prefer_nodes?: readonly string[] | undefined;
   readonly aggregate?: Aggregate | undefined;
   /** Addresses by Service, as `namespace/name`. */
   readonly reserve?: Readonly<Record<string, readonly string[]>> | undefined;
@@ -50,7 +52,13 @@ export type BgpTable = {
   readonly advertise: readonly AdvertiseTable[];
 };
 
-export type PeerTable = {
+/** The nodes of a peer or a rule. */
+export type NodeKeys = {
+  readonly hosts?: readonly string[] | undefined;
+  readonly node_selector?: string | readonly string[] | undefined;
+};
+
+export type PeerTable = NodeKeys & {
   readonly origin: string;
   readonly name?: string | undefined;
   readonly address?: string | undefined;
@@ -63,14 +71,13 @@ export type PeerTable = {
   readonly password_file?: string | undefined;
   readonly hold_time?: string | undefined;
   readonly bfd?: string | undefined;
-  readonly hosts?: readonly string[] | undefined;
 };
 
-export type AdvertiseTable = {
+export type AdvertiseTable = NodeKeys & {
   readonly origin: string;
   readonly pools?: readonly string[] | undefined;
   readonly peers?: readonly string[] | undefined;
-  readonly hosts?: readonly string[] | undefined;
+  readonly service_selector?: string | readonly string[] | undefined;
   readonly communities?: readonly string[] | undefined;
   readonly local_pref?: number | undefined;
   readonly withhold?: true | undefined;

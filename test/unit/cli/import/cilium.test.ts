@@ -14,6 +14,11 @@ spec:
   - cidr: "198.51.100.0/24"
   - start: "203.0.113.100"
     stop: "203.0.113.200"
+---
+apiVersion: cilium.io/v2alpha1
+kind: CiliumL2AnnouncementPolicy
+metadata: {name: all}
+spec: {loadBalancerIPs: true}
 `,
     toml: `
 # CiliumLoadBalancerIPPool blue-pool
@@ -61,7 +66,6 @@ apiVersion: cilium.io/v2alpha1
 kind: CiliumL2AnnouncementPolicy
 metadata: {name: policy1}
 spec:
-  serviceSelector: {matchLabels: {color: blue}}
   nodeSelector: {matchExpressions: [{key: node-role.kubernetes.io/control-plane, operator: DoesNotExist}]}
   interfaces: ["^eth[0-9]+"]
   externalIPs: true
@@ -116,9 +120,6 @@ kind: Node
 metadata: {name: worker-2, labels: {rack: rack1}}
 `,
     toml: `
-[local]
-interfaces = ["eth*"]
-
 # CiliumLoadBalancerIPPool tenant
 [[pool]]
 name = "tenant"
@@ -127,6 +128,8 @@ exclude = ["198.51.100.0", "198.51.100.255", "2001:db8::", "2001:db8::ffff"]
 namespaces = ["tenant-a"]
 service_selector = "color=red,!internal"
 share = "namespace"
+interfaces = ["eth0*", "eth1*", "eth2*", "eth3*", "eth4*", "eth5*", "eth6*", "eth7*", "eth8*", "eth9*"]
+node_selector = "!node-role.kubernetes.io/control-plane"
 [pool.aggregate]
 v4 = 25
 
@@ -136,6 +139,8 @@ name = "one-service"
 addresses = ["192.0.2.7/32", "2001:db8:1::7/128"]
 namespaces = ["shop"]
 share = "namespace"
+interfaces = ["eth0*", "eth1*", "eth2*", "eth3*", "eth4*", "eth5*", "eth6*", "eth7*", "eth8*", "eth9*"]
+node_selector = "!node-role.kubernetes.io/control-plane"
 [pool.reserve]
 "shop/web" = ["192.0.2.7", "2001:db8:1::7"]
 
@@ -143,9 +148,11 @@ share = "namespace"
 [[pool]]
 name = "by-name"
 addresses = ["192.0.2.16/28"]
-auto_assign = false
 namespace_selector = "kubernetes.io/metadata.name notin (test,lab)"
+service_selector = "lbd.io/none,!lbd.io/none"
 share = "namespace"
+interfaces = ["eth0*", "eth1*", "eth2*", "eth3*", "eth4*", "eth5*", "eth6*", "eth7*", "eth8*", "eth9*"]
+node_selector = "!node-role.kubernetes.io/control-plane"
 
 [bgp]
 asn = 65000
@@ -158,34 +165,37 @@ port = 1790
 asn = 65000
 password_file = "/etc/lbd/tor.password"
 hold_time = "30s"
-hosts = ["worker-1"]
+node_selector = "rack=rack0"
 
 # CiliumBGPClusterConfig rack0, peer gateway
 [[bgp.peer]]
 name = "gateway"
 gateway = "v4"
 asn = 65001
-hosts = ["worker-1"]
+node_selector = "rack=rack0"
 
-# CiliumBGPAdvertisement
+# CiliumBGPAdvertisement advertisements
 [[bgp.advertise]]
 peers = ["tor"]
+service_selector = "announced=yes"
 communities = ["65000:99", "65001:257", "65535:666", "no-export", "65000:1:2"]
 local_pref = 99
 
-# Nothing else was told to routers.
+# Nothing else was advertised.
 [[bgp.advertise]]
 withhold = true
 `,
     leftovers: `
-CiliumLoadBalancerIPPool by-name: spec.disabled: lbd still gives its addresses to Services that ask for them
-CiliumLoadBalancerIPPool by-name: spec.serviceSelector: lbd cannot choose a Service by its name: annotate it with "lbd.io/pool: by-name"
 CiliumL2AnnouncementPolicy policy1: spec.externalIPs: lbd answers only for addresses of LoadBalancer Services
-CiliumL2AnnouncementPolicy policy1: spec.serviceSelector: lbd answers for every Service, from any host in the subnet
-CiliumL2AnnouncementPolicy policy1: spec.nodeSelector: lbd answers for every Service, from any host in the subnet
+CiliumLoadBalancerIPPool tenant: it is announced at layer 2 and by BGP: lbd uses layer 2 in a subnet of the hosts and BGP elsewhere, both only on the nodes and for the Services of layer 2
+CiliumLoadBalancerIPPool one-service: it is announced at layer 2 and by BGP: lbd uses layer 2 in a subnet of the hosts and BGP elsewhere, both only on the nodes and for the Services of layer 2
+CiliumLoadBalancerIPPool by-name: spec.disabled: "service_selector" matches no Service, so only those that have an address keep it
+CiliumLoadBalancerIPPool by-name: spec.serviceSelector: a pool of lbd cannot select Services by name, so "service_selector" matches none: list new ones in [pool.reserve]
+CiliumLoadBalancerIPPool by-name: it is announced at layer 2 and by BGP: lbd uses layer 2 in a subnet of the hosts and BGP elsewhere, both only on the nodes and for the Services of layer 2
 CiliumBGPAdvertisement advertisements: spec.advertisements[0].advertisementType: lbd announces only addresses of LoadBalancer Services; Cilium can go on with the rest
 CiliumBGPAdvertisement advertisements: spec.advertisements[1].service.addresses: lbd announces only addresses of LoadBalancer Services; Cilium can go on with the rest
-CiliumBGPAdvertisement advertisements: spec.advertisements[1].selector: lbd chooses what it announces by pools, not by labels of Services: here it announces all
+CiliumBGPAdvertisement advertisements: its aggregate is larger than pool "one-service", so lbd advertises each VIP instead
+CiliumBGPAdvertisement advertisements: its aggregate is larger than pool "by-name", so lbd advertises each VIP instead
 CiliumBGPPeerConfig cilium-peer: spec.authSecretRef: write the password to /etc/lbd/tor.password, for root and the group lbd (mode 0640)
 CiliumBGPPeerConfig cilium-peer: spec.timers.connectRetryTimeSeconds: lbd has no counterpart
 CiliumBGPClusterConfig rack0: spec.bgpInstances[0].localPort: lbd connects and never listens: the router has to take the connection
@@ -255,7 +265,16 @@ hosts = ["worker-1"]
 # CiliumBGPPeeringPolicy rack0
 [[bgp.advertise]]
 pools = ["blue"]
+service_selector = "somekey notin (never-used-value)"
 communities = ["64512:100"]
+
+# CiliumBGPPeeringPolicy rack0
+[[bgp.advertise]]
+service_selector = "somekey notin (never-used-value)"
+
+# Nothing else was advertised.
+[[bgp.advertise]]
+withhold = true
 `,
     leftovers: `
 CiliumBGPPeeringPolicy rack0: spec.virtualRouters[0].exportPodCIDR: lbd announces only addresses of LoadBalancer Services; Cilium can go on with the rest
@@ -352,7 +371,7 @@ asn = 64601
 address = "10.1.0.2"
 asn = 64601
 
-# CiliumBGPAdvertisement
+# CiliumBGPAdvertisement services
 [[bgp.advertise]]
 peers = ["four"]
 communities = ["64600:1"]
@@ -360,14 +379,15 @@ communities = ["64600:1"]
 # CiliumBGPPeeringPolicy rack1
 [[bgp.advertise]]
 peers = ["10.1.0.2"]
+service_selector = "a notin (b)"
 
-# Nothing else was told to routers.
+# Nothing else was advertised.
 [[bgp.advertise]]
 withhold = true
 `,
     leftovers: `
-CiliumLoadBalancerIPPool green: spec.allowFirstLastIPs: not set: "exclude" keeps the ends of each block back, as Cilium did before 1.16; later versions give them
 CiliumL2AnnouncementPolicy external: spec.loadBalancerIPs: left out, because this policy is not for addresses of LoadBalancer Services
+CiliumLoadBalancerIPPool green: spec.allowFirstLastIPs: not set: "exclude" keeps the ends of each block back, as Cilium did before 1.16; later versions give them
 CiliumBGPAdvertisement services: spec.advertisements[0].selector: left out, because without a selector it is for no Service
 CiliumBGPPeeringPolicy rack1: spec.virtualRouters[0].serviceAdvertisements: has no LoadBalancerIP, so lbd announces nothing to these routers
 CiliumBGPPeeringPolicy rack1: spec.virtualRouters[1].serviceAdvertisements: lbd announces only addresses of LoadBalancer Services; Cilium can go on with the rest
@@ -394,6 +414,7 @@ metadata: {name: policy}
 
 `,
     leftovers: `
+CiliumLoadBalancerIPPool empty: spec.blocks: without addresses this pool is left out
 CiliumBGPClusterConfig cilium-bgp: spec.bgpInstances[0].peers[0].peerAddress: without an address this peer is left out
 cilium.io/CiliumNetworkPolicy: 1 object of this kind is not read
 `,

@@ -18,7 +18,11 @@ import { testIo } from '../support/test-io.ts';
 const POOL = `apiVersion: metallb.io/v1beta1
 kind: IPAddressPool
 metadata: {name: first}
-spec: {addresses: [192.0.2.0/24], wrong: yes}
+spec: {addresses: [192.0.2.0/24]}
+---
+apiVersion: metallb.io/v1beta1
+kind: L2Advertisement
+metadata: {name: a}
 `;
 
 const TOML = `# From MetalLB. "lbd check" says what it means on this host.
@@ -32,10 +36,10 @@ addresses = ["192.0.2.0/24"]
 test('lbctl import prints TOML, and on standard error what has no counterpart', async (context) => {
   const file = join(temporaryDirectory(context), 'pools.yaml');
   const io = testIo();
-  writeFileSync(file, POOL);
+  writeFileSync(file, `${POOL}---\nkind: Secret\nmetadata: {name: bgp}\n`);
   assert.equal(await lbctl(['import', 'metallb', file], io), 0);
   assert.equal(io.stdout(), TOML);
-  assert.equal(io.stderr(), 'IPAddressPool first: spec.wrong: lbd has no counterpart\n');
+  assert.equal(io.stderr(), 'Secret: 1 object of this kind is not read\n');
 });
 
 test('lbctl import --config-map prints what kubectl apply takes, and lbctl config check -f accepts', async (context) => {
@@ -88,6 +92,7 @@ test('lbctl import reads several files as one configuration', async (context) =>
   );
   assert.equal(await lbctl(['import', 'metallb', ...files], io), 0);
   assert.equal(io.stdout(), `${TOML}interfaces = ["eth1"]\n`);
+  assert.match(io.stderr(), /^L2Advertisement a: it is in the input more than once/);
 });
 
 test('lbctl import reads standard input', () => {

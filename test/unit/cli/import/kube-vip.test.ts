@@ -51,6 +51,7 @@ addresses = ["192.0.2.0-192.0.2.207", "192.0.2.216-192.0.2.255", "2001:db8::10/1
 exclude = ["192.0.2.0", "192.0.2.255"]
 avoid_buggy_ips = true
 interfaces = ["eth0"]
+namespace_selector = "kubernetes.io/metadata.name notin (shop,lab,wiki)"
 
 # ConfigMap kubevip, cidr-shop
 [[pool]]
@@ -73,9 +74,9 @@ interfaces = ["eth0"]
 ConfigMap kubevip: data.range-shop: kube-vip gave none of these addresses, because cidr-shop goes before it
 ConfigMap kubevip: data.range-crm: kube-vip gave none of these addresses, because cidr-global goes before it; nor does lbd
 ConfigMap kubevip: data.cidr-lab: a DHCP server gives these: add a [[pool]] with the subnet of the hosts and ipam = "dhcp"
-ConfigMap kubevip: data.interface-wiki: in lbd an interface belongs to a pool, and this namespace has none of its own
-ConfigMap kubevip: data.allow-share-global: in lbd, Services share an address when they have the same lbd.io/sharing-key
 ConfigMap kubevip: data.search-order: lbd has no counterpart
+ConfigMap kubevip: data.interface-wiki: in lbd an interface belongs to a pool, and this namespace has none of its own: it gets no new addresses
+ConfigMap kubevip: data.allow-share-global: in lbd, Services share an address when they have the same lbd.io/sharing-key
 ConfigMap kubevip, cidr-global: some of its addresses are in another pool, which keeps them
 `,
   },
@@ -113,6 +114,7 @@ confine = true
 `,
     leftovers: `
 ConfigMap kube-vip: data.allow-share-default: in lbd, Services share an address when they have the same lbd.io/sharing-key
+ConfigMap: 1 object of this kind is not read
 `,
   },
   {

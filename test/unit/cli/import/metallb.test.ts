@@ -78,7 +78,7 @@ items:
     aggregationLength: 26
     aggregationLengthV6: 128
     localPref: 100
-    communities: [vpn-only, "large:64512:1:2", 65535:65281, unknown]
+    communities: [vpn-only, "large:64512:1:2", 65535:65281]
     peers: [tor]
     nodeSelectors: [{matchLabels: {kubernetes.io/hostname: edge-1}}]
 - apiVersion: metallb.io/v1beta1
@@ -86,7 +86,9 @@ items:
   metadata: {name: second-of-public}
   spec:
     ipAddressPools: [last]
-    aggregationLength: 32
+    aggregationLength: 26
+    localPref: 100
+    communities: ["64512:7"]
     peers: [tor]
     nodeSelectors: [{matchLabels: {kubernetes.io/hostname: edge-1}}]
 - apiVersion: metallb.io/v1beta1
@@ -114,7 +116,8 @@ items:
     bfdProfile: fast
     ebgpMultiHop: false
     enableGracefulRestart: true
-    vrf: red
+    dualStackAddressFamily: true
+    disableMP: false
     nodeSelectors: [{matchLabels: {rack: r1}}]
 - apiVersion: metallb.io/v1beta2
   kind: BGPPeer
@@ -139,6 +142,7 @@ auto_assign = false
 namespaces = ["shop", "crm"]
 namespace_selector = ["team=sales", "vip"]
 interfaces = ["eth0", "eth1"]
+node_selector = "rack=r1"
 
 # IPAddressPool second
 [[pool]]
@@ -146,6 +150,7 @@ name = "second"
 addresses = ["203.0.113.20-203.0.113.29"]
 service_selector = "app in (web,api)"
 interfaces = ["eth0", "eth1"]
+node_selector = "rack=r1"
 
 # IPAddressPool last
 [[pool]]
@@ -168,7 +173,7 @@ source = "10.0.0.9"
 password_file = "/etc/lbd/tor.password"
 hold_time = "90s"
 bfd = "50ms"
-hosts = ["edge-1"]
+node_selector = "rack=r1"
 
 # BGPPeer unnumbered
 [[bgp.peer]]
@@ -178,31 +183,27 @@ password_file = "/etc/lbd/unnumbered.password"
 bfd = "300ms"
 local_asn = 64600
 
-# BGPAdvertisement public
+# BGPAdvertisement public + BGPAdvertisement second-of-public
 [[bgp.advertise]]
 pools = ["last"]
 peers = ["tor"]
 hosts = ["edge-1"]
-communities = ["1234:1", "64512:1:2", "no-export"]
+communities = ["1234:1", "64512:1:2", "no-export", "64512:7"]
 local_pref = 100
 
-# Nothing else was told to routers.
+# Nothing else was advertised.
 [[bgp.advertise]]
 withhold = true
 `,
     leftovers: `
-BGPAdvertisement public: spec.communities: expected a community such as 64512:100, got unknown
-BGPAdvertisement second-of-public: another one is for the same routes, and lbd tells each route once
-L2Advertisement layer2: spec.nodeSelectors: in lbd any host in the subnet can have an address
-BGPPeer tor: spec.password: write the password to /etc/lbd/tor.password, for root and the group lbd (mode 0640)
-BGPPeer tor: spec.routerID: lbd chooses one for each host; to set it, write "router_id" in the file of that host
-BGPPeer tor: spec.connectTime: lbd has no counterpart
-BGPPeer tor: spec.vrf: lbd has no counterpart
-BGPPeer unnumbered: spec.passwordSecret: write the password to /etc/lbd/unnumbered.password, for root and the group lbd (mode 0640)
-BGPPeer unnumbered: spec.bfdProfile: the BFDProfile is not imported, so 300ms apply
+BFDProfile fast: spec.echoMode: lbd has no counterpart
 BFDProfile fast: spec.detectMultiplier: in lbd a session ends after three missing packets
 BFDProfile fast: spec.transmitInterval: lbd takes 50ms to 10s, so 50ms apply
-BFDProfile fast: spec.echoMode: lbd has no counterpart
+BGPPeer tor: spec.connectTime: lbd has no counterpart
+BGPPeer tor: spec.password: write the password to /etc/lbd/tor.password, for root and the group lbd (mode 0640)
+BGPPeer tor: spec.routerID: lbd chooses one for each host; to set it, write "router_id" in the file of that host
+BGPPeer unnumbered: spec.passwordSecret: write the password to /etc/lbd/unnumbered.password, for root and the group lbd (mode 0640)
+BGPPeer unnumbered: spec.bfdProfile: the BFDProfile is not imported, so 300ms apply
 apps/Deployment: 1 object of this kind is not read
 `,
   },
@@ -224,7 +225,7 @@ data:
       password: "not to be printed"
       bfd-profile: slow
       ebgp-multihop: true
-      source-adress: 10.0.0.9
+      source-address: 10.0.0.9
       node-selectors:
       - match-labels:
           kubernetes.io/hostname: prod-01
@@ -272,6 +273,7 @@ asn = 64512
 name = "peer1"
 address = "10.0.0.1"
 asn = 64513
+source = "10.0.0.9"
 password_file = "/etc/lbd/peer1.password"
 hold_time = "2m"
 bfd = "500ms"
@@ -282,14 +284,13 @@ hosts = ["prod-01"]
 pools = ["my-ip-space"]
 communities = ["64512:1", "no-export"]
 
-# Nothing else was told to routers.
+# Nothing else was advertised.
 [[bgp.advertise]]
 withhold = true
 `,
     leftovers: `
 ConfigMap config: address-pools[1].name: "my-l2-space" in lbd; annotations of Services that name it have to follow
 ConfigMap config: peers[0].password: write the password to /etc/lbd/peer1.password, for root and the group lbd (mode 0640)
-ConfigMap config: peers[0].source-adress: lbd has no counterpart
 `,
   },
   {
@@ -386,7 +387,7 @@ peers = ["migrated"]
 communities = ["no-export"]
 local_pref = 9
 
-# Nothing else was told to routers.
+# Nothing else was advertised.
 [[bgp.advertise]]
 withhold = true
 `,
@@ -425,9 +426,11 @@ spec: {peerIP: 10.0.0.1, asNumber: 64512}
 IPAddressPool wrong: spec.addresses: 192.0.2.9-192.0.2.1: expected the lower address first, as in 192.0.2.1-192.0.2.9
 IPAddressPool wrong: spec.addresses: 127.0.0.1/32: expected an address that a Service can have; it is a loopback address (RFC 1122 3.2.1.3)
 IPAddressPool wrong: spec.addresses: example.com: expected a prefix such as 192.0.2.0/24 or 2001:db8::/64
-BGPAdvertisement of-nothing: spec.ipAddressPools: selects no pool that is imported
 BGPPeer nowhere: spec.peerAddress: expected an address that is unique beyond its link, got fe80::1; use "interface"
 BGPPeer nowhere: spec.peerAddress: without an address or an interface this peer is left out
+BGPAdvertisement of-nothing: spec.ipAddressPools: names what is not imported: missing
+BGPAdvertisement of-nothing: spec.peers: names what is not imported: missing
+BGPAdvertisement of-nothing: left out, because no peer is imported
 crd.projectcalico.org/BGPPeer: 1 object of this kind is not read
 `,
   },

@@ -100,12 +100,14 @@ name = "first"
 addresses = ["192.0.2.10"]
 auto_assign = false
 namespaces = ["shop"]
+service_selector = "lbd.io/none,!lbd.io/none"
 
 # Eip second
 [[pool]]
 name = "second"
 addresses = ["192.0.2.9"]
 namespace_selector = "kubesphere.io/workspace=sales,env=prod"
+node_selector = "lbd.io/none,!lbd.io/none"
 
 # Eip default
 [[pool]]
@@ -124,27 +126,28 @@ port = 1790
 asn = 50001
 password_file = "/etc/lbd/leaf1.password"
 hold_time = "30s"
-hosts = ["worker-1"]
+node_selector = "openelb.kubesphere.io/rack=leaf1"
 
 # Each Eip of the protocol bgp
 [[bgp.advertise]]
 pools = ["on-request"]
 
-# Nothing else was told to routers.
+# Nothing else was advertised.
 [[bgp.advertise]]
 withhold = true
 `,
     leftovers: `
 Eip second: spec.namespaceSelector: in OpenELB, Services of other namespaces could name this Eip; in lbd they cannot
-Eip second: spec.interface: lbd takes the interface that has the default route at its first start; set "interfaces" for another one
 Eip second: spec.usingKnownIPs: lbd has no counterpart
+Eip second: spec.interface: lbd cannot choose an interface by a route: set "interfaces" to its name or subnet
+Eip second: no node serves this pool, because a field that is not imported may restrict it. To serve it, delete "node_selector"
 Eip first: spec.namespaces: in OpenELB, Services of other namespaces could name this Eip; in lbd they cannot
-Eip first: spec.disable: lbd still gives its addresses to Services that ask for them
+Eip first: spec.disable: "service_selector" matches no Service, so only those that have an address keep it
 Eip default: spec.namespaces: left out, because this is the default Eip: Services of all other namespaces get its addresses, too
 BgpConf default: spec.routerId: lbd chooses one for each host; to set it, write "router_id" in the file of that host
 BgpConf default: spec.listenPort: lbd connects and never listens: the router has to take the connection
-BgpPeer leaf1: spec.conf.authPassword: write the password to /etc/lbd/leaf1.password, for root and the group lbd (mode 0640)
 BgpPeer leaf1: spec.transport.mtuDiscovery: lbd has no counterpart
+BgpPeer leaf1: spec.conf.authPassword: write the password to /etc/lbd/leaf1.password, for root and the group lbd (mode 0640)
 `,
   },
   {
@@ -166,10 +169,45 @@ spec: {conf: {peerAs: 50001, neighborAddress: 10.0.0.5}}
 name = "eip-sample"
 addresses = ["198.51.100.0-198.51.100.9"]
 auto_assign = false
+node_selector = "lbd.io/none,!lbd.io/none"
 `,
     leftovers: `
+Eip eip-sample: no node serves this pool, because no imported advertisement announces it. To serve it, delete "node_selector"
 BgpPeer peer: spec.conf.localAs: import the BgpConf, too: without an ASN this peer is left out
 Eip: no Eip has the annotation eip.openelb.kubesphere.io/is-default-eip: lbd gives addresses only to Services that name a pool
+`,
+  },
+  {
+    title: 'a routing policy, which lbd cannot follow',
+    input: `
+apiVersion: network.kubesphere.io/v1alpha2
+kind: BgpConf
+metadata: {name: default}
+spec: {as: 50000, policy: filters}
+---
+apiVersion: network.kubesphere.io/v1alpha2
+kind: BgpPeer
+metadata: {name: leaf}
+spec: {conf: {peerAs: 50001, neighborAddress: 10.0.0.5}, nodeSelector: {matchLabels: {rack: r1}}}
+`,
+    toml: `
+[bgp]
+asn = 50000
+
+# BgpPeer leaf
+[[bgp.peer]]
+name = "leaf"
+address = "10.0.0.5"
+asn = 50001
+node_selector = "lbd.io/none,!lbd.io/none"
+
+# Nothing else was advertised.
+[[bgp.advertise]]
+withhold = true
+`,
+    leftovers: `
+BgpConf default: spec.policy: lbd has no counterpart
+BgpPeer leaf: no node has this peer, because a field that is not imported may restrict it. To use it, set node_selector = "rack=r1"
 `,
   },
   {

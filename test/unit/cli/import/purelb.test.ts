@@ -95,7 +95,7 @@ spec:
     localInterface: ^eth[12]$
     interfaces: [bond0]
     dummyInterface: lb0
-    addressGuard: {mode: enforce}
+    garpConfig: {enabled: true}
 ---
 apiVersion: bgp.purelb.io/v1
 kind: BGPConfiguration
@@ -111,13 +111,13 @@ spec:
       authPasswordSecretRef: {name: bgp, key: password}
     timers: {config: {holdTime: 30, keepaliveInterval: 10, connectRetry: 5}}
     nodeSelector: {matchLabels: {subnet: a}}
-    afiSafis: [{family: ipv4-unicast, enabled: true}]
+    afiSafis: [{family: ipv4-unicast, enabled: true}, {family: ipv6-unicast, enabled: true}]
   - config: {neighborAddress: "2001:db8:1::1", peerAsn: 65001, localAsn: 65009}
     transport: {passiveMode: true, localAddress: "2001:db8:1::9"}
 `,
     toml: `
 [local]
-interfaces = ["eth?", "bond0"]
+interfaces = ["eth1", "eth2", "bond0"]
 
 [virtual]
 interface = "lb0"
@@ -166,6 +166,7 @@ address = "10.0.0.1"
 asn = 65001
 password_file = "/etc/lbd/10.0.0.1.password"
 hold_time = "30s"
+node_selector = "subnet=a"
 
 # BGPConfiguration default, neighbour 2001:db8:1::1
 [[bgp.peer]]
@@ -173,18 +174,28 @@ address = "2001:db8:1::1"
 asn = 65001
 source = "2001:db8:1::9"
 local_asn = 65009
+
+# Each remote ServiceGroup
+[[bgp.advertise]]
+pools = ["default", "shop-routed"]
+peers = ["10.0.0.1"]
+
+# Nothing else was advertised.
+[[bgp.advertise]]
+withhold = true
 `,
     leftovers: `
 ServiceGroup default: spec.namespaces: left out, because Services of all other namespaces get addresses of this group, too
+ServiceGroup default: spec.remote.v4pools[0].aggregation: a pool of lbd has one prefix length for v4: the longest of its ranges
 ServiceGroup shop: spec.local.skipIPv6DAD: lbd has no counterpart
 ServiceGroup wiki: spec.namespaces: in PureLB, Services of other namespaces could name this group; in lbd they cannot
+LBNodeAgent default: spec.local.garpConfig: lbd has no counterpart
 BGPConfiguration default: spec.global.routerID: lbd chooses one for each host; to set it, write "router_id" in the file of that host
 BGPConfiguration default: spec.global.listenPort: lbd connects and never listens: the router has to take the connection
-BGPConfiguration default: spec.neighbors[0].config.authPasswordSecretRef: write the password to /etc/lbd/10.0.0.1.password, for root and the group lbd (mode 0640)
-BGPConfiguration default: spec.neighbors[0].nodeSelector: only for Nodes with "subnet=a", but in lbd now for every host: import the Nodes, too, or set "hosts"
-BGPConfiguration default: spec.neighbors[1].transport.passiveMode: lbd connects and never listens: the router has to take the connection
 BGPConfiguration default: spec.neighbors[0].timers.config.connectRetry: lbd has no counterpart
-LBNodeAgent default: spec.local.addressGuard: lbd has no counterpart
+BGPConfiguration default: spec.neighbors[0].config.authPasswordSecretRef: write the password to /etc/lbd/10.0.0.1.password, for root and the group lbd (mode 0640)
+BGPConfiguration default: spec.neighbors[1].transport.passiveMode: lbd connects and never listens: the router has to take the connection
+Each remote ServiceGroup: lbd cannot advertise only one address family of pool "default" to 2001:db8:1::1: it is left out
 `,
   },
   {
@@ -232,6 +243,81 @@ v4 = 24
 `,
   },
   {
+    title: 'agents for some nodes, and a neighbour with an export policy',
+    input: `
+apiVersion: v1
+kind: List
+items:
+- {apiVersion: purelb.io/v2, kind: ServiceGroup, metadata: {name: default}, spec: {local: {v4pool: {pool: 192.0.2.0/28}}}}
+- {apiVersion: purelb.io/v2, kind: ServiceGroup, metadata: {name: far}, spec: {remote: {v4pool: {pool: 203.0.113.0/28}}}}
+- apiVersion: purelb.io/v2
+  kind: LBNodeAgent
+  metadata: {name: a}
+  spec: {nodeSelector: {matchLabels: {edge: a}}, local: {localInterface: eth1}}
+- apiVersion: purelb.io/v2
+  kind: LBNodeAgent
+  metadata: {name: b}
+  spec: {nodeSelector: {matchLabels: {nic: two}}, local: {localInterface: eth2}}
+- apiVersion: purelb.io/v2
+  kind: LBNodeAgent
+  metadata: {name: c}
+  spec: {nodeSelector: {matchLabels: {edge: c}}, local: {localInterface: eth1}}
+- apiVersion: bgp.purelb.io/v1
+  kind: BGPConfiguration
+  metadata: {name: default}
+  spec:
+    global: {asn: 65000}
+    netlinkImport: {enabled: true, interfaceList: ["kube-*"]}
+    neighbors:
+    - {config: {neighborAddress: 10.0.0.1, peerAsn: 65001}}
+    - {config: {neighborAddress: 10.0.0.2, peerAsn: 65002}, applyPolicy: {exportPolicy: [private]}}
+`,
+    toml: `
+[local]
+interfaces = ["eth1"]
+
+# ServiceGroup default
+[[pool]]
+name = "default"
+addresses = ["192.0.2.0/28"]
+node_selector = ["edge=a", "edge=c,nic notin (two)"]
+
+# ServiceGroup far
+[[pool]]
+name = "far"
+addresses = ["203.0.113.0/28"]
+auto_assign = false
+node_selector = ["edge=a", "nic=two", "edge=c"]
+
+[bgp]
+asn = 65000
+
+# BGPConfiguration default, neighbour 10.0.0.1
+[[bgp.peer]]
+address = "10.0.0.1"
+asn = 65001
+
+# BGPConfiguration default, neighbour 10.0.0.2
+[[bgp.peer]]
+address = "10.0.0.2"
+asn = 65002
+node_selector = "lbd.io/none,!lbd.io/none"
+
+# Each remote ServiceGroup
+[[bgp.advertise]]
+pools = ["far"]
+
+# Nothing else was advertised.
+[[bgp.advertise]]
+withhold = true
+`,
+    leftovers: `
+LBNodeAgent b: spec.local: its nodes serve no local group, because they need other interfaces: set these in the files of these hosts, and widen "node_selector"
+BGPConfiguration default: spec.neighbors[1].applyPolicy: lbd has no counterpart
+BGPConfiguration default, neighbour 10.0.0.2: no node has this peer, because a field that is not imported may restrict it. To use it, delete "node_selector"
+`,
+  },
+  {
     title: 'nothing that lbd can use',
     input: `
 apiVersion: purelb.io/v1
@@ -251,7 +337,6 @@ kind: LBNodeAgent
 metadata: {name: default}
 spec:
   nodeSelector: {matchLabels: {two-nics: "true"}}
-  local: {localInterface: eth2}
 `,
     toml: `
 
@@ -259,7 +344,7 @@ spec:
     leftovers: `
 ServiceGroup default: spec.netbox: lbd has no pool whose addresses another system gives
 ServiceGroup external: spec.external: lbd has no pool whose addresses another system gives
-LBNodeAgent default: spec.nodeSelector: left out: settings of some hosts belong in the files of these hosts
+LBNodeAgent default: spec.local: left out, because PureLB skips an agent without it
 `,
   },
 ]);

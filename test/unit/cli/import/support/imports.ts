@@ -5,9 +5,7 @@ import { Leftovers } from '../../../../../src/cli/import/leftovers.ts';
 import type { Project } from '../../../../../src/cli/import/project.ts';
 import { parseDocuments, resourcesIn } from '../../../../../src/cli/import/read.ts';
 import { renderTables } from '../../../../../src/cli/import/toml.ts';
-import type { PoolTable } from '../../../../../src/cli/import/types.ts';
 import { parseConfig } from '../../../../../src/config/parse.ts';
-import { configJsonSchema } from '../../../../../src/config/schema/json-schema.ts';
 import { parseToml } from '../../../../../src/config/toml/syntax.ts';
 import { fc } from '../../../fast-check.ts';
 
@@ -27,8 +25,7 @@ export function testImports(project: Project, cases: readonly ImportCase[]): voi
       const output = imported(project, input);
       assert.equal(output.toml, toml.trim());
       assert.equal(output.leftovers, leftovers.trim());
-      const parsed = parseConfig(output.known, 'lbd.toml', { hostName: 'edge-1' });
-      assert.deepEqual(parsed.ok ? [] : parsed.error, []);
+      assertParses(output.toml);
     });
   }
   test(`lbctl import writes texts of ${project.title} as texts, whatever they are`, () => {
@@ -42,6 +39,7 @@ export function testImports(project: Project, cases: readonly ImportCase[]): voi
           const changed = structuredClone(original);
           for (const [choice, value] of changes) replaceLeaf(changed, choice, value);
           const { toml, leftovers } = convertDocuments(project, changed);
+          assertParses(toml);
           const parsed = parseToml(toml);
           assert.ok(parsed.ok, toml);
           assert.deepEqual(
@@ -94,8 +92,6 @@ function replaceLeaf(root: unknown, choice: number, value: unknown): void {
 type Output = {
   readonly toml: string;
   readonly leftovers: string;
-  /** The TOML without keys of [[pool]] that the schema of lbd does not have yet. */
-  readonly known: string;
 };
 
 function documentsOf(input: string): readonly unknown[] {
@@ -108,7 +104,7 @@ export function imported(project: Project, input: string): Output {
   return convertDocuments(project, documentsOf(input));
 }
 
-function convertDocuments(project: Project, documents: readonly unknown[]): Output {
+export function convertDocuments(project: Project, documents: readonly unknown[]): Output {
   const leftovers = new Leftovers();
   const tables = convert(project, resourcesIn(documents, 'input', leftovers), leftovers);
   return {
@@ -116,18 +112,12 @@ function convertDocuments(project: Project, documents: readonly unknown[]): Outp
       .replace(/^# From .*\n/, '')
       .trim(),
     leftovers: renderLeftovers(leftovers.all()).trim(),
-    known: renderTables(project.title, { ...tables, pool: tables.pool.map(withKnownKeys) }),
   };
 }
 
-type Schema = {
-  readonly properties?: Readonly<Record<string, Schema>>;
-  readonly items?: Schema;
-};
-
-const POOL_KEYS = (configJsonSchema() as Schema).properties?.['pool']?.items?.properties ?? {};
-
-function withKnownKeys(pool: PoolTable): PoolTable {
-  const known = Object.entries(pool).filter(([key]) => key === 'origin' || Object.hasOwn(POOL_KEYS, key));
-  return Object.fromEntries(known) as PoolTable;
+/** lbd accepts the text, together with a pool from another file if it has none. */
+export function assertParses(toml: string): void {
+  const whole = /^\[\[pool\]\]$/m.test(toml) ? toml : `${toml}\n[[pool]]\naddresses = ["192.0.2.0/24"]`;
+  const parsed = parseConfig(whole, 'lbd.toml', { hostName: 'edge-1' });
+  assert.deepEqual(parsed.ok ? [] : parsed.error, [], toml);
 }

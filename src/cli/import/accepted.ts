@@ -1,0 +1,88 @@
+import { parseConfig } from '../../config/parse.ts';
+import { WITHHOLD_REST } from './bgp-rules.ts';
+import type { Leftovers } from './leftovers.ts';
+import { disabled } from './serving.ts';
+import { renderTables } from './toml.ts';
+import type { Tables } from './types.ts';
+
+/** lbd's own limits (`config/schema/schema.ts`, `config/io/load.ts`). */
+const MAX_POOLS = 1_000;
+const MAX_CONFIG_BYTES = 1 << 20;
+const LONGEST_TITLE = 'kube-vip';
+
+/**
+ * The tables without those that the parser of lbd refuses, so that its rules need no copy here. Each is replaced by something
+ * that exposes less, and reported.
+ */
+export function acceptedTables(tables: Tables, leftovers: Leftovers): Tables {
+  for (const { origin } of tables.pool.slice(MAX_POOLS))
+    leftovers.add(origin, '', `left out, because lbd takes ${MAX_POOLS} pools`);
+  let current: Tables = { ...tables, pool: tables.pool.slice(0, MAX_POOLS) };
+  // Each round removes a table. The parser reports a limited number of problems at a time.
+  for (;;) {
+    const text = renderTables(LONGEST_TITLE, current);
+    if (Buffer.byteLength(text) > MAX_CONFIG_BYTES) {
+      current = smaller(current, leftovers);
+      continue;
+    }
+    const parsed = parseConfig(text, 'import', { hostName: 'host' });
+    const errors = parsed.ok ? [] : parsed.error.filter(({ severity }) => severity === 'error');
+    const next = withoutRefused(current, errors, leftovers);
+    if (next === undefined) return current;
+    current = next;
+  }
+}
+
+/** Without the rules, or else without the later half of the pools, or else without the peers. */
+function smaller(tables: Tables, leftovers: Leftovers): Tables {
+  const { pool, bgp } = tables;
+  const reason = `because lbd reads at most ${MAX_CONFIG_BYTES >> 20} MiB of configuration`;
+  if (bgp?.advertise.some((rule) => rule !== WITHHOLD_REST)) {
+    leftovers.add('[[bgp.advertise]]', '', `all routes are withheld, ${reason}`);
+    return { ...tables, bgp: { ...bgp, advertise: [WITHHOLD_REST] } };
+  }
+  const kept = pool.length >> 1;
+  const dropped = pool.length > 0 ? pool.slice(kept) : (bgp?.peer ?? []);
+  for (const { origin } of dropped) leftovers.add(origin, '', `left out, ${reason}`);
+  return pool.length > 0 ? { ...tables, pool: pool.slice(0, kept) } : { pool };
+}
+
+/** Undefined when no error is about a table. That there is no pool is none: another file may have it. */
+function withoutRefused(
+  { local, virtual, pool, bgp }: Tables,
+  errors: readonly { readonly key: string; readonly message: string }[],
+  leftovers: Leftovers,
+): Tables | undefined {
+  let isChanged = false;
+  const isAccepted = (path: string, origin: string, consequence: string): boolean => {
+    const error = errors.find(({ key }) => key === path || key.startsWith(`${path}.`));
+    if (error === undefined) return true;
+    // The lines are those of a text that is not printed.
+    const message = error.message.replaceAll(/ on line \d+/g, '');
+    leftovers.add(
+      origin,
+      '',
+      `${consequence}, because lbd refuses it: ${error.key.slice(path.length + 1) || 'table'}: ${message}`,
+    );
+    isChanged = true;
+    return false;
+  };
+  const pools = pool.filter(({ origin }, index) => isAccepted(`pool[${index}]`, origin, 'left out'));
+  const hasLocal = local === undefined || isAccepted('local', '[local]', 'left out');
+  const hasVirtual = virtual === undefined || isAccepted('virtual', '[virtual]', 'left out');
+  const peer =
+    bgp?.peer.filter(({ origin }, index) => isAccepted(`bgp.peer[${index}]`, origin, 'left out')) ?? [];
+  const hasRules = bgp?.advertise.every(({ origin }, index) =>
+    isAccepted(`bgp.advertise[${index}]`, origin, 'all routes are withheld'),
+  );
+  if (!isChanged) return undefined;
+  return {
+    local: hasLocal ? local : undefined,
+    virtual: hasVirtual ? virtual : undefined,
+    pool: hasLocal ? pools : pools.map((table) => disabled(table, 'its interfaces are left out', leftovers)),
+    bgp:
+      bgp && peer.length > 0
+        ? { ...bgp, peer, advertise: hasRules ? bgp.advertise : [WITHHOLD_REST] }
+        : undefined,
+  };
+}

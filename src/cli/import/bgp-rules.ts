@@ -1,0 +1,206 @@
+import type { Leftovers } from './leftovers.ts';
+import { MAX_NAMES, nodeKeys } from './selector-fields.ts';
+import { covers, EVERYTHING, intersection, type Selection, selectionText } from './selectors.ts';
+import type { AdvertiseTable, Resource } from './types.ts';
+
+/**
+ * Turns advertisements into [[bgp.advertise]]. In the other projects all advertisements of a route add up, and a route without
+ * any is not advertised. In lbd the first matching rule applies, and a route without one is advertised. So each overlap gets a
+ * rule of its own, in front of its parts, and the last rule withholds the rest.
+ */
+
+/** The routes of these pools and Services, from these nodes to these peers. */
+export type Scope = {
+  readonly pools: ReadonlySet<string>;
+  readonly peers: ReadonlySet<string>;
+  readonly nodes: Selection;
+  readonly services: Selection;
+};
+
+export type Rule = Scope & {
+  readonly origins: readonly string[];
+  readonly communities: readonly string[];
+  readonly localPref?: number | undefined;
+  /** Goes before all advertisements of the same routes. */
+  readonly isWithheld?: boolean;
+};
+
+/** All that is imported. */
+export type Universe = Pick<Scope, 'pools' | 'peers'> & {
+  /** The peers that get LOCAL_PREF. */
+  readonly internalPeers: ReadonlySet<string>;
+  readonly nodes: readonly Resource[];
+};
+
+/** lbd's own limits (`config/schema/bgp-schema.ts`). */
+export const MAX_RULES = 200;
+const MAX_COMMUNITIES = 32;
+/** Rules that are kept free for withholding the routes of advertisements that do not fit. */
+const RESERVED_RULES = 10;
+/** After this many advertisements that do not fit, no further one is tried. */
+const MAX_MISFITS = 20;
+const ORIGINS_SHOWN = 4;
+
+export const WITHHOLD_REST: AdvertiseTable = { origin: 'Nothing else was advertised.', withhold: true };
+
+export function advertiseTables(
+  rules: readonly Rule[],
+  universe: Universe,
+  leftovers: Leftovers,
+): readonly AdvertiseTable[] {
+  const rest: Rule = { ...universe, nodes: EVERYTHING, services: EVERYTHING, origins: [], communities: [] };
+  const withheld = rules.filter(({ isWithheld }) => isWithheld);
+  const sizeOf = (list: readonly Rule[]): number =>
+    list.reduce((sum, { pools }) => sum + poolLists(pools, universe).length, 0);
+  let list: readonly Rule[] = [rest];
+  let misfits = 0;
+  for (const rule of rules.filter(({ isWithheld }) => !isWithheld)) {
+    const next = misfits < MAX_MISFITS ? added(list, rule) : undefined;
+    if (next !== undefined && sizeOf(next) <= MAX_RULES - RESERVED_RULES) {
+      list = next;
+      continue;
+    }
+    misfits++;
+    const text = `its overlaps with other advertisements take more rules or selectors than lbd accepts: ${consequenceFor(rule)}`;
+    for (const origin of rule.origins) leftovers.add(origin, '', text);
+    withheld.push(...withholding(rule));
+  }
+  list = withoutRedundant(list).map((rule) => withinCommunities(rule, leftovers));
+  const first =
+    sizeOf([...withheld, ...list]) <= MAX_RULES ? withheld : [enclosing(withheld, rest, leftovers)];
+  const tables = [...first, ...list].flatMap((rule) => tablesOf(rule, universe));
+  // The last rule matches everything. Without attributes, it is what lbd does by itself.
+  const { origin: _, ...last } = tables.at(-1) ?? WITHHOLD_REST;
+  return Object.values(last).every((value) => value === undefined) ? tables.slice(0, -1) : tables;
+}
+
+/**
+ * What replaces an advertisement that is left out. Its communities, such as no-export, may restrict the routes of other
+ * advertisements, so these routes must not go out without them.
+ */
+export function withholding(rule: Rule, mayRestrict = rule.communities.length > 0): readonly Rule[] {
+  return mayRestrict ? [{ ...rule, isWithheld: true }] : [];
+}
+
+export function consequenceFor(rule: Rule, mayRestrict = rule.communities.length > 0): string {
+  return mayRestrict
+    ? 'its routes are withheld, so that none goes out without its communities'
+    : 'it is left out';
+}
+
+/** Undefined when it takes too many selectors. */
+export function overlapOf(left: Scope, right: Scope): Scope | 'none' | undefined {
+  if (left.pools.isDisjointFrom(right.pools) || left.peers.isDisjointFrom(right.peers)) return 'none';
+  const nodes = intersection(left.nodes, right.nodes);
+  const services = intersection(left.services, right.services);
+  if (nodes?.length === 0 || services?.length === 0) return 'none';
+  if (nodes === undefined || services === undefined) return undefined;
+  const common = (key: 'pools' | 'peers') => new Set([...left[key]].filter((name) => right[key].has(name)));
+  return { pools: common('pools'), peers: common('peers'), nodes, services };
+}
+
+function contains(outer: Scope, inner: Scope): boolean {
+  return (
+    outer.pools.isSupersetOf(inner.pools) &&
+    outer.peers.isSupersetOf(inner.peers) &&
+    covers(outer.nodes, inner.nodes) &&
+    covers(outer.services, inner.services)
+  );
+}
+
+/** Splits each rule of a first-match list into its overlap with the advertisement, and the remainder. */
+function added(list: readonly Rule[], advertisement: Rule): readonly Rule[] | undefined {
+  const next: Rule[] = [];
+  for (const rule of list) {
+    const overlap = overlapOf(rule, advertisement);
+    if (overlap === undefined) return undefined;
+    const merged = overlap === 'none' ? rule : { ...overlap, ...mergedAttributes(rule, advertisement) };
+    const isChanged = !hasSameEffect(merged, rule);
+    if (isChanged && !next.some((earlier) => contains(earlier, merged))) next.push(merged);
+    if (!isChanged || !contains(advertisement, rule)) next.push(rule);
+  }
+  return next;
+}
+
+/** All communities, and the highest LOCAL_PREF. */
+function mergedAttributes(left: Rule, right: Rule): Omit<Rule, keyof Scope> {
+  const preferences = [left.localPref, right.localPref].filter((each) => each !== undefined);
+  return {
+    origins: [...new Set([...left.origins, ...right.origins])],
+    communities: [...new Set([...left.communities, ...right.communities])],
+    localPref: preferences.length === 0 ? undefined : Math.max(...preferences),
+  };
+}
+
+/** The routes that no advertisement selects. */
+function isRest({ origins }: Rule): boolean {
+  return origins.length === 0;
+}
+
+function hasSameEffect(left: Rule, right: Rule): boolean {
+  return (
+    isRest(left) === isRest(right) &&
+    left.localPref === right.localPref &&
+    left.communities.length === right.communities.length &&
+    left.communities.every((community) => right.communities.includes(community))
+  );
+}
+
+/** Without rules whose routes would get the same from the rules after them. */
+function withoutRedundant(list: readonly Rule[]): readonly Rule[] {
+  const later: Rule[] = [];
+  for (const rule of list.toReversed()) {
+    const decisive = later.find((other) =>
+      hasSameEffect(other, rule) ? contains(other, rule) : overlapOf(other, rule) !== 'none',
+    );
+    if (decisive === undefined || !hasSameEffect(decisive, rule)) later.unshift(rule);
+  }
+  return later;
+}
+
+function withinCommunities(rule: Rule, leftovers: Leftovers): Rule {
+  if (rule.communities.length <= MAX_COMMUNITIES) return rule;
+  const text = `routes with more than ${MAX_COMMUNITIES} communities are withheld, because lbd sends no more`;
+  for (const origin of rule.origins) leftovers.add(origin, '', text);
+  return { ...rule, isWithheld: true };
+}
+
+/** One rule that withholds at least what these do. */
+function enclosing(rules: readonly Rule[], all: Rule, leftovers: Leftovers): Rule {
+  const [pools = all.pools, peers = all.peers] = (['pools', 'peers'] as const).map(
+    (key) => new Set(rules.flatMap((rule) => [...rule[key]])),
+  );
+  const origins = [...new Set(rules.flatMap((rule) => rule.origins))];
+  const text = `lbd takes ${MAX_RULES} rules, too few to withhold only its routes: whole pools are withheld`;
+  for (const origin of origins) leftovers.add(origin, '', text);
+  return { ...all, pools: pools.size > MAX_NAMES ? all.pools : pools, peers, origins, isWithheld: true };
+}
+
+/** The values of `pools`: more names than one rule takes need several rules. */
+function poolLists(
+  pools: ReadonlySet<string>,
+  universe: Universe,
+): readonly (readonly string[] | undefined)[] {
+  if (pools.isSupersetOf(universe.pools)) return [undefined];
+  const names = [...pools];
+  const length = Math.ceil(names.length / MAX_NAMES);
+  return Array.from({ length }, (_, index) => names.slice(index * MAX_NAMES, (index + 1) * MAX_NAMES));
+}
+
+function tablesOf(rule: Rule, universe: Universe): readonly AdvertiseTable[] {
+  if (isRest(rule)) return [WITHHOLD_REST];
+  const { origins, peers, communities, localPref } = rule;
+  const more = origins.length > ORIGINS_SHOWN ? [`${origins.length - ORIGINS_SHOWN} more`] : [];
+  const attributes = {
+    communities: communities.length === 0 ? undefined : communities,
+    local_pref: peers.isDisjointFrom(universe.internalPeers) ? undefined : localPref,
+  };
+  return poolLists(rule.pools, universe).map((pools) => ({
+    origin: [...origins.slice(0, ORIGINS_SHOWN), ...more].join(' + '),
+    pools,
+    peers: peers.isSupersetOf(universe.peers) ? undefined : [...peers],
+    ...nodeKeys(rule.nodes, universe.nodes),
+    service_selector: selectionText(rule.services),
+    ...(rule.isWithheld ? { withhold: true as const } : attributes),
+  }));
+}

@@ -1,0 +1,230 @@
+import { MAX_PEERS } from '../../config/schema/bgp-schema.ts';
+import { DNS_SUBDOMAIN } from '../../config/schema/schema-text.ts';
+import type { Family } from '../../lib/ip.ts';
+import { AGGREGATES, aggregateOf, familiesOf } from './addresses.ts';
+import { advertiseTables, consequenceFor, type Rule, withholding } from './bgp-rules.ts';
+import { type Fields, type Leftovers, NOT_UNDERSTOOD } from './leftovers.ts';
+import { nodeKeys, remedyFor } from './selector-fields.ts';
+import { covers, NOTHING, type Selection, selectionText } from './selectors.ts';
+import type { Aggregate, BgpTable, NodeKeys, PeerTable, PoolTable, Resource } from './types.ts';
+
+/** Makes [bgp] and the aggregates of pools from the peers and advertisements of any project. */
+
+/** A peer with the ASN of the host. `local_asn` is only for an ASN that the host has towards this peer alone. */
+export type Neighbour = Omit<PeerTable, 'name' | keyof NodeKeys> & {
+  readonly name: string;
+  readonly ownAsn: number | undefined;
+  readonly nodes: Selection;
+  /** Where it was read. If one of them is not understood, no node gets the peer. */
+  readonly sources: readonly Fields[];
+};
+
+export type Advertisement = Omit<Rule, 'origins' | 'pools' | 'peers'> & {
+  readonly origin: string;
+  readonly pools: readonly string[];
+  /** The address families that each peer gets. */
+  readonly peers: ReadonlyMap<string, readonly Family[]>;
+  /** Undefined: the aggregate that the pool has already. */
+  readonly lengths?: Aggregate | undefined;
+  /** False when it also selects Services by namespace or name. Then `services` is the most that it can apply to. */
+  readonly isExpressible?: boolean;
+  /** Whether it has communities, also ones that could not be read. Default: by `communities`. */
+  readonly hasCommunities?: boolean;
+  /** Where it was read. If that is not understood, the other fields are the most that it can apply to. */
+  readonly source?: Fields;
+};
+
+export type Routing = {
+  readonly bgp: BgpTable | undefined;
+  /** The pools that are advertised to some peer, with their aggregates. */
+  readonly routed: ReadonlyMap<string, Aggregate | undefined>;
+};
+
+export const BOTH_FAMILIES: readonly Family[] = ['v4', 'v6'];
+
+/** Call this after all fields are read. */
+export function routingOf(
+  found: readonly Neighbour[],
+  advertisements: readonly Advertisement[],
+  pools: readonly PoolTable[],
+  nodes: readonly Resource[],
+  leftovers: Leftovers,
+): Routing {
+  const neighbours = usable(found, leftovers);
+  const asn = neighbours[0]?.ownAsn;
+  if (asn === undefined) {
+    for (const { origin, source } of advertisements)
+      if (source !== undefined) leftovers.add(origin, '', 'left out, because no peer is imported');
+    return { bgp: undefined, routed: new Map() };
+  }
+  const doubted = new Set(advertisements.filter(({ source }) => source?.isUnderstood() === false));
+  const context = { neighbours, doubted, paired: pairedPeers(neighbours, advertisements), leftovers };
+  const routed = new Map<string, Aggregate | undefined>();
+  const rules = new Map(advertisements.map((each) => [each, [] as Rule[]]));
+  // Rules take the names of pools as patterns. lbd refuses a pool with another name.
+  for (const pool of pools.filter(({ name }) => DNS_SUBDOMAIN.test(name))) {
+    const own = advertisements.filter((each) => each.pools.includes(pool.name));
+    const aggregate = chosenAggregate(
+      pool,
+      own.filter((each) => !doubted.has(each) && !each.isWithheld),
+    );
+    for (const advertisement of own) {
+      const made = rulesFor(advertisement, pool, aggregate, context);
+      rules.get(advertisement)?.push(...made);
+      if (made.some(({ isWithheld }) => !isWithheld)) routed.set(pool.name, aggregate);
+    }
+  }
+  const internal = neighbours.filter(
+    (peer) => peer.asn === undefined || peer.asn === (peer.local_asn ?? peer.ownAsn),
+  );
+  const namesOf = (tables: readonly { readonly name: string }[]) => new Set(tables.map(({ name }) => name));
+  const universe = {
+    pools: namesOf(pools),
+    peers: namesOf(neighbours),
+    internalPeers: namesOf(internal),
+    nodes,
+  };
+  const advertise = advertiseTables(joinedPools([...rules.values()].flat()), universe, leftovers);
+  const peer = neighbours.map((neighbour) => peerTable(neighbour, asn, nodes, leftovers));
+  return { bgp: { asn, peer, advertise }, routed };
+}
+
+function usable(neighbours: readonly Neighbour[], leftovers: Leftovers): readonly Neighbour[] {
+  const kept: Neighbour[] = [];
+  for (const neighbour of neighbours) {
+    const { origin, ownAsn } = neighbour;
+    if (ownAsn === undefined) leftovers.add(origin, '', 'left out, because it has no local ASN');
+    else if (kept.length === MAX_PEERS)
+      leftovers.add(origin, '', `left out, because lbd takes ${MAX_PEERS} peers`);
+    else kept.push(neighbour);
+  }
+  return kept;
+}
+
+function peerTable(
+  neighbour: Neighbour,
+  asn: number,
+  all: readonly Resource[],
+  leftovers: Leftovers,
+): PeerTable {
+  const { ownAsn, name, local_asn: localAsn = ownAsn, nodes, sources, ...rest } = neighbour;
+  const isUnderstood = sources.every((fields) => fields.isUnderstood());
+  if (nodes.length === 0)
+    leftovers.add(rest.origin, '', 'no node has this peer, because its selectors match none');
+  else if (!isUnderstood) {
+    const text = `no node has this peer, because ${NOT_UNDERSTOOD}. To use it, ${remedyFor(selectionText(nodes))}`;
+    leftovers.add(rest.origin, '', text);
+  }
+  return {
+    // By default a peer is named after its address.
+    name: name === rest.address ? undefined : name,
+    ...rest,
+    ...nodeKeys(isUnderstood ? nodes : NOTHING, all),
+    local_asn: localAsn === asn ? undefined : localAsn,
+  };
+}
+
+/** Routes with these communities stay near the cluster, so they are rarely the ones that clients use. */
+const CONFINING = ['no-advertise', 'no-export', 'no-export-subconfed'];
+
+/** A pool has one aggregate: that of its first advertisement, preferably of one whose routes travel on. */
+function chosenAggregate(pool: PoolTable, advertisements: readonly Advertisement[]): Aggregate | undefined {
+  const travelling = advertisements.find(
+    ({ communities }) => !communities.some((one) => CONFINING.includes(one)),
+  );
+  const lengths = (travelling ?? advertisements[0])?.lengths;
+  return lengths === undefined ? pool.aggregate : aggregateOf(pool.addresses, lengths);
+}
+
+/**
+ * Peers that get one address family, while another peer of the same ASN gets the other one from the same nodes and
+ * advertisements. To send both families to both gives that AS no route that it did not have.
+ */
+function pairedPeers(
+  neighbours: readonly Neighbour[],
+  advertisements: readonly Advertisement[],
+): ReadonlySet<string> {
+  const isPair = (one: Neighbour, other: Neighbour): boolean =>
+    one.asn !== undefined &&
+    one.asn === other.asn &&
+    covers(other.nodes, one.nodes) &&
+    other.sources.every((fields) => fields.isUnderstood()) &&
+    advertisements.every(({ peers }) => {
+      const [own = [], others = []] = [peers.get(one.name), peers.get(other.name)];
+      return own.length === others.length && !own.some((family) => others.includes(family));
+    });
+  return new Set(
+    neighbours.filter((one) => neighbours.some((other) => isPair(one, other))).map(({ name }) => name),
+  );
+}
+
+type Context = {
+  readonly neighbours: readonly Neighbour[];
+  readonly doubted: ReadonlySet<Advertisement>;
+  readonly paired: ReadonlySet<string>;
+  readonly leftovers: Leftovers;
+};
+
+/** What an advertisement means for one pool. Rules of lbd tell neither address families nor prefix lengths apart. */
+function rulesFor(
+  advertisement: Advertisement,
+  pool: PoolTable,
+  aggregate: Aggregate | undefined,
+  { neighbours, doubted, paired, leftovers }: Context,
+): readonly Rule[] {
+  const { origin, peers, lengths, source: _, isExpressible = true, hasCommunities, ...rest } = advertisement;
+  const families = familiesOf(pool.addresses);
+  const shared = (name: string): number => families.filter((one) => peers.get(name)?.includes(one)).length;
+  const reached = neighbours.map(({ name }) => name).filter((name) => shared(name) > 0);
+  const ruleFor = (names: readonly string[]): Rule => {
+    return { ...rest, origins: [origin], pools: new Set([pool.name]), peers: new Set(names) };
+  };
+  const refuse = (names: readonly string[], reason: string, mayRestrict?: boolean): readonly Rule[] => {
+    leftovers.add(origin, '', `${reason}: ${consequenceFor(ruleFor(names), mayRestrict)}`);
+    return withholding(ruleFor(names), mayRestrict);
+  };
+  if (reached.length === 0 || rest.nodes.length === 0 || rest.services.length === 0) return [];
+  if (rest.isWithheld) return [ruleFor(reached)];
+  if (doubted.has(advertisement)) return refuse(reached, NOT_UNDERSTOOD, hasCommunities);
+  if (!isExpressible) return refuse(reached, 'rules of lbd cannot select Services by namespace or name');
+  const own = lengths === undefined ? aggregate : aggregateOf(pool.addresses, lengths);
+  const differing = families.filter((family) => own?.[family] !== aggregate?.[family]);
+  if (differing.length > 0) {
+    const reason = `pool "${pool.name}" has one prefix length in lbd, that of another advertisement`;
+    return refuse(reached, reason, differing.length < families.length && rest.communities.length > 0);
+  }
+  if (
+    families.some(
+      (family) => own?.[family] === undefined && (lengths?.[family] ?? 128) < AGGREGATES[family][0],
+    )
+  )
+    leftovers.add(origin, '', 'lbd has no aggregate that short, and advertises each VIP instead');
+  const partial = reached.filter((name) => shared(name) < families.length);
+  const refused = partial.filter((name) => !paired.has(name));
+  if (refused.length < partial.length)
+    leftovers.add(
+      origin,
+      '',
+      'where an AS has an IPv4 and an IPv6 peer, lbd offers dual-stack pools to both',
+    );
+  const granted = reached.filter((name) => !refused.includes(name));
+  const reason = `lbd cannot advertise only one address family of pool "${pool.name}" to ${refused.join(', ')}`;
+  return [
+    ...(granted.length > 0 ? [ruleFor(granted)] : []),
+    ...(refused.length > 0 ? refuse(refused, reason) : []),
+  ];
+}
+
+/** Rules that differ only in their pools become one. */
+function joinedPools(rules: readonly Rule[]): readonly Rule[] {
+  const groups = Map.groupBy(rules, ({ peers, nodes, services, communities, localPref, isWithheld }) =>
+    JSON.stringify([[...peers], nodes, services, communities, localPref, isWithheld]),
+  );
+  return [...groups.values()].flatMap((group) =>
+    group.slice(0, 1).map((first) => ({
+      ...first,
+      origins: [...new Set(group.flatMap(({ origins }) => origins))],
+      pools: new Set(group.flatMap(({ pools }) => [...pools])),
+    })),
+  );
+}

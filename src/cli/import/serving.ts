@@ -1,0 +1,270 @@
+import { MAX_INTERFACES } from '../../config/schema/schema-text.ts';
+import {
+  familyOf,
+  type Ip,
+  parseIp,
+  parseRange,
+  prefixOf,
+  prefixRange,
+  rangesOverlap,
+} from '../../lib/ip.ts';
+import { plural } from '../render/text.ts';
+import { type Fields, isMapping, type Leftovers, NOT_UNDERSTOOD } from './leftovers.ts';
+import { type Preference, rankingOf } from './preferences.ts';
+import type { Routing } from './routing.ts';
+import { remedyFor } from './selector-fields.ts';
+import {
+  covers,
+  EVERYTHING,
+  intersection,
+  MATCHES_NOTHING,
+  MAX_SELECTORS,
+  matches,
+  NOTHING,
+  type Selection,
+  selectionText,
+  union,
+} from './selectors.ts';
+import type { PoolTable, Resource } from './types.ts';
+
+/**
+ * Decides which nodes serve a pool, on which interfaces and for which Services. The other projects announce a layer 2 VIP only
+ * where an advertisement selects it; lbd announces every one. A pool that must not be announced is *disabled*: its
+ * `node_selector` matches no node, so that Services keep their addresses and nobody answers for them.
+ */
+
+/** Each of these nodes may announce each of these Services on each of these interfaces. */
+type Reach = {
+  readonly nodes: Selection;
+  readonly services: Selection;
+  /** Undefined: all. */
+  readonly interfaces: readonly string[] | undefined;
+};
+
+/** A layer 2 advertisement or policy. */
+export type Announcement = Reach & {
+  readonly origin: string;
+  readonly preferences?: readonly Preference[];
+  /** Where it was read. If that is not understood, it is left out. */
+  readonly source?: Fields;
+};
+
+export type SourcePool = {
+  readonly table: PoolTable;
+  /** Where it was read. If that is not understood, the pool is disabled. */
+  readonly source: Fields;
+  readonly announcements: readonly Announcement[];
+  /** The Services that may get its addresses. Default: all. */
+  readonly audience?: Selection;
+  /** The keys for a smaller audience. Default: `service_selector`. */
+  readonly narrowed?: (audience: Selection) => Partial<PoolTable>;
+  /** Whether the project announces this Service, if `services` selects those that it announces. Default: by its labels. */
+  readonly isAnnounced?: (service: Resource, services: Selection) => boolean;
+};
+
+/** Only so many announcements of a pool are tried as the start of its reach. */
+const MAX_STARTS = 16;
+const SERVICES_SHOWN = 5;
+
+/** Call this after all fields are read. */
+export function servedPool(
+  pool: SourcePool,
+  { routed }: Pick<Routing, 'routed'>,
+  resources: readonly Resource[],
+  leftovers: Leftovers,
+): PoolTable {
+  const { name, origin } = pool.table;
+  const table = { ...pool.table, aggregate: routed.get(name) };
+  const announcements = effective(pool, leftovers);
+  const reach = reachOf(announcements, pool.audience ?? EVERYTHING);
+  const disable = (base: PoolTable, reason: string) => disabled(base, reason, leftovers);
+  if (reach === undefined) {
+    if (!pool.source.isUnderstood()) return disable(table, NOT_UNDERSTOOD);
+    if (!routed.has(name)) return disable(table, 'no imported advertisement announces it');
+    const node = nodeBeside(table, resources);
+    if (node === undefined) return table;
+    return disable(
+      table,
+      `it is for BGP only, but seems to be in the subnet of Node ${node}, where lbd answers ARP and NDP`,
+    );
+  }
+  for (const each of announcements.filter((one) => !contains(reach, one))) {
+    const text = `only partly imported for pool "${name}": in lbd all Services of a pool have the same nodes and interfaces`;
+    leftovers.add(each.origin, '', text);
+  }
+  if (routed.has(name)) {
+    const text = `it is announced at layer 2 and by BGP: lbd uses layer 2 in a subnet of the hosts and BGP elsewhere, both only on the nodes and for the Services of layer 2`;
+    leftovers.add(origin, '', text);
+  }
+  const isNarrowed = !covers(reach.services, pool.audience ?? EVERYTHING);
+  const served = {
+    ...table,
+    ...(isNarrowed &&
+      (pool.narrowed?.(reach.services) ?? { service_selector: selectionText(reach.services) })),
+    interfaces: reach.interfaces,
+    node_selector: selectionText(reach.nodes),
+    prefer_nodes: preferredNodes(table, announcements, reach, routed.has(name), leftovers),
+  };
+  if (isNarrowed) {
+    const text =
+      'lbd announces every layer 2 VIP, so only Services that were announced get addresses of this pool';
+    leftovers.add(origin, '', text);
+  }
+  if (!pool.source.isUnderstood()) return disable(served, NOT_UNDERSTOOD);
+  const risk = isNarrowed ? unannouncedHolders(pool, reach, resources, leftovers) : undefined;
+  return risk === undefined ? served : disable(served, risk);
+}
+
+/** The pool with a `node_selector` that matches no node. The note says why, and how to enable it. */
+export function disabled(table: PoolTable, reason: string, leftovers: Leftovers): PoolTable {
+  const { node_selector: nodes } = table;
+  if (nodes === MATCHES_NOTHING) return table;
+  leftovers.add(
+    table.origin,
+    '',
+    `no node serves this pool, because ${reason}. To serve it, ${remedyFor(nodes)}`,
+  );
+  return { ...table, node_selector: MATCHES_NOTHING };
+}
+
+/** The announcements that are understood and apply to something, each for its Services within the pool's audience. */
+function effective(
+  { announcements, audience = EVERYTHING }: SourcePool,
+  leftovers: Leftovers,
+): readonly Announcement[] {
+  return announcements.flatMap((each) => {
+    const services = intersection(audience, each.services);
+    if (each.source?.isUnderstood() === false)
+      leftovers.add(each.origin, '', `left out, because ${NOT_UNDERSTOOD}`);
+    else if (services === undefined)
+      leftovers.add(
+        each.origin,
+        '',
+        `left out for pools where it takes more than ${MAX_SELECTORS} selectors`,
+      );
+    else if (services.length > 0 && each.nodes.length > 0 && each.interfaces?.length !== 0)
+      return [{ ...each, services }];
+    return [];
+  });
+}
+
+/** A reach within the announcements together. It serves the whole audience if it can, and else most of the announcements. */
+function reachOf(announcements: readonly Announcement[], audience: Selection): Reach | undefined {
+  const isWhole = ({ services }: Reach): number => Number(covers(services, audience));
+  const size = (reach: Reach): number => announcements.filter((each) => contains(reach, each)).length;
+  return announcements
+    .toSorted((left, right) => isWhole(right) - isWhole(left))
+    .slice(0, MAX_STARTS)
+    .map((start) => [...announcements, ...announcements].reduce<Reach>(extended, start))
+    .toSorted((left, right) => isWhole(right) - isWhole(left) || size(right) - size(left))[0];
+}
+
+/** Where `other` has all of `reach` in two respects, the third can be that of both. */
+function extended(reach: Reach, other: Reach): Reach {
+  const [nodes, services, interfaces] = containment(other, reach);
+  if (nodes && services && interfaces) return other;
+  const wider = (key: 'nodes' | 'services'): Reach => {
+    const both = union(reach[key], other[key]);
+    return both.length <= MAX_SELECTORS ? { ...reach, [key]: both } : reach;
+  };
+  if (services && interfaces) return wider('nodes');
+  if (nodes && interfaces) return wider('services');
+  if (!nodes || !services) return reach;
+  const names = reach.interfaces &&
+    other.interfaces && [...new Set([...reach.interfaces, ...other.interfaces])];
+  return (names?.length ?? 0) <= MAX_INTERFACES ? { ...reach, interfaces: names } : reach;
+}
+
+/** Whether `outer` has all nodes, all Services and all interfaces of `inner`. */
+function containment(outer: Reach, inner: Reach): readonly [boolean, boolean, boolean] {
+  const { interfaces: names } = outer;
+  const hasInterfaces =
+    names === undefined || inner.interfaces?.every((name) => names.includes(name)) === true;
+  return [covers(outer.nodes, inner.nodes), covers(outer.services, inner.services), hasInterfaces];
+}
+
+function contains(outer: Reach, inner: Reach): boolean {
+  return !containment(outer, inner).includes(false);
+}
+
+function preferredNodes(
+  { name, origin }: PoolTable,
+  announcements: readonly Announcement[],
+  reach: Reach,
+  isRouted: boolean,
+  leftovers: Leftovers,
+): readonly string[] | undefined {
+  const preferences = announcements.flatMap(({ preferences = [], ...each }) => {
+    if (preferences.length === 0) return [];
+    if (!isRouted && covers(each.services, reach.services)) {
+      // A preference counts only on the nodes of its own announcement.
+      const own = covers(each.nodes, reach.nodes) ? EVERYTHING : each.nodes;
+      return preferences.map(({ weight, nodes }) => ({ weight, nodes: intersection(own, nodes) ?? NOTHING }));
+    }
+    const reason = isRouted
+      ? 'in lbd they would also keep the other nodes from advertising it by BGP'
+      : 'they are for some of its Services: annotate these with lbd.io/prefer-nodes';
+    leftovers.add(each.origin, '', `its preferred nodes are left out for pool "${name}", because ${reason}`);
+    return [];
+  });
+  const { selectors, difference } = rankingOf(preferences, reach.nodes);
+  if (difference !== undefined)
+    leftovers.add(origin, '', `"prefer_nodes" differs from the weights: ${difference}`);
+  return selectors.length === 0 ? undefined : selectors;
+}
+
+/**
+ * A Service keeps its address whatever the pool's selectors say, and lbd announces it. Returns why that could expose a Service;
+ * undefined when the Services in the input show that it does not.
+ */
+function unannouncedHolders(
+  { table, isAnnounced = ({ labels }, services) => matches(services, labels) }: SourcePool,
+  reach: Reach,
+  resources: readonly Resource[],
+  leftovers: Leftovers,
+): string | undefined {
+  const services = resources.filter(({ type }) => type === 'Service');
+  if (services.length === 0)
+    return 'other Services may have addresses of it, which lbd would announce; add the Services to the input to check that';
+  for (const service of services) leftovers.markRead(service);
+  const names = services
+    .filter(({ body }) =>
+      ipsAt(body, ['status', 'loadBalancer', 'ingress'], 'ip').some((ip) => isIn(table, ip, ip)),
+    )
+    .filter((service) => !isAnnounced(service, reach.services))
+    .map(({ namespace, name }) => `${namespace}/${name}`);
+  if (names.length === 0) return undefined;
+  const shown = [...names.slice(0, SERVICES_SHOWN), ...(names.length > SERVICES_SHOWN ? ['…'] : [])].join(
+    ', ',
+  );
+  return `lbd would also announce ${plural(names.length, 'other Service')} with an address of it (${shown})`;
+}
+
+/** A Node does not tell its subnet, so the usual lengths are assumed. */
+const USUAL_SUBNET = { v4: 24, v6: 64 } as const;
+
+function nodeBeside(table: PoolTable, resources: readonly Resource[]): string | undefined {
+  const isBeside = (ip: Ip): boolean => {
+    const { first, last } = prefixRange(prefixOf(ip, USUAL_SUBNET[familyOf(ip)]));
+    return isIn(table, first, last);
+  };
+  return resources.find(
+    ({ type, body }) => type === 'Node' && ipsAt(body, ['status', 'addresses'], 'address').some(isBeside),
+  )?.name;
+}
+
+function isIn({ addresses }: PoolTable, first: Ip, last: Ip): boolean {
+  return addresses.some((entry) => {
+    const range = parseRange(entry);
+    return range.ok && rangesOverlap(range.value, { first, last });
+  });
+}
+
+/** The addresses under `key` in the elements of the list at `path`. */
+function ipsAt(body: unknown, path: readonly string[], key: string): readonly Ip[] {
+  const list = path.reduce((value, name) => (isMapping(value) ? value[name] : undefined), body);
+  if (!Array.isArray(list)) return [];
+  return list.flatMap((each) =>
+    isMapping(each) && typeof each[key] === 'string' ? (parseIp(each[key]) ?? []) : [],
+  );
+}
