@@ -40,7 +40,7 @@ export function within(audience: Selection, selection: Selection): Selection {
 
 /** Without the requirements for namespace and name, so it may match more. */
 export function labelsOnly(selection: Selection): Selection {
-  return union(selection.map((selector) => selector.filter(isLabel)));
+  return union(...selection.map((selector) => [selector.filter(isLabel)]));
 }
 
 type AudienceKeys = Pick<PoolTable, 'namespaces' | 'namespace_selector' | 'service_selector'>;

@@ -64,12 +64,14 @@ export function covers(outer: Selection, inner: Selection): boolean {
   return inner.every((one) => outer.some((other) => other.every((each) => implies(one, each))));
 }
 
-/** Without selectors that match nothing, or only what another one matches. */
+/** Without selectors that match nothing, or only what a selector of another selection matches. */
 export function union(...selections: readonly Selection[]): Selection {
-  let kept: Selector[] = [];
-  for (const selector of selections.flat()) {
-    if (!selector.every(({ key }) => isPossible(selector, key)) || covers(kept, [selector])) continue;
-    kept = [...kept.filter((other) => !covers([selector], [other])), selector];
+  let kept = NOTHING;
+  for (const selection of selections) {
+    const added = selection.filter(
+      (selector) => selector.every(({ key }) => isPossible(selector, key)) && !covers(kept, [selector]),
+    );
+    kept = [...kept.filter((other) => !covers(added, [other])), ...added];
   }
   return kept;
 }
@@ -80,10 +82,10 @@ export function intersection(left: Selection, right: Selection): Selection | und
   if (covers(left, right)) return right;
   if (left.length * right.length > MAX_SELECTORS) return undefined;
   return union(
-    left.flatMap((one) =>
+    ...left.flatMap((one) =>
       right.map((other) => {
         const added = other.filter((each) => !implies(one, each));
-        return [...one.filter((each) => !implies(added, each)), ...added];
+        return [[...one.filter((each) => !implies(added, each)), ...added]];
       }),
     ),
   );

@@ -151,12 +151,16 @@ function effective(
 /** A reach within the announcements together. It serves the whole audience if it can, and else most of the announcements. */
 function reachOf(announcements: readonly Announcement[], audience: Selection): Reach | undefined {
   const isWhole = ({ services }: Reach): number => Number(covers(services, audience));
-  const size = (reach: Reach): number => announcements.filter((each) => contains(reach, each)).length;
-  return announcements
-    .toSorted((left, right) => isWhole(right) - isWhole(left))
-    .slice(0, MAX_STARTS)
-    .map((start) => [...announcements, ...announcements].reduce<Reach>(extended, start))
-    .toSorted((left, right) => isWhole(right) - isWhole(left) || size(right) - size(left))[0];
+  const starts = announcements.toSorted((left, right) => isWhole(right) - isWhole(left)).slice(0, MAX_STARTS);
+  const found: { readonly reach: Reach; readonly size: number }[] = [];
+  for (const start of starts) {
+    if (found.some(({ reach }) => contains(reach, start))) continue;
+    // What one pass adds can let the next one add more.
+    const reach = [...announcements, ...announcements].reduce<Reach>(extended, start);
+    found.push({ reach, size: announcements.filter((each) => contains(reach, each)).length });
+  }
+  return found.sort((left, right) => isWhole(right.reach) - isWhole(left.reach) || right.size - left.size)[0]
+    ?.reach;
 }
 
 /** Where `other` has all of `reach` in two respects, the third can be that of both. */
