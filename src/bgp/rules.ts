@@ -1,4 +1,5 @@
 import type { BgpRuleConfig } from '../config/types.ts';
+import { familyOf } from '../lib/ip.ts';
 import { appliesTo } from '../lib/text/glob.ts';
 import type { AdvertisableRoute } from './routes.ts';
 import { matches, type OwnLabels, selectorText, selectsNode, splitsAggregate } from './selectors.ts';
@@ -13,7 +14,7 @@ import type { LargeCommunity, RouteAttributes } from './types.ts';
  */
 
 /** The properties of a route that rules use. */
-export type Subject = Pick<AdvertisableRoute, 'aggregate' | 'isPart' | 'labels'> & {
+export type Subject = Pick<AdvertisableRoute, 'prefix' | 'aggregate' | 'isPart' | 'labels'> & {
   /** If pools share an aggregate, the pool of the first address. */
   readonly pool: string | undefined;
   readonly isLocal: boolean;
@@ -176,7 +177,8 @@ type Prepared = {
   readonly attributes: RouteAttributes;
 };
 
-function isForRoute({ local, pools }: BgpRuleConfig, { isLocal, pool }: Subject): boolean {
+function isForRoute({ local, pools, family }: BgpRuleConfig, { isLocal, pool, prefix }: Subject): boolean {
+  if (family !== undefined && family !== familyOf(prefix.network)) return false;
   return (!isLocal || local) && (pools.length === 0 || appliesTo(pools, pool ?? ''));
 }
 

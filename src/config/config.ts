@@ -257,6 +257,7 @@ export function toBgp(bgp: BgpDocument) {
       peers: rule.peers,
       hosts: rule.hosts,
       ...present({
+        family: rule.family,
         nodeSelector: toSelectors(rule.node_selector),
         serviceSelector: toSelectors(rule.service_selector),
       }),

@@ -23,6 +23,8 @@ export type Rule = Scope & {
   readonly localPref?: number | undefined;
   /** Goes before all advertisements of the same routes. */
   readonly isWithheld?: boolean;
+  /** Only for a rule that withholds. */
+  readonly family?: AdvertiseTable['family'];
 };
 
 /** All that is imported. */
@@ -199,6 +201,7 @@ function tablesOf(rule: Rule, universe: Universe): readonly AdvertiseTable[] {
     origin: [...origins.slice(0, ORIGINS_SHOWN), ...more].join(' + '),
     pools,
     peers: peers.isSupersetOf(universe.peers) ? undefined : [...peers],
+    family: rule.family,
     ...nodeKeys(rule.nodes, universe.nodes),
     service_selector: selectionText(rule.services),
     ...(rule.isWithheld ? { withhold: true as const } : attributes),

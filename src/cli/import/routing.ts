@@ -5,7 +5,7 @@ import { AGGREGATES, aggregateOf, familiesOf } from './addresses.ts';
 import { advertiseTables, consequenceFor, type Rule, withholding } from './bgp-rules.ts';
 import { type Fields, type Leftovers, NOT_UNDERSTOOD } from './leftovers.ts';
 import { nodeKeys, remedyFor } from './selector-fields.ts';
-import { covers, NOTHING, type Selection, selectionText } from './selectors.ts';
+import { EVERYTHING, NOTHING, type Selection, selectionText } from './selectors.ts';
 import type { Aggregate, BgpTable, NodeKeys, PeerTable, PoolTable, Resource } from './types.ts';
 
 /** Makes [bgp] and the aggregates of pools from the peers and advertisements of any project. */
@@ -58,7 +58,7 @@ export function routingOf(
     return { bgp: undefined, routed: new Map() };
   }
   const doubted = new Set(advertisements.filter(({ source }) => source?.isUnderstood() === false));
-  const context = { neighbours, doubted, paired: pairedPeers(neighbours, advertisements), leftovers };
+  const context = { neighbours, doubted, without: peersWithout(neighbours, advertisements), leftovers };
   const routed = new Map<string, Aggregate | undefined>();
   const rules = new Map(advertisements.map((each) => [each, [] as Rule[]]));
   // Rules take the names of pools as patterns. lbd refuses a pool with another name.
@@ -136,41 +136,32 @@ function chosenAggregate(pool: PoolTable, advertisements: readonly Advertisement
   return lengths === undefined ? pool.aggregate : aggregateOf(pool.addresses, lengths);
 }
 
-/**
- * Peers that get one address family, while another peer of the same ASN gets the other one from the same nodes and
- * advertisements. To send both families to both gives that AS no route that it did not have.
- */
-function pairedPeers(
+/** For each address family, the peers that got no route of it. lbd offers both families on every session. */
+function peersWithout(
   neighbours: readonly Neighbour[],
   advertisements: readonly Advertisement[],
-): ReadonlySet<string> {
-  const isPair = (one: Neighbour, other: Neighbour): boolean =>
-    one.asn !== undefined &&
-    one.asn === other.asn &&
-    covers(other.nodes, one.nodes) &&
-    other.sources.every((fields) => fields.isUnderstood()) &&
-    advertisements.every(({ peers }) => {
-      const [own = [], others = []] = [peers.get(one.name), peers.get(other.name)];
-      return own.length === others.length && !own.some((family) => others.includes(family));
-    });
-  return new Set(
-    neighbours.filter((one) => neighbours.some((other) => isPair(one, other))).map(({ name }) => name),
-  );
+): Readonly<Record<Family, ReadonlySet<string>>> {
+  const without = (family: Family) => {
+    const gets = (name: string) =>
+      advertisements.some(({ peers, isWithheld }) => !isWithheld && peers.get(name)?.includes(family));
+    return new Set(neighbours.map(({ name }) => name).filter((name) => !gets(name)));
+  };
+  return { v4: without('v4'), v6: without('v6') };
 }
 
 type Context = {
   readonly neighbours: readonly Neighbour[];
   readonly doubted: ReadonlySet<Advertisement>;
-  readonly paired: ReadonlySet<string>;
+  readonly without: Readonly<Record<Family, ReadonlySet<string>>>;
   readonly leftovers: Leftovers;
 };
 
-/** What an advertisement means for one pool. Rules of lbd tell neither address families nor prefix lengths apart. */
+/** What an advertisement means for one pool. Rules of lbd do not tell prefix lengths apart. */
 function rulesFor(
   advertisement: Advertisement,
   pool: PoolTable,
   aggregate: Aggregate | undefined,
-  { neighbours, doubted, paired, leftovers }: Context,
+  { neighbours, doubted, without, leftovers }: Context,
 ): readonly Rule[] {
   const { origin, peers, lengths, source: _, isExpressible = true, hasCommunities, ...rest } = advertisement;
   const families = familiesOf(pool.addresses);
@@ -199,17 +190,21 @@ function rulesFor(
     )
   )
     leftovers.add(origin, '', 'lbd has no aggregate that short, and advertises each VIP instead');
-  const partial = reached.filter((name) => shared(name) < families.length);
-  const refused = partial.filter((name) => !paired.has(name));
-  if (refused.length < partial.length)
-    leftovers.add(
-      origin,
-      '',
-      'where an AS has an IPv4 and an IPv6 peer, lbd offers dual-stack pools to both',
-    );
+  const lacks = (name: string, family: Family): boolean => peers.get(name)?.includes(family) !== true;
+  const refused = reached.filter((name) =>
+    families.some((family) => lacks(name, family) && !without[family].has(name)),
+  );
   const granted = reached.filter((name) => !refused.includes(name));
   const reason = `lbd cannot advertise only one address family of pool "${pool.name}" to ${refused.join(', ')}`;
+  const unsent = families.filter((family) => granted.some((name) => lacks(name, family)));
+  const everywhere = { nodes: EVERYTHING, services: EVERYTHING, communities: [], localPref: undefined };
   return [
+    ...unsent.map((family) => ({
+      ...ruleFor([...without[family]]),
+      ...everywhere,
+      family,
+      isWithheld: true,
+    })),
     ...(granted.length > 0 ? [ruleFor(granted)] : []),
     ...(refused.length > 0 ? refuse(refused, reason) : []),
   ];
@@ -217,8 +212,10 @@ function rulesFor(
 
 /** Rules that differ only in their pools become one. */
 function joinedPools(rules: readonly Rule[]): readonly Rule[] {
-  const groups = Map.groupBy(rules, ({ peers, nodes, services, communities, localPref, isWithheld }) =>
-    JSON.stringify([[...peers], nodes, services, communities, localPref, isWithheld]),
+  const groups = Map.groupBy(
+    rules,
+    ({ peers, nodes, services, communities, localPref, isWithheld, family }) =>
+      JSON.stringify([[...peers], nodes, services, communities, localPref, isWithheld, family]),
   );
   return [...groups.values()].flatMap((group) =>
     group.slice(0, 1).map((first) => ({

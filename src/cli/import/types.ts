@@ -77,6 +77,7 @@ export type AdvertiseTable = NodeKeys & {
   readonly origin: string;
   readonly pools?: readonly string[] | undefined;
   readonly peers?: readonly string[] | undefined;
+  readonly family?: 'v4' | 'v6' | undefined;
   readonly service_selector?: string | readonly string[] | undefined;
   readonly communities?: readonly string[] | undefined;
   readonly local_pref?: number | undefined;

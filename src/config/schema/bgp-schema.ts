@@ -144,6 +144,11 @@ function advertiseKeys() {
   return {
     pools: patterns('The pools of the routes. If empty, all.'),
     peers: patterns('The names of the peers. If empty, all.'),
+    family: z
+      .optional(z.enum(['v4', 'v6']))
+      .check(
+        z.describe('The rule applies only to routes of this address family: "v4" or "v6". Default: both.'),
+      ),
     hosts: patterns('The hosts that follow this rule, by host.name. If empty, all.'),
     node_selector: z
       .optional(selector())

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { PeerRules, type Subject } from '../../../src/bgp/rules.ts';
 import type { BgpRuleConfig } from '../../../src/config/types.ts';
+import type { Ip } from '../../../src/lib/ip.ts';
 
 const RULE: BgpRuleConfig = {
   pools: [],
@@ -15,7 +16,12 @@ const RULE: BgpRuleConfig = {
   local: false,
   withhold: false,
 };
-const VIRTUAL: Subject = { pool: 'public', isLocal: false, endpoints: undefined };
+const VIRTUAL: Subject = {
+  prefix: { network: '192.0.2.1' as Ip, length: 32 },
+  pool: 'public',
+  isLocal: false,
+  endpoints: undefined,
+};
 const LOCAL: Subject = { ...VIRTUAL, isLocal: true };
 
 /** What host rack1-a announces to peer `tor` by the rules: the MED, or the position of the rule that withholds the route. */
@@ -38,6 +44,11 @@ describe('PeerRules', () => {
     [
       'skips a rule for other pools',
       answer(VIRTUAL, { pools: ['shop'], med: 1 }, { pools: ['pub*'], med: 2 }),
+      'tell 2',
+    ],
+    [
+      'skips a rule for the other family',
+      answer(VIRTUAL, { family: 'v6', med: 1 }, { family: 'v4', med: 2 }),
       'tell 2',
     ],
     [

@@ -463,7 +463,7 @@ test('weights become combinations in prefer_nodes, up to its limit, and not for 
   assert.match(both.notes, /L2Advertisement a: its preferred nodes are left out/);
 });
 
-test('a peer gets only its own address family, unless its AS has a peer for the other one', () => {
+test('a peer gets only its own address family, also of a dual-stack pool', () => {
   const pools = [
     pool('p0'),
     pool('p1', { addresses: ['2001:db8:1::/64'] }),
@@ -471,12 +471,28 @@ test('a peer gets only its own address family, unless its AS has a peer for the 
   ];
   const advertised = (...peers: readonly unknown[]) => {
     const { config } = run(...pools, ...peers, advertisement('a', {}));
-    return ['p0', 'p1', 'p2'].filter((name) => routeOf(config, name, 'r0', {}, {}) !== undefined);
+    return ['p0 v4', 'p1 v6', 'p2 v4', 'p2 v6'].filter((route) => {
+      const [name = '', family] = route.split(' ');
+      return routeOf(config, name, 'r0', {}, {}, family) !== undefined;
+    });
   };
-  assert.deepEqual(advertised(peer('r0')), ['p0']);
-  assert.deepEqual(advertised(peer('r0', { dualStackAddressFamily: true })), ['p0', 'p1', 'p2']);
-  assert.deepEqual(advertised(peer('r0'), peer('r1', { peerAddress: '2001:db8::1' })), ['p0', 'p2']);
-  assert.deepEqual(advertised(peer('r0'), peer('r1', { peerAddress: '2001:db8::1', peerASN: 1 })), ['p0']);
+  const six = { peerAddress: '2001:db8::1' };
+  assert.deepEqual(advertised(peer('r0')), ['p0 v4', 'p2 v4']);
+  assert.deepEqual(advertised(peer('r0'), peer('r1', six)), ['p0 v4', 'p2 v4']);
+  assert.deepEqual(advertised(peer('r0', six), peer('r1')), ['p1 v6', 'p2 v6']);
+  assert.equal(advertised(peer('r0', { dualStackAddressFamily: true })).length, 4);
+});
+
+test('peers with one address and different node selectors are both imported', () => {
+  const racks = ['x', 'y'].map((rack, index) =>
+    peer(`r${index}`, {
+      peerAddress: '192.0.2.1',
+      peerASN: 65_000 + index,
+      nodeSelectors: [labelled('rack', rack)],
+    }),
+  );
+  const { config, notes } = run(pool('p0'), ...racks, advertisement('a', {}));
+  assert.deepEqual([config.bgp?.peer.map((each) => each.node_selector), notes], [['rack=x', 'rack=y'], '']);
 });
 
 test('the Nodes show a BGP pool in their subnet, and host name labels that are not their names', () => {

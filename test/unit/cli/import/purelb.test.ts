@@ -177,7 +177,18 @@ local_asn = 65009
 
 # Each remote ServiceGroup
 [[bgp.advertise]]
-pools = ["default", "shop-routed"]
+pools = ["default"]
+peers = ["2001:db8:1::1"]
+family = "v4"
+withhold = true
+
+# Each remote ServiceGroup
+[[bgp.advertise]]
+pools = ["default"]
+
+# Each remote ServiceGroup
+[[bgp.advertise]]
+pools = ["shop-routed"]
 peers = ["10.0.0.1"]
 
 # Nothing else was advertised.
@@ -195,7 +206,6 @@ BGPConfiguration default: spec.global.listenPort: lbd connects and never listens
 BGPConfiguration default: spec.neighbors[0].timers.config.connectRetry: lbd has no counterpart
 BGPConfiguration default: spec.neighbors[0].config.authPasswordSecretRef: write the password to /etc/lbd/10.0.0.1.password, for root and the group lbd (mode 0640)
 BGPConfiguration default: spec.neighbors[1].transport.passiveMode: lbd connects and never listens: the router has to take the connection
-Each remote ServiceGroup: lbd cannot advertise only one address family of pool "default" to 2001:db8:1::1: it is left out
 `,
   },
   {

@@ -20,6 +20,7 @@ type Pool = Placed & {
 type Rule = Placed & {
   readonly pools?: readonly string[];
   readonly peers?: readonly string[];
+  readonly family?: string;
   readonly service_selector?: Texts;
   readonly communities?: readonly string[];
   readonly local_pref?: number;
@@ -68,6 +69,7 @@ export function routeOf(
   peer: string,
   node: Labels,
   service: Labels,
+  family = 'v4',
 ): Route | undefined {
   const session = config.bgp?.peer.find(({ name }) => name === peer);
   if (session === undefined || !isOn(session, node) || !isOn(poolOf(config, pool), node)) return undefined;
@@ -75,6 +77,7 @@ export function routeOf(
     (each) =>
       isNamed(each.pools, pool) &&
       isNamed(each.peers, peer) &&
+      (each.family ?? family) === family &&
       isOn(each, node) &&
       allows(each.service_selector, service),
   );
