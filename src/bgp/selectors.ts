@@ -1,6 +1,12 @@
 import type { BgpRuleConfig, PoolConfig } from '../config/types.ts';
 import { type Prefix, prefixRange, rangesOverlap } from '../lib/ip.ts';
-import { checkedSelector, type Labels, type LabelsByName, selects } from '../lib/label-selector.ts';
+import {
+  anyOfText,
+  checkedSelector,
+  type Labels,
+  type LabelsByName,
+  selects,
+} from '../lib/label-selector.ts';
 import { appliesTo } from '../lib/text/glob.ts';
 
 /** The label selectors of [[bgp.peer]] and [[bgp.advertise]]. Pure. */
@@ -43,7 +49,7 @@ function matcherOf(selectors: Selectors): (labels: Labels) => boolean {
 
 /** `node_selector "rack=7" or "rack=8"`. */
 export function selectorText(key: 'node_selector' | 'service_selector', selectors: Selectors = []): string {
-  return `${key} ${selectors.map((text) => `"${text}"`).join(' or ')}`;
+  return `${key} ${anyOfText(selectors)}`;
 }
 
 /** The names of the pools with addresses in an aggregate. */

@@ -1,6 +1,12 @@
 import type { PoolRules } from '../config/types.ts';
 import type { Service } from '../kube/types.ts';
-import { checkedSelector, type LabelSelector, type Labels, selects } from '../lib/label-selector.ts';
+import {
+  anyOfText,
+  checkedSelector,
+  type LabelSelector,
+  type Labels,
+  selects,
+} from '../lib/label-selector.ts';
 import { isPattern, nameMatcher } from '../lib/text/glob.ts';
 import type { Refusal } from './types.ts';
 
@@ -112,11 +118,11 @@ function describeNamespaces(rules: PoolRules | undefined): string | undefined {
     if (only === undefined) return undefined;
     return another === undefined && !isPattern(only) ? `namespace ${only}` : names;
   }
-  const labels = `with the labels "${namespaceSelector.join('" or "')}"`;
+  const labels = `with the labels ${anyOfText(namespaceSelector)}`;
   return namespaces.length === 0 ? `namespaces ${labels}` : `${names} and those ${labels}`;
 }
 
 function describeServices(rules: PoolRules | undefined): string | undefined {
   const { serviceSelector } = rules ?? {};
-  return serviceSelector && `Services with the labels "${serviceSelector.join('" or "')}"`;
+  return serviceSelector && `Services with the labels ${anyOfText(serviceSelector)}`;
 }

@@ -3,7 +3,7 @@ import { type Compat, isServed, type ServedClasses } from '../lib/compat.ts';
 import { hostPartOf, inNetwork, isHostPart, isUniqueLocal } from '../lib/host-part.ts';
 import { familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
-import { grantOf, recordedGrant } from './grant.ts';
+import { grantOf, hasJoined, recordedGrant } from './grant.ts';
 import { ignoredPool, type Plan, planFor, requestsWith } from './plan.ts';
 import {
   isDhcp,
@@ -382,12 +382,13 @@ export function settle(
 export function grantFor(
   claimant: Pick<Claimant, 'service' | 'sharingKey' | 'sharedByName'>,
   places: readonly PoolPosition[],
+  isJoined = hasJoined(claimant.service),
 ): { readonly grant?: Grant } {
   const isHosts =
     hasHostAddress(claimant.service) ||
     places.some(({ range }) => range !== undefined && isOfHost(range.pool));
   const addresses = places.map(({ ip }) => ip);
-  const grant = grantOf(claimant, addresses, isHosts);
+  const grant = grantOf(claimant, addresses, isHosts, isJoined);
   return grant === undefined ? {} : { grant };
 }
 

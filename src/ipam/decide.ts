@@ -2,7 +2,9 @@ import { isRefused } from '../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../lib/ip.ts';
 import { type Choice, choose, type Pick, type Supply } from './choose.ts';
 import { byAge, type Claimant, grantFor, settle } from './claimant.ts';
+import { decidingServices } from './deciding-services.ts';
 import type { FormerLookup } from './former-addresses.ts';
+import { hasJoined } from './grant.ts';
 import { type Dispute, describeStranger, type Ledger } from './ledger.ts';
 import { type Plan, planFor } from './plan.ts';
 import { isInPool, isOfHost, locate, type PoolPosition, type Pools } from './pools.ts';
@@ -110,7 +112,7 @@ export function decide(pending: Pending, supply: Supply): Allocation | undefined
   if (isWaiting && pending.isRestored) return keep(pending, current, undefined);
   if (choice.kind === 'leasing') return awaitLease(pending, plan.keep, choice);
   if (choice.picks.length === 0) return keep(pending, plan.keep, choice.unmet);
-  return awaitGrant(pending, choice.picks, supply.ledger) ?? give(pending, plan.keep, choice);
+  return awaitGrant(pending, choice.picks, supply.ledger) ?? give(pending, plan.keep, choice, supply.ledger);
 }
 
 /** Only a Service without an address waits for the grant of another one, so that no two wait for each other. */
@@ -197,7 +199,12 @@ function movesToFront({ renumbering, current }: Claimant, kept: readonly PoolPos
   return ofFamily(kept, familyOf(first))[0] === first && ofFamily(current, familyOf(first))[0] !== first;
 }
 
-function give(pending: Pending, kept: readonly PoolPosition[], { picks, unmet }: Given): Allocation {
+function give(
+  pending: Pending,
+  kept: readonly PoolPosition[],
+  { picks, unmet }: Given,
+  ledger: Ledger,
+): Allocation {
   const { claimant } = pending;
   const places = picks.map((pick) => pick.place);
   // Clients take the first address. While the old ones stay, that should be a new one.
@@ -218,9 +225,28 @@ function give(pending: Pending, kept: readonly PoolPosition[], { picks, unmet }:
   return {
     kind: 'assign',
     ...shared,
-    ...grantFor(claimant, chosen),
+    ...grantFor(
+      claimant,
+      chosen,
+      chosen.some((place) => joins(claimant, place, kept, ledger)),
+    ),
     unmet: unmet ?? conflictAmong(pending, kept),
   };
+}
+
+/** Whether another namespace had the address before this Service got it. */
+function joins(
+  claimant: Claimant,
+  place: PoolPosition,
+  kept: readonly PoolPosition[],
+  ledger: Ledger,
+): boolean {
+  if (kept.includes(place)) return hasJoined(claimant.service);
+  const others = ledger.holders(place).filter((holder) => holder !== claimant);
+  // Those that get it in this run have no record yet.
+  const earlier = others.filter(({ current }) => current.some(({ ip }) => ip === place.ip));
+  const [first] = decidingServices((earlier.length > 0 ? earlier : others).map(({ service }) => service));
+  return first !== undefined && first.namespace !== claimant.service.namespace;
 }
 
 type Given = Extract<Choice, { kind: 'chosen' }>;

@@ -9,6 +9,8 @@ import type { Grant } from './types.ts';
  *
  *   The Service has 192.0.2.1 [ports TCP/80,443,8000-8010 UDP/53; sharing key dns]
  *
+ * `(joined)` after the ports says that another namespace had the VIP first (`deciding-services.ts`).
+ *
  * Not a condition of its own: an older lbd would leave that stale, whereas it overwrites this message.
  */
 
@@ -17,6 +19,7 @@ export const LONGEST_PORT_LIST = 512;
 /** Characters of the encoded sharing key. Overflow: a change of the rest is not noticed. */
 const LONGEST_KEY = 128;
 const MORE = '...';
+const JOINED = ' (joined)';
 
 type Sharer = {
   readonly service: Pick<Service, 'ports'>;
@@ -25,9 +28,15 @@ type Sharer = {
 };
 
 /** The grant for a Service with these addresses; undefined when no other Service can share them. */
-export function grantOf(sharer: Sharer, addresses: readonly Ip[], isOfHost: boolean): Grant | undefined {
+export function grantOf(
+  sharer: Sharer,
+  addresses: readonly Ip[],
+  isOfHost: boolean,
+  isJoined = false,
+): Grant | undefined {
   const terms = termsFor(sharer, addresses);
-  return terms === '' && !isOfHost ? undefined : (`ports ${portList(sharer.service.ports)}${terms}` as Grant);
+  if (terms === '' && !isOfHost) return undefined;
+  return `ports ${portList(sharer.service.ports)}${isJoined && !isOfHost ? JOINED : ''}${terms}` as Grant;
 }
 
 /** The part of a grant that says with whom the Service shares. Empty: it has not asked to share. */
@@ -55,6 +64,10 @@ export function grantIn(allocated: Condition | undefined): Grant | undefined {
 
 export function recordedGrant({ conditions }: Pick<Service, 'conditions'>): Grant | undefined {
   return grantIn(conditions?.[ALLOCATED]);
+}
+
+export function hasJoined(service: Pick<Service, 'conditions'>): boolean {
+  return recordedGrant(service)?.includes(`${JOINED};`) === true;
 }
 
 /** Tells whether the grant has a port. Undefined: it does not say, because there is no grant or its list is cut off. */

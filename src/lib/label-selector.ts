@@ -94,3 +94,8 @@ export function meantSelector(text: string): string | undefined {
 
 /** `in` or `notin` with its values, in any brackets or none. The key of the next requirement is no value. */
 const SET = /\s+(in|notin)\s*[[({]?((?:[\s,;]*[-\w.]+(?![-\w./]|[=!]|\s+(?:not)?in\b))+)\s*[\])}]?/gi;
+
+/** Selectors of which one has to match, for messages: `"rack=7" or "rack=8"`. */
+export function anyOfText(selectors: readonly string[]): string {
+  return selectors.map((text) => `"${text}"`).join(' or ');
+}

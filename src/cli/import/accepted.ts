@@ -1,4 +1,5 @@
 import { parseConfig } from '../../config/parse.ts';
+import type { ConfigProblem } from '../../config/types.ts';
 import { WITHHOLD_REST } from './bgp-rules.ts';
 import type { Leftovers } from './leftovers.ts';
 import { disabled } from './serving.ts';
@@ -16,7 +17,7 @@ const LONGEST_TITLE = 'kube-vip';
  */
 export function acceptedTables(tables: Tables, leftovers: Leftovers): Tables {
   for (const { origin } of tables.pool.slice(MAX_POOLS))
-    leftovers.add(origin, '', `left out, because lbd takes ${MAX_POOLS} pools`);
+    leftovers.add(origin, '', `left out, because lbd accepts at most ${MAX_POOLS} pools`);
   let current: Tables = { ...tables, pool: tables.pool.slice(0, MAX_POOLS) };
   // Each round removes a table. The parser reports a limited number of problems at a time.
   for (;;) {
@@ -28,9 +29,28 @@ export function acceptedTables(tables: Tables, leftovers: Leftovers): Tables {
     const parsed = parseConfig(text, 'import', { hostName: 'host' });
     const errors = parsed.ok ? [] : parsed.error.filter(({ severity }) => severity === 'error');
     const next = withoutRefused(current, errors, leftovers);
-    if (next === undefined) return current;
+    if (next === undefined) {
+      if (parsed.ok) noteWarnings(current, parsed.value.warnings, leftovers);
+      return current;
+    }
     current = next;
   }
+}
+
+/** The parser warns where lbd would do something else than the tables suggest, such as replace an aggregate with host routes. */
+function noteWarnings({ pool, bgp }: Tables, warnings: readonly ConfigProblem[], leftovers: Leftovers): void {
+  const lists = { pool, 'bgp.peer': bgp?.peer, 'bgp.advertise': bgp?.advertise };
+  for (const { key, message } of warnings) {
+    const [, list, index, rest] = /^(pool|bgp\.peer|bgp\.advertise)\[(\d+)\]\.?(.*)/.exec(key) ?? [];
+    const table = lists[list as keyof typeof lists]?.[Number(index)];
+    if (table !== undefined)
+      leftovers.add(table.origin, '', `lbd warns: ${rest || 'table'}: ${withoutLines(message)}`);
+  }
+}
+
+/** The lines are those of a text that is not printed. */
+function withoutLines(message: string): string {
+  return message.replaceAll(/ on line \d+/g, '');
 }
 
 /** Without the rules, or else without the later half of the pools, or else without the peers. */
@@ -57,8 +77,7 @@ function withoutRefused(
   const isAccepted = (path: string, origin: string, consequence: string): boolean => {
     const error = errors.find(({ key }) => key === path || key.startsWith(`${path}.`));
     if (error === undefined) return true;
-    // The lines are those of a text that is not printed.
-    const message = error.message.replaceAll(/ on line \d+/g, '');
+    const message = withoutLines(error.message);
     leftovers.add(
       origin,
       '',

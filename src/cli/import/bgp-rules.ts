@@ -173,7 +173,7 @@ function enclosing(rules: readonly Rule[], all: Rule, leftovers: Leftovers): Rul
     (key) => new Set(rules.flatMap((rule) => [...rule[key]])),
   );
   const origins = [...new Set(rules.flatMap((rule) => rule.origins))];
-  const text = `lbd takes ${MAX_RULES} rules, too few to withhold only its routes: whole pools are withheld`;
+  const text = `lbd accepts at most ${MAX_RULES} rules, too few to withhold only its routes: whole pools are withheld`;
   for (const origin of origins) leftovers.add(origin, '', text);
   return { ...all, pools: pools.size > MAX_NAMES ? all.pools : pools, peers, origins, isWithheld: true };
 }

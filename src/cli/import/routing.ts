@@ -1,6 +1,6 @@
 import { MAX_PEERS } from '../../config/schema/bgp-schema.ts';
 import { DNS_SUBDOMAIN } from '../../config/schema/schema-text.ts';
-import type { Family } from '../../lib/ip.ts';
+import { FAMILY_NAMES, type Family } from '../../lib/ip.ts';
 import { AGGREGATES, aggregateOf, familiesOf } from './addresses.ts';
 import { advertiseTables, consequenceFor, type Rule, withholding } from './bgp-rules.ts';
 import { type Fields, type Leftovers, NOT_UNDERSTOOD } from './leftovers.ts';
@@ -95,7 +95,7 @@ function usable(neighbours: readonly Neighbour[], leftovers: Leftovers): readonl
     const { origin, ownAsn } = neighbour;
     if (ownAsn === undefined) leftovers.add(origin, '', 'left out, because it has no local ASN');
     else if (kept.length === MAX_PEERS)
-      leftovers.add(origin, '', `left out, because lbd takes ${MAX_PEERS} peers`);
+      leftovers.add(origin, '', `left out, because lbd accepts at most ${MAX_PEERS} peers`);
     else kept.push(neighbour);
   }
   return kept;
@@ -197,6 +197,14 @@ function rulesFor(
   const granted = reached.filter((name) => !refused.includes(name));
   const reason = `lbd cannot advertise only one address family of pool "${pool.name}" to ${refused.join(', ')}`;
   const unsent = families.filter((family) => granted.some((name) => lacks(name, family)));
+  for (const family of unsent) {
+    const names = granted.filter((name) => lacks(name, family)).join(', ');
+    leftovers.add(
+      origin,
+      '',
+      `${FAMILY_NAMES[family]} routes are withheld from ${names}, which had only the other address family`,
+    );
+  }
   const everywhere = { nodes: EVERYTHING, services: EVERYTHING, communities: [], localPref: undefined };
   return [
     ...unsent.map((family) => ({

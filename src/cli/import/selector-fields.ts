@@ -51,6 +51,8 @@ function selectorOf(fields: Fields, unreadable: Selection): Selection {
 function expressionOf(fields: Fields): Selector {
   const [key = '', operator = ''] = [fields.text('key'), fields.text('operator')];
   const values = fields.texts('values');
+  // Cilium's manual selects all Services this way. As a selector, it would replace aggregates with host routes.
+  if (operator === 'NotIn' && values.join() === 'never-used-value') return [];
   if (operator === 'In' || operator === 'NotIn') {
     if (values.length > 0) return checked(fields, 'key', { key, operator, values });
     fields.doubt('values', `expected at least one value for ${operator}`);

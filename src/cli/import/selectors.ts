@@ -31,10 +31,19 @@ export function matches(selection: Selection, labels: Labels): boolean {
 
 /** `value` is undefined for a label that is not set. */
 function allows({ operator, values }: Requirement, value: string | undefined): boolean {
-  const isListed = value !== undefined && values.includes(value);
+  const isListed = value !== undefined && setOf(values).has(value);
   if (operator === 'In') return isListed;
   if (operator === 'NotIn') return !isListed;
   return (value !== undefined) === (operator === 'Exists');
+}
+
+const sets = new WeakMap<readonly string[], ReadonlySet<string>>();
+
+/** Two requirements are compared value by value, and a list may have thousands. */
+function setOf(values: readonly string[]): ReadonlySet<string> {
+  const set = sets.get(values) ?? new Set(values);
+  sets.set(values, set);
+  return set;
 }
 
 /** No label has this value, so it stands for all values that no requirement lists. */

@@ -125,7 +125,7 @@ export type ReconcilerOptions = {
   readonly nodeWatch: Pick<NodeWatch, 'update'>;
   readonly health: Pick<HealthCheckService, 'checked'> | undefined;
   readonly podMoves?: Pick<PodMoves, 'usable'>;
-  readonly outages?: Pick<OutageWatch, 'outage' | 'isFaulty'>;
+  readonly outages?: Pick<OutageWatch, 'outage' | 'fault'>;
   readonly departures?: Pick<Departures, 'keeps'>;
   readonly checks?: Pick<CheckService, 'advertised' | 'untaken'>;
   /** Its owner makes it call `plan()`. */
@@ -600,7 +600,7 @@ export class Reconciler {
       wanted: untaken ? { ...checked, unready: new Map([...(checked.unready ?? []), ...untaken]) } : checked,
       states: checks?.advertised(),
       outage: this.#options.outages?.outage,
-      isFaulty: this.#options.outages?.isFaulty,
+      fault: this.#options.outages?.fault,
       isHeld,
       ...(departures && { keeps: (ip, departure) => departures.keeps(ip, departure, now()) }),
       host: host.name,

@@ -1,8 +1,8 @@
 import type { Config } from '../../config/types.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
+import type { ServiceKey } from '../../kube/types.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import type { AddressPlan } from '../decide/address-plan.ts';
-import { oldestFirst } from '../decide/wanted.ts';
 import { Departures } from '../facts/departures.ts';
 import { overruledServices, unmatchedSelectors } from '../tell/selector-problems.ts';
 import type { Problem } from '../types.ts';
@@ -37,7 +37,10 @@ export class SelectorService implements Part {
     const { config, cluster } = this.#options;
     const shared = this.#plan?.addresses.filter(({ services }) => services.length > 1) ?? [];
     const overruled = shared.flatMap(({ ip, services }) =>
-      overruledServices(ip, oldestFirst(services, cluster.services())),
+      overruledServices(
+        ip,
+        services.flatMap((key) => cluster.services().get(key as ServiceKey) ?? []),
+      ),
     );
     return [unmatchedSelectors(config(), cluster.nodeLabels()), overruled].flatMap((texts) =>
       problemList(texts, (text) => problem('node-selector', text)),

@@ -3,7 +3,7 @@ import { excludingSelector, preferenceRank } from '../../election/ownership/node
 import type { HostFacts } from '../../election/ownership/obstacle.ts';
 import type { AddressState, NodeChoice, Outage, Wanted, WantedAddress } from '../../election/types.ts';
 import { hashText } from '../../election/wire/rank.ts';
-import { advertisedServing, servingTag } from '../../election/wire/serving-tags.ts';
+import { advertisedServing } from '../../election/wire/serving-tags.ts';
 import { advertisedOutage, advertisedStates } from '../../election/wire/unready.ts';
 import type { AddressStatus, Candidate, DesiredAddress } from '../../iface/types.ts';
 import type { DesiredVirtual } from '../../iface/virtual/virtual-types.ts';
@@ -13,6 +13,7 @@ import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import type { VirtualPlace } from '../facts/address-classifier.ts';
 import { EligibleHosts } from '../facts/eligible-hosts.ts';
+import type { RoutingFault } from '../facts/hosts/outage-watch.ts';
 import { splitLone } from './lone-host.ts';
 import { limitShared } from './shared-limit.ts';
 import { decideVirtual, type VirtualFacts } from './virtual.ts';
@@ -40,6 +41,7 @@ const PLANNED: Comparison<PlannedAddress> = {
   standing: isSame,
   reason: isSame,
   isDrained: isSame,
+  isLeaving: isSame,
   others: isSame,
   outage: isSame,
   route: isSamePrefix,
@@ -116,8 +118,7 @@ export type AddressPlanInput = Pick<
     readonly states?: ReadonlyMap<string, AddressState> | undefined;
     /** Why no traffic to virtual addresses reaches this host. */
     readonly outage?: Outage | undefined;
-    /** The same, also when it has just begun. */
-    readonly isFaulty?: boolean | undefined;
+    readonly fault?: RoutingFault | undefined;
     /** Undefined while lbd cannot know them. */
     readonly others: readonly HostFacts[] | undefined;
     /** Undefined for a local address. */
@@ -166,20 +167,22 @@ export function* planAddresses(input: AddressPlanInput): Steps<AddressPlan> {
 function* servingOf(
   virtual: readonly PlannedAddress[],
   { facts: { self, rules } }: EligibleHosts,
-  { wanted, isFaulty }: AddressPlanInput,
+  { wanted, fault }: AddressPlanInput,
 ): Steps<Pick<AddressPlan, 'serving'>> {
-  const served = new Map<NodeChoice, boolean>();
+  const standings = new Map<NodeChoice, Set<PlannedAddress['standing']>>();
   yield* eachInSteps(virtual, ({ ip, standing }) => {
     const choice = wanted.addresses.get(ip)?.choice;
-    if (choice !== undefined && served.get(choice) !== true)
-      served.set(choice, standing === 'here' && !isFaulty);
+    if (choice !== undefined) standings.set(choice, (standings.get(choice) ?? new Set()).add(standing));
   });
-  if (served.size === 0) return {};
+  if (standings.size === 0) return {};
   const labels = rules.labels?.get(self.node);
-  const tags = [...served]
-    .filter(([choice, isServed]) => isServed && excludingSelector(choice, labels) === undefined)
-    .map(([choice]) => servingTag(choice, preferenceRank(choice, labels)));
-  return { serving: advertisedServing(new Set(tags)) };
+  // One tag stands for all VIPs of a choice, and other hosts cannot know why this one hesitates to add some.
+  const served = [...standings].flatMap(([choice, all]) => {
+    const isServed = all.has('here') && !all.has('kept') && !all.has('unknown') && fault !== 'down';
+    const rank = fault === 'no-peer' ? 'unranked' : preferenceRank(choice, labels);
+    return isServed && excludingSelector(choice, labels) === undefined ? [[choice, rank] as const] : [];
+  });
+  return { serving: advertisedServing(served) };
 }
 
 /** `now`, with the addresses of `before` that are equal; all of `before` if nothing changed. */

@@ -24,7 +24,7 @@ export function splitLone(
       obstacle: obstacle === 'not-selected' ? obstacle : undefined,
       isHeld: facts.isHeld?.(target.ip) === true && facts.hosts.isAbleHere(target),
       isAwaited: rules.labels === undefined,
-      isFirstChoice: true,
+      hasPreferredHost: false,
     }) === true;
   const local: DesiredAddress[] = [];
   const unserved: AddressStatus[] = [];

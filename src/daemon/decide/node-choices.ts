@@ -1,8 +1,9 @@
 import type { PoolRules } from '../../config/types.ts';
 import type { NodeChoice, NodeSelector } from '../../election/types.ts';
+import { decidingServices } from '../../ipam/deciding-services.ts';
 import { type NodeAnnotation, requestedNodes } from '../../ipam/node-requests.ts';
 import { ANNOTATIONS, type Service } from '../../kube/types.ts';
-import { checkedSelector } from '../../lib/label-selector.ts';
+import { anyOfText, checkedSelector } from '../../lib/label-selector.ts';
 import { remembered } from '../../lib/remembered.ts';
 
 /** Combines the label selectors of a pool and of the Services that use a VIP. Pure. */
@@ -14,16 +15,13 @@ type Written = readonly [source: string, anyOf: readonly string[]];
 
 const CHOICES_REMEMBERED = 4_096;
 
-/**
- * Undefined when there are no selectors. `services` begins with the oldest. Only Services in its namespace count, so that a tenant
- * cannot move or withdraw the VIP of another (safety rule 14). An invalid annotation is ignored; the allocation warns of it.
- */
+/** Undefined when there are no selectors. An invalid annotation is ignored; the allocation warns of it. */
 export function nodeChoice(
   pool: ChoosingPool | undefined,
   services: readonly Service[] = [],
 ): NodeChoice | undefined {
   if (!services.some(choosesNodes)) return pool && poolChoice(pool);
-  const counted = services.filter(({ namespace }) => namespace === services[0]?.namespace);
+  const counted = decidingServices(services);
   const annotated = (name: NodeAnnotation): readonly (readonly string[])[] =>
     counted.flatMap((service) => {
       const texts = requestedNodes(service, name);
@@ -80,5 +78,5 @@ const compile = remembered(CHOICES_REMEMBERED, (key): NodeChoice => {
 });
 
 export function nodeSelector(source: string, anyOf: readonly string[]): NodeSelector {
-  return { name: `"${anyOf.join('" or "')}" (${source})`, anyOf: anyOf.map(checkedSelector) };
+  return { name: `${anyOfText(anyOf)} (${source})`, anyOf: anyOf.map(checkedSelector) };
 }

@@ -1,6 +1,7 @@
 import type { Aggregate, RoutedAddress } from '../../bgp/routes.ts';
 import { matches, poolsUnder, splitsAggregate } from '../../bgp/selectors.ts';
 import type { BgpRuleConfig, PoolConfig } from '../../config/types.ts';
+import { decidingServices } from '../../ipam/deciding-services.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
 import { namespaceOf } from '../../lib/fair-share.ts';
@@ -9,6 +10,7 @@ import type { Labels } from '../../lib/label-selector.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import { type EndpointsOf, hasEndpoints } from '../facts/endpoint-counts.ts';
 import type { PlannedAddress } from './address-plan.ts';
+import { choosesNodes } from './node-choices.ts';
 
 /** What BGP may tell routers about the addresses of a plan. Pure. */
 
@@ -175,21 +177,18 @@ function isAdvertised({ kind }: PlannedAddress, { advertisesLocal }: RoutingFact
 
 /** By a change of its own Services, not of the configuration. */
 function hasLeftAggregate(before: PlannedAddress, now: PlannedAddress, { services }: RoutingFacts): boolean {
-  const isLocal = (key: string) => services.get(key as ServiceKey)?.externalTrafficPolicy === 'Local';
-  return now.route.length > before.route.length && now.services.some(isLocal);
+  const needsOwnRoute = (key: string) => {
+    const service = services.get(key as ServiceKey);
+    return service !== undefined && (service.externalTrafficPolicy === 'Local' || choosesNodes(service));
+  };
+  return now.route.length > before.route.length && now.services.some(needsOwnRoute);
 }
 
-/** Only the Services in the namespace of the oldest one count, so that no other tenant can expose or hide its VIP (safety rule 14). */
 function labelsOf({ services: keys }: PlannedAddress, facts: RoutingFacts): RoutedAddress['labels'] {
   if (keys.some((key) => namespaceOf(key) === '')) return [];
   const services = keys.flatMap((key) => facts.services.get(key as ServiceKey) ?? []);
-  const [oldest] = services.sort(
-    (left, right) => left.createdAt - right.createdAt || (left.key < right.key ? -1 : 1),
-  );
-  if (oldest === undefined || services.length < keys.length) return undefined;
-  return services.flatMap(({ namespace, labels = NO_LABELS }) =>
-    namespace === oldest.namespace ? [labels] : [],
-  );
+  if (services.length === 0 || services.length < keys.length) return undefined;
+  return decidingServices(services).map(({ labels = NO_LABELS }) => labels);
 }
 
 /** By a change of labels, not of the configuration. A peer may get the route only now. */

@@ -155,14 +155,6 @@ function wantedAddress(
   };
 }
 
-/** The known Services among `keys`, oldest first. */
-export function oldestFirst(
-  keys: readonly string[],
-  services: ReadonlyMap<ServiceKey, Service>,
-): readonly Service[] {
-  return byAge(keys as readonly ServiceKey[], services).flatMap((key) => services.get(key) ?? []);
-}
-
 /** Oldest first, in the same order on every host. */
 function byAge(
   keys: readonly ServiceKey[],

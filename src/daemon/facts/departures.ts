@@ -8,13 +8,13 @@ import { earliest, type Instant, NEVER } from '../../lib/time.ts';
  */
 
 export type Departure = {
-  /** Undefined: labels do not keep the VIP off this host. */
-  readonly obstacle: 'not-selected' | 'not-preferred' | undefined;
+  /** Why this host should give the VIP up; undefined when it should not. `reluctant`, as in a drain: it waits for no timer. */
+  readonly obstacle: 'not-selected' | 'not-preferred' | 'reluctant' | undefined;
   readonly isHeld: boolean;
   /** Another host should serve the VIP and has not confirmed that it does, or the labels are not known yet. */
   readonly isAwaited: boolean;
-  /** This host has the best possible preference rank. */
-  readonly isFirstChoice: boolean;
+  /** See `EligibleHosts.hasPreferredHost()`. */
+  readonly hasPreferredHost: boolean;
 };
 
 export class Departures {
@@ -25,13 +25,13 @@ export class Departures {
   #deadline: Instant = NEVER;
 
   /** Whether this host still serves the VIP in spite of the obstacle. Call it for each VIP with selectors in a plan, then `finish()`. */
-  keeps(ip: Ip, { obstacle, isHeld, isAwaited, isFirstChoice }: Departure, now: Instant): boolean {
+  keeps(ip: Ip, { obstacle, isHeld, isAwaited, hasPreferredHost }: Departure, now: Instant): boolean {
     const hadLeft = this.#hasLeft.get(ip) ?? this.#hadLeft.get(ip) ?? false;
     this.#hasLeft.set(ip, obstacle === 'not-preferred' && !isHeld);
-    if (hadLeft && obstacle === undefined && !isFirstChoice) this.#failback.failed(ip, now);
-    if (obstacle === undefined || !isHeld || isAwaited) {
+    if (hadLeft && obstacle === undefined && hasPreferredHost) this.#failback.failed(ip, now);
+    if (obstacle === undefined || obstacle === 'reluctant' || !isHeld || isAwaited) {
       this.#failback.reset(ip);
-      return obstacle !== undefined && isHeld;
+      return obstacle !== undefined && isHeld && isAwaited;
     }
     const at =
       obstacle === 'not-selected'

@@ -1,4 +1,4 @@
-import { preferenceRank } from '../../election/ownership/node-choice.ts';
+import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
 import {
   type AddressFacts,
   type Contender,
@@ -73,8 +73,21 @@ export class EligibleHosts {
   awaitsOthers(address: AddressFacts): boolean {
     return this.#shared(address, 'awaited', () => {
       const others = this.#eligible(address).filter((host) => host !== this.facts.self);
-      return others.length > 0 && !others.some((host) => this.#confirms(host, address));
+      const hasIt = (host: HostFacts) =>
+        this.#confirms(host, address) ||
+        (address.choice && saysItServes(host.unready, address.choice, 'unranked'));
+      return others.length > 0 && !others.some(hasIt);
     });
+  }
+
+  /** Whether a host with better labels exists and is not drained. If this host serves the address, that one has failed. */
+  hasPreferredHost(address: AddressFacts): boolean {
+    const { self, rules } = this.facts;
+    const isPreferred = (host: HostFacts) =>
+      !host.isDrained &&
+      this.#rankOf(host, address) < this.#rankOf(self, address) &&
+      excludingSelector(address.choice, rules.labels?.get(host.node)) === undefined;
+    return this.#shared({ ...address, nodes: undefined }, 'has preferred', () => this.#all.some(isPreferred));
   }
 
   /** Whether there are hosts that serve the address, and each of them has an outage. */

@@ -255,8 +255,8 @@ export class HostDocuments {
     const isSettled = addressPlan?.isDrained === true && !addressPlan.hosts.isAnotherBooting;
     const planned = isSettled ? addressPlan.addresses : [];
     const staying = new Set(
-      planned.flatMap(({ ip, kind, standing }) =>
-        kind === 'virtual' && standing !== 'elsewhere' && present.has(ip) ? [ip] : [],
+      planned.flatMap(({ ip, kind, standing, isLeaving }) =>
+        kind === 'virtual' && standing !== 'elsewhere' && !isLeaving && present.has(ip) ? [ip] : [],
       ),
     );
     const virtualLeft = virtual.addresses().filter(({ ip }) => present.has(ip) && !staying.has(ip)).length;

@@ -1,6 +1,7 @@
 import type { Config } from '../../config/types.ts';
 import { matches } from '../../election/ownership/node-choice.ts';
 import type { NodeSelector } from '../../election/types.ts';
+import { decidingServices } from '../../ipam/deciding-services.ts';
 import type { Service } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
@@ -54,12 +55,10 @@ function usesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly Use[] {
   ];
 }
 
-/** One text for each Service whose choice of nodes does not count. `services` share the VIP and begin with the oldest. */
+/** One text for each Service whose choice of nodes does not count. `services` share the VIP. */
 export function overruledServices(ip: Ip, services: readonly Service[]): readonly string[] {
-  const [oldest] = services;
+  const [first] = decidingServices(services);
   return services
-    .filter((service) => service.namespace !== oldest?.namespace && choosesNodes(service))
-    .map(
-      ({ key }) => `${key} cannot choose nodes for ${ip}: it shares the VIP with the older ${oldest?.key}`,
-    );
+    .filter((service) => service.namespace !== first?.namespace && choosesNodes(service))
+    .map(({ key }) => `${key} cannot choose nodes for ${ip}: ${first?.key} had the VIP first`);
 }

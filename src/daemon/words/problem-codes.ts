@@ -598,11 +598,11 @@ export const PROBLEM_KINDS = {
     lines: [
       'no node matches {selector}: {effect}',
       'the labels of Nodes are not known yet, so no node matches {selector}: {effect}',
-      '{service} cannot choose nodes for {address}: it shares the VIP with the older {other}',
+      '{service} cannot choose nodes for {address}: {other} had the VIP first',
     ],
     meaning: 'A label selector for nodes matches none, or an annotation that chooses nodes has no effect.',
     action:
-      'Label a node, or correct the selector. lbd needs the permission to list Nodes. Of Services that share a VIP, only those in the namespace of the oldest can choose nodes.',
+      'Label a node, or correct the selector. lbd needs the permission to list Nodes. Of Services that share a VIP, only those in the namespace that had it first can choose nodes.',
     remedy: 'kubectl get nodes --show-labels',
   },
 

@@ -33,6 +33,8 @@ export type DesiredVirtual = {
   readonly outage?: string | undefined;
   /** It is `elsewhere` only because this host is drained. */
   readonly isDrained?: true;
+  /** It is `here` only until other hosts have taken over. */
+  readonly isLeaving?: true;
 };
 
 /** What happened, for the log. */

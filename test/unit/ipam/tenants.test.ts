@@ -60,7 +60,10 @@ test('Services keep their VIP when they swap their ports or rename their key tog
   const cluster = sharing(false).apply('shop/web', { ports: tcp(8_000), ...keyed('l') });
   cluster.apply('tenant/old', { ports: tcp(443), ...keyed('l') }).settle();
   assert.deepEqual(both(cluster), [VIP, VIP]);
-  assert.equal(cluster.message('shop/web'), `The Service has ${VIP} [ports TCP/8000; sharing key l]`);
+  assert.equal(
+    cluster.message('shop/web'),
+    `The Service has ${VIP} [ports TCP/8000 (joined); sharing key l]`,
+  );
 });
 
 test('a finalizer does not let a Service keep a port that it took', () => {

@@ -6,6 +6,9 @@ import { pollEvery } from '../../../sys/poll-every.ts';
 export const OUTAGE_AFTER_MS = 10_000;
 const POLL_EVERY_S = 1;
 
+/** `down`: an outage has begun, however recently. `no-peer`: see `lacksPeer`. Other hosts then do not yield to this one by preference. */
+export type RoutingFault = 'down' | 'no-peer';
+
 export type OutageWatchOptions = {
   /** Whether lbd cannot make its link for virtual addresses. */
   readonly lacksLink: () => boolean;
@@ -17,7 +20,7 @@ export type OutageWatchOptions = {
   readonly lacksIpv6: () => boolean;
   readonly now: () => Instant;
   readonly onChange: () => void;
-  /** Only `isFaulty` changed. */
+  /** Only `fault` changed. */
   readonly onFault?: () => void;
 };
 
@@ -28,7 +31,7 @@ export class OutageWatch {
   #faultSince: Instant | undefined;
   #outage: Outage | undefined;
   #lacksIpv6 = false;
-  #isFaulty = false;
+  #fault: RoutingFault | undefined;
 
   constructor(options: OutageWatchOptions) {
     this.#options = options;
@@ -49,23 +52,22 @@ export class OutageWatch {
     return this.#outage ?? (this.#lacksIpv6 ? 'no-ipv6' : undefined);
   }
 
-  /** Whether there is a fault now, however short, or no peer. Then other hosts do not leave VIPs to this one because of labels. */
-  get isFaulty(): boolean {
-    return this.#isFaulty;
+  get fault(): RoutingFault | undefined {
+    return this.#fault;
   }
 
   poll(): void {
     const { lacksLink, lacksRouter, lacksIpv6, onChange } = this.#options;
-    const [before, wasFaulty] = [this.outage, this.isFaulty];
+    const [before, faultBefore] = [this.outage, this.fault];
     const now = this.#options.now();
     const fault = lacksLink() ? 'no-link' : lacksRouter() ? 'no-router' : undefined;
     this.#faultSince = fault && (this.#faultSince ?? now);
-    this.#isFaulty = fault !== undefined || this.#options.lacksPeer?.() === true;
+    this.#fault = fault ? 'down' : this.#options.lacksPeer?.() ? 'no-peer' : undefined;
     const hasLasted = this.#faultSince !== undefined && now >= after(this.#faultSince, OUTAGE_AFTER_MS);
     this.#outage = hasLasted || this.#outage !== undefined ? fault : undefined;
     this.#lacksIpv6 = lacksIpv6();
     if (this.outage !== before) onChange();
-    else if (this.isFaulty !== wasFaulty) this.#options.onFault?.();
+    else if (this.fault !== faultBefore) this.#options.onFault?.();
   }
 
   close(): void {

@@ -92,7 +92,7 @@ function measuredStatus({ byHost, forMs }: Measured, planned: ReadonlyMap<string
 
 /** `limitSets()`. */
 const MANY_SETS =
-  'the addresses with externalTrafficPolicy Local or node selectors have too many different sets of hosts';
+  'the VIPs with externalTrafficPolicy Local or node selectors have too many different sets of hosts';
 const UNCLEAR =
   'lbd here has started while the API server is away, and never knew which hosts have endpoints; an owner in this state serves all connections';
 const EXCLUDED = 'it is excluded from load balancing';

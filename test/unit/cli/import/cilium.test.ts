@@ -196,6 +196,7 @@ CiliumBGPAdvertisement advertisements: spec.advertisements[0].advertisementType:
 CiliumBGPAdvertisement advertisements: spec.advertisements[1].service.addresses: lbd announces only addresses of LoadBalancer Services; Cilium can go on with the rest
 CiliumBGPAdvertisement advertisements: its aggregate is larger than pool "one-service", so lbd advertises each VIP instead
 CiliumBGPAdvertisement advertisements: its aggregate is larger than pool "by-name", so lbd advertises each VIP instead
+CiliumBGPAdvertisement advertisements: lbd warns: service_selector: expected pools without an aggregate, got "tenant": the peers of this rule get a host route for each VIP in place of its aggregate. To keep it, limit the rule with pools or peers
 CiliumBGPPeerConfig cilium-peer: spec.authSecretRef: write the password to /etc/lbd/tor.password, for root and the group lbd (mode 0640)
 CiliumBGPPeerConfig cilium-peer: spec.timers.connectRetryTimeSeconds: lbd has no counterpart
 CiliumBGPClusterConfig rack0: spec.bgpInstances[0].localPort: lbd connects and never listens: the router has to take the connection
@@ -265,16 +266,7 @@ hosts = ["worker-1"]
 # CiliumBGPPeeringPolicy rack0
 [[bgp.advertise]]
 pools = ["blue"]
-service_selector = "somekey notin (never-used-value)"
 communities = ["64512:100"]
-
-# CiliumBGPPeeringPolicy rack0
-[[bgp.advertise]]
-service_selector = "somekey notin (never-used-value)"
-
-# Nothing else was advertised.
-[[bgp.advertise]]
-withhold = true
 `,
     leftovers: `
 CiliumBGPPeeringPolicy rack0: spec.virtualRouters[0].exportPodCIDR: lbd announces only addresses of LoadBalancer Services; Cilium can go on with the rest

@@ -355,7 +355,7 @@ test('more pools or peers than one rule or lbd takes are split or left out', () 
     config.bgp?.advertise?.map(({ pools }) => pools?.length),
     [100, 49, undefined],
   );
-  assert.match(notes, /BGPPeer r100: left out, because lbd takes 100 peers/);
+  assert.match(notes, /BGPPeer r100: left out, because lbd accepts at most 100 peers/);
 });
 
 test('rules that make the configuration larger than lbd reads are replaced by one that withholds all', () => {

@@ -206,6 +206,7 @@ BGPConfiguration default: spec.global.listenPort: lbd connects and never listens
 BGPConfiguration default: spec.neighbors[0].timers.config.connectRetry: lbd has no counterpart
 BGPConfiguration default: spec.neighbors[0].config.authPasswordSecretRef: write the password to /etc/lbd/10.0.0.1.password, for root and the group lbd (mode 0640)
 BGPConfiguration default: spec.neighbors[1].transport.passiveMode: lbd connects and never listens: the router has to take the connection
+Each remote ServiceGroup: IPv4 routes are withheld from 2001:db8:1::1, which had only the other address family
 `,
   },
   {

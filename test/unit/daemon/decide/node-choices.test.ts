@@ -59,12 +59,15 @@ test("a Service's preferences come before those of its pool", () => {
   assert.deepEqual(ranks(nodeChoice(DMZ, [preferring('!nic ; nic=slow;')])), { plain: 0, slow: 1, fast: 2 });
 });
 
-test('of Services that share a VIP, only those in the namespace of the oldest choose nodes', () => {
-  const oldest = service('oldest');
+test('of Services that share a VIP, only those in the namespace that had it first choose nodes', () => {
+  const oldest = service('oldest', { createdAt: -1 });
   assert.deepEqual(ranks(nodeChoice(DMZ, [oldest, selecting('rack=2'), selecting('nic')])), { slow: 1 });
   const foreign = [selecting('rack=9', 'other'), preferring('!nic', 'other')];
   assert.equal(nodeChoice(DMZ, [oldest, ...foreign])?.key, nodeChoice(DMZ)?.key);
-  assert.equal(ranks(nodeChoice(DMZ, [preferring('!nic'), preferring('nic=slow')]))['plain'], 0);
+  assert.equal(
+    ranks(nodeChoice(DMZ, [{ ...preferring('!nic'), createdAt: -1 }, preferring('nic=slow')]))['plain'],
+    0,
+  );
 });
 
 test('an invalid annotation is ignored with a warning, and the selectors of the pool stay', () => {

@@ -141,13 +141,10 @@ test('RoutedAddresses keeps the objects of what has not changed, and finds every
 test('for max_prefixes, an [[address]] ranks first, and a route that an old Service adds ranks last', () => {
   const routed = new RoutedAddresses();
   const ranked = (
-    policy: Service['externalTrafficPolicy'],
+    change: Partial<Service>,
     ...vips: readonly (readonly [last: number, user: string, length?: number])[]
   ) => {
-    const services = [
-      service('old', { createdAt: 10, externalTrafficPolicy: policy }),
-      service('new', { createdAt: 20 }),
-    ];
+    const services = [service('old', { createdAt: 10, ...change }), service('new', { createdAt: 20 })];
     const addresses = readAll(routed, {
       addresses: vips.map(([last, user, length = 32]) => {
         const ip = `203.0.113.${last}` as Ip;
@@ -175,10 +172,13 @@ test('for max_prefixes, an [[address]] ranks first, and a route that an old Serv
     [101, 'default/new'],
     [102, 'api'],
   ] as const;
-  assert.deepEqual(ranked('Cluster', ...others, [1, 'default/old', 26]), [102, 1, 101]);
-  assert.deepEqual(
-    ranked('Cluster', [2, 'default/old'], [1, 'default/old', 26], ...others),
-    [102, 1, 101, 2],
-  );
-  assert.deepEqual(ranked('Local', [2, 'default/old'], [1, 'default/old'], ...others), [102, 101, 2, 1]);
+  assert.deepEqual(ranked({}, ...others, [1, 'default/old', 26]), [102, 1, 101]);
+  assert.deepEqual(ranked({}, [2, 'default/old'], [1, 'default/old', 26], ...others), [102, 1, 101, 2]);
+  const local = { externalTrafficPolicy: 'Local' } as const;
+  assert.deepEqual(ranked(local, [2, 'default/old'], [1, 'default/old'], ...others), [102, 101, 2, 1]);
+  // Back under the aggregate, and then out of it by an annotation, after another route has appeared.
+  ranked({}, [1, 'default/old', 26], ...others);
+  assert.equal(ranked({}, [1, 'default/old', 26], [103, 'default/new'], ...others).at(-1), 103);
+  const choosing = { annotations: { 'lbd.io/prefer-nodes': 'fast' } };
+  assert.equal(ranked(choosing, [1, 'default/old'], [103, 'default/new'], ...others).at(-1), 1);
 });

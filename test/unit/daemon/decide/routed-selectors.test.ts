@@ -4,10 +4,12 @@ import { type AddressPlan, planAddresses } from '../../../../src/daemon/decide/a
 import type { ChoosingPool } from '../../../../src/daemon/decide/node-choices.ts';
 import { wantedAddresses } from '../../../../src/daemon/decide/wanted.ts';
 import { Departures } from '../../../../src/daemon/facts/departures.ts';
+import type { RoutingFault } from '../../../../src/daemon/facts/hosts/outage-watch.ts';
 import { FAILBACK_WAIT_MS, LABEL_WAIT_MS } from '../../../../src/election/ownership/failback.ts';
 import type { HostFacts } from '../../../../src/election/ownership/obstacle.ts';
-import { advertisedServing, MOST_SERVING_TAGS } from '../../../../src/election/wire/serving-tags.ts';
+import { MOST_SERVING_TAGS } from '../../../../src/election/wire/serving-tags.ts';
 import { UNHEARD } from '../../../../src/election/wire/unready.ts';
+import type { Service } from '../../../../src/kube/types.ts';
 import { formatPrefix, type Ip } from '../../../../src/lib/ip.ts';
 import type { Labels, LabelsByName } from '../../../../src/lib/label-selector.ts';
 import { resultOf } from '../../../../src/lib/steps.ts';
@@ -30,7 +32,9 @@ type Host = {
   isUp: boolean;
   isDrained: boolean;
   isBooting: boolean;
-  isFaulty: boolean;
+  fault: RoutingFault | undefined;
+  /** It needs the address of the VIP for something else. */
+  isNeeded: boolean;
   isHeld: boolean;
   plan: AddressPlan | undefined;
   deadline: number;
@@ -50,10 +54,19 @@ class Cluster {
   gossips = true;
   isRouted = true;
   service = service('web');
+  /** Further Services, each with a routed VIP of the same pool. */
+  others: readonly Service[] = [];
   now = 0;
 
   constructor(pool: ChoosingPool, labels: LabelsByName | undefined) {
-    const flags = { isUp: true, isDrained: false, isBooting: false, isFaulty: false, isHeld: false };
+    const flags = {
+      isUp: true,
+      isDrained: false,
+      isBooting: false,
+      fault: undefined,
+      isNeeded: false,
+      isHeld: false,
+    };
     const host = (name: string): Host => {
       return { name, pool, labels, ...flags, departures: new Departures(), plan: undefined, deadline: NEVER };
     };
@@ -88,8 +101,12 @@ class Cluster {
       host.isHeld = false;
       return;
     }
-    const services = new Map([[this.service.key, this.service]]);
-    const common = { desired: [{ ip: VIP, services: [this.service.key] }], services, endpointsSynced: true };
+    const all = [this.service, ...this.others];
+    const desired = all.map(({ key }, index) => ({
+      ip: index === 0 ? VIP : (`203.0.113.${100 + index}` as Ip),
+      services: [key],
+    }));
+    const common = { desired, services: new Map(all.map((each) => [each.key, each])), endpointsSynced: true };
     const wanted = wantedAddresses({
       ...common,
       endpointSlices: new Map(),
@@ -116,7 +133,8 @@ class Cluster {
       others: this.hosts.filter((other) => other !== host).map((other) => this.#heard(other)),
       isBooting: host.isBooting,
       isDrained: host.isDrained,
-      isFaulty: host.isFaulty,
+      fault: host.fault,
+      needHere: (ip) => (host.isNeeded && ip === VIP ? 'a router' : undefined),
       unsure: { v4: undefined, v6: undefined },
       placeOf: () => (this.isRouted ? place : undefined),
       isHeld: () => host.isHeld,
@@ -171,7 +189,7 @@ test('the old node serves for as long as the new one lacks its label, its config
   assert.deepEqual(reloading.run(20_000), ['ab', 'b']);
 
   const faulty = settled(DMZ, labelled('dmz', 'a'), 'a');
-  faulty.b.isFaulty = true;
+  faulty.b.fault = 'down';
   faulty.relabel(labelled('dmz', 'b'));
   assert.deepEqual(faulty.run(60_000), ['ab']);
 });
@@ -189,11 +207,43 @@ test('a VIP is withdrawn when no node matches, but not between two label command
   assert.match(reason, /b: its node b does not match "dmz" \(node_selector of pool dmz\)/);
 });
 
-test('a drain does not wait for labels', () => {
+test('a drained host leaves without a delay, but only when another host confirms that it serves the VIP', () => {
+  for (const labels of [labelled('dmz', 'b'), labelled('dmz', 'a', 'b')]) {
+    const cluster = settled(DMZ, labelled('dmz', 'a'), 'a');
+    cluster.relabel(labels, [cluster.a, cluster.c]);
+    cluster.a.isDrained = true;
+    assert.deepEqual(cluster.run(60_000), ['a']);
+    const { isLeaving, reason = '' } = cluster.a.plan?.addresses[0] ?? {};
+    assert.ok(isLeaving && reason.endsWith('it stays until an eligible host confirms that it serves it'));
+    cluster.relabel(labels);
+    assert.deepEqual(cluster.run(1_000), ['ab', 'b']);
+  }
+});
+
+test('a selected host without a BGP peer takes the VIP, as another program may advertise it there', () => {
   const cluster = settled(DMZ, labelled('dmz', 'a'), 'a');
+  cluster.b.fault = 'no-peer';
   cluster.relabel(labelled('dmz', 'b'));
-  cluster.a.isDrained = true;
-  assert.deepEqual(cluster.run(1_000), ['b']);
+  assert.deepEqual(cluster.run(20_000), ['ab', 'b']);
+});
+
+test('annotations of other Services do not displace the confirmation for a pool', () => {
+  const cluster = new Cluster(DMZ, labelled('dmz', 'a'));
+  cluster.others = Array.from({ length: MOST_SERVING_TAGS + 1 }, (_, index) =>
+    service(`s${index}`, { annotations: { 'lbd.io/prefer-nodes': `l${index}` } }),
+  );
+  cluster.settle();
+  assert.equal(cluster.a.plan?.serving?.length, 2);
+  cluster.b.pool = { name: 'dmz', rules: { nodeSelector: ['!other'] } };
+  cluster.relabel(labelled('dmz', 'b'));
+  assert.deepEqual(cluster.run(60_000), ['ab']);
+});
+
+test('other nodes serve a VIP that the preferred one will not add, although it serves others of the pool', () => {
+  const cluster = new Cluster(FAST, labelled('fast', 'a'));
+  cluster.others = [service('other')];
+  cluster.a.isNeeded = true;
+  assert.deepEqual(cluster.run(60_000), ['bc']);
 });
 
 test('a host that does not know the labels keeps what it has, and adds nothing', () => {
@@ -216,13 +266,14 @@ test('other nodes serve only while the preferred one is dead, drained, booting o
     [{ isUp: false }, 'bc'],
     [{ isDrained: true }, 'bc'],
     [{ isBooting: true }, 'bc'],
-    [{ isFaulty: true }, 'abc'],
+    [{ fault: 'down' }, 'abc'],
+    [{ fault: 'no-peer' }, 'abc'],
   ] as const) {
     const cluster = settled(FAST, labelled('fast', 'a'), 'a');
     Object.assign(cluster.a, fault);
-    assert.deepEqual(cluster.run(60_000), [during]);
-    Object.assign(cluster.a, { isUp: true, isDrained: false, isBooting: false, isFaulty: false });
-    assert.deepEqual(cluster.run(FAILBACK_WAIT_MS), ['abc']);
+    assert.equal(cluster.run(60_000).at(-1), during);
+    Object.assign(cluster.a, { isUp: true, isDrained: false, isBooting: false, fault: undefined });
+    assert.deepEqual(cluster.run('isDrained' in fault ? LABEL_WAIT_MS : FAILBACK_WAIT_MS), ['abc']);
     assert.deepEqual(cluster.run(2_000).at(-1), 'a');
   }
 });
@@ -259,11 +310,6 @@ test('a host that sends no tags, as an older lbd, is taken to serve', () => {
   cluster.relabel(labelled('dmz', 'b'));
   assert.deepEqual(cluster.run(20_000), ['ab', 'b']);
   assert.equal(cluster.b.plan?.serving, undefined);
-  const tags = (count: number) => advertisedServing(new Set(Array.from({ length: count }).keys()));
-  assert.deepEqual(
-    [tags(MOST_SERVING_TAGS).length, tags(MOST_SERVING_TAGS + 1)],
-    [MOST_SERVING_TAGS + 1, []],
-  );
 });
 
 test('a Service that chooses nodes gets a host route under the aggregate of its pool', () => {

@@ -21,7 +21,12 @@ import {
   homelessAddresses,
   ownerStatuses,
 } from '../../../../src/daemon/tell/election-status.ts';
-import type { BgpPeerStatus, Explanation, StatusDocument } from '../../../../src/daemon/types.ts';
+import type {
+  BgpPeerStatus,
+  DrainStatus,
+  Explanation,
+  StatusDocument,
+} from '../../../../src/daemon/types.ts';
 import { unservedStatus } from '../../../../src/daemon/words/unserved-status.ts';
 import type { Election } from '../../../../src/election/election.ts';
 import type {
@@ -109,6 +114,8 @@ export type Situation = {
   readonly router?: Ip;
   /** h1 has the virtual addresses from before, also those that it would not add now. */
   readonly hadVirtual?: true;
+  /** h1 still serves the routed VIPs with selectors that it should give up. */
+  readonly isDeparting?: true;
   /** h1 has a kube-lb0 that another program made. */
   readonly hasForeignLink?: true;
   /** What the allocator knows of free addresses. */
@@ -133,6 +140,7 @@ export type EndpointOn = string | { readonly node: string; readonly ready: false
 
 export type Told = {
   readonly status: StatusDocument;
+  readonly drain: DrainStatus;
   readonly explain: (subject: string) => Explanation;
   /** The conditions of each Service after that, by its name. */
   readonly conditions: Readonly<Record<string, ConditionChanges>>;
@@ -179,6 +187,7 @@ export async function tell(t: TestContext, situation: Situation, allocator = 'h1
   const figures = resultOf(documents.metricSources());
   return {
     status: await inTurns(documents.status()),
+    drain: documents.drainStatus(),
     explain: (subject) => documents.explain(subject),
     conditions,
     events,
@@ -293,7 +302,8 @@ class ToldHost {
         isTakenByOther: () => false,
         isStillServed: (ip) => situation.isStillServed === true && places.of(ip) === undefined,
       },
-      outages: { outage: situation.outages?.['h1'], isFaulty: false },
+      outages: { outage: situation.outages?.['h1'], fault: undefined },
+      departures: { keeps: () => situation.isDeparting === true },
       virtual,
       places: {
         isVirtual: (ip) => places.of(ip) !== undefined,

@@ -102,6 +102,15 @@ test('a shared VIP serves the Local Service that has an endpoint on an allowed n
   assert.equal(told.explain(LAYER2).addresses[0]?.owner?.owner, 'h1');
 });
 
+test('a drain counts a routed VIP as left until another host has taken over', async (t) => {
+  const { drain, explain } = await tell(t, { ...SITUATION, drained: ['h1'], isDeparting: true });
+  assert.deepEqual([drain.left, drain.homeless], [1, []]);
+  assert.match(
+    explain(ROUTED).addresses[0]?.members[0]?.reason ?? '',
+    /^serves it: .*it is drained; it stays until/,
+  );
+});
+
 function problems(toml: string, labels: LabelsByName | undefined, services: readonly Service[] = []) {
   const parsed = parseConfig(toml, 'f', { hostName: 'h1' });
   assert.ok(parsed.ok);
@@ -139,6 +148,6 @@ test('status names a Service whose annotation is ignored because it shares the V
     service('second', { createdAt: 3, annotations }),
   ];
   assert.deepEqual(problems('', new Map(), services), [
-    `warning node-selector: other/guest cannot choose nodes for ${LAYER2}: it shares the VIP with the older default/first`,
+    `warning node-selector: other/guest cannot choose nodes for ${LAYER2}: default/first had the VIP first`,
   ]);
 });

@@ -96,13 +96,13 @@ test('disabled IPv6 is an outage from the start, and one of all families goes be
 test('a fault is reported at once, before it counts as an outage', (t) => {
   const { host, watch, outageAfter } = setUp(t);
   host.lacksRouter = true;
-  assert.deepEqual([outageAfter(1), watch.isFaulty, host.faults], [undefined, true, 1]);
+  assert.deepEqual([outageAfter(1), watch.fault, host.faults], [undefined, 'down', 1]);
   host.lacksRouter = false;
-  assert.deepEqual([outageAfter(1), watch.isFaulty, host.faults, host.changes], [undefined, false, 2, 0]);
+  assert.deepEqual([outageAfter(1), watch.fault, host.faults, host.changes], [undefined, undefined, 2, 0]);
 });
 
-test('a host without a BGP peer is faulty, and has no outage', (t) => {
+test('a host without a BGP peer has a fault, and no outage', (t) => {
   const { host, watch, outageAfter } = setUp(t);
   host.lacksPeer = true;
-  assert.deepEqual([outageAfter(OUTAGE_AFTER_MS), watch.isFaulty], [undefined, true]);
+  assert.deepEqual([outageAfter(OUTAGE_AFTER_MS), watch.fault], [undefined, 'no-peer']);
 });
