@@ -32,12 +32,26 @@ const EXPECTED = 'expected labels as for "kubectl get -l", such as "app=web" or 
  */
 export function parseLabelSelector(text: string): Result<LabelSelector, string> {
   const requirements: Requirement[] = [];
-  for (const part of text.split(/,(?![^(]*\))/)) {
+  for (const part of requirementTexts(text)) {
     const requirement = parseRequirement(part.trim());
     if (requirement === undefined) return fail(EXPECTED);
     requirements.push(requirement);
   }
   return ok(requirements);
+}
+
+/** Splits at the commas outside parentheses, in linear time. */
+function requirementTexts(text: string): readonly string[] {
+  const parts: string[] = [];
+  let [from, isInSet] = [0, false];
+  for (const { 0: mark, index } of text.matchAll(/[(),]/g)) {
+    if (mark !== ',') isInSet = mark === '(';
+    else if (!isInSet) {
+      parts.push(text.slice(from, index));
+      from = index + 1;
+    }
+  }
+  return [...parts, text.slice(from)];
 }
 
 /** For a text of the configuration, which the schema has checked. */
