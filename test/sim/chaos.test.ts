@@ -11,6 +11,12 @@ test('random faults break no safety rule, and each address has one owner at the 
   });
 });
 
+test('the same holds with label selectors, labels that lag, and hosts without the API server', () => {
+  forSeeds(seeds(300, 7, 1), (seed) => {
+    chaos(seed, { hasSelectors: true });
+  });
+});
+
 test('the same seed gives the same trace of all events', () => {
   const [first, again, other] = [chaos(12), chaos(12), chaos(13)];
   assert.equal(again.trace, first.trace);

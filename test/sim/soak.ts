@@ -16,7 +16,7 @@ const POOL_RUNS = 200;
 function run(seed: number): boolean {
   const startedAt = performance.now();
   try {
-    const { hosts, simulatedMs, trace } = chaos(seed);
+    const { hosts, simulatedMs, trace } = chaos(seed, { hasSelectors: seed % 2 === 1 });
     const speed = (simulatedMs / (performance.now() - startedAt)).toFixed(0);
     fc.assert(fc.property(steps, checkSteps), { seed, numRuns: POOL_RUNS });
     console.log(`seed ${seed}: well, ${hosts} hosts, ${speed} times real time, trace ${trace}`);

@@ -16,22 +16,29 @@ const REMEMBERED_MS = 3_600_000;
 
 type Penalty = { readonly waitMs: number; readonly until: Instant };
 
-/** Both maps are bounded by the wanted VIPs, as the caller forgets the others. */
+/** Stands for all preferred hosts, where the caller does not tell them apart. */
+const ANY_HOST = 'any';
+
+/** Both maps are bounded by the wanted VIPs, as the caller forgets the others. A VIP has penalties for the hosts that lost it lately. */
 export class Failback {
-  readonly #penalties = new Map<Ip, Penalty>();
+  readonly #penalties = new Map<Ip, ReadonlyMap<string, Penalty>>();
   readonly #waits = new Map<Ip, { readonly reason: string; readonly since: Instant }>();
 
-  /** The VIP went from a preferred host to a less preferred one. `isSilent`: that host is alive and may lose it again at once. */
-  failed(ip: Ip, now: Instant, isSilent = false): void {
-    const before = this.#penalty(ip, now);
+  /** The host lost the VIP by a failure. `isSilent`: it is alive and may lose it again at once. */
+  failed(ip: Ip, now: Instant, isSilent = false, host = ANY_HOST): void {
+    const before = this.#penalty(ip, host, now);
     const next = before === undefined ? FAILBACK_WAIT_MS : 3 * before;
     const waitMs = isSilent ? LONGEST_FAILBACK_WAIT_MS : Math.min(next, LONGEST_FAILBACK_WAIT_MS);
-    this.#penalties.set(ip, { waitMs, until: after(now, waitMs + REMEMBERED_MS) });
+    const current = [...(this.#penalties.get(ip) ?? [])].filter(([, { until }]) => now < until);
+    this.#penalties.set(
+      ip,
+      new Map(current).set(host, { waitMs, until: after(now, waitMs + REMEMBERED_MS) }),
+    );
   }
 
   /** When to give the VIP to this preferred host. The wait starts again when the host changes, and after `reset()`. */
   returnAt(ip: Ip, host: string, now: Instant): Instant {
-    return after(this.#since(ip, `prefers ${host}`, now), this.#penalty(ip, now) ?? LABEL_WAIT_MS);
+    return after(this.#since(ip, `prefers ${host}`, now), this.#penalty(ip, host, now) ?? LABEL_WAIT_MS);
   }
 
   /** When to withdraw a VIP whose selector no longer matches this host. */
@@ -56,8 +63,8 @@ export class Failback {
     return now;
   }
 
-  #penalty(ip: Ip, now: Instant): number | undefined {
-    const penalty = this.#penalties.get(ip);
+  #penalty(ip: Ip, host: string, now: Instant): number | undefined {
+    const penalty = this.#penalties.get(ip)?.get(host);
     return penalty !== undefined && now < penalty.until ? penalty.waitMs : undefined;
   }
 }

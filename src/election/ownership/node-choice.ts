@@ -15,6 +15,10 @@ export function excludingSelector(
   return choice?.required.find((selector) => !matches(selector, labels));
 }
 
+export function hasPreferences(choice: NodeChoice | undefined): boolean {
+  return choice !== undefined && choice.preferred.length > 0;
+}
+
 /** The index of the first preference that the labels match, so 0 is best. Without a match, the number of preferences. */
 export function preferenceRank(choice: NodeChoice | undefined, labels: Labels | undefined): number {
   if (choice === undefined) return 0;

@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict';
+import { LABEL_WAIT_MS } from '../../../src/election/ownership/failback.ts';
+import { excludingSelector } from '../../../src/election/ownership/node-choice.ts';
 import type { MemberName } from '../../../src/election/types.ts';
 import { SILENCE_TOLERANCE_MS } from '../../../src/election/wire/silence.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
@@ -6,6 +8,7 @@ import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import type { CheckOptions } from './check.ts';
 import type { SimHost } from './host.ts';
 import { STRICT } from './invariants.ts';
+import { poolChoice } from './node-labels.ts';
 import { forbidOrphans } from './orphans.ts';
 import { allAlive } from './partition.ts';
 import { type Cluster, disagreement, mostMoves, seedsOf, vips } from './scenario.ts';
@@ -30,6 +33,13 @@ const RETURN_MS = 2_000;
 /** Two hosts that started during a partition find each other through their seeds, which they contact at least every 12 s. */
 const SEEDS_MS = 15_000;
 
+const CHOICES = [
+  undefined,
+  poolChoice('dmz'),
+  poolChoice('dmz', 'fast'),
+  poolChoice(undefined, 'fast', 'medium'),
+];
+
 export type ChaosResult = {
   /** A hash of all events in order. */
   readonly trace: number;
@@ -42,6 +52,8 @@ export type ChaosResult = {
 export type ChaosExtra = {
   readonly hosts?: number;
   readonly check?: CheckOptions;
+  /** Most addresses have label selectors. Labels change, and hosts learn of that late or lose the API server. */
+  readonly hasSelectors?: boolean;
   /** Called before each fault with the world. */
   readonly disturb?: (world: World) => void;
   /** Called when all faults are repaired. */
@@ -62,7 +74,7 @@ export function chaos(seed: number, extra: ChaosExtra = {}): ChaosResult {
 }
 
 /** A host has at most one fault of each kind at a time. */
-type Slot = 'machine' | 'port' | 'management' | 'drain';
+type Slot = 'machine' | 'port' | 'management' | 'drain' | 'api';
 type Trouble = { readonly slot: Slot; readonly begin: () => void; readonly end: () => void };
 
 export class Chaos {
@@ -91,6 +103,11 @@ export class Chaos {
     const unheardMs = options.lan?.loss === 0 ? SILENCE_TOLERANCE_MS + STRICT.unheardMs : 100;
     this.world.invariants.limits = { ...STRICT, unheardMs };
     this.world.invariants.doubleLimit = (ip, hosts) => this.#doubleLimit(ip, hosts);
+    if (extra.hasSelectors === true) {
+      const choices = new Map(this.#ips.map((ip) => [ip, this.#pick(CHOICES)]));
+      this.world.choiceOf = (ip) => choices.get(ip);
+      this.#relabel(0);
+    }
     this.world.want(this.#ips);
     forbidOrphans(this.world, ORPHAN_MS);
     const { hosts, management, gateway } = options;
@@ -108,6 +125,7 @@ export class Chaos {
     const endAt = world.now + FAULTS_FOR_MS;
     while (world.now < endAt) {
       this.#extra.disturb?.(world);
+      if (this.#extra.hasSelectors === true) this.#labels();
       this.#something();
       world.run(this.#random() < 0.3 ? 50 * this.#random() : 4_000 * this.#random());
     }
@@ -119,7 +137,9 @@ export class Chaos {
     for (const end of [...this.#troubled.values()]) end();
     this.#extra.calm?.(world);
     const cluster: Cluster = { world, ips: this.#ips, first: this.#ips[0] ?? ('' as Ip) };
+    if (this.#extra.hasSelectors === true) this.#allowEverywhere();
     world.run(REST_MS);
+    if (this.#extra.hasSelectors === true) this.#endFailbacks();
     assert.equal(disagreement(cluster), undefined);
     assert.ok(allAlive(world), 'somebody is not alive to somebody');
     // Don't check the client's ARP cache: after a cut, the client resolves stale entries itself.
@@ -127,6 +147,8 @@ export class Chaos {
       for (const ip of this.#ips) {
         const holder = world.host(client.judge.holder(ip) ?? 0);
         assert.ok(this.#nodesOf.get(ip)?.has(holder.name) ?? true, `${ip} is on ${holder.name}`);
+        const excluding = excludingSelector(world.choiceOf(ip), world.labels.labels?.get(holder.name));
+        assert.equal(excluding?.name, undefined, `${ip} is on ${holder.name}`);
         assert.ok(
           holder.process?.check?.state.isPassing ?? true,
           `${ip} is on ${holder.name}, whose check fails`,
@@ -136,6 +158,21 @@ export class Chaos {
     world.measure();
     world.run(QUIET_MS);
     assert.equal(mostMoves(cluster, this.#ips), 0, 'moved at rest');
+  }
+
+  /** The last labels allow a host for each address. */
+  #allowEverywhere(): void {
+    const { hosts } = this.world;
+    const needed = this.#ips.map((ip) =>
+      hosts.findIndex(({ name }) => this.#nodesOf.get(ip)?.has(name) ?? true),
+    );
+    this.#relabel(0, needed);
+  }
+
+  /** A failback may be due in up to an hour, and would count as a move at rest. */
+  #endFailbacks(): void {
+    for (const { process } of this.world.hosts) process?.command('rebalance');
+    this.world.run(2 * LABEL_WAIT_MS);
   }
 
   #options(seed: number): WorldOptions {
@@ -401,6 +438,29 @@ export class Chaos {
       new Set(),
       () => lateMs * this.#random(),
     );
+  }
+
+  #labels(): void {
+    const host = this.world.host(this.#upTo(this.world.hosts.length));
+    const draw = this.#random();
+    if (draw < 0.25) this.#relabel(this.#pick([0, 1_000, 10_000]));
+    else if (draw < 0.45) this.#loseApi(host);
+    else if (draw < 0.5) for (const each of this.world.hosts) this.#loseApi(each);
+  }
+
+  /** `selected`: hosts that get the label of `node_selector` in any case. */
+  #relabel(lateMs: number, selected: readonly number[] = []): void {
+    const { world } = this;
+    const some = (share: number) =>
+      world.hosts.map(({ index }) => index).filter(() => this.#random() < share);
+    const labelling = { dmz: [...new Set([...some(0.4), ...selected])], fast: some(0.2), medium: some(0.3) };
+    this.#say(`labels, up to ${lateMs} ms late: ${JSON.stringify(labelling)}`);
+    world.label(labelling, () => lateMs * this.#random());
+  }
+
+  #loseApi(host: SimHost): void {
+    const [begin, end] = [() => host.setApi(false), () => host.setApi(true)];
+    this.#trouble(host, { slot: 'api', begin, end }, 'has no API server', 30_000);
   }
 
   // --- temporary faults ---------------------------------------------------------------------------------------------

@@ -9,6 +9,7 @@ import type { PulseBeat } from '../../support/pulse-model.ts';
 import { SimKernel } from './kernel.ts';
 import type { PortId, Power } from './lan.ts';
 import { HOSTS_FROM, type Link, NIC_INDEX } from './lan-plan.ts';
+import { type LabelCopy, NO_LABELS } from './node-labels.ts';
 import { SimProcess, type SimProcessOptions } from './process.ts';
 import type { Frame, Plan, World } from './world.ts';
 
@@ -41,6 +42,9 @@ export class SimHost {
   process: SimProcess | undefined;
   /** The plan as this host last learnt it. A restarted process gets it as well. */
   plan: Plan;
+  /** Its copy of the Nodes' labels, which is saved like the plan. */
+  #labels = NO_LABELS;
+  #hasApi = true;
   readonly #options: SimHostOptions;
   #power: Power = 'on';
   #isStopped = false;
@@ -229,9 +233,43 @@ export class SimHost {
 
   /** The host receives an update of the Services from the API server. */
   planned(plan: Plan): void {
-    if (plan.version < this.plan.version) return;
+    if (!this.#hasApi || plan.version < this.plan.version) return;
     this.plan = plan;
-    this.toProcess(() => this.process?.planned(plan));
+    this.#viewChanged();
+  }
+
+  /** The host receives an update of the Nodes from the API server. */
+  labelled(copy: LabelCopy): void {
+    if (!this.#hasApi || copy.version < this.#labels.version) return;
+    this.#labels = copy;
+    this.#viewChanged();
+  }
+
+  /** Without the API server, the host gets no updates and knows that. With it, the host catches up at once. */
+  setApi(hasApi: boolean): void {
+    this.#hasApi = hasApi;
+    if (hasApi) [this.plan, this.#labels] = [this.world.plan(), this.world.labels];
+    this.#viewChanged();
+  }
+
+  /** The saved labels are lost, or were never written. */
+  forgetLabels(): void {
+    this.#labels = NO_LABELS;
+  }
+
+  /** What lbd on this host knows of the cluster. */
+  view(): Plan {
+    const { wanted } = this.plan;
+    const fresh = wanted.fresh && this.#hasApi;
+    if (this.#options.ignoresSelectors?.(this.index) !== true)
+      return { ...this.plan, wanted: { ...wanted, fresh, labels: this.#labels.labels } };
+    const addresses = new Map([...wanted.addresses].map(([ip, one]) => [ip, { ...one, choice: undefined }]));
+    return { ...this.plan, wanted: { ...wanted, fresh, addresses } };
+  }
+
+  #viewChanged(): void {
+    const view = this.view();
+    this.toProcess(() => this.process?.planned(view));
   }
 
   /** Runs `task` in the process: now, or when the process resumes. */

@@ -1,3 +1,4 @@
+import { excludingSelector } from '../../../src/election/ownership/node-choice.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Client } from './client.ts';
 import type { SimHost } from './host.ts';
@@ -9,7 +10,7 @@ const RAN_WITHIN_MS = 1_000;
 
 /**
  * Safety rule 12: if some host could serve a VIP, some host does. From now on, throws when a client gets no answer for `limitMs`
- * although the same host could serve it all that time. A host could if it is eligible, runs, reaches the client, and exchanges gossip with
+ * although the same host could serve it all that time. A host could if it is eligible and knows that, runs, reaches the client, and exchanges gossip with
  * another such host. The last condition leaves out the exceptions of docs/internals/failures.md.
  */
 export function forbidOrphans(world: World, limitMs: number): void {
@@ -27,7 +28,12 @@ export function forbidOrphans(world: World, limitMs: number): void {
   const areTalking = (one: SimHost, other: SimHost): boolean =>
     one !== other && lan.carriesGossip(one.port, other.port) && lan.carriesGossip(other.port, one.port);
   const isEligible = (host: SimHost, ip: Ip): boolean =>
-    (world.plan().wanted.addresses.get(ip)?.nodes?.has(host.name) ?? true) &&
+    [world.plan(), host.plan].every(
+      ({ wanted }) => wanted.addresses.get(ip)?.nodes?.has(host.name) ?? true,
+    ) &&
+    [world.labels, host.view().wanted].every(
+      ({ labels }) => excludingSelector(world.choiceOf(ip), labels?.get(host.name)) === undefined,
+    ) &&
     host.process?.check?.state.isPassing !== false &&
     host.process?.election.swim.self.meta.drained === false;
 

@@ -44,6 +44,8 @@ export type SimProcessOptions = {
   readonly isBooting?: (index: number) => boolean;
   /** Whether the host reads messages as the released version does. */
   readonly isReleased?: (index: number) => boolean;
+  /** Whether the host knows neither labels nor selectors, as versions up to 4329bb10. */
+  readonly ignoresSelectors?: (index: number) => boolean;
   readonly lifetimeMs?: number;
   /** Whether the host probes its gateway before it considers itself isolated. */
   readonly reference?: boolean;
@@ -148,7 +150,7 @@ export class SimProcess {
     );
     for (const effect of adopted) this.#perform(effect);
     this.#step({ kind: 'seeds', endpoints: this.#seeds });
-    this.planned(host.plan);
+    this.planned(host.view());
   }
 
   /** Ends the process; `vanished` means that the whole machine is gone, with its kernel. */

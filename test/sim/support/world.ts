@@ -1,5 +1,5 @@
 import type { Report as ElectionReport } from '../../../src/election/effects.ts';
-import type { HostRule, Wanted } from '../../../src/election/types.ts';
+import type { HostRule, NodeChoice, Wanted } from '../../../src/election/types.ts';
 import type { Report as LocalReport } from '../../../src/iface/local/local-types.ts';
 import type { Candidate, DesiredAddress } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
@@ -13,6 +13,7 @@ import { claimOf, SimHost, type SimHostOptions } from './host.ts';
 import { Invariants } from './invariants.ts';
 import { Lan, type LanSettings, type PortId, QUIET_LAN } from './lan.ts';
 import { GATEWAY_IP, GATEWAY_MAC, type Link } from './lan-plan.ts';
+import { type LabelCopy, type Labelling, labelsOf, NO_LABELS } from './node-labels.ts';
 
 /** A frame on the segment, reduced to the content of ARP and neighbour discovery. */
 export type Frame = {
@@ -80,6 +81,9 @@ export class World {
   onPlan: ((host: SimHost) => void) | undefined;
   /** How long the network delays the next heartbeat of a host, ms. */
   keepsPulse: (from: SimHost, to: SimHost) => number = () => 0;
+  /** The label selectors of each address. The next `want()` applies them. */
+  choiceOf: (ip: Ip) => NodeChoice | undefined = () => undefined;
+  #labels = NO_LABELS;
   #wanted: Wanted = { addresses: new Map(), excludedNodes: new Set(), fresh: true };
   #desired: readonly DesiredAddress[] = [];
   #version = 0;
@@ -157,7 +161,9 @@ export class World {
     excludedNodes: ReadonlySet<string> = new Set(),
     lateMs: (host: SimHost) => number = () => 0,
   ): void {
-    const wanted = new Map(addresses.map((ip) => [ip, { ip, nodes: nodesOf(ip), rule: this.#rule }]));
+    const wanted = new Map(
+      addresses.map((ip) => [ip, { ip, nodes: nodesOf(ip), rule: this.#rule, choice: this.choiceOf(ip) }]),
+    );
     // Addresses with a check are there before the cluster.
     this.#wanted = { addresses: wanted, excludedNodes, fresh: this.#rule === undefined };
     this.#desired = addresses.map((ip) => ({ ip, services: [] }));
@@ -168,6 +174,22 @@ export class World {
       if (ms === 0) host.planned(plan);
       else this.queue.in(ms, () => host.planned(plan));
     }
+  }
+
+  /** Replaces the labels of all Nodes. `lateMs` is how long a host takes to learn of that; infinite: until its `setApi(true)`. */
+  label(labelling: Labelling, lateMs: (host: SimHost) => number = () => 0): void {
+    const copy = { labels: labelsOf(this.hosts, labelling), version: this.#labels.version + 1 };
+    this.#labels = copy;
+    for (const host of this.hosts) {
+      const ms = lateMs(host);
+      if (ms === 0) host.labelled(copy);
+      else if (Number.isFinite(ms)) this.queue.in(ms, () => host.labelled(copy));
+    }
+  }
+
+  /** The labels that the API server has. */
+  get labels(): LabelCopy {
+    return this.#labels;
   }
 
   plan(): Plan {
