@@ -6,6 +6,7 @@ import { FAILBACK_WAIT_MS, LABEL_WAIT_MS } from '../../src/election/ownership/fa
 import type { NodeChoice } from '../../src/election/types.ts';
 import type { SimHost } from './support/host.ts';
 import { STRICT } from './support/invariants.ts';
+import { GATEWAY_MAC } from './support/lan-plan.ts';
 import { type Labelling, poolChoice } from './support/node-labels.ts';
 import type { SimProcessOptions } from './support/process.ts';
 import {
@@ -127,6 +128,14 @@ function stateOf({ world }: Cluster, host: number) {
   return process.election.ownership.inspect();
 }
 
+/** Where the owner would move the first VIP with `preempt`. */
+function preferredTo(cluster: Cluster, owner: number): string | undefined {
+  const { name, items, eligibility } = stateOf(cluster, owner);
+  const place = items.get(cluster.first)?.place;
+  assert.ok(place !== undefined);
+  return eligibility.preferredTo(name, place, true);
+}
+
 /** Only these hosts learn of a change of labels. The others still believe that their view is fresh. */
 function only(...hosts: number[]): (host: SimHost) => number {
   return ({ index }) => (hosts.includes(index) ? 0 : NEVER);
@@ -141,6 +150,8 @@ describe('node_selector', () => {
     assert.deepEqual(new Set(holders(cluster)), new Set([0, 1]));
     const excluded = explainAddress(stateOf(cluster, 0), first).find(({ name }) => name === 'h2');
     assert.equal(excluded?.reason, 'its node h2 does not match "dmz" (node_selector of pool sim)');
+    for (const ip of vips(20))
+      assert.match(world.host(3).process?.election.ownership.firstOwnerOf(ip) ?? '', /^h[01]$/);
     world.host(0).powerOff();
     assertOn(cluster, [1], MOVE_MS);
     for (const { process } of world.hosts) process?.command('rebalance');
@@ -243,8 +254,9 @@ describe('node_selector', () => {
       booting.add(1);
       powerCycle(cluster.world.host(1));
       cluster.world.label({ dmz: [0, 1] });
+      assertOn(cluster, [0], 3_000);
       endpointsOn(cluster, 1);
-      assertOn(cluster, [1], 3_000);
+      assertOn(cluster, [1], MOVE_MS);
     },
   );
 
@@ -277,6 +289,29 @@ describe('node_selector', () => {
       world.label({ fast: [0], medium: [2] }, only(1));
       world.host(0).powerOff();
       assertOn(cluster, [1, 2], 4_000);
+    },
+  );
+
+  scenario(
+    'while the kernel of a hung owner answers, only the first standby keeps probing',
+    { choice: PREFER, labels: { fast: [0], medium: [1] } },
+    (cluster) => {
+      cluster.world.host(0).stopProcess();
+      assertOn(cluster, [0], 5_000);
+      assert.deepEqual(
+        [1, 2].map((host) => stateOf(cluster, host).holdings.grants.size),
+        [cluster.ips.length, 0],
+      );
+    },
+  );
+
+  scenario(
+    'a further selected node moves no VIP, also with preempt',
+    { ...onFirst, host: { settings: { preempt: true } } },
+    (cluster) => {
+      cluster.world.run(LABEL_WAIT_MS);
+      cluster.world.label({ dmz: [0, 1, 2] });
+      assertOn(cluster, [0], LABEL_WAIT_MS + MOVE_MS);
     },
   );
 });
@@ -393,6 +428,24 @@ describe('without the API server', () => {
     world.host(1).process?.command('drain');
     assertOn(cluster, [0], MOVE_MS);
   });
+
+  scenario(
+    'a host gives such VIPs up when its kube-proxy is not ready',
+    { choice: SELECT, labels: { dmz: [0, 1] } },
+    (cluster) => {
+      const { world, ips } = cluster;
+      const stale = world.host(1);
+      endpointsOn(cluster, 0, 1);
+      for (const host of world.hosts) host.setApi(false);
+      world.host(0).process?.command('drain');
+      assertOn(cluster, [1], MOVE_MS);
+      world.host(0).process?.command('undrain');
+      const view = stale.view();
+      const unready = new Map(ips.map((ip) => [ip, 'no answer']));
+      stale.process?.planned({ ...view, wanted: { ...view.wanted, unready } });
+      assertOn(cluster, [0], MOVE_MS);
+    },
+  );
 });
 
 describe('prefer_nodes', () => {
@@ -404,6 +457,7 @@ describe('prefer_nodes', () => {
     { ...ranked, hosts: 4 },
     (cluster) => {
       assertOn(cluster, [0]);
+      assert.equal(preferredTo(cluster, 0), undefined);
       const [owner] = explainAddress(stateOf(cluster, 2), cluster.first);
       assert.equal(owner?.reason, 'owns it; it is preferred by "fast" (prefer_nodes of pool sim)');
       cluster.world.host(0).powerOff();
@@ -434,8 +488,10 @@ describe('prefer_nodes', () => {
     (cluster) => {
       const { world, first } = cluster;
       const why = reasons(cluster);
-      world.label({ fast: [0, 1, 2] });
-      assertOn(cluster, [0], 2 * LABEL_WAIT_MS);
+      for (const labels of [{ fast: [0, 1, 2] }, { medium: [0, 1, 2] }, {}]) {
+        world.label(labels);
+        assertOn(cluster, [0], LABEL_WAIT_MS + MOVE_MS);
+      }
       world.label({ fast: [1] });
       world.run(2_000);
       world.label({ fast: [2] });
@@ -489,6 +545,7 @@ describe('prefer_nodes', () => {
         world.run(MOVE_MS);
       }
       world.label({ fast: [2] });
+      assert.equal(preferredTo(cluster, 0), undefined);
       assertOn(cluster, [0], LABEL_WAIT_MS + MOVE_MS);
     });
 
@@ -507,6 +564,36 @@ describe('prefer_nodes', () => {
     powerCycle(cluster.world.host(0));
     cluster.world.label({ fast: [2], medium: [1] });
     assertArrival(cluster, 2, LABEL_WAIT_MS);
+  });
+
+  scenario('a rebalance among equally preferred hosts is no failure', ranked, (cluster) => {
+    const { world } = cluster;
+    world.label({ fast: [0, 1, 2] });
+    world.host(0).process?.command('rebalance');
+    world.run(MOVE_MS);
+    assert.ok(!isOn(cluster, [0]));
+    world.label({ fast: [0] });
+    assertOn(cluster, [0], LABEL_WAIT_MS + MOVE_MS);
+  });
+
+  scenario('a VIP for which another machine answers is not handed over', ranked, (cluster) => {
+    const { world } = cluster;
+    const used = vips(5).slice(4);
+    const transmit = world.transmit.bind(world);
+    world.transmit = (from, frame) => {
+      transmit(from, frame);
+      if (frame.kind !== 'ask' || !used.includes(frame.ip)) return;
+      const { ip } = frame;
+      world.queue.in(1, () =>
+        from.receive({ kind: 'tell', ip, senderIp: ip, senderMac: GATEWAY_MAC, to: from.mac }),
+      );
+    };
+    world.want(vips(5));
+    world.run(MOVE_MS);
+    world.label({ fast: [1] });
+    assertOn(cluster, [1], LABEL_WAIT_MS + MOVE_MS);
+    assert.deepEqual([...stateOf(cluster, 1).holdings.claims.ownedBy(stateOf(cluster, 0).name)], used);
+    assertWithdrawn({ ...cluster, ips: used });
   });
 
   scenario('a VIP that is used again has no history', ranked, (cluster) => {
@@ -551,6 +638,10 @@ describe('prefer_nodes', () => {
     world.label({ fast: [1] });
     world.run(LABEL_WAIT_MS - 20);
     world.host(1).stopProcess();
+    world.run(60);
+    assert.ok(stateOf(cluster, 0).outgoing.size > 0);
+    const overdueMs = world.host(0).clock() - (world.host(0).process?.election.ownership.deadline() ?? 0);
+    assert.ok(overdueMs < 10, 'the owner spins while it waits for the answer');
     assertOn(cluster, [0], 3_000);
     world.host(1).continueProcess();
     assertOn(cluster, [1], LABEL_WAIT_MS + MOVE_MS);
@@ -559,13 +650,14 @@ describe('prefer_nodes', () => {
 
   scenario('an owner that restarts without its saved claims still fails back', ranked, (cluster) => {
     const { world } = cluster;
-    world.label({ fast: [1] });
+    world.label({ fast: [1] }, only(0));
     for (const host of world.hosts) {
       host.stopForRestart();
       host.forget();
     }
     for (const host of world.hosts) host.start(seedsOf(world));
-    assertOn(cluster, [1], 2_000 + LABEL_WAIT_MS + MOVE_MS);
+    assertOn(cluster, [0], 3_000);
+    assertOn(cluster, [1], LABEL_WAIT_MS);
   });
 
   scenario('hosts whose labels each prefer the other move the VIPs ever more rarely', ranked, (cluster) => {
@@ -655,12 +747,12 @@ describe('a preferred host that flaps', () => {
     }
 
   const equals = { choice: PREFER, labels: { fast: [0, 1] }, host: optionsOf(true), addresses: 8 };
-  for (const fault of ['power', 'endpoints'])
+  for (const fault of ['power', 'endpoints', 'silent VIPs'])
     scenario(
       `gets them back only once from an equally preferred host, with preempt: ${fault}`,
       equals,
       (cluster) => {
-        assert.equal(flap(cluster, fault), 3);
+        assert.equal(flap(cluster, fault), fault === 'silent VIPs' ? 1 : 3);
       },
     );
 });

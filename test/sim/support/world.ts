@@ -165,7 +165,12 @@ export class World {
       addresses.map((ip) => [ip, { ip, nodes: nodesOf(ip), rule: this.#rule, choice: this.choiceOf(ip) }]),
     );
     // Addresses with a check are there before the cluster.
-    this.#wanted = { addresses: wanted, excludedNodes, fresh: this.#rule === undefined };
+    this.#wanted = {
+      addresses: wanted,
+      excludedNodes,
+      poolChoiceOf: this.choiceOf,
+      fresh: this.#rule === undefined,
+    };
     this.#desired = addresses.map((ip) => ({ ip, services: [] }));
     this.#version += 1;
     const plan = this.plan();
