@@ -84,8 +84,10 @@ export class SilentVips {
   }
 
   /** The VIP has another owner than `from` now. The report may have ended first, because the new owner answers already. */
-  moved(ip: Ip, from: MemberName, now: Instant): void {
+  moved(ip: Ip, from: MemberName, now: Instant, to?: MemberName): void {
     const entry = this.#entries.get(ip);
+    // It is back where it was silent, perhaps because of a report that this host has not seen. The next move must back off.
+    if (entry?.hasMoved === true && entry.owner === to && !this.#isOver(entry, now)) return;
     if (entry?.owner !== from || entry.hasMoved || this.#isOver(entry, now)) return this.#forget(ip);
     entry.hasMoved = true;
     entry.endedAt = now;

@@ -1,0 +1,34 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { SilentVips } from '../../../src/election/ownership/silent-vips.ts';
+import { PROFILES } from '../../../src/election/settings.ts';
+import type { MemberMeta, MemberName, SegmentKey } from '../../../src/election/types.ts';
+import { HAS_SILENCE, ownerTag, vipTag } from '../../../src/election/wire/silence-tags.ts';
+import type { Ip } from '../../../src/lib/ip.ts';
+import { instant } from '../../../src/lib/time.ts';
+
+test('a VIP that returns to the host where it was silent does not move again at once', () => {
+  const ip = '192.0.2.1' as Ip;
+  const [silent, standby] = ['a' as MemberName, 'b' as MemberName];
+  const now = instant(0);
+  let owner = silent;
+  const vips = new SilentVips({
+    settings: PROFILES.lan,
+    members: () => [silent, standby],
+    ownedBy: (name) => (name === owner ? [ip] : []),
+    expectedOn: () => ['192.0.2.0/24' as SegmentKey],
+  });
+  const unready: MemberMeta['unready'] = [HAS_SILENCE, ownerTag(silent), vipTag(silent, ip)].sort(
+    (left, right) => left - right,
+  );
+  vips.memberChanged(standby, { unready } as MemberMeta);
+  vips.update(now);
+  assert.equal(vips.get(ip)?.actAt, now);
+  for (const to of [standby, silent]) {
+    vips.moved(ip, owner, now, to);
+    owner = to;
+    vips.changed();
+    vips.update(now);
+  }
+  assert.equal(vips.get(ip)?.actAt, 60_000);
+});
