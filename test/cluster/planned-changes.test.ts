@@ -5,10 +5,18 @@ import { after, before, describe, type TestContext, test } from 'node:test';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
 import { RoutingDaemon } from '../support/routing.ts';
+import { FAST, selectingPool, ZONE } from '../support/selector-lab.ts';
 import { PATIENT_TIMERS } from '../support/timers.ts';
 import { sleep } from '../support/wait.ts';
 import { type AppOptions, deploy } from './support/app.ts';
-import { configure, installPackage, inviteOthers, settledOwner, uploadPackage } from './support/lbd.ts';
+import {
+  configure,
+  installPackage,
+  inviteOthers,
+  joined,
+  settledOwner,
+  uploadPackage,
+} from './support/lbd.ts';
 import { RealCluster, until } from './support/real-cluster.ts';
 import { SKIP } from './support/requirements.ts';
 import { type Connection, distinct, failed, Traffic } from './support/traffic.ts';
@@ -19,6 +27,16 @@ const FREEZE_MS = 500;
 /** lbd probes a silent host for this long. */
 const SURVIVED_MS = 700;
 const BGP = `[bgp]\nasn = 64512\n[[bgp.peer]]\nasn = 64513\n[[pool]]\nname = "routed"\naddresses = ["198.51.100.0/28"]\n`;
+const SELECTING_POOLS = [
+  selectingPool('dmz', '10.0.0.224/30'),
+  `${selectingPool('dmz-spread', '10.0.0.228/30')}spread = true\n`,
+  selectingPool('dmz-routed', '198.51.100.16/28'),
+].join('');
+
+/** A connection that is open while the router changes its next hop is reset. Returns the other failures. */
+function withoutResets(lost: readonly Connection[]): readonly Connection[] {
+  return lost.filter(({ error = '' }) => !/ECONNRESET|EPIPE/.test(error));
+}
 
 /** A stalled connection shows as a repeated SYN. Unlike a delay, that does not depend on the machine's load. */
 async function repeatedSyns(client: LabHost): Promise<number> {
@@ -72,7 +90,7 @@ describe('planned changes in a kubeadm cluster', { skip: SKIP }, () => {
       const manual = readFileSync(join(import.meta.dirname, '../../docs/routers.md'), 'utf8');
       const [, bird] = /^```bird\n(.*?)^```$/ms.exec(manual) ?? [];
       await RoutingDaemon.startBird(cluster.router, `router id 10.0.0.1;\n${bird}`);
-      await configure(cluster, 'planned', `[gossip]\n${PATIENT_TIMERS}\n${BGP}`);
+      await configure(cluster, 'planned', `[gossip]\n${PATIENT_TIMERS}\n${BGP}${SELECTING_POOLS}`);
     });
 
     /** Moves the only pod of a Local Service to the other worker and back. No SYN may be lost. Resolves with the failed connections. */
@@ -107,9 +125,95 @@ describe('planned changes in a kubeadm cluster', { skip: SKIP }, () => {
     test('a routed VIP follows the pod of a Local Service, and no connection is refused or stalls', async (context) => {
       const annotations = { 'lbd.io/pool': 'routed' };
       const lost = await movePod(context, cluster.remote, { name: 'routed', annotations });
-      // A connection that is open while the router changes its next hop is reset.
-      const others = lost.filter(({ error = '' }) => !/ECONNRESET|EPIPE/.test(error));
-      assert.deepEqual(others, []);
+      assert.deepEqual(withoutResets(lost), []);
+    });
+
+    describe('label changes', () => {
+      const label = (nodes: string, text: string) => cluster.kubectl(`label node ${nodes} ${text}`);
+      const unlabel = (nodes: string, text: string) => label(nodes, text.replace(/=.*/, '-'));
+      const ownedBy = (vip: string, name: string) =>
+        until(`${vip} on ${name}`, async () => (await cluster.ownerOf(vip)).name === name);
+
+      /** Deploys an app whose pool allows only node2. Resolves with its VIP. */
+      async function deployOnNode2(pool: string, app: Omit<AppOptions, 'name'>): Promise<string> {
+        for (const text of [ZONE, FAST]) await unlabel('--all', text);
+        await label('node2', ZONE);
+        const [vip] = await deploy(cluster, { ...app, name: pool, annotations: { 'lbd.io/pool': pool } });
+        await ownedBy(vip, 'node2');
+        return vip;
+      }
+
+      /** Moves the VIP by node_selector to node3 and back, in both orders of the commands, and then by prefer_nodes to node3. */
+      async function moveLabels(vip: string): Promise<void> {
+        await label('node3', ZONE);
+        await unlabel('node2', ZONE);
+        await ownedBy(vip, 'node3');
+        // In one shell, because the VIP is withdrawn when no node matches for 5 s.
+        await cluster.kubectl(
+          `label node node3 ${ZONE.replace(/=.*/, '-')} && kubectl label node node2 ${ZONE}`,
+        );
+        await ownedBy(vip, 'node2');
+        await label('node3', `${ZONE} ${FAST}`);
+        await ownedBy(vip, 'node3');
+      }
+
+      test('a layer 2 VIP follows the labels, and no connection fails', async (context) => {
+        const vip = await deployOnNode2('dmz', { nodes: [cluster.first] });
+        using traffic = await Traffic.start(cluster.client, vip, HELD);
+        await moveLabels(vip);
+        await traffic.assertNoFailure(context);
+      });
+
+      test('an active-active VIP and its shares follow the labels, and no connection fails', async (context) => {
+        const spec = { externalTrafficPolicy: 'Local' };
+        const vip = await deployOnNode2('dmz-spread', { nodes: cluster.others(cluster.first), spec });
+        using traffic = await Traffic.start(cluster.client, vip, HELD);
+        await moveLabels(vip);
+        const { held, opened } = await traffic.assertNoFailure(context);
+        assert.deepEqual(distinct(held, 'node'), ['node2']);
+        assert.equal(opened.at(-1)?.node, 'node3');
+
+        await unlabel('node3', FAST);
+        await until(`both workers to serve ${vip}`, async () => {
+          const { election } = await cluster.node('node3').status();
+          return election?.owners.find(({ ip }) => ip === vip)?.otherSharers === 1;
+        });
+        using shared = await Traffic.start(cluster.client, vip, 4 * HELD);
+        await unlabel('node3', ZONE);
+        await ownedBy(vip, 'node2');
+        assert.deepEqual(distinct((await shared.assertNoFailure(context)).held, 'node'), ['node2', 'node3']);
+      });
+
+      test('a routed VIP follows the labels, and no connection is refused or stalls', async (context) => {
+        const { remote } = cluster;
+        const vip = await deployOnNode2('dmz-routed', { nodes: [cluster.first] });
+        await until(`${vip} to answer`, () => remote.run(['curl', '-sf', '-m', '5', `http://${vip}/`]));
+        const synsBefore = await repeatedSyns(remote);
+        using traffic = await Traffic.start(remote, vip);
+        await moveLabels(vip);
+        const { opened } = await traffic.stop();
+        context.diagnostic(`dmz-routed: ${opened.length} new connections, ${failed(opened).length} failed`);
+        assert.deepEqual(withoutResets(failed(opened)), []);
+        assert.equal(await repeatedSyns(remote), synsBefore);
+      });
+
+      test('a preferred node gets its layer 2 VIP back after a power failure, and that fails no connection', async (context) => {
+        const vip = await deployOnNode2('dmz', { nodes: [cluster.first] });
+        const preferred = cluster.node('node3');
+        await label(preferred.name, `${ZONE} ${FAST}`);
+        await ownedBy(vip, preferred.name);
+        await settledOwner(cluster, vip);
+        await preferred.losePower();
+        await ownedBy(vip, 'node2');
+        await until(`${vip} to answer`, () =>
+          cluster.client.run(['curl', '-sf', '-m', '5', `http://${vip}/`]),
+        );
+        using traffic = await Traffic.start(cluster.client, vip, HELD);
+        await preferred.powerOn();
+        await joined(cluster);
+        await ownedBy(vip, preferred.name);
+        await traffic.assertNoFailure(context);
+      });
     });
 
     test('a drain counts the UDP flows that it moves', async () => {
