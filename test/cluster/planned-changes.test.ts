@@ -128,6 +128,16 @@ describe('planned changes in a kubeadm cluster', { skip: SKIP }, () => {
       assert.deepEqual(withoutResets(lost), []);
     });
 
+    test('a drain counts the UDP flows that it moves', async () => {
+      // A drain of node2 would wait for these, because it has their only pod.
+      await cluster.kubectl('delete service layer2 routed --ignore-not-found');
+      const owner = await settledOwner(cluster, steady);
+      const send = `for flow in $(seq ${UDP_FLOWS}); do echo >/dev/udp/${steady}/443; done`;
+      await cluster.client.run(['bash', '-c', send]);
+      assert.equal(JSON.parse(await owner.type('lbctl drain --wait --json')).udpFlows, UDP_FLOWS);
+      await owner.type('lbctl undrain');
+    });
+
     describe('label changes', () => {
       const label = (nodes: string, text: string) => cluster.kubectl(`label node ${nodes} ${text}`);
       const unlabel = (nodes: string, text: string) => label(nodes, text.replace(/=.*/, '-'));
@@ -214,13 +224,6 @@ describe('planned changes in a kubeadm cluster', { skip: SKIP }, () => {
         await ownedBy(vip, preferred.name);
         await traffic.assertNoFailure(context);
       });
-    });
-
-    test('a drain counts the UDP flows that it moves', async () => {
-      const owner = await settledOwner(cluster, steady);
-      const send = `for flow in $(seq ${UDP_FLOWS}); do echo >/dev/udp/${steady}/443; done`;
-      await cluster.client.run(['bash', '-c', send]);
-      assert.equal(JSON.parse(await owner.type('lbctl drain --wait --json')).udpFlows, UDP_FLOWS);
     });
   });
 });
