@@ -100,11 +100,12 @@ describe('pools that choose nodes by label', { skip: SKIP }, () => {
     assertHas(check.stdout, `WARNING: No ${warning}.`);
     await servedBy(cluster, [layer2, routed], []);
 
-    await labelOnly(cluster, ZONE, [h1, h2, h3]);
+    await labelOnly(cluster, ZONE, [h1]);
     await servedBy(cluster, [layer2, routed], [h1]);
   });
 
   test('after a restart without the API server, a failover follows the saved labels', async () => {
+    await labelOnly(cluster, ZONE, [h1, h2, h3]);
     await cluster.labelNode(h1, { second: 'yes', third: 'yes' });
     await cluster.labelNode(h2, { second: 'yes' });
     await cluster.labelNode(h3, { third: 'yes' });

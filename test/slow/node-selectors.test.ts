@@ -84,7 +84,7 @@ describe('two nodes, and a host that is not a node', { skip: SKIP }, () => {
     }
   });
 
-  test("Services that share a VIP share its nodes, and only those in the oldest one's namespace choose them", async () => {
+  test('Services that share a VIP share its nodes, and only those in the namespace that had it first choose them', async () => {
     const { api } = cluster.lab;
     await api.expect('POST', '/api/v1/namespaces', {
       apiVersion: 'v1',
@@ -112,7 +112,7 @@ describe('two nodes, and a host that is not a node', { skip: SKIP }, () => {
     for (const host of cluster.hosts)
       await hasProblem(
         cluster.lbd(host),
-        `tenant/c cannot choose nodes for ${vip}: it shares the VIP with the older default/a`,
+        `tenant/c cannot choose nodes for ${vip}: default/a had the VIP first`,
       );
     await explains(h2, vip, 'owns it', 'h1 does not match "rack=2" (lbd.io/node-selector)');
     assert.deepEqual(await agreedClaims(cluster), claims);

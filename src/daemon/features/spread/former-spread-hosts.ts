@@ -13,6 +13,8 @@ export class FormerSpreadHosts {
   readonly #until = new Map<string, Map<MemberName, Instant>>();
   /** Bounded by the shared addresses. */
   readonly #loneHosts = new Map<Ip, MemberName>();
+  /** The same. */
+  readonly #ownerRanks = new Map<Ip, { readonly owner: MemberName; readonly rank: number }>();
 
   /** The hosts to search for a connection. `scope`: what has the same sharers at all times. */
   searched(
@@ -30,6 +32,24 @@ export class FormerSpreadHosts {
     return hosts.filter(({ ip, name, isDrained }) => ip === undefined || isDrained || known.has(name));
   }
 
+  /** The scope of a VIP whose hosts differ from those of its subnet. If it had those until now, they may still have connections. */
+  ownScope(ip: Ip, subnet: string): string {
+    const wasInSubnet = this.#loneHosts.has(ip) && !this.#until.has(ip);
+    if (wasInSubnet && this.#until.size < SCOPES_MAX) this.#until.set(ip, new Map(this.#until.get(subnet)));
+    return ip;
+  }
+
+  /**
+   * The best preference rank that the owner has had since it got the VIP. So when its label moves to other hosts, they get the shares
+   * at once. Otherwise all hosts without the label would get one until the hand-over.
+   */
+  bestRank(ip: Ip, owner: MemberName, current: number): number {
+    const before = this.#ownerRanks.get(ip);
+    const rank = before?.owner === owner ? Math.min(before.rank, current) : current;
+    this.#ownerRanks.set(ip, { owner, rank });
+    return rank;
+  }
+
   /** The host that served the address alone last. If lbd has not seen that, it was most likely the first owner that lbd has seen. */
   loneHost(ip: Ip, owner: MemberName, spreadHosts: ReadonlySet<MemberName>): MemberName {
     const [only = owner] = spreadHosts;
@@ -41,5 +61,6 @@ export class FormerSpreadHosts {
   forget(ip: Ip): void {
     this.#until.delete(ip);
     this.#loneHosts.delete(ip);
+    this.#ownerRanks.delete(ip);
   }
 }

@@ -121,7 +121,7 @@ export function mostPreferred(
 }
 
 /** Whether endpoints or labels give the VIP other hosts than the rest of its subnet. */
-function hasOwnHosts({ nodes, choice }: SpreadAddress['place']): boolean {
+export function hasOwnHosts({ nodes, choice }: SpreadAddress['place']): boolean {
   return (nodes ?? choice) !== undefined;
 }
 

@@ -1,5 +1,6 @@
 import type { Config } from '../../../config/types.ts';
 import { excludingSelector } from '../../../election/ownership/node-choice.ts';
+import { preferenceWords } from '../../../election/ownership/obstacle-words.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { LabelsByName } from '../../../lib/label-selector.ts';
@@ -55,9 +56,13 @@ export function spreadStatus(facts: SpreadFacts): SpreadStatus {
         const isAlone = buckets === undefined && name === owner && address.obstacles.get(name) !== 'no-node';
         const share = isAlone ? 1 : (planned.get(name) ?? 0);
         if (share > 0) return { name, share };
-        if (address.outranked?.has(name)) return { name, share, reason: OUTRANKED };
-        const refusal = address.obstacles.get(name);
         const node = address.nodes.find((each) => each.name === name);
+        if (address.outranked?.has(name)) {
+          // The election names the preference of each member.
+          const preference = node && preferenceWords({ node: name }, address.place, facts);
+          return { name, share, reason: preference ? `${OUTRANKED}; ${preference}` : OUTRANKED };
+        }
+        const refusal = address.obstacles.get(name);
         const ofNode = node?.isThere === false ? SILENT : node?.isLast === true ? LAST : unused.get(name);
         const reason = ofNode ?? (refusal === undefined ? obstacleOf(name) : OBSTACLES[refusal]);
         return {

@@ -33,6 +33,7 @@ import { NearHosts, type Neighbour } from '../near-hosts.ts';
 import type { SpreadAddressEntry } from '../nft/spread-table.ts';
 import { nodePortsOf } from '../node-ports.ts';
 import {
+  hasOwnHosts,
   limitRules,
   limitSets,
   mostPreferred,
@@ -561,15 +562,15 @@ export class Spreading implements Part {
       eligibility.rules.labels?.get(members.get(host)?.meta.node ?? host);
     const plain = serves(owner) ? [] : this.#nodesFor(place, selection.subnet, owner, hosts);
     const nodes = plain.filter(({ name }) => excludingSelector(place.choice, labelsOf(name)) === undefined);
-    // An address with the policy Local has sharers of its own.
-    const subnet = segmentKey(selection.subnet);
-    const scope = place.nodes === undefined ? subnet : ip;
-    const searched = this.#former.searched(scope, hosts, able, this.#options.now());
     const allowed = withPlainNodes(spreadHostsOf(able, obstacles, owner, !isUnclear), nodes);
     const rankOf = (host: MemberName) => preferenceRank(place.choice, labelsOf(host));
-    const spreadHosts = place.choice
-      ? mostPreferred(allowed, rankOf, serves(owner) ? rankOf(owner) : 0)
-      : allowed;
+    const ownerRank = place.choice && serves(owner) ? this.#former.bestRank(ip, owner, rankOf(owner)) : 0;
+    const preferred = (all: typeof able) => (place.choice ? mostPreferred(all, rankOf, ownerRank) : all);
+    const spreadHosts = preferred(allowed);
+    const subnet = segmentKey(selection.subnet);
+    const scope = hasOwnHosts(place) ? this.#former.ownScope(ip, subnet) : subnet;
+    const sharers = place.choice ? preferred(able).union(spreadHosts) : able;
+    const searched = this.#former.searched(scope, hosts, sharers, this.#options.now());
     const { ifIndex, name } = selection.nic;
     return {
       ip,

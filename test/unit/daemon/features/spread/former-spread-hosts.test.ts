@@ -38,3 +38,22 @@ test('the host that served an address alone stays known while all share it and i
     [first, second, second, first, first],
   );
 });
+
+test('a VIP that gets hosts of its own is still searched on those of its subnet, but a new VIP is not', () => {
+  const former = new FormerSpreadHosts();
+  const [, first, second] = NAMES as [MemberName, MemberName, MemberName];
+  const [known, added] = ['10.0.0.200', '10.0.0.201'] as [Ip, Ip];
+  const searched = (scope: string, spreadHosts: readonly MemberName[]) =>
+    former.searched(scope, hosts(), new Set(spreadHosts), instant(0)).map(({ name }) => name);
+  searched('subnet', [first, second]);
+  former.loneHost(known, first, new Set([first, second]));
+  assert.deepEqual(searched(former.ownScope(known, 'subnet'), [first]), ['h0', first, second]);
+  assert.deepEqual(searched(former.ownScope(added, 'subnet'), [first]), ['h0', first]);
+});
+
+test('an owner keeps its best preference rank until the VIP moves', () => {
+  const former = new FormerSpreadHosts();
+  const [, first, second] = NAMES as [MemberName, MemberName, MemberName];
+  const rank = (owner: MemberName, current: number) => former.bestRank('10.0.0.200' as Ip, owner, current);
+  assert.deepEqual([rank(first, 1), rank(first, 0), rank(first, 2), rank(second, 2)], [1, 0, 0, 2]);
+});
