@@ -109,7 +109,9 @@ export class MoveLog {
     const [first] = moves;
     if (first === undefined) return;
     const { from, to, epoch } = first;
-    const why = moves.find((move) => move.why !== undefined)?.why ?? this.#options.whyLeft(from);
+    const known = moves.map((move) => move.why).filter((why) => why !== undefined);
+    // That a preferred host got the VIP says little if the news of a drain has arrived since.
+    const why = known.find((each) => each !== 'not-preferred') ?? this.#options.whyLeft(from) ?? known[0];
     const count = moves.length;
     const fields = {
       from,

@@ -204,7 +204,7 @@ test('a VIP is withdrawn when no node matches, but not between two label command
   assert.deepEqual(cluster.run(20_000), ['b', '']);
   const { standing, reason = '' } = cluster.b.plan?.addresses[0] ?? {};
   assert.equal(standing, 'nowhere');
-  assert.match(reason, /b: its node b does not match "dmz" \(node_selector of pool dmz\)/);
+  assert.match(reason, /^no host is eligible now: no node matches "dmz" \(node_selector of pool dmz\)/);
 });
 
 test('a drained host leaves without a delay, but only when another host confirms that it serves the VIP', () => {

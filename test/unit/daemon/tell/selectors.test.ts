@@ -77,10 +77,16 @@ test('when no node matches, the conditions and Events say so, also while an excl
   for (const name of ['near', 'far']) assert.equal(told.conditions[name]?.[ANNOUNCED]?.status, 'False');
   const notes = told.events.filter(({ reason }) => reason === 'NoEligibleHost').map(({ note }) => note);
   assert.equal(notes.length, 2);
-  for (const note of notes) {
-    assert.ok(note.includes(`h1: its node h1 does not match ${REQUIRED}`), note);
-    assert.ok(note.includes(`h3: it is not a node, so it does not match ${REQUIRED}`), note);
-  }
+  for (const note of notes)
+    assert.ok(note.endsWith(`no host is eligible now: no node matches ${REQUIRED}`), note);
+});
+
+test('when the selected hosts are dead, status names them and not those that the selector excludes', async (t) => {
+  const labels = { h1: {}, h3: { zone: 'dmz' } };
+  const told = await tell(t, { ...SITUATION, labels, owners: {}, silent: { h3: 'silent' } });
+  for (const { reason = '' } of told.status.services)
+    assert.match(reason, /^no host is eligible now: h3: [^;]*$/);
+  assert.ok(hostsOf(told, LAYER2).includes(`h2 it is not a node, so it does not match ${REQUIRED}`));
 });
 
 test('a shared VIP serves the Local Service that has an endpoint on an allowed node', async (t) => {

@@ -146,3 +146,13 @@ test('staying() counts all addresses that moved and are still there', (t) => {
   assert.equal(about?.addresses?.length, MOVES_PER_EVENT, 'an entry of the journal has room for these');
   assert.deepEqual(log.staying('h2' as MemberName), { fields: {} });
 });
+
+test('a drain explains a move better than a preference', (t) => {
+  const { log, lines, pass } = setUp(t);
+  log.add([move(1, 'h9', 'h3', 'not-preferred'), move(2, 'h2', 'h3', 'not-preferred')]);
+  pass(1_000);
+  assert.deepEqual(
+    lines.map(({ fields }) => fields['why']),
+    ['drained', 'not-preferred'],
+  );
+});
