@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { Ip } from '../../src/lib/ip.ts';
 import type { SimHost } from './support/host.ts';
+import { SEGMENTS } from './support/lan-plan.ts';
 import {
   type Cluster,
   clusterAtRest,
@@ -86,6 +87,86 @@ describe('a pause of an owner', () => {
       assert.equal(disagreement(cluster), undefined);
     });
   });
+});
+
+describe('a pause confirms no claims', () => {
+  const mayRenew = ({ process }: SimHost) => process?.election.mayRenew(SEGMENTS.data);
+
+  function hang(host: SimHost, ms: number): void {
+    host.stopProcess();
+    host.world.run(ms);
+    host.continueProcess();
+  }
+
+  function assertNoRenewals(host: SimHost): void {
+    for (let ms = 0; ms < SHORT_MS; ms++) {
+      assert.equal(mayRenew(host), false, `may renew ${ms} ms after the pause`);
+      host.world.run(1);
+    }
+  }
+
+  test('when an isolated owner reads the packets that queued up before the cut', () => {
+    forSeeds(seeds(500, 20, 8), (seed) => {
+      // Without a pulse, the arrival times of queued packets make one pause look like several.
+      const host = { hasPulse: () => false };
+      const { world, first } = clusterAtRest({ seed, hosts: 3, addresses: 3, host });
+      const owner = ownerOf(world, first);
+      owner.stopProcess();
+      world.run(3_000);
+      world.lan.setPort(owner.port, { up: false });
+      world.run(SHORT_MS);
+      owner.continueProcess();
+      assertNoRenewals(owner);
+    });
+  });
+
+  test('when an isolated owner is paused twice', () => {
+    forSeeds(seeds(500, 20), (seed) => {
+      const gateway = seed % 2 === 0;
+      const host = { reference: gateway };
+      const { world, first } = clusterAtRest({ seed, hosts: 3, addresses: 3, gateway, host });
+      const owner = ownerOf(world, first);
+      world.lan.setPort(owner.port, { up: false });
+      hang(owner, SHORT_MS);
+      world.run(20);
+      hang(owner, SHORT_MS);
+      assertNoRenewals(owner);
+    });
+  });
+
+  test('when the gateway has answered, and peers have had too little time', () => {
+    forSeeds(seeds(500, 20), (seed) => {
+      const host = { reference: true };
+      const { world, first } = clusterAtRest({ seed, hosts: 3, addresses: 3, gateway: true, host });
+      const owner = ownerOf(world, first);
+      for (const other of world.hosts) if (other !== owner) other.pause();
+      hang(owner, SHORT_MS);
+      world.run(120);
+      hang(owner, SHORT_MS);
+      assert.equal(mayRenew(owner), false);
+      world.runUntil(() => mayRenew(owner) === true, SHORT_MS);
+    });
+  });
+
+  for (const [hosts, gateway] of [
+    [3, true],
+    [2, false],
+  ] as const)
+    test(`but the last of ${hosts} hosts keeps its VIPs when it gets the CPU only in turns`, () => {
+      forSeeds(seeds(100, 6), (seed) => {
+        const host = { reference: gateway, lifetimeMs: 5_000 };
+        const cluster = clusterAtRest({ seed, hosts, addresses: 3, gateway, host });
+        const { world } = cluster;
+        const owner = ownerOf(world, cluster.first);
+        const owned = ownedBy(cluster, owner);
+        for (const other of world.hosts) if (other !== owner) other.powerOff();
+        for (let turn = 0; turn < 50; turn++) {
+          hang(owner, 160);
+          world.run(80);
+        }
+        assert.equal(longest(cluster, owned, 'longestGapMs'), 0);
+      });
+    });
 });
 
 describe('a pause of the only host', () => {

@@ -29,10 +29,6 @@ export class Confirmation {
     return this.#asking;
   }
 
-  get startedAt(): Instant {
-    return this.#startedAt;
-  }
-
   /** `seq` is the number of the next heartbeat: answers to earlier ones prove nothing. */
   start(seq: number, now: Instant): void {
     this.#asking = true;

@@ -1,5 +1,5 @@
 import { assert } from '../../lib/assert.ts';
-import { after, earliest, type Instant } from '../../lib/time.ts';
+import { after, earliest, type Instant, latest } from '../../lib/time.ts';
 import type { SegmentKey } from '../types.ts';
 import type { Heartbeat } from '../wire/message.ts';
 import { Confirmation } from './confirmation.ts';
@@ -20,6 +20,8 @@ export type SegmentHealthOptions = {
   readonly heartbeatSender: HeartbeatSender;
   readonly timing: WatchTiming;
   readonly events: WatchEvent[];
+  /** Whether an isolated host releases its addresses. */
+  readonly releases: () => boolean;
   /** Asks peers on the segment whether they know the same claims of this host. */
   readonly ask: (now: Instant) => void;
 };
@@ -30,8 +32,10 @@ export class SegmentHealth {
   readonly #confirmation: Confirmation;
   readonly #options: SegmentHealthOptions;
   readonly #timing: WatchTiming;
-  /** When any peer was last heard; references do not count. */
-  #peerHeardAt: Instant;
+  /** Since when no peer was heard in this confirmation. Pauses of this host do not count: it reads no packets then. */
+  #peersSilentSince: Instant;
+  /** Whether a reference was heard during that silence. */
+  #isReferenceHeard = false;
 
   constructor(options: SegmentHealthOptions, now: Instant) {
     this.#options = options;
@@ -39,7 +43,7 @@ export class SegmentHealth {
     this.isolation = new Isolation(options.timing, now);
     this.answers = new TwoWayCheck(now);
     this.#confirmation = new Confirmation(options.timing);
-    this.#peerHeardAt = now;
+    this.#peersSilentSince = now;
   }
 
   get state(): SegmentState {
@@ -61,7 +65,9 @@ export class SegmentHealth {
 
   /** This host heard a peer or a reference. If that ends an isolation, returns how long it heard nobody; call `returned()` next. */
   heard(isPeer: boolean, now: Instant): number | undefined {
-    if (isPeer) this.#peerHeardAt = now;
+    // Count from the last packet of any peer: it may have died before it could answer.
+    if (isPeer) this.#restartSilence(now);
+    else this.#isReferenceHeard = true;
     const isFirst = this.state === 'unheard';
     const silentMs = this.isolation.heard(isPeer, now);
     if (isFirst) {
@@ -103,10 +109,15 @@ export class SegmentHealth {
   woke(forMs: number, now: Instant): void {
     this.isolation.woke(now);
     this.answers.woke();
+    this.#peersSilentSince = earliest(now, after(this.#peersSilentSince, forMs));
     // If each pause restarted a running confirmation, hosts that get the CPU in turns would never finish one. An answer from
     // before this pause is safe: the ARP or NDP probes that follow every pause decide.
-    if (this.#confirmation.asking) this.advance(now);
-    else if (this.isolation.hadPeers && !this.isolation.isolated) this.doubt(forMs, now);
+    if (this.#confirmation.asking) {
+      // This host may never run long enough at a time for `isolation` to ask.
+      const { key, heartbeatSender } = this.#options;
+      if (!this.#isReferenceHeard) heartbeatSender.push({ kind: 'ask-reference', segment: key });
+      this.advance(now);
+    } else if (this.isolation.hadPeers && !this.isolation.isolated) this.doubt(forMs, now);
   }
 
   /** A neighbour acknowledged this host's heartbeat `beat.ackSeq`; until now it had acknowledged `knownSeq`. */
@@ -135,6 +146,7 @@ export class SegmentHealth {
     const { key, heartbeatSender, events } = this.#options;
     if (!this.#confirmation.asking) events.push({ kind: 'unconfirmed', segment: key, forMs });
     this.#confirmation.start(heartbeatSender.seq + 1, now);
+    this.#restartSilence(now);
     this.advance(now);
   }
 
@@ -159,9 +171,17 @@ export class SegmentHealth {
 
   /** A reference answers, but no peer is heard any more: nobody is left that could know other claims. */
   #isNobodyLeft(now: Instant): boolean {
-    // Count from the last packet of any peer: it may have died before it could answer.
-    const silentSince = Math.max(this.#confirmation.startedAt, this.#peerHeardAt) as Instant;
-    return now >= after(silentSince, this.#timing.verdictMs) && this.isolation.heardAt > silentSince;
+    const { verdictMs, isolationMs } = this.#timing;
+    const silentMs = now - this.#peersSilentSince;
+    if (this.#isReferenceHeard) return silentMs >= verdictMs;
+    // A host that keeps its addresses would renew them once it is isolated, but each pause restarts that timer.
+    return !this.#options.releases() && silentMs >= Math.max(verdictMs, isolationMs);
+  }
+
+  #restartSilence(now: Instant): void {
+    // A pulse may be reported after later events.
+    this.#peersSilentSince = latest(this.#peersSilentSince, now);
+    this.#isReferenceHeard = false;
   }
 
   /**
