@@ -187,6 +187,10 @@ export class Election {
     const { state, meta } = this.#swim.member(name) ?? {};
     const { why, lifetimeEndsAt = NEVER } = this.#swim.silence(name) ?? {};
     if (now > after(lifetimeEndsAt, removalLateMs(meta?.lifetimeMs ?? 0))) return false;
+    // After a cut, unreachable members count as alive for many seconds. They report nothing.
+    const neighbours = this.#watch.peers();
+    if (neighbours.length > 0 && !neighbours.some(({ armed, silence }) => armed && silence === undefined))
+      return false;
     return why === 'process-gone' || why === 'restarting' || state === 'left';
   }
 

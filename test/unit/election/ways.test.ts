@@ -48,13 +48,18 @@ test('a host exchanges states with a member heard on a segment that the member w
   }
 });
 
-/** The endpoints for state exchanges when a heartbeat of the peer arrives from its address on the segment. */
-function exchangesAfter(election: Election, incarnation: number, now: Instant): readonly unknown[] {
+/** The endpoints for state exchanges when a heartbeat of `from` arrives on the segment. */
+function exchangesAfter(
+  election: Election,
+  incarnation: number,
+  now: Instant,
+  from = PEER,
+): readonly unknown[] {
   const [segment] = META.segments.map(({ subnet }) => segmentKey(subnet));
   assert.ok(segment !== undefined && NEARBY !== undefined);
   const message: Heartbeat = {
     kind: 'heartbeat',
-    from: PEER,
+    from,
     incarnation,
     segment,
     seq: 1,
@@ -91,6 +96,8 @@ test('an lbd counts as ended while its kernel may still have its addresses and a
     hear({ kind: 'gossip', from, updates });
     assert.equal(election.hasEnded(PEER, NOW), false);
     hear({ kind: 'verdict', from, target: PEER, incarnation: 1, segment, silence: ended });
+    assert.equal(election.hasEnded(PEER, NOW), false, 'the other member is not heard');
+    if (state === 'alive') exchangesAfter(election, 1, NOW, from);
     assert.equal(election.hasEnded(PEER, NOW), state === 'alive');
     assert.equal(
       election.hasEnded(PEER, after(NOW, 11_500)),
