@@ -151,6 +151,7 @@ test('a drain explains a move better than a preference', (t) => {
   const { log, lines, pass } = setUp(t);
   log.add([move(1, 'h9', 'h3', 'not-preferred'), move(2, 'h2', 'h3', 'not-preferred')]);
   pass(1_000);
+  pass(1_000);
   assert.deepEqual(
     lines.map(({ fields }) => fields['why']),
     ['drained', 'not-preferred'],
