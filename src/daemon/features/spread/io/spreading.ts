@@ -652,7 +652,7 @@ export class Spreading implements Part {
       if (until <= now || !this.#ports.has(ip)) this.#until.delete(ip);
       else if (until > last && !isSpread(ip)) this.#until.set(ip, last);
     }
-    return [...this.#until].map(([ip, until]) => ({ ip, timeoutMs: until - now }));
+    return [...this.#until].map(([ip, until]) => ({ ip, timeoutMs: Math.round(until - now) }));
   }
 
   #failed(reason: string): void {
