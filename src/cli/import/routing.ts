@@ -5,7 +5,7 @@ import { AGGREGATES, aggregateOf, familiesOf } from './addresses.ts';
 import { advertiseTables, consequenceFor, type Rule, withholding } from './bgp-rules.ts';
 import { type Fields, type Leftovers, NOT_UNDERSTOOD } from './leftovers.ts';
 import { nodeKeys, remedyFor } from './selector-fields.ts';
-import { EVERYTHING, NOTHING, type Selection, selectionText } from './selectors.ts';
+import { covers, EVERYTHING, NOTHING, type Selection, selectionText } from './selectors.ts';
 import type { Aggregate, BgpTable, NodeKeys, PeerTable, PoolTable, Resource } from './types.ts';
 
 /** Makes [bgp] and the aggregates of pools from the peers and advertisements of any project. */
@@ -52,11 +52,7 @@ export function routingOf(
 ): Routing {
   const neighbours = usable(found, leftovers);
   const asn = neighbours[0]?.ownAsn;
-  if (asn === undefined) {
-    for (const { origin, source } of advertisements)
-      if (source !== undefined) leftovers.add(origin, '', 'left out, because no peer is imported');
-    return { bgp: undefined, routed: new Map() };
-  }
+  if (asn === undefined) return withoutPeers(advertisements, pools, leftovers);
   const doubted = new Set(advertisements.filter(({ source }) => source?.isUnderstood() === false));
   const context = { neighbours, doubted, without: peersWithout(neighbours, advertisements), leftovers };
   const routed = new Map<string, Aggregate | undefined>();
@@ -87,6 +83,33 @@ export function routingOf(
   const advertise = advertiseTables(joinedPools([...rules.values()].flat()), universe, leftovers);
   const peer = neighbours.map((neighbour) => peerTable(neighbour, asn, nodes, leftovers));
   return { bgp: { asn, peer, advertise }, routed };
+}
+
+/** lbd advertises nothing then. A pool that went to every peer without restrictions is ready for peers of another file, or for BIRD. */
+function withoutPeers(
+  advertisements: readonly Advertisement[],
+  pools: readonly PoolTable[],
+  leftovers: Leftovers,
+): Routing {
+  const isUnrestricted = ({ source, nodes, services, hasCommunities, communities }: Advertisement): boolean =>
+    source?.isUnderstood() === true &&
+    !source.has('peers') &&
+    !(hasCommunities ?? communities.length > 0) &&
+    covers(nodes, EVERYTHING) &&
+    covers(services, EVERYTHING);
+  for (const each of advertisements) {
+    const text = isUnrestricted(each)
+      ? 'no peer is imported, so add [bgp] or a routing daemon'
+      : 'left out, because no peer is imported';
+    if (each.source !== undefined) leftovers.add(each.origin, '', text);
+  }
+  const routed = pools.flatMap((pool) => {
+    const own = advertisements.filter((each) => each.pools.includes(pool.name));
+    return own.length > 0 && own.every(isUnrestricted)
+      ? [[pool.name, chosenAggregate(pool, own)] as const]
+      : [];
+  });
+  return { bgp: undefined, routed: new Map(routed) };
 }
 
 function usable(neighbours: readonly Neighbour[], leftovers: Leftovers): readonly Neighbour[] {

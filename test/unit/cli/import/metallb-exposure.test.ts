@@ -483,6 +483,22 @@ test('a peer gets only its own address family, also of a dual-stack pool', () =>
   assert.equal(advertised(peer('r0', { dualStackAddressFamily: true })).length, 4);
 });
 
+test('without peers, a pool stays usable with its aggregate, unless an advertisement restricts its routes', () => {
+  const imported = (spec: object) => {
+    const { config, notes } = run(pool('p0'), advertisement('a', { aggregationLength: 24, ...spec }));
+    assert.match(notes, /BGPAdvertisement a: .*no peer is imported/);
+    const { node_selector: selector, aggregate } = poolOf(config, 'p0');
+    return selector ?? aggregate?.v4;
+  };
+  assert.equal(imported({}), 24);
+  for (const spec of [
+    { peers: ['r0'] },
+    { communities: ['1:1'] },
+    { nodeSelectors: [labelled('rack', 'x')] },
+  ])
+    assert.equal(imported(spec), DISABLED);
+});
+
 test('peers with one address and different node selectors are both imported', () => {
   const racks = ['x', 'y'].map((rack, index) =>
     peer(`r${index}`, {
