@@ -287,12 +287,12 @@ export class Reconciler {
 
   /** NICs changed, or owners, probes or statuses of addresses. In a flood the plan waits, unless it must replace an address that is taken. */
   addressesChanged(): void {
-    const { schedule, local } = this.#options;
+    const { schedule } = this.#options;
     if (!schedule.isFlooded) return schedule.soon();
     schedule.later();
     this.#takenTimer ??= setTimeout(() => {
       this.#takenTimer = undefined;
-      if (this.allocator.noteTaken((ip) => local.isTakenByOther(ip))) schedule.soon();
+      if (this.allocator.noteTaken((ip) => this.#isTakenOutside(ip))) schedule.soon();
     }, TAKEN_CHECK_MS);
   }
 
@@ -438,9 +438,14 @@ export class Reconciler {
   #foundTaken(service: Service, ip: Ip): string | undefined {
     const lost = this.#options.hostPool?.lost(service, ip);
     if (lost !== undefined) return lost;
-    if (!this.allocator.isNew(service, ip) || !this.#options.local.isTakenByOther(ip)) return undefined;
+    if (!this.allocator.isNew(service, ip) || !this.#isTakenOutside(ip)) return undefined;
     const verdict = this.#options.local.verdict(ip);
     return verdict.kind === 'blocked' ? verdict.reason : undefined;
+  }
+
+  /** A member that answers may be the VIP's owner, whose claim has not arrived yet: that must not cost a Service its address. */
+  #isTakenOutside(ip: Ip): boolean {
+    return this.#options.local.isTakenByOther(ip, { ignoreMembers: true });
   }
 
   /** Carries the plan out on this host and writes its Events, in steps. */

@@ -205,8 +205,8 @@ export class LocalDriver {
   }
 
   /** Whether another machine has the address, which this host may take or has just given to a Service. */
-  isTakenByOther(ip: Ip): boolean {
-    return this.#machine.isTakenByOther(ip);
+  isTakenByOther(ip: Ip, options?: { readonly ignoreMembers: boolean }): boolean {
+    return this.#machine.isTakenByOther(ip, options);
   }
 
   /** Whether this host waits to take `ip` over, because its former owner still answers. */

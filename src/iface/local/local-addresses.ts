@@ -196,13 +196,14 @@ export class LocalAddresses {
 
   /**
    * Whether another machine has `ip`, which this host may take or has just given to a Service. A member counts only if nobody had the
-   * address lately.
+   * address lately, and with `ignoreMembers` never.
    */
-  isTakenByOther(ip: Ip): boolean {
+  isTakenByOther(ip: Ip, { ignoreMembers = false } = {}): boolean {
     const entry = this.#addressStates.get(ip);
     if (entry === undefined) return this.#questions.probing.isRefuted(ip);
     if (entry.status !== 'conflict' || this.#questions.isLeftOver(entry.mac)) return false;
-    return !this.#questions.isMember(entry.mac) || (this.desired(ip)?.entry ?? FIRST).kind === 'first';
+    if (!this.#questions.isMember(entry.mac)) return true;
+    return !ignoreMembers && (this.desired(ip)?.entry ?? FIRST).kind === 'first';
   }
 
   /** State of an address that waits until its last owner stops answering. */

@@ -93,7 +93,13 @@ test('in a flood, only a new address that a machine has taken asks for an early 
   assert.deepEqual([host.asked(), host.flood.delayed], [0, 3]);
   const [allocation] = host.reconciler.allocations;
   assert.equal(allocation?.kind, 'assign');
-  for (const ip of allocation.addresses) host.wire.blocked.add(ip);
+  for (const ip of allocation.addresses) {
+    host.wire.blocked.add(ip);
+    host.wire.ofMembers.add(ip);
+  }
+  change();
+  assert.equal(host.asked(), 0, 'a member that answers may be the owner');
+  host.wire.ofMembers.clear();
   change();
   assert.equal(host.asked(), 1, 'one look for both changes');
 });
@@ -296,13 +302,18 @@ function started(
   readonly flood: { readonly changes: number; readonly delayed: number; isOn: boolean };
   /** Each reading advances it by `stepMs`. */
   readonly clock: { stepMs: number };
-  /** Addresses for which a machine answers, silent ones of hosts that are off, and those that lbd asked about. */
-  readonly wire: Readonly<Record<'blocked' | 'ofAbsentHosts' | 'judged', Set<Ip>>>;
+  /** Addresses for which a machine answers, those of them that members have, silent ones of hosts that are off, and those that lbd asked about. */
+  readonly wire: Readonly<Record<'blocked' | 'ofMembers' | 'ofAbsentHosts' | 'judged', Set<Ip>>>;
 } {
   let asked = 0;
   const flood = { changes: 0, delayed: 0, isOn: false };
   const clock = { ms: 0, stepMs: 0 };
-  const wire = { blocked: new Set<Ip>(), ofAbsentHosts: new Set<Ip>(), judged: new Set<Ip>() };
+  const wire = {
+    blocked: new Set<Ip>(),
+    ofMembers: new Set<Ip>(),
+    ofAbsentHosts: new Set<Ip>(),
+    judged: new Set<Ip>(),
+  };
   const verdict = (ip: Ip) => {
     wire.judged.add(ip);
     return wire.blocked.has(ip) ? ({ kind: 'blocked', reason: 'a machine has it' } as const) : usable();
@@ -345,7 +356,8 @@ function started(
       statuses: () => [],
       given: () => {},
       verdict,
-      isTakenByOther: (ip) => wire.blocked.has(ip),
+      isTakenByOther: (ip, options) =>
+        wire.blocked.has(ip) && !(options?.ignoreMembers && wire.ofMembers.has(ip)),
       isStillServed: () => false,
     },
     virtual: { present: () => new Set() },

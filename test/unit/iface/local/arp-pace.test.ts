@@ -356,6 +356,19 @@ test('the allocator finds the machine that came since the last probe, also when 
   assert.deepEqual([host.machine.isTakenByOther(taken), host.machine.isTakenByOther(free)], [true, false]);
 });
 
+test('a member that answers for a new VIP can be told from another machine', () => {
+  const host = idleHost();
+  const [ofMember, ofOther] = POOL as [Ip, Ip];
+  const member = '02:00:00:00:00:77' as Mac;
+  host.members.set(member, 'runs');
+  host.neighbours.set(ofMember, member).set(ofOther, NEIGHBOUR);
+  host.advance(20_000).plan([ofMember, ofOther], []).advance(1_000);
+  const taken = (ignoreMembers: boolean) =>
+    [ofMember, ofOther].map((ip) => host.machine.isTakenByOther(ip, { ignoreMembers }));
+  assert.deepEqual(taken(false), [true, true]);
+  assert.deepEqual(taken(true), [false, true]);
+});
+
 test('a batch of named addresses does not delay the probe for an address that a Service gets meanwhile', () => {
   const host = idleHost();
   nameInTurn(host, NAMED.slice(0, 4), 0);
