@@ -22,7 +22,7 @@ function shares(
   }
   const counts = new Map(names.map((name) => [name, 0]));
   for (const ip of ADDRESSES) {
-    const toBe = eligibility.heirToBe(ip);
+    const toBe = eligibility.firstOwnerOf(ip);
     const heir = eligibility.heir(eligibility.addPlace({ ip, nodes: undefined })) ?? '';
     assert.equal(toBe, heir);
     counts.set(heir, (counts.get(heir) ?? 0) + 1);
