@@ -111,7 +111,7 @@ describe('three control plane nodes behind a VIP', { skip: SKIP }, () => {
   }, async () => {
     const owner = await settledOwner(cluster, VIP);
     for (const [which, slice] of [
-      ['released', 'system.slice'],
+      ['4329bb10', 'system.slice'],
       ['current', 'lbd.slice'],
     ] as const) {
       await uploadPackage([owner], which);

@@ -3,14 +3,14 @@ import { test } from 'node:test';
 import { addCiliumLink, assertMovesWithoutGap } from '../support/cilium-lab.ts';
 import { Cluster } from '../support/cluster.ts';
 import { agreedClaims } from '../support/cluster-waits.ts';
-import { NO_RELEASED, releasedBinary } from '../support/released.ts';
+import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
 import { SKIP, shown } from '../support/scenario.ts';
 import { waitFor } from '../support/wait.ts';
 
-test('beside Cilium, an upgrade moves VIPs behind the own address without a gap, and a drain says what Cilium does', {
+test('beside Cilium, an upgrade from 4329bb10 moves VIPs behind the own address without a gap, and a drain says what Cilium does', {
   skip: SKIP || NO_RELEASED,
 }, async (context) => {
-  const binary = releasedBinary();
+  const binary = releasedBinary(OLDER_RELEASES['4329bb10']);
   const cluster = await Cluster.start({ hosts: 2 });
   context.after(() => cluster.close());
   await Promise.all(cluster.hosts.map(addCiliumLink));

@@ -7,7 +7,7 @@ import { agreedClaims, eventually, hasProblem } from '../support/cluster-waits.t
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { lbdCommand } from '../support/lab/lab-lbd.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
-import { NO_RELEASED, releasedBinary } from '../support/released.ts';
+import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
 import { SKIP } from '../support/scenario.ts';
 import {
   assertHas,
@@ -137,9 +137,11 @@ describe('two nodes, and a host that is not a node', { skip: SKIP }, () => {
   });
 });
 
-describe('a cluster in which h3 still runs the released version', { skip: SKIP || NO_RELEASED }, () => {
+describe('a cluster in which h3 still runs a release without selectors (4329bb10)', {
+  skip: SKIP || NO_RELEASED,
+}, () => {
   let binary: string;
-  /** Enough that the released version, which ranks hosts by a hash, chooses each host for some. */
+  /** Enough that this release, which ranks hosts by a hash, chooses each host for some. */
   const layer2: string[] = [];
   let routed: string;
 
@@ -152,7 +154,7 @@ describe('a cluster in which h3 still runs the released version', { skip: SKIP |
   }
 
   before(async () => {
-    binary = releasedBinary();
+    binary = releasedBinary(OLDER_RELEASES['4329bb10']);
     await boot(POOLS);
     await cluster.createNodes();
     await labelOnly(cluster, ZONE, [h1]);

@@ -11,6 +11,10 @@ const ELSEWHERE = '10.77.0.240';
 
 const binary = () => releasedBinary(OLDER_RELEASES.f07af1c8);
 
+describe('hosts of the release 4329bb10 and of this version', { skip: SKIP || NO_RELEASED }, () => {
+  testMixedCluster({ binary: () => releasedBinary(OLDER_RELEASES['4329bb10']), withFailovers: true });
+});
+
 describe('hosts of lbd 0.1.0 (f07af1c8) and of this version', { skip: SKIP || NO_RELEASED }, () => {
   testMixedCluster({
     binary,

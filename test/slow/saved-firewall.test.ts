@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { lbdCommand } from '../support/lab/lab-lbd.ts';
-import { NO_RELEASED, releasedBinary } from '../support/released.ts';
+import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
 import { BINARY, SKIP } from '../support/scenario.ts';
 import { CONNECTIONS, SpreadLab } from '../support/spread-lab.ts';
 import { ServiceManager } from '../support/stand-ins/service-manager.ts';
@@ -19,11 +19,11 @@ async function untilTables(host: LabHost, suffix: '' | ' '): Promise<void> {
   await waitFor(isDone, { describe: `only tables named "lbd…${suffix}" on ${host.name}`, everyMs: 200 });
 }
 
-test('connections outlast an upgrade and reloads of a saved firewall, and a downgrade leaves no newer table', {
+test('connections outlast an upgrade from 4329bb10 and reloads of a saved firewall, and a downgrade leaves no newer table', {
   skip: SKIP || NO_RELEASED,
 }, async (context) => {
   ServiceManager.build();
-  const released = releasedBinary();
+  const released = releasedBinary(OLDER_RELEASES['4329bb10']);
   const lab = await SpreadLab.start();
   context.after(() => lab.close());
   const { cluster } = lab;

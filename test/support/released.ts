@@ -6,10 +6,13 @@ import { join } from 'node:path';
  * The released version, built from source for comparison with the present one. During an upgrade, hosts of both versions
  * share a cluster, and configurations for the released version must still work.
  */
-const RELEASED = '4329bb10b4e982d5fa86c2a1148dc4db139df04f';
+const RELEASED = '402ed018c7d686d55d7647eee60863f8dfa10d04';
 
 /** Earlier releases, which may still run on some hosts of a cluster. */
-export const OLDER_RELEASES = { f07af1c8: 'f07af1c86b6691c9c1bd79adb548e20e1b514201' } as const;
+export const OLDER_RELEASES = {
+  '4329bb10': '4329bb10b4e982d5fa86c2a1148dc4db139df04f',
+  f07af1c8: 'f07af1c86b6691c9c1bd79adb548e20e1b514201',
+} as const;
 
 /** Version 0.1.0. */
 export const FIRST_RELEASE = '04aa40e6c2a5766fff9051352e0fd027c3d30097';

@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url';
 import type { MemberName } from '../../src/election/types.ts';
 import type { KernelAddress } from '../../src/iface/types.ts';
 import { SILENT_LOGGER } from '../../src/lib/log/logger.ts';
+import { instant } from '../../src/lib/time.ts';
 import type { MadeUpRouter } from './bgp/bgp-router.ts';
 import { Cluster } from './cluster.ts';
 import { startDhcpServer } from './dhcp-servers.ts';
@@ -23,6 +24,7 @@ const ROUTERS: readonly MadeUpRouter[] = [{ port: 179, asn: 65_000, routerId: '1
 const WRITTEN_MS = 5_000;
 /** f07af1c8 has no ConfigMap, DHCP or `spread`. */
 const isRecent = !commit.startsWith('f07af1c8');
+const hasCiliumRecord = isRecent && !commit.startsWith('4329bb10');
 
 const cluster = await Cluster.start({
   hosts: 2,
@@ -37,6 +39,7 @@ await bgpRouter.waitForLine(/listening/);
 await startDhcpServer(router, 'dnsmasq', { range: '10.77.0.150-10.77.0.169', leaseS: 3_600 });
 await cluster.createNodes([...cluster.hosts, { name: 'worker', ip: '10.77.0.99' }]);
 await cluster.setReady(cluster.hosts, true);
+await cluster.labelNode(host, { 'topology.kubernetes.io/zone': 'a', edge: '' });
 await api.expect('POST', '/api/v1/namespaces/kube-system/configmaps', {
   apiVersion: 'v1',
   kind: 'ConfigMap',
@@ -94,7 +97,7 @@ await sleep(WRITTEN_MS);
 for (const name of readdirSync(host.outside('/var/lib/lbd')).filter((each) => each !== 'host-lock'))
   cpSync(host.outside(`/var/lib/lbd/${name}`), join(target, name));
 
-// lbd writes these only on a kernel before 5.18, after a failed start, and with kube-proxy.
+// lbd writes these only on a kernel before 5.18, after a failed start, with kube-proxy, and with Cilium.
 const { ManagedAddresses } =
   await load<typeof import('../../src/iface/io/managed-addresses.ts')>('managed-addresses.ts');
 const address = { ifIndex: 2, ip: '10.77.0.200', prefixLength: 24 } as KernelAddress;
@@ -112,6 +115,12 @@ if (isRecent) {
   const trials = new TrialRecord(target, SILENT_LOGGER);
   trials.save(['h2' as MemberName]);
   await trials.close();
+}
+if (hasCiliumRecord) {
+  const { CiliumRecord } =
+    await load<typeof import('../../src/daemon/act/network/cilium-record.ts')>('cilium-record.ts');
+  const links = () => [{ name: 'cilium_host' }];
+  new CiliumRecord({ directory: target, links, now: () => instant(0), logger: SILENT_LOGGER }).start();
 }
 
 /** The release's module with this file name, in whichever directory. */

@@ -7,7 +7,7 @@ import type { AddressState, MemberName } from '../../../src/election/types.ts';
 import { MAX_UNREADY } from '../../../src/election/wire/message.ts';
 import { advertisedStates } from '../../../src/election/wire/unready.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
-import { NO_RELEASED } from '../../support/released.ts';
+import { NO_RELEASED, OLDER_RELEASES } from '../../support/released.ts';
 import { loadReleased } from '../released/releases.ts';
 
 type States = readonly (readonly [string, AddressState])[];
@@ -37,16 +37,19 @@ const egress: fc.Arbitrary<EgressState> = fc.record({
   hasLeaving: fc.boolean(),
 });
 
-test('a host advertises the same tags as the released version, also when they do not all fit', {
+test('a host advertises the same tags as the release 4329bb10, also when they do not all fit', {
   skip: NO_RELEASED,
 }, async () => {
-  const released = (await loadReleased<Record<string, Encode>>('src/election/wire/unready.ts'))['toldStates'];
+  const { toldStates: released } = await loadReleased<{ readonly toldStates: Encode }>(
+    'src/election/wire/unready.ts',
+    OLDER_RELEASES['4329bb10'],
+  );
   const sizes = new Set<number>();
   const optional = <Value>(value: fc.Arbitrary<Value>) => fc.option(value, { nil: undefined });
   fc.assert(
     fc.property(states, optional(spread), optional(egress), (ofAddresses, ofSpread, ofEgress) => {
       const tags = advertisedStates(ofAddresses, spreadTags(ofSpread), egressTags(ofEgress));
-      assert.deepEqual(tags, released?.(ofAddresses, ofSpread, ofEgress));
+      assert.deepEqual(tags, released(ofAddresses, ofSpread, ofEgress));
       sizes.add(tags.length);
     }),
     { numRuns: 2_000 },

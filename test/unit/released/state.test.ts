@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
 import { formatRestartState, parseRestartState } from '../../../src/bgp/restart-state.ts';
 import { DrainFile } from '../../../src/daemon/act/gossip/drain-file.ts';
+import { isCiliumRecorded } from '../../../src/daemon/act/network/cilium-record.ts';
 import { loadSysctlsBefore } from '../../../src/daemon/act/network/sysctl-record.ts';
 import { FormerAddressFile, formerText } from '../../../src/daemon/facts/hosts/former-address-file.ts';
 import { hostAddressRecord } from '../../../src/daemon/facts/hosts/host-address-record.ts';
@@ -16,8 +17,9 @@ import { afterFailedStart } from '../../../src/daemon/run/lifecycle/failed-start
 import { gossipStateFile, stateText } from '../../../src/election/io/state-file.ts';
 import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';
 import type { KernelAddress } from '../../../src/iface/types.ts';
-import { identityFields, NO_CLUSTER } from '../../../src/kube/cluster-identity.ts';
+import { identityFields, NO_CLUSTER, parseIdentity } from '../../../src/kube/cluster-identity.ts';
 import { savedConfigMap } from '../../../src/kube/io/config-map-file.ts';
+import { NodeLabels } from '../../../src/kube/io/node-labels.ts';
 import { serviceCacheFile } from '../../../src/kube/io/service-cache-file.ts';
 import { cacheText } from '../../../src/kube/watch/service-cache.ts';
 import { formatPrefix } from '../../../src/lib/ip.ts';
@@ -73,6 +75,11 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
     JSON.parse(stateText(gossipStateFile({ directory, state: unused, logger }).load() ?? assert.fail())),
   'host-addresses.json': ({ directory }) =>
     hostAddressRecord({ directory, logger, remembered: unused, now: () => NOW, times }).load(),
+  'node-labels.json': ({ directory, stored }) => {
+    const cluster = parseIdentity(stored);
+    const { labels } = new NodeLabels({ directory, cluster: () => cluster, logger });
+    return { ...identityFields(cluster), nodes: Object.fromEntries(labels ?? assert.fail()) };
+  },
   'nodes.json': ({ directory }) => {
     const { nodes, cluster } =
       nodeRecord({ directory, cluster: unused, nodes: unused, logger }).load() ?? assert.fail();
@@ -122,7 +129,7 @@ function documentOf(directory: string, name: string): Stored {
   return JSON.parse(readFileSync(join(directory, name), 'utf8'));
 }
 
-for (const release of ['04aa40e', 'f07af1c8', '4329bb10']) {
+for (const release of ['04aa40e', 'f07af1c8', '4329bb10', '402ed018']) {
   describe(`the state of the release ${release}`, () => {
     const fixture = join(FIXTURES, `state-${release}`);
     const names = globSync('**/*.json', { cwd: fixture }).sort();
@@ -141,5 +148,6 @@ for (const release of ['04aa40e', 'f07af1c8', '4329bb10']) {
 
     if (release !== '04aa40e')
       test('a drained host stays drained', () => assert.ok(new DrainFile(fixture, logger).isSet));
+    if (release === '402ed018') test('lbd remembers Cilium', () => assert.ok(isCiliumRecorded(fixture)));
   });
 }
