@@ -220,6 +220,12 @@ export type Node = {
   readonly isOutOfService: boolean;
 };
 
+/** What lbd last knew of a Node. `unlisted`: the API server has not listed the Nodes yet. `recreated`: it still lacks former labels. */
+export type RememberedNode = Pick<Node, 'isExcluded' | 'networkUnavailable'> & {
+  readonly name: string;
+  readonly state: 'unlisted' | 'deleted' | 'recreated';
+};
+
 /** The state of a reflector. Status shows it, so that operators notice outdated data. */
 export type ReflectorStatus = {
   readonly resource: 'services' | 'endpointslices' | 'nodes' | 'namespaces' | 'configmaps' | 'pods';

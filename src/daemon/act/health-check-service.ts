@@ -55,7 +55,9 @@ export class HealthCheckService {
   ): Wanted {
     const { node } = this.#options;
     const users = usersOf(wanted, desired, services, node);
-    this.#ip = nodes.get(node as NodeName)?.internalIps[0] ?? LOOPBACK;
+    const own = nodes.get(node as NodeName);
+    // kube-proxy keeps listening on the address of a deleted Node, and maybe only there.
+    if (own !== undefined) this.#ip = own.internalIps[0] ?? LOOPBACK;
     const isNew = [...users.keys()].some((service) => !this.#known.has(service));
     const held = new Set(isNew ? heldOf(this.#options.addresses()) : []);
     this.#checks.want(targetsOf(users, services, held), bootTimeMs());

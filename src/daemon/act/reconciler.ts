@@ -96,7 +96,9 @@ export type ReconcilerOptions = {
     | 'identity'
     | 'clusterIpRanges'
     | 'clusterIpsAnswered'
-  >;
+    | 'rememberedNodes'
+  > &
+    Partial<Pick<KubeCluster, 'rememberedNodes'>>;
   /** Undefined until lbd knows the endpoints. */
   readonly endpointsOf: () => EndpointsOf | undefined;
   /** Undefined on a host that does not gossip. */
@@ -553,9 +555,13 @@ export class Reconciler {
     const endpointsSynced = cluster.endpointsSynced();
     const isComplete = cluster.synced();
     const members = election?.swim.members().values();
+    const hosts = new Set(members?.map(({ meta }) => meta.node) ?? [host.node]);
+    const knowsHosts = election?.ownership.inspect().settling.isSettled !== false;
+    const remembered = cluster.rememberedNodes?.(knowsHosts ? hosts : undefined) ?? [];
     const yieldingNodes = this.#options.nodeWatch.update({
       nodes,
-      hosts: new Set(members?.map(({ meta }) => meta.node) ?? [host.node]),
+      hosts,
+      unlabelled: new Set(remembered.flatMap(({ name, state }) => (state === 'recreated' ? name : []))),
       steadySince: cluster.nodesSteadySince(),
       excludeNotReady: gossip?.excludeNotReady === true,
     });
@@ -566,6 +572,7 @@ export class Reconciler {
       services,
       endpointSlices: cluster.endpointSlices(),
       nodes,
+      remembered,
       labels: cluster.nodeLabels(),
       poolOf: pools.list.some(selectsNodes) ? (ip) => locateNow(pools, ip).range?.pool : undefined,
       endpointsSynced,
@@ -604,6 +611,7 @@ export class Reconciler {
       desired,
       withheld,
       wanted: untaken ? { ...checked, unready: new Map([...(checked.unready ?? []), ...untaken]) } : checked,
+      yieldingNodes: known.yieldingForRouted,
       states: checks?.advertised(),
       outage: this.#options.outages?.outage,
       fault: this.#options.outages?.fault,

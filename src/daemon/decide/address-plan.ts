@@ -121,6 +121,8 @@ export type AddressPlanInput = Pick<
     /** Why no traffic to virtual addresses reaches this host. */
     readonly outage?: Outage | undefined;
     readonly fault?: RoutingFault | undefined;
+    /** Default: those of `wanted`. */
+    readonly yieldingNodes?: ReadonlyMap<string, string> | undefined;
     /** Undefined while lbd cannot know them. */
     readonly others: readonly HostFacts[] | undefined;
     /** Undefined for a local address. */
@@ -225,7 +227,8 @@ function* withoutVirtual(wanted: Wanted, virtual: readonly PlannedAddress[]): St
 
 function hostsOf(input: AddressPlanInput): EligibleHosts {
   const { host, node, isDrained, isStopping = false, isBooting, others, wanted, states = [] } = input;
-  const { excludedNodes, yieldingNodes = new Map(), labels, unready = new Map<Ip, string>() } = wanted;
+  const { excludedNodes, labels, unready = new Map<Ip, string>() } = wanted;
+  const yieldingNodes = input.yieldingNodes ?? wanted.yieldingNodes ?? new Map();
   const hashes = new Set([
     ...unready.keys().map(hashText),
     ...advertisedStates(states),

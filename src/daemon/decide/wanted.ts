@@ -1,6 +1,6 @@
 import { allowsSome, excludingSelector } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice, Wanted, WantedAddress } from '../../election/types.ts';
-import type { EndpointSlice, Node, NodeName, Service, ServiceKey } from '../../kube/types.ts';
+import type { EndpointSlice, Node, NodeName, RememberedNode, Service, ServiceKey } from '../../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
@@ -18,6 +18,7 @@ export type WantedInput = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly endpointSlices: ReadonlyMap<string, EndpointSlice>;
   readonly nodes: ReadonlyMap<NodeName, Node>;
+  readonly remembered?: readonly RememberedNode[];
   readonly labels?: LabelsByName | undefined;
   /** The pool of an address, at least if that has label selectors for nodes. */
   readonly poolOf?: ((ip: Ip) => ChoosingPool | undefined) | undefined;
@@ -42,6 +43,8 @@ export type WantedInput = {
 export type WantedForServices = Wanted & {
   /** Services that get no traffic on an address, and why: it follows the endpoints of others, or a host has it only for pods that leave with it. */
   readonly unserved: readonly UnservedService[];
+  /** `yieldingNodes`, also before the endpoints are known. Until then, routed VIPs that depend on endpoints stay as they are anyway. */
+  readonly yieldingForRouted?: ReadonlyMap<string, string>;
 };
 
 export type UnservedService = { readonly ip: Ip; readonly key: ServiceKey; readonly reason: string };
@@ -61,6 +64,7 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
     });
   }
   const excluded = excludedNodes(input);
+  const yielding = yieldingNodes(input);
   const addresses = new Map<Ip, WantedAddress>();
   const unserved: UnservedService[] = [];
   const { labels, poolOf } = input;
@@ -105,7 +109,9 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
   return {
     addresses,
     excludedNodes: excluded,
-    yieldingNodes: yieldingNodes(input),
+    // A labelled Node may turn out to be the only one with an endpoint.
+    yieldingNodes: input.endpointsSynced ? yielding : input.yieldingNodes,
+    yieldingForRouted: yielding,
     ...(labels && { labels }),
     ...(poolOf && { poolChoiceOf: (ip: Ip) => nodeChoice(poolOf(ip)) }),
     fresh: input.fresh,
@@ -122,11 +128,28 @@ function anywhere(sharers: readonly Sharer[]): SharedPlace {
 }
 
 const LABELLED = 'has the label node.kubernetes.io/exclude-from-external-load-balancers';
+const HAD_NO_NETWORK = 'had no network when lbd last reached the API server';
 
 function yieldingNodes(input: WantedInput): ReadonlyMap<string, string> {
-  if (input.excludeLabelled !== 'last' || !input.endpointsSynced) return input.yieldingNodes;
-  const labelled = input.nodes.values().filter(({ isExcluded }) => isExcluded);
-  return new Map([...labelled.map(({ name }) => [name, LABELLED] as const), ...input.yieldingNodes]);
+  const labelled =
+    input.excludeLabelled === 'last' ? knownNodes(input).filter((node) => node.isExcluded) : [];
+  const doubtful = input.excludeNetworkUnavailable ? input.remembered?.filter(hadNoNetwork) : undefined;
+  return new Map([
+    ...labelled.map(({ name }) => [name, LABELLED] as const),
+    ...(doubtful ?? []).map(({ name }) => [name, HAD_NO_NETWORK] as const),
+    ...input.yieldingNodes,
+  ]);
+}
+
+type KnownNode = Omit<RememberedNode, 'state'> & Partial<Pick<RememberedNode, 'state'>>;
+
+function knownNodes({ nodes, remembered = [] }: WantedInput): readonly KnownNode[] {
+  return [...nodes.values(), ...remembered];
+}
+
+/** Calico sets the condition when it shuts down. So after a boot without the API server, it must not exclude all hosts (safety rule 7). */
+function hadNoNetwork({ state, networkUnavailable }: KnownNode): boolean {
+  return networkUnavailable && state === 'unlisted';
 }
 
 /** The Nodes whose hosts get no share of an address while another host may have one, and why. */
@@ -217,10 +240,9 @@ function usableNow({ ready, terminating }: EndpointNodes): Usable {
 
 function excludedNodes(input: WantedInput): ReadonlySet<string> {
   const excluded = new Set<string>();
-  if (!input.endpointsSynced) return excluded;
-  for (const node of input.nodes.values()) {
+  for (const node of knownNodes(input)) {
     const isLabelled = input.excludeLabelled === true && node.isExcluded;
-    const isCutOff = input.excludeNetworkUnavailable && node.networkUnavailable;
+    const isCutOff = input.excludeNetworkUnavailable && node.networkUnavailable && !hadNoNetwork(node);
     if (isLabelled || isCutOff) excluded.add(node.name);
   }
   return excluded;

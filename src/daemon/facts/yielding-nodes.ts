@@ -22,6 +22,8 @@ export type NodeView = {
   readonly nodes: ReadonlyMap<NodeName, Node>;
   /** The Nodes that the hosts name as their own. */
   readonly hosts: ReadonlySet<string>;
+  /** Recreated Nodes that still lack former labels. A host that has yielded must not take VIPs back by labels that it may not get again. */
+  readonly unlabelled?: ReadonlySet<string>;
   /** Since when `nodes` has been up to date without a break; undefined while lbd does not know that it is. */
   readonly steadySince: Instant | undefined;
   /** Whether hosts yield when their Nodes do not work. */
@@ -60,6 +62,7 @@ export class YieldingNodes {
       ([name, trouble]) => isGone(name) && trouble?.reason !== DELETED,
     );
     for (const [name, known] of this.#known) {
+      if (isDeleted(known) && view.unlabelled?.has(name) === true) continue;
       const node = nodes.get(name as NodeName);
       const beginsAnew = hasNewDeletion && isGone(name) && known?.isConfirmed !== true;
       const before = beginsAnew ? undefined : known;

@@ -25,6 +25,7 @@ import type {
   NodeName,
   NodePods,
   ReflectorStatus,
+  RememberedNode,
   Service,
   ServiceKey,
 } from '../types.ts';
@@ -229,15 +230,13 @@ export class KubeCluster {
       path: '/api/v1/nodes',
       convert: nodeItem,
       cached: [],
-      notify: () => {
-        if (this.#nodes.synced) this.#nodeLabels.update(this.nodes().values());
-        notify();
-      },
+      notify: () => this.#nodesChanged(),
     });
     this.#nodeLabels = new NodeLabels({
       directory: options.stateDirectory,
       cluster: () => this.identity(),
       logger,
+      onDue: () => this.#nodesChanged(),
     });
     this.#serviceCidrs = new ServiceCidrs({ client, clusterIps: this.#clusterIps, onChange: notify });
     this.#namespaces = new NamespaceWatch({ client, logger, random, now, recovered, onChange: notify });
@@ -372,11 +371,17 @@ export class KubeCluster {
   }
 
   /**
-   * The labels of each Node, from the state directory until the Nodes are listed; undefined while lbd has neither. The same objects as
-   * long as the labels are the same.
+   * The labels of each Node, deleted ones included, from the state directory until the Nodes are listed; undefined while lbd has neither.
+   * The same objects as long as the labels are the same.
    */
   nodeLabels(): LabelsByName | undefined {
     return this.#nodeLabels.labels;
+  }
+
+  /** See `NodeMemory.remembered()`. `hosts`: the Nodes that hosts name, if all hosts are known. lbd forgets other deleted Nodes. */
+  rememberedNodes(hosts: ReadonlySet<string> | undefined): readonly RememberedNode[] {
+    if (hosts !== undefined) this.#nodeLabels.keepDeleted(hosts);
+    return this.#nodeLabels.remembered();
   }
 
   /**
@@ -568,6 +573,11 @@ export class KubeCluster {
     const configMap = this.#configMap === undefined ? [] : [this.#configMap.reflector];
     const optional = [...this.#namespaces.reflectors, ...this.#pods.reflectors, ...configMap];
     return [this.#services, this.#endpointSlices, this.#nodes, ...optional];
+  }
+
+  #nodesChanged(): void {
+    if (this.#nodes.synced) this.#nodeLabels.update(this.nodes(), this.nodesSteadySince() !== undefined);
+    this.#notify();
   }
 
   #notify(change?: ClusterChange): void {

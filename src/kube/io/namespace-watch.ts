@@ -1,6 +1,6 @@
+import { labelsByName } from '../label-copy.ts';
 import { namespaceItem } from '../objects.ts';
 import type { Namespace, NamespaceLabels } from '../types.ts';
-import { labelsByName } from './label-copy.ts';
 import { ReflectorShell, type ReflectorShellOptions } from './reflector-shell.ts';
 
 export type NamespaceWatchOptions = Pick<

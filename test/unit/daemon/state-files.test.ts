@@ -90,7 +90,7 @@ const FILES: readonly Kept[] = [
     name: 'node-labels.json',
     write: (directory) => {
       const labels = new NodeLabels({ directory, cluster, logger });
-      labels.update([]);
+      labels.update(new Map());
       return labels.close();
     },
     read: (directory) => new NodeLabels({ directory, cluster, logger }).labels,

@@ -237,6 +237,29 @@ describe('wantedAddresses()', () => {
     );
   });
 
+  test('a deleted Node stays excluded', () => {
+    const deleted = { state: 'deleted', isExcluded: false, networkUnavailable: false } as const;
+    const remembered = [
+      { ...deleted, name: 'n1', isExcluded: true },
+      { ...deleted, name: 'n2', networkUnavailable: true },
+    ];
+    assert.deepEqual([...resultOf(wantedAddresses(input({ remembered }))).excludedNodes], ['n1', 'n2']);
+    const last = resultOf(wantedAddresses(input({ remembered, excludeLabelled: 'last' })));
+    assert.deepEqual([...(last.yieldingNodes?.keys() ?? [])], ['n1']);
+  });
+
+  test('without the API server, hosts that had the label or no network leave routed VIPs to others', () => {
+    const unlisted = { state: 'unlisted', isExcluded: false, networkUnavailable: false } as const;
+    const remembered = [
+      { ...unlisted, name: 'n1', isExcluded: true },
+      { ...unlisted, name: 'n2', networkUnavailable: true },
+    ];
+    const { excludedNodes, yieldingForRouted } = resultOf(
+      wantedAddresses(input({ remembered, excludeLabelled: 'last', endpointsSynced: false })),
+    );
+    assert.deepEqual([[...excludedNodes], [...(yieldingForRouted?.keys() ?? [])]], [[], ['n1', 'n2']]);
+  });
+
   test('knows no labels before the API server has listed the endpoints: a labelled Node may be the only one with an endpoint', () => {
     const nodes = new Map([node('n1', { isExcluded: true })]);
     const yielding = (endpointsSynced: boolean) =>

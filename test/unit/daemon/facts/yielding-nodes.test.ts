@@ -72,6 +72,24 @@ test('a Node yields once it has been missing from the API server for 30 s, until
   assert.deepEqual(bench.look(), {});
 });
 
+test('a recreated Node without its labels goes on yielding, but does not begin to', () => {
+  for (const [deletedMs, expected] of [
+    [CONFIRM_MS, WAS_DELETED],
+    [CONFIRM_MS - 1, {}],
+  ] as const) {
+    const bench = new Bench();
+    bench.look();
+    bench.delete('h1');
+    bench.look();
+    bench.look(deletedMs);
+    bench.set('h1', {});
+    bench.view = { unlabelled: new Set(['h1']) };
+    assert.deepEqual(bench.look(1_000), expected);
+    bench.view = {};
+    assert.deepEqual(bench.look(), {});
+  }
+});
+
 test('a Node that comes back and is deleted again yields only after another 30 s', () => {
   const bench = new Bench();
   bench.look();

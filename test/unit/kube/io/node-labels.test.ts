@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
@@ -14,6 +14,10 @@ function node(name: string, labels?: Labels): Node {
   return nodeItem({ metadata: { name, labels } })?.value ?? assert.fail();
 }
 
+function listOf(...nodes: readonly Node[]): ReadonlyMap<string, Node> {
+  return new Map(nodes.map((each) => [each.name, each]));
+}
+
 function setUp(t: TestContext) {
   const directory = mkdtempSync(join(tmpdir(), 'lbd-labels-'));
   t.after(() => rmSync(directory, { recursive: true, force: true }));
@@ -23,7 +27,7 @@ function setUp(t: TestContext) {
     new NodeLabels({ directory, logger, cluster: () => ({ ...NO_CLUSTER, server }) });
   const save = (nodes: readonly Node[]) => {
     const labels = open();
-    labels.update(nodes);
+    labels.update(listOf(...nodes));
     return labels.close();
   };
   return { file: join(directory, 'node-labels.json'), open, save, warnings };
@@ -35,7 +39,21 @@ test('the labels of Nodes survive a restart, but not a change of the cluster', a
   await save([node('n1', { zone: 'dmz' }), node('n2')]);
   assert.deepEqual(Object.fromEntries(open().labels ?? []), { n1: { zone: 'dmz' }, n2: {} });
   assert.equal(open('https://b').labels, undefined);
+});
+
+test('a deleted Node keeps its labels and its network condition over restarts, until no host names it', async (t) => {
+  const { file, open, save } = setUp(t);
+  await save([{ ...node('n1', { zone: 'dmz' }), networkUnavailable: true }]);
   await save([]);
+  const labels = open();
+  assert.deepEqual(labels.remembered(), [
+    { name: 'n1', state: 'deleted', isExcluded: false, networkUnavailable: true },
+  ]);
+  // Released versions read these two fields, and ignore the others.
+  const { format, nodes } = JSON.parse(readFileSync(file, 'utf8'));
+  assert.deepEqual({ format, nodes }, { format: 1, nodes: { n1: { zone: 'dmz' } } });
+  labels.keepDeleted(new Set());
+  await labels.close();
   assert.deepEqual(open().labels, new Map());
 });
 
@@ -45,11 +63,11 @@ test('equal labels stay the same objects, and are not written again', async (t) 
   const { ino } = statSync(file);
   const labels = open();
   const before = labels.labels;
-  labels.update([node('n2'), node('n1', { zone: 'dmz' })]);
+  labels.update(listOf(node('n2'), node('n1', { zone: 'dmz' })));
   assert.equal(labels.labels, before);
   await labels.close();
   assert.equal(statSync(file).ino, ino);
-  labels.update([node('n1', { zone: 'dmz' })]);
+  labels.update(listOf(node('n1', { zone: 'dmz' }), node('n2', { zone: 'lan' })));
   assert.notEqual(labels.labels, before);
   assert.equal(labels.labels?.get('n1'), before?.get('n1'));
 });

@@ -1,5 +1,4 @@
-import { isDeepStrictEqual } from 'node:util';
-import type { Labels, LabelsByName } from '../../lib/label-selector.ts';
+import type { Labels, LabelsByName } from '../lib/label-selector.ts';
 
 /** The labels of `objects`. What is equal to `before` stays the same object, so that readers can compare by identity. */
 export function labelsByName(
@@ -9,9 +8,14 @@ export function labelsByName(
   const after = new Map<string, Labels>();
   for (const { name, labels = {} } of objects) {
     const known = before?.get(name);
-    after.set(name, known !== undefined && isDeepStrictEqual(known, labels) ? known : labels);
+    after.set(name, known !== undefined && areEqual(known, labels) ? known : labels);
   }
   const isSame =
     after.size === before?.size && after.entries().every(([name, labels]) => before.get(name) === labels);
   return isSame ? before : after;
+}
+
+function areEqual(left: Labels, right: Labels): boolean {
+  const keys = Object.keys(left);
+  return keys.length === Object.keys(right).length && keys.every((key) => left[key] === right[key]);
 }

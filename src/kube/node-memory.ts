@@ -1,0 +1,107 @@
+import type { Labels, LabelsByName } from '../lib/label-selector.ts';
+import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
+import { labelsByName } from './label-copy.ts';
+import { EXCLUDE_LABEL } from './objects.ts';
+import type { Node, RememberedNode } from './types.ts';
+
+/**
+ * The last known labels and network condition of each Node. A host outlives its Node, and without labels it would escape every rule that
+ * withholds a route, and lose every VIP that selects it (safety rule 15). Pure.
+ *
+ *   listed ──missing from the list──► deleted ──no host names it──► forgotten
+ *     ▲                                  │ listed again
+ *     └──has its former labels again, ── recreated
+ *        or RELABEL_MS are over
+ */
+
+/** kubelet registers a Node with its own labels only. An operator or a controller has this long to add the others. */
+export const RELABEL_MS = 30_000;
+/** Overflow: further Nodes lose their labels when they are deleted. */
+export const MAX_DELETED_NODES = 4_096;
+
+export type SavedNodes = {
+  readonly labels: LabelsByName | undefined;
+  readonly networkUnavailable: readonly string[];
+  readonly deleted: readonly string[];
+};
+
+export const NO_NODES: SavedNodes = { labels: undefined, networkUnavailable: [], deleted: [] };
+
+type Recreated = { readonly lacking: Labels; readonly until: Instant };
+
+export class NodeMemory {
+  #labels: LabelsByName | undefined;
+  #networkUnavailable: ReadonlySet<string>;
+  #deleted: ReadonlySet<string>;
+  #recreated: ReadonlyMap<string, Recreated> = new Map();
+  #isListed = false;
+
+  constructor({ labels, networkUnavailable, deleted }: SavedNodes) {
+    this.#labels = labels;
+    this.#networkUnavailable = new Set(networkUnavailable);
+    this.#deleted = new Set(deleted);
+  }
+
+  /** The same objects as long as the labels are the same. Undefined until Nodes were listed, in this run or an earlier one. */
+  get labels(): LabelsByName | undefined {
+    return this.#labels;
+  }
+
+  /** `nodes`: all Nodes of the cluster. `isCurrent`: false while the list may be outdated, which extends the wait for labels. */
+  update(nodes: ReadonlyMap<string, Node>, isCurrent: boolean, now: Instant): void {
+    const recreated = new Map<string, Recreated>();
+    const listed = Array.from(nodes.values(), ({ name, labels = {} }) => {
+      const before = this.#deleted.has(name)
+        ? { lacking: this.#labels?.get(name) ?? {}, until: after(now, RELABEL_MS) }
+        : this.#recreated.get(name);
+      if (before === undefined || (isCurrent && now >= before.until)) return { name, labels };
+      const lacking = Object.entries(before.lacking).filter(([key]) => !Object.hasOwn(labels, key));
+      const until = now < before.until ? before.until : after(now, RELABEL_MS);
+      if (lacking.length > 0) recreated.set(name, { lacking: Object.fromEntries(lacking), until });
+      return { name, labels: { ...Object.fromEntries(lacking), ...labels } };
+    });
+    const missing = [...(this.#labels ?? [])].filter(([name]) => !nodes.has(name));
+    const deleted = missing.slice(0, MAX_DELETED_NODES).map(([name, labels]) => ({ name, labels }));
+    this.#deleted = new Set(deleted.map(({ name }) => name));
+    this.#networkUnavailable = new Set([
+      ...this.#networkUnavailable.intersection(this.#deleted),
+      ...nodes.values().flatMap(({ name, networkUnavailable }) => (networkUnavailable ? [name] : [])),
+    ]);
+    // Deleted Nodes come first, so that the oldest ones stay within the limit.
+    this.#labels = labelsByName([...deleted, ...listed], this.#labels);
+    this.#recreated = recreated;
+    this.#isListed = true;
+  }
+
+  /** Forgets the deleted Nodes that are not among `names`. Returns whether there were any. */
+  keepDeleted(names: ReadonlySet<string>): boolean {
+    const unused = this.#deleted.difference(names);
+    if (unused.size === 0) return false;
+    this.#labels = this.#labels && new Map(this.#labels.entries().filter(([name]) => !unused.has(name)));
+    this.#networkUnavailable = this.#networkUnavailable.difference(unused);
+    this.#deleted = this.#deleted.difference(unused);
+    return true;
+  }
+
+  /** The Nodes of which lbd knows more than the API server has listed in this run. */
+  remembered(): readonly RememberedNode[] {
+    const names = this.#isListed ? [...this.#deleted, ...this.#recreated.keys()] : this.#labels?.keys();
+    return Array.from(names ?? [], (name) => ({
+      name,
+      state: this.#recreated.has(name) ? 'recreated' : this.#deleted.has(name) ? 'deleted' : 'unlisted',
+      isExcluded: Object.hasOwn(this.#labels?.get(name) ?? {}, EXCLUDE_LABEL),
+      networkUnavailable: this.#networkUnavailable.has(name),
+    }));
+  }
+
+  /** A recreated Node counts as deleted, so that the wait for its labels goes on after a restart. */
+  saved(): SavedNodes {
+    const deleted = [...this.#deleted, ...this.#recreated.keys()].sort();
+    return { labels: this.#labels, networkUnavailable: [...this.#networkUnavailable].sort(), deleted };
+  }
+
+  /** When to call `update()` again, if no Node changes. */
+  deadline(): Instant {
+    return this.#recreated.values().reduce((first, { until }) => earliest(first, until), NEVER);
+  }
+}
