@@ -76,6 +76,7 @@ const failover = new FailoverDriver({
     onAdvertised();
   },
   onChange: () => onAdvertised(),
+  onReachability: () => {},
   onSilence: () => onAdvertised(),
 });
 const localDriver = failover.local;

@@ -62,6 +62,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       /** 0: never. */
       announceIntervalMs: durationMs(local.announce_interval),
       keepConnections: local.keep_connections,
+      ...present({ skipsVerification: !local.verify_vips || undefined }),
       ...present({ spread: local.spread || undefined }),
       ...present({ forbidsSpreadAnnotation: !local.allow_spread_annotation || undefined }),
     },
@@ -85,6 +86,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
         : undefined,
     }),
     ...present({ ignoresDeadNodes: !document.dead_nodes.enabled || undefined }),
+    ...present({ resetsEarly: document.dead_nodes.reset_early || undefined }),
     ...present({ servicePortsOnly: document.firewall.service_ports_only }),
     arp: { enforceSysctls: document.arp.enforce_sysctls },
     /** Undefined: this host works alone and takes every address that it can. */

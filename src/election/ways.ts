@@ -1,5 +1,5 @@
 import type { Ip } from '../lib/ip.ts';
-import { segmentKey } from './segment-key.ts';
+import { segmentOf } from './member-segments.ts';
 import type { Endpoint, Member, SegmentKey } from './types.ts';
 
 /** Addresses at which a member can be reached, beside its gossip endpoint. */
@@ -9,7 +9,7 @@ const OTHER_WAYS = 2;
 
 /** The member's address on `segment`, at which it was heard; undefined when it is not known to be on that segment. */
 export function addressOn({ meta }: Member, segment: SegmentKey): Endpoint | undefined {
-  const there = meta.segments.find(({ subnet }) => segmentKey(subnet) === segment);
+  const there = segmentOf({ meta }, segment);
   return there === undefined ? undefined : { ip: there.ip, port: meta.endpoint.port };
 }
 

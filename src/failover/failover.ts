@@ -1,10 +1,10 @@
 import { Election } from '../election/election.ts';
 import type { ElectionEvent } from '../election/election-types.ts';
+import { lifeOf } from '../election/member-segments.ts';
 import { verifyIntervalMs } from '../election/ownership/silent-vips.ts';
 import type { Answered, MemberName, SegmentKey } from '../election/types.ts';
-import { silenceTags } from '../election/wire/silence-tags.ts';
+import { type SilenceReport, VERIFIES_NOTHING } from '../election/wire/silence-tags.ts';
 import { MAX_CONFLICTS } from '../election/wire/unready.ts';
-import { LINK_LOCAL } from '../iface/host/host-subnets.ts';
 import { LocalAddresses } from '../iface/local/local-addresses.ts';
 import type {
   Frame,
@@ -15,19 +15,21 @@ import type {
   Outcome,
   Program,
 } from '../iface/local/local-types.ts';
+import { Reachability, type Station } from '../iface/probing/reachability.ts';
 import { ProgramQueue } from '../iface/programming/program-queue.ts';
 import type { IfIndex, WireMember } from '../iface/types.ts';
 import { RecentClaims } from '../iface/wire/recent-claims.ts';
 import type { WireClaim } from '../iface/wire/wire-claims.ts';
 import { isSameList } from '../lib/comparison.ts';
-import { familyOf, type Ip, prefixContains } from '../lib/ip.ts';
+import { type Ip, type Prefix, prefixContains } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../lib/time.ts';
 import { Entitlement } from './entitlement.ts';
 import { memberMeta, type OwnMeta } from './own-meta.ts';
 import type { OwnSegment } from './own-segments.ts';
+import { SilenceHistory } from './silence-history.ts';
 import type { ClaimEvent, Effect, Event, JoinOptions, MemberEvent, Moment } from './types.ts';
-import { VipVerifier } from './vip-verifier.ts';
+import { VERIFIER, VipVerifier } from './vip-verifier.ts';
 
 /**
  * The failover of one host: the election, and the local addresses that it grants to this host. The daemon runs it on the
@@ -36,7 +38,7 @@ import { VipVerifier } from './vip-verifier.ts';
  *
  *   message, watch, seeds … ──► election ──orders──► local addresses ──► kernel, wire
  *   host, kernel, wire ───────► local addresses ──news──► election ──► other hosts, state file
- *   wire ─────────────────────► verifier ──VIPs of neighbours that do not answer──► election
+ *   wire ──► reachability ────► verifier ──VIPs of neighbours that do not answer──► election
  *
  * One step takes one event and runs to its end. The election's orders are carried out at once: forbid renewals, withdraw
  * what this host lost, take what it was granted, allow renewals. What the addresses report back waits in `#news` until the
@@ -47,12 +49,16 @@ import { VipVerifier } from './vip-verifier.ts';
 const BEFORE_DEADLINE_MS = 0.001;
 /** Each change makes all hosts look at this host's claims, and thousands of conflicts end at once in a migration. */
 const CONFLICTS_PAUSE_MS = 1_000;
+/** Members that `Reachability` may use as witnesses in one subnet, besides the references. */
+const MAX_WITNESSES = 4;
 const TIME_PASSED = { kind: 'time-passed' } as const;
 const NOTHING: readonly Effect[] = [];
 
 type Member = {
   readonly election: Election;
   readonly verifier: VipVerifier;
+  readonly history: SilenceHistory;
+  readonly references: JoinOptions['references'];
   readonly name: MemberName;
   readonly overrunMs: number;
   own: OwnMeta;
@@ -60,6 +66,8 @@ type Member = {
   lifetimeMs: number;
   unready: ReadonlySet<Ip>;
   silenceTags: readonly number[];
+  /** The revision of the silent VIPs that `silenceTags` goes by; undefined if they may be outdated. */
+  silenceRevision: number | undefined;
   /** The time of the election's last step. It never goes back. */
   at: Instant;
   hasLeft: boolean;
@@ -67,6 +75,8 @@ type Member = {
 
 export class Failover {
   readonly local: LocalAddresses;
+  readonly reachability: Reachability;
+  #verifies: boolean;
   readonly #recentClaims = new RecentClaims();
   /** Undefined without an election. */
   #member: Member | undefined;
@@ -112,10 +122,16 @@ export class Failover {
       memberOf: (mac) => this.#wireMember(mac),
     });
     this.#localDueAt = this.local.deadline();
+    this.#verifies = settings.skipsVerification !== true;
+    this.reachability = new Reachability({
+      pace: this.local.pace,
+      host: () => this.local.host(),
+      witnesses: (ifIndex, subnet) => this.#witnesses(ifIndex, subnet),
+    });
   }
 
   /** From the next step on this host takes part in the election, and holds only what it is granted. */
-  join({ own, ...options }: JoinOptions, now: Instant): Election {
+  join({ own, references, ...options }: JoinOptions, now: Instant): Election {
     const { lifetimeMs } = this.local.lifetimes;
     const election = new Election({
       ...options,
@@ -126,25 +142,24 @@ export class Failover {
     this.#electionDueAt = undefined;
     const { name, settings } = options;
     const { overrunMs } = settings;
+    const intervalMs = verifyIntervalMs(settings);
     const verifier = new VipVerifier(
       {
         election,
-        intervalMs: verifyIntervalMs(settings),
-        pace: this.local.pace,
+        intervalMs,
+        reachability: this.reachability,
         segments: () => (this.#member?.own ?? own).segments,
-        gateways: ({ subnet }) =>
-          [...this.local.host().gateways].filter(
-            (ip) =>
-              prefixContains(subnet, ip) ||
-              (familyOf(subnet.network) === 'v6' && prefixContains(LINK_LOCAL, ip)),
-          ),
+        references: ({ ifIndex, segment }) => references(ifIndex, segment.subnet),
       },
       now,
     );
     this.#member = {
       election,
       verifier,
+      history: new SilenceHistory(name, election.ownership, 2 * intervalMs),
+      references,
       silenceTags: [],
+      silenceRevision: undefined,
       name,
       overrunMs,
       own,
@@ -164,22 +179,32 @@ export class Failover {
     return this.#member?.election;
   }
 
+  /** The VIPs of other hosts that do not answer this one, and those that did not answer here. For status. */
+  silence(): { readonly reports: readonly SilenceReport[]; readonly ownVips: readonly Ip[] } {
+    return { reports: this.#member?.verifier.reports() ?? [], ownVips: this.#member?.history.vips ?? [] };
+  }
+
   /** When `step()` wants a `time-passed` event next. */
   deadline(): Instant {
     const member = this.#member;
     if (member === undefined || member.hasLeft) return this.#localDueAt;
-    return earliest(this.#electionDeadline(), member.verifier.deadline(), this.#localDueAt);
+    return earliest(
+      this.#electionDeadline(),
+      member.verifier.deadline(),
+      this.reachability.deadline(),
+      this.#localDueAt,
+    );
   }
 
   /**
-   * Notes a claim on the wire. Returns whether it concerns an address of this host or ends a report, so that `step()` has to hear it. Most
+   * Notes a claim on the wire. Returns whether it concerns an address of this host or one that is being probed, so that `step()` has to hear it. Most
    * do not, and this is cheap.
    */
   isConcernedBy(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
-    const endsReport = this.#member?.verifier.heard(claim, ifIndex) === true;
+    const isNews = this.reachability.heard(claim, ifIndex, now);
     if (this.local.isInterestedIn(claim.ip, ifIndex)) return true;
     this.#recentClaims.note(claim, ifIndex, now);
-    return endsReport;
+    return isNews;
   }
 
   /** The other member that has a NIC with this hardware address. */
@@ -202,6 +227,8 @@ export class Failover {
       this.#elect({ kind: 'pulses', dueAt: pulses.dueAt, heard: pulses.heard }, pulses.readAt);
     this.#handle(event, arrivedAt, dueAt);
     this.#advertiseConflicts();
+    this.#followReachability();
+    this.#reportNews();
     this.#advertiseSilence();
     this.#reportNews();
     return this.#takeEffects();
@@ -226,9 +253,20 @@ export class Failover {
       case 'watch-closed':
       case 'reference-heard':
       case 'seeds':
-      case 'command':
       case 'port-block':
         return this.#elect(event satisfies MemberEvent, arrivedAt);
+      case 'command':
+        if (event.command !== 'drain') this.#member?.history.clear();
+        this.#silenceChanged();
+        this.#advertiseSilence();
+        this.#reportNews();
+        return this.#elect(event, arrivedAt);
+      case 'targets-changed':
+        return this.reachability.watch(event.user, event.targets, this.#now);
+      case 'settings-changed':
+        this.#verifies = event.settings.skipsVerification !== true;
+        this.#silenceChanged();
+        return this.#onAddressEvent(event);
       case 'planned':
         return this.#plan(event);
       case 'own-meta-changed':
@@ -243,15 +281,23 @@ export class Failover {
         if (event.readSince === undefined) return;
         if (this.#localDueAt <= event.readSince || this.local.hasEarlyWork(event.readSince))
           this.#order(TIME_PASSED, latest(this.#localAt, event.readSince));
-        if (this.#member?.hasLeft === false && this.#member.verifier.deadline() <= event.readSince)
-          this.#frames.push(...this.#member.verifier.advance(this.#now));
-        return;
+        return this.#probe(event.readSince);
       case 'stopped':
         this.#isStopped = true;
         return this.#order(event);
       default:
         return this.#onAddressEvent(event);
     }
+  }
+
+  #probe(readSince: Instant): void {
+    const member = this.#member;
+    if (member === undefined || member.hasLeft) return;
+    if (member.verifier.deadline() <= readSince) {
+      member.verifier.advance(this.#verifies, this.#now);
+      this.#silenceChanged();
+    }
+    this.#frames.push(...this.reachability.advance(readSince, this.#now));
   }
 
   #onAddressEvent(event: HostEvent | ClaimEvent): void {
@@ -366,6 +412,23 @@ export class Failover {
     return undefined;
   }
 
+  /** A reference comes second: if the first member does not reply, more of them may have failed together. */
+  #witnesses(ifIndex: IfIndex, subnet: Prefix): readonly Station[] {
+    if (this.#member === undefined) return [];
+    const { election, name, references } = this.#member;
+    const [first, ...others] = Iterator.from(election.swim.alive())
+      .filter(
+        (member) => member.name !== name && lifeOf(member, election.swim.silence(member.name)) === 'runs',
+      )
+      .flatMap(({ meta }) =>
+        [...meta.segments, ...(meta.others ?? [])].filter(({ ip }) => prefixContains(subnet, ip)).slice(0, 1),
+      )
+      .take(MAX_WITNESSES);
+    const macOf = (ip: Ip) => this.#recentClaims.stationOf(ip, ifIndex, this.#now);
+    const routers = references(ifIndex, subnet).map((ip) => ({ ip, mac: macOf(ip) }));
+    return first === undefined ? routers : [first, ...routers, ...others];
+  }
+
   #wireMember(mac: Mac): WireMember | undefined {
     const name = this.memberWith(mac);
     return name && (this.election?.hasEnded(name, this.#now) ? 'ended' : 'runs');
@@ -451,12 +514,29 @@ export class Failover {
       this.#news.push(this.#metaChanged(this.#member));
   }
 
-  /** Tells all hosts, this one too, which VIPs of its neighbours do not answer. */
+  #followReachability(): void {
+    const users = this.reachability.takeChanged();
+    if (users.some((user) => user !== VERIFIER)) this.#effects.push({ kind: 'reachability-changed' });
+    if (!users.includes(VERIFIER)) return;
+    this.#member?.verifier.review(this.#now);
+    this.#silenceChanged();
+  }
+
+  #silenceChanged(): void {
+    if (this.#member !== undefined) this.#member.silenceRevision = undefined;
+  }
+
+  /** Advertises to all hosts, this one too, which VIPs of its neighbours do not answer, and which of its own did not. */
   #advertiseSilence(): void {
     const member = this.#member;
-    const reports = member?.verifier.takeReports();
-    if (member === undefined || reports === undefined) return;
-    member.silenceTags = silenceTags(reports);
+    const revision = member?.election.ownership.silentVips.revision;
+    if (member === undefined || revision === member.silenceRevision) return;
+    member.silenceRevision = revision;
+    member.history.update(this.#now);
+    if (!this.#verifies) member.history.clear();
+    const tags = this.#verifies ? [...member.verifier.tags(), ...member.history.tags()] : [VERIFIES_NOTHING];
+    if (isSameList(tags, member.silenceTags)) return;
+    member.silenceTags = tags;
     this.#news.push(this.#metaChanged(member));
   }
 

@@ -8,7 +8,9 @@ import type {
   Event as LocalEvent,
   Program,
 } from '../iface/local/local-types.ts';
-import type { Candidate, DesiredAddress } from '../iface/types.ts';
+import type { Target } from '../iface/probing/reachability.ts';
+import type { Candidate, DesiredAddress, IfIndex } from '../iface/types.ts';
+import type { Ip, Prefix } from '../lib/ip.ts';
 import type { Instant } from '../lib/time.ts';
 import type { OwnMeta } from './own-meta.ts';
 
@@ -43,6 +45,8 @@ export type Event =
       readonly desired: readonly DesiredAddress[];
       readonly candidates: readonly Candidate[];
     }
+  /** Replaces the addresses that `Reachability` probes for this user. */
+  | { readonly kind: 'targets-changed'; readonly user: string; readonly targets: readonly Target[] }
   | { readonly kind: 'own-meta-changed'; readonly own: OwnMeta }
   /** lbd ends. After this the election hears nothing more; the addresses stay until `stopped`, or until they expire. */
   | Extract<ElectionEvent, { kind: 'farewell' }>
@@ -76,6 +80,8 @@ export type Effect =
   | ({ readonly kind: 'report-address' } & AddressReport)
   /** The plan may come out differently now. */
   | { readonly kind: 'plan' }
+  /** A target of `targets-changed` has stopped replying, or replies again. */
+  | { readonly kind: 'reachability-changed' }
   /** Nobody answered the probes for a free address. */
   | { readonly kind: 'silence-found' };
 
@@ -99,4 +105,6 @@ export type MemberEffect = Extract<
 
 export type JoinOptions = Omit<ElectionOptions, 'meta' | 'lifetimeLeftMs' | 'now'> & {
   readonly own: OwnMeta;
+  /** The gateways of a subnet on a NIC, or its addresses in `reference`. */
+  readonly references: (ifIndex: IfIndex, subnet: Prefix) => readonly Ip[];
 };

@@ -1,83 +1,55 @@
 import type { Election } from '../election/election.ts';
-import { segmentKey } from '../election/segment-key.ts';
-import type { MemberName, Segment, SegmentKey } from '../election/types.ts';
-import type { SilenceReport } from '../election/wire/silence-tags.ts';
-import type { Frame } from '../iface/local/local-types.ts';
-import type { IfIndex } from '../iface/types.ts';
-import type { FrameNeed, FramePace } from '../iface/wire/frame-pace.ts';
-import type { WireClaim } from '../iface/wire/wire-claims.ts';
+import { segmentOf } from '../election/member-segments.ts';
+import type { MemberName, SegmentKey } from '../election/types.ts';
+import { blindTag, type SilenceReport, silenceTags } from '../election/wire/silence-tags.ts';
+import type { Reachability, Target } from '../iface/probing/reachability.ts';
 import type { Ip } from '../lib/ip.ts';
-import type { Mac } from '../lib/mac.ts';
-import { after, earliest, type Instant, latest, NEVER } from '../lib/time.ts';
+import { after, type Instant, NEVER } from '../lib/time.ts';
 import type { OwnSegment } from './own-segments.ts';
 
 /**
- * Verifies by ARP or NDP that the VIPs of this host's neighbours answer (safety rules 12 and 13). In each interval it probes
- * one VIP of each neighbour, by unicast, and each time the next one. So it finds an owner that lost all its VIPs in one interval.
+ * Verifies that the VIPs of this host's neighbours answer (safety rules 12 and 13). In each interval it has one VIP of each neighbour
+ * probed, each time the next one. So it finds an owner that lost all its VIPs in one interval. It also checks the reports of other hosts.
  *
- *   idle ──interval──► probing ──any answer for the VIP──► idle
- *                         └──no answer to PROBES──► reported, if a witness has answered; else idle
- *
- * A witness is a host's own address or a gateway. Its answer shows that such probes get through, so silence means something.
- * If two other VIPs of the owner are silent as well, the report covers all its VIPs on that segment. A report ends at the first answer.
- * `election/ownership/silent-vips.ts` acts on reports.
+ * A VIP that stays silent for an interval is reported. If samples of the owner's other VIPs are silent as well, the report covers all its VIPs
+ * on that segment. A report ends at the first reply. `election/ownership/silent-vips.ts` acts on reports.
  */
 
-/** They take one interval. With 5 % packet loss, all probes for a healthy VIP fail once in a million times. */
-const PROBES = [
-  'unicast',
-  'vip',
-  'other',
-  'vip',
-  'witness',
-  'other',
-  'vip',
-  'vip',
-  'witness',
-  'vip',
-] as const;
-/** Limit of single VIPs reported for one neighbour. Further ones are reported when these have moved. */
+export const VERIFIER = 'verification';
+/** Limit of single VIPs reported for one owner. Further ones are reported when these have moved. */
 export const MAX_REPORTED = 8;
+/** This many hosts check a report besides the owner's neighbours, which may run a version that cannot. */
+const CHECKING_HOSTS = 3;
 
 export type VipVerifierOptions = {
   readonly election: Election;
+  readonly reachability: Reachability;
   readonly intervalMs: number;
-  readonly pace: FramePace;
   readonly segments: () => ReadonlyMap<SegmentKey, OwnSegment>;
-  readonly gateways: (segment: Segment) => readonly Ip[];
+  /** The gateways of the segment, or the addresses in `reference`. */
+  readonly references: (own: OwnSegment) => readonly Ip[];
 };
 
-type Inquiry = {
-  readonly ip: Ip;
-  /** The index in PROBES of the next probe, and when it is due. */
-  step: number;
-  nextAt: Instant;
-  readonly others: Set<Ip>;
-  readonly witnesses: Set<Ip>;
-  hasOtherAnswered: boolean;
-  hasWitnessAnswered: boolean;
-};
-
-/** One neighbour on one segment. */
+/** One owner on one segment. */
 type Watched = SilenceReport & {
   readonly own: OwnSegment;
-  readonly mac: Mac;
   readonly ips: Set<Ip>;
   isAll: boolean;
   /** Goes through the owner's claims. */
-  cursor: Iterator<Ip> | undefined;
-  /** While `isAll`: the VIP that was probed last. */
-  sample: Ip | undefined;
-  inquiry: Inquiry | undefined;
-  witnessTurn: number;
+  cursor?: Iterator<Ip> | undefined;
+  /** The VIP that is being probed. `others`: those that are probed too, once it is silent. */
+  inquiry?: { readonly ip: Ip; others?: readonly Ip[] } | undefined;
+  /** The VIP that answered last. */
+  answered?: Ip;
+  /** Neither the last VIP nor a witness replied, so other hosts must not wait for a report from this one. */
+  isBlind?: boolean;
 };
 
 export class VipVerifier {
   readonly #options: VipVerifierOptions;
-  /** Bounded by the neighbours on each segment. */
+  /** Bounded by the neighbours on each segment, and the owners with a report against them. */
   #watched: readonly Watched[] = [];
   #roundAt: Instant;
-  #hasNews = false;
 
   constructor(options: VipVerifierOptions, now: Instant) {
     this.#options = options;
@@ -86,156 +58,134 @@ export class VipVerifier {
 
   deadline(): Instant {
     const isIdle = this.#watched.length === 0 && this.#options.election.ownership.claims().size === 0;
-    let first = isIdle ? NEVER : this.#roundAt;
-    for (const { inquiry } of this.#watched) first = earliest(first, inquiry?.nextAt ?? NEVER);
-    return first;
+    return isIdle ? NEVER : this.#roundAt;
   }
 
-  /** Returns the probes to send. Call it only after the sockets were read. */
-  advance(now: Instant): readonly Frame[] {
-    const frames: Frame[] = [];
-    if (now >= this.#roundAt) {
-      this.#roundAt = after(now, this.#options.intervalMs);
-      this.#followNeighbours();
-      // Those that still wait for room for a frame go first.
-      this.#watched = this.#watched.toSorted(
-        (one, other) => +(one.inquiry === undefined) - +(other.inquiry === undefined),
-      );
-      for (const watched of this.#watched) this.#begin(watched, now, frames);
-    }
-    for (const watched of this.#watched)
-      if (watched.inquiry !== undefined && now >= watched.inquiry.nextAt)
-        this.#inquire(watched, watched.inquiry, now, frames);
-    return frames;
-  }
-
-  /** Takes any claim from the wire. Returns whether that changed the reports. */
-  heard({ ip, mac, isReply }: WireClaim, ifIndex: IfIndex): boolean {
-    // lbd may send gratuitous ARP for a VIP that its kernel does not answer for.
-    if (isReply !== true) return false;
+  /** Begins the next interval. Call it at `deadline()`. */
+  advance(isEnabled: boolean, now: Instant): void {
+    this.#roundAt = after(now, this.#options.intervalMs);
+    this.#watched = isEnabled ? this.#owners() : [];
+    this.review(now);
     for (const watched of this.#watched) {
-      if (watched.own.ifIndex !== ifIndex) continue;
-      if (watched.ips.delete(ip)) this.#hasNews = true;
-      if (watched.isAll && watched.sample === ip && watched.mac === mac) {
-        watched.isAll = false;
-        this.#hasNews = true;
-      }
-      const { inquiry } = watched;
-      if (inquiry === undefined) continue;
-      if (inquiry.ip === ip) watched.inquiry = undefined;
-      inquiry.hasOtherAnswered ||= inquiry.others.has(ip);
-      inquiry.hasWitnessAnswered ||= inquiry.witnesses.has(ip);
+      if (watched.inquiry !== undefined) continue;
+      const ip = this.#inDoubt(watched, now) ?? this.#next(watched, now);
+      watched.inquiry = ip && { ip };
+      watched.isAll &&= ip !== undefined;
     }
-    return this.#hasNews;
+    this.#watch(now);
   }
 
-  /** All reports, if they changed since the last call. */
-  takeReports(): readonly SilenceReport[] | undefined {
-    if (!this.#hasNews) return undefined;
-    this.#hasNews = false;
+  /** Draws conclusions from the answers so far. */
+  review(now: Instant): void {
+    const { reachability } = this.#options;
+    for (const watched of this.#watched) {
+      for (const ip of watched.ips)
+        if (reachability.of(ip).answer !== 'no' || !this.#isDue(watched, ip, now)) watched.ips.delete(ip);
+      this.#conclude(watched, now);
+    }
+    this.#watch(now);
+  }
+
+  reports(): readonly SilenceReport[] {
     return this.#watched.filter(hasReport);
   }
 
-  #followNeighbours(): void {
+  /** The reports as tags for gossip. */
+  tags(): readonly number[] {
+    const reports = this.#watched.filter((each) => hasReport(each) && this.#mayReport(each));
+    const blind = this.#watched.flatMap(({ isBlind, segment }) => (isBlind ? blindTag(segment) : []));
+    return [...silenceTags(reports), ...blind];
+  }
+
+  #conclude(watched: Watched, now: Instant): void {
+    const { reachability, intervalMs } = this.#options;
+    const { inquiry } = watched;
+    if (inquiry === undefined) return;
+    const { answer, silentMs, unansweredMs } = reachability.of(inquiry.ip);
+    const isDue = this.#isDue(watched, inquiry.ip, now);
+    // One lost frame may delay a witness, so give up later than a report would be made.
+    const isPending =
+      answer === 'no' ? silentMs < intervalMs : answer !== 'yes' && unansweredMs < 2 * intervalMs;
+    if (answer === 'no' && !watched.isAll) inquiry.others ??= this.#others(watched, inquiry.ip, now);
+    if (isDue && isPending) return;
+    watched.inquiry = undefined;
+    if (!isDue) return;
+    watched.isBlind = answer === 'unknown';
+    if (answer === 'yes') watched.answered = inquiry.ip;
+    // Do not count VIPs that have moved away meanwhile, or whose Service is gone.
+    const others = inquiry.others?.filter((ip) => this.#isDue(watched, ip, now)) ?? [];
+    const areOthersSilent = others.length > 0 && others.every((ip) => reachability.of(ip).answer === 'no');
+    watched.isAll = answer === 'no' && (watched.isAll || areOthersSilent);
+    if (watched.isAll) watched.ips.clear();
+    else if (answer === 'no' && watched.ips.size < MAX_REPORTED) watched.ips.add(inquiry.ip);
+  }
+
+  /** Where no other host can check a report, it would move the VIP. Then a reference must show that clients can reach this host. */
+  #mayReport(watched: Watched): boolean {
+    const references = this.#deciding(watched);
+    return (
+      references.length === 0 || references.some((ip) => this.#options.reachability.of(ip).answer === 'yes')
+    );
+  }
+
+  #deciding({ owner, segment, own }: Watched): readonly Ip[] {
+    const { election, references } = this.#options;
+    const probers = election.ownership.silentVips.probers(owner, segment);
+    return probers.some((name) => name !== election.swim.self.name) ? [] : references(own);
+  }
+
+  #watch(now: Instant): void {
+    const { election, reachability, intervalMs } = this.#options;
+    const targets = this.#watched.flatMap((watched): readonly Target[] => {
+      const { owner, segment, own, ips, inquiry } = watched;
+      const { ifIndex } = own;
+      const { mac } = segmentOf(election.swim.member(owner), segment) ?? {};
+      const probed = inquiry === undefined ? [] : [inquiry.ip, ...(inquiry.others ?? [])];
+      const references = hasReport(watched) || inquiry?.others ? this.#deciding(watched) : [];
+      return [
+        ...probed.map((ip) => ({ ip, mac, ifIndex, everyMs: intervalMs })),
+        ...[...ips].map((ip) => ({ ip, mac, ifIndex, everyMs: intervalMs * ips.size })),
+        ...references.map((ip) => ({ ip, ifIndex, everyMs: intervalMs })),
+      ];
+    });
+    reachability.watch(VERIFIER, targets, now);
+  }
+
+  #owners(): readonly Watched[] {
     const { election, segments } = this.#options;
-    const before = this.#watched;
-    this.#watched = [...segments()].flatMap(([segment, own]) => {
+    const { silentVips } = election.ownership;
+    const self = election.swim.self.name;
+    return [...segments()].flatMap(([segment, own]) => {
       if (election.watch.isIsolated(segment)) return [];
-      return election.watch.neighbours(segment).flatMap((owner) => {
-        const mac = this.#segmentOf(owner, segment)?.mac;
-        if (mac === undefined) return [];
+      const isChecking = (owner: MemberName) =>
+        owner !== self &&
+        silentVips.probers(owner, segment).filter((name) => name < self).length < CHECKING_HOSTS;
+      const owners = new Set([
+        ...election.watch.neighbours(segment),
+        ...silentVips.accused.filter(isChecking),
+      ]);
+      return [...owners].map((owner) => {
         const isSame = (one: Watched) =>
-          one.owner === owner &&
-          one.segment === segment &&
-          one.mac === mac &&
-          one.own.ifIndex === own.ifIndex;
-        const idle = { cursor: undefined, sample: undefined, inquiry: undefined, witnessTurn: 0 };
-        return before.find(isSame) ?? { owner, segment, own, mac, ips: new Set<Ip>(), isAll: false, ...idle };
+          one.owner === owner && one.segment === segment && one.own.ifIndex === own.ifIndex;
+        return this.#watched.find(isSame) ?? { owner, segment, own, ips: new Set<Ip>(), isAll: false };
       });
     });
-    this.#hasNews ||= before.some((one) => hasReport(one) && !this.#watched.includes(one));
-  }
-
-  /** Starts the probe of the next VIP, and checks whether a reported one answers again. */
-  #begin(watched: Watched, now: Instant, frames: Frame[]): void {
-    const { ips } = watched;
-    for (const ip of ips) if (!this.#isDue(watched, ip, now) && ips.delete(ip)) this.#hasNews = true;
-    if (watched.inquiry !== undefined) return;
-    const [reported] = ips;
-    if (reported !== undefined && this.#send(watched, reported, undefined, now, frames)) {
-      ips.delete(reported);
-      ips.add(reported);
-    }
-    const ip = this.#movedLately(watched, now) ?? this.#next(watched, now);
-    if (ip === undefined) {
-      this.#hasNews ||= watched.isAll;
-      watched.isAll = false;
-    } else if (watched.isAll) {
-      if (this.#send(watched, ip, watched.mac, now, frames)) watched.sample = ip;
-    } else {
-      const unanswered = { hasOtherAnswered: false, hasWitnessAnswered: false };
-      watched.inquiry = { ip, step: 0, nextAt: now, others: new Set(), witnesses: new Set(), ...unanswered };
-    }
-  }
-
-  #inquire(watched: Watched, inquiry: Inquiry, now: Instant, frames: Frame[]): void {
-    const { pace, intervalMs } = this.#options;
-    const probe = PROBES[inquiry.step];
-    if (probe === undefined) return this.#conclude(watched, inquiry, now);
-    // After an unanswered probe, clients may be waiting.
-    const need = inquiry.step === 0 ? 'verify' : 'check';
-    const readyAt = pace.readyAt(need, watched.own.ifIndex, inquiry.ip);
-    if (readyAt > now) {
-      inquiry.nextAt = latest(readyAt, after(now, 1));
-      return;
-    }
-    const send = (ip: Ip, to?: Mac) => this.#send(watched, ip, to, now, frames, need);
-    inquiry.step += 1;
-    inquiry.nextAt = after(now, intervalMs / PROBES.length);
-    if (probe === 'unicast' || probe === 'vip') {
-      send(inquiry.ip, probe === 'unicast' ? watched.mac : undefined);
-      return;
-    }
-    const ip = probe === 'other' ? this.#other(watched, inquiry, now) : this.#nextWitness(watched);
-    if (ip !== undefined && send(ip)) (probe === 'other' ? inquiry.others : inquiry.witnesses).add(ip);
-  }
-
-  #conclude(watched: Watched, inquiry: Inquiry, now: Instant): void {
-    watched.inquiry = undefined;
-    if (!inquiry.hasWitnessAnswered || !this.#isDue(watched, inquiry.ip, now)) return;
-    // Do not count VIPs that have moved away meanwhile, or whose Service is gone.
-    const hasOthers = inquiry.others.values().some((ip) => this.#isDue(watched, ip, now));
-    if (hasOthers && !inquiry.hasOtherAnswered) {
-      watched.isAll = true;
-      watched.ips.clear();
-    } else if (watched.ips.size < MAX_REPORTED) watched.ips.add(inquiry.ip);
-    else return;
-    this.#hasNews = true;
-  }
-
-  #send(
-    { own: { ifIndex } }: Watched,
-    ip: Ip,
-    to: Mac | undefined,
-    now: Instant,
-    frames: Frame[],
-    need: FrameNeed = 'verify',
-  ): boolean {
-    if (!this.#options.pace.take(need, ifIndex, ip, now)) return false;
-    frames.push({ frame: 'probe', ip, ifIndex, to, isRoutine: true });
-    return true;
   }
 
   #isDue({ owner, segment }: Watched, ip: Ip, now: Instant): boolean {
     return this.#options.election.ownership.shouldAnswer(ip, owner, segment, now);
   }
 
-  /** A VIP that moved because it was silent comes first, so that all hosts soon know whether the move helped. */
-  #movedLately(watched: Watched, now: Instant): Ip | undefined {
-    const { unverified } = this.#options.election.ownership.silentVips;
-    const ip = unverified.values().find((each) => this.#isDue(watched, each, now));
-    if (ip !== undefined) unverified.delete(ip);
-    return ip;
+  /** A VIP comes first if another host has reported it, or if it has moved because it was silent. */
+  #inDoubt(watched: Watched, now: Instant): Ip | undefined {
+    const { unconfirmed, unverified } = this.#options.election.ownership.silentVips;
+    for (const waiting of [unconfirmed, unverified])
+      for (const ip of waiting) if (this.#isNew(watched, ip, now) && waiting.delete(ip)) return ip;
+    return undefined;
+  }
+
+  #isNew(watched: Watched, ip: Ip, now: Instant): boolean {
+    return !watched.ips.has(ip) && this.#isDue(watched, ip, now);
   }
 
   /** The owner's next VIP that should answer and is not reported yet. */
@@ -246,34 +196,25 @@ export class VipVerifier {
       watched.cursor ??= owned.values();
       const { done, value: ip } = watched.cursor.next();
       if (done) watched.cursor = undefined;
-      else if (!watched.ips.has(ip) && this.#isDue(watched, ip, now)) return ip;
+      else if (this.#isNew(watched, ip, now)) return ip;
     }
     return undefined;
   }
 
-  /** The same, a third of the owner's claims further each time. Adjacent VIPs often share a pool, and so a cause of silence. */
-  #other(watched: Watched, inquiry: Inquiry, now: Instant): Ip | undefined {
+  /**
+   * The VIP that answered last, and two more, each a third of the owner's claims further. Adjacent VIPs often share a pool, and so a
+   * cause of silence.
+   */
+  #others(watched: Watched, silent: Ip, now: Instant): readonly Ip[] {
     const owned = [...this.#options.election.ownership.claims().ownedBy(watched.owner)];
-    const distance = Math.round((owned.length * (inquiry.others.size + 1)) / 3);
-    const start = (owned.indexOf(inquiry.ip) + distance) % owned.length;
-    return [...owned.slice(start), ...owned.slice(0, start)].find(
-      (ip) => ip !== inquiry.ip && !watched.ips.has(ip) && this.#isDue(watched, ip, now),
+    const samples = [1, 2].flatMap((thirds) => {
+      const start = (owned.indexOf(silent) + Math.round((owned.length * thirds) / 3)) % owned.length;
+      const inTurn = [...owned.slice(start), ...owned.slice(0, start)];
+      return inTurn.find((ip) => ip !== silent && this.#isNew(watched, ip, now)) ?? [];
+    });
+    return [...new Set([watched.answered ?? silent, ...samples])].filter(
+      (ip) => ip !== silent && this.#isNew(watched, ip, now),
     );
-  }
-
-  #nextWitness(watched: Watched): Ip | undefined {
-    const { segment, own } = watched;
-    const hosts = this.#watched.flatMap((one) =>
-      one.segment === segment ? (this.#segmentOf(one.owner, segment)?.ip ?? []) : [],
-    );
-    const witnesses = [...hosts, ...this.#options.gateways(own.segment).slice(0, 1)];
-    watched.witnessTurn += 1;
-    return witnesses[watched.witnessTurn % witnesses.length];
-  }
-
-  #segmentOf(name: MemberName, key: SegmentKey): Segment | undefined {
-    const { segments = [] } = this.#options.election.swim.member(name)?.meta ?? {};
-    return segments.find(({ subnet }) => segmentKey(subnet) === key);
   }
 }
 

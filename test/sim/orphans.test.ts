@@ -163,8 +163,7 @@ test('nothing is reported or moved where the network drops all probes', () => {
   const { world, first } = settledCluster({ seed: 1, hosts: 3, addresses: 6, gateway: true });
   const claims = countClaims(world);
   const transmit = world.transmit.bind(world);
-  world.transmit = (from, frame) =>
-    frame.kind === 'ask' && !frame.senderIp ? undefined : transmit(from, frame);
+  world.transmit = (from, frame) => (frame.kind === 'ask' ? undefined : transmit(from, frame));
   world.run(20_000);
   assert.deepEqual(reporting(world, first), []);
   assert.equal(claims.size, 0);

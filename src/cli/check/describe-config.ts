@@ -62,7 +62,7 @@ const SUMMARIES: Readonly<Record<string, Summary>> = {
       rowsOf(registers?.[index], ({ name, type, url }) => [`external IPAM ${name}`, `${type} at ${url}`]),
   },
   local: {
-    covers: ['interfaces', 'prefix', 'lifetime', 'keep_connections'],
+    covers: ['interfaces', 'prefix', 'lifetime', 'keep_connections', 'verify_vips'],
     rows: ({ local, gossip }) => [
       ['layer 2 VIPs', `on ${interfacesText(local.interfaces)}, ${prefixText(local.prefix)}`],
       ['lifetime', lifetimeText(local.lifetimeMs)],
@@ -71,6 +71,7 @@ const SUMMARIES: Readonly<Record<string, Summary>> = {
         'kept connections',
         onOff(local.keepConnections),
       ),
+      ...rowIf(local.skipsVerification === true, 'VIP verification', 'off'),
     ],
   },
   interface: {
@@ -90,12 +91,14 @@ const SUMMARIES: Readonly<Record<string, Summary>> = {
     rows: ({ egress }, table) => rowIf(isWritten(table), 'egress IP', onOff(egress !== undefined)),
   },
   dead_nodes: {
-    covers: ['enabled'],
-    rows: ({ gossip, ignoresDeadNodes = false }, table) =>
+    covers: ['enabled', 'reset_early'],
+    rows: ({ gossip, ignoresDeadNodes = false, resetsEarly = false }, table) =>
       rowIf(
         gossip !== undefined || isWritten(table),
         'dead node avoidance',
-        gossip === undefined ? 'off, needs [gossip]' : onOff(!ignoresDeadNodes),
+        gossip === undefined
+          ? 'off, needs [gossip]'
+          : `${onOff(!ignoresDeadNodes)}${resetsEarly && !ignoresDeadNodes ? ', resets connections early' : ''}`,
       ),
   },
   firewall: {

@@ -278,6 +278,13 @@ function localKeys() {
           'Keep established TCP connections when a VIP moves: the new owner forwards their packets to the previous host, which replies directly to the client. Set false if switches or firewalls drop these replies, because connections would then hang instead of being reset.',
         ),
       ),
+    verify_vips: z
+      ._default(z.boolean(), true)
+      .check(
+        z.describe(
+          'Probe the layer 2 VIPs of other hosts with ARP or NDP, and fail over a VIP that does not answer although its owner is alive. With false, this host neither probes nor takes such VIPs. Failover after missed heartbeats is not affected.',
+        ),
+      ),
     spread: z
       ._default(z.boolean(), false)
       .check(
@@ -329,7 +336,14 @@ function deadNodesKeys() {
       ._default(z.boolean(), true)
       .check(
         z.describe(
-          'Send new connections to a VIP only to pods on live nodes, and reset connections to pods on a failed node. Requires [gossip].',
+          'Send new connections to a VIP only to pods on live nodes. TCP connections to pods on a failed node are reset when Kubernetes marks it not ready, or when it reboots. Requires [gossip].',
+        ),
+      ),
+    reset_early: z
+      ._default(z.boolean(), false)
+      .check(
+        z.describe(
+          'Reset those connections about a second after the node stops answering. Clients reconnect sooner, but a short network outage also resets connections that would have survived it.',
         ),
       ),
   };

@@ -27,7 +27,13 @@ function needs(isMissing: boolean, path: KeyPath, prerequisite: string): readonl
 }
 
 /** Keys that need another key of their table. */
-function withoutPrerequisite({ metrics, egress, address, ipam }: ConfigDocument): readonly Warning[] {
+function withoutPrerequisite({
+  metrics,
+  egress,
+  address,
+  ipam,
+  dead_nodes,
+}: ConfigDocument): readonly Warning[] {
   return [
     ...needs(
       metrics.status_page && metrics.listen === undefined,
@@ -36,6 +42,11 @@ function withoutPrerequisite({ metrics, egress, address, ipam }: ConfigDocument)
     ),
     ...(['inside', 'namespaces'] as const).flatMap((key) =>
       needs(!egress.enabled && egress[key].length > 0, ['egress', key], 'enabled = true in [egress]'),
+    ),
+    ...needs(
+      !dead_nodes.enabled && dead_nodes.reset_early,
+      ['dead_nodes', 'reset_early'],
+      'enabled = true in [dead_nodes]',
     ),
     ...address.flatMap(({ check, timeout }, index) =>
       needs(
@@ -78,7 +89,9 @@ function withoutGossip(
       ['local', 'keep_connections'],
       'a [gossip] table: VIPs do not move between hosts',
     ),
+    ...needs(!local.verify_vips, ['local', 'verify_vips'], 'a [gossip] table: no VIPs are verified'),
     ...needs(!dead_nodes.enabled, ['dead_nodes', 'enabled'], 'a [gossip] table: lbd detects no dead nodes'),
+    ...needs(dead_nodes.enabled && dead_nodes.reset_early, ['dead_nodes', 'reset_early'], 'a [gossip] table'),
   ];
 }
 

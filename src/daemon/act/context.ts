@@ -3,7 +3,6 @@ import type { Move } from '../../election/effects.ts';
 import type { Election } from '../../election/election.ts';
 import type { ObservedChanges } from '../../iface/host/observed.ts';
 import type { NamedReport } from '../../iface/io/local-driver.ts';
-import type { WireClaim } from '../../iface/wire/wire-claims.ts';
 import type { Allocation } from '../../ipam/types.ts';
 import type { ClusterChange, Service } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -24,8 +23,6 @@ export type Changes = {
   // This host.
   /** Links, addresses or routes. */
   kernel: [changes: ObservedChanges];
-  /** An ARP or NDP frame arrived. */
-  frame: [claim: WireClaim];
   /** NICs, or the owners, probes or states of layer 2 VIPs. */
   'layer2-vips': [];
   /** Something happened to one layer 2 VIP that the log and the Events report. */
@@ -55,7 +52,7 @@ export type Changes = {
   members: [];
   /** A member fell silent or left. Undefined: this host is isolated on a segment. */
   'member-missed': [name: string | undefined];
-  /** A host that gossip does not hear stopped answering ARP or NDP, or answers again. */
+  /** A target of `reachability` stopped answering ARP or NDP, or answers again. While it is newly silent, this repeats with each probe. */
   'host-answers': [];
 };
 

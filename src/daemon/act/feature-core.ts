@@ -39,7 +39,7 @@ export function buildCore(context: Context, { cluster, network, hosts, checks }:
     observed: network.observed,
     isHeld: network.isHeld,
     lifetimeMs: () => network.local.lifetimeMs(),
-    send: (ifIndex, frame) => network.wire.send(ifIndex, [frame]),
+    reachability: network.reachability,
     dispatch: (event) => network.failover.dispatch(event),
     nodeAddresses: () => hosts.addresses.ofNodes(),
     ranBefore: () => hosts.forwarding.wasAble,

@@ -1,9 +1,9 @@
 import type { EbpfProxy, MemberName } from '../../election/types.ts';
+import type { HostProbes } from '../../failover/io/failover-driver.ts';
 import type { OwnMeta } from '../../failover/own-meta.ts';
 import type { Event } from '../../failover/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { Observed } from '../../iface/host/observed.ts';
-import type { IfIndex } from '../../iface/types.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { Condition, Node, NodeName, ReflectorStatus, Service } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -27,7 +27,7 @@ export type Core = Pick<
     readonly isHeld: (ip: Ip) => boolean;
     /** The kernel lifetime of layer 2 VIPs; 0 if they are permanent. */
     readonly lifetimeMs: () => number;
-    readonly send: (ifIndex: IfIndex, frame: Uint8Array) => void;
+    readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
     /** Whether an earlier lbd could forward traffic since this boot. */
     readonly ranBefore: () => boolean;
     /** Whether the check of each [[address]] passes here. */

@@ -4,6 +4,8 @@ import type { FailoverDriver } from '../../failover/io/failover-driver.ts';
 import type { ObservedChanges } from '../../iface/host/observed.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import { type AddressPlan, plannedEvent } from '../decide/address-plan.ts';
+import { reachabilityProblems } from '../tell/reachability-problems.ts';
+import type { Problem } from '../types.ts';
 import type { Context } from './context.ts';
 import { nicRules } from './network/nic-rules.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
@@ -44,6 +46,17 @@ export class LocalService implements Part {
 
   addresses(): readonly AddressStatus[] {
     return [...this.#options.failover.local.statuses(), ...this.#unserved];
+  }
+
+  codedProblems(): readonly Problem[] {
+    const { failover } = this.#options;
+    const election = this.#options.election();
+    const facts = {
+      ...failover.silence(),
+      silent: failover.reachability.silent(),
+      nics: failover.local.host().nics,
+    };
+    return election === undefined ? [] : reachabilityProblems(election, facts);
   }
 
   removeAll(): Promise<void> {

@@ -16,6 +16,6 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
     kept,
     spreadFeature(core, kept.peers),
     egressFeature(core, kept.peers),
-    deadNodesFeature(core, kept.peers),
+    deadNodesFeature(core),
   ]);
 }

@@ -63,6 +63,19 @@ export const PROBLEM_KINDS = {
       "Check the host's power, NIC and switch port, then the lbd service. By default, VIPs do not move back when the host returns.",
     remedy: 'ssh {host} systemctl status lbd',
   },
+  'host-unreachable': {
+    severity: 'warning',
+    topic: 'Hosts',
+    lines: [
+      '{host} does not answer probes for {address} on {nic}: {effect}',
+      "{host} does not answer this host's probes for {address}, but no second witness confirms that: the VIP stays there",
+    ],
+    meaning:
+      'ARP or NDP probes from this host get no reply, although another machine on the same NIC replies. The other host is down, its port in that network has failed, or only the path between these two hosts has.',
+    action:
+      'Compare `lbctl status` on a third host. If only this host reports it, look for protected switch ports or a broken link between switches.',
+    remedy: 'ping -c 3 {address}',
+  },
   'member-suspected': {
     severity: 'warning',
     topic: 'Hosts',
@@ -244,10 +257,20 @@ export const PROBLEM_KINDS = {
     topic: 'VIPs',
     lines: ['{address} does not answer: {reason}'],
     meaning:
-      'The owner is alive, but ARP or NDP probes for the VIP get no reply, although another host or the gateway does reply to probes. The VIP fails over to a standby. If it does not answer there either, lbd waits a minute before the next failover, and doubles the wait each time, up to an hour.',
+      'The owner is alive, but the ARP or NDP probes of two hosts get no reply from the VIP. If only one host can probe, its gateway must reply. The VIP fails over to a standby. If it does not answer there either, lbd waits a minute before the next failover, and doubles the wait each time, up to an hour.',
     action:
       "If the failover fixed it, read the previous owner's log and check that host for ARP filters, VPN routes and programs that remove addresses. Otherwise, check ARP inspection and anti-spoofing rules on the switch or hypervisor.",
     remedy: 'lbctl explain {address}',
+  },
+  'address-was-silent': {
+    severity: 'warning',
+    topic: 'VIPs',
+    lines: ['this host ranks last for an hour, because VIPs did not answer here: {addresses}'],
+    meaning:
+      'These VIPs failed over because they did not answer on this host. A drain or a failover gives them back only if no other host can take them. If none of its VIPs in a subnet answered, that applies to the whole subnet.',
+    action:
+      'Check this host for ARP filters and VPN routes, and its port for anti-spoofing rules. Then end the wait with the command below.',
+    remedy: 'lbctl rebalance',
   },
   'address-moving': {
     severity: 'warning',

@@ -1,15 +1,26 @@
 import type { Ip } from '../../lib/ip.ts';
 import { after, doublingPauseMs, type Instant, NEVER } from '../../lib/time.ts';
+import { segmentOf } from '../member-segments.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
 import { verdictMs } from '../watch/watch-timing.ts';
-import { HAS_SILENCE, ownerTag, segmentTag, vipTag } from '../wire/silence-tags.ts';
-import { hasTag, sameUnready } from '../wire/unready.ts';
+import {
+  blindTag,
+  HAS_SILENCE,
+  ownerTag,
+  segmentTag,
+  VERIFIES_NOTHING,
+  vipTag,
+} from '../wire/silence-tags.ts';
+import { hasTag } from '../wire/unready.ts';
 
 /**
  * The VIPs that a live owner claims and that do not answer, by the reports of all members (`failover/vip-verifier.ts`). A standby
  * takes such a VIP (safety rule 12). If the VIP stays silent on its new owner, the network is the likely cause, and further moves
  * back off. Each host derives that from the reports and claims that it sees.
+ *
+ * One host's report may only mean that this host cannot reach the owner (safety rule 15). So it counts only when a second host reports
+ * the VIP too, or when no second host can probe.
  */
 
 const FIRST_BACK_OFF_MS = 60_000;
@@ -19,6 +30,9 @@ const REMEMBERED_INTERVALS = 8;
 /** Moved VIPs are verified in turn, so each further one adds to that time, up to a limit. */
 const INTERVALS_PER_VIP = 2;
 const MOST_REMEMBERED_INTERVALS = 40;
+
+/** Versions that do not check the reports of other hosts, and do not know `wasSilentTag()`. */
+const OLDER_VERSION = /^0\.[12]\./;
 
 /** How often a host verifies one VIP of each neighbour. Slower failure detection slows this down, too. */
 export function verifyIntervalMs(settings: ElectionSettings): number {
@@ -38,7 +52,7 @@ type Entry = SilentVip & { endedAt: Instant; hasMoved: boolean };
 
 export type SilentVipsOptions = {
   readonly settings: ElectionSettings;
-  readonly members: () => Iterable<MemberName>;
+  readonly self: MemberName;
   readonly ownedBy: (owner: MemberName) => Iterable<Ip>;
   /** The segments on which the owner should answer for the VIP; none if it withholds the VIP on purpose. */
   readonly expectedOn: (ip: Ip, owner: MemberName) => readonly SegmentKey[];
@@ -46,12 +60,21 @@ export type SilentVipsOptions = {
 
 export class SilentVips {
   readonly #options: SilentVipsOptions;
-  /** The lists of live members that have reports. */
-  readonly #reports = new Map<MemberName, readonly number[]>();
+  /** The live members, this host included. */
+  readonly #members = new Map<MemberName, MemberMeta>();
+  /** Those of them that have reports. */
+  readonly #reporters = new Map<MemberName, MemberMeta>();
   /** Bounded by the wanted VIPs. */
   readonly #entries = new Map<Ip, Entry>();
   /** Silent VIPs that have moved, and that this host has not verified since. */
   readonly unverified = new Set<Ip>();
+  /** The VIPs that have one report and need a second, and those of them that this host has not probed since. */
+  #reportedOnce: ReadonlySet<Ip> = new Set();
+  readonly unconfirmed = new Set<Ip>();
+  /** The owners that have a report against them. */
+  accused: readonly MemberName[] = [];
+  /** Changes when VIPs become silent or stop being so. */
+  revision = 0;
   #isOutdated = false;
 
   constructor(options: SilentVipsOptions) {
@@ -74,18 +97,35 @@ export class SilentVips {
     return entry?.hasMoved === true && entry.owner === owner && this.unverified.has(ip);
   }
 
+  get hasOlderMembers(): boolean {
+    return this.#members.values().some(({ version }) => OLDER_VERSION.test(version));
+  }
+
+  /** The live hosts that check reports about an owner on a segment. Drained hosts count. */
+  probers(owner: MemberName, segment: SegmentKey): readonly MemberName[] {
+    const refusals = [VERIFIES_NOTHING, blindTag(segment)];
+    const canProbe = (meta: MemberMeta) =>
+      segmentOf({ meta }, segment) !== undefined &&
+      !OLDER_VERSION.test(meta.version) &&
+      meta.unready !== 'all' &&
+      !refusals.some((tag) => hasTag(meta, tag));
+    return [...this.#members].flatMap(([name, meta]) => (name !== owner && canProbe(meta) ? name : []));
+  }
+
   /** `meta` is undefined for a member that is gone: its reports may be outdated. */
   memberChanged(name: MemberName, meta: MemberMeta | undefined): void {
-    const tags = meta !== undefined && hasTag(meta, HAS_SILENCE) ? meta.unready : undefined;
-    // What a reported owner says of itself can exempt its VIPs.
-    this.#isOutdated ||= this.#reports.size > 0 || !sameUnready(this.#reports.get(name), tags);
-    if (tags === undefined || tags === 'all') this.#reports.delete(name);
-    else this.#reports.set(name, tags);
+    // Any member matters: an owner can exempt its VIPs, and another host may be needed for a second report.
+    this.changed();
+    if (meta === undefined) this.#members.delete(name);
+    else this.#members.set(name, meta);
+    if (meta !== undefined && hasTag(meta, HAS_SILENCE)) this.#reporters.set(name, meta);
+    else this.#reporters.delete(name);
+    this.changed();
   }
 
   /** Claims or wanted VIPs changed. */
   changed(): void {
-    this.#isOutdated ||= this.#reports.size > 0;
+    this.#isOutdated ||= this.#reporters.size > 0;
   }
 
   /** The VIP has another owner than `from` now. The report may have ended first, because the new owner answers already. */
@@ -117,21 +157,34 @@ export class SilentVips {
       this.unverified.delete(ip);
       begun.push(ip);
     }
+    if (begun.length + ended.length > 0) this.revision += 1;
     return { begun, ended };
   }
 
+  /** The VIPs whose reports count, with their owners. Notes the others as unconfirmed. */
   #reported(): ReadonlyMap<Ip, MemberName> {
-    const { members, ownedBy, expectedOn } = this.#options;
-    const tags = new Set([...this.#reports.values()].flat());
-    const reported = new Map<Ip, MemberName>();
-    for (const owner of members()) {
-      if (!tags.has(ownerTag(owner))) continue;
-      for (const ip of ownedBy(owner)) {
-        const isSilentOn = (key: SegmentKey) =>
-          tags.has(segmentTag(owner, key)) || tags.has(vipTag(owner, ip));
-        if (expectedOn(ip, owner).some(isSilentOn)) reported.set(ip, owner);
-      }
+    const { self, ownedBy, expectedOn } = this.#options;
+    const isOff = hasTag(this.#members.get(self) ?? {}, VERIFIES_NOTHING);
+    const reporters = isOff ? [] : [...this.#reporters];
+    const against = (owner: MemberName) => reporters.filter(([, meta]) => hasTag(meta, ownerTag(owner)));
+    this.accused = [...this.#members.keys()].filter((owner) => against(owner).length > 0);
+    const [reported, once] = [new Map<Ip, MemberName>(), new Set<Ip>()];
+    for (const owner of this.accused) {
+      const [witnesses, probers] = [against(owner), new Map<SegmentKey, readonly MemberName[]>()];
+      for (const ip of ownedBy(owner))
+        for (const key of expectedOn(ip, owner)) {
+          const tags = [segmentTag(owner, key), vipTag(owner, ip)];
+          const [first, second] = witnesses.filter(([, meta]) => tags.some((tag) => hasTag(meta, tag)));
+          if (first === undefined) continue;
+          if (!probers.has(key)) probers.set(key, this.probers(owner, key));
+          if (second !== undefined || probers.get(key)?.every((name) => name === first[0]))
+            reported.set(ip, owner);
+          else once.add(ip);
+        }
     }
+    for (const ip of this.#reportedOnce.difference(once)) this.unconfirmed.delete(ip);
+    for (const ip of once.difference(this.#reportedOnce)) this.unconfirmed.add(ip);
+    this.#reportedOnce = once;
     return reported;
   }
 

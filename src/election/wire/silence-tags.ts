@@ -2,6 +2,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
 import { MAX_UNREADY } from './message.ts';
 import { hashText } from './rank.ts';
+import type { Unready } from './unready.ts';
 
 /** The tags in a member's list `unready` (`unready.ts`) by which it reports VIPs of its neighbours that do not answer. */
 
@@ -20,6 +21,24 @@ export const ownerTag = (owner: MemberName): number => hashText(`silence of ${ow
 export const segmentTag = (owner: MemberName, key: SegmentKey): number =>
   hashText(`silence of ${owner} on ${key}`);
 export const vipTag = (owner: MemberName, ip: Ip): number => hashText(`silence of ${owner} at ${ip}`);
+
+/** The member has `verify_vips = false`. */
+export const VERIFIES_NOTHING = hashText('verifies nothing');
+/** The member's probes get no reply on that segment, not even from a witness. */
+export const blindTag = (key: SegmentKey): number => hashText(`cannot verify ${key}`);
+
+/** Marks a member on which VIPs have been silent (`failover/silence-history.ts`). */
+export const WAS_SILENT = hashText('was silent');
+export const wasSilentTag = (subject: Ip | SegmentKey): number => hashText(`was silent for ${subject}`);
+
+/** A layer 2 VIP and its segments. A routed VIP has none. */
+export type SilenceSubject = { readonly ip?: Ip; readonly groups?: readonly { readonly key: SegmentKey }[] };
+
+/** Whether the member says that this VIP, or all its VIPs on that segment, did not answer there. */
+export function wasSilent({ hashes }: Unready, { ip, groups }: SilenceSubject): boolean {
+  if (hashes?.has(WAS_SILENT) !== true || ip === undefined || groups === undefined) return false;
+  return [ip, ...groups.map(({ key }) => key)].some((subject) => hashes.has(wasSilentTag(subject)));
+}
 
 /** The most important first. */
 export function silenceTags(reports: readonly SilenceReport[]): readonly number[] {

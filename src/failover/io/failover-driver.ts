@@ -2,6 +2,7 @@ import type { Report as ElectionReport } from '../../election/effects.ts';
 import type { Election } from '../../election/election.ts';
 import { LocalDriver, type LocalDriverOptions, type NamedReport } from '../../iface/io/local-driver.ts';
 import type { LocalSettings } from '../../iface/local/local-types.ts';
+import type { Reachability, Target } from '../../iface/probing/reachability.ts';
 import type { IfIndex } from '../../iface/types.ts';
 import type { WireClaim } from '../../iface/wire/wire-claims.ts';
 import type { Mac } from '../../lib/mac.ts';
@@ -24,7 +25,15 @@ export type FailoverDriverOptions = Omit<LocalDriverOptions, 'machine' | 'dispat
   readonly settings: LocalSettings;
   /** Nobody answered the probes for a free address. */
   readonly onSilence: () => void;
+  /** An address of `reachability.watch()` has stopped replying, or replies again. */
+  readonly onReachability: () => void;
   readonly onReport: (report: NamedReport) => void;
+};
+
+/** `Reachability` for the rest of the daemon. It probes only on a host that gossips. */
+export type HostProbes = Pick<Reachability, 'of' | 'silent'> & {
+  /** Replaces the targets of one user. */
+  readonly watch: (user: string, targets: readonly Target[]) => void;
 };
 
 /** One call of `dispatch()` handles at most this many events that its own steps caused. Further ones wait for the next turn. */
@@ -35,6 +44,9 @@ type Waiting = { readonly event: Event; readonly arrivedAt: Instant | undefined 
 /** Runs `Failover` on the clock, the kernel, the wire and, after `join()`, the network. Owns its timer. */
 export class FailoverDriver {
   readonly local: LocalDriver;
+  readonly reachability: HostProbes;
+  /** The users that have targets. */
+  readonly #watching = new Set<string>();
   readonly #options: FailoverDriverOptions;
   readonly #failover: Failover;
   #shell: MemberShell | undefined;
@@ -55,6 +67,16 @@ export class FailoverDriver {
       machine: this.#failover.local,
       dispatch: (event) => this.dispatch(event),
     });
+    const { reachability } = this.#failover;
+    this.reachability = {
+      of: (ip) => reachability.of(ip),
+      silent: () => reachability.silent(),
+      watch: (user, targets) => {
+        if (targets.length > 0) this.#watching.add(user);
+        else if (!this.#watching.delete(user)) return;
+        this.dispatch({ kind: 'targets-changed', user, targets });
+      },
+    };
   }
 
   /** Takes part in the election from the next event on. */
@@ -100,6 +122,15 @@ export class FailoverDriver {
       this.dispatch({ kind: 'claim-heard', ifIndex, claim });
   }
 
+  /** A reply that the addresses must not hear may still be one to a probe of `reachability`. */
+  replyHeard(ifIndex: IfIndex, claim: WireClaim, at: Instant): void {
+    if (this.#failover.reachability.heard(claim, ifIndex, at)) this.dispatch({ kind: 'time-passed' });
+  }
+
+  silence(): ReturnType<Failover['silence']> {
+    return this.#failover.silence();
+  }
+
   /** The other member that has a NIC with this hardware address. */
   memberWith(mac: Mac): ReturnType<Failover['memberWith']> {
     return this.#failover.memberWith(mac);
@@ -130,6 +161,9 @@ export class FailoverDriver {
           break;
         case 'plan':
           this.#options.onChange();
+          break;
+        case 'reachability-changed':
+          this.#options.onReachability();
           break;
         case 'silence-found':
           this.#options.onSilence();

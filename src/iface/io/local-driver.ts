@@ -81,6 +81,8 @@ export class LocalDriver {
     this.#bounced(bounced);
   });
   #nics: readonly Nic[] = [];
+  /** NICs on which lbd has sent requests since the host last changed. It listens there even if they carry no VIPs. */
+  readonly #probedNics = new Set<IfIndex>();
   readonly #stations = new Stations();
   /** The number of IPv6 addresses of the host that the machine was last told. */
   #v6OfHost = 0;
@@ -287,8 +289,9 @@ export class LocalDriver {
 
   #watch(nics: readonly Nic[]): void {
     const { wire } = this.#options;
-    for (const nic of this.#nics)
-      if (!nics.some((other) => other.ifIndex === nic.ifIndex)) wire.unwatch(nic.ifIndex);
+    for (const ifIndex of [...this.#nics.map((nic) => nic.ifIndex), ...this.#probedNics])
+      if (!nics.some((other) => other.ifIndex === ifIndex)) wire.unwatch(ifIndex);
+    this.#probedNics.clear();
     for (const nic of nics) wire.watch(nic.ifIndex, nic.mac);
     this.#nics = nics;
   }
@@ -300,11 +303,24 @@ export class LocalDriver {
   /** Sends the frames of one step, and tells which did not leave. */
   send(frames: readonly Frame[]): void {
     const batches = new FrameBatches();
-    for (const frame of frames) this.#collectFrame(batches, frame);
+    for (const frame of frames) if (frame.frame !== 'request') this.#collectFrame(batches, frame);
     const unsent = batches.send((ifIndex, each) => this.#options.wire.send(ifIndex, each).unsent);
+    for (const frame of frames) if (frame.frame === 'request') this.#sendRequest(frame);
     if (unsent.probes.length > 0) this.#dispatch({ kind: 'probes-unsent', ips: unsent.probes });
     if (unsent.announcements.length > 0)
       this.#dispatch({ kind: 'announcements-unsent', frames: unsent.announcements });
+  }
+
+  /** A request that does not leave needs no report: its witness gets no reply either. */
+  #sendRequest({ ifIndex, ip, to }: Frame): void {
+    const { wire } = this.#options;
+    const host = this.#machine.host();
+    const nic = host.nics.find((known) => known.ifIndex === ifIndex);
+    const source = nic && ownAddress(host, nic, ip);
+    if (nic === undefined || source === undefined) return;
+    if (!this.#probedNics.has(ifIndex)) wire.watch(ifIndex, nic.mac);
+    this.#probedNics.add(ifIndex);
+    wire.send(ifIndex, [routineProbeFrame(nic.mac, ip, requestFrame(nic.mac, source, ip, to))]);
   }
 
   #collectFrame(batches: FrameBatches, { frame: kind, ifIndex, ip, to, form, isRoutine }: Frame): void {

@@ -52,7 +52,7 @@ const ARP_LOOKUPS: FrameProtocol<ArpMessage> = {
 
 /**
  * A lookup is a request that is no probe (sender 0.0.0.0) and no announcement (sender and target are the same). Routine probes of
- * other hosts are dropped.
+ * other hosts are dropped. A switch that replies to one may copy its mark into the reply.
  */
 function arpFilter(keep: { readonly lookups: number; readonly others: number }): Uint8Array {
   const [operation, senderIp, targetIp, length] = [20, 28, 38, 42];
@@ -60,10 +60,10 @@ function arpFilter(keep: { readonly lookups: number; readonly others: number }):
     ...NOT_OTHERS,
     [LOAD_LENGTH, 0, 0, 0],
     [JUMP_AT_LEAST, 0, 5, length + 4],
-    [LOAD_WORD, 0, 0, senderIp],
-    [JUMP_EQUAL, 0, 3, 0],
     [LOAD_WORD, 0, 0, length],
-    [JUMP_EQUAL, 0, 1, ROUTINE_MARK],
+    [JUMP_EQUAL, 0, 3, ROUTINE_MARK],
+    [LOAD_HALF, 0, 0, operation],
+    [JUMP_EQUAL, 0, 1, ARPOP_REQUEST],
     [RETURN, 0, 0, DROP],
 
     [LOAD_LENGTH, 0, 0, 0],

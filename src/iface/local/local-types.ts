@@ -17,6 +17,8 @@ export type LocalSettings = {
   readonly lifetimeMs: number;
   /** Interval of repeated announcements of held addresses; 0 or absent: none. */
   readonly announceIntervalMs?: number;
+  /** `verify_vips = false`. */
+  readonly skipsVerification?: boolean;
 };
 
 /** NIC and prefix length of an address in the kernel. */
@@ -130,8 +132,10 @@ export type Effect =
   | { readonly kind: 'evidence-changed'; readonly isSilence?: true }
   | { readonly kind: 'report'; readonly report: Report };
 
-/** A frame for the wire, as data. */
-export type Frame = Omit<Extract<Effect, { kind: 'send' }>, 'kind'>;
+/** A frame for the wire, as data. A `request` has this host's address as its source, and a `probe` has none. */
+export type Frame = Omit<Extract<Effect, { kind: 'send' }>, 'kind' | 'frame'> & {
+  readonly frame: 'probe' | 'request' | 'announce';
+};
 
 /** A report with what was true when it was made. */
 export type AddressReport = {

@@ -32,9 +32,9 @@ export function unicastProbeFrame(mac: Mac, ip: Ip, to: Mac, source: Ip | undefi
   return source === undefined ? encodeNsProbe(mac, ip, to) : encodeNsRequest(mac, source, ip, to);
 }
 
-/** Asks the segment who has `ip`, as any host does that wants to send to it. */
-export function requestFrame(mac: Mac, source: Ip, ip: Ip): Uint8Array {
-  return familyOf(ip) === 'v4' ? encodeArpRequest(mac, source, ip) : encodeNsRequest(mac, source, ip);
+/** Asks the segment, or only the station `to`, who has `ip`, as any host does that wants to send to it. */
+export function requestFrame(mac: Mac, source: Ip, ip: Ip, to?: Mac): Uint8Array {
+  return familyOf(ip) === 'v4' ? encodeArpRequest(mac, source, ip, to) : encodeNsRequest(mac, source, ip, to);
 }
 
 /**

@@ -67,6 +67,11 @@ export class Client {
     return spell.since === undefined ? spell.longestMs : Math.max(spell.longestMs, this.#now() - spell.since);
   }
 
+  /** The host in the cache, if it answers now. */
+  servingHost(ip: Ip): HostId | undefined {
+    return this.isServed(ip) ? this.#cache.get(ip) : undefined;
+  }
+
   /** Whether the cached MAC answers now. */
   isServed(ip: Ip): boolean {
     const state = this.#unserved.get(ip);

@@ -53,6 +53,8 @@ export class Lan {
   readonly #ports: Port[] = [];
   /** Pairs of ports between which gossip is blocked while other frames pass: `from * 65,536 + to`. */
   readonly #blocked = new Set<number>();
+  /** Pairs of ports between which no frame passes, as between protected ports of a switch. */
+  readonly #cut = new Set<number>();
   /** Called when it changes which ports reach each other. */
   onChange: (port: PortId | undefined) => void = () => {};
 
@@ -81,6 +83,13 @@ export class Lan {
     this.#blocked.delete(from * 65_536 + to);
   }
 
+  /** Drops all frames one way, or lets them pass again. */
+  setCut(from: PortId, to: PortId, isCut: boolean): void {
+    if (isCut) this.#cut.add(from * 65_536 + to);
+    else this.#cut.delete(from * 65_536 + to);
+    this.onChange(undefined);
+  }
+
   /** Whether the port carries frames both ways. */
   isIntact(id: PortId): boolean {
     const { up, hears, speaks } = this.#port(id);
@@ -98,6 +107,7 @@ export class Lan {
 
   /** Whether a frame from one port reaches the other. */
   passes(from: PortId, to: PortId): boolean {
+    if (this.#cut.size > 0 && this.#cut.has(from * 65_536 + to)) return false;
     const sender = this.#port(from);
     const receiver = this.#port(to);
     return sender.up && receiver.up && sender.speaks && receiver.hears && sender.group === receiver.group;

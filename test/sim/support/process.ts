@@ -24,6 +24,7 @@ import type {
   Program,
   WireVerdict,
 } from '../../../src/iface/local/local-types.ts';
+import type { Target } from '../../../src/iface/probing/reachability.ts';
 import type { IfIndex, KernelAddress } from '../../../src/iface/types.ts';
 import type { WireClaim } from '../../../src/iface/wire/wire-claims.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
@@ -47,6 +48,8 @@ export type SimProcessOptions = {
   /** Whether the host knows neither labels nor selectors, as versions up to 4329bb10. */
   readonly ignoresSelectors?: (index: number) => boolean;
   readonly lifetimeMs?: number;
+  /** `verify_vips = false`. */
+  readonly skipsVerification?: (index: number) => boolean;
   /** Whether the host probes its gateway before it considers itself isolated. */
   readonly reference?: boolean;
   /** Whether the host has a pulse. Without one it sends a heartbeat at every beat, as lbd does where the kernel lacks support. */
@@ -110,7 +113,11 @@ export class SimProcess {
         send: ({ to }, _segment, pulse) => this.#sendPulse(key, to, pulse),
         onNews: () => this.#step(TIME_PASSED),
       });
-    this.#failover = new Failover({ prefix: 'host', lifetimeMs: options.lifetimeMs ?? DEFAULT_LIFETIME_MS });
+    this.#failover = new Failover({
+      prefix: 'host',
+      lifetimeMs: options.lifetimeMs ?? DEFAULT_LIFETIME_MS,
+      skipsVerification: options.skipsVerification?.(host.index) === true,
+    });
   }
 
   get election(): Election {
@@ -145,6 +152,8 @@ export class SimProcess {
         random: this.#random,
         restored: this.#restored,
         pulseKey: this.#pulse?.key,
+        references: (ifIndex) =>
+          ifIndex === NIC_INDEX && host.world.gateway !== undefined ? [GATEWAY_IP] : [],
       },
       host.clock(),
     );
@@ -169,6 +178,21 @@ export class SimProcess {
 
   portBlock(command: 'claim' | 'release', block: number): void {
     this.#step({ kind: 'port-block', command, block });
+  }
+
+  /** What features use of `Reachability`. */
+  readonly reachability = {
+    of: (ip: Ip) => this.#failover.reachability.of(ip),
+    watch: (user: string, targets: readonly Target[]) =>
+      this.#step({ kind: 'targets-changed', user, targets }),
+  };
+
+  silence(): ReturnType<Failover['silence']> {
+    return this.#failover.silence();
+  }
+
+  get hostView(): HostView {
+    return this.#failover.local.host();
   }
 
   planned({ wanted, desired, candidates = [] }: Plan): void {
@@ -299,6 +323,8 @@ export class SimProcess {
       case 'report':
       case 'report-address':
         return this.#keep(effect.report);
+      case 'reachability-changed':
+        return;
       case 'plan':
       case 'silence-found':
         return host.world.onPlan?.(host);
@@ -318,13 +344,14 @@ export class SimProcess {
     });
   }
 
-  #transmit({ frame, ip, to, isRoutine }: Frame): void {
+  #transmit({ frame, ip, ifIndex, to, isRoutine }: Frame): void {
     const host = this.#host;
+    if (ifIndex === MANAGEMENT_NIC_INDEX) return host.world.requestOnManagement(host, ip);
     const isAnnouncement = frame === 'announce';
     host.world.transmit(host, {
       kind: isAnnouncement ? 'tell' : 'ask',
       ip,
-      senderIp: isAnnouncement ? ip : undefined,
+      senderIp: { announce: ip, request: host.ip, probe: undefined }[frame],
       senderMac: host.mac,
       to,
       ...(isRoutine && { isRoutine }),
@@ -446,7 +473,7 @@ function metaOf(host: SimHost, options: SimProcessOptions): OwnMeta {
   return {
     endpoint: endpointOf(host),
     node: host.name,
-    version: '0.0.0',
+    version: options.isReleased?.(host.index) === true ? '0.2.0' : '0.0.0',
     segments,
     others: [],
     drained: false,
@@ -480,7 +507,10 @@ function viewOf(host: SimHost): HostView {
   return {
     nics,
     selected: { v4: new Set([NIC_INDEX]), v6: new Set() },
-    ownAddresses: new Map([[host.ip, 'eth0']]),
+    ownAddresses: new Map([
+      [host.ip, 'eth0'],
+      [host.managementIp, 'eth1'],
+    ]),
     gateways: new Set([GATEWAY_IP]),
     macs: new Set(nics.map(({ mac }) => mac)),
     signature: host.hasCarrier ? 'up' : 'down',

@@ -12,7 +12,7 @@ import { EventQueue } from './event-queue.ts';
 import { claimOf, SimHost, type SimHostOptions } from './host.ts';
 import { Invariants } from './invariants.ts';
 import { Lan, type LanSettings, type PortId, QUIET_LAN } from './lan.ts';
-import { GATEWAY_IP, GATEWAY_MAC, type Link } from './lan-plan.ts';
+import { GATEWAY_IP, GATEWAY_MAC, type Link, MANAGEMENT_NIC_INDEX } from './lan-plan.ts';
 import { type LabelCopy, type Labelling, labelsOf, NO_LABELS } from './node-labels.ts';
 
 /** A frame on the segment, reduced to the content of ARP and neighbour discovery. */
@@ -69,7 +69,7 @@ export class World {
   /** Whether isolated hosts keep their addresses. */
   readonly holdsIsolated: boolean;
   readonly #rule: HostRule | undefined;
-  readonly #gateway: PortId | undefined;
+  readonly gateway: PortId | undefined;
   /** When a host's port last changed, or the host last resumed after a pause. */
   readonly #changedAt = new Map<SimHost, number>();
   readonly #byMac = new Map<Mac, SimHost>();
@@ -111,7 +111,7 @@ export class World {
       { length: options.clients ?? 1 },
       () => new Client(this.lan, () => this.queue.now),
     );
-    this.#gateway = options.gateway === true ? this.lan.addPort() : undefined;
+    this.gateway = options.gateway === true ? this.lan.addPort() : undefined;
     this.lan.onChange = (port) => this.#reachChanged(port);
   }
 
@@ -247,6 +247,16 @@ export class World {
     });
   }
 
+  /** An ARP request for a host's own address on the management network, which carries no VIPs. */
+  requestOnManagement(from: SimHost, ip: Ip): void {
+    const { host, link } = this.placeOf(ip) ?? {};
+    if (host === undefined || link !== 'management') return;
+    const [lan, one, other] = [this.lanOf(link), from.portOn(link), host.portOn(link)];
+    const reply = { ip, mac: host.managementMac, kind: 'has', isReply: true } as const;
+    const replied = () => from.deliver(() => from.process?.claimHeard(MANAGEMENT_NIC_INDEX, reply));
+    lan.send(one, other, () => host.isUp && lan.send(other, one, replied, false), false);
+  }
+
   /** The host may have started or stopped answering for `ip`. */
   answersChanged(host: SimHost, ip: Ip): void {
     this.queue.note(host.index);
@@ -271,7 +281,7 @@ export class World {
   }
 
   #askGateway(from: SimHost, frame: Frame): void {
-    const gateway = this.#gateway;
+    const gateway = this.gateway;
     if (gateway === undefined || frame.kind !== 'ask' || frame.ip !== GATEWAY_IP) return;
     this.lan.send(
       from.port,

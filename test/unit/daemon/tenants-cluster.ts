@@ -216,8 +216,8 @@ function keptElementsOf(plan: AddressPlan) {
   const claims = claimsOf(plan);
   const added = [];
   for (const owners of [claims.map((claim) => ({ ...claim, owner: NAMES.at(-1) ?? assert.fail() })), claims])
-    hosts.update({ members: MEMBERS, silence: () => undefined, claims: owners }, NOW);
-  while (hosts.hasChanges) added.push(...(hosts.takeChanges(NOW)?.added ?? []));
+    hosts.update({ members: MEMBERS, claims: owners });
+  for (let next = hosts.takeChanges(NOW); next; next = hosts.takeChanges(NOW)) added.push(...next.added);
   return added;
 }
 

@@ -6,6 +6,7 @@ import type { MemberMeta, MemberName, SegmentKey } from '../../../src/election/t
 import { HAS_SILENCE, ownerTag, vipTag } from '../../../src/election/wire/silence-tags.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { instant } from '../../../src/lib/time.ts';
+import { metaOf } from './ownership-cluster.ts';
 
 test('a VIP that returns to the host where it was silent does not move again at once', () => {
   const ip = '192.0.2.1' as Ip;
@@ -14,14 +15,15 @@ test('a VIP that returns to the host where it was silent does not move again at 
   let owner = silent;
   const vips = new SilentVips({
     settings: PROFILES.lan,
-    members: () => [silent, standby],
+    self: standby,
     ownedBy: (name) => (name === owner ? [ip] : []),
     expectedOn: () => ['192.0.2.0/24' as SegmentKey],
   });
   const unready: MemberMeta['unready'] = [HAS_SILENCE, ownerTag(silent), vipTag(silent, ip)].sort(
     (left, right) => left - right,
   );
-  vips.memberChanged(standby, { unready } as MemberMeta);
+  vips.memberChanged(silent, metaOf(0));
+  vips.memberChanged(standby, { ...metaOf(1), unready });
   vips.update(now);
   assert.equal(vips.get(ip)?.actAt, now);
   for (const to of [standby, silent]) {

@@ -92,6 +92,7 @@ class OldKernel {
       logger: SILENT_LOGGER,
       onReport: (report) => void this.reports.push(report),
       onChange: () => {},
+      onReachability: () => {},
       onSilence: () => {},
     });
   }

@@ -54,6 +54,7 @@ class Host {
         isolation: 'auto',
         random: () => 0.5,
         restored: undefined,
+        references: () => [],
       },
       this.now,
     );

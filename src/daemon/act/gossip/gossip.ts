@@ -143,6 +143,7 @@ export class Gossip {
         random,
         restored,
         pulseKey,
+        references: (ifIndex, subnet) => this.#references({ ifIndex, segment: { subnet } }),
         refusal: (member) => refusalOf(member, this.refusing(), this.refusals()),
         isNeeded: options.isNeeded,
         lacksRules: options.lacksRules,
@@ -258,7 +259,7 @@ export class Gossip {
     if (own !== undefined) this.#local.askReference(own.ifIndex, this.#references(own));
   }
 
-  #references({ segment, ifIndex }: OwnSegment): readonly Ip[] {
+  #references({ segment, ifIndex }: { segment: Pick<Segment, 'subnet'>; ifIndex: IfIndex }): readonly Ip[] {
     return referencesOf(segment.subnet, this.#options.reference, this.#local.gateways(ifIndex));
   }
 

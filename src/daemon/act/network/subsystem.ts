@@ -27,10 +27,8 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
   const wire: Wire = new Wire({
     logger,
     onFrame: (ifIndex, message, at, hasWaited) => {
-      if (questions.heard(message)) return;
-      const claim = claimOf(message);
-      failover.claimHeard(ifIndex, claim, at, hasWaited);
-      changes.emit('frame', claim);
+      if (questions.heard(message)) failover.replyHeard(ifIndex, claimOf(message), at);
+      else failover.claimHeard(ifIndex, claimOf(message), at, hasWaited);
     },
   });
   const failover = new FailoverDriver({
@@ -43,6 +41,7 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     onReport: changes.emitter('vip-report'),
     onRemoving: changes.emitter('vips-leaving'),
     onSilence: changes.emitter('address-free'),
+    onReachability: changes.emitter('host-answers'),
     onChange: changes.emitter('layer2-vips'),
   });
   const questions: WireQuestions = wireQuestions(config.host.name, wire, failover, {
@@ -65,6 +64,7 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     failover,
     local,
     questions,
+    reachability: failover.reachability,
     host: () => local.host(),
     observed: () => rtnetlink.observed(),
     /** Whether this host has the layer 2 VIP. */

@@ -1,23 +1,20 @@
 import { askProxyChange, KUBE_PROXY_METRICS } from '../../../kube/io/kube-proxy-metrics.ts';
 import type { Core, Feature } from '../../act/feature.ts';
-import type { Peers } from '../kept-connections/feature.ts';
 import { DeadNodes } from './io/dead-nodes.ts';
 import { RedirectDriver } from './io/redirect-driver.ts';
 import { deadNodeMetrics } from './status.ts';
 
 /** `[dead_nodes]`: connections to a VIP avoid the pods of a dead node before Kubernetes marks it not ready. */
-export function deadNodesFeature(core: Core, peers: Peers): Feature {
+export function deadNodesFeature(core: Core): Feature {
   const { changes, election } = core;
   const nodes = new DeadNodes({
     ...core,
-    peers,
     driver: new RedirectDriver(),
     askProxy: () => askProxyChange(KUBE_PROXY_METRICS),
   });
   changes.on('member-missed', () => nodes.scheduleNow());
-  changes.onAny(['members', 'cluster', 'api-recovered'], () => nodes.schedule());
   changes.on('host-answers', () => nodes.answersChanged());
-  changes.on('frame', (claim) => nodes.heard(claim));
+  changes.onAny(['members', 'cluster', 'api-recovered'], () => nodes.schedule());
   return {
     parts: [nodes],
     start: () => nodes.start(),

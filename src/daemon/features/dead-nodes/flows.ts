@@ -47,9 +47,9 @@ export type Flow = Pick<Redirect, 'vip' | 'protocol' | 'port'> & {
 
 /**
  * Which flows to a node are deleted. `unanswered`: TCP connections that the pod never accepted; the client repeats its SYN, and reaches
- * another pod. `all`: the node is not merely frozen.
+ * another pod. `udp`: UDP flows as well, which never time out while the client sends. `all`: established TCP connections too.
  */
-export type Sweep = 'unanswered' | 'all';
+export type Sweep = 'unanswered' | 'udp' | 'all';
 
 export function isSweptBy(
   redirects: readonly Redirect[],
@@ -61,7 +61,8 @@ export function isSweptBy(
   return ({ vip, protocol, port, pod, isAnswered }) => {
     const node = nodes.get(`${vip} ${protocol} ${port} ${pod}`);
     const sweep = node && sweepOf(node);
-    return sweep === 'all' || (sweep === 'unanswered' && protocol === IPPROTO_TCP && !isAnswered);
+    if (sweep === undefined) return false;
+    return protocol === IPPROTO_TCP ? sweep === 'all' || !isAnswered : sweep !== 'unanswered';
   };
 }
 

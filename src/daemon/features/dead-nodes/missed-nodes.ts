@@ -1,40 +1,52 @@
 import type { Election } from '../../../election/election.ts';
-import type { Segment } from '../../../election/types.ts';
-import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
-import { ownAddress } from '../../../iface/host/own-address.ts';
-import type { NodeName } from '../../../kube/types.ts';
-import { lifeOf, segmentsOf } from '../kept-connections/former-hosts.ts';
+import { lifeOf, segmentsOf } from '../../../election/member-segments.ts';
+import { type HostView, longestMatch } from '../../../iface/host/nic-selection.ts';
+import type { Station } from '../../../iface/probing/reachability.ts';
+import type { Node, NodeName } from '../../../kube/types.ts';
+import type { Ip } from '../../../lib/ip.ts';
+
+export type MissedNode = {
+  /** One address for each NIC of this host that shares a subnet with the node. Pod traffic may use any of them. */
+  readonly stations: readonly Station[];
+  readonly isBooting: boolean;
+  /** Undefined when it was deleted. */
+  readonly node: Pick<Node, 'ready' | 'isOutOfService' | 'bootId' | 'internalIps'> | undefined;
+};
 
 /**
- * The nodes whose lbd is silent or has exited, and those of `dead` that are still booting. Each has one address for every NIC that this
- * host can probe. Nodes without one are left out.
+ * The nodes whose lbd is silent or has exited, and those of `dead` that are still booting. Pod traffic usually goes to a node's InternalIP,
+ * so a node is left out if this host cannot probe that address.
  */
 export function missedNodes(
   swim: Pick<Election['swim'], 'members' | 'silence'>,
   host: HostView,
+  nodes: ReadonlyMap<NodeName, MissedNode['node']>,
   dead: ReadonlySet<NodeName>,
-): Map<NodeName, readonly Segment[]> {
-  const missed = new Map<NodeName, readonly Segment[]>();
+): Map<NodeName, MissedNode> {
+  const missed = new Map<NodeName, MissedNode>();
   const running: NodeName[] = [];
+  // Bridges that are private to a host have the same address on all of them.
+  const nicOf = (ip: Ip) =>
+    host.ownAddresses.has(ip) ? undefined : longestMatch(ip, host.nics)?.nic.ifIndex;
   for (const member of swim.members().values()) {
-    const node = member.meta.node as NodeName;
-    const isBooting = member.meta.isBooting === true && dead.has(node);
-    if (lifeOf(member, swim.silence(member.name)) === 'runs' && !isBooting) {
-      running.push(node);
+    const name = member.meta.node as NodeName;
+    const isBooting = member.meta.isBooting === true;
+    if (lifeOf(member, swim.silence(member.name)) === 'runs' && !(isBooting && dead.has(name))) {
+      running.push(name);
       continue;
     }
-    const near = segmentsOf(member).filter((segment) => canProbe(segment, host));
-    const stations = near.filter(({ mac }, index) => near.findIndex((other) => other.mac === mac) === index);
-    if (stations.length > 0) missed.set(node, stations);
+    const node = nodes.get(name);
+    const internalIps = node?.internalIps ?? [];
+    if (internalIps.length > 0 && !internalIps.some(nicOf)) continue;
+    if (node === undefined && !dead.has(name)) continue;
+    const all = [...segmentsOf(member), ...(member.meta.others ?? []), ...internalIps.map((ip) => ({ ip }))];
+    const byNic = Map.groupBy<unknown, Station>(all, ({ ip }) => nicOf(ip));
+    const stations = [...byNic].flatMap(([nic, [first]]) =>
+      nic && first ? { ip: first.ip, mac: first.mac } : [],
+    );
+    if (stations.length > 0) missed.set(name, { stations, isBooting, node });
   }
   // After a change of its host name, a node is a member twice.
-  for (const node of running) missed.delete(node);
+  for (const name of running) missed.delete(name);
   return missed;
-}
-
-function canProbe({ ip }: Segment, host: HostView): boolean {
-  const selection = selectNic(ip, host);
-  const source = selection.kind === 'nic' ? ownAddress(host, selection.nic, ip) : undefined;
-  // Bridges that are private to a host have the same address on all of them.
-  return source !== undefined && source !== ip;
 }

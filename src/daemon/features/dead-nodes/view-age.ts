@@ -8,6 +8,15 @@ const SAME_CHANGE_MS = 2_000;
 /** How long lbd trusts its copy when it cannot ask kube-proxy. */
 export const UNVERIFIED_MS = 300_000;
 
+/** kube-proxy's default `syncPeriod`. Its metrics do not show which changes a sync included, so lbd allows it this long. */
+export const PROXY_SYNC_MS = 30_000;
+
+/** Whether kube-proxy has applied a change that lbd saw at `changedAtMs`. Its own watch may lag, if it went through the dead node. */
+export function isApplied(changedAtMs: number, proxyChangedAtMs: number | undefined, nowMs: number): boolean {
+  const isLagging = proxyChangedAtMs !== undefined && proxyChangedAtMs < changedAtMs - SAME_CHANGE_MS;
+  return nowMs - changedAtMs >= (isLagging ? UNVERIFIED_MS : PROXY_SYNC_MS);
+}
+
 /**
  * All are times of day. `currentAtMs`: when the watches last worked. `proxyChangedAtMs`: when kube-proxy last learned of a change,
  * undefined if it does not say.

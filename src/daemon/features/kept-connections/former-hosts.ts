@@ -1,12 +1,10 @@
 import type { Move } from '../../../election/effects.ts';
-import type { Claim, Member, MemberName, Segment, Silence } from '../../../election/types.ts';
+import { segmentsOf } from '../../../election/member-segments.ts';
+import type { Claim, Member, MemberName } from '../../../election/types.ts';
 import type { IfIndex } from '../../../iface/types.ts';
-import type { WireClaim } from '../../../iface/wire/wire-claims.ts';
 import { type Ip, prefixContains } from '../../../lib/ip.ts';
-import type { Mac } from '../../../lib/mac.ts';
 import type { Instant } from '../../../lib/time.ts';
 import type { CountedElement, Element } from './former-host-table.ts';
-import { HostAnswers, type Life } from './host-answers.ts';
 import { type Host, OWNERS_MAX, OwnerHistory, type Passing, passingOf } from './owner-history.ts';
 
 /**
@@ -20,14 +18,11 @@ export type Changes = { readonly removed: readonly Element[]; readonly added: re
 
 export type Sources = {
   readonly members: ReadonlyMap<MemberName, Member>;
-  readonly silence: (name: MemberName) => Silence | undefined;
   readonly claims: readonly Claim[];
 };
 
 /** The elements of the kernel's maps for one address. */
 type Placed = Passing & { readonly ifIndex: IfIndex; readonly isHere: boolean };
-/** Another member, in one subnet. */
-type Station = { readonly name: MemberName; readonly mac: Mac };
 
 /** Addresses that one `takeChanges()` looks at, so that the event loop has its turn in between. */
 const ADDRESSES_AT_ONCE = 250;
@@ -38,11 +33,9 @@ export class FormerHosts {
   readonly #history = new OwnerHistory();
   /** Hosts that have connections to addresses of this host, each with the number of those addresses. */
   readonly #inUse = new Map<Ip, number>();
-  readonly #answers = new HostAnswers(this.#inUse);
-  /** Hosts with connections that other parts of lbd know of. */
-  #others: ReadonlySet<Ip> = new Set();
+  /** Hosts that do not answer. Packets for their connections are not forwarded, so the connections are reset. */
+  #silent: ReadonlySet<Ip> = new Set();
   #members: Sources['members'] = new Map();
-  #stations: ReadonlyMap<Ip, Station> = new Map();
   readonly #claims = new Map<Ip, Claim>();
   #claimList: readonly Claim[] = [];
   /** Moves and claims that the history does not have yet. */
@@ -78,16 +71,18 @@ export class FormerHosts {
     }
   }
 
-  /** Other parts pass packets on to these hosts as well. So lbd asks them, too, whether they are there. */
-  useAlso(hosts: ReadonlySet<Ip>): void {
-    for (const host of hosts.difference(this.#others)) this.#use(host, 1);
-    for (const host of this.#others.difference(hosts)) this.#use(host, -1);
-    this.#others = hosts;
+  /** The hosts to probe: those that get forwarded packets, and those that would if they answered. */
+  get watched(): ReadonlySet<Ip> {
+    return this.#silent.union(this.#inUse);
   }
 
-  /** Whether the host is there, with or without lbd. */
-  answers(host: Ip): boolean {
-    return this.#answers.answers(host);
+  /** Applies the results of the probes. Returns whether `takeChanges()` has more to do. */
+  probed(answers: (host: Ip) => boolean): boolean {
+    const isKnown = (host: Ip) => Iterator.from(this.#history.addressesOf(new Set([host]))).some(() => true);
+    const silent = new Set(this.watched.values().filter((host) => !answers(host) && isKnown(host)));
+    this.#invalidate(silent.symmetricDifference(this.#silent));
+    this.#silent = silent;
+    return this.#changed.size > 0;
   }
 
   /** Addresses went from one host to another. Claims tell only the last owner, and an address may move twice at once. */
@@ -95,20 +90,8 @@ export class FormerHosts {
     for (const { ip, from, to } of moves) this.#note(ip, from, to);
   }
 
-  update({ members, silence, claims }: Sources, now: Instant): void {
-    const stations = new Map<Ip, Station>();
-    const lives = new Map<Ip, Life>();
-    for (const member of members.values()) {
-      if (member.name === this.#self) continue;
-      const life = lifeOf(member, silence(member.name));
-      for (const { ip, mac } of segmentsOf(member)) {
-        stations.set(ip, { name: member.name, mac });
-        lives.set(ip, life);
-      }
-    }
+  update({ members, claims }: Sources): void {
     this.#members = members;
-    this.#stations = stations;
-    this.#invalidate(this.#answers.update(lives, now));
     // The list stays the same until a claim changes.
     if (claims !== this.#claimList) this.#learnClaims(claims);
     for (const ip of this.#ofUnknown) {
@@ -122,35 +105,6 @@ export class FormerHosts {
   /** NICs changed, or the time of former owners may be over. */
   invalidateAll(): void {
     for (const ip of this.#history.addresses()) this.#changed.add(ip);
-  }
-
-  /** A station on the wire says that it has an address. Returns whether that changes something. */
-  heard({ ip, mac, kind }: WireClaim, now: Instant): boolean {
-    if (kind !== 'has') return false;
-    const station = this.#stations.get(ip);
-    if (station !== undefined && station.mac !== mac) return false;
-    const isNews = this.#answers.heard(ip, now);
-    if (isNews) this.#invalidate(new Set([ip]));
-    return isNews;
-  }
-
-  /** The hosts to ask whether they are there, with their MAC if it is known, and those that have fallen silent. Call it at `deadline()`. */
-  advance(now: Instant): {
-    readonly ask: readonly { readonly ip: Ip; readonly mac: Mac | undefined }[];
-    readonly silent: ReadonlySet<Ip>;
-  } {
-    const { ask, silent } = this.#answers.advance(now);
-    this.#invalidate(silent);
-    return { ask: ask.map((ip) => ({ ip, mac: this.#stations.get(ip)?.mac })), silent };
-  }
-
-  deadline(): Instant {
-    return this.#answers.deadline();
-  }
-
-  /** Whether `takeChanges()` has something to look at. */
-  get hasChanges(): boolean {
-    return this.#changed.size > 0;
   }
 
   /**
@@ -175,7 +129,6 @@ export class FormerHosts {
   lost(): void {
     this.#placed.clear();
     this.#inUse.clear();
-    for (const host of this.#others) this.#use(host, 1);
     this.#counts = new Map();
     this.invalidateAll();
   }
@@ -205,7 +158,8 @@ export class FormerHosts {
   formerHostOf(ip: Ip): string | undefined {
     const placed = this.#placed.get(ip);
     const host = placed?.isHere === true ? placed.lastHost : undefined;
-    return host && (this.#stations.get(host)?.name ?? host);
+    const hasIt = (member: Member) => segmentsOf(member).some((segment) => segment.ip === host);
+    return host && (this.#members.values().find(hasIt)?.name ?? host);
   }
 
   /** An earlier lbd ran since the boot and left no rules. So this host may have had any address of the first claims. */
@@ -277,7 +231,7 @@ export class FormerHosts {
     for (const owner of this.#news.get(ip) ?? []) this.#owned(ip, owner, now);
     this.#news.delete(ip);
     const owners = this.#history.ownersOf(ip, now);
-    const passing = passingOf(owners, (host) => this.#answers.answers(host));
+    const passing = passingOf(owners, (host) => !this.#silent.has(host));
     // Also for a VIP that needs no rule yet: its path is verified before the first move.
     const ifIndex = owners.length === 0 ? undefined : this.#nicOf(ip);
     const needsRule = ifIndex !== undefined && passing.lastHost !== undefined;
@@ -307,14 +261,4 @@ function isSame(one: Element, other: Element): boolean {
 function usedBy(placed: Placed | undefined): readonly Ip[] {
   const { isHere = false, lastHost, hostBefore } = placed ?? {};
   return [...new Set([isHere ? lastHost : undefined, hostBefore])].filter((host) => host !== undefined);
-}
-
-export function segmentsOf({ meta }: Member): readonly Segment[] {
-  return meta.cutOff === undefined ? meta.segments : [...meta.segments, ...meta.cutOff];
-}
-
-export function lifeOf({ state }: Member, silence: Silence | undefined): Life {
-  if (state === 'left') return 'ended';
-  if (silence === undefined) return state === 'dead' ? 'silent' : 'runs';
-  return silence.why === 'process-gone' || silence.why === 'restarting' ? 'ended' : 'silent';
 }

@@ -38,7 +38,7 @@ export function spreadFeature(core: Core, peers: Peers): Feature {
     spreading.schedule(),
   );
   changes.on('members', () => spreading.membersChanged());
-  changes.on('frame', (claim) => nodes.heard(claim));
+  changes.on('host-answers', () => nodes.review());
   return {
     parts: [spreading],
     start: () => spreading.start(),

@@ -1,10 +1,9 @@
 import type { Election } from '../../../election/election.ts';
+import { isHeardAt, lifeOf, segmentsOf } from '../../../election/member-segments.ts';
 import { segmentKey } from '../../../election/segment-key.ts';
 import type { Member, MemberName, SegmentKey } from '../../../election/types.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
-import { lifeOf, segmentsOf } from '../kept-connections/former-hosts.ts';
-import type { Life } from '../kept-connections/host-answers.ts';
 import type { NearHost, SpreadObstacle } from './spread-plan.ts';
 import {
   isEbpfProxy,
@@ -99,8 +98,9 @@ export class NearHosts {
       if (segment === undefined) continue;
       const { name, meta } = member;
       const isHere = name === this.#self;
-      const life = isHere ? 'runs' : this.#lifeOf(member);
-      if (life !== 'runs' && !this.#answers(segment.ip)) continue;
+      const silence = this.#election.swim.silence(name);
+      const life = isHere ? 'runs' : lifeOf(member, silence);
+      if (!isHere && !isHeardAt(member, silence, segment.ip) && !this.#answers(segment.ip)) continue;
       const restartsUntil = life === 'ended' ? this.#restartsUntil(member) : undefined;
       hosts.push({
         name,
@@ -138,9 +138,5 @@ export class NearHosts {
   get deadline(): Instant {
     const all = [...this.#found.values()].flat();
     return all.reduce((first, { restartsUntil = NEVER }) => earliest(first, restartsUntil), NEVER);
-  }
-
-  #lifeOf(member: Member): Life {
-    return lifeOf(member, this.#election.swim.silence(member.name));
   }
 }

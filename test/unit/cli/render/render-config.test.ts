@@ -95,6 +95,7 @@ prefix = "host"                 # default
 lifetime = "30s"                # default
 announce_interval = 0           # default
 keep_connections = true         # default
+verify_vips = true              # default
 spread = false                  # default
 allow_spread_annotation = true  # default
 
@@ -110,7 +111,8 @@ inside = []      # default
 namespaces = []  # default
 
 [dead_nodes]
-enabled = true  # default
+enabled = true       # default
+reset_early = false  # default
 
 [firewall]
 # service_ports_only is not set

@@ -1,26 +1,21 @@
 import { isDeepStrictEqual } from 'node:util';
-import { segmentKey } from '../../../../election/segment-key.ts';
-import type { Segment } from '../../../../election/types.ts';
 import { KUBE_IPVS_DEVICE } from '../../../../iface/host/nic-selection.ts';
-import type { WireClaim } from '../../../../iface/wire/wire-claims.ts';
-import type { NodeName, Service } from '../../../../kube/types.ts';
+import type { EndpointSlice, NodeName, Service } from '../../../../kube/types.ts';
 import { mapInSteps } from '../../../../lib/steps.ts';
-import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { inTurns } from '../../../../sys/in-turns.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Core } from '../../../act/feature.ts';
 import type { Part } from '../../../act/part.ts';
 import type { AddressPlan } from '../../../decide/address-plan.ts';
 import type { ServiceDetails } from '../../../tell/explain.ts';
-import { askHost } from '../../forwarding/ask-host.ts';
 import { KernelWork } from '../../forwarding/io/kernel-work.ts';
-import type { Peers } from '../../kept-connections/feature.ts';
 import { isSweptBy, type Sweep } from '../flows.ts';
-import { missedNodes } from '../missed-nodes.ts';
-import { NodeProbes } from '../node-probes.ts';
+import { type MissedNode, missedNodes } from '../missed-nodes.ts';
+import { NodeStates, probeTargets } from '../node-states.ts';
 import { type Candidate, findCandidates, NO_REDIRECTS, planRedirects, type Redirect } from '../redirects.ts';
+import { RemovedPods } from '../removed-pods.ts';
 import { explainDeadNodes, type Figures, type HostObstacle } from '../status.ts';
-import { isOutdated } from '../view-age.ts';
+import { isApplied, isOutdated } from '../view-age.ts';
 import type { RedirectDriver } from './redirect-driver.ts';
 
 /** How often lbd checks its watches, and tries again after the kernel refused. */
@@ -37,29 +32,24 @@ export type DeadNodesOptions = Pick<
   | 'now'
   | 'observed'
   | 'proxy'
-  | 'send'
+  | 'reachability'
   | 'services'
   | 'watches'
 > & {
-  readonly peers: Pick<Peers, 'useAlso' | 'answers'>;
   readonly driver: Pick<RedirectDriver, 'replace' | 'deleteFlows'>;
   /** The time of day at which kube-proxy last learned of a change; undefined if it does not say. */
   readonly askProxy: () => Promise<number | undefined>;
 };
 
-type Avoided = {
-  /** Which flows to the node have been deleted. */
-  swept?: Sweep;
-  /** This host was cut off meanwhile, so the node may be alive, and its connections may survive. */
-  wasIsolated?: boolean;
-};
+/** `swept`: which flows to the node have been deleted. */
+type Avoided = { swept?: Sweep };
 
 /** Keeps connections away from the pods of dead nodes: probes the nodes, writes the rules, and then clears conntrack. */
 export class DeadNodes implements Part {
   readonly problemCode = 'dead-nodes';
   readonly #options: DeadNodesOptions;
-  readonly #probes = new NodeProbes();
-  readonly #timer = new DeadlineTimer(() => this.#probe());
+  readonly #states = new NodeStates();
+  readonly #removed = new RemovedPods();
   readonly #work = new KernelWork(
     () => this.#follow(),
     (reason) => this.#failed(reason),
@@ -72,7 +62,7 @@ export class DeadNodes implements Part {
   #stopChecking: () => void = () => {};
   #addresses: AddressPlan['addresses'] = [];
   /** The nodes that lbd probes. */
-  #missed: ReadonlyMap<NodeName, readonly Segment[]> = new Map();
+  #missed: ReadonlyMap<NodeName, MissedNode> = new Map();
   /** What the kernel has. */
   #plan = NO_REDIRECTS;
   /** The nodes whose pods it avoids. */
@@ -117,16 +107,8 @@ export class DeadNodes implements Part {
     this.#work.scheduleNow();
   }
 
-  heard(claim: WireClaim): void {
-    if (claim.kind !== 'has' || !this.#probes.heard(claim, this.#options.now())) return;
-    this.#timer.set(this.#probes.deadline());
-    this.scheduleNow();
-  }
-
-  /** A short freeze of a node may have been ruled out. */
   answersChanged(): void {
-    for (const [node, state] of this.#avoided) state.wasIsolated ||= this.#isIsolatedFrom(node);
-    if (this.#avoided.size > 0) this.#sweeping.schedule();
+    if (this.#missed.size > 0) this.scheduleNow();
   }
 
   isAvoided(node: string | undefined): boolean {
@@ -154,7 +136,6 @@ export class DeadNodes implements Part {
   async close(): Promise<void> {
     this.#stopChecking();
     await this.#work.close();
-    this.#timer.close();
     this.#avoided.clear();
     await this.#sweeping.close();
     await this.#options.driver.replace([]);
@@ -174,11 +155,9 @@ export class DeadNodes implements Part {
   }
 
   async #follow(): Promise<void> {
-    const { peers } = this.#options;
     const isCurrent = this.#checkWatches();
     const candidates = await this.#findCandidates();
-    const { silent } = this.#probes;
-    peers.useAlso('dead-nodes', new Set([...silent].flatMap((node) => this.#ipsOf(node))));
+    const silent = this.#states.dead;
     this.#isOutdated = silent.size > 0 && !isCurrent && (await this.#isBehindProxy());
     const isIdle = silent.size === 0 || this.#isOutdated;
     const plan = isIdle ? NO_REDIRECTS : await inTurns(planRedirects(candidates, silent));
@@ -208,29 +187,24 @@ export class DeadNodes implements Part {
 
   /** Also updates which nodes are probed: those that gossip misses, if they have pods that matter. */
   async #findCandidates(): Promise<readonly Candidate[]> {
-    const { election, host, services, endpointSlices, now } = this.#options;
-    const swim = this.#isInCluster ? election()?.swim : undefined;
-    const missed =
-      swim === undefined
-        ? new Map<NodeName, readonly Segment[]>()
-        : missedNodes(swim, host(), this.#probes.silent);
-    const view = { addresses: this.#addresses, services: services(), slices: endpointSlices().values() };
-    const found =
-      missed.size === 0 || this.#obstacle !== undefined
-        ? undefined
-        : await inTurns(findCandidates(view, new Set(missed.keys())));
-    this.#missed = new Map([...missed].filter(([node]) => found?.nodes.has(node)));
-    this.#probes.update(this.#missed, now());
-    this.#timer.set(this.#probes.deadline());
-    return found?.candidates ?? [];
-  }
-
-  #probe(): void {
-    const { host, now, send } = this.#options;
-    const { probe, isChanged } = this.#probes.advance(now());
-    for (const { ip, mac } of probe) askHost(ip, mac, host(), send);
-    this.#timer.set(this.#probes.deadline());
-    if (isChanged) this.scheduleNow();
+    const { election, host, nodes, services, endpointSlices, reachability, currentConfig, now } =
+      this.#options;
+    const swim = this.#isInCluster && this.#obstacle === undefined ? election()?.swim : undefined;
+    const missed = swim ? missedNodes(swim, host(), nodes() ?? new Map(), this.#states.dead) : new Map();
+    const find = (removed: readonly EndpointSlice[]) => {
+      const slices = [...endpointSlices().values(), ...removed];
+      const view = { addresses: this.#addresses, services: services(), slices };
+      return inTurns(findCandidates(view, new Set(missed.keys())));
+    };
+    const { candidates = [], nodes: withPods = new Set() } = missed.size === 0 ? {} : await find([]);
+    const relevant = this.#removed.nodes.union(withPods);
+    this.#missed = new Map([...missed].filter(([node]) => relevant.has(node)));
+    reachability.watch('dead nodes', probeTargets(this.#missed));
+    this.#states.update(this.#missed, reachability.of, currentConfig().resetsEarly === true, now());
+    const proxyChangedAtMs = this.#removed.isEmpty ? undefined : await this.#options.askProxy();
+    const isGone = (removedAtMs: number) => isApplied(removedAtMs, proxyChangedAtMs, Date.now());
+    const removed = await inTurns(this.#removed.update(candidates, this.#states.dead, isGone, Date.now()));
+    return removed.length === 0 ? candidates : (await find(removed)).candidates;
   }
 
   #noteAvoided(silent: ReadonlySet<NodeName>): void {
@@ -251,17 +225,15 @@ export class DeadNodes implements Part {
       this.#avoided.set(node, {});
       logger.info({ node, services }, 'dead-nodes.avoided');
     }
-    this.answersChanged();
+    if (this.#avoided.size > 0) this.#sweeping.schedule();
   }
 
   async #sweep(): Promise<void> {
-    const { peers, driver, logger } = this.#options;
+    const { driver, logger } = this.#options;
     const sweeps = new Map<NodeName, { readonly state: Avoided; readonly sweep: Sweep }>();
     for (const [node, state] of this.#avoided) {
-      const ips = this.#ipsOf(node);
-      const sweep = state.wasIsolated || ips.some((ip) => peers.answers(ip)) ? 'unanswered' : 'all';
-      if (ips.length === 0 || state.swept === 'all' || state.swept === sweep) continue;
-      sweeps.set(node, { state, sweep });
+      const sweep = this.#states.sweepOf(node);
+      if (sweep !== undefined && sweep !== state.swept) sweeps.set(node, { state, sweep });
     }
     if (sweeps.size === 0) return;
     // A node may return while conntrack is read.
@@ -270,15 +242,6 @@ export class DeadNodes implements Part {
     for (const { state, sweep } of sweeps.values()) state.swept = sweep;
     this.#flows += flows;
     if (flows > 0) logger.info({ nodes: [...sweeps.keys()].join(', '), flows }, 'dead-nodes.reset');
-  }
-
-  #isIsolatedFrom(node: NodeName): boolean {
-    const watch = this.#options.election()?.watch;
-    return this.#missed.get(node)?.every(({ subnet }) => watch?.isIsolated(segmentKey(subnet))) === true;
-  }
-
-  #ipsOf(node: NodeName) {
-    return this.#missed.get(node)?.map(({ ip }) => ip) ?? [];
   }
 
   #failed(reason: string): void {

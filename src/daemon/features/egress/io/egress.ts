@@ -1,6 +1,7 @@
 import type { Config } from '../../../../config/types.ts';
 import type { Election } from '../../../../election/election.ts';
 import { viewAddress } from '../../../../election/explain.ts';
+import { segmentsOf } from '../../../../election/member-segments.ts';
 import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
 import type { Observed, ObservedChanges } from '../../../../iface/host/observed.ts';
@@ -25,8 +26,7 @@ import { livingMembers } from '../../../tell/election-status.ts';
 import { KernelWork } from '../../forwarding/io/kernel-work.ts';
 import { Trials, type TrialsOptions } from '../../forwarding/io/trials.ts';
 import { type WayState, wayKey } from '../../forwarding/trial-owners.ts';
-import { segmentsOf } from '../../kept-connections/former-hosts.ts';
-import type { KeptConnections } from '../../kept-connections/io/kept-connections.ts';
+import type { Peers } from '../../kept-connections/feature.ts';
 import { KEPT_MS } from '../../kept-connections/owner-history.ts';
 import {
   addressGroups,
@@ -104,7 +104,7 @@ export type EgressOptions = {
   readonly pods: (isNeeded: boolean) => NodePods;
   /** What serves Services on this host by eBPF. */
   readonly proxy: () => EbpfProxy | undefined;
-  readonly kept: Pick<KeptConnections, 'useAlso' | 'answers'>;
+  readonly kept: Pick<Peers, 'useAlso' | 'answers'>;
   /** Has the election claim or release a block of ports. */
   readonly order: (order: BlockOrder) => void;
   /** Call it when `advertised` changed. */

@@ -1,3 +1,4 @@
+import { segmentsOf } from '../../../../election/member-segments.ts';
 import { segmentKey } from '../../../../election/segment-key.ts';
 import type { Member } from '../../../../election/types.ts';
 import { type HostView, type Nic, selectNic } from '../../../../iface/host/nic-selection.ts';
@@ -8,7 +9,6 @@ import type { Instant } from '../../../../lib/time.ts';
 import { Trials } from '../../forwarding/io/trials.ts';
 import type { TrialOwner } from '../../forwarding/trial-owners.ts';
 import type { Trial } from '../../forwarding/trial-table.ts';
-import { segmentsOf } from '../former-hosts.ts';
 import type { tryForwarding } from './try-forwarding.ts';
 
 /**

@@ -5,19 +5,17 @@ import type { Election } from '../../../../election/election.ts';
 import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
-import type { WireClaim } from '../../../../iface/wire/wire-claims.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import type { Instant } from '../../../../lib/time.ts';
-import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Part } from '../../../act/part.ts';
 import { type StaticAddresses, staticAddresses } from '../../../decide/static-addresses.ts';
 import type { FlowCounts, Problem } from '../../../types.ts';
 import { problem } from '../../../words/problem.ts';
-import { askHost, type SendFrame } from '../../forwarding/ask-host.ts';
 import { EBPF_MOVES } from '../../forwarding/ebpf-proxies.ts';
 import { KernelWork } from '../../forwarding/io/kernel-work.ts';
+import type { PeerHosts } from '../../forwarding/peer-hosts.ts';
 import type { Element } from '../former-host-table.ts';
 import { FormerHosts } from '../former-hosts.ts';
 import type { countConnections } from './count-connections.ts';
@@ -35,7 +33,7 @@ export type KeptConnectionsOptions = {
   readonly host: () => HostView;
   /** Whether this host has the local address. */
   readonly isHeld: (ip: Ip) => boolean;
-  readonly send: SendFrame;
+  readonly hosts: Pick<PeerHosts, 'watch' | 'answers'>;
   readonly driver: Pick<FormerHostDriver, 'elements' | 'change' | 'remove' | 'close'>;
   readonly countConnections: typeof countConnections;
   readonly tryForwarding: ForwardingPathsOptions['tryForwarding'];
@@ -45,8 +43,8 @@ export type KeptConnectionsOptions = {
   readonly served: () => ReadonlySet<Ip>;
   /** Whether an earlier lbd ran on this host since its boot, and could forward traffic. */
   readonly ranBefore: () => boolean;
-  /** `answers()` or `mayForward()` has changed. */
-  readonly onAnswers: () => void;
+  /** `mayForward()` has changed. */
+  readonly onPaths: () => void;
   readonly logger: Logger;
   readonly now: () => Instant;
 };
@@ -69,8 +67,8 @@ export class KeptConnections implements Part {
   #counting: Promise<FlowCounts | undefined> | undefined;
   /** Packets that were passed on to other hosts since this lbd started. */
   #packets = 0;
-  readonly #usedAlso = new Map<string, ReadonlySet<Ip>>();
-  readonly #timer = new DeadlineTimer(() => this.#askHosts());
+  /** `spread` forwards packets too, so the paths are tested even with `keep_connections = false`. */
+  isSpreading = false;
   #stopCounting: () => void = () => {};
 
   constructor(options: KeptConnectionsOptions) {
@@ -85,7 +83,7 @@ export class KeptConnections implements Part {
       onChange: () => {
         this.#formers.invalidateAll();
         this.#work.scheduleNow();
-        options.onAnswers();
+        options.onPaths();
       },
     });
   }
@@ -125,25 +123,9 @@ export class KeptConnections implements Part {
     this.#work.schedule();
   }
 
-  /** A station on the wire says that it has an address. */
-  heard(claim: WireClaim): void {
-    if (!this.#formers.heard(claim, this.#options.now())) return;
-    this.#options.onAnswers();
-    this.#timer.set(this.#formers.deadline());
-    // Until the rules are back, each packet for that host resets a connection.
-    this.#work.scheduleNow();
-  }
-
-  /** Packets go to these hosts for other reasons, too: one is called `why`. */
-  useAlso(why: 'spread' | 'egress' | 'dead-nodes', hosts: ReadonlySet<Ip>): void {
-    this.#usedAlso.set(why, hosts);
-    this.#formers.useAlso(new Set([...this.#usedAlso.values()].flatMap((each) => [...each])));
-    this.#timer.set(this.#formers.deadline());
-  }
-
-  /** False once probes have ruled out that the host only froze for a moment. Only hosts in use are probed: see `useAlso()`. */
-  answers(host: Ip): boolean {
-    return this.#formers.answers(host);
+  /** A host has stopped answering, or answers again. Until the rules are back, each packet for it resets a connection. */
+  answersChanged(): void {
+    if (this.#formers.watched.size > 0) this.#work.scheduleNow();
   }
 
   /** For `spread`: false if this host's firewall drops the packets for this VIP that `dup` forwards. Their connections would hang. */
@@ -209,7 +191,6 @@ export class KeptConnections implements Part {
 
   /** Without a service manager that keeps the socket, the rules end here. */
   async close(): Promise<void> {
-    this.#timer.close();
     this.#stopCounting();
     await this.#work.close();
     this.#paths.close();
@@ -222,7 +203,7 @@ export class KeptConnections implements Part {
   }
 
   async #carryOut(): Promise<void> {
-    const { election: electionOf, host, now } = this.#options;
+    const { election: electionOf, host, hosts } = this.#options;
     const election = electionOf();
     if (!this.#isWanted) {
       this.#formers.lost();
@@ -238,15 +219,13 @@ export class KeptConnections implements Part {
     }
     const { swim, ownership } = election;
     const claims = ownership.claims().list();
-    this.#formers.update({ members: swim.members(), silence: (name) => swim.silence(name), claims }, now());
-    // Also without rules of its own, lbd asks hosts to which it passes packets for other reasons.
+    this.#formers.update({ members: swim.members(), claims });
     if (this.#isWanted) await this.#change();
-    const isSpread = (this.#usedAlso.get('spread')?.size ?? 0) > 0;
+    hosts.watch('kept connections', this.#isWanted ? this.#formers.watched : new Set(), 'all');
     const isForwarding =
-      (this.#isWanted || isSpread) && claims.length > 0 && this.#options.proxy() === undefined;
+      (this.#isWanted || this.isSpreading) && claims.length > 0 && this.#options.proxy() === undefined;
     const others = [...swim.members().values()].filter(({ name }) => name !== this.#options.config.host.name);
     this.#paths.update(isForwarding ? others : []);
-    this.#timer.set(this.#formers.deadline());
   }
 
   async #change(): Promise<void> {
@@ -255,7 +234,9 @@ export class KeptConnections implements Part {
     const keyOf = ({ map, ip, ifIndex, host }: Element) => `${map} ${ip} ${ifIndex} ${host}`;
     for (;;) {
       const changes = this.#formers.takeChanges(this.#options.now());
-      if (changes === undefined) break;
+      // A host that has just come into use may be known to be silent already.
+      if (changes === undefined && !this.#formers.probed((ip) => this.#options.hosts.answers(ip))) break;
+      if (changes === undefined) continue;
       // An address may change again between two turns. The kernel refuses to remove an element that it never got.
       for (const element of changes.removed) if (!added.delete(keyOf(element))) removed.push(element);
       for (const element of changes.added) added.set(keyOf(element), element);
@@ -275,21 +256,10 @@ export class KeptConnections implements Part {
 
   async #count(): Promise<void> {
     if (this.#problem !== undefined) return this.#carryOut();
-    // Hosts are also in use by `spread` and egress, which must not bring the table back.
     if (!this.#isWanted || !this.#formers.isInUse) return;
     this.#packets += this.#formers.counted(await this.#driver.elements(), this.#options.now());
     this.#formers.invalidateAll();
-    await this.#change();
-  }
-
-  /** Asks hosts whose lbd has ended whether they are still there. */
-  #askHosts(): void {
-    const { host, now, send } = this.#options;
-    const { ask, silent } = this.#formers.advance(now());
-    for (const { ip, mac } of ask) askHost(ip, mac, host(), send);
-    this.#timer.set(this.#formers.deadline());
-    if (this.#formers.hasChanges) this.schedule();
-    if (silent.size > 0) this.#options.onAnswers();
+    await this.#carryOut();
   }
 
   /** Undefined for an address of [[address]], whose connections end when it moves: what it is for may have ended. Also where the path is blocked. */

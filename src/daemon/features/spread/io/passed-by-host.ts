@@ -1,5 +1,5 @@
+import { segmentsOf } from '../../../../election/member-segments.ts';
 import type { Member, MemberName } from '../../../../election/types.ts';
-import { segmentsOf } from '../../kept-connections/former-hosts.ts';
 import { MeasuredShares } from '../measured-shares.ts';
 import type { Passed } from '../nft/passed-counters.ts';
 import { chainTo } from '../nft/spread-table.ts';

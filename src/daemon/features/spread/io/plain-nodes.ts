@@ -1,18 +1,20 @@
 import type { MemberName } from '../../../../election/types.ts';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
-import type { WireClaim } from '../../../../iface/wire/wire-claims.ts';
 import { isIgnoredByKubeProxy } from '../../../../kube/proxy-labels.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import type { Ip, Prefix } from '../../../../lib/ip.ts';
-import type { Instant } from '../../../../lib/time.ts';
+import { after, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
-import { askHost, type SendFrame } from '../../forwarding/ask-host.ts';
-import { NodeAnswers } from '../node-answers.ts';
+import type { Core } from '../../../act/feature.ts';
 import { addressIn, type NodeWithoutLbd } from '../nodes-without-lbd.ts';
+import { PlainNodeStates } from '../plain-node-states.ts';
 import type { PlainNode } from '../spread-plan.ts';
 
 /** Where kube-proxy says that it is well. It opens the port shortly before it has written rules. */
 const KUBE_PROXY_HEALTH_PORT = 10_256;
+const POLL_EVERY_MS = 250;
+/** Limit of connections: with more than 25 nodes, lbd polls each of them less often. */
+const POLLS_PER_SECOND = 100;
 /** All nodes have the normal weight. */
 const WEIGHT = 100;
 
@@ -20,7 +22,7 @@ export type PlainNodesOptions = {
   readonly host: () => HostView;
   /** Empty while no address is served by several hosts. */
   readonly known: () => readonly NodeWithoutLbd[];
-  readonly send: SendFrame;
+  readonly reachability: Core['reachability'];
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   /** A node that refuses the connection is there, too. Undefined without an answer. */
   readonly connect: (ip: Ip, port: number) => Promise<'accepted' | 'refused' | undefined>;
@@ -29,36 +31,29 @@ export type PlainNodesOptions = {
   readonly now: () => Instant;
 };
 
-/** The nodes without lbd in the subnets of this host, and whether they are there: runs `NodeAnswers`. */
+/** The nodes without lbd in the subnets of this host, and whether they are there: runs `PlainNodeStates`. */
 export class PlainNodes {
   readonly #options: PlainNodesOptions;
-  readonly #answers = new NodeAnswers();
-  readonly #timer = new DeadlineTimer(() => this.#ask());
+  readonly #states = new PlainNodeStates();
+  readonly #timer = new DeadlineTimer(() => this.#poll());
+  #nextPollAt: Instant | undefined;
   #known: readonly NodeWithoutLbd[] = [];
   /** The addresses of those that this host asks. */
   #near: ReadonlySet<Ip> = new Set();
-  /** These, and some nodes with lbd. */
-  #asked: ReadonlySet<Ip> = new Set();
   #healthPort = KUBE_PROXY_HEALTH_PORT;
 
   constructor(options: PlainNodesOptions) {
     this.#options = options;
   }
 
-  /**
-   * Reads which nodes there are. `isOwner`: this host may have to pass connections on to them, so it asks them. `witnesses`: nodes with lbd in its
-   * subnets. It asks them, too: an answer shows that this host is not cut off.
-   */
-  update(isOwner: boolean, witnesses: readonly Ip[]): void {
-    const { known, host, now } = this.#options;
+  /** Reads which nodes there are. `isOwner`: this host may have to forward connections to them, so it probes them. */
+  update(isOwner: boolean): void {
+    const { known, host } = this.#options;
     this.#known = known();
     const subnets = isOwner ? host().nics.flatMap((nic) => nic.subnets) : [];
     const near = this.#usable.flatMap((node) => subnets.flatMap((subnet) => addressIn(node, subnet) ?? []));
     if (near.length > 0) this.#healthPort = this.#findHealthPort();
-    this.#near = new Set(near);
-    this.#asked = new Set(near.length === 0 ? [] : [...near, ...witnesses]);
-    this.#answers.update(this.#asked, now());
-    this.#timer.set(this.#answers.deadline());
+    this.#watch(new Set(near));
   }
 
   /** kube-proxy opens the port of such a Service on every node, when it has written its first rules. */
@@ -79,55 +74,58 @@ export class PlainNodes {
 
   /** False while this host does not know yet which of them are there. */
   get isSettled(): boolean {
-    return this.#answers.isSettled;
+    return this.#states.isSettled;
   }
 
   /** Those that do not answer this host. */
   get silent(): readonly Ip[] {
-    return [...this.#near].filter((ip) => !this.#answers.isThere(ip)).sort();
+    return [...this.#near].filter((ip) => !this.#states.isThere(ip)).sort();
   }
 
   /** The nodes in a subnet. They are there by what this host sees itself, or else by the word of the owner: `isSilent`. */
   in(subnet: Prefix, isSilent?: (ip: Ip) => boolean): readonly PlainNode[] {
     return this.#usable.flatMap((node) => {
       const ip = addressIn(node, subnet);
-      const mac = ip && this.#answers.macOf(ip);
+      const mac = ip && this.#states.macOf(ip);
       if (ip === undefined) return [];
-      const isThere = isSilent === undefined ? this.#answers.isThere(ip) : !isSilent(ip);
+      const isThere = isSilent === undefined ? this.#states.isThere(ip) : !isSilent(ip);
       return [{ name: node.name as MemberName, weight: WEIGHT, ip, mac, isThere, isLast: node.isLast }];
     });
   }
 
-  /** A station on the wire says that it has an address. */
-  heard({ ip, mac, kind }: WireClaim): void {
-    if (kind !== 'has' || !this.#asked.has(ip)) return;
-    if (this.#answers.heard(ip, mac, this.#options.now())) this.#options.onChange();
-    this.#timer.set(this.#answers.deadline());
+  /** Applies the results of ARP and NDP probes. */
+  review(): void {
+    const { reachability, onChange, now } = this.#options;
+    const isChanged = this.#states.review((ip) => reachability.of(ip), now());
+    reachability.watch('nodes without lbd', this.#states.targets());
+    if (isChanged) onChange();
   }
 
-  /** Asks nobody until the next `update()`. */
+  /** Probes no node until the next `update()`. */
   close(): void {
     this.#known = [];
-    this.#near = new Set();
-    this.#asked = new Set();
-    this.#answers.update(this.#asked, this.#options.now());
-    this.#timer.set(this.#answers.deadline());
+    this.#watch(new Set());
   }
 
-  #ask(): void {
-    const { host, send, onChange, now } = this.#options;
-    const { ask, isNews } = this.#answers.advance(now());
-    for (const { ip, mac, byArp, byPort } of ask) {
-      if (byArp) askHost(ip, mac, host(), send);
-      if (byPort) void this.#connect(ip);
-    }
-    this.#timer.set(this.#answers.deadline());
-    if (isNews) onChange();
+  #watch(near: ReadonlySet<Ip>): void {
+    const now = this.#options.now();
+    this.#near = near;
+    this.#states.update(near, now);
+    this.review();
+    this.#nextPollAt = near.size === 0 ? undefined : (this.#nextPollAt ?? now);
+    this.#timer.set(this.#nextPollAt ?? NEVER);
+  }
+
+  #poll(): void {
+    const everyMs = Math.max(POLL_EVERY_MS, (this.#near.size * 1_000) / POLLS_PER_SECOND);
+    this.#nextPollAt = after(this.#options.now(), everyMs);
+    this.#watch(this.#near);
+    for (const ip of this.#states.polled) void this.#connect(ip);
   }
 
   async #connect(ip: Ip): Promise<void> {
-    const { connect, now, onChange } = this.#options;
-    const answer = await connect(ip, this.#healthPort);
-    if (answer !== undefined && this.#answers.reached(ip, answer === 'accepted', now())) onChange();
+    const result = await this.#options.connect(ip, this.#healthPort);
+    if (this.#states.connected(ip, result)) this.#options.onChange();
+    if (result === undefined) this.review();
   }
 }

@@ -1,6 +1,7 @@
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 import type { Config } from '../../../../config/types.ts';
 import type { Election } from '../../../../election/election.ts';
+import { segmentsOf } from '../../../../election/member-segments.ts';
 import type { AddressPlacement } from '../../../../election/ownership/eligibility.ts';
 import { excludingSelector, preferenceRank } from '../../../../election/ownership/node-choice.ts';
 import { segmentKey } from '../../../../election/segment-key.ts';
@@ -23,8 +24,7 @@ import { KernelWork } from '../../forwarding/io/kernel-work.ts';
 import { Trials, type TrialsOptions } from '../../forwarding/io/trials.ts';
 import { type TrialOwner, thirdsIn } from '../../forwarding/trial-owners.ts';
 import { trialPorts } from '../../forwarding/trial-ports.ts';
-import { segmentsOf } from '../../kept-connections/former-hosts.ts';
-import type { KeptConnections } from '../../kept-connections/io/kept-connections.ts';
+import type { Peers } from '../../kept-connections/feature.ts';
 import { KEPT_MS } from '../../kept-connections/owner-history.ts';
 import { withBridgePorts } from '../bridge-ports.ts';
 import { FormerSpreadHosts } from '../former-spread-hosts.ts';
@@ -78,8 +78,6 @@ const RECHECK_MS = 200;
 const AGAIN_MS = 60_000;
 /** Then the event loop has its turn. */
 const ADDRESSES_AT_ONCE = 250;
-/** In each subnet. One of them may die together with a node without lbd. */
-const WITNESSES = 2;
 /** Limit of remembered VIPs that are no longer spread. Overflow: lbd forgets those that no Service has. */
 const FORMER_MAX = 10_000;
 
@@ -115,7 +113,7 @@ export type SpreadingOptions = {
   /** Whether the check of each [[address]] passes here. */
   readonly states: () => ReadonlyMap<string, AddressState>;
   readonly tryConnection: TrialsOptions['run'];
-  readonly kept: Pick<KeptConnections, 'useAlso' | 'answers' | 'mayForward'>;
+  readonly kept: Pick<Peers, 'useAlso' | 'answers' | 'mayForward'>;
   readonly nodes: Pick<PlainNodes, 'update' | 'known' | 'isSettled' | 'silent' | 'in' | 'close'>;
   readonly driver: Pick<
     SpreadDriver,
@@ -364,7 +362,7 @@ export class Spreading implements Part {
     // Before this host leaves one of them out because it hears nothing of it.
     kept.useAlso('spread', this.#othersNear(election));
     const near = new NearHosts(election, this.#self, (ip) => kept.answers(ip), now());
-    nodes.update(!isNode(), this.#witnesses(near));
+    nodes.update(!isNode());
     const { endpoints } = this.#options;
     const { endpointsSynced } = this.#plan;
     const knowsNodes = endpointsSynced || endpoints.known !== undefined;
@@ -608,17 +606,6 @@ export class Spreading implements Part {
   #isKnownTo(near: NearHosts): boolean {
     const subnets = this.#options.host().nics.flatMap((nic) => nic.subnets);
     return !subnets.some((subnet) => near.in(subnet).some(({ isOlder, runs }) => isOlder && runs));
-  }
-
-  /** Some nodes with lbd in each subnet of this host. */
-  #witnesses(near: NearHosts): readonly Ip[] {
-    const isNode = ({ runs, tagFor }: Neighbour): boolean =>
-      runs && !['no-node', 'other-settings'].includes(tagFor(this.#self, this.#terms.services) ?? '');
-    const subnets = this.#options.host().nics.flatMap((nic) => nic.subnets);
-    return subnets.flatMap((subnet) => {
-      const ips = near.in(subnet).flatMap((host) => (host.ip !== undefined && isNode(host) ? [host.ip] : []));
-      return ips.slice(0, WITNESSES);
-    });
   }
 
   /** The nodes without lbd that serve an address. Its owner decides which of them are there: it has to reach them. */

@@ -6,11 +6,11 @@ import {
   type Sources,
 } from '../../../../../src/daemon/features/kept-connections/former-hosts.ts';
 import { KEPT_MS, OWNERS_MAX } from '../../../../../src/daemon/features/kept-connections/owner-history.ts';
-import type { Claim, Member, MemberName, Silence } from '../../../../../src/election/types.ts';
+import type { Claim, Member, MemberName } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
-import { instant, NEVER } from '../../../../../src/lib/time.ts';
+import { instant } from '../../../../../src/lib/time.ts';
 
 const VIP = '10.0.0.200' as Ip;
 const NIC = 2 as IfIndex;
@@ -33,7 +33,6 @@ function member(name: MemberName): Member {
 class Cluster {
   readonly hosts = new Map(HOSTS.map((name) => [name, new FormerHosts(name, () => NIC)]));
   readonly elements = new Map(HOSTS.map((name) => [name, new Map<string, Element>()]));
-  readonly silences = new Map<MemberName, Silence>();
   readonly #members = new Map(HOSTS.map((name) => [name, member(name)]));
   #claims: readonly Claim[] = [];
   #now = instant(0);
@@ -59,10 +58,9 @@ class Cluster {
     const host = this.hosts.get(name);
     const sources: Sources = {
       members: this.#members,
-      silence: (other) => this.silences.get(other),
       claims: this.#claims,
     };
-    host?.update(sources, this.#now);
+    host?.update(sources);
     this.take(name);
   }
 
@@ -111,40 +109,28 @@ test('the rules are there before the address comes, also while the former owner 
   assert.deepEqual(cluster.wayOf(H1), [H2, H3, H2, H1]);
 });
 
-test('a silent owner gets its packets until a freeze is ruled out, and then the host before it does', () => {
+test('while a former owner does not answer, its packets go to the host before it, and it is still probed', () => {
   const cluster = new Cluster();
-  for (const owner of [H1, H2]) cluster.own(owner);
-  const silence = { why: 'silent', lastHeardAt: instant(0), lifetimeEndsAt: NEVER } as const;
-  cluster.silences.set(H2, silence);
-  cluster.look(H3);
-  cluster.own(H3);
-  const wayAfter = (ms: number): readonly string[] => {
-    for (const until = cluster.now + ms; cluster.now < until; cluster.pass(10))
-      cluster.hosts.get(H3)?.advance(cluster.now);
+  for (const owner of [H1, H2, H3]) cluster.own(owner);
+  const host = cluster.hosts.get(H3) ?? assert.fail();
+  const wayWithout = (...silent: readonly MemberName[]) => {
+    host.probed((ip) => !silent.map(ipOf).includes(ip));
     cluster.take(H3);
     return cluster.wayOf(undefined);
   };
-  assert.deepEqual(wayAfter(500), [H3, H2, H1]);
-  assert.deepEqual(wayAfter(500), [H3, H1]);
+  assert.deepEqual([wayWithout(), [...host.watched]], [[H3, H2, H1], [ipOf(H2)]]);
+  assert.equal(host.formerHostOf(VIP), H2);
+  assert.deepEqual([wayWithout(H2), [...host.watched]], [[H3, H1], [H2, H1].map(ipOf)]);
+  assert.deepEqual(wayWithout(H1, H2), [H3]);
+  assert.equal(host.formerHostOf(VIP), undefined);
+  assert.deepEqual(wayWithout(), [H3, H2, H1]);
 });
 
-test('a host whose lbd has ended is asked for its connections until it is off', () => {
+test('a host probes nobody for the VIPs that it never had', () => {
   const cluster = new Cluster();
-  cluster.own(H1);
-  cluster.silences.set(H1, { why: 'process-gone', lastHeardAt: instant(0), lifetimeEndsAt: NEVER });
-  cluster.own(H2);
-  assert.deepEqual(cluster.wayOf(undefined), [H2, H1]);
-  const host = cluster.hosts.get(H2);
-  assert.equal(host?.formerHostOf(VIP), H1);
+  for (const owner of [H1, H2]) cluster.own(owner);
+  assert.deepEqual([...(cluster.hosts.get(H3)?.watched ?? [VIP])], []);
   assert.equal(cluster.hosts.get(H3)?.formerHostOf(VIP), undefined);
-  const asked: Ip[] = [];
-  while (cluster.now <= 1_000) {
-    for (const { ip } of host?.advance(cluster.now).ask ?? []) asked.push(ip);
-    cluster.pass(10);
-  }
-  assert.deepEqual(asked, [ipOf(H1), ipOf(H1), ipOf(H1)]);
-  cluster.take(H2);
-  assert.deepEqual(cluster.wayOf(undefined), [H2]);
 });
 
 test('former owners are forgotten when nobody has used them for a day', () => {
@@ -191,10 +177,10 @@ test('a restarted lbd goes on with what the kernel has', () => {
 
 test('the rule for an address comes when its owner becomes known, as after a start of lbd', () => {
   const host = new FormerHosts(H2, () => NIC);
-  const sources = { silence: () => undefined, claims: [{ ip: VIP, owner: H1, epoch: 1 }] };
-  host.update({ ...sources, members: new Map() }, instant(0));
+  const sources = { claims: [{ ip: VIP, owner: H1, epoch: 1 }] };
+  host.update({ ...sources, members: new Map() });
   assert.deepEqual(host.takeChanges(instant(0))?.added, []);
-  host.update({ ...sources, members: new Map([[H1, member(H1)]]) }, instant(1));
+  host.update({ ...sources, members: new Map([[H1, member(H1)]]) });
   assert.deepEqual(host.takeChanges(instant(1))?.added, [
     { map: 'last-host', ip: VIP, ifIndex: NIC, host: ipOf(H1) },
   ]);

@@ -6,9 +6,12 @@ import {
   DeadNodes,
   type DeadNodesOptions,
 } from '../../../../../../src/daemon/features/dead-nodes/io/dead-nodes.ts';
-import { missedNodes } from '../../../../../../src/daemon/features/dead-nodes/missed-nodes.ts';
 import type { Redirect } from '../../../../../../src/daemon/features/dead-nodes/redirects.ts';
-import { isOutdated, UNVERIFIED_MS } from '../../../../../../src/daemon/features/dead-nodes/view-age.ts';
+import {
+  isOutdated,
+  PROXY_SYNC_MS,
+  UNVERIFIED_MS,
+} from '../../../../../../src/daemon/features/dead-nodes/view-age.ts';
 import { EMPTY_HOST } from '../../../../../../src/iface/host/nic-selection.ts';
 import { type Ip, prefixOf } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
@@ -24,10 +27,13 @@ const HOST = {
   selected: { v4: new Set([NIC.ifIndex]), v6: new Set() },
   ownAddresses: new Map([[OWN, NIC.name]]),
 };
-const WEB = service('web');
+const WEB = service('web', { ports: [{ port: 80 }, { name: 'udp', port: 80, protocol: 'UDP' }] });
+const POD_PORTS = [{ port: 8080 }, { name: 'udp', port: 8080, protocol: 'UDP' }];
+const silentFor = (ms: number) => ({ answer: 'no', silentMs: ms, unansweredMs: ms });
 const FLOWS = {
   connecting: { protocol: 6, port: 80, pod: '10.1.0.2', isAnswered: false },
   established: { protocol: 6, port: 80, pod: '10.1.0.2', isAnswered: true },
+  udp: { protocol: 17, port: 80, pod: '10.1.0.2', isAnswered: true },
   'to a living pod': { protocol: 6, port: 80, pod: '10.1.0.1', isAnswered: false },
   'to another port': { protocol: 6, port: 81, pod: '10.1.0.2', isAnswered: false },
 };
@@ -36,8 +42,9 @@ const FLOWS = {
 function running(context: TestContext) {
   const world = {
     links: [] as { readonly name: string }[],
-    mayBeFrozen: true,
-    isIsolated: false,
+    path: silentFor(60),
+    node: { ready: true, internalIps: [] },
+    pods: PODS as Record<string, string>,
     failedSweeps: 0,
     canSweep: true,
     watchError: undefined as string | undefined,
@@ -55,18 +62,21 @@ function running(context: TestContext) {
   const swim = { members: () => members, silence: () => undefined };
   const nodes = new DeadNodes({
     currentConfig: () => ({ host: { node: 'alive' } }),
-    election: () => ({ swim, watch: { isIsolated: () => world.isIsolated } }),
-    endpointSlices: () => new Map([['web', slice('web', PODS)]]),
+    election: () => ({ swim }),
+    endpointSlices: () => new Map([['web', slice('web', world.pods, POD_PORTS)]]),
     services: () => new Map([[WEB.key, WEB]]),
-    nodes: () => new Map([['alive', {}]]),
+    nodes: () =>
+      new Map<string, object>([
+        ['alive', {}],
+        ['dead', world.node],
+      ]),
     watches: () => [{ resource: 'services', synced: true, error: world.watchError }],
     host: () => HOST,
     observed: () => ({ links: world.links }),
     proxy: () => undefined,
-    send: () => {},
     logger: SILENT_LOGGER,
     now: bootTimeMs,
-    peers: { useAlso: () => {}, answers: () => world.mayBeFrozen },
+    reachability: { watch: () => {}, of: () => world.path },
     askProxy: async () => {
       world.proxyQuestions += 1;
       return world.proxyChangedAtMs;
@@ -96,35 +106,53 @@ function running(context: TestContext) {
 
 const until = (describe: string, isTrue: () => boolean) => waitFor(isTrue, { describe, everyMs: 5 });
 
-test('established connections are reset only when a freeze is ruled out', async (context) => {
+test('UDP flows move when a freeze is ruled out, and TCP connections are reset when the Node stops being ready', async (context) => {
   const { world, nodes } = running(context);
   await until('the first sweep', () => world.deleted.length > 0);
-  assert.deepEqual([world.rules.length, world.deleted], [1, ['connecting']]);
-  world.mayBeFrozen = false;
+  assert.deepEqual([world.rules.length, world.deleted], [2, ['connecting']]);
+  world.path = silentFor(30_000);
   nodes.answersChanged();
   await until('the second sweep', () => world.deleted.length > 1);
-  assert.deepEqual(world.deleted, ['connecting', 'established']);
-  assert.deepEqual(nodes.figures, { nodes: 1, services: 1, flows: 3 });
+  assert.deepEqual(world.deleted, ['connecting', 'udp']);
+  // The two watches may deliver the endpoints before the Node.
+  Object.assign(world, { node: { ...world.node, ready: false }, pods: { '10.1.0.1': 'alive' } });
+  nodes.schedule();
+  await until('the third sweep', () => world.deleted.length > 2);
+  assert.deepEqual(world.deleted, ['connecting', 'established', 'udp']);
+  assert.deepEqual(nodes.figures, { nodes: 1, services: 1, flows: 6 });
 });
 
-test('a host that was cut off resets no established connection, also just after it is back', async (context) => {
-  const { world, nodes } = running(context);
-  Object.assign(world, { isIsolated: true, mayBeFrozen: false, canSweep: false });
-  await until('a sweep while cut off', () => world.failedSweeps > 0);
-  Object.assign(world, { isIsolated: false, canSweep: true });
-  nodes.answersChanged();
-  await until('a sweep after that', () => world.deleted.length > 0);
-  assert.deepEqual(world.deleted, ['connecting']);
-});
+for (const [name, lagMs, lastMs] of [
+  ['has had time to sync', 0, PROXY_SYNC_MS],
+  ['has had five minutes, if its watch lags', 10_000, UNVERIFIED_MS],
+] as const)
+  test(`after the pods have left the endpoints, the rules follow them until kube-proxy ${name}`, async (context) => {
+    const { world, nodes } = running(context);
+    await until('rules', () => world.rules.length > 0);
+    let nowMs = Date.now();
+    context.mock.method(Date, 'now', () => nowMs);
+    const follow = async (ip: string) => {
+      world.pods = { [ip]: 'alive' };
+      nodes.schedule();
+      await until(`rules for ${ip}`, () => world.rules[0]?.targets[0]?.ips[0] === ip);
+    };
+    world.proxyChangedAtMs = nowMs - lagMs;
+    await follow('10.1.0.8');
+    nowMs += lastMs - 1;
+    await follow('10.1.0.9');
+    nowMs += 1;
+    nodes.schedule();
+    await until('no rules', () => world.rules.length === 0);
+  });
 
 test('a sweep that fails is repeated', async (context) => {
   const { world, nodes } = running(context);
-  Object.assign(world, { mayBeFrozen: false, canSweep: false });
+  Object.assign(world, { path: silentFor(700), canSweep: false });
   await until('a failure', () => world.failedSweeps > 0);
   world.canSweep = true;
   nodes.schedule();
   await until('a sweep', () => world.deleted.length > 0);
-  assert.deepEqual(world.deleted, ['connecting', 'established']);
+  assert.deepEqual(world.deleted, ['connecting', 'udp']);
 });
 
 test('without the API server, the rules stay until kube-proxy knows more than lbd', async (context) => {
@@ -135,7 +163,7 @@ test('without the API server, the rules stay until kube-proxy knows more than lb
     nodes.schedule();
     await until('a question to kube-proxy', () => world.proxyQuestions >= count);
   }
-  assert.equal(world.rules.length, 1);
+  assert.equal(world.rules.length, 2);
   world.proxyChangedAtMs = Date.now() + 60_000;
   nodes.schedule();
   await until('no rules', () => world.rules.length === 0);
@@ -165,36 +193,5 @@ test('rules that the kernel refuses are a problem until a later attempt succeeds
   assert.deepEqual([reason(), world.deleted], ['the kernel rejected the rules', []]);
   world.refusal = undefined;
   await until('no problem', () => nodes.problems().length === 0);
-  assert.equal(world.rules.length, 1);
-});
-
-test('a node is probed once for each NIC, only in a subnet of this host, and until it has booted', () => {
-  const member = (node: string, state: string, ...ips: readonly string[]) => ({
-    state,
-    meta: {
-      node,
-      isBooting: node.startsWith('boots'),
-      segments: ips.map((ip) => ({ ip, mac: '02:00:00:00:00:02' })),
-    },
-  });
-  const members = [
-    member('near', 'dead', '10.9.0.2', '10.0.0.2', '10.0.0.3'),
-    member('boots', 'alive', '10.0.0.6'),
-    member('boots-after-death', 'alive', '10.0.0.7'),
-    member('far', 'dead', '10.9.0.4'),
-    member('private-bridge', 'dead', OWN),
-    member('renamed', 'left', '10.0.0.5'),
-    member('renamed', 'alive', '10.0.0.5'),
-  ];
-  const swim = { members: () => members, silence: () => undefined };
-  const missed = missedNodes(
-    ...([swim, HOST, new Set(['boots-after-death'])] as unknown as Parameters<typeof missedNodes>),
-  );
-  assert.deepEqual(
-    [...missed].map(([node, stations]) => [node, ...stations.map(({ ip }) => ip)]),
-    [
-      ['near', '10.0.0.2'],
-      ['boots-after-death', '10.0.0.7'],
-    ],
-  );
+  assert.equal(world.rules.length, 2);
 });

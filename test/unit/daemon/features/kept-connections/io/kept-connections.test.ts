@@ -34,14 +34,14 @@ function keptWith(options: Partial<KeptConnectionsOptions>): KeptConnections {
     election: () => ELECTION,
     host: () => EMPTY_HOST,
     isHeld: () => false,
-    send: () => {},
+    hosts: { watch: () => {}, answers: () => true },
     driver: DRIVER,
     countConnections: async () => ({ connections: 0, udpFlows: 0 }),
     tryForwarding: async () => 'passed',
     ranBefore: () => false,
     proxy: () => undefined,
     served: () => new Set(),
-    onAnswers: () => {},
+    onPaths: () => {},
     logger: SILENT_LOGGER,
     now: () => instant(0),
     ...options,
@@ -208,7 +208,7 @@ test('keep_connections = false holds while spread uses other hosts', async (t) =
   const tryForwarding = t.mock.fn(async () => 'passed' as const);
   const { kept, changes } = besideOwner(undefined, { config, tryForwarding });
   await kept.start();
-  kept.useAlso('spread', new Set(['10.0.0.3' as Ip]));
+  kept.isSpreading = true;
   kept.schedule();
   for (let second = 0; second < 130; second++) {
     t.mock.timers.tick(1_010);

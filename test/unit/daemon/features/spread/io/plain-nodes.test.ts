@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PlainNodes } from '../../../../../../src/daemon/features/spread/io/plain-nodes.ts';
 import { EMPTY_HOST } from '../../../../../../src/iface/host/nic-selection.ts';
+import { UNKNOWN } from '../../../../../../src/iface/probing/path-check.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../../src/lib/ip.ts';
 import { bootTimeMs } from '../../../../../../src/sys/clock.ts';
@@ -9,7 +10,7 @@ import { TIMEOUT_MS } from '../../../../../support/wait.ts';
 import { macOf, metaOf, SUBNET } from '../../../../election/ownership-cluster.ts';
 import { service } from '../../../../ipam/fixtures.ts';
 
-const [SELF, NODE, WITH_LBD] = [0, 1, 2].map((index) => metaOf(index).endpoint.ip) as [Ip, Ip, Ip];
+const [SELF, NODE] = [0, 1].map((index) => metaOf(index).endpoint.ip) as [Ip, Ip];
 const NIC = { ifIndex: 2 as IfIndex, name: 'eth0', mac: macOf(0), up: true, subnets: [SUBNET] };
 const HOST = {
   ...EMPTY_HOST,
@@ -17,23 +18,30 @@ const HOST = {
   selected: { v4: new Set([NIC.ifIndex]), v6: new Set<IfIndex>() },
   ownAddresses: new Map([[SELF, NIC.name]]),
 };
-/** Where an ARP frame has the address that it asks for. */
-const TARGET_AT = 38;
+const YES = { ...UNKNOWN, answer: 'yes', mac: macOf(1) } as const;
+const NO = { answer: 'no', silentMs: 60, unansweredMs: 60 } as const;
 
-test('the only node without lbd is out when it dies, because a node with lbd still answers', {
+test('a node whose port stops answering is probed at once, and is out until it replies', {
   timeout: TIMEOUT_MS,
 }, async () => {
-  const there = new Set([NODE, WITH_LBD]);
+  const there = new Set([NODE]);
+  const connected = Promise.withResolvers<void>();
+  let isUrgent = false;
   let changed = Promise.withResolvers<void>();
   const nodes = new PlainNodes({
     host: () => HOST,
     known: () => [{ name: 'n1', ips: [NODE], isExcluded: false, isLast: false }],
-    send: (_, frame) => {
-      const ip = frame.subarray(TARGET_AT, TARGET_AT + 4).join('.') as Ip;
-      if (there.has(ip)) nodes.heard({ ip, mac: macOf(1), kind: 'has' });
+    reachability: {
+      watch: (_, [target]) => {
+        isUrgent ||= target?.isUrgent === true;
+      },
+      of: () => (isUrgent && !there.has(NODE) ? NO : YES),
     },
     services: () => new Map(),
-    connect: async (ip) => (there.has(ip) ? 'accepted' : undefined),
+    connect: async (ip) => {
+      connected.resolve();
+      return there.has(ip) ? 'accepted' : undefined;
+    },
     onChange: () => changed.resolve(),
     now: bootTimeMs,
   });
@@ -46,8 +54,9 @@ test('the only node without lbd is out when it dies, because a node with lbd sti
     }
   };
   try {
-    nodes.update(true, [WITH_LBD]);
+    nodes.update(true);
     await until(true);
+    await connected.promise;
     there.delete(NODE);
     await until(false);
     assert.deepEqual(nodes.silent, [NODE]);
@@ -74,13 +83,13 @@ test('nodes are not asked at the health check port of a Service that kube-proxy 
   const nodes = new PlainNodes({
     host: () => HOST,
     known: () => [{ name: 'n1', ips: [NODE], isExcluded: false, isLast: false }],
-    send: () => nodes.heard({ ip: NODE, mac: macOf(1), kind: 'has' }),
+    reachability: { watch: () => {}, of: () => YES },
     services: () => new Map(services.map((each) => [each.key, each])),
     connect: async (_, port) => void asked.resolve(port),
     onChange: () => {},
     now: bootTimeMs,
   });
-  nodes.update(true, []);
+  nodes.update(true);
   const port = await asked.promise;
   nodes.close();
   assert.equal(port, 30_003);

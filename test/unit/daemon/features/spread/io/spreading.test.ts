@@ -106,7 +106,6 @@ const NODE = {
 
 type Work = {
   readonly rules: SpreadRules;
-  readonly witnesses: readonly Ip[];
   readonly held: readonly SpreadAddressEntry[];
   /** After its end. */
   readonly spreading: Spreading;
@@ -146,7 +145,6 @@ async function workOfHeir(
     [other, { ...member, name: other, meta: metaOf(1, isNode ? ofNode : meta), ...owner }],
     [node, { ...member, name: node, meta: metaOf(2, ofNode) }],
   ]);
-  let witnesses: readonly Ip[] = [];
   const state = {
     settling: { isSettled: true },
     items: new Map([[IP, { place: {} }]]),
@@ -180,9 +178,7 @@ async function workOfHeir(
     tryConnection: async () => undefined,
     kept: { useAlso: () => {}, answers: () => false, mayForward: () => true },
     nodes: {
-      update: (_, ips) => {
-        witnesses = ips;
-      },
+      update: () => {},
       known: [],
       isSettled: true,
       silent: [],
@@ -216,7 +212,7 @@ async function workOfHeir(
   } as unknown as AddressPlan);
   spreading.start();
   try {
-    return { ...(await updated.promise), witnesses, spreading };
+    return { ...(await updated.promise), spreading };
   } finally {
     await spreading.close();
   }
@@ -267,11 +263,6 @@ test('a host says that it is no node before it knows the others, and lacks rules
   assert.equal(starting.advertised?.isNode, false);
   assert.deepEqual([starting.lacksRules(IP), starting.lacksRules(OTHER_IP)], [true, false]);
   assert.equal((await workOfHeir({})).spreading.lacksRules(IP), false);
-});
-
-test('a host that is no node asks nodes with lbd, too, whether it is cut off', async () => {
-  const { witnesses } = await workOfHeir({});
-  assert.deepEqual(witnesses, [metaOf(2).endpoint.ip]);
 });
 
 test('after a start without the API server, a host goes by the endpoints that it knew last', async () => {

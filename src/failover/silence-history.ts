@@ -1,0 +1,73 @@
+import type { Ownership } from '../election/ownership/ownership.ts';
+import type { MemberName, SegmentKey } from '../election/types.ts';
+import { WAS_SILENT, wasSilentTag } from '../election/wire/silence-tags.ts';
+import type { Ip } from '../lib/ip.ts';
+import { after, type Instant } from '../lib/time.ts';
+
+/**
+ * Remembers which VIPs did not answer on this host. The host cannot test a VIP that has moved away, so it assumes that the fault lasts,
+ * and advertises that. All hosts then rank it last for these VIPs, or for the whole segment if none of its VIPs answered there.
+ */
+
+export const REMEMBERED_MS = 3_600_000;
+/** Limit of single VIPs in the tags. Overflow: the host ranks last on their segments. */
+const MAX_VIP_TAGS = 8;
+
+type Entry = { readonly segments: readonly SegmentKey[]; readonly seenAt: Instant; isHostsFault: boolean };
+
+export class SilenceHistory {
+  readonly #self: MemberName;
+  readonly #ownership: Ownership;
+  readonly #graceMs: number;
+  /** Bounded by the VIPs that this host has owned within REMEMBERED_MS. */
+  readonly #entries = new Map<Ip, Entry>();
+
+  /** `graceMs`: how much earlier than the move of a VIP its report may end. */
+  constructor(self: MemberName, ownership: Ownership, graceMs: number) {
+    this.#self = self;
+    this.#ownership = ownership;
+    this.#graceMs = graceMs;
+  }
+
+  get vips(): readonly Ip[] {
+    return [...this.#entries.keys()];
+  }
+
+  update(now: Instant): void {
+    const { silentVips } = this.#ownership;
+    if (this.#entries.size === 0 && silentVips.count() === 0) return;
+    const owned = this.#ownership.claims().ownedBy(this.#self);
+    const segmentsOf = (ip: Ip) => this.#ownership.expectedOn(ip, this.#self);
+    const { silent = [], working = [] } = Object.groupBy(owned, (ip) =>
+      silentVips.get(ip) === undefined ? 'working' : 'silent',
+    );
+    const workingSegments = new Set(silent.length === 0 ? [] : working.flatMap(segmentsOf));
+    for (const ip of silent) {
+      const segments = segmentsOf(ip);
+      const isHostsFault =
+        silentVips.get(ip)?.moves === 0 && !segments.some((key) => workingSegments.has(key));
+      this.#entries.set(ip, { segments, seenAt: now, isHostsFault });
+    }
+    for (const [ip, entry] of this.#entries) {
+      if (now > after(entry.seenAt, owned.has(ip) ? this.#graceMs : REMEMBERED_MS)) this.#entries.delete(ip);
+      // A VIP that is silent on another owner too says nothing about other VIPs on this host.
+      else if (!owned.has(ip) && silentVips.get(ip) !== undefined) entry.isHostsFault = false;
+    }
+  }
+
+  /** The operator has fixed the host. */
+  clear(): void {
+    this.#entries.clear();
+  }
+
+  /** Empty while an older version is a member: it would still rank this host first, and each would wait for the other in a failover. */
+  tags(): readonly number[] {
+    if (this.#entries.size === 0 || this.#ownership.silentVips.hasOlderMembers) return [];
+    const isFull = this.#entries.size > MAX_VIP_TAGS;
+    const subjects = [...this.#entries].flatMap(
+      ([ip, { segments, isHostsFault }]): readonly (Ip | SegmentKey)[] =>
+        isHostsFault || isFull ? segments : [ip],
+    );
+    return [WAS_SILENT, ...new Set(subjects).values().map(wasSilentTag)];
+  }
+}

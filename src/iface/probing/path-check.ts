@@ -1,0 +1,127 @@
+import type { Mac } from '../../lib/mac.ts';
+import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
+
+/**
+ * The evidence about one address that `reachability.ts` probes: when the next probe is due, where it goes, and what the replies prove. Pure.
+ *
+ * The first probe is unicast and the next ones are broadcast, so a changed MAC is found. A switch that suppresses ARP (RFC 9161) replies
+ * to a broadcast even for a host that is off. So a reply to a broadcast with the known MAC counts only when a unicast probe confirms it.
+ */
+
+export type PathState = {
+  readonly answer: 'yes' | 'no' | 'unknown';
+  /** For how long `no` has been proven; otherwise 0. */
+  readonly silentMs: number;
+  /** For how long probes have gone unanswered, with or without a witness. 0 until MISSES have. */
+  readonly unansweredMs: number;
+  /** From the reply, while the answer is `yes`. */
+  readonly mac?: Mac;
+};
+
+export const UNKNOWN: PathState = { answer: 'unknown', silentMs: 0, unansweredMs: 0 };
+
+const MISSES = 3;
+export const REPLY_WITHIN_MS = 30;
+/** The delays after the first unanswered probes. Later ones are half of the silence so far, up to the regular interval. */
+const RETRY_MS = [30, 30, 240, 400];
+/** Silence of this length rules out a short freeze, such as a snapshot of a VM. The fifth probe reaches it. */
+export const FREEZE_MS = 700;
+/** An address that stays silent is probed less often. When its host returns, that host's own ARP requests prompt a probe. */
+const LONG_SILENCE_MS = 300_000;
+const LONG_SILENCE_EVERY_MS = 10_000;
+/** After this many probes without a reply from a witness, the earlier ones prove nothing. An existing `no` survives a few lost frames. */
+const MAX_UNWITNESSED = { no: 6, yes: 2, unknown: 2 };
+
+export class PathCheck {
+  state = UNKNOWN;
+  /** When the last probe left. */
+  sentAt: Instant;
+  nextAt: Instant;
+  /** When the last probe counts as unanswered; NEVER if none is outstanding. */
+  timeoutAt = NEVER;
+  #mac: Mac | undefined;
+  /** Probes since the last reply, and when the first of them left. */
+  #sent = 0;
+  #firstAt: Instant;
+  /** Those of them that count towards `no`. */
+  #misses = 0;
+  #firstMissAt: Instant;
+  #unwitnessed = 0;
+  #wasBroadcast = false;
+  #unicastsLeft = 0;
+  #isPrompted = false;
+
+  constructor(mac: Mac | undefined, now: Instant) {
+    this.#mac = mac;
+    this.sentAt = this.nextAt = this.#firstAt = this.#firstMissAt = now;
+  }
+
+  /** Whether the next probe decides something, unlike a routine poll. */
+  get isDecisive(): boolean {
+    return this.#isPrompted || (this.#sent > 0 && this.#sent < 2 * RETRY_MS.length);
+  }
+
+  /** Brings the next probe forward, to `gapMs` after the last one. */
+  prompt(now: Instant, gapMs = REPLY_WITHIN_MS): void {
+    this.nextAt = earliest(this.nextAt, latest(now, after(this.sentAt, gapMs)));
+    this.#isPrompted = true;
+  }
+
+  /** A probe leaves now. `witnessedAt`: the last reply of any machine on this path. `to` is undefined for a broadcast. */
+  send(
+    everyMs: number,
+    witnessedAt: Instant,
+    now: Instant,
+  ): { readonly to: Mac | undefined; readonly needsWitness: boolean } {
+    const isFirst = this.#sent === 0;
+    if (isFirst) this.#firstAt = now;
+    this.#unwitnessed = isFirst || witnessedAt >= this.sentAt ? 0 : this.#unwitnessed + 1;
+    if (this.#unwitnessed >= MAX_UNWITNESSED[this.state.answer]) this.#misses = 0;
+    if (this.#misses === 0) this.#firstMissAt = now;
+    this.#wasBroadcast = this.#mac === undefined || (!isFirst && this.#unicastsLeft === 0);
+    this.#unicastsLeft = Math.max(0, this.#unicastsLeft - 1);
+    this.#isPrompted = false;
+    this.sentAt = now;
+    this.timeoutAt = after(now, REPLY_WITHIN_MS);
+    this.nextAt = after(now, RETRY_MS[this.#sent] ?? laterGapMs(everyMs, now - this.#firstAt));
+    this.#sent += 1;
+    this.#misses += 1;
+    return { to: this.#wasBroadcast ? undefined : this.#mac, needsWitness: this.#unwitnessed > 0 };
+  }
+
+  /** Returns whether the reply is one to a unicast probe, so that it can serve as a witness for others. */
+  replied(mac: Mac, everyMs: number, now: Instant): boolean {
+    const wasBroadcast = this.#wasBroadcast;
+    this.#wasBroadcast = false;
+    if (wasBroadcast && mac === this.#mac) {
+      this.#misses = Math.max(0, this.#misses - 1);
+      this.#unicastsLeft = MISSES;
+      this.prompt(now);
+      return false;
+    }
+    this.#mac = mac;
+    this.#sent = this.#misses = this.#unicastsLeft = 0;
+    this.state = { ...UNKNOWN, answer: 'yes', mac };
+    this.timeoutAt = NEVER;
+    this.nextAt = after(now, everyMs);
+    return !wasBroadcast;
+  }
+
+  /** Call it at `timeoutAt`. */
+  timedOut(witnessedAt: Instant): void {
+    this.timeoutAt = NEVER;
+    const unansweredMs = this.sentAt - this.#firstAt;
+    const isWitnessed = this.#unwitnessed === 0 || witnessedAt >= this.sentAt;
+    if (this.#misses >= MISSES && isWitnessed)
+      this.state = { answer: 'no', silentMs: this.sentAt - this.#firstMissAt, unansweredMs };
+    else if (this.state.answer === 'no' && this.#unwitnessed < MAX_UNWITNESSED.no)
+      this.state = { ...this.state, unansweredMs };
+    else if (this.#sent >= MISSES && (this.#unicastsLeft === 0 || !isWitnessed))
+      this.state = { ...UNKNOWN, unansweredMs };
+  }
+}
+
+function laterGapMs(everyMs: number, unansweredMs: number): number {
+  if (unansweredMs >= LONG_SILENCE_MS) return Math.max(everyMs, LONG_SILENCE_EVERY_MS);
+  return Math.max(REPLY_WITHIN_MS, Math.min(everyMs, unansweredMs / 2));
+}

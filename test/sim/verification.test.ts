@@ -1,0 +1,243 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { reachabilityProblems } from '../../src/daemon/tell/reachability-problems.ts';
+import { REMEMBERED_MS } from '../../src/failover/silence-history.ts';
+import type { SimHost } from './support/host.ts';
+import {
+  type Cluster,
+  type ClusterOptions,
+  clusterAtRest,
+  countClaims,
+  forSeeds,
+  isHeldByOne,
+  longest,
+  ownedBy,
+  ownerOf,
+  seeds,
+  vips,
+} from './support/scenario.ts';
+import type { World } from './support/world.ts';
+
+/** Safety rule 15 for the verification of VIPs: who must confirm a report, and what hosts remember afterwards. */
+
+const RESCUED_MS = 8_000;
+
+function verified(options: ClusterOptions) {
+  const cluster = clusterAtRest({ gateway: true, ...options });
+  cluster.world.run(2_500);
+  const owner = ownerOf(cluster.world, cluster.first);
+  const [other = assert.fail(), third] = cluster.world.hosts.filter((host) => host !== owner);
+  return { ...cluster, owner, other, third: third ?? other };
+}
+
+/** Drops ARP frames between the two hosts. Gossip goes on, as with cached neighbour entries. */
+function dropArp(world: World, one: SimHost, other: SimHost): void {
+  const transmit = world.transmit.bind(world);
+  world.transmit = (from, frame) =>
+    (from === one && frame.to === other.mac) || (from === other && frame.to === one.mac)
+      ? undefined
+      : transmit(from, frame);
+}
+
+function problemsOn({ process }: SimHost): readonly string[] {
+  const facts = process && { ...process.silence(), silent: [], nics: [] };
+  return facts ? reachabilityProblems(process.election, facts).map(({ code = '' }) => code) : [];
+}
+
+const areServed = ({ world, ips }: Cluster) => ips.every((ip) => isHeldByOne(world, ip));
+
+test('no VIP moves when two hosts cannot reach each other, even if the third is drained, and only those two report it', () => {
+  forSeeds(seeds(100, 8, 4), (seed) => {
+    const cluster = verified({ seed, hosts: 3 + (seed % 2) * 2, addresses: 15 });
+    const { world, owner, third } = cluster;
+    if (seed % 4 === 0) third.process?.command('drain');
+    world.run(3_000);
+    const neighbour = owner.process?.election.watch.peers().find(({ name }) => name !== third.name)?.name;
+    const other = world.hosts.find(({ name }) => name === neighbour) ?? assert.fail();
+    const claims = countClaims(world);
+    world.lan.setCut(owner.port, other.port, true);
+    world.lan.setCut(other.port, owner.port, true);
+    world.run(40_000);
+    assert.deepEqual([...claims], []);
+    assert.deepEqual([problemsOn(other), problemsOn(third)], [['host-unreachable'], []]);
+  });
+});
+
+test('with two hosts, a silent VIP moves only if the gateway replies to the standby', () => {
+  forSeeds(seeds(50, 4, 2), (seed) => {
+    const { world, first, owner, other } = verified({ seed, hosts: 2, addresses: 1 });
+    world.lan.setCut(other.port, world.gateway ?? assert.fail(), true);
+    owner.filter(() => true);
+    world.run(20_000);
+    assert.equal(other.kernel.has(first), false);
+    world.lan.setCut(other.port, world.gateway ?? assert.fail(), false);
+    world.run(RESCUED_MS);
+    assert.equal(ownerOf(world, first), other);
+  });
+});
+
+for (const why of ['runs an older version', 'has verification off', 'gets no reply to any probe'] as const)
+  test(`a report does not wait for a third host that ${why}`, () => {
+    forSeeds(seeds(50, 4, 2), (seed) => {
+      const isThird = (index: number) => index === 2;
+      const host = {
+        ...(why === 'runs an older version' && { isReleased: isThird }),
+        ...(why === 'has verification off' && { skipsVerification: isThird }),
+      };
+      const cluster = verified({ seed, hosts: 3, addresses: 12, host });
+      const { world } = cluster;
+      const transmit = world.transmit.bind(world);
+      world.transmit = (from, frame) =>
+        isThird(from.index) && frame.isRoutine ? undefined : transmit(from, frame);
+      world.host(0).filter(() => true);
+      world.run(15_000);
+      assert.ok(areServed(cluster));
+    });
+  });
+
+test('a host that is no neighbour of the owner confirms a report if the second neighbour cannot', () => {
+  forSeeds(seeds(50, 4, 2), (seed) => {
+    const cluster = verified({ seed, hosts: 7, addresses: 14 });
+    const { world, owner } = cluster;
+    const [neighbour] = owner.process?.election.watch.peers() ?? [];
+    const transmit = world.transmit.bind(world);
+    world.transmit = (from, frame) =>
+      from.name === neighbour?.name && frame.isRoutine ? undefined : transmit(from, frame);
+    owner.filter(() => true);
+    world.run(RESCUED_MS);
+    assert.ok(areServed(cluster));
+  });
+});
+
+test('with verify_vips = false, no probe is sent and a silent VIP stays', () => {
+  const { world, owner } = verified({
+    seed: 1,
+    hosts: 3,
+    addresses: 6,
+    host: { skipsVerification: () => true },
+  });
+  const claims = countClaims(world);
+  const transmit = world.transmit.bind(world);
+  world.transmit = (from, frame) =>
+    frame.isRoutine && frame.senderIp ? assert.fail('a probe') : transmit(from, frame);
+  owner.filter(() => true);
+  world.run(20_000);
+  assert.equal(claims.size, 0);
+});
+
+test('a host with verify_vips = false ignores the reports of others', () => {
+  const { world, first, owner } = verified({
+    seed: 1,
+    hosts: 4,
+    addresses: 1,
+    host: { skipsVerification: (index) => index === 3 },
+  });
+  assert.notEqual(owner.index, 3);
+  world.want([first], () => new Set([owner.name, 'h3']));
+  owner.filter(() => true);
+  world.run(20_000);
+  assert.equal(world.host(3).kernel.has(first), false);
+});
+
+test('lost ARP frames between two hosts move nothing', () => {
+  const { world, owner, other } = verified({ seed: 1, hosts: 3, addresses: 9 });
+  const claims = countClaims(world);
+  dropArp(world, owner, other);
+  world.run(30_000);
+  assert.equal(claims.size, 0);
+});
+
+const MOVES: Readonly<Record<string, (good: SimHost, cluster: Cluster) => void>> = {
+  'a drain': (good) => good.process?.command('drain'),
+  'a rebalance': (good) => good.process?.command('rebalance'),
+  'a power loss': (good) => good.powerOff(),
+  'new Services': (_, { world }) => world.want(vips(24)),
+};
+
+for (const [name, move] of Object.entries(MOVES))
+  test(`after a rescue, ${name} gives the silent host no VIP`, () => {
+    forSeeds(seeds(50, 4, 2), (seed) => {
+      const cluster = verified({ seed, hosts: 3, addresses: 12 });
+      const { world, owner: bad, other } = cluster;
+      bad.filter(() => true);
+      world.runUntil(() => areServed(cluster), RESCUED_MS);
+      world.run(seed % 2 === 0 ? 100 : 60_000);
+      world.onReport = (host, { kind }) => assert.ok(host !== bad || kind !== 'claimed');
+      move(other, cluster);
+      world.run(10_000);
+      assert.ok(areServed(cluster));
+      assert.deepEqual(problemsOn(bad), ['address-was-silent']);
+    });
+  });
+
+test('a drained host keeps, or gets back, the VIPs that are silent on the only other host', () => {
+  forSeeds(seeds(50, 4, 2), (seed) => {
+    const cluster = verified({ seed, hosts: 2, addresses: 8 });
+    const { world, ips, owner: bad, other } = cluster;
+    if (seed % 2 === 0) other.process?.command('drain');
+    world.run(3_000);
+    bad.filter(() => true);
+    world.runUntil(() => areServed(cluster), RESCUED_MS);
+    world.measure();
+    other.process?.command('drain');
+    world.run(20_000);
+    assert.equal(longest(cluster, ips, 'longestGapMs'), 0);
+  });
+});
+
+test('a VIP that is silent on every host does not keep a drain from moving the others', () => {
+  forSeeds(seeds(50, 4, 2), (seed) => {
+    const cluster = verified({ seed, hosts: 2, addresses: 4 });
+    const { world, first, ips, owner, other } = cluster;
+    world.want(ips, (ip) => (ip === first ? undefined : new Set([other.name])));
+    world.run(3_000);
+    world.want(ips);
+    for (const host of world.hosts) host.filter((ip) => ip === first);
+    world.run(25_000);
+    other.process?.command('drain');
+    world.run(1_000);
+    assert.equal(ownedBy(cluster, owner).length, ips.length - 1);
+  });
+});
+
+test('a fixed host gets VIPs again after a rebalance on it, or after an hour', () => {
+  for (const how of ['command', 'time'] as const) {
+    const cluster = verified({
+      seed: 1,
+      hosts: 2,
+      addresses: 6,
+      host: { settings: { preempt: how === 'time' } },
+    });
+    const { world, owner: bad } = cluster;
+    const before = ownedBy(cluster, bad);
+    bad.filter(() => true);
+    world.run(30_000);
+    bad.filter(() => false);
+    assert.deepEqual(ownedBy(cluster, bad), []);
+    if (how === 'command') bad.process?.command('rebalance');
+    else {
+      bad.pause();
+      world.host(1 - bad.index).pause();
+      world.run(REMEMBERED_MS);
+      for (const host of world.hosts) host.resume(true);
+    }
+    world.run(15_000);
+    assert.deepEqual([ownedBy(cluster, bad), problemsOn(bad)], [before, []]);
+  }
+});
+
+test('beside an older version, the ranking stays the same, so that a failover does not wait', () => {
+  const cluster = verified({
+    seed: 1,
+    hosts: 4,
+    addresses: 12,
+    host: { isReleased: (index) => index === 3 },
+  });
+  const { world, ips } = cluster;
+  const standbys = () => ips.map((ip) => world.host(1).process?.election.ownership.firstOwnerOf(ip));
+  const before = standbys();
+  world.host(0).filter(() => true);
+  world.run(RESCUED_MS);
+  assert.ok(areServed(cluster));
+  assert.deepEqual(standbys(), before);
+});

@@ -1,0 +1,90 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { MissedNode } from '../../../../../src/daemon/features/dead-nodes/missed-nodes.ts';
+import { BOOT_WITHIN_MS, NodeStates } from '../../../../../src/daemon/features/dead-nodes/node-states.ts';
+import { FREEZE_MS, type PathState, UNKNOWN } from '../../../../../src/iface/probing/path-check.ts';
+import type { NodeName } from '../../../../../src/kube/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { instant } from '../../../../../src/lib/time.ts';
+
+const NAME = 'worker' as NodeName;
+const NODE = { ready: true, isOutOfService: false, bootId: 'first', internalIps: [] };
+const YES: PathState = { ...UNKNOWN, answer: 'yes' };
+const no = (ms: number): PathState => ({ answer: 'no', silentMs: ms, unansweredMs: ms });
+const unwitnessed = (ms: number): PathState => ({ ...UNKNOWN, unansweredMs: ms });
+
+/** Returns a function that applies what is known about the node, and returns how far lbd may go. */
+function observing(resetsEarly = false) {
+  const states = new NodeStates();
+  return (paths: readonly PathState[], facts: Partial<MissedNode> = {}, atMs = 0) => {
+    const stations = paths.map((_, index) => ({ ip: String(index) as Ip }));
+    const missed = new Map([[NAME, { stations, isBooting: false, node: NODE, ...facts }]]);
+    states.update(missed, (ip) => paths[Number(ip)] ?? UNKNOWN, resetsEarly, instant(atMs));
+    return states.sweepOf(NAME);
+  };
+}
+
+test('silence alone never resets a connection, unless reset_early is set', () => {
+  for (const [resetsEarly, last] of [
+    [false, 'udp'],
+    [true, 'all'],
+  ] as const) {
+    const observe = observing(resetsEarly);
+    assert.deepEqual(
+      [UNKNOWN, no(60), no(FREEZE_MS - 1), no(FREEZE_MS), no(600_000)].map((path) => observe([path])),
+      [undefined, 'unanswered', 'unanswered', last, last],
+    );
+  }
+});
+
+for (const [name, facts] of Object.entries<Partial<MissedNode>>({
+  'is not ready': { node: { ...NODE, ready: false } },
+  'is out of service': { node: { ...NODE, isOutOfService: true } },
+  'is deleted': { node: undefined },
+}))
+  test(`connections are reset when the Node of a silent node ${name}, but not if it was so before`, () => {
+    const observe = observing();
+    observe([no(60)]);
+    assert.equal(observe([no(300)], facts), 'unanswered');
+    assert.equal(observe([no(FREEZE_MS)], facts), 'all');
+    assert.equal(observing()([no(5_000)], facts), 'udp');
+  });
+
+test('connections are reset when the node has rebooted, but not if it was still booting when it fell silent', () => {
+  for (const facts of [{ isBooting: true }, { node: { ...NODE, bootId: 'second' } }]) {
+    const [rebooted, same] = [observing(), observing()];
+    rebooted([no(5_000)]);
+    assert.equal(rebooted([YES]), 'udp');
+    assert.equal(rebooted([YES], facts), 'all');
+    same([no(5_000)], facts);
+    assert.equal(same([YES], facts), 'udp');
+  }
+});
+
+test('a node is dead only if no path replies and one has a witness', () => {
+  const table = [
+    [[no(5_000), YES], undefined],
+    [[no(5_000), UNKNOWN], undefined],
+    [[unwitnessed(5_000), unwitnessed(5_000)], undefined],
+    [[no(5_000), unwitnessed(5_000)], 'udp'],
+    [[no(5_000), no(60)], 'unanswered'],
+  ] as const;
+  for (const [paths, sweep] of table) assert.equal(observing()(paths), sweep, JSON.stringify(paths));
+});
+
+test('a node whose kernel is back stays dead for a minute, unless it was only silent for a moment', () => {
+  const [long, short] = [observing(), observing()];
+  long([no(5_000)]);
+  assert.deepEqual(
+    [1_000, BOOT_WITHIN_MS + 999, BOOT_WITHIN_MS + 1_000].map((atMs) => long([YES], {}, atMs)),
+    ['udp', 'udp', undefined],
+  );
+  short([no(60)]);
+  assert.equal(short([YES]), undefined);
+});
+
+test('a node is no longer dead when the "no" has expired', () => {
+  const observe = observing();
+  observe([no(5_000)]);
+  assert.equal(observe([unwitnessed(10_000)]), undefined);
+});
