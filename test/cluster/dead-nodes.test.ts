@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { labTimeMs } from '../support/lab/lab-time.ts';
-import { settledOwner, usePatientTimers } from './support/lbd.ts';
+import { sleep } from '../support/wait.ts';
+import { joined, settledOwner, usePatientTimers } from './support/lbd.ts';
 import type { Node } from './support/node.ts';
 import { allPodsAnswer, serveEverywhere } from './support/pods-everywhere.ts';
 import { RealCluster, until } from './support/real-cluster.ts';
@@ -10,6 +11,8 @@ import { distinct, failed, Traffic } from './support/traffic.ts';
 
 /** So many that the dead node's pod has one of them, except once in 10 million runs. */
 const HELD = 40;
+/** How much later than lbd kube-proxy learns that the pod is gone. */
+const LATE_SYNC_MS = 3_000;
 
 for (const proxyMode of ['iptables', 'nftables'] as const)
   describe(`a dead node, with kube-proxy in ${proxyMode} mode`, { skip: SKIP }, () => {
@@ -20,8 +23,6 @@ for (const proxyMode of ['iptables', 'nftables'] as const)
       cluster = await RealCluster.boot();
       vips = await serveEverywhere(cluster, { proxyMode, isDualStack: true });
       await usePatientTimers(cluster);
-      // Kubernetes never removes the pods of a dead node now, so only lbd can make the tests pass.
-      await cluster.first.type('mv /etc/kubernetes/manifests/kube-controller-manager.yaml /root');
     });
     after(() => cluster?.close());
 
@@ -43,17 +44,42 @@ for (const proxyMode of ['iptables', 'nftables'] as const)
       }
     }
 
-    test('while the cable of a node is out, its pod gets no connections, and those that it had are reset', async () => {
+    test('connections survive a short outage of the node of their pod', async (context) => {
       const [vip] = vips;
-      const [dead = assert.fail()] = cluster.others(cluster.first, await settledOwner(cluster, vip));
+      const owner = await settledOwner(cluster, vip);
+      const [away = assert.fail()] = cluster.others(cluster.first, owner);
+      using traffic = await Traffic.start(cluster.client, vip, HELD);
+      await cluster.lab.segment().disconnect(away.host);
+      await until('a lasting silence', async () =>
+        (await owner.status()).problems.some(({ code }) => code === 'host-unreachable'),
+      );
+      await cluster.lab.segment().connect(away.host);
+      await traffic.assertNoFailure(context);
+      await joined(cluster);
+      await until(`no rules on ${owner.name}`, async () => !(await hasRules(owner)));
+    });
+
+    test('while the cable of a node is out, its pod gets no connections, also from a kube-proxy that syncs late, and NotReady resets those that it had', async () => {
+      const [vip] = vips;
+      const owner = await settledOwner(cluster, vip);
+      const [dead = assert.fail()] = cluster.others(cluster.first, owner);
+      const [, proxy] = /pid=(\d+)/.exec(await owner.type('ss -Hltnp sport = :10249')) ?? [];
       using traffic = await Traffic.start(cluster.client, vip, HELD);
       await cluster.lab.segment().carrierDown(dead.host);
-      await until('a reset', async () =>
-        /removed \d+ TCP/.test(
-          (await await cluster.others(cluster.first, dead)[0]?.type('lbctl events')) ?? '',
-        ),
-      );
-      const { held } = await traffic.stop(labTimeMs());
+      await until(`rules on ${owner.name}`, () => hasRules(owner));
+      const avoidedMs = labTimeMs();
+      await owner.type(`kill -STOP ${proxy}`);
+      await until('Kubernetes to remove the pod', async () => {
+        const ready = await cluster.kubectl(
+          "get endpointslices -l kubernetes.io/service-name=web -o 'jsonpath={.items[*].endpoints[?(@.conditions.ready==true)].nodeName}'",
+        );
+        return !ready.includes(dead.name);
+      });
+      await sleep(LATE_SYNC_MS);
+      await owner.type(`kill -CONT ${proxy}`);
+      await until(`kube-proxy on ${owner.name} to take over`, async () => !(await hasRules(owner)));
+      const { held, opened } = await traffic.stop(avoidedMs);
+      assert.deepEqual(failed(opened), []);
       assert.deepEqual(distinct(failed(held), 'node'), [dead.name]);
       assert.deepEqual(
         failed(held),
@@ -67,6 +93,8 @@ for (const proxyMode of ['iptables', 'nftables'] as const)
     });
 
     test('when the owner loses power, the next owner avoids its pod', async () => {
+      // Kubernetes never removes the pods of a dead node now, so only lbd can make the remaining tests pass.
+      await cluster.first.type('mv /etc/kubernetes/manifests/kube-controller-manager.yaml /root');
       const owner = await settledOwner(cluster, vips[0]);
       await owner.losePower();
       await assertAvoided(owner);

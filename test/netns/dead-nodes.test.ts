@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { LongConnections } from '../support/clients/long-connections.ts';
 import { Cluster } from '../support/cluster.ts';
+import { hasProblem } from '../support/cluster-waits.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { listed } from '../support/nft-listing.ts';
 import { POOL, SKIP } from '../support/scenario.ts';
@@ -97,6 +98,7 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
     });
     [h1, h2, h3] = [cluster.lab.host('h1'), cluster.lab.host('h2'), cluster.lab.host('h3')];
     await cluster.createNodes();
+    await cluster.setReady(cluster.hosts, true);
     nodes = await Nodes.start(cluster.hosts);
     await cluster.startAll();
     // Its VIPs would move at each of its deaths, which other labs test.
@@ -116,7 +118,21 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
   });
   after(() => cluster?.close());
 
-  test('get no new connections, and their connections are reset while the others go on', async () => {
+  test('get no new connections during an outage, which their connections survive and status reports', async () => {
+    const long = await LongConnections.open(cluster.client, vips.v4, LONG);
+    await cluster.lab.segment().disconnect(h3);
+    const text = `h3 does not answer probes for ${h3.ip} on eth0: new connections avoid its pods`;
+    for (const host of living()) await hasProblem(cluster.lbd(host), text);
+    const doctor = await cluster.lbd(h1).lbctl(['doctor'], { mayFail: true });
+    assert.ok(doctor.stdout.replaceAll(/\s+/g, ' ').includes(text), doctor.stdout);
+    await cluster.lab.segment().connect(h3);
+    await long.closeAndAssert();
+    await cluster.joined();
+    await untilRules(cluster.hosts, false);
+    await nodes.resetConnections();
+  });
+
+  test('get no new connections, and their connections are reset when the Node is not ready, while the others go on', async () => {
     const long = await LongConnections.open(cluster.client, vips.v4, LONG);
     const { hanging } = await nodes.connectionsOn(h3);
     assert.notEqual(hanging, 0);
@@ -129,6 +145,7 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
     await untilRules(living(), true);
     for (const vip of served()) assert.equal(await answering(vip), 'h1 h2', vip);
     assert.equal(await answering(vips.routed, h1), 'h1 h2', 'from a program on a node');
+    await cluster.setReady([h3], false);
     await long.closeAndAssert({ ended: hanging });
     const resets = () => waiting.flatMap(({ lines }) => lines).filter(({ text }) => text === 'reset').length;
     await waitFor(() => resets() === idle, { describe: `${idle} resets of clients that only wait` });
@@ -181,7 +198,8 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
     assert.equal(await answering(vips.routed), 'h1 h2 h3');
   });
 
-  test('a node without a running lbd keeps its connections until its kernel is silent, also without an API server', async () => {
+  test('a node without a running lbd keeps its connections until its kernel is silent, and reset_early needs no API server', async () => {
+    await nodes.resetConnections();
     await cluster.lbd(h3).stop('SIGKILL');
     await cluster
       .lbd(h2)
@@ -190,6 +208,9 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
         { describe: 'h2 to miss h3' },
       );
     assert.equal(await answering(vips.routed), 'h1 h2 h3');
+    await cluster.lbd(h2).reload(`${cluster.toml(h2)}\n[dead_nodes]\nreset_early = true\n`);
+    const long = await LongConnections.open(cluster.client, vips.routed, LONG);
+    const { hanging } = await nodes.connectionsOn(h3);
     const resets = async () =>
       (await cluster.lbd(h2).lbctl(['events'])).stdout.split('from conntrack').length;
     const earlier = await resets();
@@ -197,6 +218,7 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
     await cluster.lab.segment().disconnect(h3);
     // Until then, a new UDP flow could reuse the port of one that went to h3, and follow it.
     await waitFor(async () => (await resets()) > earlier, { describe: 'h2 to reset the flows to h3' });
+    await long.closeAndAssert({ ended: hanging });
     assert.equal(await answering(vips.routed), 'h1 h2');
   });
 });
