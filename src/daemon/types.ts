@@ -24,7 +24,13 @@ export type StatusDocument = {
     readonly node: string;
     readonly pid: number;
   };
-  readonly host: { readonly name: string; readonly nodeName: string; readonly uptimeMs: number };
+  readonly host: {
+    readonly name: string;
+    readonly nodeName: string;
+    readonly uptimeMs: number;
+    /** After a boot: what it waits for until it counts as able to forward traffic. */
+    readonly waitsFor?: string;
+  };
   readonly config: {
     readonly file: string;
     readonly digest: string;
@@ -421,6 +427,8 @@ export type Explanation = {
   readonly gossips: boolean;
   /** What serves Services on this host in place of kube-proxy. */
   readonly proxy?: EbpfProxy;
+  /** After a boot: what this host waits for until it counts as able to forward traffic. */
+  readonly waitsFor?: string;
   /** Empty when the subject is an address that no Service has. */
   readonly services: readonly {
     readonly name: string;

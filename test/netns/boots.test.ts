@@ -4,6 +4,7 @@ import { after, before, describe, test } from 'node:test';
 import { Cluster } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { SKIP } from '../support/scenario.ts';
+import { Nodes } from '../support/stand-ins/kube-proxy.ts';
 import { expectOnLink, textsOnLink } from '../support/virtual-lab.ts';
 import { waitFor } from '../support/wait.ts';
 
@@ -72,9 +73,12 @@ describe('a host that boots', { skip: SKIP }, () => {
     await expectOnLink(running as LabHost, [route]);
 
     await rulesWritten(host, 0);
-    await waitFor(async () => /"boot":/.test(await host.readFile('/var/lib/lbd/subnets.json')), {
-      describe: 'the boot in the state directory',
-    });
+    await waitFor(
+      async () => /"forwarding":\{"boot":/.test(await host.readFile('/var/lib/lbd/subnets.json')),
+      {
+        describe: 'the boot in the state directory',
+      },
+    );
     await cluster.lbd(host).stop('SIGTERM');
     const lbd = await cluster.startLbd(host, { uptimeS: 2 * UPTIME_S });
     await lbd.waitForStatus(({ kubernetes }) => !kubernetes.fromCache && kubernetes.reachable, {
@@ -98,4 +102,78 @@ describe('a host that boots', { skip: SKIP }, () => {
     );
     await expectOnLink(host, [route]);
   });
+});
+
+/** Accepts every connection, as a transparent proxy on the gateway does. */
+const ACCEPTS_ALL = `require('node:net').createServer((socket) => socket.on('error', () => {}))
+  .listen(8080, '::', () => console.log('up'))`;
+const NODE_PORT = 30_080;
+const MERGE = 'application/merge-patch+json';
+
+test('a slow server without kube-proxy gets VIPs when connections pass its CNI and its Service proxy', {
+  skip: SKIP,
+}, async (t) => {
+  const cluster = await Cluster.start({ hosts: 2, pool: ['10.77.0.200-10.77.0.220'] });
+  t.after(() => cluster.close());
+  const [running, booting] = cluster.hosts as [LabHost, LabHost];
+  const { api } = cluster.lab;
+  await Nodes.start(cluster.hosts);
+  await cluster.createNodes();
+  await cluster.setReady(cluster.hosts, true);
+  const bootID = readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
+  await api.expect(
+    'PATCH',
+    `/api/v1/nodes/${booting.name}/status`,
+    { status: { nodeInfo: { bootID } } },
+    MERGE,
+  );
+  await cluster.startLbd(running);
+
+  const families = [
+    { addressType: 'IPv4', pod: '10.244.1.2', route: `10.244.1.0/24 via ${running.ip}` },
+    { addressType: 'IPv6', pod: 'fd24:1::2', route: `fd24:1::/64 via ${running.ip6}` },
+  ];
+  await api.createService({ name: 'web', spec: { ports: [{ port: 80, nodePort: NODE_PORT }] } });
+  for (const { addressType, pod } of families)
+    await api.expect('POST', '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices', {
+      apiVersion: 'discovery.k8s.io/v1',
+      kind: 'EndpointSlice',
+      metadata: { name: addressType.toLowerCase(), labels: { 'kubernetes.io/service-name': 'web' } },
+      addressType,
+      endpoints: [{ addresses: [pod], nodeName: running.name }],
+      ports: [{ port: 8080 }],
+    });
+  const [vip = ''] = (await api.waitForAddresses('web')).addresses;
+
+  await booting.ipBatch(families.map(({ route }) => `route del ${route}`));
+  const gateway = cluster.lab.host('api');
+  await gateway.ipBatch(['addr add 10.244.1.2/32 dev lo', 'addr add fd24:1::2/128 dev lo nodad']);
+  await (await gateway.spawn([process.execPath, '-e', ACCEPTS_ALL])).waitForLine(/up/);
+  const state = { format: 1, forwarding: { boot: 'earlier', hasProxy: false } };
+  await booting.writeFile('/var/lib/lbd/subnets.json', JSON.stringify(state));
+  const lbd = await cluster.startLbd(booting, { uptimeS: 600 });
+  await cluster.joined();
+  const drain = cluster.lbd(running).lbctl(['drain', '--wait']);
+
+  const waitsFor = async (text: string) => {
+    await lbd.waitForStatus(({ host }) => host.waitsFor === text, { describe: text });
+    assert.deepEqual(await cluster.holders(vip), [running]);
+  };
+  for (const { addressType, route } of families) {
+    await waitsFor(`an ${addressType} connection to a pod on another node`);
+    await booting.ipBatch([`route add ${route}`]);
+  }
+  await waitsFor('an IPv4 connection to a NodePort of this host');
+  assert.ok((await lbd.status()).problems.some(({ code }) => code === 'host-booting'));
+  assert.match((await lbd.lbctl(['status'], { mayFail: true })).stdout, /booting +waiting for an IPv4/);
+  assert.match((await lbd.lbctl(['explain', vip])).stdout, /h2 has booted and is waiting for an IPv4/);
+
+  const rule = `fib daddr type local tcp dport ${NODE_PORT} dnat to 10.244.1.2:8080`;
+  await booting.run([
+    'nft',
+    `table ip proxy { chain output { type nat hook output priority -100; ${rule}; }; }`,
+  ]);
+  assert.equal((await lbd.waitForLog('host.forwards'))['note'], undefined);
+  await drain;
+  assert.deepEqual(await cluster.holders(vip), [booting]);
 });

@@ -108,7 +108,7 @@ describe('beside kube-proxy', {
       /has booted and cannot forward traffic yet/.test((await lbd.lbctl(['explain', ip])).stdout);
     await waitFor(waits, { describe: 'the reason' });
     const started = nodes.proxies.start(owner, 'nftables');
-    await lbd.waitForLog('host.forwards');
+    assert.equal((await lbd.waitForLog('host.forwards'))['note'], undefined);
     for (const family of ['ip', 'ip6']) {
       const { stdout } = await owner.run(['nft', 'list', 'map', family, 'kube-proxy', 'service-ips']);
       assert.match(stdout, /default\/boot\/tcp/);

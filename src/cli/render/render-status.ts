@@ -76,6 +76,7 @@ function headerRows(document: StatusDocument, view: View): readonly (readonly Ce
   const details = (rows: readonly (readonly Cell[])[]) => (view.isVerbose ? rows : []);
   return [
     ['  lbd', `${lbd.version} (${lbd.commit}), pid ${lbd.pid}, up ${formatAge(host.uptimeMs)}${node}`],
+    ...(host.waitsFor === undefined ? [] : [['  booting', `waiting for ${host.waitsFor}`]]),
     ['  API server', apiServerCell(kubernetes, view)],
     ...details(tokenRows(kubernetes.token)),
     ...(hasCluster(document) ? kubernetes.reflectors : [])

@@ -1,8 +1,11 @@
 import { askProxyRules, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
 import type { NodeName } from '../../kube/types.ts';
 import { bootId } from '../../sys/boot-id.ts';
+import { inTurns } from '../../sys/in-turns.ts';
+import { acceptsConnection } from '../../sys/sockets/accepts-connection.ts';
+import { ForwardingWatch } from '../facts/boot/forwarding-watch.ts';
+import { findTargets } from '../facts/boot/probe-targets.ts';
 import { networksOfOthers } from '../facts/host-facts.ts';
-import { ForwardingWatch } from '../facts/hosts/forwarding-watch.ts';
 import { HostAddressService } from '../facts/hosts/host-address-service.ts';
 import { PrefixPool } from './allocation/prefix-pool.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
@@ -18,11 +21,30 @@ export function buildHosts(
   { cluster, network }: { readonly cluster: ClusterSubsystem; readonly network: NetworkSubsystem },
 ) {
   const { config, logger, now, changes, election, onChange } = context;
+  const { client } = cluster;
+  const ownNode = () => client.nodes().get(config.host.node as NodeName);
   const forwarding = new ForwardingWatch({
     boot: bootId(),
     now,
     askRules: () => askProxyRules(KUBE_PROXY_METRICS),
-    node: () => cluster.client.nodes().get(config.host.node as NodeName),
+    node: ownNode,
+    isNode: cluster.isNode,
+    findTargets: async () => {
+      if (!client.synced() || !client.endpointsSynced()) return undefined;
+      const own = ownNode();
+      if (own === undefined) return [];
+      return inTurns(
+        findTargets({
+          own,
+          nodes: client.nodes(),
+          services: client.services(),
+          slices: client.endpointSlices().values(),
+          subnets: network.host().nics.flatMap(({ subnets }) => subnets),
+          hasCilium: network.host().isCiliumNode === true,
+        }),
+      );
+    },
+    connect: acceptsConnection,
     logger,
     onChange: context.onOwnChange,
     onProxy: changes.emitter('kube-proxy'),
@@ -51,6 +73,7 @@ export function buildHosts(
     forwarding,
     prefixPool,
     addresses,
+    parts: [{ codedProblems: () => forwarding.codedProblems() }],
     start: () => forwarding.start(),
     /** Stops polling. The state stays readable. */
     quiesce: () => forwarding.close(),

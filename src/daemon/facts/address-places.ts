@@ -21,9 +21,9 @@ import type { Instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
 import { AddressClassifier, type VirtualPlace } from './address-classifier.ts';
+import type { ForwardingWatch } from './boot/forwarding-watch.ts';
 import { ClassifierReadiness } from './classifier-readiness.ts';
 import { otherMembers } from './host-facts.ts';
-import type { ForwardingWatch } from './hosts/forwarding-watch.ts';
 import { SubnetRecord } from './subnet-record.ts';
 
 /** How often lbd checks whether the members' subnets changed. Until then, no host serves addresses in a changed subnet. */

@@ -7,7 +7,7 @@ import { converted, validItems } from '../../lib/state-schemas.ts';
 import type { Instant } from '../../lib/time.ts';
 import { recordText, type StateDocument, StateRecord } from '../../sys/files/state-record.ts';
 import { StoredTimes } from '../../sys/files/stored-times.ts';
-import type { RememberedForwarding } from './hosts/forwarding-watch.ts';
+import type { RememberedForwarding } from './boot/forwarding-watch.ts';
 
 /**
  * Keeps in the state directory the subnets of this host and of the members, and the NICs that carried addresses. After a
@@ -20,7 +20,7 @@ export type Remembered = {
   readonly nics: readonly string[];
   /** The NICs that the default route selected for addresses; absent in the file of an older lbd. */
   readonly chosen?: NicChoice;
-  /** Whether this host has a kube-proxy, and in which boot it could forward traffic. */
+  /** Whether this host has a kube-proxy, and in which boot it could forward traffic or waited for that. */
   readonly forwarding?: RememberedForwarding;
   /** The name of lbd's own link, to which the configuration of routing daemons may refer; undefined until the link existed. */
   readonly link?: string | undefined;
@@ -111,8 +111,12 @@ function nicsOf(stored: unknown): readonly string[] {
   return validItems(NIC, NICS_MAX, stored);
 }
 
-function forwardingOf({ boot, hasProxy }: StateDocument): RememberedForwarding {
-  return { boot: typeof boot === 'string' ? boot : undefined, hasProxy: hasProxy === true };
+const WAITING = z.object({ boot: z.string(), sinceMs: z.number() });
+
+function forwardingOf({ boot, hasProxy, waiting }: StateDocument): RememberedForwarding {
+  const { data } = WAITING.safeParse(waiting);
+  const known = { boot: typeof boot === 'string' ? boot : undefined, hasProxy: hasProxy === true };
+  return data === undefined ? known : { ...known, waiting: data };
 }
 
 function isObject(value: unknown): value is StateDocument {

@@ -191,7 +191,7 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
     layer2,
     ...features.parts,
     dhcp,
-    ...[allocation, checks, configuration, control, guards, cluster].flatMap(
+    ...[allocation, checks, configuration, control, guards, cluster, hosts].flatMap(
       (each): readonly Part[] => each.parts,
     ),
   ];

@@ -112,6 +112,7 @@ export type DocumentSources = {
   readonly bgp: Pick<BgpService, 'peers' | 'routeOf' | 'document'>;
   readonly features: Features;
   readonly proxy?: () => Explanation['proxy'];
+  readonly bootWait?: () => Pick<Explanation, 'waitsFor'>;
   readonly sourceRouting: Pick<SourceRouting, 'repairs'>;
   readonly sysctls: Pick<SysctlGuard, 'states'>;
   /** Undefined when the configuration turns the health checks of kube-proxy off. */
@@ -234,7 +235,12 @@ export class HostDocuments {
     return {
       version: STATUS_VERSION,
       lbd: LBD,
-      host: { name: host.name, nodeName: host.node, uptimeMs: Math.round(uptimeMs) },
+      host: {
+        name: host.name,
+        nodeName: host.node,
+        uptimeMs: Math.round(uptimeMs),
+        ...this.#daemon.bootWait?.(),
+      },
       config,
       kubernetes,
       pools: poolStatuses,
@@ -329,7 +335,7 @@ export class HostDocuments {
       return election === undefined ? [] : membersOf(election, ip);
     };
     const { allocator } = cluster.status();
-    return explain(subject, {
+    const explanation = explain(subject, {
       hostName: config.host.name,
       proxy: this.#daemon.proxy?.(),
       served: config.kubernetes,
@@ -363,6 +369,7 @@ export class HostDocuments {
       membersOf: rolesOf,
       addressDetails: (ip) => this.#addressDetails(ip, locals.get(ip), ownerOf(ip), client),
     });
+    return { ...explanation, ...this.#daemon.bootWait?.() };
   }
 
   #addressDetails(

@@ -133,6 +133,15 @@ export const PROBLEM_KINDS = {
       "This usually clears by itself. If it recurs, exclude the host from live migration or give it more CPU. If it persists, check with `ip route get` that traffic to the other hosts uses the subnet's NIC and not a VPN.",
     remedy: 'lbctl members',
   },
+  'host-booting': {
+    severity: 'warning',
+    topic: 'Hosts',
+    lines: ['this host has booted and cannot forward traffic yet: waiting for {connection}'],
+    meaning:
+      'Test connections through the CNI or the Service proxy fail, which is normal while they start. For up to two minutes, this host gets only VIPs that no other host can serve. See [Boot](../internals/moves.md#boot).',
+    action: "If it persists, check the CNI's and kube-proxy's pods on this node.",
+    remedy: 'kubectl get pods --all-namespaces --output wide',
+  },
   'host-slow': {
     severity: 'warning',
     topic: 'Hosts',

@@ -603,7 +603,12 @@ export const LOG_EVENTS = {
   },
   'host.forwards': {
     level: 'info',
-    text: 'this host can forward traffic to pods, {uptime_ms} ms after boot',
+    text: 'this host counts as able to forward traffic to pods, {uptime_ms} ms after boot[: {note}]',
+  },
+  'host.forwarding-unproven': {
+    level: 'warn',
+    text: 'this host accepts VIPs but may not forward their traffic: it waited two minutes for {waited_for}',
+    remedy: "check the CNI's and kube-proxy's pods on this node",
   },
   'node.well': { level: 'info', ends: ['node.yielding'], text: '{node} is eligible for VIPs again' },
 

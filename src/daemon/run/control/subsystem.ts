@@ -124,6 +124,10 @@ function buildDocuments(context: Context, sources: Sources, parts: DocumentSourc
     sysctls: guards.sysctls,
     features: sources.features,
     proxy: () => ebpfProxyOf(network.observed().links.values(), hosts.forwarding.lacksProxy),
+    bootWait: () => {
+      const { waitsFor } = hosts.forwarding;
+      return waitsFor === undefined ? {} : { waitsFor };
+    },
     reconciler: sources.planner.reconciler,
     gossip: sources.gossip.service,
     parts,

@@ -1,0 +1,106 @@
+import type { ProxyRules } from '../../../kube/io/kube-proxy-metrics.ts';
+import { FAMILY_NAMES, familyOf } from '../../../lib/ip.ts';
+import type { Target } from './probe-targets.ts';
+
+/**
+ * What a host waits for after a boot, until it counts as able to forward traffic. Pure.
+ *
+ *   waits for                                 if                                           at most
+ *   kube-proxy's rules                        it runs, or ran before and nothing is proven
+ *   the Node to be ready in this boot         there is no kube-proxy and nothing is proven
+ *   one pod on another node, per family       a Cluster Service has such pods
+ *   one NodePort of this host, per family     a Service has one, and ready endpoints       10 s after kube-proxy's rules
+ *   one pod on each other node                                                             5 s
+ *   Cilium's health port                      the host has Cilium                          30 s after a NodePort or kube-proxy's rules
+ *   the API server                            lbd has not listed the endpoints             30 s
+ *
+ * The last column is for what may never come on a host that works. It counts from the end of all waits without one.
+ */
+
+/** The default of kube-proxy's `nodePortAddresses` includes the Node's InternalIP, but the operator's need not. */
+const NODE_PORT_MS = 10_000;
+/** Calico's routes arrive with one BGP session after the other. But a node may also be dead, or deny connections by a NetworkPolicy. */
+const EACH_NODE_MS = 5_000;
+/** Cilium translates the host's own connections before it has compiled its programs for the NICs. Its health port can be turned off. */
+const CILIUM_MS = 30_000;
+/** The longest backoff of the reflectors. */
+const API_SERVER_MS = 30_000;
+
+export type BootFacts = {
+  /** Undefined until the first answer. */
+  readonly rules: ProxyRules | undefined;
+  /** Whether kube-proxy has answered before, also in an earlier run. */
+  readonly hasProxy: boolean;
+  /** Whether kubelet has reported the Node as ready in this boot. */
+  readonly isNodeReady: boolean;
+  /** Undefined until lbd has listed Services, EndpointSlices and Nodes. */
+  readonly targets: readonly Target[] | undefined;
+  /** Those that have accepted a connection. */
+  readonly reached: readonly Target[];
+};
+
+export type Wait = {
+  /** Completes "waiting for". */
+  readonly text: string;
+  /** A connection to one of them brings the host closer to the end of this wait. */
+  readonly targets: readonly Target[];
+  readonly graceMs?: number | undefined;
+};
+
+/** In the order in which a host comes up. Empty: it can forward. */
+export function waitsOf(facts: BootFacts): readonly Wait[] {
+  const { rules, targets, reached } = facts;
+  if (rules === undefined || rules === 'unwritten') return [KUBE_PROXY];
+  if (targets === undefined) return [...inferredWaits(facts), API_SERVER];
+  const isProxyProven = reached.some(({ kind }) => kind === 'node-port');
+  const nodePortMs = rules === 'written' ? NODE_PORT_MS : undefined;
+  const ciliumMs = isProxyProven || rules === 'written' ? CILIUM_MS : undefined;
+  const reachedNodes = new Set(reached.map(nodeKey));
+  const missing = targets.filter(
+    (target) => target.kind !== 'node-port' && !reachedNodes.has(nodeKey(target)),
+  );
+  const ofKind = (kind: Target['kind']) => missing.filter((target) => target.kind === kind);
+  return [
+    ...oneOfEachFamily('pod', targets, reached, 'a pod on another node'),
+    ...oneOfEachFamily('node-port', targets, reached, 'a NodePort of this host', nodePortMs),
+    ...(isProxyProven ? [] : inferredWaits(facts)),
+    ...[
+      { text: 'connections to pods on all other nodes', targets: ofKind('pod'), graceMs: EACH_NODE_MS },
+      { text: 'Cilium to attach its programs to the NICs', targets: ofKind('cilium'), graceMs: ciliumMs },
+    ].filter((wait) => wait.targets.length > 0),
+  ];
+}
+
+const KUBE_PROXY: Wait = { text: 'kube-proxy to write its rules', targets: [] };
+const NODE: Wait = { text: 'its Node to become ready', targets: [] };
+const API_SERVER: Wait = {
+  text: 'the API server to list the endpoints',
+  targets: [],
+  graceMs: API_SERVER_MS,
+};
+
+/** Where no connection can test the Service proxy. k3s has kube-proxy inside, and Cilium replaces it. */
+function inferredWaits({ rules, hasProxy, isNodeReady }: BootFacts): readonly Wait[] {
+  if (rules === 'written') return [];
+  if (hasProxy) return [KUBE_PROXY];
+  return isNodeReady ? [] : [NODE];
+}
+
+function oneOfEachFamily(
+  kind: Target['kind'],
+  all: readonly Target[],
+  reached: readonly Target[],
+  what: string,
+  graceMs?: number,
+): readonly Wait[] {
+  return (['v4', 'v6'] as const).flatMap((family) => {
+    const matches = (target: Target) => target.kind === kind && familyOf(target.ip) === family;
+    const targets = all.filter(matches);
+    if (targets.length === 0 || reached.some(matches)) return [];
+    return [{ text: `an ${FAMILY_NAMES[family]} connection to ${what}`, targets, graceMs }];
+  });
+}
+
+function nodeKey({ kind, ip, node }: Target): string {
+  return `${kind} ${familyOf(ip)} ${node}`;
+}

@@ -1,0 +1,107 @@
+import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
+import type { EndpointSlice, Node, NodeName, Service, ServiceKey } from '../../../kube/types.ts';
+import { type Family, familyOf, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
+import type { Steps } from '../../../lib/steps.ts';
+
+/** Chooses what a host that has booted connects to (docs/internals/moves.md, "Boot"). Pure. */
+
+/** Overflow: the namespace's other pods or NodePorts are not tried. */
+export const MAX_TARGETS_PER_NAMESPACE = 64;
+/** Overflow: namespaces get fewer, but at least one of each kind and family. */
+export const MAX_TARGETS = 1_024;
+/** Its pods are the administrator's, so no tenant can block all probes (safety rule 14). */
+const SYSTEM_NAMESPACE = 'kube-system';
+/** cilium-health listens here once the agent has attached its programs to the NICs (`runServer` in Cilium's pkg/health). */
+const CILIUM_HEALTH_PORT = 4240;
+
+export type Target = {
+  /** `pod`: on another node, to test the CNI. `node-port`: on this host, to test the Service proxy. */
+  readonly kind: 'pod' | 'node-port' | 'cilium';
+  readonly ip: Ip;
+  readonly port: number;
+  readonly namespace: string;
+  readonly node: NodeName;
+};
+
+export type ClusterView = {
+  readonly own: Node;
+  readonly nodes: ReadonlyMap<NodeName, Node>;
+  readonly services: ReadonlyMap<ServiceKey, Service>;
+  readonly slices: Iterable<EndpointSlice>;
+  /** Of this host's NICs. */
+  readonly subnets: readonly Prefix[];
+  readonly hasCilium: boolean;
+};
+
+export function* findTargets(view: ClusterView): Steps<readonly Target[]> {
+  const { own, nodes, services, slices } = view;
+  const found = new Map<string, Target[]>();
+  const add = (target: Target): void => {
+    const key = `${target.kind} ${familyOf(target.ip)} ${target.namespace}`;
+    const list = found.get(key) ?? [];
+    if (list.length < MAX_TARGETS_PER_NAMESPACE) list.push(target);
+    found.set(key, list);
+  };
+  /** The families in which clients need this host to reach pods on other nodes. */
+  const needed = new Set<Family>();
+  for (const slice of slices) {
+    yield;
+    const { namespace, ready = [], ports = [] } = slice;
+    const named = slice.service && services.get(slice.service);
+    const service = named && hasVip(named) ? named : undefined;
+    if (ready[0] === undefined || (service === undefined && namespace !== SYSTEM_NAMESPACE)) continue;
+    const family = familyOf(ready[0].ip);
+    const tcpPorts = ports.filter(isTcp);
+    for (const [index, { ip, node: name }] of ready.entries()) {
+      const node = name && nodes.get(name);
+      if (node === undefined || !isBehindCni(ip, node, view)) continue;
+      if (service?.externalTrafficPolicy === 'Cluster') needed.add(family);
+      // A pod need not listen on all ports of its Service. One pod offers all of them, the others only the first.
+      for (const { port } of index === 0 ? tcpPorts : tcpPorts.slice(0, 1))
+        add({ kind: 'pod', ip, port, namespace, node: node.name });
+    }
+    const ip = own.internalIps.find((each) => familyOf(each) === family);
+    for (const { nodePort: port } of service?.ports.filter(isTcp) ?? [])
+      if (ip !== undefined && port !== undefined)
+        add({ kind: 'node-port', ip, port, namespace, node: own.name });
+  }
+  const share = Math.max(1, Math.floor(MAX_TARGETS / found.size));
+  const all = [...found.values()].flatMap((list) => list.slice(0, share));
+  const nodePorts = all.filter(({ kind }) => kind === 'node-port');
+  const pods: Target[] = [];
+  for (const family of needed) {
+    yield;
+    const ofFamily = all.filter(({ kind, ip }) => kind === 'pod' && familyOf(ip) === family);
+    for (const pod of withoutForeign(ofFamily, nodes)) pods.push(pod);
+  }
+  return [...pods, ...nodePorts, ...ciliumHealth(view)];
+}
+
+function hasVip({ type, ingress, labels }: Service): boolean {
+  return type === 'LoadBalancer' && ingress.length > 0 && !isIgnoredByKubeProxy(labels);
+}
+
+function isTcp({ protocol }: { readonly protocol: string }): boolean {
+  return protocol === 'TCP';
+}
+
+/** Local pods, hostNetwork pods and machines on the LAN answer without the CNI's routes. */
+function isBehindCni(ip: Ip, node: Node, { own, subnets }: ClusterView): boolean {
+  if (node.name === own.name || node.internalIps.includes(ip) || node.externalIps.includes(ip)) return false;
+  return !subnets.some((subnet) => prefixContains(subnet, ip));
+}
+
+/** An EndpointSlice can call any server a pod. Where the CNI uses the Nodes' podCIDRs, they tell the two apart. */
+function withoutForeign(pods: readonly Target[], nodes: ClusterView['nodes']): readonly Target[] {
+  const isInCidr = ({ ip, node }: Target) =>
+    nodes.get(node)?.podNetworks?.some((cidr) => prefixContains(cidr, ip)) === true;
+  return pods.some(isInCidr)
+    ? pods.filter((pod) => pod.namespace === SYSTEM_NAMESPACE || isInCidr(pod))
+    : pods;
+}
+
+function ciliumHealth({ own, hasCilium }: ClusterView): readonly Target[] {
+  const [ip] = own.internalIps;
+  if (!hasCilium || ip === undefined) return [];
+  return [{ kind: 'cilium', ip, port: CILIUM_HEALTH_PORT, namespace: SYSTEM_NAMESPACE, node: own.name }];
+}

@@ -1,0 +1,25 @@
+import { fairOrder } from '../../../lib/fair-share.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import type { Target } from './probe-targets.ts';
+
+/** Per second and wait. Attempts that fail reach no application, and the first that succeeds ends the wait. */
+export const MAX_PROBES = 8;
+
+export type Connect = (ip: Ip, port: number, ttl?: number) => Promise<boolean>;
+
+/** Connects to a random sample in which each namespace has an equal share (safety rule 14). Resolves with those that accept. */
+export async function probe(targets: readonly Target[], connect: Connect): Promise<readonly Target[]> {
+  const shuffled = targets
+    .map((target) => ({ target, rank: Math.random() }))
+    .sort((left, right) => left.rank - right.rank)
+    .map(({ target }) => target);
+  const sample = fairOrder(shuffled, ({ namespace }) => namespace).slice(0, MAX_PROBES);
+  const results = await Promise.all(sample.map((target) => isReached(target, connect)));
+  return sample.filter((_, index) => results[index]);
+}
+
+async function isReached({ kind, ip, port }: Target, connect: Connect): Promise<boolean> {
+  if (!(await connect(ip, port))) return false;
+  // Without the CNI's routes, the SYN goes to the gateway, where a transparent proxy may accept it. A real pod is behind its node, one hop further.
+  return kind !== 'pod' || !(await connect(ip, port, 1));
+}
