@@ -1,5 +1,5 @@
 #!/bin/bash
-# PID 1 of a node, in new mount, PID, UTS and IPC namespaces of a lab's host: node-init.sh DISK ROOT CGROUP...
+# PID 1 of a node, in new mount, PID, UTS, IPC and time namespaces of a lab's host: node-init.sh DISK ROOT CGROUP...
 #
 # Mounts DISK, which outlasts a reboot, over the shared file system ROOT, prints its real pid, and becomes systemd. Of the
 # machine's kernel, the node can change only what belongs to its namespaces and its cgroups.

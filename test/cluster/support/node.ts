@@ -1,4 +1,5 @@
 import { copyFile, mkdir, writeFile } from 'node:fs/promises';
+import { uptime } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import type { StatusDocument } from '../../../src/daemon/types.ts';
 import type { Lab } from '../../support/lab/lab.ts';
@@ -10,6 +11,7 @@ import {
   type RunResult,
   runInside,
 } from '../../support/lab/lab-process.ts';
+import { labTimeMs } from '../../support/lab/lab-time.ts';
 import { unixRequest } from '../../support/unix-http.ts';
 import { waitFor, within } from '../../support/wait.ts';
 import type { Cgroups } from './cgroups.ts';
@@ -19,6 +21,14 @@ export const CLUSTER_TIMEOUT_MS = 600_000;
 
 const INIT = join(import.meta.dirname, 'node-init.sh');
 const ENVIRONMENT = { PATH: '/usr/local/bin:/usr/sbin:/usr/bin', HOME: '/root', LANG: 'C.UTF-8' };
+
+/** Commands see the node's uptime, too. */
+const IN_NODE_TIME = ['nsenter', '--time=/proc/1/ns/time'];
+
+/** Arguments of unshare for a time namespace in which the uptime starts near zero. */
+function freshClocks(): readonly string[] {
+  return ['--time', `--boottime=-${Math.floor(uptime())}`, `--monotonic=-${Math.floor(labTimeMs() / 1_000)}`];
+}
 
 export type NodeOptions = {
   readonly lab: Lab;
@@ -60,7 +70,11 @@ export class Node {
 
   /** Runs a command as root. Throws if it fails, unless `mayFail`. */
   async run(argv: readonly string[], options?: RunOptions): Promise<RunResult> {
-    return runInside(this.#entrance, argv, { cwd: '/root', timeoutMs: CLUSTER_TIMEOUT_MS, ...options });
+    return runInside(this.#entrance, [...IN_NODE_TIME, ...argv], {
+      cwd: '/root',
+      timeoutMs: CLUSTER_TIMEOUT_MS,
+      ...options,
+    });
   }
 
   /** Runs a line in a shell, and resolves with its output. Throws if it fails. */
@@ -72,7 +86,7 @@ export class Node {
   terminal(line: string): Promise<LabProcess> {
     return LabProcess.start(
       this.#entrance,
-      ['script', '--quiet', '--return', '--command', line, '/dev/null'],
+      [...IN_NODE_TIME, 'script', '--quiet', '--return', '--command', line, '/dev/null'],
       { cwd: '/root' },
     );
   }
@@ -115,7 +129,7 @@ export class Node {
     await this.host.powerOff();
   }
 
-  /** Boots with the same disk, and a new network stack and boot ID. */
+  /** Boots with the same disk, and a new network stack, boot ID and uptime. */
   async powerOn(): Promise<void> {
     await this.host.powerOn();
     await this.#boot();
@@ -128,7 +142,15 @@ export class Node {
     // The host of a lab has its own /sys, without the cgroups. They are reached through this process.
     const reachable = own.map((cgroup) => `/run/lab/proc/${process.pid}/root${cgroup}`);
     const namespaces = ['--mount', '--pid', '--uts', '--ipc', '--fork', '--kill-child'];
-    const init = await this.host.spawn(['unshare', ...namespaces, INIT, this.#disk, root, ...reachable]);
+    const init = await this.host.spawn([
+      'unshare',
+      ...namespaces,
+      ...freshClocks(),
+      INIT,
+      this.#disk,
+      root,
+      ...reachable,
+    ]);
     const line = await init.waitForLine(/^up \d+$/);
     this.#running = { init, pid: Number(line.slice('up '.length)) };
     await waitFor(() => this.run(['systemctl', 'is-active', 'multi-user.target']), {
