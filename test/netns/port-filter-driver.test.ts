@@ -36,6 +36,16 @@ for target, each in sockets.items():
     if select.select([], [each], [], 0)[1]: print('refused' if each.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) else target.lstrip('!'))
 `;
 
+/** Sends on a connection that the host does not know, as a client does after a failover. */
+const STRAY_ACK = `
+import socket
+TCP_REPAIR = 19
+tcp = socket.socket(); tcp.settimeout(20)
+tcp.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1); tcp.connect(('${VIP}', 443)); tcp.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 0)
+try: tcp.send(b'x'); tcp.recv(1)
+except (ConnectionResetError, BrokenPipeError): print('reset')
+`;
+
 function assertPorts(client: OtherHost, open: readonly string[], dropped: readonly string[]): void {
   const answered = client.run('python3', '-c', CONNECT, ...open, ...dropped.map((target) => `!${target}`));
   assert.deepEqual(answered.split('\n').slice(0, -1), open);
@@ -84,6 +94,16 @@ test('a filtered VIP accepts only its ports, and the firewall still decides', { 
   run('python3', '-c', connect(`'${VIP}', 22`, OWN));
   // The reply to a connection from the VIP, as with egress and trials, is established traffic. Here it is a reset.
   assert.throws(() => run('python3', '-c', connect("'10.0.0.9', 81", VIP)), /ConnectionRefusedError/);
+
+  // kube-proxy has no rule for port 443, as if it was removed from the Service.
+  assert.equal(await driver.update(wanted, true), undefined);
+  assertPorts(client, [`${VIP} 80`, `${OWN} 443`], [`${VIP} 443`, `${VIP6} 443`, `${VIP} ${NODE_PORT}`]);
+  run('python3', '-c', connect(`'${VIP}', 443`, OWN));
+  assert.equal(client.run('python3', '-c', STRAY_ACK), 'reset\n');
+  // As Cilium does for its Envoy proxy.
+  run('nft', 'add chain ip proxy raw { type filter hook prerouting priority raw; tcp dport 443 notrack; }');
+  assertPorts(client, [`${VIP} 443`], []);
+  run('nft', 'flush chain ip proxy raw');
 
   wanted.set(VIP, tcp(22, 80)).set(MANY, tcp(80, 22)).delete(VIP6);
   assert.equal(await driver.update(wanted), undefined);

@@ -58,7 +58,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
     yield* addElements(MAPS.map((map) => ({ map, ip, ifIndex, host })));
     yield* trialTable({ as: ip, port: 61_000, to: host, toPort: 7_946 });
     yield* packetTrialTable({ vip: ip, host, nic, port: 9 });
-    yield* replaceFilterTable(family);
+    yield* replaceFilterTable(family, true);
     yield* changeFilter(
       family,
       [],

@@ -44,6 +44,7 @@ export function buildCore(context: Context, { cluster, network, hosts, checks }:
     nodeAddresses: () => hosts.addresses.ofNodes(),
     ranBefore: () => hosts.forwarding.wasAble,
     proxy: () => ebpfProxyOf(network.observed().links.values(), hosts.forwarding.lacksProxy),
+    lacksKubeProxy: () => hosts.forwarding.lacksProxy,
     states: () => checks.statics.advertised(),
   };
 }

@@ -40,6 +40,8 @@ export type Core = Pick<
     readonly isNode: () => boolean;
     /** The CNI that replaces kube-proxy here, if any. */
     readonly proxy: () => EbpfProxy | undefined;
+    /** Whether no kube-proxy runs here; false until that is known. */
+    readonly lacksKubeProxy: () => boolean;
     /** Gives an event to the election. */
     readonly dispatch: (event: Event) => void;
     /** Call it when `meta()` changed. */

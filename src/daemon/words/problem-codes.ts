@@ -870,6 +870,19 @@ export const PROBLEM_KINDS = {
       'Add an accept rule to the chain that drops the packets, and to the saved firewall configuration. The command below is for the table `inet filter`. With iptables and ip6tables, use `-I OUTPUT -m conntrack --ctstate UNTRACKED -j ACCEPT`. For ufw, see the [firewall reference](firewall.md). lbd detects the change within 30 s. Without `spread`, setting `[local] keep_connections = false` also clears the warning.',
     remedy: 'nft insert rule inet filter output ct state untracked accept',
   },
+  'port-filter-stale': {
+    severity: 'warning',
+    // lbctl doctor shows this topic even after the API server's error, which hides other warnings.
+    topic: 'Configuration',
+    lines: [
+      'the service_ports_only filter is stale: it drops ports that were added since lbd last read the Services',
+    ],
+    meaning:
+      "This host cannot read Services from the API server, so it filters by their last known ports. A port that was added since is dropped here, even if kube-proxy serves it. The host's own ports and NodePorts stay closed. The [firewall reference](firewall.md#without-the-api-server) has the limits.",
+    action:
+      "Restore lbd's access to the API server. If a new port is needed sooner, run `lbctl drain` to move the VIPs to other hosts, or set `service_ports_only = false` on this host.",
+    remedy: 'lbctl check',
+  },
   'ports-not-filtered': {
     severity: 'warning',
     topic: 'Host system',

@@ -204,7 +204,7 @@ export function ofProtocol(protocol: number): readonly Attribute[] {
   return [meta(NFT_META_L4PROTO, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(protocol))];
 }
 
-function isNoFirstPacket(): readonly Attribute[] {
+export function isNoFirstPacket(): readonly Attribute[] {
   return [...tcpFlags(), ...hasBits(NFT_REG_1, Uint8Array.of(TCP_SYN), false)];
 }
 

@@ -436,6 +436,16 @@ export const LOG_EVENTS = {
     text: 'service_ports_only is not in effect: the kernel rejected its nftables rules: {reason}',
     remedy: STATUS,
   },
+  'ports.stale': {
+    level: 'warn',
+    text: 'the service_ports_only filter is stale: lbd cannot read the Services, so it drops ports that are added to them',
+    remedy: STATUS,
+  },
+  'ports.current': {
+    level: 'info',
+    ends: ['ports.stale'],
+    text: 'the service_ports_only filter is no longer stale',
+  },
   'spread.refused': {
     level: 'warn',
     text: 'active-active is not in effect, so each owner serves all connections: the kernel rejected the nftables rules: {reason}',

@@ -5,5 +5,6 @@ import { PortFilter } from './io/port-filter.ts';
 /** `[firewall] service_ports_only`: the host's own ports, such as SSH, do not answer at the VIPs of Services. */
 export function servicePortsOnlyFeature(core: Core): Feature {
   const filter = new PortFilter({ ...core, driver: new FilterDriver(core.socket('service-ports')) });
+  core.changes.on('kube-proxy', () => filter.reconfigure());
   return { parts: [filter], start: () => filter.start() };
 }

@@ -17,10 +17,12 @@ import {
   destination,
   FAMILIES,
   inState,
+  isNoFirstPacket,
   isToThisHost,
   keyRegister,
   ofProtocol,
   portKey,
+  STATE_NEW,
 } from '../../../iface/netfilter/passing-rules.ts';
 import { type Family, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import type { VipPorts } from './vip-ports.ts';
@@ -31,7 +33,11 @@ import type { VipPorts } from './vip-ports.ts';
  *   prerouting  `vips`: before DNAT, where a packet still has the VIP and the port that the client asked for. So NodePorts and hostPorts,
  *               which answer at every local address, are closed too
  *   input       `many-ports`, the VIPs without a list of ports: after DNAT and IPVS have taken the packets of Services. What is left is
- *               for a program of the host
+ *               for a program of the host. Beside kube-proxy, the same goes for `service-ports`: if it has no rule for a listed port, the
+ *               list is outdated or kube-proxy is late
+ *
+ * A port that is missing from an outdated list stays closed. kube-proxy sends a NodePort through the same chains as a port of the VIP, so
+ * nothing after DNAT tells them apart, and the API server does not publish its NodePort range.
  *
  * `accept` only ends the chain of this table. The host's firewall and kube-proxy still see the packet, and decide as they would without it.
  */
@@ -46,6 +52,7 @@ const VIPS = 'vips';
 const MANY_PORTS = 'many-ports';
 const PORTS = 'service-ports';
 const FILTER_CHAIN = 'to-vip';
+const UNPROXIED_CHAIN = 'not-proxied';
 
 /**
  * NF_INET_PRE_ROUTING, between NF_IP_PRI_MANGLE and NF_IP_PRI_NAT_DST. By then lbd's other tables have forwarded what belongs to another
@@ -59,8 +66,11 @@ const AFTER_IPVS = { number: 1, priority: 110 };
 const ESTABLISHED_OR_RELATED = 2 | 4;
 const DESTINATION_PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
 
-/** Replaces the table of this family by one without elements, or creates it. */
-export function replaceFilterTable(family: Family): readonly NetfilterRequest[] {
+/**
+ * Replaces the table of this family by one without elements, or creates it. Without kube-proxy, a program of the host may be what serves a
+ * listed port.
+ */
+export function replaceFilterTable(family: Family, hasKubeProxy: boolean): readonly NetfilterRequest[] {
   const table = TABLES[family];
   const { type, bytes, icmp } = FAMILIES[family];
   const address = payload(destination(family), NFT_REG_1);
@@ -84,15 +94,39 @@ export function replaceFilterTable(family: Family): readonly NetfilterRequest[] 
     table.rule('prerouting', undefined, filter(VIPS)),
     table.rule('input', undefined, filter(MANY_PORTS)),
     pass('established traffic', inState(ESTABLISHED_OR_RELATED)),
-    pass('a port of a Service', [
-      address,
-      meta(NFT_META_L4PROTO, keyRegister(family, 0)),
-      payload(DESTINATION_PORT, keyRegister(family, 1)),
-      lookup(PORTS, NFT_REG_1, undefined),
-    ]),
+    pass('a port of a Service', toListedPort(family)),
     pass('ICMP', ofProtocol(icmp)),
     pass('from this host', byLoopback(NFT_META_IIF)),
     table.rule(FILTER_CHAIN, 'service_ports_only', [counter(), verdict(NF_DROP)]),
+    ...(hasKubeProxy ? dropUnproxied(family) : []),
+  ];
+}
+
+/** Only tracked packets are dropped: Cilium passes those for its Envoy proxy to the host untracked, with the VIP as their destination. */
+function dropUnproxied(family: Family): readonly NetfilterRequest[] {
+  const table = TABLES[family];
+  const rule = (comment: string, expressions: readonly Attribute[]) =>
+    table.rule(UNPROXIED_CHAIN, comment, expressions);
+  return [
+    table.chain(UNPROXIED_CHAIN),
+    table.rule('input', undefined, [
+      ...inState(STATE_NEW),
+      ...toListedPort(family),
+      verdict(NFT_GOTO, UNPROXIED_CHAIN),
+    ]),
+    // IPVS leaves it to the host to reset the connections of a former owner.
+    rule('gets a reset', [...isNoFirstPacket(), verdict(NF_ACCEPT)]),
+    rule('from this host', [...byLoopback(NFT_META_IIF), verdict(NF_ACCEPT)]),
+    rule('service_ports_only', [counter(), verdict(NF_DROP)]),
+  ];
+}
+
+function toListedPort(family: Family): readonly Attribute[] {
+  return [
+    payload(destination(family), NFT_REG_1),
+    meta(NFT_META_L4PROTO, keyRegister(family, 0)),
+    payload(DESTINATION_PORT, keyRegister(family, 1)),
+    lookup(PORTS, NFT_REG_1, undefined),
   ];
 }
 

@@ -22,13 +22,24 @@ export class FilterDriver {
   readonly #socket: TableSocket;
   /** What the kernel has. A family is missing while that is unknown: at the start, and after a refusal. */
   readonly #present = new Map<Family, Filters>();
+  #hasKubeProxy = false;
+  #isInherited: boolean;
 
   constructor(store: SocketStore) {
+    this.#isInherited = store.descriptor !== undefined;
     this.#socket = new TableSocket(store);
   }
 
+  /** Whether the kernel still has the rules of the previous lbd. */
+  get isInherited(): boolean {
+    return this.#isInherited;
+  }
+
   /** Changes the VIPs whose `ports` are another object than before. Resolves with the reason when the kernel refuses. One call at a time. */
-  async update(wanted: Filters): Promise<string | undefined> {
+  async update(wanted: Filters, hasKubeProxy = false): Promise<string | undefined> {
+    this.#isInherited = false;
+    if (hasKubeProxy !== this.#hasKubeProxy) this.#present.clear();
+    this.#hasKubeProxy = hasKubeProxy;
     if (wanted.size === 0) {
       await this.remove();
       return undefined;
@@ -45,6 +56,7 @@ export class FilterDriver {
   }
 
   async remove(): Promise<void> {
+    this.#isInherited = false;
     this.#present.clear();
     await this.#socket.remove(FAMILIES.flatMap(removeFilterTable));
   }
@@ -60,7 +72,8 @@ export class FilterDriver {
     const present = this.#present.get(family);
     if (wanted.size === 0)
       return present?.size === 0 ? undefined : this.#socket.change(removeFilterTable(family));
-    let first = present === undefined || present.size === 0 ? replaceFilterTable(family) : [];
+    let first =
+      present === undefined || present.size === 0 ? replaceFilterTable(family, this.#hasKubeProxy) : [];
     for (const batch of batchesOf(present ?? new Map(), wanted)) {
       const failure = await this.#socket.change(requestsOf(family, first, batch));
       if (failure !== undefined) return failure;

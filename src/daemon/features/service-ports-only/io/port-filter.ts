@@ -1,10 +1,11 @@
 import type { Config } from '../../../../config/types.ts';
-import type { Service, ServiceKey } from '../../../../kube/types.ts';
+import type { ReflectorStatus, Service, ServiceKey } from '../../../../kube/types.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
-import { after, type Instant } from '../../../../lib/time.ts';
+import { after, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { inTurns } from '../../../../sys/in-turns.ts';
+import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Part } from '../../../act/part.ts';
 import type { AddressPlan } from '../../../decide/address-plan.ts';
 import { staticAddresses } from '../../../decide/static-addresses.ts';
@@ -16,16 +17,24 @@ import type { FilterDriver } from './filter-driver.ts';
 
 /** After a refusal by the kernel. */
 const RETRY_MS = 5_000;
+/** A start is not reported as stale while the first list may still arrive. */
+export const FIRST_LIST_MS = 5_000;
+const CHECK_EVERY_S = 1;
+
+const STALE =
+  'the service_ports_only filter is stale: it drops ports that were added since lbd last read the Services';
 
 export type PortFilterOptions = {
   readonly currentConfig: () => Pick<Config, 'servicePortsOnly' | 'addresses'>;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
-  readonly driver: Pick<FilterDriver, 'update' | 'remove' | 'close'>;
+  readonly watches: () => readonly Pick<ReflectorStatus, 'resource' | 'synced' | 'error'>[];
+  readonly lacksKubeProxy: () => boolean;
+  readonly driver: Pick<FilterDriver, 'isInherited' | 'update' | 'remove' | 'close'>;
   readonly logger: Logger;
   readonly now: () => Instant;
 };
 
-/** Keeps the kernel's filter equal to the plan and the configuration. */
+/** Keeps the kernel's filter equal to the plan and the configuration, and reports when it cannot. */
 export class PortFilter implements Part {
   readonly #options: PortFilterOptions;
   readonly #work = new KernelWork(
@@ -36,12 +45,17 @@ export class PortFilter implements Part {
   #addresses: AddressPlan['addresses'] | undefined;
   #filtered: ReadonlyMap<Ip, FilteredVip> = new Map();
   #refusal: string | undefined;
+  #listDueAt: Instant = NEVER;
+  #isLoggedAsStale = false;
+  #stopChecking: () => void = () => {};
 
   constructor(options: PortFilterOptions) {
     this.#options = options;
   }
 
   start(): void {
+    this.#listDueAt = after(this.#options.now(), FIRST_LIST_MS);
+    this.#stopChecking = pollEvery(CHECK_EVERY_S, () => this.#logStaleness());
     this.#work.open();
     this.#work.schedule();
   }
@@ -56,27 +70,47 @@ export class PortFilter implements Part {
   }
 
   codedProblems(): readonly Problem[] {
-    if (this.#refusal === undefined) return [];
+    if (this.#refusal === undefined) return this.#isStale() ? [problem('port-filter-stale', STALE)] : [];
     const text = `service_ports_only is not in effect: the kernel rejected its rules (${this.#refusal})`;
     return [problem('ports-not-filtered', text)];
   }
 
   async close(): Promise<void> {
+    this.#stopChecking();
     await this.#work.close();
     this.#retry.close();
     await this.#options.driver.close();
   }
 
+  get #watch() {
+    return this.#options.watches().find(({ resource }) => resource === 'services');
+  }
+
+  #isStale(): boolean {
+    const { currentConfig, now } = this.#options;
+    if (currentConfig().servicePortsOnly !== true) return false;
+    const watch = this.#watch;
+    if (watch === undefined) return false;
+    return watch.error !== undefined || (!watch.synced && now() >= this.#listDueAt);
+  }
+
+  #logStaleness(): void {
+    if (this.#isStale() === this.#isLoggedAsStale) return;
+    this.#isLoggedAsStale = !this.#isLoggedAsStale;
+    if (this.#isLoggedAsStale) this.#options.logger.warn({}, 'ports.stale');
+    else this.#options.logger.info({}, 'ports.current');
+  }
+
   async #follow(): Promise<void> {
-    const { currentConfig, services, driver } = this.#options;
+    const { currentConfig, services, lacksKubeProxy, driver } = this.#options;
     const config = currentConfig();
     if (config.servicePortsOnly !== true) {
       this.#filtered = new Map();
       this.#refusal = undefined;
       return driver.remove();
     }
-    // The rules of the previous lbd stay until the first plan.
-    if (this.#addresses === undefined) return;
+    // The rules of the previous lbd stay until the first list: the cache may lack Services whose VIPs this host has.
+    if (this.#addresses === undefined || (driver.isInherited && this.#watch?.synced === false)) return;
     this.#filtered = await inTurns(
       filteredVips({
         addresses: this.#addresses,
@@ -85,7 +119,7 @@ export class PortFilter implements Part {
         before: this.#filtered,
       }),
     );
-    const refusal = await driver.update(this.#filtered);
+    const refusal = await driver.update(this.#filtered, !lacksKubeProxy());
     if (refusal === undefined) this.#refusal = undefined;
     else this.#failed(refusal);
   }

@@ -1,6 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { PortFilter } from '../../../../../src/daemon/features/service-ports-only/io/port-filter.ts';
+import {
+  FIRST_LIST_MS,
+  PortFilter,
+} from '../../../../../src/daemon/features/service-ports-only/io/port-filter.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { waitFor } from '../../../../support/wait.ts';
@@ -10,7 +13,14 @@ test('a refusal by the kernel is reported, and tried again without another plan'
   const filter = new PortFilter({
     currentConfig: () => ({ servicePortsOnly: true }),
     services: () => new Map(),
-    driver: { update: async () => refusal, remove: async () => {}, close: async () => {} },
+    watches: () => [],
+    lacksKubeProxy: () => false,
+    driver: {
+      isInherited: false,
+      update: async () => refusal,
+      remove: async () => {},
+      close: async () => {},
+    },
     logger: SILENT_LOGGER,
     // Long ago, so that the next attempt is due at once.
     now: () => instant(-1e9),
@@ -22,4 +32,43 @@ test('a refusal by the kernel is reported, and tried again without another plan'
   assert.match(filter.codedProblems()[0]?.text ?? '', /^service_ports_only is not in effect: .*ENOENT/);
   refusal = undefined;
   await waitFor(() => filter.codedProblems().length === 0, { describe: 'the end of the problem' });
+});
+
+test('the filter is stale while the watch of Services fails, or its first list is overdue', (t) => {
+  const usual = { isOn: true, nowMs: 0, synced: true, error: undefined as string | undefined };
+  let state = usual;
+  const filter = new PortFilter({
+    currentConfig: () => ({ servicePortsOnly: state.isOn }),
+    services: () => new Map(),
+    watches: () => [
+      { resource: 'nodes', synced: false, error: 'forbidden' },
+      { resource: 'services', ...state },
+    ],
+    lacksKubeProxy: () => false,
+    driver: {
+      isInherited: false,
+      update: async () => undefined,
+      remove: async () => {},
+      close: async () => {},
+    },
+    logger: SILENT_LOGGER,
+    now: () => instant(state.nowMs),
+  });
+  t.after(() => filter.close());
+  filter.start();
+  for (const [change, codes] of [
+    [{ nowMs: FIRST_LIST_MS }, []],
+    [{ synced: false, nowMs: FIRST_LIST_MS - 1 }, []],
+    [{ synced: false, nowMs: FIRST_LIST_MS }, ['port-filter-stale']],
+    [{ synced: false, error: 'connection refused' }, ['port-filter-stale']],
+    [{ error: 'the token has expired' }, ['port-filter-stale']],
+    [{ error: 'the token has expired', isOn: false }, []],
+  ] as const) {
+    state = { ...usual, ...change };
+    assert.deepEqual(
+      filter.codedProblems().map(({ code }) => code),
+      codes,
+      JSON.stringify(change),
+    );
+  }
 });
