@@ -1,7 +1,13 @@
 import type { Figures } from './harness.ts';
 
-/** Every benchmark. None takes more than ten minutes, and `make test-all` runs each once with the smallest numbers. */
-export const BENCHES: Readonly<Record<string, () => Promise<{ run(figures: Figures): Promise<void> }>>> = {
+type Bench = {
+  run(figures: Figures): Promise<void>;
+  /** Default: ten minutes. */
+  readonly LONGEST_MIN?: number;
+};
+
+/** Every benchmark. `make test-all` runs each once with the smallest numbers. */
+export const BENCHES: Readonly<Record<string, () => Promise<Bench>>> = {
   bgp: () => import('./bgp.ts'),
   busy: () => import('./busy.ts'),
   'control-plane': () => import('./control-plane.ts'),
@@ -9,6 +15,7 @@ export const BENCHES: Readonly<Record<string, () => Promise<{ run(figures: Figur
   egress: () => import('./egress.ts'),
   'first-light': () => import('./first-light.ts'),
   'gossip-wire': () => import('./gossip-wire.ts'),
+  harm: () => import('./harm.ts'),
   ipam: () => import('./ipam.ts'),
   'ipam-burst': () => import('./ipam-burst.ts'),
   network: () => import('./network.ts'),

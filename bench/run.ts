@@ -14,7 +14,7 @@ const names =
         const found = Object.keys(BENCHES).filter((name) => name === only || name.startsWith(`${only}-`));
         return found.length > 0 ? found : [only];
       });
-/** The limit for each benchmark. With more rounds than usual it may take longer. */
+/** The limit for a benchmark that sets none. With more rounds than usual it may take longer. */
 const LONGEST_MIN = 10;
 const figures = new Figures();
 for (const name of names) {
@@ -27,7 +27,8 @@ for (const name of names) {
   const startedMs = performance.now();
   await bench.run(figures);
   const value = (performance.now() - startedMs) / 60_000;
-  const target = process.env['ROUNDS'] === undefined ? { atMost: LONGEST_MIN } : undefined;
+  const target =
+    process.env['ROUNDS'] === undefined ? { atMost: bench.LONGEST_MIN ?? LONGEST_MIN } : undefined;
   figures.record({ bench: name, case: 'duration', value, unit: 'min', target, against: '' });
 }
 process.stdout.write(`\n${figures.table()}\n`);

@@ -103,6 +103,7 @@ fish fish
 frr /usr/lib/frr/zebra
 gobgpd gobgpd
 exabgp exabgp
+conntrack conntrack
 keepalived keepalived
 haproxy haproxy
 etcd-server etcd

@@ -51,7 +51,7 @@ function chosenBinary(binary: string | undefined): string {
 }
 
 /** A time namespace, in which CLOCK_BOOTTIME shows `uptimeS` now. */
-function bootedFor(uptimeS: number | undefined): readonly string[] {
+export function bootedFor(uptimeS: number | undefined): readonly string[] {
   if (uptimeS === undefined) return [];
   return ['unshare', '--time', '--boottime', String(uptimeS - Math.floor(uptime()))];
 }

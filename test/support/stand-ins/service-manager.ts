@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Lab } from '../lab/lab.ts';
 import type { LabHost } from '../lab/lab-host.ts';
-import { type LogLine, lbdCommand, logLines } from '../lab/lab-lbd.ts';
+import { bootedFor, type LogLine, lbdCommand, logLines } from '../lab/lab-lbd.ts';
 import { keepLog } from '../lab/lab-logs.ts';
 import { NotifySocket } from '../lab/lab-notify.ts';
 import { favoured, type LabProcess } from '../lab/lab-process.ts';
@@ -40,8 +40,14 @@ export class ServiceManager {
     renameSync(output, PROGRAM);
   }
 
-  /** Resolves when lbd is ready. `binary`: as in LbdOptions. */
-  static async start(lab: Lab, host: LabHost, toml: string, binary = BINARY): Promise<ServiceManager> {
+  /** Resolves when lbd is ready. `binary` and `uptimeS`: as in LbdOptions. */
+  static async start(
+    lab: Lab,
+    host: LabHost,
+    toml: string,
+    binary = BINARY,
+    uptimeS?: number,
+  ): Promise<ServiceManager> {
     const directory = `/run/lab/hosts/${host.name}`;
     const jobs = `${directory}/jobs`;
     relays += 1;
@@ -52,7 +58,7 @@ export class ServiceManager {
     await host.run(['rm', '-f', `${directory}/notify`]);
     const notifications = new NotifySocket(host.outside(relay));
     const manager = await host.spawn(
-      favoured([PROGRAM, `${directory}/notify`, relay, jobs, programOf(host), 'run']),
+      favoured([...bootedFor(uptimeS), PROGRAM, `${directory}/notify`, relay, jobs, programOf(host), 'run']),
       {
         env: {
           RUNTIME_DIRECTORY: '/run/lbd',

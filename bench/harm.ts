@@ -1,0 +1,70 @@
+import { plainPaint, renderTable } from '../src/cli/render/table.ts';
+import { errorText } from '../src/lib/errors.ts';
+import { TIMINGS } from '../test/support/harm/configuration.ts';
+import { CASES, type Case, keysOf, ROLES } from '../test/support/harm/matrix.ts';
+import { NO_MATRIX, runCase } from '../test/support/harm/run-case.ts';
+import {
+  type Comparison,
+  findingText,
+  type Judged,
+  judge,
+  lossesText,
+} from '../test/support/harm/verdict.ts';
+import { ServiceManager } from '../test/support/stand-ins/service-manager.ts';
+import { type Figures, IS_TRIAL } from './harness.ts';
+
+/**
+ * The whole fault matrix with the default timers (docs/internals/fault-matrix.md). $CASES is a regular expression that selects cases by
+ * `topology/fault`.
+ */
+
+export const LONGEST_MIN = 75;
+
+const SELECTED = new RegExp(process.env['CASES'] ?? (IS_TRIAL ? '^one-nic/lbd-restarts$' : ''));
+
+export async function run(figures: Figures): Promise<void> {
+  if (NO_MATRIX !== false) return void process.stderr.write(`harm is skipped: it ${NO_MATRIX}\n`);
+  const cases = CASES.filter((tested) => SELECTED.test(nameOf(tested)));
+  if (cases.length === 0) throw new Error(`CASES matches none of ${CASES.map(nameOf).join(', ')}`);
+  ServiceManager.build();
+  const rows: (readonly string[])[] = [];
+  for (const tested of cases) {
+    let problems: readonly string[];
+    try {
+      const comparison = await runCase(tested, TIMINGS.default);
+      const findings = judge(tested, comparison);
+      rows.push(...rowsOf(tested, comparison, findings));
+      problems = findings.filter(({ tradeOff }) => tradeOff === undefined).map(findingText);
+    } catch (error) {
+      // One case that does not recover must not cost the results of the others.
+      if (IS_TRIAL) throw error;
+      rows.push([nameOf(tested), '', '', '', 'ERROR']);
+      problems = [errorText(error)];
+    }
+    figures.record({
+      bench: 'harm',
+      case: nameOf(tested),
+      value: problems.length,
+      unit: 'findings',
+      target: { atMost: 0 },
+      against: problems.join('; '),
+    });
+  }
+  const header = ['CASE', 'ROLE', 'LOST WITH THE DEFAULTS', 'LOST WITH THE REACTIONS OFF', 'VERDICT'];
+  process.stdout.write(`\n${renderTable(header, rows, plainPaint).join('\n')}\n\n`);
+}
+
+function rowsOf(tested: Case, { defaults, off }: Comparison, findings: readonly Judged[]) {
+  return keysOf(ROLES).map((role) => {
+    const hasRole = (each: { readonly role: string }) => each.role === role;
+    const verdicts = new Set(
+      findings.filter(hasRole).map(({ tradeOff }) => (tradeOff ? `trade-off: ${tradeOff.name}` : 'WORSE')),
+    );
+    const losses = [defaults, off].map((arm) => lossesText(arm.filter(hasRole)));
+    return [nameOf(tested), role, ...losses, [...verdicts].sort().join('; ') || 'ok'];
+  });
+}
+
+function nameOf({ topology, fault }: Case): string {
+  return `${topology}/${fault}`;
+}

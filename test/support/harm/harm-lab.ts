@@ -1,0 +1,207 @@
+import type { StatusDocument } from '../../../src/daemon/types.ts';
+import { ROUTER_SYSCTLS, Witness } from '../bgp/bgp-witness.ts';
+import { aliveMembers, Cluster } from '../cluster.ts';
+import type { LabHost } from '../lab/lab-host.ts';
+import type { DropOptions } from '../lab/lab-segment.ts';
+import { ServiceManager } from '../stand-ins/service-manager.ts';
+import { unixRequest } from '../unix-http.ts';
+import { sleep, waitFor } from '../wait.ts';
+import { ROUTED_SUBNET, type Setup, SUBNETS, tomlOf, vipsOf } from './configuration.ts';
+import { ControlPlane } from './control-plane.ts';
+import { type Network, type Repair, ROLES, type Topology } from './matrix.ts';
+import type { Vip } from './traffic.ts';
+import { STEADY_TCP, WorkerNode } from './worker-node.ts';
+
+/** Three nodes with lbd in one topology of the fault matrix, and the actions that faults are made of. */
+
+/** After a boot, lbd starts this long before kubelet, kube-proxy and the pod. */
+const KUBELET_DELAY_MS = 2_000;
+const UPTIME_S = 10;
+const POLL_MS = 250;
+
+/**
+ * The router hashes the 5-tuple with a fixed seed. Policy 1 would take the hash of the sender's socket from the veth, which
+ * changes with each retransmission.
+ */
+const ECMP = {
+  ...ROUTER_SYSCTLS,
+  'net.ipv4.fib_multipath_hash_policy': '3',
+  'net.ipv4.fib_multipath_hash_fields': '0x37',
+  'net.ipv4.fib_multipath_hash_seed': '1',
+};
+
+export class HarmLab {
+  readonly topology: Topology;
+  readonly vips: readonly Vip[];
+  readonly client: LabHost;
+  /** The host that every fault hits. */
+  readonly victim: LabHost;
+  /** The other end of a fault between two hosts. */
+  readonly peer: LabHost;
+  readonly #setup: Setup;
+  readonly #cluster: Cluster;
+  readonly #nodes: readonly WorkerNode[];
+  readonly #victimNode: WorkerNode;
+  readonly #controlPlane: ControlPlane;
+  readonly #daemons = new Map<LabHost, ServiceManager>();
+  #router: Witness | undefined;
+
+  private constructor(cluster: Cluster, setup: Setup) {
+    this.topology = setup.topology;
+    this.vips = vipsOf(setup.topology);
+    this.client = cluster.client;
+    this.victim = cluster.lab.host('h1');
+    this.peer = cluster.lab.host('h2');
+    this.#setup = setup;
+    this.#cluster = cluster;
+    this.#victimNode = new WorkerNode(this.victim, 1);
+    const others = cluster.others(this.victim).map((host, index) => new WorkerNode(host, index + 2));
+    this.#nodes = [this.#victimNode, ...others];
+    this.#controlPlane = new ControlPlane(cluster.lab, this.#nodes, this.vips, setup.timing.graceMs);
+  }
+
+  /** Resolves when every VIP is where its role says. Call `ServiceManager.build()` first. */
+  static async start(setup: Setup): Promise<HarmLab> {
+    const { nics } = setup.topology;
+    const cluster = await Cluster.start({
+      hosts: 3,
+      others: ['router'],
+      segments: { lan: {}, public: {} },
+      nics: Object.fromEntries(nics.map((segment, index) => [`eth${index}`, { segment }])),
+    });
+    try {
+      const lab = new HarmLab(cluster, setup);
+      await lab.#start();
+      return lab;
+    } catch (error) {
+      await cluster.close();
+      throw error;
+    }
+  }
+
+  /** All NICs of the victim are silent, but keep their carrier. */
+  async disconnect(): Promise<Repair> {
+    const segments = this.topology.nics.map((network) => this.#cluster.lab.segment(network));
+    await Promise.all(segments.map((segment) => segment.disconnect(this.victim)));
+    return () => Promise.all(segments.map((segment) => segment.connect(this.victim)));
+  }
+
+  /** Drops frames in the first network with VIPs. */
+  async drop(...rules: readonly DropOptions[]): Promise<Repair> {
+    const segment = this.#cluster.lab.segment(this.topology.vips[0]);
+    const faults = await Promise.all(rules.map((rule) => segment.drop(rule)));
+    return () => Promise.all(faults.map((fault) => fault.remove()));
+  }
+
+  async pullCable(network: Network): Promise<Repair> {
+    const segment = this.#cluster.lab.segment(network);
+    await segment.carrierDown(this.victim);
+    return () => segment.carrierUp(this.victim);
+  }
+
+  /** For lbd, kubelet and kube-proxy alike. */
+  async blockApiServer(): Promise<Repair> {
+    const { lab } = this.#cluster;
+    const match = `ip daddr ${lab.apiServer.host.ip}`;
+    return (await lab.segment('lan').drop({ from: this.victim, match })).remove;
+  }
+
+  async deleteNode(): Promise<Repair> {
+    await this.#controlPlane.deleteNode(this.#victimNode);
+    return () => this.#controlPlane.register(this.#victimNode);
+  }
+
+  async stopLbd(): Promise<Repair> {
+    await this.#daemons.get(this.victim)?.stop();
+    return () => this.#startLbd(this.victim);
+  }
+
+  async restartLbd(how: 'restart' | 'kill'): Promise<undefined> {
+    await this.#daemons.get(this.victim)?.restart(how);
+  }
+
+  async powerOff(): Promise<Repair> {
+    const node = this.#victimNode;
+    // Otherwise the kernel would still close the connections of the killed pod.
+    await Promise.all(this.topology.nics.map((network) => this.pullCable(network)));
+    await this.#controlPlane.between(() => {
+      node.isRunning = false;
+      return this.victim.powerOff();
+    });
+    return async () => {
+      await this.victim.powerOn();
+      await node.boot();
+      await this.#startLbd(this.victim, UPTIME_S);
+      await sleep(KUBELET_DELAY_MS);
+      await this.#startNode(node);
+    };
+  }
+
+  /** Waits until Kubernetes and gossip have all nodes, each layer 2 VIP has one owner, and routed VIPs have failed back. */
+  async recovered(): Promise<void> {
+    await this.#controlPlane.settled();
+    await this.#untilAllHosts('all members to be alive', (status) => aliveMembers(status).length === 3);
+    for (const { ip, role } of this.vips) {
+      const advertisers = this.#setup.arm.prefersNodes ? ROLES[role].slice(0, 1) : ROLES[role];
+      const hosts = advertisers.map((name) => this.#cluster.lab.host(name));
+      await (this.#router?.routes.until(ip, hosts) ?? this.#cluster.ownerOf(ip));
+    }
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#cluster.close();
+  }
+
+  async #start(): Promise<void> {
+    const { lab, hosts } = this.#cluster;
+    await this.client.run(STEADY_TCP);
+    // The client is also the gateway of the second network.
+    const publicNic = this.topology.nics.indexOf('public');
+    if (publicNic >= 0) await this.client.ipBatch([`addr add ${SUBNETS.public}.1/24 dev eth${publicNic}`]);
+    if (this.topology.isRouted) await this.#startRouter(lab.host('router'));
+    await Promise.all(this.#nodes.map((node) => node.boot().then(() => this.#startNode(node))));
+    await this.#controlPlane.start();
+    await Promise.all(hosts.map((host) => this.#startLbd(host)));
+    await this.recovered();
+    if (!this.topology.isRouted) await this.#untilRolesAreAssigned();
+  }
+
+  async #startRouter(router: LabHost): Promise<void> {
+    await router.run(['sysctl', '-q', ...Object.entries(ECMP).map((setting) => setting.join('='))]);
+    this.#router = await Witness.start('bird', router);
+    await this.client.ipBatch([`route add ${ROUTED_SUBNET}.0/24 via ${router.ip}`]);
+  }
+
+  #startNode(node: WorkerNode): Promise<void> {
+    const others = this.#nodes.filter((other) => other !== node);
+    return node.start(others, this.#cluster.lab.apiServer.host.ip);
+  }
+
+  async #startLbd(host: LabHost, uptimeS?: number): Promise<void> {
+    const { lab } = this.#cluster;
+    const seeds = this.#cluster.others(host).map(({ ip }) => ip);
+    const toml = tomlOf(this.#setup, seeds, lab.host('router').ip);
+    this.#daemons.set(host, await ServiceManager.start(lab, host, toml, undefined, uptimeS));
+  }
+
+  #untilRolesAreAssigned(): Promise<void> {
+    return this.#untilAllHosts('the planned owner and standby of each VIP', ({ election }) =>
+      this.vips.every(({ ip, role }) => {
+        const [owner, standby] = ROLES[role];
+        return election?.owners.some((vip) => vip.ip === ip && vip.owner === owner && vip.heir === standby);
+      }),
+    );
+  }
+
+  async #untilAllHosts(describe: string, isTrue: (status: StatusDocument) => boolean): Promise<void> {
+    for (const host of this.#cluster.hosts) {
+      const probe = async () => {
+        const { text } = await unixRequest(host.outside('/run/lbd/lbd.sock'), 'GET', '/v1/status');
+        const status: StatusDocument = JSON.parse(text);
+        if (isTrue(status)) return true;
+        throw new Error(JSON.stringify([status.problems, status.election?.owners]));
+      };
+      await waitFor(probe, { describe: `${describe} on ${host.name}`, everyMs: POLL_MS });
+    }
+  }
+}

@@ -1,0 +1,93 @@
+import type { HarmLab } from './harm-lab.ts';
+
+/** The fault matrix, which tests safety rule 15. docs/internals/fault-matrix.md explains it. To extend it, add a row. */
+
+/** `lan` connects the nodes, their pods and the API server. `public` is a second network. */
+export type Network = 'lan' | 'public';
+
+export type Topology = {
+  /** The networks on eth0, which has the default route, and on eth1. */
+  readonly nics: readonly [Network, ...Network[]];
+  /** The networks with VIPs. A fault of one link hits the first. */
+  readonly vips: readonly [Network, ...Network[]];
+  /** The VIPs are outside the subnets, and BIRD learns them by BGP with BFD. */
+  readonly isRouted?: true;
+};
+
+export const TOPOLOGIES = {
+  'one-nic': { nics: ['lan'], vips: ['lan'] },
+  'pod-nic': { nics: ['public', 'lan'], vips: ['public'] },
+  'two-networks': { nics: ['lan', 'public'], vips: ['public', 'lan'] },
+  routed: { nics: ['lan'], vips: ['lan'], isRouted: true },
+} as const satisfies Record<string, Topology>;
+
+/**
+ * Every fault hits h1. A role belongs to a VIP, so one run covers all roles, with VIPs that rank the hosts in these orders. In a cut
+ * between h1 and h2, the three orders also cover each pair of roles.
+ */
+export const ROLES = {
+  owner: ['h1', 'h2', 'h3'],
+  standby: ['h3', 'h1', 'h2'],
+  neither: ['h2', 'h3', 'h1'],
+} as const;
+
+export type Repair = () => Promise<unknown>;
+
+export type Fault = {
+  /** Starts the fault, and resolves with the function that ends it. */
+  readonly start: (lab: HarmLab) => Promise<Repair | undefined>;
+  /** Default: it lasts until lbd and Kubernetes have reacted, and is judged as if it might never end. */
+  readonly durationMs?: number;
+  /** For a lasting fault: the delay of lbd's reaction, if it is longer than that of Kubernetes. */
+  readonly reactionMs?: number;
+  /** Default: all topologies. */
+  readonly appliesTo?: (topology: Topology) => boolean;
+};
+
+export const FAULTS = {
+  'outage-0.5s': { start: (lab) => lab.disconnect(), durationMs: 500 },
+  'outage-2s': { start: (lab) => lab.disconnect(), durationMs: 2_000 },
+  'outage-10s': { start: (lab) => lab.disconnect(), durationMs: 10_000 },
+  'cannot-send': { start: (lab) => lab.drop({ from: lab.victim }) },
+  'cannot-receive': { start: (lab) => lab.drop({ to: lab.victim }) },
+  cut: { start: (lab) => lab.drop({ from: lab.victim, to: lab.peer }, { from: lab.peer, to: lab.victim }) },
+  'nic-fails': { start: (lab) => lab.pullCable(lab.topology.vips[0]) },
+  'pod-nic-fails': { start: (lab) => lab.pullCable('lan'), appliesTo: ({ vips }) => vips[0] !== 'lan' },
+  'lbd-stops': { start: (lab) => lab.stopLbd() },
+  'lbd-crashes': { start: (lab) => lab.restartLbd('kill'), durationMs: 0 },
+  'lbd-restarts': { start: (lab) => lab.restartLbd('restart'), durationMs: 0 },
+  'api-lost': { start: (lab) => lab.blockApiServer() },
+  'node-deleted': { start: (lab) => lab.deleteNode(), reactionMs: 30_000 },
+  reboot: { start: (lab) => lab.stopLbd().then(() => lab.powerOff()), durationMs: 3_000 },
+  'power-loss': { start: (lab) => lab.powerOff() },
+} as const satisfies Record<string, Fault>;
+
+export type Arm = {
+  /** Lines of the configuration, by table. */
+  readonly tables: Readonly<Record<string, readonly string[]>>;
+  /** Whether the pools of routed VIPs have `prefer_nodes`. Without it, all nodes advertise. */
+  readonly prefersNodes: boolean;
+};
+
+/** The two configurations that are compared. `defaults` has the port filter, because `lbctl setup` proposes it. */
+export const ARMS = {
+  defaults: { tables: { firewall: ['service_ports_only = true'] }, prefersNodes: true },
+  off: {
+    tables: { dead_nodes: ['enabled = false'], local: ['keep_connections = false'] },
+    prefersNodes: false,
+  },
+} as const satisfies Record<string, Arm>;
+
+export type Role = keyof typeof ROLES;
+export type Case = { readonly topology: keyof typeof TOPOLOGIES; readonly fault: keyof typeof FAULTS };
+
+export function keysOf<Key extends string>(table: Readonly<Record<Key, unknown>>): readonly Key[] {
+  return Object.keys(table) as Key[];
+}
+
+export const CASES: readonly Case[] = keysOf(TOPOLOGIES).flatMap((topology) =>
+  keysOf(FAULTS).flatMap((fault) => {
+    const { appliesTo }: Fault = FAULTS[fault];
+    return appliesTo?.(TOPOLOGIES[topology]) === false ? [] : [{ topology, fault }];
+  }),
+);

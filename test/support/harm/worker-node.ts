@@ -1,0 +1,162 @@
+import { randomUUID } from 'node:crypto';
+import type { LabHost } from '../lab/lab-host.ts';
+import { favoured } from '../lab/lab-process.ts';
+import { labTimeMs } from '../lab/lab-time.ts';
+import { addressOf } from '../lab/lab-topology.ts';
+import { POD_SLOTS, type Vip } from './traffic.ts';
+
+/** What Kubernetes runs on one host of the fault matrix: stand-ins for kubelet, the CNI and kube-proxy, and one pod. */
+
+const METRICS_FILE = '/etc/kube-proxy-metrics';
+const METRICS = `require('node:http')
+  .createServer((_, response) => response.end(require('node:fs').readFileSync('${METRICS_FILE}')))
+  .listen(10249, '127.0.0.1', () => console.log('listening'))`;
+
+/** Answers by TCP and UDP with its node, and the client's address and port as it sees them. */
+const POD = `const node = require('node:os').hostname();
+  const udp = require('node:dgram').createSocket('udp4');
+  udp.on('message', (_, { address, port }) => udp.send([node, address, port].join(' '), port, address, () => {})).bind(8080);
+  require('node:net').createServer({ noDelay: true }, (socket) => socket.on('error', () => {})
+    .on('data', () => socket.write([node, socket.remoteAddress, socket.remotePort].join(' ') + '\\n')))
+  .listen({ port: 8080, host: '0.0.0.0', backlog: 1024 }, () => console.log('listening'))`;
+
+/**
+ * TCP retransmits every second and does not give up. With the usual backoff, the outcome would depend on whether a retransmission
+ * happens to fall into a fault, and a live connection would stay silent for long after it.
+ */
+export const STEADY_TCP = ['sysctl', '-q', 'net.ipv4.tcp_rto_max_ms=1000', 'net.ipv4.tcp_retries2=255'];
+
+export type Endpoint = { readonly node: string; readonly ip: string };
+
+export class WorkerNode {
+  readonly host: LabHost;
+  /** The Node's InternalIP. */
+  readonly ip: string;
+  readonly podCidr: string;
+  bootId = '';
+  /** When kubelet last reached the API server. */
+  heardAtMs = labTimeMs();
+  /** False until `start()`, and after a power loss. */
+  isRunning = false;
+  readonly #podNet: string;
+  #boots = 0;
+  /** The endpoints in kube-proxy's rules. */
+  #proxied: readonly Endpoint[] | undefined;
+
+  constructor(host: LabHost, number: number) {
+    this.host = host;
+    this.ip = addressOf(host.plan.nics.find(({ segment }) => segment === 'lan')?.addresses[0] ?? '');
+    this.#podNet = `10.244.${number}`;
+    this.podCidr = `${this.#podNet}.0/24`;
+  }
+
+  /** As with most CNIs, the pod has another address after a reboot. */
+  get podIp(): string {
+    return `${this.#podNet}.${1 + this.#boots}`;
+  }
+
+  /** Gives the host a boot ID of its own. Call it before lbd starts. */
+  async boot(): Promise<void> {
+    this.bootId = randomUUID();
+    this.#boots += 1;
+    this.#proxied = undefined;
+    await this.host.writeFile('/etc/boot-id', `${this.bootId}\n`);
+    await this.host.run(['mount', '--bind', '/etc/boot-id', '/proc/sys/kernel/random/boot_id']);
+  }
+
+  /** Pings stand in for kubelet's requests, so that a fault of the network reaches Kubernetes as it would in a real cluster. */
+  async start(others: readonly WorkerNode[], apiServerIp: string): Promise<void> {
+    await this.host.writeFile(METRICS_FILE, metrics(0, 0));
+    await Promise.all([this.#startPod(others), this.#serve([process.execPath, '-e', METRICS])]);
+    const kubelet = await this.host.spawn(['ping', '-n', '-i', '0.25', apiServerIp]);
+    kubelet.onLine((line) => {
+      if (line.includes('bytes from')) this.heardAtMs = labTimeMs();
+    });
+    this.isRunning = true;
+  }
+
+  hasSynced(endpoints: readonly Endpoint[]): boolean {
+    return JSON.stringify(endpoints) === JSON.stringify(this.#proxied);
+  }
+
+  /** Writes kube-proxy's rules. Like kube-proxy, it deletes the UDP flows to former endpoints, and leaves TCP connections alone. */
+  async sync(vips: readonly Vip[], endpoints: readonly Endpoint[], changedAtMs: number): Promise<void> {
+    await this.host.run(['nft', '-f', '-'], { stdin: proxyRules(vips, endpoints, this.host.name) });
+    for (const { ip } of this.#proxied ?? [])
+      if (!endpoints.some((endpoint) => endpoint.ip === ip))
+        // It exits with 1 if there was no such flow.
+        await this.host.run(['sh', '-c', `conntrack -D -p udp --reply-src ${ip} || [ $? = 1 ]`]);
+    await this.host.writeFile(`${METRICS_FILE}.new`, metrics(changedAtMs, Date.now()));
+    await this.host.run(['mv', `${METRICS_FILE}.new`, METRICS_FILE]);
+    this.#proxied = endpoints;
+  }
+
+  async #startPod(others: readonly WorkerNode[]): Promise<void> {
+    const pod = `pod-${this.host.name}-${this.#boots}`;
+    const inPod = ['ip', 'netns', 'exec', pod];
+    await this.host.ipBatch([
+      `netns add ${pod}`,
+      `link add pod0 type veth peer name eth0 netns ${pod}`,
+      'link set pod0 up',
+      `addr add ${this.#podNet}.1/24 dev pod0`,
+      ...others.map(({ podCidr, ip }) => `route add ${podCidr} via ${ip}`),
+    ]);
+    const settings = [
+      'link set eth0 up',
+      `addr add ${this.podIp}/24 dev eth0`,
+      `route add default via ${this.#podNet}.1`,
+    ];
+    await this.host.run([...inPod, 'ip', '-batch', '-'], { stdin: `${settings.join('\n')}\n` });
+    await this.host.run([...inPod, ...STEADY_TCP]);
+    await this.#serve([...inPod, ...favoured([process.execPath, '-e', POD])]);
+  }
+
+  async #serve(argv: readonly string[]): Promise<void> {
+    await (await this.host.spawn(argv)).waitForLine(/listening/);
+  }
+}
+
+/** Both are times of day. */
+function metrics(queuedAtMs: number, syncedAtMs: number): string {
+  return `kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds ${queuedAtMs / 1_000}
+kubeproxy_sync_proxy_rules_last_timestamp_seconds ${syncedAtMs / 1_000}\n`;
+}
+
+/** As in kube-proxy's nftables mode, except that the source port selects the pod instead of a random number. */
+function proxyRules(vips: readonly Vip[], endpoints: readonly Endpoint[], node: string): string {
+  const [translated, dropped]: [string[], string[]] = [[], []];
+  for (const { ip, policy } of vips) {
+    const match = `ip daddr ${ip} meta l4proto { tcp, udp } th dport 80`;
+    const pods = endpoints.filter((endpoint) => policy === 'Cluster' || endpoint.node === node);
+    const slots = Array.from(
+      { length: POD_SLOTS },
+      (_, at) => `${at} : ${pods[at % pods.length]?.ip} . 8080`,
+    );
+    const mark = policy === 'Cluster' ? 'meta mark set meta mark | 0x4000' : '';
+    if (pods.length === 0) dropped.push(`ct state new ${match} drop`);
+    else
+      translated.push(`${match} ${mark} dnat ip to th sport & ${POD_SLOTS - 1} map { ${slots.join(', ')} }`);
+  }
+  return `table ip kube-proxy
+    delete table ip kube-proxy
+    table ip kube-proxy {
+      chain services {
+        ${translated.join('\n')}
+      }
+      chain filter-input {
+        type filter hook input priority -110
+        ${dropped.join('\n')}
+      }
+      chain filter-forward {
+        type filter hook forward priority -110
+        ${dropped.join('\n')}
+      }
+      chain nat-prerouting { type nat hook prerouting priority -100; jump services; }
+      chain nat-output { type nat hook output priority -100; jump services; }
+      chain nat-postrouting {
+        type nat hook postrouting priority srcnat
+        meta mark & 0x4000 != 0 meta mark set meta mark ^ 0x4000 masquerade fully-random
+      }
+    }
+  `;
+}
