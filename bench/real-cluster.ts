@@ -1,15 +1,19 @@
+import assert from 'node:assert/strict';
 import { loadavg } from 'node:os';
 import { configure, joined, settledOwner } from '../test/cluster/support/lbd.ts';
-import type { Node } from '../test/cluster/support/node.ts';
+import { CLUSTER_TIMEOUT_MS, type Node } from '../test/cluster/support/node.ts';
 import { allPodsAnswer, serveEverywhere } from '../test/cluster/support/pods-everywhere.ts';
 import { RealCluster, until } from '../test/cluster/support/real-cluster.ts';
 import { SKIP } from '../test/cluster/support/requirements.ts';
 import { type Connection, failed, Traffic } from '../test/cluster/support/traffic.ts';
 import { labTimeMs } from '../test/support/lab/lab-time.ts';
-import { sleep } from '../test/support/wait.ts';
+import { sleep, waitFor } from '../test/support/wait.ts';
 import { type Figures, sized } from './harness.ts';
 
 /** What clients notice on a real cluster, with the default timers. docs/reference/benchmarks.md has the method. */
+
+/** Kubernetes needs most of a minute to notice each dead node. */
+export const LONGEST_MIN = 25;
 
 const ROUNDS = Number(process.env['ROUNDS'] ?? sized(2, 1));
 const HELD = 30;
@@ -20,6 +24,10 @@ const GRACE_MS = 500;
 const DELAYED_MS = 900;
 /** A typical client has given up by then. */
 const GIVEN_UP_MS = 3_500;
+/** Rare, because polling takes CPU time from nodes with the default timers. */
+const POLL_MS = 1_000;
+
+type MeasureOptions = { readonly hasGoal?: boolean; readonly held?: number };
 
 class Bench {
   readonly #figures: Figures;
@@ -39,8 +47,32 @@ class Bench {
     return isOwner ? owner : (this.#cluster.others(this.#cluster.first, owner)[0] ?? owner);
   }
 
+  /** Watches until Kubernetes has removed the node's pod and every other kube-proxy has followed, and for `WATCH_MS` more. */
+  async measureDeath(name: string, node: Node, kill: () => Promise<unknown>, options: MeasureOptions = {}) {
+    const cluster = this.#cluster;
+    const path = `{.items[?(@.spec.nodeName=="${node.name}")].status.podIP}`;
+    const podIp = (await cluster.kubectl(`get pods -l app=web -o 'jsonpath=${path}'`)).trim();
+    const hasPod = async (other: Node) => (await other.type('iptables-save -t nat')).includes(` ${podIp}:80`);
+    const others = cluster.others(node);
+    for (const other of others) assert.ok(await hasPod(other), `no rule for ${podIp} on ${other.name}`);
+    const death = async () => {
+      await kill();
+      for (const other of others)
+        await waitFor(async () => !(await hasPod(other)), {
+          describe: `kube-proxy on ${other.name} to remove ${podIp}`,
+          timeoutMs: CLUSTER_TIMEOUT_MS,
+          everyMs: POLL_MS,
+        });
+    };
+    await this.measure(name, death, options);
+  }
+
   /** Times count from just before `action`. */
-  async measure(name: string, action: () => Promise<unknown>, { hasGoal = false, held = HELD } = {}) {
+  async measure(
+    name: string,
+    action: () => Promise<unknown>,
+    { hasGoal = false, held = HELD }: MeasureOptions = {},
+  ) {
     using traffic = await Traffic.start(this.#cluster.client, this.#vip, held);
     const sinceMs = labTimeMs();
     await action();
@@ -100,26 +132,37 @@ async function plannedChanges(bench: Bench, cluster: RealCluster): Promise<void>
 
 async function deaths(bench: Bench, cluster: RealCluster, vip: string): Promise<void> {
   const segment = cluster.lab.segment();
+  const boot = (node: Node) => node.powerOn().then(() => allPodsAnswer(cluster, vip));
   const unplugged = await bench.worker(true);
-  await bench.measure('the owner loses its cable', () => segment.carrierDown(unplugged.host), {
-    hasGoal: true,
-  });
+  await bench.measureDeath(
+    'the owner loses its cable',
+    unplugged,
+    () => segment.carrierDown(unplugged.host),
+    {
+      hasGoal: true,
+    },
+  );
   await bench.measure('the cable is back', () => segment.carrierUp(unplugged.host));
   for (const isOwner of [false, true]) {
     const node = await bench.worker(isOwner);
     const name = `${isOwner ? 'the owner' : 'another node'} loses power`;
-    await bench.measure(name, () => node.losePower(), { hasGoal: true });
-    const boot = () => node.powerOn().then(() => allPodsAnswer(cluster, vip));
-    await (isOwner ? boot() : bench.measure('it boots before Kubernetes has missed it', boot));
+    await bench.measureDeath(name, node, () => node.losePower(), { hasGoal: true });
+    await boot(node);
   }
+  const node = await bench.worker(false);
+  await node.losePower();
+  await sleep(WATCH_MS);
+  await bench.measure('another node boots before Kubernetes has missed it', () => boot(node));
 }
 
 async function shutdownAndBaseline(bench: Bench, cluster: RealCluster): Promise<void> {
   const owner = await bench.worker(true);
-  await bench.measure('the owner is shut down with its pod', () => owner.shutDown());
+  await bench.measureDeath('the owner is shut down with its pod', owner, () => owner.shutDown());
   await owner.powerOn();
   await joined(cluster);
   await configure(cluster, 'dead-nodes', '[dead_nodes]\nenabled = false\n');
   const other = await bench.worker(false);
-  await bench.measure('another node loses power, [dead_nodes] off', () => other.losePower(), { held: 0 });
+  await bench.measureDeath('another node loses power, [dead_nodes] off', other, () => other.losePower(), {
+    held: 0,
+  });
 }
