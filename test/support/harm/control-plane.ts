@@ -3,7 +3,7 @@ import type { Lab } from '../lab/lab.ts';
 import { labTimeMs } from '../lab/lab-time.ts';
 import { sleep, waitFor } from '../wait.ts';
 import type { Vip } from './traffic.ts';
-import type { Endpoint, WorkerNode } from './worker-node.ts';
+import { type Endpoint, nodePortOf, type WorkerNode } from './worker-node.ts';
 
 /**
  * Kubernetes' reaction to faults, on a shortened clock. A Node whose kubelet is silent becomes not ready, and so does its endpoint. A deleted
@@ -46,7 +46,7 @@ export class ControlPlane {
   /** Creates the Nodes, Services and EndpointSlices, and keeps them up to date until the lab closes. */
   async start(): Promise<void> {
     for (const node of this.#nodes) await this.register(node);
-    for (const vip of this.#vips) await this.#createService(vip);
+    for (const [index, vip] of this.#vips.entries()) await this.#createService(vip, nodePortOf(index));
     this.#lab.atClose(() => {
       this.#isClosed = true;
       return this.#queue.catch(() => {});
@@ -138,7 +138,7 @@ export class ControlPlane {
     return records.filter(({ ready }) => ready).map(({ node, ip }) => ({ node, ip }));
   }
 
-  async #createService(vip: Vip): Promise<void> {
+  async #createService(vip: Vip, nodePort: number): Promise<void> {
     const name = nameOf(vip);
     await this.#lab.api.expect('POST', SLICES, {
       apiVersion: 'discovery.k8s.io/v1',
@@ -153,7 +153,7 @@ export class ControlPlane {
       annotations: { 'lbd.io/addresses': vip.ip },
       spec: {
         externalTrafficPolicy: vip.policy,
-        ports: PORTS.map((port) => ({ ...port, port: 80, targetPort: 8080 })),
+        ports: PORTS.map((port) => ({ ...port, port: 80, targetPort: 8080, nodePort })),
       },
     });
   }

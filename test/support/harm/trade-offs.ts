@@ -12,13 +12,13 @@ export type TradeOff = {
 export const TRADE_OFFS: readonly TradeOff[] = [
   {
     name: 'UDP flows leave a silent node',
-    manual: 'docs/high-availability.md#pods-on-a-dead-node',
+    manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, traffic, pod }, tested) =>
       isSilent(tested) && traffic === 'udp' && harm === 'reset' && pod === 'h1',
   },
   {
     name: 'the preferred node has all connections',
-    manual: 'docs/node-selectors.md#fail-back-to-a-preferred-node',
+    manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, role }, tested) =>
       isSilent(tested) && tested.topology === 'routed' && role === 'owner' && harm === 'reset',
   },

@@ -116,6 +116,11 @@ export class WorkerNode {
   }
 }
 
+/** Of the Service of the VIP with this index. After a boot, lbd tests kube-proxy with it. */
+export function nodePortOf(index: number): number {
+  return 32_000 + index;
+}
+
 /** Both are times of day. */
 function metrics(queuedAtMs: number, syncedAtMs: number): string {
   return `kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds ${queuedAtMs / 1_000}
@@ -125,17 +130,23 @@ kubeproxy_sync_proxy_rules_last_timestamp_seconds ${syncedAtMs / 1_000}\n`;
 /** As in kube-proxy's nftables mode, except that the source port selects the pod instead of a random number. */
 function proxyRules(vips: readonly Vip[], endpoints: readonly Endpoint[], node: string): string {
   const [translated, dropped]: [string[], string[]] = [[], []];
-  for (const { ip, policy } of vips) {
-    const match = `ip daddr ${ip} meta l4proto { tcp, udp } th dport 80`;
+  for (const [index, { ip, policy }] of vips.entries()) {
+    const matches = [
+      `ip daddr ${ip} meta l4proto { tcp, udp } th dport 80`,
+      `fib daddr type local tcp dport ${nodePortOf(index)}`,
+    ];
     const pods = endpoints.filter((endpoint) => policy === 'Cluster' || endpoint.node === node);
     const slots = Array.from(
       { length: POD_SLOTS },
       (_, at) => `${at} : ${pods[at % pods.length]?.ip} . 8080`,
     );
     const mark = policy === 'Cluster' ? 'meta mark set meta mark | 0x4000' : '';
-    if (pods.length === 0) dropped.push(`ct state new ${match} drop`);
-    else
-      translated.push(`${match} ${mark} dnat ip to th sport & ${POD_SLOTS - 1} map { ${slots.join(', ')} }`);
+    for (const match of matches)
+      if (pods.length === 0) dropped.push(`ct state new ${match} drop`);
+      else
+        translated.push(
+          `${match} ${mark} dnat ip to th sport & ${POD_SLOTS - 1} map { ${slots.join(', ')} }`,
+        );
   }
   return `table ip kube-proxy
     delete table ip kube-proxy
