@@ -93,7 +93,7 @@ describe('beside kube-proxy', {
     });
   }
 
-  test('a host that boots gets an address when kube-proxy has written the rules of both families', async () => {
+  test('a host that boots gets an address when its NodePorts work in both families', async () => {
     const { cluster, nodes } = lab;
     const spec = { ipFamilyPolicy: 'RequireDualStack', ipFamilies: ['IPv4', 'IPv6'] };
     const { ip, owner } = await lab.serve('boot', cluster.hosts, { spec, families: ['IPv4', 'IPv6'] });
@@ -101,6 +101,13 @@ describe('beside kube-proxy', {
     await nodes.serve(Object.fromEntries(addresses.map((address) => [address, 'Cluster'])));
     await owner.powerOff();
     await owner.powerOn();
+    await owner.ipBatch(
+      cluster.hosts.flatMap(({ name, ip, ip6 }, index) =>
+        name === owner.name
+          ? []
+          : [`route add 10.244.${index + 1}.0/24 via ${ip}`, `route add fd24:${index + 1}::/64 via ${ip6}`],
+      ),
+    );
     // All hosts of a lab have the boot ID of the machine.
     await owner.run(['sed', '-i', 's/"boot":"[^"]*"/"boot":"earlier"/g', STATE]);
     const lbd = await cluster.startLbd(owner, { uptimeS: UPTIME_S });
