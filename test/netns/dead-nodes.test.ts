@@ -13,6 +13,7 @@ const SLICES = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
 const PORTS = ['TCP', 'UDP'].map((protocol) => ({ name: protocol.toLowerCase(), protocol, port: 80 }));
 const ROUTED = '198.51.100.1';
 const LONG = 40;
+const NEW_MAC = '02:00:00:00:aa:03';
 
 /** Opens 40 TCP connections and 40 UDP flows, and prints the nodes that answered. It fails if one gets no answer. */
 const CLIENT = `
@@ -37,6 +38,15 @@ while True:
         held.remove(tcp)
         try: tcp.recv(1)
         except ConnectionResetError: print('reset', flush=True)
+`;
+
+/** Counts the unicast ARP requests of this host that reach NEW_MAC. */
+const countProbes = ({ ip }: LabHost) => `table arp probes {
+  chain input {
+    type filter hook input priority filter
+    ether daddr ${NEW_MAC} arp operation request arp saddr ip ${ip} counter
+  }
+}
 `;
 
 async function hasRules(host: LabHost): Promise<boolean> {
@@ -198,8 +208,9 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
     assert.equal(await answering(vips.routed), 'h1 h2 h3');
   });
 
-  test('a node without a running lbd keeps its connections until its kernel is silent, and reset_early needs no API server', async () => {
+  test('a node without a running lbd keeps its connections, with a new MAC and a switch that drops probes from 0.0.0.0', async () => {
     await nodes.resetConnections();
+    await cluster.lab.segment().drop({ match: 'arp saddr ip 0.0.0.0' });
     await cluster.lbd(h3).stop('SIGKILL');
     await cluster
       .lbd(h2)
@@ -207,7 +218,17 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
         ({ election }) => election?.members.some(({ name, state }) => name === 'h3' && state !== 'alive'),
         { describe: 'h2 to miss h3' },
       );
+    await h3.ipBatch([`link set eth0 address ${NEW_MAC}`]);
+    for (const host of living()) await host.ipBatch([`neigh flush to ${h3.ip}`]);
+    await h3.run(['nft', '-f', '-'], { stdin: countProbes(h2) });
+    const probes = async () => Number(/packets (\d+)/.exec(await listed(h3, 'table arp probes'))?.[1]);
+    await waitFor(async () => (await probes()) >= 2, { describe: 'h2 to probe the new MAC' });
+    assert.equal(await hasRules(h2), false);
     assert.equal(await answering(vips.routed), 'h1 h2 h3');
+  });
+
+  test('reset_early resets connections when the kernel of that node is silent, without an API server', async () => {
+    await nodes.resetConnections();
     await cluster.lbd(h2).reload(`${cluster.toml(h2)}\n[dead_nodes]\nreset_early = true\n`);
     const long = await LongConnections.open(cluster.client, vips.routed, LONG);
     const { hanging } = await nodes.connectionsOn(h3);

@@ -380,10 +380,20 @@ test('routine probes of other hosts are not heard, and other frames with padding
   const routine = routineProbeFrame(THEIR_MAC, '192.0.2.70' as Ip);
   sender.send(routine);
   sender.send(padded(routine));
+  // An ordinary request from a host's own address, which would count as a lookup without the mark.
+  const request = requestFrame(THEIR_MAC, '192.0.2.2' as Ip, '192.0.2.70' as Ip);
+  sender.send(routineProbeFrame(THEIR_MAC, '192.0.2.70' as Ip, request));
   sender.send(padded(encodeArpProbe(THEIR_MAC, '192.0.2.71' as Ip)));
   sender.send(padded(encodeArpAnnouncement(THEIR_MAC, '192.0.2.72' as Ip, 'request'), 'lbd?'));
   await waitFor(() => claims(heard).includes(`${THEIR_MAC} has 192.0.2.72`), { describe: 'the last frame' });
   assert.deepEqual(claims(arpOf(heard)), [`${THEIR_MAC} wants 192.0.2.71`, `${THEIR_MAC} has 192.0.2.72`]);
+});
+
+test('a reply is heard although a switch has copied the mark of the probe into it', OPTIONS, async (t) => {
+  const { heard, sender } = listening(t);
+  const vip = '192.0.2.73' as Ip;
+  sender.send(routineProbeFrame(THEIR_MAC, vip, encodeArpAnnouncement(THEIR_MAC, vip, 'reply')));
+  await waitFor(() => claims(heard).includes(`${THEIR_MAC} has ${vip}`), { describe: 'the reply' });
 });
 
 test('a NIC that goes down keeps its sockets, so it hears as soon as it is up again', OPTIONS, async (t) => {

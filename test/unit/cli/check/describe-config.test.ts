@@ -48,6 +48,7 @@ interfaces = ["eth0"]
 prefix = "subnet"
 lifetime = "60s"
 keep_connections = false
+verify_vips = false
 spread = true
 [[interface]]
 name = "eth1"
@@ -135,6 +136,11 @@ test('describeConfig() names features as the manual does', () => {
     /metrics +listen = "127\.0\.0\.1:7472", status page/,
   ])
     assert.match(summary, row);
+});
+
+test('describeConfig() says when connections to a dead node are reset early', () => {
+  const summary = summaryOf(EVERYTHING.replace('enabled = false', 'reset_early = true'));
+  assert.match(summary ?? '', /dead node avoidance +on, resets connections early/);
 });
 
 test('describeConfig() shows a table that it has no wording for', () => {

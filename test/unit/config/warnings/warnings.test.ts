@@ -56,6 +56,11 @@ describe('a setting without effect gets a warning', () => {
       `${POOL}[egress]\nnamespaces = []`,
     ],
     [
+      `${POOL}${GOSSIP}[dead_nodes]\nenabled = false\nreset_early = true`,
+      'dead_nodes.reset_early: has no effect without enabled = true',
+      `${POOL}${GOSSIP}[dead_nodes]\nreset_early = true`,
+    ],
+    [
       `${VIP}timeout = "2s"`,
       'address[0].timeout: has no effect without a health check',
       `${VIP}timeout = "2s"\ncheck = "tcp://:53"`,
@@ -276,7 +281,9 @@ describe('settings that need gossip', () => {
     [
       ['pool[0].prefer_nodes', `${POOL}prefer_nodes = ["edge"]\n`],
       ['local.keep_connections', `${POOL}[local]\nkeep_connections = false\n`],
+      ['local.verify_vips', `${POOL}[local]\nverify_vips = false\n`],
       ['dead_nodes.enabled', `${POOL}[dead_nodes]\nenabled = false\n`],
+      ['dead_nodes.reset_early', `${POOL}[dead_nodes]\nreset_early = true\n`],
     ].map(([key, text = '']) => [text, `${key}: has no effect without a [gossip] table…`, GOSSIP + text]),
   );
 
