@@ -52,29 +52,29 @@ const ARP_LOOKUPS: FrameProtocol<ArpMessage> = {
 
 /**
  * A lookup is a request that is no probe (sender 0.0.0.0) and no announcement (sender and target are the same). Routine probes of
- * other hosts are dropped. A switch that replies to one may copy its mark into the reply.
+ * other hosts are dropped. Replies and announcements never are, because their padding may be a copy of a probe's mark.
  */
 function arpFilter(keep: { readonly lookups: number; readonly others: number }): Uint8Array {
   const [operation, senderIp, targetIp, length] = [20, 28, 38, 42];
   return assemble([
     ...NOT_OTHERS,
     [LOAD_LENGTH, 0, 0, 0],
-    [JUMP_AT_LEAST, 0, 5, length + 4],
-    [LOAD_WORD, 0, 0, length],
-    [JUMP_EQUAL, 0, 3, ROUTINE_MARK],
+    [JUMP_AT_LEAST, 0, 14, length],
     [LOAD_HALF, 0, 0, operation],
-    [JUMP_EQUAL, 0, 1, ARPOP_REQUEST],
-    [RETURN, 0, 0, DROP],
-
-    [LOAD_LENGTH, 0, 0, 0],
-    [JUMP_AT_LEAST, 0, 8, length],
-    [LOAD_HALF, 0, 0, operation],
-    [JUMP_EQUAL, 0, 6, ARPOP_REQUEST],
+    [JUMP_EQUAL, 0, 12, ARPOP_REQUEST],
     [LOAD_WORD, 0, 0, senderIp],
-    [JUMP_EQUAL, 4, 0, 0],
     [TO_INDEX, 0, 0, 0],
     [LOAD_WORD, 0, 0, targetIp],
-    [JUMP_EQUAL_INDEX, 1, 0, 0],
+    [JUMP_EQUAL_INDEX, 8, 0, 0],
+
+    [LOAD_LENGTH, 0, 0, 0],
+    [JUMP_AT_LEAST, 0, 3, length + 4],
+    [LOAD_WORD, 0, 0, length],
+    [JUMP_EQUAL, 0, 1, ROUTINE_MARK],
+    [RETURN, 0, 0, DROP],
+
+    [LOAD_WORD, 0, 0, senderIp],
+    [JUMP_EQUAL, 1, 0, 0],
     [RETURN, 0, 0, keep.lookups],
     [RETURN, 0, 0, keep.others],
   ]);
