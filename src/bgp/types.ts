@@ -33,6 +33,9 @@ export type Session = {
   readonly holdTimeMs: number;
 };
 
+/** Which peers get a route when this host has its VIP. `some`: not all of the configuration. `isUp`: it can send the route to one now. */
+export type PeerReach = { readonly peers: 'all' | 'some' | 'none'; readonly isUp: boolean };
+
 /** This host's next hop for each family. lbd does not announce routes of a family without one. */
 export type NextHops = Readonly<Record<Family, Ip | undefined>>;
 

@@ -128,6 +128,13 @@ export class PeerSession {
     return isBlocked || this.#adjRibOut.has(prefix);
   }
 
+  /** Whether the session is up and can carry routes of the family. */
+  carries(family: Family): boolean {
+    const state = this.#state;
+    if (state.status !== 'established' || !state.session.families.includes(family)) return false;
+    return this.#adjRibOut.nextHops?.[family] !== undefined;
+  }
+
   /** Why the peer does not get routes of the family, or not all of them. */
   obstacleTo(family: Family): string {
     const name = family === 'v4' ? 'IPv4' : 'IPv6';

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { closeSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
-import type { BgpConfig } from '../../config/types.ts';
+import type { BgpConfig, BgpPeerConfig } from '../../config/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import {
   FAMILY_BITS,
@@ -14,7 +14,7 @@ import {
 } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
-import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import { after, earliest, type Instant, instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { sourceTowards } from '../../sys/sockets/source-address.ts';
@@ -39,10 +39,11 @@ import {
   withOwnName,
 } from '../peers.ts';
 import type { BfdSessionRestartState, PeerRestartState, RestartState } from '../restart-state.ts';
+import { RESTART_BFD_MS, type Retention, retentionOf } from '../retention.ts';
 import type { AdvertisableRoute } from '../routes.ts';
 import { type ExportDecision, PeerRules, type SelectorResult, type Subject, UNKNOWN } from '../rules.ts';
 import { selectsNode } from '../selectors.ts';
-import type { Asn, BgpError, NextHops, Route, RouteAttributes, Session } from '../types.ts';
+import type { Asn, BgpError, NextHops, PeerReach, Route, RouteAttributes, Session } from '../types.ts';
 import { type BfdChange, BfdSessions, type BfdTarget } from './bfd-thread.ts';
 import type { ConnectionTarget } from './connection.ts';
 import { OtherSpeakers, type SessionEnds } from './other-programs.ts';
@@ -425,6 +426,65 @@ export class Speaker {
   get isUnconnected(): boolean {
     if (this.#peers.size === 0) return this.problems().length > 0;
     return this.#peers.values().every(({ session }) => session.state.status !== 'established');
+  }
+
+  /** Which peers would get this route. A peer whose labels are unknown counts while it has routes. */
+  reachOf(subject: Subject): PeerReach {
+    const family = familyOf(subject.prefix.network);
+    const getting = [...this.#peers.values()].flatMap(({ target, rules, session, endsAt }) => {
+      const { kind } = this.#selects(target) === true ? rules.verdict(subject) : UNKNOWN;
+      const isRefused = isEstablished({ session }) && !session.carries(family);
+      if (endsAt !== undefined || kind === 'withhold' || isRefused) return [];
+      const isUp = session.carries(family) && (kind === 'tell' || session.adjRibOut.counts[family] > 0);
+      return { config: target.config, isUp };
+    });
+    if (getting.length === 0)
+      return this.#peers.size === 0 && this.#problems.length > 0
+        ? { peers: 'all', isUp: false }
+        : { peers: 'none', isUp: true };
+    const isServed = (peer: BgpPeerConfig) =>
+      getting.some(({ config }) => (peer.name ? config.name === peer.name : isDeepStrictEqual(config, peer)));
+    const peers = this.#config?.peers.every(isServed) === false ? 'some' : 'all';
+    return { peers, isUp: getting.some(({ isUp }) => isUp) };
+  }
+
+  retention(): Retention {
+    const sessions = [...this.#peers.values()].flatMap(({ target: { key, config }, session: { state } }) => {
+      if (state.status !== 'established') return [];
+      return {
+        holdTimeMs: state.session.holdTimeMs,
+        restartTimeMs: state.peer.restartTimeMs === undefined ? undefined : config.holdTimeMs,
+        bfdMs: this.#bfd.state(key)?.status === 'up' ? config.bfdMs : undefined,
+      };
+    });
+    return retentionOf(sessions);
+  }
+
+  /** A text that changes whenever `reachOf()` or `retention()` may, except by a reload. */
+  summary(): string {
+    const peers = Array.from(this.#peers, ([key, { target, session, endsAt }]) => [
+      key,
+      endsAt,
+      isEstablished({ session }),
+      session.carries('v4'),
+      session.carries('v6'),
+      this.#bfd.state(target.key)?.status === 'up',
+    ]);
+    return JSON.stringify([peers, this.#problems.length, this.#host?.labels]);
+  }
+
+  routers(): readonly Ip[] {
+    return Array.from(this.#peers.values(), ({ target }) => target.address);
+  }
+
+  /** When a router was last heard, by BGP or BFD. */
+  heardAt(): Instant {
+    const times = [...this.#peers.values()].flatMap(({ target, session: { state } }) => {
+      if (state.status !== 'established') return [];
+      const isBfdUp = this.#bfd.state(target.key)?.status === 'up';
+      return isBfdUp ? bootTimeMs() : state.holdUntil - state.session.holdTimeMs;
+    });
+    return instant(Math.max(0, ...times));
   }
 
   peers(): readonly PeerView[] {
@@ -906,8 +966,6 @@ const NOT_FADING: ReadonlyMap<string, Instant> = new Map();
 const NO_BYTES = new Uint8Array(0);
 /** How long inherited connections wait for their peer: lbd may not know the router or this host's address at once. */
 const UNCLAIMED_MS = 3_000;
-/** The BFD interval during a restart of lbd. A router then waits three seconds before it reports a failure. */
-const RESTART_BFD_MS = 1_000;
 /** How long to wait for the new interval. A router answers a poll with its next packet. */
 const SLOW_BFD_LIMIT_MS = 500;
 

@@ -9,6 +9,7 @@ import {
   parseRestartState,
   type RestartState,
 } from '../../bgp/restart-state.ts';
+import { type Retention, retentionOf } from '../../bgp/retention.ts';
 import {
   type AdvertisableRoute,
   advertisableRoutes,
@@ -26,7 +27,7 @@ import { errorText } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { eachInSteps, mapInSteps, resultOf, type Steps } from '../../lib/steps.ts';
-import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import { after, earliest, type Instant, instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs, threadCpuMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { type Environment, runtimeFile } from '../../sys/files/runtime-file.ts';
@@ -34,6 +35,7 @@ import { isAbsent, readStateFile } from '../../sys/files/state-file.ts';
 import { StateFileWriter } from '../../sys/files/state-file-writer.ts';
 import { inOwnTurn, inTurns, ownTurn } from '../../sys/in-turns.ts';
 import type { AddressPlan } from '../decide/address-plan.ts';
+import { routeClasses } from '../decide/route-classes.ts';
 import {
   type Reading,
   RoutedAddresses,
@@ -90,6 +92,8 @@ export type BgpServiceOptions = {
   readonly logger: Logger;
   /** Addresses for which `mayRemove()` was false may go now. */
   readonly onRemovable: () => void;
+  /** Peers, sessions or rules changed, and with them `routeClasses()` or `retention()`. */
+  readonly onPeers?: () => void;
 };
 
 /** After an update that took longer, the next one waits for this many times as long. */
@@ -125,6 +129,7 @@ export class BgpService implements Part {
   #isScheduled = false;
   /** The state of the host for which the peers were last updated, as text. */
   #hostText = '';
+  #peersText: string | undefined;
   /** lbd is ending: sessions begin and end only by `handOver()` and `end()` from now on. */
   #isOver = false;
   #config: BgpConfig | undefined;
@@ -313,6 +318,32 @@ export class BgpService implements Part {
     return [...known, ...(this.#speaker?.problems().map(unreachablePeer) ?? [])];
   }
 
+  /** Tells which peers would get the route of a VIP. Valid for one plan. `canHold`: this host can add routed VIPs. */
+  routeClasses(canHold: boolean): ReturnType<typeof routeClasses> {
+    const { services, poolOf } = this.#options;
+    return routeClasses({
+      rules: this.#policy.rules,
+      services: services(),
+      poolOf,
+      reachOf: (subject) => {
+        const { peers, isUp } = this.#speaker?.reachOf(subject) ?? { peers: 'none', isUp: true };
+        return { peers, isUp: isUp && canHold };
+      },
+    });
+  }
+
+  retention(): Retention {
+    return this.#speaker?.retention() ?? retentionOf([]);
+  }
+
+  routers(): readonly Ip[] {
+    return this.#speaker?.routers() ?? [];
+  }
+
+  routerHeardAt(): Instant {
+    return this.#speaker?.heardAt() ?? instant(0);
+  }
+
   /** Whether this host has peers, and no session with any of them. */
   get lacksRouter(): boolean {
     return this.#speaker?.isUnconnected === true;
@@ -379,6 +410,7 @@ export class BgpService implements Part {
     // Each pod that starts or stops changes a link, and usually nothing else. After problems update anyway: they may be over.
     if (text !== this.#hostText || this.#speaker.problems().length > 0)
       this.#speaker.update(this.#config, known);
+    if (text !== this.#hostText) this.#peersChanged();
     this.#hostText = text;
     const up = new Set(nicsUp());
     if (up.difference(this.#nicsUp).size > 0) this.#speaker.linkUp();
@@ -406,7 +438,15 @@ export class BgpService implements Part {
   /** How long `RouterDiscovery` keeps a router depends on the state of its session, so look again. */
   #sessionChanged(): void {
     this.#file?.changed();
+    this.#peersChanged();
     if (this.#discovery !== undefined && !this.#isOver) this.#schedule();
+  }
+
+  /** Asks for a plan only if something changed: each pod that starts changes a link. */
+  #peersChanged(): void {
+    const peers = this.#speaker?.summary();
+    if (peers !== this.#peersText) this.#options.onPeers?.();
+    this.#peersText = peers;
   }
 
   #newSpeaker(): Speaker {
@@ -425,6 +465,7 @@ export class BgpService implements Part {
       onAdvertised: () => {
         this.#file?.changed();
         this.#releaseLeaving();
+        this.#peersChanged();
       },
       held: this.#options.held,
       restartState,

@@ -26,6 +26,7 @@ export type BgpSources = {
   /** Undefined until lbd knows the endpoints. */
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly logger: Logger;
+  readonly onPeers: () => void;
 };
 
 /** The BGP speaker, with what it reads of the host and the cluster. */
@@ -61,5 +62,6 @@ export function makeBgpService(sources: BgpSources): BgpService {
     readPassword,
     logger,
     onRemovable: () => virtual.removalAllowed(),
+    onPeers: sources.onPeers,
   });
 }

@@ -45,6 +45,8 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
     virtual: routed.virtual,
     outages: routed.outages,
     departures: routed.selectors.departures,
+    standby: routed.standby,
+    routeClasses: routed.routeClasses,
     needs: allocation.needs,
     registers: allocation.registers,
     reassignments: allocation.reassignments,

@@ -2,6 +2,7 @@ import { selectsNamespaces } from '../../config/pool-rules.ts';
 import type { Config } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
 import { allowsSome } from '../../election/ownership/node-choice.ts';
+import type { HostFacts } from '../../election/ownership/obstacle.ts';
 import type { LocalDriver } from '../../iface/io/local-driver.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import { type Allocated, type Outlook, prepareAllocation } from '../../ipam/allocate.ts';
@@ -25,7 +26,7 @@ import type { Logger } from '../../lib/log/logger.ts';
 import type { Steps } from '../../lib/steps.ts';
 import type { Instant } from '../../lib/time.ts';
 import { inTurns } from '../../sys/in-turns.ts';
-import { type AddressPlan, planAddresses } from '../decide/address-plan.ts';
+import { type AddressPlan, type AddressPlanInput, planAddresses } from '../decide/address-plan.ts';
 import { selectsNodes } from '../decide/node-choices.ts';
 import { computePlan, holdBasis, type Plan, type StatusWrite } from '../decide/plan.ts';
 import { nodesWithHost, refusingHosts } from '../decide/shared-endpoints.ts';
@@ -35,7 +36,7 @@ import { type UnservedService, type WantedInput, wantedAddresses } from '../deci
 import type { AddressPlaces } from '../facts/address-places.ts';
 import type { Departures } from '../facts/departures.ts';
 import type { EndpointFacts, EndpointsOf } from '../facts/endpoint-counts.ts';
-import { otherMembers, otherNodes, unheardNodes } from '../facts/host-facts.ts';
+import { otherMembers, otherNodes, stoppedMembers, unheardNodes } from '../facts/host-facts.ts';
 import type { FormerAddressFile } from '../facts/hosts/former-address-file.ts';
 import type { HostAddressService } from '../facts/hosts/host-address-service.ts';
 import type { NodeWatch } from '../facts/hosts/node-watch.ts';
@@ -61,6 +62,7 @@ import { nodeExclusions } from './gossip/gossip-options.ts';
 import type { HealthCheckService } from './health-check-service.ts';
 import type { Part } from './part.ts';
 import { KERNEL_FIRST, type PlanSchedule } from './plan-schedule.ts';
+import type { StandbyService } from './standby-service.ts';
 import type { VirtualService } from './virtual-service.ts';
 
 const HELD = { state: 'held', reason: undefined } as const;
@@ -129,6 +131,8 @@ export type ReconcilerOptions = {
   readonly podMoves?: Pick<PodMoves, 'usable'>;
   readonly outages?: Pick<OutageWatch, 'outage' | 'fault'>;
   readonly departures?: Pick<Departures, 'keeps'>;
+  readonly standby?: Pick<StandbyService, 'others'>;
+  readonly routeClasses?: () => AddressPlanInput['classOf'];
   readonly checks?: Pick<CheckService, 'advertised' | 'untaken'>;
   /** Its owner makes it call `plan()`. */
   readonly schedule: Pick<
@@ -619,7 +623,9 @@ export class Reconciler {
       ...(departures && { keeps: (ip, departure) => departures.keeps(ip, departure, now()) }),
       host: host.name,
       node: host.node,
-      others: election ? otherMembers(election, host.name) : otherNodes(nodes, host.node),
+      others: election ? this.#otherMembers(election, host.name) : otherNodes(nodes, host.node),
+      stopped: election && stoppedMembers(election),
+      classOf: this.#options.routeClasses?.(),
       services,
       endpointsSynced,
       isComplete,
@@ -638,6 +644,11 @@ export class Reconciler {
     });
     this.unservedServices = known.unserved;
     return this.addressPlan;
+  }
+
+  #otherMembers(election: Election, self: string): readonly HostFacts[] {
+    const members = otherMembers(election, self);
+    return this.#options.standby?.others(members) ?? members;
   }
 
   #usableWhilePodsMove(services: ReadonlyMap<ServiceKey, Service>): WantedInput['usable'] {

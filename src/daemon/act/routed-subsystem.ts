@@ -12,6 +12,7 @@ import { AggregateBypass } from './network/aggregate-bypass.ts';
 import { type SourceRouting, sourceRoutingOf } from './network/source-routing.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
 import { SelectorService } from './selector-service.ts';
+import { StandbyService } from './standby-service.ts';
 import { VirtualService } from './virtual-service.ts';
 
 export type RoutedSubsystem = ReturnType<typeof buildRouted>;
@@ -74,6 +75,7 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     cluster: cluster.client,
     endpointsOf: cluster.endpointsOf,
     logger,
+    onPeers: context.onChange,
   });
   const outages = new OutageWatch({
     lacksLink: () => virtual.lacksLink,
@@ -91,7 +93,18 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     cluster: cluster.client,
     onChange: context.onChange,
   });
+  const standby = new StandbyService({
+    ...context,
+    bgp,
+    mayRoute: () => currentConfig().bgp !== undefined || places.linkName !== undefined,
+    reachability: network.reachability,
+    onTags: changes.emitter('own-meta'),
+  });
+  changes.on('members', () => standby.membersChanged());
+  changes.on('host-answers', () => standby.answersChanged());
   return {
+    standby,
+    routeClasses: () => bgp.routeClasses(!virtual.lacksLink),
     places,
     virtual,
     sourceRouting,
@@ -99,7 +112,7 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     outages,
     selectors,
     // BGP withdraws a route before its last VIP is removed.
-    parts: [bgp, places, virtual, selectors],
+    parts: [bgp, places, virtual, selectors, standby],
     /** Whether a Service may get the address, and if not, why. */
     verdict: (ip: Ip): WireVerdict => {
       const here = places.verdict(ip) ?? local.verdict(ip);

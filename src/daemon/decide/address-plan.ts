@@ -1,9 +1,8 @@
 import type { Election } from '../../election/election.ts';
-import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
 import type { HostFacts } from '../../election/ownership/obstacle.ts';
-import type { AddressState, NodeChoice, Outage, Wanted, WantedAddress } from '../../election/types.ts';
+import type { AddressState, Outage, Wanted, WantedAddress } from '../../election/types.ts';
 import { hashText } from '../../election/wire/rank.ts';
-import { advertisedServing } from '../../election/wire/serving-tags.ts';
+import { RETIRED } from '../../election/wire/route-tags.ts';
 import { advertisedOutage, advertisedStates } from '../../election/wire/unready.ts';
 import type { AddressStatus, Candidate, DesiredAddress } from '../../iface/types.ts';
 import type { DesiredVirtual } from '../../iface/virtual/virtual-types.ts';
@@ -12,9 +11,11 @@ import { FAMILY_BITS, familyOf, type Ip, isSamePrefix } from '../../lib/ip.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import type { VirtualPlace } from '../facts/address-classifier.ts';
-import { EligibleHosts } from '../facts/eligible-hosts.ts';
+import { EligibleHosts, type HostsFacts, type RouteClass } from '../facts/eligible-hosts.ts';
 import type { RoutingFault } from '../facts/hosts/outage-watch.ts';
+import { DELETED } from '../facts/yielding-nodes.ts';
 import { splitLone } from './lone-host.ts';
+import { type OwnRoutes, ownRoutes } from './own-routes.ts';
 import { limitShared } from './shared-limit.ts';
 import { decideVirtual, type VirtualFacts } from './virtual.ts';
 
@@ -78,9 +79,7 @@ export type AddressPlan = {
   readonly unserved: readonly AddressStatus[];
   /** The hosts by which virtual addresses were decided. */
   readonly hosts: EligibleHosts;
-  /** Tags for gossip that confirm which routed VIPs with selectors this host serves. Absent when there are no such VIPs. */
-  readonly serving?: readonly number[];
-};
+} & OwnRoutes;
 
 /** A subject with what else it is found by: for a Service, with or without its namespace, its addresses. */
 export function namesOf(subject: string | undefined, plan: AddressPlan | undefined): readonly string[] {
@@ -125,6 +124,8 @@ export type AddressPlanInput = Pick<
     readonly yieldingNodes?: ReadonlyMap<string, string> | undefined;
     /** Undefined while lbd cannot know them. */
     readonly others: readonly HostFacts[] | undefined;
+    readonly stopped?: HostsFacts['stopped'];
+    readonly classOf?: ((address: DesiredAddress) => RouteClass) | undefined;
     /** Undefined for a local address. */
     readonly placeOf: (ip: Ip) => VirtualPlace | undefined;
     /** The previous plan. What has not changed since stays the same object, so that each part soon finds what has. */
@@ -133,15 +134,25 @@ export type AddressPlanInput = Pick<
 
 export function* planAddresses(input: AddressPlanInput): Steps<AddressPlan> {
   const { wanted, services, gossips, isComplete, endpointsSynced, candidates, isAllocator } = input;
-  const hosts = hostsOf(input);
-  const facts = { ...input, hosts, wanted: wanted.addresses, unready: wanted.unready };
   const local: DesiredAddress[] = [];
-  const virtual: PlannedAddress[] = [];
+  const routed: (readonly [DesiredAddress, VirtualPlace])[] = [];
+  const classes = new Map<Ip, RouteClass>();
   yield* eachInSteps(input.desired, (address) => {
     const place = input.placeOf(address.ip);
-    if (place === undefined) local.push(address);
-    else virtual.push({ ...decideVirtual(address, place, facts), kind: 'virtual' });
+    if (place === undefined) return void local.push(address);
+    routed.push([address, place]);
+    // Without gossip, no other host says what it advertises.
+    if (gossips && input.classOf !== undefined) classes.set(address.ip, input.classOf(address));
   });
+  const isRetired =
+    yieldingOf(input).get(input.node) === DELETED &&
+    !routed.some(([{ ip }]) => wanted.addresses.get(ip)?.rule === undefined && input.isHeld?.(ip) !== false);
+  const hosts = hostsOf(input, classes, isRetired);
+  const facts = { ...input, hosts, wanted: wanted.addresses, unready: wanted.unready };
+  const virtual = yield* mapInSteps(
+    routed,
+    ([address, place]): PlannedAddress => ({ ...decideVirtual(address, place, facts), kind: 'virtual' }),
+  );
   const shared = gossips ? limitShared(local, wanted, services) : { ...splitLone(local, facts), wanted };
   const elected = yield* withoutVirtual(shared.wanted, virtual);
   const addresses = [
@@ -164,29 +175,8 @@ export function* planAddresses(input: AddressPlanInput): Steps<AddressPlan> {
     isDrained: input.isDrained,
     unserved: [...input.withheld, ...shared.unserved],
     hosts,
-    ...(yield* servingOf(virtual, hosts, input)),
+    ...(yield* ownRoutes(virtual, hosts, input)),
   };
-}
-
-function* servingOf(
-  virtual: readonly PlannedAddress[],
-  { facts: { self, rules } }: EligibleHosts,
-  { wanted, fault }: AddressPlanInput,
-): Steps<Pick<AddressPlan, 'serving'>> {
-  const standings = new Map<NodeChoice, Set<PlannedAddress['standing']>>();
-  yield* eachInSteps(virtual, ({ ip, standing }) => {
-    const choice = wanted.addresses.get(ip)?.choice;
-    if (choice !== undefined) standings.set(choice, (standings.get(choice) ?? new Set()).add(standing));
-  });
-  if (standings.size === 0) return {};
-  const labels = rules.labels?.get(self.node);
-  // One tag stands for all VIPs of a choice, and other hosts cannot know why this one hesitates to add some.
-  const served = [...standings].flatMap(([choice, all]) => {
-    const isServed = all.has('here') && !all.has('kept') && !all.has('unknown') && fault !== 'down';
-    const rank = fault === 'no-peer' ? 'unranked' : preferenceRank(choice, labels);
-    return isServed && excludingSelector(choice, labels) === undefined ? [[choice, rank] as const] : [];
-  });
-  return { serving: advertisedServing(served) };
 }
 
 /** `now`, with the addresses of `before` that are equal; all of `before` if nothing changed. */
@@ -225,14 +215,22 @@ function* withoutVirtual(wanted: Wanted, virtual: readonly PlannedAddress[]): St
   return { ...wanted, addresses };
 }
 
-function hostsOf(input: AddressPlanInput): EligibleHosts {
+function yieldingOf({ yieldingNodes, wanted }: AddressPlanInput): ReadonlyMap<string, string> {
+  return yieldingNodes ?? wanted.yieldingNodes ?? new Map();
+}
+
+function hostsOf(
+  input: AddressPlanInput,
+  classes: ReadonlyMap<Ip, RouteClass>,
+  isRetired: boolean,
+): EligibleHosts {
   const { host, node, isDrained, isStopping = false, isBooting, others, wanted, states = [] } = input;
   const { excludedNodes, labels, unready = new Map<Ip, string>() } = wanted;
-  const yieldingNodes = input.yieldingNodes ?? wanted.yieldingNodes ?? new Map();
   const hashes = new Set([
     ...unready.keys().map(hashText),
     ...advertisedStates(states),
     ...advertisedOutage(input.outage),
+    ...(isRetired ? [RETIRED] : []),
   ]);
   const self = {
     name: host,
@@ -243,7 +241,8 @@ function hostsOf(input: AddressPlanInput): EligibleHosts {
     isBooting,
     unready: { list: undefined, hashes },
   };
-  return new EligibleHosts({ self, others, rules: { excludedNodes, yieldingNodes, labels } });
+  const rules = { excludedNodes, yieldingNodes: yieldingOf(input), labels };
+  return new EligibleHosts({ self, others, rules, stopped: input.stopped, classes });
 }
 
 function toLocal({ ip, services }: DesiredAddress): PlannedAddress {

@@ -1,7 +1,6 @@
 import type { Aggregate, RoutedAddress } from '../../bgp/routes.ts';
 import { matches, poolsUnder, splitsAggregate } from '../../bgp/selectors.ts';
 import type { BgpRuleConfig, PoolConfig } from '../../config/types.ts';
-import { decidingServices } from '../../ipam/deciding-services.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
 import { namespaceOf } from '../../lib/fair-share.ts';
@@ -11,6 +10,7 @@ import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import { type EndpointsOf, hasEndpoints } from '../facts/endpoint-counts.ts';
 import type { PlannedAddress } from './address-plan.ts';
 import { choosesNodes } from './node-choices.ts';
+import { serviceLabels } from './route-classes.ts';
 
 /** What BGP may tell routers about the addresses of a plan. Pure. */
 
@@ -34,8 +34,6 @@ export type RoutingPolicy = {
   readonly rules: readonly Pick<BgpRuleConfig, 'serviceSelector' | 'pools'>[];
   readonly pools: readonly Pick<PoolConfig, 'name' | 'ranges'>[];
 };
-
-const NO_LABELS: Labels = {};
 
 /** The rank of an address whose Services are not known. */
 const UNRANKED = Number.MAX_SAFE_INTEGER;
@@ -118,7 +116,7 @@ export class RoutedAddresses {
     ];
     const before = this.#known.get(ip);
     if (before !== undefined && others.length === 0 && isSameList(before.from, from)) return before;
-    const labels = labelsOf(address, facts);
+    const labels = serviceLabels(address, facts.services);
     const isNew =
       before === undefined ||
       hasLeftAggregate(before.address, address, facts) ||
@@ -182,13 +180,6 @@ function hasLeftAggregate(before: PlannedAddress, now: PlannedAddress, { service
     return service !== undefined && (service.externalTrafficPolicy === 'Local' || choosesNodes(service));
   };
   return now.route.length > before.route.length && now.services.some(needsOwnRoute);
-}
-
-function labelsOf({ services: keys }: PlannedAddress, facts: RoutingFacts): RoutedAddress['labels'] {
-  if (keys.some((key) => namespaceOf(key) === '')) return [];
-  const services = keys.flatMap((key) => facts.services.get(key as ServiceKey) ?? []);
-  if (services.length === 0 || services.length < keys.length) return undefined;
-  return decidingServices(services).map(({ labels = NO_LABELS }) => labels);
 }
 
 /** By a change of labels, not of the configuration. A peer may get the route only now. */

@@ -2,7 +2,7 @@ import type { Election } from '../../election/election.ts';
 import { whyGone } from '../../election/explain.ts';
 import { isUsable } from '../../election/ownership/eligibility.ts';
 import type { HostFacts } from '../../election/ownership/obstacle.ts';
-import { isStopping, UNHEARD, unreadyOf } from '../../election/wire/unready.ts';
+import { isStopping, UNHEARD, type Unready, unreadyOf } from '../../election/wire/unready.ts';
 import type { Node, NodeName } from '../../kube/types.ts';
 import { networkOf } from '../../lib/host-part.ts';
 import { familyOf, type Prefix } from '../../lib/ip.ts';
@@ -31,6 +31,11 @@ export function otherMembers(election: Election, self: string): readonly HostFac
       };
     }),
   ];
+}
+
+/** The last tags of the members whose lbd was stopped. */
+export function stoppedMembers({ swim }: Election): readonly Unready[] {
+  return [...swim.members().values()].flatMap(({ state, meta }) => (state === 'left' ? unreadyOf(meta) : []));
 }
 
 /**

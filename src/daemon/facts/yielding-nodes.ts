@@ -35,7 +35,7 @@ export type RememberedNode = { readonly name: string; readonly isDeleted: boolea
 
 type Trouble = { readonly reason: string; readonly since: Instant; readonly isConfirmed: boolean };
 
-const DELETED = 'was deleted';
+export const DELETED = 'was deleted';
 
 export class YieldingNodes {
   /** Each Node that lbd saw and that a host names, with what is wrong with it. */

@@ -81,6 +81,10 @@ export class Daemon {
     const hasOthers = gossip !== undefined || config.bgp !== undefined;
     const isRestarting = addresses === 'leave' && hasOthers && isRestart(process.env, this.#logger);
     const why = addresses === 'leave' ? await gossip?.beforeStop(isRestarting) : 'leaving';
+    if (!isRestarting && gossip !== undefined)
+      await all.routed.standby.beforeStop(
+        config.gossip?.drainOnStop ? () => gossip.drainForStop() : undefined,
+      );
     // Withdraw routes first, so that routers stop sending traffic before the VIPs go.
     if (!isRestarting) bgp.end(`lbd is stopping on ${config.host.name}`);
     for (const each of [all.planner, all.allocation, all.hosts, all.routed]) each.quiesce();

@@ -253,7 +253,12 @@ function heardByFrr(log: string, host: LabHost): Heard {
 export class KernelRoutes {
   readonly #monitor: LabProcess;
   readonly #hops = new Map<string, readonly string[]>();
-  readonly #changes: { readonly prefix: string; readonly atMs: number; readonly isLoss: boolean }[] = [];
+  readonly #changes: {
+    readonly prefix: string;
+    readonly atMs: number;
+    readonly isLoss: boolean;
+    readonly via: string;
+  }[] = [];
   readonly #waiting = new Set<() => void>();
 
   private constructor(monitor: LabProcess) {
@@ -269,6 +274,11 @@ export class KernelRoutes {
   /** Next hops of a route, sorted; empty when there is no such route. */
   hops(prefix: string): readonly string[] {
     return this.#hops.get(prefix) ?? [];
+  }
+
+  /** The next hops after each change of the route, as text. */
+  history(prefix: string): readonly string[] {
+    return this.#changes.flatMap((change) => (change.prefix === prefix ? change.via : []));
   }
 
   /** The times since `atMs` at which the route disappeared. */
@@ -303,7 +313,12 @@ export class KernelRoutes {
     const [, deleted, prefix = ''] = match;
     const hops = [...line.matchAll(/\bvia (?:inet6 )?(\S+)/g)].flatMap(([, hop]) => hop ?? []).sort();
     this.#hops.set(prefix, deleted === undefined ? hops : []);
-    this.#changes.push({ prefix, atMs: labTimeMs(), isLoss: deleted !== undefined });
+    this.#changes.push({
+      prefix,
+      atMs: labTimeMs(),
+      isLoss: deleted !== undefined,
+      via: this.hops(prefix).join(' '),
+    });
     for (const look of this.#waiting) look();
   }
 }

@@ -9,7 +9,6 @@ import type { Endpoint, MemberName } from '../../../election/types.ts';
 import type { FailoverDriver } from '../../../failover/io/failover-driver.ts';
 import type { Event } from '../../../failover/types.ts';
 import type { Node } from '../../../kube/types.ts';
-import { isSameList } from '../../../lib/comparison.ts';
 import { errorText } from '../../../lib/errors.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
@@ -98,7 +97,6 @@ export class GossipService {
   #lastSeeds = '';
   #keyProblem: string | undefined;
   #seed = 0;
-  #serving: readonly number[] = [];
   readonly #startedAt = bootTimeMs();
 
   /** Throws LbdError `gossip.bad-keys` when the keys cannot be used. */
@@ -183,9 +181,7 @@ export class GossipService {
   }
 
   /** Call it before the election learns of the plan. With `discover = "kubernetes"`, the InternalIPs of Nodes are seeds. */
-  plan({ addresses, serving = [] }: AddressPlan): void {
-    if (!isSameList(serving, this.#serving)) this.announce();
-    this.#serving = serving;
+  plan({ addresses }: AddressPlan): void {
     this.#gossip.useFor(addresses.map(({ ip }) => ip));
     const { discover, port } = this.#options.config;
     if (discover !== 'kubernetes') return;
@@ -252,15 +248,19 @@ export class GossipService {
     // Look for possible new owners only now and then: with thousands of addresses that takes long.
     for (let polls = 0; !this.isDrained && bootTimeMs() < deadline; polls++) {
       if (polls % POLLS_PER_HEIR_SEARCH === 0 && !this.#hasHeirs()) break;
-      if (polls === 0) {
-        this.#options.drain.setForStop();
-        // The tag goes first, so that no member sees the drain without it.
-        this.announce();
-        this.drainChanged();
-      }
+      if (polls === 0) this.drainForStop();
       await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
     }
     return this.isDrained;
+  }
+
+  /** Drains this host until this process exits. */
+  drainForStop(): void {
+    this.#options.drain.setForStop();
+    // The tag goes first, so that no member sees the drain without it.
+    this.announce();
+    this.drainChanged();
+    this.#options.onChange();
   }
 
   /** Whether another host takes addresses of this one while it is drained. Hosts that are drained as well, or boot, take none. */

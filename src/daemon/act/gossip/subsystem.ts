@@ -65,7 +65,7 @@ function join(context: Context, table: GossipConfig, sources: Sources): GossipSe
       states: checks.statics.advertised(),
       ...features.meta(),
       outage: routed.outages.outage,
-      serving: planner.reconciler.addressPlan?.serving,
+      serving: routed.standby.tags,
       isStopping: hosts.drain.isForStop,
     }),
     isNeeded: features.isNeeded,

@@ -24,7 +24,7 @@ export type OutageWatchOptions = {
   readonly onFault?: () => void;
 };
 
-/** Detects that no traffic to routed VIPs reaches this host. An outage changes what hosts report, not what they do. */
+/** Detects that no traffic to routed VIPs reaches this host. No host leaves a routed VIP to one with an outage. */
 export class OutageWatch {
   readonly #options: OutageWatchOptions;
   #stopPolling: () => void = () => {};

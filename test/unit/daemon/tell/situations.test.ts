@@ -636,7 +636,7 @@ test('no text calls an IPv6 VIP announced when IPv6 is disabled on all hosts tha
     ipFamilies: ['IPv4', 'IPv6'],
     ipFamilyPolicy: 'RequireDualStack',
   });
-  const situation: Situation = { services: [both], endpoints: { both: ALL }, labelled: ['h1'] };
+  const situation: Situation = { services: [both], endpoints: { both: ALL }, excluded: ['h1'] };
   const told = await tell(t, { ...situation, outages: { h2: 'no-ipv6', h3: 'no-ipv6' } });
   assert.deepEqual(told.conditions['both']?.[ANNOUNCED], {
     status: 'False',
