@@ -4,7 +4,18 @@
  */
 
 import { FOREIGN_ANNOTATIONS, FOREIGN_FINALIZERS, HOST_NAME_ANNOTATION } from '../lib/compat.ts';
-import { FAMILY_BITS, familyOf, type Ip, type Prefix, parseIp, parsePrefix, prefixOf } from '../lib/ip.ts';
+import {
+  FAMILY_BITS,
+  familyOf,
+  type Ip,
+  ipFromBytes,
+  ipToBytes,
+  type Prefix,
+  parseIp,
+  parsePrefix,
+  prefixContains,
+  prefixOf,
+} from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
 import { CLUSTER_SERVICE } from './cluster-identity.ts';
 import { isIgnoredByKubeProxy } from './proxy-labels.ts';
@@ -66,6 +77,9 @@ const LONGEST_MANAGER = 128;
 /** The longest message that lbd writes into a condition. */
 export const LONGEST_MESSAGE = 1_024;
 const MOST_NODE_ADDRESSES = 64;
+
+/** RFC 4291 2.5.5.2. */
+const IPV4_MAPPED: Prefix = { network: '::ffff:0:0' as Ip, length: 96 };
 
 const ANNOTATION_PREFIX = 'lbd.io/';
 /** The name of lbd in metadata.managedFields. The API server takes it from the `User-Agent`. */
@@ -189,17 +203,25 @@ function portsOf(raw: unknown): readonly ServicePort[] {
   return ports;
 }
 
-/** An entry that lbd cannot read, or that exceeds the limit, allows nobody. */
+/** All entries or none: from a part of the list, lbd would conclude that the other family is open to all clients. */
 function sourceRangesOf(raw: unknown): Pick<Service, 'sourceRanges'> {
-  const entries = listOf(raw, MOST_SOURCE_RANGES);
-  const sourceRanges = entries.flatMap((entry) => {
-    // Kubernetes allows spaces around an entry, and host bits in it.
-    const [, address = '', bits] =
-      /^\s*(\S+)\/(\d{1,3})\s*$/.exec(shortTextOf(entry, LONGEST_ADDRESS) ?? '') ?? [];
-    const ip = parseIp(address);
-    return ip === undefined || Number(bits) > FAMILY_BITS[familyOf(ip)] ? [] : [prefixOf(ip, Number(bits))];
-  });
-  return entries.length === 0 ? {} : { sourceRanges };
+  const { length } = wholeListOf(raw);
+  if (length === 0) return {};
+  const ranges = listOf(raw, MOST_SOURCE_RANGES).flatMap((entry) => sourceRangeOf(entry) ?? []);
+  return { sourceRanges: ranges.length === length ? ranges : [] };
+}
+
+/** As kube-proxy reads it: with spaces around it, host bits, leading zeros in decimal octets, or as an IPv4-mapped IPv6 prefix. */
+function sourceRangeOf(entry: unknown): Prefix | undefined {
+  const [, address = '', bits] =
+    /^\s*(\S+)\/(\d{1,3})\s*$/.exec(shortTextOf(entry, LONGEST_ADDRESS) ?? '') ?? [];
+  const ip = parseIp(address.includes(':') ? address : address.replaceAll(/\b0+(?=\d)/g, ''));
+  if (ip === undefined || Number(bits) > FAMILY_BITS[familyOf(ip)]) return undefined;
+  const range = prefixOf(ip, Number(bits));
+  const mapped = prefixContains(IPV4_MAPPED, range.network)
+    ? ipFromBytes(ipToBytes(ip).subarray(-4))
+    : undefined;
+  return mapped === undefined ? range : prefixOf(mapped, range.length - IPV4_MAPPED.length);
 }
 
 function ingressOf(raw: unknown): Ingress {
@@ -363,15 +385,13 @@ function endpointsOf(raw: unknown): readonly Endpoint[] {
   return [...distinct.values()];
 }
 
-/** Absent conditions as discovery/v1 defines them: ready means true, serving means what ready says, terminating false. */
+/** Absent conditions as discovery/v1 defines them: ready and serving mean true, terminating false. */
 function endpointOf(record: RawRecord): Endpoint {
   const conditions = recordOf(record['conditions']);
-  const ready = conditions['ready'] !== false;
-  const serving = typeof conditions['serving'] === 'boolean' ? conditions['serving'] : ready;
   return {
     node: shortTextOf(record['nodeName'], LONGEST_NAME) as NodeName | undefined,
-    ready,
-    serving,
+    ready: conditions['ready'] !== false,
+    serving: conditions['serving'] !== false,
     terminating: conditions['terminating'] === true,
   };
 }

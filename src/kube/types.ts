@@ -53,7 +53,7 @@ export type Service = {
   readonly externalIps?: readonly Ip[];
   readonly externalTrafficPolicy: 'Cluster' | 'Local';
   readonly healthCheckNodePort: number | undefined;
-  /** The usable entries of spec.loadBalancerSourceRanges, so it may be empty. Absent: every client may connect. */
+  /** spec.loadBalancerSourceRanges. Empty: lbd cannot read them all. Absent: every client may connect. */
   readonly sourceRanges?: readonly Prefix[];
   /** sessionAffinity ClientIP: all connections of a client go to one pod. */
   readonly isSticky?: true;

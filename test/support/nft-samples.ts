@@ -100,7 +100,13 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
       const everybody = prefix(family === 'v4' ? '0.0.0.0/0' : '::/0');
       return [
         { ...common, protocol: IPPROTO_TCP, port: 80, sources: undefined },
-        { ...common, protocol: IPPROTO_UDP, port: 53, sources: [...ranges, everybody] },
+        {
+          ...common,
+          protocol: IPPROTO_UDP,
+          port: 53,
+          sources: [...ranges, everybody],
+          allowsVip: true as const,
+        },
       ];
     }),
   );

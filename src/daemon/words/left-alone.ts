@@ -76,7 +76,7 @@ function classWords(service: Service, served: ServedClasses): LeftAloneWords {
   const own = servedClasses(served).map(className).join(' or ');
   const reason = `it has ${className(service.loadBalancerClass)}, and this lbd serves Services with ${own}`;
   const ranges = service.sourceRanges?.map(formatPrefix);
-  if (ranges !== undefined && ranges.length > RANGES_IN_COMMAND_MAX)
+  if (ranges !== undefined && (ranges.length === 0 || ranges.length > RANGES_IN_COMMAND_MAX))
     return {
       reason,
       advice: `To move it to lbd, recreate it with ${className(served.loadBalancerClass)}`,

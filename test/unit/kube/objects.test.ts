@@ -250,7 +250,7 @@ describe('endpointSliceItem()', () => {
       endpoints: [
         { node: 'n1', ready: true, serving: true, terminating: false, count: 2 },
         { node: 'n2', ready: false, serving: true, terminating: true },
-        { node: undefined, ready: false, serving: false, terminating: false },
+        { node: undefined, ready: false, serving: true, terminating: false },
       ],
     });
   });

@@ -68,6 +68,8 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
   yield table.set('ports', { id: 2, key: port, keyBytes: bytes + 8, value: 'verdict' });
   const value = { type: [type, TYPE.port], bytes: bytes + 4 };
   yield table.set('pods', { id: 3, key: [...port, TYPE.number], keyBytes: bytes + 12, value });
+  // nftables cannot compare two fields of a packet, so this set has each VIP twice.
+  yield table.set('own-source', { id: 4, key: [type, type], keyBytes: 2 * bytes });
 
   const chains = new Map<string, string>();
   const chainOfEach: string[] = [];
@@ -78,7 +80,9 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
     if (chains.has(key)) continue;
     chains.set(key, chain);
     yield table.chain(chain);
-    for (const condition of redirect.sources?.map((range) => isFrom(family, range)) ?? [[]])
+    const conditions = redirect.sources?.map((range) => isFrom(family, range)) ?? [[]];
+    if (redirect.allowsVip) conditions.push(isFromVipItself(family));
+    for (const condition of conditions)
       yield table.rule(chain, undefined, [...condition, ...choosePod(family, targetCount(redirect))]);
   }
 
@@ -101,6 +105,11 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
   yield* table.add(
     'vips',
     vips.map((vip) => ({ key: ipToBytes(vip) })),
+  );
+  const ownSources = new Set(redirects.flatMap(({ vip, allowsVip }) => (allowsVip ? [vip] : []))).values();
+  yield* table.add(
+    'own-source',
+    ownSources.map((vip) => ({ key: Uint8Array.of(...ipToBytes(vip), ...ipToBytes(vip)) })),
   );
   const ports = redirects.values().map((each, at) => ({ key: keyOf(each), value: chainOfEach[at] ?? '' }));
   yield* table.add('ports', ports);
@@ -152,6 +161,14 @@ function setMarkBit(value: number): readonly Attribute[] {
     meta(NFT_META_MARK, NFT_REG_1),
     bitwise(NFT_REG_1, u32Host(~MASQUERADE_MARK), u32Host(value)),
     setMeta(NFT_META_MARK, NFT_REG_1),
+  ];
+}
+
+function isFromVipItself(family: Family): readonly Attribute[] {
+  return [
+    payload(source(family), NFT_REG_1),
+    payload(destination(family), keyRegister(family, 0)),
+    lookup('own-source', NFT_REG_1, undefined),
   ];
 }
 

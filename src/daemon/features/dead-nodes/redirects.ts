@@ -1,7 +1,7 @@
 import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../kube/types.ts';
 import { fairOrder } from '../../../lib/fair-share.ts';
-import { familyOf, formatPrefix, type Ip, type Prefix, parseIp } from '../../../lib/ip.ts';
+import { familyOf, formatPrefix, type Ip, type Prefix, parseIp, prefixContains } from '../../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 
@@ -24,6 +24,8 @@ export type Redirect = {
   readonly port: number;
   /** Other clients stay with kube-proxy, which drops them. Undefined: all clients. */
   readonly sources: readonly Prefix[] | undefined;
+  /** kube-proxy also allows the VIP itself as a source if it allows the node: the VIP's owner connects from that address. */
+  readonly allowsVip?: true;
   /** By EndpointSlice, because a named port can have another number in each. */
   readonly targets: readonly { readonly ips: readonly Ip[]; readonly port: number }[];
   readonly dead: readonly (readonly Pod[])[];
@@ -103,18 +105,22 @@ type Demand = {
   readonly chains: ReadonlyMap<string, number>;
 };
 
+/** `nodeIps`: the addresses of this host's Node. kube-proxy uses the first of each family. */
 export function* planRedirects(
   candidates: readonly Candidate[],
   deadNodes: ReadonlySet<NodeName>,
+  nodeIps: readonly Ip[] = [],
 ): Steps<RedirectPlan> {
   const outcomes = new Map<ServiceKey, Outcome>();
   const demands: Demand[] = [];
   const taken = new Set<string>();
   for (const candidate of candidates) {
     const { service } = candidate;
-    const { nodes, redirects } = yield* redirectsOf(candidate, deadNodes);
+    const { nodes, redirects } = yield* redirectsOf(candidate, deadNodes, nodeIps);
     const demand = yield* demandOf(service, nodes, redirects);
-    if (shareOf(demand, new Set()) > 1) outcomes.set(service.key, { nodes, obstacle: 'too-large' });
+    const isTooLarge =
+      shareOf(demand, new Set()) > 1 || (nodes.length > 0 && service.sourceRanges?.length === 0);
+    if (isTooLarge) outcomes.set(service.key, { nodes, obstacle: 'too-large' });
     else if (redirects.length > 0) demands.push(demand);
     else if (nodes.length > 0) outcomes.set(service.key, { nodes, obstacle: 'no-other-pods' });
   }
@@ -151,7 +157,7 @@ function* demandOf(
   yield* eachInSteps(redirects, (redirect) => {
     targets += targetCount(redirect);
     dead += redirect.dead.reduce((sum, pods) => sum + pods.length, 0);
-    chains.set(chainKey(redirect), redirect.sources?.length ?? 1);
+    chains.set(chainKey(redirect), (redirect.sources?.length ?? 1) + (redirect.allowsVip ? 1 : 0));
   });
   return { service, nodes, redirects, targets, dead, chains };
 }
@@ -197,7 +203,7 @@ export function chainKey(redirect: Redirect): string {
   const { vip, sources } = redirect;
   if (sources !== undefined && !sourceTexts.has(sources))
     sourceTexts.set(sources, sources.map(formatPrefix).join());
-  return `${familyOf(vip)} ${targetCount(redirect)} ${sources && sourceTexts.get(sources)}`;
+  return `${familyOf(vip)} ${targetCount(redirect)} ${redirect.allowsVip} ${sources && sourceTexts.get(sources)}`;
 }
 
 /** All ports of a VIP have the same list, which may be long. */
@@ -206,6 +212,7 @@ const sourceTexts = new WeakMap<readonly Prefix[], string>();
 function* redirectsOf(
   { service, vips, slices }: Candidate,
   deadNodes: ReadonlySet<NodeName>,
+  nodeIps: readonly Ip[],
 ): Steps<{ readonly nodes: readonly NodeName[]; readonly redirects: readonly Redirect[] }> {
   const nodes = new Set<NodeName>();
   const ports = new Map<string, { targets: Redirect['targets'][number][]; dead: (readonly Pod[])[] }>();
@@ -231,14 +238,27 @@ function* redirectsOf(
     // kube-proxy has no rules for a VIP in the mode Proxy.
     if (!service.ingress.some(({ ip = '', ipMode }) => parseIp(ip) === vip && ipMode !== 'Proxy')) continue;
     const family = familyOf(vip);
-    const sources = service.sourceRanges?.filter(({ network }) => familyOf(network) === family);
-    if (sources?.length === 0) continue;
+    const clients = clientsOf(service, vip, nodeIps);
     yield* eachInSteps(service.ports, ({ name = '', protocol: word, port }) => {
       const [protocol, found] = [PROTOCOLS[word], ports.get(`${family} ${word} ${name}`)];
       if (protocol === undefined || found === undefined) return;
       if (found.targets.length > 0 && found.dead.length > 0)
-        redirects.push({ vip, protocol, port, sources, ...found });
+        redirects.push({ vip, protocol, port, ...clients, ...found });
     });
   }
   return { nodes: [...nodes].sort(), redirects };
+}
+
+/** kube-proxy applies only the source ranges of the VIP's family, and allows all clients if there are none. */
+function clientsOf(
+  { sourceRanges = [] }: Service,
+  vip: Ip,
+  nodeIps: readonly Ip[],
+): Pick<Redirect, 'sources' | 'allowsVip'> {
+  const sources = sourceRanges.filter(({ network }) => familyOf(network) === familyOf(vip));
+  if (sources.length === 0) return { sources: undefined };
+  const allows = (ip: Ip | undefined) =>
+    ip !== undefined && sources.some((range) => prefixContains(range, ip));
+  const nodeIp = nodeIps.find((ip) => familyOf(ip) === familyOf(vip));
+  return allows(nodeIp) && !allows(vip) ? { sources, allowsVip: true } : { sources };
 }

@@ -99,7 +99,9 @@ test('no text has a command that would lose source ranges', () => {
     reporter()([longest])[0]?.note ?? '',
     /^lbd ignores this Service, see "lbctl explain default\/web"/,
   );
-  assert.equal(leftAloneWords(withRanges(RANGES_IN_COMMAND_MAX + 1), SERVED).command, undefined);
+  // An empty list stands for ranges that lbd could not read.
+  for (const length of [RANGES_IN_COMMAND_MAX + 1, 0])
+    assert.equal(leftAloneWords(withRanges(length), SERVED).command, undefined);
 });
 
 test('the command for an ignored Service empties its status only if lbd would not take the address over', () => {

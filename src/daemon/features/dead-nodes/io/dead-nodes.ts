@@ -147,6 +147,11 @@ export class DeadNodes implements Part {
     return election() !== undefined && nodes()?.has(currentConfig().host.node as NodeName) === true;
   }
 
+  get #nodeIps() {
+    const node = this.#options.nodes()?.get(this.#options.currentConfig().host.node as NodeName);
+    return node === undefined ? [] : [...node.internalIps, ...node.externalIps];
+  }
+
   get #obstacle(): HostObstacle | undefined {
     const { currentConfig, observed, proxy } = this.#options;
     if (currentConfig().ignoresDeadNodes) return 'disabled';
@@ -160,7 +165,7 @@ export class DeadNodes implements Part {
     const silent = this.#states.dead;
     this.#isOutdated = silent.size > 0 && !isCurrent && (await this.#isBehindProxy());
     const isIdle = silent.size === 0 || this.#isOutdated;
-    const plan = isIdle ? NO_REDIRECTS : await inTurns(planRedirects(candidates, silent));
+    const plan = isIdle ? NO_REDIRECTS : await inTurns(planRedirects(candidates, silent, this.#nodeIps));
     if (plan.redirects.length > 0 && this.#refusal !== undefined && !this.#mayRetry) return;
     const isPresent = await isSame(plan.redirects, this.#plan.redirects);
     const failure = isPresent ? undefined : await this.#options.driver.replace(plan.redirects);

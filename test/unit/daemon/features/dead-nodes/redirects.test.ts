@@ -12,13 +12,14 @@ import { formatPrefix, type Ip } from '../../../../../src/lib/ip.ts';
 import { resultOf } from '../../../../../src/lib/steps.ts';
 import { PODS, service, slice, VIP } from './cluster-view.ts';
 
+const NODE_IPS = ['fd00::7', '10.7.0.1', '10.8.0.1'] as Ip[];
 const DEAD = new Set(['dead' as NodeName]);
 
 function plan(services: readonly Service[], slices: readonly EndpointSlice[], vips: readonly Ip[] = [VIP]) {
   const addresses = vips.map((ip) => ({ ip, services: services.map(({ key }) => key) }));
   const view = { addresses, services: new Map(services.map((each) => [each.key, each])), slices };
   const { redirects, outcomes } = resultOf(
-    planRedirects(resultOf(findCandidates(view, DEAD)).candidates, DEAD),
+    planRedirects(resultOf(findCandidates(view, DEAD)).candidates, DEAD, NODE_IPS),
   );
   return {
     redirects,
@@ -78,16 +79,41 @@ for (const [name, left, pods] of [
     service('web', { loadBalancerSourceRanges: ['10.0.0.0/33', 7] }),
     PODS,
   ],
-  ['has source ranges of the other family', service('web', { loadBalancerSourceRanges: ['fd00::/8'] }), PODS],
+  [
+    'has an unreadable source range',
+    service('web', { loadBalancerSourceRanges: ['fd00::/8', '10/8'] }),
+    PODS,
+  ],
 ] as const)
   test(`a Service that ${name} stays with kube-proxy`, () => {
     assert.deepEqual(plan([left], [slice('web', pods)]).redirects, []);
   });
 
-test('source ranges may have spaces and host bits', () => {
-  const guarded = service('web', { loadBalancerSourceRanges: [' 10.2.3.4/16 ', 'fd00::/8'] });
-  const [redirect] = plan([guarded], [slice('web', PODS)]).redirects;
-  assert.deepEqual(redirect?.sources?.map(formatPrefix), ['10.2.0.0/16']);
+// test/slow/like-kube-proxy.test.ts compares these with the real kube-proxy.
+for (const [name, loadBalancerSourceRanges, expected] of [
+  ['may have spaces and host bits', [' 10.2.3.4/16 ', 'fd00::/8'], ['10.2.0.0/16']],
+  ['may have leading zeros', ['010.020.00.100/032'], ['10.20.0.100/32']],
+  ['may be IPv4-mapped', ['::ffff:10.2.0.0/112', '::ffff:10.3.0.0/95'], ['10.2.0.0/16']],
+  ['of only the other family allow all clients', ['fd00::/8'], undefined],
+  ['with the first address of the node allow the VIP, too', ['10.7.0.0/16'], ['10.7.0.0/16', 'VIP']],
+  ['with another address of the node do not', ['10.8.0.0/16'], ['10.8.0.0/16']],
+  ['with the node and the VIP need no further rule', ['0.0.0.0/0'], ['0.0.0.0/0']],
+] as const)
+  test(`source ranges ${name}`, () => {
+    const [{ sources, allowsVip } = assert.fail()] = plan(
+      [service('web', { loadBalancerSourceRanges })],
+      [slice('web', PODS)],
+    ).redirects;
+    assert.deepEqual(sources?.map(formatPrefix).concat(allowsVip ? ['VIP'] : []), expected);
+  });
+
+test('source ranges beyond the limit do not open their family to all clients', () => {
+  const others = Array.from({ length: RULES_MAX }, (_, index) => `fd00:${index}::/32`);
+  const guarded = service('web', { loadBalancerSourceRanges: [...others, '10.2.0.0/16'] });
+  assert.deepEqual(plan([guarded], [slice('web', PODS)]), {
+    redirects: [],
+    obstacles: { 'default/web': 'too-large' },
+  });
 });
 
 test('at the limit of targets, the largest Service is left out', () => {

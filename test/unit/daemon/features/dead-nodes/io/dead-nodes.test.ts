@@ -67,7 +67,7 @@ function running(context: TestContext) {
     services: () => new Map([[WEB.key, WEB]]),
     nodes: () =>
       new Map<string, object>([
-        ['alive', {}],
+        ['alive', { internalIps: [], externalIps: [] }],
         ['dead', world.node],
       ]),
     watches: () => [{ resource: 'services', synced: true, error: world.watchError }],
