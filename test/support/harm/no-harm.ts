@@ -1,0 +1,26 @@
+import assert from 'node:assert/strict';
+import { before, describe, test } from 'node:test';
+import { ServiceManager } from '../stand-ins/service-manager.ts';
+import { TIMINGS } from './configuration.ts';
+import type { Case } from './matrix.ts';
+import { NO_MATRIX, runCase } from './run-case.ts';
+import { findingText, judge, lossesText } from './verdict.ts';
+
+/** Unless a fault `isHarmless`, clients must lose something with the reactions off. Otherwise a broken lab would pass. */
+type Sample = Case & { readonly isHarmless?: true };
+
+/** Defines a test for each case of the fault matrix, with patient timers. */
+export function testNoHarm(samples: readonly Sample[]): void {
+  describe('the defaults leave clients no worse off', { skip: NO_MATRIX }, () => {
+    before(() => ServiceManager.build());
+    for (const sample of samples)
+      test(`${sample.topology}/${sample.fault}`, async () => {
+        const comparison = await runCase(sample, TIMINGS.patient);
+        const [defaults, off] = [comparison.defaults, comparison.off].map(lossesText);
+        const worse = judge(sample, comparison).filter(({ tradeOff }) => tradeOff === undefined);
+        const report = [`lost with the defaults: ${defaults}`, `with the reactions off: ${off}`];
+        assert.equal(worse.length, 0, [...report, ...worse.map(findingText)].join('\n'));
+        if (!sample.isHarmless) assert.notEqual(off, 'none', 'the fault had no effect');
+      });
+  });
+}
