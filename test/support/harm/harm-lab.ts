@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict';
 import type { StatusDocument } from '../../../src/daemon/types.ts';
 import { ROUTER_SYSCTLS, Witness } from '../bgp/bgp-witness.ts';
 import { aliveMembers, Cluster } from '../cluster.ts';
@@ -141,11 +142,8 @@ export class HarmLab {
   async recovered(): Promise<void> {
     await this.#controlPlane.settled();
     await this.#untilAllHosts('all members to be alive', (status) => aliveMembers(status).length === 3);
-    for (const { ip, role } of this.vips) {
-      const advertisers = this.#setup.arm.prefersNodes ? ROLES[role].slice(0, 1) : ROLES[role];
-      const hosts = advertisers.map((name) => this.#cluster.lab.host(name));
-      await (this.#router?.routes.until(ip, hosts) ?? this.#cluster.ownerOf(ip));
-    }
+    if (this.#router !== undefined) await this.#untilRoutesAreBack(this.#router);
+    else for (const { ip } of this.vips) await this.#cluster.ownerOf(ip);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -182,6 +180,23 @@ export class HarmLab {
     const seeds = this.#cluster.others(host).map(({ ip }) => ip);
     const toml = tomlOf(this.#setup, seeds, lab.host('router').ip);
     this.#daemons.set(host, await ServiceManager.start(lab, host, toml, undefined, uptimeS));
+  }
+
+  async #untilRoutesAreBack(router: Witness): Promise<void> {
+    const { lab, hosts } = this.#cluster;
+    for (const host of hosts) await router.untilBfdIsUp(host);
+    const wanted = this.vips.map(({ ip, role }) => {
+      const advertisers = this.#setup.arm.prefersNodes ? ROLES[role].slice(0, 1) : ROLES[role];
+      return `${ip} via ${advertisers.map((name) => lab.host(name).ip).sort()}`;
+    });
+    const probe = () => {
+      assert.deepEqual(
+        this.vips.map(({ ip }) => `${ip} via ${router.routes.hops(ip)}`),
+        wanted,
+      );
+      return true;
+    };
+    await waitFor(probe, { describe: 'the planned next hops of all VIPs' });
   }
 
   #untilRolesAreAssigned(): Promise<void> {
