@@ -1,10 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { CONFIRM_MS } from '../../src/daemon/facts/yielding-nodes.ts';
+import { LABEL_WAIT_MS } from '../../src/election/ownership/failback.ts';
 import { Cluster } from '../support/cluster.ts';
 import { agreedClaims, eventually, hasProblem, movedFrom } from '../support/cluster-waits.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
 import { SKIP } from '../support/scenario.ts';
+import { LAYER2_RANGE, labelOnly, selectingPool, servedBy, vipFrom, ZONE } from '../support/selector-lab.ts';
 import { sleep } from '../support/wait.ts';
 
 test('no address moves when all Nodes are deleted, and a host hands over without a gap when only its Node is', {
@@ -40,4 +42,24 @@ test('no address moves when all Nodes are deleted, and a host hands over without
   await movedFrom(cluster, ip, owner);
   await clients.prober.firstAnswer(ip, { sinceMs: labTimeMs() + 100 });
   assert.deepEqual((await clients.stop(fromMs)).losses, []);
+});
+
+test('a layer 2 VIP stays when the only selected Node is deleted, also after a restart', {
+  skip: SKIP,
+}, async (context) => {
+  const cluster = await Cluster.start({ hosts: 2, toml: selectingPool('dmz', LAYER2_RANGE) });
+  context.after(() => cluster.close());
+  const h1 = cluster.lab.host('h1');
+  await cluster.createNodes();
+  await labelOnly(cluster, ZONE, [h1]);
+  await cluster.startAll();
+  const vip = await vipFrom(cluster, 'dmz', { name: 'web' });
+  await servedBy(cluster, [vip], [h1]);
+  await cluster.deleteNodes([h1]);
+  await hasProblem(cluster.lbd(h1), 'the Node h1 was deleted');
+  await cluster.lbd(h1).stop();
+  await cluster.startLbd(h1);
+  // No event shows that the host keeps the VIP.
+  await sleep(CONFIRM_MS + LABEL_WAIT_MS);
+  assert.deepEqual(await cluster.holders(vip), [h1]);
 });
