@@ -113,10 +113,17 @@ test('a stale filter is reported, and keeps host ports and NodePorts closed, als
     await (await host.spawn([process.execPath, '-e', server])).waitForLine(/listening/);
   const lbd = await ServiceManager.start(lab, host, cluster.toml(host));
   const ports = (...numbers: number[]) => numbers.map((port) => ({ name: `p${port}`, port }));
+  const cacheWith = (vip: string) =>
+    waitFor(
+      async () => {
+        const cache = await host.readFile(CACHE);
+        return cache.includes(vip) && cache;
+      },
+      { describe: `${vip} in the cache` },
+    );
+  const olderCache = await cacheWith((await cluster.serve({ name: 'older' })).ip);
   const { ip } = await cluster.serve({ name: 'git', spec: { ports: ports(22) } });
-  await waitFor(async () => (await host.run(['grep', '-q', ip, CACHE], { mayFail: true })).code === 0, {
-    describe: 'the Service in the cache',
-  });
+  await cacheWith(ip);
   const lbctl = async (command: string) =>
     (await host.run([...lbdCommand('lbctl', BINARY), command], { mayFail: true })).stdout;
   const untilLogged = (name: string, count: number) =>
@@ -139,7 +146,7 @@ test('a stale filter is reported, and keeps host ports and NodePorts closed, als
   for (const port of [22, 30_080]) assert.ok(await answers(client, host.ip, port, TIMEOUT_MS / 1_000));
   await assertClosed();
 
-  await host.writeFile(CACHE, JSON.stringify({ ...JSON.parse(await host.readFile(CACHE)), services: [] }));
+  await host.writeFile(CACHE, olderCache);
   await lbd.restart('kill');
   await untilLogged('ports.stale', 2);
   assert.deepEqual(await cluster.holders(ip), [host]);
