@@ -1,4 +1,4 @@
-import { type Case, TOPOLOGIES } from './matrix.ts';
+import { type Case, type Role, TOPOLOGIES } from './matrix.ts';
 import type { Finding } from './verdict.ts';
 
 /** A loss with the defaults that the manual names. Keep each one narrow, because it hides every finding that it matches. */
@@ -8,6 +8,9 @@ export type TradeOff = {
   readonly manual: string;
   readonly covers: (finding: Finding, tested: Case) => boolean;
 };
+
+/** For the roles whose preferred node is at one end of the cut: the other end. */
+const ACROSS_THE_CUT: Partial<Record<Role, string>> = { owner: 'h2', neither: 'h1' };
 
 export const TRADE_OFFS: readonly TradeOff[] = [
   {
@@ -20,7 +23,20 @@ export const TRADE_OFFS: readonly TradeOff[] = [
     name: 'the preferred node has all connections',
     manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, role }, tested) =>
-      isSilent(tested) && tested.topology === 'routed' && role === 'owner' && harm === 'reset',
+      tested.topology === 'routed' &&
+      (isSilent(tested) || ['lbd-stops', 'node-deleted'].includes(tested.fault)) &&
+      role === 'owner' &&
+      harm === 'reset',
+  },
+  {
+    name: 'the preferred node cannot reach a pod',
+    manual: 'docs/high-availability.md#trade-offs',
+    covers: ({ role, service, pod }, { topology, fault }) =>
+      topology === 'routed' &&
+      fault === 'cut' &&
+      service === 'routed Cluster' &&
+      role in ACROSS_THE_CUT &&
+      (pod === undefined || pod === ACROSS_THE_CUT[role]),
   },
 ];
 

@@ -63,14 +63,24 @@ describe('judge()', () => {
     assert.ok(!isAccepted({ traffic: 'udp', hanging: 4 }, OUTAGE));
   });
 
-  test('accepts resets at a preferred node only if that node failed', () => {
+  test('accepts resets at a preferred node only if that node failed or left', () => {
     const reset = { role: 'owner', reset: 4 } as const;
     const powerLoss: Case = { topology: 'routed', fault: 'power-loss' };
     assert.ok(isAccepted(reset, powerLoss));
+    assert.ok(isAccepted(reset, { ...powerLoss, fault: 'lbd-stops' }));
     assert.ok(!isAccepted(reset, { ...powerLoss, fault: 'lbd-crashes' }));
     assert.ok(!isAccepted(reset, { ...powerLoss, topology: 'one-nic' }));
     assert.ok(!isAccepted({ ...reset, role: 'standby' }, powerLoss));
     assert.ok(!isAccepted({ role: 'owner', hanging: 4 }, powerLoss));
+  });
+
+  test('accepts losses in a cut only between a preferred node and the pod at the other end', () => {
+    const hanging = { role: 'owner', service: 'routed Cluster', pod: 'h2', hanging: 4 } as const;
+    const cut: Case = { topology: 'routed', fault: 'cut' };
+    assert.ok(isAccepted(hanging, cut));
+    assert.ok(!isAccepted({ ...hanging, pod: 'h3' }, cut));
+    assert.ok(!isAccepted({ ...hanging, role: 'standby' }, cut));
+    assert.ok(!isAccepted({ ...hanging, service: 'routed Local' }, cut));
   });
 });
 
