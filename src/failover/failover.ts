@@ -127,6 +127,7 @@ export class Failover {
       pace: this.local.pace,
       host: () => this.local.host(),
       witnesses: (ifIndex, subnet) => this.#witnesses(ifIndex, subnet),
+      macOf: (ip, ifIndex) => this.#recentClaims.stationOf(ip, ifIndex, this.#now),
     });
   }
 
@@ -424,8 +425,7 @@ export class Failover {
         [...meta.segments, ...(meta.others ?? [])].filter(({ ip }) => prefixContains(subnet, ip)).slice(0, 1),
       )
       .take(MAX_WITNESSES);
-    const macOf = (ip: Ip) => this.#recentClaims.stationOf(ip, ifIndex, this.#now);
-    const routers = references(ifIndex, subnet).map((ip) => ({ ip, mac: macOf(ip) }));
+    const routers = references(ifIndex, subnet).map((ip) => ({ ip }));
     return first === undefined ? routers : [first, ...routers, ...others];
   }
 

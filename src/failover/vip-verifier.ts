@@ -1,7 +1,7 @@
 import type { Election } from '../election/election.ts';
 import { segmentOf } from '../election/member-segments.ts';
 import type { MemberName, SegmentKey } from '../election/types.ts';
-import { blindTag, type SilenceReport, silenceTags } from '../election/wire/silence-tags.ts';
+import { cannotVerifyTag, type SilenceReport, silenceTags } from '../election/wire/silence-tags.ts';
 import type { Reachability, Target } from '../iface/probing/reachability.ts';
 import type { Ip } from '../lib/ip.ts';
 import { after, type Instant, NEVER } from '../lib/time.ts';
@@ -42,7 +42,7 @@ type Watched = SilenceReport & {
   /** The VIP that answered last. */
   answered?: Ip;
   /** Neither the last VIP nor a witness replied, so other hosts must not wait for a report from this one. */
-  isBlind?: boolean;
+  cannotVerify?: boolean | undefined;
 };
 
 export class VipVerifier {
@@ -71,6 +71,7 @@ export class VipVerifier {
       const ip = this.#inDoubt(watched, now) ?? this.#next(watched, now);
       watched.inquiry = ip && { ip };
       watched.isAll &&= ip !== undefined;
+      watched.cannotVerify &&= ip !== undefined;
     }
     this.#watch(now);
   }
@@ -93,8 +94,10 @@ export class VipVerifier {
   /** The reports as tags for gossip. */
   tags(): readonly number[] {
     const reports = this.#watched.filter((each) => hasReport(each) && this.#mayReport(each));
-    const blind = this.#watched.flatMap(({ isBlind, segment }) => (isBlind ? blindTag(segment) : []));
-    return [...silenceTags(reports), ...blind];
+    const unverifiable = this.#watched.flatMap(({ cannotVerify, segment }) =>
+      cannotVerify ? cannotVerifyTag(segment) : [],
+    );
+    return [...silenceTags(reports), ...unverifiable];
   }
 
   #conclude(watched: Watched, now: Instant): void {
@@ -110,7 +113,7 @@ export class VipVerifier {
     if (isDue && isPending) return;
     watched.inquiry = undefined;
     if (!isDue) return;
-    watched.isBlind = answer === 'unknown';
+    watched.cannotVerify = answer === 'unknown';
     if (answer === 'yes') watched.answered = inquiry.ip;
     // Do not count VIPs that have moved away meanwhile, or whose Service is gone.
     const others = inquiry.others?.filter((ip) => this.#isDue(watched, ip, now)) ?? [];
@@ -162,7 +165,7 @@ export class VipVerifier {
         silentVips.probers(owner, segment).filter((name) => name < self).length < CHECKING_HOSTS;
       const owners = new Set([
         ...election.watch.neighbours(segment),
-        ...silentVips.accused.filter(isChecking),
+        ...silentVips.reportedOwners.filter(isChecking),
       ]);
       return [...owners].map((owner) => {
         const isSame = (one: Watched) =>

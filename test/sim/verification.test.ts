@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { reachabilityProblems } from '../../src/daemon/tell/reachability-problems.ts';
+import type { MemberName } from '../../src/election/types.ts';
 import { REMEMBERED_MS } from '../../src/failover/silence-history.ts';
 import type { SimHost } from './support/host.ts';
 import {
@@ -95,6 +96,40 @@ for (const why of ['runs an older version', 'has verification off', 'gets no rep
     });
   });
 
+test('a host without the API server confirms a report about a VIP that it does not know', () => {
+  forSeeds(seeds(50, 4, 2), (seed) => {
+    const { world, first } = verified({ seed, hosts: 3, addresses: 1 });
+    world.host(2).setApi(false);
+    const [, added = first] = vips(2);
+    world.want([first, added], (ip) => (ip === first ? undefined : new Set(['h0', 'h1'])));
+    world.run(8_000);
+    ownerOf(world, added).filter((ip) => ip === added);
+    world.run(RESCUED_MS);
+    assert.ok(isHeldByOne(world, added));
+  });
+});
+
+test('a host that could not verify a VIP counts again when that VIP has moved away', () => {
+  forSeeds(seeds(50, 4, 2), (seed) => {
+    const { world, first, owner, other, third } = verified({ seed, hosts: 3, addresses: 1 });
+    const [heir] = owner.process?.election.ownership.heirsOf(owner.name as MemberName) ?? [];
+    const [standby, witness] = heir === other.name ? [other, third] : [third, other];
+    const transmit = world.transmit.bind(world);
+    world.transmit = (from, frame) =>
+      from === witness && frame.isRoutine ? undefined : transmit(from, frame);
+    world.run(10_000);
+    owner.process?.command('drain');
+    world.run(1_000);
+    world.transmit = transmit;
+    owner.process?.command('undrain');
+    world.run(10_000);
+    dropArp(world, owner, standby);
+    world.lan.setCut(owner.port, standby.port, true);
+    world.run(20_000);
+    assert.equal(ownerOf(world, first), standby);
+  });
+});
+
 test('a host that is no neighbour of the owner confirms a report if the second neighbour cannot', () => {
   forSeeds(seeds(50, 4, 2), (seed) => {
     const cluster = verified({ seed, hosts: 7, addresses: 14 });
@@ -179,6 +214,7 @@ test('a drained host keeps, or gets back, the VIPs that are silent on the only o
     bad.filter(() => true);
     world.runUntil(() => areServed(cluster), RESCUED_MS);
     world.measure();
+    assert.equal(other.process?.election.ownership.canDrain(), false, 'a stop does not wait');
     other.process?.command('drain');
     world.run(20_000);
     assert.equal(longest(cluster, ips, 'longestGapMs'), 0);
@@ -194,6 +230,7 @@ test('a VIP that is silent on every host does not keep a drain from moving the o
     world.want(ips);
     for (const host of world.hosts) host.filter((ip) => ip === first);
     world.run(25_000);
+    assert.equal(other.process?.election.ownership.canDrain(), true);
     other.process?.command('drain');
     world.run(1_000);
     assert.equal(ownedBy(cluster, owner).length, ips.length - 1);

@@ -98,9 +98,7 @@ export type ReconcilerOptions = {
     | 'identity'
     | 'clusterIpRanges'
     | 'clusterIpsAnswered'
-    | 'rememberedNodes'
-  > &
-    Partial<Pick<KubeCluster, 'rememberedNodes'>>;
+  >;
   /** Undefined until lbd knows the endpoints. */
   readonly endpointsOf: () => EndpointsOf | undefined;
   /** Undefined on a host that does not gossip. */
@@ -561,7 +559,7 @@ export class Reconciler {
     const members = election?.swim.members().values();
     const hosts = new Set(members?.map(({ meta }) => meta.node) ?? [host.node]);
     const knowsHosts = election?.ownership.inspect().settling.isSettled !== false;
-    const remembered = cluster.rememberedNodes?.(knowsHosts ? hosts : undefined) ?? [];
+    const remembered = cluster.rememberedNodes(knowsHosts ? hosts : undefined);
     const yieldingNodes = this.#options.nodeWatch.update({
       nodes,
       hosts,

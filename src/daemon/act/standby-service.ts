@@ -123,8 +123,8 @@ export class StandbyService implements Part {
     this.#isStopping = true;
     this.#updateTags();
     const routed = () => (this.#plan === undefined ? [] : virtualOf(this.#plan));
-    const hasCompany = this.#plan?.hosts.facts.others?.some(({ isUsable }) => isUsable) === true;
-    if (!hasCompany || !routed().some(({ standing, others }) => standing === 'here' && others !== 'serve'))
+    const hasOtherHosts = this.#plan?.hosts.facts.others?.some(({ isUsable }) => isUsable) === true;
+    if (!hasOtherHosts || !routed().some(({ standing, others }) => standing === 'here' && others !== 'serve'))
       return;
     if (drain !== undefined) {
       drain();
@@ -141,11 +141,13 @@ export class StandbyService implements Part {
 
   #updateTags(): void {
     const { bgp, onTags } = this.#options;
-    const { serving = [], routeTags } = this.#plan ?? {};
+    const { serving = [], routeTags, isComplete } = this.#plan ?? {};
+    // Until lbd has listed the Services, others may have routed VIPs that this host does not know.
+    const withoutRouted = isComplete ? [] : ALL_DOWN;
     const before = this.tags;
     this.#tags =
       routeTags === undefined
-        ? []
+        ? withoutRouted
         : [
             ...serving,
             ...routeTags,

@@ -2,6 +2,7 @@ import type { HostFacts } from '../../election/ownership/obstacle.ts';
 import type { Silence } from '../../election/types.ts';
 import { type End, STARTING, type Waits, waitOf } from '../../election/wire/route-tags.ts';
 import type { Unready } from '../../election/wire/unready.ts';
+import type { PathState } from '../../iface/probing/path-check.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 
 /**
@@ -27,7 +28,7 @@ export const UNTAGGED_WAIT_MS = 3_000;
 /** How often to check whether this host is still isolated. */
 const RECHECK_MS = 250;
 
-type Answer = 'yes' | 'no' | 'unknown';
+type Answer = PathState['answer'];
 
 export type Evidence = {
   readonly silenceOf: (name: string) => Pick<Silence, 'why' | 'lastHeardAt'> | undefined;

@@ -172,7 +172,7 @@ export class EligibleHosts {
     const serves = (host: HostFacts) => this.#obstacle(host, address) === undefined;
     const family = familyOf(address.ip);
     const works = (host: HostFacts) =>
-      outageOf(host.unready, family) === undefined && !this.isMute(host, address) && serves(host);
+      outageOf(host.unready, family) === undefined && !this.advertisesToNoPeer(host, address) && serves(host);
     return this.#shared(
       address,
       family,
@@ -181,7 +181,7 @@ export class EligibleHosts {
   }
 
   /** Whether the host does not advertise the address, although the cluster relies on lbd to do so. */
-  isMute(host: HostFacts, address: AddressFacts): boolean {
+  advertisesToNoPeer(host: HostFacts, address: AddressFacts): boolean {
     const known = this.facts.classes?.get(address.ip);
     if (known === undefined || this.reachOf(host, address) !== 'none') return false;
     const { others = [], stopped = [] } = this.facts;

@@ -266,7 +266,7 @@ export const PROBLEM_KINDS = {
     topic: 'VIPs',
     lines: ['{address} does not answer: {reason}'],
     meaning:
-      'The owner is alive, but the ARP or NDP probes of two hosts get no reply from the VIP. If only one host can probe, its gateway must reply. The VIP fails over to a standby. If it does not answer there either, lbd waits a minute before the next failover, and doubles the wait each time, up to an hour.',
+      'The owner is alive, but the ARP or NDP probes of two hosts get no reply from the VIP. If only one host can probe, its report counts unless its gateway is silent too. The VIP fails over to a standby. If it does not answer there either, lbd waits a minute before the next failover, and doubles the wait each time, up to an hour.',
     action:
       "If the failover fixed it, read the previous owner's log and check that host for ARP filters, VPN routes and programs that remove addresses. Otherwise, check ARP inspection and anti-spoofing rules on the switch or hypervisor.",
     remedy: 'lbctl explain {address}',

@@ -5,7 +5,7 @@ import type { ElectionSettings } from '../settings.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
 import { verdictMs } from '../watch/watch-timing.ts';
 import {
-  blindTag,
+  cannotVerifyTag,
   HAS_SILENCE,
   ownerTag,
   segmentTag,
@@ -72,7 +72,7 @@ export class SilentVips {
   #reportedOnce: ReadonlySet<Ip> = new Set();
   readonly unconfirmed = new Set<Ip>();
   /** The owners that have a report against them. */
-  accused: readonly MemberName[] = [];
+  reportedOwners: readonly MemberName[] = [];
   /** Changes when VIPs become silent or stop being so. */
   revision = 0;
   #isOutdated = false;
@@ -103,7 +103,7 @@ export class SilentVips {
 
   /** The live hosts that check reports about an owner on a segment. Drained hosts count. */
   probers(owner: MemberName, segment: SegmentKey): readonly MemberName[] {
-    const refusals = [VERIFIES_NOTHING, blindTag(segment)];
+    const refusals = [VERIFIES_NOTHING, cannotVerifyTag(segment)];
     const canProbe = (meta: MemberMeta) =>
       segmentOf({ meta }, segment) !== undefined &&
       !OLDER_VERSION.test(meta.version) &&
@@ -167,9 +167,9 @@ export class SilentVips {
     const isOff = hasTag(this.#members.get(self) ?? {}, VERIFIES_NOTHING);
     const reporters = isOff ? [] : [...this.#reporters];
     const against = (owner: MemberName) => reporters.filter(([, meta]) => hasTag(meta, ownerTag(owner)));
-    this.accused = [...this.#members.keys()].filter((owner) => against(owner).length > 0);
+    this.reportedOwners = [...this.#members.keys()].filter((owner) => against(owner).length > 0);
     const [reported, once] = [new Map<Ip, MemberName>(), new Set<Ip>()];
-    for (const owner of this.accused) {
+    for (const owner of this.reportedOwners) {
       const [witnesses, probers] = [against(owner), new Map<SegmentKey, readonly MemberName[]>()];
       for (const ip of ownedBy(owner))
         for (const key of expectedOn(ip, owner)) {

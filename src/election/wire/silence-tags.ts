@@ -25,7 +25,7 @@ export const vipTag = (owner: MemberName, ip: Ip): number => hashText(`silence o
 /** The member has `verify_vips = false`. */
 export const VERIFIES_NOTHING = hashText('verifies nothing');
 /** The member's probes get no reply on that segment, not even from a witness. */
-export const blindTag = (key: SegmentKey): number => hashText(`cannot verify ${key}`);
+export const cannotVerifyTag = (key: SegmentKey): number => hashText(`cannot verify ${key}`);
 
 /** Marks a member on which VIPs have been silent (`failover/silence-history.ts`). */
 export const WAS_SILENT = hashText('was silent');

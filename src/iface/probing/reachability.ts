@@ -57,6 +57,8 @@ export type ReachabilityOptions = {
   readonly host: () => HostView;
   /** Other machines in the subnet that should reply. */
   readonly witnesses: (ifIndex: IfIndex, subnet: Prefix) => readonly Station[];
+  /** From recent frames. A witness counts only for a unicast probe, so its first reply just gives its MAC. */
+  readonly macOf: (ip: Ip, ifIndex: IfIndex) => Mac | undefined;
 };
 
 /** One address family on one NIC. */
@@ -125,7 +127,9 @@ export class Reachability {
   }
 
   /** Takes any ARP or NDP frame. Returns whether `takeChanged()` has news, or `deadline()` is earlier now. */
-  heard({ ip, mac, kind, isReply }: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
+  heard(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
+    const { ip, mac, kind } = claim;
+    const isReply = claim.isReply && !claim.isUnsolicited;
     const path = kind === 'has' && this.#watched.size > 0 && this.#paths.get(pathKey(ifIndex, ip));
     if (!path) return false;
     if (isReply && path.witness?.ip === ip) {
@@ -200,11 +204,12 @@ export class Reachability {
   /** Stays with a witness as long as it replies. One probe serves all targets on the path. */
   #nextWitness(target: Target, path: Path, subnet: Prefix, now: Instant): Station | undefined {
     if (now < after(path.witnessProbedAt, REPLY_WITHIN_MS)) return undefined;
-    const { witnesses, pace } = this.#options;
+    const { witnesses, macOf, pace } = this.#options;
     const all = [...witnesses(path.ifIndex, subnet), ...(target.witnesses ?? [])];
     const others = all.filter(({ ip }) => ip !== target.ip && this.of(ip).answer !== 'no');
     if (path.witness !== undefined) path.witnessTurn += 1;
-    path.witness = others[path.witnessTurn % others.length];
+    const next = others[path.witnessTurn % others.length];
+    path.witness = next && { ip: next.ip, mac: next.mac ?? macOf(next.ip, path.ifIndex) };
     path.witnessProbedAt = now;
     if (path.witness !== undefined) pace.sent(path.ifIndex, target.ip, now);
     return path.witness;

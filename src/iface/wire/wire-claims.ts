@@ -12,6 +12,8 @@ export type WireClaim = {
   readonly kind: 'has' | 'wants';
   /** The sender answers a request. The host that gets the answer was heard. */
   readonly isReply?: true;
+  /** An advertisement without the Solicited flag: an announcement, or the reply to a probe without a source address. */
+  readonly isUnsolicited?: true;
   /** The sender uses it as the source of a request, so it is the machine's own address. */
   readonly isOwn?: true;
 };
@@ -28,7 +30,10 @@ export function claimOf(message: ArpMessage | NdMessage): WireClaim {
   }
   const mac = message.linkLayer ?? message.ethernetSource;
   // An advertisement to all nodes may be an answer, too: a solicitation from `::` gets one (RFC 4861 7.2.4).
-  if (message.type === 'advertisement') return { ip: message.target, mac, kind: 'has', isReply: true };
+  if (message.type === 'advertisement') {
+    const reply = { ip: message.target, mac, kind: 'has', isReply: true } as const;
+    return message.solicited ? reply : { ...reply, isUnsolicited: true };
+  }
   if (message.sourceIp === '::') return { ip: message.target, mac, kind: 'wants' };
   return { ip: message.sourceIp, mac, kind: 'has', isOwn: true };
 }

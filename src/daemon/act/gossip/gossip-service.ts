@@ -263,15 +263,9 @@ export class GossipService {
     this.#options.onChange();
   }
 
-  /** Whether another host takes addresses of this one while it is drained. Hosts that are drained as well, or boot, take none. */
   #hasHeirs(): boolean {
-    const { ownership, swim } = this.election;
-    const heirs = ownership.heirsOf(this.#options.daemon.host.name as MemberName);
-    const takes = (name: MemberName) => {
-      const meta = swim.member(name)?.meta;
-      return meta?.drained === false && meta.isBooting !== true;
-    };
-    return ownership.isHandingOver() || heirs.values().some(takes);
+    const { ownership } = this.election;
+    return ownership.isHandingOver() || ownership.canDrain();
   }
 
   reconfigure(shared: SharedConfig, pools: readonly PoolConfig[]): void {

@@ -1,4 +1,4 @@
-import type { EndpointSlice, NodeName, ServiceKey } from '../../../kube/types.ts';
+import type { EndpointSlice, NodeName } from '../../../kube/types.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import type { Candidate } from './redirects.ts';
 
@@ -7,19 +7,16 @@ import type { Candidate } from './redirects.ts';
  * has synced, and connections to them may still have to be reset. Pure.
  */
 
-/** `slices`: with only the pods on dead nodes. `removedAtMs`: a time of day, as in kube-proxy's metrics. */
-type Entry = { readonly slices: readonly EndpointSlice[]; removedAtMs?: number };
+/** `slices`: with only the pods on that node. `removedAtMs`: a time of day, as in kube-proxy's metrics. */
+type Entry = { readonly node: NodeName; readonly slices: readonly EndpointSlice[]; removedAtMs?: number };
 
 export class RemovedPods {
-  /** Bounded by the Services that had pods on a node that is dead now. */
-  readonly #entries = new Map<ServiceKey, Entry>();
+  /** One for each Service and dead node on which it had pods: Kubernetes removes those of each node at another time. */
+  readonly #entries = new Map<string, Entry>();
 
   /** The nodes that have such pods. */
   get nodes(): ReadonlySet<NodeName> {
-    const endpoints = this.#entries
-      .values()
-      .flatMap(({ slices }) => slices.flatMap((slice) => slice.endpoints));
-    return new Set(endpoints.flatMap(({ node }) => (node === undefined ? [] : [node])));
+    return new Set(this.#entries.values().map(({ node }) => node));
   }
 
   get isEmpty(): boolean {
@@ -33,28 +30,29 @@ export class RemovedPods {
     isApplied: (removedAtMs: number) => boolean,
     nowMs: number,
   ): Steps<readonly EndpointSlice[]> {
-    const listed = new Set<ServiceKey>();
+    const listed = new Set<string>();
     yield* eachInSteps(candidates, ({ service, slices }) => {
-      const onDead = onNodes(slices, dead);
-      if (onDead.length === 0) return;
-      this.#entries.set(service.key, { slices: onDead });
-      listed.add(service.key);
+      const nodes = new Set(slices.flatMap(({ endpoints }) => endpoints.flatMap(({ node }) => node ?? [])));
+      for (const node of nodes.intersection(dead)) {
+        const [key, onDead] = [`${service.key} ${node}`, onNode(slices, node)];
+        if (onDead.length === 0) continue;
+        this.#entries.set(key, { node, slices: onDead });
+        listed.add(key);
+      }
     });
     const removed: EndpointSlice[] = [];
     yield* eachInSteps(this.#entries, ([key, entry]) => {
       if (listed.has(key)) return;
       entry.removedAtMs ??= nowMs;
-      const slices = isApplied(entry.removedAtMs) ? [] : onNodes(entry.slices, dead);
-      if (slices.length === 0) this.#entries.delete(key);
-      for (const slice of slices) removed.push(slice);
+      if (isApplied(entry.removedAtMs) || !dead.has(entry.node)) this.#entries.delete(key);
+      else removed.push(...entry.slices);
     });
     return removed;
   }
 }
 
-function onNodes(slices: readonly EndpointSlice[], nodes: ReadonlySet<NodeName>): readonly EndpointSlice[] {
-  const isThere = ({ node }: { readonly node: NodeName | undefined }) =>
-    node !== undefined && nodes.has(node);
+function onNode(slices: readonly EndpointSlice[], name: NodeName): readonly EndpointSlice[] {
+  const isThere = ({ node }: { readonly node: NodeName | undefined }) => node === name;
   return slices.flatMap((slice) => {
     const endpoints = slice.endpoints.filter((endpoint) => endpoint.ready && isThere(endpoint));
     return endpoints.length === 0 ? [] : { ...slice, endpoints, ready: slice.ready?.filter(isThere) ?? [] };

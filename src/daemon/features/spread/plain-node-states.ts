@@ -94,7 +94,7 @@ export class PlainNodeStates {
     for (const [ip, node] of this.#nodes) {
       const [mac, isThere] = [this.macOf(ip), this.isThere(ip)];
       const path = stateOf(ip);
-      const isSilent = path.answer === 'no' && (node.hadPort || path.silentMs >= SILENT_MS);
+      const isSilent = path.answer === 'no' && !node.hasPort && (node.hadPort || path.silentMs >= SILENT_MS);
       if (isSilent || (node.state === 'new' && path.unansweredMs >= SILENT_MS)) {
         node.state = 'silent';
         node.hasPort = false;

@@ -334,6 +334,7 @@ function started(
       endpointSlices: () => new Map(),
       nodes: () => new Map(),
       namespaceLabels: () => undefined,
+      rememberedNodes: () => [],
       nodeLabels: () => undefined,
       nodesSteadySince: () => undefined,
       isConfigured: true,

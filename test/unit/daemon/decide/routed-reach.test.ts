@@ -129,9 +129,9 @@ test('a preferred node confirms its VIP as soon as its session is up, before the
 });
 
 test('hosts that cannot read the labels neither start to advertise nor make others start', () => {
-  for (const blind of ['a', 'b'] as const) {
+  for (const unlabelled of ['a', 'b'] as const) {
     const cluster = clusterOf([ALL, ALL, ALL], FAST);
-    cluster[blind].labels = undefined;
+    cluster[unlabelled].labels = undefined;
     assert.deepEqual(cluster.run(60_000), ['a']);
     cluster.a.isUp = false;
     assert.equal(cluster.settle(), 'bc');

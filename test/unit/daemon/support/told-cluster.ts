@@ -256,6 +256,7 @@ class ToldHost {
       endpointSlices: () => slices,
       nodes: () => nodes,
       namespaceLabels: () => undefined,
+      rememberedNodes: () => [],
       nodeLabels: () => labels,
       nodesSteadySince: () => after(now, -60_000),
       synced: () => situation.isUnanswered !== true,

@@ -25,7 +25,9 @@ export class ProbedSegment {
     pace: this.pace,
     host: () => HOST,
     witnesses: () => this.witnesses,
+    macOf: (ip) => this.#heard.get(ip),
   });
+  readonly #heard = new Map<Ip, Mac>();
   /** The machines that are up. */
   readonly macs = new Map<Ip, Mac>([[WITNESS.ip, WITNESS.mac]]);
   /** What a switch replies to broadcasts in their place. */
@@ -55,6 +57,7 @@ export class ProbedSegment {
     this.frames.push({ ...frame, at: this.now });
     const mac = this.macs.get(ip) ?? (to === undefined ? this.suppressed.get(ip) : undefined);
     if (isLost || mac === undefined || (to ?? mac) !== mac) return;
+    this.#heard.set(ip, mac);
     this.reachability.heard({ ip, mac, kind: 'has', isReply: true }, NIC, this.now);
   }
 }

@@ -74,6 +74,23 @@ test('a reply on another NIC is no witness, and an address outside all subnets i
   assert.ok(!segment.frames.some(({ ip }) => ip === far));
 });
 
+test('a witness whose MAC is not known yet counts after its first reply', () => {
+  const { segment, state } = watching((each) => Object.assign(each, { witnesses: [] }));
+  segment.watch([{ ...TARGET, witnesses: [{ ip: WITNESS.ip }] }]);
+  segment.run(1_500);
+  assert.equal(state().answer, 'no');
+});
+
+test('announcements are no replies', () => {
+  const { segment, state } = watching();
+  for (const claim of [{}, { isReply: true, isUnsolicited: true }] as const) {
+    segment.run(2_000);
+    segment.reachability.heard({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
+    segment.reachability.heard({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
+    assert.equal(state().answer, 'no');
+  }
+});
+
 test('a witness that is dead too is replaced by the next one', () => {
   const { segment, state } = watching((each) =>
     Object.assign(each, { witnesses: [{ ip: ipOf(9), mac: macOf(9) }, WITNESS] }),

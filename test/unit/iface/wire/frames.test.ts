@@ -87,6 +87,7 @@ test('a probe is a claim of kind "wants" and an announcement one of kind "has", 
     mac: MINE,
     kind: 'has',
     isReply: true,
+    isUnsolicited: true,
   });
 });
 

@@ -65,6 +65,13 @@ test('a node whose port answers needs few ARP probes, and these find its new MAC
   assert.ok(segment.frames.length - before <= 4);
 });
 
+test('a node whose port answers stays, although a switch drops the ARP probes for it', () => {
+  const { segment, run } = started(N1, N2);
+  run([N1, N2], 5_000);
+  segment.isLost = ({ ip }) => ip === N2;
+  assert.deepEqual(run([N1, N2], 30_000), [N1, N2]);
+});
+
 test('a node that has booted gets connections when its kube-proxy accepts one, or after two minutes', () => {
   for (const [port, withinMs] of [
     ['accepted', POLL_MS],
