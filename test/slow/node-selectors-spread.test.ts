@@ -129,6 +129,8 @@ test('connections outlive label changes in a subnet with more hosts than a packe
   const connections = await lab.connect(ip, 2 * CONNECTIONS);
   await labelOnly(cluster, FAST, pair(1));
   await untilSharedBy(cluster, ip, pair(1));
+  // Labels change one by one. If the preferred pair lost theirs first, more hosts would get a share than a packet can visit.
+  await labelOnly(cluster, ZONE, [...pair(1), ...pair(2)]);
   await labelOnly(cluster, ZONE, pair(2));
   await untilSharedBy(cluster, ip, pair(2));
   await connections.closeAndAssert();

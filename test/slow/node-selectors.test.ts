@@ -122,7 +122,7 @@ describe('two nodes, and a host that is not a node', { skip: SKIP }, () => {
     await servedBy(cluster, [vip], [h1]);
   });
 
-  test('a host without a Node matches not even a negative selector, nor does one whose Node is deleted', async () => {
+  test('a host without a Node matches not even a negative selector, and one whose Node is deleted is the last resort', async () => {
     const vips = [
       await vipFrom(cluster, 'dmz', { name: 'web' }),
       await vipFrom(cluster, 'routed', { name: 'far' }),
@@ -133,7 +133,7 @@ describe('two nodes, and a host that is not a node', { skip: SKIP }, () => {
     await cluster.deleteNodes([h1]);
     await servedBy(cluster, vips, [h2]);
     await cluster.labelNode(h2, { 'example.com/slow': 'yes' });
-    await servedBy(cluster, vips, []);
+    await servedBy(cluster, vips, [h1]);
   });
 });
 
