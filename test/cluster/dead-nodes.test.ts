@@ -79,6 +79,7 @@ for (const proxyMode of ['iptables', 'nftables'] as const)
       await owner.type(`kill -CONT ${proxy}`);
       await until(`kube-proxy on ${owner.name} to take over`, async () => !(await hasRules(owner)));
       const { held, opened } = await traffic.stop(avoidedMs);
+      await cluster.lab.segment().carrierUp(dead.host);
       assert.deepEqual(failed(opened), []);
       assert.deepEqual(distinct(failed(held), 'node'), [dead.name]);
       assert.deepEqual(
@@ -86,7 +87,6 @@ for (const proxyMode of ['iptables', 'nftables'] as const)
         held.filter(({ node }) => node === dead.name),
       );
       for (const { error = '' } of failed(held)) assert.match(error, /ECONNRESET/);
-      await cluster.lab.segment().carrierUp(dead.host);
       await allPodsAnswer(cluster, vip);
       for (const node of cluster.nodes)
         await until(`no rules on ${node.name}`, async () => !(await hasRules(node)));

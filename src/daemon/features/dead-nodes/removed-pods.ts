@@ -7,11 +7,11 @@ import type { Candidate } from './redirects.ts';
  * has synced, and connections to them may still have to be reset. Pure.
  */
 
-/** `slices`: with only the pods on that node. `removedAtMs`: a time of day, as in kube-proxy's metrics. */
-type Entry = { readonly node: NodeName; readonly slices: readonly EndpointSlice[]; removedAtMs?: number };
+/** `slice`: with only that pod. `removedAtMs`: a time of day, as in kube-proxy's metrics. */
+type Entry = { readonly node: NodeName; readonly slice: EndpointSlice; removedAtMs?: number };
 
 export class RemovedPods {
-  /** One for each Service and dead node on which it had pods: Kubernetes removes those of each node at another time. */
+  /** One for each slice and pod on a dead node: Kubernetes removes pods, and updates slices, one by one. */
   readonly #entries = new Map<string, Entry>();
 
   /** The nodes that have such pods. */
@@ -31,12 +31,13 @@ export class RemovedPods {
     nowMs: number,
   ): Steps<readonly EndpointSlice[]> {
     const listed = new Set<string>();
-    yield* eachInSteps(candidates, ({ service, slices }) => {
-      const nodes = new Set(slices.flatMap(({ endpoints }) => endpoints.flatMap(({ node }) => node ?? [])));
-      for (const node of nodes.intersection(dead)) {
-        const [key, onDead] = [`${service.key} ${node}`, onNode(slices, node)];
-        if (onDead.length === 0) continue;
-        this.#entries.set(key, { node, slices: onDead });
+    const slices = candidates.values().flatMap((candidate) => candidate.slices);
+    yield* eachInSteps(slices, (slice) => {
+      for (const { ip, node } of slice.ready ?? []) {
+        if (node === undefined || !dead.has(node)) continue;
+        const key = `${slice.namespace}/${slice.name} ${ip}`;
+        const endpoint = { node, ready: true, serving: true, terminating: false };
+        this.#entries.set(key, { node, slice: { ...slice, endpoints: [endpoint], ready: [{ ip, node }] } });
         listed.add(key);
       }
     });
@@ -45,16 +46,8 @@ export class RemovedPods {
       if (listed.has(key)) return;
       entry.removedAtMs ??= nowMs;
       if (isApplied(entry.removedAtMs) || !dead.has(entry.node)) this.#entries.delete(key);
-      else removed.push(...entry.slices);
+      else removed.push(entry.slice);
     });
     return removed;
   }
-}
-
-function onNode(slices: readonly EndpointSlice[], name: NodeName): readonly EndpointSlice[] {
-  const isThere = ({ node }: { readonly node: NodeName | undefined }) => node === name;
-  return slices.flatMap((slice) => {
-    const endpoints = slice.endpoints.filter((endpoint) => endpoint.ready && isThere(endpoint));
-    return endpoints.length === 0 ? [] : { ...slice, endpoints, ready: slice.ready?.filter(isThere) ?? [] };
-  });
 }
