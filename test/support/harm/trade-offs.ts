@@ -38,6 +38,16 @@ export const TRADE_OFFS: readonly TradeOff[] = [
       role in ACROSS_THE_CUT &&
       (pod === undefined || pod === ACROSS_THE_CUT[role]),
   },
+  {
+    // Without the preference, some flows enter through h1, which never learns that its own pod is not ready.
+    name: 'all traffic leaves the pods of a NotReady node',
+    manual: 'docs/high-availability.md#trade-offs',
+    covers: ({ harm, role, service, traffic, pod }, { topology, fault }) =>
+      topology === 'routed' &&
+      fault === 'api-lost' &&
+      harm === 'reset' &&
+      (service === 'routed Local' ? role === 'owner' : traffic === 'udp' && pod === 'h1'),
+  },
 ];
 
 /** Whether the other nodes get no answer from h1 on the pods' network for longer than 0.7 s. */
