@@ -43,6 +43,8 @@ class Bench {
   /** The owner, or the other worker. */
   async worker(isOwner: boolean): Promise<Node> {
     await allPodsAnswer(this.#cluster, this.#vip);
+    // If a Node is still not ready from the last fault, Kubernetes removes its pods only when it evicts them, after five minutes.
+    await this.#cluster.kubectl(`wait --for=condition=Ready --timeout=${CLUSTER_TIMEOUT_MS}ms node --all`);
     const owner = await settledOwner(this.#cluster, this.#vip);
     return isOwner ? owner : (this.#cluster.others(this.#cluster.first, owner)[0] ?? owner);
   }

@@ -13,11 +13,15 @@ import type { MissedNode } from './missed-nodes.ts';
  *   that has lasted for FREEZE_MS               UDP flows move
  *   its Node stops being ready, or it reboots   TCP connections are reset
  *
+ * A Node that was not ready before may only lack its kubelet, so its silence must last for NODE_GRACE_MS.
+ *
  * A node normally leaves this table when gossip hears it again. If only its kernel is back, it has probably booted: its pods are gone,
  * and Kubernetes may not know that yet. So it stays dead for BOOT_WITHIN_MS.
  */
 
 export const BOOT_WITHIN_MS = 60_000;
+/** The default `node-monitor-grace-period` of Kubernetes: the silence after which a ready Node becomes not ready. */
+export const NODE_GRACE_MS = 50_000;
 const PROBE_EVERY_MS = 1_000;
 
 type Dead = {
@@ -53,13 +57,15 @@ export class NodeStates {
       const unansweredMs = Math.min(...paths.map((path) => path.unansweredMs));
       const dead = this.#dead.get(name) ?? { before: present, sweep: 'unanswered' };
       const isSilent = unansweredMs > 0 && paths.some(({ answer }) => answer === 'no');
-      const isLasting = unansweredMs >= FREEZE_MS && paths.some(({ silentMs }) => silentMs >= FREEZE_MS);
+      const silentMs = Math.min(unansweredMs, Math.max(...paths.map((path) => path.silentMs)));
+      const isLasting = silentMs >= FREEZE_MS;
       const isBack = dead.sweep !== 'unanswered' && paths.some(({ answer }) => answer === 'yes');
       dead.backAt = isBack ? (dead.backAt ?? now) : undefined;
       if (isSilent || (dead.backAt !== undefined && now < after(dead.backAt, BOOT_WITHIN_MS)))
         this.#dead.set(name, dead);
       else this.#dead.delete(name);
-      const isConfirmed = resetsEarly || (isReady(dead.before) && !isReady(present));
+      const isLost = !isReady(present) && (isReady(dead.before) || silentMs >= NODE_GRACE_MS);
+      const isConfirmed = resetsEarly || isLost;
       if ((isLasting && isConfirmed) || hasRebooted(dead.before, present)) dead.sweep = 'all';
       else if (isLasting && dead.sweep === 'unanswered') dead.sweep = 'udp';
     }

@@ -1,7 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MissedNode } from '../../../../../src/daemon/features/dead-nodes/missed-nodes.ts';
-import { BOOT_WITHIN_MS, NodeStates } from '../../../../../src/daemon/features/dead-nodes/node-states.ts';
+import {
+  BOOT_WITHIN_MS,
+  NODE_GRACE_MS,
+  NodeStates,
+} from '../../../../../src/daemon/features/dead-nodes/node-states.ts';
 import { FREEZE_MS, type PathState, UNKNOWN } from '../../../../../src/iface/probing/path-check.ts';
 import type { NodeName } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
@@ -42,12 +46,15 @@ for (const [name, facts] of Object.entries<Partial<MissedNode>>({
   'is out of service': { node: { ...NODE, isOutOfService: true } },
   'is deleted': { node: undefined },
 }))
-  test(`connections are reset when the Node of a silent node ${name}, but not if it was so before`, () => {
+  test(`connections are reset when the Node of a silent node ${name}, but only after the grace period if it was so before`, () => {
     const observe = observing();
     observe([no(60)]);
     assert.equal(observe([no(300)], facts), 'unanswered');
     assert.equal(observe([no(FREEZE_MS)], facts), 'all');
-    assert.equal(observing()([no(5_000)], facts), 'udp');
+    const unready = observing();
+    assert.equal(unready([no(NODE_GRACE_MS - 1)], facts), 'udp');
+    assert.equal(unready([unwitnessed(NODE_GRACE_MS), no(5_000)], facts), 'udp');
+    assert.equal(unready([no(NODE_GRACE_MS)], facts), 'all');
   });
 
 test('connections are reset when the node has rebooted, but not if it was still booting when it fell silent', () => {
