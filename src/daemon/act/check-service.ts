@@ -207,7 +207,7 @@ export class CheckService implements Part {
     if (deadline < checked.timerAt) {
       clearTimeout(checked.timer);
       checked.timerAt = deadline;
-      checked.timer = setTimeout(() => this.#expired(checked), deadline - bootTimeMs());
+      checked.timer = setTimeout(() => this.#expired(checked), Math.max(0, deadline - bootTimeMs()));
     }
     if (advertised === before) return;
     checked.advertised = advertised;

@@ -510,7 +510,8 @@ export class Reconciler {
     ]);
     const nextAt = yield* this.events.leftAlone(this.leftAlone, this.#options.config().kubernetes, now());
     clearTimeout(this.#eventsTimer);
-    if (nextAt !== undefined) this.#eventsTimer = setTimeout(() => schedule.later(), nextAt - now()).unref();
+    if (nextAt !== undefined)
+      this.#eventsTimer = setTimeout(() => schedule.later(), Math.max(0, nextAt - now())).unref();
   }
 
   /** The addresses of Services that this host may hold; undefined: it keeps what it holds. */

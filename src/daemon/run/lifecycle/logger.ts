@@ -71,7 +71,7 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
   let timer: NodeJS.Timeout | undefined;
   const summariseLater = (): void => {
     const at = repeats.deadline();
-    timer = at === NEVER ? undefined : setTimeout(summarise, at - bootTimeMs()).unref();
+    timer = at === NEVER ? undefined : setTimeout(summarise, Math.max(0, at - bootTimeMs())).unref();
   };
   const summarise = (): void => {
     repeats.advance(bootTimeMs()).forEach(write);
