@@ -510,6 +510,8 @@ export type ServiceTraffic = {
   /** Endpoints of all families, and how many of them are ready. */
   readonly endpoints: number;
   readonly ready: number;
+  /** Nodes with ready endpoints that gossip cannot reach, and how many each has. Kubernetes notices a dead node much later. */
+  readonly unreachable?: readonly { readonly node: string; readonly ready: number }[];
 };
 
 /** `GET /v1/wire?address=…`: which machines answer for a local address of a Service, as this host hears it. */
@@ -548,6 +550,8 @@ export type AddressExplanation = {
   }[];
   /** Its route and the routers that have it from this host; absent when it has no route. */
   readonly route?: BgpRouteStatus;
+  /** It is a routed VIP, and as far as lbd knows, nothing advertises it. */
+  readonly isUnadvertised?: true;
   /** Why no Service would get it now; undefined when lbd knows no reason. */
   readonly obstacle: string | undefined;
   /** Which Services can get it, if it is free but not for all of them. */

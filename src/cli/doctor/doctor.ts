@@ -168,9 +168,11 @@ async function inspect(
   ]);
   const nodes = access.api?.kind === 'answers' ? access.api.nodes : undefined;
   const hasCalico = nodes?.some((node) => node.hasCalico === true) === true;
-  const advertisesRoutes = config.bgp !== undefined || hasRoutingDaemon(programs);
+  // Once there are routed VIPs, status warns about them, and it also knows what other hosts advertise.
+  const hasRoutedVips = status?.addresses.some(({ kind }) => kind === 'virtual') === true;
+  const mayBeAdvertised = config.bgp !== undefined || hasRoutingDaemon(programs) || hasRoutedVips;
   const sections = [
-    ...checkHost(config, observed, hasCalico, advertisesRoutes),
+    ...checkHost(config, observed, hasCalico, mayBeAdvertised),
     checkMerging(config, observed),
     checkCilium(config, observed, nodes),
   ];
