@@ -34,7 +34,15 @@ export type Session = {
 };
 
 /** Which peers get a route when this host has its VIP. `some`: not all of the configuration. `isUp`: it can send the route to one now. */
-export type PeerReach = { readonly peers: 'all' | 'some' | 'none'; readonly isUp: boolean };
+export type PeerReach = {
+  readonly peers: 'all' | 'some' | 'none';
+  readonly isUp: boolean;
+  /** With `none`: the rules allow the route, but no session can carry its address family. */
+  readonly isBlocked?: true;
+};
+
+/** Why no peer has a route that the rules allow, although the sessions are up. `isOverLimit`: because of `max_prefixes`. */
+export type Unsent = { readonly reason: string; readonly isOverLimit: boolean };
 
 /** This host's next hop for each family. lbd does not announce routes of a family without one. */
 export type NextHops = Readonly<Record<Family, Ip | undefined>>;

@@ -77,6 +77,8 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       type: virtual.type,
       routes: ownRoutes(virtual),
     },
+    /** Not in `virtual`, which only a restart applies. */
+    ...present({ hasExternalRouting: virtual.external_routing || undefined }),
     ...present({
       egress: egress.enabled
         ? {

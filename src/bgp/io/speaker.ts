@@ -5,6 +5,7 @@ import type { BgpConfig, BgpPeerConfig } from '../../config/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import {
   FAMILY_BITS,
+  FAMILY_NAMES,
   type Family,
   familyOf,
   formatPrefix,
@@ -43,7 +44,16 @@ import { RESTART_BFD_MS, type Retention, retentionOf } from '../retention.ts';
 import type { AdvertisableRoute } from '../routes.ts';
 import { type ExportDecision, PeerRules, type SelectorResult, type Subject, UNKNOWN } from '../rules.ts';
 import { selectsNode } from '../selectors.ts';
-import type { Asn, BgpError, NextHops, PeerReach, Route, RouteAttributes, Session } from '../types.ts';
+import type {
+  Asn,
+  BgpError,
+  NextHops,
+  PeerReach,
+  Route,
+  RouteAttributes,
+  Session,
+  Unsent,
+} from '../types.ts';
 import { type BfdChange, BfdSessions, type BfdTarget } from './bfd-thread.ts';
 import type { ConnectionTarget } from './connection.ts';
 import { OtherSpeakers, type SessionEnds } from './other-programs.ts';
@@ -431,21 +441,42 @@ export class Speaker {
   /** Which peers would get this route. A peer whose labels are unknown counts while it has routes. */
   reachOf(subject: Subject): PeerReach {
     const family = familyOf(subject.prefix.network);
-    const getting = [...this.#peers.values()].flatMap(({ target, rules, session, endsAt }) => {
+    const allowed = [...this.#peers.values()].flatMap(({ target, rules, session, endsAt }) => {
       const { kind } = this.#selects(target) === true ? rules.verdict(subject) : UNKNOWN;
+      if (endsAt !== undefined || kind === 'withhold') return [];
       const isRefused = isEstablished({ session }) && !session.carries(family);
-      if (endsAt !== undefined || kind === 'withhold' || isRefused) return [];
       const isUp = session.carries(family) && (kind === 'tell' || session.adjRibOut.counts[family] > 0);
-      return { config: target.config, isUp };
+      return { config: target.config, isUp, isRefused };
     });
+    const getting = allowed.filter(({ isRefused }) => !isRefused);
     if (getting.length === 0)
       return this.#peers.size === 0 && this.#problems.length > 0
         ? { peers: 'all', isUp: false }
-        : { peers: 'none', isUp: true };
+        : { peers: 'none', isUp: true, ...(allowed.length > 0 && { isBlocked: true }) };
     const isServed = (peer: BgpPeerConfig) =>
       getting.some(({ config }) => (peer.name ? config.name === peer.name : isDeepStrictEqual(config, peer)));
     const peers = this.#config?.peers.every(isServed) === false ? 'some' : 'all';
     return { peers, isUp: getting.some(({ isUp }) => isUp) };
+  }
+
+  /** `keys`: the routes that contain one VIP. Undefined if a peer has one of them or may still get it, or if no peer should. */
+  whyUnsent(keys: readonly string[]): Unsent | undefined {
+    let found: Unsent | undefined;
+    for (const key of keys) {
+      const route = this.#routes?.get(key);
+      if (route === undefined || route.obstacle !== undefined) return undefined;
+      const family = familyOf(route.prefix.network);
+      for (const peer of this.#peers.values()) {
+        const { kind } = this.#verdictOf(peer, route, key);
+        if (kind !== 'tell' && kind !== 'unknown') continue;
+        const isOverLimit = peer.session.carries(family);
+        if (!isEstablished(peer) || (isOverLimit && !peer.excess.has(key))) return undefined;
+        const why = isOverLimit ? 'max_prefixes is reached' : peer.session.obstacleTo(family);
+        if (found?.isOverLimit !== true)
+          found = { reason: `its route is not advertised to ${peer.target.name}: ${why}`, isOverLimit };
+      }
+    }
+    return found;
   }
 
   retention(): Retention {
@@ -866,12 +897,12 @@ export class Speaker {
     return this.#otherSpeakers.since(ends);
   }
 
-  /** Whether any session with the router takes routes of the family: there may be one session for each family. */
+  /** Whether any session with the router carries routes of the family: there may be one session for each family. */
   #takes({ routerId, asn }: PeerOpen, family: Family): boolean {
-    return this.#peers.values().some(({ session: { state } }) => {
+    return this.#peers.values().some(({ session }) => {
+      const { state } = session;
       if (state.status !== 'established') return false;
-      const isSame = state.peer.routerId === routerId && state.peer.asn === asn;
-      return isSame && state.session.families.includes(family);
+      return state.peer.routerId === routerId && state.peer.asn === asn && session.carries(family);
     });
   }
 
@@ -901,7 +932,9 @@ export class Speaker {
         rules.verdict(this.#subjectOf(route, key)).kind === 'tell';
       if (this.#routes.entries().some(isDue))
         shortages.push(
-          `it does not accept ${family === 'v4' ? 'IPv4' : 'IPv6'} routes, so lbd advertises none to it`,
+          state.session.families.includes(family)
+            ? `${session.obstacleTo(family)}, so lbd advertises no ${FAMILY_NAMES[family]} routes to it`
+            : `${session.obstacleTo(family)}, so lbd advertises none to it`,
         );
     }
     return shortages;

@@ -162,7 +162,8 @@ function howLong(lifetimeMs: number): string {
 
 /** Which parts of the pools are local here. `speaksBgp`: this host tells routers of virtual addresses. */
 export function describePools(config: Config, host: HostView, speaksBgp = config.bgp !== undefined): Section {
-  const remarks = config.pools.flatMap((pool) => describePool(pool, host, speaksBgp));
+  const routing = config.hasExternalRouting ? 'external' : speaksBgp ? 'bgp' : 'none';
+  const remarks = config.pools.flatMap((pool) => describePool(pool, host, routing));
   if (config.pools.length === 0) {
     const text = 'No pool is configured, so no Service gets a VIP.';
     remarks.push(config.addresses === undefined ? warning(text) : note(text));
@@ -186,7 +187,15 @@ export function describeNeeds({ pools }: Pick<Config, 'pools'>, needs: NeededAdd
   return { title: 'Infrastructure addresses', remarks: remarks.length === 0 ? [] : [...remarks, effect] };
 }
 
-function describePool(pool: PoolConfig, host: HostView, speaksBgp: boolean): readonly Remark[] {
+/** How clients reach routed VIPs. */
+const ROUTING = {
+  bgp: 'advertised over BGP',
+  external: 'with [virtual] external_routing',
+  none: 'so it needs [bgp], or another way to route it and [virtual] external_routing = true',
+} as const;
+type Routing = keyof typeof ROUTING;
+
+function describePool(pool: PoolConfig, host: HostView, routing: Routing): readonly Remark[] {
   const blocked = pool.ranges
     .flatMap((range) => blockedAddresses(range, host))
     .filter(({ ip }) => includes(pool, ip));
@@ -203,7 +212,7 @@ function describePool(pool: PoolConfig, host: HostView, speaksBgp: boolean): rea
   }
   const lacksNetwork = pool.ranges.length < pool.addresses.length;
   const lines = pool.ranges.map((range, index) =>
-    describeRange(pool.addresses[index] ?? '', placeRange(range, host), speaksBgp),
+    describeRange(pool.addresses[index] ?? '', placeRange(range, host), routing),
   );
   const shown = blocked
     .slice(0, MAX_BLOCKED_SHOWN)
@@ -219,19 +228,17 @@ function describePool(pool: PoolConfig, host: HostView, speaksBgp: boolean): rea
   ];
 }
 
-function describeRange(text: string, parts: readonly RangePart[], speaksBgp: boolean): Remark {
+function describeRange(text: string, parts: readonly RangePart[], routing: Routing): Remark {
   const [only] = parts;
   if (only !== undefined && parts.length === 1) {
-    const say = only.kind === 'local' || (only.kind === 'virtual' && speaksBgp) ? note : warning;
-    return say(`${text} (${count(only)}) is ${fate(only, speaksBgp)}.`);
+    const say = only.kind === 'local' || (only.kind === 'virtual' && routing !== 'none') ? note : warning;
+    return say(`${text} (${count(only)}) is ${fate(only, routing)}.`);
   }
-  const pieces = parts.map(
-    (part) => `${formatRange(part.range)} (${count(part)}) is ${fate(part, speaksBgp)}`,
-  );
+  const pieces = parts.map((part) => `${formatRange(part.range)} (${count(part)}) is ${fate(part, routing)}`);
   return warning(`${text} is split: ${pieces.join('; ')}.`);
 }
 
-function fate(part: RangePart, speaksBgp: boolean): string {
+function fate(part: RangePart, routing: Routing): string {
   switch (part.kind) {
     case 'local':
       return `layer 2, in ${formatPrefix(part.subnet)} on ${part.nic.name}${part.nic.up ? '' : ', which is down'}`;
@@ -240,9 +247,7 @@ function fate(part: RangePart, speaksBgp: boolean): string {
     case 'unusable':
       return `not served here: ${part.nic.name} has ${formatPrefix(part.subnet)}, but ${part.nic.why}`;
     case 'virtual':
-      return speaksBgp
-        ? "routed: outside this host's subnets, advertised over BGP"
-        : "routed: outside this host's subnets, so it needs [bgp] or another way to route it";
+      return `routed: outside this host's subnets, ${ROUTING[routing]}`;
     default:
       return part satisfies never;
   }

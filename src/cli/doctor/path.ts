@@ -1,6 +1,7 @@
 import { proxyName } from '../../daemon/features/forwarding/ebpf-proxies.ts';
 import { checkFailure, checkSummary } from '../../daemon/tell/check-status.ts';
-import type { AddressExplanation, Explanation, WireDocument } from '../../daemon/types.ts';
+import { unadvertisedText } from '../../daemon/tell/unadvertised.ts';
+import type { AddressExplanation, Explanation, ServiceTraffic, WireDocument } from '../../daemon/types.ts';
 import { someOf } from '../../daemon/words/endpoint-words.ts';
 import { whySilent } from '../../daemon/words/service-reason.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
@@ -31,7 +32,7 @@ export async function followPath(socket: string, subject: string): Promise<reado
     const found = finding('error', errorText(error), isRefusal ? 'kubectl get services -A' : 'lbctl doctor');
     return withRest([{ title: 'Service', summary: '', findings: [found] }], 'there is no VIP to check');
   }
-  const [address] = explanation.addresses;
+  const address = addressToFollow(explanation);
   const [first] = explanation.services;
   // Only Services have a namespace.
   if (address !== undefined && first !== undefined && !first.name.includes('/'))
@@ -48,6 +49,13 @@ export async function followPath(socket: string, subject: string): Promise<reado
   if (endpoints.findings.some(isError)) return withRest(begin, 'no pod would answer');
   const tried = await tryPorts(address.ip, explanation.services);
   return [...begin, diagnoseTraffic(address.ip, tried, explanation.proxy)];
+}
+
+/** Of several VIPs, one that does not work: otherwise a healthy IPv4 VIP would hide a broken IPv6 one. */
+export function addressToFollow({ addresses, services }: Explanation): AddressExplanation | undefined {
+  const isSilent = ({ ip }: AddressExplanation) =>
+    services.every((each) => whySilent(each, ip) !== undefined);
+  return addresses.find(isSilent) ?? addresses.find(({ isUnadvertised }) => isUnadvertised) ?? addresses[0];
 }
 
 async function followStatic(
@@ -136,7 +144,8 @@ export function diagnoseStatus({ services }: Explanation, address: AddressExplan
       findings: [finding('error', `${name} has no VIP yet: ${reason ?? allocation}`, 'lbctl status')],
     };
   const pool = address.pool === undefined ? 'not in any pool' : `from pool "${address.pool}"`;
-  const others = addresses.length > 1 ? `, the first of ${addresses.length}` : '';
+  const which = address.ip === addresses[0] ? 'the first' : 'one';
+  const others = addresses.length > 1 ? `, ${which} of ${addresses.length}` : '';
   return { title, summary: `${name} has the VIP ${address.ip}, ${pool}${others}`, findings: [] };
 }
 
@@ -146,7 +155,8 @@ export function diagnoseOwner(address: AddressExplanation, { host, gossips, serv
   const { ip, owner, local } = address;
   const whys = services.map((service) => whySilent(service, ip));
   const why = whys.includes(undefined) ? undefined : whys[0];
-  const well = (summary: string) => ({ title, summary, findings: [] });
+  const findings = address.isUnadvertised ? [finding('warning', unadvertisedText([ip]), 'lbctl check')] : [];
+  const well = (summary: string) => ({ title, summary, findings });
   if (why === undefined && address.ofHost?.name !== undefined)
     return well(`${address.ofHost.name}: it is the host's own address`);
   const hosts = isVirtual(address) ? hostsOf(address, host) : undefined;
@@ -156,7 +166,7 @@ export function diagnoseOwner(address: AddressExplanation, { host, gossips, serv
     return {
       title,
       summary: '',
-      findings: [finding('unseen', `cannot tell which host serves ${ip}: ${why}`)],
+      findings: [...findings, finding('unseen', `cannot tell which host serves ${ip}: ${why}`)],
     };
   // A host that cannot tell yet knows others that serve a virtual address.
   const isElsewhere = hosts !== undefined && address.members.some(({ role }) => role === 'owner');
@@ -199,10 +209,10 @@ function answerText({ isHere, host, owner, answers, askFrom }: WireDocument): st
 /** Whether there are pods to send traffic to. */
 export function diagnoseEndpoints(services: Explanation['services']) {
   const title = 'Endpoints';
-  const findings = services.flatMap(({ name, traffic }) => {
+  const findings = services.flatMap(({ name, traffic, deadNodes }) => {
     if (traffic === undefined) return [finding('unseen', `lbd has not listed the endpoints of ${name} yet`)];
     const { ready, endpoints } = traffic;
-    if (ready > 0) return [];
+    if (ready > 0) return staleEndpoints(name, traffic, deadNodes);
     const text =
       endpoints === 0
         ? `${name} has no endpoints: check that its selector matches pods`
@@ -214,6 +224,34 @@ export function diagnoseEndpoints(services: Explanation['services']) {
   const ready = counts.reduce((sum, each) => sum + each.ready, 0);
   const all = counts.reduce((sum, each) => sum + each.endpoints, 0);
   return { title, summary: ready === all ? `all ${all} ready` : `${ready} of ${all} ready`, findings };
+}
+
+/** Kubernetes keeps the pods of a dead node ready for about a minute. Only lbd's probes prove the death: gossip may just be blocked. */
+function staleEndpoints(
+  name: string,
+  { ready, unreachable = [] }: ServiceTraffic,
+  deadNodes: ExplainedService['deadNodes'],
+): readonly Finding[] {
+  const dead = new Set(deadNodes?.nodes);
+  const silent = unreachable.filter(({ node }) => !dead.has(node));
+  const countOf = (nodes: typeof unreachable) => nodes.reduce((sum, each) => sum + each.ready, 0);
+  const findings: Finding[] = [];
+  const intro = `Kubernetes lists ${plural(ready, 'ready endpoint')} for ${name}, but`;
+  if (dead.size > 0) {
+    const isAllDead = countOf(unreachable) - countOf(silent) === ready;
+    const effect =
+      deadNodes?.reason === undefined
+        ? 'new connections through this host avoid those pods'
+        : `connections still go there, because ${deadNodes.reason}`;
+    const text = `${intro} ${someOf(dead)} ${dead.size === 1 ? 'is' : 'are'} dead: ${effect}`;
+    findings.push(finding(isAllDead ? 'error' : 'warning', text, 'lbctl members'));
+  }
+  if (silent.length > 0) {
+    const nodes = someOf(new Set(silent.map(({ node }) => node)));
+    const text = `${intro} gossip cannot reach ${nodes}, with ${countOf(silent)} of them: those pods may be down`;
+    findings.push(finding('warning', text, 'lbctl members'));
+  }
+  return findings;
 }
 
 function tryPorts(ip: Ip, services: Explanation['services']): Promise<readonly Tried[]> {

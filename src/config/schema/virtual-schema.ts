@@ -42,6 +42,13 @@ export function virtualKeys() {
           'The protocol number of the routes that lbd adds. If only table is set, it is 108. If only protocol is set, lbd adds the routes to the main table.',
         ),
       ),
+    external_routing: z
+      ._default(z.boolean(), false)
+      .check(
+        z.describe(
+          'Set this if a routing daemon such as BIRD or FRR, or a static route, brings the traffic for routed VIPs to this host. lbd then does not warn about VIPs that it advertises to no BGP peer. A reload applies it.',
+        ),
+      ),
   };
 }
 

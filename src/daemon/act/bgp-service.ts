@@ -18,6 +18,7 @@ import {
   routeKeys,
 } from '../../bgp/routes.ts';
 import type { OwnLabels } from '../../bgp/selectors.ts';
+import type { Unsent } from '../../bgp/types.ts';
 import type { BgpConfig, Config } from '../../config/types.ts';
 import type { ObservedChanges } from '../../iface/host/observed.ts';
 import { RouterDiscovery } from '../../iface/io/router-discovery.ts';
@@ -143,6 +144,8 @@ export class BgpService implements Part {
   #readings = new WeakMap<AddressPlan, Reading>();
   /** The last result of `#routedAddresses`. */
   #addresses: readonly RoutedAddress[] = [];
+  /** An index of `#addresses`, built on demand. */
+  #byIp: ReadonlyMap<Ip, RoutedAddress> | undefined;
   #routes: ReadonlyMap<string, AdvertisableRoute> = new Map();
   /** What the speaker was last told. */
   #advertised:
@@ -312,6 +315,13 @@ export class BgpService implements Part {
     return { ...status, peers: [...status.peers, ...excludedExports(speaker.excluded(), status.peers)] };
   }
 
+  /** Why no peer has the route of a VIP that this host serves, although the sessions are up. */
+  whyUnsent(ip: Ip): Unsent | undefined {
+    this.#byIp ??= new Map(this.#addresses.map((address) => [address.ip, address]));
+    const address = this.#byIp.get(ip);
+    return address && this.#speaker?.whyUnsent(routeKeys(address));
+  }
+
   peers(placeOf?: PlaceOfSetting): readonly BgpPeerStatus[] {
     const now = bootTimeMs();
     const known = this.#speaker?.peers().map((peer) => peerStatus(peer, now, placeOf)) ?? [];
@@ -326,8 +336,8 @@ export class BgpService implements Part {
       services: services(),
       poolOf,
       reachOf: (subject) => {
-        const { peers, isUp } = this.#speaker?.reachOf(subject) ?? { peers: 'none', isUp: true };
-        return { peers, isUp: isUp && canHold };
+        const reach = this.#speaker?.reachOf(subject) ?? { peers: 'none', isUp: true };
+        return { ...reach, isUp: reach.isUp && canHold };
       },
     });
   }
@@ -499,6 +509,7 @@ export class BgpService implements Part {
     const addresses = this.#routedAddresses.of(reading, facts);
     if (addresses !== this.#addresses) {
       this.#addresses = addresses;
+      this.#byIp = undefined;
       this.#routes = advertisableRoutes(addresses);
       this.#noteCarried(addresses);
     }

@@ -9,8 +9,9 @@ import type { ServedClasses } from '../../lib/compat.ts';
 import { beyondLimit } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { mapInSteps, type Steps } from '../../lib/steps.ts';
-import { after, type Instant } from '../../lib/time.ts';
+import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { UnservedService } from '../decide/wanted.ts';
+import { unadvertisedText } from '../tell/unadvertised.ts';
 import { inOneLine, isDeliberate, leftAloneWords } from '../words/left-alone.ts';
 
 /**
@@ -19,6 +20,8 @@ import { inOneLine, isDeliberate, leftAloneWords } from '../words/left-alone.ts'
  */
 export const LEFT_ALONE_EVENTS_MAX = QUEUE_LIMIT / 4;
 export const LEFT_ALONE_PAUSE_MS = 30_000;
+/** Other hosts need a moment to say that they advertise a new VIP, and an Event cannot be taken back. */
+export const UNADVERTISED_AFTER_MS = 2_000;
 
 /** Writes Events on the Services whose addresses something happened to. Does not repeat an Event while its reason holds. */
 export class EventReporter {
@@ -27,6 +30,9 @@ export class EventReporter {
   readonly #refusals = new LastingEvents();
   readonly #unserved = new LastingEvents();
   readonly #leftAlone = new LastingEvents();
+  readonly #unadvertised = new LastingEvents();
+  /** When the Event of each VIP that nothing advertises is due. */
+  #unadvertisedDue: ReadonlyMap<Ip, Instant> = new Map();
   /** When the next batch may be written; undefined while no Service waits for one. */
   #nextBatchAt: Instant | undefined;
   /** The Event of each Service that is left alone, so that a plan does not word thousands of them again. */
@@ -88,7 +94,27 @@ export class EventReporter {
 
   /** Takes all Services with an address that does not serve them now. */
   unserved(addresses: readonly UnservingAddress[]): Steps<void> {
-    return this.#unserved.write(unservedNotes(addresses), this.#write);
+    return this.#unserved.write(addressNotes(addresses, 'NoEligibleHost'), this.#write);
+  }
+
+  /** Takes all routed VIPs that nothing advertises now. Returns when to call it again. */
+  *unadvertised(
+    addresses: readonly DesiredAddress[],
+    services: ReadonlyMap<ServiceKey, Service>,
+    now: Instant,
+  ): Steps<Instant> {
+    const dueAt = (ip: Ip) => this.#unadvertisedDue.get(ip) ?? after(now, UNADVERTISED_AFTER_MS);
+    this.#unadvertisedDue = new Map(addresses.map(({ ip }) => [ip, dueAt(ip)]));
+    const lasting = yield* mapInSteps(
+      addresses.filter(({ ip }) => dueAt(ip) <= now),
+      ({ ip, services: keys }) => ({
+        ip,
+        note: unadvertisedText([ip]),
+        services: keys.flatMap((key) => services.get(key as ServiceKey) ?? []),
+      }),
+    );
+    yield* this.#unadvertised.write(addressNotes(lasting, 'NotAdvertised'), this.#write);
+    return this.#unadvertisedDue.values().reduce((next, at) => (at > now ? earliest(next, at) : next), NEVER);
   }
 
   /** Takes all Services that have an address now. A Service that disappeared since the last call has released its addresses. */
@@ -113,6 +139,8 @@ export class EventReporter {
     this.#allocated.clear();
     this.#unserved.forget();
     this.#leftAlone.forget();
+    this.#unadvertised.forget();
+    this.#unadvertisedDue = new Map();
   }
 
   /** Something happened to an address that `services` use. `entry` says how this host got an address that it holds now. */
@@ -183,14 +211,11 @@ class LastingEvents {
   }
 }
 
-function* unservedNotes(addresses: readonly UnservingAddress[]): Iterable<KeyedNote> {
+function* addressNotes(addresses: readonly UnservingAddress[], reason: string): Iterable<KeyedNote> {
   for (const { ip, note, services } of addresses) {
     for (const { namespace, name, uid } of services) {
       const service = { namespace, name, uid };
-      yield [
-        `${uid} ${ip}`,
-        { service, type: 'Warning', reason: 'NoEligibleHost', action: 'Announce', note },
-      ];
+      yield [`${uid} ${ip}`, { service, type: 'Warning', reason, action: 'Announce', note }];
     }
   }
 }

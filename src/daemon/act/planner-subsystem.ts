@@ -47,6 +47,7 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
     departures: routed.selectors.departures,
     standby: routed.standby,
     routeClasses: routed.routeClasses,
+    bgp: routed.bgp,
     needs: allocation.needs,
     registers: allocation.registers,
     reassignments: allocation.reassignments,

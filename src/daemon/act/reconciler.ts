@@ -24,7 +24,7 @@ import { errorText } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import type { Steps } from '../../lib/steps.ts';
-import type { Instant } from '../../lib/time.ts';
+import { earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { inTurns } from '../../sys/in-turns.ts';
 import { type AddressPlan, type AddressPlanInput, planAddresses } from '../decide/address-plan.ts';
 import { selectsNodes } from '../decide/node-choices.ts';
@@ -47,6 +47,7 @@ import type { NeedsService } from '../facts/needs/needs-service.ts';
 import type { PodMoves } from '../facts/pod-moves.ts';
 import { conditionsOfWrite, type OriginOf, WantedConditions } from '../tell/conditions.ts';
 import { answeringHosts, homelessAddresses, livingMembers } from '../tell/election-status.ts';
+import { unadvertisedIn } from '../tell/unadvertised.ts';
 import { homelessIn, whereIs } from '../tell/where.ts';
 import { Allocator, type WriteOutcome } from './allocation/allocator.ts';
 import type { HostPool } from './allocation/host-pool.ts';
@@ -54,6 +55,7 @@ import type { PrefixPool } from './allocation/prefix-pool.ts';
 import { Provenance } from './allocation/provenance.ts';
 import type { Reassignments } from './allocation/reassignments.ts';
 import type { RegisterService } from './allocation/register-service.ts';
+import type { BgpService } from './bgp-service.ts';
 import type { CheckService } from './check-service.ts';
 import { type ConditionSource, ConditionWriter } from './condition-writer.ts';
 import { EventReporter, homelessOf, withoutTrafficOf } from './event-reporter.ts';
@@ -78,7 +80,7 @@ const TAKEN_CHECK_MS = 50;
 
 export type ReconcilerOptions = {
   readonly config: () => Pick<Config, 'host' | 'pools' | 'gossip' | 'addresses'> &
-    Partial<Pick<Config, 'bgp'>> & { readonly kubernetes: ServedClasses };
+    Partial<Pick<Config, 'bgp' | 'hasExternalRouting'>> & { readonly kubernetes: ServedClasses };
   readonly cluster: Omit<
     KubeCluster,
     | 'start'
@@ -131,6 +133,7 @@ export type ReconcilerOptions = {
   readonly departures?: Pick<Departures, 'keeps'>;
   readonly standby?: Pick<StandbyService, 'others'>;
   readonly routeClasses?: () => AddressPlanInput['classOf'];
+  readonly bgp?: Pick<BgpService, 'whyUnsent'>;
   readonly checks?: Pick<CheckService, 'advertised' | 'untaken'>;
   /** Its owner makes it call `plan()`. */
   readonly schedule: Pick<
@@ -508,9 +511,12 @@ export class Reconciler {
       ...homelessOf(homeless, plan.desired, services),
       ...withoutTrafficOf(this.unservedServices, services),
     ]);
-    const nextAt = yield* this.events.leftAlone(this.leftAlone, this.#options.config().kubernetes, now());
+    const nextAt = earliest(
+      yield* this.events.unadvertised(unadvertisedIn(this.addressPlan), services, now()),
+      (yield* this.events.leftAlone(this.leftAlone, this.#options.config().kubernetes, now())) ?? NEVER,
+    );
     clearTimeout(this.#eventsTimer);
-    if (nextAt !== undefined)
+    if (nextAt !== NEVER)
       this.#eventsTimer = setTimeout(() => schedule.later(), Math.max(0, nextAt - now())).unref();
   }
 
@@ -551,7 +557,7 @@ export class Reconciler {
       withStatic(claimed, statics),
       (ip) => statics.has(ip),
     );
-    const { gossip, host } = this.#options.config();
+    const { gossip, host, bgp, hasExternalRouting } = this.#options.config();
     const election = this.#options.election();
     const services = cluster.services();
     const nodes = cluster.nodes();
@@ -625,6 +631,8 @@ export class Reconciler {
       others: election ? this.#otherMembers(election, host.name) : otherNodes(nodes, host.node),
       stopped: election && stoppedMembers(election),
       classOf: this.#options.routeClasses?.(),
+      hasExternalRouting,
+      hasBgpPeers: (bgp?.peers.length ?? 0) > 0,
       services,
       endpointsSynced,
       isComplete,
@@ -674,12 +682,13 @@ export class Reconciler {
     const isReady = cluster.isAllocator() && cluster.nodesAnswered() && cluster.endpointsSynced();
     if (!isReady || addressPlan?.isAllocator !== true) return undefined;
     if (election?.ownership.inspect().settling.isSettled === false) return undefined;
-    const { host } = config();
+    const { host, hasExternalRouting } = config();
     const services = cluster.services();
     const present = virtual.present();
     const facts = {
       host: host.name,
       bgp: this.#bgpFacts(),
+      whyUnsent: hasExternalRouting ? undefined : (ip: Ip) => this.#options.bgp?.whyUnsent(ip),
       planned: new Map(addressPlan.addresses.map((address) => [address.ip, address])),
       addresses: { get: (ip: Ip) => (present.has(ip) || local.state(ip) === 'held' ? HELD : undefined) },
       owners: election && answeringHosts(election, now()),

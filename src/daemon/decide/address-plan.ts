@@ -2,7 +2,7 @@ import type { Election } from '../../election/election.ts';
 import type { HostFacts } from '../../election/ownership/obstacle.ts';
 import type { AddressState, Outage, Wanted, WantedAddress } from '../../election/types.ts';
 import { hashText } from '../../election/wire/rank.ts';
-import { RETIRED } from '../../election/wire/route-tags.ts';
+import { EXTERNAL_ROUTING, RETIRED } from '../../election/wire/route-tags.ts';
 import { advertisedOutage, advertisedStates } from '../../election/wire/unready.ts';
 import type { AddressStatus, Candidate, DesiredAddress } from '../../iface/types.ts';
 import type { DesiredVirtual } from '../../iface/virtual/virtual-types.ts';
@@ -17,7 +17,7 @@ import { DELETED } from '../facts/yielding-nodes.ts';
 import { splitLone } from './lone-host.ts';
 import { type OwnRoutes, ownRoutes } from './own-routes.ts';
 import { limitShared } from './shared-limit.ts';
-import { decideVirtual, type VirtualFacts } from './virtual.ts';
+import { decideVirtual, targetOf, type VirtualFacts } from './virtual.ts';
 
 /**
  * The plan for all addresses that Services have: where each one belongs, and why. Every part of the daemon takes from it what
@@ -30,6 +30,8 @@ export type PlannedAddress = DesiredVirtual & {
    * is `here`. `virtual`: on every host that serves it.
    */
   readonly kind: 'local' | 'virtual';
+  /** Hosts serve the routed VIP, but as far as lbd knows, nothing tells routers of it. Only a warning depends on this. */
+  readonly isUnadvertised?: true;
 };
 
 /**
@@ -45,6 +47,7 @@ const PLANNED: Comparison<PlannedAddress> = {
   isLeaving: isSame,
   others: isSame,
   outage: isSame,
+  isUnadvertised: isSame,
   route: isSamePrefix,
   services: isSameList,
 };
@@ -126,6 +129,10 @@ export type AddressPlanInput = Pick<
     readonly others: readonly HostFacts[] | undefined;
     readonly stopped?: HostsFacts['stopped'];
     readonly classOf?: ((address: DesiredAddress) => RouteClass) | undefined;
+    /** `[virtual] external_routing`. */
+    readonly hasExternalRouting?: boolean | undefined;
+    /** The configuration has BGP peers, although perhaps only for other hosts. */
+    readonly hasBgpPeers?: boolean;
     /** Undefined for a local address. */
     readonly placeOf: (ip: Ip) => VirtualPlace | undefined;
     /** The previous plan. What has not changed since stays the same object, so that each part soon finds what has. */
@@ -149,10 +156,14 @@ export function* planAddresses(input: AddressPlanInput): Steps<AddressPlan> {
     !routed.some(([{ ip }]) => wanted.addresses.get(ip)?.rule === undefined && input.isHeld?.(ip) !== false);
   const hosts = hostsOf(input, classes, isRetired);
   const facts = { ...input, hosts, wanted: wanted.addresses, unready: wanted.unready };
-  const virtual = yield* mapInSteps(
-    routed,
-    ([address, place]): PlannedAddress => ({ ...decideVirtual(address, place, facts), kind: 'virtual' }),
-  );
+  const virtual = yield* mapInSteps(routed, ([address, place]): PlannedAddress => {
+    const decided = decideVirtual(address, place, facts);
+    return {
+      ...decided,
+      kind: 'virtual',
+      ...(isUnadvertised(decided, hosts, input) && { isUnadvertised: true }),
+    };
+  });
   const shared = gossips ? limitShared(local, wanted, services) : { ...splitLone(local, facts), wanted };
   const elected = yield* withoutVirtual(shared.wanted, virtual);
   const addresses = [
@@ -177,6 +188,18 @@ export function* planAddresses(input: AddressPlanInput): Steps<AddressPlan> {
     hosts,
     ...(yield* ownRoutes(virtual, hosts, input)),
   };
+}
+
+function isUnadvertised(address: DesiredVirtual, hosts: EligibleHosts, input: AddressPlanInput): boolean {
+  const { ip, standing, outage } = address;
+  const isServed = (standing === 'here' || standing === 'elsewhere') && outage === undefined;
+  if (!isServed || input.hasExternalRouting === true || input.unsure[familyOf(ip)] !== undefined)
+    return false;
+  if (input.gossips) return hosts.isUnadvertised(targetOf(ip, input.wanted.addresses));
+  // Without gossip, assume that other Nodes have the same configuration. Its peers and rules may select them.
+  if (input.hasBgpPeers === true && input.others?.length !== 0) return false;
+  const own = input.classOf?.(address);
+  return own?.peers === 'none' && own.isBlocked !== true;
 }
 
 /** `now`, with the addresses of `before` that are equal; all of `before` if nothing changed. */
@@ -231,6 +254,7 @@ function hostsOf(
     ...advertisedStates(states),
     ...advertisedOutage(input.outage),
     ...(isRetired ? [RETIRED] : []),
+    ...(input.hasExternalRouting === true ? [EXTERNAL_ROUTING] : []),
   ]);
   const self = {
     name: host,

@@ -1,6 +1,9 @@
 import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice, Wanted } from '../../election/types.ts';
 import {
+  blockedTag,
+  EXTERNAL_ROUTING,
+  MAX_BLOCKED_TAGS,
   RETIRED,
   type Reach,
   reachTags,
@@ -43,6 +46,7 @@ export function* ownRoutes(
   const choices = new Map<NodeChoice, Set<'served' | 'left' | 'lacking'>>();
   /** For each class, its hesitating VIPs, and one entry for all others. */
   const reaches = new Map<RouteClass | Ip, ScopedReach>();
+  const blocked = new Set<RouteClass>();
   yield* eachInSteps(routed, ({ ip, standing }) => {
     const { choice, rule } = wanted.addresses.get(ip) ?? {};
     // A failing check has tags of its own.
@@ -55,6 +59,7 @@ export function* ownRoutes(
     const state = isWanted && isUp ? 'served' : isWanted || hesitation ? 'lacking' : 'left';
     if (choice !== undefined) choices.set(choice, (choices.get(choice) ?? new Set()).add(state));
     if (known === undefined) return;
+    if (known.isBlocked && blocked.size < MAX_BLOCKED_TAGS) blocked.add(known);
     const reach = known.isUp ? known.peers : 'down';
     const isWorse = hesitation !== undefined && !stays && reach !== 'down' && reach !== hesitation;
     if (isWorse) reaches.set(ip, { scopes: [...known.scopes, vipScope(ip)], reach: hesitation });
@@ -74,7 +79,11 @@ export function* ownRoutes(
   const all = [...reaches.values()];
   return {
     ...(isListed && { serving: advertisedServing(served) }),
-    routeTags: [...reachTags(all), ...(self.unready.hashes?.has(RETIRED) ? [RETIRED] : [])],
+    routeTags: [
+      ...reachTags(all),
+      ...blocked.values().map(({ scopes }) => blockedTag(scopes)),
+      ...[RETIRED, EXTERNAL_ROUTING].filter((tag) => self.unready.hashes?.has(tag)),
+    ],
     isAnyDown: all.some(({ reach }) => reach === 'down'),
   };
 }

@@ -16,6 +16,8 @@ import {
 } from '../../election/ownership/obstacle.ts';
 import type { NodeChoice } from '../../election/types.ts';
 import {
+  blockedTag,
+  EXTERNAL_ROUTING,
   HAS_PEERS,
   mentions,
   REACHES,
@@ -184,14 +186,41 @@ export class EligibleHosts {
   advertisesToNoPeer(host: HostFacts, address: AddressFacts): boolean {
     const known = this.facts.classes?.get(address.ip);
     if (known === undefined || this.reachOf(host, address) !== 'none') return false;
+    return this.#shared({ ...address, nodes: undefined }, 'has speaker', () => {
+      const isBlocked = known.isBlocked === true || this.#tagsOfOthers().has(blockedTag(known.scopes));
+      return this.#hasSpeaker(known) || (isBlocked && !this.#hasExternalRouting());
+    });
+  }
+
+  /**
+   * Whether no host advertises the address, would do so, or says that another program does. A live host counts as advertising until it
+   * says otherwise, as a released lbd never does.
+   */
+  isUnadvertised(address: AddressFacts): boolean {
+    const known = this.facts.classes?.get(address.ip);
+    if (known?.peers !== 'none') return false;
+    const isSilent = (host: HostFacts) => !host.isUsable || reachOf(host.unready, known.scopes) === 'none';
+    return this.#shared(
+      { ...address, nodes: undefined, rule: undefined },
+      'unadvertised',
+      () =>
+        !this.#hasSpeaker(known) &&
+        !this.#hasExternalRouting() &&
+        this.facts.others?.every(isSilent) === true,
+    );
+  }
+
+  /** Whether some host, even a dead or stopped one, has a peer that would get these routes. */
+  #hasSpeaker({ peers, scopes }: RouteClass): boolean {
     const { others = [], stopped = [] } = this.facts;
     const would = (unready: Unready) =>
-      unready.hashes?.has(HAS_PEERS) === true && reachOf(unready, known.scopes) !== 'none';
-    return this.#shared(
-      { ...address, nodes: undefined },
-      'has speaker',
-      () => known.peers !== 'none' || others.some(({ unready }) => would(unready)) || stopped.some(would),
-    );
+      unready.hashes?.has(HAS_PEERS) === true && reachOf(unready, scopes) !== 'none';
+    return peers !== 'none' || others.some(({ unready }) => would(unready)) || stopped.some(would);
+  }
+
+  #hasExternalRouting(): boolean {
+    const lists = [...this.#all.map(({ unready }) => unready), ...(this.facts.stopped ?? [])];
+    return lists.some(({ hashes }) => hashes?.has(EXTERNAL_ROUTING));
   }
 
   /** Each host with what speaks against it, for people who ask. `isNear`: only those with an endpoint of a bound address. */

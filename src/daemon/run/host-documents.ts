@@ -57,6 +57,8 @@ import {
 } from '../tell/pool-status.ts';
 import { checkProblems, explainStatics, staticStatuses, withoutStatic } from '../tell/static-status.ts';
 import { asAllocated, findProblems, serviceStatuses, type Whereabouts } from '../tell/status.ts';
+import { unadvertisedProblems } from '../tell/unadvertised.ts';
+import { unreachableEndpoints } from '../tell/unreachable-endpoints.ts';
 import { homelessIn, type SilentAddress, silentAddresses, whyIdle } from '../tell/where.ts';
 import {
   type BgpDocument,
@@ -109,7 +111,7 @@ export type DocumentSources = {
   readonly virtual: Pick<VirtualService, 'addresses' | 'present' | 'linkStatus'>;
   readonly places: Pick<AddressPlaces, 'withoutReserved'>;
   readonly nics: Pick<NicWatch, 'troubles'>;
-  readonly bgp: Pick<BgpService, 'peers' | 'routeOf' | 'document'>;
+  readonly bgp: Pick<BgpService, 'peers' | 'routeOf' | 'document'> & Partial<Pick<BgpService, 'whyUnsent'>>;
   readonly features: Features;
   readonly proxy?: () => Explanation['proxy'];
   readonly bootWait?: () => Pick<Explanation, 'waitsFor'>;
@@ -204,7 +206,7 @@ export class HostDocuments {
       hostName: host.name,
       election,
       hostAddresses: this.#daemon.hostAddresses.problems(allocations),
-      routers: bgpProblems(bgp?.peers ?? [], uptimeMs),
+      routers: [...bgpProblems(bgp?.peers ?? [], uptimeMs), ...unadvertisedProblems(addressPlan)],
       isDrained: drain.isDraining,
       others: [
         ...checkProblems(
@@ -289,8 +291,8 @@ export class HostDocuments {
 
   /** What tells where each address answers. */
   #where(addresses: ReadonlyMap<Ip, AddressStatus>, owners: Whereabouts['owners']): Whereabouts {
-    const { reconciler } = this.#daemon;
-    const { host } = this.#daemon.config();
+    const { reconciler, bgp } = this.#daemon;
+    const { host, hasExternalRouting } = this.#daemon.config();
     const endpoints = this.#daemon.endpointsOf();
     return {
       host: host.name,
@@ -302,6 +304,7 @@ export class HostDocuments {
       unwritten: reconciler.allocator.errors(),
       endpoints,
       bgp: this.#bgpFacts(),
+      whyUnsent: hasExternalRouting ? undefined : (ip) => bgp.whyUnsent?.(ip),
     };
   }
 
@@ -349,8 +352,14 @@ export class HostDocuments {
       statics: () =>
         explainStatics(config.addresses, where, (name) => checks.reason(name), rolesOf, election),
       awaitsList: reconciler.addressPlan?.isComplete !== true,
-      trafficOf: (service) =>
-        cluster.endpointsSynced() ? trafficOf(service, cluster.endpointSlices()) : undefined,
+      trafficOf: (service) => {
+        if (!cluster.endpointsSynced()) return undefined;
+        const slices = cluster.endpointSlices();
+        return {
+          ...trafficOf(service, slices),
+          ...unreachableEndpoints(service.key, slices.values(), election?.swim),
+        };
+      },
       leaseOf: (service) => leases?.explain(service.key),
       serviceDetails: features.explainService,
       routeOf: (ip) => bgp.routeOf(ip, this.#placeOfRule),
@@ -369,7 +378,12 @@ export class HostDocuments {
       membersOf: rolesOf,
       addressDetails: (ip) => this.#addressDetails(ip, locals.get(ip), ownerOf(ip), client),
     });
-    return { ...explanation, ...this.#daemon.bootWait?.() };
+    const addresses = explanation.addresses.map((address) =>
+      where.planned?.get(address.ip)?.isUnadvertised
+        ? { ...address, isUnadvertised: true as const }
+        : address,
+    );
+    return { ...explanation, addresses, ...this.#daemon.bootWait?.() };
   }
 
   #addressDetails(

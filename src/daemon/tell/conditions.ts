@@ -78,10 +78,15 @@ function announced(places: Places, known: Condition | undefined): ConditionChang
     return { [ANNOUNCED]: condition('True', 'Announced', listed) };
   }
   const silent = unplaced.filter(({ where }) => !('isUnknown' in where));
+  const unsent = unplaced.filter(({ where }) => 'isUnsent' in where);
   // Another host may answer for each of them: leave the condition as it is.
-  if (silent.length === 0) return {};
+  if (silent.length + unsent.length === 0) return {};
   // Write no False before the first True: a program that waits for this condition does not need it.
   if (known === undefined) return { [ANNOUNCED]: null };
+  if (silent.length === 0) {
+    const text = `The allocator cannot advertise ${unsent.map(({ ip }) => ip).join(', ')}, and does not know whether another host does`;
+    return { [ANNOUNCED]: condition('Unknown', 'NotAdvertised', text) };
+  }
   const code = silent.every(({ where }) => 'isIdle' in where) ? 'NoEndpoint' : 'NoHost';
   return { [ANNOUNCED]: condition('False', code, silenceText(silent)) };
 }

@@ -1,3 +1,4 @@
+import type { Unsent } from '../../bgp/types.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../../lib/ip.ts';
@@ -21,6 +22,8 @@ export type Where =
       readonly isUnknown?: true;
       /** Unknown, because this host leaves it to others and does not know what they do. That is normal without gossip, and lasts. */
       readonly isLeftToOthers?: true;
+      /** No BGP peer gets its route from this host, although the rules allow it. With `isUnknown`, that outdates an earlier `True`. */
+      readonly isUnsent?: true;
       /** It answers, but only for other Services with the same address. */
       readonly isForOthers?: true;
       /** Hosts have it, and no router learns of it, because no endpoint would answer. That is normal for a Service that is scaled to zero. */
@@ -64,6 +67,8 @@ export type WhereFacts = {
   readonly ofHost?: ((ip: Ip, service: ServiceKey) => Where | undefined) | undefined;
   /** Undefined without `[bgp]`: then other programs tell routers of virtual addresses, whether they have endpoints or not. */
   readonly bgp?: EndpointFacts | undefined;
+  /** See `BgpService.whyUnsent()`. Undefined if other programs may route the VIP. */
+  readonly whyUnsent?: ((ip: Ip) => Unsent | undefined) | undefined;
   /** Whether a host may answer for the address although gossip counts it as gone. */
   readonly mayBeUnheard?: ((ip: Ip) => boolean) | undefined;
 };
@@ -132,6 +137,10 @@ function whereIsVirtual(planned: PlannedAddress, problem: SilenceCode | undefine
   const idle = whyIdle(planned, facts);
   if (idle !== undefined) return { reason: idle, isIdle: true };
   if (outage !== undefined) return { reason: outage, problem };
+  const unsent = isHere ? facts.whyUnsent?.(ip) : undefined;
+  // Gossip says which address families other hosts can advertise, and `outage` covers that. It says nothing about their limits.
+  if (unsent !== undefined && (unsent.isOverLimit || facts.owners === undefined))
+    return { reason: unsent.reason, isUnsent: true, ...(others !== 'none' && { isUnknown: true }) };
   if (isHere || others === 'serve') return { place: BY_ROUTING };
   // With gossip, this host only has to hear of the others.
   if (facts.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_KNOWN}`, isUnknown: true };

@@ -27,6 +27,13 @@ export const HAS_PEERS = hashText('has bgp peers');
 export const STARTING = hashText('routes starting');
 /** Its Node was deleted, and it has no routed VIP. */
 export const RETIRED = hashText('retired');
+/** It has `[virtual] external_routing`. */
+export const EXTERNAL_ROUTING = hashText('external routing');
+
+/** Its rules allow the routes of the narrowest of these scopes, but no session can carry their address family. */
+export const blockedTag = (scopes: Scopes): number => hashText(`blocked ${scopes.at(-1)}`);
+/** Overflow: other hosts take the remaining routes for withheld, which is only a warning. */
+export const MAX_BLOCKED_TAGS = 4;
 
 export const familyScope = (family: Family): number => hashText(`routes ${family}`);
 export const vipScope = (ip: Ip): number => hashText(`route ${ip}`);

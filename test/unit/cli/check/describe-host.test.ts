@@ -171,7 +171,8 @@ test('describePools() says which addresses are local and which are virtual, also
   const pool = (addresses: string, more = '') =>
     `[[pool]]\nname = "a"\naddresses = ["${addresses}"]\n${more}`;
   const host = hostOf([ETH0, ETH1], [0]);
-  const nobody = "outside this host's subnets, so it needs [bgp] or another way to route it";
+  const nobody =
+    "outside this host's subnets, so it needs [bgp], or another way to route it and [virtual] external_routing = true";
   const cases: readonly (readonly [string, readonly string[]])[] = [
     [
       pool('10.0.0.10-10.0.0.20'),

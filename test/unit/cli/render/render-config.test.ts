@@ -104,6 +104,7 @@ allow_spread_annotation = true  # default
 type = "auto"             # default
 # table is not set
 # protocol is not set
+external_routing = false  # default
 
 [egress]
 enabled = false  # default

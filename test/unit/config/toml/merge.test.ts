@@ -139,6 +139,7 @@ test('parseConfigFiles() returns the file and line of each value', () => {
     'virtual.type = "auto" default',
     'virtual.table = undefined default',
     'virtual.protocol = undefined default',
+    'virtual.external_routing = false default',
     'egress.enabled = false default',
     'egress.inside = [] default',
     'egress.namespaces = [] default',

@@ -1,0 +1,35 @@
+import type { Election } from '../../election/election.ts';
+import { lifeOf } from '../../election/member-segments.ts';
+import type { EndpointSlice, ServiceKey } from '../../kube/types.ts';
+import type { ServiceTraffic } from '../types.ts';
+
+/** Finds the endpoints that Kubernetes calls ready although gossip cannot reach their node. Pure. */
+
+type Members = Pick<Election['swim'], 'members' | 'silence'>;
+
+export function unreachableEndpoints(
+  service: ServiceKey,
+  slices: Iterable<EndpointSlice>,
+  swim: Members | undefined,
+): Pick<ServiceTraffic, 'unreachable'> {
+  const nodes = swim === undefined ? new Set() : unreachableNodes(swim);
+  const counts = new Map<string, number>();
+  for (const slice of nodes.size === 0 ? [] : slices) {
+    if (slice.service !== service) continue;
+    for (const { node, ready, count = 1 } of slice.endpoints)
+      if (ready && node !== undefined && nodes.has(node)) counts.set(node, (counts.get(node) ?? 0) + count);
+  }
+  if (counts.size === 0) return {};
+  return { unreachable: [...counts.keys()].sort().map((node) => ({ node, ready: counts.get(node) ?? 0 })) };
+}
+
+/** Pods keep running when only lbd stops, crashes or restarts. After a change of its host name, a node is a member twice. */
+function unreachableNodes(swim: Members): ReadonlySet<string> {
+  const [silent, heard] = [new Set<string>(), new Set<string>()];
+  for (const member of swim.members().values()) {
+    const life = lifeOf(member, swim.silence(member.name));
+    if (life === 'runs') heard.add(member.meta.node);
+    if (life === 'silent') silent.add(member.meta.node);
+  }
+  return silent.difference(heard);
+}
