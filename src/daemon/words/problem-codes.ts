@@ -413,9 +413,9 @@ export const PROBLEM_KINDS = {
     topic: 'Services and pools',
     lines: ['{address} does not serve {service}: {reason}'],
     meaning:
-      'The Service shares its VIP with older Services whose endpoints are on other hosts. Alternatively, no host has an endpoint for the Service, and the VIP is announced only as an [egress IP](../egress.md).',
+      'The Service shares its VIP with older Services whose endpoints are on other hosts. Alternatively, no host has an endpoint for the Service, and the VIP is announced only as an [egress IP](../egress.md). Or its endpoints have no `nodeName`.',
     action:
-      'Run pods of all Services that share the VIP on the same node, or give this Service its own VIP. For an egress IP, run a ready pod on a node that runs lbd.',
+      'Run pods of all Services that share the VIP on the same node, or give this Service its own VIP. For an egress IP, run a ready pod on a node that runs lbd. For endpoints without `nodeName`, see [traffic policies](../services.md#choose-a-traffic-policy).',
     remedy: 'lbctl explain {service}',
   },
   'networks-differ': {
