@@ -257,6 +257,12 @@ export const LOG_EVENTS = {
     text: 'cannot record which VIPs lbd has added: {error}',
     remedy: STATE_DISK,
   },
+  'address.source-route-failed': {
+    level: 'warn',
+    text: "this host's connections to its own VIPs may come from the anchor address: {error}",
+    remedy:
+      'remove another interface named lbd-source, run "modprobe bridge", or set prefix = "subnet" in [local]',
+  },
   'wire.unavailable': {
     level: 'warn',
     text: 'cannot listen for ARP and NDP: {error}',
