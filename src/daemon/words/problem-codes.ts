@@ -836,6 +836,18 @@ export const PROBLEM_KINDS = {
       'Double the sysctl named in the message with `sysctl -w`, and persist the value in `/etc/sysctl.d`.',
     remedy: 'sysctl net.ipv4.neigh.default.gc_thresh3 net.ipv6.neigh.default.gc_thresh3',
   },
+  'sockets-not-stored': {
+    severity: 'warning',
+    topic: 'Host system',
+    lines: [
+      'systemd stored only {count} of {expected} sockets, so a restart of lbd interrupts its nftables rules: {cause}',
+    ],
+    meaning:
+      "lbd's nftables tables outlive a restart only if systemd holds their sockets. Without them, a restart or an upgrade can reset forwarded, active-active and egress connections, and briefly opens ports that `service_ports_only` closes. VIPs stay up.",
+    action:
+      'A custom unit needs `FileDescriptorStoreMax=128`. With SELinux, look for denials of `netlink_netfilter_socket` with `ausearch -m avc -c systemd`, and allow them with `audit2allow`. lbd retries every 5 minutes.',
+    remedy: 'systemctl show --property=NFileDescriptorStore,FileDescriptorStoreMax lbd',
+  },
   'connections-not-kept': {
     severity: 'warning',
     topic: 'Host system',
