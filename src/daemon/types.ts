@@ -351,6 +351,8 @@ export type MemberStatus = {
   /** The MAC addresses of its NICs in these segments. */
   readonly macs: readonly string[];
   readonly drained: boolean;
+  /** It is `drained` only because its lbd is stopping or has stopped. */
+  readonly isStopping?: true;
   readonly weight: number;
   /** Digest of the settings that all hosts must share. */
   readonly configDigest: string;
@@ -562,11 +564,18 @@ export type AddressExplanation = {
     readonly agoMs: number;
     readonly keptForMs?: number;
   };
+  /** How its owner got it, if this host saw that. `why` is as in the log event `gossip.moved`. */
+  readonly lastMove?: {
+    readonly from: string;
+    readonly to: string;
+    readonly why: string;
+    readonly agoMs: number;
+  };
   /** lbd chose it for a Service, but could not write the Service's status yet. */
   readonly isUnwritten?: boolean;
   /**
    * This host has the address, and passes packets of older connections to this other one, where they began. Absent when there is none,
-   * and on other hosts.
+   * when it has been down since, and on other hosts.
    */
   readonly formerHost?: string;
   /** Which hosts serve its connections together. Absent when its owner serves them alone on purpose ([local] spread). */

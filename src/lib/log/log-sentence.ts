@@ -66,8 +66,10 @@ function partText(
 
 /** The first of these fields that the line has, or an empty text. */
 function firstValue(names: readonly string[], fields: Fields, words: NonNullable<LogEvent['words']>): string {
-  for (const name of names) {
+  for (const written of names) {
+    const [name = '', one, many] = written.split(':');
     const text = valueText(valueAt(fields, name));
+    if (one !== undefined && text !== '') return `${text} ${text === '1' ? one : (many ?? `${one}s`)}`;
     const value = words[name]?.[text] ?? text;
     if (value !== '') return value;
   }

@@ -22,7 +22,8 @@ export function subjectsOf(event: string, fields: Fields): LogSubjects {
   const services = [fields['service'], fields['services']].reduce(withTexts, NO_TEXTS);
   // Elsewhere `name` is not the name of a host.
   const name = event.startsWith('gossip.') ? fields['name'] : undefined;
-  const members = [fields['member'], name, fields['node'], claim['owner']].reduce(withTexts, NO_TEXTS);
+  const by = event === 'address.still-served' ? fields['by'] : undefined;
+  const members = [fields['member'], name, by, fields['node'], claim['owner']].reduce(withTexts, NO_TEXTS);
   const subjects: { -readonly [Key in keyof LogSubjects]: LogSubjects[Key] } = {};
   if (addresses.length > 0) subjects.addresses = addresses;
   if (services.length > 0) subjects.services = services;
@@ -41,20 +42,18 @@ function isRecord(value: unknown): value is Fields {
   return typeof value === 'object' && value !== null;
 }
 
-/** The events about any of these subjects, and those about the hosts that these events name. */
+/** The events about any of these subjects. If they name a Service, those of other Services that have or had its VIP are left out. */
 export function eventsAbout<Event>(
   subjects: readonly string[],
   events: readonly Event[],
   subjectsOfEvent: (event: Event) => LogSubjects,
 ): readonly Event[] {
-  const isAbout = (event: Event): boolean => {
+  const isForService = subjects.some((name) => name.includes('/'));
+  const has = (names: readonly string[] | undefined) =>
+    names?.some((name) => subjects.includes(name)) === true;
+  return events.filter((event) => {
     const { addresses, services, members } = subjectsOfEvent(event);
-    return [addresses, services, members].some((names) => names?.some((name) => subjects.includes(name)));
-  };
-  const hosts = new Set(events.filter(isAbout).flatMap((event) => subjectsOfEvent(event).members ?? []));
-  const isOfHost = (event: Event): boolean => {
-    const { addresses, services, members = [] } = subjectsOfEvent(event);
-    return addresses === undefined && services === undefined && members.some((name) => hosts.has(name));
-  };
-  return events.filter((event) => isAbout(event) || isOfHost(event));
+    if (has(services) || has(members)) return true;
+    return has(addresses) && !(isForService && services !== undefined && services.length > 0);
+  });
 }

@@ -106,7 +106,6 @@ export class GossipService {
     this.#moves = new MoveLog({
       logger,
       servicesOf,
-      whyLeft: (from) => this.#gossip.election.ownership.whyLeft(from),
       ownerOf: (ip) => this.#gossip.election.ownership.claims().get(ip)?.owner,
       now: bootTimeMs,
     });

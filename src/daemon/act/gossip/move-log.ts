@@ -7,7 +7,7 @@ import type { Instant } from '../../../lib/time.ts';
 
 /**
  * Logs which addresses moved from which host to which. When a host dies with a thousand addresses, that is one event, not a
- * thousand: moves between the same hosts are collected for a moment.
+ * thousand: moves between the same hosts for the same reason are collected for a moment.
  */
 const TOGETHER_MS = 1_000;
 /** journald takes at most 1,024 fields of an entry, and each address and each Service is one. More moves are more events. */
@@ -24,16 +24,11 @@ const REMEMBERED_MAX = 10_000;
 export type MoveLogOptions = {
   readonly logger: Logger;
   readonly servicesOf: (ips: ReadonlySet<Ip>) => readonly string[];
-  /**
-   * Why the former owner lost its addresses, as far as this host knows now. An address may move before this host learns that
-   * the owner is drained.
-   */
-  readonly whyLeft: (from: MemberName) => Move['why'];
   readonly ownerOf: (ip: Ip) => MemberName | undefined;
   readonly now: () => Instant;
 };
 
-/** Moves between two hosts, which `key` names. */
+/** Moves between two hosts for one reason, which `key` names. */
 type Waiting = {
   readonly key: string;
   readonly since: Instant;
@@ -56,7 +51,7 @@ export class MoveLog {
 
   add(moves: readonly Move[]): void {
     for (const move of moves) {
-      const key = `${move.from} ${move.to}`;
+      const key = `${move.from} ${move.to} ${move.why}`;
       const { moves: together } = this.#open.get(key) ?? this.#begin(key);
       together.push(move);
       if (together.length === MOVES_PER_EVENT) this.#open.delete(key);
@@ -108,15 +103,12 @@ export class MoveLog {
     if (this.#open.get(key) === waiting) this.#open.delete(key);
     const [first] = moves;
     if (first === undefined) return;
-    const { from, to, epoch } = first;
-    const known = moves.map((move) => move.why).filter((why) => why !== undefined);
-    // That a preferred host got the VIP says little if the news of a drain has arrived since.
-    const why = known.find((each) => each !== 'not-preferred') ?? this.#options.whyLeft(from) ?? known[0];
+    const { from, to, why, epoch } = first;
     const count = moves.length;
     const fields = {
       from,
       to,
-      ...(why !== undefined && { why }),
+      why,
       ...(count === 1 && { epoch }),
       count,
       addresses: moves.slice(0, SHOWN_MAX).map(({ ip }) => ip),

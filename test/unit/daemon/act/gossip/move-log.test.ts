@@ -31,7 +31,6 @@ function setUp(t: TestContext) {
         void lines.push({ text: sentenceOf(event, fields), fields, about }),
     },
     servicesOf: (ips) => [...ips].map((ip) => `default/web-${ip}`),
-    whyLeft: (from) => (from === 'h9' ? 'drained' : undefined),
     ownerOf: (ip) => owners.get(ip),
     now: () => instant(now),
   });
@@ -67,13 +66,6 @@ test('one move is a line that says why, with the time that has passed since', (t
       about: { addresses: ['10.77.0.1'], services: ['default/web-10.77.0.1'], members: ['h2', 'h3'] },
     },
   ]);
-});
-
-test('the reason may become known after the move', (t) => {
-  const { log, lines, pass } = setUp(t);
-  log.add([{ ...move(1, 'h9'), why: undefined }]);
-  pass(1_000);
-  assert.equal(lines[0]?.text, '10.77.0.1 moved from h9 to h3, epoch 2: h9 is drained');
 });
 
 test('moves between the same hosts within a second are one line, which each address and Service finds', (t) => {
@@ -145,15 +137,4 @@ test('staying() counts all addresses that moved and are still there', (t) => {
   assert.deepEqual(fields, { addresses: MOVES_PER_EVENT + 98, owners: ['h3'] });
   assert.equal(about?.addresses?.length, MOVES_PER_EVENT, 'an entry of the journal has room for these');
   assert.deepEqual(log.staying('h2' as MemberName), { fields: {} });
-});
-
-test('a drain explains a move better than a preference', (t) => {
-  const { log, lines, pass } = setUp(t);
-  log.add([move(1, 'h9', 'h3', 'not-preferred'), move(2, 'h2', 'h3', 'not-preferred')]);
-  pass(1_000);
-  pass(1_000);
-  assert.deepEqual(
-    lines.map(({ fields }) => fields['why']),
-    ['drained', 'not-preferred'],
-  );
 });
