@@ -4,6 +4,7 @@
  */
 
 import { LEASE_NAME } from './lease.ts';
+import type { Kind } from './resource-paths.ts';
 
 export type Permission = {
   /** '' is the core group. */
@@ -94,7 +95,7 @@ export const EGRESS_PERMISSIONS: readonly Permission[] = [
   ),
   everywhere('', 'pods', 'watch', 'notice when a pod gets or loses its IP', false),
 ];
-const EGRESS_ROLE = 'lbd-egress';
+export const EGRESS_ROLE = 'lbd-egress';
 export const GRANT_EGRESS = 'kubectl apply -f /usr/share/lbd/kubernetes/rbac-egress.yaml';
 
 function everywhere(
@@ -186,7 +187,7 @@ export function accessRules(options: AccessOptions, granted = PERMISSIONS): read
 /** A Kubernetes object to be applied. */
 export type Manifest = {
   readonly apiVersion: string;
-  readonly kind: string;
+  readonly kind: Kind;
   readonly metadata: { readonly name: string; readonly namespace?: string };
   readonly [field: string]: unknown;
 };

@@ -99,7 +99,8 @@ function nameOf({ kind, metadata }: Manifest): string {
   return `${kind} ${metadata.namespace === undefined ? '' : `${metadata.namespace}/`}${metadata.name}`;
 }
 
-function adminKubeconfig(io: CliIo, context: string | undefined): string {
+/** Like `findAdminKubeconfig()`, but throws LbdError when there is none. */
+export function adminKubeconfig(io: CliIo, context: string | undefined): string {
   const found = findAdminKubeconfig(io, context);
   if (found !== undefined) return found;
   throw new LbdError(

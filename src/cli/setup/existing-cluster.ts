@@ -1,7 +1,6 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { Config } from '../../config/types.ts';
 import { readRenewedToken } from '../../kube/io/credentials/token-renewal.ts';
-import { fetchLease } from '../../kube/io/fetch-lease.ts';
+import { awaitRenewal, fetchLease } from '../../kube/io/fetch-lease.ts';
 import { LEASE_NAME, type LeaseRecord } from '../../kube/lease.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { ok, type Result } from '../../lib/result.ts';
@@ -14,7 +13,6 @@ import { printable } from '../render/text.ts';
  * the same VIPs. A running lbd shows in the allocator's Lease.
  */
 
-const API_TIMEOUT_MS = 5_000;
 /** The holder renews the Lease every 4 s. */
 const PACE = { watchMs: 6_000, everyMs: 500 };
 
@@ -55,14 +53,14 @@ export async function refuseSecondCluster(plan: SetupPlan, io: CliIo, pace = PAC
 async function otherAllocator(
   { config, adminKubeconfig }: SetupPlan,
   io: CliIo,
-  { watchMs, everyMs }: typeof PACE,
+  pace: typeof PACE,
 ): Promise<Result<string | undefined, string>> {
   const { kubeconfig, context, leaseNamespace } = config.kubernetes;
   const reader =
     adminKubeconfig === undefined
       ? { path: kubeconfig, context, renewedToken: readRenewedToken(config.state.directory) }
       : { path: adminKubeconfig, context: undefined, mayBeExposed: true };
-  const first = await fetchLease(reader, leaseNamespace, API_TIMEOUT_MS);
+  const first = await fetchLease(reader, leaseNamespace);
   if (!first.ok) return first;
   const lease = first.value;
   if (lease === undefined || (lease.holder === '' && !isRecent(lease))) return ok(undefined);
@@ -71,13 +69,7 @@ async function otherAllocator(
   if (!isOwnName && lease.holder !== '' && isRecent(lease)) return ok(lease.holder);
   // Only a renewal can tell now: the holder's clock may be wrong, a clone may have this host's name, or another host may take over.
   io.out('Checking whether lbd still runs on another host ...\n');
-  for (const deadline = performance.now() + watchMs; performance.now() < deadline; ) {
-    await sleep(everyMs);
-    const next = await fetchLease(reader, leaseNamespace, API_TIMEOUT_MS);
-    if (!next.ok) return next;
-    if (next.value?.holder && next.value.renewTime !== lease.renewTime) return ok(next.value.holder);
-  }
-  return ok(undefined);
+  return awaitRenewal(reader, leaseNamespace, lease, pace);
 }
 
 function isRecent({ renewTime = '', durationMs }: LeaseRecord): boolean {

@@ -40,7 +40,7 @@ export type ApiRequest = {
   /** As RBAC names them: `patch`, `services/status`. */
   readonly verb: string;
   readonly resource: string;
-  readonly method: 'GET' | 'POST' | 'PUT' | 'PATCH';
+  readonly method: 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE';
   /** Path and query. */
   readonly path: string;
   readonly body?: unknown;

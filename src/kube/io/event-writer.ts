@@ -17,7 +17,7 @@ import {
 import { type ApiClient, ApiError, type ApiRequest } from './api-client.ts';
 import { microTime } from './lease-shell.ts';
 
-const REPORTING_CONTROLLER = 'lbd.io/lbd';
+export const REPORTING_CONTROLLER = 'lbd.io/lbd';
 const MOST_AT_ONCE = 4;
 /**
  * Events are sent this long after they were offered. Most arise while a client waits for an address, and the API server and

@@ -1,13 +1,32 @@
-import type { Result } from '../../lib/result.ts';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { ok, type Result } from '../../lib/result.ts';
 import { LEASE_NAME, type LeaseRecord, leaseRecord } from '../lease.ts';
+import { locate } from '../resource-paths.ts';
 import { getOnce, type Reader } from './get-once.ts';
+
+const TIMEOUT_MS = 5_000;
 
 /** Reads the allocator's Lease once; undefined when it does not exist. Fails with the reason; never rejects. */
 export function fetchLease(
   reader: Reader,
   namespace: string,
-  timeoutMs: number,
 ): Promise<Result<LeaseRecord | undefined, string>> {
-  const path = `/apis/coordination.k8s.io/v1/namespaces/${encodeURIComponent(namespace)}/leases/${LEASE_NAME}`;
-  return getOnce(reader, { resource: 'leases', path, timeoutMs }, leaseRecord);
+  const target = { ...locate('Lease', { namespace, name: LEASE_NAME }), timeoutMs: TIMEOUT_MS };
+  return getOnce(reader, target, leaseRecord);
+}
+
+/** Waits until a host renews or acquires the Lease, which shows that lbd runs there. Returns its name; undefined after `watchMs`. */
+export async function awaitRenewal(
+  reader: Reader,
+  namespace: string,
+  { renewTime }: LeaseRecord,
+  { watchMs, everyMs }: { readonly watchMs: number; readonly everyMs: number },
+): Promise<Result<string | undefined, string>> {
+  for (const deadline = performance.now() + watchMs; performance.now() < deadline; ) {
+    await sleep(everyMs);
+    const next = await fetchLease(reader, namespace);
+    if (!next.ok) return next;
+    if (next.value?.holder && next.value.renewTime !== renewTime) return ok(next.value.holder);
+  }
+  return ok(undefined);
 }

@@ -17,6 +17,7 @@ import {
   tokenRequestPath,
 } from '../account-token.ts';
 import { ACCOUNT_NAME, type AccessOptions, accessManifests, type Manifest } from '../permissions.ts';
+import { locate } from '../resource-paths.ts';
 import { ApiClient } from './api-client.ts';
 import { Credentials } from './credentials/credentials.ts';
 import { loadKubeconfig } from './credentials/kubeconfig.ts';
@@ -144,27 +145,13 @@ function failure(message: string): LbdError {
   return new LbdError('kube.provision', message);
 }
 
-const CORE = '/api/v1';
-const RBAC = '/apis/rbac.authorization.k8s.io/v1';
-
-const RESOURCES: Readonly<Record<string, { readonly root: string; readonly plural: string }>> = {
-  ServiceAccount: { root: CORE, plural: 'serviceaccounts' },
-  ClusterRole: { root: RBAC, plural: 'clusterroles' },
-  ClusterRoleBinding: { root: RBAC, plural: 'clusterrolebindings' },
-  Role: { root: RBAC, plural: 'roles' },
-  RoleBinding: { root: RBAC, plural: 'rolebindings' },
-};
-
 async function apply(client: ApiClient, manifest: Manifest): Promise<void> {
-  const { name, namespace } = manifest.metadata;
-  const resource = RESOURCES[manifest.kind];
-  if (resource === undefined) throw failure(`unknown kind ${manifest.kind}: no resource path for it`);
-  const where = namespace === undefined ? '' : `/namespaces/${encodeURIComponent(namespace)}`;
+  const { resource, path } = locate(manifest.kind, manifest.metadata);
   await client.request({
     verb: 'patch',
-    resource: resource.plural,
+    resource,
     method: 'PATCH',
-    path: `${resource.root}${where}/${resource.plural}/${name}?fieldManager=lbctl&force=true`,
+    path: `${path}?fieldManager=lbctl&force=true`,
     contentType: 'application/apply-patch+yaml',
     body: manifest,
   });

@@ -1,0 +1,116 @@
+import { ApiClient } from '../../kube/io/api-client.ts';
+import {
+  type CreatedObjects,
+  clearStatus,
+  deleteObject,
+  findCreated,
+  hasOwnVips,
+} from '../../kube/io/created-objects.ts';
+import { Credentials } from '../../kube/io/credentials/credentials.ts';
+import { awaitRenewal } from '../../kube/io/fetch-lease.ts';
+import type { Reader } from '../../kube/io/get-once.ts';
+import type { LeaseRecord } from '../../kube/lease.ts';
+import { errorText, LbdError } from '../../lib/errors.ts';
+import { SILENT_LOGGER } from '../../lib/log/logger.ts';
+import { instant } from '../../lib/time.ts';
+import type { CliIo } from '../cli-io.ts';
+import { printable } from '../render/text.ts';
+import { adminKubeconfig } from './kubeconfig.ts';
+
+/** A holder renews the Lease every 4 s, and the other hosts read it at least every 9 s. */
+const PACE = { watchMs: 10_000, everyMs: 500 };
+const EVENTS_AT_ONCE = 16;
+
+export type UninstallOptions = {
+  readonly adminKubeconfig?: string;
+  readonly adminContext?: string;
+  readonly keepVips: boolean;
+  readonly dryRun: boolean;
+};
+
+/** `what` completes "removed …". */
+type Removal = { readonly what: string; readonly run: () => Promise<void> };
+
+/** `lbctl uninstall`. Throws LbdError while lbd runs on any host, and when a request fails. A second run does what is left. */
+export async function uninstall(options: UninstallOptions, io: CliIo, pace = PACE): Promise<void> {
+  const say = (text: string): void => io.out(`${printable(text)}\n`);
+  const { adminContext: context, dryRun } = options;
+  const reader = {
+    path: options.adminKubeconfig ?? adminKubeconfig(io, context),
+    context,
+    mayBeExposed: true,
+  };
+  const now = () => instant(performance.now());
+  const credentials = new Credentials({ ...reader, logger: SILENT_LOGGER, now });
+  try {
+    say(`cluster: ${credentials.server}, from ${reader.path}`);
+    const client = new ApiClient(credentials, now);
+    const created = await findCreated(client);
+    const removals = removalsOf(created, client, options.keepVips);
+    if (removals.length === 0) return say('nothing of lbd is left in this cluster');
+    if (dryRun) {
+      for (const { what } of removals) say(`would remove ${what}`);
+      return say(
+        'nothing was changed; to remove these, stop lbd on all hosts and run this without --dry-run',
+      );
+    }
+    for (const lease of created.leases) await refuseWhileRunning(reader, lease, say, pace);
+    for (const { what, run } of removals) {
+      await run().catch((cause: unknown) => {
+        if (!(cause instanceof LbdError)) throw cause;
+        const message = `cannot remove ${what}: ${errorText(cause)}; run this command again to remove the rest`;
+        throw new LbdError('cli.uninstall-failed', message);
+      });
+      say(`removed ${what}`);
+    }
+    say('lbd is removed from the cluster; next, remove the package from each host that still has it');
+  } finally {
+    credentials.close();
+  }
+}
+
+function removalsOf(created: CreatedObjects, client: ApiClient, keepsVips: boolean): readonly Removal[] {
+  const { access, leases, services, events } = created;
+  const objects = [...access, ...leases].map((object) => ({
+    what: `${object.kind} ${object.namespace === undefined ? '' : `${object.namespace}/`}${object.name}`,
+    run: () => deleteObject(client, object),
+  }));
+  const statuses = services.flatMap((service) => {
+    const vips = hasOwnVips(service) && !keepsVips ? service.ingress.flatMap(({ ip }) => ip ?? []) : [];
+    const parts = [...vips, ...Object.keys(service.conditions ?? {})];
+    const what = `from the status of Service ${service.key}: ${parts.join(', ')}`;
+    return parts.length === 0 ? [] : { what, run: () => clearStatus(client, service, keepsVips) };
+  });
+  const deleteEvents = async (): Promise<void> => {
+    for (let first = 0; first < events.length; first += EVENTS_AT_ONCE)
+      await Promise.all(
+        events.slice(first, first + EVENTS_AT_ONCE).map((event) => deleteObject(client, event)),
+      );
+  };
+  const what = events.length === 1 ? '1 Event' : `${events.length} Events`;
+  return [...objects, ...statuses, ...(events.length === 0 ? [] : [{ what, run: deleteEvents }])];
+}
+
+/** A running lbd would go on announcing VIPs that it can no longer update, and kube-proxy would stop forwarding them. */
+async function refuseWhileRunning(
+  reader: Reader,
+  { namespace, record }: CreatedObjects['leases'][number],
+  say: (text: string) => void,
+  pace: typeof PACE,
+): Promise<void> {
+  const watchMs = watchMsOf(record, pace);
+  if (watchMs === 0) return;
+  say('checking that lbd no longer runs on any host ...');
+  const holder = await awaitRenewal(reader, namespace, record, { ...pace, watchMs });
+  if (holder.ok && holder.value === undefined) return;
+  const cause = holder.ok
+    ? `lbd still runs on ${holder.value}, and possibly on other hosts; run "systemctl stop lbd" on each`
+    : `cannot check whether lbd still runs: ${holder.error}`;
+  throw new LbdError('cli.still-running', `nothing was changed: ${cause}`);
+}
+
+/** Other hosts acquire the Lease only after it has expired. A holder's clock may be wrong, so its time proves nothing. */
+function watchMsOf({ holder, renewTime = '', durationMs }: LeaseRecord, { watchMs }: typeof PACE): number {
+  const ageMs = Math.abs(Date.now() - Date.parse(renewTime)) || 0;
+  return Math.max(durationMs + watchMs - ageMs, holder === '' ? 0 : watchMs);
+}

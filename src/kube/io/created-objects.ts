@@ -1,0 +1,150 @@
+/** Finds and removes what lbd and lbctl created in a cluster. Needs an administrator's credentials. Functions reject with ApiError. */
+
+import { LEASE_NAME, type LeaseRecord, leaseRecord } from '../lease.ts';
+import { serviceItem } from '../objects.ts';
+import { ACCOUNT_NAME, DEFAULT_ACCESS, EGRESS_ROLE } from '../permissions.ts';
+import { type RawRecord, recordOf, wholeListOf } from '../raw.ts';
+import { type Kind, locate } from '../resource-paths.ts';
+import { patchVerdict, type StatusChange, statusPatch } from '../status-patch.ts';
+import { ALLOCATED, ANNOUNCED, EGRESS, type Service } from '../types.ts';
+import { type ApiClient, ApiError } from './api-client.ts';
+import { REPORTING_CONTROLLER } from './event-writer.ts';
+
+const PAGE_SIZE = 250;
+/** How often to read a Service again that another controller changes meanwhile. */
+const MAX_CONFLICTS = 5;
+
+export type ObjectName = {
+  readonly kind: Kind;
+  readonly namespace?: string | undefined;
+  readonly name: string;
+};
+
+export type CreatedObjects = {
+  /** The ServiceAccount comes first, which revokes its tokens. A role comes before its binding, by which a second run finds it. */
+  readonly access: readonly ObjectName[];
+  readonly leases: readonly (ObjectName & { readonly namespace: string; readonly record: LeaseRecord })[];
+  /** Those whose status lbd wrote to. */
+  readonly services: readonly Service[];
+  readonly events: readonly ObjectName[];
+};
+
+export async function findCreated(client: ApiClient): Promise<CreatedObjects> {
+  const access = await findAccess(client);
+  const leases = await list(client, 'Lease', LEASE_NAME, (raw) => {
+    const { namespace = '', ...name } = nameOf('Lease', raw);
+    const record = leaseRecord(raw);
+    return record && { ...name, namespace, record };
+  });
+  const services = await list(client, 'Service', undefined, (raw) => {
+    const service = serviceItem(raw)?.value;
+    return service?.conditions !== undefined || service?.isIngressOwn ? service : undefined;
+  });
+  const events = await list(client, 'Event', undefined, (raw) =>
+    raw['reportingController'] === REPORTING_CONTROLLER ? nameOf('Event', raw) : undefined,
+  );
+  return { access, leases, services, events };
+}
+
+/** Whether lbd wrote the VIPs in the status. Those that it took over from another load balancer are that one's again. */
+export function hasOwnVips({ ingress, isIngressOwn, ingressManager, conditions }: Service): boolean {
+  if (ingress.length === 0 || ingressManager !== undefined) return false;
+  // A restore from a backup drops managedFields.
+  return isIngressOwn === true || conditions?.[ALLOCATED]?.status === 'True';
+}
+
+/** Succeeds if the object is already gone. */
+export async function deleteObject(client: ApiClient, { kind, ...object }: ObjectName): Promise<void> {
+  await orAbsent(client.request({ verb: 'delete', method: 'DELETE', ...locate(kind, object) }));
+}
+
+/** Removes lbd's conditions from the status, and its VIPs unless they are to be kept. */
+export async function clearStatus(client: ApiClient, listed: Service, keepsVips: boolean): Promise<void> {
+  const { resource, path } = locate('Service', listed);
+  const conditions = { [ALLOCATED]: null, [ANNOUNCED]: null, [EGRESS]: null };
+  let service: Service | undefined = listed;
+  for (let conflicts = 0; service !== undefined; conflicts++) {
+    const change: StatusChange = { conditions, ...(hasOwnVips(service) && !keepsVips && { ips: [] }) };
+    try {
+      await client.request({
+        verb: 'patch',
+        resource: `${resource}/status`,
+        method: 'PATCH',
+        path: `${path}/status`,
+        contentType: 'application/strategic-merge-patch+json',
+        body: statusPatch(service, change, false, ''),
+      });
+      return;
+    } catch (error) {
+      const verdict = error instanceof ApiError ? patchVerdict(error.failure) : 'failed';
+      if (verdict === 'gone') return;
+      if (verdict !== 'stale' || conflicts === MAX_CONFLICTS) throw error;
+    }
+    service = serviceItem(
+      await orAbsent(client.request({ verb: 'get', method: 'GET', resource, path })),
+    )?.value;
+  }
+}
+
+async function findAccess(client: ApiClient): Promise<readonly ObjectName[]> {
+  // A tenant may have a Role of the same name, so only a binding to lbd's ServiceAccount shows that a namespace has lbd's.
+  const bound = await list(client, 'RoleBinding', ACCOUNT_NAME, (raw) =>
+    wholeListOf(raw['subjects']).some(isOwnAccount) ? nameOf('RoleBinding', raw).namespace : undefined,
+  );
+  const candidates: readonly ObjectName[] = [
+    { kind: 'ServiceAccount', namespace: DEFAULT_ACCESS.namespace, name: ACCOUNT_NAME },
+    ...[ACCOUNT_NAME, EGRESS_ROLE].flatMap((name) =>
+      (['ClusterRole', 'ClusterRoleBinding'] as const).map((kind) => ({ kind, name })),
+    ),
+    ...[...new Set([DEFAULT_ACCESS.namespace, ...bound])].flatMap((namespace) =>
+      (['Role', 'RoleBinding'] as const).map((kind) => ({ kind, namespace, name: ACCOUNT_NAME })),
+    ),
+  ];
+  const found: ObjectName[] = [];
+  for (const object of candidates) {
+    const request = client.request({ verb: 'get', method: 'GET', ...locate(object.kind, object) });
+    if ((await orAbsent(request)) !== undefined) found.push(object);
+  }
+  return found;
+}
+
+function isOwnAccount(subject: unknown): boolean {
+  const { kind, name, namespace } = recordOf(subject);
+  return kind === 'ServiceAccount' && name === ACCOUNT_NAME && namespace === DEFAULT_ACCESS.namespace;
+}
+
+/** Lists a kind in all namespaces, optionally only the objects with one name. Keeps what `pick` returns. */
+async function list<T>(
+  client: ApiClient,
+  kind: Kind,
+  name: string | undefined,
+  pick: (raw: RawRecord) => T | undefined,
+): Promise<readonly T[]> {
+  const { resource, path } = locate(kind);
+  const query = new URLSearchParams({ limit: String(PAGE_SIZE) });
+  if (name !== undefined) query.set('fieldSelector', `metadata.name=${name}`);
+  const picked: T[] = [];
+  for (;;) {
+    const page = recordOf(
+      await client.request({ verb: 'list', resource, method: 'GET', path: `${path}?${query}` }),
+    );
+    picked.push(...wholeListOf(page['items']).flatMap((item) => pick(recordOf(item)) ?? []));
+    const next = recordOf(page['metadata'])['continue'];
+    if (typeof next !== 'string' || next === '') return picked;
+    query.set('continue', next);
+  }
+}
+
+function nameOf(kind: Kind, raw: RawRecord): ObjectName {
+  const { namespace, name } = recordOf(raw['metadata']);
+  return { kind, namespace: String(namespace), name: String(name) };
+}
+
+async function orAbsent(request: Promise<unknown>): Promise<unknown> {
+  try {
+    return await request;
+  } catch (error) {
+    if (error instanceof ApiError && error.failure.status === 404) return undefined;
+    throw error;
+  }
+}
