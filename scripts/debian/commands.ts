@@ -80,6 +80,7 @@ const NAMES: Readonly<Record<string, readonly NameKind[]>> = {
   'lbctl doctor': ['services', 'addresses'],
   'lbctl events': ['services', 'addresses', 'hosts'],
   'lbctl explain': ['services', 'addresses'],
+  'lbctl forget': ['hosts'],
   'lbctl pools': ['pools'],
   'lbctl reassign': ['services'],
   'lbctl reassign --pool': ['pools'],

@@ -111,14 +111,14 @@ export async function command(socket: string, name: 'drain' | 'undrain' | 'rebal
 }
 
 /**
- * Makes lbd forget the remembered address of a host. Throws as `fetchStatus()` does, and with lbd's own message when a host
- * still has it.
+ * Makes lbd forget a removed host. Throws as `fetchStatus()` does, and with lbd's own message when it refuses.
  */
-export async function forget(socket: string, address: string): Promise<ForgetStatus> {
-  const path = `/v1/forget?address=${encodeURIComponent(address)}`;
-  const answer = parseJson(await ask(socket, 'POST', path, TIMEOUT_MS));
-  if (isRecord(answer) && typeof answer['ip'] === 'string') return answer as ForgetStatus;
-  throw notOfThisVersion(socket);
+export async function forget(
+  socket: string,
+  subject: { address: string } | { host: string },
+): Promise<ForgetStatus> {
+  const path = `/v1/forget?${new URLSearchParams(subject)}`;
+  return askForDocument(socket, 'POST', path, ({ ip, host }) => typeof (ip ?? host) === 'string');
 }
 
 /**

@@ -13,6 +13,7 @@ import type { KubeconfigOptions } from './commands/kubeconfig.ts';
 import type { NameKind } from './commands/names.ts';
 import type { ReassignOptions } from './commands/reassign.ts';
 import type { StatusOptions } from './commands/show.ts';
+import type { UninstallOptions } from './commands/uninstall.ts';
 import type { InviteOptions } from './invite/invite.ts';
 import { addCheckCommand, createProgram, exitWith, OTHER_COMMANDS, PROPOSED, runProgram } from './program.ts';
 import type { SetupOptions } from './setup/setup.ts';
@@ -26,7 +27,7 @@ type AddCommands = (program: CliCommand, io: CliIo, socket: () => string) => voi
 
 /** The groups of `--help`, in its order. */
 const GROUPS: Readonly<Record<string, readonly AddCommands[]>> = {
-  'Set up hosts:': [addSetupCommands, addKubeconfigCommand, addImportCommand],
+  'Set up hosts:': [addSetupCommands, addKubeconfigCommand, addImportCommand, addUninstallCommand],
   'Change the configuration:': [addCheckCommand, addConfigCommands],
   'Show the current state:': [addStatusCommands, addClusterCommands],
   'Troubleshoot:': [addTroubleshootingCommands, addSupportCommand],
@@ -154,6 +155,25 @@ function addImportCommand(program: CliCommand, io: CliIo): void {
     .option('--config-map', 'print a ConfigMap for kubectl apply, which configures all hosts', false)
     .action(async (project: string, files: readonly string[], { configMap }: { configMap: boolean }) =>
       (await import('./import/import.ts')).importFiles(project, files, configMap, io),
+    );
+}
+
+/** See docs/maintenance.md. */
+function addUninstallCommand(program: CliCommand, io: CliIo): void {
+  program
+    .command('uninstall')
+    .about(
+      'remove what lbd created in the cluster',
+      "Deletes lbd's ServiceAccount, roles, Lease and Events, and removes its VIPs and conditions from the Services' status.",
+      'Stop lbd on all hosts first. It changes nothing on this host: remove the package afterwards.',
+    )
+    .example('lbctl uninstall --dry-run', 'lbctl uninstall')
+    .option(...ADMIN_KUBECONFIG)
+    .option('--admin-context <name>', 'the context of the admin kubeconfig; default: the current one')
+    .option('--keep-vips', 'leave the VIPs in the status, for a load balancer that takes them over', false)
+    .option('--dry-run', 'list the changes and make none', false)
+    .action(async (options: UninstallOptions) =>
+      (await import('./commands/uninstall.ts')).uninstall(options, io),
     );
 }
 
@@ -349,7 +369,7 @@ function addDrainCommands(program: CliCommand, io: CliIo, socket: () => string):
     .command('drain')
     .about(
       "move this host's VIPs to other hosts",
-      'The host stays drained until "lbctl undrain", also across restarts. With --wait, exits with 1 on a timeout.',
+      'The host stays drained until "lbctl undrain", also across restarts. With --wait, exits with 1 on a timeout, or at once if layer 2 VIPs have no other host.',
     )
     .example('lbctl drain --wait', 'lbctl drain --wait=1h --connections')
     .option('--wait [duration]', 'wait until the VIPs have moved, at most this long; default: 60s')
@@ -406,12 +426,15 @@ function addAllocationCommands(program: CliCommand, io: CliIo, socket: () => str
     });
   program
     .command('forget')
-    .about('free the IP of a removed host for Services', 'Run it on every host.')
-    .example('lbctl forget 192.0.2.13')
-    .argument('<address>', 'the IP of the removed host')
+    .about(
+      'remove a dead host, and release its IPs',
+      'Run it on one host: gossip passes it on to the others. IPs that a Node still lists stay reserved.',
+    )
+    .example('lbctl forget edge-3', 'lbctl forget 192.0.2.13')
+    .argument('<host>', 'the name of the removed host, or one of its IPs')
     .withJson()
-    .action(async (address: string, { json }: JsonOption) =>
-      (await import('./commands/ownership.ts')).forgetAddress(socket(), address, json, io),
+    .action(async (subject: string, { json }: JsonOption) =>
+      (await import('./commands/forget.ts')).forgetHost(socket(), subject, json, io),
     );
 }
 

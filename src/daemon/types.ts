@@ -235,7 +235,9 @@ export type DrainStatus = {
   /** At most 10 of the addresses that no other host may have now. `homelessCount` counts all of them. */
   readonly homeless: readonly Ip[];
   readonly homelessCount: number;
-  /** Local addresses that stay on this host, because without [gossip] no other host takes them. Absent when there are none. */
+  /** No other host is a member, apart from those that have left. So no layer 2 VIP can move. */
+  readonly isLastHost?: true | undefined;
+  /** Local addresses that stay on this host, because it has no [gossip] or is the last host. Absent when there are none. */
   readonly staying?: number | undefined;
   /**
    * With `?connections`: TCP connections that this host still serves for addresses that are on other hosts now. They end when it is off.
@@ -256,8 +258,20 @@ export type DrainStatus = {
 /** The fields of `DrainStatus` that come from conntrack. */
 export type FlowCounts = { readonly connections: number; readonly udpFlows: number };
 
-/** The answer to `POST /v1/forget?address=…`: as far as this host knows, no host has the address. */
-export type ForgetStatus = { readonly version: typeof STATUS_VERSION; readonly ip: Ip };
+/** The answer to `POST /v1/forget?address=…` or `?host=…`. A daemon older than 0.3.0 sends only `version` and `ip`. */
+export type ForgetStatus = {
+  readonly version: typeof STATUS_VERSION;
+  /** The address of the request, else the first of `released`. */
+  readonly ip?: Ip | undefined;
+  /** Absent when the address was not that of a removed host. */
+  readonly host?: string | undefined;
+  /** The IPs that Services may use again. */
+  readonly released?: readonly Ip[];
+  /** For each other IP of the host, why it stays reserved. */
+  readonly reserved?: readonly string[];
+  /** The hosts that keep the IPs reserved until the command is run there too. */
+  readonly repeatOn?: readonly string[] | 'all';
+};
 
 /** The members, and the owner of each address, as this host sees them. */
 export type ElectionStatus = ElectionOverview & { readonly owners: readonly OwnerStatus[] };

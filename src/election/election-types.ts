@@ -78,6 +78,8 @@ export type ElectionEvent =
   | { readonly kind: 'command'; readonly command: 'drain' | 'undrain' | 'rebalance' }
   /** This host takes a block of ports (`port-blocks.ts`), or gives its own up. */
   | { readonly kind: 'port-block'; readonly command: 'claim' | 'release'; readonly block: number }
+  /** A member that is dead or has left will not return. */
+  | { readonly kind: 'remove-member'; readonly name: MemberName }
   /** lbd ends: `restarting` keeps the addresses, `leaving` has given them up. */
   | { readonly kind: 'farewell'; readonly why: 'restarting' | 'leaving' }
   | { readonly kind: 'time-passed' };

@@ -267,6 +267,11 @@ export class Election {
         return this.#onCommand(event.command, now);
       case 'port-block':
         return this.#ownership.portBlock(event.command, event.block, now);
+      case 'remove-member':
+        this.#swim.declareLeft(event.name, now);
+        // The other parts must see it leave. A record that only disappears does not lower the count of hosts.
+        this.#join(now);
+        return this.#swim.forgetLeft(event.name);
       case 'farewell':
         return this.#onFarewell(event.why, now);
       case 'time-passed':

@@ -254,6 +254,7 @@ export class Failover {
       case 'watch-closed':
       case 'reference-heard':
       case 'seeds':
+      case 'remove-member':
       case 'port-block':
         return this.#elect(event satisfies MemberEvent, arrivedAt);
       case 'command':

@@ -28,6 +28,8 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
   readonly outage?: Outage | undefined;
   /** See `election/wire/serving-tags.ts`. Sent whole or not at all. */
   readonly serving?: readonly number[] | undefined;
+  /** See `election/wire/forget-tags.ts`. The most important first: those that fit are sent. */
+  readonly forget?: readonly number[];
   /** The host drains only because lbd is stopping. Overflow: without room for its tag, the stop is reported as a drain. */
   readonly isStopping?: boolean;
 };
@@ -37,7 +39,7 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
  * outage, and the tags of its reports of silent VIPs. Keeps the whole within its limit.
  */
 export function memberMeta(
-  { outage, serving = [], isStopping = false, ...own }: OwnMeta,
+  { outage, serving = [], forget = [], isStopping = false, ...own }: OwnMeta,
   lifetimeMs: number,
   unreadyFor: Iterable<Ip> = [],
   conflicts: readonly Ip[] = [],
@@ -55,7 +57,8 @@ export function memberMeta(
   const advertised = withFitting(withOwn, withOutage(withOwn.unready, outage));
   const reporting = withFitting(advertised, withSilence(advertised.unready, silence));
   const whole = withFitting(reporting, withTags(reporting.unready, serving));
-  return withFitting(whole, withTags(whole.unready, isStopping ? [STOPPING] : []));
+  const last = [...(isStopping ? [STOPPING] : []), ...forget];
+  return last.reduce((fitting, tag) => withFitting(fitting, withTags(fitting.unready, [tag])), whole);
 }
 
 /** What other hosts decide by. */

@@ -27,6 +27,7 @@ export type MemberEvent = Extract<
       | 'reference-heard'
       | 'seeds'
       | 'command'
+      | 'remove-member'
       | 'port-block';
   }
 >;

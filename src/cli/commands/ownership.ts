@@ -2,13 +2,12 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseDuration } from '../../config/duration.ts';
 import type { DrainStatus } from '../../daemon/types.ts';
 import { LbdError } from '../../lib/errors.ts';
-import { parseIp } from '../../lib/ip.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
-import { command, fetchDrain, fetchExplanation, fetchMembers, forget } from '../control-client.ts';
+import { command, fetchDrain, fetchExplanation, fetchMembers } from '../control-client.ts';
 import { renderExplanation } from '../render/render-explain.ts';
 import { renderMembers } from '../render/render-members.ts';
 import { colourPaint, plainPaint } from '../render/table.ts';
-import { jsonText, printable } from '../render/text.ts';
+import { jsonText } from '../render/text.ts';
 
 /** The commands about members and owners, see docs/maintenance.md. */
 
@@ -17,6 +16,8 @@ const POLL_EVERY_MS = 50;
 const COUNT_EVERY_MS = 2_000;
 /** Enough for many addresses: a batch takes about 100 ms to move. */
 const DEFAULT_WAIT = '60s';
+const LAST_HOST =
+  'no other host exists in the member list: VIPs stay on this host, and go down when lbd stops';
 
 /** `lbctl members`. */
 export async function showMembers(socket: string, json: boolean, io: CliIo): Promise<void> {
@@ -56,7 +57,7 @@ export async function drain(
   const limitMs = wait === undefined ? 0 : waitMs(wait);
   let status = await command(socket, 'drain');
   const deadline = performance.now() + limitMs;
-  while (!status.done && status.drained && performance.now() < deadline) {
+  while (!status.done && status.drained && !isStuck(status) && performance.now() < deadline) {
     await sleep(POLL_EVERY_MS);
     status = await fetchDrain(socket, 'addresses only');
   }
@@ -71,10 +72,12 @@ export async function drain(
   const isDone = wait === undefined || (status.done && !isServing());
   if (json) io.out(jsonText({ ...status, udpFlows }));
   else if (isDone) io.out(`${drainText(status)}\n`);
-  if (!json && !isDone) io.err(`lbctl: ${drainText(status)}, after ${limitMs / 1000} s\n`);
+  if (!json && !isDone && !isStuck(status))
+    io.err(`lbctl: ${drainText(status)}, after ${limitMs / 1000} s\n`);
   if (udpFlows !== undefined && udpFlows > 0) io.err(`lbctl: ${udpText(udpFlows)}\n`);
-  if (status.homelessCount > 0) io.err(`lbctl: ${homelessText(status)}\n`);
-  if (status.staying !== undefined) io.err(`lbctl: ${stayingText(status.staying)}\n`);
+  if (status.isLastHost) io.err(`lbctl: ${LAST_HOST}\n`);
+  else if (status.homelessCount > 0) io.err(`lbctl: ${homelessText(status)}\n`);
+  if (status.staying !== undefined && !status.isLastHost) io.err(`lbctl: ${stayingText(status.staying)}\n`);
   if (status.connectionLoss !== undefined) io.err(`lbctl: ${status.connectionLoss}\n`);
   else if (connections && status.done && status.connections === undefined)
     io.err('lbctl: cannot count the connections that this host still serves; a reboot resets them\n');
@@ -99,20 +102,9 @@ export async function rebalance(socket: string, json: boolean, io: CliIo): Promi
   io.out(json ? jsonText(status) : text);
 }
 
-/** `lbctl forget`. */
-export async function forgetAddress(
-  socket: string,
-  address: string,
-  json: boolean,
-  io: CliIo,
-): Promise<void> {
-  if (parseIp(address) === undefined) {
-    const message = `expected an address such as 192.0.2.10, got "${printable(address)}"; lbd drops a removed host from the member list automatically`;
-    throw new LbdError('cli.bad-address', message, { fields: { address } });
-  }
-  const status = await forget(socket, address);
-  const text = `Services may use ${status.ip} again; run this on every host\n`;
-  io.out(json ? jsonText(status) : text);
+/** Waiting is of no use: no host is there to take the layer 2 VIPs. */
+function isStuck({ drained, isLastHost, staying }: DrainStatus): boolean {
+  return drained && isLastHost === true && staying !== undefined;
 }
 
 function waitMs(wait: string | true): number {

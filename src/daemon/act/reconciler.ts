@@ -111,9 +111,9 @@ export type ReconcilerOptions = {
   >;
   readonly virtual: Pick<VirtualService, 'present'>;
   readonly places: Pick<AddressPlaces, 'isVirtual' | 'kinds'>;
-  readonly hostAddresses: Omit<
+  readonly hostAddresses: Pick<
     HostAddressService,
-    'verdict' | 'nameOf' | 'ofNodes' | 'problems' | 'forget' | 'close'
+    'nodesAnswered' | 'update' | 'hostOf' | 'withhold' | 'inAggregates' | 'named' | 'events'
   >;
   readonly former: Pick<FormerAddressFile, 'addresses' | 'lookups' | 'learn' | 'complete'>;
   readonly needs: Pick<NeedsService, 'list' | 'judge'> & Partial<Pick<NeedsService, 'isStarting'>>;

@@ -87,7 +87,7 @@ export class Daemon {
       );
     // Withdraw routes first, so that routers stop sending traffic before the VIPs go.
     if (!isRestarting) bgp.end(`lbd is stopping on ${config.host.name}`);
-    for (const each of [all.planner, all.allocation, all.hosts, all.routed]) each.quiesce();
+    for (const each of [all.planner, all.allocation, all.hosts, all.routed, all.gossip]) each.quiesce();
     if (addresses === 'remove') await Promise.all(all.parts.map((part) => part.removeAll?.()));
     if (!isRestarting) await all.features.leave();
     await gossip?.close(why ?? 'restarting');

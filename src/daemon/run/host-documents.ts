@@ -283,7 +283,8 @@ export class HostDocuments {
       left: (gossip?.left ?? 0) + virtualLeft,
       homeless: [...(gossip?.homeless ?? []), ...staying].slice(0, SHOWN_HOMELESS),
       homelessCount: (gossip?.homelessCount ?? 0) + staying.size,
-      staying: gossip === undefined && held > 0 ? held : undefined,
+      isLastHost: gossip?.isLastHost,
+      staying: (gossip === undefined || gossip.isLastHost) && held > 0 ? held : undefined,
       connectionLoss: features.connectionLoss(),
       problem: drain.problem,
     };

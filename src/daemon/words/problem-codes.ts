@@ -60,7 +60,7 @@ export const PROBLEM_KINDS = {
     meaning:
       'The host no longer responds to gossip, or lbd has exited there. Its VIPs fail over to other hosts. If a failover is delayed, `lbctl status` shows the reason next to the VIP.',
     action:
-      "Check the host's power, NIC and switch port, then the lbd service. By default, VIPs do not move back when the host returns.",
+      "Check the host's power, NIC and switch port, then the lbd service. By default, VIPs do not move back when the host returns. If it will not return, delete its Node and run `lbctl forget HOST`.",
     remedy: 'ssh {host} systemctl status lbd',
   },
   'host-unreachable': {
@@ -485,7 +485,7 @@ export const PROBLEM_KINDS = {
     ],
     meaning: "A Service or a pool includes a host's own IP. lbd never allocates these addresses.",
     action:
-      'Remove host IPs from the pools. To free the IP of a decommissioned host, run `lbctl forget ADDRESS` on every host.',
+      'Remove host IPs from the pools. To free the IP of a decommissioned host, run `lbctl forget ADDRESS`.',
     remedy: 'lbctl pools',
   },
   register: {

@@ -107,6 +107,11 @@ export class MemberTable {
     this.#onForget(name);
   }
 
+  /** Forgets a member that has left, unless this host still needs it. */
+  forgetLeft(name: MemberName): void {
+    if (this.#rows.get(name)?.state === 'left' && !this.#isNeeded(name)) this.forget(name);
+  }
+
   silence(name: MemberName): Silence | undefined {
     return this.#silences.get(name);
   }

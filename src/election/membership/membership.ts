@@ -198,6 +198,15 @@ export class Membership {
     this.#stand(name, known.incarnation, 'alive', known.meta, now);
   }
 
+  /**
+   * A dead member will not return: spreads that it has left, which all versions of lbd accept. If it lives after all, it refutes that like
+   * any other state.
+   */
+  declareLeft(name: MemberName, now: Instant): void {
+    const known = this.table.get(name);
+    if (known?.state === 'dead') this.#bury(known, { ...this.record(known, now), state: 'left' }, true, now);
+  }
+
   /** Forgets a member whose own incarnation is absurdly far from the one recorded here. */
   forget(name: MemberName): void {
     this.suspicions.delete(name);

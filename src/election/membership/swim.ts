@@ -243,6 +243,17 @@ export class Swim {
     this.#wake(now);
   }
 
+  /** See `Membership.declareLeft()`. */
+  declareLeft(name: MemberName, now: Instant): void {
+    this.#membership.declareLeft(name, now);
+    this.#wake(now);
+  }
+
+  /** See `MemberTable.forgetLeft()`. */
+  forgetLeft(name: MemberName): void {
+    this.#membership.table.forgetLeft(name);
+  }
+
   // --- changes of this host -----------------------------------------------------------------------------------
 
   /** Endpoints where other members may be; this host's own may be among them. This host asks them at once, and then for ever. */

@@ -111,7 +111,7 @@ export const LOG_EVENTS = {
     text: 'ConfigMap {name} not found; keeping the current configuration',
     remedy: 'create it, or remove `config_map` from the configuration and restart lbd',
   },
-  'control.command': { level: 'info', text: 'received the command lbctl {command}[ {ip}]' },
+  'control.command': { level: 'info', text: 'received the command lbctl {command}[ {ip}][ for {member}]' },
   'control.request-failed': {
     level: 'error',
     text: 'request {path} on the control socket failed: {error}',
@@ -356,6 +356,7 @@ export const LOG_EVENTS = {
   // --- other hosts --------------------------------------------------------------------------------------------------
   'gossip.joined': { level: 'info', ends: MEMBER_GONE, text: `{member} has joined${STAYING}` },
   'gossip.returned': { level: 'info', ends: MEMBER_GONE, text: `{member} is back${STAYING}` },
+  'gossip.removed': { level: 'info', ends: MEMBER_GONE, text: '{member} is no longer a member: {reason}' },
   'gossip.left': { level: 'info', text: 'lbd has stopped on {member}' },
   'gossip.suspected': {
     level: 'warn or info',

@@ -297,9 +297,16 @@ export class GossipService {
     });
   }
 
-  drainStatus(): Pick<DrainStatus, 'done' | 'left' | 'homeless' | 'homelessCount'> {
+  drainStatus(): Pick<DrainStatus, 'done' | 'left' | 'homeless' | 'homelessCount' | 'isLastHost'> {
     const homeless = this.homeless().map(({ ip }) => ip);
+    const { swim, ownership } = this.election;
+    const hasOthers = swim
+      .members()
+      .values()
+      .some(({ name, state }) => name !== swim.self.name && state !== 'left');
     return {
+      // Just after its start, a host may not have met the others yet.
+      isLastHost: (!hasOthers && ownership.inspect().settling.isSettled) || undefined,
       done: this.isDrained,
       left: this.election.grants().size,
       homeless: homeless.slice(0, SHOWN_HOMELESS),

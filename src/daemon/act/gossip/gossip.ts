@@ -44,8 +44,11 @@ export type GossipOptions = {
   readonly isBooting: () => boolean;
   /** Addresses on which this host lives, the most important first. Call `announce()` when they change. */
   readonly needed: () => readonly Ip[];
-  /** What this host advertises of [[address]], features, outages and its stop. Call `announce()` when that changes. */
-  readonly tags: () => Pick<OwnMeta, 'states' | 'spread' | 'egress' | 'outage' | 'serving' | 'isStopping'>;
+  /** What this host advertises of [[address]], features, outages, removed hosts and its stop. Call `announce()` when that changes. */
+  readonly tags: () => Pick<
+    OwnMeta,
+    'states' | 'spread' | 'egress' | 'outage' | 'serving' | 'forget' | 'isStopping'
+  >;
   readonly isNeeded?: ElectionOptions['isNeeded'];
   readonly lacksRules?: ElectionOptions['lacksRules'];
   readonly settings: ElectionOptions['settings'];

@@ -1,4 +1,5 @@
 import type { Config, GossipConfig } from '../../../config/types.ts';
+import { pollEvery } from '../../../sys/poll-every.ts';
 import { usersOf } from '../../decide/address-plan.ts';
 import type { AllocationSubsystem } from '../allocation/subsystem.ts';
 import type { ChecksSubsystem } from '../checks-subsystem.ts';
@@ -11,6 +12,7 @@ import type { Part } from '../part.ts';
 import type { PlannerSubsystem } from '../planner-subsystem.ts';
 import type { RoutedSubsystem } from '../routed-subsystem.ts';
 import { GossipService } from './gossip-service.ts';
+import { HostRemoval } from './host-removal.ts';
 import { describeDrift, sharedConfig } from './shared-config.ts';
 
 export type GossipSubsystem = {
@@ -19,6 +21,9 @@ export type GossipSubsystem = {
   /** Must get each plan before the election does. */
   readonly part: Part;
   readonly start: () => Promise<void>;
+  readonly removal: HostRemoval;
+  /** Stops polling. */
+  readonly quiesce: () => void;
 };
 
 type Sources = {
@@ -36,18 +41,34 @@ type Sources = {
 /** The election among hosts. It joins at `start()`, because its first message has the NICs and the state of all other subsystems. */
 export function buildGossip(context: Context, sources: Sources): GossipSubsystem {
   let service: GossipService | undefined;
+  const { cluster, network, hosts, allocation } = sources;
+  const removal = new HostRemoval({
+    host: context.config.host,
+    members: () => service?.election.swim.members(),
+    removeMember: (name) => network.failover.dispatch({ kind: 'remove-member', name }),
+    addresses: hosts.addresses,
+    needOf: (ip) => allocation.needs.list().of(ip)?.why,
+    isDeleted: (node) => cluster.nodeWatch.isDeleted(node),
+    now: context.now,
+    logger: context.logger,
+    onChange: context.onOwnChange,
+  });
+  let stopPolling = (): void => undefined;
   return {
+    removal,
+    quiesce: () => stopPolling(),
     service: () => service,
     part: { plan: (plan) => service?.plan(plan) },
     async start() {
+      stopPolling = pollEvery(1, () => removal.update());
       if (context.config.gossip === undefined) return;
-      service = join(context, context.config.gossip, sources);
+      service = join(context, context.config.gossip, sources, removal);
       await service.start();
     },
   };
 }
 
-function join(context: Context, table: GossipConfig, sources: Sources): GossipService {
+function join(context: Context, table: GossipConfig, sources: Sources, removal: HostRemoval): GossipService {
   const { currentConfig, logger, changes, onChange } = context;
   const { cluster, network, hosts, routed, allocation, checks, features, planner, configuration } = sources;
   const sharedOf = (config: Config) => sharedConfig(config, configuration.revision);
@@ -66,6 +87,7 @@ function join(context: Context, table: GossipConfig, sources: Sources): GossipSe
       ...features.meta(),
       outage: routed.outages.outage,
       serving: routed.standby.tags,
+      forget: removal.tags,
       isStopping: hosts.drain.isForStop,
     }),
     isNeeded: features.isNeeded,

@@ -237,11 +237,25 @@ export class HostAddressService {
     return notes.filter((note) => !before.has(keyOf(note)));
   }
 
-  /** Forgets that a host had the address. Returns why that is not possible; undefined when it is done. */
-  forget(ip: Ip): string | undefined {
-    if (this.#addresses.forget(ip)) this.#record.changed();
+  /** The present and former addresses of all hosts. */
+  known(): readonly KnownAddress[] {
+    return this.#addresses.remembered();
+  }
+
+  /** See `HostAddresses.forget()`. */
+  forget(matches: (address: KnownAddress) => boolean): boolean {
+    const hasChanged = this.#addresses.forget(matches);
+    if (hasChanged) this.#record.changed();
+    return hasChanged;
+  }
+
+  /** Why `lbctl forget` cannot release the address; undefined when no host has it now. */
+  whyInUse(ip: Ip): string | undefined {
     const owner = this.#addresses.ownerOf(ip);
-    return owner && describe(owner);
+    if (owner === undefined || owner.goneAt !== undefined) return undefined;
+    const remedy =
+      owner.kind === 'node' ? `; if it was removed, run "kubectl delete node ${owner.name}" first` : '';
+    return `${describe(owner)}, which still uses it${remedy}`;
   }
 
   /** Writes pending changes and ends. Never rejects. */

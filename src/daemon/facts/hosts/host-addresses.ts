@@ -147,14 +147,13 @@ export class HostAddresses {
     this.#checked = { at: now, generation: this.#generation };
   }
 
-  /** Forgets an address that no host has now. Returns whether lbd remembered it. */
-  forget(ip: Ip): boolean {
+  /** Forgets the matching addresses that their source no longer has. Returns whether there were any. */
+  forget(matches: (address: KnownAddress) => boolean): boolean {
     const before = this.#generation;
-    for (const source of this.#all()) {
-      const known = source.addresses.get(ip);
-      if (known?.goneAt !== undefined && !known.isForgotten)
-        this.#put(source, { ...known, isForgotten: true });
-    }
+    for (const source of this.#all())
+      for (const known of source.addresses.values())
+        if (known.goneAt !== undefined && !known.isForgotten && matches(known))
+          this.#put(source, { ...known, isForgotten: true });
     return this.#generation > before;
   }
 

@@ -10,7 +10,13 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import { DeadlineTimer } from '../../../sys/deadline-timer.ts';
 import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
-import { type NodeView, REMEMBERED_MAX, type RememberedNode, YieldingNodes } from '../yielding-nodes.ts';
+import {
+  DELETED,
+  type NodeView,
+  REMEMBERED_MAX,
+  type RememberedNode,
+  YieldingNodes,
+} from '../yielding-nodes.ts';
 
 const FILE_BYTES_MAX = 1 << 21;
 const LONGEST_NAME = 253;
@@ -87,6 +93,11 @@ export class NodeWatch {
   /** Why this host leaves its addresses to others; undefined when it does not. */
   get ownReason(): string | undefined {
     return this.#yielding.get(this.#options.node);
+  }
+
+  /** Whether lbd saw that Node, and the API server has been without it for `CONFIRM_MS`. */
+  isDeleted(node: string): boolean {
+    return this.#yielding.get(node) === DELETED;
   }
 
   /** Whether lbd ever saw this host's Node. */

@@ -44,8 +44,8 @@ export type ControlHost = {
   readonly reload: () => Promise<ReloadDocument>;
   /** Undefined without `[bgp]`. */
   readonly bgp: () => Steps<BgpDocument | undefined>;
-  /** Forgets that a host has the address. Returns why the address still belongs to a host; undefined when it does not. */
-  readonly forget: (ip: Ip) => string | undefined;
+  /** Forgets a removed host, given by name or IP. Throws `ControlRefusal`. */
+  readonly forget: (subject: string) => ForgetStatus;
   /** What happened after the event `after`, of one subject or of all. */
   readonly events: (after: number, subject: string | undefined) => EventsDocument;
   /** Asks the segment who answers for the address. Rejects with `ControlRefusal`. */
@@ -107,11 +107,11 @@ export function controlApi(host: ControlHost): ControlApi {
       '/v1/reassign': (query) => host.reassign(query),
       '/v1/forget': (query): ForgetStatus => {
         const ip = parseIp(query.get('address') ?? '');
-        if (ip === undefined) throw new ControlRefusal(400, 'expected ?address=, an IP address');
-        const reason = host.forget(ip);
-        if (reason !== undefined) throw new ControlRefusal(409, `${reason}, which still uses it`);
-        host.logger.info({ command: 'forget', ip }, 'control.command');
-        return { version: STATUS_VERSION, ip };
+        const subject = ip ?? query.get('host');
+        if (!subject) throw new ControlRefusal(400, 'expected ?address=, an IP address, or ?host=, a name');
+        const status = host.forget(subject);
+        host.logger.info({ command: 'forget', ip, member: status.host }, 'control.command');
+        return status;
       },
     },
   };

@@ -135,7 +135,7 @@ function buildDocuments(context: Context, sources: Sources, parts: DocumentSourc
 }
 
 function controlHost(
-  { config, logger, onChange }: ControlContext,
+  { config, logger }: ControlContext,
   { configuration, network, hosts, allocation, features, planner, gossip }: Sources,
   documents: HostDocuments,
   status: SharedStatus,
@@ -159,11 +159,7 @@ function controlHost(
     reassign: (query) => allocation.reassignments.answer(query),
     reload: () => reloads.answer(),
     bgp: () => documents.bgp(),
-    forget: (ip) => {
-      const reason = hosts.addresses.forget(ip);
-      onChange();
-      return reason;
-    },
+    forget: (subject) => gossip.removal.forget(subject),
     askWire: (ip) => network.questions.ask(ip),
     events: (after, subject) =>
       logger.memory.document(config.host.name, after, namesOf(subject, planner.reconciler.addressPlan)),

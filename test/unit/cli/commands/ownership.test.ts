@@ -543,7 +543,7 @@ test('lbctl reassign shows each Service with its addresses before and after', as
   }
 });
 
-test('lbctl forget makes lbd free an address, or prints why lbd refuses', async (context) => {
+test('lbctl forget frees an address with a released daemon, or prints why lbd refuses', async (context) => {
   const answers = {
     'POST /v1/forget': (query: URLSearchParams) =>
       query.get('address') === '10.0.0.11'
@@ -553,14 +553,42 @@ test('lbctl forget makes lbd free an address, or prints why lbd refuses', async 
   const socket = await daemon(context, answers);
   const free = await run(socket, ['forget', '10.0.0.11']);
   assert.equal(free.status, 0);
-  assert.match(free.io.stdout(), /10\.0\.0\.11.*run this on every host/);
+  assert.match(free.io.stdout(), /10\.0\.0\.11 again\nrun this on every host/);
   const refused = await run(socket, ['forget', '10.0.0.12']);
   assert.equal(refused.status, 1);
   assert.match(refused.io.stderr(), /an address of the host n2, which has it now/);
-  const host = await run(socket, ['forget', 'node9']);
-  assert.equal(host.status, 1);
-  assert.match(
-    host.io.stderr(),
-    /expected an address such as 192\.0\.2\.10, got "node9"; lbd drops a removed host/,
-  );
+});
+
+test('lbctl forget NAME lists the released and reserved IPs, and the hosts with an older lbd', async (context) => {
+  const socket = await daemon(context, {
+    'POST /v1/forget': (query) => ({
+      version: 1,
+      host: query.get('host'),
+      released: ['10.1.0.13', 'fd00::13'],
+      reserved: ['10.0.0.13 is an address of the host n3'],
+      repeatOn: ['n2'],
+    }),
+  });
+  assert.deepEqual((await run(socket, ['forget', 'n3'])).io.stdout().split('\n'), [
+    'n3 is removed',
+    'Services may use 10.1.0.13, fd00::13 again',
+    'still reserved: 10.0.0.13 is an address of the host n3',
+    'an older lbd runs on n2: run "lbctl forget IP" there for each of these IPs',
+    '',
+  ]);
+});
+
+test('lbctl drain --wait does not wait on the last host, and fails only if layer 2 VIPs stay', async (context) => {
+  let status = drained({ done: false, left: 2, staying: 2, isLastHost: true });
+  const socket = await daemon(context, {
+    'POST /v1/drain': () => status,
+    'GET /v1/drain': () => drained({ isLastHost: true }),
+  });
+  const stuck = await run(socket, ['drain', '--wait']);
+  assert.deepEqual([stuck.status, stuck.io.stdout()], [1, '']);
+  assert.match(stuck.io.stderr(), /^lbctl: no other host exists [^\n]*\n$/);
+  status = drained({ done: false, left: 1, isLastHost: true });
+  const routed = await run(socket, ['drain', '--wait']);
+  assert.equal(routed.status, 0);
+  assert.match(routed.io.stderr(), /no other host exists/);
 });

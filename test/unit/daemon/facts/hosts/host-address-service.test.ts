@@ -219,7 +219,7 @@ test('inAggregates() has the addresses of hosts, also of dead ones, in the whole
   facts.nodes = nodesOf({ n3: '10.0.0.1' });
   service.update([]);
   assert.deepEqual(textsOf(service), expected);
-  service.forget(OTHER);
+  service.forget(({ ip }) => ip === OTHER);
   assert.deepEqual(textsOf(service), expected.slice(1));
 
   const { facts: alone, start: startAlone } = setUp(t);
@@ -234,14 +234,22 @@ test('forget() frees the address of an absent host, and names the host when it i
   facts.nodes = nodesOf({ n2: OTHER });
   const service = start();
   service.update([]);
-  assert.match(service.forget(OTHER) ?? '', /the host n2$/);
+  assert.equal(
+    service.forget(() => true),
+    false,
+  );
+  assert.match(service.whyInUse(OTHER) ?? '', /the host n2, which still uses it; .*"kubectl delete node n2"/);
   facts.nodes = nodesOf({});
   service.update([]);
   assert.match(
     service.hostOf(OTHER) ?? '',
     /which is unreachable \(run "lbctl forget 10\.0\.0\.12" if it was removed permanently\)/,
   );
-  assert.equal(service.forget(OTHER), undefined);
+  assert.equal(service.whyInUse(OTHER), undefined);
+  assert.equal(
+    service.forget(({ name }) => name === 'n2'),
+    true,
+  );
   assert.equal(service.hostOf(OTHER), undefined);
 });
 

@@ -167,10 +167,17 @@ test('an address that a Service had before somebody typed it on a NIC is free as
 test('forget() frees an address that no host has now, even if other members still report it for a dead member', () => {
   const view = new View();
   view.hear([], [member('n1', [A])]);
-  assert.equal(view.hosts.forget(A), false, 'it is there');
+  assert.equal(
+    view.hosts.forget(({ ip }) => ip === A),
+    false,
+    'it is there',
+  );
   view.hear([], [member('n1', [A], { isHere: false })]);
   assert.equal(view.owner(A), 'n1');
-  assert.equal(view.hosts.forget(A), true);
+  assert.equal(
+    view.hosts.forget(({ ip }) => ip === A),
+    true,
+  );
   view.restart();
   view.hear([], [member('n1', [A], { isHere: false })]);
   assert.equal(view.owner(A), undefined);

@@ -1,0 +1,25 @@
+import type { ForgetStatus } from '../../daemon/types.ts';
+import { parseIp } from '../../lib/ip.ts';
+import type { CliIo } from '../cli-io.ts';
+import { forget } from '../control-client.ts';
+import { jsonText, printable } from '../render/text.ts';
+
+/** `lbctl forget`. `subject` is the name of a removed host, or an IP. */
+export async function forgetHost(socket: string, subject: string, json: boolean, io: CliIo): Promise<void> {
+  const status = await forget(
+    socket,
+    parseIp(subject) === undefined ? { host: subject } : { address: subject },
+  );
+  if (json) return io.out(jsonText(status));
+  for (const line of linesOf(status)) io.out(`${printable(line)}\n`);
+}
+
+function* linesOf(status: ForgetStatus): Iterable<string> {
+  const { host, ip, released = ip === undefined ? [] : [ip], reserved = [], repeatOn = 'all' } = status;
+  if (host !== undefined) yield `${host} is removed`;
+  if (released.length > 0) yield `Services may use ${released.join(', ')} again`;
+  for (const reason of reserved) yield `still reserved: ${reason}`;
+  if (repeatOn === 'all') yield 'run this on every host: gossip does not pass it on';
+  else if (repeatOn.length > 0 && released.length > 0)
+    yield `an older lbd runs on ${repeatOn.join(', ')}: run "lbctl forget IP" there for each of these IPs`;
+}
