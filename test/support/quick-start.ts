@@ -15,6 +15,14 @@ export function furtherHost(): readonly string[] {
   return commandsOf(join);
 }
 
+/** The shell blocks under a heading of a page in `docs`, up to the next heading, each as its commands. */
+export function manualCommands(page: string, heading: string): readonly (readonly string[])[] {
+  const text = readFileSync(new URL(`../../docs/${page}`, import.meta.url), 'utf8');
+  const section = text.split(/^##+ /m).find((each) => each.startsWith(`${heading}\n`));
+  if (section === undefined) throw new Error(`docs/${page} has no heading "${heading}"`);
+  return [...section.matchAll(/```sh\n([\s\S]*?)```/g)].map(([, block = '']) => commandsOf(block));
+}
+
 function commandsOf(block: string): readonly string[] {
   return [...block.matchAll(/^.*<<'(\w+)'\n[\s\S]*?\n\1$|^.+$/gm)].map(([command]) =>
     command.replace(/ +# .*$/, ''),
