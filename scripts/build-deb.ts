@@ -11,7 +11,7 @@ import { createHash } from 'node:crypto';
 import { chmodSync, lstatSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { CONFIG_FILES, putFiles } from './packages/file-tree.ts';
+import { putFiles } from './packages/file-tree.ts';
 import { withHostNeeds } from './packages/host-needs.ts';
 import { everythingIn, makePackage } from './packages/pack.ts';
 import { ARCHITECTURE_NAMES, builtProduct, PRODUCT_OPTIONS, type Product } from './packages/product.ts';
@@ -69,15 +69,12 @@ function putControl(stage: string, { version, architecture }: Product): void {
     .replace('@ARCHITECTURE@', ARCHITECTURE_NAMES[architecture].debian)
     .replace('@INSTALLED_SIZE@', String(installedKibibytes(stage, files)));
   put('control', control);
-  put('conffiles', CONFIG_FILES.map((file) => `${file}\n`).join(''));
-  const sums = files
-    .filter((path) => !CONFIG_FILES.includes(`/${path}`))
-    .map(
-      (path) =>
-        `${createHash('md5')
-          .update(readFileSync(join(stage, path)))
-          .digest('hex')}  ${path}\n`,
-    );
+  const sums = files.map(
+    (path) =>
+      `${createHash('md5')
+        .update(readFileSync(join(stage, path)))
+        .digest('hex')}  ${path}\n`,
+  );
   put('md5sums', sums.join(''));
   for (const script of MAINTAINER_SCRIPTS) {
     put(script, readFileSync(join('packaging/deb', script), 'utf8'), 0o755);

@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { librariesOf } from './packages/elf.ts';
-import { CONFIG_FILES, putFiles } from './packages/file-tree.ts';
+import { putFiles } from './packages/file-tree.ts';
 import { withHostNeeds } from './packages/host-needs.ts';
 import { everythingIn, makePackage } from './packages/pack.ts';
 import { ARCHITECTURE_NAMES, builtProduct, PRODUCT_OPTIONS, type Product } from './packages/product.ts';
@@ -110,7 +110,7 @@ function filesOf(stage: string): readonly string[] {
     '%defattr(-,root,root,-)',
     ...paths.map((path) => {
       const isDirectory = lstatSync(join(stage, path)).isDirectory();
-      const kind = isDirectory ? '%dir ' : CONFIG_FILES.includes(`/${path}`) ? '%config(noreplace) ' : '';
+      const kind = isDirectory ? '%dir ' : path.startsWith('etc/') ? '%config(noreplace) ' : '';
       return `${kind}/${path}`;
     }),
     // Made by tmpfiles.d, with the group lbd, which is not there when rpm unpacks.

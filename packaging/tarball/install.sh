@@ -76,12 +76,12 @@ put() {
     install -o 0 -g 0 -m "$3" "$1" "$2"
 }
 
-# Replaces /etc/lbd.toml only if it is as an lbd brought it.
+# Replaces /etc/lbd.toml only if it is the previous version's default, and not a symlink.
 put_config() {
     sum=$(sha256sum root/etc/lbd.toml | cut -d' ' -f1)
     here=$(sha256sum /etc/lbd.toml 2>/dev/null | cut -d' ' -f1)
     before=$(sed -n 's/^\([0-9a-f]*\) [ *]etc\/lbd\.toml$/\1/p' $kept/files.sha256 2>/dev/null || true)
-    if [ -z "$here" ] || [ "$here" = "$before" ]; then
+    if [ ! -L /etc/lbd.toml ] && { [ -z "$here" ] || [ "$here" = "$before" ]; }; then
         put root/etc/lbd.toml /etc/lbd.toml 644
     elif [ "$here" != "$sum" ] && [ "$before" != "$sum" ]; then
         put root/etc/lbd.toml /etc/lbd.toml.new 644

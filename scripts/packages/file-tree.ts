@@ -29,9 +29,6 @@ const ROOT = join(import.meta.dirname, '../..');
  */
 export type Distribution = 'debian' | 'other';
 
-/** What the administrator may edit: an upgrade keeps the edited file. */
-export const CONFIG_FILES: readonly string[] = ['/etc/lbd.toml', '/etc/ufw/applications.d/lbd'];
-
 /** Puts every file that a host gets below `stage`, the same for all kinds of packages but for the differences between distributions. */
 export function putFiles(stage: string, product: Product, distribution: Distribution): void {
   const put = (path: string, content: string | Uint8Array): void => {
@@ -50,7 +47,6 @@ export function putFiles(stage: string, product: Product, distribution: Distribu
     copy(unit, unit.replace('packaging/systemd', 'usr/lib/systemd/system'));
   copy('packaging/systemd/modules-load.conf', 'usr/lib/modules-load.d/lbd.conf');
   copy('packaging/firewall/firewalld.xml', 'usr/lib/firewalld/services/lbd.xml');
-  copy('etc/lbd.toml.example', 'etc/lbd.toml');
   copy('etc/lbd.toml.example', 'usr/share/lbd/lbd.toml');
   put('usr/share/lbd/lbd.schema.json', `${JSON.stringify(configJsonSchema(), undefined, 2)}\n`);
   for (const file of globSync('packaging/{grafana,kubernetes,prometheus}/*').sort())
@@ -87,10 +83,13 @@ export function putFiles(stage: string, product: Product, distribution: Distribu
       copy(from, path);
   if (distribution === 'debian') {
     makeDirectories(stage, 'etc/lbd');
-    copy('packaging/firewall/ufw.profile', 'etc/ufw/applications.d/lbd');
+    // postinst copies the profile and lbd.toml to /etc. As conffiles, they would make upgrades prompt.
+    makeDirectories(stage, 'etc/ufw/applications.d');
+    copy('packaging/firewall/ufw.profile', 'usr/share/lbd/ufw.profile');
     put('usr/share/doc/lbd/changelog.gz', gzip(changelogOf(product)));
     copy('packaging/deb/lintian-overrides', 'usr/share/lintian/overrides/lbd');
   } else {
+    copy('etc/lbd.toml.example', 'etc/lbd.toml');
     copy('packaging/systemd/sysusers.conf', 'usr/lib/sysusers.d/lbd.conf');
     copy('packaging/systemd/tmpfiles.conf', 'usr/lib/tmpfiles.d/lbd.conf');
     copy('CHANGELOG.md', 'usr/share/doc/lbd/CHANGELOG.md');

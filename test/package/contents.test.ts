@@ -1,7 +1,7 @@
 /** The contents of the Debian package. test/slow/package-checks.test.ts has the tests that need further builds or Debian's tools. */
 
 import assert from 'node:assert/strict';
-import { execFileSync, spawnSync } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import { existsSync, globSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
@@ -72,15 +72,18 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
   });
 
   test('contains a valid configuration, and the schema that it names', () => {
-    const config = join(tree, 'etc/lbd.toml');
+    const config = join(tree, 'usr/share/lbd/lbd.toml');
     ranAlone(join(tree, 'usr/bin/lbctl'), ['config', 'check', config]);
-    for (const path of ['etc/lbd.toml', 'usr/share/lbd/lbd.toml'])
-      assert.equal(inTree(path), readFileSync(join(ROOT, 'etc/lbd.toml.example'), 'utf8'));
-    assert.match(inTree('etc/lbd.toml'), /^#:schema file:\/\/\/usr\/share\/lbd\/lbd\.schema\.json\n/);
+    const text = readFileSync(config, 'utf8');
+    assert.equal(text, readFileSync(join(ROOT, 'etc/lbd.toml.example'), 'utf8'));
+    assert.match(text, /^#:schema file:\/\/\/usr\/share\/lbd\/lbd\.schema\.json\n/);
     assert.deepEqual(JSON.parse(inTree('usr/share/lbd/lbd.schema.json')), configJsonSchema());
-    const conffiles = execFileSync('dpkg-deb', ['--ctrl-tarfile', deb]);
-    const listed = spawnSync('tar', ['-xO', './conffiles'], { input: conffiles, encoding: 'utf8' });
-    assert.equal(listed.stdout, '/etc/lbd.toml\n/etc/ufw/applications.d/lbd\n');
+  });
+
+  test('has no conffiles, for which an upgrade could prompt, and no other files in /etc', () => {
+    assert.doesNotMatch(execFileSync('dpkg-deb', ['--info', deb], { encoding: 'utf8' }), / conffiles\b/);
+    const entries = globSync('etc/**', { cwd: tree }).sort();
+    assert.deepEqual(entries, ['etc', 'etc/lbd', 'etc/ufw', 'etc/ufw/applications.d']);
   });
 
   test('contains the changelog of this version, with every item of CHANGELOG.md', () => {

@@ -39,8 +39,7 @@ describe('dpkg', { skip: obstacle }, () => {
   const inRoot = (path: string): string => join(root, path);
 
   const run = (script: string): string => runIn(root, script);
-  const install = (version: string): string =>
-    run(`dpkg -i --force-unsafe-io --force-confdef --force-confold /lbd_${version}.deb`);
+  const install = (version: string): string => run(`dpkg -i --force-unsafe-io /lbd_${version}.deb`);
 
   const configure = (): void => {
     mkdirSync(inRoot('etc/lbd'), { recursive: true });
@@ -173,7 +172,7 @@ describe('dpkg', { skip: obstacle }, () => {
         printf '#!/bin/sh\necho "$@" >>/asked\n' >/usr/local/bin/deb-systemd-invoke
         printf '#!/bin/sh\n' >/usr/local/bin/systemctl
         chmod 755 /usr/local/bin/*
-        PATH=/usr/local/bin:$PATH dpkg -i --force-unsafe-io --force-confold /lbd_0.1.1.deb >&2
+        PATH=/usr/local/bin:$PATH dpkg -i --force-unsafe-io /lbd_0.1.1.deb >&2
         cat /asked; ls /run`);
       assert.match(said, new RegExp(`^${asked}$`, 'm'));
       assert.doesNotMatch(said, /lbd-is-back/);

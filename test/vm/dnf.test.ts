@@ -121,6 +121,12 @@ describe('the RPM package', { skip: obstacle }, () => {
     assert.match(readFileSync(inRoot('etc/lbd.toml.rpmsave'), 'utf8'), /# edited\n$/);
   });
 
+  test('dnf installs it again with the configuration that the removal saved', () => {
+    assert.match(succeeds('install', 'lbd'), /restored \/etc\/lbd\.toml from /);
+    assert.match(readFileSync(inRoot('etc/lbd.toml'), 'utf8'), /# edited\n$/);
+    succeeds('remove', 'lbd');
+  });
+
   test('dnf refuses a repository whose list was changed after the signing', () => {
     publish(...packages);
     appendFileSync(join(repository, 'repodata/repomd.xml'), ' ');

@@ -33,7 +33,7 @@ const APT_TIMEOUT_MS = 300_000;
 
 /** The remains of a removed package: the configuration, lbd's state, its users and groups, and dpkg's records. */
 const KEPT = [
-  /^(file \S+ \S+|content \w+) +\/etc\/lbd(\.toml|\.toml\.dpkg-dist|\.d|\.d\/routed\.toml|\/kubeconfig)?$/,
+  /^(file \S+ \S+|content \w+) +\/etc\/lbd(\.toml|\.d|\.d\/routed\.toml|\/kubeconfig)?$/,
   /^(file \S+ \S+|content \w+) +\/etc\/ufw(\/applications\.d(\/lbd)?)?$/,
   /^file \S+ \S+ \/var\/lib\/lbd(\/[a-z-]+\.json|\/host-lock)?$/,
   /^file \S+ \S+ \/etc\/systemd\/system\/multi-user\.target\.wants\/lbd\.service$/,
@@ -77,8 +77,7 @@ describe('the package', { skip: SKIP }, () => {
     await machine.run('rm -rf /var/lib/apt/lists/lab-server*');
     await machine.type(INSTALL_COMMANDS.slice(0, -1), { timeoutMs: APT_TIMEOUT_MS });
     return async () => {
-      // Enter answers a question of dpkg.
-      await machine.run(`${INSTALL_COMMANDS.at(-1)} <<<''`, { timeoutMs: APT_TIMEOUT_MS });
+      await machine.run(`${INSTALL_COMMANDS.at(-1)} </dev/null`, { timeoutMs: APT_TIMEOUT_MS });
       await stopServing();
     };
   }
@@ -104,7 +103,6 @@ describe('the package', { skip: SKIP }, () => {
     const traffic = await Traffic.start(session);
     const pid = await mainPid(machine);
     const startedAt = labTimeMs();
-    // dpkg asks about /etc/lbd.toml, because it differs between the packages and was edited. Enter keeps it.
     await install();
     await readyAgain(machine, pid);
     t.diagnostic(`apt install took ${seconds(startedAt)}`);
@@ -121,7 +119,6 @@ describe('the package', { skip: SKIP }, () => {
     assert.equal(await installedVersion(), '0.1.0');
     assert.doesNotMatch(await machine.output('lbd version'), new RegExp(OLDER.commit.slice(0, 12)));
     assert.equal(await machine.output('cat /etc/lbd.toml'), CONFIG.trimEnd());
-    await machine.run('test -s /etc/lbd.toml.dpkg-dist');
   });
 
   test('keeps configuration and state when removed with a local and a virtual address in use, and serves both after a new install', async (t) => {

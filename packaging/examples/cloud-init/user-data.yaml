@@ -1,7 +1,6 @@
 #cloud-config
 # A Debian or Ubuntu host that serves VIPs after its first boot. Replace http://repository.example, the pool, the seeds, the key
 # and the kubeconfig, which `lbctl kubeconfig --help` explains.
-# A file in /etc/lbd.d leaves /etc/lbd.toml to the package, so that dpkg does not prompt.
 write_files:
   - path: /etc/lbd.d/cloud-init.toml
     content: |
