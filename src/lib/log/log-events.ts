@@ -79,6 +79,12 @@ export const LOG_EVENTS = {
     text: 'cannot query systemd for a pending restart, so lbd treats this as a stop: {error}',
     remedy: 'check that `systemctl list-jobs` works; it needs the D-Bus system bus',
   },
+  'systemd.sockets-not-stored': {
+    level: 'warn',
+    text: 'systemd stored only {count} of {expected} sockets, so a restart of lbd interrupts its nftables rules: {cause}',
+    remedy:
+      'set `FileDescriptorStoreMax=128` in the unit, or look for SELinux denials with `ausearch -m avc -c systemd`',
+  },
   'problem.ended': { level: 'info', text: 'resolved: {text}' },
   'warning.ended': { level: 'info', text: 'stopped repeating after {total} times: {text}' },
   'config.reloaded': {
