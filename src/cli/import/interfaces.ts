@@ -1,5 +1,6 @@
 import { MAX_INTERFACES } from '../../config/schema/schema-text.ts';
 import type { Fields } from './leftovers.ts';
+import { type Atom, type Sequence, sequencesOf } from './name-expression.ts';
 
 /** Other projects choose network interfaces by names or regular expressions, lbd by patterns with `*` and `?`. */
 
@@ -7,71 +8,113 @@ import type { Fields } from './leftovers.ts';
 const PATTERN = /^[\w.@*?-]{1,15}$/;
 /** Without wildcards, and without characters that separate or follow names in the output of `ip`. */
 const NAME = /^[^\s/:,;@*?]{1,15}$/;
-/** One character or a class of them, and how often. */
-const TOKEN = /(\[[\w-]+\]|\\[d.]|[\w.@-])([*+]?)/gy;
-const NAME_CHARACTERS = [...'0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ_-.'];
+const MAX_NAME_LENGTH = 15;
+const DIGITS = [...'0123456789'];
 
-/** `isExact` is false when the expression matches more names. */
+/** `isExact` is false when the patterns and the expression differ for some names. */
 type Patterns = { readonly patterns: readonly string[]; readonly isExact: boolean };
 
-/** Patterns that match only names that a regular expression matches. Undefined when it has parts that no pattern can express. */
-export function patternsOf(expression: string): Patterns | undefined {
+/**
+ * Patterns for the names that a regular expression matches; undefined when lbd cannot convert it. They are exact where that is possible.
+ * Otherwise, and with `isBrief`, `?` stands for a class such as `[0-9]`.
+ */
+export function patternsOf(expression: string, isBrief = false): Patterns | undefined {
   // Somebody who writes eth0 means that one, although the expression matches veth0, too.
   if (/^[\w-]{0,14}\d$/.test(expression)) return { patterns: [expression], isExact: true };
-  const match = /^(\^?)(?:\(([^()]*)\)|([^()|]*?))(\$?)$/.exec(expression);
-  if (match === null) return undefined;
-  const [, start, group, plain = '', end] = match;
-  const parts = (group ?? plain).split('|').map((part) => expanded(part, start === '', end === ''));
-  if (!parts.every((part) => part !== undefined)) return undefined;
+  const parts = sequencesOf(expression)?.map((sequence) => converted(sequence, isBrief));
+  if (parts === undefined || !parts.every((part) => part !== undefined)) return undefined;
   const patterns = [...new Set(parts.flatMap((part) => part.patterns))];
-  const isValid = patterns.length <= MAX_INTERFACES && patterns.every((pattern) => PATTERN.test(pattern));
+  if (patterns.length > MAX_INTERFACES) return isBrief ? undefined : patternsOf(expression, true);
+  const isValid = patterns.length > 0 && patterns.every((pattern) => PATTERN.test(pattern));
   return isValid ? { patterns, isExact: parts.every((part) => part.isExact) } : undefined;
 }
 
-function expanded(part: string, isOpenAtStart: boolean, isOpenAtEnd: boolean): Patterns | undefined {
-  const tokens = [...part.matchAll(TOKEN)];
-  if (tokens.map(([text]) => text).join('') !== part) return undefined;
-  let patterns = [isOpenAtStart ? '*' : ''];
-  let isExact = true;
-  for (const [index, [, atom = '', repeat]] of tokens.entries()) {
-    const any = repeat === '' ? '?' : repeat === '+' ? '?*' : '*';
-    const choices = atom === '.' ? [any] : charactersOf(atom);
-    if (choices === undefined || patterns.length * choices.length > MAX_INTERFACES) return undefined;
-    // At an open end, it makes no difference how often something is repeated.
-    const isLast = isOpenAtEnd && index === tokens.length - 1;
-    if (atom !== '.' && repeat === '*' && isLast) continue;
-    if (atom !== '.' && repeat !== '' && !isLast) isExact = false;
-    patterns = patterns.flatMap((before) => choices.map((choice) => `${before}${choice}`));
-  }
-  return {
-    patterns: patterns.map((each) => `${each}${isOpenAtEnd ? '*' : ''}`.replaceAll(/\*+/g, '*')),
-    isExact,
-  };
+function converted(sequence: Sequence, isBrief: boolean): Patterns | undefined {
+  const [start, end] = [
+    sequence.findIndex((each) => each !== '^'),
+    sequence.findLastIndex((each) => each !== '$'),
+  ];
+  const inner = sequence.slice(start < 0 ? sequence.length : start, end + 1);
+  if (!inner.every((each) => typeof each === 'object')) return undefined;
+  const [before, after] = [sequence[0] === '^' ? '' : '*', sequence.at(-1) === '$' ? '' : '*'];
+  // At an open end, it makes no difference how often something is repeated.
+  const atoms = inner.slice(
+    before === ''
+      ? 0
+      : Math.max(
+          0,
+          inner.findIndex(({ repeats }) => !repeats),
+        ),
+    after === '' ? inner.length : inner.findLastIndex(({ repeats }) => !repeats) + 1,
+  );
+  const listed = atoms.map(({ characters, repeats }) =>
+    characters === 'any' ? [repeats ? '*' : '?'] : characters,
+  );
+  const canBeExact = atoms.every(({ characters, repeats }) => !repeats || characters === 'any');
+  const isExact = canBeExact && (!atoms.some(isBroad) || (!isBrief && countOf(listed) <= MAX_INTERFACES));
+  const choices = isExact
+    ? listed
+    : atoms.map((atom, index) => approximated(atom, after === '' && index === atoms.length - 1));
+  if (countOf(choices) > MAX_INTERFACES) return undefined;
+  const patterns = choices.reduce(
+    (heads, tails) => heads.flatMap((head) => tails.map((tail) => head + tail)),
+    [before],
+  );
+  return { patterns: patterns.flatMap((pattern) => fitted(pattern + after)), isExact };
 }
 
-/** Undefined for a class with a range that runs backwards. */
-function charactersOf(atom: string): readonly string[] | undefined {
-  if (atom.length === 1) return [atom];
-  try {
-    const expression = new RegExp(atom);
-    return NAME_CHARACTERS.filter((character) => expression.test(character));
-  } catch {
-    return undefined;
-  }
+function countOf(choices: readonly (readonly string[])[]): number {
+  return choices.reduce((count, { length }) => count * length, 1);
 }
 
-/** The patterns for the regular expressions in `fields[key]`. What they lack is reported. */
+/** A class such as `[0-9]` or `[a-z]`. Others, such as `[12]` and `[^0]`, are meant to exclude some NICs. */
+function isBroad({ characters }: Atom): boolean {
+  if (characters === 'any') return false;
+  const has = (each: string) => characters.includes(each);
+  return DIGITS.every(has) || (!DIGITS.some(has) && [...'abcdefghijklmnopqrstuvwxyz'].every(has));
+}
+
+function approximated(atom: Atom, endsName: boolean): readonly string[] {
+  const { characters, repeats } = atom;
+  if (characters === 'any') return [repeats ? '*' : '?'];
+  if (!repeats) return isBroad(atom) ? ['?'] : characters;
+  if (!isBroad(atom)) return ['', ...characters];
+  // `^eth[0-9]+$` excludes VLANs such as eth0.2, which `*` would match. So these stand for up to two more digits.
+  const isNumber = endsName && characters.length === DIGITS.length;
+  return isNumber ? ['', '?', ...DIGITS.map((digit) => `${digit}?`)] : ['*'];
+}
+
+/** None if no name is that long. */
+function fitted(pattern: string): readonly string[] {
+  const fixed = pattern.replaceAll('*', '');
+  if (fixed.length > MAX_NAME_LENGTH) return [];
+  return [fixed.length === MAX_NAME_LENGTH ? fixed : pattern.replaceAll(/\*+/g, '*')];
+}
+
+/** The patterns for the regular expressions in `fields[key]`. Differences are reported. */
 export function interfacePatterns(
   fields: Fields,
   key: string,
   expressions: readonly string[],
 ): readonly string[] {
-  const converted = expressions.map(patternsOf);
-  const patterns = [...new Set(converted.flatMap((each) => each?.patterns ?? []))];
-  if (patterns.length > MAX_INTERFACES || !converted.every((each) => each?.isExact))
+  const joined = (all: readonly (Patterns | undefined)[]) => [
+    ...new Set(all.flatMap((each) => each?.patterns ?? [])),
+  ];
+  const full = expressions.map((expression) => patternsOf(expression));
+  const all =
+    joined(full).length <= MAX_INTERFACES
+      ? full
+      : expressions.map((expression) => patternsOf(expression, true));
+  const patterns = joined(all);
+  if (patterns.length > MAX_INTERFACES || all.includes(undefined))
     fields.leave(
       key,
       'matches more names than the patterns in "interfaces", which have only * and ?: add the missing ones',
+    );
+  else if (!all.every((each) => each?.isExact))
+    fields.leave(
+      key,
+      'the patterns in "interfaces" have only * and ?, so they are an approximation: check that they select the right NICs',
     );
   return patterns.slice(0, MAX_INTERFACES);
 }

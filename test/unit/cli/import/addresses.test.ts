@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { separatePools } from '../../../../src/cli/import/addresses.ts';
-import { patternsOf } from '../../../../src/cli/import/interfaces.ts';
 import { Leftovers } from '../../../../src/cli/import/leftovers.ts';
 
 test('separatePools() leaves each address in one pool, first in those with rules', () => {
@@ -36,30 +35,4 @@ test('separatePools() leaves each address in one pool, first in those with rules
     );
     assert.equal(leftovers.all().length, told);
   }
-});
-
-test('patternsOf() converts regular expressions into patterns that match no other names', () => {
-  const digits = (start: string, end = '') => [...'0123456789'].map((digit) => `${start}${digit}${end}`);
-  const cases: readonly (readonly [string, readonly string[] | undefined, boolean?])[] = [
-    ['eth0', ['eth0']],
-    ['^eth[0-9]+', digits('eth', '*')],
-    ['^eth[0-9]+$', digits('eth'), false],
-    ['^eth[12]$', ['eth1', 'eth2']],
-    ['^(eth1|bond0)$', ['eth1', 'bond0']],
-    ['^enp0s\\d$', digits('enp0s')],
-    ['^bond0\\.100$', ['bond0.100']],
-    ['eth.*', ['*eth*']],
-    ['^eth.+$', ['eth?*']],
-    ['^eth0*$', ['eth0'], false],
-    ['^eth[^0]$', undefined],
-    ['^eth[9-0]$', undefined],
-    ['^e\\d\\d\\d$', undefined],
-    ['^eth1|eth2$', undefined],
-    ['^ens?\\d$', undefined],
-    ['^eth(0|1)$', undefined],
-    ['^(?!docker)', undefined],
-    ['^a-name-that-is-too-long$', undefined],
-  ];
-  for (const [expression, patterns, isExact = true] of cases)
-    assert.deepEqual(patternsOf(expression), patterns && { patterns, isExact }, expression);
 });

@@ -1,0 +1,121 @@
+/** Parses the regular expressions (RE2) that people write for names of network interfaces. */
+
+/** One character of a set. `any`: that of `.`. With `repeats`, any number of them. */
+export type Atom = { readonly characters: readonly string[] | 'any'; readonly repeats: boolean };
+
+/** An expression without alternatives. */
+export type Sequence = readonly (Atom | '^' | '$')[];
+
+/** Overflow: the expression is not converted. */
+const MAX_EXPRESSION_LENGTH = 512;
+const MAX_SEQUENCES = 256;
+const MAX_SEQUENCE_LENGTH = 32;
+
+const NAME_CHARACTERS = [...'0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ_-.'];
+const POSIX_CLASSES: Readonly<Record<string, string>> = {
+  digit: '0-9',
+  xdigit: '0-9a-fA-F',
+  lower: 'a-z',
+  alpha: 'a-zA-Z',
+  alnum: '0-9a-zA-Z',
+};
+
+const ATOM = /\[(?:\[:\w+:\]|\\.|[^\]\\])+\]|\\[dDwS._-]|[\w.@-]/y;
+const QUANTIFIER = /(?:[?*+]|\{(\d\d?)(,(\d\d?)?)?\})\??/y;
+
+/** The alternatives of the expression. Undefined when it is invalid, too large, or has syntax such as flags. */
+export function sequencesOf(expression: string): readonly Sequence[] | undefined {
+  if (expression.length > MAX_EXPRESSION_LENGTH) return undefined;
+  const reader = new Reader(expression);
+  const sequences = alternatives(reader);
+  return reader.isAtEnd ? sequences : undefined;
+}
+
+class Reader {
+  readonly #text: string;
+  #at = 0;
+
+  constructor(text: string) {
+    this.#text = text;
+  }
+
+  get isAtEnd(): boolean {
+    return this.#at === this.#text.length;
+  }
+
+  /** `token` has the sticky flag. */
+  take(token: RegExp): RegExpExecArray | undefined {
+    token.lastIndex = this.#at;
+    const match = token.exec(this.#text) ?? undefined;
+    this.#at += match?.[0].length ?? 0;
+    return match;
+  }
+}
+
+function alternatives(reader: Reader): readonly Sequence[] | undefined {
+  const all: Sequence[] = [];
+  do {
+    let sequences: readonly Sequence[] | undefined = [[]];
+    while (sequences !== undefined && reader.take(/(?=[|)]|$)/y) === undefined)
+      sequences = product(sequences, quantified(term(reader), reader));
+    if (sequences === undefined) return undefined;
+    all.push(...sequences);
+  } while (reader.take(/\|/y));
+  return all;
+}
+
+function term(reader: Reader): readonly Sequence[] | undefined {
+  if (reader.take(/\^/y)) return [['^']];
+  if (reader.take(/\$/y)) return [['$']];
+  if (reader.take(/\((?:\?:)?/y)) {
+    const inner = alternatives(reader);
+    return reader.take(/\)/y) && inner;
+  }
+  const text = reader.take(ATOM)?.[0];
+  const characters = text === undefined ? undefined : charactersOf(text);
+  return characters && [[{ characters, repeats: false }]];
+}
+
+function quantified(once: readonly Sequence[] | undefined, reader: Reader): readonly Sequence[] | undefined {
+  const match = reader.take(QUANTIFIER);
+  if (match === undefined || once === undefined) return once;
+  const [[sign], from, comma, to] = match;
+  const least = Number(from ?? (sign === '+' ? 1 : 0));
+  const most =
+    sign === '?' ? 1 : Number(to ?? (comma === undefined ? from : undefined) ?? Number.POSITIVE_INFINITY);
+  const times = (count: number) =>
+    Array.from({ length: count }).reduce<readonly Sequence[] | undefined>((all) => product(all, once), [[]]);
+  if (Number.isFinite(most)) {
+    const counts = Array.from({ length: most - least + 1 }, (_, more) => times(least + more));
+    return most >= least && counts.every((each) => each !== undefined) ? counts.flat() : undefined;
+  }
+  const [atom, ...others] = once.flat();
+  if (typeof atom !== 'object' || others.length > 0) return undefined;
+  return product(times(least), [[{ ...atom, repeats: true }]]);
+}
+
+function product(
+  heads: readonly Sequence[] | undefined,
+  tails: readonly Sequence[] | undefined,
+): readonly Sequence[] | undefined {
+  if (heads === undefined || tails === undefined || heads.length * tails.length > MAX_SEQUENCES)
+    return undefined;
+  const all = heads.flatMap((head) => tails.map((tail) => [...head, ...tail]));
+  return all.every(({ length }) => length <= MAX_SEQUENCE_LENGTH) ? all : undefined;
+}
+
+/** Undefined for a class that is invalid, such as one with a range that runs backwards. */
+function charactersOf(atom: string): Atom['characters'] | undefined {
+  if (atom === '.' || atom === '\\S') return 'any';
+  if (atom.length === 1) return [atom];
+  const unknownClass = 'z-a';
+  try {
+    const source = atom.replaceAll(/\[:(\w+):\]/g, (_, name: string) =>
+      Object.hasOwn(POSIX_CLASSES, name) ? String(POSIX_CLASSES[name]) : unknownClass,
+    );
+    const expression = new RegExp(source);
+    return NAME_CHARACTERS.filter((character) => expression.test(character));
+  } catch {
+    return undefined;
+  }
+}
