@@ -1,5 +1,12 @@
 import { ANNOTATIONS, type IpFamily, type Service } from '../kube/types.ts';
-import { ADDRESS_FIELD, COMPAT_PROJECTS, type Compat, DIALECTS, FOREIGN_ANNOTATIONS } from '../lib/compat.ts';
+import {
+  ADDRESS_FIELD,
+  COMPAT_PROJECTS,
+  type Compat,
+  DIALECTS,
+  FOREIGN_ANNOTATIONS,
+  unsupportedAnnotations,
+} from '../lib/compat.ts';
 import { type Family, familyOf, type Ip, parseIp } from '../lib/ip.ts';
 import { remembered } from '../lib/remembered.ts';
 import { lookalikeIn } from '../lib/text/lookalikes.ts';
@@ -234,7 +241,7 @@ function misspeltAnnotation(service: Service): Refusal | undefined {
   return undefined;
 }
 
-/** An annotation that has no effect although it is for lbd or names an address. The Service gets its address all the same. */
+/** An annotation that has no effect although it is for lbd or for the load balancer that it replaces. The Service gets its address all the same. */
 export function ignoredAnnotation(service: Service, compat: Compat = []): Refusal | undefined {
   const multi = annotationOf(service, ANNOTATIONS.multi);
   if (multi !== undefined && requestedMulti(service) === undefined) {
@@ -253,9 +260,15 @@ export function ignoredAnnotation(service: Service, compat: Compat = []): Refusa
     return { code: 'annotation-ignored', reason };
   }
   const [name] = unknownAnnotations(service);
-  if (name === undefined) return foreignAddresses(service, compat);
+  if (name === undefined) return foreignAddresses(service, compat) ?? unsupported(service);
   const reason = `lbd ignores the unknown annotation ${quote(name)}; the known ones are ${KNOWN_ANNOTATIONS.join(', ')}`;
   return { code: 'annotation-ignored', reason };
+}
+
+/** Also without `compat`: a Service that has moved to `lbd.io/egress` may still rely on them. */
+function unsupported({ annotations }: Service): Refusal | undefined {
+  const reason = unsupportedAnnotations(annotations);
+  return reason === undefined ? undefined : { code: 'annotation-ignored', reason };
 }
 
 /** Another load balancer's annotation with addresses that the Service does not have, while `compat` lacks that project. */

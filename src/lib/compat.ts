@@ -53,7 +53,7 @@ export const DIALECTS: Readonly<Record<Compat[number], Dialect>> = {
   },
   'kube-vip': {
     addresses: [KUBE_VIP_ADDRESSES],
-    sharesBy: [KUBE_VIP_ADDRESSES],
+    sharesBy: [KUBE_VIP_ADDRESSES, ADDRESS_FIELD],
     egress: ['kube-vip.io/egress'],
     classes: ['kube-vip.io/kube-vip-class'],
     ignore: 'kube-vip.io/ignore',
@@ -66,17 +66,56 @@ export const DIALECTS: Readonly<Record<Compat[number], Dialect>> = {
   },
 };
 
-/** Every annotation of another project that lbd can read. */
-export const FOREIGN_ANNOTATIONS: readonly string[] = Object.values(DIALECTS).flatMap(
-  ({ pool = [], addresses, sharingKey = [], multi = [], egress = [], ignore }) => [
+const EGRESS_FOR_ALL = 'the egress IP applies to all traffic, except to the networks in [egress] inside';
+const NIC_OF_POOL = 'use a pool with "interfaces"';
+const OWN_DHCP_IDENTITY = 'lbd derives its own MAC and host name for DHCP, which "lbctl explain" shows';
+
+/**
+ * Annotations of kube-vip that change what a Service's traffic does, and that lbd does not implement, with what applies instead. Not
+ * those that only hold kube-vip's state or tune its internals.
+ */
+const UNSUPPORTED_ANNOTATIONS: Readonly<Record<string, string>> = {
+  'kube-vip.io/egress-allowed-networks': EGRESS_FOR_ALL,
+  'kube-vip.io/egress-denied-networks': EGRESS_FOR_ALL,
+  'kube-vip.io/egress-destination-ports': EGRESS_FOR_ALL,
+  'kube-vip.io/egress-source-ports': EGRESS_FOR_ALL,
+  'kube-vip.io/egress-detect-api-server': EGRESS_FOR_ALL,
+  'kube-vip.io/egress-no-internal-traffic': EGRESS_FOR_ALL,
+  'kube-vip.io/serviceInterface': NIC_OF_POOL,
+  'kube-vip.io/serviceVLAN': `create the VLAN interface on the hosts, and ${NIC_OF_POOL}`,
+  'kube-vip.io/hwaddr': OWN_DHCP_IDENTITY,
+  'kube-vip.io/loadbalancerHostname': OWN_DHCP_IDENTITY,
+  'kube-vip.io/ddns': OWN_DHCP_IDENTITY,
+  'kube-vip.io/requestedIP': 'use lbd.io/addresses',
+  'kube-vip.io/forwardUPNP': 'forward the ports on the router yourself',
+  'kube-vip.io/leaseName': 'each VIP has its own owner, which lbd.io/prefer-nodes can influence',
+  'kube-vip.io/ignore-service-security': 'service_ports_only in [firewall] applies to all VIPs',
+  'kube-vip.io/allow-reconcile-without-endpoints':
+    'a Service without ready endpoints is not advertised over BGP',
+};
+
+/** A warning that names all such annotations of a Service; undefined when it has none. */
+export function unsupportedAnnotations(annotations: Readonly<Record<string, string>>): string | undefined {
+  const set = Object.entries(annotations).filter(
+    ([name, value]) => Object.hasOwn(UNSUPPORTED_ANNOTATIONS, name) && !/^\s*(false)?\s*$/i.test(value),
+  );
+  if (set.length === 0) return undefined;
+  const names = set.map(([name]) => name).sort();
+  const groups = Map.groupBy(names, (name) => UNSUPPORTED_ANNOTATIONS[name]);
+  return `lbd ignores ${Array.from(groups, ([instead, group]) => `${group.join(', ')}: ${instead}`).join('; and ')}`;
+}
+
+/** Every annotation of another project that lbd can read, or warns of. */
+export const FOREIGN_ANNOTATIONS: readonly string[] = Object.values(DIALECTS)
+  .flatMap(({ pool = [], addresses, sharingKey = [], multi = [], egress = [], ignore }) => [
     ...pool,
     ...addresses,
     ...sharingKey,
     ...multi,
     ...egress,
     ...(ignore === undefined ? [] : [ignore]),
-  ],
-);
+  ])
+  .concat(Object.keys(UNSUPPORTED_ANNOTATIONS));
 
 /** Cloud controllers and ServiceLB of k3s set the same one as kube-vip. Older versions of ServiceLB had their own. */
 export const FOREIGN_FINALIZERS: readonly string[] = [

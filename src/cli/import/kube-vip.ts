@@ -1,3 +1,4 @@
+import { unsupportedAnnotations } from '../../lib/compat.ts';
 import { parseRange } from '../../lib/ip.ts';
 import { distinctEntries, endsOf, entriesOf } from './addresses.ts';
 import { interfaceName } from './interfaces.ts';
@@ -6,7 +7,7 @@ import type { Project } from './project.ts';
 import { disabled } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
 
-/** kube-vip: the ConfigMap of its allocator, kube-vip-cloud-provider. */
+/** kube-vip: the ConfigMap of its allocator, kube-vip-cloud-provider. Services are read only for warnings. */
 export const KUBE_VIP: Project = {
   title: 'kube-vip',
   types: ['ConfigMap'],
@@ -30,6 +31,12 @@ function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
     const tables = poolTables(fields, keys);
     return fields.isUnderstood() ? tables : tables.map((table) => disabled(table, NOT_UNDERSTOOD, leftovers));
   });
+  for (const service of resources.filter(({ type }) => type === 'Service')) {
+    leftovers.markRead(service);
+    const warning = unsupportedAnnotations(service.annotations);
+    const name = service.namespace === '' ? service.name : `${service.namespace}/${service.name}`;
+    if (warning !== undefined) leftovers.add(`Service ${name}`, 'metadata.annotations', warning);
+  }
   return { pool: pools };
 }
 

@@ -15,7 +15,7 @@ import type { Service } from '../types.ts';
 /** Raised when the meaning of a field changes; a file of another version is ignored. */
 const CACHE_VERSION = 1;
 /** Raised when lbd stores more fields of a Service. Services from a file with another number may lack fields for allocation. */
-const CACHE_FIELDS = 7;
+const CACHE_FIELDS = 8;
 export const MOST_CACHED_SERVICES = 10_000;
 export const LARGEST_CACHE_BYTES = 16 * 1_024 * 1_024;
 /** Room for all but the Services. */

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { serviceItem } from '../../../src/kube/objects.ts';
 import type { Service } from '../../../src/kube/types.ts';
 import { COMPAT_PROJECTS, type Compat } from '../../../src/lib/compat.ts';
 import { fc, runs } from '../fast-check.ts';
@@ -157,11 +158,66 @@ describe('allocate() with compat', () => {
     }
   });
 
-  it('lets Services share the address in spec.loadBalancerIP only for OpenELB', () => {
+  it('lets Services share the address in spec.loadBalancerIP only for OpenELB and kube-vip', () => {
     const asks = { loadBalancerIp: '192.0.2.7' };
     const services = [service('a', asks), service('b', { ...TLS, ...asks })];
     assert.equal(given(['openelb'], ...services)['b'], 'assign 192.0.2.7');
-    assert.equal(given(['kube-vip'], ...services)['b'], 'refused address-taken');
+    assert.equal(given(['kube-vip'], ...services)['b'], 'assign 192.0.2.7');
+    for (const compat of [[], ['metallb', 'purelb', 'cilium']] as const)
+      assert.equal(given(compat, ...services)['b'], 'refused address-taken');
+  });
+
+  it('lets a Service join by spec.loadBalancerIP only as far as the pool and the first Service allow', () => {
+    const asks = { loadBalancerIp: '192.0.2.7' };
+    const joins = (share: 'namespace' | 'none' | undefined, first: ServiceChange, second: ServiceChange) => {
+      const pools = [pool('default', ['192.0.2.0/28'], true, share && { share })];
+      const services = [
+        service('a', { status: ['192.0.2.7'], ...first }),
+        service('b', { ...TLS, ...asks, ...second }),
+      ];
+      return run(pools, services, { compat: ['kube-vip'] }).allocations.at(-1)?.kind === 'assign';
+    };
+    const copied = { ...asks, annotations: { 'kube-vip.io/loadbalancerIPs': '192.0.2.7' } };
+    const tenant = { namespace: 'tenant' };
+    assert.equal(joins(undefined, copied, tenant), true);
+    assert.equal(joins('namespace', asks, {}), true);
+    assert.equal(joins('namespace', asks, tenant), false);
+    assert.equal(joins('none', asks, {}), false);
+    assert.equal(joins(undefined, {}, {}), false, 'the first Service does not name the address');
+    assert.equal(joins(undefined, asks, { ports: [{ protocol: 'TCP', port: 80 }] }), false);
+  });
+
+  it('warns of all annotations of kube-vip that lbd does not implement, and keeps the VIP', () => {
+    const warningOf = (annotations: Readonly<Record<string, string>>, compat: Compat) => {
+      const item = serviceItem({
+        metadata: { namespace: 'default', name: 'a', resourceVersion: '1', annotations },
+        spec: { type: 'LoadBalancer' },
+        status: { loadBalancer: { ingress: [{ ip: '192.0.2.7' }] } },
+      });
+      assert.ok(item?.value !== undefined);
+      const allocation = allocationOf(run(POOLS, [item.value], { compat }), 'a');
+      assert.ok(allocation.kind === 'settled');
+      return allocation.unmet;
+    };
+    const annotations = {
+      'kube-vip.io/egress': 'true',
+      'kube-vip.io/egress-allowed-networks': '10.1.0.0/16',
+      'kube-vip.io/egress-denied-networks': '10.2.0.0/16',
+      'kube-vip.io/egress-destination-ports': 'tcp:25',
+      'kube-vip.io/serviceInterface': 'eth1',
+    };
+    for (const compat of [['kube-vip'], []] as const)
+      assert.deepEqual(warningOf(annotations, compat), {
+        code: 'annotation-ignored',
+        reason:
+          'lbd ignores kube-vip.io/egress-allowed-networks, kube-vip.io/egress-denied-networks, kube-vip.io/egress-destination-ports: the egress IP applies to all traffic, except to the networks in [egress] inside; and kube-vip.io/serviceInterface: use a pool with "interfaces"',
+      });
+    const harmless = {
+      'kube-vip.io/vipHost': 'h1',
+      'kube-vip.io/forwardUPNP': 'false',
+      'kube-vip.io/egress-denied-networks': '',
+    };
+    assert.equal(warningOf(harmless, ['kube-vip']), undefined);
   });
 
   it('keeps a Service off a shared address unless it may share with each that has it', () => {

@@ -3,6 +3,30 @@ import { testImports } from './support/imports.ts';
 
 testImports(KUBE_VIP, [
   {
+    title: 'Services with annotations that lbd does not implement',
+    input: `
+apiVersion: v1
+kind: List
+items:
+- {kind: ConfigMap, metadata: {name: kubevip}, data: {range-global: 192.0.2.200-192.0.2.210}}
+- {kind: Service, metadata: {name: web, namespace: shop, annotations: {kube-vip.io/egress: "true"}}}
+- kind: Service
+  metadata:
+    name: mail
+    namespace: shop
+    annotations: {kube-vip.io/egress: "true", kube-vip.io/egress-destination-ports: "tcp:25"}
+`,
+    toml: `
+# ConfigMap kubevip, range-global
+[[pool]]
+name = "global"
+addresses = ["192.0.2.200-192.0.2.210"]
+`,
+    leftovers: `
+Service shop/mail: metadata.annotations: lbd ignores kube-vip.io/egress-destination-ports: the egress IP applies to all traffic, except to the networks in [egress] inside
+`,
+  },
+  {
     title: 'the simplest configuration',
     input: `
 apiVersion: v1
