@@ -1,8 +1,14 @@
-import type { Prefix } from '../lib/ip.ts';
+import type { IpRange, Prefix } from '../lib/ip.ts';
 import type { toConfig } from './config.ts';
 
 /** The whole configuration of one host, parsed, checked and with every default filled in. `config.ts` makes it. */
-export interface Config extends Fixed<ReturnType<typeof toConfig>> {}
+export interface Config extends Fixed<ReturnType<typeof toConfig>> {
+  /** Ranges that pools had before, and in which VIPs remain (`ipam/former-ranges.ts`). Only the daemon sets this. */
+  readonly formerRanges?: readonly PoolSpan[];
+}
+
+/** A range, and the name of its pool. */
+export type PoolSpan = IpRange & { readonly pool: string };
 
 /** Readonly at every depth. */
 type Fixed<Value> = Value extends string | number | boolean | undefined

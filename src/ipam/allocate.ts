@@ -96,7 +96,10 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
   lacking.sort(byPrecedence);
   const pending = restore(lacking, former, ledger, pools);
   const reserved = reserveHostParts(owners, ledger);
-  const quotas = new Quotas(() => [...holdingsOf([...owners, ...strangers], pending), ...reserved]);
+  const quotas = new Quotas(
+    () => [...holdingsOf([...owners, ...strangers], pending), ...reserved],
+    (ip) => pools.byName.get(input.formerPoolOf?.(ip) ?? ''),
+  );
   const leaving = new Set(renumberings?.values().flatMap(({ old }) => old));
   const leasing = new Map();
   const unprobed: Ip[] = [];
@@ -192,6 +195,8 @@ export type AllocationInput = Services & {
    * addresses although they are in other pools now. Default: it does.
    */
   readonly wantsOtherPool?: (service: Service) => boolean;
+  /** The pool that had an address which is in none now. The address still counts for its quota. */
+  readonly formerPoolOf?: (ip: Ip) => string | undefined;
   /** Tells who released an address, for `keep_released`. `exists` tells whether lbd handles a Service with this uid. */
   readonly releaseOf?: (ip: Ip, exists: (uid: string) => boolean) => Release | undefined;
   /** Services that an operator gives other addresses. Undefined: none. */

@@ -1,4 +1,4 @@
-import { FAMILY_NAMES, type Family, type Ip } from '../lib/ip.ts';
+import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../lib/ip.ts';
 import type { Claimant } from './claimant.ts';
 import type { Pool, PoolPlace, PoolPosition } from './pools.ts';
 import type { Refusal } from './types.ts';
@@ -12,6 +12,7 @@ export type Holding = { readonly claimant: Claimant; readonly current: readonly 
  */
 export class Quotas {
   readonly #holdings: () => Iterable<Holding>;
+  readonly #formerPoolOf: (ip: Ip) => Pool | undefined;
   /** For each pool, family and namespace, how many Services have each address. */
   #counted: Map<string, Map<Ip, number>> | undefined;
 
@@ -19,7 +20,8 @@ export class Quotas {
   readonly #leasing = new Map<string, number>();
 
   /** `holdings`: all Services with an address, before any of them chooses a new one. */
-  constructor(holdings: () => Iterable<Holding>) {
+  constructor(holdings: () => Iterable<Holding>, formerPoolOf: (ip: Ip) => Pool | undefined) {
+    this.#formerPoolOf = formerPoolOf;
     this.#holdings = holdings;
   }
 
@@ -77,9 +79,9 @@ export class Quotas {
   }
 
   #change(place: PoolPosition, { service }: Claimant, by: 1 | -1): void {
-    if (place.range?.pool.rules?.maxPerNamespace === undefined) return;
-    const { pool, family } = place.range;
-    const had = this.#addresses(pool, family, service.namespace);
+    const pool = place.range?.pool ?? this.#formerPoolOf(place.ip);
+    if (pool?.rules?.maxPerNamespace === undefined) return;
+    const had = this.#addresses(pool, familyOf(place.ip), service.namespace);
     const count = (had.get(place.ip) ?? 0) + by;
     if (count > 0) had.set(place.ip, count);
     else had.delete(place.ip);

@@ -30,7 +30,7 @@ describe('a Service', { skip: SKIP }, () => {
     });
     await announced('web');
     assert.deepEqual(conditionsOf(await api.getService('web')), [
-      'lbd.io/Allocated True Allocated: The Service has 10.77.0.200',
+      'lbd.io/Allocated True Allocated: The Service has 10.77.0.200; source: pool default 10.77.0.200-10.77.0.220.',
       'lbd.io/Announced True Announced: 10.77.0.200 on h1',
     ]);
     await held(lbd, VIP);

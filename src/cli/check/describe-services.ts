@@ -11,11 +11,13 @@ import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import type { Link } from '../../iface/types.ts';
 import { type AllocationInput, allocate } from '../../ipam/allocate.ts';
+import { FormerRanges, recordOf } from '../../ipam/former-ranges.ts';
+import { recordedSource } from '../../ipam/source-record.ts';
 import type { AddressAvailability, Allocation, HostAddressLookup, LeftAlone } from '../../ipam/types.ts';
 import type { ClusterReport, ListedService } from '../../kube/io/credentials/access-check.ts';
 import { hasHostAddress, type Node, type Service } from '../../kube/types.ts';
 import { ignoringAnnotation } from '../../lib/compat.ts';
-import { type Ip, parseIp } from '../../lib/ip.ts';
+import { type Ip, parseIp, rangeContains } from '../../lib/ip.ts';
 import { note, type Remark, type Section, warning } from './check-report.ts';
 
 /** Of each kind of remark; further ones are only counted. */
@@ -46,7 +48,11 @@ export function describeServices(config: Config, view: ClusterView): Section {
     () => ({ of: (key) => view.lookups?.former?.of(key), disown: () => {} }),
     () => false,
   );
+  // The statuses record the ranges that the pools have now.
+  const recorded = services.flatMap((service) => recordedSource(service).spans);
+  const ranges = new FormerRanges(config.pools, { current: recorded, former: [] });
   const { allocations, leftAlone } = allocate({
+    formerPoolOf: (ip) => ranges.spanOf(ip)?.pool,
     pools: config.pools,
     services,
     loadBalancerClass,
@@ -61,9 +67,16 @@ export function describeServices(config: Config, view: ClusterView): Section {
     probeAheadCount: 0,
   });
   const byKey = new Map(services.map((service) => [service.key, service]));
-  const found = allocations.map((allocation) => {
+  const found = allocations.flatMap((allocation) => {
     const service = byKey.get(allocation.service);
-    return service && describeAllocation(allocation, service, view.host);
+    if (service === undefined) return undefined;
+    const isPlain = allocation.kind === 'settled' && allocation.unmet === undefined;
+    const ofPools =
+      allocation.kind === 'settled'
+        ? describePoolChange(service, allocation.addresses, ranges, config)
+        : undefined;
+    const remark = describeAllocation(allocation, service, view.host);
+    return ofPools === undefined ? remark : isPlain ? ofPools : [ofPools, remark];
   });
   const kept = found.filter((remark) => remark === 'kept').length;
   const notable = found.filter((remark) => remark !== undefined && remark !== 'kept');
@@ -151,6 +164,32 @@ function describeAllocation(
       return note(had.length === 0 ? `${key} would get ${which}` : `${key} would also get ${which}`);
     }
   }
+}
+
+/** Whose settings would apply to VIPs that are no longer in the pool that they came from. Undefined when all are. */
+function describePoolChange(
+  service: Service,
+  addresses: readonly Ip[],
+  ranges: FormerRanges,
+  { pools }: Config,
+): Remark | undefined {
+  const named = (name: string | undefined) => pools.find((pool) => pool.name === name);
+  const remarks = addresses.flatMap((ip) => {
+    const [before, now] = [recordOf(service, ip)?.pool, named(ranges.spanOf(ip)?.pool)];
+    const kept = `${service.key} keeps ${ip}`;
+    if (before === undefined) return [];
+    if (now === undefined)
+      return warning(
+        `${kept}, but would lose the settings of pool "${before}", which is removed, and may become unreachable: keep the pool until "lbctl reassign" has renumbered its Services`,
+      );
+    if (now.name !== before && !ranges.isRenamed(before, now.name))
+      return warning(
+        `${kept}, but would lose the settings of pool "${before}": it is in pool "${now.name}" now`,
+      );
+    if (now.ranges.some((range) => rangeContains(range, ip))) return [];
+    return note(`${kept}, which is no longer in pool "${now.name}", and is served with that pool's settings`);
+  });
+  return remarks.find(({ severity }) => severity === 'warning') ?? remarks[0];
 }
 
 function isLocal(ip: Ip, host: HostView): boolean {

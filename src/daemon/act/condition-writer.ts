@@ -1,4 +1,5 @@
 import { grantIn } from '../../ipam/grant.ts';
+import { sourceIn } from '../../ipam/source-record.ts';
 import {
   ALLOCATED,
   type Condition,
@@ -17,7 +18,7 @@ import type { WriteOutcome } from './allocation/allocator.ts';
  * Writes the conditions of Services that are not as they should be. Level-triggered: each look compares all Services, and
  * what still differs after a write, a refusal or a pause is found by the next look.
  *
- *   at once              a condition that is new, gone or has another code or grant; Announced that becomes True
+ *   at once              a condition that is new, gone or has another code, grant or source; Announced that becomes True
  *   one a second         Announced that names another host, or none
  *   every 5 minutes      another sentence of Allocated with the same code, for each Service
  */
@@ -241,7 +242,7 @@ function paceOf(
   if (known?.status === wanted.status && known.reason === wanted.reason) {
     if (known.message === wanted.message) return undefined;
     if (type !== ALLOCATED) return 'move';
-    return grantIn(known) === grantIn(wanted) ? 'sentence' : 'now';
+    return grantIn(known) === grantIn(wanted) && sourceIn(known) === sourceIn(wanted) ? 'sentence' : 'now';
   }
   return type === ALLOCATED || wanted.status === 'True' ? 'now' : 'move';
 }

@@ -17,7 +17,7 @@ export type Changes = {
   'plan-input': [];
   /** What this host advertises about itself in gossip changed. */
   'own-meta': [];
-  /** A reload was applied. */
+  /** A reload was applied, or the former ranges of pools changed. */
   config: [config: Config];
 
   // This host.

@@ -1,3 +1,4 @@
+import { servingPools } from '../../config/serving-pools.ts';
 import type { WireVerdict } from '../../iface/local/local-types.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import { isIpv6Disabled } from '../../sys/sysctl.ts';
@@ -82,8 +83,9 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     lacksRouter: () => bgp.lacksRouter,
     lacksPeer: () => currentConfig().bgp !== undefined && bgp.peers().length === 0,
     lacksIpv6: () =>
-      currentConfig().pools.some(({ ranges }) => ranges.some(({ first }) => familyOf(first) === 'v6')) &&
-      isIpv6Disabled(virtual.linkName),
+      servingPools(currentConfig()).some(({ ranges }) =>
+        ranges.some(({ first }) => familyOf(first) === 'v6'),
+      ) && isIpv6Disabled(virtual.linkName),
     now: context.now,
     onChange: context.onOwnChange,
     onFault: context.onChange,

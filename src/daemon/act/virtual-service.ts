@@ -1,3 +1,4 @@
+import { servingPools } from '../../config/serving-pools.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { addressKey, type ObservedChanges } from '../../iface/host/observed.ts';
@@ -54,11 +55,11 @@ export class VirtualService implements Part {
     const { config, rtnetlink, ownership, mayRemove, onProgrammed, logger } = options;
     const settings = config.virtual;
     this.#driver = new VirtualDriver({ rtnetlink, ownership, settings, mayRemove, onProgrammed, logger });
-    this.#pools = config.pools;
+    this.#pools = servingPools(config);
   }
 
-  reconfigure({ pools }: Config): void {
-    this.#pools = pools;
+  reconfigure(config: Config): void {
+    this.#pools = servingPools(config);
   }
 
   kernelChanged(changes: ObservedChanges): void {

@@ -1,3 +1,4 @@
+import { type PoolsConfig, servingPools } from '../../config/serving-pools.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
 import type { ChosenNics } from '../../iface/host/chosen-nics.ts';
@@ -108,8 +109,8 @@ export class AddressPlaces {
   constructor(options: AddressPlacesOptions) {
     this.#options = options;
     const { config, logger } = options;
-    this.#pools = config.pools;
-    this.#classifier.setPools(config.pools);
+    this.#pools = servingPools(config);
+    this.#classifier.setPools(this.#pools);
     const now = bootTimeMs();
     this.#readiness = new ClassifierReadiness(now);
     this.#record = new SubnetRecord({ directory: config.state.directory, logger });
@@ -123,9 +124,9 @@ export class AddressPlaces {
     this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.#poll());
   }
 
-  reconfigure({ pools }: Pick<Config, 'pools'>): void {
-    this.#pools = pools;
-    this.#classifier.setPools(pools);
+  reconfigure(config: PoolsConfig): void {
+    this.#pools = servingPools(config);
+    this.#classifier.setPools(this.#pools);
   }
 
   /** Call this for each plan, because the host, the members or the cluster may have changed. */

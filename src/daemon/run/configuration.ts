@@ -1,5 +1,6 @@
 import type { Config, ConfigProblem } from '../../config/types.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
+import { PoolHistory } from '../act/allocation/pool-history.ts';
 import type { Context } from '../act/context.ts';
 import { ConfigMapService, type ConfigMapServiceOptions } from './config-map/config-map-service.ts';
 import type { ConfigSource } from './config-map/config-source.ts';
@@ -17,9 +18,10 @@ export type ConfigurationOptions = {
   readonly vips: () => VipView;
 };
 
-/** The configuration in use. Applies reloads from the files and from the ConfigMap, and emits `config` for each. */
+/** The configuration in use. Applies reloads from the files and from the ConfigMap, and emits `config` for each, and when former ranges change. */
 export class Configuration {
   readonly origin: ConfigOrigin;
+  readonly history: PoolHistory;
   readonly parts: readonly ConfigMapService[];
   readonly #options: ConfigurationOptions;
   #current: Config;
@@ -28,7 +30,13 @@ export class Configuration {
     const { configFile, source, logger, changes, cluster, vips } = options;
     const { config } = source.loaded;
     this.#options = options;
-    this.#current = config;
+    this.history = new PoolHistory({
+      config,
+      logger,
+      onChange: () => this.#use(this.#current),
+      onDue: changes.emitter('plan-input'),
+    });
+    this.#current = { ...config, formerRanges: this.history.formerRanges };
     const configMap =
       source.configMap === undefined
         ? undefined
@@ -50,6 +58,7 @@ export class Configuration {
   }
 
   start(): void {
+    this.history.save();
     for (const part of this.parts) part.start();
   }
 
@@ -64,13 +73,18 @@ export class Configuration {
 
   /** Tables that only a restart can change keep their old values. */
   apply(config: Config, read: ReadConfig): void {
-    const { logger, changes } = this.#options;
+    const { logger } = this.#options;
     const { config: taken, waiting } = takeReloaded(this.#current, config);
-    this.#current = taken;
+    this.history.setPools(taken.pools);
     this.origin.reloaded(read, waiting);
     logger.configure(config.log);
-    changes.emit('config', taken);
+    this.#use(taken);
     logger.info({ digest: read.digest, restartNeededFor: waiting }, 'config.reloaded');
+  }
+
+  #use(config: Config): void {
+    this.#current = { ...config, formerRanges: this.history.formerRanges };
+    this.#options.changes.emit('config', this.#current);
   }
 
   /** Keeps the running configuration, and reports why the one on disk was refused. */

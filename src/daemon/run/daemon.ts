@@ -95,7 +95,7 @@ export class Daemon {
     all.network.close();
     all.planner.close();
     await Promise.all([...closing, all.control.close()]);
-    await Promise.all([all.cluster.close(), all.hosts.close()]);
+    await Promise.all([all.cluster.close(), all.hosts.close(), all.configuration.history.close()]);
     // Hand the BGP sessions over last, so that routers get keepalives for as long as possible.
     if (isRestarting) await bgp.handOver();
     await bgp.close();

@@ -1,3 +1,5 @@
+import type { PoolConfig } from '../../../src/config/types.ts';
+import { PoolHistory } from '../../../src/daemon/act/allocation/pool-history.ts';
 /** Every file in the state and runtime directories, which belong to user lbd, when root reads and writes it. */
 
 import assert from 'node:assert/strict';
@@ -38,7 +40,7 @@ import type { Instant } from '../../../src/lib/time.ts';
 import { remember, remembered } from '../../../src/sys/files/runtime-file.ts';
 import { replaceStateFile } from '../../../src/sys/files/state-file.ts';
 import { waitFor } from '../../support/wait.ts';
-import { service } from '../ipam/fixtures.ts';
+import { pool, service } from '../ipam/fixtures.ts';
 
 type Kept = {
   readonly name: string;
@@ -55,6 +57,9 @@ const NOW = 0 as Instant;
 const ADDRESS = { ifIndex: 7 as IfIndex, ip: '192.0.2.9' as Ip, prefixLength: 24 } as KernelAddress;
 const CLAIMS = { incarnation: 3, memberCount: 2, peers: [], claims: [] };
 const ACCOUNT_TOKEN = accountToken();
+
+const poolHistory = (directory: string, pools: readonly PoolConfig[]) =>
+  new PoolHistory({ config: { pools, state: { directory } }, logger, onChange: () => {}, onDue: () => {} });
 
 const FILES: readonly Kept[] = [
   {
@@ -103,6 +108,15 @@ const FILES: readonly Kept[] = [
       return record.close();
     },
     read: (directory) => new EndpointRecord(directory, logger).known,
+  },
+  {
+    name: 'pool-ranges.json',
+    write: (directory) => {
+      const history = poolHistory(directory, [pool('lan', ['192.0.2.0/28'])]);
+      history.save();
+      return history.close();
+    },
+    read: (directory) => poolHistory(directory, []).formerRanges,
   },
   {
     name: 'trials.json',

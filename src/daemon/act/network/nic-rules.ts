@@ -1,10 +1,15 @@
+import { servingPools } from '../../../config/serving-pools.ts';
 import type { Config } from '../../../config/types.ts';
 import type { NicRules } from '../../../iface/host/nic-rules.ts';
 
 /** Which NICs the configuration selects. */
-export function nicRules({ local, pools }: Config): NicRules {
+export function nicRules(config: Config): NicRules {
   return {
-    interfaces: local.interfaces,
-    pools: pools.map(({ name, ranges, interfaces }) => ({ name, ranges, interfaces: interfaces ?? [] })),
+    interfaces: config.local.interfaces,
+    pools: servingPools(config).map(({ name, ranges, interfaces }) => ({
+      name,
+      ranges,
+      interfaces: interfaces ?? [],
+    })),
   };
 }

@@ -1,3 +1,4 @@
+import { type PoolsConfig, servingPools } from '../../../config/serving-pools.ts';
 import type { Config } from '../../../config/types.ts';
 import { DefaultRouteMemory } from '../../../iface/host/default-route-memory.ts';
 import { NicHealth } from '../../../iface/host/nic-health.ts';
@@ -11,7 +12,7 @@ import { lostRouteProblem, nicProblem } from '../../words/nic-problems.ts';
 import type { Part } from '../part.ts';
 
 export type NicWatchOptions = {
-  readonly config: Pick<Config, 'pools'>;
+  readonly config: PoolsConfig;
   readonly host: () => HostView;
   readonly observed: () => {
     readonly links: ReadonlyMap<IfIndex, Pick<Link, 'name' | 'flags'>>;
@@ -33,13 +34,13 @@ export class NicWatch implements Part {
 
   constructor(options: NicWatchOptions) {
     this.#options = options;
-    this.#pools = options.config.pools;
+    this.#pools = servingPools(options.config);
     this.#health = new NicHealth(options.usedBefore);
   }
 
   /** Forgets which NICs and routes were needed: an operator may have taken one out of use. */
-  reconfigure({ pools }: Pick<Config, 'pools'>): void {
-    this.#pools = pools;
+  reconfigure(config: PoolsConfig): void {
+    this.#pools = servingPools(config);
     this.#health.forget();
     this.#defaultRoutes.forget();
     this.#seen = undefined;

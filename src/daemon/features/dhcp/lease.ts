@@ -1,3 +1,4 @@
+import type { RecordedLease } from '../../../ipam/source-record.ts';
 import { unreachable } from '../../../lib/assert.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Random } from '../../../lib/prng.ts';
@@ -18,6 +19,8 @@ import type { DhcpAnswer, DhcpQuestion } from './dhcp-codec.ts';
  * - lbd sends a DISCOVER for an address in use only when no server confirms it: ISC dhcpd pings an address before it offers it,
  *   and gives out no address that answers.
  * - A server that forgot its leases says no or nothing. Then it offers the address to the DISCOVER that wishes for it.
+ * - While a lease is valid, only the server that granted it can refuse it. Requests are broadcast, and other servers on the LAN may refuse
+ *   what they do not know, although they should stay silent (4.3.2). Any server may extend it (4.4.5).
  * - The Service keeps its address while no server answers, also after the end of the lease (docs/adr/0018).
  */
 
@@ -46,9 +49,7 @@ export type LeaseRequest = {
   readonly others: 'now' | 'late' | 'never';
 };
 
-export type Grant = {
-  readonly ip: Ip;
-  readonly server: Ip;
+export type Grant = RecordedLease & {
   /** When the lease ends unless a server confirms it again; NEVER: it has no end. */
   readonly until: Instant;
 };
@@ -56,6 +57,8 @@ export type Grant = {
 export type Lease = {
   readonly status: 'confirming' | 'selecting' | 'requesting' | 'bound';
   readonly xid: number;
+  /** Without `granted`: when this host began to ask for the lease. */
+  readonly since: Instant;
   /** When `time-passed` is due. */
   readonly at: Instant;
   /** How often the request of this state was sent. */
@@ -66,6 +69,8 @@ export type Lease = {
   readonly chosen: Pick<Grant, 'ip' | 'server'> | undefined;
   /** What a server last offered in place of the address that the Service needs. */
   readonly instead: Ip | undefined;
+  /** The last server whose refusal did not count, because the lease is from another one. */
+  readonly ignored: Ip | undefined;
   /** A server answered in this round. */
   readonly isHeard: boolean;
   /** Rounds since the last answer, and rounds since the last `ack` in which servers refused. */
@@ -88,6 +93,8 @@ type Moment = {
   readonly request: LeaseRequest;
   /** Whether the Service can have the address. */
   readonly isUsable: (ip: Ip) => boolean;
+  /** The lease in the status of the Service. */
+  readonly recorded?: (() => RecordedLease | undefined) | undefined;
 };
 
 type Step = { readonly lease: Lease; readonly send?: DhcpQuestion };
@@ -97,11 +104,13 @@ export function initialLease(at: Instant): Lease {
   return {
     status: 'bound',
     xid: 0,
+    since: at,
     at,
     sent: 0,
     granted: undefined,
     chosen: undefined,
     instead: undefined,
+    ignored: undefined,
     isHeard: true,
     silences: 0,
     denials: 0,
@@ -202,10 +211,29 @@ function nextRound({ silences, denials }: Lease, { now, random }: Moment): Insta
   return after(now, pauseMs + JITTER_MS * (2 * random() - 1));
 }
 
+/** The server that granted the lease, while that is valid. */
+function lessorOf({ granted, since, denials }: Lease, { now, request, recorded }: Moment): Ip | undefined {
+  if (denials > 0) return undefined;
+  if (granted !== undefined) return now < granted.until ? granted.server : undefined;
+  // After a restart or a failover. Another host may have renewed the lease until this one began to ask.
+  const lease = request.hasIt ? recorded?.() : undefined;
+  return lease !== undefined && lease.ip === request.ip && now < after(since, lease.leaseMs)
+    ? lease.server
+    : undefined;
+}
+
 function onAnswer(last: Lease, answer: DhcpAnswer, moment: Moment): Step {
   const lease = { ...last, isHeard: true, silences: 0 };
   const { status, chosen } = lease;
   if (status === 'bound') return { lease: last };
+  const isForTarget = answer.type !== 'nak' && answer.ip === targetOf(last, moment);
+  const lessor = lessorOf(last, moment);
+  if (lessor !== undefined && answer.server !== lessor) {
+    if (!isForTarget) return { lease: { ...last, ignored: answer.server } };
+    // If this server does not keep its offer, that is no refusal of the lease either.
+    if (answer.type === 'offer')
+      return status === 'selecting' ? onOffer(last, answer, moment) : { lease: last };
+  }
   switch (answer.type) {
     case 'offer':
       return status === 'selecting' ? onOffer(lease, answer, moment) : { lease };
@@ -213,8 +241,10 @@ function onAnswer(last: Lease, answer: DhcpAnswer, moment: Moment): Step {
       // In `requesting`, the server may have given the address to somebody else since its offer.
       return status === 'confirming' ? discover(lease, moment) : { lease };
     case 'ack':
-      // One may come late, when lbd selects already.
-      return answer.ip === (chosen?.ip ?? targetOf(lease, moment)) ? bind(answer, moment) : { lease };
+      // One may come late, when lbd selects already, or requests what a faster server offered in place of the Service's VIP.
+      return answer.ip === chosen?.ip || (isForTarget && (chosen === undefined || moment.request.hasIt))
+        ? bind(answer, moment)
+        : { lease };
     default:
       return unreachable(answer.type);
   }
@@ -236,7 +266,7 @@ function onOffer(lease: Lease, { ip, server }: DhcpAnswer, moment: Moment): Step
 
 function bind({ ip, server, leaseMs }: DhcpAnswer, { now }: Moment): Step {
   const renewMs = Math.min(RENEW_LAST_MS, Math.max(RENEW_FIRST_MS, leaseMs / 2));
-  const granted = { ip, server, until: after(now, leaseMs) };
+  const granted = { ip, server, leaseMs, until: after(now, leaseMs) };
   return { lease: { ...initialLease(after(now, renewMs)), granted } };
 }
 

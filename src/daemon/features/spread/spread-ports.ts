@@ -1,3 +1,4 @@
+import { type PoolsConfig, servingPools } from '../../../config/serving-pools.ts';
 import type { Config } from '../../../config/types.ts';
 import { requestedSpread } from '../../../ipam/requests.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
@@ -220,12 +221,12 @@ function asksForSpread(service: Service, ip: Ip, config: Pick<Config, 'local' | 
   return requestedSpread(service) ?? isSpreadByDefault(ip, config);
 }
 
-function isSpreadByDefault(ip: Ip, { local, pools }: Pick<Config, 'local' | 'pools'>): boolean {
+function isSpreadByDefault(ip: Ip, config: PoolsConfig & Pick<Config, 'local'>): boolean {
   // Few pools have a word on it, and there are thousands of addresses.
-  const pool = pools.find(
+  const pool = servingPools(config).find(
     ({ rules, ranges }) => rules?.spread !== undefined && ranges.some((range) => rangeContains(range, ip)),
   );
-  return pool?.rules?.spread ?? local.spread === true;
+  return pool?.rules?.spread ?? config.local.spread === true;
 }
 
 function portsOf(users: readonly Service[]): readonly SpreadPort[] {

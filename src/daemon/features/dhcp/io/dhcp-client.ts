@@ -1,5 +1,6 @@
 import { type FrameProtocol, FrameSockets, NOT_OTHERS } from '../../../../iface/io/frame-sockets.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
+import type { RecordedLease } from '../../../../ipam/source-record.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import type { Mac } from '../../../../lib/mac.ts';
@@ -50,6 +51,8 @@ export type WantedLease = {
   readonly request: LeaseRequest;
   /** Whether the Service can have another address. */
   readonly isUsable: (ip: Ip) => boolean;
+  /** The lease in the status of the Service. */
+  readonly recorded?: () => RecordedLease | undefined;
 };
 
 export type DhcpClientOptions = {
@@ -190,9 +193,9 @@ export class DhcpClient {
 
   /** Returns whether the step changed what status and allocation need to know. */
   #step(entry: Entry, event: LeaseEvent): boolean {
-    const { request, isUsable } = entry.wanted;
+    const { request, isUsable, recorded } = entry.wanted;
     const now = bootTimeMs();
-    const moment = { now, random: this.#options.random, request, isUsable };
+    const moment = { now, random: this.#options.random, request, isUsable, recorded };
     // The lease waits, not its frame: otherwise the time in the outbox would count as silence of the server.
     const waits = event.kind === 'time-passed' && !this.#outbox.hasRoom(now);
     const { lease, send } = waits ? { lease: entry.lease } : stepLease(entry.lease, event, moment);

@@ -1,9 +1,11 @@
 import { includes } from '../../../../config/pool-rules.ts';
-import type { Config, PoolConfig } from '../../../../config/types.ts';
+import { type PoolsConfig, servingPools } from '../../../../config/serving-pools.ts';
+import type { Config } from '../../../../config/types.ts';
 import { type HostView, type Nic, selectNic } from '../../../../iface/host/nic-selection.ts';
 import { nicOfPool } from '../../../../iface/host/range-placement.ts';
 import type { DesiredAddress } from '../../../../iface/types.ts';
 import type { Renumberings } from '../../../../ipam/renumber.ts';
+import { type RecordedLease, recordedSource } from '../../../../ipam/source-record.ts';
 import type { AddressAvailability, Allocation } from '../../../../ipam/types.ts';
 import type { KubeCluster } from '../../../../kube/io/cluster.ts';
 import type { ServiceKey } from '../../../../kube/types.ts';
@@ -44,7 +46,7 @@ export class LeaseService implements Part {
   readonly problemCode = 'dhcp';
   readonly #options: LeaseServiceOptions;
   readonly #client: DhcpClient;
-  #pools: readonly PoolConfig[];
+  #config: PoolsConfig;
   #plan: LeasePlan | undefined;
   /** Of all leases of the plan, so that hosts agree on the names. Empty until lbd knows the ID of the cluster. */
   #identities: ReadonlyMap<ServiceKey, DhcpIdentity> = new Map();
@@ -54,18 +56,18 @@ export class LeaseService implements Part {
   constructor(options: LeaseServiceOptions) {
     const { config, logger, random, onChange } = options;
     this.#options = options;
-    this.#pools = config.pools;
+    this.#config = config;
     this.#client = new DhcpClient({ logger, random, onChange });
   }
 
-  reconfigure({ pools }: Config): void {
-    this.#pools = pools;
+  reconfigure(config: Config): void {
+    this.#config = config;
   }
 
   plan(): void {
     const { cluster, allocations } = this.#options;
     const plan = planLeases({
-      pools: this.#pools,
+      pools: servingPools(this.#config),
       allocations: allocations(),
       services: cluster.services(),
       isAllocator: cluster.mayAllocate(),
@@ -109,6 +111,7 @@ export class LeaseService implements Part {
       kept.map((lease) => ({
         ...lease,
         name: lease.service,
+        recorded: () => recordedSource(cluster.services().get(lease.service)).lease,
         isUsable: (ip) => this.#isUsable(ip, lease),
       })),
       (service, ip) => mayRelease && !this.#isInUse(service, ip),
@@ -118,13 +121,18 @@ export class LeaseService implements Part {
   /** Those that gave Services the leases which this host keeps. */
   servers(): ReadonlySet<Ip> {
     return new Set(
-      [...this.#kept.keys()].flatMap((service) => this.#leaseOf(service)?.granted?.server ?? []),
+      [...this.#kept.keys()].flatMap((service) => this.#stateOf(service)?.granted?.server ?? []),
     );
+  }
+
+  /** What a server last confirmed to this host. The same object until the next renewal. */
+  leaseOf(service: ServiceKey): RecordedLease | undefined {
+    return this.#stateOf(service)?.granted;
   }
 
   /** The address that a server gave the Service, unless another machine turned out to have it. */
   recordedFor(service: ServiceKey): readonly Ip[] {
-    const given = this.#leaseOf(service)?.granted?.ip;
+    const given = this.#stateOf(service)?.granted?.ip;
     const kept = this.#kept.get(service);
     return given === undefined || kept === undefined || this.#isGrantTaken(kept) ? [] : [given];
   }
@@ -133,7 +141,7 @@ export class LeaseService implements Part {
   renumberings(): Renumberings {
     return new Map(
       [...this.#kept.values()].flatMap((kept) => {
-        const renumbering = renumberingFor(kept, this.#leaseOf(kept.service)?.granted?.ip);
+        const renumbering = renumberingFor(kept, this.#stateOf(kept.service)?.granted?.ip);
         return renumbering === undefined ? [] : [[kept.service, renumbering] as const];
       }),
     );
@@ -144,7 +152,7 @@ export class LeaseService implements Part {
     const lost = new Set(this.#plan?.former);
     const now = bootTimeMs();
     for (const { service, request } of this.#kept.values()) {
-      const lease = this.#leaseOf(service);
+      const lease = this.#stateOf(service);
       if (request.ip !== undefined && lease !== undefined && isLost(lease, request.ip, now))
         lost.add(request.ip);
     }
@@ -163,7 +171,7 @@ export class LeaseService implements Part {
     const identity = this.#identities.get(service);
     if (identity === undefined) return undefined;
     const kept = this.#kept.get(service);
-    const granted = this.#leaseOf(service)?.granted;
+    const granted = this.#stateOf(service)?.granted;
     const trouble = kept && this.#troubleOf(kept);
     return {
       ...identity,
@@ -192,7 +200,7 @@ export class LeaseService implements Part {
     this.#client.close();
   }
 
-  #leaseOf(service: ServiceKey): Lease | undefined {
+  #stateOf(service: ServiceKey): Lease | undefined {
     const kept = this.#kept.get(service);
     return kept && this.#client.leaseOf(kept.identity.mac);
   }
@@ -206,32 +214,35 @@ export class LeaseService implements Part {
   }
 
   #isGrantTaken(kept: Kept): boolean {
-    const given = this.#leaseOf(kept.service)?.granted?.ip;
+    const given = this.#stateOf(kept.service)?.granted?.ip;
     return given !== undefined && this.#isTaken(given, kept);
   }
 
   #troubleOf({ service, pool, nic, request }: Kept): string | undefined {
     if (nic === undefined) return `no NIC of this host is up in the subnet of pool "${pool}"`;
-    const lease = this.#leaseOf(service);
+    const lease = this.#stateOf(service);
     if (lease === undefined) return undefined;
-    const { granted, silences, denials, instead } = lease;
+    const { granted, silences, denials, instead, ignored } = lease;
     const ip = granted?.ip ?? request.ip;
     if (denials > 0) {
       const offer = instead === undefined ? '' : `, and offers ${instead}`;
       return `the DHCP server refuses to lease ${ip ?? `an address of pool "${pool}"`}${offer}`;
     }
-    return silences > 0 ? `no DHCP server responds on ${nic.name}` : undefined;
+    if (silences === 0) return undefined;
+    return ignored === undefined
+      ? `no DHCP server responds on ${nic.name}`
+      : `the DHCP server that granted its lease does not respond on ${nic.name}; lbd ignores the server ${ignored} until the lease expires`;
   }
 
   #nicFor({ pool, request: { ip } }: PlannedLease): Nic | undefined {
     const host = this.#options.host();
     const selection = ip === undefined ? undefined : selectNic(ip, host);
     if (selection?.kind === 'nic') return selection.nic;
-    return nicOfPool(this.#pools.find(({ name }) => name === pool)?.ranges ?? [], host);
+    return nicOfPool(this.#config.pools.find(({ name }) => name === pool)?.ranges ?? [], host);
   }
 
   #isUsable(ip: Ip, lease: PlannedLease): boolean {
-    const own = this.#pools.find(({ name }) => name === lease.pool);
+    const own = this.#config.pools.find(({ name }) => name === lease.pool);
     return own !== undefined && includes(own, ip) && !this.#isTaken(ip, lease);
   }
 

@@ -10,12 +10,14 @@ import {
   type LeaseRequest,
   stepLease,
 } from '../../../../../src/daemon/features/dhcp/lease.ts';
+import type { RecordedLease } from '../../../../../src/ipam/source-record.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
 import { after, type Instant, instant } from '../../../../../src/lib/time.ts';
 import { fc } from '../../../fast-check.ts';
 
 const SERVER = '10.8.0.2' as Ip;
+const SECOND = '10.8.0.3' as Ip;
 const OWN = '10.8.0.150' as Ip;
 const OTHER = '10.8.0.160' as Ip;
 const MAC = '02:00:00:00:00:01' as Mac;
@@ -31,6 +33,8 @@ class Client {
   now: Instant = instant(0);
   said: string[] = [];
   request: LeaseRequest;
+  /** What the status of the Service says. */
+  recorded: RecordedLease | undefined;
   readonly #isUsable: (ip: Ip) => boolean;
 
   constructor(request: LeaseRequest, isUsable: (ip: Ip) => boolean = () => true) {
@@ -40,7 +44,7 @@ class Client {
 
   step(event: LeaseEvent): this {
     const moment = { now: this.now, random: () => 0.5, request: this.request, isUsable: this.#isUsable };
-    const { lease, send } = stepLease(this.lease, event, moment);
+    const { lease, send } = stepLease(this.lease, event, { ...moment, recorded: () => this.recorded });
     this.lease = lease;
     if (send !== undefined) this.said.push([send.type, send.ip, send.server].filter(Boolean).join(' '));
     return this;
@@ -52,9 +56,9 @@ class Client {
     return this.step({ kind: 'time-passed' });
   }
 
-  answer(type: DhcpAnswer['type'], ip = '0.0.0.0', leaseMs = HOUR_MS): this {
+  answer(type: DhcpAnswer['type'], ip = '0.0.0.0', leaseMs = HOUR_MS, server = SERVER): this {
     const { xid } = this.lease;
-    const answer = { type, ethernetSource: MAC, client: MAC, xid, ip: ip as Ip, server: SERVER, leaseMs };
+    const answer = { type, ethernetSource: MAC, client: MAC, xid, ip: ip as Ip, server, leaseMs };
     return this.step({ kind: 'answered', answer });
   }
 
@@ -67,7 +71,7 @@ test('a new Service takes what the server offers, and renews it at half time', (
   const client = new Client(NEW).wait().answer('offer', OWN);
   assert.deepEqual(client.takeSaid(), ['discover', `request ${OWN} ${SERVER}`]);
   client.answer('ack', OWN);
-  assert.deepEqual(client.lease.granted, { ip: OWN, server: SERVER, until: HOUR_MS });
+  assert.deepEqual(client.lease.granted, { ip: OWN, server: SERVER, leaseMs: HOUR_MS, until: HOUR_MS });
   assert.equal(client.lease.at, HOUR_MS / 2);
   client.wait();
   // Without a server: any one may confirm the address.
@@ -240,9 +244,81 @@ test('whatever servers answer, a lease sends at most one message for each event,
 
 test('isObsolete() is true for a lease of another address once this host is no longer the allocator', () => {
   const [inStatus, granted] = ['192.0.2.5', '192.0.2.80'] as [Ip, Ip];
-  const lease = { ...initialLease(instant(0)), granted: { ip: granted, server: granted, until: instant(9) } };
+  const lease = {
+    ...initialLease(instant(0)),
+    granted: { ip: granted, server: granted, leaseMs: 9, until: instant(9) },
+  };
   const before = { ip: inStatus, hasIt: true, others: 'late' } as const;
   assert.equal(isObsolete(lease, before, before), false);
   assert.equal(isObsolete(lease, before, { ...before, others: 'never' }), true);
   assert.equal(isObsolete(lease, before, { ...before, ip: granted, others: 'never' }), false);
+});
+
+/** Until `until`, only `server` answers. It knows nothing of the lease, and has a range of its own. */
+function refuseUntil(client: Client, until: number, server = SECOND): void {
+  while (client.lease.at < until && client.lease.granted?.ip !== OTHER) {
+    client.wait();
+    client.answer('nak', undefined, 0, server).answer('offer', OTHER, HOUR_MS, server);
+    client.answer('ack', OTHER, HOUR_MS, server);
+  }
+}
+
+test('a second server changes nothing while the lease is valid, and gives an address after its end', () => {
+  const client = new Client(ALLOCATOR).wait().answer('ack', OWN);
+  refuseUntil(client, HOUR_MS);
+  assert.deepEqual([client.lease.granted?.ip, client.lease.denials, client.lease.ignored], [OWN, 0, SECOND]);
+  assert.equal(isLost(client.lease, OWN, client.now), false);
+  refuseUntil(client, 1.1 * HOUR_MS);
+  assert.equal(client.lease.granted?.ip, OTHER);
+});
+
+test('after a restart or a failover, the status says which server may refuse the lease', () => {
+  const changesAt = (recorded: RecordedLease | undefined, server?: Ip) => {
+    const client = new Client(ALLOCATOR);
+    client.recorded = recorded;
+    refuseUntil(client, 2 * HOUR_MS, server);
+    return Math.floor(client.now / 600_000) * 600_000;
+  };
+  const recorded = { ip: OWN, server: SERVER, leaseMs: HOUR_MS };
+  assert.equal(changesAt(recorded), HOUR_MS);
+  assert.equal(changesAt(recorded, SERVER), 0);
+  assert.equal(changesAt({ ...recorded, ip: '10.8.0.151' as Ip }), 0);
+  assert.equal(changesAt(undefined), 0);
+});
+
+test('no order of answers of a second server changes or voids a valid lease', () => {
+  const answer = fc.tuple(fc.constantFrom('nak', 'offer', 'ack', 'wait'), fc.constantFrom(OWN, OTHER));
+  const property = fc.property(
+    fc.boolean(),
+    fc.array(answer, { maxLength: 40, size: 'max' }),
+    (isRestarted, all) => {
+      const client = new Client(ALLOCATOR).wait();
+      if (isRestarted) client.recorded = { ip: OWN, server: SERVER, leaseMs: 24 * HOUR_MS };
+      else client.answer('ack', OWN, 24 * HOUR_MS).wait();
+      for (const [type, ip] of all) {
+        // With that, the second server would take the lease over.
+        if (type === 'ack' && ip === OWN) continue;
+        if (type === 'wait') client.wait();
+        else client.answer(type, ip, HOUR_MS, SECOND);
+        assert.equal(client.lease.denials, 0);
+        assert.equal(client.lease.granted?.ip, isRestarted ? undefined : OWN);
+      }
+      assert.ok(!client.said.some((text) => text.includes(OTHER)));
+    },
+  );
+  fc.assert(property);
+});
+
+test('the partner of a redundant server extends the lease', () => {
+  const client = new Client(ALLOCATOR).wait().answer('ack', OWN).wait().answer('ack', OWN, HOUR_MS, SECOND);
+  assert.deepEqual([client.lease.granted?.server, client.lease.granted?.until], [SECOND, 1.5 * HOUR_MS]);
+});
+
+test('a server that returns and confirms the VIP wins against a faster one that offers another', () => {
+  const client = new Client(ALLOCATOR);
+  for (let round = 0; round < 3; round++) client.wait().answer('nak', undefined, 0, SECOND);
+  client.answer('offer', OTHER, HOUR_MS, SECOND);
+  assert.equal(client.lease.chosen?.ip, OTHER);
+  client.answer('ack', OWN).answer('ack', OTHER, HOUR_MS, SECOND);
+  assert.equal(client.lease.granted?.ip, OWN);
 });

@@ -1,0 +1,112 @@
+import * as z from 'zod/mini';
+import type { Config, PoolConfig, PoolSpan } from '../../../config/types.ts';
+import { FormerRanges, type Observation, type Outlived } from '../../../ipam/former-ranges.ts';
+import { isInPool, locateNow, type Pools } from '../../../ipam/pools.ts';
+import type { Allocation } from '../../../ipam/types.ts';
+import type { Service, ServiceKey } from '../../../kube/types.ts';
+import { compareIps, familyOf, type Ip } from '../../../lib/ip.ts';
+import type { Logger } from '../../../lib/log/logger.ts';
+import { address, validItems } from '../../../lib/state-schemas.ts';
+import { DeadlineTimer } from '../../../sys/deadline-timer.ts';
+import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
+
+/** More than a configuration can have. */
+const MAX_SAVED_RANGES = 100_000;
+const MAX_FILE_BYTES = 16 * 1_024 * 1_024;
+
+const SPAN = z.object({ pool: z.string(), first: address, last: address });
+
+export type PoolHistoryOptions = {
+  readonly config: Pick<Config, 'pools' | 'state'>;
+  readonly logger: Logger;
+  /** `observe()` changed the former ranges. */
+  readonly onChange: () => void;
+  /** `observe()` is due. */
+  readonly onDue: () => void;
+};
+
+/**
+ * Runs `FormerRanges`, and keeps them in `pool-ranges.json`. A restarted lbd needs them before it knows any Service: it adopts VIPs, and
+ * tells other hosts which NICs it uses.
+ */
+export class PoolHistory {
+  readonly #ranges: FormerRanges;
+  readonly #record: StateRecord<ReturnType<FormerRanges['saved']>>;
+  readonly #timer: DeadlineTimer;
+  readonly #onChange: () => void;
+  #savedText: string;
+
+  constructor({ config, logger, onChange, onDue }: PoolHistoryOptions) {
+    this.#record = new StateRecord({
+      directory: config.state.directory,
+      name: 'pool-ranges',
+      bytesMax: MAX_FILE_BYTES,
+      read: ({ current, former }) => ({ current: spansIn(current), former: spansIn(former) }),
+      text: () => recordText(this.#ranges.saved()),
+      isWrittenAtOnce: true,
+      logger,
+    });
+    const saved = this.#record.load();
+    this.#savedText = JSON.stringify(saved ?? { current: [], former: [] });
+    this.#ranges = new FormerRanges(config.pools, saved);
+    this.#timer = new DeadlineTimer(onDue);
+    this.#onChange = onChange;
+  }
+
+  get formerRanges(): readonly PoolSpan[] {
+    return this.#ranges.list;
+  }
+
+  spanOf(ip: Ip): PoolSpan | undefined {
+    return this.#ranges.spanOf(ip);
+  }
+
+  /** Call this when the state directory exists and is locked. */
+  save(): void {
+    const text = JSON.stringify(this.#ranges.saved());
+    if (text !== this.#savedText) this.#record.changed();
+    this.#savedText = text;
+  }
+
+  setPools(pools: readonly PoolConfig[]): void {
+    this.#ranges.setPools(pools);
+    this.save();
+  }
+
+  observe(observation: Observation): void {
+    const before = this.formerRanges;
+    this.#ranges.observe(observation);
+    this.#timer.set(this.#ranges.deadline());
+    if (this.formerRanges === before) return;
+    this.save();
+    this.#onChange();
+  }
+
+  close(): Promise<void> {
+    this.#timer.close();
+    return this.#record.close();
+  }
+}
+
+function spansIn(stored: unknown): readonly PoolSpan[] {
+  return validItems(SPAN, MAX_SAVED_RANGES, stored).filter(
+    ({ first, last }) => familyOf(first) === familyOf(last) && compareIps(first, last) <= 0,
+  );
+}
+
+/** The VIPs that Services have outside of `pools`. */
+export function outlivedVips(
+  allocations: readonly Allocation[],
+  services: ReadonlyMap<ServiceKey, Service>,
+  pools: Pools,
+): readonly Outlived[] {
+  const outlived: Outlived[] = [];
+  for (const allocation of allocations) {
+    if (allocation.kind === 'release' || allocation.kind === 'refused') continue;
+    if (allocation.kind === 'settled' && allocation.foreign.length === 0) continue;
+    const service = services.get(allocation.service);
+    for (const ip of allocation.kind === 'settled' ? allocation.addresses : allocation.current)
+      if (service !== undefined && !isInPool(locateNow(pools, ip))) outlived.push({ ip, service });
+  }
+  return outlived;
+}

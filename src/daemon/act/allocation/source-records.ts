@@ -1,0 +1,45 @@
+import type { PoolSpan } from '../../../config/types.ts';
+import { type RecordedLease, recordedSource, sourceText, withSource } from '../../../ipam/source-record.ts';
+import { LONGEST_MESSAGE } from '../../../kube/objects.ts';
+import type { ConditionChanges, Service, ServiceKey } from '../../../kube/types.ts';
+import type { Ip } from '../../../lib/ip.ts';
+
+export type SourceLookups = {
+  readonly spanOf: (ip: Ip) => PoolSpan | undefined;
+  /** What a DHCP server has confirmed to this host. */
+  readonly leaseOf: (service: ServiceKey) => RecordedLease | undefined;
+  /** Another object whenever the results of `spanOf()` may differ. */
+  readonly version: () => unknown;
+};
+
+type Known = {
+  readonly version: unknown;
+  readonly lease: RecordedLease | undefined;
+  readonly result: ConditionChanges;
+};
+
+/** Adds to the conditions of a Service where its VIPs came from. Gives the same object while that stays the same. */
+export class SourceRecords {
+  readonly #lookups: SourceLookups;
+  readonly #known = new WeakMap<ConditionChanges, Known>();
+
+  constructor(lookups: SourceLookups) {
+    this.#lookups = lookups;
+  }
+
+  add(conditions: ConditionChanges, service: Service, addresses: readonly Ip[]): ConditionChanges {
+    if (addresses.length === 0) return conditions;
+    const { spanOf, leaseOf } = this.#lookups;
+    const [version, confirmed] = [this.#lookups.version(), leaseOf(service.key)];
+    const known = this.#known.get(conditions);
+    if (known !== undefined && known.version === version && known.lease === confirmed) return known.result;
+    // A new allocator keeps the record of a lease that no server has confirmed to it yet.
+    const lease = [confirmed, recordedSource(service).lease].find(
+      (each) => each && addresses.includes(each.ip),
+    );
+    const text = sourceText({ spans: addresses.flatMap((ip) => spanOf(ip) ?? []), lease });
+    const result = withSource(conditions, text, LONGEST_MESSAGE);
+    this.#known.set(conditions, { version, lease: confirmed, result });
+    return result;
+  }
+}

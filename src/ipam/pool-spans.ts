@@ -1,0 +1,85 @@
+import type { PoolConfig, PoolSpan } from '../config/types.ts';
+import { isHostPart } from '../lib/host-part.ts';
+import { familyOf, type Ip, ipFromNumber, ipToNumber } from '../lib/ip.ts';
+import { type NumberRange, rangeWith } from '../lib/number-ranges.ts';
+
+/** Both families are on one number line. The gap keeps the last IPv4 address from touching the first IPv6 address. */
+const V6_OFFSET = 1n << 33n;
+
+type Numbered = NumberRange & { readonly pool: string };
+
+/** An immutable set of IP ranges, each with the name of a pool. Adjacent ranges of one pool are joined. */
+export class PoolSpans {
+  /** Ascending and disjoint. */
+  readonly #numbered: readonly (Numbered & { readonly span: PoolSpan })[];
+  readonly list: readonly PoolSpan[];
+
+  private constructor(numbered: readonly Numbered[]) {
+    this.#numbered = numbered.map((each) => ({ ...each, span: toSpan(each) }));
+    this.list = this.#numbered.map(({ span }) => span);
+  }
+
+  /** Where spans overlap, the one that begins lower wins. */
+  static of(spans: readonly PoolSpan[]): PoolSpans {
+    const sorted = spans
+      .map(({ pool, first, last }) => ({ pool, first: numberOf(first), last: numberOf(last) }))
+      .sort((left, right) => Number(left.first - right.first));
+    const joined: Numbered[] = [];
+    for (const span of sorted) {
+      const before = joined.at(-1);
+      if (before === undefined || span.first > before.last + 1n) joined.push(span);
+      else if (span.last <= before.last) continue;
+      else if (span.pool === before.pool) joined[joined.length - 1] = { ...before, last: span.last };
+      else joined.push({ ...span, first: before.last + 1n });
+    }
+    return new PoolSpans(joined);
+  }
+
+  /** Without host parts, whose addresses change with the prefix of the network. */
+  static ofPools(pools: readonly PoolConfig[]): PoolSpans {
+    return PoolSpans.of(
+      pools.flatMap(({ name, ranges }) =>
+        ranges.flatMap((range) => (isHostPart(range.last) ? [] : [{ pool: name, ...range }])),
+      ),
+    );
+  }
+
+  /** The element of `list` that contains the address. */
+  at(ip: Ip): PoolSpan | undefined {
+    if (this.list.length === 0) return undefined;
+    return rangeWith(this.#numbered, numberOf(ip))?.span;
+  }
+
+  without(other: PoolSpans): PoolSpans {
+    const holes = other.#numbered;
+    const left: Numbered[] = [];
+    let at = 0;
+    for (const span of this.#numbered) {
+      let { first } = span;
+      // The last hole may reach into this span.
+      for (at = Math.max(0, at - 1); at < holes.length; at++) {
+        const hole = holes[at];
+        if (hole === undefined || hole.first > span.last) break;
+        if (hole.first > first) left.push({ ...span, first, last: hole.first - 1n });
+        if (hole.last >= first) first = hole.last + 1n;
+      }
+      if (first <= span.last) left.push({ ...span, first });
+    }
+    return new PoolSpans(left);
+  }
+
+  /** These spans, and those of `other` in the gaps. */
+  over(other: PoolSpans): PoolSpans {
+    return PoolSpans.of([...this.list, ...other.without(this).list]);
+  }
+}
+
+function numberOf(ip: Ip): bigint {
+  return ipToNumber(ip) + (familyOf(ip) === 'v6' ? V6_OFFSET : 0n);
+}
+
+function toSpan({ pool, first, last }: Numbered): PoolSpan {
+  const ipOf = (value: bigint) =>
+    value < V6_OFFSET ? ipFromNumber('v4', value) : ipFromNumber('v6', value - V6_OFFSET);
+  return { pool, first: ipOf(first), last: ipOf(last) };
+}
