@@ -19,6 +19,7 @@ import {
 } from '../../bgp/routes.ts';
 import type { OwnLabels } from '../../bgp/selectors.ts';
 import type { Unsent } from '../../bgp/types.ts';
+import { servingPools } from '../../config/serving-pools.ts';
 import type { BgpConfig, Config } from '../../config/types.ts';
 import type { ObservedChanges } from '../../iface/host/observed.ts';
 import { RouterDiscovery } from '../../iface/io/router-discovery.ts';
@@ -612,8 +613,8 @@ type Leaving = {
   isWithdrawn: boolean;
 };
 
-function policyOf({ bgp, pools }: Config): RoutingPolicy {
-  return { rules: bgp?.rules ?? [], pools };
+function policyOf(config: Config): RoutingPolicy {
+  return { rules: config.bgp?.rules ?? [], pools: servingPools(config) };
 }
 
 /** Undefined when there is a file that lbd cannot use. */

@@ -2,6 +2,8 @@ import type { NamedReport } from '../../iface/io/local-driver.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import { threadCpuMs } from '../../sys/clock.ts';
 import { endConnections } from '../../sys/sockets/socket-queries.ts';
+import type { PoolHistory } from './allocation/pool-history.ts';
+import { type SourceLookups, SourceRecords } from './allocation/source-records.ts';
 import type { AllocationSubsystem } from './allocation/subsystem.ts';
 import type { ChecksSubsystem } from './checks-subsystem.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
@@ -17,6 +19,8 @@ import type { RoutedSubsystem } from './routed-subsystem.ts';
 export type PlannerSubsystem = ReturnType<typeof buildPlanner>;
 
 type Sources = {
+  readonly configuration: { readonly history: PoolHistory };
+  readonly dhcp: Pick<SourceLookups, 'leaseOf'>;
   readonly cluster: ClusterSubsystem;
   readonly network: NetworkSubsystem;
   readonly hosts: HostsSubsystem;
@@ -30,6 +34,7 @@ type Sources = {
 export function buildPlanner(context: Context, sources: Sources, parts: ReconcilerOptions['parts']) {
   const { logger, now, changes } = context;
   const { cluster, network, hosts, routed, allocation, checks, features } = sources;
+  const { history } = sources.configuration;
   const schedule: PlanSchedule = new PlanSchedule((only) => reconciler.plan(only), now, threadCpuMs);
   const reconciler = new Reconciler({
     config: context.currentConfig,
@@ -56,6 +61,12 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
     health: checks.kubeProxy,
     podMoves: checks.podMoves,
     features,
+    history,
+    sources: new SourceRecords({
+      spanOf: (ip) => history.spanOf(ip),
+      leaseOf: (service) => sources.dhcp.leaseOf(service),
+      version: context.currentConfig,
+    }),
     schedule,
     // BGP needs the counts of endpoints. After thousands of EndpointSlices changed, they take a turn of their own.
     parts: () => [{ plan: () => void cluster.endpointsOf() }, ...parts()],

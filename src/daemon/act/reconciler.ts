@@ -7,7 +7,7 @@ import type { LocalDriver } from '../../iface/io/local-driver.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import { type Allocated, type Outlook, prepareAllocation } from '../../ipam/allocate.ts';
 import { Ledger, type ReadonlyLedger } from '../../ipam/ledger.ts';
-import { compilePools, locateNow } from '../../ipam/pools.ts';
+import { compilePools, locateNow, type Pool } from '../../ipam/pools.ts';
 import type { AddressAvailability, Allocation, LeftAlone, PoolUsage } from '../../ipam/types.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { StatusChange } from '../../kube/status-patch.ts';
@@ -51,10 +51,12 @@ import { unadvertisedIn } from '../tell/unadvertised.ts';
 import { homelessIn, whereIs } from '../tell/where.ts';
 import { Allocator, type WriteOutcome } from './allocation/allocator.ts';
 import type { HostPool } from './allocation/host-pool.ts';
+import { outlivedVips, type PoolHistory } from './allocation/pool-history.ts';
 import type { PrefixPool } from './allocation/prefix-pool.ts';
 import { Provenance } from './allocation/provenance.ts';
 import type { Reassignments } from './allocation/reassignments.ts';
 import type { RegisterService } from './allocation/register-service.ts';
+import type { SourceRecords } from './allocation/source-records.ts';
 import type { BgpService } from './bgp-service.ts';
 import type { CheckService } from './check-service.ts';
 import { type ConditionSource, ConditionWriter } from './condition-writer.ts';
@@ -79,7 +81,7 @@ const READING_MS = 5;
 const TAKEN_CHECK_MS = 50;
 
 export type ReconcilerOptions = {
-  readonly config: () => Pick<Config, 'host' | 'pools' | 'gossip' | 'addresses'> &
+  readonly config: () => Pick<Config, 'host' | 'pools' | 'formerRanges' | 'gossip' | 'addresses'> &
     Partial<Pick<Config, 'bgp' | 'hasExternalRouting'>> & { readonly kubernetes: ServedClasses };
   readonly cluster: Omit<
     KubeCluster,
@@ -123,6 +125,8 @@ export type ReconcilerOptions = {
   > &
     Partial<Pick<RegisterService, 'renumberings'>>;
   readonly reassignments: Pick<Reassignments, 'allocate'>;
+  readonly history?: Pick<PoolHistory, 'observe' | 'spanOf'>;
+  readonly sources?: Pick<SourceRecords, 'add'>;
   readonly hostPool?: HostPool;
   readonly prefixPool?: PrefixPool;
   readonly features?: Pick<Features, 'isSpread' | 'isForEgress' | 'egressConditions'>;
@@ -156,6 +160,8 @@ export type ReconcilerOptions = {
 
 /** What the allocation was made of. */
 type Circumstances = {
+  /** The pools of the configuration. */
+  readonly pools: Config['pools'];
   /** The API server listed the Services. */
   readonly isListed: boolean;
   readonly mayAllocate: boolean;
@@ -164,7 +170,7 @@ type Circumstances = {
 };
 
 /** The result of the first half of a plan. */
-type Decided = Pick<Circumstances, 'isListed' | 'mayAllocate'> & {
+type Decided = Pick<Circumstances, 'pools' | 'isListed' | 'mayAllocate'> & {
   readonly plan: Plan;
   readonly outlook: () => Outlook;
   /** The parts of this host have carried it out. */
@@ -194,6 +200,8 @@ export class Reconciler {
   readonly #needsInPools = new NeedsInPools();
   readonly #wantedConditions = new WantedConditions();
   #isRunning = false;
+  /** Before this host has read the records of former ranges, its conditions would erase them. */
+  #knowsRanges = false;
   #outlook: (() => Outlook) | undefined;
   /** Undefined while the first half of a plan runs. */
   #decided: Decided | undefined;
@@ -219,7 +227,8 @@ export class Reconciler {
     this.allocator = new Allocator({
       writeStatus: (write) => {
         const { service, addresses } = write;
-        const conditions = conditionsOfWrite(write, this.#originOf);
+        const plain = conditionsOfWrite(write, this.#originOf);
+        const conditions = options.sources?.add(plain, service, addresses) ?? plain;
         return this.#writeStatus(service, { ips: addresses, conditions });
       },
       event,
@@ -369,6 +378,7 @@ export class Reconciler {
       register: registers,
       renumberings: new Map([...(registers.renumberings?.() ?? []), ...(hostPool?.renumberings() ?? [])]),
       ofHost: hostPool,
+      formerPoolOf: (ip) => this.#options.history?.spanOf(ip)?.pool,
       hostOf: (ip) => hostAddresses.hostOf(ip),
       isOthers: (service, ip) => this.#provenance.isOthers(service, ip),
       // Messages name the host whose address it is, even if that is a seed of gossip as well.
@@ -385,7 +395,7 @@ export class Reconciler {
       decidedFor ??= new Map(stored.map((service) => [service.key, service.resourceVersion]));
       return decidedFor.get(key) !== resourceVersion;
     };
-    const circumstances = { isListed, mayAllocate, hasChanged };
+    const circumstances = { pools, isListed, mayAllocate, hasChanged };
     schedule.begin(this.#firstHalf(allocating, circumstances), (result) => {
       if (this.#isRunning) this.#carryOut(result, circumstances);
     });
@@ -411,7 +421,7 @@ export class Reconciler {
 
   #carryOut(
     { allocations, leftAlone, ledger, outlook, plan }: Allocated & { readonly plan: Plan },
-    { isListed, mayAllocate: couldAllocate, hasChanged }: Circumstances,
+    { pools, isListed, mayAllocate: couldAllocate, hasChanged }: Circumstances,
   ): void {
     const { cluster, registers, schedule } = this.#options;
     const services = cluster.services();
@@ -436,7 +446,7 @@ export class Reconciler {
     void inTurns(this.events.refused(refusals));
     // Before this host adds a VIP: a Service that is deleted right after that still gets its `Released` Event.
     if (mayAllocate) this.events.allocated(allocations, services);
-    this.#decided = { plan, outlook, mayAllocate, isListed, isFollowed: false };
+    this.#decided = { plan, outlook, pools, mayAllocate, isListed, isFollowed: false };
     schedule.finish(this.#follow(this.#decided), hasSent);
   }
 
@@ -465,6 +475,7 @@ export class Reconciler {
     // address this host holds.
     if (!this.#isRunning || cluster.synced() !== isListed) return;
     const services = cluster.services();
+    if (!decided.isFollowed) this.#observeRanges(decided);
     // Learn only when the Nodes are known: a status may name the address of a Node, which is not the Service's.
     if (isListed && cluster.endpointsSynced()) {
       yield* this.#options.former.learn(this.allocations, services);
@@ -518,6 +529,23 @@ export class Reconciler {
     clearTimeout(this.#eventsTimer);
     if (nextAt !== NEVER)
       this.#eventsTimer = setTimeout(() => schedule.later(), Math.max(0, nextAt - now())).unref();
+  }
+
+  #observeRanges({ pools, isListed }: Decided): void {
+    const { cluster, config, history, now } = this.#options;
+    // An allocation from before a reload does not show which VIPs have just outlived their range.
+    if (history === undefined || config().pools !== pools) return;
+    const outlived = outlivedVips(this.allocations, cluster.services(), this.ledger.pools);
+    const seesAllocator = cluster.reachable && !cluster.isAllocator();
+    history.observe({ outlived, isListed, seesAllocator, now: now() });
+    this.#knowsRanges ||= isListed;
+  }
+
+  #poolOf(ip: Ip): Pool | undefined {
+    const { pools } = this.ledger;
+    return (
+      locateNow(pools, ip).range?.pool ?? pools.byName.get(this.#options.history?.spanOf(ip)?.pool ?? '')
+    );
   }
 
   /** The addresses of Services that this host may hold; undefined: it keeps what it holds. */
@@ -583,7 +611,7 @@ export class Reconciler {
       nodes,
       remembered,
       labels: cluster.nodeLabels(),
-      poolOf: pools.list.some(selectsNodes) ? (ip) => locateNow(pools, ip).range?.pool : undefined,
+      poolOf: pools.list.some(selectsNodes) ? (ip) => this.#poolOf(ip) : undefined,
       endpointsSynced,
       isSpread: (ip, users) => !places.isVirtual(ip) && features?.isSpread(ip, users) === true,
       usable: this.#usableWhilePodsMove(services),
@@ -681,6 +709,7 @@ export class Reconciler {
     const election = this.#options.election();
     const isReady = cluster.isAllocator() && cluster.nodesAnswered() && cluster.endpointsSynced();
     if (!isReady || addressPlan?.isAllocator !== true) return undefined;
+    if (this.#options.history !== undefined && !this.#knowsRanges) return undefined;
     if (election?.ownership.inspect().settling.isSettled === false) return undefined;
     const { host, hasExternalRouting } = config();
     const services = cluster.services();
@@ -701,16 +730,14 @@ export class Reconciler {
     const allocationOf = new Map(allocations.map((each) => [each.service, each]));
     return {
       services,
-      wanted: (service) =>
-        this.allocator.isBusyWith(service.key)
-          ? undefined
-          : this.#wantedConditions.of(
-              service,
-              allocationOf.get(service.key),
-              whereOf,
-              this.#originOf,
-              egressOf?.(service) ?? null,
-            ),
+      wanted: (service) => {
+        if (this.allocator.isBusyWith(service.key)) return undefined;
+        const allocation = allocationOf.get(service.key);
+        const egress = egressOf?.(service) ?? null;
+        const wanted = this.#wantedConditions.of(service, allocation, whereOf, this.#originOf, egress);
+        if (wanted === undefined || allocation?.kind !== 'settled') return wanted;
+        return this.#options.sources?.add(wanted, service, allocation.addresses) ?? wanted;
+      },
     };
   }
 

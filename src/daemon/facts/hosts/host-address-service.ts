@@ -1,4 +1,5 @@
 import { includes } from '../../../config/pool-rules.ts';
+import { servingPools } from '../../../config/serving-pools.ts';
 import type { Config, PoolConfig } from '../../../config/types.ts';
 import type { Election } from '../../../election/election.ts';
 import type { MemberMeta } from '../../../election/types.ts';
@@ -184,7 +185,7 @@ export class HostAddressService {
 
   /** The addresses of hosts in aggregates of pools: routers must not send their packets to lbd's hosts. */
   inAggregates(): readonly NeededAddress[] {
-    const { pools } = this.#options.config();
+    const pools = servingPools(this.#options.config());
     const { generation } = this.#addresses;
     if (this.#inAggregates.generation !== generation || this.#inAggregates.pools !== pools) {
       const aggregates = pools.flatMap(aggregatesOf);
