@@ -1,4 +1,5 @@
 import { LOG_EVENTS, type LogEvent } from '../../src/lib/log/log-events.ts';
+import { MOVE_REASONS } from '../../src/lib/text/move-reasons.ts';
 
 const INTRODUCTION = `# Log events
 
@@ -46,8 +47,7 @@ to journald, as in a terminal or a container, lbd logs to stderr.
 
 \`\`\`
 $ lbctl events default/web
-03:12:07.41  WARNING  node2 is unreachable: last seen 152 ms ago
-03:12:07.66           10.77.0.200 moved from node2 to node3, epoch 2: node2 is unreachable
+03:12:07.66           10.77.0.200 moved from node2 to node3, epoch 2: node2 was unreachable
 03:12:31.02           node2 is back; 10.77.0.200 stays on node3
 \`\`\`
 
@@ -63,8 +63,17 @@ while lbd is stopped:
 - On a host without journal files, only events in memory are available, and the command exits with 1 if lbd is not running.
 
 Every host logs every move of a layer 2 VIP as \`gossip.moved\`, including moves between other hosts, so you can query any host that was up
-at the time. Moves between the same two hosts within a second form one event of up to 500 VIPs. The event lists ten of them, but you can
+at the time. Moves between the same two hosts for the same reason within a second form one event of up to 500 VIPs. The event lists ten of them, but you can
 find it by any of its VIPs or their Services. It is logged a second or two late, and \`agoMs\` gives the delay.
+
+Each move has a reason in \`why\`, which also labels \`lbd_address_moves_total\`. Hosts derive it from what they know. Only the former owner
+knows \`kernel-refused\`, \`unconfirmed\`, \`requested\` and \`superseded\`, so ask it when another host says \`released\` or \`unknown\`.
+
+| \`why\` | The former owner |
+|---|---|
+${Object.entries(MOVE_REASONS)
+  .map(([why, words]) => `| \`${why}\` | ${words} |`)
+  .join('\n')}
 
 ## Events
 
@@ -85,7 +94,8 @@ export function logEventsPage(): string {
 /** Prints `{field}` in italics or as lines without it have it, and removes the brackets around parts that not every line has. */
 function inWords(text: string, words: LogEvent['words'] = {}): string {
   return text.replaceAll(/[[\]]/g, '').replaceAll(/\{([^}]*)\}/g, (_, names: string) => {
-    const [first = ''] = names.split('|');
+    const [first = '', one, many] = names.split('|')[0]?.split(':') ?? [];
+    if (one !== undefined) return `*${first}* ${many ?? `${one}s`}`;
     return words[first]?.[''] ?? `*${first}*`;
   });
 }

@@ -1,5 +1,7 @@
 import type { Ip } from '../lib/ip.ts';
-import type { Claim, Endpoint, Member, MemberName, PulseKey, Refusal, SegmentKey, Silence } from './types.ts';
+import type { MoveReason } from '../lib/text/move-reasons.ts';
+import type { Instant } from '../lib/time.ts';
+import type { Claim, Endpoint, Member, MemberName, PulseKey, SegmentKey, Silence } from './types.ts';
 import type { Message } from './wire/message.ts';
 
 export type PulseNeighbour = {
@@ -90,19 +92,8 @@ export type Move = {
   readonly from: MemberName;
   readonly to: MemberName;
   readonly epoch: number;
-  /** What this host knows against the former owner; undefined when nothing is, as after `lbctl rebalance`. */
-  readonly why:
-    | Silence['why']
-    | Refusal
-    /** Its lbd has stopped, or is handing its VIPs over in order to stop. */
-    | 'left'
-    | 'died'
-    | 'drained'
-    | 'yielding'
-    | 'not-selected'
-    | 'not-preferred'
-    | 'check-fails'
-    | 'check-late'
-    | 'no-answer'
-    | undefined;
+  /** When this host learnt of it. */
+  readonly at: Instant;
+  /** As far as this host knows (`ownership/move-reasons.ts`). */
+  readonly why: MoveReason;
 };

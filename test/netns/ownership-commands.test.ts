@@ -185,7 +185,7 @@ describe('commands among three hosts', { skip: SKIP }, () => {
     );
     assert.ok(
       events.includes(
-        `OwnershipChanged: Announced ${ip} on eth0 of ${other.name}, handed over by ${owner.name}`,
+        `OwnershipChanged: Announced ${ip} on eth0 of ${other.name}, handed over by ${owner.name}: ${owner.name} was drained`,
       ),
       events.join('\n'),
     );
@@ -196,7 +196,7 @@ describe('commands among three hosts', { skip: SKIP }, () => {
     // Every host knows of both moves, also the one that neither had nor got the address.
     const moves = [
       new RegExp(
-        `^[\\d:.]+ .* moved from ${owner.name} to ${other.name}\\b.*: ${owner.name} is drained$`,
+        `^[\\d:.]+ .* moved from ${owner.name} to ${other.name}\\b.*: ${owner.name} was drained$`,
         'm',
       ),
       new RegExp(`^[\\d:.]+ .* moved from ${other.name} to ${owner.name}\\b`, 'm'),

@@ -1,5 +1,6 @@
 import type { Report } from '../../election/effects.ts';
 import type { Acquisition, Refusal, Silence } from '../../election/types.ts';
+import { MOVE_REASONS } from '../../lib/text/move-reasons.ts';
 import { after, type Instant } from '../../lib/time.ts';
 import type { ElectionStatus } from '../types.ts';
 import { RecentPauses } from './recent-pauses.ts';
@@ -35,6 +36,8 @@ export class GossipStatistics {
     'hand-over': 0,
     'take-over': 0,
   };
+  /** Moves between any two hosts, by reason. */
+  readonly moves = new Map(Object.keys(MOVE_REASONS).map((why) => [why, 0]));
   /** Addresses that this host handed over, and the sum of how long each took. */
   handedOver = 0;
   handedOverMs = 0;
@@ -90,10 +93,12 @@ export class GossipStatistics {
         this.handedOver += 1;
         this.handedOverMs += report.tookMs;
         break;
+      case 'moved':
+        for (const { why } of report.moves) this.moves.set(why, (this.moves.get(why) ?? 0) + 1);
+        break;
       case 'reconnected':
       case 'no-answer':
       case 'claimed':
-      case 'moved':
         break;
       default:
         report satisfies never;

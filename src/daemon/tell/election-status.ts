@@ -13,10 +13,16 @@ import { segmentKey } from '../../election/segment-key.ts';
 import type { Member, MemberMeta, MemberName, Refusal } from '../../election/types.ts';
 import type { PeerView } from '../../election/watch/watch-types.ts';
 import { addressesOf } from '../../election/ways.ts';
-import { defends, hasConflict } from '../../election/wire/unready.ts';
+import { defends, hasConflict, isStopping } from '../../election/wire/unready.ts';
 import { formatPrefix, type Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
-import type { ElectionOverview, MemberStatus, OwnerStatus, RefusedSender } from '../types.ts';
+import type {
+  AddressExplanation,
+  ElectionOverview,
+  MemberStatus,
+  OwnerStatus,
+  RefusedSender,
+} from '../types.ts';
 import { withoutHost } from '../words/endpoint-words.ts';
 import { REFUSAL_WORDS, REFUSED, REFUSES_KEY } from '../words/silence-words.ts';
 import { NO_SUBNET } from './where.ts';
@@ -193,6 +199,14 @@ export function ownerStatus(election: Election, ip: Ip, now: Instant): OwnerStat
   return view && toOwnerStatus(state, view, now, nobodyReasons(state));
 }
 
+/** The move by which the owner got the address, if this host saw one. */
+export function lastMoveOf(election: Election, ip: Ip, now: Instant): Pick<AddressExplanation, 'lastMove'> {
+  const move = election.ownership.lastMove(ip);
+  if (move === undefined || move === 'pending') return {};
+  const { from, to, why, at } = move;
+  return { lastMove: { from, to, why, agoMs: Math.round(now - at) } };
+}
+
 /** The role of each member for an address, the owner first. */
 export function membersOf(election: Election, ip: Ip): readonly MemberView[] {
   return explainAddress(election.ownership.inspect(), ip);
@@ -295,6 +309,7 @@ function memberStatus(
     segments: meta.segments.map(({ subnet }) => formatPrefix(subnet)),
     macs: [...new Set(meta.segments.map(({ mac }) => mac))],
     drained: meta.drained,
+    ...(isStopping(meta) && { isStopping: true }),
     weight: meta.weight,
     configDigest: meta.configDigest,
     drift: isSame ? undefined : facts.drift(meta),

@@ -1,4 +1,5 @@
 import type { Ip } from '../../lib/ip.ts';
+import type { MoveReason } from '../../lib/text/move-reasons.ts';
 import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Claim, Endpoint, MemberName } from '../types.ts';
@@ -17,10 +18,10 @@ import { MAX_HANDOVER_CLAIMS } from '../wire/message.ts';
  */
 
 /**
- * Why an address should move. `leave`: to any heir, because this host may not have it. The others: only to the
+ * How an address should move. `leave`: to any heir, because this host may not have it. The others: only to the
  * member named in the wish.
  */
-export type MoveReason = 'leave' | 'rebalance' | 'request';
+export type HandOverKind = 'leave' | 'rebalance' | 'request';
 
 /** Urgent moves under way at a time. */
 export const LEAVING_LIMIT = 512;
@@ -44,7 +45,8 @@ export type OutgoingHost = {
 
 type PendingMove = {
   readonly ip: Ip;
-  readonly reason: MoveReason;
+  readonly reason: HandOverKind;
+  readonly why: MoveReason;
   readonly lane: Lane;
   readonly tried: Set<MemberName>;
   to: MemberName;
@@ -106,9 +108,15 @@ export class OutgoingHandOvers {
   /** Why and to whom `ip` is to move; undefined when it is not. */
   moveOf(
     ip: Ip,
-  ): { readonly reason: MoveReason; readonly to: MemberName; readonly isOffered: boolean } | undefined {
+  ): { readonly reason: HandOverKind; readonly to: MemberName; readonly isOffered: boolean } | undefined {
     const move = this.#moves.get(ip);
     return move && { reason: move.reason, to: move.to, isOffered: move.offer !== undefined };
+  }
+
+  /** Why this host has offered `ip` to that member; undefined when it has not. */
+  whyOffered(ip: Ip, to: MemberName): MoveReason | undefined {
+    const move = this.#moves.get(ip);
+    return move?.offer?.to === to ? move.why : undefined;
   }
 
   /** Whether the new owner has it while this host still answers for a moment. */
@@ -117,7 +125,7 @@ export class OutgoingHandOvers {
   }
 
   /** Asks for `ip` to be moved to `to`. A more urgent reason replaces one that waits. */
-  request(ip: Ip, reason: MoveReason, to: MemberName): void {
+  request(ip: Ip, reason: HandOverKind, to: MemberName, why: MoveReason): void {
     const known = this.#moves.get(ip);
     if (
       known !== undefined &&
@@ -127,7 +135,7 @@ export class OutgoingHandOvers {
     }
     if (known !== undefined) this.#dequeue(known);
     const lane = reason === 'leave' ? this.#leaving : this.#ordering;
-    const move: PendingMove = { ip, reason, lane, tried: new Set(), to, offer: undefined };
+    const move: PendingMove = { ip, reason, why, lane, tried: new Set(), to, offer: undefined };
     this.#moves.set(ip, move);
     this.#enqueue(move);
   }

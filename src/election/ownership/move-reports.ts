@@ -1,52 +1,108 @@
 import type { Ip } from '../../lib/ip.ts';
+import type { MoveReason } from '../../lib/text/move-reasons.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { Move } from '../effects.ts';
+import type { AddressPlacement } from './eligibility.ts';
+import type { MoveReasons, SeenMove } from './move-reasons.ts';
 
 /**
- * The moves that this host reports next. Gossip may bring the claim of a new owner before the news that the check fails on the
- * former one. Such a move waits for its reason: hosts count the moves that late answers caused (`src/checks/check-state.ts`).
+ * The moves that this host reports next, and the last one of each VIP. The claim of a new owner may arrive before the news that
+ * explains it, such as a drain or a change of endpoints. Such a move waits for its reason.
  */
 
-const REASON_WITHIN_MS = 3_000;
+export const REASON_WITHIN_MS = 1_000;
+/** Hosts count the moves that late answers to a health check caused (`src/checks/check-state.ts`), so these must not miss theirs. */
+const CHECK_REASON_WITHIN_MS = 3_000;
 
-type Unexplained = { readonly move: Move; readonly until: Instant };
+/** `inferred`: as things stood when the claim arrived. */
+type Unexplained = { readonly move: SeenMove; readonly inferred: MoveReason; readonly until: Instant };
 
 export class MoveReports {
-  readonly #whyOf: (move: Move) => Move['why'];
+  readonly #reasons: Pick<MoveReasons, 'certain' | 'inferred'>;
+  readonly #placeOf: (ip: Ip) => AddressPlacement | undefined;
   #ready: Move[] = [];
+  /** Bounded by the claims. */
   readonly #unexplained = new Map<Ip, Unexplained>();
+  /** Bounded by the wanted VIPs. */
+  readonly #last = new Map<Ip, Move>();
+  #deadline: Instant = NEVER;
+  #hasNews = false;
 
-  constructor(whyOf: (move: Move) => Move['why']) {
-    this.#whyOf = whyOf;
+  constructor(
+    reasons: Pick<MoveReasons, 'certain' | 'inferred'>,
+    placeOf: (ip: Ip) => AddressPlacement | undefined,
+  ) {
+    this.#reasons = reasons;
+    this.#placeOf = placeOf;
   }
 
-  /** `hasCheck`: the reason may arrive later. */
-  add(move: Omit<Move, 'why'>, hasCheck: boolean, now: Instant): void {
+  add(move: SeenMove): void {
     const earlier = this.#unexplained.get(move.ip);
-    if (earlier !== undefined) this.#report(earlier.move);
-    const known = { ...move, why: undefined };
-    const why = this.#whyOf(known);
-    if (why === undefined && hasCheck)
-      this.#unexplained.set(move.ip, { move: known, until: after(now, REASON_WITHIN_MS) });
-    else this.#ready.push({ ...move, why });
+    if (earlier !== undefined) this.#conclude(earlier);
+    const why = this.#certain(move);
+    if (why !== undefined) return this.#report(move, why);
+    const hasCheck = this.#placeOf(move.ip)?.rule !== undefined;
+    const until = after(move.at, hasCheck ? CHECK_REASON_WITHIN_MS : REASON_WITHIN_MS);
+    this.#unexplained.set(move.ip, { move, inferred: this.#inferred(move), until });
+    this.#deadline = earliest(this.#deadline, until);
+  }
+
+  /** Members, Nodes or endpoints changed. A rebalance leaves thousands of moves waiting, too many to check in every step. */
+  recheck(): void {
+    this.#hasNews = this.#unexplained.size > 0;
   }
 
   take(now: Instant): readonly Move[] {
-    for (const { move, until } of this.#unexplained.values())
-      if (now >= until || this.#whyOf(move) !== undefined) this.#report(move);
+    if (this.#hasNews || now >= this.#deadline) this.#explain(now);
     const ready = this.#ready;
     if (ready.length > 0) this.#ready = [];
     return ready;
   }
 
   deadline(): Instant {
-    let first: Instant = NEVER;
-    for (const { until } of this.#unexplained.values()) first = earliest(first, until);
-    return first;
+    return this.#deadline;
   }
 
-  #report(move: Move): void {
-    this.#unexplained.delete(move.ip);
-    this.#ready.push({ ...move, why: this.#whyOf(move) });
+  /** The move that led to the claim with this epoch; `pending` while it waits for its reason. */
+  leadingTo(ip: Ip, epoch: number): Move | 'pending' | undefined {
+    if (this.#unexplained.get(ip)?.move.epoch === epoch) return 'pending';
+    const move = this.#last.get(ip);
+    return move?.epoch === epoch ? move : undefined;
+  }
+
+  forget(ip: Ip): void {
+    this.#last.delete(ip);
+  }
+
+  #explain(now: Instant): void {
+    this.#deadline = NEVER;
+    for (const waiting of this.#unexplained.values()) {
+      const { move, until } = waiting;
+      if (now >= until || (this.#hasNews && this.#certain(move) !== undefined)) this.#conclude(waiting);
+      else this.#deadline = earliest(this.#deadline, until);
+    }
+    this.#hasNews = false;
+  }
+
+  /** The ranking that explains a move may have arrived late, or may have changed again since. */
+  #conclude({ move, inferred }: Unexplained): void {
+    const both = [inferred, this.#inferred(move)];
+    const byRank = (['not-preferred', 'rebalance'] as const).find((why) => both.includes(why));
+    this.#report(move, this.#certain(move) ?? byRank ?? inferred);
+  }
+
+  #certain(move: SeenMove): MoveReason | undefined {
+    return this.#reasons.certain(move, this.#placeOf(move.ip));
+  }
+
+  #inferred(move: SeenMove): MoveReason {
+    return this.#reasons.inferred(move, this.#placeOf(move.ip));
+  }
+
+  #report({ ip, from, to, epoch, at }: SeenMove, why: MoveReason): void {
+    const move: Move = { ip, from, to, epoch, at, why };
+    this.#unexplained.delete(ip);
+    this.#ready.push(move);
+    if (this.#placeOf(ip) !== undefined) this.#last.set(ip, move);
   }
 }

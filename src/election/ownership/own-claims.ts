@@ -4,9 +4,10 @@ import type { Effect, Report } from '../effects.ts';
 import type { Acquisition, Claim, Grant, LocalState, MemberName } from '../types.ts';
 import type { ClaimUpdate } from '../wire/message.ts';
 import { Claims } from './claims.ts';
+import type { SeenMove } from './move-reasons.ts';
 
 /** `isOwn`: this host has just made the claim. */
-type OnMove = (from: MemberName, claim: Claim, now: Instant, isOwn: boolean) => void;
+type OnMove = (move: Omit<SeenMove, 'decided'>, isOwn: boolean) => void;
 
 /** An address that another host claims this soon after its release has moved. Later it may belong to another Service. */
 const RELEASED_LATELY_MS = 10_000;
@@ -62,11 +63,14 @@ export class OwnClaims {
 
   /** Takes in a claim; returns whether it was news. */
   learn(claim: Claim, now: Instant, isOwn = false): boolean {
-    const before = this.claims.get(claim.ip)?.owner;
+    const { owner: before, epoch: epochBefore = 0 } = this.claims.get(claim.ip) ?? {};
     const last = this.claims.ownerSince(claim.ip, after(now, -RELEASED_LATELY_MS));
     if (this.claims.merge(claim, now) !== 'newer') return false;
-    if (last !== undefined && claim.owner !== undefined && last !== claim.owner)
-      this.#onMove(last, claim, now, isOwn);
+    if (last !== undefined && claim.owner !== undefined && last !== claim.owner) {
+      const { ip, owner: to, epoch } = claim;
+      const path = before === undefined ? 'released' : epoch === epochBefore + 1 ? 'direct' : 'gap';
+      this.#onMove({ ip, from: last, to, epoch, at: now, path }, isOwn);
+    }
     if (claim.owner === undefined && before !== undefined && before !== this.#self)
       this.#released.push(claim.ip);
     this.#claimsChanged = true;

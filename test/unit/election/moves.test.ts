@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Move } from '../../../src/election/effects.ts';
+import { REASON_WITHIN_MS } from '../../../src/election/ownership/move-reports.ts';
 import type { MemberName } from '../../../src/election/types.ts';
 import { address, Cluster, Host, nameOf, SETTINGS, wantedOf } from './ownership-cluster.ts';
 
@@ -79,6 +80,7 @@ test('an address has moved when another host claims it soon after its release', 
     hear(undefined, 2);
     cluster.run(afterMs);
     hear(nameOf(1), 3);
+    cluster.run(REASON_WITHIN_MS);
     assert.equal(movesOf(host).length, count, `after ${afterMs} ms`);
   }
 });

@@ -86,7 +86,7 @@ export class FormerHosts {
   }
 
   /** Addresses went from one host to another. Claims tell only the last owner, and an address may move twice at once. */
-  moved(moves: readonly Move[]): void {
+  moved(moves: readonly Pick<Move, 'ip' | 'from' | 'to'>[]): void {
     for (const { ip, from, to } of moves) this.#note(ip, from, to);
   }
 
@@ -154,12 +154,16 @@ export class FormerHosts {
     return this.#inUse.size > 0;
   }
 
-  /** The host that has the old connections to an address of this host: its name, or its address if it is no member. */
+  /**
+   * The host that has the old connections to an address of this host: its name, or its address if it is no member. One that was down
+   * meanwhile has probably rebooted and lost them. It still gets their packets, in case only its link was down.
+   */
   formerHostOf(ip: Ip): string | undefined {
     const placed = this.#placed.get(ip);
     const host = placed?.isHere === true ? placed.lastHost : undefined;
+    if (host === undefined || this.#history.wasDown(ip, host)) return undefined;
     const hasIt = (member: Member) => segmentsOf(member).some((segment) => segment.ip === host);
-    return host && (this.#members.values().find(hasIt)?.name ?? host);
+    return this.#members.values().find(hasIt)?.name ?? host;
   }
 
   /** An earlier lbd ran since the boot and left no rules. So this host may have had any address of the first claims. */
@@ -230,6 +234,7 @@ export class FormerHosts {
   #place(ip: Ip, now: Instant): Placed | undefined {
     for (const owner of this.#news.get(ip) ?? []) this.#owned(ip, owner, now);
     this.#news.delete(ip);
+    this.#history.down(ip, this.#silent);
     const owners = this.#history.ownersOf(ip, now);
     const passing = passingOf(owners, (host) => !this.#silent.has(host));
     // Also for a VIP that needs no rule yet: its path is verified before the first move.

@@ -14,7 +14,8 @@ export const OWNERS_MAX = 9;
 /** This host, or the own address of another host in the subnet of the address. */
 export type Host = Ip | 'here';
 
-type Owner = { readonly host: Host; until: Instant };
+/** `wasDown`: it has failed to answer since it lost the address. */
+type Owner = { readonly host: Host; until: Instant; wasDown: boolean };
 
 export class OwnerHistory {
   /** Only addresses with a claim: the election bounds them. */
@@ -27,13 +28,23 @@ export class OwnerHistory {
     if (last?.host === host) return;
     if (last !== undefined) last.until = after(now, KEPT_MS);
     const others = known.filter((owner) => owner.host !== host).slice(0, OWNERS_MAX - 1);
-    this.#owners.set(ip, [{ host, until: NEVER }, ...others]);
+    this.#owners.set(ip, [{ host, until: NEVER, wasDown: false }, ...others]);
   }
 
   /** Connections to the address still use that former owner. */
   used(ip: Ip, host: Host, now: Instant): void {
     const owner = this.#owners.get(ip)?.find((known) => known.host === host);
     if (owner !== undefined && owner.until !== NEVER) owner.until = after(now, KEPT_MS);
+  }
+
+  /** These hosts do not answer now. */
+  down(ip: Ip, hosts: ReadonlySet<Host>): void {
+    for (const owner of this.#owners.get(ip) ?? [])
+      owner.wasDown ||= owner.until !== NEVER && hosts.has(owner.host);
+  }
+
+  wasDown(ip: Ip, host: Host): boolean {
+    return this.#owners.get(ip)?.find((known) => known.host === host)?.wasDown === true;
   }
 
   /** The present owner and those before it, as far as they can have connections. */

@@ -121,7 +121,7 @@ test('explainAddress() says for each host why it is not the owner', () => {
   const silence = { why: 'process-gone', lastHeardAt: cluster.now, lifetimeEndsAt: cluster.now } as const;
   cluster.tell(owner, third, { state: 'suspect' }, silence);
   assert.deepEqual(reasons(owner), {
-    [owner.name]: 'owner: owns it',
+    [owner.name]: 'owner: it has the newest claim',
     [first.name]: 'ineligible: it is drained',
     [second.name]: `ineligible: it has no NIC that is up in the subnet of ${IP}`,
     [third.name]: 'ineligible: its lbd exited',
@@ -163,7 +163,6 @@ for (const [what, unready, why, words] of [
         moves.map((move) => [move.from, move.why]),
         [[owner.name, why]],
       );
-      assert.equal(host.ownership.whyLeft(owner.name), why);
       assert.equal(reasons(host)[owner.name], `ineligible: ${words}`);
     }
   });

@@ -11,7 +11,7 @@ import { instant } from '../../../../../src/lib/time.ts';
 
 function move(index: number, from = 'h2', to = 'h3', why: Move['why'] = 'silent'): Move {
   const ip = `10.77.${index >> 8}.${index & 255}` as Ip;
-  return { ip, from: from as MemberName, to: to as MemberName, epoch: 2, why };
+  return { ip, from: from as MemberName, to: to as MemberName, epoch: 2, at: instant(0), why };
 }
 
 function setUp(t: TestContext) {
@@ -53,7 +53,7 @@ test('one move is a line that says why, with the time that has passed since', (t
   pass(1);
   assert.deepEqual(lines, [
     {
-      text: '10.77.0.1 moved from h2 to h3, epoch 2: h2 is unreachable',
+      text: '10.77.0.1 moved from h2 to h3, epoch 2: h2 was unreachable',
       fields: {
         from: 'h2',
         to: 'h3',
@@ -68,16 +68,32 @@ test('one move is a line that says why, with the time that has passed since', (t
   ]);
 });
 
+test('moves between the same hosts for different reasons are different lines', (t) => {
+  const { log, lines, pass } = setUp(t);
+  log.add([move(1, 'h2', 'h3', 'no-endpoint'), move(2, 'h2', 'h3', 'rebalance')]);
+  pass(2_000);
+  assert.deepEqual(
+    lines.map(({ text }) => text),
+    [
+      '10.77.0.1 moved from h2 to h3, epoch 2: h2 had no ready endpoint (externalTrafficPolicy: Local)',
+      '10.77.0.2 moved from h2 to h3, epoch 2: h2 ranked lower in a rebalance',
+    ],
+  );
+});
+
 test('moves between the same hosts within a second are one line, which each address and Service finds', (t) => {
   const { log, lines, pass } = setUp(t);
   for (let index = 0; index < 40; index++) {
-    log.add([move(index), { ...move(100 + index, 'h2', 'h4'), why: undefined }]);
+    log.add([move(index), move(100 + index, 'h2', 'h4', 'drained')]);
     pass(10);
   }
   pass(1_000);
   assert.deepEqual(
     lines.map(({ text }) => text.replace(/^.* and/, '… and')),
-    ['… and 30 more moved from h2 to h3: h2 is unreachable', '… and 30 more moved from h2 to h4'],
+    [
+      '… and 30 more moved from h2 to h3: h2 was unreachable',
+      '… and 30 more moved from h2 to h4: h2 was drained',
+    ],
   );
   assert.deepEqual(
     lines.map(({ fields, about }) => [fields['count'], about.addresses?.length, about.services?.length]),

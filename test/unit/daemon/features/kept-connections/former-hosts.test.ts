@@ -48,7 +48,7 @@ class Cluster {
     const from = last?.owner;
     for (const [name, host] of this.hosts) {
       if (from === undefined || missed.includes(name)) continue;
-      const moves = [{ ip: VIP, from, to: owner, epoch: 1, why: undefined }];
+      const moves = [{ ip: VIP, from, to: owner }];
       host.moved(moves);
     }
     for (const name of HOSTS) if (!missed.includes(name)) this.look(name);
@@ -124,6 +124,19 @@ test('while a former owner does not answer, its packets go to the host before it
   assert.deepEqual(wayWithout(H1, H2), [H3]);
   assert.equal(host.formerHostOf(VIP), undefined);
   assert.deepEqual(wayWithout(), [H3, H2, H1]);
+});
+
+test('a former owner that was down is not named as having connections, until it has had the VIP again', () => {
+  const cluster = new Cluster();
+  for (const owner of [H1, H2]) cluster.own(owner);
+  const host = cluster.hosts.get(H2) ?? assert.fail();
+  for (const answers of [false, true]) {
+    host.probed(() => answers);
+    cluster.take(H2);
+  }
+  assert.deepEqual([cluster.wayOf(undefined), host.formerHostOf(VIP)], [[H2, H1], undefined]);
+  for (const owner of [H1, H2]) cluster.own(owner);
+  assert.equal(host.formerHostOf(VIP), H1);
 });
 
 test('a host probes nobody for the VIPs that it never had', () => {

@@ -1,0 +1,42 @@
+/**
+ * Why a layer 2 VIP moved. The keys are the values of `why` in the log, in JSON and in metrics, so they stay. The words follow the
+ * name of the former owner. They are in the past tense, because Events and `lbctl explain` show them long after the move.
+ */
+export const MOVE_REASONS = {
+  silent: 'was unreachable',
+  'process-gone': 'no longer ran lbd',
+  restarting: 'did not return from a restart',
+  isolated: 'was isolated',
+  'refuses-key': "rejected this host's gossip key",
+  refused: 'was rejected by this host',
+  left: 'stopped lbd',
+  died: 'was dead',
+  'no-answer': 'did not answer ARP or NDP probes',
+  'no-subnet': "lost its link to the VIP's subnet",
+  'not-listed': 'was not in the "hosts" list of the [[address]]',
+  excluded: 'was excluded from load balancing',
+  'not-selected': 'did not match the node selector',
+  'no-endpoint': 'had no ready endpoint (externalTrafficPolicy: Local)',
+  'not-ready': "failed kube-proxy's health check (healthCheckNodePort)",
+  drained: 'was drained',
+  yielding: 'had a Node that was deleted, unhealthy or excluded from load balancing',
+  'check-fails': 'failed the health check',
+  'check-late': 'did not pass the health check in time',
+  'not-preferred': 'was less preferred',
+  rebalance: 'ranked lower in a rebalance',
+  // Only the former owner knows these.
+  'kernel-refused': 'could not add the VIP: its kernel rejected it',
+  unconfirmed: 'could not add the VIP again: no neighbour in the subnet confirmed its claim',
+  requested: 'was asked for a hand-over',
+  superseded: 'lost contact with the new owner, for example in a pause or a partition',
+  // What other hosts see of them.
+  released: 'released its claim; its own log has the cause',
+  unknown: 'may have logged the cause; this host does not know it',
+} as const;
+
+export type MoveReason = keyof typeof MOVE_REASONS;
+
+/** `h1 was drained`. A later lbd may know more reasons than this lbctl. */
+export function moveReasonText({ from, why }: { readonly from: string; readonly why: string }): string {
+  return Object.hasOwn(MOVE_REASONS, why) ? `${from} ${MOVE_REASONS[why as MoveReason]}` : why;
+}

@@ -1,0 +1,181 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { REASON_WITHIN_MS } from '../../../src/election/ownership/move-reports.ts';
+import type { Wanted } from '../../../src/election/types.ts';
+import type { MoveReason } from '../../../src/lib/text/move-reasons.ts';
+import { address, Cluster, type Host, SEGMENT, SETTINGS, wantedOf } from './ownership-cluster.ts';
+
+const IP = address(0);
+
+type Scene = { readonly cluster: Cluster; readonly owner: Host; readonly others: readonly Host[] };
+
+/** A `Local` Service with endpoints on these hosts. */
+function local(hosts: readonly Host[], changes: Partial<Wanted> = {}): Wanted {
+  const nodes = new Set(hosts.map(({ meta }) => meta.node));
+  return wantedOf([], { addresses: new Map([[IP, { ip: IP, nodes }]]), ...changes });
+}
+
+function settled(): Scene {
+  const cluster = new Cluster({ hosts: 3 });
+  cluster.want(local(cluster.hosts));
+  cluster.run(SETTINGS.settleMs + 1_000);
+  const owner = cluster.hostNamed(cluster.serving(IP)[0]);
+  return { cluster, owner, others: cluster.hosts.filter((host) => host !== owner) };
+}
+
+/** The VIP is on a host that does not rank highest for it, which is `best`. */
+function misplaced(): Scene & { readonly best: Host } {
+  const { cluster, owner: best, others } = settled();
+  cluster.want(local(others));
+  cluster.run(2_000);
+  cluster.want(local(cluster.hosts));
+  for (const host of cluster.hosts) host.reports.length = 0;
+  const owner = cluster.hostNamed(cluster.serving(IP)[0]);
+  return { cluster, owner, best, others: cluster.hosts.filter((host) => host !== owner) };
+}
+
+function reasonsOf({ reports }: Host): readonly MoveReason[] {
+  return reports.flatMap((report) => (report.kind === 'moved' ? report.moves.map(({ why }) => why) : []));
+}
+
+function assertReasons({ cluster, owner, others }: Scene, own: MoveReason, seen = own): void {
+  cluster.run(10_000);
+  assert.deepEqual([owner, ...others].map(reasonsOf), [[own], [seen], [seen]]);
+}
+
+const CAUSES: readonly (readonly [string, (scene: Scene) => void, own: MoveReason, seen?: MoveReason])[] = [
+  ['its pod moves', ({ cluster, others }) => cluster.want(local(others)), 'no-endpoint'],
+  [
+    'its pod exits before the next one is ready',
+    ({ cluster, others }) => {
+      cluster.want(local([]));
+      cluster.run(3_000);
+      cluster.want(local(others));
+    },
+    'no-endpoint',
+  ],
+  [
+    'its pod moves, which the other hosts learn later',
+    ({ cluster, owner, others }) => {
+      cluster.want(local(others), [owner]);
+      cluster.run(REASON_WITHIN_MS / 2);
+      cluster.want(local(others), others);
+    },
+    'no-endpoint',
+  ],
+  [
+    'its pod moves, which the other hosts never learn',
+    ({ cluster, owner, others }) => {
+      cluster.want(local(cluster.hosts, { fresh: false }), others);
+      cluster.want(local(others), [owner]);
+    },
+    'no-endpoint',
+    'unknown',
+  ],
+  [
+    'kube-proxy is unhealthy',
+    ({ cluster, owner }) => cluster.setMeta(owner, { unready: 'all' }),
+    'not-ready',
+  ],
+  [
+    'its Node is excluded',
+    ({ cluster, owner }) => cluster.want(local(cluster.hosts, { excludedNodes: new Set([owner.meta.node]) })),
+    'excluded',
+  ],
+  [
+    'its Node is deleted',
+    ({ cluster, owner }) =>
+      cluster.want(local(cluster.hosts, { yieldingNodes: new Map([[owner.meta.node, 'was deleted']]) })),
+    'yielding',
+  ],
+  [
+    'it is drained, which the other hosts learn after the hand-over',
+    ({ cluster, owner }) => {
+      cluster.do(owner, () => owner.ownership.command('drain', cluster.now));
+      cluster.run(REASON_WITHIN_MS / 2);
+      cluster.setMeta(owner, { drained: true });
+    },
+    'drained',
+  ],
+  ['it loses the subnet', ({ cluster, owner }) => cluster.setMeta(owner, { segments: [] }), 'no-subnet'],
+];
+
+for (const [cause, happen, own, seen] of CAUSES) {
+  test(`every host gives a reason when the owner loses a VIP because ${cause}`, () => {
+    const scene = settled();
+    happen(scene);
+    assertReasons(scene, own, seen);
+  });
+}
+
+test('only the former owner knows that its kernel refused the VIP', () => {
+  const { owner: first } = settled();
+  const cluster = new Cluster({ hosts: 3 });
+  const owner = cluster.hostNamed(first.name);
+  cluster.refuses = (host) => host === owner;
+  cluster.want(local(cluster.hosts));
+  const others = cluster.hosts.filter((host) => host !== owner);
+  assertReasons({ cluster, owner, others }, 'kernel-refused', 'released');
+});
+
+for (const where of ['owner', 'best'] as const) {
+  test(`every host reports a rebalance that runs on the ${where === 'owner' ? 'old' : 'new'} owner`, () => {
+    const scene = misplaced();
+    const host = scene[where];
+    scene.cluster.do(host, () => host.ownership.command('rebalance', scene.cluster.now));
+    assertReasons(scene, 'rebalance');
+  });
+}
+
+test('a move that a host learns of together with the return of a member is not taken for a rebalance', () => {
+  const { cluster, owner, best, others } = misplaced();
+  const bystander = others.find((host) => host !== best);
+  assert.ok(bystander);
+  cluster.tell(bystander, best, { state: 'dead' });
+  cluster.tell(bystander, best, { state: 'alive' });
+  const claim = { ip: IP, owner: best.name, epoch: (owner.ownership.claims().get(IP)?.epoch ?? 0) + 1 };
+  cluster.do(bystander, () => bystander.ownership.claimsExchanged([claim], cluster.now));
+  cluster.run(REASON_WITHIN_MS);
+  assert.deepEqual(reasonsOf(bystander), ['unknown']);
+});
+
+for (const [wasIsolated, why] of [
+  [true, 'isolated'],
+  [false, 'superseded'],
+] as const) {
+  test(`a host that learns of a failover afterwards says ${why}`, () => {
+    const { cluster, owner, others } = settled();
+    if (wasIsolated) {
+      cluster.do(owner, () => owner.ownership.isolated(SEGMENT, cluster.now));
+      cluster.do(owner, () => owner.ownership.returned(SEGMENT, 5_000, cluster.now));
+    }
+    const claim = { ip: IP, owner: others[0]?.name, epoch: 2 };
+    cluster.do(owner, () => owner.ownership.claimsExchanged([claim], cluster.now));
+    cluster.run(REASON_WITHIN_MS);
+    assert.deepEqual(reasonsOf(owner), [why]);
+  });
+}
+
+test('an isolation after which the owner held the VIP again explains no later move', () => {
+  const { cluster, owner, others } = settled();
+  cluster.do(owner, () => owner.ownership.isolated(SEGMENT, cluster.now));
+  cluster.run(10);
+  cluster.do(owner, () => owner.ownership.returned(SEGMENT, 10, cluster.now));
+  cluster.run(5_000);
+  assert.deepEqual(cluster.serving(IP), [owner.name]);
+  const claim = { ip: IP, owner: others[0]?.name, epoch: 2 };
+  cluster.do(owner, () => owner.ownership.claimsExchanged([claim], cluster.now));
+  cluster.run(REASON_WITHIN_MS);
+  assert.deepEqual(reasonsOf(owner), ['superseded']);
+});
+
+test('lastMove() is pending until the reason is known, and ends with the claim that the move made', () => {
+  const { cluster, owner, best } = misplaced();
+  cluster.do(owner, () => owner.ownership.command('rebalance', cluster.now));
+  cluster.run(REASON_WITHIN_MS / 2);
+  assert.equal(best.ownership.lastMove(IP), 'pending');
+  cluster.run(REASON_WITHIN_MS);
+  assert.partialDeepStrictEqual(best.ownership.lastMove(IP), { from: owner.name, why: 'rebalance' });
+  cluster.want(local([]));
+  assert.equal(best.ownership.lastMove(IP), undefined);
+});
