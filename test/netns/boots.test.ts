@@ -59,7 +59,7 @@ describe('a host that boots', { skip: SKIP }, () => {
     await waits(host);
     const other = cluster.lbd(running as LabHost);
     const drain = other.lbctl(['drain', '--wait']);
-    const stays = /is drained, but no other host can serve it now/;
+    const stays = /is drained, but no better host is available/;
     await other.waitForStatus(({ addresses }) => addresses.some(({ reason }) => stays.test(reason ?? '')), {
       describe: 'the drained host to keep the address',
     });

@@ -65,7 +65,10 @@ describe('the address of a control plane', { skip: SKIP }, () => {
     const owner = await cluster.ownerOf(VIP);
     const explained = await cluster.lbd(owner).lbctl(['explain', 'control-plane']);
     assert.match(explained.stdout, /^control-plane: announced$/m);
-    assert.match(explained.stdout, new RegExp(`^  ${owner.name} \\(this host\\) +owner +owns it$`, 'm'));
+    assert.match(
+      explained.stdout,
+      new RegExp(`^  ${owner.name} \\(this host\\) +owner +it has the newest claim$`, 'm'),
+    );
     const events = await cluster.lbd(owner).lbctl(['events', 'control-plane']);
     assert.match(events.stdout, new RegExp(`this host now owns ${VIP}`));
     await eventually('doctor to find no fault', async () => {

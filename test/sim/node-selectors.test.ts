@@ -459,7 +459,10 @@ describe('prefer_nodes', () => {
       assertOn(cluster, [0]);
       assert.equal(preferredTo(cluster, 0), undefined);
       const [owner] = explainAddress(stateOf(cluster, 2), cluster.first);
-      assert.equal(owner?.reason, 'owns it; it is preferred by "fast" (prefer_nodes of pool sim)');
+      assert.equal(
+        owner?.reason,
+        'it has the newest claim; it is preferred by "fast" (prefer_nodes of pool sim)',
+      );
       cluster.world.host(0).powerOff();
       assertOn(cluster, [1], MOVE_MS);
       cluster.world.host(1).powerOff();

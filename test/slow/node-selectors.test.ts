@@ -114,7 +114,7 @@ describe('two nodes, and a host that is not a node', { skip: SKIP }, () => {
         cluster.lbd(host),
         `tenant/c cannot choose nodes for ${vip}: default/a had the VIP first`,
       );
-    await explains(h2, vip, 'owns it', 'h1 does not match "rack=2" (lbd.io/node-selector)');
+    await explains(h2, vip, 'it has the newest claim', 'h1 does not match "rack=2" (lbd.io/node-selector)');
     assert.deepEqual(await agreedClaims(cluster), claims);
 
     await api.deleteService('b');

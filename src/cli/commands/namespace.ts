@@ -37,7 +37,7 @@ export function statusIn(namespace: string, { leftAlone, ...document }: StatusDo
 }
 
 /**
- * Keeps the events about the Services of the namespace, their VIPs, and the hosts that those events name. Many events name only a
+ * Keeps the events about the Services of the namespace and their VIPs. Many events name only a
  * VIP: its Service is known from the current `services`, or from an event that names both.
  */
 export function eventsIn<Event extends LogSubjects>(

@@ -1,16 +1,9 @@
-import type { FamilyFigures, PoolAddressStatus, PoolsDocument } from '../../daemon/types.ts';
+import type { PoolAddressStatus, PoolsDocument } from '../../daemon/types.ts';
 import type { CliIo } from '../cli-io.ts';
 import { fetchPools } from '../control-client.ts';
-import {
-  type Cell,
-  colourPaint,
-  dispensable,
-  type Paint,
-  plainPaint,
-  renderTable,
-  type Style,
-} from '../render/table.ts';
-import { formatAge, jsonText, printable, roundCount } from '../render/text.ts';
+import { USAGE_HEADER, usageRows } from '../render/pool-columns.ts';
+import { type Cell, colourPaint, type Paint, plainPaint, renderTable, type Style } from '../render/table.ts';
+import { formatAge, jsonText, printable } from '../render/text.ts';
 
 /** `lbctl pools`, and `lbctl pools NAME`. */
 export async function showPools(
@@ -24,7 +17,6 @@ export async function showPools(
   else io.out(renderPools(document, io.colour ? colourPaint : plainPaint, io.terminal?.()?.columns));
 }
 
-const POOL_HEADER = ['POOL', 'FAMILY', 'USED', 'FREE', dispensable('RESERVED'), dispensable('TAKEN'), 'FOR'];
 const ADDRESS_HEADER = ['ADDRESS', 'STATE', 'SERVICE', 'REASON'];
 
 /** The figures of all pools, or the addresses of one. */
@@ -43,29 +35,8 @@ function poolLines(
   width: number | undefined,
 ): readonly string[] {
   if (pools.length === 0) return ['No pool is configured: add a [[pool]] with addresses.'];
-  return renderTable(POOL_HEADER, pools.flatMap(poolRows), paint, width);
-}
-
-function poolRows(pool: PoolsDocument['pools'][number]): readonly (readonly Cell[])[] {
-  return pool.families.map((figures, index) => {
-    const cells = figureCells(figures);
-    return index === 0 ? [pool.name, ...cells, usersText(pool)] : ['', ...cells];
-  });
-}
-
-function figureCells({ family, used, free, reserved, kept, taken }: FamilyFigures): readonly Cell[] {
-  const isFull = BigInt(free) <= 0n;
-  return [
-    family,
-    String(used),
-    isFull ? { text: '0', style: 'red' } : roundCount(BigInt(free)),
-    countText(reserved + kept),
-    countText(taken),
-  ];
-}
-
-function countText(count: number): string {
-  return count === 0 ? '-' : String(count);
+  const rows = pools.flatMap((pool) => usageRows(pool.name, pool.families, usersText(pool)));
+  return renderTable([...USAGE_HEADER, 'FOR'], rows, paint, width);
 }
 
 function usersText({ audience = 'everyone', autoAssign, register }: PoolsDocument['pools'][number]): string {

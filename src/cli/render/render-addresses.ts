@@ -12,7 +12,7 @@ import {
 import { OWNER_COLUMNS } from './render-owner.ts';
 import { addressStateCell } from './render-status.ts';
 import { type Cell, dispensable, type Paint, renderTable } from './table.ts';
-import { formatAge } from './text.ts';
+import { formatAge, plural } from './text.ts';
 
 type Origin = {
   readonly family: Family;
@@ -145,7 +145,9 @@ function heldCells(address: HereAddress): readonly Cell[] {
 }
 
 function announcementsText({ announcements, unsentFrames }: HereAddress): string {
-  return unsentFrames > 0 ? `${announcements} (${unsentFrames} frames unsent)` : String(announcements);
+  return unsentFrames > 0
+    ? `${announcements} (${plural(unsentFrames, 'frame')} unsent)`
+    : String(announcements);
 }
 
 function lifetimeText(lifetimeLeftMs: AddressStatus['lifetimeLeftMs']): string {

@@ -1,6 +1,6 @@
 import type { EventsDocument } from '../../daemon/types.ts';
 import type { Paint, Style } from './table.ts';
-import { formatClock, formatDay, printable, twoDigits } from './text.ts';
+import { formatAge, formatClock, formatDay, plural, printable, twoDigits } from './text.ts';
 
 /** An event with its time by the clock of this host, from the memory of lbd or from the journal. */
 export type ShownEvent = Omit<EventsDocument['events'][number], 'id' | 'agoMs'> & { readonly atMs: number };
@@ -14,7 +14,10 @@ const MARKS: Readonly<Record<ShownEvent['severity'], readonly [string, Style | u
 };
 const MARK_WIDTH = 7;
 
-/** Renders events as lines in local time. A line with the date comes before the first event of another day than today. */
+/**
+ * Renders events as lines in local time. A line with the date comes before the first event of another day than today.
+ * Equal events in a row are one line.
+ */
 export class EventLines {
   readonly #paint: Paint;
   #day: string;
@@ -27,7 +30,20 @@ export class EventLines {
   }
 
   render(events: readonly ShownEvent[]): string {
-    return events.map((event) => this.#line(event)).join('');
+    const runs: { readonly first: ShownEvent; last: ShownEvent; repeats: number }[] = [];
+    for (const event of events) {
+      const run = runs.at(-1);
+      if (run !== undefined && isRepeat(event, run.first)) {
+        run.last = event;
+        run.repeats += 1;
+      } else runs.push({ first: event, last: event, repeats: 0 });
+    }
+    const lines = runs.map(({ first, last, repeats }) => {
+      if (repeats === 0) return this.#line(first);
+      const rest = `${plural(repeats, 'more time')} in ${formatAge(last.atMs - first.atMs)}`;
+      return this.#line({ ...first, text: `${first.text} (${rest})` });
+    });
+    return lines.join('');
   }
 
   #line({ atMs, severity, text }: ShownEvent): string {
@@ -47,4 +63,8 @@ export class EventLines {
     if (this.#second.at !== at) this.#second = { at, day: formatDay(ms), clock: formatClock(ms) };
     return this.#second;
   }
+}
+
+function isRepeat({ text, severity, atMs }: ShownEvent, first: ShownEvent): boolean {
+  return text === first.text && severity === first.severity && formatDay(atMs) === formatDay(first.atMs);
 }

@@ -43,8 +43,11 @@ export function renderMembers(election: ElectionOverview, paint: Paint, width?: 
 export function membersCell(election: ElectionOverview): Cell {
   const others = election.members.filter(({ isSelf, state }) => !isSelf && state !== 'left');
   const alive = others.filter(({ state }) => state === 'alive').length;
+  const stopped = election.members.filter(({ isSelf, state }) => !isSelf && state === 'left').length;
+  const none = stopped === 0 ? 'no other host' : 'no other host alive';
   const parts = [
-    others.length === 0 ? 'no other host' : `${alive} of ${plural(others.length, 'other host')} alive`,
+    others.length === 0 ? none : `${alive} of ${plural(others.length + stopped, 'other host')} alive`,
+    ...(stopped === 0 ? [] : [`${stopped} stopped`]),
     ...(election.drained
       ? [election.drainDone ? 'this host is drained' : 'this host is draining and still has VIPs']
       : []),
@@ -69,20 +72,22 @@ function memberRow(member: MemberStatus, configMap: readonly Cell[]): readonly C
     member.isSelf ? `${member.name} (this host)` : member.name,
     { text: member.state, style: STATE_STYLES[member.state] },
     formatAge(member.sinceMs),
-    rttText(member.rttMs),
+    rttText(member.state === 'dead' || member.state === 'left' ? undefined : member.rttMs),
     member.version,
     drift === undefined ? digest : { text: digest, style: 'yellow' },
     ...configMap,
-    member.drained ? { text: 'yes', style: 'yellow' } : '-',
+    member.drained && member.isStopping !== true ? { text: 'yes', style: 'yellow' } : '-',
     String(member.addresses),
     reasonText(member),
   ];
 }
 
 /** All problems of a member. */
-function reasonText({ silence, udpLost, drift, state }: MemberStatus): string {
+function reasonText({ silence, udpLost, drift, state, isStopping }: MemberStatus): string {
   const reasons = [
-    silenceWords(silence),
+    state === 'left'
+      ? 'its lbd was stopped'
+      : (silenceWords(silence) ?? (isStopping && 'its lbd is stopping')),
     udpLost ? 'UDP to or from it is blocked' : undefined,
     drift === undefined || state === 'left' ? undefined : `configuration differs: ${drift}`,
   ];

@@ -12,13 +12,15 @@ import type { AddressStatus, SysctlState } from '../../iface/types.ts';
 import type { PoolUsage } from '../../ipam/types.ts';
 import type { ReflectorStatus } from '../../kube/types.ts';
 import { ListedProblems } from './listed-problems.ts';
+import { isFull, USAGE_HEADER, type Usage, usageRows } from './pool-columns.ts';
 import { bgpCell } from './render-bgp.ts';
 import { renderLeftAlone } from './render-left-alone.ts';
 import { membersCell } from './render-members.ts';
 import { BRIEF_OWNER_COLUMNS, OWNER_COLUMNS, type OwnerColumns } from './render-owner.ts';
+import { RepeatedReasons, type RowReason } from './repeated-reasons.ts';
 import { fitHeight, leftOutText, renderStatusTable, type StatusTable } from './status-table.ts';
 import { type Cell, dispensable, type Paint, renderColumns, type Style } from './table.ts';
-import { formatAge, formatCount, formatShare, plural, printable } from './text.ts';
+import { formatAge, formatShare, plural, printable } from './text.ts';
 
 /** Further ones are only counted; the whole list is in `--json`. */
 const MAX_BLOCKED_SHOWN = 5;
@@ -203,7 +205,7 @@ function reflectorCell(reflector: ReflectorStatus): Cell {
   const parts = [
     doubt === undefined
       ? reflector.phase
-      : `${doubt.missing} of ${doubt.known} are missing from the last list; waiting for a second list to confirm`,
+      : `${doubt.missing} of ${doubt.known} ${doubt.missing === 1 ? 'is' : 'are'} missing from the last list; waiting for a second list to confirm`,
     reflector.silentMs === undefined
       ? 'no response yet'
       : `last response ${formatAge(reflector.silentMs)} ago`,
@@ -270,14 +272,29 @@ function servicesTable(document: StatusDocument, { isVerbose, listed }: View): S
       STATE_ORDER.indexOf(left.state) - STATE_ORDER.indexOf(right.state) ||
       compareText(left.name, right.name),
   );
-  const groups = sorted.map((service) => {
-    const rows = serviceRows(service, { byIp, owners, columns, listed });
-    return { rows, isWell: service.state === 'announced' && rows.every((row) => row.at(-1) === '') };
-  });
+  const all = sorted.map((service) => ({
+    service,
+    rows: serviceRows(service, { byIp, owners, columns, listed }),
+  }));
+  const repeated = new RepeatedReasons(isVerbose ? [] : all.flatMap(({ rows }) => rows));
+  const groups = all.map(({ service, rows }) => ({
+    rows: rows.map((row) => [...row.cells, repeated.markOf(row) ?? row.reason]),
+    // A footnote stays when its rows are left out.
+    isWell:
+      service.state === 'announced' &&
+      rows.every((row) => row.reason === '' || repeated.markOf(row) !== undefined),
+  }));
   const header = ['NAMESPACE/NAME', 'VIP', 'STATE', dispensable('INTERFACE'), ...(columns?.header ?? [])];
-  const hasReasons = groups.some(({ rows }) => rows.some((row) => row.at(-1) !== ''));
-  return { header: hasReasons ? [...header, 'REASON'] : header, groups, unit: 'Service' };
+  const hasReasons = all.some(({ rows }) => rows.some(({ reason }) => reason !== ''));
+  return {
+    header: hasReasons ? [...header, 'REASON'] : header,
+    groups,
+    notes: repeated.notes().map(printable),
+    unit: 'Service',
+  };
 }
+
+type ServiceRow = RowReason & { readonly cells: readonly Cell[] };
 
 type RowSources = {
   readonly byIp: ReadonlyMap<string, AddressStatus>;
@@ -291,9 +308,9 @@ type RowSources = {
 function serviceRows(
   service: ServiceStatus,
   { byIp, owners, columns, listed }: RowSources,
-): readonly (readonly Cell[])[] {
+): readonly ServiceRow[] {
   const { name } = service;
-  const rows = service.addresses.map((ip, index): readonly Cell[] => {
+  const rows = service.addresses.map((ip, index): ServiceRow => {
     const address = byIp.get(ip);
     const owner = owners.get(ip);
     const own = address?.reason ?? owner?.reason;
@@ -301,20 +318,16 @@ function serviceRows(
     const reason = (isSaid ? reasonOf(service, ip) : undefined) ?? own ?? '';
     const state = stateCell(stateOf(service, ip, address?.state));
     const cells = [index === 0 ? name : '', ip, state, address?.interface ?? '-'];
-    return cells.concat(columns?.cells(owner) ?? [], listed.shorten(reason, [name, ip]));
+    return {
+      cells: cells.concat(columns?.cells(owner) ?? []),
+      ip,
+      reason: listed.shorten(reason, [name, ip]),
+    };
   });
   if (rows.length > 0) return rows;
-  const reason = listed.shorten(service.reason ?? '', [name]);
-  return [
-    [
-      name,
-      '-',
-      isPending(service) ? { text: 'pending', style: 'yellow' } : stateCell(service.state),
-      '-',
-      ...(columns?.cells(undefined) ?? []),
-      reason,
-    ],
-  ];
+  const state: Cell = isPending(service) ? { text: 'pending', style: 'yellow' } : stateCell(service.state);
+  const cells = [name, '-', state, '-', ...(columns?.cells(undefined) ?? [])];
+  return [{ cells, ip: undefined, reason: listed.shorten(service.reason ?? '', [name]) }];
 }
 
 function stateCell(state: ReturnType<typeof stateOf>): Cell {
@@ -358,44 +371,32 @@ function sharesTable(owners: readonly OwnerStatus[]): StatusTable {
 
 function poolsTable(pools: readonly PoolStatus[], { isVerbose }: View): StatusTable {
   return {
-    header: ['POOL', 'USED', 'SIZE', dispensable('BLOCKED'), 'ADDRESSES'],
-    groups: pools.map((pool) => ({
-      rows: [
-        [
-          pool.name,
-          useCell(pool),
-          formatCount(BigInt(pool.size)),
-          pool.blocked.length === 0 ? '-' : formatCount(BigInt(blockedCount(pool))),
-          pool.addresses.join(', '),
-        ],
-      ],
-      isWell: fullText(pool) === undefined && pool.blocked.length === 0,
-    })),
+    header: [...USAGE_HEADER, 'ADDRESSES'],
+    groups: pools.map((pool) => {
+      const families = usageOf(pool);
+      return {
+        rows: usageRows(pool.name, families, pool.addresses.join(', ')),
+        isWell: !families.some(isFull) && pool.blocked.length === 0,
+      };
+    }),
     notes: isVerbose ? pools.flatMap(blockedLines) : [],
     unit: 'pool',
   };
 }
 
-function useCell(pool: PoolStatus): Cell {
-  const full = fullText(pool);
-  return full === undefined ? String(pool.allocated) : { text: `${pool.allocated} (${full})`, style: 'red' };
-}
-
-/** `full`, or `v4 full` when the pool has free addresses of the other family; undefined when it has some of each. */
-function fullText({ families, size, allocated, withheld = '0', blocked }: PoolStatus): string | undefined {
-  if (families === undefined) {
-    const free = BigInt(size) - BigInt(allocated) - BigInt(withheld) - BigInt(blocked.length);
-    return free > 0n ? undefined : 'full';
-  }
-  const full = families.filter(({ free }) => BigInt(free) <= 0n).map(({ family }) => family);
-  if (full.length === 0) return undefined;
-  return full.length === families.length ? 'full' : `${full.join()} full`;
+/** An older lbd gives only totals, and a pool may have no addresses yet. */
+function usageOf(pool: PoolStatus): readonly Usage[] {
+  const { families = [], size, allocated: used, withheld = '0' } = pool;
+  if (families.length > 0) return families;
+  const taken = blockedCount(pool);
+  const free = BigInt(size) - BigInt(used) - BigInt(withheld) - BigInt(taken);
+  return [{ used, free: String(free), reserved: 0, kept: 0, taken }];
 }
 
 function blockedLines(pool: PoolUsage): readonly string[] {
   const lines = pool.blocked
     .slice(0, MAX_BLOCKED_SHOWN)
-    .map(({ ip, reason }) => printable(`  ${ip} of ${pool.name} is skipped: ${reason}`));
+    .map(({ ip, reason }) => printable(`  ${ip} of ${pool.name} is taken: ${reason}`));
   const rest = pool.blocked.length - lines.length;
   return rest > 0 ? [...lines, printable(`  and ${rest} more of ${pool.name}`)] : lines;
 }

@@ -114,7 +114,7 @@ export class EventMemory {
 
   /**
    * The events after the one with the id `afterId`, the oldest first. With subjects (addresses, Services, hosts), only
-   * those about one of them, and those about the hosts that its own events name: why an address moved is news of a host.
+   * those about one of them.
    */
   document(host: string, afterId: number, about: readonly string[] = []): EventsDocument {
     this.#takeIn(this.#waiting.length);

@@ -224,7 +224,7 @@ export class PageContent {
       const silence = silenceWords(member.silence);
       const notes = [
         ...(silence === undefined ? [] : [silence]),
-        ...(member.drained ? ['drained'] : []),
+        ...(member.drained && member.isStopping !== true ? ['drained'] : []),
         ...(member.udpLost ? ['reachable over TCP only'] : []),
         ...(member.drift === undefined ? [] : [`configuration differs: ${member.drift}`]),
         ...(name === holder || (member.isSelf && self) ? [ALLOCATES] : []),

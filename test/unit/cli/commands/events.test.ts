@@ -212,7 +212,7 @@ test('a Service finds its events in the journal by its name and by the addresses
   assert.equal(await lbctl(['-s', socket, 'events', 'default/web', '--json'], io), 0);
   assert.deepEqual(
     JSON.parse(io.stdout()).events.map(({ event }: Event) => event),
-    ['address.held', 'gossip.died', 'gossip.moved'],
+    ['address.held', 'gossip.moved'],
   );
 });
 
@@ -236,11 +236,11 @@ test('lbctl events asks the journal only for what lbd does not remember', async 
   assert.equal(await lbctl(['-s', daemon.socket, 'events'], io), 0);
   assert.match(
     io.stdout(),
-    /h2 is dead\nto see what happened before [\d-]+ [\d:]+, add --since 24h\n$/,
+    /h2 is dead \(\d+ more times in 0s\)\nto see what happened before [\d-]+ [\d:]+, add --since 24h\n$/,
     'and so are many events',
   );
   assert.equal(await lbctl(['-s', socket, 'events', '--since=50m'], io), 0);
-  assert.match(io.stdout(), /h2 is dead\n$/);
+  assert.match(io.stdout(), /h2 is dead.*\n$/);
   assert.equal(await lbctl(['-s', socket, 'events', '--since=2h'], io), 0);
   assert.match(io.stdout(), /\nfor events before [\d-]+ [\d:]+, run as root: journalctl -u lbd\n$/);
 });

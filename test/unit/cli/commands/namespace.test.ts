@@ -171,7 +171,7 @@ test('lbctl events -n shows the events of the VIPs in that namespace, also with 
   assert.deepEqual(io.stdout().match(/event \d/g), ['event 1', 'event 5']);
 });
 
-test('the events of a namespace include deleted Services and the hosts involved, but no other user of a VIP', () => {
+test('the events of a namespace include deleted Services, but no events of hosts or of another user of a VIP', () => {
   const events = [
     event(1, { addresses: ['203.0.113.9'], services: ['shop/gone'] }),
     event(2, { members: ['edge-2'] }),
@@ -179,7 +179,7 @@ test('the events of a namespace include deleted Services and the hosts involved,
     event(4, { members: ['edge-3'] }),
     event(5, { addresses: ['203.0.113.9'], services: ['other/next'] }),
   ];
-  assert.deepEqual(eventsIn('shop', [], events), events.slice(0, 3));
+  assert.deepEqual(eventsIn('shop', [], events), [events[0], events[2]]);
 });
 
 test('lbctl names lists the namespaces that have Services', async (t) => {

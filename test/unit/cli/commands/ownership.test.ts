@@ -55,10 +55,10 @@ test('lbctl members lists the members with their problems', async (context) => {
   const { status, io } = await run(socket, ['members']);
   assert.equal(status, 0);
   assert.deepEqual(io.stdout().split('\n'), [
-    'NAME                STATE  SINCE  RTT    VERSION  CONFIG    DRAINED  VIPS  REASON',
-    'edge-1 (this host)  alive  1m5s   -      0.1.0    abcd0123  -        12',
-    'edge-2              alive  1m5s   13ms   0.1.0    abcd0123  yes      0     UDP to or from it is blocked; configuration differs: pool "a" differs',
-    'edge-3              dead   1h     0.4ms  0.1.0    abcd0123  -        0     its lbd exited',
+    'NAME                STATE  SINCE  RTT   VERSION  CONFIG    DRAINED  VIPS  REASON',
+    'edge-1 (this host)  alive  1m5s   -     0.1.0    abcd0123  -        12',
+    'edge-2              alive  1m5s   13ms  0.1.0    abcd0123  yes      0     UDP to or from it is blocked; configuration differs: pool "a" differs',
+    'edge-3              dead   1h     -     0.1.0    abcd0123  -        0     its lbd exited',
     '',
     'SEGMENT          OWN ADDRESS  STATE                                        NEIGHBOURS',
     '192.0.2.0/24     192.0.2.1    isolated, released its VIPs                  -',
@@ -210,11 +210,11 @@ test('lbctl explain describes a Service, its addresses and every host', async (c
   assert.deepEqual([status, asked], [0, ['default/web']]);
   assert.deepEqual(io.stdout().split('\n'), [
     'default/web: announced',
-    '  VIPs  192.0.2.10',
-    '  why   keeps 192.0.2.10, as its status says',
+    '  VIPs        192.0.2.10',
+    '  allocation  the Service keeps 192.0.2.10, as its status says',
     '',
     '192.0.2.10, in pool "default"',
-    '  owner               edge-1        epoch 3; for 2m5s; standby edge-2',
+    '  owner               edge-1        epoch 3; for at least 2m5s; standby edge-2',
     '  here                edge-1        announced on eth0, 28s of its lifetime left',
     '  edge-1 (this host)  owner         owns it',
     '  edge-2              standby       is next: it ranks first among the other eligible hosts',

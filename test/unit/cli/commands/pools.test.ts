@@ -75,10 +75,10 @@ const ADDRESSES: readonly PoolAddressStatus[] = [
 
 test('lbctl pools has a line for each family of a pool', () => {
   assert.deepEqual(lines(documentOf()), [
-    'POOL    FAMILY  USED  FREE  RESERVED  TAKEN  FOR',
-    'public  v4      41    16    2         4      everyone',
-    'shop    v4      0     0     -         -      namespaces shop, shop-*; only Services that request it',
-    '        v6      3     2^64  -         -',
+    'POOL    FAMILY  USED  FREE      RESERVED  TAKEN  FOR',
+    'public  v4      41    16        2         4      everyone',
+    'shop    v4      0     0 (full)  -         -      namespaces shop, shop-*; only Services that request it',
+    '        v6      3     2^64      -         -',
     '',
   ]);
   const [pool = assert.fail()] = documentOf().pools;

@@ -139,7 +139,7 @@ test('planAddresses() keeps an address on a drained host while no other host may
   const drained = (...names: readonly string[]) =>
     hosts(...names).map((host) => ({ ...host, isDrained: true }));
   const all = { isDrained: true, others: drained('n2') };
-  assert.match(shown(input(all)), /^here .*: this host: it is drained, but no other host can serve it now$/);
+  assert.match(shown(input(all)), /^here .*: this host: it is drained, but no better host is available$/);
   const only = { isDrained: true, others: [...hosts('n2'), ...drained('n3')] };
   assert.match(shown(input({ ...only, on: on('n1') }, 'Local')), /^here /, 'no other host has an endpoint');
   assert.match(shown(input({ ...only, on: on('n1', 'n3') }, 'Local')), /^here /, 'n3 is drained, too');
@@ -272,7 +272,7 @@ test('planAddresses() adds no address that this host needs itself, and keeps it 
   assert.equal(placeOf(plan, service('web').key), 'by routing', 'other hosts do not need it');
   assert.deepEqual(
     membersOfVirtual(IP, plan).map(({ name, role, reason }) => `${name} ${role}: ${reason}`),
-    ['h2 owner: serves it', `h1 ineligible: this host needs it: ${IP} is a router`],
+    ['h2 owner: it serves the VIP', `h1 ineligible: this host needs it: ${IP} is a router`],
   );
 });
 

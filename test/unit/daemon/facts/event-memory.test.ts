@@ -60,7 +60,7 @@ test('document() has the events in their order, with their age, sentence and sub
   );
 });
 
-test('a subject finds its events, and those of the hosts that they name', () => {
+test('a subject finds its own events only', () => {
   const { events } = memory();
   events.add('warn', 'gossip.died', { member: 'h2' });
   events.add('info', 'gossip.handed-over', { claim: { ip: '192.0.2.1', owner: 'h2', epoch: 2 }, tookMs: 3 });
@@ -69,9 +69,11 @@ test('a subject finds its events, and those of the hosts that they name', () => 
   events.add('info', 'address.held', { ip: '192.0.2.10', services: ['default/web-2'] });
   const found = (...subjects: readonly string[]) =>
     events.document('h1', 0, subjects).events.map(({ id }) => id);
-  assert.deepEqual(found('192.0.2.1'), [1, 2, 4]);
+  assert.deepEqual(found('192.0.2.1'), [2, 4]);
   assert.deepEqual(found('default/web'), [4]);
-  assert.deepEqual(found('default/web', '192.0.2.1'), [1, 2, 4]);
+  assert.deepEqual(found('default/web', '192.0.2.1'), [2, 4]);
+  assert.deepEqual(found('default/next', '192.0.2.1'), [2], 'not those of another Service with its VIP');
+  assert.deepEqual(found('h2'), [1, 2]);
   assert.deepEqual(found('h3'), [3]);
   assert.deepEqual(found('nobody'), []);
 });

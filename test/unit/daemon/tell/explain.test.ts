@@ -167,7 +167,7 @@ test('with Cilium, explain says that a move resets connections, and not that the
   const members = ['edge-1', 'edge-2'].map((name) => ({ name, role: 'candidate', rank: 0, reason: '' }));
   const moved = { addressDetails: () => ({ formerHost: 'edge-2' }), membersOf: () => members as never };
   const withKubeProxy = renderExplanation(explain(X, sources(moved)), plainPaint);
-  assert.match(withKubeProxy, /edge-2 +still serves/);
+  assert.match(withKubeProxy, /edge-2 +this host forwards/);
   assert.doesNotMatch(withKubeProxy, /reset/);
   const explanation = explain(X, sources({ ...moved, proxy: 'cilium' }));
   assert.equal(explanation.addresses[0]?.formerHost, undefined);

@@ -42,12 +42,12 @@ function hostsOf(told: Told, ip: Ip): readonly string[] {
 test('explain names the selector that excludes or prefers each host', async (t) => {
   const told = await tell(t, SITUATION);
   assert.deepEqual(hostsOf(told, LAYER2), [
-    `h2 owns it; it is preferred by ${PREFERRED}`,
-    `h1 is the standby: it ranks first among the other eligible hosts; it does not match ${PREFERRED}`,
+    `h2 it has the newest claim; it is preferred by ${PREFERRED}`,
+    `h1 it ranks first among the other eligible hosts; it does not match ${PREFERRED}`,
     `h3 its node h3 does not match ${REQUIRED}`,
   ]);
   assert.deepEqual(hostsOf(told, ROUTED), [
-    `h2 serves it: it is preferred by ${PREFERRED}`,
+    `h2 it serves the VIP: it is preferred by ${PREFERRED}`,
     `h1 a preferred host serves it; it does not match ${PREFERRED}`,
     `h3 its node h3 does not match ${REQUIRED}`,
   ]);
@@ -116,7 +116,7 @@ test('a drain counts a routed VIP as left until another host has taken over', as
   assert.deepEqual([drain.left, drain.homeless], [1, []]);
   assert.match(
     explain(ROUTED).addresses[0]?.members[0]?.reason ?? '',
-    /^serves it: .*it is drained; it stays until/,
+    /^it serves the VIP for now .*it is drained; it stays until/,
   );
 });
 

@@ -62,7 +62,7 @@ type Row = {
 const EXCLUDED = `no host is eligible now: ${ALL.map((host) => `${host}: its node ${host} is excluded from load balancing`).join('; ')}`;
 const OF_H2 = 'it is an address of h2; lbd uses it once that host no longer has it';
 const EXCLUDED_HERE = 'this host: its node h1 is excluded from load balancing';
-const ALONE = 'but no other host can serve it now';
+const ALONE = 'but no better host is available';
 const LABEL = 'node.kubernetes.io/exclude-from-external-load-balancers';
 const LABELLED = `has the label ${LABEL}, ${ALONE}`;
 const LAST = `this host: it is drained, ${ALONE}`;
@@ -574,7 +574,10 @@ test('explain names a host that goes on serving a routed address that it would n
   assert.deepEqual([states, hosts], [['announced'], ['h1']]);
   const explained = renderExplanation(told.explain('far'), plainPaint);
   assert.doesNotMatch(explained, /nobody/);
-  assert.match(explained, /serves it: it keeps the VIP, but would not add it now \(this host needs it/);
+  assert.match(
+    explained,
+    /it serves the VIP: it keeps the VIP, but would not add it now \(this host needs it/,
+  );
 });
 
 test('the allocator leaves the condition as it is while a host that it does not hear may answer', async (t) => {
