@@ -1,3 +1,4 @@
+import type { Move } from '../../election/effects.ts';
 import type { Acquisition } from '../../election/types.ts';
 import type { NamedReport } from '../../iface/io/local-driver.ts';
 import { RIVAL_ADVICE } from '../../iface/local/address-defence.ts';
@@ -9,6 +10,7 @@ import type { ServedClasses } from '../../lib/compat.ts';
 import { beyondLimit } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { mapInSteps, type Steps } from '../../lib/steps.ts';
+import { moveReasonText } from '../../lib/text/move-reasons.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { UnservedService } from '../decide/wanted.ts';
 import { unadvertisedText } from '../tell/unadvertised.ts';
@@ -37,6 +39,8 @@ export class EventReporter {
   #nextBatchAt: Instant | undefined;
   /** The Event of each Service that is left alone, so that a plan does not word thousands of them again. */
   readonly #notes = new WeakMap<Service, WordedNote>();
+  /** Bounded by the pending moves, each of which the election reports within seconds. */
+  readonly #awaitingReason = new Map<Ip, (move: Move) => void>();
   /** Bounded by the Services. */
   #allocated = new Map<
     ServiceKey,
@@ -143,14 +147,35 @@ export class EventReporter {
     this.#unadvertisedDue = new Map();
   }
 
-  /** Something happened to an address that `services` use. `entry` says how this host got an address that it holds now. */
-  reported(named: NamedReport, services: readonly Service[], entry?: Acquisition): void {
-    const wording = wordsFor(named, this.#host, entry);
+  /**
+   * Something happened to an address that `services` use. `entry` and `move` say how this host got an address that it holds now. While
+   * the reason for the move is pending, the Event waits for `moved()`.
+   */
+  reported(
+    named: NamedReport,
+    services: readonly Service[],
+    entry?: Acquisition,
+    move?: Move | 'pending',
+  ): void {
+    if (move === 'pending') {
+      this.#awaitingReason.set(named.report.ip, (known) => this.reported(named, services, entry, known));
+      return;
+    }
+    const wording = wordsFor(named, this.#host, entry && { entry, move });
     if (wording === undefined) return;
     for (const { namespace, name, uid } of services)
       this.#write({ service: { namespace, name, uid }, ...wording });
   }
+
+  moved(moves: readonly Move[]): void {
+    for (const move of moves) {
+      this.#awaitingReason.get(move.ip)?.(move);
+      this.#awaitingReason.delete(move.ip);
+    }
+  }
 }
+
+type Arrival = { readonly entry: Acquisition; readonly move: Move | undefined };
 
 /** An Event, and what it is about: it replaces an earlier one with the same key. */
 type KeyedNote = readonly [key: string, note: EventNote];
@@ -254,16 +279,20 @@ export function withoutTrafficOf(
   });
 }
 
-/** The host from which this one got an address, in words; undefined if no host had it before. */
-function originOf(entry: Acquisition | undefined): string | undefined {
-  switch (entry?.kind) {
+/** How this host got an address, in words, and whether a failover or a hand-over brought it. Undefined if no host had it before. */
+function originOf({
+  entry,
+  move,
+}: Arrival): { readonly text: string; readonly isDirect: boolean } | undefined {
+  const why = move === undefined ? '' : `: ${moveReasonText(move)}`;
+  switch (entry.kind) {
     case 'hand-over':
-      return `handed over by ${entry.from}`;
+      return { text: `handed over by ${entry.from}${why}`, isDirect: true };
     case 'take-over':
-      return `after a failover from ${entry.predecessor.name}`;
+      return { text: `after a failover from ${entry.predecessor.name}${why}`, isDirect: true };
     case 'first':
+      return move && { text: `moved from ${move.from}${why}`, isDirect: false };
     case 'return':
-    case undefined:
       return undefined;
     default:
       return entry satisfies never;
@@ -273,7 +302,7 @@ function originOf(entry: Acquisition | undefined): string | undefined {
 function wordsFor(
   named: NamedReport,
   host: string,
-  entry: Acquisition | undefined,
+  arrival: Arrival | undefined,
 ): Omit<EventNote, 'service'> | undefined {
   const { report } = named;
   const where = `on ${named.interface} of ${host}`;
@@ -286,11 +315,10 @@ function wordsFor(
   switch (report.kind) {
     case 'held': {
       if (report.how === 'adopted') return undefined;
-      const origin = originOf(entry);
-      const note = `Announced ${report.ip} ${where}`;
-      return origin === undefined
-        ? { type: 'Normal', reason: 'Announced', action: 'Announce', note }
-        : { type: 'Normal', reason: 'OwnershipChanged', action: 'Announce', note: `${note}, ${origin}` };
+      const origin = arrival && originOf(arrival);
+      const note = `Announced ${report.ip} ${where}${origin === undefined ? '' : `, ${origin.text}`}`;
+      const reason = origin?.isDirect === true ? 'OwnershipChanged' : 'Announced';
+      return { type: 'Normal', reason, action: 'Announce', note };
     }
     case 'waiting':
       return warning('NotAnnounced', `${report.ip} is not announced by ${host}: ${report.reason}`);

@@ -84,7 +84,8 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
     const known = cluster.client.services();
     const users = services.flatMap((key) => known.get(key as ServiceKey) ?? []);
     const isTaken = what.kind === 'held' && what.how === 'taken';
-    reconciler.events.reported(named, users, isTaken ? named.entry : undefined);
+    if (!isTaken) return reconciler.events.reported(named, users);
+    reconciler.events.reported(named, users, named.entry, context.election()?.ownership.lastMove(what.ip));
   };
   changes.onAny(['plan-input', 'config'], () => schedule.soon());
   changes.on('cluster', (change) => reconciler.clusterChanged(change));
@@ -93,6 +94,7 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
   changes.on('address-free', () => reconciler.silenceFound());
   changes.onAny(['claims', 'members', 'routed-vips'], () => reconciler.conditions.schedule());
   changes.on('vip-report', report);
+  changes.on('moves', (moves) => reconciler.events.moved(moves));
   // Idle clients of an [[address]] would wait for half a minute before they connect to the new owner.
   changes.on('vips-leaving', (ips) => endConnections(ips.filter((ip) => reconciler.wasStatic(ip))));
   return {

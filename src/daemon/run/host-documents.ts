@@ -45,7 +45,7 @@ import {
   placeOfSetting,
   START_MS,
 } from '../tell/bgp-status.ts';
-import { closedSubnets, membersOf, ownerStatus } from '../tell/election-status.ts';
+import { closedSubnets, lastMoveOf, membersOf, ownerStatus } from '../tell/election-status.ts';
 import { type AddressDetails, type Client, explain, trafficOf, unspreadClient } from '../tell/explain.ts';
 import { leftAloneStatus } from '../tell/left-alone-status.ts';
 import {
@@ -157,7 +157,8 @@ export class HostDocuments {
       : isConfigured
         ? 'API server NOT reachable'
         : 'no cluster yet';
-    return `${held} of ${local.all + unserved + routed.length} VIPs on this host; ${api}`;
+    const all = local.all + unserved + routed.length;
+    return `${held} of ${all} ${all === 1 ? 'VIP' : 'VIPs'} on this host; ${api}`;
   }
 
   addresses(): readonly AddressStatus[] {
@@ -377,7 +378,10 @@ export class HostDocuments {
       },
       ownerOf: election && ownerOf,
       membersOf: rolesOf,
-      addressDetails: (ip) => this.#addressDetails(ip, locals.get(ip), ownerOf(ip), client),
+      addressDetails: (ip) => ({
+        ...(election && lastMoveOf(election, ip, bootTimeMs())),
+        ...this.#addressDetails(ip, locals.get(ip), ownerOf(ip), client),
+      }),
     });
     const addresses = explanation.addresses.map((address) =>
       where.planned?.get(address.ip)?.isUnadvertised

@@ -518,6 +518,13 @@ function ownershipMetrics(gossip: GossipSources): readonly Metric[] {
       'how',
       Object.entries(statistics.taken),
     ),
+    metrics(
+      'counter',
+      'lbd_address_moves_total',
+      'Moves of layer 2 VIPs between any two hosts, by reason, as seen by this host.',
+      'why',
+      statistics.moves,
+    ),
     metric(
       'counter',
       'lbd_addresses_handed_over_total',

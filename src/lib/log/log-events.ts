@@ -2,9 +2,11 @@
  * Every event that lbd logs. The names and their fields are an interface: programs look for them, so they stay.
  *
  * `text` is the event in one sentence (`log-sentence.ts`): `{field}` is a field of the log line, and a part in brackets is
- * there only when the line has all fields in it. `remedy` is what an operator does about it. It is Markdown
- * for docs/reference/log-events.md, which is generated from this table.
+ * there only when the line has all fields in it. `{field:VIP}` and `{field:entry:entries}` are counts with their nouns.
+ * `remedy` is what an operator does about it. It is Markdown for docs/reference/log-events.md, which is generated from this table.
  */
+
+import { MOVE_REASONS } from '../text/move-reasons.ts';
 
 export type LogLevel = 'error' | 'warn' | 'info' | 'debug';
 
@@ -56,7 +58,7 @@ export const LOG_EVENTS = {
   },
   'daemon.crash-loop': {
     level: 'error',
-    text: 'lbd exited unexpectedly {crashes} times in a row; waiting {pause_ms} ms before the next start',
+    text: 'lbd exited unexpectedly {crashes:time} in a row; waiting {pause_ms} ms before the next start',
     remedy: 'look for `daemon.crashed` earlier in the log',
   },
   'host-lock.no-file': {
@@ -86,7 +88,7 @@ export const LOG_EVENTS = {
       'set `FileDescriptorStoreMax=128` in the unit, or look for SELinux denials with `ausearch -m avc -c systemd`',
   },
   'problem.ended': { level: 'info', text: 'resolved: {text}' },
-  'warning.ended': { level: 'info', text: 'stopped repeating after {total} times: {text}' },
+  'warning.ended': { level: 'info', text: 'stopped repeating after {total:time}: {text}' },
   'config.reloaded': {
     level: 'info',
     ends: ['config.reload-refused'],
@@ -202,7 +204,17 @@ export const LOG_EVENTS = {
     text: '{ip} is announced[ on {interface}] ({how})',
     words: { how: { taken: 'added', adopted: 'kept from before a restart' } },
   },
-  'address.dropped': { level: 'info', text: '{ip} is no longer assigned to this host' },
+  'address.dropped': {
+    level: 'info',
+    text: '{ip} {wasHeld}',
+    words: {
+      wasHeld: {
+        '': 'is no longer assigned to this host',
+        true: 'is no longer assigned to this host',
+        false: 'is not on this host, which has stopped trying to add it',
+      },
+    },
+  },
   'address.waiting': { level: 'warn', text: '{ip} is not announced: {reason}', remedy: EXPLAIN },
   'address.conflict': {
     level: 'warn',
@@ -211,7 +223,7 @@ export const LOG_EVENTS = {
   },
   'address.still-served': {
     level: 'warn',
-    text: '{by} appears to be down, but {mac} still answers for {ip}; delaying the failover[ of {addresses} VIPs]',
+    text: '{by} appears to be down, but {mac} still answers for {ip}; delaying the failover[ of {addresses:VIP}]',
     remedy: 'wait; if it persists, run `systemctl status lbd` on that host',
   },
   'address.rival-heard': {
@@ -251,7 +263,7 @@ export const LOG_EVENTS = {
   },
   'address.moved': {
     level: 'info',
-    text: 'migrated {addresses} VIPs from lbd 0.1.0 to the anchor address',
+    text: 'migrated {addresses:VIP} from lbd 0.1.0 to the anchor address',
   },
   'address.program-failed': {
     level: 'error',
@@ -296,7 +308,7 @@ export const LOG_EVENTS = {
   },
   'virtual.repaired': {
     level: 'warn',
-    text: 'another program[ ({by})] changed {interface}; lbd restored {addresses} VIPs and {routes} routes',
+    text: 'another program[ ({by})] changed {interface}; lbd restored {addresses:VIP} and {routes:route}',
     remedy: 'configure that program to ignore this interface',
   },
   'virtual.failed': {
@@ -314,7 +326,7 @@ export const LOG_EVENTS = {
   'sysctl.written': { level: 'info', text: 'set {key} to {now}[, was {was}]' },
   'sysctl.drift': {
     level: 'warn',
-    text: 'another program set {key}[ to {was}]; lbd reset it to {now} ({drifts} times so far)',
+    text: 'another program set {key}[ to {was}]; lbd reset it to {now} ({drifts:time} so far)',
     remedy: 'find the program or the file in `/etc/sysctl.d` that sets it',
   },
   'sysctl.write-failed': {
@@ -341,7 +353,7 @@ export const LOG_EVENTS = {
   'source-routing.failed': { level: 'warn', text: 'cannot set routing rules: {error}', remedy: STATUS },
   'neighbours.full': {
     level: 'warn',
-    text: "the kernel's {family} neighbour table is full: {refused} entries were rejected",
+    text: "the kernel's {family} neighbour table is full: {refused:entry was:entries were} rejected",
     remedy: 'raise `gc_thresh3` as shown by `lbctl status`',
   },
   'netlink.answer-lost': {
@@ -356,7 +368,7 @@ export const LOG_EVENTS = {
   'netlink.resync': { level: 'warn', text: 'resynchronising links, addresses and routes: {reason}' },
   'netlink.missed': {
     level: 'warn',
-    text: 'found {changes} changes that the kernel did not report, such as {example}; lbd is in sync again',
+    text: 'found {changes:change} that the kernel did not report, such as {example}; lbd is in sync again',
   },
 
   // --- other hosts --------------------------------------------------------------------------------------------------
@@ -480,7 +492,7 @@ export const LOG_EVENTS = {
   },
   'dead-nodes.avoided': {
     level: 'info',
-    text: 'node {node} is not responding to probes: new connections to {services} Services avoid its pods',
+    text: 'node {node} is not responding to probes: new connections to {services:Service} avoid its pods',
   },
   'dead-nodes.ended': {
     level: 'info',
@@ -488,7 +500,7 @@ export const LOG_EVENTS = {
   },
   'dead-nodes.reset': {
     level: 'info',
-    text: 'this host removed {flows} TCP connections and UDP flows to pods on {nodes} from conntrack',
+    text: 'this host removed {flows:TCP connection or UDP flow:TCP connections and UDP flows} to pods on {nodes} from conntrack',
   },
   'dead-nodes.not-reset': {
     level: 'warn',
@@ -513,7 +525,7 @@ export const LOG_EVENTS = {
   },
   'egress.connections-ended': {
     level: 'info',
-    text: "reset {connections} pod connections that used the node's IP instead of their egress IP, or an IP that no longer belongs to a Service",
+    text: "reset {connections:pod connection} that used the node's IP instead of their egress IP, or an IP that no longer belongs to a Service",
   },
   'egress.unverified': {
     level: 'warn',
@@ -522,31 +534,13 @@ export const LOG_EVENTS = {
   },
   'egress.few-ports': {
     level: 'warn',
-    text: 'pods on this host have {connections} connections to one port of {server}; the limit is {possible}',
+    text: 'pods on this host have {connections:connection} to one port of {server}; the limit is {possible}',
     remedy: STATUS,
   },
   'gossip.moved': {
     level: 'info',
     text: '{addresses}[ and {more} more] moved from {from} to {to}[, epoch {epoch}][: {from} {why}]',
-    words: {
-      why: {
-        silent: 'is unreachable',
-        'process-gone': 'no longer runs lbd',
-        restarting: 'did not return from a restart',
-        isolated: 'is isolated',
-        'refuses-key': "rejects this host's gossip key",
-        refused: 'is rejected by this host',
-        left: 'stopped lbd',
-        died: 'is dead',
-        drained: 'is drained',
-        yielding: 'is handing its VIPs over',
-        'not-selected': 'does not match the node selector',
-        'not-preferred': 'is less preferred',
-        'check-fails': 'fails the health check',
-        'no-answer': 'did not answer ARP or NDP probes',
-        'check-late': 'did not pass the health check in time',
-      },
-    },
+    words: { why: MOVE_REASONS },
   },
   'gossip.handed-over': {
     level: 'info',
@@ -791,7 +785,7 @@ export const LOG_EVENTS = {
   'kube.cache.ignored': { level: 'warn', text: 'cannot use {file}: {problem}', remedy: STATE_IGNORED },
   'kube.cache.full': {
     level: 'warn',
-    text: '{omitted} Services do not fit in {file}, and will not be served if lbd restarts while the API server is unreachable',
+    text: '{omitted:Service does:Services do} not fit in {file}, and will not be served if lbd restarts while the API server is unreachable',
   },
   'kube.cache.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
   'kube.cache.recovered': { level: 'info', text: '{file} is writable again' },

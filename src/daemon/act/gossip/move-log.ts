@@ -31,7 +31,6 @@ export type MoveLogOptions = {
 /** Moves between two hosts for one reason, which `key` names. */
 type Waiting = {
   readonly key: string;
-  readonly since: Instant;
   readonly timer: NodeJS.Timeout;
   readonly moves: Move[];
 };
@@ -90,20 +89,20 @@ export class MoveLog {
     if (oldest !== undefined) this.#write(oldest);
     const delayMs = TOGETHER_MS + this.#waiting.size * APART_MS;
     const timer = setTimeout(() => this.#write(waiting), delayMs).unref();
-    const waiting: Waiting = { key, since: this.#options.now(), timer, moves: [] };
+    const waiting: Waiting = { key, timer, moves: [] };
     this.#waiting.add(waiting);
     this.#open.set(key, waiting);
     return waiting;
   }
 
   #write(waiting: Waiting): void {
-    const { key, timer, moves, since } = waiting;
+    const { key, timer, moves } = waiting;
     clearTimeout(timer);
     this.#waiting.delete(waiting);
     if (this.#open.get(key) === waiting) this.#open.delete(key);
     const [first] = moves;
     if (first === undefined) return;
-    const { from, to, why, epoch } = first;
+    const { from, to, why, epoch, at } = first;
     const count = moves.length;
     const fields = {
       from,
@@ -113,7 +112,7 @@ export class MoveLog {
       count,
       addresses: moves.slice(0, SHOWN_MAX).map(({ ip }) => ip),
       ...(count > SHOWN_MAX && { more: count - SHOWN_MAX }),
-      agoMs: Math.round(this.#options.now() - since),
+      agoMs: Math.round(this.#options.now() - at),
     };
     this.#options.logger.info(fields, 'gossip.moved', { ...this.#subjects(moves), members: [from, to] });
   }

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EventReporter, homelessOf, withoutTrafficOf } from '../../../../src/daemon/act/event-reporter.ts';
+import type { Move } from '../../../../src/election/effects.ts';
 import { RIVAL_ADVICE } from '../../../../src/iface/local/address-defence.ts';
 import type { Report } from '../../../../src/iface/local/local-types.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
@@ -213,6 +214,27 @@ test('reported() names the host that an address came from', () => {
     ...Array.from({ length: 3 }, () => `a: Normal Announced: ${announced}`),
     `a: Normal OwnershipChanged: ${announced}, handed over by edge-2`,
     `a: Normal OwnershipChanged: ${announced}, after a failover from edge-2`,
+  ]);
+});
+
+test('the Event about a move waits for its reason', () => {
+  const told = new Told();
+  const report = { kind: 'held', ip: X, ifIndex: ETH0, how: 'taken' } as const;
+  const named = { report, interface: 'eth0', services: [] };
+  const move = { ip: X, from: 'edge-2', to: 'edge-1', epoch: 2, at: 0, why: 'drained' } as Move;
+  told.reporter.reported(
+    named,
+    [service('a')],
+    { kind: 'hand-over', from: move.from, until: move.at },
+    'pending',
+  );
+  assert.deepEqual(told.take(), []);
+  told.reporter.moved([move, move]);
+  told.reporter.reported(named, [service('a')], { kind: 'first' }, { ...move, why: 'excluded' });
+  const announced = 'Announced 192.0.2.10 on eth0 of edge-1';
+  assert.deepEqual(told.take(), [
+    `a: Normal OwnershipChanged: ${announced}, handed over by edge-2: edge-2 was drained`,
+    `a: Normal Announced: ${announced}, moved from edge-2: edge-2 was excluded from load balancing`,
   ]);
 });
 
