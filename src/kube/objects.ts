@@ -3,7 +3,7 @@
  * fields of a wrong type or size. An object without a usable name is dropped (undefined).
  */
 
-import { FOREIGN_ANNOTATIONS, FOREIGN_FINALIZERS, HOST_NAME_ANNOTATION } from '../lib/compat.ts';
+import { FOREIGN_ANNOTATIONS, FOREIGN_FINALIZERS, HOST_NAME_ANNOTATIONS } from '../lib/compat.ts';
 import {
   FAMILY_BITS,
   familyOf,
@@ -237,7 +237,7 @@ function ingressOf(raw: unknown): Ingress {
 const READ_ANNOTATIONS: ReadonlySet<string> = new Set([
   ...Object.values(ANNOTATIONS),
   ...FOREIGN_ANNOTATIONS,
-  HOST_NAME_ANNOTATION,
+  ...HOST_NAME_ANNOTATIONS,
 ]);
 const NO_ANNOTATIONS: Readonly<Record<string, string>> = Object.freeze({});
 

@@ -23,8 +23,11 @@ type Dialect = {
   readonly finalizer?: string;
 };
 
-/** The host name of a Service, as external-dns reads it. lbd writes it into outside registers. */
-export const HOST_NAME_ANNOTATION = 'external-dns.alpha.kubernetes.io/hostname';
+/** The host name of a Service, with external-dns's current and former default prefix. lbd records the first valid one in external IPAM. */
+export const HOST_NAME_ANNOTATIONS = [
+  'external-dns.kubernetes.io/hostname',
+  'external-dns.alpha.kubernetes.io/hostname',
+] as const;
 
 /** The source of an address that `spec.loadBalancerIP` names. */
 export const ADDRESS_FIELD = 'spec.loadBalancerIP';

@@ -1,6 +1,6 @@
 import type { PoolConfig } from '../../config/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
-import { HOST_NAME_ANNOTATION } from '../../lib/compat.ts';
+import { HOST_NAME_ANNOTATIONS } from '../../lib/compat.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { compilePools, isInPool, locate } from '../pools.ts';
 import type { Allocation } from '../types.ts';
@@ -82,9 +82,8 @@ function isOlder(service: Service | undefined, other: Service | undefined): bool
 }
 
 function hostNameOf(service: Service | undefined): string | undefined {
-  const names = service?.annotations[HOST_NAME_ANNOTATION];
-  if (names === undefined) return undefined;
-  const [first = ''] = names.split(',');
-  const name = first.trim().toLowerCase().replace(/\.$/, '');
-  return HOST_NAME.test(name) ? name : undefined;
+  return HOST_NAME_ANNOTATIONS.map((annotation) => {
+    const [first = ''] = (service?.annotations[annotation] ?? '').split(',');
+    return first.trim().toLowerCase().replace(/\.$/, '');
+  }).find((name) => HOST_NAME.test(name));
 }
