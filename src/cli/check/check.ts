@@ -15,6 +15,7 @@ import { ignoredEntryText, missingEntryText } from '../../daemon/run/config-map/
 import { withNetwork } from '../../ipam/host-parts.ts';
 import { type AccessReport, checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { fetchConfigMap } from '../../kube/io/fetch-config-map.ts';
+import { askProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
 import type { Service } from '../../kube/types.ts';
 import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { fail } from '../../lib/result.ts';
@@ -28,6 +29,7 @@ import { checkExposedPorts } from './check-exposed-ports.ts';
 import { loadOrExplain } from './check-file.ts';
 import { checkHost } from './check-host.ts';
 import { checkHostPool } from './check-host-pool.ts';
+import { checkHostPorts, hostPortSources } from './check-host-ports.ts';
 import { checkKeys } from './check-keys.ts';
 import { checkRegisters } from './check-registers.ts';
 import { countRemarks, renderReport, type Section, unseen } from './check-report.ts';
@@ -100,6 +102,11 @@ export async function check(
     ...checkHost(config, observed, isCalicoNode),
     checkCilium(config, observed, nodes),
     checkExposedPorts(config),
+    await checkHostPorts(
+      config,
+      await askProxyMode(KUBE_PROXY_METRICS),
+      hostPortSources(config, options.offline),
+    ),
     await checkSpread(config, observed),
     await checkAddresses(config, typeof observed === 'string' ? undefined : observed.host, options.offline),
     describeNeeds(config, needs),

@@ -12,6 +12,7 @@ import { errorText, LbdError } from '../../lib/errors.ts';
 import { COMMIT, VERSION } from '../../lib/version.ts';
 import { checkCilium } from '../check/check-cilium.ts';
 import { checkHost } from '../check/check-host.ts';
+import { checkHostPorts, hostPortSources } from '../check/check-host-ports.ts';
 import { checkRegisters } from '../check/check-registers.ts';
 import { checkMerging } from '../check/check-spread.ts';
 import { observeHost } from '../check/observe-host.ts';
@@ -174,6 +175,7 @@ async function inspect(
   const sections = [
     ...checkHost(config, observed, hasCalico, mayBeAdvertised),
     checkMerging(config, observed),
+    await checkHostPorts(config, kubeProxy, hostPortSources(config, false)),
     checkCilium(config, observed, nodes),
   ];
   const { diagnosis, cutOff } = diagnoseHost(config, observed, sections, roomIn(config), status);
