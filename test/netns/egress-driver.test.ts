@@ -58,7 +58,7 @@ test('the tables are as wanted, readable, and gone with their socket', { skip: S
     /snat to oif \^ 1000000000 \. ip saddr map @pods:40960-41983/,
     /snat to oif \^ 1000000000 \. ip saddr map @pods:50176-51199/,
     /iif \^ 1000000000 \. ip daddr @addresses goto answers/,
-    /1000000001 \. 0x7 : 10\.0\.0\.2/,
+    /1000000001 \. 0x00000007 : 10\.0\.0\.2/,
     /10\.0\.0\.200 \. 39936/,
   ])
     assert.match(listed, expected);

@@ -35,7 +35,15 @@ const PROGRAMS = [
     const skip = SKIP || (!existsSync(nft) && `needs scripts/unpack-nft.sh ${suite}`);
     return { title: `the nft of Debian ${suite}`, nft, skip };
   }),
+  // Debian has no package of the oldest supported version, 1.0.2.
+  ...(process.env['NFT'] ? [{ title: process.env['NFT'], nft: process.env['NFT'], skip: SKIP }] : []),
 ];
+
+/** The fields that have a type in nft 1.0.2. Others, such as `ip ttl`, `numgen` and `@th,0,8`, are plain integers. */
+const TYPED =
+  '(?:(?:ct original )?ip6? [sd]addr|(?:tcp|udp|th) [sd]port|ct original proto-dst|ip protocol|meta (?:l4proto|mark)|[io]if)';
+/** A dot without such a field on both sides. An operation has the type of its left operand. */
+const UNTYPED_CONCATENATION = new RegExp(`(?<!\\b${TYPED}(?: [&^|] \\w+)?) \\. | \\. (?!${TYPED}\\b)`);
 
 test('test/support/nft-samples.ts reaches each line of lbd that makes a rule', (t) => {
   const reached = new Set<string>();
@@ -97,6 +105,23 @@ describe('a firewall that was saved with all of lbd’s tables', { skip: SKIP },
     const sets = run('nft', 'list', 'ruleset').match(/^\t(?:set|map) .*?^\t\}/gms) ?? assert.fail();
     assert.deepEqual(
       sets.filter((set) => !set.includes('elements = ')),
+      [],
+    );
+  });
+
+  test('declares no set with a plain integer, on which nft 1.0.2 aborts or which it misprints', () => {
+    const types = run('nft', '--terse', 'list', 'ruleset').match(/^\t(?:set|map) .*\n.*/gm) ?? assert.fail();
+    assert.deepEqual(
+      types.filter((set) => !/\ttype [a-z]/.test(set) || /\b(?:integer|0)\b/.test(set.split('\n')[1] ?? '')),
+      [],
+    );
+  });
+
+  test('has no plain integer in a concatenation of a rule, which nft 1.0.2 cannot load', () => {
+    const chains = run('nft', '--terse', 'list', 'ruleset').match(/^\tchain .*?^\t\}/gms) ?? assert.fail();
+    const rules = chains.flatMap((chain) => chain.split('\n'));
+    assert.deepEqual(
+      rules.filter((rule) => UNTYPED_CONCATENATION.test(rule)),
       [],
     );
   });

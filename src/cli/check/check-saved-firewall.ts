@@ -3,10 +3,12 @@ import { dirname, resolve } from 'node:path';
 import { MANAGED_BY_LBD } from '../../iface/netfilter/nft-table.ts';
 import { errorText } from '../../lib/errors.ts';
 import { type Remark, type Section, unseen, warning } from './check-report.ts';
+import { runSystemProgram } from './system-program.ts';
 
 /**
  * Finds copies of lbd's tables in the files from which nftables.service loads the firewall. nft refuses all these files together when one
- * line fails, and the host then boots without a firewall. Most copies are harmless (ADR 21); this reports the others.
+ * line fails, and the host then boots without a firewall. Most copies are harmless (ADR 21); this reports the others, and an nft
+ * that is too old for any copy.
  */
 
 /** Those of Debian, Ubuntu and Arch; of Fedora and RHEL; of openSUSE. */
@@ -14,17 +16,22 @@ const FIRST_FILES = ['/etc/nftables.conf', '/etc/sysconfig/nftables.conf', '/etc
 /** Where nft looks for a relative include. Since 1.1.0, it first looks next to the file that it was given. */
 const INCLUDE_DIRECTORY = '/etc';
 
+/** Older versions may not know `flags owner`. 0.9.8 prints it as `flags ,`. */
+const NFT_VERSION_MIN = '1.0.2';
+
 /** Limits. Overflow: the report says what was not read. */
 export const FILES_MAX = 256;
 export const FILE_BYTES_MAX = 64 * 1024 * 1024;
 
 /** A table as nft prints it, perhaps indented. */
 const TABLE =
-  /^(?<indent>[ \t]*)table (?<name>(?:ip6?|netdev) lbd[\w-]*) +\{ *(?:#.*)?\r?\n[\s\S]*?^\k<indent>\}/gm;
+  /^(?<indent>[ \t]*)table (?<name>(?:ip6?|netdev|inet(?= lbd-api )) lbd[\w-]*) +\{ *(?:#.*)?\r?\n[\s\S]*?^\k<indent>\}/gm;
 const INCLUDE = /^[^#"\n]*\binclude[ \t]+"(?<pattern>[^"\n]+)"/gm;
 /** Tells a copy from an administrator's own table with such a name, even if somebody has deleted `flags owner`. */
 const OF_OLDER_VERSION =
   /^\s*flags owner\b|^\s*(?:set|map|chain) (?:last-host|lone-hosts|addresses-v4|left-out|own-address|to-aggregate|choose-1) \{/m;
+/** Keys of lbd 0.2.0 and earlier that nft 1.0.2 prints but cannot load: plain integers. */
+const UNTYPED_KEY = /\bjhash @th,\d+,\d+ \. |\[invalid type\]|^\s*type 0\b/m;
 const DEVICE = /\bhook ingress devices? (?:= \{ )?"?(?<name>[^"\s]+)/g;
 
 type Copy = { readonly name: string; readonly text: string; readonly isIndented: boolean };
@@ -32,8 +39,19 @@ type Copy = { readonly name: string; readonly text: string; readonly isIndented:
 export function checkSavedFirewall(
   firstFiles: readonly string[] = FIRST_FILES,
   includeDirectory = INCLUDE_DIRECTORY,
+  run = runSystemProgram,
 ): Section {
+  const printed = run('nft', ['--version']);
+  const nft = printed?.ok ? /^nftables v(\d+(?:\.\d+)+)/.exec(printed.value)?.[1] : undefined;
   const remarks: Remark[] = [];
+  if (againstMinimum(nft) < 0)
+    remarks.push(
+      warning(
+        `nft ${nft} is too old for lbd's tables: a firewall that is saved with "nft list ruleset" while lbd runs may not load, and the host ` +
+          `then boots without it. Upgrade nftables to ${NFT_VERSION_MIN} or later, or leave lbd's tables out when you save: ` +
+          `nft list ruleset | sed '/^table .* lbd.*  {/,/^}/d'`,
+      ),
+    );
   // The loop also visits the files that it adds, each of them once.
   const files = new Map(firstFiles.map((file) => [file, [dirname(file), includeDirectory]]));
   let count = 0;
@@ -45,11 +63,19 @@ export function checkSavedFirewall(
     const text = read(file);
     if (typeof text !== 'string') remarks.push(text);
     else {
-      remarks.push(...remarksOn(file, copiesIn(text)));
+      remarks.push(...remarksOn(file, copiesIn(text), nft));
       for (const included of includesOf(text, directories)) files.set(included, directories);
     }
   }
   return { title: 'Saved firewall', remarks };
+}
+
+/** Negative for a version below NFT_VERSION_MIN, 0 for that one. An unknown version counts as newer. */
+function againstMinimum(nft: string | undefined): number {
+  if (nft === undefined) return 1;
+  const parts = nft.split('.').map(Number);
+  const differences = NFT_VERSION_MIN.split('.').map((part, at) => (parts[at] ?? 0) - Number(part));
+  return differences.find((difference) => difference !== 0) ?? 0;
 }
 
 /** Empty for what does not exist or is not a regular file. */
@@ -89,7 +115,7 @@ function copiesIn(text: string): readonly Copy[] {
     .filter(({ text }) => text.includes(MANAGED_BY_LBD) || OF_OLDER_VERSION.test(text));
 }
 
-function remarksOn(file: string, copies: readonly Copy[]): readonly Remark[] {
+function remarksOn(file: string, copies: readonly Copy[], nft: string | undefined): readonly Remark[] {
   const older = copies.filter(({ text }) => !text.includes(MANAGED_BY_LBD));
   if (older.length > 0) {
     const effect = older.every(({ text }) => /^\s*flags owner\b/m.test(text))
@@ -101,6 +127,13 @@ function remarksOn(file: string, copies: readonly Copy[]): readonly Remark[] {
       ),
     ];
   }
+  const age = againstMinimum(nft);
+  if (copies.some(({ text }) => age < 0 || (age === 0 && UNTYPED_KEY.test(text))))
+    return [
+      warning(
+        `${file} has a copy of lbd's nftables rules that nft ${nft} cannot load. The host then boots without its firewall. ${remedy(file, copies)}`,
+      ),
+    ];
   const hooked = copies.filter(({ name }) => name.startsWith('netdev '));
   const nics = new Set(
     hooked.flatMap(({ text }) => [...text.matchAll(DEVICE)].map(({ groups }) => groups?.['name'])),

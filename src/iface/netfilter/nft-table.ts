@@ -174,7 +174,7 @@ export class NftTable {
 
   set(name: string, { id, key, keyBytes, value, flags = 0, more = [] }: SetOptions): NetfilterRequest {
     const isMap = value !== undefined;
-    const userData = setUserData(key, value === 'verdict' ? value : value?.type);
+    const userData = setUserData(key);
     const data: readonly Attribute[] = !isMap
       ? []
       : value === 'verdict'

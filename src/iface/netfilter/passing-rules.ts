@@ -136,7 +136,12 @@ export function nicIndex(ifIndex: IfIndex, register: number): readonly Attribute
  * first, because after `dup to` and `snat to`, nft parses an operator only in the first part of a key.
  */
 export function nicKey(nic: number, field: Field): readonly Attribute[] {
-  return [meta(nic, NFT_REG_1), convertNic(NFT_REG_1), payload(field, NFT_REG32_01)];
+  return [...loadNic(nic), payload(field, NFT_REG32_01)];
+}
+
+/** The first part of `nicKey()`. */
+export function loadNic(nic: number): readonly Attribute[] {
+  return [meta(nic, NFT_REG_1), convertNic(NFT_REG_1)];
 }
 
 /** Puts the NIC by which the packet came and its destination into NFT_REG_1 and behind it: the key `addressOnNic()`. */

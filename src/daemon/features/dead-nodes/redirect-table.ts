@@ -1,3 +1,4 @@
+import { asMark } from '../../../iface/netfilter/mark-keys.ts';
 import {
   NFT_CMP_EQ,
   NFT_CT_DST_IP,
@@ -67,7 +68,7 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
   yield table.set('vips', { id: 1, key: [type], keyBytes: bytes });
   yield table.set('ports', { id: 2, key: port, keyBytes: bytes + 8, value: 'verdict' });
   const value = { type: [type, TYPE.port], bytes: bytes + 4 };
-  yield table.set('pods', { id: 3, key: [...port, TYPE.number], keyBytes: bytes + 12, value });
+  yield table.set('pods', { id: 3, key: [...port, TYPE.mark], keyBytes: bytes + 12, value });
   // nftables cannot compare two fields of a packet, so this set has each VIP twice.
   yield table.set('own-source', { id: 4, key: [type, type], keyBytes: 2 * bytes });
 
@@ -151,6 +152,7 @@ function choosePod(family: Family, count: number): readonly Attribute[] {
     ...setMarkBit(MASQUERADE_MARK),
     ...portKey(family),
     randomBelow(count, keyRegister(family, 1) + 1),
+    ...asMark(keyRegister(family, 1) + 1),
     lookup('pods', NFT_REG_1, NFT_REG_3),
     destinationNat(NFT_REG_3, FAMILIES[family].family, family === 'v4' ? NFT_REG32_09 : NFT_REG_4),
   ];

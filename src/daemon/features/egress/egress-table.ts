@@ -1,3 +1,4 @@
+import { asMark, byteAsMark } from '../../../iface/netfilter/mark-keys.ts';
 import {
   NF_ACCEPT,
   NF_DROP,
@@ -12,6 +13,7 @@ import {
   NFT_REG_2,
   NFT_REG_3,
   NFT_REG_4,
+  NFT_REG32_01,
   NFT_SET_ELEM_INTERVAL_END,
   NFT_SET_INTERVAL,
   NFT_SET_TIMEOUT,
@@ -46,6 +48,7 @@ import {
   FAMILIES,
   inState,
   keyRegister,
+  loadNic,
   nicBytes,
   nicFromBytes,
   nicKey,
@@ -145,10 +148,10 @@ export function* replaceEgressTable(
   const onNic = byAddressOnNic(family);
   yield table.set('pods', { id: 2, ...onNic, value, flags: NFT_SET_TIMEOUT });
   yield table.set('addresses', { id: 3, ...onNic });
-  yield table.set('hosts', { id: 4, key: [TYPE.nic, TYPE.byte], keyBytes: 8, value });
+  yield table.set('hosts', { id: 4, key: [TYPE.nic, TYPE.mark], keyBytes: 8, value });
   yield table.set('left-out', { id: 5, key: [type, TYPE.port], keyBytes: bytes + 4 });
-  yield table.set('own', { id: 6, key: [TYPE.byte], keyBytes: 1 });
-  yield table.set('from', { id: 7, key: [TYPE.number], keyBytes: 4, value: 'verdict' });
+  yield table.set('own', { id: 6, key: [TYPE.mark], keyBytes: 4 });
+  yield table.set('from', { id: 7, key: [TYPE.mark], keyBytes: 4, value: 'verdict' });
   for (const block of rules.own) yield table.chain(chainOf(block));
   yield* detourChains(table, family, rules.own, chainOf);
   yield* elementsOf(family, rules);
@@ -280,7 +283,7 @@ function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequ
   );
   yield* table.add(
     'own',
-    own.flatMap(highBytesOf).map((high) => ({ key: Uint8Array.of(high) })),
+    own.flatMap(highBytesOf).map((high) => ({ key: Uint8Array.of(high, 0, 0, 0) })),
   );
   const slots = Array.from({ length: SLOTS }, (_, slot) => ({ slot, block: from[slot % from.length] }));
   yield* table.add(
@@ -321,18 +324,14 @@ function* outRules(family: Family, blocks: readonly number[]): Iterable<Netfilte
     lookup('inside', NFT_REG_1, undefined),
     verdict(NF_ACCEPT),
   ]);
-  for (const [protocol, number, mask] of [
+  const randomSlot = [meta(NFT_META_PRANDOM, NFT_REG_1), bitwise(NFT_REG_1, u32Host(SLOTS - 1), u32Host(0))];
+  for (const [protocol, slot] of [
     // The first packet finds no free port when the block is full. TCP repeats it, with another slot.
-    [IPPROTO_TCP, meta(NFT_META_PRANDOM, NFT_REG_1), u32Host(SLOTS - 1)],
+    [IPPROTO_TCP, [...randomSlot, ...asMark(NFT_REG_1)]],
     // All servers see a socket with the same port, which STUN needs (RFC 4787, 4.1).
-    [IPPROTO_UDP, payload(SOURCE_PORT_END, NFT_REG_1), Uint8Array.of(SLOTS - 1)],
+    [IPPROTO_UDP, byteAsMark(SOURCE_PORT_END, NFT_REG_1, SLOTS - 1)],
   ] as const)
-    yield table.rule('out', undefined, [
-      ...ofProtocol(protocol),
-      number,
-      bitwise(NFT_REG_1, mask, new Uint8Array(mask.length)),
-      jumpBy('from', NFT_REG_1),
-    ]);
+    yield table.rule('out', undefined, [...ofProtocol(protocol), ...slot, jumpBy('from', NFT_REG_1)]);
   // nft accepts a port range only in a rule that names the protocol.
   for (const block of blocks)
     for (const protocol of PROTOCOLS)
@@ -361,7 +360,8 @@ function* backRules(family: Family): Iterable<NetfilterRequest> {
       yield table.rule('answers', undefined, [
         ...expressions,
         ...ttlIs(family, NFT_CMP_GT, ttlAbove),
-        ...nicKey(NFT_META_IIF, highByteOf(port)),
+        ...loadNic(NFT_META_IIF),
+        ...byteAsMark(port, NFT_REG32_01),
         lookup('hosts', NFT_REG_1, NFT_REG_3),
         ...change,
         ...passOn(),
@@ -381,7 +381,7 @@ function* strayRules(family: Family): Iterable<NetfilterRequest> {
   for (const { port, expressions } of answersTo(family))
     yield table.rule('strays', undefined, [
       ...expressions,
-      payload(highByteOf(port), NFT_REG_1),
+      ...byteAsMark(port, NFT_REG_1),
       lookup('own', NFT_REG_1, undefined),
       counter(),
       verdict(NF_DROP),
@@ -436,10 +436,6 @@ function blockOf(port: typeof PORT, register: number): readonly Attribute[] {
  * The sets `hosts` and `own` have the high byte of a port. nft gives a whole port different types in a TCP header and in an ICMP error, and
  * would refuse one of the rules.
  */
-function highByteOf(port: typeof PORT): typeof PORT {
-  return { ...port, length: 1 };
-}
-
 function highBytesOf(block: number): readonly number[] {
   return Array.from({ length: BLOCK_PORTS >> 8 }, (_, index) => (block >> 8) + index);
 }

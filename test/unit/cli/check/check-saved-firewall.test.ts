@@ -9,6 +9,7 @@ import {
   FILE_BYTES_MAX,
   FILES_MAX,
 } from '../../../../src/cli/check/check-saved-firewall.ts';
+import { ok } from '../../../../src/lib/result.ts';
 
 const FIREWALL = 'table inet filter {\n\tchain input {\n\t\ttcp dport 10250 drop\n\t}\n}\n';
 const OLDER =
@@ -18,7 +19,7 @@ const PRESENT = `table ip lbd  { # progname lbd\n${COMMENT}\tmap last-host {\n\t
 const SPREAD = `table netdev lbd  { # progname lbd\n${COMMENT}\tchain nic-2 {\n\t\ttype filter hook ingress device "bond0" priority filter; policy accept;\n\t}\n}\n`;
 
 /** Writes the files below a new directory, which stands for /etc and for `$` in their texts. The first one is the firewall. */
-function etc(t: TestContext, files: Readonly<Record<string, string>>) {
+function etc(t: TestContext, files: Readonly<Record<string, string>>, nft = '1.0.6') {
   const root = mkdtempSync(join(tmpdir(), 'lbd-saved-'));
   t.after(() => rmSync(root, { recursive: true }));
   const paths = Object.entries(files).map(([name, text]) => {
@@ -26,9 +27,11 @@ function etc(t: TestContext, files: Readonly<Record<string, string>>) {
     writeFileSync(join(root, name), text.replaceAll('$', root));
     return join(root, name);
   });
-  const remarks = () => checkSavedFirewall([join(root, 'missing'), ...paths.slice(0, 1)], root).remarks;
+  const run = () => (nft === 'missing' ? undefined : ok(`nftables v${nft} (Lester Gooch)\n`));
+  const remarks = () => checkSavedFirewall([join(root, 'missing'), ...paths.slice(0, 1)], root, run).remarks;
   const lines = () => remarks().map(({ severity, text }) => `${severity}: ${text.replaceAll(root, '')}`);
-  const fix = () => execFileSync('sh', ['-c', /sed -i .*/.exec(remarks()[0]?.text ?? '')?.[0] ?? 'false']);
+  const fix = () =>
+    execFileSync('sh', ['-c', /sed -i .*/.exec(remarks().at(-1)?.text ?? '')?.[0] ?? 'false']);
   return { paths, lines, fix };
 }
 
@@ -89,4 +92,31 @@ test('what is beyond the limits is reported as not seen', (t) => {
     lines().join('\n'),
     /^unseen: whether \/d\/0 .* more than 64 MiB\nunseen: .* at most 256 files$/,
   );
+});
+
+test('an nft before 1.0.2 is reported, also without a saved firewall', (t) => {
+  for (const nft of ['0.9.8', '0.10.9', '1.0.1', '1.0'])
+    assert.match(
+      etc(t, {}, nft).lines().join(),
+      /^warning: nft [\d.]+ is too old .* to 1\.0\.2 or later/,
+      nft,
+    );
+  for (const nft of ['1.0.2', '1.0.2.1', '1.0.10', '1.1.0', '2.0', 'missing', '-unknown'])
+    assert.deepEqual(etc(t, { 'nftables.conf': PRESENT }, nft).lines(), [], nft);
+});
+
+test('with such an nft every copy is reported, and the command deletes them all', (t) => {
+  const copies = ['ip lbd', 'inet lbd-api'].map((name) => PRESENT.replace('ip lbd', name));
+  const text = `${copies.join('').replaceAll('flags owner', 'flags ,')}${FIREWALL}`;
+  const { paths, lines, fix } = etc(t, { 'nftables.conf': text }, '0.9.8');
+  assert.match(lines()[1] ?? '', /^warning: \/nftables.conf has a copy .* that nft 0\.9\.8 cannot load/);
+  fix();
+  assert.equal(readFileSync(paths[0] ?? '', 'utf8'), FIREWALL);
+});
+
+test('the copy of a released version with an untyped concatenation is reported only with nft 1.0.2', (t) => {
+  const rule = '\t\tdup to jhash @th,192,32 . @th,240,16 mod 1021 seed 0x1 map @first-0 device iif drop\n';
+  const files = { 'nftables.conf': `table ip lbd-spread  {\n${COMMENT}\tchain errors {\n${rule}\t}\n}\n` };
+  assert.match(etc(t, files, '1.0.2').lines().join(), /nft 1\.0\.2 cannot load.* "table ip lbd-spread"/);
+  assert.deepEqual(etc(t, files, '1.0.6').lines(), []);
 });

@@ -114,7 +114,7 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
     if (order.family !== family) continue;
     for (const map of ['first', 'next'] as const) {
       const name = `${map}-${index}`;
-      yield table.set(name, { id: id++, key: [TYPE.number], keyBytes: 4, value: { type: [type], bytes } });
+      yield table.set(name, { id: id++, key: [TYPE.mark], keyBytes: 4, value: { type: [type], bytes } });
       yield* table.add(name, elementsOf(order[map]));
     }
     for (const { chain, bucket } of bucketChains(family, index, order.seed)) {

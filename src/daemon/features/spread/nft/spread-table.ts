@@ -1,4 +1,5 @@
 import { macToBytes } from '../../../../iface/mac.ts';
+import { asMark, byteAsMark } from '../../../../iface/netfilter/mark-keys.ts';
 import {
   NF_ACCEPT,
   NFPROTO_NETDEV,
@@ -171,10 +172,10 @@ export function* replaceSpreadTable(
     yield TABLE.set(`ports-${family}`, { id: id++, ...byPort });
     const ofTrial = { key: [type, TYPE.port], keyBytes: bytes + 4, ...verdicts };
     yield TABLE.set(`trials-${family}`, { id: id++, ...ofTrial });
-    const byProtocol = { key: [type, TYPE.byte], keyBytes: bytes + 4, ...verdicts };
+    const byProtocol = { key: [type, TYPE.mark], keyBytes: bytes + 4, ...verdicts };
     yield TABLE.set(`errors-${family}`, { id: id++, ...byProtocol });
     // nft has a name for this field in the IPv4 header, but not in the fragment header of IPv6.
-    const key = [type, family === 'v4' ? TYPE.protocol : TYPE.byte];
+    const key = [type, family === 'v4' ? TYPE.protocol : TYPE.mark];
     yield TABLE.set(`fragments-${family}`, { id: id++, ...byProtocol, key });
     yield TABLE.chain(family);
     yield* rulesOf(family);
@@ -199,7 +200,7 @@ export function* replaceSpreadTable(
       continue;
     }
     const map = `hosts-${index}`;
-    yield TABLE.set(map, { id: id++, key: [TYPE.number], keyBytes: 4, value: 'verdict' });
+    yield TABLE.set(map, { id: id++, key: [TYPE.mark], keyBytes: 4, value: 'verdict' });
     yield* TABLE.add(
       map,
       buckets.map((host, bucket) => ({ key: u32Host(bucket), value: chainTo(host) })),
@@ -309,15 +310,15 @@ function rulesOf(family: Family): readonly NetfilterRequest[] {
   const { icmp, icmpType } = FAMILIES[family];
   const quoted = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 1 };
   const { protocolAt, fragmentedAt } = HEADERS[family];
+  const ofFragment = { header: NFT_PAYLOAD_NETWORK_HEADER, offset: fragmentedAt, length: 1 };
   return [
     TABLE.rule(family, 'fragments, of which only the first has a port', [
       ...isFamily(family),
       ...isFragment(family),
       payload(destination(family), NFT_REG_1),
-      payload(
-        { header: NFT_PAYLOAD_NETWORK_HEADER, offset: fragmentedAt, length: 1 },
-        keyRegister(family, 0),
-      ),
+      ...(family === 'v4'
+        ? [payload(ofFragment, keyRegister(family, 0))]
+        : byteAsMark(ofFragment, keyRegister(family, 0))),
       jumpBy(`fragments-${family}`, NFT_REG_1),
     ]),
     TABLE.rule(family, undefined, [
@@ -333,7 +334,7 @@ function rulesOf(family: Family): readonly NetfilterRequest[] {
       payload(quoted, NFT_REG_1),
       compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(icmpType)),
       payload(destination(family), NFT_REG_1),
-      payload({ ...quoted, offset: ICMP_BYTES + protocolAt }, keyRegister(family, 0)),
+      ...byteAsMark({ ...quoted, offset: ICMP_BYTES + protocolAt }, keyRegister(family, 0)),
       jumpBy(`errors-${family}`, NFT_REG_1),
     ]),
   ];
@@ -378,12 +379,18 @@ function bucketOf(
     offset: isQuoted ? ICMP_BYTES + headerBytes + 2 : 0,
     length: 2,
   };
-  if (by === 'client') return [payload(client, NFT_REG_2), hash(NFT_REG_2, length, NFT_REG_1, BUCKETS, seed)];
+  const toBucket = (bytes: number) => [
+    hash(NFT_REG_2, bytes, NFT_REG_1, BUCKETS, seed),
+    ...asMark(NFT_REG_1),
+  ];
+  if (by === 'client') return [payload(client, NFT_REG_2), ...toBucket(length)];
   return [
     ...ofProtocol(isQuoted ? icmp : IPPROTO_TCP),
-    payload(client, NFT_REG_2),
+    // nft 1.0.2 cannot load a concatenation of quoted fields. After a load as long as the whole key, nft prints that field alone. The port
+    // then overwrites the extra bytes, so the hash is still that of address and port.
+    payload(isQuoted ? { ...client, length: hashBytes } : client, NFT_REG_2),
     payload(port, portRegister),
-    hash(NFT_REG_2, hashBytes, NFT_REG_1, BUCKETS, seed),
+    ...toBucket(hashBytes),
   ];
 }
 

@@ -1,0 +1,26 @@
+import { spawnSync } from 'node:child_process';
+import { errorText } from '../../lib/errors.ts';
+import { fail, ok, type Result } from '../../lib/result.ts';
+
+/** A plain user's PATH lacks these directories on Debian. */
+const SBIN = '/usr/local/sbin:/usr/sbin:/sbin';
+const TIMEOUT_MS = 5_000;
+const OUTPUT_BYTES_MAX = 64 * 1024 * 1024;
+
+/** What a program prints, or why it failed. Undefined when it is not installed. */
+export type RunSystemProgram = (name: string, args: readonly string[]) => Result<string, string> | undefined;
+
+export const runSystemProgram: RunSystemProgram = (name, args) => {
+  const { PATH } = process.env;
+  const { status, signal, stdout, stderr, error } = spawnSync(name, args, {
+    encoding: 'utf8',
+    timeout: TIMEOUT_MS,
+    maxBuffer: OUTPUT_BYTES_MAX,
+    env: { ...process.env, PATH: PATH ? `${PATH}:${SBIN}` : SBIN, LC_ALL: 'C' },
+  });
+  if (error !== undefined)
+    return 'code' in error && error.code === 'ENOENT' ? undefined : fail(errorText(error));
+  return status === 0
+    ? ok(stdout)
+    : fail(stderr.trim().split('\n')[0] || `${name} ended with ${signal ?? status}`);
+};
