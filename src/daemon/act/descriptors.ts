@@ -4,7 +4,8 @@ import type { SocketStore } from '../../iface/io/netfilter/table-socket.ts';
 export type DescriptorStore = {
   /** The descriptors that the previous lbd left there, by name. */
   readonly descriptors: ReadonlyMap<string, number>;
-  readonly keep: (name: string, fd: number) => boolean;
+  /** Only sends the descriptor. `VerifiedStore` finds out whether systemd has it. */
+  readonly keep: (name: string, fd: number) => void;
   readonly drop: (name: string) => void;
 };
 

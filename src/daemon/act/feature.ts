@@ -56,7 +56,7 @@ export type Features = {
   readonly parts: readonly Part[];
   /** Runs after the kernel's state is known, and before gossip starts. */
   start(): void | Promise<void>;
-  /** lbd stops without a restart. Gossip still runs. */
+  /** lbd stops, and its nftables rules will not outlive it. Gossip still runs. */
   leave(): Promise<void>;
 
   // The election.

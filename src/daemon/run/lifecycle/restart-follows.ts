@@ -2,7 +2,7 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import type { Environment } from '../../../sys/files/runtime-file.ts';
 import { type QueuedJobs, queuedJobs } from '../../../sys/systemd-jobs.ts';
 
-const UNIT = 'lbd.service';
+export const UNIT = 'lbd.service';
 
 /**
  * Whether systemd starts the service again after the current stop. `serviceResult` is what ExecStopPost gets as

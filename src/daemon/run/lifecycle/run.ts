@@ -7,7 +7,9 @@ import { bootTimeMs, threadCpuMs } from '../../../sys/clock.ts';
 import { burstWatch, collectGarbage, returnFreeMemory } from '../../../sys/collect-garbage.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 import { ServiceNotifier, takeDescriptors, watchdogIntervalMs } from '../../../sys/sd-notify.ts';
+import { askStoreUsage } from '../../../sys/systemd-store.ts';
 import { tuneV8 } from '../../../sys/tune-v8.ts';
+import { VerifiedStore } from '../../act/verified-store.ts';
 import { type ConfigSource, openConfig } from '../config-map/config-source.ts';
 import { readConfigOf } from '../config-origin.ts';
 import { Daemon } from '../daemon.ts';
@@ -15,6 +17,7 @@ import { beforeStart, endedInOrder } from './crash-loop.ts';
 import { afterFailedStart, forgetFailedStarts } from './failed-start.ts';
 import { stderrLine } from './journal-writer.ts';
 import { createLogger, type DaemonLogger } from './logger.ts';
+import { UNIT } from './restart-follows.ts';
 
 /** How often lbd updates its line in `systemctl status`. */
 const SUMMARY_EVERY_S = 5;
@@ -85,11 +88,16 @@ async function serve(
     notify = new ServiceNotifier(process.env, (error) => {
       logger.warn({ error: errorText(error) }, 'systemd.notify-failed');
     });
-    const store = {
+    const unverified = {
       descriptors,
       keep: (name: string, fd: number) => notify.keepDescriptor(name, fd),
       drop: (name: string) => notify.dropDescriptor(name),
     };
+    const store = new VerifiedStore(
+      unverified,
+      process.env['NOTIFY_SOCKET'] ? () => askStoreUsage(UNIT) : undefined,
+      logger,
+    );
     daemon = new Daemon({ configFile: options.configFile, source, store, logger, reload: onHangup });
   } catch (error) {
     return startFailed(error, logger);

@@ -291,7 +291,7 @@ export class Spreading implements Part {
     return this.#options.isHeld(ip) ? this.#passed.recent.of(ip) : undefined;
   }
 
-  /** Call it before gossip ends when no lbd follows. */
+  /** Call it before gossip ends when the rules will not outlive this process. */
   async leave(): Promise<void> {
     const election = this.#options.election();
     if (this.#search !== 'passes-on' || election === undefined || this.#othersNear(election).size === 0)
