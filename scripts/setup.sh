@@ -254,6 +254,7 @@ case ${1-} in
       flock 8
       unpack_packages .cache/dhcp isc-dhcp-server kea-dhcp4-server 8>&-
       unpack_packages .cache/firewalls firewalld ufw 8>&-
+      unpack_packages .cache/cni containernetworking-plugins 8>&-
       for suite in bookworm trixie; do
         scripts/unpack-nft.sh $suite >&2 8>&- || say "nft of $suite could not be fetched (above): tests that need it are skipped"
       done

@@ -1,0 +1,186 @@
+import type { Config } from '../../config/types.ts';
+import { checkAccess } from '../../kube/io/credentials/access-check.ts';
+import { isIgnoredByKubeProxy } from '../../kube/proxy-labels.ts';
+import type { Service } from '../../kube/types.ts';
+import {
+  type Family,
+  familyOf,
+  formatEndpoint,
+  formatRange,
+  type IpRange,
+  parseIp,
+  rangeContains,
+} from '../../lib/ip.ts';
+import { fail, ok, type Result } from '../../lib/result.ts';
+import { type Remark, type Section, unseen, warning } from './check-report.ts';
+import {
+  type Backend,
+  type Destination,
+  type PortmapRules,
+  parsePortmapRules,
+  podFor,
+} from './portmap-rules.ts';
+import { type RunSystemProgram, runSystemProgram } from './system-program.ts';
+
+/**
+ * Finds hostPorts that can capture a port of a VIP. portmap matches every local address. If it and kube-proxy both use iptables, kube-proxy's
+ * rules come first in one chain. Otherwise each has a NAT chain with the same priority, and the kernel runs the newer one first. That order can
+ * change with each boot, so the present one does not matter here.
+ *
+ * lbd cannot prevent this from a table of its own: a NAT chain can keep a packet from later ones only by translating it, and so would have
+ * to replace kube-proxy. The exception belongs into portmap's chains, which are not lbd's (safety rule 5).
+ */
+
+const TITLE = 'hostPorts';
+const API_TIMEOUT_MS = 2_500;
+const SERVICES_TIMEOUT_MS = 30_000;
+/** Overflow: the warning counts the rest. */
+export const CAPTURES_SHOWN_MAX = 3;
+
+const NAMES = {
+  v4: { iptables: 'iptables', nft: 'ip', conditions: 'conditionsV4' },
+  v6: { iptables: 'ip6tables', nft: 'ip6', conditions: 'conditionsV6' },
+} as const;
+
+type Portmap = { readonly backend: Backend; readonly family: Family; readonly rules: PortmapRules };
+type Capture = Destination & { readonly service: string; readonly pod: string; readonly range: IpRange };
+
+export type HostPortSources = {
+  readonly run: RunSystemProgram;
+  /** Fails with the reason. */
+  readonly services: () => Promise<Result<readonly Service[], string>>;
+};
+
+export function hostPortSources(config: Config, isOffline: boolean): HostPortSources {
+  const services = async () => {
+    const { api } = await checkAccess({
+      config: config.kubernetes,
+      stateDirectory: config.state.directory,
+      isOffline,
+      timeoutMs: API_TIMEOUT_MS,
+      listForMs: SERVICES_TIMEOUT_MS,
+    });
+    if (api?.kind === 'failed') return fail(api.problem);
+    const cluster = api?.cluster ?? fail('the API server was not queried');
+    return cluster.ok ? ok(cluster.value.services.flatMap(({ service }) => service ?? [])) : cluster;
+  };
+  return { run: runSystemProgram, services };
+}
+
+/** `proxyMode`: as kube-proxy reports it, if it does. Lists the Services only if a hostPort competes with kube-proxy. */
+export async function checkHostPorts(
+  { pools }: Pick<Config, 'pools'>,
+  proxyMode: string | undefined,
+  { run, services }: HostPortSources,
+): Promise<Section> {
+  const section = (...remarks: readonly Remark[]) => ({ title: TITLE, remarks });
+  const unknown = (reason: string) =>
+    section(unseen(`whether a hostPort captures a port of a VIP: ${reason}`));
+  // The "host" pool has its own check for hostPorts.
+  const withVips = pools.filter(({ rules }) => rules?.isOfHost !== true);
+  if (withVips.length === 0) return section();
+  const portmaps = competingPortmaps(proxyMode, run);
+  if (!portmaps.ok) return unknown(portmaps.error);
+  if (portmaps.value.length === 0) return section();
+  const listed = await services();
+  if (!listed.ok) return unknown(listed.error);
+
+  const ranges = withVips.flatMap((pool) => pool.ranges);
+  const ports = listed.value.flatMap((service) => portsOf(service, ranges, withVips.length === pools.length));
+  return section(
+    ...portmaps.value.flatMap((portmap) => {
+      const captures = ports.flatMap((port) => {
+        const pod = familyOf(port.ip) === portmap.family ? podFor(portmap.rules, port) : undefined;
+        return pod === undefined ? [] : [{ ...port, pod }];
+      });
+      return captures.length === 0 ? [] : [describe(portmap, captures)];
+    }),
+  );
+}
+
+/** The rules of portmap that do not share a chain with kube-proxy's. */
+function competingPortmaps(
+  proxyMode: string | undefined,
+  run: RunSystemProgram,
+): Result<readonly Portmap[], string> {
+  const listing = run('nft', ['list', 'tables']);
+  const tables = new Set(listing?.ok ? listing.value.split('\n') : []);
+  const mode =
+    proxyMode ??
+    (tables.has('table ip kube-proxy') || tables.has('table ip6 kube-proxy') ? 'nftables' : undefined);
+  if (mode === undefined) return ok([]);
+  if (mode === 'nftables' && listing?.ok === false)
+    return fail(`only root can read the rules (${listing.error})`);
+  const found: Portmap[] = [];
+  for (const family of ['v4', 'v6'] as const) {
+    const { iptables, nft } = NAMES[family];
+    const read = {
+      // Without "-t nat", which would create the table with iptables-legacy.
+      iptables: mode === 'nftables' ? run(`${iptables}-save`, []) : undefined,
+      nftables: tables.has(`table ${nft} cni_hostport`)
+        ? run('nft', ['list', 'table', nft, 'cni_hostport'])
+        : undefined,
+    };
+    if (mode === 'nftables' && read.iptables === undefined && tables.has(`table ${nft} nat`))
+      return fail(`${iptables}-save is not installed`);
+    for (const backend of ['iptables', 'nftables'] as const) {
+      const text = read[backend] ?? ok('');
+      if (!text.ok) return text;
+      const rules = parsePortmapRules(backend, text.value);
+      if (rules !== undefined) found.push({ backend, family, rules });
+    }
+  }
+  return ok(found);
+}
+
+/** `hasOnlyVips`: every address that lbd wrote is a VIP, also one that has outlived its range. */
+function portsOf(
+  service: Service,
+  ranges: readonly IpRange[],
+  hasOnlyVips: boolean,
+): readonly Omit<Capture, 'pod'>[] {
+  if (isIgnoredByKubeProxy(service.labels)) return [];
+  return service.ingress.flatMap(({ ip: text = '', ipMode }) => {
+    const ip = parseIp(text);
+    if (ip === undefined || ipMode === 'Proxy') return [];
+    const alone = hasOnlyVips && service.isIngressOwn ? { first: ip, last: ip } : undefined;
+    const range = ranges.find((each) => rangeContains(each, ip)) ?? alone;
+    if (range === undefined) return [];
+    return service.ports.map(({ protocol, port }) => ({
+      service: service.key,
+      ip,
+      protocol: protocol.toLowerCase(),
+      port,
+      range,
+    }));
+  });
+}
+
+function describe({ backend, family }: Portmap, captures: readonly Capture[]): Remark {
+  const { iptables, nft, conditions } = NAMES[family];
+  const shown = captures
+    .slice(0, CAPTURES_SHOWN_MAX)
+    .map(
+      ({ service, ip, protocol, port, pod }) =>
+        `${formatEndpoint(ip, port)}/${protocol} of ${service} (to pod ${pod})`,
+    );
+  const more = captures.length > shown.length ? ` and ${captures.length - shown.length} more` : '';
+  const ranges = [...new Set(captures.map(({ range }) => formatRange(range)))];
+  const [exceptions, commands] =
+    backend === 'iptables'
+      ? [
+          ranges.flatMap((range) => ['-m', 'iprange', '!', '--dst-range', range]),
+          ranges.map(
+            (range) => `${iptables} -t nat -I CNI-HOSTPORT-DNAT -m iprange --dst-range ${range} -j RETURN`,
+          ),
+        ]
+      : [
+          ranges.flatMap((range) => [nft, 'daddr', '!=', range]),
+          ranges.map((range) => `nft insert rule ${nft} cni_hostport hostports ${nft} daddr ${range} return`),
+        ];
+  return warning(
+    `A hostPort on this host can capture ${shown.join(', ')}${more}, depending on whether it or kube-proxy started last. ` +
+      `Remove the hostPort, or add "${conditions}": ${JSON.stringify(exceptions)} to portmap in the CNI configuration and recreate the pod. ` +
+      `As a fix until the next boot, run: ${commands.join(' && ')}`,
+  );
+}
