@@ -53,7 +53,11 @@ describe('the descriptor store of the real systemd', { skip: SKIP }, () => {
     await node.writeFile('/opt/spy/systemctl', SYSTEMCTL);
     await node.type('chmod -R a+rx /opt/spy; chmod a+r /etc/lbd.toml /etc/lbd/kubeconfig');
   });
-  after(() => lab?.close().finally(() => cgroups.remove()));
+  after(async () => {
+    // The test runner shows it if a test has failed.
+    console.error(await node?.type('journalctl --no-pager -u lbd').catch(String));
+    await lab?.close().finally(() => cgroups.remove());
+  });
 
   async function startWith(max: number): Promise<void> {
     const settings = `[Service]\nFileDescriptorStoreMax=${max}\nEnvironment=PATH=/opt/spy:/usr/bin\n`;
