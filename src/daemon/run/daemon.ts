@@ -6,7 +6,7 @@ import { buildAllocation } from '../act/allocation/subsystem.ts';
 import { buildChecks } from '../act/checks-subsystem.ts';
 import { buildCluster } from '../act/cluster-subsystem.ts';
 import type { Changes, Context } from '../act/context.ts';
-import { type DescriptorStore, divideStore } from '../act/descriptors.ts';
+import { divideStore } from '../act/descriptors.ts';
 import { buildGossip, type GossipSubsystem } from '../act/gossip/subsystem.ts';
 import { buildHosts } from '../act/hosts-subsystem.ts';
 import { buildLayer2 } from '../act/local-service.ts';
@@ -15,6 +15,7 @@ import { buildNetwork } from '../act/network/subsystem.ts';
 import type { Part } from '../act/part.ts';
 import { buildPlanner } from '../act/planner-subsystem.ts';
 import { buildRouted } from '../act/routed-subsystem.ts';
+import type { VerifiedStore } from '../act/verified-store.ts';
 import { buildDhcp } from '../features/dhcp/io/subsystem.ts';
 import type { ConfigSource } from './config-map/config-source.ts';
 import type { ReadConfig } from './config-origin.ts';
@@ -30,7 +31,7 @@ export type DaemonOptions = {
   readonly configFile: string;
   readonly source: ConfigSource;
   /** Keeps BGP sessions and nftables rules over a restart. */
-  readonly store: DescriptorStore;
+  readonly store: VerifiedStore;
   readonly logger: DaemonLogger;
   /** Does what SIGHUP does, for `lbctl reload`. */
   readonly reload: () => void;
@@ -77,6 +78,7 @@ export class Daemon {
     const gossip = all.gossip.service();
     const config = all.configuration.current;
     all.control.quiesce();
+    all.store.quiesce();
     // Without gossip and BGP, no other machine needs to know whether lbd restarts or stops.
     const hasOthers = gossip !== undefined || config.bgp !== undefined;
     const isRestarting = addresses === 'leave' && hasOthers && isRestart(process.env, this.#logger);
@@ -89,7 +91,8 @@ export class Daemon {
     if (!isRestarting) bgp.end(`lbd is stopping on ${config.host.name}`);
     for (const each of [all.planner, all.allocation, all.hosts, all.routed, all.gossip]) each.quiesce();
     if (addresses === 'remove') await Promise.all(all.parts.map((part) => part.removeAll?.()));
-    if (!isRestarting) await all.features.leave();
+    // Other hosts must not rely on nftables rules that vanish with this process.
+    if (!isRestarting || all.store.hasLoss) await all.features.leave();
     await gossip?.close(why ?? 'restarting');
     const closing = all.parts.filter((part) => part !== bgp).map((part) => part.close?.());
     all.network.close();
@@ -195,9 +198,10 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
     layer2,
     ...features.parts,
     dhcp,
+    store,
     ...[allocation, checks, configuration, control, guards, cluster, hosts].flatMap(
       (each): readonly Part[] => each.parts,
     ),
   ];
-  return { ...built, planner, gossip, control, parts };
+  return { ...built, planner, gossip, control, store, parts };
 }
