@@ -30,6 +30,25 @@ describe('lbctl setup', { skip: SKIP }, () => {
     assert.equal(await filesOf(first), before);
   });
 
+  test("finds the kubeconfigs of k0s and MicroK8s, and proposes the host's address for the API server", async () => {
+    const k3s = '/etc/rancher/k3s/k3s.yaml';
+    const admin = await first.host.readFile(k3s);
+    await first.host.run(['rm', k3s]);
+    for (const [path, server] of [
+      ['/var/lib/k0s/pki/admin.conf', 'localhost'],
+      ['/var/snap/microk8s/current/credentials/client.config', '127.0.0.1'],
+    ] as const) {
+      // The lab shares /var with the machine, so the file exists only for this command.
+      await first.host.writeFile('/etc/admin', admin.replace('127.0.0.1', server));
+      const { code, stdout, stderr } = await first.type(`unshare --mount sh -ec '
+        mount -t tmpfs tmpfs /var; install -D /etc/admin ${path}; lbctl setup --yes --dry-run'`);
+      assert.equal(code, 0, stdout + stderr);
+      assert.ok(stdout.includes(`--admin-kubeconfig ${path} --server https://10.77.0.11:6443\n`), stdout);
+      assert.equal(stderr, '');
+    }
+    await first.host.writeFile(k3s, admin);
+  });
+
   test('asks with proposals, prints the commands that do the same, and changes nothing after a "no"', async () => {
     const before = await filesOf(first);
     const { code, stdout } = await first.lbctl(['setup'], {

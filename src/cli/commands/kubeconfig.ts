@@ -13,11 +13,13 @@ import type { CliIo } from '../cli-io.ts';
 import { formatAge, printable } from '../render/text.ts';
 import { writeSecret } from './write-secret.ts';
 
-/** Administrators' kubeconfigs of kubeadm, k3s and RKE2. */
+/** Administrators' kubeconfigs of kubeadm, k3s, RKE2, k0s and MicroK8s. */
 export const ADMIN_FILES = [
   '/etc/kubernetes/admin.conf',
   '/etc/rancher/k3s/k3s.yaml',
   '/etc/rancher/rke2/rke2.yaml',
+  '/var/lib/k0s/pki/admin.conf',
+  '/var/snap/microk8s/current/credentials/client.config',
 ];
 /** A TokenRequest needs a lifetime of at least ten minutes. */
 const SHORTEST_LIFETIME_MS = 600_000;
@@ -112,7 +114,7 @@ export function adminKubeconfig(io: CliIo, context: string | undefined): string 
 
 /**
  * Finds the kubeconfig as kubectl does: $KUBECONFIG, then .kube/config in the home directory. If there is neither, it takes
- * the one that kubeadm, k3s or RKE2 wrote. $KUBECONFIG may name several files: the first that exists and has the context.
+ * the one that the distribution wrote. $KUBECONFIG may name several files: the first that exists and has the context.
  */
 export function findAdminKubeconfig(io: CliIo, context?: string): string | undefined {
   const listed = (io.env['KUBECONFIG'] ?? '').split(':').filter((path) => path !== '');

@@ -99,7 +99,7 @@ function readAdminKubeconfig(path: string): Result<AdminKubeconfig, Misread> {
   }
 }
 
-/** k3s and RKE2 write 127.0.0.1 into their kubeconfig, which no other host can use. */
+/** k3s, RKE2 and MicroK8s write 127.0.0.1 into their kubeconfig, and k0s localhost, which no other host can use. */
 export function reachable(server: string, ownIp: Ip): string {
   const { hostname, port } = new URL(server);
   return isLoopback(hostname) ? `https://${formatEndpoint(ownIp, Number(port || 443))}` : server;

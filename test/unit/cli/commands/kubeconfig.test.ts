@@ -170,7 +170,7 @@ test('lbctl kubeconfig reports what prevents it from working', async () => {
   const lost = await run([], { HOME: directory });
   assert.match(
     lost.stderr(),
-    /^lbctl: no admin kubeconfig found in \$KUBECONFIG, .*\/etc\/rancher\/rke2\/rke2\.yaml;/,
+    /^lbctl: no admin kubeconfig found in \$KUBECONFIG, .*\/etc\/rancher\/rke2\/rke2\.yaml, .*k0s.*microk8s.*;/,
   );
 });
 
