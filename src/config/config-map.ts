@@ -1,5 +1,5 @@
 import * as z from 'zod/mini';
-import type { KeyPath } from './problem.ts';
+import { type KeyPath, quote } from './problem.ts';
 import { schemaAt } from './schema/tables.ts';
 import type { Locator } from './toml/locate.ts';
 import type { MergedDocument } from './toml/merge.ts';
@@ -33,6 +33,25 @@ export function foreignKeys(document: TomlTable, isKnown: (table: string) => boo
     const message = `${EXPECTED}, got ${name}; it belongs in the files of each host`;
     return isKnown(name) ? [{ path: [name], message }] : [];
   });
+}
+
+/** Finds values that suit only one host, although every host reads them. */
+export function hostSpecificKeys(document: TomlTable): readonly ForeignKey[] {
+  const { router_id: routerId, peer } = (document['bgp'] ?? {}) as TomlTable;
+  const found: ForeignKey[] = [];
+  if (routerId !== undefined) {
+    const message =
+      'expected no router ID in a ConfigMap, because all hosts would share it: remove it, or set it in the files of each host';
+    found.push({ path: ['bgp', 'router_id'], message });
+  }
+  for (const [index, table] of (Array.isArray(peer) ? peer : []).entries()) {
+    const { source, hosts = [], node_selector: selector = [] } = (table ?? {}) as TomlTable;
+    const isForAll = [hosts, selector].flat().length === 0;
+    if (!isForAll || typeof source !== 'string' || !/^[^/]+$|\..*\/32$|\/128$/.test(source)) continue;
+    const message = `expected a source that every host has, got ${quote(source)}: write the prefix of its subnet, or set hosts`;
+    found.push({ path: ['bgp', 'peer', index, 'source'], message });
+  }
+  return found;
 }
 
 /** Also for an empty [[pool]]. */

@@ -3,7 +3,13 @@ import { fail, ok, type Result } from '../lib/result.ts';
 import { aggregateProblems } from './aggregates.ts';
 import { bgpErrors } from './bgp-problems.ts';
 import { type ConfigDefaults, toConfig } from './config.ts';
-import { foreignKeys, identityOf, overriddenValues, withoutForeignTables } from './config-map.ts';
+import {
+  foreignKeys,
+  hostSpecificKeys,
+  identityOf,
+  overriddenValues,
+  withoutForeignTables,
+} from './config-map.ts';
 import { gossipProblems, LONGEST_MEMBER_NAME } from './gossip.ts';
 import { hostPartProblems, hostPoolProblems } from './host-pools.ts';
 import { ruleProblems } from './pool-rules.ts';
@@ -100,6 +106,8 @@ function reportConfigMap(shared: Layer, merged: MergedDocument, report: Report):
   const { file, document, locate } = shared;
   for (const { path, message } of foreignKeys(document, isKnownTable))
     report.problems.push({ severity: 'error', file, line: locate(path), key: formatKey(path), message });
+  for (const { path, message } of hostSpecificKeys(document))
+    report.problems.push({ severity: 'warning', file, line: locate(path), key: formatKey(path), message });
   for (const { path, line } of overriddenValues(ofConfigMap(shared), merged))
     report.warn(
       path,

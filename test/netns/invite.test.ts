@@ -181,6 +181,21 @@ describe('lbctl invite', { skip: SKIP }, () => {
     for (const { host } of [h1, h2]) await host.run(['rm', '/etc/lbd.d/secrets.toml']);
   });
 
+  test("a joining host gets its own addresses in place of the first host's, and says so", async () => {
+    const file = '/etc/lbd.d/listen.toml';
+    const text = (ip: string) => `[metrics]\nlisten = "${ip}:7472"\n[gossip]\nbind = ["${ip}"]\n`;
+    await h1.host.writeFile(file, text('10.77.0.11'), 0o644);
+    const { stdout: stdin } = await h1.lbctl(['invite', '--print']);
+    // As the join of an older version left it.
+    await h3.host.writeFile(file, text('10.77.0.11'), 0o644);
+    const [joined] = await Promise.all([h3.lbctl(['setup', '--join', '-'], { stdin }), h3.serveStart()]);
+    assert.equal(joined.code, 0, joined.stdout + joined.stderr);
+    assert.match(joined.stdout, /^ {2}metrics\.listen is "10\.77\.0\.13:7472" here instead of h1's /m);
+    assert.equal(await h3.host.readFile(file), text('10.77.0.13'));
+    assert.match((await h3.host.run(['ss', '-Hltn'])).stdout, / 10\.77\.0\.13:7472 /);
+    await h1.host.run(['rm', file]);
+  });
+
   test('names a firewall that closes the ports, with the command that opens each', async () => {
     await h1.putProgram('firewall-cmd', FIREWALL_CMD);
     // doctor asks it, and the lab has no journal.

@@ -9,6 +9,7 @@ import { decodeText } from '../../lib/text/decode-text.ts';
 import { VERSION } from '../../lib/version.ts';
 import { TEXT_BYTES_MAX } from './exchange.ts';
 import { isUntouched, withoutHost } from './host-table.ts';
+import { readOwnAddresses } from './own-addresses.ts';
 
 /** What a host gets that joins others: files with their paths, as one line of JSON. */
 export type Handover = {
@@ -19,6 +20,8 @@ export type Handover = {
   readonly files: readonly HandedFile[];
   /** Files that the configuration names outside of /etc/lbd. They have to be copied by hand. */
   readonly left: readonly string[];
+  /** The NIC of each address of that host. Absent up to 0.2.0. */
+  readonly addresses?: Readonly<Record<string, string>>;
 };
 
 export type HandedFile = { readonly path: string; readonly text: string };
@@ -41,6 +44,7 @@ export async function collectHandover({ config, files }: LoadedFile): Promise<Ha
       ...(await kubeconfigFor(config)),
     ],
     left: [...secrets, config.kubernetes.kubeconfig].filter((path) => !isSecret(path)),
+    addresses: Object.fromEntries((await readOwnAddresses(config)).map(({ ip, nic }) => [ip, nic])),
   };
   if (handoverText(handover).length <= TEXT_BYTES_MAX) return handover;
   const message = `expected files of at most ${TEXT_BYTES_MAX} bytes together, got more`;
@@ -117,14 +121,17 @@ function textOf(path: string): string {
 
 function parsed(text: string): Handover | undefined {
   try {
-    const { format, from, version, files, left } = JSON.parse(text) as Readonly<Record<string, unknown>>;
+    const { format, from, version, files, left, addresses } = JSON.parse(text) as Readonly<
+      Record<string, unknown>
+    >;
     const isRight =
       format === FORMAT &&
       typeof from === 'string' &&
       typeof version === 'string' &&
       isListOf(files, isFile) &&
       isListOf(left, (path) => typeof path === 'string');
-    return isRight ? ({ format, from, version, files, left } as Handover) : undefined;
+    const known = typeof addresses === 'object' && addresses !== null ? { addresses } : {};
+    return isRight ? ({ format, from, version, files, left, ...known } as Handover) : undefined;
   } catch {
     return undefined;
   }

@@ -3,7 +3,7 @@ import { withShippedPool } from '../../config/toml/shipped-pool.ts';
 import { parseToml, type TomlTable } from '../../config/toml/syntax.ts';
 import { toToml } from '../render/render-config.ts';
 
-/** The table [host] has the names of one host; all else in a configuration is for every host. Pure. */
+/** The table [host] has the names of one host, so it is never copied. host-values.ts adapts its addresses. Pure. */
 
 const HEADER = /^\s*\[/;
 const HOST_HEADER = /^\s*\[\s*host\s*\]/;

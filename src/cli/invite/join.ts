@@ -30,7 +30,7 @@ export async function join(target: string, io: CliIo): Promise<number> {
   const present = readPresent(DEFAULT_CONFIG_FILE, io);
   if (present === undefined) return EXIT_FAILURE;
   const ownName = present.config.host.name;
-  const take = (text: string) => receive(readHandover(text), ownName, io);
+  const take = (text: string) => receive(readHandover(text), present.config, io);
   const isChanged = await (target === STANDARD_INPUT
     ? take(await readPiped(io))
     : askHost(target, ownName, take, io));

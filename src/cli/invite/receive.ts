@@ -1,4 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs';
+import type { Config } from '../../config/types.ts';
 import { MADE_BY_LBCTL } from '../../kube/io/provision.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { VERSION } from '../../lib/version.ts';
@@ -10,24 +11,32 @@ import { shellWord } from '../setup/steps.ts';
 import { sameName } from './exchange.ts';
 import { type HandedFile, type Handover, isConfiguration } from './handover.ts';
 import { hostTable, isUntouched } from './host-table.ts';
+import { type Change, type Hosts, withOwnValues } from './host-values.ts';
+import { readOwnAddresses } from './own-addresses.ts';
 
 /**
  * Writes what another host handed over. Resolves with whether anything is new here. Throws LbdError, and writes nothing, when this
  * host has other files of its own.
  */
-export async function receive(handover: Handover, ownName: string, io: CliIo): Promise<boolean> {
+export async function receive(handover: Handover, config: Config, io: CliIo): Promise<boolean> {
+  const ownName = config.host.name;
   // Through a pipe, the other host cannot check the name.
   if (ownName === handover.from) throw sameName(ownName);
-  const files = handover.files.map(compare);
+  const own = await readOwnAddresses(config);
+  const hosts = { from: handover.from, theirs: handover.addresses, ownName, own };
+  const files = handover.files.map((file) => compare(file, hosts));
   refuseConflicts(files, handover);
   // The configuration comes last: after a failure, one without its secrets would look complete.
   const changed = files
     .filter(({ state }) => state !== 'same')
     .sort((left, right) => Number(isConfiguration(left.path)) - Number(isConfiguration(right.path)));
-  for (const { path, text } of changed) {
+  for (const { path, text, changes } of changed) {
     if (isConfiguration(path)) await writeConfig(path, text);
     else await writeSecret(path, text);
     io.out(`wrote ${printable(path)}\n`);
+    for (const change of changes)
+      if (change.isGuess) io.err(`warning: ${printable(`${path}: ${change.text}`)}\n`);
+      else io.out(`  ${printable(change.text)}\n`);
   }
   const from = printable(handover.from);
   for (const path of handover.left) io.err(`${printable(path)} is missing: copy it from ${from}\n`);
@@ -36,16 +45,25 @@ export async function receive(handover: Handover, ownName: string, io: CliIo): P
   return changed.length > 0;
 }
 
-type Compared = HandedFile & { readonly state: 'same' | 'new' | 'conflict' };
+type Compared = HandedFile & {
+  readonly state: 'same' | 'new' | 'conflict';
+  readonly changes: readonly Change[];
+};
 
-/** Compares a file with that of this host, whose own names stay. */
-function compare({ path, text: given }: HandedFile): Compared {
+/** Adapts a file to this host, whose own names stay, and compares it with the one that is here. */
+function compare({ path, text: given }: HandedFile, hosts: Hosts): Compared {
   const there = existsSync(path) ? readFileSync(path, 'utf8') : undefined;
-  const text = isConfiguration(path) ? `${given}${hostTable(there ?? '')}` : given;
-  if (there === undefined) return { path, text, state: 'new' };
-  if (there === text) return { path, text, state: 'same' };
-  const isReplaceable = isConfiguration(path) ? isUntouched(there) : there.startsWith(MADE_BY_LBCTL);
-  return { path, text, state: isReplaceable ? 'new' : 'conflict' };
+  const copy = isConfiguration(path) ? `${given}${hostTable(there ?? '')}` : given;
+  const file = {
+    path,
+    ...(isConfiguration(path) ? withOwnValues(copy, hosts) : { text: copy, changes: [] }),
+  };
+  if (there === undefined) return { ...file, state: 'new' };
+  if (there === file.text) return { ...file, state: 'same' };
+  // A plain copy was made by hand, or by the join of an older version.
+  const isReplaceable =
+    there === copy || (isConfiguration(path) ? isUntouched(there) : there.startsWith(MADE_BY_LBCTL));
+  return { ...file, state: isReplaceable ? 'new' : 'conflict' };
 }
 
 function refuseConflicts(files: readonly Compared[], { from }: Handover): void {

@@ -22,6 +22,33 @@ export function createLocator(text: string): Locator {
   };
 }
 
+/** `start` and `end` are offsets in the text, and include the quotes. */
+export type StringValue = {
+  readonly path: KeyPath;
+  readonly value: string;
+  readonly start: number;
+  readonly end: number;
+};
+
+/** The strings of a document in the order of the text, trimmed as by `parseToml()`. None if the syntax is wrong. */
+export function stringValues(text: string): StringValue[] {
+  let nodes: readonly TomlNode[];
+  try {
+    nodes = parser.parse(text) as readonly TomlNode[];
+  } catch {
+    return [];
+  }
+  const below = ({ string, keys, items }: KeyPosition, path: KeyPath): readonly StringValue[] => {
+    if (string === undefined)
+      return [...keys, ...items.entries()].flatMap(([part, inner]) => below(inner, [...path, part]));
+    const literal = /"""(?:\\.|[^\\])*?"{3,5}|'''.*?'{3,5}|"(?:\\.|[^"\\])*"|'[^']*'/sy;
+    literal.lastIndex = string.offset;
+    literal.test(text);
+    return [{ path, value: string.value.trim(), start: string.offset, end: literal.lastIndex }];
+  };
+  return below(buildTree(nodes), []).toSorted((left, right) => left.start - right.start);
+}
+
 /** 1-based line and column of an offset. */
 export function lineAndColumn(
   text: string,
@@ -51,13 +78,17 @@ type TomlAssignment = {
 type TomlValue =
   | { readonly type: 'Array'; readonly value: readonly TomlValue[]; readonly offset: number }
   | { readonly type: 'InlineTable'; readonly value: readonly TomlAssignment[]; readonly offset: number }
-  | { readonly type: 'String' | 'Integer' | 'Float' | 'Boolean'; readonly offset: number };
+  | TomlString
+  | { readonly type: 'Integer' | 'Float' | 'Boolean'; readonly offset: number };
+
+type TomlString = { readonly type: 'String'; readonly value: string; readonly offset: number };
 
 type KeyPosition = {
   /** Undefined for the root, which has no position. */
   readonly offset: number | undefined;
   readonly keys: Map<string, KeyPosition>;
   readonly items: KeyPosition[];
+  string?: TomlString;
 };
 
 function place(offset: number | undefined): KeyPosition {
@@ -92,6 +123,7 @@ function assign(table: KeyPosition, key: string | readonly string[], value: Toml
 }
 
 function fill(target: KeyPosition, value: TomlValue): void {
+  if (value.type === 'String') target.string = value;
   if (value.type === 'Array') {
     for (const element of value.value) {
       const item = place(element.offset);
