@@ -46,6 +46,7 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
     local: network.local,
     hostAddresses: hosts.addresses,
     prefixPool: hosts.prefixPool,
+    ciliumNodes: hosts.ciliumNodes,
     places: routed.places,
     virtual: routed.virtual,
     outages: routed.outages,

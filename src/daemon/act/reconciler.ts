@@ -129,6 +129,7 @@ export type ReconcilerOptions = {
   readonly sources?: Pick<SourceRecords, 'add'>;
   readonly hostPool?: HostPool;
   readonly prefixPool?: PrefixPool;
+  readonly ciliumNodes?: () => ReadonlySet<string>;
   readonly features?: Pick<Features, 'isSpread' | 'isForEgress' | 'egressConditions'>;
   readonly nodeWatch: Pick<NodeWatch, 'update'>;
   readonly health: Pick<HealthCheckService, 'checked'> | undefined;
@@ -614,6 +615,7 @@ export class Reconciler {
       poolOf: pools.list.some(selectsNodes) ? (ip) => this.#poolOf(ip) : undefined,
       endpointsSynced,
       isSpread: (ip, users) => !places.isVirtual(ip) && features?.isSpread(ip, users) === true,
+      ciliumNodes: this.#options.ciliumNodes?.(),
       usable: this.#usableWhilePodsMove(services),
       fresh: isComplete && endpointsSynced && cluster.reachable,
       isForEgress: (service) => features?.isForEgress(service) === true,

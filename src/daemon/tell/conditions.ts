@@ -77,6 +77,12 @@ function announced(places: Places, known: Condition | undefined): ConditionChang
     const listed = places.map(({ ip, where }) => `${ip} ${where.place}`).join(', ');
     return { [ANNOUNCED]: condition('True', 'Announced', listed) };
   }
+  // Unlike a pod that is still starting, this does not pass, so it is written before the first True as well.
+  const nodeless = unplaced.find(({ where }) => 'lacksNodeName' in where);
+  if (nodeless !== undefined && nodeless.where.place === undefined)
+    return {
+      [ANNOUNCED]: condition('False', 'NoNodeName', `${nodeless.ip} is not served: ${nodeless.where.reason}`),
+    };
   const silent = unplaced.filter(({ where }) => !('isUnknown' in where));
   const unsent = unplaced.filter(({ where }) => 'isUnsent' in where);
   // Another host may answer for each of them: leave the condition as it is.

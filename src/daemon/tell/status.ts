@@ -268,11 +268,13 @@ function addressProblems({ addresses, election }: ProblemSources): readonly Prob
 function serviceProblems(sources: ProblemSources): readonly Problem[] {
   const { services, unservedServices = [], silent, pools } = sources;
   const refused = services.filter(({ state }) => state === 'refused');
+  const isNews = ({ ip, reason }: UnservedService) =>
+    !silent.some((one) => one.ip === ip && one.reason === reason);
   return [
     ...problemList(refused, ({ name, reason = '' }) =>
       problem('service-refused', `${name} has no VIP: ${reason}`, { service: name }),
     ),
-    ...problemList(unservedServices, ({ ip, key, reason }) =>
+    ...problemList(unservedServices.filter(isNews), ({ ip, key, reason }) =>
       problem('service-unserved', `${ip} does not serve ${key}: ${reason}`, { service: key }),
     ),
     ...SILENCE_WORDS.flatMap(([code, wordsFor]) =>

@@ -26,6 +26,8 @@ export type Where =
       readonly isUnsent?: true;
       /** It answers, but only for other Services with the same address. */
       readonly isForOthers?: true;
+      /** See `UnservedService`. */
+      readonly lacksNodeName?: true;
       /** Hosts have it, and no router learns of it, because no endpoint would answer. That is normal for a Service that is scaled to zero. */
       readonly isIdle?: true;
       /** What an operator should look at; undefined when this is normal, or when another problem tells it. */
@@ -86,6 +88,7 @@ export function whyIdle(
 
 export function whereIs(ip: Ip, service: ServiceKey, facts: WhereFacts): Where {
   const passedOver = facts.unserved.find((one) => one.ip === ip && one.key === service);
+  if (passedOver?.lacksNodeName) return { reason: passedOver.reason, lacksNodeName: true };
   if (passedOver !== undefined) return { reason: passedOver.reason, isForOthers: true };
   const ofHost = facts.ofHost?.(ip, service);
   if (ofHost !== undefined) return ofHost;
@@ -102,7 +105,9 @@ export function silentAddresses(ips: readonly Ip[], facts: WhereFacts): readonly
   return ips.flatMap((ip) => {
     const found = whereIsAddress(ip, facts);
     if (found.place !== undefined || found.problem === undefined) return [];
-    return [{ ip, reason: found.reason, problem: found.problem }];
+    const cause = facts.unserved.find((one) => one.ip === ip && one.lacksNodeName);
+    const reason = (found.problem === 'address-unowned' && cause?.reason) || found.reason;
+    return [{ ip, reason, problem: found.problem }];
   });
 }
 

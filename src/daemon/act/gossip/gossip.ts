@@ -47,7 +47,7 @@ export type GossipOptions = {
   /** What this host advertises of [[address]], features, outages, removed hosts and its stop. Call `announce()` when that changes. */
   readonly tags: () => Pick<
     OwnMeta,
-    'states' | 'spread' | 'egress' | 'outage' | 'serving' | 'forget' | 'isStopping'
+    'states' | 'spread' | 'egress' | 'outage' | 'serving' | 'forget' | 'isStopping' | 'hasCiliumProxy'
   >;
   readonly isNeeded?: ElectionOptions['isNeeded'];
   readonly lacksRules?: ElectionOptions['lacksRules'];

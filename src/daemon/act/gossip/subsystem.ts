@@ -89,6 +89,7 @@ function join(context: Context, table: GossipConfig, sources: Sources, removal: 
       serving: routed.standby.tags,
       forget: removal.tags,
       isStopping: hosts.drain.isForStop,
+      hasCiliumProxy: hosts.ciliumNodes().has(currentConfig().host.node),
     }),
     isNeeded: features.isNeeded,
     lacksRules: features.lacksRules,
