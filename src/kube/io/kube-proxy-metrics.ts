@@ -1,5 +1,6 @@
 import { request } from 'node:http';
 import type { Ip } from '../../lib/ip.ts';
+import { ProxyLines } from '../proxy-lines.ts';
 
 type ProxyEndpoint = { readonly ip: Ip; readonly port: number };
 
@@ -9,8 +10,17 @@ export const KUBE_PROXY_METRICS: readonly ProxyEndpoint[] = [
   { ip: '::1' as Ip, port: 10_249 },
 ];
 
-const TIMEOUT_MS = 1_000;
-const BYTES_MAX = 8 << 20;
+/**
+ * k3s runs all components in one process with one registry, so this port also serves the API server's metrics: 10 MiB and more, which
+ * take seconds to collect on a small machine. lbd keeps only a few lines of a response, and asks for `/proxyMode` where that is enough.
+ */
+const METRICS = { path: '/metrics', timeoutMs: 10_000, maxBytes: 1 << 30 };
+const MODE = { path: '/proxyMode', timeoutMs: 1_000, maxBytes: 100 };
+/** A large response also costs the server CPU time. For each whole MiB, lbd waits this long before the next request. */
+export const PAUSE_PER_MIB_MS = 200;
+/** How long `changedAtMs()` waits for a response. Its caller has rules to write. */
+const CHANGE_WAIT_MS = 1_000;
+
 /**
  * The times of day at which kube-proxy last wrote all rules and last began to, 0 before the first time. Newer versions have both for each
  * family, and none before its first time. They write the rules of one family after those of the other.
@@ -22,50 +32,106 @@ const QUEUED_AT = /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(?:\
 
 const ANY = /^kubeproxy_/m;
 
-/** What kube-proxy says of its rules; `absent`: none answers there. */
-export type ProxyRules = 'written' | 'unwritten' | 'absent';
-
-/** Asks the metrics of this host's kube-proxy, which answers at one of the endpoints. Never rejects. */
-export async function askProxyRules(endpoints: readonly ProxyEndpoint[]): Promise<ProxyRules> {
-  const answers = await Promise.all(endpoints.map((endpoint) => ask(endpoint, '/metrics')));
-  return answers.map(proxyRules).find((rules) => rules !== 'absent') ?? 'absent';
-}
+/** What kube-proxy says of its rules. `unknown`: it runs, but its metrics were not read. `absent`: none answers there. */
+export type ProxyRules = 'written' | 'unwritten' | 'unknown' | 'absent';
 
 /** Asks this host's kube-proxy for its mode, such as `nftables`; undefined when none answers. Never rejects. */
 export async function askProxyMode(endpoints: readonly ProxyEndpoint[]): Promise<string | undefined> {
-  const answers = await Promise.all(endpoints.map((endpoint) => ask(endpoint, '/proxyMode')));
-  return answers.find((text) => /^\w{1,100}$/.test(text));
+  const answers = await Promise.all(
+    endpoints.map(async (endpoint) => {
+      let text = '';
+      const isComplete = await get(endpoint, MODE, (chunk) => {
+        text += chunk.toString('latin1');
+      });
+      return isComplete ? text : '';
+    }),
+  );
+  return answers.find((text) => /^\w+$/.test(text));
 }
 
-/** The time of day, in ms, at which this host's kube-proxy last learned of a change; undefined when none answers. Never rejects. */
-export async function askProxyChange(endpoints: readonly ProxyEndpoint[]): Promise<number | undefined> {
-  const answers = await Promise.all(endpoints.map((endpoint) => ask(endpoint, '/metrics')));
-  const times = [...answers.join('\n').matchAll(QUEUED_AT)].map(([, seconds]) => Number(seconds) * 1_000);
-  const latest = times.reduce((left, right) => Math.max(left, right), 0);
-  return latest > 0 ? latest : undefined;
-}
+/** Reads the metrics of this host's kube-proxy, which answers at one of the endpoints. No method rejects. */
+export class KubeProxyMetrics {
+  readonly #endpoints: readonly ProxyEndpoint[];
+  readonly #nowMs: () => number;
+  /** kube-proxy's lines of the last response. */
+  #lines = '';
+  #reading: Promise<string> | undefined;
+  #pausedUntilMs = 0;
 
-/** The text at `path`; empty when there is none. */
-function ask({ ip, port }: ProxyEndpoint, path: string): Promise<string> {
-  const { promise, resolve } = Promise.withResolvers<string>();
-  const asked = request({ host: ip, port, path, agent: false }, (response) => {
-    let text = '';
-    response.setEncoding('latin1');
-    response.on('data', (chunk: string) => {
-      text += chunk;
-      if (text.length > BYTES_MAX) asked.destroy();
-    });
-    response.on('end', () => resolve(response.statusCode === 200 ? text : ''));
-    response.on('error', () => resolve(''));
-  });
-  const timer = setTimeout(() => asked.destroy(), TIMEOUT_MS);
-  asked.on('error', () => resolve(''));
-  asked.on('close', () => {
+  constructor(endpoints: readonly ProxyEndpoint[], nowMs = () => performance.now()) {
+    this.#endpoints = endpoints;
+    this.#nowMs = nowMs;
+  }
+
+  /** `onlyPresence`: `unknown` is a good enough answer. */
+  async rules(onlyPresence = false): Promise<ProxyRules> {
+    const hasMode = (await askProxyMode(this.#endpoints)) !== undefined;
+    if (hasMode && onlyPresence) return 'unknown';
+    const rules = proxyRules(await this.#read());
+    return hasMode && rules === 'absent' ? 'unknown' : rules;
+  }
+
+  /** The time of day at which kube-proxy last learned of a change; undefined when none answers. A slow response serves the next call. */
+  async changedAtMs(): Promise<number | undefined> {
+    const { promise: isLate, resolve } = Promise.withResolvers<void>();
+    const timer = setTimeout(resolve, CHANGE_WAIT_MS);
+    await Promise.race([this.#read(), isLate]);
     clearTimeout(timer);
-    resolve('');
+    const times = [...this.#lines.matchAll(QUEUED_AT)].map(([, seconds]) => Number(seconds) * 1_000);
+    const latest = Math.max(0, ...times);
+    return latest > 0 ? latest : undefined;
+  }
+
+  #read(): Promise<string> {
+    if (this.#nowMs() < this.#pausedUntilMs) return Promise.resolve(this.#lines);
+    this.#reading ??= Promise.all(this.#endpoints.map(scrape)).then((results) => {
+      const bytes = results.reduce((sum, each) => sum + each.bytes, 0);
+      this.#pausedUntilMs = this.#nowMs() + Math.floor(bytes / 2 ** 20) * PAUSE_PER_MIB_MS;
+      this.#lines = results.map(({ lines }) => lines).join('');
+      this.#reading = undefined;
+      return this.#lines;
+    });
+    return this.#reading;
+  }
+}
+
+/** An incomplete response has no lines: those of one IP family may be missing. */
+async function scrape(endpoint: ProxyEndpoint): Promise<{ readonly lines: string; readonly bytes: number }> {
+  const filter = new ProxyLines();
+  let bytes = 0;
+  const isComplete = await get(endpoint, METRICS, (chunk) => {
+    bytes += chunk.length;
+    filter.push(chunk);
   });
+  return { lines: isComplete ? filter.end() : '', bytes };
+}
+
+/** Resolves with whether the whole body of a successful response has arrived within the limits. */
+function get(
+  { ip, port }: ProxyEndpoint,
+  { path, timeoutMs, maxBytes }: typeof METRICS,
+  onChunk: (chunk: Buffer) => void,
+): Promise<boolean> {
+  const { promise, resolve } = Promise.withResolvers<boolean>();
+  const abort = (): void => {
+    resolve(false);
+    asked.destroy();
+  };
+  const asked = request({ host: ip, port, path, agent: false }, (response) => {
+    let bytes = 0;
+    response.on('error', abort);
+    if (response.statusCode !== 200) return abort();
+    response.on('data', (chunk: Buffer) => {
+      bytes += chunk.length;
+      if (bytes > maxBytes) abort();
+      else onChunk(chunk);
+    });
+    response.on('end', () => resolve(true));
+  });
+  const timer = setTimeout(abort, timeoutMs);
+  asked.on('error', abort);
   asked.end();
-  return promise;
+  return promise.finally(() => clearTimeout(timer));
 }
 
 export function proxyRules(metrics: string): ProxyRules {

@@ -21,7 +21,7 @@ export type ForwardingWatchOptions = {
   readonly boot: string;
   /** Counts from the boot. */
   readonly now: () => Instant;
-  readonly askRules: () => Promise<ProxyRules>;
+  readonly askRules: (onlyPresence: boolean) => Promise<ProxyRules>;
   readonly node: () => Node | undefined;
   readonly isNode: () => boolean;
   /** Resolves with undefined until lbd knows the cluster. */
@@ -143,7 +143,7 @@ export class ForwardingWatch {
   }
 
   async #askProxy(): Promise<void> {
-    const rules = await this.#options.askRules();
+    const rules = await this.#options.askRules(this.#isAble);
     const { lacksProxy } = this;
     this.#rules = rules;
     const now = this.#options.now();

@@ -1,4 +1,4 @@
-import { askProxyChange, KUBE_PROXY_METRICS } from '../../../kube/io/kube-proxy-metrics.ts';
+import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../../kube/io/kube-proxy-metrics.ts';
 import type { Core, Feature } from '../../act/feature.ts';
 import { DeadNodes } from './io/dead-nodes.ts';
 import { RedirectDriver } from './io/redirect-driver.ts';
@@ -7,10 +7,11 @@ import { deadNodeMetrics } from './status.ts';
 /** `[dead_nodes]`: connections to a VIP avoid the pods of a dead node before Kubernetes marks it not ready. */
 export function deadNodesFeature(core: Core): Feature {
   const { changes, election } = core;
+  const kubeProxy = new KubeProxyMetrics(KUBE_PROXY_METRICS);
   const nodes = new DeadNodes({
     ...core,
     driver: new RedirectDriver(),
-    askProxy: () => askProxyChange(KUBE_PROXY_METRICS),
+    askProxy: () => kubeProxy.changedAtMs(),
   });
   changes.on('member-missed', () => nodes.scheduleNow());
   changes.on('host-answers', () => nodes.answersChanged());

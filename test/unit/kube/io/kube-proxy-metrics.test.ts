@@ -4,11 +4,12 @@ import { createServer, type RequestListener } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { type TestContext, test } from 'node:test';
 import {
-  askProxyChange,
   askProxyMode,
-  askProxyRules,
+  KubeProxyMetrics,
+  PAUSE_PER_MIB_MS,
   proxyRules,
 } from '../../../../src/kube/io/kube-proxy-metrics.ts';
+import { MAX_LINE_BYTES, MAX_LINES, ProxyLines } from '../../../../src/kube/proxy-lines.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 
 const NAME = 'kubeproxy_sync_proxy_rules_last_timestamp_seconds';
@@ -49,20 +50,89 @@ test('askProxyMode() takes the answer of the endpoint where kube-proxy is', asyn
   assert.equal(await askProxyMode([other]), undefined);
 });
 
-test('askProxyRules() takes the answer of the endpoint where kube-proxy is', async (t) => {
+test('rules() takes the answer of the endpoint where kube-proxy is', async (t) => {
   const serve = (ip: string, answer: RequestListener) => serveOn(t, ip, answer);
   const proxy = await serve('::1', (_, response) => response.end(`${NAME} 7\n`));
   const other = await serve('127.0.0.1', (_, response) => response.end('another_metric 1\n'));
   const broken = await serve('127.0.0.1', (_, response) => response.destroy());
-  assert.equal(await askProxyRules([broken, proxy]), 'written');
-  assert.equal(await askProxyRules([proxy, other]), 'written');
-  assert.equal(await askProxyRules([broken, other]), 'absent');
+  assert.equal(await new KubeProxyMetrics([broken, proxy]).rules(), 'written');
+  assert.equal(await new KubeProxyMetrics([proxy, other]).rules(), 'written');
+  assert.equal(await new KubeProxyMetrics([broken, other]).rules(), 'absent');
 });
 
-test('askProxyChange() gives the latest change of both families', async (t) => {
+test('changedAtMs() gives the latest change of both families', async (t) => {
   const metrics = `${QUEUED}{ip_family="IPv4"} 1.782e+09\n${QUEUED}{ip_family="IPv6"} 1.781e+09\n${NAME} 1.9e+09\n`;
   const proxy = await serveOn(t, '::1', (_, response) => response.end(metrics));
   const other = await serveOn(t, '127.0.0.1', (_, response) => response.end('another_metric 1\n'));
-  assert.equal(await askProxyChange([other, proxy]), 1.782e12);
-  assert.equal(await askProxyChange([other]), undefined);
+  assert.equal(await new KubeProxyMetrics([other, proxy]).changedAtMs(), 1.782e12);
+  assert.equal(await new KubeProxyMetrics([other]).changedAtMs(), undefined);
+});
+
+const MIB_OF_OTHERS = `${'apiserver_request_duration_seconds_bucket{le="1"} 7'.padEnd(63)}\n`.repeat(2 ** 14);
+
+/** As k3s answers: the metrics are sorted by name, so the API server's come first. */
+async function serveK3s(t: TestContext, mib: number) {
+  const paths: string[] = [];
+  const endpoint = await serveOn(t, '127.0.0.1', ({ url = '' }, response) => {
+    paths.push(url);
+    if (url === '/proxyMode') return void response.end('iptables');
+    for (let sent = 0; sent < mib; sent += 1) response.write(MIB_OF_OTHERS);
+    response.end(`${QUEUED} 1.781e+09\n${NAME} 1.782e+09\nworkqueue_depth 0\n`);
+  });
+  return { endpoint, scrapes: () => paths.filter((path) => path === '/metrics').length };
+}
+
+test('KubeProxyMetrics finds kube-proxy behind 40 MiB of other metrics, and pauses after such a response', async (t) => {
+  const { endpoint, scrapes } = await serveK3s(t, 40);
+  let nowMs = 0;
+  const metrics = new KubeProxyMetrics([endpoint], () => nowMs);
+  assert.equal(await metrics.rules(), 'written');
+  nowMs = 40 * PAUSE_PER_MIB_MS - 1;
+  assert.equal(await metrics.changedAtMs(), 1.781e12);
+  assert.equal(scrapes(), 1);
+  nowMs += 1;
+  await metrics.rules();
+  assert.equal(scrapes(), 2);
+});
+
+test('rules() reads no metrics to learn that kube-proxy runs', async (t) => {
+  const { endpoint, scrapes } = await serveK3s(t, 1);
+  assert.equal(await new KubeProxyMetrics([endpoint]).rules(true), 'unknown');
+  assert.equal(scrapes(), 0);
+});
+
+test('rules() is unknown, not absent or written, when the response of a running kube-proxy is cut off', async (t) => {
+  const proxy = await serveOn(t, '127.0.0.1', ({ url }, response) => {
+    if (url === '/proxyMode') response.end('iptables');
+    else response.write(`${V4} 1.782e+09\n`, () => response.destroy());
+  });
+  assert.equal(await new KubeProxyMetrics([proxy]).rules(), 'unknown');
+});
+
+test('changedAtMs() does not wait for a slow response, and a later call gets its result', async (t) => {
+  const { promise: mayAnswer, resolve: answer } = Promise.withResolvers<void>();
+  const proxy = await serveOn(t, '127.0.0.1', (_, response) => {
+    void mayAnswer.then(() => response.end(`${QUEUED} 1.781e+09\n`));
+  });
+  const metrics = new KubeProxyMetrics([proxy]);
+  assert.equal(await metrics.changedAtMs(), undefined);
+  answer();
+  assert.equal(await metrics.changedAtMs(), 1.781e12);
+});
+
+function filtered(text: string, chunkBytes: number): string {
+  const [lines, bytes] = [new ProxyLines(), Buffer.from(text)];
+  for (let at = 0; at < bytes.length; at += chunkBytes) lines.push(bytes.subarray(at, at + chunkBytes));
+  return lines.end();
+}
+
+test('ProxyLines keeps the same lines wherever the chunks end', () => {
+  const long = `${'x'.repeat(MAX_LINE_BYTES)}${NAME} 1\n${NAME}{a="${'x'.repeat(MAX_LINE_BYTES)}"} 2\n`;
+  const text = `kubeproxy_a 1\nkubeproxy_b 1\n# HELP ${NAME}\n${long}${V4} 3\n\nother 1\n${V6} 4`;
+  for (let chunkBytes = 1; chunkBytes <= text.length; chunkBytes += 1)
+    assert.equal(filtered(text, chunkBytes), `kubeproxy_a 1\n${V4} 3\n${V6} 4\n`, `${chunkBytes} bytes`);
+});
+
+test('ProxyLines keeps at most MAX_LINES', () => {
+  assert.equal(filtered(`${NAME} 1\n`.repeat(10 * MAX_LINES), 1_000), `${NAME} 1\n`.repeat(MAX_LINES));
 });

@@ -1,0 +1,50 @@
+/** Picks the few lines that lbd needs from kube-proxy's metrics, while they stream by. Memory does not grow with the response. Pure. */
+
+const ANY = '\nkubeproxy_';
+const WANTED = '\nkubeproxy_sync_proxy_rules_last_';
+const NEWLINE = 0x0a;
+/** Longer lines are skipped. */
+export const MAX_LINE_BYTES = 512;
+/** kube-proxy has four such lines. Further ones are skipped. */
+export const MAX_LINES = 64;
+
+export class ProxyLines {
+  /** The incomplete last line, with the newline before it; empty while a long line is skipped. */
+  #rest: Buffer = Buffer.of(NEWLINE);
+  readonly #lines: string[] = [];
+
+  push(chunk: Buffer): void {
+    const first = chunk.indexOf(NEWLINE);
+    const head = chunk.subarray(0, first < 0 ? chunk.length : first + 1);
+    const joined = isShort(this.#rest.length + head.length) ? Buffer.concat([this.#rest, head]) : undefined;
+    const line = this.#rest.length > 0 ? joined : undefined;
+    if (first < 0) {
+      this.#rest = line ?? Buffer.alloc(0);
+      return;
+    }
+    if (line !== undefined) this.#scan(line);
+    const last = chunk.lastIndexOf(NEWLINE);
+    this.#scan(chunk.subarray(first, last + 1));
+    this.#rest = isShort(chunk.length - last) ? Buffer.from(chunk.subarray(last)) : Buffer.alloc(0);
+  }
+
+  /** The wanted lines, and the first line of kube-proxy, which shows that it runs. */
+  end(): string {
+    this.push(Buffer.of(NEWLINE));
+    return this.#lines.join('');
+  }
+
+  /** `lines` begins and ends with a newline. A search in the bytes is much faster than decoding and splitting them. */
+  #scan(lines: Buffer): void {
+    for (let from = 0; this.#lines.length < MAX_LINES; ) {
+      const start = lines.indexOf(this.#lines.length === 0 ? ANY : WANTED, from);
+      if (start < 0) return;
+      from = lines.indexOf(NEWLINE, start + 1);
+      if (isShort(from + 1 - start)) this.#lines.push(lines.toString('latin1', start + 1, from + 1));
+    }
+  }
+}
+
+function isShort(bytes: number): boolean {
+  return bytes <= MAX_LINE_BYTES;
+}
