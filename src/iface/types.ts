@@ -111,6 +111,8 @@ export type RouteRequest = {
   readonly source?: Ip;
   /** Absent: the kernel's default, which is 0 for IPv4 and 1024 for IPv6. */
   readonly metric?: number;
+  /** An IPv4 route of type `local`. It goes in front of other routes to the destination, so only the same route causes EEXIST. */
+  readonly isLocal?: true;
 };
 
 export type KernelRequest = AddressRequest | LinkRequest | RouteRequest;
@@ -121,7 +123,7 @@ export type KernelRoute = {
   readonly destination: Prefix;
   readonly gateway: Ip | undefined;
   readonly ifIndex: IfIndex | undefined;
-  /** The source address of packets that take this route, for a route over a gateway; absent: none. */
+  /** The source address of packets that take this route, for a route over a gateway and lbd's local routes; absent: none. */
   readonly source?: Ip;
   readonly metric: number;
   readonly table: number;

@@ -23,8 +23,7 @@ const SEED = Number(process.env['SEED'] ?? 1);
 const CONNECTIONS = 64;
 const HOST_PORT = 22;
 const ROUTED = ['203.0.113.0/26', 'fd88::/122'];
-/** With the default prefix, a node connects to its own IPv4 VIPs from the anchor address, so source ranges would depend on the owner. */
-const TOML = `[local]\nprefix = "subnet"\n[[pool]]\nname = "routed"\naddresses = ${JSON.stringify(ROUTED)}\n`;
+const TOML = `[[pool]]\nname = "routed"\naddresses = ${JSON.stringify(ROUTED)}\n`;
 const FILTER = '[firewall]\nservice_ports_only = true\n';
 const SERVICES = '/api/v1/namespaces/default/services';
 const SLICES = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';

@@ -175,6 +175,7 @@ export class Scenario {
     const commands = [
       'umount /proc/sys 2>/dev/null',
       'ip link delete kube-lb0 2>/dev/null',
+      'ip link delete lbd-source 2>/dev/null',
       'rm -rf /var/lib/lbd/* /run/lbd/*',
       ...restored,
     ];

@@ -2,7 +2,7 @@ import { basename } from 'node:path';
 import type { Config } from '../../config/types.ts';
 import { proxyName } from '../../daemon/features/forwarding/ebpf-proxies.ts';
 import { ebpfProxyOf, hasCilium } from '../../iface/host/ebpf-proxy.ts';
-import { KUBE_IPVS_DEVICE } from '../../iface/host/nic-selection.ts';
+import { ipvsProxyOf } from '../../iface/host/proxy-links.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 import type { Listener, Program } from './processes.ts';
 
@@ -76,8 +76,8 @@ function kubeProxyText(
   mode: string | undefined,
 ): string | undefined {
   if (mode !== undefined) return `kube-proxy in mode ${mode}`;
-  if (links.some(({ name }) => name === KUBE_IPVS_DEVICE)) return 'kube-proxy in mode ipvs';
-  return programs.some(({ name }) => name === 'kube-proxy') ? 'kube-proxy is running' : undefined;
+  const isRunning = programs.some(({ name }) => name === 'kube-proxy');
+  return ipvsProxyOf(links) ?? (isRunning ? 'kube-proxy is running' : undefined);
 }
 
 /** Names a port of lbd that another program has while lbd does not run; undefined when all are free. */

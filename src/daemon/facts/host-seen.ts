@@ -1,6 +1,7 @@
 import type { Gateway, HostSeen, OwnAddress } from '../../bgp/peers.ts';
 import { HostSubnets } from '../../iface/host/host-subnets.ts';
-import { type HostFacts, KUBE_IPVS_DEVICE } from '../../iface/host/nic-selection.ts';
+import type { HostFacts } from '../../iface/host/nic-selection.ts';
+import { isProxyLink } from '../../iface/host/proxy-links.ts';
 import {
   IFA_F_DADFAILED,
   IFA_F_DEPRECATED,
@@ -76,14 +77,14 @@ export function hostSeen({ name, facts, isOurs, routers = new Map() }: HostSeenO
   };
 }
 
-/** False for lbd's and kube-proxy's links, which have addresses of Services, and in a VRF: lbd uses the main table. */
+/** False for lbd's and a service proxy's links, which have addresses of Services, and in a VRF: lbd uses the main table. */
 function isOfHost(link: Link, links: ReadonlyMap<IfIndex, Link>): boolean {
   const master = link.master === undefined ? undefined : links.get(link.master);
-  return !isVirtualLink(link) && link.name !== KUBE_IPVS_DEVICE && master?.kind !== 'vrf';
+  return !isVirtualLink(link) && !isProxyLink(link) && master?.kind !== 'vrf';
 }
 
 function isNicInUse(link: Link): boolean {
-  if (isVirtualLink(link) || link.name === KUBE_IPVS_DEVICE || link.master !== undefined) return false;
+  if (isVirtualLink(link) || isProxyLink(link) || link.master !== undefined) return false;
   return (link.flags & IFF_UP) !== 0 && (link.flags & IFF_LOOPBACK) === 0;
 }
 

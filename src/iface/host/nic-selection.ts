@@ -24,6 +24,8 @@ import {
   type NicRules,
   nicMatcher,
 } from './nic-rules.ts';
+import { isProxyAddress } from './proxy-links.ts';
+import { isSourceLink } from './source-link.ts';
 
 /**
  * Selects the NIC for an address: the one whose own subnet holds it. Pure. lbd computes this when links, the host's own
@@ -34,12 +36,6 @@ const IFF_LOOPBACK = 0x8;
 const IFF_POINTOPOINT = 0x10;
 const IFF_NOARP = 0x80;
 const ARPHRD_ETHER = 1;
-
-/**
- * kube-proxy in IPVS mode puts every Service address on this device. That does not mean that something else
- * holds the address.
- */
-export const KUBE_IPVS_DEVICE = 'kube-ipvs0';
 
 /** A NIC that may carry local addresses, with the subnets of the host's own addresses on it. */
 export type Nic = {
@@ -131,13 +127,15 @@ export function viewHost(
   isOurs: (address: KernelAddress) => boolean,
   formerNames: ReadonlyMap<IfIndex, string> = NO_NAMES,
 ): HostView {
-  const links = new Map([...facts.links].map((link) => [link.index, link]));
+  const links = new Map(
+    [...facts.links].filter((link) => !isSourceLink(link)).map((link) => [link.index, link]),
+  );
   const ownAddresses = new Map<Ip, string>();
   const subnets = new HostSubnets();
   for (const address of facts.addresses) {
     const link = links.get(address.ifIndex);
     if (isOurs(address) || link === undefined || isVirtualLink(link)) continue;
-    if (link.name === KUBE_IPVS_DEVICE) continue;
+    if (isProxyAddress(address, link)) continue;
     const other = ownAddresses.get(address.ip);
     if (other === undefined || link.name < other) ownAddresses.set(address.ip, link.name);
     subnets.addOwn(address);

@@ -16,6 +16,7 @@ import { isVirtualLink } from '../virtual/virtual-link.ts';
 import { HostRoutes } from './host-routes.ts';
 import { isLinkUp } from './link-damping.ts';
 import { type NextHop, NextHops } from './next-hops.ts';
+import { isProxyLink } from './proxy-links.ts';
 
 /**
  * The kernel's state, as its messages report it. Links and addresses follow each notification. Routes do not, except those
@@ -91,6 +92,8 @@ export type ObservedChanges = {
   /** `present` holds new and altered ones, and those that another program renewed. */
   readonly addresses: { readonly present: readonly KernelAddress[]; readonly gone: readonly KernelAddress[] };
   readonly routesChanged: boolean;
+  /** Another program deleted one of lbd's routes in the local table. */
+  readonly hasLostLocalRoute?: true;
   /**
    * The netlink ports of the programs that asked for changes of links, addresses and routes over lbd's own link, without
    * lbd itself. For some changes the kernel names no port.
@@ -127,6 +130,7 @@ export class ObservedState implements Observed {
   /** Like `#routesStale`, but only for routes over lbd's own link: other routes of the host may change all the time. */
   #ownRoutesStale = false;
   #hasLostRoute = false;
+  #hasLostLocalRoute = false;
   #routesChanged = false;
   /** What changed since `takeChanges()`, with its last value. */
   #touchedLinks = new Map<IfIndex, Link>();
@@ -261,7 +265,17 @@ export class ObservedState implements Observed {
   }
 
   /** The kernel reports only those that a program deletes, which is rare. */
-  #loseLocalRoute({ ifIndex, destination }: KernelRoute, portId: number): void {
+  #loseLocalRoute({ ifIndex, destination, protocol }: KernelRoute, portId: number): void {
+    if (protocol === LBD_PROTOCOL) {
+      if (this.#isOwnPort(portId)) return;
+      this.#hasLostLocalRoute = true;
+      this.#routesChanged = true;
+      return;
+    }
+    // kube-router deletes all other routes to an IPv6 VIP at each sync. Its own local route does the same job.
+    const place = { ip: destination.network, prefixLength: destination.length };
+    const proxyLinks = this.#links.values().filter(isProxyLink);
+    if (proxyLinks.some(({ index }) => this.#addresses.has(addressKey({ ifIndex: index, ...place })))) return;
     for (const [key, address] of this.#addresses) {
       if (address.ifIndex !== ifIndex || address.ip !== destination.network) continue;
       if (address.protocol !== LBD_PROTOCOL || destination.length !== FAMILY_BITS[familyOf(address.ip)])
@@ -367,7 +381,13 @@ export class ObservedState implements Observed {
     this.#routesChanged = false;
     const linkTransitions = this.#linkTransitions;
     this.#linkTransitions = new Map();
-    const changes = { links, addresses, routesChanged };
+    const changes = {
+      links,
+      addresses,
+      routesChanged,
+      ...(this.#hasLostLocalRoute && { hasLostLocalRoute: true as const }),
+    };
+    this.#hasLostLocalRoute = false;
     return {
       ...changes,
       ...(askedBy.size === 0 ? {} : { askedBy }),

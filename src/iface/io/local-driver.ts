@@ -37,6 +37,7 @@ import type { ManagedAddresses } from './managed-addresses.ts';
 import type { Rtnetlink } from './netlink/rtnetlink.ts';
 import { failure, faultyAfter, named } from './program-outcomes.ts';
 import { allowPromotions } from './promotion.ts';
+import type { SourceRouteDriver } from './source-route-driver.ts';
 import type { Wire } from './wire.ts';
 
 /** A report with names in place of numbers. */
@@ -52,6 +53,8 @@ export type LocalDriverOptions = {
   readonly rtnetlink: Rtnetlink;
   readonly wire: Wire;
   readonly ownership: ManagedAddresses;
+  /** Writes VIPs together with their source routes. Default: without them. */
+  readonly writer?: SourceRouteDriver;
   readonly rules: NicRules;
   readonly logger: Logger;
   /** The addresses. The driver reads them; only events change them. */
@@ -71,7 +74,7 @@ export type LocalDriverOptions = {
 export class LocalDriver {
   readonly #options: LocalDriverOptions;
   readonly #machine: LocalAddresses;
-  readonly #writer: AddressWriter;
+  readonly #writer: Pick<SourceRouteDriver, 'write'>;
   #rules: NicRules;
   readonly #names = new NicNames();
   /** The NICs that carry addresses where the configuration names none. */
@@ -101,7 +104,7 @@ export class LocalDriver {
   constructor(options: LocalDriverOptions) {
     this.#options = options;
     this.#machine = options.machine;
-    this.#writer = new AddressWriter(options.rtnetlink, options.ownership);
+    this.#writer = options.writer ?? new AddressWriter(options.rtnetlink, options.ownership);
     this.#rules = options.rules;
   }
 
@@ -113,9 +116,11 @@ export class LocalDriver {
     this.#viewHost();
     const ours = addresses.filter((address) => this.#isOurs(address) && this.#isLocal(address));
     this.#addressesChanged(ours, []);
+    this.#options.writer?.start();
   }
 
   kernelChanged(changes: ObservedChanges): void {
+    this.#options.writer?.kernelChanged(changes);
     const present = changes.addresses.present.filter((address) => this.#isOurs(address));
     const foreign = changes.addresses.present.filter((address) => !this.#isOurs(address));
     const gone = changes.addresses.gone;
@@ -244,12 +249,14 @@ export class LocalDriver {
   async removeAll(): Promise<void> {
     this.#dispatch({ kind: 'stopped' });
     while (this.#isProgramming) await new Promise<void>((resolve) => this.#whenIdle.push(resolve));
+    await this.#options.writer?.removeAll();
   }
 
   /** Stops renewing; what is in the kernel stays there until its lifetime ends. */
   close(): void {
     this.#closed = true;
     this.#steady.close();
+    this.#options.writer?.close();
   }
 
   /** Notes which station a claim on the wire came from, for messages about it. */

@@ -3,7 +3,15 @@ import { FAMILY_BITS, familyOf, type Ip, ipFromBytes, prefixOf } from '../../lib
 import type { Mac } from '../../lib/mac.ts';
 import { AF_INET, AF_INET6 } from '../../sys/constants.ts';
 import { macFromBytes } from '../mac.ts';
-import type { IfIndex, KernelAddress, KernelRoute, KernelRule, Link, Neighbour } from '../types.ts';
+import {
+  type IfIndex,
+  type KernelAddress,
+  type KernelRoute,
+  type KernelRule,
+  LBD_PROTOCOL,
+  type Link,
+  type Neighbour,
+} from '../types.ts';
 import { NetlinkAttributes, padding } from './netlink-attributes.ts';
 import {
   AF_UNSPEC,
@@ -40,6 +48,7 @@ import {
   NLMSGERR_ATTR_MSG,
   NLMSGERR_ATTR_OFFS,
   NTF_ROUTER,
+  RT_TABLE_LOCAL,
   RTA_DST,
   RTA_GATEWAY,
   RTA_MULTIPATH,
@@ -314,8 +323,9 @@ function decodeRoute(event: 'new' | 'del', header: Header, reader: ByteReader): 
     protocol,
     type,
   } as const;
+  const isSourceRoute = table === RT_TABLE_LOCAL && protocol === LBD_PROTOCOL;
   const routes = (hops ?? [hop]).map((each) =>
-    source === undefined || each.gateway === undefined
+    source === undefined || (each.gateway === undefined && !isSourceRoute)
       ? { ...common, ...each }
       : { ...common, ...each, source },
   );

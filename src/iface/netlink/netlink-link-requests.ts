@@ -17,6 +17,7 @@ import {
   IPV4_DEVCONF_PROMOTE_SECONDARIES,
   NLM_F_CREATE,
   NLM_F_EXCL,
+  RT_SCOPE_HOST,
   RT_SCOPE_LINK,
   RT_SCOPE_UNIVERSE,
   RT_TABLE_COMPAT,
@@ -30,6 +31,7 @@ import {
   RTM_NEWLINK,
   RTM_NEWROUTE,
   RTM_SETLINK,
+  RTN_LOCAL,
   RTN_UNICAST,
 } from './netlink-constants.ts';
 import {
@@ -118,7 +120,8 @@ function writeName(writer: ByteWriter, type: number, name: string): void {
 }
 
 export function routeRequestFlags(request: RouteRequest): number {
-  return request.kind === 'add-route' ? NLM_F_CREATE | NLM_F_EXCL : 0;
+  if (request.kind === 'delete-route') return 0;
+  return request.isLocal ? NLM_F_CREATE : NLM_F_CREATE | NLM_F_EXCL;
 }
 
 /** A route without a gateway, as the kernel makes it for an address with a prefix. */
@@ -130,6 +133,7 @@ export function writeRouteRequest(
 ): void {
   const { destination, table, protocol, ifIndex, source, metric } = request;
   const family = familyOf(destination.network);
+  const scope = family === 'v4' ? RT_SCOPE_LINK : RT_SCOPE_UNIVERSE;
   const type = request.kind === 'add-route' ? RTM_NEWROUTE : RTM_DELROUTE;
   const start = beginMessage(writer, type, flags, sequence);
   writer
@@ -139,8 +143,8 @@ export function writeRouteRequest(
     .u8(0)
     .u8(table <= 0xff ? table : RT_TABLE_COMPAT)
     .u8(protocol)
-    .u8(family === 'v4' ? RT_SCOPE_LINK : RT_SCOPE_UNIVERSE)
-    .u8(RTN_UNICAST)
+    .u8(request.isLocal ? RT_SCOPE_HOST : scope)
+    .u8(request.isLocal ? RTN_LOCAL : RTN_UNICAST)
     .u32Host(0);
   if (destination.length > 0) writeAttribute(writer, RTA_DST, ipToBytes(destination.network));
   writeU32Attribute(writer, RTA_OIF, ifIndex);

@@ -13,6 +13,7 @@ import { type AddressRequest, type IfIndex, type KernelAddress, LBD_PROTOCOL } f
  *   10.77.0.12/24 scope global                           the host's own
  *   10.77.0.200 peer 169.254.255.108/32 scope host secondary
  *
+ * `source-routes.ts` keeps the anchor from becoming the source of the host's own connections.
  * Cilium does take the anchor, so its hosts have none. docs/adr/0011-the-hosts-own-address-stays-first.md has the alternatives.
  */
 
@@ -129,7 +130,7 @@ export function toRemoval({
   return { kind: 'delete', ifIndex, ip, prefixLength, ...(peer === undefined ? {} : { peer }) };
 }
 
-function anchorOn(ifIndex: IfIndex, validSeconds: number): AddressRequest {
+export function anchorOn(ifIndex: IfIndex, validSeconds: number): AddressRequest {
   return {
     kind: 'replace',
     ifIndex,

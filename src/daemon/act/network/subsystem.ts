@@ -2,6 +2,7 @@ import { FailoverDriver } from '../../../failover/io/failover-driver.ts';
 import { ManagedAddresses } from '../../../iface/io/managed-addresses.ts';
 import { moveToAnchor } from '../../../iface/io/move-to-anchor.ts';
 import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
+import { SourceRouteDriver } from '../../../iface/io/source-route-driver.ts';
 import { Wire } from '../../../iface/io/wire.ts';
 import { claimOf } from '../../../iface/wire/wire-claims.ts';
 import type { Ip } from '../../../lib/ip.ts';
@@ -31,10 +32,12 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
       else failover.claimHeard(ifIndex, claimOf(message), at, hasWaited);
     },
   });
-  const failover = new FailoverDriver({
+  const lifetimeMs = () => failover.local.lifetimeMs();
+  const failover: FailoverDriver = new FailoverDriver({
     rtnetlink,
     wire,
     ownership,
+    writer: new SourceRouteDriver({ rtnetlink, ownership, logger, lifetimeMs }),
     settings: config.local,
     rules: nicRules(config),
     logger,

@@ -11,7 +11,7 @@ export type HostObstacle = 'disabled' | 'ipvs' | EbpfProxy | 'outdated' | 'refus
 const REASONS = {
   ...EBPF_PROXIES,
   disabled: '[dead_nodes] enabled is false',
-  ipvs: 'kube-proxy runs in IPVS mode',
+  ipvs: 'kube-proxy runs in IPVS mode, or kube-router replaces it',
   outdated: "this host's copy of the endpoints may be outdated, because it cannot watch the API server",
   refused: 'the kernel rejected the rules',
   affinity: 'the Service has sessionAffinity ClientIP',

@@ -1,5 +1,6 @@
 import { loadConfig } from '../../../config/io/load.ts';
 import type { Observed } from '../../../iface/host/observed.ts';
+import { isSourceLink } from '../../../iface/host/source-link.ts';
 import { ManagedAddresses } from '../../../iface/io/managed-addresses.ts';
 import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
 import { allowPromotion, type Promotion } from '../../../iface/io/promotion.ts';
@@ -58,9 +59,10 @@ async function removeFromKernel(directory: string): Promise<Removed> {
     // They go with the link, which was named above.
     if (routing.bypasses > 0 && links.found === 0)
       process.stdout.write('removed the rules and routes for aggregates\n');
+    const source = await removeSourceLink(rtnetlink, observed, addresses.found);
     return {
-      found: links.found + addresses.found + routing.removed.length + routing.bypasses,
-      failures: links.failures + addresses.failures + routing.failures.length,
+      found: links.found + addresses.found + source.found + routing.removed.length + routing.bypasses,
+      failures: links.failures + addresses.failures + source.failures + routing.failures.length,
     };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
@@ -107,6 +109,19 @@ async function removeLinks(
     process.stdout.write(`removed ${name}, a ${kind}, with ${listed(held)}\n`);
   }
   return { found: links.length, failures, gone };
+}
+
+/** Like the anchor, the link belongs to layer 2 VIPs, so it gets a line only when none of them was listed. */
+async function removeSourceLink(rtnetlink: Rtnetlink, observed: Observed, vips: number): Promise<Removed> {
+  const link = observed.links.values().find(isSourceLink);
+  if (link === undefined) return { found: 0, failures: 0 };
+  const [outcome] = await rtnetlink.apply([{ kind: 'delete-link', ifIndex: link.index }]);
+  if (outcome?.ok === false && outcome.errno !== 'ENODEV') {
+    process.stderr.write(`cannot remove ${link.name}: ${outcome.message}\n`);
+    return { found: 1, failures: 1 };
+  }
+  if (vips === 0) process.stdout.write(`removed ${link.name}, a ${link.kind}\n`);
+  return { found: 1, failures: 0 };
 }
 
 /** Removes the routes that lbd made over a link that stays, in any table. Returns how many it could not remove. */

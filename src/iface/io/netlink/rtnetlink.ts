@@ -1,6 +1,6 @@
 import { ByteWriter } from '../../../lib/bytes.ts';
 import { errorText, LbdError } from '../../../lib/errors.ts';
-import type { Prefix } from '../../../lib/ip.ts';
+import type { Family, Prefix } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { fail, ok, type Result } from '../../../lib/result.ts';
 import type { Instant } from '../../../lib/time.ts';
@@ -209,6 +209,13 @@ export class Rtnetlink {
   followAggregates(aggregates: Iterable<Prefix>): Promise<void> | undefined {
     if (!this.#state.followAggregates(aggregates)) return undefined;
     return this.#serialised(() => this.#refreshRoutes());
+  }
+
+  /** Reads routes that the copy does not follow. */
+  async readRoutes(family: Family, filter: RouteFilter): Promise<Result<readonly KernelRoute[], string>> {
+    const encode = (sequence: number) => encodeDumpRoutes(sequence, family, filter);
+    const dump = await this.#serialised(() => this.#dump('routes', encode));
+    return dump.ok ? ok(dump.value.flatMap((each) => (each.kind === 'route' ? each.routes : []))) : dump;
   }
 
   /** Requests that run, and later ones, end as `ECANCELED`. */

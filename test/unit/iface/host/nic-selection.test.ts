@@ -390,6 +390,19 @@ test('an address on kube-ipvs0 does not count as taken, because kube-proxy binds
   assert.equal(host.ownAddresses.has('192.0.2.7' as Ip), false);
 });
 
+test("other proxies' addresses do not count as taken, but a global address on another dummy does", () => {
+  const isTaken = (name: string, scope: number, flags = NO_ARP) => {
+    const addresses = [address(ETH0, '192.0.2.2/24'), { ...address(OTHER, '192.0.2.7/32'), scope }];
+    const host = view({ links: [link(ETH0, 'eth0'), link(OTHER, name, { flags })], addresses });
+    return placed('192.0.2.7', host).startsWith('blocked');
+  };
+  const [global, ofLink] = [0, 253];
+  assert.equal(isTaken('kube-dummy-if', global), false);
+  assert.equal(isTaken('proxy0', ofLink), false);
+  assert.equal(isTaken('dummy0', global), true);
+  assert.equal(isTaken('eth1', ofLink, 0), true);
+});
+
 test("lbd's own addresses do not block an address or add a subnet, whatever their prefix length", () => {
   const ours = [address(ETH0, '192.0.2.7/32', LBD_PROTOCOL), address(ETH0, '198.51.100.7/24', LBD_PROTOCOL)];
   const host = view({ addresses: [address(ETH0, '192.0.2.2/24'), ...ours] });

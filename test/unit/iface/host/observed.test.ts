@@ -526,3 +526,14 @@ test('a lost tag is reported only in the first dump that shows it', () => {
   assert.equal(state.replaceAll(dump).size, 0);
   assert.equal(state.replaceAll({ ...dump, addresses: [ours] }).size, 1, 'lbd put it right');
 });
+
+test("a VIP has not lost its local route while kube-router's link has the address", () => {
+  const state = new ObservedState();
+  const dummy = link(3, { name: 'kube-dummy-if' });
+  state.apply({ ...HEADER, kind: 'link', event: 'new', link: dummy });
+  state.apply(addressMessage('new', address('fd00::7', 128, { protocol: 108 })));
+  state.apply(addressMessage('new', address('fd00::7', 128, { ifIndex: dummy.index })));
+  const routes = [route('fd00::7/128', { table: 255, type: 2 })];
+  state.apply({ ...HEADER, portId: 77, kind: 'route', event: 'del', routes });
+  assert.ok(state.addresses.values().every(({ hasLostRoute }) => hasLostRoute === undefined));
+});

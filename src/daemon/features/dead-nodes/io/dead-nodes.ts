@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import { KUBE_IPVS_DEVICE } from '../../../../iface/host/nic-selection.ts';
+import { isProxyLink } from '../../../../iface/host/proxy-links.ts';
 import type { EndpointSlice, NodeName, Service } from '../../../../kube/types.ts';
 import { mapInSteps } from '../../../../lib/steps.ts';
 import { inTurns } from '../../../../sys/in-turns.ts';
@@ -156,7 +156,7 @@ export class DeadNodes implements Part {
     const { currentConfig, observed, proxy } = this.#options;
     if (currentConfig().ignoresDeadNodes) return 'disabled';
     const links = observed().links.values();
-    return proxy() ?? (links.some(({ name }) => name === KUBE_IPVS_DEVICE) ? 'ipvs' : undefined);
+    return proxy() ?? (links.some(isProxyLink) ? 'ipvs' : undefined);
   }
 
   async #follow(): Promise<void> {

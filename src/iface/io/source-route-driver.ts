@@ -1,0 +1,236 @@
+import { familyOf, type Ip } from '../../lib/ip.ts';
+import type { Logger } from '../../lib/log/logger.ts';
+import { after, type Instant, instant } from '../../lib/time.ts';
+import { bootTimeMs } from '../../sys/clock.ts';
+import { addressKey, type ObservedChanges } from '../host/observed.ts';
+import { isProxyAddress, KUBE_ROUTER_LINK } from '../host/proxy-links.ts';
+import { isSourceLink, SOURCE_LINK, SOURCE_LINK_MAC, SOURCE_LINK_TYPES } from '../host/source-link.ts';
+import { isRouteRequest } from '../netlink/netlink-requests.ts';
+import { ANCHOR, toRemoval } from '../programming/anchor.ts';
+import { isPrimary, keepRoutes, SOURCE_ROUTES, sourceOf, sourceRoute } from '../programming/source-routes.ts';
+import type { AddressRequest, IfIndex, KernelAddress, KernelRequest, RouteRequest } from '../types.ts';
+import { isVirtualLink } from '../virtual/virtual-link.ts';
+import { AddressWriter } from './address-writer.ts';
+import type { ManagedAddresses } from './managed-addresses.ts';
+import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
+
+/** The least time between repairs, so that a program that keeps removing the routes costs little CPU time. */
+const REPAIR_EVERY_MS = 100;
+/** The pause after the kernel refused the link or a route. */
+const RETRY_MS = 10_000;
+
+export type SourceRouteOptions = {
+  readonly rtnetlink: Rtnetlink;
+  readonly ownership: ManagedAddresses;
+  readonly logger: Logger;
+  /** The kernel lifetime of VIPs; 0 is permanent. */
+  readonly lifetimeMs: () => number;
+};
+
+type WriteOptions = { readonly deadline?: Instant };
+
+/**
+ * Writes layer 2 VIPs together with their routes of `source-routes.ts`, so that no connection begins in between. It also repairs the
+ * routes: after a start, when the host's address changes, and when another program has removed something.
+ */
+export class SourceRouteDriver {
+  readonly #options: SourceRouteOptions;
+  readonly #writer: AddressWriter;
+  /** The sources of the kernel's routes to each VIP. There are two only while one replaces the other. */
+  readonly #routes = new Map<Ip, readonly Ip[]>();
+  /** `#routes` may differ from the kernel's. */
+  #isInDoubt = true;
+  /** The host's own addresses that can be sources; undefined after a change. */
+  #primaries: readonly KernelAddress[] | undefined;
+  /** Writes and repairs run one after the other, because each decides by the outcome of the last. */
+  #running: Promise<unknown> | undefined;
+  #timer: NodeJS.Timeout | undefined;
+  #repairAt = instant(0);
+  #createAt = instant(0);
+  #isClosed = false;
+
+  constructor(options: SourceRouteOptions) {
+    this.#options = options;
+    this.#writer = new AddressWriter(options.rtnetlink, options.ownership);
+  }
+
+  /** Call it after `Rtnetlink.start()`. */
+  start(): void {
+    this.#repairSoon();
+  }
+
+  kernelChanged({ addresses, hasLostLocalRoute }: ObservedChanges): void {
+    const changed = [...addresses.present, ...addresses.gone].filter(({ ip }) => familyOf(ip) === 'v4');
+    // The kernel does not report the routes that go with the link's address, and a renewal may have restored that already.
+    const isLost = hasLostLocalRoute === true || changed.some(({ ip }) => ip === ANCHOR);
+    const isOfHost = changed.some((address) => !this.#options.ownership.isOurs(address));
+    const isOutOfStep =
+      addresses.present.some(({ ip, peer }) => peer === ANCHOR && !this.#routes.has(ip)) ||
+      addresses.gone.some(({ ip }) => this.#routes.has(ip));
+    if (isOfHost) this.#primaries = undefined;
+    if (isLost) this.#isInDoubt = true;
+    if (isLost || isOfHost || isOutOfStep) this.#repairSoon();
+  }
+
+  /** Like `AddressWriter.write()`. */
+  write(requests: readonly AddressRequest[], options: WriteOptions): Promise<readonly RequestOutcome[]> {
+    return this.#inTurn(async () => {
+      const keepsVips = requests.some(({ kind, peer }) => peer === ANCHOR && kind !== 'delete');
+      const link = this.#link ?? (keepsVips ? await this.#createLink() : undefined);
+      if (link === undefined) return this.#writer.write(requests, options);
+      const isLeft = this.#isLeftToKubeRouter();
+      const batch = requests.flatMap((request): readonly KernelRequest[] => {
+        if (request.peer !== ANCHOR) return [request];
+        const source = request.kind === 'delete' ? undefined : this.#sourceOf(request);
+        return [...this.#changes(link, request.ip, source, isLeft), request];
+      });
+      const keep = keepsVips ? [keepRoutes(link, this.#options.lifetimeMs())] : [];
+      const outcomes = await this.#send([...keep, ...batch], options);
+      // The route of a VIP that the kernel refused must not stay.
+      if (outcomes.some(({ ok }) => !ok) || this.#routes.size === 0) this.#repairSoon();
+      const asked = new Set<KernelRequest>(requests);
+      return outcomes.filter((outcome): outcome is RequestOutcome => asked.has(outcome.request));
+    });
+  }
+
+  /** Removes the link, and the routes with it. */
+  async removeAll(): Promise<void> {
+    this.close();
+    await this.#inTurn(async () => {
+      const ifIndex = this.#link;
+      if (ifIndex !== undefined) await this.#writer.write([{ kind: 'delete-link', ifIndex }]);
+    });
+  }
+
+  /** What is in the kernel stays there until its lifetime ends. */
+  close(): void {
+    this.#isClosed = true;
+    clearTimeout(this.#timer);
+  }
+
+  /** A job begins within this call if no other runs: a failover waits for it. */
+  #inTurn<Value>(job: () => Promise<Value>): Promise<Value> {
+    const result = this.#running === undefined ? job() : this.#running.then(job);
+    const ended = (): void => {
+      if (this.#running === running) this.#running = undefined;
+    };
+    const running: Promise<void> = result.then(ended, ended);
+    this.#running = running;
+    return result;
+  }
+
+  get #link(): IfIndex | undefined {
+    return this.#options.rtnetlink.observed().links.values().find(isSourceLink)?.index;
+  }
+
+  async #createLink(): Promise<IfIndex | undefined> {
+    if (bootTimeMs() < this.#createAt) return undefined;
+    const errors: string[] = [];
+    for (const type of SOURCE_LINK_TYPES) {
+      const request = { kind: 'create-link', name: SOURCE_LINK, type, mac: SOURCE_LINK_MAC } as const;
+      const [outcome] = await this.#options.rtnetlink.apply([request]);
+      if (outcome?.ok === false) errors.push(outcome.message);
+      else {
+        this.#routes.clear();
+        return this.#link;
+      }
+    }
+    this.#createAt = after(bootTimeMs(), RETRY_MS);
+    this.#failed(errors.join('; '));
+    return undefined;
+  }
+
+  #sourceOf(vip: Pick<KernelAddress, 'ip' | 'ifIndex'>): Ip | undefined {
+    const { addresses, links } = this.#options.rtnetlink.observed();
+    this.#primaries ??= [...addresses.values()].filter((address) => {
+      const link = links.get(address.ifIndex);
+      if (!isPrimary(address) || link === undefined || this.#options.ownership.isOurs(address)) return false;
+      return !isVirtualLink(link) && !isProxyAddress(address, link);
+    });
+    return sourceOf(vip, this.#primaries);
+  }
+
+  /** kube-router keeps such a route in front for its addresses, and logs an error at each sync if another one gets ahead of it. */
+  #isLeftToKubeRouter(): (vip: Ip) => boolean {
+    const { addresses, links } = this.#options.rtnetlink.observed();
+    const ifIndex = links.values().find(({ name }) => name === KUBE_ROUTER_LINK)?.index;
+    return (ip) => ifIndex !== undefined && addresses.has(addressKey({ ifIndex, ip, prefixLength: 32 }));
+  }
+
+  /** The requests after which the VIP has only a route with this source, or none. */
+  #changes(link: IfIndex, vip: Ip, source: Ip | undefined, isLeft: (vip: Ip) => boolean): RouteRequest[] {
+    const known = this.#routes.get(vip) ?? [];
+    const isMissing = source !== undefined && !known.includes(source) && !isLeft(vip);
+    return [
+      ...(isMissing ? [sourceRoute('add-route', link, vip, source)] : []),
+      ...known.filter((each) => each !== source).map((each) => sourceRoute('delete-route', link, vip, each)),
+    ];
+  }
+
+  async #send(requests: readonly KernelRequest[], options: WriteOptions = {}) {
+    const outcomes = await this.#writer.write(requests, options);
+    let error: string | undefined;
+    for (const outcome of outcomes) {
+      const { request } = outcome;
+      if (!isRouteRequest(request) || request.source === undefined) continue;
+      if (outcome.ok || outcome.errno === 'EEXIST' || outcome.errno === 'ESRCH')
+        this.#note(request.destination.network, request.source, request.kind === 'add-route');
+      else if (outcome.errno !== 'ETIME') error ??= outcome.message;
+    }
+    if (error !== undefined) this.#failed(error);
+    return outcomes;
+  }
+
+  #note(vip: Ip, source: Ip, isThere: boolean): void {
+    const others = (this.#routes.get(vip) ?? []).filter((each) => each !== source);
+    if (isThere || others.length > 0) this.#routes.set(vip, isThere ? [...others, source] : others);
+    else this.#routes.delete(vip);
+  }
+
+  #failed(error: string): void {
+    if (this.#isClosed) return;
+    this.#options.logger.warn({ error }, 'address.source-route-failed');
+    this.#isInDoubt = true;
+    this.#repairSoon(RETRY_MS);
+  }
+
+  /** Replaces a repair that was planned for later. */
+  #repairSoon(delayMs = 0): void {
+    if (this.#isClosed) return;
+    clearTimeout(this.#timer);
+    const pauseMs = Math.max(delayMs, this.#repairAt - bootTimeMs());
+    this.#timer = setTimeout(() => void this.#inTurn(() => this.#repair()), pauseMs);
+  }
+
+  async #repair(): Promise<void> {
+    if (this.#isClosed) return;
+    const { rtnetlink, ownership, lifetimeMs } = this.#options;
+    const { addresses } = rtnetlink.observed();
+    const vips = () => addresses.values().filter((each) => each.peer === ANCHOR && ownership.isOurs(each));
+    const link = this.#link ?? (vips().some(() => true) ? await this.#createLink() : undefined);
+    if (link === undefined) return;
+    this.#repairAt = after(bootTimeMs(), REPAIR_EVERY_MS);
+    if (this.#isInDoubt && !(await this.#readRoutes(link))) return;
+    const sources = new Map(vips().map((vip) => [vip.ip, this.#sourceOf(vip)]));
+    const isLeft = this.#isLeftToKubeRouter();
+    const all = [...new Set([...sources.keys(), ...this.#routes.keys()])];
+    const changes = all.flatMap((vip) => this.#changes(link, vip, sources.get(vip), isLeft));
+    const keep = keepRoutes(link, lifetimeMs());
+    const isKept = addresses.has(addressKey(keep));
+    if (sources.size === 0) await this.#send([...changes, ...(isKept ? [toRemoval(keep)] : [])]);
+    else if (changes.length > 0 || !isKept) await this.#send([keep, ...changes]);
+  }
+
+  async #readRoutes(link: IfIndex): Promise<boolean> {
+    this.#isInDoubt = false;
+    const found = await this.#options.rtnetlink.readRoutes('v4', SOURCE_ROUTES);
+    if (!found.ok) {
+      this.#failed(found.error);
+      return false;
+    }
+    this.#routes.clear();
+    for (const { ifIndex, destination, source } of found.value)
+      if (ifIndex === link && source !== undefined) this.#note(destination.network, source, true);
+    return true;
+  }
+}
