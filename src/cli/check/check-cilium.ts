@@ -2,14 +2,25 @@ import type { Config } from '../../config/types.ts';
 import { hostPoolOf } from '../../daemon/decide/host-pool.ts';
 import { interfacesInUse, type Nic } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
+import { isAnchor } from '../../iface/programming/anchor.ts';
 import type { KernelAddress } from '../../iface/types.ts';
 import { isVirtualLink } from '../../iface/virtual/virtual-link.ts';
 import type { Node } from '../../kube/types.ts';
-import { compareIps, familyOf, type Ip, prefixContains } from '../../lib/ip.ts';
+import {
+  compareIps,
+  familyOf,
+  formatPrefix,
+  type Ip,
+  type IpRange,
+  prefixContains,
+  prefixRange,
+  rangesOverlap,
+} from '../../lib/ip.ts';
 import { note, type Remark, type Section, warning } from './check-report.ts';
+import { CILIUM_SETTINGS_FILE, type CiliumSettings, readCiliumSettings } from './cilium-settings.ts';
 import type { ObservedHost } from './observe-host.ts';
 
-/** Where Cilium may mistake one of lbd's addresses for the node's own. ADR 11 has the rules by which it chooses. Pure. */
+/** Where Cilium may mistake one of lbd's addresses for the node's own. ADR 11 has the rules by which it chooses. */
 
 const TITLE = 'Cilium';
 
@@ -20,10 +31,11 @@ export function checkCilium(
   config: Config,
   observed: Observed | string,
   nodes: readonly Pick<Node, 'internalIps'>[] | undefined,
+  readSettings: () => CiliumSettings | undefined = readCiliumSettings,
 ): Section {
   if (typeof observed === 'string' || observed.host.isCiliumNode !== true)
     return { title: TITLE, remarks: [] };
-  const { host, links } = observed;
+  const { host } = observed;
   const nodeIps = (nodes ?? []).flatMap(({ internalIps }) => internalIps);
   const own = nodeIps.filter((ip) => host.ownAddresses.has(ip));
   const ofNics = interfacesInUse(host).flatMap((nic) => {
@@ -38,21 +50,83 @@ export function checkCilium(
       ...(vip === undefined || isNamed ? [] : v6NodeAddress(observed, nic, vip)),
     ];
   });
-  const ofRouted = links
-    .filter(isVirtualLink)
-    .filter(({ kind }) => kind === 'dummy')
-    .map(({ name }) =>
-      note(
-        `Cilium may serve NodePorts at a routed VIP on ${name}. To prevent that, list the nodes' subnets in its nodePort.addresses.`,
-      ),
-    );
   const general = [
     note(
       "Layer 2 IPv4 VIPs get the prefix length of their subnet, so that Cilium keeps the node's IP as its SNAT source.",
     ),
     note('Each move of a VIP makes Cilium reload all endpoints of both nodes.'),
   ];
-  return { title: TITLE, remarks: [...general, ...ofNics, ...ofRouted] };
+  return {
+    title: TITLE,
+    remarks: [...general, ...ofNics, ...nodePorts(config, observed, nodeIps, readSettings())],
+  };
+}
+
+const ONLY_NODE_IPS =
+  "CIDRs that contain the node IPs and no VIP, such as one /32 for each node, and restart Cilium's agents";
+
+/** Cilium serves NodePorts before lbd's filter sees a packet (`getAddressesFromDevice()` in pkg/datapath/tables/node_address.go). */
+function nodePorts(
+  config: Config,
+  observed: Observed,
+  nodeIps: readonly Ip[],
+  settings: CiliumSettings | undefined,
+): readonly Remark[] {
+  if (settings?.servesNodePorts === false) return [];
+  const isFiltered = config.servicePortsOnly === true;
+  const despite = isFiltered ? ', despite service_ports_only' : '';
+  const dummy = observed.links.find((link) => isVirtualLink(link) && link.kind === 'dummy');
+  const listed = settings?.nodePortAddresses ?? [];
+  const vips = vipRanges(config, observed, dummy !== undefined);
+  const open = listed.filter((prefix) => {
+    const range = prefixRange(prefix);
+    // lbd skips the addresses of nodes in a pool.
+    const isNode = nodeIps.includes(range.first) || observed.host.ownAddresses.has(range.first);
+    return !(isNode && range.first === range.last) && vips.some((vip) => rangesOverlap(vip, range));
+  });
+  if (open.length > 0) {
+    const text = `Cilium serves all NodePorts on the VIPs in ${open.map(formatPrefix).join(', ')}${despite}, because its nodePort.addresses includes them. Change that to ${ONLY_NODE_IPS}.`;
+    return [config.servicePortsOnly === false ? note(text) : warning(text)];
+  }
+  const remarks: Remark[] = [];
+  if (dummy !== undefined && listed.length === 0) {
+    const text = `Cilium may serve NodePorts at a routed VIP on ${dummy.name}${despite}. Set type = "bridge" in [virtual], or set its nodePort.addresses to ${ONLY_NODE_IPS}.`;
+    remarks.push(isFiltered && settings !== undefined ? warning(text) : note(text));
+  }
+  if (settings === undefined)
+    remarks.push(
+      note(
+        `Cannot read ${CILIUM_SETTINGS_FILE}, which needs root. Make sure that Cilium's nodePort.addresses includes no VIP, or all NodePorts are open there${despite}.`,
+      ),
+    );
+  return remarks;
+}
+
+/** The VIPs that Cilium sees or may see on this host. `withRouted`: their link is a dummy; Cilium skips a bridge. */
+function vipRanges(
+  config: Config,
+  { host, links, addresses }: Observed,
+  withRouted: boolean,
+): readonly IpRange[] {
+  const configured = configuredRanges(config)
+    .flatMap((range) => placeRange(range, host))
+    .filter(({ kind }) => kind === 'local' || (kind === 'virtual' && withRouted));
+  const devices = [
+    ...host.nics.map(({ ifIndex }) => ifIndex),
+    ...(withRouted ? links.filter(isVirtualLink) : []).map(({ index }) => index),
+  ];
+  const present = addresses.filter(
+    (address) =>
+      devices.includes(address.ifIndex) && !host.ownAddresses.has(address.ip) && !isAnchor(address),
+  );
+  return [...configured.map(({ range }) => range), ...present.map(({ ip }) => ({ first: ip, last: ip }))];
+}
+
+function configuredRanges({ pools, addresses = [] }: Config): readonly IpRange[] {
+  return [
+    ...pools.filter((pool) => pool !== hostPoolOf(pools)).flatMap((pool) => pool.ranges),
+    ...addresses.flatMap(({ ips }) => ips.map((ip) => ({ first: ip, last: ip }))),
+  ];
 }
 
 /** An older lbd still uses the anchor beside Cilium. */
@@ -89,13 +163,9 @@ function v6NodeAddress(observed: Observed, nic: Nic, vip: Ip): readonly Remark[]
 }
 
 /** The lowest IPv6 VIP that the NIC has or may get. */
-function lowestV6Vip({ pools, addresses = [] }: Config, observed: Observed, nic: Nic): Ip | undefined {
+function lowestV6Vip(config: Config, observed: Observed, nic: Nic): Ip | undefined {
   const { host } = observed;
-  const ranges = [
-    ...pools.filter((pool) => pool !== hostPoolOf(pools)).flatMap((pool) => pool.ranges),
-    ...addresses.flatMap(({ ips }) => ips.map((ip) => ({ first: ip, last: ip }))),
-  ];
-  const configured = ranges
+  const configured = configuredRanges(config)
     .filter(({ first }) => isV6(first))
     .flatMap((range) => placeRange(range, host))
     .flatMap((part) => (part.kind === 'local' && part.nic.ifIndex === nic.ifIndex ? [part.range.first] : []));

@@ -1,6 +1,10 @@
 import assert from 'node:assert/strict';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { test } from 'node:test';
 import { checkCilium } from '../../../../src/cli/check/check-cilium.ts';
+import { readCiliumSettings } from '../../../../src/cli/check/cilium-settings.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { nicRules } from '../../../../src/daemon/act/network/nic-rules.ts';
 import { hasLbdTag, viewHost } from '../../../../src/iface/host/nic-selection.ts';
@@ -20,15 +24,27 @@ const OWN = [
 type Case = {
   readonly nodeIps?: readonly string[];
   readonly links?: readonly Link[];
+  /** The file that cilium-agent writes. */
+  readonly settings?: string;
+  readonly toml?: string;
   /** lbd's addresses, which the kernel lists first. */
   readonly ours?: readonly KernelAddress[];
 };
 
+function settingsIn(text: string | undefined) {
+  const directory = mkdtempSync(join(tmpdir(), 'lbd-cilium-'));
+  const file = join(directory, 'viper-agent-config.yaml');
+  if (text !== undefined) writeFileSync(file, text);
+  const settings = readCiliumSettings(file);
+  rmSync(directory, { recursive: true });
+  return settings;
+}
+
 function remarks(
   range: string,
-  { nodeIps, links: more = [CILIUM], ours = [] }: Case = {},
+  { nodeIps, links: more = [CILIUM], ours = [], settings, toml: tables = '' }: Case = {},
 ): readonly string[] {
-  const toml = `[[pool]]\nname = "p"\naddresses = ["${range}"]\n`;
+  const toml = `${tables}[[pool]]\nname = "p"\naddresses = ["${range}"]\n`;
   const parsed = parseConfig(toml, 'f', { hostName: 'edge-1' });
   assert.ok(parsed.ok);
   const { config } = parsed.value;
@@ -39,7 +55,7 @@ function remarks(
   };
   const host = viewHost(facts, nicRules(config), hasLbdTag);
   const nodes = nodeIps && [{ internalIps: nodeIps as Ip[] }];
-  return checkCilium(config, { ...facts, host }, nodes).remarks.map(
+  return checkCilium(config, { ...facts, host }, nodes, () => settingsIn(settings)).remarks.map(
     ({ severity, text }) => `${severity}: ${text}`,
   );
 }
@@ -84,7 +100,46 @@ test('checkCilium() warns of IPv6 VIPs below the host’s address unless the Nod
   assert.doesNotMatch(warnings(low, { nodeIps: ['192.0.2.2', 'fd00::50'] }), /NodePorts/);
 });
 
-test('checkCilium() names the setting that keeps NodePorts off routed VIPs', () => {
-  const routed = link(8 as IfIndex, 'kube-lb0', { kind: 'dummy', mac: '02:6c:62:64:00:00' as Mac });
-  assert.match(remarks(V4, { links: [CILIUM, routed] }).join('\n'), /kube-lb0.*nodePort\.addresses/);
+const FILTER = '[firewall]\nservice_ports_only = true\n';
+
+test('checkCilium() advises only settings that keep NodePorts off routed VIPs', () => {
+  const routed = (kind: string) => ({
+    links: [CILIUM, link(8 as IfIndex, 'kube-lb0', { kind, mac: '02:6c:62:64:00:00' as Mac })],
+    toml: FILTER,
+  });
+  const pool = '203.0.113.0/24';
+  const found = warnings(pool, { ...routed('dummy'), settings: 'nodeport-addresses: []' });
+  assert.match(
+    found,
+    /kube-lb0.*type = "bridge".*nodePort\.addresses to CIDRs that contain the node IPs and no VIP/,
+  );
+  assert.equal(warnings(pool, { ...routed('dummy'), settings: 'nodeport-addresses: 192.0.2.0/24' }), '');
+  const settings = 'nodeport-addresses: 0.0.0.0/0';
+  assert.match(
+    warnings(pool, { ...routed('dummy'), settings }),
+    /all NodePorts on the VIPs in 0\.0\.0\.0\/0/,
+  );
+  assert.equal(warnings(pool, { ...routed('bridge'), settings }), '');
+});
+
+test('checkCilium() warns when nodePort.addresses includes VIPs', () => {
+  const warned = (settings: string) => warnings('192.0.2.2-192.0.2.99', { settings, toml: FILTER });
+  for (const settings of [
+    'nodeport-addresses: 10.0.0.0/8,192.0.2.0/24\nkube-proxy-replacement: "true"\n',
+    '\uFEFFnodeport-addresses:\r\n    - 192.0.2.7/24',
+    'nodeport-addresses: "junk 10.0.0.0/99 192.0.2.0/24"',
+    'nodeport-addresses: [192.0.2.0/24]\nkube-proxy-replacement: false\nenable-node-port: "true"',
+  ])
+    assert.match(warned(settings), /on the VIPs in 192\.0\.2\.0\/24, despite service_ports_only/, settings);
+  for (const settings of [
+    'nodeport-addresses: 192.0.2.2/32,192.0.2.128/25',
+    'nodeport-addresses: []',
+    'nodeport-addresses: 192.0.2.0/24\nkube-proxy-replacement: "false"',
+  ])
+    assert.equal(warned(settings), '', settings);
+});
+
+test("checkCilium() says when it cannot read Cilium's settings", () => {
+  for (const given of [{}, { settings: '' }, { settings: '{' }])
+    assert.match(remarks(V4, given).join('\n'), /note: Cannot read .*nodePort\.addresses includes no VIP/);
 });
