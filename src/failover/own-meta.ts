@@ -5,6 +5,7 @@ import { withSilence } from '../election/wire/silence-tags.ts';
 import {
   advertisedStates,
   advertisedUnready,
+  CILIUM_PROXY,
   type EgressTags,
   STOPPING,
   withConflicts,
@@ -32,6 +33,7 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
   readonly forget?: readonly number[];
   /** The host drains only because lbd is stopping. Overflow: without room for its tag, the stop is reported as a drain. */
   readonly isStopping?: boolean;
+  readonly hasCiliumProxy?: boolean;
 };
 
 /**
@@ -39,7 +41,7 @@ export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'u
  * outage, and the tags of its reports of silent VIPs. Keeps the whole within its limit.
  */
 export function memberMeta(
-  { outage, serving = [], forget = [], isStopping = false, ...own }: OwnMeta,
+  { outage, serving = [], forget = [], isStopping = false, hasCiliumProxy = false, ...own }: OwnMeta,
   lifetimeMs: number,
   unreadyFor: Iterable<Ip> = [],
   conflicts: readonly Ip[] = [],
@@ -54,7 +56,8 @@ export function memberMeta(
       ? advertised
       : { ...advertised, unready };
   const withOwn = withFitting(meta, withConflicts(meta.unready, conflicts, defended));
-  const advertised = withFitting(withOwn, withOutage(withOwn.unready, outage));
+  const withProxy = withFitting(withOwn, withTags(withOwn.unready, hasCiliumProxy ? [CILIUM_PROXY] : []));
+  const advertised = withFitting(withProxy, withOutage(withProxy.unready, outage));
   const reporting = withFitting(advertised, withSilence(advertised.unready, silence));
   const whole = withFitting(reporting, withTags(reporting.unready, serving));
   const last = [...(isStopping ? [STOPPING] : []), ...forget];

@@ -323,7 +323,9 @@ export function endpointSliceItem(raw: unknown, node?: string): Item<EndpointSli
   const identity = identityOf(object, true);
   if (identity === undefined) return undefined;
   const labels = recordOf(recordOf(object['metadata'])['labels']);
-  const service = shortTextOf(labels[SERVICE_NAME_LABEL], 63);
+  const isPlaceholder = isCiliumPlaceholder(object);
+  // Some versions of Cilium omit the label, and give the slice the name of its Service.
+  const service = shortTextOf(labels[SERVICE_NAME_LABEL] ?? (isPlaceholder ? identity.name : undefined), 63);
   const isOfServer = identity.key === CLUSTER_SERVICE;
   // The controller corrects what others change in its objects, but not in a deleted one that a finalizer keeps.
   const isDeleting = typeof recordOf(object['metadata'])['deletionTimestamp'] === 'string';
@@ -340,9 +342,17 @@ export function endpointSliceItem(raw: unknown, node?: string): Item<EndpointSli
       endpoints: endpointsOf(object['endpoints']),
       ...(isOfServer ? { addresses: addressesOfEndpoints(object['endpoints']) } : {}),
       ...(pods.length === 0 ? {} : { pods }),
-      ...targetsOf(object),
+      ...(isPlaceholder ? { isCiliumPlaceholder: true } : targetsOf(object)),
     },
   };
+}
+
+/** `isIngressDummyEndpoint()` in Cilium's pkg/loadbalancer/reflectors/conversions.go. Nothing listens at that address. */
+function isCiliumPlaceholder(slice: RawRecord): boolean {
+  const [endpoint, ...others] = listOf(slice['endpoints'], 2);
+  const [address] = listOf(recordOf(endpoint)['addresses'], 1);
+  const [port] = listOf(slice['ports'], 1);
+  return others.length === 0 && address === '192.192.192.192' && recordOf(port)['port'] === 9999;
 }
 
 /**

@@ -182,6 +182,8 @@ export type EndpointSlice = {
   readonly service: ServiceKey | undefined;
   readonly addressType: string;
   readonly endpoints: readonly Endpoint[];
+  /** Its only endpoint stands for Cilium's Envoy, which serves a Gateway or an Ingress on every node and in both IP families. */
+  readonly isCiliumPlaceholder?: true;
   /** The addresses of its endpoints, only for the API server's own Service. */
   readonly addresses?: readonly Ip[];
   /** The pods on this host, ready or not. Absent when there are none, and when Kubernetes' own controller does not maintain the object. */

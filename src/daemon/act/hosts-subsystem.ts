@@ -1,4 +1,5 @@
-import { askProxyRules, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
+import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
+import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../kube/io/kube-proxy-metrics.ts';
 import type { NodeName } from '../../kube/types.ts';
 import { bootId } from '../../sys/boot-id.ts';
 import { inTurns } from '../../sys/in-turns.ts';
@@ -8,6 +9,7 @@ import { findTargets } from '../facts/boot/probe-targets.ts';
 import { networksOfOthers } from '../facts/host-facts.ts';
 import { HostAddressService } from '../facts/hosts/host-address-service.ts';
 import { PrefixPool } from './allocation/prefix-pool.ts';
+import { followCiliumNodes } from './cilium-nodes.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
 import type { Context } from './context.ts';
 import { HostDrain } from './gossip/host-drain.ts';
@@ -23,10 +25,11 @@ export function buildHosts(
   const { config, logger, now, changes, election, onChange } = context;
   const { client } = cluster;
   const ownNode = () => client.nodes().get(config.host.node as NodeName);
+  const kubeProxy = new KubeProxyMetrics(KUBE_PROXY_METRICS);
   const forwarding = new ForwardingWatch({
     boot: bootId(),
     now,
-    askRules: () => askProxyRules(KUBE_PROXY_METRICS),
+    askRules: (onlyPresence) => kubeProxy.rules(onlyPresence),
     node: ownNode,
     isNode: cluster.isNode,
     findTargets: async () => {
@@ -49,6 +52,10 @@ export function buildHosts(
     onChange: context.onOwnChange,
     onProxy: changes.emitter('kube-proxy'),
   });
+  const ciliumNodes = followCiliumNodes(
+    context,
+    () => ebpfProxyOf(network.observed().links.values(), forwarding.lacksProxy) === 'cilium',
+  );
   const prefixPool = new PrefixPool({
     config,
     view: network.host,
@@ -71,6 +78,7 @@ export function buildHosts(
   return {
     drain: new HostDrain(config.state.directory, logger),
     forwarding,
+    ciliumNodes,
     prefixPool,
     addresses,
     parts: [{ codedProblems: () => forwarding.codedProblems() }],

@@ -5,7 +5,7 @@ import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import type { EndpointNodes, Usable } from '../facts/pod-moves.ts';
-import { withoutHost } from '../words/endpoint-words.ts';
+import { WITHOUT_NODE_NAME, withoutHost } from '../words/endpoint-words.ts';
 import { type ChoosingPool, nodeChoice } from './node-choices.ts';
 import { placeShared, type SharedPlace, type Sharer } from './shared-endpoints.ts';
 import type { StaticAddresses } from './static-addresses.ts';
@@ -28,6 +28,8 @@ export type WantedInput = {
   readonly isSpread?: (ip: Ip, services: readonly Service[]) => boolean;
   /** The nodes that may have a VIP of a `Local` Service while pods move. Default: as the endpoints say now. */
   readonly usable?: ((service: ServiceKey, ip: Ip, endpoints: EndpointNodes) => Usable) | undefined;
+  /** Where Cilium replaces kube-proxy. It treats an endpoint without a `nodeName` as local on each node; kube-proxy does on none. */
+  readonly ciliumNodes?: ReadonlySet<string> | undefined;
   readonly fresh: boolean;
   /** Whether pods of the Service leave the cluster with its address. Default: those of no Service do. */
   readonly isForEgress?: (service: Service) => boolean;
@@ -47,7 +49,13 @@ export type WantedForServices = Wanted & {
   readonly yieldingForRouted?: ReadonlyMap<string, string>;
 };
 
-export type UnservedService = { readonly ip: Ip; readonly key: ServiceKey; readonly reason: string };
+export type UnservedService = {
+  readonly ip: Ip;
+  readonly key: ServiceKey;
+  readonly reason: string;
+  /** It has ready endpoints, but no node counts them as local. That lasts until someone changes the Service. */
+  readonly lacksNodeName?: true;
+};
 
 /** The addresses that the hosts share out, and the hosts that may have each of them. */
 export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
@@ -57,7 +65,10 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
   const locals = input.endpointsSynced ? localServices(input.services) : new Set<ServiceKey>();
   if (locals.size > 0) {
     yield* eachInSteps(slicesOf(input.endpointSlices, locals), ([service, slices]) => {
-      endpointNodes.set(service, { v4: nodesOf(slices, 'IPv4'), v6: nodesOf(slices, 'IPv6') });
+      endpointNodes.set(service, {
+        v4: nodesOf(slices, 'IPv4', input.ciliumNodes),
+        v6: nodesOf(slices, 'IPv6', input.ciliumNodes),
+      });
       const hasPods = slices.some(({ endpoints }) => endpoints.length > 0);
       const known = input.services.get(service);
       if (hasPods && known !== undefined && input.isForEgress?.(known) === true) leaving.add(service);
@@ -90,6 +101,8 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
     };
     const [only, ...others] = keys;
     const isForPods = keys.some((key) => leaving.has(key));
+    const nodeless = keys.filter((key) => endpointNodes.get(key)?.[familyOf(ip)].lacksNodeName === true);
+    for (const key of nodeless) unserved.push({ ip, key, reason: WITHOUT_NODE_NAME, lacksNodeName: true });
     if (others.length === 0 && !isForPods) return add(only && endpointsOf(only, ip));
     const sharers = keys.map((key): Sharer => ({ key, endpoints: endpointsOf(key, ip) }));
     let hosts: ReadonlySet<string> | undefined;
@@ -104,7 +117,8 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
     // Pods that leave with the address need a host that passes answers on, also when no host can serve clients.
     const place = isForPods && found.nodes !== undefined && !hasHost(found.nodes) ? anywhere(sharers) : found;
     add(place);
-    for (const { key, reason } of place.unserved) unserved.push({ ip, key: key as ServiceKey, reason });
+    for (const { key, reason } of place.unserved)
+      if (!nodeless.includes(key as ServiceKey)) unserved.push({ ip, key: key as ServiceKey, reason });
   });
   return {
     addresses,
@@ -188,7 +202,9 @@ function byAge(
 }
 
 /** By address family: kube-proxy sends IPv6 traffic only to IPv6 endpoints, and IPv4 traffic only to IPv4 ones. */
-type NodesByFamily = Readonly<Record<Family, EndpointNodes>>;
+type NodesByFamily = Readonly<Record<Family, FoundNodes>>;
+
+type FoundNodes = EndpointNodes & { readonly lacksNodeName: boolean };
 
 const NO_NODES: EndpointNodes = { ready: new Set(), terminating: new Set() };
 
@@ -217,19 +233,27 @@ function slicesOf(
  * kube-proxy still sends to a terminating endpoint (KEP-1669) that serves, or that counts as ready because its Service publishes addresses
  * that are not ready.
  */
-function nodesOf(slices: readonly EndpointSlice[], addressType: string): EndpointNodes {
+function nodesOf(
+  slices: readonly EndpointSlice[],
+  addressType: string,
+  ciliumNodes: Iterable<string> = [],
+): FoundNodes {
   const ready = new Set<string>();
   const terminating = new Set<string>();
+  let hasNodeless = false;
   for (const slice of slices) {
-    if (slice.addressType !== addressType) continue;
+    if (slice.addressType !== addressType && slice.isCiliumPlaceholder !== true) continue;
     for (const endpoint of slice.endpoints) {
-      if (endpoint.node === undefined) continue;
-      if (!endpoint.terminating) {
-        if (endpoint.ready) ready.add(endpoint.node);
-      } else if (endpoint.ready || endpoint.serving) terminating.add(endpoint.node);
+      if (!endpoint.ready && !(endpoint.terminating && endpoint.serving)) continue;
+      const nodes = endpoint.terminating ? terminating : ready;
+      if (endpoint.node !== undefined) nodes.add(endpoint.node);
+      else {
+        hasNodeless ||= !endpoint.terminating;
+        for (const node of ciliumNodes) nodes.add(node);
+      }
     }
   }
-  return { ready, terminating };
+  return { ready, terminating, lacksNodeName: hasNodeless && ready.size + terminating.size === 0 };
 }
 
 /** Nodes with a ready endpoint. If there is none anywhere, those with a terminating one. */

@@ -81,9 +81,11 @@ export class EndpointCounts {
     for (const slice of slices) {
       const family = FAMILY_OF[slice.addressType];
       if (slice.service === undefined || family === undefined) continue;
-      const known = counts[family].get(slice.service);
       const own = this.#countSlice(slice);
-      counts[family].set(slice.service, known === undefined ? own : sum(known, own));
+      for (const each of slice.isCiliumPlaceholder ? [counts.v4, counts.v6] : [counts[family]]) {
+        const known = each.get(slice.service);
+        each.set(slice.service, known === undefined ? own : sum(known, own));
+      }
     }
     return (service, family) => {
       const found = counts[family].get(service);

@@ -3,6 +3,9 @@
 const POLICY = 'its externalTrafficPolicy is Local, and';
 const NAMED_MAX = 3;
 
+/** Also true of Cilium's Gateway and Ingress Services while lbd finds no node on which Cilium replaces kube-proxy. */
+export const WITHOUT_NODE_NAME = `${POLICY} its ready endpoints have no nodeName, so kube-proxy drops its traffic on every node; set nodeName in the EndpointSlice, or use externalTrafficPolicy: Cluster`;
+
 /** Why a host may not have an address when only these nodes have endpoints. */
 export function withoutEndpoint(nodes: ReadonlySet<string>): string {
   if (nodes.size === 0) return `${POLICY} no node has a usable endpoint`;
