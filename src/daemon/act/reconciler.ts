@@ -381,7 +381,9 @@ export class Reconciler {
       ofHost: hostPool,
       formerPoolOf: (ip) => this.#options.history?.spanOf(ip)?.pool,
       hostOf: (ip) => hostAddresses.hostOf(ip),
-      isOthers: (service, ip) => this.#provenance.isOthers(service, ip),
+      // While its write is under way, nothing in a Service says that lbd gave it a shared VIP outside the pools.
+      isOthers: (service, ip) =>
+        !(ip !== undefined && this.allocator.isNew(service, ip)) && this.#provenance.isOthers(service, ip),
       // Messages name the host whose address it is, even if that is a seed of gossip as well.
       needOf: (ip, isExempt) =>
         hostAddresses.hostOf(ip) === undefined ? needed.of(ip, isExempt) : undefined,
