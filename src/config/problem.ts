@@ -70,7 +70,7 @@ export function sortProblems(
   const [first] = rest;
   if (first === undefined) return sorted;
   const severity = rest.some((problem) => problem.severity === 'error') ? 'error' : 'warning';
-  const message = `${rest.length} more problems are not shown`;
+  const message = `${rest.length} more ${rest.length === 1 ? 'problem is' : 'problems are'} not shown`;
   return [
     ...sorted.slice(0, MAX_PROBLEMS),
     { severity, file: first.file, line: undefined, key: '', message },

@@ -361,8 +361,8 @@ function exhausted(need: Need): Refusal {
   const { sources } = need.plan;
   const refusals = sources.slice(0, POOLS_DESCRIBED).map((pool) => describeExhausted(pool, need));
   const reasons = refusals.map(({ reason }) => reason);
-  if (sources.length > POOLS_DESCRIBED)
-    reasons.push(`${sources.length - POOLS_DESCRIBED} more pools have no free address either`);
+  const more = sources.length - POOLS_DESCRIBED;
+  if (more > 0) reasons.push(`${more} more ${more === 1 ? 'pool has' : 'pools have'} no free address either`);
   const isQuota = refusals.every(({ code }) => code === 'quota-reached');
   return { code: isQuota ? 'quota-reached' : 'pool-exhausted', reason: reasons.join('; ') };
 }

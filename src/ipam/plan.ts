@@ -222,7 +222,8 @@ function withSources(draft: Draft, named: readonly Pool[] | undefined, asked: As
 
 function joined(refusals: readonly (Refusal | undefined)[]): string {
   const reasons = refusals.slice(0, REFUSALS_SHOWN).flatMap((each) => each?.reason ?? []);
-  if (refusals.length > REFUSALS_SHOWN) reasons.push(`and ${refusals.length - REFUSALS_SHOWN} more pools`);
+  const more = refusals.length - REFUSALS_SHOWN;
+  if (more > 0) reasons.push(`and ${more} more ${more === 1 ? 'pool' : 'pools'}`);
   return reasons.join('; ');
 }
 

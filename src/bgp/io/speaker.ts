@@ -922,7 +922,7 @@ export class Speaker {
       );
     if (excess.size > 0)
       shortages.push(
-        `it accepts at most ${target.config.maxPrefixes} routes per address family (max_prefixes): ${excess.size} of the newest Services are not advertised`,
+        `it accepts at most ${target.config.maxPrefixes} routes per address family (max_prefixes): ${excess.size} of the newest Services ${excess.size === 1 ? 'is' : 'are'} not advertised`,
       );
     for (const family of ['v4', 'v6'] as const) {
       if (this.#takes(state.peer, family)) continue;

@@ -180,7 +180,12 @@ export function describeNeeds({ pools }: Pick<Config, 'pools'>, needs: NeededAdd
     const shown = blocked.slice(0, MAX_NEEDED_SHOWN).map(({ reason }) => warning(`${name}: ${reason}.`));
     const rest = blocked.length - shown.length;
     return rest > 0
-      ? [...shown, warning(`${name}: ${rest} more addresses are used by the infrastructure.`)]
+      ? [
+          ...shown,
+          warning(
+            `${name}: ${rest} more ${rest === 1 ? 'address is' : 'addresses are'} used by the infrastructure.`,
+          ),
+        ]
       : shown;
   });
   const effect = note('lbd does not allocate these addresses. To remove them from the pool, use `exclude`.');
@@ -224,7 +229,9 @@ function describePool(pool: PoolConfig, host: HostView, routing: Routing): reado
       ? [warning(`${pool.name}: this host currently has no IPv6 prefix, so the pool has no IPv6 addresses.`)]
       : []),
     ...shown,
-    ...(rest > 0 ? [note(`${pool.name}: ${rest} more addresses are skipped.`)] : []),
+    ...(rest > 0
+      ? [note(`${pool.name}: ${rest} more ${rest === 1 ? 'address is' : 'addresses are'} skipped.`)]
+      : []),
   ];
 }
 
