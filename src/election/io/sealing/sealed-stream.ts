@@ -57,6 +57,11 @@ export class SealedStream {
     return this.#peerSession !== undefined;
   }
 
+  /** Whether the peer seals with the same key as this host, which proves that it has that key. */
+  get sharesKey(): boolean {
+    return this.isOpen && this.#key === 0;
+  }
+
   /** The records for a message; only once the stream is open. */
   seal(message: Uint8Array): Buffer {
     assert(this.#peerSession !== undefined, 'a record before the preamble of the peer');

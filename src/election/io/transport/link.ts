@@ -61,6 +61,11 @@ export class Link {
     return this.#refusal;
   }
 
+  /** The peer has the key that this host seals with. */
+  get sharesKey(): boolean {
+    return this.#stream.sharesKey;
+  }
+
   /** This host's address of the connection, once there is one. */
   get localIp(): Ip | undefined {
     return this.#socket.localAddress as Ip | undefined;

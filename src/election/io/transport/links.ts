@@ -227,7 +227,8 @@ export class Links {
         // A host that cannot read this one's preamble sends its own, then closes. Nobody else knows a key of this host.
         // It does so at once. A later close may be its own timeout, because one of the two hosts stalled.
         const isPrompt = nowMs() - startedAt < OPEN_MS / 2;
-        if (!isAnswered) onKeyJudged(to.ip, isOpen && how !== 'timeout' && isPrompt);
+        // A peer that stops right after its preamble looks the same, so rule out those whose preamble has this host's key.
+        if (!isAnswered) onKeyJudged(to.ip, isOpen && how !== 'timeout' && isPrompt && !link.sharesKey);
         events.onEnd(how);
       },
     });

@@ -250,8 +250,10 @@ export class Transport {
   #receive(packet: Buffer, { address, port, localIp, at }: PacketSource): void {
     this.#received++;
     this.#receivedBytes += packet.length;
-    // No message can carry the zone of a link-local address.
-    if (address.includes('%') || !this.#filter.allows(address)) return this.#refuse('source', address);
+    // No message can carry the zone of a link-local address. That is no problem to report: a member sends from one while its link
+    // has just come up and its global address is still tentative.
+    if (address.includes('%')) return void this.#count('source');
+    if (!this.#filter.allows(address)) return this.#refuse('source', address);
     const origin = { ip: address as Ip, port, localIp, at };
     const opened = this.#sealer.open(packet, origin);
     switch (opened.kind) {
@@ -287,9 +289,14 @@ export class Transport {
     this.#options.onMessage(message, { from, segment, connection: link.id }, this.#nowMs());
   }
 
-  #refuse(why: StreamFailure | 'source' | `malformed-${string}`, address: string): void {
+  #count(why: string): number {
     const count = (this.#refused.get(why) ?? 0) + 1;
     this.#refused.set(why, count);
+    return count;
+  }
+
+  #refuse(why: StreamFailure | 'source' | `malformed-${string}`, address: string): void {
+    const count = this.#count(why);
     // Only count these: most are duplicates, or come in floods. An echo is unasked when an outage or a pause has delayed it.
     if (why === 'replayed' || why === 'own' || why === 'unasked') return;
     const nowMs = this.#nowMs();

@@ -503,9 +503,23 @@ test('a host learns that another one refuses its key, until that one accepts it'
 
 test('a peer that closes a connection after a stall does not count as refusing the key', async () => {
   let stalledMs = 0;
-  const alice = await start('alice', ALICE_IP, { nowMs: () => after(nowMs(), stalledMs) });
+  const keys = [newKey(), ...KEYS];
+  const alice = await start('alice', ALICE_IP, { keys, nowMs: () => after(nowMs(), stalledMs) });
   const server = createServer((socket) => {
     stalledMs = 2_000;
+    socket.resume().end(new SealedStream(new Envelope('default', KEYS)).preamble());
+  });
+  closers.push(() => server.close());
+  server.listen(PORT, BOB_IP);
+  await once(server, 'listening');
+  alice.watch(new Host('bob', BOB_IP));
+  await alice.event('closed');
+  assert.deepEqual([[...alice.transport.refusing], alice.warnings], [[], []]);
+});
+
+test('a peer that stops right after its preamble does not count as refusing the key', async () => {
+  const alice = await start('alice', ALICE_IP, { keys: [...KEYS, newKey()] });
+  const server = createServer((socket) => {
     socket.resume().end(new SealedStream(new Envelope('default', KEYS)).preamble());
   });
   closers.push(() => server.close());
