@@ -3,7 +3,7 @@
 # One incident fires one alert, however many hosts report it. Alerts keep target labels such as `cluster`, and drop those
 # that differ between hosts: instance, host, hostname and node.
 #
-#   hosts    the affected hosts, by their `instance` label
+#   hosts    the affected hosts, by their `instance` label; LbdHostDead uses the name in `lbctl members`
 #   command  what to run on those hosts, or on any host if there is no `hosts`
 #   help     the section of the manual with the cause and the fix; the package installs that file on every host
 
@@ -100,23 +100,55 @@ groups:
           command: lbctl status
           help: /usr/share/doc/lbd/reference/problems.md#address-conflict
 
-      # The second part is for hosts that do not gossip, and for the last one of a cluster.
+      # One alert per host, named by the label `member`. The four parts:
+      #   1. Gossip names it. A host that sees fewer live members than another one is ignored: it may be the isolated one.
+      #   2. Its target is down, and its lbd is 0.2.0 or older and never gave its name. Only while gossip names nobody, to avoid a duplicate.
+      #   3. Its target is down, unless a host that has run ever since has removed it from its members, as after `lbctl forget`.
+      #   4. Hosts with lbd 0.2.0 or older count dead members, and nothing names them.
       - alert: LbdHostDead
         expr: |
-          max without (instance, host, hostname, node, state) (lbd_members{state="dead"}) > 0
-          or
-          count without (instance, host, hostname, node) (
-            up == 0 and on (job, instance) present_over_time(lbd_build_info[1d])
-          ) > 0
+          (
+            max without (instance, host, hostname, node) (
+              lbd_member_dead == 1
+              unless on (job, instance) (
+                lbd_members{state="alive"} < ignoring (instance, host, hostname, node) group_left
+                max without (instance, host, hostname, node) (lbd_members{state="alive"})
+              )
+            )
+            or ignoring (member)
+            max without (instance, host, hostname, node) (
+              label_replace(
+                up == 0 and on (job, instance) present_over_time(lbd_build_info[1d])
+                unless on (job, instance) present_over_time(lbd_host_info[1d]),
+                "member", "$1", "instance", "(.*)"
+              )
+            )
+            or
+            max without (instance, host, hostname, node) (present_over_time(lbd_host_info[1d]) and on (job, instance) up == 0)
+            unless
+            max without (instance, host, hostname, node) (
+              present_over_time(lbd_member_dead[1d]) unless lbd_member_dead
+              and on (job, instance) process_start_time_seconds == min_over_time(process_start_time_seconds[1d])
+            )
+          )
+          or ignoring (member)
+          max without (instance, host, hostname, node, state) (
+            lbd_members{state="dead"} > 0
+            unless on (job, instance) (
+              lbd_host_info
+              or
+              lbd_members{state="alive"} < ignoring (instance, host, hostname, node) group_left
+              max without (instance, host, hostname, node) (lbd_members{state="alive"})
+            )
+          )
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: 'Hosts that are down or not running lbd: {{ $value }}.'
-          description: Gossip has declared a host dead, or Prometheus cannot scrape lbd on it.
-          hosts: >-
-            {{ $of := "" }}{{ range $name, $value := $labels }}{{ $of = printf "%s%s=%q," $of $name $value }}{{ end -}}
-            {{ range $index, $host := query (printf "up{%s} == 0" $of) | sortByLabel "instance" -}}
-            {{ if $index }}, {{ end }}{{ $host.Labels.instance }}{{ end }}
+          summary: >-
+            {{ if $labels.member }}Host {{ $labels.member }} is down or not running lbd.
+            {{- else }}Hosts that are down or not running lbd: {{ $value }}.{{ end }}
+          description: Gossip has declared a host dead, or Prometheus cannot scrape lbd on it. Each host has its own alert.
+          hosts: '{{ $labels.member }}'
           command: lbctl members
           help: /usr/share/doc/lbd/reference/problems.md#member-dead
 
@@ -129,7 +161,7 @@ groups:
           description: A host cannot reach any other host or a gateway on a subnet.
           hosts: >-
             {{ $of := "" }}{{ range $name, $value := $labels }}{{ $of = printf "%s%s=%q," $of $name $value }}{{ end -}}
-            {{ range $index, $host := query (printf "lbd_segment_isolated{%s} > 0" $of) | sortByLabel "instance" -}}
+            {{ range $index, $host := query (printf "count by (instance) (lbd_segment_isolated{%s} > 0)" $of) | sortByLabel "instance" -}}
             {{ if $index }}, {{ end }}{{ $host.Labels.instance }}{{ end }}
           command: lbctl status
           help: /usr/share/doc/lbd/reference/problems.md#isolated
@@ -148,10 +180,29 @@ groups:
           description: A BGP session has been down for two minutes on a host that is not drained.
           hosts: >-
             {{ $of := "" }}{{ range $name, $value := $labels }}{{ $of = printf "%s%s=%q," $of $name $value }}{{ end -}}
-            {{ range $index, $host := query (printf "lbd_bgp_session_up{%s} == 0 unless ignoring (peer) lbd_drained == 1" $of) | sortByLabel "instance" -}}
+            {{ range $index, $host := query (printf "lbd_bgp_session_up{%[1]s} == 0 and lbd_bgp_session_up{%[1]s} offset 1m == 0 unless ignoring (peer) lbd_drained == 1" $of) | sortByLabel "instance" -}}
             {{ if $index }}, {{ end }}{{ $host.Labels.instance }}{{ end }}
           command: lbctl bgp
           help: /usr/share/doc/lbd/reference/problems.md#bgp-session
+
+      # Every host counts all Services, so this needs no allocator. A host without the API server has an outdated count. The second
+      # line is for lbd 0.2.0 and older.
+      - alert: LbdServicePending
+        expr: |
+          max without (instance, host, hostname, node) (
+            (
+              lbd_pending_services
+              or sum without (allocation) (lbd_services{allocation=~"refused|assign|probing"})
+            )
+            unless lbd_kubernetes_reachable == 0
+          ) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Services that are still pending: {{ $value }}.'
+          description: A Service that lbd manages has no VIP, for example because no pool matches, the pool is full, or there is no allocator.
+          command: lbctl status
+          help: /usr/share/doc/lbd/reference/problems.md#service-refused
 
       # While no host reaches the API server, LbdApiServerAway says so.
       - alert: LbdNoAllocator
@@ -234,7 +285,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Hosts have different configurations.'
-          description: Pools or other cluster-wide settings differ between hosts.
+          description: Pools or other cluster-wide settings differ between hosts. The alert names those that differ from the most others.
+          hosts: >-
+            {{ $of := "" }}{{ range $name, $value := $labels }}{{ $of = printf "%s%s=%q," $of $name $value }}{{ end -}}
+            {{ range $index, $host := query (printf "lbd_members_drifting{%[1]s} == scalar(max(lbd_members_drifting{%[1]s}))" $of) | sortByLabel "instance" -}}
+            {{ if $index }}, {{ end }}{{ $host.Labels.instance }}{{ end }}
           command: lbctl members
           help: /usr/share/doc/lbd/reference/problems.md#config-differs
 
@@ -276,7 +331,7 @@ groups:
           description: lbd repeatedly has to restore VIPs, routes or sysctls.
           hosts: >-
             {{ $of := "" }}{{ range $name, $value := $labels }}{{ $of = printf "%s%s=%q," $of $name $value }}{{ end -}}
-            {{ range $index, $host := query (printf "increase(lbd_repairs_total{%s}[5m]) > 0" $of) | sortByLabel "instance" -}}
+            {{ range $index, $host := query (printf "count by (instance) (increase(lbd_repairs_total{%s}[5m]) > 0)" $of) | sortByLabel "instance" -}}
             {{ if $index }}, {{ end }}{{ $host.Labels.instance }}{{ end }}
           command: lbctl status
           help: /usr/share/doc/lbd/reference/problems.md#settings-undone
@@ -306,7 +361,7 @@ groups:
           description: The same host has been drained for 24 hours.
           hosts: >-
             {{ $of := "" }}{{ range $name, $value := $labels }}{{ $of = printf "%s%s=%q," $of $name $value }}{{ end -}}
-            {{ range $index, $host := query (printf "min_over_time(lbd_drained{%s}[1d]) > 0" $of) | sortByLabel "instance" -}}
+            {{ range $index, $host := query (printf "min_over_time(lbd_drained{%[1]s}[1d]) > 0 and lbd_drained{%[1]s} offset 1d" $of) | sortByLabel "instance" -}}
             {{ if $index }}, {{ end }}{{ $host.Labels.instance }}{{ end }}
           command: lbctl undrain
           help: /usr/share/doc/lbd/reference/problems.md#drained

@@ -68,6 +68,31 @@ test('a silent layer 2 VIP fires one alert, and a drain fires none', { skip }, a
   await assertFiring(hosts, []);
 });
 
+test('a Service stays pending without an allocator or a matching pool, and a dead host is named', {
+  skip,
+}, async (t) => {
+  const cluster = await Cluster.start({ hosts: 2, toml: METRICS });
+  t.after(() => cluster.close());
+  const { hosts, lab } = cluster;
+  await cluster.startAll();
+  await lab.api.createService({ name: 'lost', annotations: { 'lbd.io/pool': 'nowhere' } });
+  await reports(hosts, 'lbd_pending_services 1');
+  await assertFiring(hosts, ['LbdServicePending']);
+
+  await lab.api.deleteService('lost');
+  await reports(hosts, 'lbd_pending_services 0');
+  const spec = { holderIdentity: 'gone', leaseDurationSeconds: 3_600 };
+  const lease = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/lbd-allocator';
+  await lab.api.expect('PATCH', lease, { spec }, 'application/merge-patch+json');
+  await reports(hosts, 'lbd_allocator 0');
+  await lab.api.createService({ name: 'web' });
+  await reports(hosts, 'lbd_pending_services 1');
+  await assertFiring(hosts, ['LbdNoAllocator', 'LbdServicePending']);
+
+  await cluster.lbd(lab.host('h2')).stop('SIGKILL');
+  await reports([lab.host('h1')], 'lbd_member_dead{member="h2"} 1');
+});
+
 for (const gossips of [true, false]) {
   const how = gossips ? 'with' : 'without';
   test(`${how} gossip, a routed VIP without a BGP session fires one critical alert`, { skip }, async (t) => {

@@ -26,10 +26,11 @@ function recorded(): RuleTest['input_series'] {
 test('on three healthy hosts no alert finds anything, and every selector and panel does', {
   skip: SKIP,
 }, () => {
-  // Prometheus has ALERTS only while an alert is active.
+  // These have series only during an incident.
+  const incidents = /^(?:ALERTS|lbd_member_dead|lbd_services)$/;
   const selectors = new Set(
     QUERIES.flatMap(({ text }) => selectorsOf(text))
-      .filter(({ metric }) => metric !== 'ALERTS')
+      .filter(({ metric }) => !incidents.test(metric))
       .map(({ text }) => text),
   );
   const expected = (

@@ -95,7 +95,7 @@ describe('the status page in a browser', { skip: SKIP || NO_BROWSER }, () => {
   test('Prometheus fires one alert for the host without its NIC, and names it', {
     skip: NO_PROMETHEUS,
   }, async () => {
-    await alertFires(cluster.client, 'LbdHostDead', `${owner.ip}:7472`);
+    await alertFires(cluster.client, 'LbdHostDead', owner.name);
   });
 
   test('the filter works by keyboard, and a phone needs no scrolling to the side', async () => {

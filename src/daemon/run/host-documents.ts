@@ -56,7 +56,13 @@ import {
   withFigures,
 } from '../tell/pool-status.ts';
 import { checkProblems, explainStatics, staticStatuses, withoutStatic } from '../tell/static-status.ts';
-import { asAllocated, findProblems, serviceStatuses, type Whereabouts } from '../tell/status.ts';
+import {
+  asAllocated,
+  countPending,
+  findProblems,
+  serviceStatuses,
+  type Whereabouts,
+} from '../tell/status.ts';
 import { unadvertisedProblems } from '../tell/unadvertised.ts';
 import { unreachableEndpoints } from '../tell/unreachable-endpoints.ts';
 import { homelessIn, type SilentAddress, silentAddresses, whyIdle } from '../tell/where.ts';
@@ -432,11 +438,13 @@ export class HostDocuments {
     const kubernetes = cluster.status();
     return {
       lbd: LBD,
+      hostName: this.#daemon.config().host.name,
       kubernetes,
       skippedEvents: this.#daemon.reconciler.events.skipped,
       isReloaded: origin.isReloaded && gossip?.keyProblem === undefined,
       isDrained: this.#daemon.drain.isDraining,
       allocations: asAllocated(allocations, cluster.services(), kubernetes.allocator.self),
+      pendingServices: countPending(allocations, cluster.services()),
       pools,
       addresses,
       virtualRepairs: virtual.linkStatus().repairs,

@@ -21,12 +21,14 @@ import { type Metric, metric, metrics } from './metrics-text.ts';
 
 export type MetricSources = {
   readonly lbd: StatusDocument['lbd'];
+  readonly hostName: string;
   readonly runtime: RuntimeFigures;
   readonly kubernetes: StatusDocument['kubernetes'];
   readonly skippedEvents: number;
   readonly isReloaded: boolean;
   readonly isDrained: boolean;
   readonly allocations: readonly Pick<Allocation, 'kind'>[];
+  readonly pendingServices: number;
   readonly pools: readonly PoolStatus[];
   readonly addresses: readonly AddressStatus[];
   readonly problems: readonly Pick<Problem, 'severity'>[];
@@ -87,7 +89,8 @@ export function metricsByTopic(sources: MetricSources): Readonly<Record<string, 
   };
 }
 
-function processMetrics({ lbd, runtime, isReloaded, isDrained, problems }: MetricSources): readonly Metric[] {
+function processMetrics(sources: MetricSources): readonly Metric[] {
+  const { lbd, hostName, runtime, isReloaded, isDrained, problems } = sources;
   const { version, commit, node } = lbd;
   return [
     {
@@ -96,6 +99,9 @@ function processMetrics({ lbd, runtime, isReloaded, isDrained, problems }: Metri
       type: 'gauge',
       samples: [{ labels: { version, commit, node }, value: 1 }],
     },
+    metrics('gauge', 'lbd_host_info', 'The name of this host, as in `lbctl members`; always 1.', 'member', [
+      [hostName, 1],
+    ]),
     metric('gauge', 'process_resident_memory_bytes', 'Resident memory.', runtime.residentBytes),
     metric('counter', 'process_cpu_seconds_total', 'User and system CPU time.', runtime.cpuSeconds),
     metric(
@@ -136,7 +142,8 @@ function processMetrics({ lbd, runtime, isReloaded, isDrained, problems }: Metri
   ];
 }
 
-function kubernetesMetrics({ kubernetes, allocations, skippedEvents }: MetricSources): readonly Metric[] {
+function kubernetesMetrics(sources: MetricSources): readonly Metric[] {
+  const { kubernetes, allocations, pendingServices, skippedEvents } = sources;
   const { reflectors, reachable, fromCache, allocator, token } = kubernetes;
   const silent = reflectors.flatMap(({ resource, silentMs }) =>
     silentMs === undefined ? [] : [[resource, silentMs / 1000] as const],
@@ -200,6 +207,12 @@ function kubernetesMetrics({ kubernetes, allocations, skippedEvents }: MetricSou
       'Services that lbd manages, by allocation state.',
       'allocation',
       tally(allocations.map(({ kind }) => kind)),
+    ),
+    metric(
+      'gauge',
+      'lbd_pending_services',
+      'Services that lbd manages whose status has no VIP.',
+      pendingServices,
     ),
   ];
 }
@@ -418,6 +431,15 @@ function memberMetrics({ election, statistics }: GossipSources): readonly Metric
   const count = (test: (member: MemberStatus) => boolean): number => members.filter(test).length;
   return [
     metrics('gauge', 'lbd_members', 'Known members, including this host, by state.', 'state', states),
+    metrics(
+      'gauge',
+      'lbd_member_dead',
+      '1 for a dead member, 0 for one whose lbd was stopped. Live members have no series.',
+      'member',
+      members.flatMap(({ name, state }) =>
+        state === 'dead' || state === 'left' ? [[name, state === 'dead'] as const] : [],
+      ),
+    ),
     metric(
       'gauge',
       'lbd_members_drifting',

@@ -62,6 +62,16 @@ export function asAllocated(
   });
 }
 
+/** Goes by the API server's copy, not by the allocation: a VIP that is chosen but never written leaves the Service pending. */
+export function countPending(
+  allocations: readonly Pick<Allocation, 'kind' | 'service'>[],
+  services: ReadonlyMap<ServiceKey, Pick<Service, 'ingress'>>,
+): number {
+  return allocations.filter(
+    ({ kind, service }) => kind !== 'release' && services.get(service)?.ingress.length === 0,
+  ).length;
+}
+
 function serviceStatus(
   service: Service,
   allocation: Exclude<Allocation, { kind: 'release' }>,

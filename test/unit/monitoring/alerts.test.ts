@@ -4,6 +4,7 @@ import { programs } from '../../../scripts/debian/commands.ts';
 import { problemsPage } from '../../../scripts/reference/problems.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
 import { type RuleTest, SKIP, testRules } from './promtool.ts';
+import { PANEL_QUERIES } from './queries.ts';
 import { RULES, RULES_FILE } from './rules.ts';
 
 /**
@@ -19,10 +20,12 @@ type Case = {
   readonly atMinute: number;
 };
 
+type Expected = { readonly labels?: Series; readonly says: Series };
+
 type AlertCases = {
   /** Its labels besides those of the targets, and its annotations besides the constant ones. */
-  readonly firing: Case & { readonly labels?: Series; readonly says: Series };
-  readonly alsoFiring?: readonly (Case & { readonly says: Series })[];
+  readonly firing: Case & Expected & { readonly further?: readonly Expected[] };
+  readonly alsoFiring?: readonly AlertCases['firing'][];
   /** Looked at in every minute up to `atMinute`, or in every hour when it takes a day. */
   readonly quiet: readonly Case[];
 };
@@ -55,6 +58,50 @@ function notAnswering(count: number, title: string, series: Series): AlertCases[
 function unserved(count: number, title: string, series: Series): AlertCases['firing'] {
   const summary = `VIPs that no host serves, or that a host cannot add: ${count}.`;
   return { title, series, atMinute: 2, says: { summary } };
+}
+
+/** A host with lbd 0.2.0, which only counts its members. */
+function releasedObserver(host: string, alive: number, dead: number): Series {
+  return {
+    [`up@${host}`]: '1x20',
+    [`process_start_time_seconds@${host}`]: '5x20',
+    [`lbd_members@${host}{state="alive"}`]: `${alive}x20`,
+    [`lbd_members@${host}{state="dead"}`]: `${dead}x20`,
+  };
+}
+
+/** The target `h1` is the member `edge1`. */
+function observer(host: string, alive: number, dead: readonly string[]): Series {
+  return {
+    ...releasedObserver(host, alive, dead.length),
+    [`lbd_host_info@${host}{member="${host.replace('h', 'edge')}"}`]: '1x20',
+    ...Object.fromEntries(dead.map((name) => [`lbd_member_dead@${host}{member="${name}"}`, '1x20'])),
+  };
+}
+
+/** Without `member`, it ran lbd 0.2.0. */
+function downTarget(host: string, member?: string): Series {
+  return {
+    [`up@${host}`]: '1 1 0x18',
+    [`lbd_build_info@${host}{version="1"}`]: '1 1 stale',
+    ...(member !== undefined && { [`lbd_host_info@${host}{member="${member}"}`]: '1 1 stale' }),
+  };
+}
+
+function deadHosts(
+  [first, ...others]: readonly [string, ...string[]],
+  title: string,
+  series: Series,
+): AlertCases['firing'] {
+  const of = (member: string): Expected => ({
+    labels: { member },
+    says: { summary: `Host ${member} is down or not running lbd.`, hosts: member },
+  });
+  return { title, series, atMinute: 12, ...of(first), further: others.map(of) };
+}
+
+function pending(count: number, title: string, series: Series): AlertCases['firing'] {
+  return { title, series, atMinute: 6, says: { summary: `Services that are still pending: ${count}.` } };
 }
 
 /** Neither alert about VIPs may fire for these. */
@@ -221,34 +268,72 @@ const CASES = {
     ],
   },
   LbdHostDead: {
-    firing: {
-      title: 'two hosts see the third one dead',
-      series: {
-        'lbd_members@h1{state="dead"}': '1x9',
-        'lbd_members@h2{state="dead"}': '1x9',
-        'up@h1': '1x9',
-        'up@h3': '0x9',
-      },
-      atMinute: 6,
-      says: { summary: 'Hosts that are down or not running lbd: 1.', hosts: 'h3' },
-    },
+    firing: deadHosts(['edge3'], 'two hosts see the third one dead, and its target is down', {
+      ...observer('h1', 2, ['edge3']),
+      ...observer('h2', 2, ['edge3']),
+      ...downTarget('h3', 'edge3'),
+    }),
     alsoFiring: [
+      deadHosts(['edge3', 'edge4'], 'two hosts are dead, and one of them is not scraped', {
+        ...observer('h1', 2, ['edge3', 'edge4']),
+        ...observer('h2', 2, ['edge3', 'edge4']),
+        ...downTarget('h3', 'edge3'),
+      }),
+      deadHosts(['edge3'], 'an isolated host sees all others dead', {
+        ...observer('h1', 2, ['edge3']),
+        ...observer('h2', 2, ['edge3']),
+        ...observer('h3', 1, ['edge1', 'edge2']),
+      }),
+      deadHosts(['edge2', 'edge3'], 'one host is dead, and lbd was stopped on another', {
+        ...observer('h1', 1, ['edge3']),
+        'lbd_member_dead@h1{member="edge2"}': '0x20',
+        ...downTarget('h2', 'edge2'),
+      }),
+      deadHosts(['edge1'], 'lbd exited on the only host', downTarget('h1', 'edge1')),
+      deadHosts(['edge2'], 'the survivor restarts and no longer knows the dead host', {
+        ...observer('h1', 1, []),
+        'lbd_member_dead@h1{member="edge2"}': '1x3 stale',
+        'process_start_time_seconds@h1': '5x3 9x16',
+        ...downTarget('h2', 'edge2'),
+      }),
+      deadHosts(['edge3'], 'during an upgrade, the dead host and one observer are 0.2.0', {
+        ...observer('h1', 2, ['edge3']),
+        ...releasedObserver('h2', 2, 1),
+        ...downTarget('h3'),
+      }),
+      deadHosts(['h3', 'h4'], 'all hosts are 0.2.0, and a target that never was lbd is down, too', {
+        ...releasedObserver('h1', 2, 2),
+        ...releasedObserver('h2', 2, 2),
+        ...downTarget('h3'),
+        ...downTarget('h4'),
+        'up@other': '0x20',
+      }),
       {
-        title: 'lbd ended on the only host',
-        series: { 'up@h1': '1 1 0x9', 'lbd_build_info@h1{version="1"}': '1 1 stale' },
-        atMinute: 8,
-        says: { summary: 'Hosts that are down or not running lbd: 1.', hosts: 'h1' },
+        title: 'all hosts are 0.2.0, and one is isolated but still scraped',
+        series: { ...releasedObserver('h1', 2, 1), ...releasedObserver('h3', 1, 2) },
+        atMinute: 6,
+        says: { summary: 'Hosts that are down or not running lbd: 1.', hosts: '' },
       },
     ],
     quiet: [
       {
         title: 'a host reboots',
         series: {
+          ...observer('h2', 1, []),
+          'lbd_member_dead@h2{member="edge1"}': '_ _ 1 1 1 stale',
           'up@h1': '1 1 0 0 0 1x5',
-          'lbd_build_info@h1{version="1"}': '1 1 stale _ _ 1x5',
-          'lbd_members@h2{state="dead"}': '0 0 0 0 0 0x5',
+          'lbd_host_info@h1{member="edge1"}': '1 1 stale _ _ 1x5',
         },
         atMinute: 10,
+      },
+      {
+        title: 'a dead host is forgotten, and stays in the scrape configuration',
+        series: {
+          ...observer('h1', 1, []),
+          'lbd_member_dead@h1{member="edge2"}': '_ _ 1 1 stale',
+          ...downTarget('h2', 'edge2'),
+        },
+        atMinute: 15,
       },
       { title: 'a target that never was lbd', series: { 'up@other': '0x12' }, atMinute: 10 },
     ],
@@ -258,6 +343,7 @@ const CASES = {
       title: 'one host on both subnets of its NIC',
       series: {
         'lbd_segment_isolated@h1{segment="192.0.2.0/24"}': '1x9',
+        'lbd_segment_isolated@h1{segment="2001:db8::/64"}': '1x9',
         'lbd_segment_isolated@h2{segment="192.0.2.0/24"}': '0x9',
       },
       atMinute: 2,
@@ -303,6 +389,37 @@ const CASES = {
       {
         title: 'a drained host is recabled',
         series: { 'lbd_bgp_session_up@h1{peer="tor"}': '1 0x8', 'lbd_drained@h1': '1x9' },
+        atMinute: 9,
+      },
+    ],
+  },
+  LbdServicePending: {
+    firing: pending(2, 'each host counts the same two Services', {
+      'lbd_pending_services@h1': '2x9',
+      'lbd_pending_services@h2': '2x9',
+      'lbd_services@h2{allocation="refused"}': '2x9',
+    }),
+    alsoFiring: [
+      pending(3, 'hosts with 0.2.0 have no allocator, and no pool matches one Service', {
+        'lbd_services@h1{allocation="settled"}': '7x9',
+        'lbd_services@h1{allocation="assign"}': '2x9',
+        'lbd_services@h1{allocation="refused"}': '1x9',
+      }),
+    ],
+    quiet: [
+      { title: 'a DHCP server is slow', series: { 'lbd_pending_services@h1': '0 1 1 0x9' }, atMinute: 9 },
+      {
+        title: 'a Service with a VIP waits for another one',
+        series: { 'lbd_pending_services@h1': '0x9', 'lbd_services@h1{allocation="probing"}': '1x9' },
+        atMinute: 9,
+      },
+      {
+        title: 'a host lost the API server just before the Service got its VIP',
+        series: {
+          'lbd_pending_services@h1': '1x9',
+          'lbd_kubernetes_reachable@h1': '0x9',
+          'lbd_pending_services@h2': '0x9',
+        },
         atMinute: 9,
       },
     ],
@@ -429,10 +546,14 @@ const CASES = {
   },
   LbdConfigurationsDiffer: {
     firing: {
-      title: 'each of two hosts finds the other one different',
-      series: { 'lbd_members_drifting@h1': '1x15', 'lbd_members_drifting@h2': '1x15' },
+      title: 'one of three hosts differs',
+      series: {
+        'lbd_members_drifting@h1': '1x15',
+        'lbd_members_drifting@h2': '2x15',
+        'lbd_members_drifting@h3': '1x15',
+      },
       atMinute: 11,
-      says: { summary: 'Hosts have different configurations.' },
+      says: { summary: 'Hosts have different configurations.', hosts: 'h2' },
     },
     quiet: [
       {
@@ -481,8 +602,12 @@ const CASES = {
   },
   LbdSettingsUndone: {
     firing: {
-      title: 'a sysctl is set back every minute',
-      series: { 'lbd_repairs_total@h1{of="sysctl"}': '0+1x30', 'lbd_repairs_total@h2{of="sysctl"}': '0x30' },
+      title: 'a sysctl and a VIP are reverted every minute',
+      series: {
+        'lbd_repairs_total@h1{of="sysctl"}': '0+1x30',
+        'lbd_repairs_total@h1{of="local"}': '0+1x30',
+        'lbd_repairs_total@h2{of="sysctl"}': '0x30',
+      },
       atMinute: 20,
       says: { summary: 'Another program keeps reverting network settings that lbd manages.', hosts: 'h1' },
     },
@@ -518,7 +643,11 @@ const CASES = {
   LbdHostDrained: {
     firing: {
       title: 'one host all day',
-      series: { 'lbd_drained@h1': `1x${DAY + 60}`, 'lbd_drained@h2': `0x${DAY + 60}` },
+      series: {
+        'lbd_drained@h1': `1x${DAY + 60}`,
+        'lbd_drained@h2': `0x${DAY + 60}`,
+        'lbd_drained@new': `_x${DAY} 1x60`,
+      },
       atMinute: DAY + 60,
       says: { summary: 'A host has been drained for a day.', hosts: 'h1' },
     },
@@ -549,7 +678,7 @@ function inputSeries(series: Series, cluster: string): RuleTest['input_series'] 
   });
 }
 
-function expected(alert: string, { labels = {}, says }: AlertCases['firing']) {
+function expected(alert: string, { labels = {}, says }: Expected) {
   const rule = RULES.find((each) => each.alert === alert) ?? assert.fail(`there is no alert ${alert}`);
   return {
     exp_labels: { ...rule.labels, ...CLUSTER, ...labels },
@@ -559,12 +688,13 @@ function expected(alert: string, { labels = {}, says }: AlertCases['firing']) {
 
 function testsOf(alert: string, { firing, alsoFiring = [], quiet }: AlertCases): readonly RuleTest[] {
   const fires = [firing, ...alsoFiring].map((each): RuleTest => {
-    const { title, series, atMinute } = each;
+    const { title, series, atMinute, further = [] } = each;
+    const exp_alerts = [each, ...further].map((one) => expected(alert, one));
     return {
       name: `${alert} fires: ${title}`,
       interval: '1m',
       input_series: inputSeries(series, 'a'),
-      alert_rule_test: [{ eval_time: `${atMinute}m`, alertname: alert, exp_alerts: [expected(alert, each)] }],
+      alert_rule_test: [{ eval_time: `${atMinute}m`, alertname: alert, exp_alerts }],
     };
   });
   const silent = quiet.map(({ title, series, atMinute }): RuleTest => {
@@ -593,6 +723,29 @@ if (IS_TEST_ALL)
     const tests = Object.entries(others).flatMap(([alert, cases]) => testsOf(alert, cases));
     assert.equal(testRules([RULES_FILE], tests), '');
     assert.equal(testRules([RULES_FILE], testsOf('LbdHostDrained', LbdHostDrained), '1h'), '');
+  });
+
+if (IS_TEST_ALL)
+  test('the dashboard does not count what an isolated host sees', { skip: SKIP }, () => {
+    const series = {
+      ...observer('h1', 2, ['edge3']),
+      ...gossiping('h1', '0x9'),
+      ...observer('h3', 1, ['edge1', 'edge2']),
+      ...gossiping('h3', '5x9'),
+      'lbd_segment_isolated@h3{segment="192.0.2.0/24"}': '1x9',
+    };
+    const shows = (title: string, value: number) => {
+      const { text } = PANEL_QUERIES.find(({ where }) => where === title) ?? assert.fail(title);
+      return { expr: text, eval_time: '1m', exp_samples: [{ labels: '{}', value }] };
+    };
+    const promql_expr_test = [shows('Dead hosts', 1), shows('VIPs not answering', 0)];
+    const run = {
+      name: 'isolated',
+      interval: '1m',
+      input_series: inputSeries(series, 'a'),
+      promql_expr_test,
+    };
+    assert.equal(testRules([], [run]), '');
   });
 
 if (IS_TEST_ALL)

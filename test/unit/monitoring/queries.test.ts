@@ -14,7 +14,7 @@ const TARGET_LABELS = ['job', 'instance', 'host', 'hostname', 'node'];
 const LABELS = new Map<string, ReadonlySet<string>>([
   ['up', new Set()],
   ['ALERTS', new Set(['alertname', 'alertstate', 'severity'])],
-  ...collectMetrics(metricSources()).map(({ name, samples }) => {
+  ...collectMetrics(metricSources({ allocations: [{ kind: 'refused' }] })).map(({ name, samples }) => {
     return [name, new Set(samples.flatMap(({ labels }) => Object.keys(labels)))] as const;
   }),
 ]);

@@ -72,12 +72,24 @@ export type Selector = {
   readonly labels: readonly string[];
 };
 
-const KEYWORDS = new Set(['and', 'or', 'unless', 'offset', 'bool', 'by', 'without', 'on', 'ignoring']);
+const KEYWORDS = new Set([
+  'and',
+  'or',
+  'unless',
+  'offset',
+  'bool',
+  'by',
+  'without',
+  'on',
+  'ignoring',
+  'group_left',
+]);
 
 /** Each metric that a query names, with its matchers. */
 export function selectorsOf(query: string): readonly Selector[] {
   const rest = query
     .replaceAll(/\b(?:by|without|on|ignoring) \([^)]*\)/g, ' ')
+    .replaceAll(/,\s*"[^"]*"/g, ' ')
     .replaceAll(/\[\w+\]|\boffset \w+/g, ' ');
   // Identifiers, but not functions, and not what is in braces or quotes.
   return [...rest.matchAll(/\b([A-Za-z_]\w*)\b(?!\s*\()(\{(?:[^"}]|"[^"]*")*\})?/g)].flatMap(

@@ -90,6 +90,7 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
   const { lbd, kubernetes } = statusDocument();
   return {
     lbd,
+    hostName: 'edge-1',
     runtime: {
       residentBytes: 90_000_000,
       cpuSeconds: 1.5,
@@ -116,6 +117,7 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
       },
     ],
     allocations: [],
+    pendingServices: 2,
     pools: [
       { name: 'a', addresses: [], family: 'v6', size: String(2n ** 64n), allocated: 1, blocked: [] },
       {
