@@ -39,10 +39,11 @@ describe('a virtual address', { skip: SKIP }, () => {
   after(() => lab?.close());
 
   const AGGREGATED = pool('aggregate = { v4 = 24, v6 = 64 }');
+  const STATICALLY_ROUTED = `${AGGREGATED}[virtual]\nexternal_routing = true\n`;
 
   test('is permanent on kube-lb0 of every host, has one route for its aggregate, and answers packets routed to it', async () => {
-    const lbd = await lab.startLbd(h1, AGGREGATED);
-    await lab.startLbd(h2, AGGREGATED);
+    const lbd = await lab.startLbd(h1, STATICALLY_ROUTED);
+    await lab.startLbd(h2, STATICALLY_ROUTED);
     await lab.serve('web', ['203.0.113.1', 'fd55::1']);
     await lab.serve('dns', ['203.0.113.2', 'fd55::2']);
     const all = ['203.0.113.1/24', '203.0.113.2/24', 'fd55::1/64', 'fd55::2/64'];
@@ -220,7 +221,7 @@ describe('a virtual address', { skip: SKIP }, () => {
   test('is not added to a kube-lb0 that lbd did not create, which stays unchanged', async () => {
     await h1.ipBatch([`link add ${LINK} type bridge`, `addr add 198.51.100.1/32 dev ${LINK}`]);
     const before = (await h1.run(['ip', 'addr', 'show', LINK])).stdout;
-    const lbd = await lab.startLbd(h1, AGGREGATED);
+    const lbd = await lab.startLbd(h1, STATICALLY_ROUTED);
     await lab.serve('web', ['203.0.113.1']);
     const address = await inState(lbd, '203.0.113.1', 'no-interface');
     assert.match(address.reason ?? '', /kube-lb0 is a bridge that lbd did not create: remove it, or set/);

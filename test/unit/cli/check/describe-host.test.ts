@@ -223,6 +223,13 @@ test('describePools() says which addresses are local and which are virtual, also
   for (const [text, expected] of cases) assert.deepEqual(lines(describePools(config(text), host)), expected);
 });
 
+test('describePools() does not warn about a routed pool with external_routing', () => {
+  const text = '[virtual]\nexternal_routing = true\n[[pool]]\nname = "a"\naddresses = ["203.0.113.0/24"]\n';
+  assert.deepEqual(lines(describePools(config(text), hostOf([ETH0], [0]))), [
+    "note: a: 203.0.113.0/24 (256 addresses) is routed: outside this host's subnets, with [virtual] external_routing.",
+  ]);
+});
+
 test('describePools() counts the entries that it leaves out', () => {
   const own = new Map(Array.from({ length: 9 }, (_, index) => [`10.0.0.${index + 10}` as Ip, 'eth0']));
   const host = { ...hostOf([ETH0], [0]), ownAddresses: own };

@@ -44,6 +44,7 @@ type Host = {
   isAbsent: boolean;
   /** It has just started. */
   isUnsure: boolean;
+  hasExternalRouting?: boolean;
   plan: AddressPlan | undefined;
   deadline: number;
 };
@@ -60,6 +61,7 @@ export class Cluster {
   readonly b: Host;
   readonly c: Host;
   gossips = true;
+  hasBgpPeers = false;
   isRouted = true;
   service = service('web');
   /** Further Services, each with a routed VIP of the same pool. */
@@ -150,6 +152,8 @@ export class Cluster {
       isBooting: host.isBooting,
       isDrained: host.isDrained,
       fault: host.fault,
+      hasExternalRouting: host.hasExternalRouting,
+      hasBgpPeers: this.hasBgpPeers,
       needHere: (ip) => (host.isNeeded && ip === VIP ? 'a router' : undefined),
       unsure: { v4: unsure, v6: unsure },
       classOf:
