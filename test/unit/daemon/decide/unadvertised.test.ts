@@ -94,13 +94,26 @@ test('Announced does not stay True for a route that the allocator cannot send', 
       unmet: undefined,
       explain: '',
     } as const;
-    const known = { ...service, ingress: [{ ip }], conditions: { [ANNOUNCED]: TRUE } };
+    const known = {
+      ...service,
+      ingress: [{ ip, hostname: undefined, ipMode: undefined }],
+      conditions: { [ANNOUNCED]: TRUE },
+    };
     return wantedConditions(known, settled, () => whereIs(ip, service.key, facts))?.[ANNOUNCED]?.status;
   };
   assert.equal(announced('none', true), 'False');
   assert.equal(announced('serve', true), 'Unknown');
   assert.equal(announced('unknown', false), 'Unknown');
   assert.equal(announced('serve', false), 'True', 'gossip says that another host has a next hop');
+});
+
+test('a host that waits for its subnets does not assume that others have the VIP', () => {
+  const others = (isUnsure: boolean) =>
+    planned(({ a, hosts }) => {
+      a.isDrained = true;
+      for (const host of hosts) Object.assign(host, { isUnsure, reach: undefined });
+    }).a.plan?.addresses[0]?.others;
+  assert.deepEqual([others(false), others(true)], ['serve', 'unknown']);
 });
 
 test('the Event is written once, and only when the warning has lasted', () => {
