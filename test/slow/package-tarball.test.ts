@@ -122,6 +122,13 @@ describe('install.sh of the tarball', { skip: minimalDebianObstacle() }, () => {
     assert.equal(existsSync(inRoot('usr/share/lbd/grafana/lbd.json')), false);
   });
 
+  test('keeps a configuration that is a symlink, also while its target is missing', () => {
+    const said = run(`mv /etc/lbd.toml /tmp; ln -s /srv/lbd.toml /etc/lbd.toml
+      /lbd/lbd-0.1.1-*/install.sh; readlink /etc/lbd.toml; mv /tmp/lbd.toml /etc`);
+    assert.match(said, /^\/srv\/lbd\.toml$/m);
+    assert.equal(asked(), 'daemon-reload\ntry-restart lbd.service\n');
+  });
+
   test('--uninstall stops lbd, sets the sysctls back and leaves the configuration; --purge leaves nothing', () => {
     run('install -d -o lbd -g lbd /var/lib/lbd; echo "kind: Config" >/etc/lbd/kubeconfig');
     const said = run(`

@@ -79,9 +79,9 @@ function pools(): readonly Configuration[] {
       counts: false,
     },
     {
-      what: 'both, without /etc/lbd.toml, which the unit asks for',
+      what: 'both, without /etc/lbd.toml, which the install creates',
       files: { ...USUAL, 'etc/lbd.d/pools.toml': POOL },
-      counts: false,
+      counts: true,
     },
   ];
 }
