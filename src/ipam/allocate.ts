@@ -11,6 +11,7 @@ import { FreeAddresses } from './free-addresses.ts';
 import { reserveHostParts } from './host-parts.ts';
 import { Ledger, type ReadonlyLedger } from './ledger.ts';
 import { leftAlone, withoutOthers } from './left-alone.ts';
+import { OutlivedSharing } from './outlived-sharing.ts';
 import { compilePools, familyOfPool, type Pools } from './pools.ts';
 import { type Holding, Quotas } from './quotas.ts';
 import { type Renumberings, renumbered } from './renumber.ts';
@@ -96,10 +97,12 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
   lacking.sort(byPrecedence);
   const pending = restore(lacking, former, ledger, pools);
   const reserved = reserveHostParts(owners, ledger);
+  const formerPoolOf = (ip: Ip) => pools.byName.get(input.formerPoolOf?.(ip) ?? '');
   const quotas = new Quotas(
     () => [...holdingsOf([...owners, ...strangers], pending), ...reserved],
-    (ip) => pools.byName.get(input.formerPoolOf?.(ip) ?? ''),
+    formerPoolOf,
   );
+  const outlived = new OutlivedSharing(owners, formerPoolOf);
   const leaving = new Set(renumberings?.values().flatMap(({ old }) => old));
   const leasing = new Map();
   const unprobed: Ip[] = [];
@@ -110,7 +113,11 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
     const allocation =
       choices >= mostChoices && hasNothing(each)
         ? postponed(each, 'waiting for the allocator to assign its VIPs')
-        : decide(each, { ledger, freeAddresses, former, quotas, kept, leaving, needOf, leasing, ofHost });
+        : decide(
+            each,
+            { ledger, freeAddresses, former, quotas, kept, leaving, needOf, leasing, ofHost },
+            outlived,
+          );
     if (allocation === undefined) {
       left.push(leftAlone(each.claimant));
       continue;
@@ -195,7 +202,7 @@ export type AllocationInput = Services & {
    * addresses although they are in other pools now. Default: it does.
    */
   readonly wantsOtherPool?: (service: Service) => boolean;
-  /** The pool that had an address which is in none now. The address still counts for its quota. */
+  /** The pool that had an address which is in none now. Its quota and its rules for sharing still apply. */
   readonly formerPoolOf?: (ip: Ip) => string | undefined;
   /** Tells who released an address, for `keep_released`. `exists` tells whether lbd handles a Service with this uid. */
   readonly releaseOf?: (ip: Ip, exists: (uid: string) => boolean) => Release | undefined;

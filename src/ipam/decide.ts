@@ -1,11 +1,12 @@
 import { isRefused } from '../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../lib/ip.ts';
-import { type Choice, choose, type Pick, type Supply } from './choose.ts';
+import { type Choice, choose, type Pick as PoolPick, type Supply } from './choose.ts';
 import { byAge, type Claimant, grantFor, settle } from './claimant.ts';
 import { decidingServices } from './deciding-services.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import { hasJoined } from './grant.ts';
 import { type Dispute, describeStranger, type Ledger } from './ledger.ts';
+import type { OutlivedSharing } from './outlived-sharing.ts';
 import { type Plan, planFor } from './plan.ts';
 import { isInPool, isOfHost, locate, type PoolPosition, type Pools } from './pools.ts';
 import { quote } from './requests.ts';
@@ -95,7 +96,7 @@ function namesAddress(pending: Pending): boolean {
  * Decides about one Service and takes its new addresses in the ledger. Undefined for a Service that is being deleted and
  * has no address.
  */
-export function decide(pending: Pending, supply: Supply): Allocation | undefined {
+export function decide(pending: Pending, supply: Supply, outlived: OutlivedSharing): Allocation | undefined {
   const { claimant, current, plan } = pending;
   if (claimant.service.deleting) {
     // A finalizer can keep the Service for ever, and kube-proxy serves what its status says.
@@ -104,6 +105,8 @@ export function decide(pending: Pending, supply: Supply): Allocation | undefined
     const unmet = conflictAmong(pending, current);
     return current.length === 0 ? undefined : settle(claimant, current, unmet);
   }
+  const shared = hasNothing(pending) ? outlived.placesFor(claimant, supply) : undefined;
+  if (shared !== undefined) return share(pending, shared, supply);
   if (plan.kind === 'impossible') return refuse(pending, plan.refusal);
   const choice = choose(claimant, current, plan, supply);
   if (choice.kind === 'refused') return refuse(pending, choice.refusal);
@@ -113,6 +116,13 @@ export function decide(pending: Pending, supply: Supply): Allocation | undefined
   if (choice.kind === 'leasing') return awaitLease(pending, plan.keep, choice);
   if (choice.picks.length === 0) return keep(pending, plan.keep, choice.unmet);
   return awaitGrant(pending, choice.picks, supply.ledger) ?? give(pending, plan.keep, choice, supply.ledger);
+}
+
+function share(pending: Pending, places: readonly PoolPosition[], { ledger, quotas }: Supply): Allocation {
+  for (const place of places) ledger.take(place, pending.claimant, false);
+  quotas.exchange([], places, pending.claimant);
+  const picks = places.map((place) => ({ place, isUnprobed: false, why: 'shared' }));
+  return awaitGrant(pending, picks, ledger) ?? give(pending, [], { picks, unmet: undefined }, ledger);
 }
 
 /** Only a Service without an address waits for the grant of another one, so that no two wait for each other. */
@@ -249,7 +259,9 @@ function joins(
   return first !== undefined && first.namespace !== claimant.service.namespace;
 }
 
-type Given = Extract<Choice, { kind: 'chosen' }>;
+/** A VIP that has outlived its range is in no pool. */
+type Pick = Omit<PoolPick, 'place'> & { readonly place: PoolPosition };
+type Given = { readonly picks: readonly Pick[]; readonly unmet: Refusal | undefined };
 
 function awaitLease(
   { claimant, current }: Pending,
@@ -285,7 +297,7 @@ function explainGift(pending: Pending, kept: readonly PoolPosition[], picks: rea
 }
 
 function waitingFor({ place }: Pick): string {
-  const register = place.range.pool.rules?.register;
+  const register = place.range?.pool.rules?.register;
   return register === undefined ? ', being probed' : `, being probed and recorded in ${register}`;
 }
 

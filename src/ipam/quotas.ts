@@ -1,6 +1,6 @@
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../lib/ip.ts';
 import type { Claimant } from './claimant.ts';
-import type { Pool, PoolPlace, PoolPosition } from './pools.ts';
+import type { Pool, PoolPlace, PoolPosition, Range } from './pools.ts';
 import type { Refusal } from './types.ts';
 
 /** A Service with the addresses that it has. */
@@ -30,7 +30,7 @@ export class Quotas {
    * for it. `picks`: other addresses that it gets now.
    */
   objection(
-    { ip, range: { pool, family } }: PoolPlace,
+    { ip, range: { pool, family } }: { readonly ip: Ip; readonly range: Pick<Range, 'pool' | 'family'> },
     claimant: Claimant,
     leaving: readonly PoolPosition[],
     picks: readonly PoolPlace[],

@@ -32,7 +32,6 @@ function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
     return fields.isUnderstood() ? tables : tables.map((table) => disabled(table, NOT_UNDERSTOOD, leftovers));
   });
   for (const service of resources.filter(({ type }) => type === 'Service')) {
-    leftovers.markRead(service);
     const warning = unsupportedAnnotations(service.annotations);
     const name = service.namespace === '' ? service.name : `${service.namespace}/${service.name}`;
     if (warning !== undefined) leftovers.add(`Service ${name}`, 'metadata.annotations', warning);

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { describeServices } from '../../../src/cli/check/describe-services.ts';
 import { parseConfig } from '../../../src/config/parse.ts';
 import { servingPools } from '../../../src/config/serving-pools.ts';
-import type { PoolConfig } from '../../../src/config/types.ts';
+import type { PoolConfig, PoolRules } from '../../../src/config/types.ts';
 import { SourceRecords } from '../../../src/daemon/act/allocation/source-records.ts';
 import { isSpreadAddress } from '../../../src/daemon/features/spread/spread-ports.ts';
 import {
@@ -17,7 +17,7 @@ import { recordedSource, sourceText, withSource } from '../../../src/ipam/source
 import { ALLOCATED, type Condition, type Service } from '../../../src/kube/types.ts';
 import { formatRange } from '../../../src/lib/ip.ts';
 import { instant, NEVER } from '../../../src/lib/time.ts';
-import { ip, pool, range, run, service, summary } from './fixtures.ts';
+import { ip, pool, range, run, type ServiceChange, service, summary } from './fixtures.ts';
 
 const VIP = ip('192.0.2.5');
 const OLD = '192.0.2.1-192.0.2.9';
@@ -157,6 +157,38 @@ test('a VIP that outlives its range counts for the quota, and nobody else gets a
     api: 'refused quota-reached',
     named: 'refused address-not-in-pool',
   });
+});
+
+test('a new Service shares a VIP that has outlived its range, as far as its pool allows', () => {
+  const keyed = { annotations: { 'lbd.io/sharing-key': 'dns' } };
+  const udp = { createdAt: 1, ports: [{ protocol: 'UDP', port: 53 }] };
+  const gets = (rules: PoolRules, first: ServiceChange, second: ServiceChange, poolName = 'dmz') => {
+    const pools = [
+      pool('dmz', ['192.0.2.20-192.0.2.29', '2001:db8::/120'], true, rules),
+      pool('lan', ['192.0.2.99'], false),
+    ];
+    const services = [service('tcp', { status: [VIP], ...first }), service('udp', { ...udp, ...second })];
+    const { allocations } = run(pools, services, { formerPoolOf: () => poolName, compat: ['kube-vip'] });
+    const found = allocations.find((each) => each.service.endsWith('/udp'));
+    return found?.kind === 'refused' ? found.code : found?.addresses.join();
+  };
+  const [tenant, named, fresh] = [{ ...keyed, namespace: 'tenant' }, { loadBalancerIp: VIP }, '192.0.2.20'];
+  const dual = { ...keyed, ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualStack' } as const;
+  assert.equal(gets({}, keyed, tenant), VIP);
+  assert.equal(gets({}, named, named), VIP);
+  assert.equal(gets({ share: 'namespace', maxPerNamespace: 1 }, keyed, keyed), VIP);
+  assert.equal(gets({}, { ...dual, status: [VIP, '2001:db8::7'] }, dual), `${VIP},2001:db8::7`);
+
+  assert.equal(gets({ share: 'namespace' }, keyed, tenant), fresh);
+  assert.equal(gets({ share: 'none' }, named, named), 'address-not-in-pool');
+  assert.equal(gets({ namespaces: ['default'] }, keyed, tenant), 'pool-not-permitted');
+  assert.equal(gets({}, keyed, named), 'address-not-in-pool');
+  assert.equal(gets({}, keyed, { ...keyed, ports: [{ protocol: 'TCP', port: 80 }] }), fresh);
+  assert.equal(
+    gets({}, keyed, { annotations: { ...keyed.annotations, 'lbd.io/pool': 'lan' } }),
+    '192.0.2.99',
+  );
+  assert.equal(gets({}, keyed, keyed, 'removed'), fresh);
 });
 
 function configOf(pools: string) {

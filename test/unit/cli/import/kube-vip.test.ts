@@ -24,6 +24,7 @@ addresses = ["192.0.2.200-192.0.2.210"]
 `,
     leftovers: `
 Service shop/mail: metadata.annotations: lbd ignores kube-vip.io/egress-destination-ports: the egress IP applies to all traffic, except to the networks in [egress] inside
+Service: 2 objects of this kind are not imported
 `,
   },
   {

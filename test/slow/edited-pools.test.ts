@@ -59,7 +59,7 @@ withhold = true
   await cluster.labelNode(first, { edge: 'yes' });
   await cluster.startLbd(first, { toml: toml(first, BEFORE) });
   for (const name of ['dmz', 'public']) {
-    await lab.api.createService({ name, annotations: { 'lbd.io/pool': name } });
+    await lab.api.createService({ name, annotations: { 'lbd.io/pool': name, 'lbd.io/sharing-key': name } });
     await cluster.setEndpoints(name, cluster.hosts);
   }
   await serves(first);
@@ -73,6 +73,9 @@ withhold = true
   assert.deepEqual((await lab.api.waitForAddresses('new')).addresses, ['10.77.1.220']);
   assert.deepEqual(router.routes.lossesSince(AGGREGATE, 0), []);
   await lab.api.deleteService('new');
+  const annotations = { 'lbd.io/sharing-key': 'dmz' };
+  await lab.api.createService({ name: 'udp', annotations, spec: { ports: [{ port: 53, protocol: 'UDP' }] } });
+  assert.deepEqual((await lab.api.waitForAddresses('udp')).addresses, [LOCAL]);
   await lbd.stop('SIGKILL');
   await cluster.startLbd(first, { toml: toml(first, AFTER) });
 
