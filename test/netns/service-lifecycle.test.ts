@@ -198,7 +198,7 @@ describe('a Service', { skip: SKIP }, () => {
       },
     );
     assert.match(serviceOf(status, 'waiting')?.reason ?? '', /"default"/);
-    assert.match((await lbd.lbctl(['status'])).stdout, /default +2 \(full\) +2 /);
+    assert.match((await lbd.lbctl(['status'])).stdout, /default +v4 +2 +0 \(full\) /);
     await api.deleteService('one');
     const { addresses } = await api.waitForAddresses('waiting');
     assert.deepEqual(addresses, [VIP]);
