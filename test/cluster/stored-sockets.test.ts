@@ -51,7 +51,7 @@ describe('the descriptor store of the real systemd', { skip: SKIP }, () => {
     await node.writeFile('/etc/lbd.toml', TOML);
     await node.writeFile('/etc/lbd/kubeconfig', await lab.kubeconfig());
     await node.writeFile('/opt/spy/systemctl', SYSTEMCTL);
-    await node.type('chmod -R a+rx /opt/spy; chmod a+r /etc/lbd.toml /etc/lbd/kubeconfig');
+    await node.type('chmod -R a+rx /opt/spy; chown :lbd /etc/lbd/kubeconfig; chmod 640 /etc/lbd/kubeconfig');
   });
   after(async () => {
     // The test runner shows it if a test has failed.
@@ -77,7 +77,7 @@ describe('the descriptor store of the real systemd', { skip: SKIP }, () => {
       await until('the problem', loss),
       /^systemd stored only 0 of \d .*FileDescriptorStoreMax=0$/,
     );
-    await until('the warning', () => node.type('journalctl -u lbd | grep "systemd stored only"'));
+    await until('the warning', () => node.type('journalctl -u lbd | grep systemd.sockets-not-stored'));
   });
 
   test('the packaged limit raises no alarm', async () => {
