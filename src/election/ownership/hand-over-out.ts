@@ -135,7 +135,8 @@ export class OutgoingHandOvers {
     }
     if (known !== undefined) this.#dequeue(known);
     const lane = reason === 'leave' ? this.#leaving : this.#ordering;
-    const move: PendingMove = { ip, reason, why, lane, tried: new Set(), to, offer: undefined };
+    // A drained host is still a candidate, but must not offer the VIP to itself when the others decline.
+    const move: PendingMove = { ip, reason, why, lane, tried: new Set([this.#self]), to, offer: undefined };
     this.#moves.set(ip, move);
     this.#enqueue(move);
   }

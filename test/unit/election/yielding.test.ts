@@ -98,3 +98,17 @@ test('the heir asks a yielding owner for its addresses when the owner does not k
   ownersAre(cluster, others);
   assert.equal(cluster.longestGapMs, 0);
 });
+
+test('a drained host does not offer a VIP to itself when a yielding host declines before it learns of the drain', () => {
+  const cluster = new Cluster({ hosts: 2, settings: { handOverTimeoutMs: 10 * LONG_MS } });
+  const [labelled, worker] = cluster.hosts as [Host, Host];
+  cluster.want(wantedOf(IPS, yieldingOf(labelled)));
+  cluster.run(LONG_MS);
+  ownersAre(cluster, [worker]);
+  cluster.do(worker, () => worker.ownership.command('drain', cluster.now));
+  cluster.run(50);
+  ownersAre(cluster, [worker]);
+  cluster.setMeta(worker, { drained: true });
+  cluster.run(LONG_MS);
+  ownersAre(cluster, [labelled]);
+});
