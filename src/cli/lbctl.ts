@@ -369,7 +369,7 @@ function addDrainCommands(program: CliCommand, io: CliIo, socket: () => string):
     .command('drain')
     .about(
       "move this host's VIPs to other hosts",
-      'The host stays drained until "lbctl undrain", also across restarts. With --wait, exits with 1 on a timeout, or at once if layer 2 VIPs have no other host.',
+      'The host stays drained until "lbctl undrain", also across restarts. With --wait, exits with 1 on a timeout. Without a duration, it does so at once on the last host.',
     )
     .example('lbctl drain --wait', 'lbctl drain --wait=1h --connections')
     .option('--wait [duration]', 'wait until the VIPs have moved, at most this long; default: 60s')

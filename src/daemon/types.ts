@@ -235,8 +235,10 @@ export type DrainStatus = {
   /** At most 10 of the addresses that no other host may have now. `homelessCount` counts all of them. */
   readonly homeless: readonly Ip[];
   readonly homelessCount: number;
-  /** No other host is a member, apart from those that have left. So no layer 2 VIP can move. */
+  /** No other member is running, so no layer 2 VIP can move. */
   readonly isLastHost?: true | undefined;
+  /** With `isLastHost`: how many members have stopped or are dead, and so may return. */
+  readonly goneHosts?: number | undefined;
   /** Local addresses that stay on this host, because it has no [gossip] or is the last host. Absent when there are none. */
   readonly staying?: number | undefined;
   /**

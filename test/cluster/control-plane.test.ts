@@ -115,7 +115,8 @@ describe('three control plane nodes behind a VIP', { skip: SKIP }, () => {
       ['current', 'lbd.slice'],
     ] as const) {
       await uploadPackage([owner], which);
-      await owner.type('dpkg --force-confold -i ./build/lbd_*.deb');
+      // Only the older package asks about the configuration. N keeps it.
+      await owner.type('dpkg -i ./build/lbd_*.deb', { stdin: which === 'current' ? '' : 'N\n' });
       await joined(cluster);
       assert.equal((await cpuSlice(owner)).slice, slice);
       assert.equal(await settledOwner(cluster, VIP), owner);

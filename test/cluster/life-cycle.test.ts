@@ -103,9 +103,7 @@ test('the manual leads from the released version through an upgrade and a dead n
 
     await follow(second, onOthers);
     await until('node1 to be the last host', async () =>
-      /no other host exists/.test(
-        (await first.run(['lbctl', 'drain', '--wait=1h'], { mayFail: true })).stderr,
-      ),
+      /no other host exists/.test((await first.run(['lbctl', 'drain', '--wait'], { mayFail: true })).stderr),
     );
     await follow(first, onLast);
     assert.deepEqual(await traces(cluster), []);

@@ -39,7 +39,7 @@ test('lbctl forget on one host removes a dead host and frees its IP on all, and 
   await cluster.lbd(h2).stop();
   await eventually('h2 to have left', async () => assert.ok((await membersOf(h1))?.includes('h2 left')));
   await cluster.ownerOf(h3.ip, { but: [h2, h3] });
-  const drain = await cluster.lbd(h1).lbctl(['drain', '--wait=1h'], { mayFail: true });
+  const drain = await cluster.lbd(h1).lbctl(['drain', '--wait'], { mayFail: true });
   assert.equal(drain.code, 1);
-  assert.match(drain.stderr, /no other host exists/);
+  assert.match(drain.stderr, /^lbctl: no other host exists[^\n]*\n$/);
 });

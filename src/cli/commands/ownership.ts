@@ -16,8 +16,6 @@ const POLL_EVERY_MS = 50;
 const COUNT_EVERY_MS = 2_000;
 /** Enough for many addresses: a batch takes about 100 ms to move. */
 const DEFAULT_WAIT = '60s';
-const LAST_HOST =
-  'no other host exists in the member list: VIPs stay on this host, and go down when lbd stops';
 
 /** `lbctl members`. */
 export async function showMembers(socket: string, json: boolean, io: CliIo): Promise<void> {
@@ -57,7 +55,11 @@ export async function drain(
   const limitMs = wait === undefined ? 0 : waitMs(wait);
   let status = await command(socket, 'drain');
   const deadline = performance.now() + limitMs;
-  while (!status.done && status.drained && !isStuck(status) && performance.now() < deadline) {
+  let hasWarned = false;
+  for (;;) {
+    if (status.isLastHost && !hasWarned) io.err(`lbctl: ${lastHostText(status)}\n`);
+    hasWarned ||= status.isLastHost === true;
+    if (status.done || !status.drained || isStuck(status, wait) || performance.now() >= deadline) break;
     await sleep(POLL_EVERY_MS);
     status = await fetchDrain(socket, 'addresses only');
   }
@@ -72,11 +74,10 @@ export async function drain(
   const isDone = wait === undefined || (status.done && !isServing());
   if (json) io.out(jsonText({ ...status, udpFlows }));
   else if (isDone) io.out(`${drainText(status)}\n`);
-  if (!json && !isDone && !isStuck(status))
+  if (!json && !isDone && !isStuck(status, wait))
     io.err(`lbctl: ${drainText(status)}, after ${limitMs / 1000} s\n`);
   if (udpFlows !== undefined && udpFlows > 0) io.err(`lbctl: ${udpText(udpFlows)}\n`);
-  if (status.isLastHost) io.err(`lbctl: ${LAST_HOST}\n`);
-  else if (status.homelessCount > 0) io.err(`lbctl: ${homelessText(status)}\n`);
+  if (status.homelessCount > 0) io.err(`lbctl: ${homelessText(status)}\n`);
   if (status.staying !== undefined && !status.isLastHost) io.err(`lbctl: ${stayingText(status.staying)}\n`);
   if (status.connectionLoss !== undefined) io.err(`lbctl: ${status.connectionLoss}\n`);
   else if (connections && status.done && status.connections === undefined)
@@ -102,9 +103,18 @@ export async function rebalance(socket: string, json: boolean, io: CliIo): Promi
   io.out(json ? jsonText(status) : text);
 }
 
-/** Waiting is of no use: no host is there to take the layer 2 VIPs. */
-function isStuck({ drained, isLastHost, staying }: DrainStatus): boolean {
-  return drained && isLastHost === true && staying !== undefined;
+/** Whether to stop waiting because no host can take the layer 2 VIPs. With an explicit duration, a stopped or dead host may return. */
+function isStuck(
+  { drained, isLastHost, goneHosts, staying }: DrainStatus,
+  wait: DrainOptions['wait'],
+): boolean {
+  return drained && isLastHost === true && staying !== undefined && (wait === true || !goneHosts);
+}
+
+function lastHostText({ goneHosts = 0 }: DrainStatus): string {
+  const fact =
+    goneHosts === 0 ? 'no other host exists' : 'no other host exists that runs lbd (see "lbctl members")';
+  return `${fact}, so VIPs stay on this host and go down when lbd stops`;
 }
 
 function waitMs(wait: string | true): number {

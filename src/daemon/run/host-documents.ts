@@ -291,6 +291,7 @@ export class HostDocuments {
       homeless: [...(gossip?.homeless ?? []), ...staying].slice(0, SHOWN_HOMELESS),
       homelessCount: (gossip?.homelessCount ?? 0) + staying.size,
       isLastHost: gossip?.isLastHost,
+      goneHosts: gossip?.goneHosts,
       staying: (gossip === undefined || gossip.isLastHost) && held > 0 ? held : undefined,
       connectionLoss: features.connectionLoss(),
       problem: drain.problem,

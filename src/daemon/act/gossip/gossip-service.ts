@@ -297,16 +297,16 @@ export class GossipService {
     });
   }
 
-  drainStatus(): Pick<DrainStatus, 'done' | 'left' | 'homeless' | 'homelessCount' | 'isLastHost'> {
+  drainStatus(): Pick<
+    DrainStatus,
+    'done' | 'left' | 'homeless' | 'homelessCount' | 'isLastHost' | 'goneHosts'
+  > {
     const homeless = this.homeless().map(({ ip }) => ip);
     const { swim, ownership } = this.election;
-    const hasOthers = swim
-      .members()
-      .values()
-      .some(({ name, state }) => name !== swim.self.name && state !== 'left');
+    // Just after its start, a host may not have met the others yet.
+    const isLastHost = swim.othersHere === 0 && ownership.inspect().settling.isSettled;
     return {
-      // Just after its start, a host may not have met the others yet.
-      isLastHost: (!hasOthers && ownership.inspect().settling.isSettled) || undefined,
+      ...(isLastHost && { isLastHost, goneHosts: swim.members().size - 1 }),
       done: this.isDrained,
       left: this.election.grants().size,
       homeless: homeless.slice(0, SHOWN_HOMELESS),

@@ -584,9 +584,14 @@ test('lbctl drain --wait does not wait on the last host, and fails only if layer
     'POST /v1/drain': () => status,
     'GET /v1/drain': () => drained({ isLastHost: true }),
   });
-  const stuck = await run(socket, ['drain', '--wait']);
+  const stuck = await run(socket, ['drain', '--wait=1h']);
   assert.deepEqual([stuck.status, stuck.io.stdout()], [1, '']);
-  assert.match(stuck.io.stderr(), /^lbctl: no other host exists [^\n]*\n$/);
+  assert.match(stuck.io.stderr(), /^lbctl: no other host exists,[^\n]*\n$/);
+  status = { ...status, goneHosts: 1 };
+  assert.equal((await run(socket, ['drain', '--wait'])).status, 1);
+  const returned = await run(socket, ['drain', '--wait=1h']);
+  assert.equal(returned.status, 0);
+  assert.match(returned.io.stderr(), /^lbctl: no other host exists that runs lbd[^\n]*\n$/);
   status = drained({ done: false, left: 1, isLastHost: true });
   const routed = await run(socket, ['drain', '--wait']);
   assert.equal(routed.status, 0);
