@@ -71,10 +71,10 @@ export class Claims {
     return this.#entries.get(ip)?.since;
   }
 
-  /** The owner, or who released the address after `at`. */
-  ownerSince(ip: Ip, at: Instant): MemberName | undefined {
+  /** The owner, or who released the address. */
+  lastOwner(ip: Ip): MemberName | undefined {
     const entry = this.#entries.get(ip);
-    return entry?.claim.owner ?? (entry !== undefined && entry.since > at ? entry.former : undefined);
+    return entry?.claim.owner ?? entry?.former;
   }
 
   /** The addresses of an owner, wanted or not. Not to be held across a `merge()`. */

@@ -1,16 +1,13 @@
 import type { Ip } from '../../lib/ip.ts';
-import { after, type Instant } from '../../lib/time.ts';
+import type { Instant } from '../../lib/time.ts';
 import type { Effect, Report } from '../effects.ts';
 import type { Acquisition, Claim, Grant, LocalState, MemberName } from '../types.ts';
 import type { ClaimUpdate } from '../wire/message.ts';
 import { Claims } from './claims.ts';
 import type { SeenMove } from './move-reasons.ts';
 
-/** `isOwn`: this host has just made the claim. */
-type OnMove = (move: Omit<SeenMove, 'decided'>, isOwn: boolean) => void;
-
-/** An address that another host claims this soon after its release has moved. Later it may belong to another Service. */
-const RELEASED_LATELY_MS = 10_000;
+/** `isOwn`: this host has just made the claim. `releasedAt`: when the previous owner lost the address. */
+type OnMove = (move: Omit<SeenMove, 'decided'>, isOwn: boolean, releasedAt: Instant) => void;
 
 /**
  * The table of claims, this host's grants, and the states of addresses in iface. All changes go through here, which tells
@@ -64,12 +61,13 @@ export class OwnClaims {
   /** Takes in a claim; returns whether it was news. */
   learn(claim: Claim, now: Instant, isOwn = false): boolean {
     const { owner: before, epoch: epochBefore = 0 } = this.claims.get(claim.ip) ?? {};
-    const last = this.claims.ownerSince(claim.ip, after(now, -RELEASED_LATELY_MS));
+    const last = this.claims.lastOwner(claim.ip);
+    const releasedAt = before === undefined ? (this.claims.since(claim.ip) ?? now) : now;
     if (this.claims.merge(claim, now) !== 'newer') return false;
     if (last !== undefined && claim.owner !== undefined && last !== claim.owner) {
       const { ip, owner: to, epoch } = claim;
       const path = before === undefined ? 'released' : epoch === epochBefore + 1 ? 'direct' : 'gap';
-      this.#onMove({ ip, from: last, to, epoch, at: now, path }, isOwn);
+      this.#onMove({ ip, from: last, to, epoch, at: now, path }, isOwn, releasedAt);
     }
     if (claim.owner === undefined && before !== undefined && before !== this.#self)
       this.#released.push(claim.ip);

@@ -46,11 +46,11 @@ function assertReasons({ cluster, owner, others }: Scene, own: MoveReason, seen 
 const CAUSES: readonly (readonly [string, (scene: Scene) => void, own: MoveReason, seen?: MoveReason])[] = [
   ['its pod moves', ({ cluster, others }) => cluster.want(local(others)), 'no-endpoint'],
   [
-    'its pod exits before the next one is ready',
+    'its pod exits minutes before the next one is ready',
     ({ cluster, others }) => {
       cluster.want(local([]));
-      cluster.run(3_000);
-      cluster.want(local(others));
+      cluster.run(300_000);
+      cluster.want(local(others.slice(0, 1)));
     },
     'no-endpoint',
   ],
@@ -167,6 +167,16 @@ test('an isolation after which the owner held the VIP again explains no later mo
   cluster.do(owner, () => owner.ownership.claimsExchanged([claim], cluster.now));
   cluster.run(REASON_WITHIN_MS);
   assert.deepEqual(reasonsOf(owner), ['superseded']);
+});
+
+test('a VIP that another Service gets after a pause has not moved', () => {
+  const { cluster, others } = settled();
+  cluster.want(wantedOf([]));
+  cluster.run(60_000);
+  cluster.want(local(others));
+  cluster.run(10_000);
+  assert.equal(cluster.serving(IP).length, 1);
+  assert.deepEqual(cluster.hosts.flatMap(reasonsOf), []);
 });
 
 test('lastMove() is pending until the reason is known, and ends with the claim that the move made', () => {

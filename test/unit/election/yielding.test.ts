@@ -100,13 +100,19 @@ test('the heir asks a yielding owner for its addresses when the owner does not k
 });
 
 test('a drained host does not offer a VIP to itself when a yielding host declines before it learns of the drain', () => {
-  const cluster = new Cluster({ hosts: 2, settings: { handOverTimeoutMs: 10 * LONG_MS } });
+  const cluster = new Cluster({ hosts: 2 });
   const [labelled, worker] = cluster.hosts as [Host, Host];
   cluster.want(wantedOf(IPS, yieldingOf(labelled)));
   cluster.run(LONG_MS);
   ownersAre(cluster, [worker]);
+  // The real member list has the host itself.
+  cluster.tell(worker, worker, { state: 'alive' });
   cluster.do(worker, () => worker.ownership.command('drain', cluster.now));
-  cluster.run(50);
+  cluster.run(100);
+  const offers = worker.effects.flatMap((effect) =>
+    effect.kind === 'send' && effect.message.kind === 'offer' ? effect.to.ip : [],
+  );
+  assert.deepEqual([...new Set(offers)], [labelled.meta.endpoint.ip]);
   ownersAre(cluster, [worker]);
   cluster.setMeta(worker, { drained: true });
   cluster.run(LONG_MS);
