@@ -228,12 +228,11 @@ function onAnswer(last: Lease, answer: DhcpAnswer, moment: Moment): Step {
   if (status === 'bound') return { lease: last };
   const isForTarget = answer.type !== 'nak' && answer.ip === targetOf(last, moment);
   const lessor = lessorOf(last, moment);
-  if (lessor !== undefined && answer.server !== lessor) {
-    if (!isForTarget) return { lease: { ...last, ignored: answer.server } };
-    // If this server does not keep its offer, that is no refusal of the lease either.
-    if (answer.type === 'offer')
-      return status === 'selecting' ? onOffer(last, answer, moment) : { lease: last };
-  }
+  if (lessor !== undefined && answer.server !== lessor && !isForTarget)
+    return { lease: { ...last, ignored: answer.server } };
+  // A server that offers the leased address and then falls silent has not refused the lease.
+  if (lessor !== undefined && isForTarget && answer.type === 'offer')
+    return status === 'selecting' ? onOffer(last, answer, moment) : { lease: last };
   switch (answer.type) {
     case 'offer':
       return status === 'selecting' ? onOffer(lease, answer, moment) : { lease };

@@ -309,6 +309,13 @@ test('no order of answers of a second server changes or voids a valid lease', ()
   fc.assert(property);
 });
 
+test('a lease stays protected when its server offers the VIP and then falls silent', () => {
+  const client = new Client(ALLOCATOR).wait().answer('ack', OWN, 24 * HOUR_MS);
+  while (client.lease.status !== 'selecting') client.wait();
+  refuseUntil(client.answer('offer', OWN), 23 * HOUR_MS);
+  assert.deepEqual([client.lease.granted?.ip, client.lease.denials], [OWN, 0]);
+});
+
 test('the partner of a redundant server extends the lease', () => {
   const client = new Client(ALLOCATOR).wait().answer('ack', OWN).wait().answer('ack', OWN, HOUR_MS, SECOND);
   assert.deepEqual([client.lease.granted?.server, client.lease.granted?.until], [SECOND, 1.5 * HOUR_MS]);
