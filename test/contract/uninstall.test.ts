@@ -83,7 +83,15 @@ contract('uninstall', (context) => {
     const { ns, lease } = await install();
     await serve(ns, 'others', 'controller', '192.0.2.11', []);
     await serve(ns, 'taken-over', 'controller', '192.0.2.12', ['lbd.io/Allocated']);
-    const tenant = `${RBAC}/namespaces/${await namespace()}`;
+    const tenantNs = await namespace();
+    const tenant = `${RBAC}/namespaces/${tenantNs}`;
+    const tenantLeases = `/apis/coordination.k8s.io/v1/namespaces/${tenantNs}/leases`;
+    created(
+      await admin.post(tenantLeases, {
+        metadata: { name: 'lbd-allocator' },
+        spec: { holderIdentity: 'tenant' },
+      }),
+    );
     const roleRef = { apiGroup: 'rbac.authorization.k8s.io', kind: 'Role', name: 'lbd' };
     created(await admin.post(`${tenant}/roles`, { metadata: { name: 'lbd' }, rules: [] }));
     const subjects = [{ kind: 'ServiceAccount', name: 'lbd', namespace: 'default' }];
@@ -104,35 +112,34 @@ contract('uninstall', (context) => {
     for (let index = 0; index < 260; index++)
       created(await admin.post(events, event(`own-${index}`, 'lbd.io/lbd')));
 
+    const kept = `keeping 192.0.2.12 in the status of Service ${ns}/taken-over: controller wrote it, not lbd`;
     const io = testIo();
     assert.equal(await lbctl(['uninstall', '--dry-run', '--admin-kubeconfig', adminKubeconfig], io), 0);
     const expected = [
       'ServiceAccount kube-system/lbd',
-      'ClusterRole lbd',
-      'ClusterRoleBinding lbd',
-      'ClusterRole lbd-egress',
-      'ClusterRoleBinding lbd-egress',
-      'Role kube-system/lbd',
-      'RoleBinding kube-system/lbd',
-      `Role ${ns}/lbd`,
-      `RoleBinding ${ns}/lbd`,
       `Lease ${ns}/lbd-allocator`,
+      'ClusterRole lbd',
+      'ClusterRole lbd-egress',
+      'Role kube-system/lbd',
+      `Role ${ns}/lbd`,
+      'ClusterRoleBinding lbd',
+      'ClusterRoleBinding lbd-egress',
+      'RoleBinding kube-system/lbd',
+      `RoleBinding ${ns}/lbd`,
       `from the status of Service ${ns}/taken-over: lbd.io/Allocated`,
       `from the status of Service ${ns}/web: 192.0.2.10, lbd.io/Allocated, lbd.io/Announced`,
       '260 Events',
     ];
-    assert.deepEqual(
-      io.stdout().split('\n').slice(1, -2),
-      expected.map((what) => `would remove ${what}`),
-    );
-    assert.deepEqual(
-      (await run()).slice(0, -1),
-      expected.map((what) => `removed ${what}`),
-    );
+    assert.deepEqual(io.stdout().split('\n').slice(1, -2), [
+      kept,
+      ...expected.map((what) => `would remove ${what}`),
+    ]);
+    assert.deepEqual((await run()).slice(0, -1), [kept, ...expected.map((what) => `removed ${what}`)]);
 
     for (const path of [ACCOUNT, lease, `${RBAC}/clusterroles/lbd`, `${RBAC}/namespaces/${ns}/roles/lbd`])
       assert.equal((await admin.get(path)).code, 404, path);
     for (const kind of ['roles', 'rolebindings']) ok(await admin.get(`${tenant}/${kind}/lbd`));
+    ok(await admin.get(`${tenantLeases}/lbd-allocator`));
     assert.deepEqual(names(ok(await admin.get(events))), ['other']);
     assert.deepEqual(await statusOf(ns, 'web'), ['example.com/Other']);
     assert.deepEqual(await statusOf(ns, 'others'), ['192.0.2.11']);

@@ -48,6 +48,11 @@ export async function uninstall(options: UninstallOptions, io: CliIo, pace = PAC
     const created = await findCreated(client);
     const removals = removalsOf(created, client, options.keepVips);
     if (removals.length === 0) return say('nothing of lbd is left in this cluster');
+    for (const { key, ingress, ingressManager } of created.services)
+      if (ingressManager !== undefined && ingress.length > 0)
+        say(
+          `keeping ${ingress.map(({ ip }) => ip).join(', ')} in the status of Service ${key}: ${ingressManager} wrote it, not lbd`,
+        );
     if (dryRun) {
       for (const { what } of removals) say(`would remove ${what}`);
       return say(
@@ -70,8 +75,8 @@ export async function uninstall(options: UninstallOptions, io: CliIo, pace = PAC
 }
 
 function removalsOf(created: CreatedObjects, client: ApiClient, keepsVips: boolean): readonly Removal[] {
-  const { access, leases, services, events } = created;
-  const objects = [...access, ...leases].map((object) => ({
+  const { services, events } = created;
+  const objects = created.objects.map((object) => ({
     what: `${object.kind} ${object.namespace === undefined ? '' : `${object.namespace}/`}${object.name}`,
     run: () => deleteObject(client, object),
   }));

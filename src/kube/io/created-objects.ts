@@ -21,21 +21,24 @@ export type ObjectName = {
 };
 
 export type CreatedObjects = {
-  /** The ServiceAccount comes first, which revokes its tokens. A role comes before its binding, by which a second run finds it. */
-  readonly access: readonly ObjectName[];
-  readonly leases: readonly (ObjectName & { readonly namespace: string; readonly record: LeaseRecord })[];
+  /** The ServiceAccount comes first, which revokes its tokens. The bindings come last, because a second run finds the rest by them. */
+  readonly objects: readonly ObjectName[];
+  readonly leases: readonly { readonly namespace: string; readonly record: LeaseRecord }[];
   /** Those whose status lbd wrote to. */
   readonly services: readonly Service[];
   readonly events: readonly ObjectName[];
 };
 
 export async function findCreated(client: ApiClient): Promise<CreatedObjects> {
-  const access = await findAccess(client);
-  const leases = await list(client, 'Lease', LEASE_NAME, (raw) => {
-    const { namespace = '', ...name } = nameOf('Lease', raw);
-    const record = leaseRecord(raw);
-    return record && { ...name, namespace, record };
-  });
+  const objects: ObjectName[] = [];
+  const leases: CreatedObjects['leases'][number][] = [];
+  for (const object of await candidates(client)) {
+    const { kind, namespace } = object;
+    const raw = await orAbsent(client.request({ verb: 'get', method: 'GET', ...locate(kind, object) }));
+    if (raw !== undefined) objects.push(object);
+    const record = kind === 'Lease' ? leaseRecord(raw) : undefined;
+    if (record !== undefined && namespace !== undefined) leases.push({ namespace, record });
+  }
   const services = await list(client, 'Service', undefined, (raw) => {
     const service = serviceItem(raw)?.value;
     return service?.conditions !== undefined || service?.isIngressOwn ? service : undefined;
@@ -43,7 +46,7 @@ export async function findCreated(client: ApiClient): Promise<CreatedObjects> {
   const events = await list(client, 'Event', undefined, (raw) =>
     raw['reportingController'] === REPORTING_CONTROLLER ? nameOf('Event', raw) : undefined,
   );
-  return { access, leases, services, events };
+  return { objects, leases, services, events };
 }
 
 /** Whether lbd wrote the VIPs in the status. Those that it took over from another load balancer are that one's again. */
@@ -86,26 +89,24 @@ export async function clearStatus(client: ApiClient, listed: Service, keepsVips:
   }
 }
 
-async function findAccess(client: ApiClient): Promise<readonly ObjectName[]> {
-  // A tenant may have a Role of the same name, so only a binding to lbd's ServiceAccount shows that a namespace has lbd's.
+/** The objects that `lbctl kubeconfig` and the allocator may have created. */
+async function candidates(client: ApiClient): Promise<readonly ObjectName[]> {
+  // A tenant may have a Role or a Lease of the same name, so only a binding to lbd's ServiceAccount shows that a namespace has lbd's.
   const bound = await list(client, 'RoleBinding', ACCOUNT_NAME, (raw) =>
     wholeListOf(raw['subjects']).some(isOwnAccount) ? nameOf('RoleBinding', raw).namespace : undefined,
   );
-  const candidates: readonly ObjectName[] = [
-    { kind: 'ServiceAccount', namespace: DEFAULT_ACCESS.namespace, name: ACCOUNT_NAME },
-    ...[ACCOUNT_NAME, EGRESS_ROLE].flatMap((name) =>
-      (['ClusterRole', 'ClusterRoleBinding'] as const).map((kind) => ({ kind, name })),
-    ),
-    ...[...new Set([DEFAULT_ACCESS.namespace, ...bound])].flatMap((namespace) =>
-      (['Role', 'RoleBinding'] as const).map((kind) => ({ kind, namespace, name: ACCOUNT_NAME })),
-    ),
+  const { namespace: home } = DEFAULT_ACCESS;
+  const namespaces = [...new Set([home, ...bound])];
+  const inEach = (kind: Kind, name: string) => namespaces.map((namespace) => ({ kind, namespace, name }));
+  const forCluster = (kind: Kind) => [ACCOUNT_NAME, EGRESS_ROLE].map((name) => ({ kind, name }));
+  return [
+    { kind: 'ServiceAccount', namespace: home, name: ACCOUNT_NAME },
+    ...inEach('Lease', LEASE_NAME),
+    ...forCluster('ClusterRole'),
+    ...inEach('Role', ACCOUNT_NAME),
+    ...forCluster('ClusterRoleBinding'),
+    ...inEach('RoleBinding', ACCOUNT_NAME),
   ];
-  const found: ObjectName[] = [];
-  for (const object of candidates) {
-    const request = client.request({ verb: 'get', method: 'GET', ...locate(object.kind, object) });
-    if ((await orAbsent(request)) !== undefined) found.push(object);
-  }
-  return found;
 }
 
 function isOwnAccount(subject: unknown): boolean {
