@@ -103,7 +103,7 @@ groups:
       # One alert per host, named by the label `member`. The four parts:
       #   1. Gossip names it. A host that sees fewer live members than another one is ignored: it may be the isolated one.
       #   2. Its target is down, and its lbd is 0.2.0 or older and never gave its name. Only while gossip names nobody, to avoid a duplicate.
-      #   3. Its target is down, unless a host that has run ever since has removed it from its members, as after `lbctl forget`.
+      #   3. Its target is down, unless the other hosts have removed it from their members, as after `lbctl forget`.
       #   4. Hosts with lbd 0.2.0 or older count dead members, and nothing names them.
       - alert: LbdHostDead
         expr: |
@@ -126,10 +126,7 @@ groups:
             or
             max without (instance, host, hostname, node) (present_over_time(lbd_host_info[1d]) and on (job, instance) up == 0)
             unless
-            max without (instance, host, hostname, node) (
-              present_over_time(lbd_member_dead[1d]) unless lbd_member_dead
-              and on (job, instance) process_start_time_seconds == min_over_time(process_start_time_seconds[1d])
-            )
+            min without (instance, host, hostname, node) (last_over_time(lbd_member_removed[1d])) == 1
           )
           or ignoring (member)
           max without (instance, host, hostname, node, state) (

@@ -9,6 +9,7 @@ test('lbctl forget on one host removes a dead host and frees its IP on all, and 
 }, async (context) => {
   const cluster = await Cluster.start({
     hosts: 3,
+    toml: '[metrics]\nlisten = "127.0.0.1:7472"',
     pool: ['10.77.0.13/32'],
     gossip: () => 'seeds = ["10.77.0.11"]\ninsecure = true\ndrain_on_stop = true',
   });
@@ -31,6 +32,10 @@ test('lbctl forget on one host removes a dead host and frees its IP on all, and 
       assert.deepEqual(await membersOf(host), ['h1 alive', 'h2 alive']);
       const { pools, problems } = await cluster.lbd(host).status();
       assert.doesNotMatch(JSON.stringify([pools, problems]), /h3/);
+      assert.match(
+        (await host.run(['curl', '-s', '127.0.0.1:7472/metrics'])).stdout,
+        /^lbd_member_removed\{member="h3"\} 1$/m,
+      );
       // Two hosts keep their VIPs when they lose each other.
       assert.equal(JSON.parse(await host.readFile('/var/lib/lbd/gossip.json')).memberCount, 2);
     });

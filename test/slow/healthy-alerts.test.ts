@@ -27,7 +27,7 @@ test('on three healthy hosts no alert finds anything, and every selector and pan
   skip: SKIP,
 }, () => {
   // These have series only during an incident.
-  const incidents = /^(?:ALERTS|lbd_member_dead|lbd_services)$/;
+  const incidents = /^(?:ALERTS|lbd_member_dead|lbd_member_removed|lbd_services)$/;
   const selectors = new Set(
     QUERIES.flatMap(({ text }) => selectorsOf(text))
       .filter(({ metric }) => !incidents.test(metric))

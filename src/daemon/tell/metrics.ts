@@ -65,6 +65,8 @@ export type GossipSources = {
   readonly homeless: number;
   /** VIPs whose live owner does not answer probes. */
   readonly silent: number;
+  /** The members that this host removed within the last day. */
+  readonly removed: readonly string[];
 };
 
 export function collectMetrics(sources: MetricSources): readonly Metric[] {
@@ -424,7 +426,7 @@ function bgpMetrics(peers: readonly BgpPeerStatus[]): readonly Metric[] {
   ];
 }
 
-function memberMetrics({ election, statistics }: GossipSources): readonly Metric[] {
+function memberMetrics({ election, statistics, removed }: GossipSources): readonly Metric[] {
   const { members, segments } = election;
   const states = tally(members.map(({ state }) => state));
   for (const state of MEMBER_STATES) states.set(state, states.get(state) ?? 0);
@@ -439,6 +441,13 @@ function memberMetrics({ election, statistics }: GossipSources): readonly Metric
       members.flatMap(({ name, state }) =>
         state === 'dead' || state === 'left' ? [[name, state === 'dead'] as const] : [],
       ),
+    ),
+    metrics(
+      'gauge',
+      'lbd_member_removed',
+      '1 for a host that was removed from the members within the last day, 0 if it has rejoined since.',
+      'member',
+      removed.map((name) => [name, !members.some((member) => member.name === name)] as const),
     ),
     metric(
       'gauge',

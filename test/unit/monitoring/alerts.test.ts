@@ -296,6 +296,12 @@ const CASES = {
         'process_start_time_seconds@h1': '5x3 9x16',
         ...downTarget('h2', 'edge2'),
       }),
+      deadHosts(['edge2'], 'a host was dead and forgotten, has rejoined, and cannot be scraped', {
+        ...observer('h1', 2, []),
+        'lbd_member_dead@h1{member="edge2"}': '1 stale',
+        'lbd_member_removed@h1{member="edge2"}': '_ 1 0x18',
+        ...downTarget('h2', 'edge2'),
+      }),
       deadHosts(['edge3'], 'during an upgrade, the dead host and one observer are 0.2.0', {
         ...observer('h1', 2, ['edge3']),
         ...releasedObserver('h2', 2, 1),
@@ -327,10 +333,13 @@ const CASES = {
         atMinute: 10,
       },
       {
-        title: 'a dead host is forgotten, and stays in the scrape configuration',
+        title:
+          'a dead host is forgotten and stays in the scrape configuration, and the survivor restarts before and after',
         series: {
           ...observer('h1', 1, []),
           'lbd_member_dead@h1{member="edge2"}': '_ _ 1 1 stale',
+          'lbd_member_removed@h1{member="edge2"}': '_ _ _ _ 1 1 stale',
+          'process_start_time_seconds@h1': '1 5x4 9x14',
           ...downTarget('h2', 'edge2'),
         },
         atMinute: 15,

@@ -63,6 +63,8 @@ export type GossipServiceOptions = {
   /** Addresses on which this host lives, the most important first. Call `announce()` when they change. */
   readonly needed: () => readonly Ip[];
   readonly tags: GossipOptions['tags'];
+  /** The members that this host has removed lately. */
+  readonly removed: () => readonly string[];
   readonly isNeeded: GossipOptions['isNeeded'];
   readonly lacksRules: GossipOptions['lacksRules'];
   readonly logger: Logger;
@@ -340,6 +342,7 @@ export class GossipService {
       claims: claims.size,
       owned: own.size - countBlocks(own),
       homeless: this.homeless().length + unelected,
+      removed: this.#options.removed(),
       silent: this.election.ownership.silentVips.count(),
     };
   }

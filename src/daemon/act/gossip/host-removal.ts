@@ -1,5 +1,5 @@
 import type { HostConfig } from '../../../config/types.ts';
-import { isHere } from '../../../election/membership/member-table.ts';
+import { isHere, MEMBER_LIMIT } from '../../../election/membership/member-table.ts';
 import type { Member, MemberName } from '../../../election/types.ts';
 import { forgetTag, HAS_FORGET, MAX_FORGET_TAGS } from '../../../election/wire/forget-tags.ts';
 import { hasTag } from '../../../election/wire/unready.ts';
@@ -14,6 +14,8 @@ import { ControlRefusal } from '../../words/control-refusal.ts';
 
 /** How long gossip repeats a request, so that hosts that are rebooting get it too. */
 export const REPEAT_MS = 3_600_000;
+/** How long metrics name a removed member: as long as the alert for dead hosts remembers a scrape target. */
+const REPORT_MS = 24 * 3_600_000;
 
 export type HostRemovalOptions = {
   readonly host: Pick<HostConfig, 'name' | 'node'>;
@@ -39,6 +41,8 @@ export class HostRemoval {
   readonly #options: HostRemovalOptions;
   /** The names and IPs that an operator gave on this host, the oldest first, and until when gossip repeats each. */
   readonly #requests = new Map<string, Instant>();
+  /** The members that were removed, the oldest first, and until when metrics name each. */
+  readonly #removed = new Map<string, Instant>();
 
   constructor(options: HostRemovalOptions) {
     this.#options = options;
@@ -49,6 +53,11 @@ export class HostRemoval {
     return this.#requests.size === 0
       ? []
       : [HAS_FORGET, ...[...this.#requests.keys()].reverse().map(forgetTag)];
+  }
+
+  /** The members that were removed within the last day. */
+  get removed(): readonly string[] {
+    return [...this.#removed.keys()];
   }
 
   /** `lbctl forget`. `subject` is a name or an IP. Throws `ControlRefusal` while a host has it, and for an unknown name. */
@@ -110,13 +119,20 @@ export class HostRemoval {
 
   #remove({ name }: Member, reason: string): void {
     this.#options.removeMember(name);
-    if (this.#options.members()?.has(name) === false)
-      this.#options.logger.info({ member: name, reason }, 'gossip.removed');
+    if (this.#options.members()?.has(name) !== false) return;
+    this.#removed.delete(name);
+    this.#removed.set(name, after(this.#options.now(), REPORT_MS));
+    this.#options.logger.info({ member: name, reason }, 'gossip.removed');
   }
 
   #expire(): void {
+    const now = this.#options.now();
+    for (const [name, until] of this.#removed) {
+      if (now < until && this.#removed.size <= MEMBER_LIMIT) break;
+      this.#removed.delete(name);
+    }
     if (this.#requests.size === 0) return;
-    const [known, now] = [this.#known(), this.#options.now()];
+    const known = this.#known();
     const over = [...this.#requests].filter(([subject, until]) => now >= until || isBack(subject, known));
     for (const [subject] of over) this.#requests.delete(subject);
     if (over.length > 0) this.#options.onChange();

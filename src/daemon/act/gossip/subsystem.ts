@@ -91,6 +91,7 @@ function join(context: Context, table: GossipConfig, sources: Sources, removal: 
       isStopping: hosts.drain.isForStop,
       hasCiliumProxy: hosts.ciliumNodes().has(currentConfig().host.node),
     }),
+    removed: () => removal.removed,
     isNeeded: features.isNeeded,
     lacksRules: features.lacksRules,
     servicesOf: (ips) => usersOf(ips, planner.reconciler.addressPlan),

@@ -75,6 +75,7 @@ function gossip(): GossipSources {
     owned: 2,
     homeless: 0,
     silent: 1,
+    removed: ['gone'],
   };
 }
 
