@@ -29,21 +29,26 @@ export class NicWatch implements Part {
   readonly #health: NicHealth;
   readonly #defaultRoutes = new DefaultRouteMemory();
   #pools: Config['pools'];
+  /** The same array until a reload. */
+  #configured: Config['pools'];
   /** The host as `#health` knows it. */
   #seen: HostView | undefined;
 
   constructor(options: NicWatchOptions) {
     this.#options = options;
     this.#pools = servingPools(options.config);
+    this.#configured = options.config.pools;
     this.#health = new NicHealth(options.usedBefore);
   }
 
-  /** Forgets which NICs and routes were needed: an operator may have taken one out of use. */
+  /** After a reload, forgets which NICs and routes were needed: an operator may have taken one out of use. */
   reconfigure(config: PoolsConfig): void {
     this.#pools = servingPools(config);
+    this.#seen = undefined;
+    if (config.pools === this.#configured) return;
+    this.#configured = config.pools;
     this.#health.forget();
     this.#defaultRoutes.forget();
-    this.#seen = undefined;
   }
 
   kernelChanged(): void {

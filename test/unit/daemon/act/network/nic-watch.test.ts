@@ -80,12 +80,14 @@ const OVER_ETH1 = defaultRoute(ETH1, '198.51.100.1' as Ip);
 const WHOLE = hostWith(UP, UP);
 const BARE = withRoutes(WHOLE);
 
+const POOLS = [] as const;
+
 /** The problems after the host was in each of these states, `states` by the second in which they began. */
 function problemsAt(second: number, states: Readonly<Record<number, State>>) {
   let now = 0;
   let state = WHOLE;
   const watch = new NicWatch({
-    config: { pools: [] },
+    config: { pools: POOLS },
     host: () => state.host,
     observed: () => state.observed,
     usedBefore: new Set(),
@@ -108,6 +110,8 @@ test('NicWatch reports a default route that nobody restored 10 s after its NIC w
   const { watch, problems } = problemsAt(110, flap);
   assert.deepEqual(problems, ['default-route-lost: ip route add default via 192.0.2.1 dev eth0']);
   assert.deepEqual(problemsAt(150, { ...flap, 120: WHOLE }).problems, []);
+  watch.reconfigure({ pools: POOLS, formerRanges: [] });
+  assert.equal(watch.troubles().length, 1, 'a change of the former ranges is no reload');
   watch.reconfigure({ pools: [] });
   assert.deepEqual(watch.troubles(), []);
 });
