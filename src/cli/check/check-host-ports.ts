@@ -121,7 +121,8 @@ function competingPortmaps(
         ? run('nft', ['list', 'table', nft, 'cni_hostport'])
         : undefined,
     };
-    if (mode === 'nftables' && read.iptables === undefined && tables.has(`table ${nft} nat`))
+    const mayHaveRules = listing === undefined ? family === 'v4' : tables.has(`table ${nft} nat`);
+    if (mode === 'nftables' && read.iptables === undefined && mayHaveRules)
       return fail(`${iptables}-save is not installed`);
     for (const backend of ['iptables', 'nftables'] as const) {
       const text = read[backend] ?? ok('');

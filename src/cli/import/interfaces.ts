@@ -52,9 +52,12 @@ function converted(sequence: Sequence, isBrief: boolean): Patterns | undefined {
   );
   const canBeExact = atoms.every(({ characters, repeats }) => !repeats || characters === 'any');
   const isExact = canBeExact && (!atoms.some(isBroad) || (!isBrief && countOf(listed) <= MAX_INTERFACES));
-  const choices = isExact
+  const close = isExact
     ? listed
     : atoms.map((atom, index) => approximated(atom, after === '' && index === atoms.length - 1));
+  // Without the third digit of a trailing number, if that makes too many patterns.
+  const isShortened = countOf(close) > MAX_INTERFACES && close.at(-1)?.includes('0?') === true;
+  const choices = isShortened ? close.with(-1, ['', '?']) : close;
   if (countOf(choices) > MAX_INTERFACES) return undefined;
   const patterns = choices.reduce(
     (heads, tails) => heads.flatMap((head) => tails.map((tail) => head + tail)),

@@ -127,6 +127,7 @@ test('what cannot be read is reported as not checked', async () => {
     await check('nftables', { 'nft list tables': ok('table ip nat\n') }),
     /^unseen: .*iptables-save is not installed/,
   );
+  assert.match(await check('nftables', {}), /^unseen: .*iptables-save is not installed/);
   assert.match(await check('nftables', iptables(), 'timed out'), /^unseen: .*: timed out$/);
   assert.equal(await check('nftables', { 'iptables-save': ok('') }, 'not asked'), '');
 });

@@ -76,6 +76,7 @@ test('interfacePatterns() selects the same usual NICs as common expressions', ()
     ['^enx[0-9a-f]+'],
     ['^en[a-zA-Z0-9]+'],
     ['^eth[^0]$'],
+    ['^eth[1-9][0-9]*$'],
     ['^eth[0-9]{1,2}$'],
     ['^bond[0-9]+\\.[0-9]+$'],
     ['^eth+', '^wl\\w+'],
