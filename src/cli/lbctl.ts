@@ -59,7 +59,7 @@ export function lbctlProgram(io: CliIo): CliCommand {
 
 const ADMIN_KUBECONFIG = [
   '--admin-kubeconfig <file>',
-  "an admin kubeconfig; default: kubectl's, or that of kubeadm, k3s or RKE2",
+  "an admin kubeconfig; default: kubectl's, or that of kubeadm, k3s, RKE2, k0s or MicroK8s",
 ] as const;
 
 /** See docs/quick-start.md. */
@@ -369,7 +369,7 @@ function addDrainCommands(program: CliCommand, io: CliIo, socket: () => string):
     .command('drain')
     .about(
       "move this host's VIPs to other hosts",
-      'The host stays drained until "lbctl undrain", also across restarts. With --wait, exits with 1 on a timeout. Without a duration, it does so at once on the last host.',
+      'The host stays drained until "lbctl undrain", also across restarts. With --wait, exits with 1 on a timeout. Without a duration, it does not wait on the last host of a gossip cluster.',
     )
     .example('lbctl drain --wait', 'lbctl drain --wait=1h --connections')
     .option('--wait [duration]', 'wait until the VIPs have moved, at most this long; default: 60s')
@@ -431,7 +431,7 @@ function addAllocationCommands(program: CliCommand, io: CliIo, socket: () => str
       'Run it on one host: gossip passes it on to the others. IPs that a Node still lists stay reserved.',
     )
     .example('lbctl forget edge-3', 'lbctl forget 192.0.2.13')
-    .argument('<host>', 'the name of the removed host, or one of its IPs')
+    .argument('<address>', 'an IP of the removed host, or its name')
     .withJson()
     .action(async (subject: string, { json }: JsonOption) =>
       (await import('./commands/forget.ts')).forgetHost(socket(), subject, json, io),

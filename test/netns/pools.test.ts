@@ -153,7 +153,7 @@ describe('rules of pools', { skip: SKIP }, () => {
       ],
     );
     const { stdout } = await lbd.lbctl(['pools']);
-    assert.match(stdout, /^dual +v4 +1 +0 +1 +- +everyone\n +v6 +0 +2\^64 +- +-$/m);
+    assert.match(stdout, /^dual +v4 +1 +0 \(full\) +1 +- +everyone\n +v6 +0 +2\^64 +- +-$/m);
     const one = await lbd.lbctl(['pools', 'dual']);
     assert.deepEqual(one.stdout.split('\n').slice(1), [
       '198.18.4.1  reserved  erp/web       does not exist yet as a LoadBalancer',
