@@ -297,6 +297,8 @@ export type ElectionOverview = {
   /** Subnets of this host in which it takes no address; undefined when there are none. */
   readonly absent?: readonly AbsentSubnet[] | undefined;
   readonly members: readonly MemberStatus[];
+  /** The hosts that were removed from the members within the last day; absent when there are none. */
+  readonly removed?: readonly string[];
   /** The endpoints of two hosts that use one name; undefined when there was no conflict lately. */
   readonly nameConflict: readonly string[] | undefined;
   /** That name, which need not be this host's. */

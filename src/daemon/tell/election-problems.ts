@@ -84,7 +84,7 @@ function gossipProblems(sources: ElectionProblemSources, election: ElectionStatu
     ...problemList(differing, ({ name, drift }) =>
       problem('config-differs', `${name} has a different configuration: ${drift}`, { host: name }),
     ),
-    ...unknownAllocator(sources, election.members),
+    ...unknownAllocator(sources, election),
     ...slowness(election),
     ...(election.drained ? [DRAINED] : []),
     ...problemIfAny(election.drainProblem, (text) => problem('state-unwritten', text)),
@@ -122,11 +122,12 @@ function missingGossip({ hostName, allocator, addresses }: ElectionProblemSource
 
 function unknownAllocator(
   { hostName, allocator }: ElectionProblemSources,
-  members: readonly MemberStatus[],
+  { members, removed = [] }: ElectionStatus,
 ): readonly Problem[] {
   const { holder, self } = allocator;
   if (self || holder === undefined || holder === hostName) return [];
-  if (members.some(({ name }) => name === holder)) return [];
+  // A dead host holds the Lease until that expires.
+  if (members.some(({ name }) => name === holder) || removed.includes(holder)) return [];
   const text = `the allocator ${holder} is not a gossip member: until it joins, it announces the same VIPs as these hosts; compare its [gossip] table with this host's`;
   return [problem('allocator-unknown', text, { host: holder })];
 }

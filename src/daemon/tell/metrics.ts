@@ -65,8 +65,6 @@ export type GossipSources = {
   readonly homeless: number;
   /** VIPs whose live owner does not answer probes. */
   readonly silent: number;
-  /** The members that this host removed within the last day. */
-  readonly removed: readonly string[];
 };
 
 export function collectMetrics(sources: MetricSources): readonly Metric[] {
@@ -426,8 +424,8 @@ function bgpMetrics(peers: readonly BgpPeerStatus[]): readonly Metric[] {
   ];
 }
 
-function memberMetrics({ election, statistics, removed }: GossipSources): readonly Metric[] {
-  const { members, segments } = election;
+function memberMetrics({ election, statistics }: GossipSources): readonly Metric[] {
+  const { members, segments, removed = [] } = election;
   const states = tally(members.map(({ state }) => state));
   for (const state of MEMBER_STATES) states.set(state, states.get(state) ?? 0);
   const count = (test: (member: MemberStatus) => boolean): number => members.filter(test).length;

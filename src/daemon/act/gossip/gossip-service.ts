@@ -281,7 +281,8 @@ export class GossipService {
   /** Status without the owners, which take long to find where there are thousands of addresses. */
   overview(): ElectionOverview {
     const now = bootTimeMs();
-    return electionOverview(this.election, {
+    const removed = this.#options.removed();
+    const overview = electionOverview(this.election, {
       name: this.#options.daemon.host.name as MemberName,
       draining: this.#options.drain.isDraining,
       drainProblem: this.#options.drain.problem,
@@ -297,6 +298,7 @@ export class GossipService {
       drift: this.#options.drift,
       now,
     });
+    return removed.length === 0 ? overview : { ...overview, removed };
   }
 
   drainStatus(): Pick<
@@ -342,7 +344,6 @@ export class GossipService {
       claims: claims.size,
       owned: own.size - countBlocks(own),
       homeless: this.homeless().length + unelected,
-      removed: this.#options.removed(),
       silent: this.election.ownership.silentVips.count(),
     };
   }

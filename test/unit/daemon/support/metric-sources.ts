@@ -56,7 +56,7 @@ function gossip(): GossipSources {
     member('h3', { drift: 'x' }),
   ];
   return {
-    election: overview({ members }),
+    election: overview({ members, removed: ['gone'] }),
     statistics: new GossipStatistics(),
     counters: {
       sent: 4,
@@ -75,7 +75,6 @@ function gossip(): GossipSources {
     owned: 2,
     homeless: 0,
     silent: 1,
-    removed: ['gone'],
   };
 }
 

@@ -163,6 +163,8 @@ for (const [change, expected] of CASES) {
 }
 
 test('electionProblems() reports nothing for normal states', () => {
+  const allocator = { holder: 'edge-9', self: false };
+  assert.deepEqual(found({ allocator, ...electionWith({ removed: ['edge-9'] }) }), []);
   assert.deepEqual(found(membersWith({ state: 'left', silence: 'isolated', drift: 'x' })), []);
   assert.deepEqual(found(membersWith({ state: 'alive', drained: true })), []);
   for (const allocator of [
