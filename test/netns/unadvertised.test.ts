@@ -28,6 +28,8 @@ test('a pool outside the subnet is a warning until one host has external_routing
   // lbctl() rejects unless the exit code is 0.
   for (const command of [['status'], ['doctor', 'web']])
     assert.match((await cluster.lbd(h1).lbctl(command)).stdout, /WARNING.*no BGP peer gets its route/);
+  const general = await cluster.lbd(h1).lbctl(['doctor'], { mayFail: true });
+  assert.equal(general.stdout.match(/WARNING.*not advertised: 10\.78\.0\.200/g)?.length, 1, general.stdout);
   await eventually('Announced', async () => assert.equal(await announced(cluster), 'True'));
 
   await reloaded(cluster.lbd(h2), `${cluster.toml(h2)}[virtual]\nexternal_routing = true\n`);

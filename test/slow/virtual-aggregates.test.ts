@@ -69,6 +69,8 @@ type Case = {
   readonly toml?: string;
 };
 
+const EXTERNAL_ROUTING = '[virtual]\nexternal_routing = true\n';
+
 const FURTHER_CASES: readonly Case[] = [
   {
     name: 'FRR',
@@ -79,7 +81,7 @@ const FURTHER_CASES: readonly Case[] = [
     name: 'BIRD',
     start: async (host, router) =>
       RoutingDaemon.startBird(host, await example('bird/bgp.conf', host, router)),
-    toml: '[virtual]\nprotocol = 108\n',
+    toml: `${EXTERNAL_ROUTING}protocol = 108\n`,
   },
 ];
 
@@ -100,7 +102,7 @@ asn = 64513
     name: 'BIRD by a table',
     start: async (host, router) =>
       RoutingDaemon.startBird(host, await example('bird/table.conf', host, router)),
-    toml: '[virtual]\ntable = 1000\n',
+    toml: `${EXTERNAL_ROUTING}table = 1000\n`,
   },
   ...(IS_TEST_ALL ? FURTHER_CASES : []),
 ];
@@ -205,7 +207,7 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
     }
   }
 
-  for (const { name, start, toml = '' } of CASES) {
+  for (const { name, start, toml = EXTERNAL_ROUTING } of CASES) {
     test(`reaches them, and drops packets for free addresses, while ${name} tells the router of aggregates`, async () => {
       const daemons = [
         await RoutingDaemon.startBird(router, routerConfig(router, lab.hosts)),
