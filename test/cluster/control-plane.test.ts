@@ -115,8 +115,8 @@ describe('three control plane nodes behind a VIP', { skip: SKIP }, () => {
       ['current', 'lbd.slice'],
     ] as const) {
       await uploadPackage([owner], which);
-      // Only the older package asks about the configuration. N keeps it.
-      await owner.type('dpkg -i ./build/lbd_*.deb', { stdin: which === 'current' ? '' : 'N\n' });
+      // Only the older package asks, about the configuration and the ufw profile. N keeps each.
+      await owner.type('dpkg -i ./build/lbd_*.deb', { stdin: which === 'current' ? '' : 'N\nN\n' });
       await joined(cluster);
       assert.equal((await cpuSlice(owner)).slice, slice);
       assert.equal(await settledOwner(cluster, VIP), owner);
