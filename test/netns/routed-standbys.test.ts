@@ -4,6 +4,7 @@ import { PATIENT_HOLD } from '../support/bgp/bgp-witness.ts';
 import { routedLab, VIP } from '../support/bgp/routed-lab.ts';
 import { NO_ROUTING } from '../support/routing.ts';
 import { SKIP } from '../support/scenario.ts';
+import { waitFor } from '../support/wait.ts';
 
 /** test/slow/routed-standbys.test.ts has the variants, and those that take long. */
 
@@ -27,6 +28,9 @@ test('a standby advertises when lbd stops on the preferred node, and not when it
   skip,
 }, async (context) => {
   const lab = await routedLab(context, { hosts: 2, via: ['h1'], pool: 'prefer_nodes = ["edge"]' });
+  // Both hosts may have advertised at first. Until h2 has removed the VIP, it would keep it for a preferred host that disappears.
+  const onStandby = () => lab.cluster.lab.host('h2').run(['ip', '-oneline', 'address', 'show', 'to', VIP]);
+  await waitFor(async () => (await onStandby()).stdout === '', { describe: 'h2 to remove the VIP' });
   await lab.staysDuring(() => lab.lbd('h1').restart('kill'), REACTION_MS);
   await lab.lbd('h1').stop();
   await lab.until('h2');
