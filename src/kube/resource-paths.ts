@@ -25,3 +25,11 @@ export function locate(
   const parts = [...(namespace ? ['namespaces', namespace] : []), resource, ...(name ? [name] : [])];
   return { resource, path: `${root}/${parts.map(encodeURIComponent).join('/')}` };
 }
+
+/** For output, such as `Role kube-system/lbd`. */
+export function objectText(
+  kind: Kind,
+  { namespace, name }: { readonly namespace?: string | undefined; readonly name: string },
+): string {
+  return `${kind} ${namespace === undefined ? '' : `${namespace}/`}${name}`;
+}

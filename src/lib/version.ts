@@ -11,7 +11,7 @@ export const COMMIT = typeof __LBD_COMMIT__ === 'string' ? __LBD_COMMIT__ : 'sou
 /** The first digits of the SHA-256 of the native addon inside the executable; `source` for a run from the sources. */
 export const ADDON = typeof __LBD_ADDON__ === 'string' ? __LBD_ADDON__ : 'source';
 
-/** Whether a host with this version ignores the gossip tags that 0.3.0 added. */
+/** Whether a host with this version ignores the gossip tags that 0.3.0 added: reports of silent VIPs, and `lbctl forget`. */
 export function isBefore030(version: string): boolean {
   return /^0\.[12]\./.test(version);
 }

@@ -6,7 +6,8 @@ import { formatDuration, parseDuration } from '../../config/duration.ts';
 import { checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { loadKubeconfig } from '../../kube/io/credentials/kubeconfig.ts';
 import { type Provisioned, provision } from '../../kube/io/provision.ts';
-import { DEFAULT_ACCESS, DEFAULT_CONFIG_MAP, type Manifest } from '../../kube/permissions.ts';
+import { DEFAULT_ACCESS, DEFAULT_CONFIG_MAP } from '../../kube/permissions.ts';
+import { objectText } from '../../kube/resource-paths.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { isLoopback } from '../../lib/ip.ts';
 import type { CliIo } from '../cli-io.ts';
@@ -64,7 +65,7 @@ export async function makeKubeconfig(options: KubeconfigOptions, io: CliIo): Pro
       egress: options.egress === true,
     },
     lifetimeMs,
-    onApplied: (manifest) => say(`${nameOf(manifest)} applied`),
+    onApplied: ({ kind, metadata }) => say(`${objectText(kind, metadata)} applied`),
   });
   if (options.verify) await verify(made, options.leaseNamespace);
   const life = made.token.expiresAtMs - made.token.issuedAtMs;
@@ -95,10 +96,6 @@ function lifetimeOf(text: string): number {
   const expected = parsed.ok ? `expected at least ${formatDuration(SHORTEST_LIFETIME_MS)}` : parsed.error;
   if (parsed.ok && parsed.value >= SHORTEST_LIFETIME_MS) return parsed.value;
   throw new LbdError('cli.bad-option', `--token-lifetime: ${expected}, got ${JSON.stringify(text)}`);
-}
-
-function nameOf({ kind, metadata }: Manifest): string {
-  return `${kind} ${metadata.namespace === undefined ? '' : `${metadata.namespace}/`}${metadata.name}`;
 }
 
 /** Like `findAdminKubeconfig()`, but throws LbdError when there is none. */

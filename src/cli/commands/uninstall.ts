@@ -10,6 +10,7 @@ import { Credentials } from '../../kube/io/credentials/credentials.ts';
 import { awaitRenewal } from '../../kube/io/fetch-lease.ts';
 import type { Reader } from '../../kube/io/get-once.ts';
 import type { LeaseRecord } from '../../kube/lease.ts';
+import { objectText } from '../../kube/resource-paths.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { instant } from '../../lib/time.ts';
@@ -77,7 +78,7 @@ export async function uninstall(options: UninstallOptions, io: CliIo, pace = PAC
 function removalsOf(created: CreatedObjects, client: ApiClient, keepsVips: boolean): readonly Removal[] {
   const { services, events } = created;
   const objects = created.objects.map((object) => ({
-    what: `${object.kind} ${object.namespace === undefined ? '' : `${object.namespace}/`}${object.name}`,
+    what: objectText(object.kind, object),
     run: () => deleteObject(client, object),
   }));
   const statuses = services.flatMap((service) => {

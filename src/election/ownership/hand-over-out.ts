@@ -18,7 +18,7 @@ import { MAX_HANDOVER_CLAIMS } from '../wire/message.ts';
  */
 
 /**
- * How an address should move. `leave`: to any heir, because this host may not have it. The others: only to the
+ * How an address should move. `leave`: to any standby, because this host may not have it. The others: only to the
  * member named in the wish.
  */
 export type HandOverKind = 'leave' | 'rebalance' | 'request';

@@ -1,5 +1,6 @@
 import type { Ip } from '../../lib/ip.ts';
 import { after, doublingPauseMs, type Instant, NEVER } from '../../lib/time.ts';
+import { isBefore030 } from '../../lib/version.ts';
 import { segmentOf } from '../member-segments.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
@@ -30,9 +31,6 @@ const REMEMBERED_INTERVALS = 8;
 /** Moved VIPs are verified in turn, so each further one adds to that time, up to a limit. */
 const INTERVALS_PER_VIP = 2;
 const MOST_REMEMBERED_INTERVALS = 40;
-
-/** Versions that do not check the reports of other hosts, and do not know `wasSilentTag()`. */
-const OLDER_VERSION = /^0\.[12]\./;
 
 /** How often a host verifies one VIP of each neighbour. Slower failure detection slows this down, too. */
 export function verifyIntervalMs(settings: ElectionSettings): number {
@@ -98,7 +96,7 @@ export class SilentVips {
   }
 
   get hasOlderMembers(): boolean {
-    return this.#members.values().some(({ version }) => OLDER_VERSION.test(version));
+    return this.#members.values().some(({ version }) => isBefore030(version));
   }
 
   /** The live hosts that check reports about an owner on a segment. Drained hosts count. */
@@ -106,7 +104,7 @@ export class SilentVips {
     const refusals = [VERIFIES_NOTHING, cannotVerifyTag(segment)];
     const canProbe = (meta: MemberMeta) =>
       segmentOf({ meta }, segment) !== undefined &&
-      !OLDER_VERSION.test(meta.version) &&
+      !isBefore030(meta.version) &&
       meta.unready !== 'all' &&
       !refusals.some((tag) => hasTag(meta, tag));
     return [...this.#members].flatMap(([name, meta]) => (name !== owner && canProbe(meta) ? name : []));
