@@ -5,7 +5,7 @@
 #   make test-all [ONLY=pattern]   the same, plus slow labs, emulated machines and a real cluster
 #   make vm-test [ONLY=file]   only the emulated machines
 #   make sim-full [ONLY=file]  the simulation with as many seeds as its figures ask for: an hour or two
-#   make check                 types, lint and format, import floors and style, dead code
+#   make check                 types, lint and format, import layers and style, dead code
 #   make soak [SECONDS=60] [SEED=n]   the simulation and edits of pools with random seeds, or with one again
 #   make fuzz [PACKETS=10000000]      mutated packets of BGP, BFD and gossip through the decoders and into what is behind them: minutes
 #   make bench [ONLY=name]     every benchmark, or one
@@ -26,7 +26,7 @@ export PATH := $(CURDIR)/node_modules/.bin:$(PATH):/usr/sbin:/sbin
 NODE := node_modules/.bin/node
 BIN := node_modules/.bin
 
-.PHONY: help setup setup-tests setup-all setup-kubernetes demo test test-all vm-test sim-full check check-types check-lint check-floors check-dead bench soak fuzz binary deb apt-repo release docs format clean
+.PHONY: help setup setup-tests setup-all setup-kubernetes demo test test-all vm-test sim-full check check-types check-lint check-layers check-dead bench soak fuzz binary deb apt-repo release docs format clean
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -82,8 +82,8 @@ bench: setup-all binary
 	@ONLY='$(ONLY)' $(NODE) bench/run.ts $(if $(ONLY),'$(ONLY)')
 
 check: setup
-	@$(MAKE) --no-print-directory -j2 --output-sync=target --keep-going check-types check-lint check-floors check-dead
-	@echo 'check: types, lint, format, import floors and dead code are in order'
+	@$(MAKE) --no-print-directory -j2 --output-sync=target --keep-going check-types check-lint check-layers check-dead
+	@echo 'check: types, lint, format, import layers and dead code are in order'
 
 check-types:
 	@$(BIN)/tsc -p .
@@ -91,8 +91,8 @@ check-types:
 check-lint:
 	@$(BIN)/biome ci --colors=off --error-on-warnings --no-errors-on-unmatched .
 
-check-floors:
-	@$(NODE) scripts/check-floors.ts
+check-layers:
+	@$(NODE) scripts/check-layers.ts
 
 check-dead:
 	@$(BIN)/knip --no-progress

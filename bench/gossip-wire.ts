@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
-import { Envelope } from '../src/election/io/sealing/envelope.ts';
-import { newKey } from '../src/election/io/sealing/key-ring.ts';
-import { Sealer } from '../src/election/io/sealing/sealer.ts';
+import { Envelope } from '../src/election/io/crypto/envelope.ts';
+import { newKey } from '../src/election/io/crypto/key-ring.ts';
+import { Sealer } from '../src/election/io/crypto/sealer.ts';
 import { GossipFuzz } from '../test/support/fuzz/gossip-fuzz.ts';
 import { type Figures, sized } from './harness.ts';
 

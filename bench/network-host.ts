@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { FailoverDriver } from '../src/failover/io/failover-driver.ts';
 import { ManagedAddresses } from '../src/iface/io/managed-addresses.ts';
 import { Rtnetlink } from '../src/iface/io/netlink/rtnetlink.ts';
-import { VirtualDriver } from '../src/iface/io/virtual-driver.ts';
+import { VirtualDriver } from '../src/iface/io/routed-driver.ts';
 import { Wire } from '../src/iface/io/wire.ts';
 import { peerOf, toRemoval } from '../src/iface/programming/anchor.ts';
 import type { AddressRequest, Candidate, DesiredAddress, IfIndex } from '../src/iface/types.ts';

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { lifetimeFor } from '../src/iface/local/lifetime.ts';
+import { lifetimeFor } from '../src/iface/layer2/lifetime.ts';
 import { Prober } from '../test/support/clients/prober.ts';
 import { Cluster, macOf } from '../test/support/cluster.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';

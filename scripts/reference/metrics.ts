@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
-import { metricsByTopic } from '../../src/daemon/tell/metrics.ts';
-import type { Metric } from '../../src/daemon/tell/metrics-text.ts';
+import { metricsByTopic } from '../../src/daemon/status/metrics.ts';
+import type { Metric } from '../../src/daemon/status/metrics-text.ts';
 import { metricSources } from '../../test/unit/daemon/support/metric-sources.ts';
 import { RULES } from '../../test/unit/monitoring/rules.ts';
 

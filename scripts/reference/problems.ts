@@ -1,5 +1,5 @@
-import { PROBLEM_KINDS } from '../../src/daemon/words/problem-codes.ts';
-import { type ProblemKind, TOPICS } from '../../src/daemon/words/problem-kind.ts';
+import { PROBLEM_KINDS } from '../../src/daemon/messages/problem-codes.ts';
+import { type ProblemKind, TOPICS } from '../../src/daemon/messages/problem-kind.ts';
 
 const INTRODUCTION = `# Problem codes
 

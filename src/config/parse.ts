@@ -10,12 +10,12 @@ import {
   overriddenValues,
   withoutForeignTables,
 } from './config-map.ts';
+import { registerProblems } from './external-ipam.ts';
 import { gossipProblems, LONGEST_MEMBER_NAME } from './gossip.ts';
 import { hostPartProblems, hostPoolProblems } from './host-pools.ts';
 import { ruleProblems } from './pool-rules.ts';
 import { field, isEmptyPool, poolProblems } from './pools.ts';
 import { formatKey, type KeyPath, quote, sortProblems } from './problem.ts';
-import { registerProblems } from './registers.ts';
 import { type ConfigDocument, configSchema, HOST_NAME, HOST_NAME_EXPECTED } from './schema/schema.ts';
 import { shapeProblems } from './schema/shape.ts';
 import { configTables } from './schema/tables.ts';

@@ -1,6 +1,6 @@
 import type { EbpfProxy } from '../election/types.ts';
+import type { VirtualLinkStatus } from '../iface/routed/routed-types.ts';
 import type { AddressStatus, SysctlState } from '../iface/types.ts';
-import type { VirtualLinkStatus } from '../iface/virtual/virtual-types.ts';
 import type { LeftAlone, PoolUsage } from '../ipam/types.ts';
 import type { TokenStatus } from '../kube/account-token.ts';
 import type { CertificateStatus } from '../kube/io/credentials/tls-material.ts';

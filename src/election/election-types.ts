@@ -2,6 +2,7 @@ import type { Ip } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Random } from '../lib/prng.ts';
 import type { Instant } from '../lib/time.ts';
+import type { PulseHeard, WatchEnd } from './failure-detector/watch-types.ts';
 import type { ElectionSettings } from './settings.ts';
 import type {
   Endpoint,
@@ -15,7 +16,6 @@ import type {
   SegmentKey,
   Wanted,
 } from './types.ts';
-import type { PulseHeard, WatchEnd } from './watch/watch-types.ts';
 import type { Message } from './wire/message.ts';
 
 /** What the election takes from its shell. Types only. */

@@ -4,7 +4,11 @@ import { AntiEntropy } from './anti-entropy.ts';
 import { DuplicateOwners } from './duplicate-owners.ts';
 import type { Effect } from './effects.ts';
 import type { ElectionEvent, ElectionOptions } from './election-types.ts';
+import { Watch } from './failure-detector/watch.ts';
+import type { WatchEvent } from './failure-detector/watch-types.ts';
+import { Verdicts } from './failure-reports.ts';
 import { IsolationPolicy } from './isolation-policy.ts';
+import { addressOn } from './member-addresses.ts';
 import { Swim } from './membership/swim.ts';
 import { Ownership } from './ownership/ownership.ts';
 import { segmentKey } from './segment-key.ts';
@@ -19,10 +23,6 @@ import type {
   Segment,
   SegmentKey,
 } from './types.ts';
-import { Verdicts } from './verdicts.ts';
-import { Watch } from './watch/watch.ts';
-import type { WatchEvent } from './watch/watch-types.ts';
-import { addressOn } from './ways.ts';
 import { removalLateMs } from './wire/lifetime.ts';
 import type { Farewell, Heartbeat, State } from './wire/message.ts';
 

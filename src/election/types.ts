@@ -54,7 +54,7 @@ export type MemberMeta = {
   readonly isBooting?: boolean;
   /**
    * Addresses with `externalTrafficPolicy: Local` that it may not have, because its kube-proxy is not ready for them: the
-   * `hashText()` of each, ascending, at most MAX_UNREADY; or `all` of them. Also what it says of [[address]] (`wire/unready.ts`).
+   * `hashText()` of each, ascending, at most MAX_UNREADY; or `all` of them. Also what it says of [[address]] (`wire/member-tags.ts`).
    */
   readonly unready?: readonly number[] | 'all' | undefined;
   /** Its share of the addresses, 1 to 1000; 100 is the normal share. */

@@ -3,9 +3,8 @@ import type { ElectionEvent } from '../election/election-types.ts';
 import { lifeOf } from '../election/member-segments.ts';
 import { verifyIntervalMs } from '../election/ownership/silent-vips.ts';
 import type { Answered, MemberName, SegmentKey } from '../election/types.ts';
+import { MAX_CONFLICTS } from '../election/wire/member-tags.ts';
 import { type SilenceReport, VERIFIES_NOTHING } from '../election/wire/silence-tags.ts';
-import { MAX_CONFLICTS } from '../election/wire/unready.ts';
-import { LocalAddresses } from '../iface/local/local-addresses.ts';
 import type {
   Frame,
   HostEvent,
@@ -14,7 +13,8 @@ import type {
   LocalSettings,
   Outcome,
   Program,
-} from '../iface/local/local-types.ts';
+} from '../iface/layer2/layer2-types.ts';
+import { LocalAddresses } from '../iface/layer2/layer2-vips.ts';
 import { Reachability, type Station } from '../iface/probing/reachability.ts';
 import { ProgramQueue } from '../iface/programming/program-queue.ts';
 import type { IfIndex, WireMember } from '../iface/types.ts';
@@ -24,7 +24,7 @@ import { isSameList } from '../lib/comparison.ts';
 import { type Ip, type Prefix, prefixContains } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../lib/time.ts';
-import { Entitlement } from './entitlement.ts';
+import { Entitlement } from './granted-vips.ts';
 import { memberMeta, type OwnMeta } from './own-meta.ts';
 import type { OwnSegment } from './own-segments.ts';
 import { SilenceHistory } from './silence-history.ts';

@@ -1,7 +1,5 @@
 import type { AddressState, MemberMeta, Outage, SegmentKey } from '../election/types.ts';
 import { metaBytes } from '../election/wire/codec.ts';
-import { MAX_META_BYTES, MAX_SEGMENTS } from '../election/wire/message.ts';
-import { withSilence } from '../election/wire/silence-tags.ts';
 import {
   advertisedStates,
   advertisedUnready,
@@ -11,7 +9,9 @@ import {
   withConflicts,
   withOutage,
   withTags,
-} from '../election/wire/unready.ts';
+} from '../election/wire/member-tags.ts';
+import { MAX_META_BYTES, MAX_SEGMENTS } from '../election/wire/message.ts';
+import { withSilence } from '../election/wire/silence-tags.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
 import { type OtherAddress, withOthers } from './other-addresses.ts';
 import type { OwnSegment } from './own-segments.ts';

@@ -7,7 +7,7 @@ import type {
   HostEvent,
   Event as LocalEvent,
   Program,
-} from '../iface/local/local-types.ts';
+} from '../iface/layer2/layer2-types.ts';
 import type { Target } from '../iface/probing/reachability.ts';
 import type { Candidate, DesiredAddress, IfIndex } from '../iface/types.ts';
 import type { Ip, Prefix } from '../lib/ip.ts';

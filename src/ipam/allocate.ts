@@ -30,12 +30,12 @@ import type {
  * status, so a restart, another allocator or a second run gives the same result. `former` is used only for Services whose
  * status has no address that they can keep, and for conflicts that the statuses do not decide.
  *
- * 1. Addresses in a Service's status are kept (claimant.ts, plan.ts), except those of hosts. If two Services that cannot
- *    share have the same address, the one that changed loses it (contest.ts).
+ * 1. Addresses in a Service's status are kept (claimant.ts, service-request.ts), except those of hosts. If two Services that cannot
+ *    share have the same address, the one that changed loses it (conflicts.ts).
  * 2. A Service whose status another controller emptied keeps its former addresses (decide.ts).
  * 3. Services that still need an address choose one (choose.ts), in the order of `byPrecedence` (decide.ts).
  *    They take former addresses, shared addresses (sharing.ts) or the lowest free ones (free-addresses.ts). Only here the rules of
- *    pools count (audience.ts, quotas.ts): no rule takes an address from a Service. Only an operator does (renumber.ts).
+ *    pools count (pool-access.ts, quotas.ts): no rule takes an address from a Service. Only an operator does (renumber.ts).
  *
  * Two rules for the caller:
  *

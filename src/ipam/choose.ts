@@ -3,7 +3,6 @@ import type { Claimant } from './claimant.ts';
 import type { FormerLookup, KeptAddresses } from './former-addresses.ts';
 import { BLOCKED_TRIES, describeNeed, type FreeAddresses } from './free-addresses.ts';
 import type { Ledger } from './ledger.ts';
-import { type ExactAddress, isMulti, type Plan } from './plan.ts';
 import {
   describePool,
   describeSection,
@@ -21,6 +20,7 @@ import {
 } from './pools.ts';
 import type { Quotas } from './quotas.ts';
 import { MOST_ADDRESSES } from './requests.ts';
+import { type ExactAddress, isMulti, type Plan } from './service-request.ts';
 import { sharingRule } from './sharing.ts';
 import type { AddressAvailability, HostAddressLookup, NeededLease, NeedLookup, Refusal } from './types.ts';
 

@@ -4,7 +4,6 @@ import { hostPartOf, inNetwork, isHostPart, isUniqueLocal } from '../lib/host-pa
 import { familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
 import { grantOf, hasJoined, recordedGrant } from './grant.ts';
-import { ignoredPool, type Plan, planFor, requestsWith } from './plan.ts';
 import {
   isDhcp,
   isInPool,
@@ -29,6 +28,7 @@ import {
   sharedByName,
   sharingKey,
 } from './requests.ts';
+import { ignoredPool, type Plan, planFor, requestsWith } from './service-request.ts';
 import type { Allocation, Grant, Refusal } from './types.ts';
 
 /**

@@ -7,9 +7,9 @@ import type { FormerLookup } from './former-addresses.ts';
 import { hasJoined } from './grant.ts';
 import { type Dispute, describeStranger, type Ledger } from './ledger.ts';
 import type { OutlivedSharing } from './outlived-sharing.ts';
-import { type Plan, planFor } from './plan.ts';
 import { isInPool, isOfHost, locate, type PoolPosition, type Pools } from './pools.ts';
 import { quote } from './requests.ts';
+import { type Plan, planFor } from './service-request.ts';
 import type { Allocation, OfHosts, Refusal } from './types.ts';
 
 /** A Service whose status needs a change, or that is in a conflict. */

@@ -5,7 +5,7 @@ import type { Grant } from './types.ts';
 
 /**
  * The ports and the sharing key with which a Service has a VIP that others may share. The allocator records them in the message of
- * `lbd.io/Allocated`, so that every host can tell later which Service changed (`contest.ts`, ADR 2):
+ * `lbd.io/Allocated`, so that every host can tell later which Service changed (`conflicts.ts`, ADR 2):
  *
  *   The Service has 192.0.2.1 [ports TCP/80,443,8000-8010 UDP/53; sharing key dns]
  *

@@ -3,7 +3,7 @@ import { assert } from '../lib/assert.ts';
 import { ignoringAnnotation } from '../lib/compat.ts';
 import type { Family, Ip } from '../lib/ip.ts';
 import { byAge, type Claimant } from './claimant.ts';
-import { byClaim, isInTheWay } from './contest.ts';
+import { byClaim, isInTheWay } from './conflicts.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import { Holders } from './holders.ts';
 import {

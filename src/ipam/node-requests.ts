@@ -1,6 +1,6 @@
 import { ANNOTATIONS, type Service } from '../kube/types.ts';
 import { MOST_PREFERENCES, meantSelector, parseLabelSelector } from '../lib/label-selector.ts';
-import { remembered } from '../lib/remembered.ts';
+import { remembered } from '../lib/memoize.ts';
 import { fail, ok, type Result } from '../lib/result.ts';
 
 /** The annotations by which a Service chooses nodes. */

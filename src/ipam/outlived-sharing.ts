@@ -1,9 +1,9 @@
 import { familyOf, type Ip } from '../lib/ip.ts';
-import { audienceRefusal } from './audience.ts';
 import type { Supply } from './choose.ts';
 import { byAge, type Claimant } from './claimant.ts';
-import { isMulti } from './plan.ts';
+import { audienceRefusal } from './pool-access.ts';
 import { isInPool, isOfHost, locate, type Pool, type PoolPosition } from './pools.ts';
+import { isMulti } from './service-request.ts';
 import { SHAREABLE_TRIED, sharingRule } from './sharing.ts';
 
 /**

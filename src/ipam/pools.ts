@@ -13,7 +13,7 @@ import {
   unusableReason,
 } from '../lib/ip.ts';
 import { rangeWith } from '../lib/number-ranges.ts';
-import { type Audience, audienceOf } from './audience.ts';
+import { type Audience, audienceOf } from './pool-access.ts';
 
 /** The pools of a configuration in the form that allocation reads: ranges sorted, sizes counted, addresses not enumerated. */
 export type Pools = {

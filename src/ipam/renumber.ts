@@ -1,8 +1,8 @@
 import type { ServiceKey } from '../kube/types.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
 import type { Claimant, Renumbering } from './claimant.ts';
-import { isMulti, type Plan, planFor } from './plan.ts';
 import { isInPool, type PoolPosition } from './pools.ts';
+import { isMulti, type Plan, planFor } from './service-request.ts';
 
 /** Renumbering on purpose: Services get other addresses because an operator asked for it. Nothing else takes one from them. */
 

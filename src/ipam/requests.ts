@@ -8,7 +8,7 @@ import {
   unsupportedAnnotations,
 } from '../lib/compat.ts';
 import { type Family, familyOf, type Ip, parseIp } from '../lib/ip.ts';
-import { remembered } from '../lib/remembered.ts';
+import { remembered } from '../lib/memoize.ts';
 import { lookalikeIn } from '../lib/text/lookalikes.ts';
 import { meantAddress } from '../lib/text/meant-address.ts';
 import { nearest } from '../lib/text/suggest.ts';

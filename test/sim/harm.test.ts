@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ownerStatus } from '../../src/daemon/tell/election-status.ts';
+import { ownerStatus } from '../../src/daemon/status/election-status.ts';
 import type { SimHost } from './support/host.ts';
 import type { Link } from './support/lan-plan.ts';
 import { byLevel, clusterAtRest, forSeeds, ownerOf, seeds, seedsOf } from './support/scenario.ts';

@@ -224,7 +224,7 @@ describe('a switch that reboots', () => {
     const refuse = (): never => {
       throw new Error('a core looked at a clock of the system');
     };
-    // `scripts/check-floors.ts` refuses wall clocks in the source. This test proves it by execution.
+    // `scripts/check-layers.ts` refuses wall clocks in the source. This test proves it by execution.
     Date.now = refuse;
     performance.now = refuse;
     try {

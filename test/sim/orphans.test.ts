@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ownerStatus } from '../../src/daemon/tell/election-status.ts';
+import { ownerStatus } from '../../src/daemon/status/election-status.ts';
 import type { Ip } from '../../src/lib/ip.ts';
 import type { SimHost } from './support/host.ts';
 import { forbidOrphans } from './support/orphans.ts';

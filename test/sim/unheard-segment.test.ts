@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { electionOverview } from '../../src/daemon/tell/election-status.ts';
+import { electionOverview } from '../../src/daemon/status/election-status.ts';
 import { viewAddress } from '../../src/election/explain.ts';
 import type { MemberName } from '../../src/election/types.ts';
 import type { SimHost } from './support/host.ts';

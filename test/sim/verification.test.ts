@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { reachabilityProblems } from '../../src/daemon/tell/reachability-problems.ts';
+import { reachabilityProblems } from '../../src/daemon/status/reachability-problems.ts';
 import type { MemberName } from '../../src/election/types.ts';
 import { REMEMBERED_MS } from '../../src/failover/silence-history.ts';
 import type { SimHost } from './support/host.ts';

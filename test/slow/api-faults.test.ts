@@ -17,7 +17,7 @@ import { waitFor } from '../support/wait.ts';
 
 const SECOND = '10.77.0.201';
 
-/** Faults of the API server after which lbd waits for a long timer. The others are in test/netns/api-faults.test.ts. */
+/** Faults of the API server after which lbd waits for a long timer. The others are in test/netns/kubernetes/api-faults.test.ts. */
 describe('the API server', { skip: SKIP || NO_FAULTS }, () => {
   let scenario: Scenario;
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { CONFIRM_MS } from '../../src/daemon/facts/yielding-nodes.ts';
+import { CONFIRM_MS } from '../../src/daemon/state/unhealthy-nodes.ts';
 import { LABEL_WAIT_MS } from '../../src/election/ownership/failback.ts';
 import { Cluster } from '../support/cluster.ts';
 import { agreedClaims, eventually, hasProblem, movedFrom } from '../support/cluster-waits.ts';

@@ -6,7 +6,7 @@ import { doctorLab, finds, KEYS, sees } from '../support/doctor-lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { SKIP } from '../support/scenario.ts';
 
-/** `lbctl doctor` with faults that gossip takes seconds to notice. The others are in test/netns/doctor.test.ts. */
+/** `lbctl doctor` with faults that gossip takes seconds to notice. The others are in test/netns/cli/doctor.test.ts. */
 describe('lbctl doctor', { skip: SKIP }, () => {
   let cluster: Cluster;
   let h1: LabHost;

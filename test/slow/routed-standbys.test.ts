@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { CONFIRM_MS } from '../../src/daemon/facts/yielding-nodes.ts';
+import { CONFIRM_MS } from '../../src/daemon/state/unhealthy-nodes.ts';
 import { PATIENT_HOLD } from '../support/bgp/bgp-witness.ts';
 import { routedLab, VIP } from '../support/bgp/routed-lab.ts';
 import type { Cluster } from '../support/cluster.ts';

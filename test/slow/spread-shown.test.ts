@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
-import { parseKeys } from '../../src/election/io/sealing/key-ring.ts';
+import { parseKeys } from '../../src/election/io/crypto/key-ring.ts';
 import type { Cluster } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import type { LogLine } from '../support/lab/lab-lbd.ts';

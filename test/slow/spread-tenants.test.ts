@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
-import { SERVICE_PORTS_MAX } from '../../src/daemon/features/spread/words.ts';
+import { SERVICE_PORTS_MAX } from '../../src/daemon/features/spread/messages.ts';
 import type { LbdOptions } from '../support/lab/lab-lbd.ts';
 import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
 import { SKIP } from '../support/scenario.ts';

@@ -1,7 +1,6 @@
 import type { Acquisition, LocalState } from '../../src/election/types.ts';
 import { type HostView, hasLbdTag, viewHost } from '../../src/iface/host/nic-selection.ts';
-import { frameCount } from '../../src/iface/local/announcing.ts';
-import { LocalAddresses } from '../../src/iface/local/local-addresses.ts';
+import { frameCount } from '../../src/iface/layer2/announcing.ts';
 import type {
   Effect,
   Event,
@@ -9,7 +8,8 @@ import type {
   Outcome,
   Program,
   Report,
-} from '../../src/iface/local/local-types.ts';
+} from '../../src/iface/layer2/layer2-types.ts';
+import { LocalAddresses } from '../../src/iface/layer2/layer2-vips.ts';
 import {
   IFA_F_NODAD,
   IFA_F_NOPREFIXROUTE,

@@ -1,6 +1,6 @@
+import { problem } from '../../src/daemon/messages/problem.ts';
 import { MetricsServer } from '../../src/daemon/run/metrics/metrics-server.ts';
 import { StatusPage } from '../../src/daemon/run/status-page/status-page.ts';
-import { problem } from '../../src/daemon/words/problem.ts';
 import type { Ip } from '../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../src/lib/log/logger.ts';
 import { electionStatus, member, owner } from '../unit/cli/support/election-status.ts';

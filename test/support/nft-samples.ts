@@ -1,12 +1,12 @@
-import { replaceTables } from '../../src/daemon/features/dead-nodes/redirect-table.ts';
-import { replaceEgressTable } from '../../src/daemon/features/egress/egress-table.ts';
-import { trialTable } from '../../src/daemon/features/forwarding/trial-table.ts';
+import { trialTable } from '../../src/daemon/features/common/connectivity-test-table.ts';
 import {
   addElements,
   MAPS,
   replaceTable,
-} from '../../src/daemon/features/kept-connections/former-host-table.ts';
-import { trialTable as packetTrialTable } from '../../src/daemon/features/kept-connections/trial-packet.ts';
+} from '../../src/daemon/features/connection-forwarding/former-host-table.ts';
+import { trialTable as packetTrialTable } from '../../src/daemon/features/connection-forwarding/test-packet.ts';
+import { replaceTables } from '../../src/daemon/features/dead-nodes/redirect-table.ts';
+import { replaceEgressTable } from '../../src/daemon/features/egress/egress-table.ts';
 import {
   changeFilter,
   replaceFilterTable,

@@ -1,8 +1,8 @@
 import type { PulseNeighbour } from '../../src/election/effects.ts';
+import { watchTiming } from '../../src/election/failure-detector/watch-timing.ts';
+import type { PulseHeard } from '../../src/election/failure-detector/watch-types.ts';
 import type { ElectionSettings } from '../../src/election/settings.ts';
 import type { MemberName, PulseKey, SegmentKey } from '../../src/election/types.ts';
-import { watchTiming } from '../../src/election/watch/watch-timing.ts';
-import type { PulseHeard } from '../../src/election/watch/watch-types.ts';
 import { after, earliest, type Instant, NEVER } from '../../src/lib/time.ts';
 
 /**

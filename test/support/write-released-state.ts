@@ -110,15 +110,16 @@ const { afterFailedStart } =
   await load<typeof import('../../src/daemon/run/lifecycle/failed-start.ts')>('failed-start.ts');
 await afterFailedStart('no pool', [], { RUNTIME_DIRECTORY: join(target, 'run') });
 if (isRecent) {
-  const { TrialRecord } =
-    await load<typeof import('../../src/daemon/features/spread/io/trial-record.ts')>('trial-record.ts');
+  const { TrialRecord } = await load<
+    typeof import('../../src/daemon/features/spread/io/connectivity-test-record.ts')
+  >('connectivity-test-record.ts');
   const trials = new TrialRecord(target, SILENT_LOGGER);
   trials.save(['h2' as MemberName]);
   await trials.close();
 }
 if (hasCiliumRecord) {
   const { CiliumRecord } =
-    await load<typeof import('../../src/daemon/act/network/cilium-record.ts')>('cilium-record.ts');
+    await load<typeof import('../../src/daemon/controllers/network/cilium-record.ts')>('cilium-record.ts');
   const links = () => [{ name: 'cilium_host' }];
   new CiliumRecord({ directory: target, links, now: () => instant(0), logger: SILENT_LOGGER }).start();
 }

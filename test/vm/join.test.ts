@@ -12,7 +12,7 @@ import { makeControlPlane, PROBE_MS, seconds, serve, startWebServer } from './su
 
 const TYPE_TIMEOUT_MS = 600_000;
 
-/** The package, its unit and its files on hosts that join: `test/netns/invite.test.ts` has the same without systemd. */
+/** The package, its unit and its files on hosts that join: `test/netns/cli/invite.test.ts` has the same without systemd. */
 describe('three machines with the package and a cluster', { skip: SKIP }, () => {
   let lab: MachineLab;
   let first: Machine;

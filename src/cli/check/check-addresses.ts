@@ -1,7 +1,7 @@
-import { endText, lacking, type ServerCertificate } from '../../checks/certificate.ts';
-import type { Identify } from '../../checks/io/attempt.ts';
-import { askOnce } from '../../checks/io/prober.ts';
 import type { CheckConfig, Config, StaticAddressConfig } from '../../config/types.ts';
+import { endText, lacking, type ServerCertificate } from '../../health-checks/certificate.ts';
+import type { Identify } from '../../health-checks/io/attempt.ts';
+import { askOnce } from '../../health-checks/io/prober.ts';
 import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
 import { Credentials } from '../../kube/io/credentials/credentials.ts';
 import { readRenewedToken } from '../../kube/io/credentials/token-renewal.ts';

@@ -1,10 +1,10 @@
 import type { Config } from '../../config/types.ts';
-import { hostPoolOf } from '../../daemon/decide/host-pool.ts';
+import { hostPoolOf } from '../../daemon/plan/host-pool.ts';
 import { interfacesInUse, type Nic } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import { isAnchor } from '../../iface/programming/anchor.ts';
+import { isVirtualLink } from '../../iface/routed/routed-link.ts';
 import type { KernelAddress } from '../../iface/types.ts';
-import { isVirtualLink } from '../../iface/virtual/virtual-link.ts';
 import type { Node } from '../../kube/types.ts';
 import {
   compareIps,

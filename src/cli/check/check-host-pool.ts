@@ -1,6 +1,6 @@
 import type { Config } from '../../config/types.ts';
-import { hostPoolOf } from '../../daemon/decide/host-pool.ts';
-import { ciliumObjection } from '../../daemon/words/cilium-host-pool.ts';
+import { ciliumObjection } from '../../daemon/messages/cilium-host-pool.ts';
+import { hostPoolOf } from '../../daemon/plan/host-pool.ts';
 import { type Section, warning } from './check-report.ts';
 import type { ObservedHost } from './observe-host.ts';
 

@@ -9,7 +9,7 @@ import { checkFirewall } from './check-firewall.ts';
 import { type Section, unseen } from './check-report.ts';
 import { checkSavedFirewall } from './check-saved-firewall.ts';
 import { describeNetwork, describePools, describeSysctls } from './describe-host.ts';
-import { describeVirtual } from './describe-virtual.ts';
+import { describeVirtual } from './describe-routed.ts';
 import { describeManagers } from './managers/describe-managers.ts';
 import { findManagers } from './managers/network-managers.ts';
 import type { ObservedHost } from './observe-host.ts';

@@ -1,5 +1,5 @@
 import type { GossipConfig } from '../../config/types.ts';
-import { loadKeys } from '../../election/io/sealing/key-ring.ts';
+import { loadKeys } from '../../election/io/crypto/key-ring.ts';
 import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
 import { plural } from '../render/text.ts';
 import { note, type Section } from './check-report.ts';

@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import type { Config } from '../../config/types.ts';
+import { SPREAD_REFUSALS } from '../../daemon/features/spread/messages.ts';
 import { isSpreadConfigured, spreadStatics } from '../../daemon/features/spread/spread-ports.ts';
-import { SPREAD_REFUSALS } from '../../daemon/features/spread/words.ts';
 import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
 import { interfacesInUse } from '../../iface/host/nic-selection.ts';
 import { askProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';

@@ -2,16 +2,16 @@ import { configMapTitle } from '../../config/config-map.ts';
 import { type ConfigMapText, revisionOf } from '../../config/io/load.ts';
 import { selectsNamespaces } from '../../config/pool-rules.ts';
 import type { Config } from '../../config/types.ts';
-import { hostPoolAddresses, hostPoolOf, withHostAddresses } from '../../daemon/decide/host-pool.ts';
-import { FormerAddressFile } from '../../daemon/facts/hosts/former-address-file.ts';
-import { findNeeds } from '../../daemon/facts/needs/find-needs.ts';
+import { hostPoolAddresses, hostPoolOf, withHostAddresses } from '../../daemon/plan/host-pool.ts';
+import { savedFor } from '../../daemon/run/config-map/config-source.ts';
+import { ignoredEntryText, missingEntryText } from '../../daemon/run/config-map/entries.ts';
+import { FormerAddressFile } from '../../daemon/state/hosts/former-address-file.ts';
+import { findNeeds } from '../../daemon/state/protected-addresses/find-protected-addresses.ts';
 import {
   type NeededAddresses,
   needOfHost,
   outsideAggregates,
-} from '../../daemon/facts/needs/needed-addresses.ts';
-import { savedFor } from '../../daemon/run/config-map/config-source.ts';
-import { ignoredEntryText, missingEntryText } from '../../daemon/run/config-map/entries.ts';
+} from '../../daemon/state/protected-addresses/protected-addresses.ts';
 import { withNetwork } from '../../ipam/host-parts.ts';
 import { type AccessReport, checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { fetchConfigMap } from '../../kube/io/fetch-config-map.ts';
@@ -26,18 +26,18 @@ import { checkBgp } from './check-bgp.ts';
 import { checkCilium } from './check-cilium.ts';
 import { checkDhcp } from './check-dhcp.ts';
 import { checkExposedPorts } from './check-exposed-ports.ts';
+import { checkRegisters } from './check-external-ipam.ts';
 import { loadOrExplain } from './check-file.ts';
 import { checkHost } from './check-host.ts';
 import { checkHostPool } from './check-host-pool.ts';
 import { checkHostPorts, hostPortSources } from './check-host-ports.ts';
 import { checkKeys } from './check-keys.ts';
-import { checkRegisters } from './check-registers.ts';
 import { countRemarks, renderReport, type Section, unseen } from './check-report.ts';
 import { checkService } from './check-service.ts';
 import { checkSpread } from './check-spread.ts';
 import { describeAccess, describeNodes } from './describe-access.ts';
 import { describeNeeds } from './describe-host.ts';
-import { describeAggregates } from './describe-virtual.ts';
+import { describeAggregates } from './describe-routed.ts';
 import { type ObservedHost, observeHost } from './observe-host.ts';
 
 /** Time limit for all requests to the API server together. */

@@ -7,7 +7,7 @@ import { DEFAULT_CONFIG_MAP } from '../../kube/permissions.ts';
 import { nearest } from '../../lib/text/suggest.ts';
 import { isMapping } from '../import/leftovers.ts';
 import { parseDocuments } from '../import/read.ts';
-import { type YamlPlace, yamlPlaces } from './yaml-places.ts';
+import { type YamlPlace, yamlPlaces } from './yaml-locations.ts';
 
 /** Finds lbd's ConfigMap in a manifest, and what would keep its configuration from reaching the hosts. Pure. */
 

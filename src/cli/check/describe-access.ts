@@ -1,8 +1,8 @@
 import { includes } from '../../config/pool-rules.ts';
 import type { Config, KubernetesConfig } from '../../config/types.ts';
-import { hostPoolOf } from '../../daemon/decide/host-pool.ts';
-import { missingNodeText } from '../../daemon/facts/hosts/own-node.ts';
-import { matchedSelectors, unmatchedSelectors } from '../../daemon/tell/selector-problems.ts';
+import { hostPoolOf } from '../../daemon/plan/host-pool.ts';
+import { missingNodeText } from '../../daemon/state/hosts/own-node.ts';
+import { matchedSelectors, unmatchedSelectors } from '../../daemon/status/selector-problems.ts';
 import type { TokenStatus } from '../../kube/account-token.ts';
 import { loopbackHint } from '../../kube/api-failure.ts';
 import type { AccessReport, ApiReport, KubeconfigReport } from '../../kube/io/credentials/access-check.ts';

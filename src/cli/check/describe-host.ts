@@ -1,17 +1,17 @@
 import { formatDuration } from '../../config/duration.ts';
 import { includes } from '../../config/pool-rules.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
-import { sourceRoutingSettings } from '../../daemon/act/network/source-routing-settings.ts';
-import type { NeededAddresses } from '../../daemon/facts/needs/needed-addresses.ts';
-import { NeedsInPools } from '../../daemon/facts/needs/needs-in-pools.ts';
+import { sourceRoutingSettings } from '../../daemon/controllers/network/source-routing-settings.ts';
+import { NeedsInPools } from '../../daemon/state/protected-addresses/pool-overlaps.ts';
+import type { NeededAddresses } from '../../daemon/state/protected-addresses/protected-addresses.ts';
 import { nicMatcher } from '../../iface/host/nic-rules.ts';
 import { type HostView, type Nic, strictArpNics, withDefaultRoute } from '../../iface/host/nic-selection.ts';
 import { blockedAddresses, placeRange, type RangePart } from '../../iface/host/range-placement.ts';
 import { sourceRouting, unknownGatewayText } from '../../iface/source-routing.ts';
 import { isAsExpected, type SysctlPlan, sysctlName } from '../../iface/sysctl-plan.ts';
 import type { KernelRoute } from '../../iface/types.ts';
-import { describeAudience } from '../../ipam/audience.ts';
 import { Ledger } from '../../ipam/ledger.ts';
+import { describeAudience } from '../../ipam/pool-access.ts';
 import { compilePools } from '../../ipam/pools.ts';
 import type { PoolUsage } from '../../ipam/types.ts';
 import {

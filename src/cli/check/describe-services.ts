@@ -1,12 +1,12 @@
 import type { Config } from '../../config/types.ts';
-import { portRefusal, reservedPort } from '../../daemon/act/allocation/host-ports.ts';
-import { Provenance } from '../../daemon/act/allocation/provenance.ts';
-import { hostPoolOf } from '../../daemon/decide/host-pool.ts';
-import type { NeededAddresses } from '../../daemon/facts/needs/needed-addresses.ts';
+import { portRefusal, reservedPort } from '../../daemon/controllers/allocation/host-ports.ts';
+import { Provenance } from '../../daemon/controllers/allocation/provenance.ts';
 import { spreadRefusals } from '../../daemon/features/spread/spread-ports.ts';
 import { refusalTexts } from '../../daemon/features/spread/status.ts';
-import { ciliumObjection } from '../../daemon/words/cilium-host-pool.ts';
-import { finalizerWords, inOneLine, isDeliberate, leftAloneWords } from '../../daemon/words/left-alone.ts';
+import { ciliumObjection } from '../../daemon/messages/cilium-host-pool.ts';
+import { finalizerWords, inOneLine, isDeliberate, leftAloneWords } from '../../daemon/messages/left-alone.ts';
+import { hostPoolOf } from '../../daemon/plan/host-pool.ts';
+import type { NeededAddresses } from '../../daemon/state/protected-addresses/protected-addresses.ts';
 import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import type { Link } from '../../iface/types.ts';

@@ -1,11 +1,11 @@
 import { type HostSeen, isLinkLocal } from '../../bgp/peers.ts';
 import type { Config } from '../../config/types.ts';
-import { addressRecord } from '../../daemon/act/network/address-record.ts';
-import { isCiliumRecorded } from '../../daemon/act/network/cilium-record.ts';
-import { nicRules } from '../../daemon/act/network/nic-rules.ts';
-import { presentNetwork } from '../../daemon/decide/present-network.ts';
-import { hostSeen } from '../../daemon/facts/host-seen.ts';
-import { SubnetRecord } from '../../daemon/facts/subnet-record.ts';
+import { addressRecord } from '../../daemon/controllers/network/address-record.ts';
+import { isCiliumRecorded } from '../../daemon/controllers/network/cilium-record.ts';
+import { nicRules } from '../../daemon/controllers/network/nic-rules.ts';
+import { presentNetwork } from '../../daemon/plan/present-network.ts';
+import { hostSeen } from '../../daemon/state/bgp-host-view.ts';
+import { SubnetRecord } from '../../daemon/state/subnet-record.ts';
 import { type HostView, viewHost } from '../../iface/host/nic-selection.ts';
 import { ManagedAddresses } from '../../iface/io/managed-addresses.ts';
 import { readNeighbours } from '../../iface/io/neighbours.ts';

@@ -12,7 +12,7 @@ import { fail, ok, type Result } from '../../lib/result.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
 import { inputName, readInputText } from '../read-input.ts';
 import { isManifest, readManifest } from './config-map-manifest.ts';
-import type { YamlPlace } from './yaml-places.ts';
+import type { YamlPlace } from './yaml-locations.ts';
 
 /** `-f FILE` of the checks: a ConfigMap before it is applied. Problems name that file and its lines. */
 

@@ -9,7 +9,7 @@ import {
   newKey,
   parseKeys,
   readKeyFile,
-} from '../../election/io/sealing/key-ring.ts';
+} from '../../election/io/crypto/key-ring.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { makeDirectory } from '../../sys/files/directory.ts';
 import { replaceFile } from '../../sys/files/replace-file.ts';

@@ -1,6 +1,6 @@
+import { PROBLEM_KINDS, type ProblemCode } from '../../daemon/messages/problem-codes.ts';
+import type { Topic } from '../../daemon/messages/problem-kind.ts';
 import type { Problem } from '../../daemon/types.ts';
-import { PROBLEM_KINDS, type ProblemCode } from '../../daemon/words/problem-codes.ts';
-import type { Topic } from '../../daemon/words/problem-kind.ts';
 import type { Remark, Section } from '../check/check-report.ts';
 import type { Paint, Style } from '../render/table.ts';
 import { printable } from '../render/text.ts';

@@ -1,7 +1,7 @@
 import type { Config } from '../../config/types.ts';
+import { nicProblem } from '../../daemon/messages/nic-problems.ts';
+import type { ProblemCode } from '../../daemon/messages/problem-codes.ts';
 import type { StatusDocument } from '../../daemon/types.ts';
-import { nicProblem } from '../../daemon/words/nic-problems.ts';
-import type { ProblemCode } from '../../daemon/words/problem-codes.ts';
 import { interfacesInUse, type Nic, v4Subnets } from '../../iface/host/nic-selection.ts';
 import { servesPool } from '../../iface/host/range-placement.ts';
 import { familyOf, formatPrefix, type Ip, prefixContains } from '../../lib/ip.ts';

@@ -1,6 +1,6 @@
 import { basename } from 'node:path';
 import type { Config } from '../../config/types.ts';
-import { proxyName } from '../../daemon/features/forwarding/ebpf-proxies.ts';
+import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
 import { ebpfProxyOf, hasCilium } from '../../iface/host/ebpf-proxy.ts';
 import { ipvsProxyOf } from '../../iface/host/proxy-links.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';

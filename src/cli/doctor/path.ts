@@ -1,9 +1,9 @@
-import { proxyName } from '../../daemon/features/forwarding/ebpf-proxies.ts';
-import { checkFailure, checkSummary } from '../../daemon/tell/check-status.ts';
-import { unadvertisedText } from '../../daemon/tell/unadvertised.ts';
+import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
+import { someOf } from '../../daemon/messages/endpoint-messages.ts';
+import { whySilent } from '../../daemon/messages/service-reason.ts';
+import { checkFailure, checkSummary } from '../../daemon/status/check-status.ts';
+import { unadvertisedText } from '../../daemon/status/unadvertised.ts';
 import type { AddressExplanation, Explanation, ServiceTraffic, WireDocument } from '../../daemon/types.ts';
-import { someOf } from '../../daemon/words/endpoint-words.ts';
-import { whySilent } from '../../daemon/words/service-reason.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { fetchExplanation } from '../control-client.ts';

@@ -1,5 +1,5 @@
+import { silenceWords } from '../../daemon/messages/silent-vip-messages.ts';
 import type { ElectionOverview, MemberStatus, SegmentStatus } from '../../daemon/types.ts';
-import { silenceWords } from '../../daemon/words/silence-words.ts';
 import { type Cell, dispensable, type Paint, renderTable, type Style } from './table.ts';
 import { formatAge, plural } from './text.ts';
 

@@ -1,4 +1,5 @@
-import { blockedCount } from '../../daemon/tell/blocked-count.ts';
+import { isPending, reasonOf, stateOf } from '../../daemon/messages/service-reason.ts';
+import { blockedCount } from '../../daemon/status/blocked-count.ts';
 import type {
   ConfigMapStatus,
   OwnerStatus,
@@ -7,7 +8,6 @@ import type {
   ServiceStatus,
   StatusDocument,
 } from '../../daemon/types.ts';
-import { isPending, reasonOf, stateOf } from '../../daemon/words/service-reason.ts';
 import type { AddressStatus, SysctlState } from '../../iface/types.ts';
 import type { PoolUsage } from '../../ipam/types.ts';
 import type { ReflectorStatus } from '../../kube/types.ts';

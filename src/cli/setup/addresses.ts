@@ -7,8 +7,8 @@ import { fail, ok, type Result } from '../../lib/result.ts';
 import { meantAddress } from '../../lib/text/meant-address.ts';
 import type { CliIo } from '../cli-io.ts';
 import { toToml } from '../render/render-config.ts';
-import { askWhichAreFree } from './ask-wire.ts';
 import { findFreeRange, homeSubnet } from './free-addresses.ts';
+import { askWhichAreFree } from './probe-addresses.ts';
 import { type Misread, misread, type Questions } from './questions.ts';
 
 /** The addresses for Services, of which `lbctl setup` proposes free ones. */

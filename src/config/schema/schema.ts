@@ -6,9 +6,9 @@ import { DURATION_PATTERN, parseDuration } from '../duration.ts';
 import { parseSeed } from '../seed.ts';
 import { addressKeys, MAX_STATIC_ADDRESSES } from './address-schema.ts';
 import { bgpSchema } from './bgp-schema.ts';
+import { MAX_REGISTERS, registerKeys } from './external-ipam-schema.ts';
 import { gossipKeys } from './gossip-schema.ts';
 import { namespaceList, poolKeys } from './pool-schema.ts';
-import { MAX_REGISTERS, registerKeys } from './register-schema.ts';
 import {
   absolutePath,
   checkText,

@@ -3,9 +3,9 @@ import { type LoadedFile, listConfig } from '../../config/io/load.ts';
 import { formatProblem } from '../../config/problem.ts';
 import type { ConfigListing, ConfigProblem } from '../../config/types.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
+import { problem } from '../messages/problem.ts';
 import type { Problem, StatusDocument } from '../types.ts';
-import { problem } from '../words/problem.ts';
-import type { ConfigMapService } from './config-map/config-map-service.ts';
+import type { ConfigMapService } from './config-map/config-map-controller.ts';
 
 /** A configuration as it was read. */
 export type ReadConfig = {

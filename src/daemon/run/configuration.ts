@@ -1,8 +1,8 @@
 import type { Config, ConfigProblem } from '../../config/types.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
-import { PoolHistory } from '../act/allocation/pool-history.ts';
-import type { Context } from '../act/context.ts';
-import { ConfigMapService, type ConfigMapServiceOptions } from './config-map/config-map-service.ts';
+import { PoolHistory } from '../controllers/allocation/pool-history.ts';
+import type { Context } from '../controllers/context.ts';
+import { ConfigMapService, type ConfigMapServiceOptions } from './config-map/config-map-controller.ts';
 import type { ConfigSource } from './config-map/config-source.ts';
 import { healthyRevisions, type VipView } from './config-map/healthy-revisions.ts';
 import { ConfigOrigin, type ReadConfig, readConfigOf } from './config-origin.ts';

@@ -1,9 +1,9 @@
-import type { Context } from '../act/context.ts';
-import { combineFeatures, type Features } from '../act/feature.ts';
-import { buildCore, type CoreSources } from '../act/feature-core.ts';
+import type { Context } from '../controllers/context.ts';
+import { combineFeatures, type Features } from '../controllers/feature.ts';
+import { buildCore, type CoreSources } from '../controllers/feature-core.ts';
+import { keptConnectionsFeature } from '../features/connection-forwarding/feature.ts';
 import { deadNodesFeature } from '../features/dead-nodes/feature.ts';
 import { egressFeature } from '../features/egress/feature.ts';
-import { keptConnectionsFeature } from '../features/kept-connections/feature.ts';
 import { servicePortsOnlyFeature } from '../features/service-ports-only/feature.ts';
 import { spreadFeature } from '../features/spread/feature.ts';
 

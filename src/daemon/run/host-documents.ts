@@ -1,9 +1,9 @@
 import type { Config } from '../../config/types.ts';
-import type { LocalDriver } from '../../iface/io/local-driver.ts';
+import type { LocalDriver } from '../../iface/io/layer2-driver.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
 import type { SysctlGuard } from '../../iface/io/sysctl-guard.ts';
 import type { Wire } from '../../iface/io/wire.ts';
-import type { WireVerdict } from '../../iface/local/local-types.ts';
+import type { WireVerdict } from '../../iface/layer2/layer2-types.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import { obstacleInPool } from '../../ipam/former-addresses.ts';
 import { describeNeed } from '../../ipam/free-addresses.ts';
@@ -12,60 +12,61 @@ import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { Steps } from '../../lib/steps.ts';
 import { ADDON, COMMIT, VERSION } from '../../lib/version.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import type { HostPool } from '../act/allocation/host-pool.ts';
-import type { PrefixPool } from '../act/allocation/prefix-pool.ts';
-import type { RegisterService } from '../act/allocation/register-service.ts';
-import type { BgpService } from '../act/bgp-service.ts';
-import type { CheckService } from '../act/check-service.ts';
-import type { Features } from '../act/feature.ts';
-import { type GossipService, SHOWN_HOMELESS } from '../act/gossip/gossip-service.ts';
-import type { HostDrain } from '../act/gossip/host-drain.ts';
-import type { HealthCheckService } from '../act/health-check-service.ts';
-import type { LocalService } from '../act/local-service.ts';
-import type { NicWatch } from '../act/network/nic-watch.ts';
-import type { SourceRouting } from '../act/network/source-routing.ts';
-import { type Part, problemsOf } from '../act/part.ts';
-import type { Reconciler } from '../act/reconciler.ts';
-import type { VirtualService } from '../act/virtual-service.ts';
-import { virtualOf } from '../decide/address-plan.ts';
-import { staticAddresses } from '../decide/static-addresses.ts';
-import { membersOfVirtual } from '../decide/virtual.ts';
-import type { AddressPlaces } from '../facts/address-places.ts';
-import type { EndpointsOf } from '../facts/endpoint-counts.ts';
-import type { FormerAddressFile } from '../facts/hosts/former-address-file.ts';
-import type { HostAddressService } from '../facts/hosts/host-address-service.ts';
-import type { NodeWatch } from '../facts/hosts/node-watch.ts';
-import { ownNodeProblem } from '../facts/hosts/own-node.ts';
-import type { NeedsService } from '../facts/needs/needs-service.ts';
-import type { LeaseService } from '../features/dhcp/io/lease-service.ts';
+import type { CheckService } from '../controllers/address-check-controller.ts';
+import type { RegisterService } from '../controllers/allocation/external-ipam-controller.ts';
+import type { HostPool } from '../controllers/allocation/host-pool.ts';
+import type { PrefixPool } from '../controllers/allocation/prefix-pool.ts';
+import type { BgpService } from '../controllers/bgp-controller.ts';
+import type { Features } from '../controllers/feature.ts';
+import { type GossipService, SHOWN_HOMELESS } from '../controllers/gossip/gossip-controller.ts';
+import type { HostDrain } from '../controllers/gossip/host-drain.ts';
+import type { HealthCheckService } from '../controllers/kube-proxy-health-controller.ts';
+import type { LocalService } from '../controllers/layer2-controller.ts';
+import type { NicWatch } from '../controllers/network/nic-watch.ts';
+import type { SourceRouting } from '../controllers/network/source-routing.ts';
+import { type Part, problemsOf } from '../controllers/part.ts';
+import type { Reconciler } from '../controllers/reconciler.ts';
+import type { VirtualService } from '../controllers/routed-controller.ts';
+import type { LeaseService } from '../features/dhcp/io/lease-controller.ts';
+import { ControlRefusal } from '../messages/control-refusal.ts';
+import { membersOfVirtual } from '../plan/routed-vips.ts';
+import { staticAddresses } from '../plan/static-addresses.ts';
+import { virtualOf } from '../plan/vip-plan.ts';
+import type { EndpointsOf } from '../state/endpoint-counts.ts';
+import type { FormerAddressFile } from '../state/hosts/former-address-file.ts';
+import type { HostAddressService } from '../state/hosts/host-address-watch.ts';
+import type { NodeWatch } from '../state/hosts/node-watch.ts';
+import { ownNodeProblem } from '../state/hosts/own-node.ts';
+import type { NeedsService } from '../state/protected-addresses/protected-address-watch.ts';
+import type { AddressPlaces } from '../state/vip-modes.ts';
 import {
   bgpProblems,
   type PlaceOfSetting,
   placeOfRule,
   placeOfSetting,
   START_MS,
-} from '../tell/bgp-status.ts';
-import { closedSubnets, lastMoveOf, membersOf, ownerStatus } from '../tell/election-status.ts';
-import { type AddressDetails, type Client, explain, trafficOf, unspreadClient } from '../tell/explain.ts';
-import { leftAloneStatus } from '../tell/left-alone-status.ts';
+} from '../status/bgp-status.ts';
+import { closedSubnets, lastMoveOf, membersOf, ownerStatus } from '../status/election-status.ts';
+import { type AddressDetails, type Client, explain, trafficOf, unspreadClient } from '../status/explain.ts';
+import { leftAloneStatus } from '../status/left-alone-status.ts';
 import {
   type PoolSources,
   poolFigures,
   poolsDocument,
   prefixProblems,
   withFigures,
-} from '../tell/pool-status.ts';
-import { checkProblems, explainStatics, staticStatuses, withoutStatic } from '../tell/static-status.ts';
+} from '../status/pool-status.ts';
+import { checkProblems, explainStatics, staticStatuses, withoutStatic } from '../status/static-status.ts';
 import {
   asAllocated,
   countPending,
   findProblems,
   serviceStatuses,
   type Whereabouts,
-} from '../tell/status.ts';
-import { unadvertisedProblems } from '../tell/unadvertised.ts';
-import { unreachableEndpoints } from '../tell/unreachable-endpoints.ts';
-import { homelessIn, type SilentAddress, silentAddresses, whyIdle } from '../tell/where.ts';
+} from '../status/status.ts';
+import { unadvertisedProblems } from '../status/unadvertised.ts';
+import { unreachableEndpoints } from '../status/unreachable-endpoints.ts';
+import { homelessIn, type SilentAddress, silentAddresses, whyIdle } from '../status/vip-location.ts';
 import {
   type BgpDocument,
   type DrainStatus,
@@ -75,9 +76,8 @@ import {
   STATUS_VERSION,
   type StatusDocument,
 } from '../types.ts';
-import { ControlRefusal } from '../words/control-refusal.ts';
 import type { ConfigOrigin } from './config-origin.ts';
-import type { MetricsServiceOptions } from './metrics/metrics-service.ts';
+import type { MetricsServiceOptions } from './metrics/metrics-controller.ts';
 import type { ReadinessSources } from './metrics/readiness.ts';
 
 const LBD = { version: VERSION, commit: COMMIT, node: process.version, addon: ADDON, pid: process.pid };

@@ -1,8 +1,8 @@
 import type { Logger } from '../../lib/log/logger.ts';
 import { after, doublingPauseMs, type Instant, NEVER } from '../../lib/time.ts';
+import { isOverflow } from '../messages/problem.ts';
+import { PROBLEM_KINDS } from '../messages/problem-codes.ts';
 import type { Problem } from '../types.ts';
-import { isOverflow } from '../words/problem.ts';
-import { PROBLEM_KINDS } from '../words/problem-codes.ts';
 
 /** A status document is expensive with thousands of VIPs, so the checks slow down while the problems stay the same. */
 export const CHECK_FIRST_MS = 2_000;

@@ -1,8 +1,8 @@
 import { after, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
 import type { Effect } from '../effects.ts';
+import { otherWays } from '../member-addresses.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Endpoint, Member, MemberName } from '../types.ts';
-import { otherWays } from '../ways.ts';
 import { updateBytes } from '../wire/codec-updates.ts';
 import { MAX_UPDATES_BYTES, type Message, type Update } from '../wire/message.ts';
 import { KeyedRateLimit } from './keyed-rate-limit.ts';

@@ -1,9 +1,9 @@
 import type { Random } from '../../lib/prng.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { Effect } from '../effects.ts';
+import { otherWays } from '../member-addresses.ts';
 import { segmentKey } from '../segment-key.ts';
 import type { Claim, Member, MemberName, SegmentKey } from '../types.ts';
-import { otherWays } from '../ways.ts';
 import { updateBytes } from '../wire/codec-updates.ts';
 import { type ClaimUpdate, MAX_HANDOVER_CLAIMS, MAX_UPDATES_BYTES } from '../wire/message.ts';
 

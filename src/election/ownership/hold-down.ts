@@ -1,8 +1,8 @@
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import { verdictMs } from '../failure-detector/watch-timing.ts';
+import type { Doubt } from '../failure-detector/watch-types.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { MemberName, SegmentKey } from '../types.ts';
-import { verdictMs } from '../watch/watch-timing.ts';
-import type { Doubt } from '../watch/watch-types.ts';
 
 /**
  * Decides when this host may take addresses that nobody serves. It waits while it may know too little:

@@ -11,7 +11,7 @@ import type { MoveReasons, SeenMove } from './move-reasons.ts';
  */
 
 export const REASON_WITHIN_MS = 1_000;
-/** Hosts count the moves that late answers to a health check caused (`src/checks/check-state.ts`), so these must not miss theirs. */
+/** Hosts count the moves that late answers to a health check caused (`src/health-checks/check-state.ts`), so these must not miss theirs. */
 const CHECK_REASON_WITHIN_MS = 3_000;
 
 /** `inferred`: as things stood when the claim arrived. */

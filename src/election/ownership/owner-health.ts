@@ -3,8 +3,8 @@ import { segmentKey } from '../segment-key.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Member, MemberName, Predecessor, Segment, SegmentKey, Silence } from '../types.ts';
 import { removalLateMs } from '../wire/lifetime.ts';
+import { sameUnready } from '../wire/member-tags.ts';
 import { sameSilence } from '../wire/silence.ts';
-import { sameUnready } from '../wire/unready.ts';
 import { isUsable } from './eligibility.ts';
 
 /** Whether a member serves the addresses that it owns, and what its heirs need to know if it does not. */

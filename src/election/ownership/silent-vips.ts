@@ -1,10 +1,11 @@
 import type { Ip } from '../../lib/ip.ts';
 import { after, doublingPauseMs, type Instant, NEVER } from '../../lib/time.ts';
 import { isBefore030 } from '../../lib/version.ts';
+import { verdictMs } from '../failure-detector/watch-timing.ts';
 import { segmentOf } from '../member-segments.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
-import { verdictMs } from '../watch/watch-timing.ts';
+import { hasTag } from '../wire/member-tags.ts';
 import {
   cannotVerifyTag,
   HAS_SILENCE,
@@ -13,7 +14,6 @@ import {
   VERIFIES_NOTHING,
   vipTag,
 } from '../wire/silence-tags.ts';
-import { hasTag } from '../wire/unready.ts';
 
 /**
  * The VIPs that a live owner claims and that do not answer, by the reports of all members (`failover/vip-verifier.ts`). A standby

@@ -1,6 +1,6 @@
 import type { Family, Ip } from '../../lib/ip.ts';
+import type { Unready } from './member-tags.ts';
 import { hashText, mix } from './rank.ts';
-import type { Unready } from './unready.ts';
 
 /**
  * Tags by which a host says whether routers would learn a routed VIP from it, and how long they keep its routes without lbd. Having a VIP

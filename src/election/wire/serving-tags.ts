@@ -1,6 +1,6 @@
 import type { NodeChoice } from '../types.ts';
+import type { Unready } from './member-tags.ts';
 import { hashText } from './rank.ts';
-import type { Unready } from './unready.ts';
 
 /**
  * Tags by which a host confirms that it serves routed VIPs that have label selectors. Routed VIPs have no claims, and hosts' copies of

@@ -1,10 +1,10 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
+import type { Unready } from './member-tags.ts';
 import { MAX_UNREADY } from './message.ts';
 import { hashText } from './rank.ts';
-import type { Unready } from './unready.ts';
 
-/** The tags in a member's list `unready` (`unready.ts`) by which it reports VIPs of its neighbours that do not answer. */
+/** The tags in a member's list `unready` (`member-tags.ts`) by which it reports VIPs of its neighbours that do not answer. */
 
 /** `isAll`: no VIP of the owner answers on that segment. Otherwise `ips` do not. */
 export type SilenceReport = {

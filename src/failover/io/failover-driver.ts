@@ -1,7 +1,7 @@
 import type { Report as ElectionReport } from '../../election/effects.ts';
 import type { Election } from '../../election/election.ts';
-import { LocalDriver, type LocalDriverOptions, type NamedReport } from '../../iface/io/local-driver.ts';
-import type { LocalSettings } from '../../iface/local/local-types.ts';
+import { LocalDriver, type LocalDriverOptions, type NamedReport } from '../../iface/io/layer2-driver.ts';
+import type { LocalSettings } from '../../iface/layer2/layer2-types.ts';
 import type { Reachability, Target } from '../../iface/probing/reachability.ts';
 import type { IfIndex } from '../../iface/types.ts';
 import type { WireClaim } from '../../iface/wire/wire-claims.ts';

@@ -11,8 +11,8 @@ import {
   rangeContains,
 } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
+import { isVirtualLink } from '../routed/routed-link.ts';
 import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type Link } from '../types.ts';
-import { isVirtualLink } from '../virtual/virtual-link.ts';
 import { hasCilium } from './ebpf-proxy.ts';
 import { HostSubnets } from './host-subnets.ts';
 import { isLinkUp } from './link-damping.ts';

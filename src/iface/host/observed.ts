@@ -10,9 +10,9 @@ import {
   RTPROT_KERNEL,
 } from '../netlink/netlink-constants.ts';
 import { ALL_TABLES, type RouteFilter } from '../netlink/netlink-requests.ts';
+import { prefixesAround } from '../routed/bypass.ts';
+import { isVirtualLink } from '../routed/routed-link.ts';
 import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type Link } from '../types.ts';
-import { prefixesAround } from '../virtual/bypass.ts';
-import { isVirtualLink } from '../virtual/virtual-link.ts';
 import { HostRoutes } from './host-routes.ts';
 import { isLinkUp } from './link-damping.ts';
 import { type NextHop, NextHops } from './next-hops.ts';

@@ -2,7 +2,7 @@ import type { Logger } from '../../lib/log/logger.ts';
 import { after, type Instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { MOVE_WITHIN_S, movesToAnchor, toRemoval } from '../programming/anchor.ts';
-import { isVirtualLink } from '../virtual/virtual-link.ts';
+import { isVirtualLink } from '../routed/routed-link.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
 import { Rtnetlink } from './netlink/rtnetlink.ts';
 

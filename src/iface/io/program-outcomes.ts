@@ -1,5 +1,5 @@
 import type { Observed } from '../host/observed.ts';
-import type { Outcome, Program } from '../local/local-types.ts';
+import type { Outcome, Program } from '../layer2/layer2-types.ts';
 import { kernelKey, mustBeReadded } from '../programming/address-request.ts';
 import type { KernelAddress } from '../types.ts';
 import type { RequestOutcome } from './netlink/rtnetlink.ts';

@@ -2,7 +2,7 @@ import { errorText } from '../../lib/errors.ts';
 import { familyOf, prefixContains } from '../../lib/ip.ts';
 import { readSysctlNumber, writeSysctl } from '../../sys/sysctl.ts';
 import type { Nic } from '../host/nic-selection.ts';
-import type { Program } from '../local/local-types.ts';
+import type { Program } from '../layer2/layer2-types.ts';
 
 const KEY = 'promote_secondaries';
 

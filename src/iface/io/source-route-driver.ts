@@ -8,8 +8,8 @@ import { isSourceLink, SOURCE_LINK, SOURCE_LINK_MAC, SOURCE_LINK_TYPES } from '.
 import { isRouteRequest } from '../netlink/netlink-requests.ts';
 import { ANCHOR, toRemoval } from '../programming/anchor.ts';
 import { isPrimary, keepRoutes, SOURCE_ROUTES, sourceOf, sourceRoute } from '../programming/source-routes.ts';
+import { isVirtualLink } from '../routed/routed-link.ts';
 import type { AddressRequest, IfIndex, KernelAddress, KernelRequest, RouteRequest } from '../types.ts';
-import { isVirtualLink } from '../virtual/virtual-link.ts';
 import { AddressWriter } from './address-writer.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
 import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';

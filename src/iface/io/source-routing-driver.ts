@@ -5,8 +5,9 @@ import { type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { netlinkProcess } from '../../sys/sockets/netlink-process.ts';
 import type { HostView } from '../host/nic-selection.ts';
-import { RepairPace } from '../local/repair-pace.ts';
+import { RepairPace } from '../layer2/repair-backoff.ts';
 import { NO_DROPS } from '../netfilter/free-address-table.ts';
+import type { Bypass } from '../routed/bypass.ts';
 import {
   type SourceRequest,
   type SourceRoutingSettings,
@@ -17,7 +18,6 @@ import {
   wantedSourceRoutes,
 } from '../source-routing.ts';
 import type { KernelRoute } from '../types.ts';
-import type { Bypass } from '../virtual/bypass.ts';
 import type { FreeAddressDriver } from './netfilter/free-address-driver.ts';
 import { describe, SourceRoutingKernel } from './source-routing-kernel.ts';
 

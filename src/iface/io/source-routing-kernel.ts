@@ -6,6 +6,7 @@ import { decodeDatagram, type NetlinkMessage } from '../netlink/netlink-codec.ts
 import { errnoName, RT_TABLE_UNSPEC } from '../netlink/netlink-constants.ts';
 import { encodeDumpRoutes } from '../netlink/netlink-requests.ts';
 import { encodeDumpRules, encodeSourceRequest } from '../netlink/netlink-rule-requests.ts';
+import { isBypassRoute, isBypassRule } from '../routed/bypass.ts';
 import {
   isOwnRule,
   isOwnSourceRoute,
@@ -15,7 +16,6 @@ import {
   type SourceRule,
 } from '../source-routing.ts';
 import { type KernelRoute, type KernelRule, LBD_PROTOCOL } from '../types.ts';
-import { isBypassRoute, isBypassRule } from '../virtual/bypass.ts';
 import { readDump } from './netlink/netlink-answers.ts';
 import { isFromKernel, openRuleSocket } from './netlink/netlink-socket.ts';
 import { RequestSocket } from './netlink/request-socket.ts';

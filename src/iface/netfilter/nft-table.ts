@@ -67,7 +67,7 @@ import { commentData, type DataType, setUserData, TYPE, typeId } from './nft-typ
  * removes it when no process has the socket open any more.
  *
  * Administrators save the output of `nft list ruleset` and load it again, at boot and while lbd runs. nft refuses the whole file if one line
- * fails, so it must be able to parse everything that it prints of a table (ADR 21). test/netns/saved-firewall.test.ts checks each rule.
+ * fails, so it must be able to parse everything that it prints of a table (ADR 21). test/netns/kernel/saved-firewall.test.ts checks each rule.
  */
 
 /**

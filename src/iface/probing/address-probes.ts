@@ -3,8 +3,16 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, doublingPauseMs, earliest, type Instant } from '../../lib/time.ts';
 import type { IfIndex, WireEvidence } from '../types.ts';
-import { FramePace } from '../wire/frame-pace.ts';
+import { FramePace } from '../wire/frame-rate-limit.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
+import {
+  type Hearing,
+  type StillServed,
+  type TakeOverState,
+  TakeOvers,
+  YIELD_MS,
+  YIELDS,
+} from './failover-probes.ts';
 import { NicPolls } from './nic-polls.ts';
 import {
   AHEAD,
@@ -17,14 +25,6 @@ import {
   probeBudget,
   WAITED_FOR,
 } from './probing.ts';
-import {
-  type Hearing,
-  type StillServed,
-  type TakeOverState,
-  TakeOvers,
-  YIELD_MS,
-  YIELDS,
-} from './take-over.ts';
 
 /**
  * What the wire must have said before lbd adds an address. It depends on how this host became entitled to the address:
@@ -32,7 +32,7 @@ import {
  *   first       silence, which lbd may have found ahead of time (`probing.ts`), unless another station claimed it since
  *   return      silence found now, by quick probes; older evidence does not count
  *   hand-over   nothing until the time limit of the owner, which agreed and still answers; later as `return`
- *   take-over   silence of the owner that is gone (`take-over.ts`); as `return` after this host has held the address
+ *   take-over   silence of the owner that is gone (`failover-probes.ts`); as `return` after this host has held the address
  *
  * An answer from any other station is a conflict. lbd asks again after pauses that double, or when the station is a NIC of a
  * member that does not answer any more (`nic-polls.ts`).

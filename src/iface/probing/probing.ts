@@ -4,7 +4,7 @@ import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 import { TokenBucket } from '../../lib/token-bucket.ts';
 import type { IfIndex, WireEvidence } from '../types.ts';
-import { FramePace } from '../wire/frame-pace.ts';
+import { FramePace } from '../wire/frame-rate-limit.ts';
 
 /**
  * Asks the segment whether another station has an address: three ARP probes (sender 0.0.0.0) or neighbour solicitations,
@@ -49,7 +49,7 @@ export function evenPace(intervalMs: number): Pace {
 
 /** For questions whose answer nobody waits for, or that may get a slow answer. */
 export const AHEAD = evenPace(50);
-/** Takes about as long as the question before a take-over (`take-over-group.ts`). */
+/** Takes about as long as the question before a take-over (`failover-probe-group.ts`). */
 export const WAITED_FOR: Pace = { intervalMs: 8, presumeMs: 8, listenMs: 24 };
 /**
  * How long silence counts. Meanwhile lbd hears the announcements of new owners, so this only limits the

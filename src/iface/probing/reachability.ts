@@ -3,9 +3,9 @@ import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
 import { TokenBucket } from '../../lib/token-bucket.ts';
 import { allowedFor, type HostView, longestMatch } from '../host/nic-selection.ts';
-import type { Frame } from '../local/local-types.ts';
+import type { Frame } from '../layer2/layer2-types.ts';
 import type { IfIndex } from '../types.ts';
-import type { FramePace } from '../wire/frame-pace.ts';
+import type { FramePace } from '../wire/frame-rate-limit.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
 import { PathCheck, type PathState, REPLY_WITHIN_MS, UNKNOWN } from './path-check.ts';
 
@@ -19,7 +19,7 @@ import { PathCheck, type PathState, REPLY_WITHIN_MS, UNKNOWN } from './path-chec
  * Probes are ordinary ARP requests and neighbour solicitations, which switches treat like those of clients. They go on while the answer
  * is `no`, and a `no` expires when the witnesses stop replying. `path-check.ts` has the rules for one address.
  *
- * A failover has its own probes (`take-over.ts`), because it polls every 5 to 15 ms and must hear other standbys that probe.
+ * A failover has its own probes (`failover-probes.ts`), because it polls every 5 to 15 ms and must hear other standbys that probe.
  */
 
 /** Until a silence has lasted this long, its users learn of each unanswered probe. */

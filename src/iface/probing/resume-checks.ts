@@ -2,9 +2,9 @@ import { formatPrefix, type Ip, type Prefix, prefixContains } from '../../lib/ip
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 import type { TokenBucket } from '../../lib/token-bucket.ts';
 import type { IfIndex } from '../types.ts';
+import { TAKE_OVER_PROBE_INTERVAL_MS, TAKE_OVER_PROBES } from './failover-probe-group.ts';
+import { SAMPLES } from './failover-probes.ts';
 import type { ProbeFrame } from './probing.ts';
-import { SAMPLES } from './take-over.ts';
-import { TAKE_OVER_PROBE_INTERVAL_MS, TAKE_OVER_PROBES } from './take-over-group.ts';
 
 /**
  * Other hosts may have taken addresses of this host while it did not run or heard nobody. Even when a peer has confirmed

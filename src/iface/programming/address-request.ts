@@ -1,6 +1,6 @@
 import { FAMILY_BITS, familyOf } from '../../lib/ip.ts';
 import { type AddressKey, addressKey } from '../host/observed.ts';
-import type { Program } from '../local/local-types.ts';
+import type { Program } from '../layer2/layer2-types.ts';
 import {
   IFA_F_NODAD,
   IFA_F_NOPREFIXROUTE,

@@ -1,5 +1,5 @@
 import { FAMILY_BITS, familyOf, type Ip } from '../../lib/ip.ts';
-import type { Program } from '../local/local-types.ts';
+import type { Program } from '../layer2/layer2-types.ts';
 import { IFA_F_NOPREFIXROUTE, IFA_F_SECONDARY, RT_SCOPE_HOST } from '../netlink/netlink-constants.ts';
 import { type AddressRequest, type IfIndex, type KernelAddress, LBD_PROTOCOL } from '../types.ts';
 

@@ -1,6 +1,6 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
-import type { Target } from '../local/local-types.ts';
+import type { Target } from '../layer2/layer2-types.ts';
 
 export type Adopted = Target & {
   readonly ip: Ip;

@@ -1,11 +1,11 @@
 import type { Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { type AddressKey, addressKey } from '../host/observed.ts';
-import type { Effect, Program, Target } from '../local/local-types.ts';
+import type { Effect, Program, Target } from '../layer2/layer2-types.ts';
 import type { KernelAddress } from '../types.ts';
 import { isAltered, mustBeReadded } from './address-request.ts';
 import { type Adopted, KernelAddresses } from './kernel-addresses.ts';
-import { retryAfterRefusal } from './refusal-pace.ts';
+import { retryAfterRefusal } from './kernel-backoff.ts';
 
 type Refused = {
   readonly address: Adopted;

@@ -1,6 +1,6 @@
 import { familyOf } from '../../lib/ip.ts';
 import { earliest, type Instant, NEVER } from '../../lib/time.ts';
-import type { Program } from '../local/local-types.ts';
+import type { Program } from '../layer2/layer2-types.ts';
 
 /** Requests that go to the kernel in one batch. A removal waits for one batch at most: 13 ms on a NIC with 10,000 addresses. */
 const BATCH_REQUESTS = 64;

@@ -16,8 +16,8 @@ import {
 import { after, type Instant, instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { inTurns } from '../../sys/in-turns.ts';
-import { coveringPrefixes } from '../register/covering.ts';
-import { type Mark, markedService, markText } from '../register/mark.ts';
+import { coveringPrefixes } from '../external/covering.ts';
+import { type Mark, markedService, markText } from '../external/mark.ts';
 import type {
   RefusedRecord,
   RegisterClient,
@@ -25,8 +25,8 @@ import type {
   RegisteredPool,
   RegisterRecord,
   WantedRecord,
-} from '../register/types.ts';
-import { inParallel, RegisterHttp } from './register-http.ts';
+} from '../external/types.ts';
+import { inParallel, RegisterHttp } from './external-http.ts';
 
 /** NetBox 3.4 to 4.7, by its REST API. */
 

@@ -1,6 +1,6 @@
 import { configMapItem } from '../objects.ts';
 import type { ConfigMap } from '../types.ts';
-import { ReflectorShell, type ReflectorShellOptions } from './reflector-shell.ts';
+import { ReflectorShell, type ReflectorShellOptions } from './reflector-driver.ts';
 
 export type ConfigMapWatchOptions = Pick<
   ReflectorShellOptions<ConfigMap>,

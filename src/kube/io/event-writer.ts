@@ -15,7 +15,7 @@ import {
   takeEvent,
 } from '../events.ts';
 import { type ApiClient, ApiError, type ApiRequest } from './api-client.ts';
-import { microTime } from './lease-shell.ts';
+import { microTime } from './lease-driver.ts';
 
 export const REPORTING_CONTROLLER = 'lbd.io/lbd';
 const MOST_AT_ONCE = 4;

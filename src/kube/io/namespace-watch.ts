@@ -1,7 +1,7 @@
 import { labelsByName } from '../label-copy.ts';
 import { namespaceItem } from '../objects.ts';
 import type { Namespace, NamespaceLabels } from '../types.ts';
-import { ReflectorShell, type ReflectorShellOptions } from './reflector-shell.ts';
+import { ReflectorShell, type ReflectorShellOptions } from './reflector-driver.ts';
 
 export type NamespaceWatchOptions = Pick<
   ReflectorShellOptions<Namespace>,

@@ -1,6 +1,6 @@
 import { type Pod, podItem, podOwners } from '../pods.ts';
 import type { NodePods } from '../types.ts';
-import { ReflectorShell, type ReflectorShellOptions } from './reflector-shell.ts';
+import { ReflectorShell, type ReflectorShellOptions } from './reflector-driver.ts';
 
 /** Pods have 5 to 20 KB, and one turn of the event loop parses a page. */
 const PODS_PER_PAGE = 20;

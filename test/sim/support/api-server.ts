@@ -1,4 +1,4 @@
-import type { CheckAnswer } from '../../../src/checks/check-state.ts';
+import type { CheckAnswer } from '../../../src/health-checks/check-state.ts';
 import type { Random } from '../../../src/lib/prng.ts';
 
 /**

@@ -1,5 +1,5 @@
-import { FORGIVE_MS } from '../../../src/checks/check-state.ts';
 import type { Claim } from '../../../src/election/types.ts';
+import { FORGIVE_MS } from '../../../src/health-checks/check-state.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { SimHost } from './host.ts';
 import type { World } from './world.ts';

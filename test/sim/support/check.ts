@@ -1,7 +1,7 @@
-import { askEveryMs, type CheckAnswer, CheckState } from '../../../src/checks/check-state.ts';
 import type { Move } from '../../../src/election/effects.ts';
 import type { AddressState, HostRule } from '../../../src/election/types.ts';
-import { addressHashes } from '../../../src/election/wire/unready.ts';
+import { addressHashes } from '../../../src/election/wire/member-tags.ts';
+import { askEveryMs, type CheckAnswer, CheckState } from '../../../src/health-checks/check-state.ts';
 import { type Instant, NEVER } from '../../../src/lib/time.ts';
 import type { ApiServer } from './api-server.ts';
 import type { SimHost } from './host.ts';
@@ -10,7 +10,7 @@ import type { SimHost } from './host.ts';
 const NAME = 'control-plane';
 export const RULE: HostRule = { allows: () => true, hashes: addressHashes(NAME) };
 
-/** As `src/checks/io/prober.ts` asks. */
+/** As `src/health-checks/io/prober.ts` asks. */
 const LONGEST_ANSWER_MS = 10_000;
 /** How long an API server takes to close its connections after it was killed. */
 const CLOSES_AFTER_MS = 30;

@@ -1,4 +1,4 @@
-import type { WatchEnd } from '../../../src/election/watch/watch-types.ts';
+import type { WatchEnd } from '../../../src/election/failure-detector/watch-types.ts';
 import type { Message } from '../../../src/election/wire/message.ts';
 import type { SimHost } from './host.ts';
 import type { Power, StreamOptions } from './lan.ts';

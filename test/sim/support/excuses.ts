@@ -1,6 +1,6 @@
 import { segmentKey } from '../../../src/election/segment-key.ts';
 import type { MemberName } from '../../../src/election/types.ts';
-import { LIFETIME_END_EARLY_MS } from '../../../src/iface/probing/take-over-group.ts';
+import { LIFETIME_END_EARLY_MS } from '../../../src/iface/probing/failover-probe-group.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { after } from '../../../src/lib/time.ts';
 import type { SimHost } from './host.ts';

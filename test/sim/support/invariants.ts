@@ -1,8 +1,8 @@
 import type { Report as ElectionReport } from '../../../src/election/effects.ts';
+import { verdictMs } from '../../../src/election/failure-detector/watch-timing.ts';
 import type { ElectionSettings } from '../../../src/election/settings.ts';
 import type { Acquisition, MemberName, Predecessor } from '../../../src/election/types.ts';
-import { verdictMs } from '../../../src/election/watch/watch-timing.ts';
-import type { Report as LocalReport, Program } from '../../../src/iface/local/local-types.ts';
+import type { Report as LocalReport, Program } from '../../../src/iface/layer2/layer2-types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { after } from '../../../src/lib/time.ts';
 import type { Client } from './client.ts';

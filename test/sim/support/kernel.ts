@@ -1,4 +1,4 @@
-import type { Outcome, Program } from '../../../src/iface/local/local-types.ts';
+import type { Outcome, Program } from '../../../src/iface/layer2/layer2-types.ts';
 import { IFA_F_SECONDARY } from '../../../src/iface/netlink/netlink-constants.ts';
 import { type IfIndex, type KernelAddress, LBD_PROTOCOL } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';

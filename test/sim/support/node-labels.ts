@@ -1,4 +1,4 @@
-import { nodeChoice } from '../../../src/daemon/decide/node-choices.ts';
+import { nodeChoice } from '../../../src/daemon/plan/node-choices.ts';
 import type { NodeChoice } from '../../../src/election/types.ts';
 import type { LabelsByName } from '../../../src/lib/label-selector.ts';
 

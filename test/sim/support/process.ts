@@ -17,13 +17,13 @@ import type { OwnMeta } from '../../../src/failover/own-meta.ts';
 import type { OwnSegment } from '../../../src/failover/own-segments.ts';
 import type { Effect, Event } from '../../../src/failover/types.ts';
 import type { HostView, Nic } from '../../../src/iface/host/nic-selection.ts';
-import { wireVerdict } from '../../../src/iface/local/local-status.ts';
+import { wireVerdict } from '../../../src/iface/layer2/layer2-status.ts';
 import type {
   Frame,
   Report as LocalReport,
   Program,
   WireVerdict,
-} from '../../../src/iface/local/local-types.ts';
+} from '../../../src/iface/layer2/layer2-types.ts';
 import type { Target } from '../../../src/iface/probing/reachability.ts';
 import type { IfIndex, KernelAddress } from '../../../src/iface/types.ts';
 import type { WireClaim } from '../../../src/iface/wire/wire-claims.ts';

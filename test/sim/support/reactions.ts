@@ -1,9 +1,9 @@
+import { PeerHosts } from '../../../src/daemon/features/common/peer-hosts.ts';
+import type { Element } from '../../../src/daemon/features/connection-forwarding/former-host-table.ts';
+import { FormerHosts } from '../../../src/daemon/features/connection-forwarding/former-hosts.ts';
 import type { Sweep } from '../../../src/daemon/features/dead-nodes/flows.ts';
 import { type MissedNode, missedNodes } from '../../../src/daemon/features/dead-nodes/missed-nodes.ts';
 import { NodeStates, probeTargets } from '../../../src/daemon/features/dead-nodes/node-states.ts';
-import { PeerHosts } from '../../../src/daemon/features/forwarding/peer-hosts.ts';
-import type { Element } from '../../../src/daemon/features/kept-connections/former-host-table.ts';
-import { FormerHosts } from '../../../src/daemon/features/kept-connections/former-hosts.ts';
 import type { MemberName } from '../../../src/election/types.ts';
 import type { NodeName } from '../../../src/kube/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';

@@ -1,6 +1,6 @@
 import type { Report as ElectionReport } from '../../../src/election/effects.ts';
 import type { HostRule, NodeChoice, Wanted } from '../../../src/election/types.ts';
-import type { Report as LocalReport } from '../../../src/iface/local/local-types.ts';
+import type { Report as LocalReport } from '../../../src/iface/layer2/layer2-types.ts';
 import type { Candidate, DesiredAddress } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';

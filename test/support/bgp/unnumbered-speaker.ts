@@ -2,7 +2,7 @@ import { createInterface } from 'node:readline';
 import { Speaker } from '../../../src/bgp/io/speaker.ts';
 import { unnumberedNics } from '../../../src/bgp/peers.ts';
 import { NO_RESTART_STATE } from '../../../src/bgp/restart-state.ts';
-import { hostSeen } from '../../../src/daemon/facts/host-seen.ts';
+import { hostSeen } from '../../../src/daemon/state/bgp-host-view.ts';
 import { Rtnetlink } from '../../../src/iface/io/netlink/rtnetlink.ts';
 import { RouterDiscovery } from '../../../src/iface/io/router-discovery.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';

@@ -129,7 +129,7 @@ export type Fight = {
   /** How often the first command succeeded. */
   readonly deletions: number;
   /**
-   * The most deletions that lbd's pauses between repairs allow in the elapsed time (src/iface/local/repair-pace.ts). A pause doubles
+   * The most deletions that lbd's pauses between repairs allow in the elapsed time (src/iface/layer2/repair-backoff.ts). A pause doubles
    * from 50 ms, and starts anew only after more than 200 ms, so on any machine they average at least 150 ms.
    */
   readonly allowed: number;

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseConfig } from '../../../src/config/parse.ts';
 import { formatProblem } from '../../../src/config/problem.ts';
-import { describeDrift, sharedConfig } from '../../../src/daemon/act/gossip/shared-config.ts';
+import { describeDrift, sharedConfig } from '../../../src/daemon/controllers/gossip/config-digest.ts';
 
 function parse(keys: string, addresses = '192.0.2.0/28') {
   return parseConfig(`[[pool]]\nname = "dmz"\naddresses = ["${addresses}"]\n${keys}\n`, 'f', {

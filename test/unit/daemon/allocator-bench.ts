@@ -1,5 +1,5 @@
-import { Allocator, type WriteOutcome } from '../../../src/daemon/act/allocation/allocator.ts';
-import { computePlan, type Plan } from '../../../src/daemon/decide/plan.ts';
+import { Allocator, type WriteOutcome } from '../../../src/daemon/controllers/allocation/status-writes.ts';
+import { computePlan, type Plan } from '../../../src/daemon/plan/allocation-plan.ts';
 import { allocate } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
 import type { Allocation } from '../../../src/ipam/types.ts';

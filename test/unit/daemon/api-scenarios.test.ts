@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { Allocator } from '../../../src/daemon/act/allocation/allocator.ts';
-import { computePlan } from '../../../src/daemon/decide/plan.ts';
-import { conditionsOfWrite } from '../../../src/daemon/tell/conditions.ts';
+import { Allocator } from '../../../src/daemon/controllers/allocation/status-writes.ts';
+import { computePlan } from '../../../src/daemon/plan/allocation-plan.ts';
+import { conditionsOfWrite } from '../../../src/daemon/status/conditions.ts';
 import { allocate } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
 import type { Service } from '../../../src/kube/types.ts';

@@ -1,5 +1,5 @@
 import type { PoolConfig } from '../../../src/config/types.ts';
-import { PoolHistory } from '../../../src/daemon/act/allocation/pool-history.ts';
+import { PoolHistory } from '../../../src/daemon/controllers/allocation/pool-history.ts';
 /** Every file in the state and runtime directories, which belong to user lbd, when root reads and writes it. */
 
 import assert from 'node:assert/strict';
@@ -19,12 +19,15 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
-import { DrainFile } from '../../../src/daemon/act/gossip/drain-file.ts';
-import { loadSysctlsBefore, saveSysctlsBefore } from '../../../src/daemon/act/network/sysctl-record.ts';
-import { nodeRecord } from '../../../src/daemon/facts/hosts/node-watch.ts';
-import { SubnetRecord } from '../../../src/daemon/facts/subnet-record.ts';
+import { DrainFile } from '../../../src/daemon/controllers/gossip/drain-file.ts';
+import {
+  loadSysctlsBefore,
+  saveSysctlsBefore,
+} from '../../../src/daemon/controllers/network/sysctl-record.ts';
+import { TrialRecord } from '../../../src/daemon/features/spread/io/connectivity-test-record.ts';
 import { EndpointRecord } from '../../../src/daemon/features/spread/io/endpoint-record.ts';
-import { TrialRecord } from '../../../src/daemon/features/spread/io/trial-record.ts';
+import { nodeRecord } from '../../../src/daemon/state/hosts/node-watch.ts';
+import { SubnetRecord } from '../../../src/daemon/state/subnet-record.ts';
 import { gossipStateFile } from '../../../src/election/io/state-file.ts';
 import type { MemberName } from '../../../src/election/types.ts';
 import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { load } from 'js-yaml';
 import { parseConfig } from '../../../src/config/parse.ts';
-import { parseKeys } from '../../../src/election/io/sealing/key-ring.ts';
+import { parseKeys } from '../../../src/election/io/crypto/key-ring.ts';
 import { MANUAL_VERSION, manualCommands } from '../../package/support/manual.ts';
 import { readmeBlock } from '../../vm/support/readme.ts';
 import { PAGES, ROOT } from './pages.ts';

@@ -6,7 +6,7 @@ import {
   plannedChanges,
   renumberingsOf,
   targetsOf,
-} from '../../../src/daemon/act/allocation/reassign-targets.ts';
+} from '../../../src/daemon/controllers/allocation/reassign-targets.ts';
 import type { ReassignDocument } from '../../../src/daemon/types.ts';
 import { listen } from '../cli/support/fake-daemon.ts';
 import { testIo } from '../cli/support/test-io.ts';

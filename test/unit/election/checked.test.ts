@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { HostRule } from '../../../src/election/types.ts';
-import { addressHashes } from '../../../src/election/wire/unready.ts';
+import { addressHashes } from '../../../src/election/wire/member-tags.ts';
 import { address, Cluster, SETTINGS } from './ownership-cluster.ts';
 
 /** Addresses of [[address]], whose check fails on some hosts. */

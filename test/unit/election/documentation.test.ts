@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { KNOBS } from '../../../src/config/schema/gossip-schema.ts';
+import { verdictMs } from '../../../src/election/failure-detector/watch-timing.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
-import { verdictMs } from '../../../src/election/watch/watch-timing.ts';
-import { ASKING_MS } from '../../../src/iface/probing/take-over-group.ts';
+import { ASKING_MS } from '../../../src/iface/probing/failover-probe-group.ts';
 
 /** Compares the settings and times in the documentation with the code. */
 

@@ -3,8 +3,8 @@ import { test } from 'node:test';
 import type { Effect } from '../../../src/election/effects.ts';
 import { LEAVING_LIMIT, REBALANCE_BATCH } from '../../../src/election/ownership/hand-over-out.ts';
 import type { MemberName, Wanted } from '../../../src/election/types.ts';
+import { advertisedUnready } from '../../../src/election/wire/member-tags.ts';
 import { MAX_HANDOVER_CLAIMS } from '../../../src/election/wire/message.ts';
-import { advertisedUnready } from '../../../src/election/wire/unready.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { address, Cluster, type ClusterOptions, type Host, SETTINGS, wantedOf } from './ownership-cluster.ts';
 

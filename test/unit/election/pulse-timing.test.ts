@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KNOBS } from '../../../src/config/schema/gossip-schema.ts';
+import { pulseTiming } from '../../../src/election/failure-detector/watch-timing.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
-import { pulseTiming } from '../../../src/election/watch/watch-timing.ts';
 import { Pulse } from '../../../src/sys/sockets/pulse.ts';
 
 /** The profile with these settings of [gossip.timing] at their minimum or maximum. */

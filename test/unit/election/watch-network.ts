@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
 import type { Effect, Report } from '../../../src/election/effects.ts';
+import { Watch } from '../../../src/election/failure-detector/watch.ts';
+import type { WatchEnd, WatchEvent } from '../../../src/election/failure-detector/watch-types.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import type {
   Endpoint,
@@ -9,8 +11,6 @@ import type {
   PulseKey,
   SegmentKey,
 } from '../../../src/election/types.ts';
-import { Watch } from '../../../src/election/watch/watch.ts';
-import type { WatchEnd, WatchEvent } from '../../../src/election/watch/watch-types.ts';
 import type { Message } from '../../../src/election/wire/message.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';

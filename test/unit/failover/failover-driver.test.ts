@@ -8,7 +8,7 @@ import { Failover } from '../../../src/failover/failover.ts';
 import { CAUSED_LIMIT, FailoverDriver } from '../../../src/failover/io/failover-driver.ts';
 import type { JoinOptions } from '../../../src/failover/types.ts';
 import { type AddressKey, addressKey, type Observed } from '../../../src/iface/host/observed.ts';
-import type { LocalDriver, NamedReport } from '../../../src/iface/io/local-driver.ts';
+import type { LocalDriver, NamedReport } from '../../../src/iface/io/layer2-driver.ts';
 import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';
 import type { RequestOutcome, Rtnetlink } from '../../../src/iface/io/netlink/rtnetlink.ts';
 import type { Wire } from '../../../src/iface/io/wire.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { otherWays } from '../../../src/election/member-addresses.ts';
 import type { MemberMeta, MemberName } from '../../../src/election/types.ts';
-import { otherWays } from '../../../src/election/ways.ts';
 import { decodeMessage, encodeMessage, metaBytes } from '../../../src/election/wire/codec.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS } from '../../../src/election/wire/message.ts';
 import { otherAddresses, withOthers } from '../../../src/failover/other-addresses.ts';

@@ -2,14 +2,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { SegmentKey } from '../../../src/election/types.ts';
 import { metaBytes } from '../../../src/election/wire/codec.ts';
-import { MAX_META_BYTES, MAX_SEGMENTS, MAX_UNREADY } from '../../../src/election/wire/message.ts';
 import {
   hasConflict,
   isStopping,
   MAX_CONFLICTS,
   outageOf,
   unreadyOf,
-} from '../../../src/election/wire/unready.ts';
+} from '../../../src/election/wire/member-tags.ts';
+import { MAX_META_BYTES, MAX_SEGMENTS, MAX_UNREADY } from '../../../src/election/wire/message.ts';
 import { memberMeta, type OwnMeta } from '../../../src/failover/own-meta.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import { type Ip, parsePrefix } from '../../../src/lib/ip.ts';

@@ -1,20 +1,20 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { hasLbdTag } from '../../../src/iface/host/nic-selection.ts';
-import { addressStatuses } from '../../../src/iface/local/local-status.ts';
-import type { Program } from '../../../src/iface/local/local-types.ts';
-import type { KernelRequest } from '../../../src/iface/types.ts';
-import { VirtualAddresses } from '../../../src/iface/virtual/virtual-addresses.ts';
-import { virtualMac } from '../../../src/iface/virtual/virtual-link.ts';
+import { addressStatuses } from '../../../src/iface/layer2/layer2-status.ts';
+import type { Program } from '../../../src/iface/layer2/layer2-types.ts';
+import { virtualMac } from '../../../src/iface/routed/routed-link.ts';
 import type {
   DesiredVirtual,
   VirtualReport,
   VirtualSettings,
-} from '../../../src/iface/virtual/virtual-types.ts';
+} from '../../../src/iface/routed/routed-types.ts';
+import { VirtualAddresses } from '../../../src/iface/routed/routed-vips.ts';
+import type { KernelRequest } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { type Instant, instant } from '../../../src/lib/time.ts';
 import { FakeHost } from '../../support/fake-host.ts';
-import { prefix, VirtualKernel } from './virtual-kernel.ts';
+import { prefix, VirtualKernel } from './routed-kernel.ts';
 
 /**
  * Each kernel operation fails with each errno that is plausible for it. lbd must not crash or retry in a tight loop.

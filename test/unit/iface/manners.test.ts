@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Acquisition, MemberName } from '../../../src/election/types.ts';
-import { addressStatuses } from '../../../src/iface/local/local-status.ts';
+import { addressStatuses } from '../../../src/iface/layer2/layer2-status.ts';
 import { WIRE_CHECK_MS } from '../../../src/iface/probing/resume-checks.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';

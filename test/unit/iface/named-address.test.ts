@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { wireVerdict } from '../../../src/iface/local/local-status.ts';
+import { wireVerdict } from '../../../src/iface/layer2/layer2-status.ts';
 import { AddressProbes } from '../../../src/iface/probing/address-probes.ts';
 import { AHEAD, LATE_ANSWER_MS, WAITED_FOR } from '../../../src/iface/probing/probing.ts';
 import { RecentClaims, STATION_MS } from '../../../src/iface/wire/recent-claims.ts';

@@ -4,7 +4,7 @@ import { describeServices } from '../../../src/cli/check/describe-services.ts';
 import { parseConfig } from '../../../src/config/parse.ts';
 import { servingPools } from '../../../src/config/serving-pools.ts';
 import type { PoolConfig, PoolRules } from '../../../src/config/types.ts';
-import { SourceRecords } from '../../../src/daemon/act/allocation/source-records.ts';
+import { SourceRecords } from '../../../src/daemon/controllers/allocation/source-records.ts';
 import { isSpreadAddress } from '../../../src/daemon/features/spread/spread-ports.ts';
 import {
   FormerRanges,

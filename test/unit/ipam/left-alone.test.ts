@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Provenance } from '../../../src/daemon/act/allocation/provenance.ts';
+import { Provenance } from '../../../src/daemon/controllers/allocation/provenance.ts';
 import type { AllocationInput } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
 import type { Service } from '../../../src/kube/types.ts';

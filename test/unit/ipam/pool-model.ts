@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { PoolConfig, PoolRules } from '../../../src/config/types.ts';
-import { renumberingsOf, targetsOf } from '../../../src/daemon/act/allocation/reassign-targets.ts';
+import { renumberingsOf, targetsOf } from '../../../src/daemon/controllers/allocation/reassign-targets.ts';
 import type { AllocationResult } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses, type Release } from '../../../src/ipam/former-addresses.ts';
 import type { Renumberings } from '../../../src/ipam/renumber.ts';

@@ -6,7 +6,7 @@ import {
   type ReassignRequest,
   renumberingsOf,
   targetsOf,
-} from '../../../src/daemon/act/allocation/reassign-targets.ts';
+} from '../../../src/daemon/controllers/allocation/reassign-targets.ts';
 import type { AllocationInput } from '../../../src/ipam/allocate.ts';
 import type { Service } from '../../../src/kube/types.ts';
 import { applied, pool, run, type ServiceChange, service, usable } from './fixtures.ts';

@@ -6,7 +6,7 @@ import type { ServiceKey } from '../../../src/kube/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { ip, pool, run, type ServiceChange, service } from './fixtures.ts';
 
-/** The sentences about a Service in `lbctl explain`, status and Events. Those about rules of pools are in rules.test.ts and audience.test.ts. */
+/** The sentences about a Service in `lbctl explain`, status and Events. Those about rules of pools are in rules.test.ts and pool-access.test.ts. */
 
 const POOLS = [pool('web', ['192.0.2.0/30']), pool('dual', ['203.0.113.0/30', '2001:db8::/126'], false)];
 const OTHERS = [

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import type { PoolConfig } from '../../../src/config/types.ts';
-import { computePlan } from '../../../src/daemon/decide/plan.ts';
-import { ClusterNeeds } from '../../../src/daemon/facts/needs/cluster-needs.ts';
-import { NeededAddresses } from '../../../src/daemon/facts/needs/needed-addresses.ts';
-import { conditionsOfWrite, type OriginOf, wantedConditions } from '../../../src/daemon/tell/conditions.ts';
+import { computePlan } from '../../../src/daemon/plan/allocation-plan.ts';
+import { ClusterNeeds } from '../../../src/daemon/state/protected-addresses/cluster-addresses.ts';
+import { NeededAddresses } from '../../../src/daemon/state/protected-addresses/protected-addresses.ts';
+import { conditionsOfWrite, type OriginOf, wantedConditions } from '../../../src/daemon/status/conditions.ts';
 import type { AllocationInput } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
 import type { Allocation } from '../../../src/ipam/types.ts';

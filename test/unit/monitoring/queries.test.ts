@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { collectMetrics } from '../../../src/daemon/tell/metrics.ts';
+import { collectMetrics } from '../../../src/daemon/status/metrics.ts';
 import { SILENCE_WORDS } from '../../../src/election/wire/silence.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
 import { metricSources } from '../daemon/support/metric-sources.ts';

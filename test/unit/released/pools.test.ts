@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { computePlan } from '../../../src/daemon/decide/plan.ts';
+import { computePlan } from '../../../src/daemon/plan/allocation-plan.ts';
 import { NO_CLUSTER } from '../../../src/kube/cluster-identity.ts';
 import type { Service } from '../../../src/kube/types.ts';
 import { parseCache } from '../../../src/kube/watch/service-cache.ts';

@@ -1,5 +1,5 @@
 import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../../kube/io/kube-proxy-metrics.ts';
-import type { Core, Feature } from '../../act/feature.ts';
+import type { Core, Feature } from '../../controllers/feature.ts';
 import { DeadNodes } from './io/dead-nodes.ts';
 import { RedirectDriver } from './io/redirect-driver.ts';
 import { deadNodeMetrics } from './status.ts';

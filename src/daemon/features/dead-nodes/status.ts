@@ -1,8 +1,8 @@
 import type { EbpfProxy } from '../../../election/types.ts';
 import type { Service } from '../../../kube/types.ts';
-import type { ServiceDetails } from '../../tell/explain.ts';
-import { type Metric, metric } from '../../tell/metrics-text.ts';
-import { EBPF_PROXIES } from '../forwarding/ebpf-proxies.ts';
+import type { ServiceDetails } from '../../status/explain.ts';
+import { type Metric, metric } from '../../status/metrics-text.ts';
+import { EBPF_PROXIES } from '../common/ebpf-proxies.ts';
 import { exemptionOf, type Outcome } from './redirects.ts';
 
 /** Why this host leaves all Services to kube-proxy. */

@@ -2,11 +2,11 @@ import type { MemberName } from '../../../election/types.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
 import { compareIps, type Ip } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
-import type { PlannedAddress } from '../../decide/address-plan.ts';
-import type { WayState } from '../forwarding/trial-owners.ts';
+import type { PlannedAddress } from '../../plan/vip-plan.ts';
+import type { WayState } from '../common/connectivity-test-owners.ts';
 import type { EgressService } from './egress-pods.ts';
+import type { EgressRefusal } from './messages.ts';
 import { abridged } from './namespaces.ts';
-import type { EgressRefusal } from './words.ts';
 
 /**
  * Remembers the addresses of Services whose pods leave with them, or did a while ago: their connections go on. Knows for each whether the way by

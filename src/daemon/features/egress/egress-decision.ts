@@ -5,16 +5,16 @@ import type { ServiceKey } from '../../../kube/types.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
-import type { PlannedAddress } from '../../decide/address-plan.ts';
-import { type TrialOwner, thirdsIn, type WayState, wayKey } from '../forwarding/trial-owners.ts';
+import type { PlannedAddress } from '../../plan/vip-plan.ts';
+import { type TrialOwner, thirdsIn, type WayState, wayKey } from '../common/connectivity-test-owners.ts';
 import type { Detour } from './detour-rules.ts';
 import type { EgressNeighbour, EgressPlace } from './egress-plan.ts';
 import type { EgressPods } from './egress-pods.ts';
 import type { EgressRules, LeavingPod } from './egress-table.ts';
 import type { AddressUse, PortUse } from './io/leaving-connections.ts';
 import type { LeavingConnection } from './leaving-connections.ts';
+import type { EgressRefusal } from './messages.ts';
 import type { BlocksView, PortBlocks } from './port-blocks.ts';
-import type { EgressRefusal } from './words.ts';
 
 /** Decides which pods on this host leave with the address of their Service, and why others do not. Pure. */
 

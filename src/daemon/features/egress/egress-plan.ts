@@ -13,11 +13,11 @@ import {
   prefixContains,
 } from '../../../lib/ip.ts';
 import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
-import type { PlannedAddress } from '../../decide/address-plan.ts';
-import { joined } from '../../facts/needs/pod-networks.ts';
+import type { PlannedAddress } from '../../plan/vip-plan.ts';
+import { joined } from '../../state/protected-addresses/pod-networks.ts';
 import type { EgressRules } from './egress-table.ts';
+import type { EgressRefusal, EgressWhy } from './messages.ts';
 import { egressTag } from './tags.ts';
-import type { EgressRefusal, EgressWhy } from './words.ts';
 
 /** Where answers to pods arrive, and by which way they reach this host. Pure. */
 

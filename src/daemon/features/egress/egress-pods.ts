@@ -9,9 +9,9 @@ import type { Compat } from '../../../lib/compat.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
 import { type Family, familyOf, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { nameMatcher } from '../../../lib/text/glob.ts';
-import type { PlannedAddress } from '../../decide/address-plan.ts';
+import type { PlannedAddress } from '../../plan/vip-plan.ts';
 import type { EgressNeighbour } from './egress-plan.ts';
-import type { EgressRefusal, EgressWhy } from './words.ts';
+import type { EgressRefusal, EgressWhy } from './messages.ts';
 
 /**
  * Finds the pods on this host that leave the cluster with the address of their Service. Pure.

@@ -1,6 +1,6 @@
-import type { Core, Feature } from '../../act/feature.ts';
-import { tryConnection } from '../forwarding/io/trial-connection.ts';
-import type { Peers } from '../kept-connections/feature.ts';
+import type { Core, Feature } from '../../controllers/feature.ts';
+import { tryConnection } from '../common/io/test-connection.ts';
+import type { Peers } from '../connection-forwarding/feature.ts';
 import { isForEgress } from './egress-pods.ts';
 import { Egress } from './io/egress.ts';
 import { EgressDriver } from './io/egress-driver.ts';

@@ -1,4 +1,4 @@
-import { type Metric, metric } from '../../tell/metrics-text.ts';
+import { type Metric, metric } from '../../status/metrics-text.ts';
 import type { PortUse } from './io/leaving-connections.ts';
 
 type Figures = {

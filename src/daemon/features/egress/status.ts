@@ -4,13 +4,13 @@ import { requestedEgress } from '../../../ipam/requests.ts';
 import type { Condition, EndpointSlice, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Compat } from '../../../lib/compat.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import { problem, problemList } from '../../messages/problem.ts';
 import type { Problem, ServiceEgress } from '../../types.ts';
-import { problem, problemList } from '../../words/problem.ts';
 import { hasHostAddress } from './egress-pods.ts';
 import type { AddressUse } from './io/leaving-connections.ts';
+import { type EgressRefusal, egressReason } from './messages.ts';
 import { addressTexts, type BlocksView } from './port-blocks.ts';
 import { egressTag } from './tags.ts';
-import { type EgressRefusal, egressReason } from './words.ts';
 
 /** Says whose pods leave the cluster with the address of their Service, and why others do not. Pure. */
 

@@ -1,6 +1,6 @@
 import type { MemberMeta } from '../../../election/types.ts';
+import { type EgressTags, hasTag } from '../../../election/wire/member-tags.ts';
 import { hashText } from '../../../election/wire/rank.ts';
-import { type EgressTags, hasTag } from '../../../election/wire/unready.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
 import { abridged } from './namespaces.ts';
 

@@ -1,4 +1,4 @@
-import type { Core, Feature } from '../../act/feature.ts';
+import type { Core, Feature } from '../../controllers/feature.ts';
 import { FilterDriver } from './io/filter-driver.ts';
 import { PortFilter } from './io/port-filter.ts';
 

@@ -4,8 +4,8 @@ import { isSameList } from '../../../lib/comparison.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
-import type { PlannedAddress } from '../../decide/address-plan.ts';
-import type { StaticAddresses } from '../../decide/static-addresses.ts';
+import type { StaticAddresses } from '../../plan/static-addresses.ts';
+import type { PlannedAddress } from '../../plan/vip-plan.ts';
 
 /** Decides which VIPs are filtered, and which ports each accepts. Pure. */
 

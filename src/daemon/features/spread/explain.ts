@@ -2,8 +2,8 @@ import type { Election } from '../../../election/election.ts';
 import { whyNotSpreadHost } from '../../../election/explain.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
-import { membersOf } from '../../tell/election-status.ts';
-import type { AddressDetails, Client } from '../../tell/explain.ts';
+import { membersOf } from '../../status/election-status.ts';
+import type { AddressDetails, Client } from '../../status/explain.ts';
 import type { Spreading } from './io/spreading.ts';
 import { clientStatuses, refusedSpread, spreadStatus } from './status.ts';
 

@@ -1,7 +1,7 @@
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
-import { KEPT_MS } from '../kept-connections/owner-history.ts';
+import { KEPT_MS } from '../connection-forwarding/owner-history.ts';
 import type { Neighbour } from './near-hosts.ts';
 import { VISITED_MAX } from './spread-plan.ts';
 

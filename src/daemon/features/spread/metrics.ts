@@ -1,4 +1,4 @@
-import { type Metric, metrics } from '../../tell/metrics-text.ts';
+import { type Metric, metrics } from '../../status/metrics-text.ts';
 import type { Passed } from './nft/passed-counters.ts';
 
 /** `byHost`: what this host, as the owner of VIPs, has forwarded to each host. */

@@ -1,5 +1,5 @@
 import type { Election } from '../../../election/election.ts';
-import type { NodeRules } from '../../../election/ownership/obstacle.ts';
+import type { NodeRules } from '../../../election/ownership/ineligibility.ts';
 import type { Member } from '../../../election/types.ts';
 import type { Node, NodeName } from '../../../kube/types.ts';
 import { compareIps, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';

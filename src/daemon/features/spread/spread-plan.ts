@@ -5,13 +5,13 @@ import type { IfIndex } from '../../../iface/types.ts';
 import { beyondDistinct } from '../../../lib/fair-share.ts';
 import { compareIps, familyOf, type Ip } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
-import { trialPorts } from '../forwarding/trial-ports.ts';
+import { trialPorts } from '../common/connectivity-test-ports.ts';
 import { type BucketHost, type SearchedHost, searchOf, sharesOf } from './buckets.ts';
+import type { TrialVip } from './connectivity-test-vips.ts';
 import type { SearchedAddress, SearchOrder, SearchRules } from './nft/search-table.ts';
 import type { HostShares, SpreadPortEntry, SpreadRules, TrialPort } from './nft/spread-table.ts';
 import type { SpreadPort } from './spread-ports.ts';
 import { isEbpfProxy, type SpreadTag } from './tags.ts';
-import type { TrialVip } from './trial-vips.ts';
 
 /**
  * Which host serves which connections to the addresses that hosts serve together, as rules for the kernel. The owner of an address needs to

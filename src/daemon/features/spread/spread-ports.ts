@@ -5,11 +5,11 @@ import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { beyondLimit, tenantOf } from '../../../lib/fair-share.ts';
 import { compareIps, formatRange, type Ip, rangeContains } from '../../../lib/ip.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
-import type { PlannedAddress } from '../../decide/address-plan.ts';
-import { isTrialPort } from '../forwarding/trial-ports.ts';
+import type { PlannedAddress } from '../../plan/vip-plan.ts';
+import { isTrialPort } from '../common/connectivity-test-ports.ts';
+import type { TrialVip } from './connectivity-test-vips.ts';
+import { PORTS_MAX, SERVICE_PORTS_MAX, type SpreadRefusal } from './messages.ts';
 import type { SpreadTerms } from './tags.ts';
-import type { TrialVip } from './trial-vips.ts';
-import { PORTS_MAX, SERVICE_PORTS_MAX, type SpreadRefusal } from './words.ts';
 
 /** A port of a local address whose connections hosts serve together. */
 export type SpreadPort = {

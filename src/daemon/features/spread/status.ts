@@ -1,21 +1,21 @@
 import type { Config } from '../../../config/types.ts';
+import { preferenceWords } from '../../../election/ownership/ineligibility-messages.ts';
 import { excludingSelector } from '../../../election/ownership/node-choice.ts';
-import { preferenceWords } from '../../../election/ownership/obstacle-words.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { LabelsByName } from '../../../lib/label-selector.ts';
-import { ALONE, type Client } from '../../tell/explain.ts';
+import { problem, problemList } from '../../messages/problem.ts';
+import { ALONE, type Client } from '../../status/explain.ts';
 import type { ClientStatus, MeasuredStatus, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';
-import { problem, problemList } from '../../words/problem.ts';
 import { sharesOf } from './buckets.ts';
 import type { Measured } from './measured-shares.ts';
+import { SPREAD_REFUSALS, type SpreadRefusal } from './messages.ts';
 import { bucketOfClient } from './nft/client-bucket.ts';
 import { BUCKETS } from './nft/spread-table.ts';
 import type { NodeWithoutLbd } from './nodes-without-lbd.ts';
 import { bucketHostsOf, type SpreadAddress, type SpreadObstacle } from './spread-plan.ts';
 import { isSpreadConfigured, portName, type SpreadPort } from './spread-ports.ts';
 import { isEbpfProxy } from './tags.ts';
-import { SPREAD_REFUSALS, type SpreadRefusal } from './words.ts';
 
 /** Says which host serves which connections to an address that hosts serve together (`[local] spread`). Pure. */
 

@@ -1,6 +1,6 @@
 import type { EbpfProxy, MemberMeta, MemberName } from '../../../election/types.ts';
+import { hasTag, OWNS_FOR_NODES } from '../../../election/wire/member-tags.ts';
 import { hashText } from '../../../election/wire/rank.ts';
-import { hasTag, OWNS_FOR_NODES } from '../../../election/wire/unready.ts';
 import type { Ip } from '../../../lib/ip.ts';
 
 /** What hosts advertise to each other about spread, as tags in gossip. The texts are released: their hashes are on the wire. */

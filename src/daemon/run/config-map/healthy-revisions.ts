@@ -1,9 +1,9 @@
 import type { StaticAddressConfig } from '../../../config/types.ts';
 import type { Election } from '../../../election/election.ts';
 import type { AddressState } from '../../../election/types.ts';
-import { addressHashes, stateOf, unreadyOf } from '../../../election/wire/unready.ts';
+import { addressHashes, stateOf, unreadyOf } from '../../../election/wire/member-tags.ts';
 import type { Ip } from '../../../lib/ip.ts';
-import { livingMembers } from '../../tell/election-status.ts';
+import { livingMembers } from '../../status/election-status.ts';
 
 export type VipView = {
   readonly election: Election | undefined;

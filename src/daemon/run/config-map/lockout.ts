@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Config, StaticAddressConfig } from '../../../config/types.ts';
 import type { ApiContact } from '../../../kube/io/cluster.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
-import { hostOfUrl } from '../../facts/needs/configured-hosts.ts';
+import { hostOfUrl } from '../../state/protected-addresses/configured-hosts.ts';
 
 /** Which changes of the configuration can take away the VIP through which this host reads the ConfigMap. Pure. */
 

@@ -3,8 +3,9 @@ import type { ConfigListing } from '../../../config/types.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { Steps } from '../../../lib/steps.ts';
-import type { GossipService } from '../../act/gossip/gossip-service.ts';
-import type { Client } from '../../tell/explain.ts';
+import type { GossipService } from '../../controllers/gossip/gossip-controller.ts';
+import { ControlRefusal } from '../../messages/control-refusal.ts';
+import type { Client } from '../../status/explain.ts';
 import type {
   BgpDocument,
   DrainStatus,
@@ -20,7 +21,6 @@ import type {
   WireDocument,
 } from '../../types.ts';
 import { STATUS_VERSION } from '../../types.ts';
-import { ControlRefusal } from '../../words/control-refusal.ts';
 import type { ControlApi } from './control-server.ts';
 
 /** The functions of the daemon that answer requests on the control socket. */

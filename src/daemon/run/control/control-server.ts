@@ -7,7 +7,7 @@ import { jsonParts } from '../../../lib/text/json-parts.ts';
 import { makeDirectory } from '../../../sys/files/directory.ts';
 import { groupId, OPERATORS_GROUP, SERVICE_GROUP, shareWithGroup } from '../../../sys/files/group.ts';
 import { inTurns } from '../../../sys/in-turns.ts';
-import { ControlRefusal } from '../../words/control-refusal.ts';
+import { ControlRefusal } from '../../messages/control-refusal.ts';
 import { limitConnections } from '../metrics/connection-limit.ts';
 import { AnswerQueue } from './answer-queue.ts';
 

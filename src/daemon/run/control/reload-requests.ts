@@ -1,5 +1,5 @@
+import { ControlRefusal } from '../../messages/control-refusal.ts';
 import { type ReloadDocument, STATUS_VERSION } from '../../types.ts';
-import { ControlRefusal } from '../../words/control-refusal.ts';
 import type { ConfigOrigin } from '../config-origin.ts';
 
 export type ReloadSources = {

@@ -1,6 +1,6 @@
 import { rmSync } from 'node:fs';
 import { type Environment, remember, remembered, runtimeFile } from '../../../sys/files/runtime-file.ts';
-import { pause } from './restart-pause.ts';
+import { pause } from './restart-backoff.ts';
 
 /**
  * Delays an lbd that crashes again and again, by a bug, a signal or a lack of memory. Without the delay, systemd would start

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { rmSync } from 'node:fs';
 import { type Environment, remember, remembered, runtimeFile } from '../../../sys/files/runtime-file.ts';
-import { pause } from './restart-pause.ts';
+import { pause } from './restart-backoff.ts';
 
 /**
  * Delays an lbd that cannot start. Without the delay, systemd would start it twenty times a second.

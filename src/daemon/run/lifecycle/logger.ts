@@ -8,8 +8,8 @@ import { type LogLine, Repeats } from '../../../lib/log/repeats.ts';
 import { printableJson } from '../../../lib/text/printable.ts';
 import { NEVER } from '../../../lib/time.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
-import { EventMemory } from '../../facts/event-memory.ts';
-import { RecentPauses } from '../../facts/recent-pauses.ts';
+import { EventMemory } from '../../state/event-memory.ts';
+import { RecentPauses } from '../../state/recent-pauses.ts';
 import { isJournal, JournalWriter } from './journal-writer.ts';
 import { StderrWriter } from './stderr-writer.ts';
 

@@ -9,7 +9,7 @@ import { pollEvery } from '../../../sys/poll-every.ts';
 import { ServiceNotifier, takeDescriptors, watchdogIntervalMs } from '../../../sys/sd-notify.ts';
 import { askStoreUsage } from '../../../sys/systemd-store.ts';
 import { tuneV8 } from '../../../sys/tune-v8.ts';
-import { VerifiedStore } from '../../act/verified-store.ts';
+import { VerifiedStore } from '../../controllers/verified-store.ts';
 import { type ConfigSource, openConfig } from '../config-map/config-source.ts';
 import { readConfigOf } from '../config-origin.ts';
 import { Daemon } from '../daemon.ts';

@@ -1,8 +1,8 @@
 import type { Socket } from 'node:net';
 import type { Ip } from '../../../lib/ip.ts';
 import { MAX_STATE_BYTES } from '../../wire/message.ts';
-import type { Envelope } from '../sealing/envelope.ts';
-import { SealedStream, type StreamFailure } from '../sealing/sealed-stream.ts';
+import type { Envelope } from '../crypto/envelope.ts';
+import { SealedStream, type StreamFailure } from '../crypto/sealed-stream.ts';
 
 /** How much a peer may leave unread before this host ends the connection: one whole state and some messages. */
 const MAX_UNREAD_BYTES = MAX_STATE_BYTES + 65_536;

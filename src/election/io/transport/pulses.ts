@@ -5,9 +5,9 @@ import { bootTimeMs } from '../../../sys/clock.ts';
 import { PULSE_KEY_BYTES, PULSE_PEERS_LIMIT, Pulse, type PulsePeer } from '../../../sys/sockets/pulse.ts';
 import type { RawSocket } from '../../../sys/sockets/socket.ts';
 import type { PulseNeighbour } from '../../effects.ts';
+import type { PulseTiming } from '../../failure-detector/watch-timing.ts';
+import type { PulseHeard } from '../../failure-detector/watch-types.ts';
 import type { Endpoint, PulseKey, SegmentKey } from '../../types.ts';
-import type { PulseTiming } from '../../watch/watch-timing.ts';
-import type { PulseHeard } from '../../watch/watch-types.ts';
 
 /** A new key for the pulse of this process, which keeps it until it ends. */
 export function newPulseKey(): PulseKey {

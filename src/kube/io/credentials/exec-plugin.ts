@@ -9,7 +9,7 @@ import { join, resolve } from 'node:path';
 import type { Readable } from 'node:stream';
 import { LbdError } from '../../../lib/errors.ts';
 import { listOf, type RawRecord, recordOf, shortTextOf } from '../../raw.ts';
-import { plainWords } from '../plain-words.ts';
+import { plainWords } from '../sanitize.ts';
 import { readNamedFile, type TlsSource } from './tls-material.ts';
 
 /** `spec.cluster` of an ExecCredential, with that API's field names. */

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { checkCilium } from '../../../../src/cli/check/check-cilium.ts';
 import { readCiliumSettings } from '../../../../src/cli/check/cilium-settings.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
-import { nicRules } from '../../../../src/daemon/act/network/nic-rules.ts';
+import { nicRules } from '../../../../src/daemon/controllers/network/nic-rules.ts';
 import { hasLbdTag, viewHost } from '../../../../src/iface/host/nic-selection.ts';
 import { ANCHOR } from '../../../../src/iface/programming/anchor.ts';
 import type { IfIndex, KernelAddress, Link } from '../../../../src/iface/types.ts';

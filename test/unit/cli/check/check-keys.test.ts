@@ -5,7 +5,7 @@ import { type TestContext, test } from 'node:test';
 import { checkKeys } from '../../../../src/cli/check/check-keys.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { GossipConfig } from '../../../../src/config/types.ts';
-import { keyText, newKey } from '../../../../src/election/io/sealing/key-ring.ts';
+import { keyText, newKey } from '../../../../src/election/io/crypto/key-ring.ts';
 import { temporaryDirectory } from '../support/fake-daemon.ts';
 
 const GROUP = 4_711;

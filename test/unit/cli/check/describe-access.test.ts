@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { describeAccess, describeNodes } from '../../../../src/cli/check/describe-access.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
-import { withHostAddresses } from '../../../../src/daemon/decide/host-pool.ts';
+import { withHostAddresses } from '../../../../src/daemon/plan/host-pool.ts';
 import type { AccessReport, ApiReport } from '../../../../src/kube/io/credentials/access-check.ts';
 import { nodeItem } from '../../../../src/kube/objects.ts';
 import { EGRESS_PERMISSIONS, PERMISSIONS } from '../../../../src/kube/permissions.ts';

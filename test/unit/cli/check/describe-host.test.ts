@@ -9,7 +9,7 @@ import {
 } from '../../../../src/cli/check/describe-host.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Config } from '../../../../src/config/types.ts';
-import { withHostAddresses } from '../../../../src/daemon/decide/host-pool.ts';
+import { withHostAddresses } from '../../../../src/daemon/plan/host-pool.ts';
 import { EMPTY_HOST, type HostView, type Nic } from '../../../../src/iface/host/nic-selection.ts';
 import { planSysctls } from '../../../../src/iface/sysctl-plan.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';

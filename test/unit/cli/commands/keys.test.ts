@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { lbctl } from '../../../../src/cli/lbctl.ts';
-import { keyText, loadKeys, newKey } from '../../../../src/election/io/sealing/key-ring.ts';
+import { keyText, loadKeys, newKey } from '../../../../src/election/io/crypto/key-ring.ts';
 import { testIo } from '../support/test-io.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'lbd-cli-keys-'));

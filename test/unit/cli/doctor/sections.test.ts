@@ -19,7 +19,7 @@ import { type RunProgram, unitState } from '../../../../src/cli/doctor/unit-stat
 import { plainPaint } from '../../../../src/cli/render/table.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Config } from '../../../../src/config/types.ts';
-import { problem } from '../../../../src/daemon/words/problem.ts';
+import { problem } from '../../../../src/daemon/messages/problem.ts';
 import { EMPTY_HOST, type Nic } from '../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
 import type { AccessReport } from '../../../../src/kube/io/credentials/access-check.ts';
@@ -29,7 +29,7 @@ import { fail, ok } from '../../../../src/lib/result.ts';
 import { electionStatus, member, owner } from '../support/election-status.ts';
 import { statusDocument } from '../support/status-document.ts';
 
-/** Each section of `lbctl doctor` by itself, from facts. The lab stages the same faults in test/netns/doctor.test.ts. */
+/** Each section of `lbctl doctor` by itself, from facts. The lab stages the same faults in test/netns/cli/doctor.test.ts. */
 
 const BUILD = { version: '0.1.0', commit: 'abc1234' };
 const QUIET = ok({ active: 'active', result: 'success', restarts: 0, ends: [] });

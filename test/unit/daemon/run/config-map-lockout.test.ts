@@ -3,7 +3,7 @@ import { appendFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { revisionOf } from '../../../../src/config/io/load.ts';
-import { ConfigMapService } from '../../../../src/daemon/run/config-map/config-map-service.ts';
+import { ConfigMapService } from '../../../../src/daemon/run/config-map/config-map-controller.ts';
 import { type ConfigSource, openConfig } from '../../../../src/daemon/run/config-map/config-source.ts';
 import { NO_CLUSTER } from '../../../../src/kube/cluster-identity.ts';
 import type { AnyNote } from '../../../../src/kube/events.ts';
@@ -13,7 +13,7 @@ import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { type Instant, instant } from '../../../../src/lib/time.ts';
 import { temporaryDirectory } from '../../cli/support/fake-daemon.ts';
-import { toldProblems } from '../support/told-problems.ts';
+import { toldProblems } from '../support/status-problems.ts';
 
 const NAME = 'kube-system/lbd';
 const VIP = '192.0.2.200' as Ip;

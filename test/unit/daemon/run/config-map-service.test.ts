@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
-import { ConfigMapService } from '../../../../src/daemon/run/config-map/config-map-service.ts';
+import { ConfigMapService } from '../../../../src/daemon/run/config-map/config-map-controller.ts';
 import { openConfig } from '../../../../src/daemon/run/config-map/config-source.ts';
 import { NO_CLUSTER } from '../../../../src/kube/cluster-identity.ts';
 import type { AnyNote } from '../../../../src/kube/events.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
+import { listAll, problem } from '../../../../src/daemon/messages/problem.ts';
 import { CHECK_FIRST_MS, CHECK_LAST_MS, ProblemLog } from '../../../../src/daemon/run/problem-log.ts';
 import type { Problem } from '../../../../src/daemon/types.ts';
-import { listAll, problem } from '../../../../src/daemon/words/problem.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
 const dead = (host: string, why = '') => problem('member-dead', `${host} is dead${why}`, { host });

@@ -1,9 +1,9 @@
-import { GossipStatistics } from '../../../../src/daemon/facts/gossip-statistics.ts';
+import { keptMetrics } from '../../../../src/daemon/features/connection-forwarding/metrics.ts';
 import { deadNodeMetrics } from '../../../../src/daemon/features/dead-nodes/status.ts';
 import { egressMetrics } from '../../../../src/daemon/features/egress/metrics.ts';
-import { keptMetrics } from '../../../../src/daemon/features/kept-connections/metrics.ts';
 import { spreadMetrics } from '../../../../src/daemon/features/spread/metrics.ts';
-import type { GossipSources, MetricSources } from '../../../../src/daemon/tell/metrics.ts';
+import { GossipStatistics } from '../../../../src/daemon/state/gossip-statistics.ts';
+import type { GossipSources, MetricSources } from '../../../../src/daemon/status/metrics.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { member, overview } from '../../cli/support/election-status.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Eligibility } from '../../../../src/election/ownership/eligibility.ts';
 import type { MemberMeta, WantedAddress } from '../../../../src/election/types.ts';
-import { advertisedUnready } from '../../../../src/election/wire/unready.ts';
+import { advertisedUnready } from '../../../../src/election/wire/member-tags.ts';
 import { address, metaOf, nameOf } from '../ownership-cluster.ts';
 
 const IP = address(1);

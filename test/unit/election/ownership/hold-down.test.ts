@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { verdictMs } from '../../../../src/election/failure-detector/watch-timing.ts';
 import { HoldDown } from '../../../../src/election/ownership/hold-down.ts';
 import { PROFILES } from '../../../../src/election/settings.ts';
 import type { MemberName, SegmentKey } from '../../../../src/election/types.ts';
-import { verdictMs } from '../../../../src/election/watch/watch-timing.ts';
 import { type Instant, instant } from '../../../../src/lib/time.ts';
 
 const SEGMENT = '192.0.2.0/24' as SegmentKey;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import type { Doubt } from '../../../../src/election/failure-detector/watch-types.ts';
 import type { Claim, SegmentKey, Silence, Wanted } from '../../../../src/election/types.ts';
-import type { Doubt } from '../../../../src/election/watch/watch-types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
 import { after } from '../../../../src/lib/time.ts';

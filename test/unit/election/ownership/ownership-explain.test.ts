@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { explainAddress, viewAddress } from '../../../../src/election/explain.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
-import { STOPPING } from '../../../../src/election/wire/unready.ts';
+import { STOPPING } from '../../../../src/election/wire/member-tags.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { after } from '../../../../src/lib/time.ts';
 import { address, Cluster, Host, SEGMENT, SETTINGS, wantedOf } from '../ownership-cluster.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { PACKET_OVERHEAD_BYTES } from '../../../../src/election/io/sealing/sealer.ts';
+import { PACKET_OVERHEAD_BYTES } from '../../../../src/election/io/crypto/sealer.ts';
 import { claimedAs, PORT_BLOCKS } from '../../../../src/election/ownership/port-blocks.ts';
 import { encodeMessage } from '../../../../src/election/wire/codec.ts';
 import { MAX_PACKET_BYTES } from '../../../../src/election/wire/message.ts';

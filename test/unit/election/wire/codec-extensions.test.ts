@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { PACKET_OVERHEAD_BYTES } from '../../../../src/election/io/sealing/sealer.ts';
+import { PACKET_OVERHEAD_BYTES } from '../../../../src/election/io/crypto/sealer.ts';
 import type { MemberMeta, MemberName, MetaExtension } from '../../../../src/election/types.ts';
 import { decodeMessage, encodeMessage, metaBytes, updateBytes } from '../../../../src/election/wire/codec.ts';
 import { MAX_COUNTER, MAX_NAME_BYTES } from '../../../../src/election/wire/codec-fields.ts';

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import type { Nic } from '../../../../src/iface/host/nic-selection.ts';
 import { allowPromotions } from '../../../../src/iface/io/promotion.ts';
-import type { Program } from '../../../../src/iface/local/local-types.ts';
+import type { Program } from '../../../../src/iface/layer2/layer2-types.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';

@@ -8,15 +8,15 @@ import {
   SourceRoutingDriver,
   type SourceRoutingDriverOptions,
 } from '../../../../src/iface/io/source-routing-driver.ts';
+import { wantedBypass } from '../../../../src/iface/routed/bypass.ts';
 import type { SourceRequest, SourceRoute, SourceRule } from '../../../../src/iface/source-routing.ts';
-import { wantedBypass } from '../../../../src/iface/virtual/bypass.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { type Logger, SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { ok } from '../../../../src/lib/result.ts';
 import { defaultRoute, ETH1, kernelAddress, link } from '../../../support/fake-host.ts';
 import { sleep, waitFor } from '../../../support/wait.ts';
 import { temporaryDirectory } from '../../cli/support/fake-daemon.ts';
-import { prefix } from '../virtual-kernel.ts';
+import { prefix } from '../routed-kernel.ts';
 
 /** Shorter than the pause after a failed attempt. */
 const FAULT_MS = 300;

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MemberName, Predecessor } from '../../../../src/election/types.ts';
 import { AddressProbes } from '../../../../src/iface/probing/address-probes.ts';
-import { SAMPLES } from '../../../../src/iface/probing/take-over.ts';
+import { SAMPLES } from '../../../../src/iface/probing/failover-probes.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { after, type Instant, instant, NEVER } from '../../../../src/lib/time.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { NicSelection } from '../../../../src/iface/host/nic-selection.ts';
-import { wireVerdict } from '../../../../src/iface/local/local-status.ts';
+import { wireVerdict } from '../../../../src/iface/layer2/layer2-status.ts';
 import { ProbeAhead } from '../../../../src/iface/probing/probe-ahead.ts';
 import { CONFLICT_RETRY_MS, Probing } from '../../../../src/iface/probing/probing.ts';
 import type { Candidate } from '../../../../src/iface/types.ts';

@@ -1,8 +1,8 @@
 import { EMPTY_HOST, type HostView } from '../../../../src/iface/host/nic-selection.ts';
-import type { Frame } from '../../../../src/iface/local/local-types.ts';
+import type { Frame } from '../../../../src/iface/layer2/layer2-types.ts';
 import { Reachability, type Station, type Target } from '../../../../src/iface/probing/reachability.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
-import { FramePace } from '../../../../src/iface/wire/frame-pace.ts';
+import { FramePace } from '../../../../src/iface/wire/frame-rate-limit.ts';
 import { type Ip, prefixOf } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { type Instant, instant } from '../../../../src/lib/time.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { FREEZE_MS } from '../../../../src/iface/probing/path-check.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
-import { PORT_LIMIT } from '../../../../src/iface/wire/frame-pace.ts';
+import { PORT_LIMIT } from '../../../../src/iface/wire/frame-rate-limit.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { ipOf, macOf, NIC, ProbedSegment, WITNESS } from './probed-segment.ts';
 

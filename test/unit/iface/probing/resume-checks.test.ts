@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Acquisition, MemberName } from '../../../../src/election/types.ts';
+import { TAKE_OVER_PROBES } from '../../../../src/iface/probing/failover-probe-group.ts';
+import { SAMPLES } from '../../../../src/iface/probing/failover-probes.ts';
 import { COMPARE_MS, INTERRUPTIONS, WIRE_CHECK_MS } from '../../../../src/iface/probing/resume-checks.ts';
-import { SAMPLES } from '../../../../src/iface/probing/take-over.ts';
-import { TAKE_OVER_PROBES } from '../../../../src/iface/probing/take-over-group.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { after } from '../../../../src/lib/time.ts';
 import { ETH0, FakeHost, NEIGHBOUR } from '../../../support/fake-host.ts';

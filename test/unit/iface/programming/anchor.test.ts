@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Program } from '../../../../src/iface/local/local-types.ts';
+import type { Program } from '../../../../src/iface/layer2/layer2-types.ts';
 import {
   ANCHOR,
   anchorsFor,

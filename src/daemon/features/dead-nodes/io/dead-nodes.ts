@@ -4,11 +4,11 @@ import type { EndpointSlice, NodeName, Service } from '../../../../kube/types.ts
 import { mapInSteps } from '../../../../lib/steps.ts';
 import { inTurns } from '../../../../sys/in-turns.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
-import type { Core } from '../../../act/feature.ts';
-import type { Part } from '../../../act/part.ts';
-import type { AddressPlan } from '../../../decide/address-plan.ts';
-import type { ServiceDetails } from '../../../tell/explain.ts';
-import { KernelWork } from '../../forwarding/io/kernel-work.ts';
+import type { Core } from '../../../controllers/feature.ts';
+import type { Part } from '../../../controllers/part.ts';
+import type { AddressPlan } from '../../../plan/vip-plan.ts';
+import type { ServiceDetails } from '../../../status/explain.ts';
+import { KernelWork } from '../../common/io/kernel-work.ts';
 import { isSweptBy, type Sweep } from '../flows.ts';
 import { type MissedNode, missedNodes } from '../missed-nodes.ts';
 import { NodeStates, probeTargets } from '../node-states.ts';

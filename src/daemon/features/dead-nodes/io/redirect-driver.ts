@@ -2,7 +2,7 @@ import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket
 import { TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
-import { DUMP_CONNECTIONS } from '../../kept-connections/conntrack-codec.ts';
+import { DUMP_CONNECTIONS } from '../../connection-forwarding/conntrack-codec.ts';
 import { deleteFlow, type Flow, flowOf } from '../flows.ts';
 import { replaceTables } from '../redirect-table.ts';
 import type { Redirect } from '../redirects.ts';

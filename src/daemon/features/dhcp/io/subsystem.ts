@@ -1,8 +1,8 @@
-import type { ClusterSubsystem } from '../../../act/cluster-subsystem.ts';
-import type { Context } from '../../../act/context.ts';
-import type { NetworkSubsystem } from '../../../act/network/subsystem.ts';
-import type { RoutedSubsystem } from '../../../act/routed-subsystem.ts';
-import { LeaseService } from './lease-service.ts';
+import type { ClusterSubsystem } from '../../../controllers/cluster-subsystem.ts';
+import type { Context } from '../../../controllers/context.ts';
+import type { NetworkSubsystem } from '../../../controllers/network/subsystem.ts';
+import type { RoutedSubsystem } from '../../../controllers/routed-subsystem.ts';
+import { LeaseService } from './lease-controller.ts';
 
 type Sources = {
   readonly cluster: ClusterSubsystem;

@@ -20,14 +20,14 @@ import { BLOCK_PORTS } from '../../../../lib/port-ranges.ts';
 import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
-import type { Part } from '../../../act/part.ts';
-import type { AddressPlan, PlannedAddress } from '../../../decide/address-plan.ts';
-import { livingMembers } from '../../../tell/election-status.ts';
-import { KernelWork } from '../../forwarding/io/kernel-work.ts';
-import { Trials, type TrialsOptions } from '../../forwarding/io/trials.ts';
-import { type WayState, wayKey } from '../../forwarding/trial-owners.ts';
-import type { Peers } from '../../kept-connections/feature.ts';
-import { KEPT_MS } from '../../kept-connections/owner-history.ts';
+import type { Part } from '../../../controllers/part.ts';
+import type { AddressPlan, PlannedAddress } from '../../../plan/vip-plan.ts';
+import { livingMembers } from '../../../status/election-status.ts';
+import { type WayState, wayKey } from '../../common/connectivity-test-owners.ts';
+import { Trials, type TrialsOptions } from '../../common/io/connectivity-tests.ts';
+import { KernelWork } from '../../common/io/kernel-work.ts';
+import type { Peers } from '../../connection-forwarding/feature.ts';
+import { KEPT_MS } from '../../connection-forwarding/owner-history.ts';
 import {
   addressGroups,
   EgressAddresses,
@@ -67,10 +67,10 @@ import {
   podsOfKernel,
 } from '../egress-pods.ts';
 import type { EgressRules, LeavingPod } from '../egress-table.ts';
+import type { EgressRefusal } from '../messages.ts';
 import { type BlockOrder, type BlocksView, blockOwners, knownTexts, PortBlocks } from '../port-blocks.ts';
 import { egressOf, type FewPorts, useText } from '../status.ts';
 import type { EgressState } from '../tags.ts';
-import type { EgressRefusal } from '../words.ts';
 import type { EarlierEgress, EgressDriver } from './egress-driver.ts';
 import type { countLeaving, endLeaving, endMisaddressed, PortUse } from './leaving-connections.ts';
 

@@ -6,12 +6,12 @@ import { after, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { inTurns } from '../../../../sys/in-turns.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
-import type { Part } from '../../../act/part.ts';
-import type { AddressPlan } from '../../../decide/address-plan.ts';
-import { staticAddresses } from '../../../decide/static-addresses.ts';
+import type { Part } from '../../../controllers/part.ts';
+import { problem } from '../../../messages/problem.ts';
+import { staticAddresses } from '../../../plan/static-addresses.ts';
+import type { AddressPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
-import { problem } from '../../../words/problem.ts';
-import { KernelWork } from '../../forwarding/io/kernel-work.ts';
+import { KernelWork } from '../../common/io/kernel-work.ts';
 import { type FilteredVip, filteredVips } from '../vip-ports.ts';
 import type { FilterDriver } from './filter-driver.ts';
 

@@ -5,7 +5,7 @@ import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import type { Ip, Prefix } from '../../../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
-import type { Core } from '../../../act/feature.ts';
+import type { Core } from '../../../controllers/feature.ts';
 import { addressIn, type NodeWithoutLbd } from '../nodes-without-lbd.ts';
 import { PlainNodeStates } from '../plain-node-states.ts';
 import type { PlainNode } from '../spread-plan.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { PlannedAddress } from '../../../../../src/daemon/decide/address-plan.ts';
+import type { WayState } from '../../../../../src/daemon/features/common/connectivity-test-owners.ts';
 import {
   EgressAddresses,
   isAdvertisedAsTaken,
@@ -9,7 +9,7 @@ import {
   takenTexts,
 } from '../../../../../src/daemon/features/egress/egress-addresses.ts';
 import type { EgressService } from '../../../../../src/daemon/features/egress/egress-pods.ts';
-import type { WayState } from '../../../../../src/daemon/features/forwarding/trial-owners.ts';
+import type { PlannedAddress } from '../../../../../src/daemon/plan/vip-plan.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { after, instant, NEVER } from '../../../../../src/lib/time.ts';

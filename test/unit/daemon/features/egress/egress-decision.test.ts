@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { PlannedAddress } from '../../../../../src/daemon/decide/address-plan.ts';
+import { type WayState, wayKey } from '../../../../../src/daemon/features/common/connectivity-test-owners.ts';
 import {
   AVOIDED_MAX,
   blocksView,
@@ -15,7 +15,7 @@ import {
 import type { EgressNeighbour, EgressPlace } from '../../../../../src/daemon/features/egress/egress-plan.ts';
 import type { EgressPods } from '../../../../../src/daemon/features/egress/egress-pods.ts';
 import { portUseOf } from '../../../../../src/daemon/features/egress/io/leaving-connections.ts';
-import { type WayState, wayKey } from '../../../../../src/daemon/features/forwarding/trial-owners.ts';
+import type { PlannedAddress } from '../../../../../src/daemon/plan/vip-plan.ts';
 import { PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';

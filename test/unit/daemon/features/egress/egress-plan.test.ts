@@ -12,7 +12,7 @@ import {
 } from '../../../../../src/daemon/features/egress/egress-plan.ts';
 import { egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
 import type { Member, MemberName, Segment } from '../../../../../src/election/types.ts';
-import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/unready.ts';
+import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/member-tags.ts';
 import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex, KernelRoute } from '../../../../../src/iface/types.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../../../src/lib/ip.ts';

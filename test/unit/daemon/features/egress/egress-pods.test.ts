@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { PlannedAddress } from '../../../../../src/daemon/decide/address-plan.ts';
 import {
   egressPods,
   egressServices,
@@ -9,6 +8,7 @@ import {
   type PodProofs,
   podFacts,
 } from '../../../../../src/daemon/features/egress/egress-pods.ts';
+import type { PlannedAddress } from '../../../../../src/daemon/plan/vip-plan.ts';
 import type { IfIndex, KernelRoute, Link } from '../../../../../src/iface/types.ts';
 import { endpointSliceItem } from '../../../../../src/kube/objects.ts';
 import type { EndpointSlice, Service } from '../../../../../src/kube/types.ts';

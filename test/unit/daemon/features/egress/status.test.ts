@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import type { EgressRefusal } from '../../../../../src/daemon/features/egress/messages.ts';
 import {
   egressCondition,
   egressOf,
   egressProblems,
 } from '../../../../../src/daemon/features/egress/status.ts';
 import { egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
-import type { EgressRefusal } from '../../../../../src/daemon/features/egress/words.ts';
-import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/unready.ts';
+import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/member-tags.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { service } from '../../../ipam/fixtures.ts';

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { StaticAddresses } from '../../../../../src/daemon/decide/static-addresses.ts';
 import {
   type FilteredVip,
   filteredVips,
   PORTS_MAX,
 } from '../../../../../src/daemon/features/service-ports-only/vip-ports.ts';
+import type { StaticAddresses } from '../../../../../src/daemon/plan/static-addresses.ts';
 import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { resultOf } from '../../../../../src/lib/steps.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { KEPT_MS } from '../../../../../src/daemon/features/kept-connections/owner-history.ts';
+import { KEPT_MS } from '../../../../../src/daemon/features/connection-forwarding/owner-history.ts';
 import { FormerSpreadHosts } from '../../../../../src/daemon/features/spread/former-spread-hosts.ts';
 import type { Neighbour } from '../../../../../src/daemon/features/spread/near-hosts.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';

@@ -4,7 +4,7 @@ import { NearHosts } from '../../../../../src/daemon/features/spread/near-hosts.
 import { type SpreadState, spreadTags } from '../../../../../src/daemon/features/spread/tags.ts';
 import type { Election } from '../../../../../src/election/election.ts';
 import type { Member, MemberName } from '../../../../../src/election/types.ts';
-import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/unready.ts';
+import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/member-tags.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { metaOf, nameOf, SUBNET } from '../../../election/ownership-cluster.ts';
 

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { nodeChoice } from '../../../../../src/daemon/decide/node-choices.ts';
 import {
   bucketHostsOf,
   limitRules,
@@ -14,6 +13,7 @@ import {
   withPlainNodes,
 } from '../../../../../src/daemon/features/spread/spread-plan.ts';
 import type { SearchRole } from '../../../../../src/daemon/features/spread/tags.ts';
+import { nodeChoice } from '../../../../../src/daemon/plan/node-choices.ts';
 import type { AddressPlacement } from '../../../../../src/election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Config } from '../../../../../src/config/types.ts';
+import { PORTS_MAX, SERVICE_PORTS_MAX } from '../../../../../src/daemon/features/spread/messages.ts';
 import {
   isSpreadAddress,
   spreadPorts,
@@ -8,7 +9,6 @@ import {
   spreadTerms,
   trialVips,
 } from '../../../../../src/daemon/features/spread/spread-ports.ts';
-import { PORTS_MAX, SERVICE_PORTS_MAX } from '../../../../../src/daemon/features/spread/words.ts';
 import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import { type Ip, parseRange } from '../../../../../src/lib/ip.ts';
 

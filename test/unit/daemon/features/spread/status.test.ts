@@ -11,7 +11,7 @@ import {
   withMeasuredShares,
   withSpreadHosts,
 } from '../../../../../src/daemon/features/spread/status.ts';
-import { unspreadClient } from '../../../../../src/daemon/tell/explain.ts';
+import { unspreadClient } from '../../../../../src/daemon/status/explain.ts';
 import type { OwnerStatus } from '../../../../../src/daemon/types.ts';
 import type { AddressPlacement } from '../../../../../src/election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { ControlRefusal } from '../../../../../src/daemon/messages/control-refusal.ts';
 import { type ControlHost, controlApi } from '../../../../../src/daemon/run/control/control-api.ts';
-import { ControlRefusal } from '../../../../../src/daemon/words/control-refusal.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 
 const NONE = { version: 1, host: 'h1', start: '', next: 0, forgotten: 0, reachesMs: 0, events: [] } as const;

@@ -16,12 +16,12 @@ import { createConnection, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
+import { ControlRefusal } from '../../../../../src/daemon/messages/control-refusal.ts';
 import {
   type ControlApi,
   type ControlLimits,
   ControlServer,
 } from '../../../../../src/daemon/run/control/control-server.ts';
-import { ControlRefusal } from '../../../../../src/daemon/words/control-refusal.ts';
 import { LbdError } from '../../../../../src/lib/errors.ts';
 import { type Logger, SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { shareWithGroup } from '../../../../../src/sys/files/group.ts';

@@ -12,7 +12,7 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
-import { keyText, newKey } from '../../../../../src/election/io/sealing/key-ring.ts';
+import { keyText, newKey } from '../../../../../src/election/io/crypto/key-ring.ts';
 import { lbdCommand } from '../../../../support/lab/lab-lbd.ts';
 import { BINARY } from '../../../../support/scenario.ts';
 import { Child } from '../../child.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { readyAnswer } from '../../../../../src/daemon/run/metrics/metrics-service.ts';
+import { readyAnswer } from '../../../../../src/daemon/run/metrics/metrics-controller.ts';
 import type { ReadinessSources } from '../../../../../src/daemon/run/metrics/readiness.ts';
 import type { AddressStatus } from '../../../../../src/iface/types.ts';
 import { ip } from '../../../cli/support/status-document.ts';

@@ -11,7 +11,7 @@ import {
   isHostHeaderAllowed,
   StatusPage,
 } from '../../../../../src/daemon/run/status-page/status-page.ts';
-import type { PageDocument } from '../../../../../src/daemon/tell/page-document.ts';
+import type { PageDocument } from '../../../../../src/daemon/status/page-document.ts';
 import type { StatusDocument } from '../../../../../src/daemon/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';

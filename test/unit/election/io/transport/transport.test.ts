@@ -5,10 +5,11 @@ import { existsSync } from 'node:fs';
 import { connect, createServer, type Socket } from 'node:net';
 import { afterEach, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { Envelope } from '../../../../../src/election/io/sealing/envelope.ts';
-import { type GossipKey, newKey } from '../../../../../src/election/io/sealing/key-ring.ts';
-import { SealedStream } from '../../../../../src/election/io/sealing/sealed-stream.ts';
-import { Sealer } from '../../../../../src/election/io/sealing/sealer.ts';
+import type { PulseHeard } from '../../../../../src/election/failure-detector/watch-types.ts';
+import { Envelope } from '../../../../../src/election/io/crypto/envelope.ts';
+import { type GossipKey, newKey } from '../../../../../src/election/io/crypto/key-ring.ts';
+import { SealedStream } from '../../../../../src/election/io/crypto/sealed-stream.ts';
+import { Sealer } from '../../../../../src/election/io/crypto/sealer.ts';
 import { newPulseKey } from '../../../../../src/election/io/transport/pulses.ts';
 import {
   type Arrival,
@@ -23,7 +24,6 @@ import type {
   Segment,
   SegmentKey,
 } from '../../../../../src/election/types.ts';
-import type { PulseHeard } from '../../../../../src/election/watch/watch-types.ts';
 import { encodeMessage } from '../../../../../src/election/wire/codec.ts';
 import type { Hello, Message, State } from '../../../../../src/election/wire/message.ts';
 import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { ExecPlugin, type ExecPluginOptions } from '../../../../../src/kube/io/credentials/exec-plugin.ts';
-import { plainWords } from '../../../../../src/kube/io/plain-words.ts';
+import { plainWords } from '../../../../../src/kube/io/sanitize.ts';
 import { waitFor } from '../../../../support/wait.ts';
 
 function plugin(script: string, options: Partial<ExecPluginOptions> = {}): ExecPlugin {

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
-import type { AddressPlan } from '../../../../../../src/daemon/decide/address-plan.ts';
 import type { Flow } from '../../../../../../src/daemon/features/dead-nodes/flows.ts';
 import {
   DeadNodes,
@@ -12,6 +11,7 @@ import {
   PROXY_SYNC_MS,
   UNVERIFIED_MS,
 } from '../../../../../../src/daemon/features/dead-nodes/view-age.ts';
+import type { AddressPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import { EMPTY_HOST } from '../../../../../../src/iface/host/nic-selection.ts';
 import { type Ip, prefixOf } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';

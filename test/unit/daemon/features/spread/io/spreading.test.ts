@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Config } from '../../../../../../src/config/types.ts';
-import type { AddressPlan } from '../../../../../../src/daemon/decide/address-plan.ts';
 import type {
   KnownSpreadHosts,
   NodesOfAddresses,
@@ -16,10 +15,11 @@ import type {
 } from '../../../../../../src/daemon/features/spread/nft/spread-table.ts';
 import { spreadTerms } from '../../../../../../src/daemon/features/spread/spread-ports.ts';
 import { type SpreadState, spreadTags } from '../../../../../../src/daemon/features/spread/tags.ts';
+import type { AddressPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
 import type { AddressPlacement } from '../../../../../../src/election/ownership/eligibility.ts';
 import type { Member, MemberName, Silence } from '../../../../../../src/election/types.ts';
-import { advertisedStates, advertisedUnready } from '../../../../../../src/election/wire/unready.ts';
+import { advertisedStates, advertisedUnready } from '../../../../../../src/election/wire/member-tags.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
 import type { ServiceKey } from '../../../../../../src/kube/types.ts';

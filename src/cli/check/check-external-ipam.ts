@@ -1,0 +1,56 @@
+import type { Config, RegisterConfig } from '../../config/types.ts';
+import { markOf } from '../../ipam/external/mark.ts';
+import { connectRegister } from '../../ipam/io/connect-external-ipam.ts';
+import { readToken } from '../../ipam/io/external-http.ts';
+import { errorText, LbdError } from '../../lib/errors.ts';
+import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
+import { plural } from '../render/text.ts';
+import { error, note, type Remark, type Section, unseen, warning } from './check-report.ts';
+import { checkSecret, describeSecret } from './check-secret.ts';
+
+/** Reads each register as the allocator does, because any host may become it. Writes nothing. `serviceGroup` as in `checkSecret()`. */
+export async function checkRegisters(
+  { registers = [], pools }: Pick<Config, 'registers' | 'pools'>,
+  isOffline: boolean,
+  serviceGroup: number | undefined = groupId(SERVICE_GROUP),
+): Promise<Section> {
+  const remarks = await Promise.all(
+    registers.map(async (register): Promise<readonly Remark[]> => {
+      const { name, tokenFile } = register;
+      const own = pools.filter(({ rules }) => rules?.register === name);
+      if (own.length === 0)
+        return [warning(`No pool has ipam = "${name}", so lbd does not use this external IPAM.`)];
+      const token =
+        tokenFile === undefined
+          ? []
+          : [
+              checkSecret(tokenFile, serviceGroup, () =>
+                describeSecret(tokenFile, 'a token', readToken(tokenFile)),
+              ),
+            ];
+      if (token.some(({ severity }) => severity !== 'note')) return token;
+      if (isOffline) return [...token, unseen(`whether ${name} is reachable, because of --offline.`)];
+      return [...token, await tryOne(register, own)];
+    }),
+  );
+  return { title: 'External IPAM', remarks: remarks.flat() };
+}
+
+async function tryOne(register: RegisterConfig, pools: Config['pools']): Promise<Remark> {
+  const client = connectRegister(register, markOf(register.owner, ''));
+  try {
+    const [{ records }, mayWrite] = await Promise.all([client.read(pools), client.mayWrite()]);
+    if (mayWrite === false) {
+      const text = `${register.name} is reachable, but its token lacks the permission to add IP addresses`;
+      return error(`${text}. This host could not allocate VIPs from its pools.`);
+    }
+    return note(
+      `${register.name} is reachable and has ${plural(records.length, 'record')} in or near its pools.`,
+    );
+  } catch (thrown) {
+    if (!(thrown instanceof LbdError)) throw thrown;
+    return error(`${errorText(thrown)}. This host could not allocate VIPs from its pools.`);
+  } finally {
+    client.close();
+  }
+}

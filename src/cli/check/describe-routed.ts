@@ -1,0 +1,164 @@
+import type { Config, PoolConfig } from '../../config/types.ts';
+import { AddressClassifier } from '../../daemon/state/address-classifier.ts';
+import { IN_NO_POOL } from '../../daemon/state/aggregate-parts.ts';
+import type { HostView } from '../../iface/host/nic-selection.ts';
+import { placeRange } from '../../iface/host/range-placement.ts';
+import { calicoWarning, chooseVirtualName, isCalicoLink } from '../../iface/routed/link-name.ts';
+import {
+  isVirtualLink,
+  loadModule,
+  strangerReason,
+  type VirtualLinkType,
+  WHY_BRIDGE,
+} from '../../iface/routed/routed-link.ts';
+import type { Link } from '../../iface/types.ts';
+import type { NeededAddress } from '../../ipam/types.ts';
+import {
+  compareIps,
+  familyOf,
+  formatPrefix,
+  type Ip,
+  type IpRange,
+  meaningIn,
+  type Prefix,
+  prefixOf,
+  prefixRange,
+  rangesOverlap,
+} from '../../lib/ip.ts';
+import type { Instant } from '../../lib/time.ts';
+import type { ModuleState } from '../../sys/kernel-module.ts';
+import { error, note, type Remark, type Section, warning } from './check-report.ts';
+
+/** Says which link gets the virtual addresses of this host. Empty if no pool is virtual here. */
+export function describeVirtual(
+  config: Config,
+  host: HostView,
+  links: Iterable<Link>,
+  module: (type: VirtualLinkType) => ModuleState,
+  isCalicoNode = false,
+): Section {
+  const title = 'Routed VIPs';
+  const isNeeded = config.pools.some(({ ranges }) =>
+    ranges.some((range) => placeRange(range, host).some(({ kind }) => kind === 'virtual')),
+  );
+  if (!isNeeded) return { title, remarks: [] };
+  const { interface: configured, isNamed: isConfigured = false, type } = config.virtual;
+  const all = [...links];
+  const hasCalico = isCalicoNode || all.some(isCalicoLink);
+  const name = chooseVirtualName({
+    configured,
+    isConfigured,
+    links: all,
+    remembered: undefined,
+    hasCalico,
+  });
+  const link = all.find((each) => each.name === name);
+  if (link !== undefined && !isVirtualLink(link))
+    return { title, remarks: [error(`${strangerReason(link)}.`)] };
+  const remark = link === undefined ? describeNewLink(name, type, module) : describeLink(link, type);
+  const risk = hasCalico ? calicoWarning(name, isConfigured, false) : undefined;
+  return { title, remarks: risk === undefined ? [remark] : [remark, warning(`${risk}.`)] };
+}
+
+function describeLink({ name, kind }: Link, type: Config['virtual']['type']): Remark {
+  if (type === 'auto') {
+    const why = kind === 'bridge' ? `: ${WHY_BRIDGE}` : '';
+    return note(`They use ${name}, a ${kind} interface that lbd created${why}.`);
+  }
+  if (type === kind) return note(`They use ${name}, a ${kind} interface that lbd created.`);
+  return note(`They use ${name}, a ${kind} interface that lbd will replace with a ${type}.`);
+}
+
+function describeNewLink(
+  name: string,
+  type: Config['virtual']['type'],
+  module: (type: VirtualLinkType) => ModuleState,
+): Remark {
+  const wanted = type === 'auto' ? 'dummy' : type;
+  if (module(wanted) !== 'missing')
+    return note(`They use ${name}, a ${wanted} interface that lbd creates when needed.`);
+  const missing = `the kernel has no ${wanted} module`;
+  if (type !== 'auto') return error(`lbd cannot create ${name}: ${missing}; ${loadModule(wanted)}.`);
+  if (module('bridge') === 'missing') {
+    return error(
+      `lbd cannot create ${name}: the kernel has no dummy or bridge module; ${loadModule('dummy')}.`,
+    );
+  }
+  return note(
+    `They use ${name}, a bridge without ports, because ${missing}. To use a dummy, ${loadModule(wanted)}.`,
+  );
+}
+
+/** Of each kind of remark; further aggregates are left out. */
+const AGGREGATES_SHOWN = 5;
+
+/** Says of which aggregates routers are not told all, and which hold excluded addresses. `needed` is as in `AddressClassifier`. */
+export function describeAggregates(
+  config: Pick<Config, 'pools'>,
+  host: HostView,
+  needed: readonly NeededAddress[],
+): Section {
+  const places = new AddressClassifier();
+  places.setPools(config.pools);
+  places.update(host, [], 0 as Instant, needed);
+  /** Of each aggregate that routers are not told as a whole: why not. */
+  const harmed = new Set<string>();
+  const wide = new Set<string>();
+  const excluding = new Set<string>();
+  const notable = [
+    ...host.ownAddresses.keys(),
+    ...host.gateways,
+    ...needed.map(({ prefix }) => prefix.network),
+  ];
+  for (const pool of config.pools) {
+    for (const ip of samplesOf(pool, notable)) {
+      const place = places.of(ip);
+      if (place === undefined) continue;
+      const { route, fault, aggregate } = place;
+      if (fault !== undefined) (fault.endsWith(IN_NO_POOL) ? wide : harmed).add(fault);
+      else if (aggregate !== undefined && hasExcluded(route, config.pools))
+        excluding.add(`${formatPrefix(route)} of pool "${pool.name}"`);
+    }
+  }
+  const shown = (found: ReadonlySet<string>) => [...found].slice(0, AGGREGATES_SHOWN);
+  const remarks = [
+    ...shown(harmed).map((why) => warning(`${ONLY_PARTS} ${why}. A longer aggregate prefix may avoid that.`)),
+    ...shown(wide).map((why) => note(`${ONLY_PARTS} ${why}. ${HOW_WHOLE}`)),
+    ...(excluding.size === 0 ? [] : [note(excludedText(shown(excluding)))]),
+  ];
+  return { title: 'Aggregates', remarks };
+}
+
+const ONLY_PARTS = 'lbd advertises more specific routes, because';
+const HOW_WHOLE =
+  'To advertise one route, put the whole aggregate in "addresses", and the addresses that Services must not get in "exclude".';
+
+function excludedText(aggregates: readonly string[]): string {
+  return (
+    `Routers also send packets for excluded addresses to the hosts, which drop them: ${aggregates.join(', ')}. ` +
+    'If a machine uses such an address without a more specific route, remove it from "addresses" instead.'
+  );
+}
+
+/** One address of the pool in each aggregate that may matter: at both ends of its ranges, and around the notable addresses. */
+function samplesOf({ ranges, aggregate }: PoolConfig, notable: readonly Ip[]): readonly Ip[] {
+  return ranges.flatMap((range) => {
+    const length = aggregate[familyOf(range.first)];
+    if (length === undefined) return [];
+    const near = notable.flatMap((ip) => {
+      if (familyOf(ip) !== familyOf(range.first)) return [];
+      const { first, last } = prefixRange(prefixOf(ip, length));
+      if (!rangesOverlap({ first, last }, range)) return [];
+      return [compareIps(first, range.first) > 0 ? first : range.first];
+    });
+    return [...new Set([range.first, range.last, ...near])];
+  });
+}
+
+/** Whether pools exclude addresses of the aggregate, besides those that no machine can have. */
+function hasExcluded(aggregate: Prefix, pools: readonly PoolConfig[]): boolean {
+  const whole = prefixRange(aggregate);
+  const isSpecial = ({ first, last }: IpRange) => first === last && meaningIn(aggregate, first) !== undefined;
+  const excluded = pools.flatMap(({ rules }) => rules?.exclude ?? []);
+  return excluded.some((range) => rangesOverlap(range, whole) && !isSpecial(range));
+}

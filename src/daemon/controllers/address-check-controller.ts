@@ -1,0 +1,263 @@
+import type { CheckConfig, Config, StaticAddressConfig } from '../../config/types.ts';
+import type { Move } from '../../election/effects.ts';
+import type { AddressState } from '../../election/types.ts';
+import { endText, lacking, type ServerCertificate } from '../../health-checks/certificate.ts';
+import { askEveryMs, CheckState } from '../../health-checks/check-state.ts';
+import type { Identify } from '../../health-checks/io/attempt.ts';
+import { Prober } from '../../health-checks/io/prober.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { Logger } from '../../lib/log/logger.ts';
+import { appliesTo } from '../../lib/text/glob.ts';
+import { type Instant, NEVER } from '../../lib/time.ts';
+import { bootTimeMs } from '../../sys/clock.ts';
+import { problem } from '../messages/problem.ts';
+import type { Problem } from '../types.ts';
+import type { Part } from './part.ts';
+
+export type CheckServiceOptions = {
+  readonly config: Pick<Config, 'addresses' | 'host'>;
+  /** Whether this host has the address now. */
+  readonly isHeld: (ip: Ip) => boolean;
+  /** Whether it is in no subnet of a host, so that each host whose check passes has it. */
+  readonly isRouted: (ip: Ip) => boolean;
+  readonly identify: Identify;
+  /** `advertised()` may give another result now. */
+  readonly onChange: () => void;
+  readonly logger: Logger;
+};
+
+type Checked = {
+  address: StaticAddressConfig & { readonly check: CheckConfig };
+  readonly state: CheckState;
+  readonly prober: Prober;
+  /** Fires at `timerAt`: the deadline of `state`, or an earlier one. */
+  timer: NodeJS.Timeout | undefined;
+  timerAt: Instant;
+  certificate: ServerCertificate | undefined;
+  /** Of the last good answer. */
+  weakness: string | undefined;
+  /** It has passed since lbd started, or this host had the address then. */
+  hasPassed: boolean;
+  /** As the log says. */
+  hasFailed: boolean;
+  /** As other hosts know it. */
+  advertised: AddressState;
+};
+
+/** Runs the checks of [[address]] on this host. */
+export class CheckService implements Part {
+  readonly problemCode = 'address-certificate';
+  readonly #options: CheckServiceOptions;
+  #config: CheckServiceOptions['config'];
+  readonly #checks = new Map<string, Checked>();
+  #advertised: ReadonlyMap<string, AddressState> = new Map();
+
+  constructor(options: CheckServiceOptions) {
+    this.#options = options;
+    this.#config = options.config;
+  }
+
+  /** Call this when lbd knows which addresses this host has from before. */
+  start(): void {
+    this.reconfigure(this.#config);
+  }
+
+  reconfigure(config: CheckServiceOptions['config']): void {
+    this.#config = config;
+    const { addresses = [], host } = config;
+    const wanted = new Map<string, Checked['address']>();
+    for (const address of addresses) {
+      const { name, check, hosts } = address;
+      if (check !== undefined && appliesTo(hosts, host.name)) wanted.set(name, { ...address, check });
+    }
+    for (const [name, checked] of this.#checks) if (!wanted.has(name)) this.#end(name, checked);
+    let begun = 0;
+    for (const [name, address] of wanted) {
+      const known = this.#checks.get(name);
+      if (known?.address.check.text === address.check.text) {
+        known.state.configure(address.timeoutMs);
+        known.address = address;
+        this.#settle(known);
+      } else this.#begin(address, known, begun++ / wanted.size);
+    }
+    this.#advertise();
+  }
+
+  /** What this host says of each [[address]] that it may have. */
+  advertised(): ReadonlyMap<string, AddressState> {
+    return this.#advertised;
+  }
+
+  /** Why the check of an address fails here; undefined when it passes, or when this host does not ask it. */
+  reason(name: string): string | undefined {
+    const checked = this.#checks.get(name);
+    return checked?.state.isPassing === false ? checked.state.reason : undefined;
+  }
+
+  /** Whether the check of each address passes here. */
+  states(): ReadonlyMap<string, boolean> {
+    return new Map(this.#checks.entries().map(([name, { state }]) => [name, state.isPassing]));
+  }
+
+  /** Addresses that this host does not take without gossip: their checks never passed. Later it keeps them, as nobody else takes them. */
+  untaken(): ReadonlyMap<Ip, string> {
+    const waiting = this.#checks.values().filter(({ hasPassed }) => !hasPassed);
+    return new Map(
+      waiting.flatMap(({ address, state }) =>
+        address.ips.map(
+          (ip) => [ip, `its health check ${address.check.text} fails: ${state.reason}`] as const,
+        ),
+      ),
+    );
+  }
+
+  /** Clients of the addresses get these certificates, which lbd does not need. */
+  problems(): readonly string[] {
+    return [...this.#checks.values()].flatMap(({ address: { name, ips, check }, certificate }) => {
+      if (certificate === undefined) return [];
+      const what = `${name}: the certificate at ${check.text} on this host`;
+      const end = endText(certificate, Date.now());
+      const missing = lacking(certificate, ips);
+      return [
+        ...(end === undefined ? [] : [`${what} ${end}`]),
+        ...(missing.length === 0 ? [] : [`${what} is not valid for ${missing.join(' and ')}`]),
+      ];
+    });
+  }
+
+  /** Checks that pass although lbd cannot see whether the server is healthy. */
+  codedProblems(): readonly Problem[] {
+    return [...this.#checks.values()].flatMap(({ address: { name, check }, state, weakness }) =>
+      weakness === undefined || !state.isPassing
+        ? []
+        : problem(
+            'check-weak',
+            `${name}: the health check ${check.text} cannot detect an unhealthy server on this host: ${weakness}`,
+          ),
+    );
+  }
+
+  /** Hosts count the moves that late answers caused, so that these become rare. */
+  moved(moves: readonly Move[]): void {
+    for (const { ip, why } of moves) {
+      if (why !== 'check-late') continue;
+      const checked = this.#checks.values().find(({ address }) => address.ips.includes(ip));
+      checked?.state.lostLate(bootTimeMs());
+    }
+  }
+
+  close(): void {
+    for (const [name, checked] of this.#checks) this.#end(name, checked);
+  }
+
+  /**
+   * `before`: another check of the same address. What it found stands until the new one knows better. `share`: checks that begin together are
+   * spread over the time between two questions; this one begins after so much of it.
+   */
+  #begin(address: Checked['address'], before: Checked | undefined, share: number): void {
+    const { name, check, timeoutMs } = address;
+    if (before !== undefined) this.#end(name, before);
+    const isPassing = before?.state.isPassing ?? this.#heldOf(address) > 0;
+    const state = new CheckState(timeoutMs, isPassing, bootTimeMs());
+    state.holds(this.#heldOf(address), bootTimeMs());
+    const prober = new Prober({
+      check,
+      everyMs: () => askEveryMs(checked.address.timeoutMs),
+      delayMs: share * askEveryMs(timeoutMs),
+      identify: this.#options.identify,
+      onAnswer: (answer) => {
+        const now = bootTimeMs();
+        this.#noteHeld(checked, now);
+        state.answered(answer, now);
+        if (answer.verdict === 'good') this.#noteWeakness(checked, answer.weakness);
+        this.#settle(checked);
+      },
+      onCertificate: (certificate) => {
+        checked.certificate = certificate;
+      },
+    });
+    const checked: Checked = {
+      address,
+      state,
+      prober,
+      timer: undefined,
+      timerAt: NEVER,
+      certificate: undefined,
+      weakness: undefined,
+      hasPassed: isPassing || before?.hasPassed === true,
+      hasFailed: !isPassing,
+      advertised: isPassing ? 'able' : 'unable',
+    };
+    this.#checks.set(name, checked);
+    this.#settle(checked);
+  }
+
+  #end(name: string, { prober, timer }: Checked): void {
+    prober.close();
+    clearTimeout(timer);
+    this.#checks.delete(name);
+  }
+
+  /** Tells of a change, and waits for the deadline. A later deadline moves no timer: it is set again when it ends. */
+  #settle(checked: Checked): void {
+    const { state, advertised: before, address } = checked;
+    const { isPassing, advertised } = state;
+    checked.hasPassed ||= isPassing;
+    const deadline = state.deadline();
+    if (deadline < checked.timerAt) {
+      clearTimeout(checked.timer);
+      checked.timerAt = deadline;
+      checked.timer = setTimeout(() => this.#expired(checked), Math.max(0, deadline - bootTimeMs()));
+    }
+    if (advertised === before) return;
+    checked.advertised = advertised;
+    if (advertised === 'able' ? checked.hasFailed : !isPassing && !checked.hasFailed) {
+      checked.hasFailed = !isPassing;
+      const { name, ips, check } = address;
+      const fields = { name, check: check.text, addresses: ips };
+      if (isPassing) this.#options.logger.info(fields, 'check.passes');
+      else this.#options.logger.warn({ ...fields, reason: state.reason }, 'check.fails');
+    }
+    this.#advertise();
+  }
+
+  #noteWeakness(checked: Checked, reason: string | undefined): void {
+    const wasWeak = checked.weakness !== undefined;
+    checked.weakness = reason;
+    if (wasWeak === (reason !== undefined)) return;
+    const fields = { name: checked.address.name, check: checked.address.check.text };
+    if (wasWeak) this.#options.logger.info(fields, 'check.restored');
+    else this.#options.logger.warn({ ...fields, reason }, 'check.weak');
+  }
+
+  #noteHeld({ address, state }: Checked, now: Instant): void {
+    const hasLost = state.holds(this.#heldOf(address), now);
+    // A routed address leaves this host without a move that the hosts could count.
+    if (hasLost && address.ips.some((ip) => this.#options.isRouted(ip))) state.lostLate(now);
+  }
+
+  #heldOf({ ips }: Checked['address']): number {
+    return ips.filter((ip) => this.#options.isHeld(ip)).length;
+  }
+
+  #expired(checked: Checked): void {
+    checked.timerAt = NEVER;
+    const now = bootTimeMs();
+    this.#noteHeld(checked, now);
+    checked.state.checkDeadline(now);
+    this.#settle(checked);
+  }
+
+  #advertise(): void {
+    const { addresses = [], host } = this.#config;
+    const states = new Map<string, AddressState>();
+    for (const { name, hosts } of addresses)
+      if (appliesTo(hosts, host.name)) states.set(name, this.#checks.get(name)?.advertised ?? 'able');
+    const isSame =
+      states.size === this.#advertised.size &&
+      states.entries().every(([name, state]) => this.#advertised.get(name) === state);
+    if (isSame) return;
+    this.#advertised = states;
+    this.#options.onChange();
+  }
+}

@@ -1,0 +1,277 @@
+import type { HostSeen } from '../../../bgp/peers.ts';
+import type { PoolConfig } from '../../../config/types.ts';
+import { type HostView, hasLbdTag } from '../../../iface/host/nic-selection.ts';
+import type { ObservedChanges } from '../../../iface/host/observed.ts';
+import { IFA_F_DEPRECATED } from '../../../iface/netlink/netlink-constants.ts';
+import type { KernelAddress } from '../../../iface/types.ts';
+import { grantedPorts, recordedGrant } from '../../../ipam/grant.ts';
+import { compilePools, isInPool, locate } from '../../../ipam/pools.ts';
+import type { Renumberings } from '../../../ipam/renumber.ts';
+import type { AddressAvailability, HostAddressLookup } from '../../../ipam/types.ts';
+import { hasHostAddress, type Service, type ServiceKey, type ServicePort } from '../../../kube/types.ts';
+import { isSameList } from '../../../lib/comparison.ts';
+import { familyOf, type Ip } from '../../../lib/ip.ts';
+import { after, type Instant } from '../../../lib/time.ts';
+import { ciliumObjection } from '../../messages/cilium-host-pool.ts';
+import { NO_HOST_HAS_IT } from '../../messages/unserved-status.ts';
+import { hostPoolAddresses, hostPoolOf, withHostAddresses } from '../../plan/host-pool.ts';
+import { hostSeen } from '../../state/bgp-host-view.ts';
+import { statusAddresses } from '../../status/status.ts';
+import type { Where } from '../../status/vip-location.ts';
+import type { AddressExplanation } from '../../types.ts';
+import { ANSWER_COUNTS_MS, type HostPorts, isSshPort, portRefusal, reservedPort } from './host-ports.ts';
+
+export type HostPoolOptions = {
+  readonly host: string;
+  readonly view: () => HostView;
+  readonly facts: () => Parameters<typeof hostSeen>[0]['facts'];
+  /** The names of the other hosts of the cluster; undefined while this host does not know. */
+  readonly others: () => readonly string[] | undefined;
+  /** The host that has the address on a NIC now. */
+  readonly hostWith: (ip: Ip) => string | undefined;
+  readonly services: () => ReadonlyMap<ServiceKey, Service>;
+  readonly ports: Pick<HostPorts, 'refresh' | 'inUse' | 'judge'>;
+  readonly now: () => Instant;
+  /** The host may have other addresses now. */
+  readonly onChange: () => void;
+};
+
+/**
+ * Where lbd looks for a pod with a `hostPort` that a Service has already. At the host's address, kube-proxy would answer with the Service
+ * itself. A `hostPort` is on all local addresses, and programs that listen only for the host itself use 127.0.0.1.
+ */
+const OTHER_LOCAL = '127.0.0.2' as Ip;
+
+/**
+ * How long an address of the host may be gone before Services get another one. A network manager removes the address and adds it
+ * again, or adds the next one a moment later. Services would stay on whatever the host has in between.
+ */
+const SETTLE_MS = 2_000;
+
+const NO_HOSTS: readonly string[] = [];
+const NO_ADDRESSES: readonly Ip[] = [];
+
+/**
+ * The pool with `addresses = ["host"]`, for a cluster of one host. Services share the host's own address: lbd writes it into their status
+ * and does nothing else with it. kube-proxy takes the packets for their ports.
+ *
+ * The condition of a Service says that its address is one of a host (`HOST_ADDRESS`). So lbd knows that also when the host has another
+ * address by now, when the pool is gone, and on other hosts.
+ */
+export class HostPool implements HostAddressLookup {
+  readonly #options: HostPoolOptions;
+  /** One address of each family; none without such a pool. */
+  #own: readonly Ip[] = NO_ADDRESSES;
+  /** All that the host has and keeps. */
+  #present: readonly Ip[] = NO_ADDRESSES;
+  /** Addresses that the host has just lost. Each stays in `#own` and `#present` until its time here. */
+  #settling: ReadonlyMap<Ip, Instant> = new Map();
+  #others: readonly string[] | undefined = NO_HOSTS;
+  /** The last result of `pools()`, and what it was made of. */
+  #made: { readonly of: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] } = {
+    of: [],
+    pools: [],
+  };
+  /** The ports with which each Service got the address. */
+  readonly #ports = new Map<ServiceKey, readonly ServicePort[]>();
+  /** Some Service waits for a port of the host, or has one that the host may take back. */
+  #isPortInUse = false;
+  /** Why new Services get no address beside Cilium, as of the last plan. */
+  #ciliumObjection: string | undefined;
+
+  constructor(options: HostPoolOptions) {
+    this.#options = options;
+  }
+
+  /** Call this before each plan. Returns the pools with the present addresses of the host, the same array while nothing changes. */
+  pools(pools: readonly PoolConfig[]): readonly PoolConfig[] {
+    const pool = hostPoolOf(pools);
+    const before = this.#own;
+    this.#refresh(pool);
+    if (this.#made.of !== pools || !isSameList(before, this.#own)) {
+      this.#made = { of: pools, pools: pool === undefined ? pools : withHostAddresses(pools, this.#own) };
+    }
+    this.#isPortInUse = false;
+    this.#ciliumObjection = pool && ciliumObjection(pool, this.#options.facts().links);
+    if (pool === undefined) return pools;
+    this.#others = this.#options.others();
+    this.#options.ports.refresh();
+    const services = this.#options.services();
+    for (const key of this.#ports.keys()) if (!services.has(key)) this.#ports.delete(key);
+    return this.#made.pools;
+  }
+
+  #refresh(pool: PoolConfig | undefined): void {
+    if (pool === undefined) {
+      this.#own = this.#present = NO_ADDRESSES;
+      this.#settling = new Map();
+      return;
+    }
+    const now = this.#options.now();
+    const seen = this.#seen();
+    const present = seen.addresses.map(({ ip }) => ip);
+    const gone = this.#own.filter((ip) => !present.includes(ip));
+    const ends = gone.map((ip) => [ip, this.#settling.get(ip) ?? after(now, SETTLE_MS)] as const);
+    this.#settling = new Map(ends.filter(([, until]) => now < until));
+    const settling = [...this.#settling.keys()];
+    const inUse = new Set(this.#options.services().values().filter(hasHostAddress).flatMap(statusAddresses));
+    const found = hostPoolAddresses(pool, this.#options.view(), seen, inUse);
+    this.#own = (['v4', 'v6'] as const).flatMap(
+      (family) => [...settling, ...found].find((ip) => familyOf(ip) === family) ?? [],
+    );
+    this.#present = [...present, ...settling];
+  }
+
+  kernelChanged({ addresses: { present, gone } }: Pick<ObservedChanges, 'addresses'>): void {
+    if (this.#made.pools === this.#made.of) return;
+    if ([...present, ...gone].some((address) => !hasLbdTag(address))) this.#options.onChange();
+  }
+
+  /** The result of the last `pools()`. */
+  get known(): readonly PoolConfig[] {
+    return this.#made.pools;
+  }
+
+  /** What is wrong with the pool, for status. */
+  problems(): readonly string[] {
+    const pool = hostPoolOf(this.#made.of);
+    const reason = pool && ciliumObjection(pool, this.#options.facts().links);
+    return reason === undefined ? [] : [reason];
+  }
+
+  /** After this time the host's addresses have settled, or a port may be free that a Service waits for. */
+  get validForMs(): number {
+    if (this.#settling.size > 0)
+      return Math.max(0, Math.min(...this.#settling.values()) - this.#options.now());
+    return this.#isPortInUse ? ANSWER_COUNTS_MS : Number.POSITIVE_INFINITY;
+  }
+
+  isGiven = (service: Service, ip: Ip): boolean => {
+    if (this.#own.includes(ip)) return true;
+    if (!hasHostAddress(service)) return false;
+    // The condition is older than an address of another pool that lbd is just writing.
+    const stored = this.#options.services().get(service.key);
+    return stored !== undefined && statusAddresses(stored).includes(ip);
+  };
+
+  /** Whether all the addresses are those of hosts. */
+  areGiven = (service: Service, ips: readonly Ip[]): boolean => ips.every((ip) => this.isGiven(service, ip));
+
+  judge = (service: Service, ip: Ip): AddressAvailability => {
+    const [other] = this.#others ?? NO_HOSTS;
+    if (other !== undefined) {
+      const reason = `${ip} is an address of the host ${this.#options.host} and cannot fail over, but the cluster has other hosts, such as ${other}`;
+      return { kind: 'blocked', reason };
+    }
+    if (this.#others === undefined || this.#settling.has(ip)) return { kind: 'unknown' };
+    // Its ports are in use, by itself.
+    if (statusAddresses(service).some((each) => this.isGiven(service, each))) return { kind: 'usable' };
+    if (this.#ciliumObjection !== undefined) return { kind: 'blocked', reason: this.#ciliumObjection };
+    const verdicts = service.ports.map((port) => this.#judgePort(port, ip, service.namespace));
+    const obstacle =
+      verdicts.find(({ kind }) => kind === 'blocked') ?? verdicts.find(({ kind }) => kind === 'unknown');
+    // Now, because the Service may change before a plan sees it with the address.
+    if (obstacle === undefined) this.#ports.set(service.key, service.ports);
+    return obstacle ?? { kind: 'usable' };
+  };
+
+  /**
+   * Why the Service cannot keep the address of a host: it got a port that the host needs. A program of the host that comes later takes no
+   * address away, except on the port of SSH. After a start, the grant in the status tells which ports are new.
+   */
+  lost(service: Service, ip: Ip): string | undefined {
+    if (!this.isGiven(service, ip)) {
+      // Another controller emptied its status, and the host has another address since.
+      return hasHostAddress(service) && !this.#isOfPool(ip) ? `${ip}: ${NO_HOST_HAS_IT}` : undefined;
+    }
+    if (!statusAddresses(service).includes(ip)) return undefined;
+    const { ports } = this.#options;
+    const ssh = service.ports.find(isSshPort);
+    if (ssh !== undefined) {
+      this.#isPortInUse = true;
+      const reason = ports.inUse(ssh, ip);
+      if (reason !== undefined) return this.#refusal(ssh, ip, reason);
+    }
+    const before = this.#ports.get(service.key);
+    if (before === service.ports) return undefined;
+    const had = before === undefined ? grantedPorts(recordedGrant(service)) : portsAmong(before);
+    const isNew = (port: ServicePort) => had(port) === false;
+    for (const port of service.ports) {
+      const reason = isNew(port) ? ports.inUse(port, ip) : reservedPort(port);
+      if (reason !== undefined) return this.#refusal(port, ip, reason);
+    }
+    // IPv6 has no such address. With both families the Service loses both addresses, because one would bring it the other back.
+    const hasV4 = statusAddresses(service).some((each) => familyOf(each) === 'v4');
+    let isKnown = true;
+    for (const port of hasV4 ? service.ports.filter(isNew) : []) {
+      const verdict = ports.judge(port, OTHER_LOCAL, service.namespace);
+      if (verdict.kind === 'blocked') return this.#refusal(port, ip, verdict.reason);
+      if (verdict.kind === 'unknown') isKnown = false;
+    }
+    if (isKnown) this.#ports.set(service.key, service.ports);
+    return undefined;
+  }
+
+  /** Services whose host has another address by now. */
+  renumberings(): Renumberings {
+    if (this.#own.length === 0 || this.#others?.length !== 0) return new Map();
+    const families = new Set(this.#own.map(familyOf));
+    const found = this.#options
+      .services()
+      .values()
+      .filter(hasHostAddress)
+      .flatMap((service) => {
+        const old = statusAddresses(service).filter(
+          (ip) => families.has(familyOf(ip)) && !this.#present.includes(ip),
+        );
+        const why = "the host's address has changed";
+        return old.length === 0 ? [] : [[service.key, { old: new Set(old), keepsOld: false, why }] as const];
+      });
+    return new Map(found);
+  }
+
+  /** The host whose own address the Service has; undefined for an address of the Service's own. */
+  hostOf(ip: Ip, key: ServiceKey): AddressExplanation['ofHost'] {
+    const service = this.#options.services().get(key);
+    if (service === undefined || !this.isGiven(service, ip)) return undefined;
+    const name = this.#options.hostWith(ip);
+    return name === undefined ? {} : { name };
+  }
+
+  /** Where the address of a host answers for a Service; undefined for an address of the Service's own. */
+  whereIs = (ip: Ip, key: ServiceKey): Where | undefined => {
+    const host = this.hostOf(ip, key);
+    if (host === undefined) return undefined;
+    return host.name === undefined ? { reason: NO_HOST_HAS_IT } : { place: `on ${host.name}` };
+  };
+
+  #isOfPool(ip: Ip): boolean {
+    return isInPool(locate(compilePools(this.#made.pools), ip));
+  }
+
+  #judgePort(port: ServicePort, ip: Ip, namespace: string): AddressAvailability {
+    const verdict = this.#options.ports.judge(port, ip, namespace);
+    return verdict.kind === 'blocked'
+      ? { kind: 'blocked', reason: this.#refusal(port, ip, verdict.reason) }
+      : verdict;
+  }
+
+  #refusal(port: ServicePort, ip: Ip, reason: string): string {
+    this.#isPortInUse = true;
+    return portRefusal(port, ip, reason);
+  }
+
+  /** The lasting addresses of the host, without those that are about to go. */
+  #seen(): HostSeen {
+    const { ownAddresses } = this.#options.view();
+    const facts = this.#options.facts();
+    const addresses = Array.from(facts.addresses).filter(({ flags }) => (flags & IFA_F_DEPRECATED) === 0);
+    const isOurs = ({ ip }: KernelAddress) => !ownAddresses.has(ip);
+    return hostSeen({ name: this.#options.host, facts: { ...facts, addresses }, isOurs });
+  }
+}
+
+function portsAmong(ports: readonly ServicePort[]): (port: ServicePort) => boolean {
+  const names = new Set(ports.map(({ protocol, port }) => `${protocol}/${port}`));
+  return ({ protocol, port }) => names.has(`${protocol}/${port}`);
+}

@@ -1,0 +1,49 @@
+import type { Pools } from '../../../ipam/pools.ts';
+import type { OldAddresses } from '../../../ipam/renumber.ts';
+import type { Service, ServiceKey } from '../../../kube/types.ts';
+import { ControlRefusal } from '../../messages/control-refusal.ts';
+import { findService } from '../../status/explain.ts';
+import type { ReassignRequest } from './reassign-targets.ts';
+
+/**
+ * Reads `POST /v1/reassign?service=…&service=…`, or `?pool=…`, or `?poolless`, with `&keep-old`, `&finish` and `&dry-run`. Throws
+ * `ControlRefusal` for an unknown Service or pool.
+ */
+export function readReassignRequest(
+  query: URLSearchParams,
+  known: ReadonlyMap<ServiceKey, Service>,
+  pools: Pools,
+): ReassignRequest & { readonly isDryRun: boolean } {
+  const names = query.getAll('service');
+  const pool = query.get('pool') ?? undefined;
+  const isPoolless = query.has('poolless');
+  const ways = [names.length > 0, pool !== undefined, isPoolless].filter((isGiven) => isGiven).length;
+  if (ways !== 1) throw new ControlRefusal(400, 'expected one of ?service=, ?pool= and ?poolless');
+  if (query.has('keep-old') && query.has('finish'))
+    throw new ControlRefusal(400, 'expected one of ?keep-old and ?finish, got both');
+  if (pool !== undefined && !pools.byName.has(pool)) {
+    const hint = 'For the VIPs of a removed pool, use "lbctl reassign --poolless"';
+    throw new ControlRefusal(404, `there is no pool ${JSON.stringify(pool)}. ${hint}`);
+  }
+  return {
+    services: names.map((name) => findService(name, known)),
+    old: oldAddresses(pool, isPoolless),
+    keepsOld: query.has('keep-old'),
+    isEnd: query.has('finish'),
+    isDryRun: query.has('dry-run'),
+  };
+}
+
+function oldAddresses(pool: string | undefined, isPoolless: boolean): OldAddresses {
+  if (pool !== undefined) return { kind: 'pool', name: pool };
+  return isPoolless ? { kind: 'poolless' } : undefined;
+}
+
+/** `holder`: the host that allocates; undefined when none does, or this one not yet. */
+export function notAllocating(holder: string | undefined): ControlRefusal {
+  const message =
+    holder === undefined
+      ? 'no host is the allocator now: try again in a few seconds, or see "lbctl status"'
+      : `${holder} is the allocator: run this command there`;
+  return new ControlRefusal(409, message);
+}

@@ -1,0 +1,132 @@
+import { selectsNamespaces } from '../../../config/pool-rules.ts';
+import { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import { pollEvery } from '../../../sys/poll-every.ts';
+import { answersAt, connected } from '../../../sys/sockets/answers-at.ts';
+import { socketsOf } from '../../../sys/sockets/socket-queries.ts';
+import { hostPoolOf } from '../../plan/host-pool.ts';
+import { otherHostNames } from '../../state/cluster-hosts.ts';
+import { MemberNeeds } from '../../state/protected-addresses/member-dependencies.ts';
+import { NeedsService } from '../../state/protected-addresses/protected-address-watch.ts';
+import type { ClusterSubsystem } from '../cluster-subsystem.ts';
+import type { Context } from '../context.ts';
+import type { HostsSubsystem } from '../hosts-subsystem.ts';
+import type { NetworkSubsystem } from '../network/subsystem.ts';
+import type { Part } from '../part.ts';
+import type { RoutedSubsystem } from '../routed-subsystem.ts';
+import { ApiPath } from './api-server-bypass.ts';
+import { type Leases, RegisterService } from './external-ipam-controller.ts';
+import { HostPool } from './host-pool.ts';
+import { HostPorts } from './host-ports.ts';
+import { Reassignments } from './reassignments.ts';
+
+export type AllocationSubsystem = ReturnType<typeof buildAllocation>;
+
+type Sources = {
+  readonly cluster: ClusterSubsystem;
+  readonly network: NetworkSubsystem;
+  readonly hosts: HostsSubsystem;
+  readonly routed: RoutedSubsystem;
+  readonly dhcp: Leases & { servers(): Iterable<Ip> };
+};
+
+/** What the allocation consults: external IPAM, the host's own address, addresses that hosts need, and `lbctl reassign`. */
+export function buildAllocation(context: Context, sources: Sources) {
+  const { config, logger, changes, onChange } = context;
+  const cluster = sources.cluster.client;
+  const hostPool = buildHostPool(context, sources);
+  changes.on('kernel', (what) => hostPool.kernelChanged(what));
+  const registers = new RegisterService({
+    ...context,
+    cluster,
+    verdict: sources.routed.verdict,
+    leases: sources.dhcp,
+  });
+  const needs = buildNeeds(context, sources);
+  const apiPath = buildApiPath(context, sources);
+  let stopPolling = (): void => {};
+  const ofHost: Part = {
+    problemCode: 'host-pool-cilium',
+    problems: () => hostPool.problems(),
+    close: () => apiPath.close(),
+  };
+  return {
+    hostPool,
+    registers,
+    needs,
+    reassignments: new Reassignments({ host: config.host.name, cluster, onChange, logger }),
+    parts: [registers, ofHost],
+    start(): void {
+      needs.start();
+      stopPolling = pollEvery(1, () => void apiPath.poll());
+    },
+    /** Stops polling. The state stays readable. */
+    quiesce(): void {
+      needs.close();
+      stopPolling();
+    },
+  };
+}
+
+function buildApiPath({ currentConfig, logger, now }: Context, { cluster: { client } }: Sources): ApiPath {
+  return new ApiPath({
+    hasHostPool: () => hostPoolOf(currentConfig().pools) !== undefined,
+    contact: () => client.contact,
+    isAway: () => client.isAway,
+    listensOn: (port) =>
+      (['v4', 'v6'] as const).some((family) => socketsOf({ protocol: 'tcp', family, port }).length > 0),
+    accepts: async (host, port) => (await connected(host, port)) === 'accepted',
+    // The table is for this process only, so systemd does not keep its socket.
+    socket: new TableSocket({ descriptor: undefined, keep: () => {}, drop: () => {} }),
+    logger,
+    now,
+  });
+}
+
+function buildHostPool({ config, election, now, onChange }: Context, sources: Sources): HostPool {
+  const { network, hosts } = sources;
+  const { client } = sources.cluster;
+  return new HostPool({
+    host: config.host.name,
+    view: network.host,
+    facts: () => {
+      const { links, addresses, routes } = network.observed();
+      return { links: links.values(), addresses: addresses.values(), routes };
+    },
+    others: () =>
+      client.nodesAnswered() ? otherHostNames(config.host, client.nodes(), election()) : undefined,
+    hostWith: (ip) => hosts.addresses.nameOf(ip),
+    services: () => client.services(),
+    ports: new HostPorts({ sockets: socketsOf, answersAt, now, onChange }),
+    now,
+    onChange,
+  });
+}
+
+function buildNeeds(context: Context, { cluster: { client }, network, hosts, dhcp }: Sources): NeedsService {
+  const { config, election, now } = context;
+  const memberNeeds = new MemberNeeds(config.host.name);
+  return new NeedsService({
+    config: context.currentConfig,
+    contact: () => client.contact,
+    cluster: () => ({
+      services: client.services().values(),
+      served: config.kubernetes,
+      pools: hosts.prefixPool.known,
+      namespaces: client.namespaceLabels(selectsNamespaces(context.currentConfig().pools)),
+      clusterIps: client.clusterIpRanges(),
+      nodes: client.nodes(),
+      endpointSlices: client.endpointSlices(),
+    }),
+    clusterIpsAnswered: () => client.clusterIpsAnswered(),
+    routers: () => {
+      const { nextHops = [] } = network.observed();
+      // Other nodes are the next hops to their pods. No Service gets the address of a host anyway.
+      const others = [...nextHops].filter((ip) => hosts.addresses.verdict(ip) === undefined);
+      return { gateways: network.host().gateways, others };
+    },
+    dhcpServers: () => dhcp.servers(),
+    others: () => memberNeeds.of(election(), now()),
+    onChange: context.onOwnChange,
+  });
+}

@@ -1,0 +1,626 @@
+import { closeSync } from 'node:fs';
+import { ADMINISTRATIVE_SHUTDOWN } from '../../bgp/constants.ts';
+import { LEAVING_MS, Speaker } from '../../bgp/io/speaker.ts';
+import { cease } from '../../bgp/notification.ts';
+import { type HostSeen, unnumberedNics } from '../../bgp/peers.ts';
+import {
+  formatRestartState,
+  NO_RESTART_STATE,
+  parseRestartState,
+  type RestartState,
+} from '../../bgp/restart-state.ts';
+import { type Retention, retentionOf } from '../../bgp/retention.ts';
+import {
+  type AdvertisableRoute,
+  advertisableRoutes,
+  isAdvertisable,
+  type RoutedAddress,
+  routeKeys,
+} from '../../bgp/routes.ts';
+import type { OwnLabels } from '../../bgp/selectors.ts';
+import type { Unsent } from '../../bgp/types.ts';
+import { servingPools } from '../../config/serving-pools.ts';
+import type { BgpConfig, Config } from '../../config/types.ts';
+import type { ObservedChanges } from '../../iface/host/observed.ts';
+import { RouterDiscovery } from '../../iface/io/router-discovery.ts';
+import type { KernelAddress, Link } from '../../iface/types.ts';
+import type { Service, ServiceKey } from '../../kube/types.ts';
+import { errorText } from '../../lib/errors.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { Logger } from '../../lib/log/logger.ts';
+import { eachInSteps, mapInSteps, resultOf, type Steps } from '../../lib/steps.ts';
+import { after, earliest, type Instant, instant, NEVER } from '../../lib/time.ts';
+import { bootTimeMs, threadCpuMs } from '../../sys/clock.ts';
+import { DeadlineTimer } from '../../sys/deadline-timer.ts';
+import { type Environment, runtimeFile } from '../../sys/files/runtime-file.ts';
+import { isAbsent, readStateFile } from '../../sys/files/state-file.ts';
+import { StateFileWriter } from '../../sys/files/state-file-writer.ts';
+import { inOwnTurn, inTurns, ownTurn } from '../../sys/in-turns.ts';
+import { type Reading, RoutedAddresses, type RoutingFacts, type RoutingPolicy } from '../plan/bgp-routes.ts';
+import { routeClasses } from '../plan/route-classes.ts';
+import type { AddressPlan } from '../plan/vip-plan.ts';
+import type { EndpointsOf } from '../state/endpoint-counts.ts';
+import {
+  excludedExports,
+  type PlaceOfSetting,
+  peerStatus,
+  routeStatus,
+  unreachablePeer,
+} from '../status/bgp-status.ts';
+import { type BgpDocument, type BgpPeerStatus, type BgpRouteStatus, STATUS_VERSION } from '../types.ts';
+import type { DescriptorStore } from './descriptors.ts';
+import type { Part } from './part.ts';
+
+/** How long an address stays at most for a router that does not read the withdrawal. */
+const WITHDRAWAL_LIMIT_MS = 1_000;
+/** After a withdrawal, a router still sends traffic here until its forwarding table has changed. */
+const FORWARDING_MS = 200;
+/** EndpointSlices are listed at the same time as Services; a busy API server takes a while. */
+const ENDPOINTS_WAIT_MS = 30_000;
+/** If the record of the previous lbd is unusable, routers get no routes for at most this long after the first plan. */
+const BAD_RECORD_WAIT_MS = 5_000;
+const SAVE_DELAY_MS = 500;
+/** Enough for 100 peers that all have the same 100,000 routes. */
+const RESTART_STATE_BYTES_MAX = 64 * 1024 * 1024;
+
+export type BgpServiceOptions = {
+  readonly config: Config;
+  readonly store: DescriptorStore;
+  readonly environment: Environment;
+  /** The host as it is now, without `routers` and `labels`. */
+  readonly host: () => HostSeen;
+  /** The same object as long as the labels are the same. */
+  readonly labels: () => OwnLabels;
+  readonly links: () => Iterable<Link>;
+  /** The names of NICs with a carrier. */
+  readonly nicsUp: () => readonly string[];
+  readonly ifIndexOf: (nic: string) => number;
+  /** The addresses of Services that the kernel of this host has. */
+  readonly held: () => ReadonlySet<Ip>;
+  /** Whether lbd added this address for a Service. */
+  readonly isOurs: (address: KernelAddress) => boolean;
+  /** The virtual addresses among those of `held()`. */
+  readonly virtualHeld: () => ReadonlySet<Ip>;
+  readonly poolOf: (ip: Ip) => string | undefined;
+  readonly services: () => ReadonlyMap<ServiceKey, Service>;
+  /** Undefined until lbd knows the endpoints. */
+  readonly endpointsOf: () => EndpointsOf | undefined;
+  readonly readPassword: (file: string) => Uint8Array;
+  readonly logger: Logger;
+  /** Addresses for which `mayRemove()` was false may go now. */
+  readonly onRemovable: () => void;
+  /** Peers, sessions or rules changed, and with them `routeClasses()` or `retention()`. */
+  readonly onPeers?: () => void;
+};
+
+/** After an update that took longer, the next one waits for this many times as long. */
+const SHORT_UPDATE_MS = 10;
+const UPDATE_PAUSES = 4;
+/** With so many addresses, an update has a turn of the event loop to itself. */
+const MANY_ADDRESSES = 1_000;
+
+/**
+ * Tells routers by BGP of the addresses that this host serves. lbd announces a route after the kernel has an address under
+ * it, and removes the last address under a route after it withdrew the route.
+ */
+export class BgpService implements Part {
+  readonly problemCode = 'router-unknown';
+  /** Whether the previous lbd left a record without any session. */
+  readonly lackedRouter: boolean;
+  readonly #options: BgpServiceOptions;
+  /** The state that the previous lbd left, until the first speaker takes it. */
+  #restartState: RestartState;
+  #descriptors: ReadonlyMap<string, number>;
+  /** True while routers still have the routes of the previous lbd and this one has told them nothing. */
+  #isResuming = false;
+  readonly #file: StateFileWriter | undefined;
+  readonly #timer = new DeadlineTimer(() => this.#updateInTurn());
+  /** Ends the wait for what is still unknown after a restart. */
+  readonly #certaintyTimer = new DeadlineTimer(() => this.#update());
+  /** Undefined until there is a peer without an address. */
+  #discovery: RouterDiscovery | undefined;
+  /** The processor time of the last `#update()`, and when it ended. */
+  #last = { tookMs: 0, at: bootTimeMs() };
+  #updating: NodeJS.Timeout | undefined;
+  /** Looks at the host once for all changes of one turn of the event loop. */
+  #isScheduled = false;
+  /** The state of the host for which the peers were last updated, as text. */
+  #hostText = '';
+  #peersText: string | undefined;
+  /** lbd is ending: sessions begin and end only by `handOver()` and `end()` from now on. */
+  #isOver = false;
+  #config: BgpConfig | undefined;
+  #policy: RoutingPolicy;
+  /** The labels that the speaker goes by. */
+  #labels: OwnLabels;
+  #speaker: Speaker | undefined;
+  #plan: AddressPlan | undefined;
+  readonly #routedAddresses = new RoutedAddresses();
+  /** Services and endpoints are read once for a plan: each change of them brings another plan. */
+  #readings = new WeakMap<AddressPlan, Reading>();
+  /** The last result of `#routedAddresses`. */
+  #addresses: readonly RoutedAddress[] = [];
+  /** An index of `#addresses`, built on demand. */
+  #byIp: ReadonlyMap<Ip, RoutedAddress> | undefined;
+  #routes: ReadonlyMap<string, AdvertisableRoute> = new Map();
+  /** What the speaker was last told. */
+  #advertised:
+    | { readonly speaker: Speaker; readonly routes: unknown; readonly isLeaving: boolean }
+    | undefined;
+  /** The result of `held()` when lbd last told routers. */
+  #held: ReadonlySet<Ip> = new Set();
+  /** The routes of each address for which routers send traffic here. */
+  #carried: ReadonlyMap<Ip, readonly string[]> = new Map();
+  /** Addresses that get no more traffic once their route is withdrawn, and how long they wait for that. */
+  readonly #leaving = new Map<Ip, Leaving>();
+  /** The record of the previous lbd is unusable, and this one waits for Services and endpoints before it tells routers. */
+  #isSilent: boolean;
+  #silentUntil: Instant | undefined;
+  #servicesKnownAt: Instant | undefined;
+  /** When this drained host stops serving; undefined when it is not drained. */
+  #leavesAt: Instant | undefined;
+  /** Whether routers were last told of a host that is drained but still serves. */
+  #isLeaving = false;
+  #nicsUp: ReadonlySet<string> = new Set();
+  /** The state for the next lbd, once this one has handed over its sessions. */
+  #handedOver: RestartState | undefined;
+
+  constructor(options: BgpServiceOptions) {
+    this.#options = options;
+    const { config, environment, store, logger } = options;
+    this.#config = config.bgp;
+    this.#policy = policyOf(config);
+    this.#descriptors = store.descriptors;
+    const path = runtimeFile(environment, 'bgp.json');
+    const restartState = path === undefined ? NO_RESTART_STATE : readRestartState(path, logger);
+    this.#restartState = restartState ?? NO_RESTART_STATE;
+    this.#isSilent = restartState === undefined || restartState.isIncomplete === true;
+    this.lackedRouter = restartState !== NO_RESTART_STATE && restartState?.peers.length === 0;
+    this.#file =
+      path === undefined
+        ? undefined
+        : new StateFileWriter({
+            path,
+            text: () =>
+              formatRestartState({
+                ...(this.#handedOver ?? this.#speaker?.restartState() ?? NO_RESTART_STATE),
+                isIncomplete: this.#isSilent,
+              }),
+            delayMs: SAVE_DELAY_MS,
+            logger,
+            event: 'bgp.state',
+          });
+  }
+
+  /** Continues the sessions of the previous lbd and opens the others. */
+  start(): void {
+    const { descriptors, drop } = this.#options.store;
+    this.#updateSpeaker();
+    // Remove the descriptors from the store: one that stays there would keep its connection open after this process dies.
+    for (const name of descriptors.keys()) drop(name);
+    // Without [bgp] no speaker took them.
+    for (const fd of this.#descriptors.values()) closeSync(fd);
+    this.#descriptors = new Map();
+  }
+
+  reconfigure(config: Config): void {
+    this.#config = config.bgp;
+    this.#policy = policyOf(config);
+    this.#hostText = '';
+    this.#readings = new WeakMap();
+    this.#updateSpeaker();
+    // Thousands of addresses may have another pool now.
+    const plan = this.#plan;
+    if (plan === undefined) this.#schedule();
+    else void inTurns(this.prepare(plan)).then(() => this.#schedule());
+  }
+
+  *prepare(plan: AddressPlan): Steps<void> {
+    if (this.#speaker === undefined) return;
+    // A reload replaces the map, which discards a reading that began before it.
+    const readings = this.#readings;
+    const reading = yield* this.#routedAddresses.read(
+      this.#factsOf(plan, this.#isLeavingWith(plan), this.#options.held()),
+    );
+    yield* eachInSteps(reading, ({ routed }) => routeKeys(routed));
+    readings.set(plan, reading);
+  }
+
+  kernelChanged({ links, addresses, routesChanged }: ObservedChanges): void {
+    if (this.#speaker === undefined) return;
+    const { isOurs } = this.#options;
+    const hasHostChanged =
+      routesChanged ||
+      links.present.length + links.gone.length > 0 ||
+      [addresses.present, addresses.gone].some((changed) => changed.some((address) => !isOurs(address)));
+    if (hasHostChanged || addresses.gone.length > 0) this.#schedule();
+    // Routers wait for new addresses. Ignore renewals: they are most of what the kernel reports, and they change nothing here.
+    else if (addresses.present.some(({ ip }) => !this.#held.has(ip))) this.#updateInTurn();
+  }
+
+  /** With thousands of addresses an update takes long, and the kernel reports them in many parts: leave time between updates. */
+  #updateInTurn(): void {
+    const { tookMs, at } = this.#last;
+    const isShort = tookMs < SHORT_UPDATE_MS && (this.#plan?.addresses.length ?? 0) < MANY_ADDRESSES;
+    if (isShort) return this.#update();
+    const pauseMs = Math.max(0, tookMs * UPDATE_PAUSES - (bootTimeMs() - at));
+    const update = async () => {
+      const plan = this.#plan;
+      if (plan !== undefined && this.#isLeavingWith(plan) !== this.#isLeaving)
+        await inTurns(this.prepare(plan));
+      await ownTurn();
+      if (!this.#isOver) this.#update();
+    };
+    this.#updating ??= setTimeout(() => void update(), pauseMs);
+  }
+
+  #schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    inOwnTurn(() => {
+      this.#isScheduled = false;
+      if (this.#isOver) return;
+      this.#updateSpeaker();
+      this.#update();
+    });
+  }
+
+  plan(plan: AddressPlan): void {
+    this.#plan = plan;
+    this.#update();
+    // After the routes: new labels of the node must not expose a Service by labels that it no longer has.
+    if (this.#speaker !== undefined && this.#options.labels() !== this.#labels) this.#updateSpeaker();
+  }
+
+  /** Whether routers should no longer send traffic for `ip` here, by what this host told them. */
+  mayRemove(ip: Ip): boolean {
+    return !this.#isResuming && !this.#isSilent && !this.#carried.has(ip) && !this.#leaving.has(ip);
+  }
+
+  /** Undefined without `[bgp]`. `placeOf` gives the file and line of a rule. */
+  *document(
+    placeOf: (rule: number) => string,
+    placeOfSetting: PlaceOfSetting,
+  ): Steps<BgpDocument | undefined> {
+    const [speaker, config] = [this.#speaker, this.#config];
+    if (speaker === undefined || config === undefined) return undefined;
+    return {
+      version: STATUS_VERSION,
+      asn: config.asn,
+      routerId: speaker.routerId,
+      peers: this.peers(placeOfSetting),
+      ...(speaker.excluded().length === 0 ? {} : { excluded: speaker.excluded() }),
+      routes: yield* mapInSteps(this.#routes.values(), (route) =>
+        routeStatus(route, speaker.routeExports(route), placeOf),
+      ),
+    };
+  }
+
+  /** The route that contains `ip`; undefined when there is none. */
+  routeOf(ip: Ip, placeOf: (rule: number) => string): BgpRouteStatus | undefined {
+    const speaker = this.#speaker;
+    const address = this.#addresses.find((each) => each.ip === ip);
+    if (speaker === undefined || address === undefined) return undefined;
+    const [route, aggregate] = routeKeys(address).flatMap((key) => this.#routes.get(key) ?? []);
+    if (route === undefined) return undefined;
+    const ofAggregate = aggregate && speaker.routeExports(aggregate);
+    const exports = speaker
+      .routeExports(route)
+      .map((own, peer) => (own.verdict.kind === 'covered' && ofAggregate?.[peer]) || own);
+    const status = routeStatus(route, exports, placeOf);
+    return { ...status, peers: [...status.peers, ...excludedExports(speaker.excluded(), status.peers)] };
+  }
+
+  /** Why no peer has the route of a VIP that this host serves, although the sessions are up. */
+  whyUnsent(ip: Ip): Unsent | undefined {
+    this.#byIp ??= new Map(this.#addresses.map((address) => [address.ip, address]));
+    const address = this.#byIp.get(ip);
+    return address && this.#speaker?.whyUnsent(routeKeys(address));
+  }
+
+  peers(placeOf?: PlaceOfSetting): readonly BgpPeerStatus[] {
+    const now = bootTimeMs();
+    const known = this.#speaker?.peers().map((peer) => peerStatus(peer, now, placeOf)) ?? [];
+    return [...known, ...(this.#speaker?.problems().map(unreachablePeer) ?? [])];
+  }
+
+  /** Tells which peers would get the route of a VIP. Valid for one plan. `canHold`: this host can add routed VIPs. */
+  routeClasses(canHold: boolean): ReturnType<typeof routeClasses> {
+    const { services, poolOf } = this.#options;
+    return routeClasses({
+      rules: this.#policy.rules,
+      services: services(),
+      poolOf,
+      reachOf: (subject) => {
+        const reach = this.#speaker?.reachOf(subject) ?? { peers: 'none', isUp: true };
+        return { ...reach, isUp: reach.isUp && canHold };
+      },
+    });
+  }
+
+  retention(): Retention {
+    return this.#speaker?.retention() ?? retentionOf([]);
+  }
+
+  routers(): readonly Ip[] {
+    return this.#speaker?.routers() ?? [];
+  }
+
+  routerHeardAt(): Instant {
+    return this.#speaker?.heardAt() ?? instant(0);
+  }
+
+  /** Whether this host has peers, and no session with any of them. */
+  get lacksRouter(): boolean {
+    return this.#speaker?.isUnconnected === true;
+  }
+
+  /** Leaves every session open for the next lbd, without a message to the router. Resolves when the next lbd can take over. */
+  async handOver(): Promise<void> {
+    this.#stopUpdates();
+    if (this.#speaker === undefined) return;
+    this.#handedOver = await this.#speaker.handOver((name, fd) => this.#options.store.keep(name, fd));
+    this.#speaker = undefined;
+    this.#file?.changed();
+    await this.#file?.close();
+  }
+
+  /** Tells routers that this host no longer serves anything. Call this before any address is removed. */
+  end(why: string): void {
+    this.#stopUpdates();
+    this.#endSessions(why);
+  }
+
+  #stopUpdates(): void {
+    this.#isOver = true;
+    clearTimeout(this.#updating);
+    this.#timer.close();
+    this.#certaintyTimer.close();
+    this.#discovery?.close();
+    this.#discovery = undefined;
+  }
+
+  #endSessions(why: string): void {
+    this.#speaker?.stop(cease(ADMINISTRATIVE_SHUTDOWN, why));
+    this.#speaker = undefined;
+    this.#discovery?.close();
+    this.#discovery = undefined;
+    this.#isResuming = false;
+    this.#isSilent = false;
+    this.#addresses = [];
+    this.#carried = new Map();
+    this.#leaving.clear();
+    this.#options.onRemovable();
+  }
+
+  problems(): readonly string[] {
+    return this.#discovery?.problems.map(({ problem }) => `BGP: ${problem}`) ?? [];
+  }
+
+  async close(): Promise<void> {
+    this.#stopUpdates();
+    await this.#file?.close();
+  }
+
+  #updateSpeaker(): void {
+    if (this.#isOver) return;
+    if (this.#config === undefined) return this.#endSessions('[bgp] was removed from the configuration');
+    const { host, links, nicsUp } = this.#options;
+    this.#labels = this.#options.labels();
+    const seen = { ...host(), labels: this.#labels };
+    this.#discover(this.#config, seen);
+    this.#speaker ??= this.#newSpeaker();
+    const known = { ...seen, routers: this.#discovery?.routers ?? seen.routers };
+    const indexes = [...links()].map(({ name, index }) => [name, index]);
+    const text = JSON.stringify([known, [...known.routers], indexes]);
+    // Each pod that starts or stops changes a link, and usually nothing else. After problems update anyway: they may be over.
+    if (text !== this.#hostText || this.#speaker.problems().length > 0)
+      this.#speaker.update(this.#config, known);
+    if (text !== this.#hostText) this.#peersChanged();
+    this.#hostText = text;
+    const up = new Set(nicsUp());
+    if (up.difference(this.#nicsUp).size > 0) this.#speaker.linkUp();
+    this.#nicsUp = up;
+  }
+
+  /** Looks for the routers at the other ends of NICs with unnumbered sessions. */
+  #discover(config: BgpConfig, { name, nics, gateways, ipv6Gateways, labels }: HostSeen): void {
+    const { formerGateways, routers } = this.#restartState;
+    const hasSelector = config.peers.some(({ nodeSelector }) => nodeSelector !== undefined);
+    const inherited = [...formerGateways.map(({ nic }) => nic), ...(hasSelector ? routers.keys() : [])];
+    const former = this.#speaker?.formerNics() ?? inherited;
+    const names = unnumberedNics(config, name, nics, gateways, ipv6Gateways, labels).union(new Set(former));
+    if (this.#discovery === undefined && names.size === 0) return;
+    this.#discovery ??= new RouterDiscovery({
+      logger: this.#options.logger,
+      random: Math.random,
+      known: this.#restartState.routers,
+      hasSession: (nic, router) => this.#speaker?.hasSession(nic, router) === true,
+      onChange: () => this.#updateSpeaker(),
+    });
+    this.#discovery.update([...this.#options.links()].filter((link) => names.has(link.name)));
+  }
+
+  /** How long `RouterDiscovery` keeps a router depends on the state of its session, so look again. */
+  #sessionChanged(): void {
+    this.#file?.changed();
+    this.#peersChanged();
+    if (this.#discovery !== undefined && !this.#isOver) this.#schedule();
+  }
+
+  /** Asks for a plan only if something changed: each pod that starts changes a link. */
+  #peersChanged(): void {
+    const peers = this.#speaker?.summary();
+    if (peers !== this.#peersText) this.#options.onPeers?.();
+    this.#peersText = peers;
+  }
+
+  #newSpeaker(): Speaker {
+    const { config, logger, ifIndexOf, readPassword } = this.#options;
+    const [restartState, descriptors] = [this.#restartState, this.#descriptors];
+    this.#restartState = NO_RESTART_STATE;
+    this.#descriptors = new Map();
+    this.#isResuming = restartState.peers.length > 0;
+    return new Speaker({
+      hostName: config.host.name,
+      ifIndexOf,
+      readPassword,
+      logger,
+      random: Math.random,
+      onChange: () => this.#sessionChanged(),
+      onAdvertised: () => {
+        this.#file?.changed();
+        this.#releaseLeaving();
+        this.#peersChanged();
+      },
+      held: this.#options.held,
+      restartState,
+      descriptors,
+    });
+  }
+
+  /** Works out the routes and tells routers. */
+  #update(): void {
+    clearTimeout(this.#updating);
+    this.#updating = undefined;
+    const [speaker, plan] = [this.#speaker, this.#plan];
+    if (speaker === undefined || plan === undefined) return;
+    const wasSilent = this.#isSilent;
+    this.#isSilent &&= this.#staysSilent(plan);
+    if (this.#isSilent) return;
+    if (wasSilent) this.#file?.changed();
+    const startedMs = threadCpuMs();
+    if (!plan.isDrained) this.#leavesAt = undefined;
+    else this.#leavesAt ??= after(bootTimeMs(), LEAVING_MS);
+    const isLeaving = this.#isLeavingWith(plan);
+    this.#isLeaving = isLeaving;
+    const wasResuming = this.#isResuming;
+    this.#held = this.#options.held();
+    const facts = this.#factsOf(plan, isLeaving, this.#held);
+    this.#isResuming = this.#isEarly(plan, facts.endpointsOf !== undefined);
+    // Read again when lbd stops resuming: readings may be older than the first list of endpoints.
+    if (wasResuming && !this.#isResuming) this.#readings = new WeakMap();
+    const reading = this.#readings.get(plan) ?? resultOf(this.#routedAddresses.read(facts));
+    this.#readings.set(plan, reading);
+    const addresses = this.#routedAddresses.of(reading, facts);
+    if (addresses !== this.#addresses) {
+      this.#addresses = addresses;
+      this.#byIp = undefined;
+      this.#routes = advertisableRoutes(addresses);
+      this.#noteCarried(addresses);
+    }
+    this.#advertise(speaker, plan);
+    this.#releaseLeaving();
+    if (wasSilent || (wasResuming && !this.#isResuming)) this.#options.onRemovable();
+    this.#last = { tookMs: threadCpuMs() - startedMs, at: bootTimeMs() };
+  }
+
+  /** End-of-RIB after an incomplete plan would make routers drop routes that the previous lbd told them. */
+  #staysSilent({ isComplete, endpointsSynced, isDrained }: AddressPlan): boolean {
+    if (isDrained || (isComplete && endpointsSynced)) return false;
+    this.#silentUntil ??= after(bootTimeMs(), BAD_RECORD_WAIT_MS);
+    this.#certaintyTimer.set(this.#silentUntil);
+    return bootTimeMs() < this.#silentUntil;
+  }
+
+  #factsOf({ addresses }: AddressPlan, isLeaving: boolean, held: ReadonlySet<Ip>): RoutingFacts {
+    const { services, virtualHeld, endpointsOf, poolOf } = this.#options;
+    const virtual = virtualHeld();
+    return {
+      addresses,
+      services: services(),
+      endpointsOf: endpointsOf(),
+      isHeld: ({ ip, kind }) => (kind === 'virtual' ? virtual : held).has(ip),
+      poolOf,
+      advertisesLocal: this.#config?.rules.some(({ local }) => local) === true,
+      isLeaving,
+      policy: this.#policy,
+    };
+  }
+
+  #advertise(speaker: Speaker, { isDrained }: AddressPlan): void {
+    const { speaker: before, routes, isLeaving } = this.#advertised ?? {};
+    const isSame = speaker === before && this.#routes === routes && isDrained === isLeaving;
+    // What stays on a drained host is for as long as no other host has an endpoint: routers should prefer that one.
+    const isEarly = this.#isResuming;
+    if (!isSame || isEarly) speaker.advertise(this.#routes, { isLeaving: isDrained, isEarly });
+    // The routes of the previous lbd depend on what the kernel has.
+    this.#advertised = isEarly ? undefined : { speaker, routes: this.#routes, isLeaving: isDrained };
+  }
+
+  /**
+   * Whether routers keep the routes of the previous lbd, because Services or endpoints are not known yet. An API server that
+   * lists Services but no EndpointSlices may refuse those for good, so the wait for them is limited. A drain is an order and
+   * does not wait.
+   */
+  #isEarly({ isComplete, isDrained }: AddressPlan, hasEndpoints: boolean): boolean {
+    if (!this.#isResuming || isDrained || (isComplete && hasEndpoints)) return false;
+    if (!isComplete) return true;
+    this.#servicesKnownAt ??= bootTimeMs();
+    const until = after(this.#servicesKnownAt, ENDPOINTS_WAIT_MS);
+    this.#certaintyTimer.set(until);
+    return bootTimeMs() < until;
+  }
+
+  /** Whether this host is drained but still serves while routers move to other paths. */
+  #isLeavingWith({ isDrained }: AddressPlan): boolean {
+    return isDrained && bootTimeMs() < (this.#leavesAt ?? NEVER);
+  }
+
+  #noteCarried(addresses: readonly RoutedAddress[]): void {
+    const carried = new Map<Ip, readonly string[]>();
+    for (const address of addresses) if (isAdvertisable(address)) carried.set(address.ip, routeKeys(address));
+    const until = after(bootTimeMs(), WITHDRAWAL_LIMIT_MS);
+    for (const [ip, routes] of this.#carried)
+      if (!carried.has(ip)) this.#leaving.set(ip, { routes, until, isWithdrawn: false });
+    for (const ip of carried.keys()) this.#leaving.delete(ip);
+    this.#carried = carried;
+  }
+
+  /** Lets addresses go soon after their route was withdrawn, or at once if the route stays for other addresses. */
+  #releaseLeaving(): void {
+    const now = bootTimeMs();
+    const before = this.#leaving.size;
+    // Also when that time is over: only `#update()` ends the drain.
+    let next: Instant = this.#isLeaving && this.#leavesAt !== undefined ? this.#leavesAt : NEVER;
+    for (const [ip, leaving] of this.#leaving) {
+      const ending = leaving.routes.filter(
+        (key) => !this.#routes.has(key) || this.#routes.get(key)?.obstacle !== undefined,
+      );
+      if (!leaving.isWithdrawn && !ending.some((key) => this.#speaker?.mayBeAdvertised(key))) {
+        leaving.isWithdrawn = true;
+        leaving.until = earliest(leaving.until, after(now, FORWARDING_MS));
+      }
+      if (ending.length === 0 || now >= leaving.until) this.#leaving.delete(ip);
+      else next = earliest(next, leaving.until);
+    }
+    this.#timer.set(next);
+    if (this.#leaving.size < before) this.#options.onRemovable();
+  }
+}
+
+/** An address that lbd is about to remove. */
+type Leaving = {
+  readonly routes: readonly string[];
+  /** When lbd may remove it, whatever routers do. */
+  until: Instant;
+  /** As far as lbd knows, no router has the route any more. */
+  isWithdrawn: boolean;
+};
+
+function policyOf(config: Config): RoutingPolicy {
+  return { rules: config.bgp?.rules ?? [], pools: servingPools(config) };
+}
+
+/** Undefined when there is a file that lbd cannot use. */
+function readRestartState(path: string, logger: Logger): RestartState | undefined {
+  try {
+    const restartState = parseRestartState(readStateFile(path, RESTART_STATE_BYTES_MAX));
+    if (restartState === NO_RESTART_STATE) throw new Error('it is damaged, or has an unknown format');
+    return restartState;
+  } catch (error) {
+    if (isAbsent(error)) return NO_RESTART_STATE;
+    logger.warn({ file: path, error: errorText(error) }, 'bgp.state.unreadable');
+    return undefined;
+  }
+}

@@ -1,0 +1,30 @@
+import { CILIUM_PROXY, hasTag } from '../../election/wire/member-tags.ts';
+import type { Context } from './context.ts';
+
+/**
+ * Follows the nodes on which Cilium replaces kube-proxy: this one by `isHere`, others by what their lbd gossips. All hosts must agree on
+ * them, also while a cluster migrates node by node.
+ */
+export function followCiliumNodes(context: Context, isHere: () => boolean): () => ReadonlySet<string> {
+  const { config, changes, election } = context;
+  const own = config.host.node;
+  const find = (): ReadonlySet<string> => {
+    const members = election()?.swim.members().values() ?? [];
+    const tagged = Iterator.from(members).filter(
+      ({ meta }) => meta.node !== own && hasTag(meta, CILIUM_PROXY),
+    );
+    return new Set([...(isHere() ? [own] : []), ...tagged.map(({ meta }) => meta.node)]);
+  };
+  let known: ReadonlySet<string> = new Set();
+  const update = (): void => {
+    const before = known;
+    known = find();
+    if (known.has(own) !== before.has(own)) context.onOwnChange();
+    else if (known.symmetricDifference(before).size > 0) context.onChange();
+  };
+  changes.onAny(['members', 'kube-proxy'], update);
+  changes.on('kernel', ({ links }) => {
+    if (links.present.length + links.gone.length > 0 && isHere() !== known.has(own)) update();
+  });
+  return find;
+}

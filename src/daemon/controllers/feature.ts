@@ -1,0 +1,122 @@
+import type { EbpfProxy, MemberName } from '../../election/types.ts';
+import type { HostProbes } from '../../failover/io/failover-driver.ts';
+import type { OwnMeta } from '../../failover/own-meta.ts';
+import type { Event } from '../../failover/types.ts';
+import type { HostView } from '../../iface/host/nic-selection.ts';
+import type { Observed } from '../../iface/host/observed.ts';
+import type { KubeCluster } from '../../kube/io/cluster.ts';
+import type { Condition, Node, NodeName, ReflectorStatus, Service } from '../../kube/types.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { HostAddressService } from '../state/hosts/host-address-watch.ts';
+import type { AddressDetails, Client, ServiceDetails } from '../status/explain.ts';
+import type { Metric } from '../status/metrics-text.ts';
+import type { FlowCounts, OwnerStatus, Problem } from '../types.ts';
+import type { Context } from './context.ts';
+import type { Part } from './part.ts';
+
+/** What a feature may use of the daemon. It learns what happens from `changes`. Functions return the present state, from `start()` on. */
+export type Core = Pick<
+  Context,
+  'config' | 'currentConfig' | 'logger' | 'now' | 'changes' | 'election' | 'seed'
+> &
+  Pick<KubeCluster, 'services' | 'endpointSlices' | 'endpointsSynced' | 'pods' | 'event'> & {
+    readonly socket: Context['descriptors']['socket'];
+    readonly host: () => HostView;
+    readonly observed: () => Observed;
+    /** Whether this host has the layer 2 VIP. */
+    readonly isHeld: (ip: Ip) => boolean;
+    /** The kernel lifetime of layer 2 VIPs; 0 if they are permanent. */
+    readonly lifetimeMs: () => number;
+    readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
+    /** Whether an earlier lbd could forward traffic since this boot. */
+    readonly ranBefore: () => boolean;
+    /** Whether the check of each [[address]] passes here. */
+    readonly states: () => NonNullable<OwnMeta['states']>;
+    /** Undefined until the API server has listed them. */
+    readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
+    /** How the watches of the API server are doing. */
+    readonly watches: () => readonly ReflectorStatus[];
+    readonly nodeAddresses: HostAddressService['ofNodes'];
+    readonly isNode: () => boolean;
+    /** The CNI that replaces kube-proxy here, if any. */
+    readonly proxy: () => EbpfProxy | undefined;
+    /** Whether no kube-proxy runs here; false until that is known. */
+    readonly lacksKubeProxy: () => boolean;
+    /** Gives an event to the election. */
+    readonly dispatch: (event: Event) => void;
+    /** Call it when `meta()` changed. */
+    readonly announce: () => void;
+  };
+
+/** An optional feature. The daemon knows it only by this type. Add a hook together with the feature that needs it. */
+export type Feature = Partial<Features> & Pick<Features, 'parts'>;
+
+/** All hooks. `combineFeatures()` makes one such object from the list of features. */
+export type Features = {
+  readonly parts: readonly Part[];
+  /** Runs after the kernel's state is known, and before gossip starts. */
+  start(): void | Promise<void>;
+  /** lbd stops, and its nftables rules will not outlive it. Gossip still runs. */
+  leave(): Promise<void>;
+
+  // The election.
+  /** What this host advertises in gossip. */
+  meta(): Pick<OwnMeta, 'spread' | 'egress'>;
+  /** Whether several hosts serve the connections to the layer 2 VIP of these Services. */
+  isSpread(ip: Ip, users: readonly Service[]): boolean;
+  /** Whether the Service's VIP is an egress IP. */
+  isForEgress(service: Service | undefined): boolean;
+  /** Whether gossip must remember this member after it died. */
+  isNeeded(member: MemberName): boolean;
+  /** Whether this host must not take the VIP yet, because its rules are missing. */
+  lacksRules(ip: Ip): boolean;
+
+  // Reports.
+  /** Adds to the owners in status. */
+  owners(owners: readonly OwnerStatus[]): readonly OwnerStatus[];
+  problems(ownerOf: (ip: Ip) => string | undefined): readonly Problem[];
+  /** Exported only on hosts that gossip. */
+  metrics(): readonly Metric[];
+  explainService(service: Service): ServiceDetails;
+  /** `client` has the family of `ip`. */
+  explainAddress(ip: Ip, owner: string | undefined, client: Client | undefined): AddressDetails;
+  /** Returns a function, so that thousands of Services share the preparation. Null: the Service needs no `lbd.io/Egress`. */
+  egressConditions(): (service: Service) => Condition | null;
+  /** The connections and UDP flows through this host to VIPs of other hosts; undefined if unknown. */
+  countConnections(): Promise<FlowCounts | undefined>;
+  /** Why connections are reset when their VIP moves; undefined if they survive. */
+  connectionLoss(): string | undefined;
+};
+
+/** Calls each hook on all features that have it, in their order. */
+export function combineFeatures(list: readonly Feature[]): Features {
+  const merged = <Result extends object>(part: (feature: Feature) => Result | undefined): Result =>
+    Object.assign({}, ...list.map(part));
+  const first = <Result>(part: (feature: Feature) => Result | undefined): Result | undefined =>
+    list
+      .values()
+      .map(part)
+      .find((result) => result !== undefined);
+  return {
+    parts: list.flatMap(({ parts }) => parts),
+    async start() {
+      for (const feature of list) await feature.start?.();
+    },
+    async leave() {
+      for (const feature of list) await feature.leave?.();
+    },
+    meta: () => merged((feature) => feature.meta?.()),
+    isSpread: (ip, users) => list.some((feature) => feature.isSpread?.(ip, users)),
+    isForEgress: (service) => list.some((feature) => feature.isForEgress?.(service)),
+    isNeeded: (member) => list.some((feature) => feature.isNeeded?.(member)),
+    lacksRules: (ip) => list.some((feature) => feature.lacksRules?.(ip)),
+    owners: (owners) => list.reduce((known, feature) => feature.owners?.(known) ?? known, owners),
+    problems: (ownerOf) => list.flatMap((feature) => feature.problems?.(ownerOf) ?? []),
+    metrics: () => list.flatMap((feature) => feature.metrics?.() ?? []),
+    explainService: (service) => merged((feature) => feature.explainService?.(service)),
+    explainAddress: (...question) => merged((feature) => feature.explainAddress?.(...question)),
+    egressConditions: () => first((feature) => feature.egressConditions?.()) ?? (() => null),
+    countConnections: async () => first((feature) => feature.countConnections?.()),
+    connectionLoss: () => first((feature) => feature.connectionLoss?.()),
+  };
+}

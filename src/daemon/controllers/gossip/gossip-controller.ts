@@ -1,0 +1,436 @@
+import { createHash } from 'node:crypto';
+import type { Config, GossipConfig, PoolConfig } from '../../../config/types.ts';
+import type { Report } from '../../../election/effects.ts';
+import { loadKeys } from '../../../election/io/crypto/key-ring.ts';
+import { SeedResolver } from '../../../election/io/seeds.ts';
+import { gossipStateFile } from '../../../election/io/state-file.ts';
+import { countBlocks } from '../../../election/ownership/port-blocks.ts';
+import type { Endpoint, MemberName } from '../../../election/types.ts';
+import type { FailoverDriver } from '../../../failover/io/failover-driver.ts';
+import type { Event } from '../../../failover/types.ts';
+import type { Node } from '../../../kube/types.ts';
+import { errorText } from '../../../lib/errors.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import type { Logger } from '../../../lib/log/logger.ts';
+import { VERSION } from '../../../lib/version.ts';
+import { bootTimeMs } from '../../../sys/clock.ts';
+import type { AddressPlan } from '../../plan/vip-plan.ts';
+import { GossipStatistics } from '../../state/gossip-statistics.ts';
+import {
+  type ElectionFacts,
+  electionOverview,
+  homelessAddresses,
+  livingMembers,
+  ownerStatuses,
+} from '../../status/election-status.ts';
+import type { GossipSources } from '../../status/metrics.ts';
+import type { DrainStatus, ElectionOverview, ElectionStatus, OwnerStatus } from '../../types.ts';
+import type { Context } from '../context.ts';
+import { isOutvoted, type SharedConfig } from './config-digest.ts';
+import { Gossip, type GossipOptions } from './gossip.ts';
+import { gossipOptions } from './gossip-options.ts';
+import type { HostDrain } from './host-drain.ts';
+import { MoveLog, type MoveLogOptions } from './move-log.ts';
+import { refusalBy, reportFields, reportLevel } from './report-fields.ts';
+import { ReportSieve } from './report-filter.ts';
+
+/** How often a draining host checks whether it is done. This affects only how long a stop takes. */
+const DRAIN_POLL_MS = 20;
+const POLLS_PER_HEIR_SEARCH = 10;
+/** After a change of claims, wait this long before looking for addresses that no host may have. */
+const HOMELESS_CHECK_MS = 100;
+/** How long a stop waits for hand-overs that are under way. */
+const HAND_OVER_LIMIT_MS = 1_000;
+/** How long a stop waits for the others to take this host's addresses, with `drain_on_stop`. */
+const DRAIN_ON_STOP_MS = 10_000;
+/** The answer to a drain names at most this many of the addresses that no host may have. */
+export const SHOWN_HOMELESS = 10;
+
+export type GossipServiceOptions = {
+  /** The whole configuration; `config` is its table `[gossip]`. */
+  readonly daemon: Config;
+  readonly config: GossipConfig;
+  /** What other hosts learn of the configuration. */
+  readonly shared: SharedConfig;
+  /** How a member's settings differ from this host's, by the digest that the member announces. */
+  readonly drift: ElectionFacts['drift'];
+  readonly failover: FailoverDriver;
+  readonly drain: HostDrain;
+  /** Whether this host cannot forward traffic yet since its boot. */
+  readonly isBooting: () => boolean;
+  /** The Nodes of the cluster, as far as known. */
+  readonly nodes: () => Iterable<Pick<Node, 'internalIps'>>;
+  /** Addresses on which this host lives, the most important first. Call `announce()` when they change. */
+  readonly needed: () => readonly Ip[];
+  readonly tags: GossipOptions['tags'];
+  /** The members that this host has removed lately. */
+  readonly removed: () => readonly string[];
+  readonly isNeeded: GossipOptions['isNeeded'];
+  readonly lacksRules: GossipOptions['lacksRules'];
+  readonly logger: Logger;
+  readonly servicesOf: MoveLogOptions['servicesOf'];
+  readonly onChange: () => void;
+  /** Gets `claims`, `moves`, `members` and `member-missed`. */
+  readonly changes: Context['changes'];
+};
+
+/** Everything of gossip that a host with a table `[gossip]` runs: the election, its state file, its seeds and its keys. */
+export class GossipService {
+  readonly #options: GossipServiceOptions;
+  readonly #gossip: Gossip;
+  readonly #state: ReturnType<typeof gossipStateFile>;
+  readonly #seeds: SeedResolver;
+  readonly statistics = new GossipStatistics();
+  readonly #moves: MoveLog;
+  readonly #sieve = new ReportSieve({
+    isUdpLost: (name, segment) =>
+      this.election.watch
+        .peers()
+        .some((peer) => peer.name === name && peer.segment === segment && peer.udpLost && !peer.silence),
+    log: (report) => this.#log(report),
+    now: bootTimeMs,
+  });
+  #configured: readonly Endpoint[] = [];
+  #discovered: readonly Endpoint[] = [];
+  /** The addresses that no host may have, as text, when lbd last asked for a plan because of them. */
+  #lastHomeless = '';
+  #homelessTimer: NodeJS.Timeout | undefined;
+  /** The seeds that the election has, as text. */
+  #lastSeeds = '';
+  #keyProblem: string | undefined;
+  #seed = 0;
+  readonly #startedAt = bootTimeMs();
+
+  /** Throws LbdError `gossip.bad-keys` when the keys cannot be used. */
+  constructor(options: GossipServiceOptions) {
+    this.#options = options;
+    const { config, logger, failover, servicesOf } = options;
+    this.#moves = new MoveLog({
+      logger,
+      servicesOf,
+      ownerOf: (ip) => this.#gossip.election.ownership.claims().get(ip)?.owner,
+      now: bootTimeMs,
+    });
+    const { host, state } = options.daemon;
+    const configured = gossipOptions(host, config);
+    this.#state = gossipStateFile({
+      directory: state.directory,
+      state: () => this.#gossip.election.persistent(),
+      logger,
+    });
+    this.#gossip = new Gossip({
+      ...configured,
+      meta: { ...configured.meta, version: VERSION, ...options.shared },
+      drained: options.drain.isDraining,
+      isBooting: options.isBooting,
+      needed: options.needed,
+      tags: options.tags,
+      isNeeded: options.isNeeded,
+      lacksRules: options.lacksRules,
+      random: Math.random,
+      restored: this.#state.load(),
+      addresses: [...addressesOf(options.daemon.pools), ...failover.local.statuses().map(({ ip }) => ip)],
+      transport: { ...configured.transport, keys: this.#keys() },
+      failover,
+      logger,
+      onReport: (report) => this.#report(report),
+      onPersist: () => {
+        this.#state.changed();
+        this.#scheduleHomelessCheck();
+        options.changes.emit('claims');
+      },
+      onMembers: options.changes.emitter('members'),
+    });
+    this.#seeds = new SeedResolver({
+      seeds: config.seeds,
+      random: Math.random,
+      logger,
+      onEndpoints: (endpoints) => {
+        this.#configured = endpoints;
+        this.#updateSeeds();
+      },
+    });
+  }
+
+  /** Rejects with an LbdError when lbd cannot listen on the port. */
+  async start(): Promise<void> {
+    await this.#gossip.start();
+    this.#seeds.start();
+  }
+
+  /**
+   * Waits for hand-overs that are under way, tells the other members, writes the state file, and ends. If lbd ended after the
+   * new owner took an address and before this host removed it, both would answer until the lifetime ends.
+   */
+  async close(why: 'restarting' | 'leaving'): Promise<void> {
+    this.#seeds.close();
+    clearTimeout(this.#homelessTimer);
+    this.#homelessTimer = undefined;
+    const { ownership } = this.#gossip.election;
+    const deadline = bootTimeMs() + HAND_OVER_LIMIT_MS;
+    while (ownership.isHandingOver() && bootTimeMs() < deadline) {
+      await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
+    }
+    this.#gossip.close(why);
+    this.#moves.close();
+    this.#sieve.close();
+    await this.#state.close();
+  }
+
+  hostChanged(): void {
+    this.#gossip.hostChanged();
+  }
+
+  /** Call it before the election learns of the plan. With `discover = "kubernetes"`, the InternalIPs of Nodes are seeds. */
+  plan({ addresses }: AddressPlan): void {
+    this.#gossip.useFor(addresses.map(({ ip }) => ip));
+    const { discover, port } = this.#options.config;
+    if (discover !== 'kubernetes') return;
+    const ips = [...this.#options.nodes()].flatMap(({ internalIps }) => internalIps);
+    this.#discovered = ips.map((ip) => ({ ip, port }));
+    this.#updateSeeds();
+  }
+
+  /** Reads the key file again; the old keys stay when it cannot be used. */
+  reloadKeys(): void {
+    this.#keyProblem = undefined;
+    try {
+      const keys = this.#keys();
+      if (keys !== undefined) this.#gossip.setKeys(keys);
+    } catch (error) {
+      this.#keyProblem = errorText(error);
+      this.#options.logger.error({ problem: this.#keyProblem }, 'gossip.keys-refused');
+    }
+  }
+
+  /** Why the keys that were last read are not in use; undefined when they are. */
+  get keyProblem(): string | undefined {
+    return this.#keyProblem;
+  }
+
+  rebalance(): void {
+    this.#dispatch({ kind: 'command', command: 'rebalance' });
+  }
+
+  /** Tells the election whether this host is drained now. */
+  drainChanged(): void {
+    const command = this.#options.drain.isDraining ? 'drain' : 'undrain';
+    this.#dispatch({ kind: 'command', command });
+  }
+
+  /** Tells the others what has changed on this host, such as that it can forward traffic now. */
+  announce(): void {
+    this.#gossip.announce();
+  }
+
+  get isDrained(): boolean {
+    return this.#options.drain.isDraining && this.#gossip.election.ownership.drainDone();
+  }
+
+  /**
+   * With `drain_on_stop`, gives all addresses to other hosts first. Before a restart it does not, because addresses stay
+   * where they are. Resolves with what to tell the other members: `leaving` if this host gave everything away and does not
+   * start again.
+   */
+  async beforeStop(isRestart: boolean): Promise<'restarting' | 'leaving'> {
+    const { drainOnStop } = this.#options.config;
+    if (isRestart || (!drainOnStop && !this.#options.drain.isDraining)) return 'restarting';
+    if (drainOnStop && !(await this.#drain(DRAIN_ON_STOP_MS)) && this.#hasHeirs())
+      this.#options.logger.warn({ limitMs: DRAIN_ON_STOP_MS }, 'gossip.drain-unfinished');
+    return this.isDrained ? 'leaving' : 'restarting';
+  }
+
+  /**
+   * Gives all addresses to other hosts. The drain ends with this process. Resolves when no address is left that another host
+   * may have, or after `limitMs`; true when none is left at all. Resolves at once when no other host can take any.
+   */
+  async #drain(limitMs: number): Promise<boolean> {
+    const deadline = bootTimeMs() + limitMs;
+    // Look for possible new owners only now and then: with thousands of addresses that takes long.
+    for (let polls = 0; !this.isDrained && bootTimeMs() < deadline; polls++) {
+      if (polls % POLLS_PER_HEIR_SEARCH === 0 && !this.#hasHeirs()) break;
+      if (polls === 0) this.drainForStop();
+      await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
+    }
+    return this.isDrained;
+  }
+
+  /** Drains this host until this process exits. */
+  drainForStop(): void {
+    this.#options.drain.setForStop();
+    // The tag goes first, so that no member sees the drain without it.
+    this.announce();
+    this.drainChanged();
+    this.#options.onChange();
+  }
+
+  #hasHeirs(): boolean {
+    const { ownership } = this.election;
+    return ownership.isHandingOver() || ownership.canDrain();
+  }
+
+  reconfigure(shared: SharedConfig, pools: readonly PoolConfig[]): void {
+    this.#gossip.useFor(addressesOf(pools));
+    this.#gossip.reconfigure(shared);
+  }
+
+  status(): ElectionStatus {
+    return { ...this.overview(), owners: ownerStatuses(this.election, bootTimeMs()) };
+  }
+
+  /** Status without the owners, which take long to find where there are thousands of addresses. */
+  overview(): ElectionOverview {
+    const now = bootTimeMs();
+    const removed = this.#options.removed();
+    const overview = electionOverview(this.election, {
+      name: this.#options.daemon.host.name as MemberName,
+      draining: this.#options.drain.isDraining,
+      drainProblem: this.#options.drain.problem,
+      absent: this.#gossip.absent(),
+      encrypted: this.#options.config.keyFile !== undefined,
+      keyProblem: this.#keyProblem,
+      stateProblem: this.#state.problem,
+      ...this.statistics.nameConflict(now),
+      pausedMs: this.statistics.recentPauses.totalMs(now),
+      counters: this.#gossip.counters(),
+      refusedLately: this.#gossip.refusals(),
+      refusing: this.#gossip.refusing(),
+      drift: this.#options.drift,
+      now,
+    });
+    return removed.length === 0 ? overview : { ...overview, removed };
+  }
+
+  drainStatus(): Pick<
+    DrainStatus,
+    'done' | 'left' | 'homeless' | 'homelessCount' | 'isLastHost' | 'goneHosts'
+  > {
+    const homeless = this.homeless().map(({ ip }) => ip);
+    const { swim, ownership } = this.election;
+    // Just after its start, a host may not have met the others yet.
+    const isLastHost = swim.othersHere === 0 && ownership.inspect().settling.isSettled;
+    return {
+      ...(isLastHost && { isLastHost, goneHosts: swim.members().size - 1 }),
+      done: this.isDrained,
+      left: this.election.grants().size,
+      homeless: homeless.slice(0, SHOWN_HOMELESS),
+      homelessCount: homeless.length,
+    };
+  }
+
+  /** Whether more living members share another configuration than have that of this host. */
+  isOutvoted(): boolean {
+    const own = this.election.swim.member(this.#options.daemon.host.name as MemberName);
+    const digests = livingMembers(this.election).map(({ meta }) => meta.configDigest);
+    return own !== undefined && isOutvoted(own.meta.configDigest, digests);
+  }
+
+  /** Addresses that no host may have now. */
+  homeless(): readonly OwnerStatus[] {
+    return homelessAddresses(this.election, bootTimeMs());
+  }
+
+  /**
+   * For metrics. Cheap, however many addresses there are. `unelected`: how many addresses no host may have, of those that the
+   * election does not share out.
+   */
+  figures(unelected: number): GossipSources {
+    const claims = this.election.ownership.claims();
+    const own = claims.ownedBy(this.#options.daemon.host.name as MemberName);
+    return {
+      election: this.overview(),
+      statistics: this.statistics,
+      counters: this.#gossip.counters(),
+      claims: claims.size,
+      owned: own.size - countBlocks(own),
+      homeless: this.homeless().length + unelected,
+      silent: this.election.ownership.silentVips.count(),
+    };
+  }
+
+  /** A number that all hosts with the same keys share, and nobody else can guess. */
+  get seed(): number {
+    return this.#seed;
+  }
+
+  get election(): Gossip['election'] {
+    return this.#gossip.election;
+  }
+
+  #dispatch(event: Event): void {
+    this.#options.failover.dispatch(event);
+  }
+
+  #keys(): ReturnType<typeof loadKeys> | undefined {
+    const { keyFile } = this.#options.config;
+    const keys = keyFile === undefined ? undefined : loadKeys(keyFile);
+    const digest = createHash('sha256')
+      .update('spread')
+      .update(keys?.[0]?.secret ?? '')
+      .digest();
+    this.#seed = digest.readUInt32BE(0);
+    return keys;
+  }
+
+  /**
+   * Asks for a new plan when other addresses than before have no possible host, so that the allocator updates its Events. An
+   * owner releases such an address only after the plan that says so.
+   */
+  #scheduleHomelessCheck(): void {
+    this.#homelessTimer ??= setTimeout(() => {
+      this.#homelessTimer = undefined;
+      const text = this.homeless()
+        .map(({ ip, reason }) => `${ip} ${reason}`)
+        .join();
+      if (text === this.#lastHomeless) return;
+      this.#lastHomeless = text;
+      this.#options.onChange();
+    }, HOMELESS_CHECK_MS).unref();
+  }
+
+  #updateSeeds(): void {
+    const endpoints = [...this.#configured, ...this.#discovered];
+    const text = endpoints.map(({ ip, port }) => `${ip} ${port}`).join();
+    if (text === this.#lastSeeds) return;
+    this.#lastSeeds = text;
+    this.#dispatch({ kind: 'seeds', endpoints });
+  }
+
+  #report(report: Report): void {
+    // A neighbour reports the gap since the last heartbeat of the previous process, too.
+    if (report.kind === 'paused' && report.forMs > bootTimeMs() - this.#startedAt) return;
+    const { changes } = this.#options;
+    const refusal = report.kind === 'verdict' ? refusalBy(report.name, this.election) : undefined;
+    this.statistics.count(report, bootTimeMs(), refusal);
+    if (report.kind === 'moved') {
+      changes.emit('moves', report.moves);
+      return this.#moves.add(report.moves);
+    }
+    const { kind } = report;
+    // A change of a member can change which hosts may have an address.
+    if ('member' in report) this.#options.onChange();
+    if (kind === 'verdict') changes.emit('member-missed', report.name);
+    if (kind === 'left' || kind === 'died') changes.emit('member-missed', report.member.name);
+    if (kind === 'isolated') changes.emit('member-missed', undefined);
+    this.#sieve.take(report);
+  }
+
+  #log(report: Exclude<Report, { kind: 'moved' }>): void {
+    const { kind } = report;
+    const level = reportLevel(report, this.election);
+    const isBack = kind === 'joined' || kind === 'returned' || kind === 'refuted';
+    const staying = isBack ? this.#moves.staying(report.member.name) : NOT_BACK;
+    this.#options.logger[level](
+      { ...reportFields(report, this.election, bootTimeMs()), ...staying.fields },
+      `gossip.${kind}`,
+      staying.about,
+    );
+  }
+}
+
+const NOT_BACK: ReturnType<MoveLog['staying']> = { fields: {} };
+
+/** One address of each range. */
+function addressesOf(pools: readonly PoolConfig[]): readonly Ip[] {
+  return pools.flatMap(({ ranges }) => ranges.map(({ first }) => first));
+}

@@ -1,0 +1,38 @@
+import type { GossipConfig, HostConfig } from '../../../config/types.ts';
+import { PROFILES } from '../../../election/settings.ts';
+import type { MemberName } from '../../../election/types.ts';
+import type { WantedInput } from '../../plan/eligible-nodes.ts';
+import type { GossipOptions } from './gossip.ts';
+
+export type ConfiguredGossip = Pick<
+  GossipOptions,
+  'name' | 'settings' | 'isolation' | 'reference' | 'bind'
+> & {
+  readonly meta: Pick<GossipOptions['meta'], 'port' | 'node' | 'weight'>;
+  /** The keys are in a separate file. */
+  readonly transport: Omit<GossipOptions['transport'], 'keys'>;
+};
+
+/** The options that `[host]` and `[gossip]` set for the election and its transport. */
+export function gossipOptions(host: HostConfig, gossip: GossipConfig): ConfiguredGossip {
+  const { port, label, allow, weight, isolation, reference, bind, preempt } = gossip;
+  return {
+    name: host.name as MemberName,
+    meta: { port, node: host.node, weight },
+    settings: { ...PROFILES[gossip.profile], ...gossip.timing, preempt },
+    isolation,
+    reference,
+    bind,
+    transport: { port, label, allow },
+  };
+}
+
+/** Which Nodes own no addresses, or only those that no other may. Without `[gossip]` its defaults apply. */
+export function nodeExclusions(
+  gossip: GossipConfig | undefined,
+): Pick<WantedInput, 'excludeLabelled' | 'excludeNetworkUnavailable'> {
+  return {
+    excludeLabelled: gossip?.excludeLabelledNodes ?? 'last',
+    excludeNetworkUnavailable: gossip?.excludeNetworkUnavailable ?? true,
+  };
+}

@@ -1,0 +1,345 @@
+import type { Report } from '../../../election/effects.ts';
+import type { Election } from '../../../election/election.ts';
+import type { ElectionOptions } from '../../../election/election-types.ts';
+import { pulseTiming } from '../../../election/failure-detector/watch-timing.ts';
+import { newPulseKey } from '../../../election/io/transport/pulses.ts';
+import { Transport, type TransportOptions } from '../../../election/io/transport/transport.ts';
+import { addressesOf } from '../../../election/member-addresses.ts';
+import { segmentKey } from '../../../election/segment-key.ts';
+import type {
+  MemberMeta,
+  MemberName,
+  PersistentState,
+  Segment,
+  SegmentKey,
+} from '../../../election/types.ts';
+import type { FailoverDriver, MemberShell } from '../../../failover/io/failover-driver.ts';
+import { type OtherAddress, otherAddresses } from '../../../failover/other-addresses.ts';
+import type { OwnMeta } from '../../../failover/own-meta.ts';
+import { type AbsentSegment, chooseSegments, type OwnSegment } from '../../../failover/own-segments.ts';
+import type { MemberEffect } from '../../../failover/types.ts';
+import { LINK_LOCAL } from '../../../iface/host/host-subnets.ts';
+import type { LocalDriver } from '../../../iface/io/layer2-driver.ts';
+import type { IfIndex } from '../../../iface/types.ts';
+import type { WireClaim } from '../../../iface/wire/wire-claims.ts';
+import { LbdError } from '../../../lib/errors.ts';
+import { familyOf, formatPrefix, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
+import type { Logger } from '../../../lib/log/logger.ts';
+import { bootTimeMs } from '../../../sys/clock.ts';
+import { refusalOf } from '../../status/election-status.ts';
+import type { AbsentSubnet } from '../../types.ts';
+import type { SharedConfig } from './config-digest.ts';
+import { referencesOf } from './references.ts';
+
+/** The endpoint of a host that has no address yet. It announces another one as soon as it has one. */
+const LOOPBACK = '127.0.0.1' as Ip;
+
+export type GossipOptions = {
+  readonly name: MemberName;
+  /** What this host announces about itself, without its segments. */
+  readonly meta: Pick<MemberMeta, 'node' | 'version' | 'weight'> & SharedConfig & { readonly port: number };
+  /** Whether this host is drained when lbd starts. */
+  readonly drained: boolean;
+  /** Whether this host cannot forward traffic yet since its boot. Call `announce()` when that changes. */
+  readonly isBooting: () => boolean;
+  /** Addresses on which this host lives, the most important first. Call `announce()` when they change. */
+  readonly needed: () => readonly Ip[];
+  /** What this host advertises of [[address]], features, outages, removed hosts and its stop. Call `announce()` when that changes. */
+  readonly tags: () => Pick<
+    OwnMeta,
+    'states' | 'spread' | 'egress' | 'outage' | 'serving' | 'forget' | 'isStopping' | 'hasCiliumProxy'
+  >;
+  readonly isNeeded?: ElectionOptions['isNeeded'];
+  readonly lacksRules?: ElectionOptions['lacksRules'];
+  readonly settings: ElectionOptions['settings'];
+  readonly isolation: ElectionOptions['isolation'];
+  readonly random: ElectionOptions['random'];
+  /** Addresses to probe when this host hears no other one. Undefined: the gateways. */
+  readonly reference: readonly Ip[] | undefined;
+  readonly restored: PersistentState | undefined;
+  readonly transport: Pick<TransportOptions, 'port' | 'label' | 'keys' | 'allow'>;
+  /** Gossip uses this host's addresses in these subnets; empty: all of them. */
+  readonly bind: readonly Prefix[];
+  /** Addresses as `useFor()` takes them, as far as known at the start. */
+  readonly addresses: Iterable<Ip>;
+  readonly failover: FailoverDriver;
+  readonly logger: Logger;
+  readonly onReport: (report: Report) => void;
+  /** `persistent()` changed. */
+  readonly onPersist: () => void;
+  /** Members came, went or say something else of themselves. */
+  readonly onMembers: () => void;
+};
+
+/** How long status shows a rejected sender. One that still fails tries again within seconds. */
+const REFUSAL_SHOWN_MS = 60_000;
+
+/**
+ * The network side of the election: the transport, and what this host says of its own subnets and addresses. The election
+ * itself runs in `FailoverDriver`, which `Gossip` joins.
+ */
+export class Gossip {
+  readonly election: Election;
+  readonly #options: GossipOptions;
+  readonly #local: LocalDriver;
+  readonly #transport: Transport;
+  /** The host as `hostChanged()` last saw it. */
+  #host: ReturnType<LocalDriver['host']> | undefined;
+  #nics: ReturnType<LocalDriver['nics']> | undefined;
+  /**
+   * Whether this host announces its IPv6 subnets: Services have IPv6 addresses or can get them, or a NIC had no IPv4 subnet.
+   * Stays true until lbd ends, because a Service keeps its address when its pool is removed.
+   */
+  #usesV6: boolean;
+  #segments: ReadonlyMap<SegmentKey, OwnSegment> = new Map();
+  /** This host's further addresses, as it announces them to the other members. */
+  #others: readonly OtherAddress[] = [];
+  /** The addresses to listen on; empty without `bind`. */
+  #listenOn: readonly Ip[];
+  /** Subnets of this host in which it takes no address. */
+  #absent: readonly AbsentSegment[] = [];
+  /** Those that the log has named already. */
+  readonly #loggedAbsent = new Set<SegmentKey>();
+  #shared: SharedConfig;
+
+  constructor(options: GossipOptions) {
+    this.#options = options;
+    const { name, failover, logger, settings, isolation, random, restored } = options;
+    this.#local = failover.local;
+    const pulse = pulseTiming(settings);
+    const pulseKey = pulse && newPulseKey();
+    this.#shared = sharedOf(options.meta);
+    this.#usesV6 = hasV6(options.addresses);
+    this.#segments = this.#ownSegments();
+    this.#others = this.#otherAddresses(this.#segments);
+    this.#listenOn = this.#boundAddresses();
+    this.#transport = new Transport({
+      ...options.transport,
+      bind: this.#listenOn,
+      logger,
+      state: () => this.election.state(true, bootTimeMs()),
+      hello: () => ({ kind: 'hello', from: name, incarnation: this.election.swim.incarnation }),
+      pulse: pulse &&
+        pulseKey && { ...pulse, key: pulseKey, onNews: () => failover.dispatch({ kind: 'time-passed' }) },
+      addressesWith: (ip) =>
+        this.election.swim
+          .members()
+          .values()
+          .map(addressesOf)
+          .find((ips) => ips.includes(ip)) ?? [],
+      onMessage: (message, arrival, at) => failover.dispatch({ kind: 'message', message, ...arrival }, at),
+      onWatchOpened: (peer, segment) => failover.dispatch({ kind: 'watch-opened', peer, segment }),
+      onWatchClosed: (peer, segment, how) => failover.dispatch({ kind: 'watch-closed', peer, segment, how }),
+    });
+    const shell: MemberShell = {
+      takePulses: () => this.#transport.takePulses(),
+      perform: (effect) => this.#perform(effect),
+      report: options.onReport,
+      claimHeard: (ifIndex, claim) => this.#claimHeard(ifIndex, claim),
+    };
+    this.election = failover.join(
+      {
+        name,
+        own: this.#ownMeta(),
+        settings,
+        isolation,
+        random,
+        restored,
+        pulseKey,
+        references: (ifIndex, subnet) => this.#references({ ifIndex, segment: { subnet } }),
+        refusal: (member) => refusalOf(member, this.refusing(), this.refusals()),
+        isNeeded: options.isNeeded,
+        lacksRules: options.lacksRules,
+      },
+      shell,
+    );
+  }
+
+  /** Rejects with an LbdError when lbd cannot listen on the port. */
+  async start(): Promise<void> {
+    const { bind, transport } = this.#options;
+    if (bind.length > 0 && this.#listenOn.length === 0) {
+      const wanted = bind.map(formatPrefix).join(', ');
+      const message = `cannot listen on port ${transport.port}: expected an address of this host in ${wanted} (gossip.bind), got none`;
+      throw new LbdError('gossip.bind-failed', message, { fields: { bind: wanted } });
+    }
+    await this.#transport.start();
+    this.#reportSegments();
+    this.#options.failover.dispatch({ kind: 'time-passed' });
+  }
+
+  /** Tells the other members `restarting` or `leaving`, then ends the gossip. */
+  close(why: 'restarting' | 'leaving'): void {
+    this.#options.failover.dispatch({ kind: 'farewell', why });
+    this.#transport.close();
+  }
+
+  /** A frame from a reference address proves that this NIC receives. A reply to this host proves that the NIC sends, too. */
+  #claimHeard(ifIndex: IfIndex, claim: WireClaim): void {
+    if (claim.kind !== 'has') return;
+    // Most frames are of other stations.
+    if (!(this.#options.reference ?? this.#local.gateways(ifIndex)).includes(claim.ip)) return;
+    for (const [key, own] of this.#segments) {
+      if (own.ifIndex !== ifIndex || familyOf(own.segment.ip) !== familyOf(claim.ip)) continue;
+      if (!this.#references(own).includes(claim.ip)) continue;
+      const isReply = claim.isReply === true;
+      this.#options.failover.dispatch({ kind: 'reference-heard', segment: key, isReply });
+    }
+  }
+
+  /** Looks whether the host's own NICs or addresses changed. Most calls come from renewals, which change neither. */
+  hostChanged(): void {
+    const [host, nics] = [this.#local.host(), this.#local.nics()];
+    if (host === this.#host && nics === this.#nics) return;
+    this.#host = host;
+    this.#nics = nics;
+    const segments = this.#ownSegments();
+    const listenOn = this.#boundAddresses();
+    const others = this.#otherAddresses(segments);
+    const isSame =
+      describe(segments) === describe(this.#segments) && String(listenOn) === String(this.#listenOn);
+    if (isSame && JSON.stringify(others) === JSON.stringify(this.#others)) return;
+    this.#segments = segments;
+    this.#others = others;
+    this.#listenOn = listenOn;
+    this.#reportSegments();
+    this.announce();
+  }
+
+  /** Services have these addresses, or can get them. */
+  useFor(addresses: Iterable<Ip>): void {
+    if (this.#usesV6 || !hasV6(addresses)) return;
+    this.#usesV6 = true;
+    this.#host = undefined;
+    this.hostChanged();
+  }
+
+  /** Announces the digest of a new configuration. The new configuration may also select other NICs. */
+  reconfigure(shared: SharedConfig): void {
+    this.hostChanged();
+    const before = this.#shared;
+    this.#shared = shared;
+    const isNews = shared.configDigest !== before.configDigest || shared.configMap !== before.configMap;
+    if (isNews) this.announce();
+  }
+
+  /** The subnets in which this host takes no address, its own address there, and why. */
+  absent(): readonly AbsentSubnet[] {
+    return this.#absent.map(({ segment: { subnet, ip }, why }) => ({ subnet: segmentKey(subnet), ip, why }));
+  }
+
+  /** The senders that this host refused lately, and why. */
+  refusals(): ReturnType<Transport['refusals']> {
+    return this.#transport.refusals(REFUSAL_SHOWN_MS);
+  }
+
+  /** The hosts that refuse this host's key. */
+  refusing(): ReadonlySet<Ip> {
+    return this.#transport.refusing;
+  }
+
+  counters(): ReturnType<Transport['counters']> {
+    return this.#transport.counters();
+  }
+
+  setKeys(keys: Parameters<Transport['setKeys']>[0]): void {
+    this.#transport.setKeys(keys);
+  }
+
+  announce(): void {
+    this.#options.failover.dispatch({ kind: 'own-meta-changed', own: this.#ownMeta() });
+  }
+
+  #perform(effect: MemberEffect): void {
+    if (effect.kind === 'persist') this.#options.onPersist();
+    else if (effect.kind === 'members-changed') this.#options.onMembers();
+    else if (effect.kind === 'ask-reference') this.#askReference(effect.segment);
+    else this.#transport.perform(effect);
+  }
+
+  #askReference(key: SegmentKey): void {
+    const own = this.#segments.get(key);
+    if (own !== undefined) this.#local.askReference(own.ifIndex, this.#references(own));
+  }
+
+  #references({ segment, ifIndex }: { segment: Pick<Segment, 'subnet'>; ifIndex: IfIndex }): readonly Ip[] {
+    return referencesOf(segment.subnet, this.#options.reference, this.#local.gateways(ifIndex));
+  }
+
+  /** The address at which other hosts reach this one: the first that `bind` selects, else one in a segment, else any. */
+  #ownAddress(segments: readonly Segment[]): Ip {
+    return this.#listenOn[0] ?? segments[0]?.ip ?? this.#reachable()[0] ?? LOOPBACK;
+  }
+
+  /** The addresses of this host that `bind` selects, in the order of `bind`. */
+  #boundAddresses(): readonly Ip[] {
+    const reachable = this.#reachable();
+    return this.#options.bind.flatMap((prefix) => reachable.filter((ip) => prefixContains(prefix, ip)));
+  }
+
+  /** The host's own addresses without loopback and link-local ones, which no other host can reach. */
+  #reachable(): readonly Ip[] {
+    return [...this.#local.host().ownAddresses.keys()].filter(
+      (ip) => ip !== '::1' && !ip.startsWith('127.') && !prefixContains(LINK_LOCAL, ip),
+    );
+  }
+
+  #ownSegments(): ReadonlyMap<SegmentKey, OwnSegment> {
+    const { bind, logger } = this.#options;
+    const { segments, absent } = chooseSegments(this.#local.host(), this.#local.nics(), bind, this.#usesV6);
+    this.#usesV6 ||= hasV6(segments.values().map(({ segment }) => segment.ip));
+    this.#absent = absent;
+    for (const { segment, why } of absent) {
+      const subnet = segmentKey(segment.subnet);
+      if (this.#loggedAbsent.has(subnet)) continue;
+      this.#loggedAbsent.add(subnet);
+      logger.warn({ subnet, ip: segment.ip, why }, 'gossip.subnet.absent');
+    }
+    return segments;
+  }
+
+  #reportSegments(): void {
+    const segments = [...this.#segments.values()].map(({ segment }) => segment);
+    if (this.#options.bind.length === 0) this.#transport.setSegments(segments);
+    else this.#transport.setSegments(segments, this.#listenOn);
+  }
+
+  #ownMeta(): OwnMeta {
+    const { drained, isBooting } = this.#options;
+    const needed = this.#options.needed();
+    const { port, node, version, weight } = this.#options.meta;
+    const ip = this.#ownAddress(Array.from(this.#segments.values(), ({ segment }) => segment));
+    const [segments, others] = [this.#segments, this.#others];
+    const boot = isBooting() ? { isBooting: true } : {};
+    const endpoint = { ip, port };
+    return {
+      node,
+      version,
+      weight,
+      ...boot,
+      ...this.#shared,
+      endpoint,
+      drained,
+      segments,
+      others,
+      needed,
+      ...this.#options.tags(),
+    };
+  }
+
+  #otherAddresses(segments: ReadonlyMap<SegmentKey, OwnSegment>): readonly OtherAddress[] {
+    return otherAddresses(this.#local.host(), [...segments.values()]);
+  }
+}
+
+function sharedOf({ configDigest, configMap, pools }: SharedConfig): SharedConfig {
+  return { configDigest, ...(configMap === undefined ? {} : { configMap }), ...(pools && { pools }) };
+}
+
+function describe(segments: ReadonlyMap<SegmentKey, OwnSegment>): string {
+  return JSON.stringify([...segments]);
+}
+
+function hasV6(ips: Iterable<Ip>): boolean {
+  return Iterator.from(ips).some((ip) => familyOf(ip) === 'v6');
+}

@@ -1,0 +1,163 @@
+import type { HostConfig } from '../../../config/types.ts';
+import { isHere, MEMBER_LIMIT } from '../../../election/membership/member-table.ts';
+import type { Member, MemberName } from '../../../election/types.ts';
+import { forgetTag, HAS_FORGET, MAX_FORGET_TAGS } from '../../../election/wire/forget-tags.ts';
+import { hasTag } from '../../../election/wire/member-tags.ts';
+import { type Ip, parseIp } from '../../../lib/ip.ts';
+import type { Logger } from '../../../lib/log/logger.ts';
+import { after, type Instant } from '../../../lib/time.ts';
+import { isBefore030 } from '../../../lib/version.ts';
+import { ControlRefusal } from '../../messages/control-refusal.ts';
+import { isBack, type KnownHosts, namesToForget } from '../../plan/forgotten-hosts.ts';
+import type { HostAddressService } from '../../state/hosts/host-address-watch.ts';
+import { type ForgetStatus, STATUS_VERSION } from '../../types.ts';
+
+/** How long gossip repeats a request, so that hosts that are rebooting get it too. */
+export const REPEAT_MS = 3_600_000;
+/** How long metrics name a removed member: as long as the alert for dead hosts remembers a scrape target. */
+const REPORT_MS = 24 * 3_600_000;
+
+export type HostRemovalOptions = {
+  readonly host: Pick<HostConfig, 'name' | 'node'>;
+  /** Includes this host. Undefined without gossip. */
+  readonly members: () => ReadonlyMap<MemberName, Member> | undefined;
+  readonly removeMember: (name: MemberName) => void;
+  readonly addresses: Pick<HostAddressService, 'known' | 'forget' | 'whyInUse'>;
+  /** What else keeps an IP from Services, such as "a seed in [gossip]". */
+  readonly needOf: (ip: Ip) => string | undefined;
+  /** Whether the API server has confirmed that this Node was deleted. */
+  readonly isDeleted: (node: string) => boolean;
+  readonly now: () => Instant;
+  readonly logger: Logger;
+  /** `tags` changed, or IPs were released. */
+  readonly onChange: () => void;
+};
+
+/**
+ * Removes hosts that will not return. A member that no longer runs leaves the member list when its Node is deleted, or when an operator
+ * runs `lbctl forget` on any host. Only the command also releases the host's IPs, because a machine without a Node may still use them.
+ */
+export class HostRemoval {
+  readonly #options: HostRemovalOptions;
+  /** The names and IPs that an operator gave on this host, the oldest first, and until when gossip repeats each. */
+  readonly #requests = new Map<string, Instant>();
+  /** The members that were removed, the oldest first, and until when metrics name each. */
+  readonly #removed = new Map<string, Instant>();
+
+  constructor(options: HostRemovalOptions) {
+    this.#options = options;
+  }
+
+  /** For this host's gossip metadata, the most important first. */
+  get tags(): readonly number[] {
+    return this.#requests.size === 0
+      ? []
+      : [HAS_FORGET, ...[...this.#requests.keys()].reverse().map(forgetTag)];
+  }
+
+  /** The members that were removed within the last day. */
+  get removed(): readonly string[] {
+    return [...this.#removed.keys()];
+  }
+
+  /** `lbctl forget`. `subject` is a name or an IP. Throws `ControlRefusal` while a host has it, and for an unknown name. */
+  forget(subject: string): ForgetStatus {
+    const { addresses, now, onChange } = this.#options;
+    const ip = parseIp(subject);
+    const user = ip && addresses.whyInUse(ip);
+    if (user !== undefined) throw new ControlRefusal(409, user);
+    const known = this.#known();
+    const names = namesToForget(subject, known);
+    if (!names.ok) throw new ControlRefusal(409, names.error);
+    const subjects = [...names.value, ...(ip === undefined ? [] : [ip])];
+    for (const each of subjects) {
+      this.#requests.delete(each);
+      this.#requests.set(each, after(now(), REPEAT_MS));
+    }
+    for (const oldest of [...this.#requests.keys()].slice(0, -MAX_FORGET_TAGS)) this.#requests.delete(oldest);
+    this.update();
+    onChange();
+    const own = known.addresses.filter(({ name }) => names.value.includes(name)).map((each) => each.ip);
+    const ips = [...new Set([...(ip === undefined ? [] : [ip]), ...own])];
+    const released = ips.filter((each) => this.#whyReserved(each) === undefined);
+    return {
+      version: STATUS_VERSION,
+      ip: ip ?? released[0],
+      host: names.value[0],
+      released,
+      reserved: ips.flatMap((each) => this.#whyReserved(each) ?? []),
+      repeatOn: this.#unreached(subjects),
+    };
+  }
+
+  /** Applies the requests of all hosts, and the deletions of Nodes. Call it about once a second. */
+  update(): void {
+    const { host, addresses, isDeleted, onChange } = this.#options;
+    this.#expire();
+    const members = [...(this.#options.members()?.values() ?? [])];
+    const running = members.filter(({ state }) => isHere(state));
+    const senders = running.filter(({ name, meta }) => name !== host.name && hasTag(meta, HAS_FORGET));
+    const isRequested = (subject: string): boolean =>
+      this.#requests.has(subject) || senders.some(({ meta }) => hasTag(meta, forgetTag(subject)));
+    for (const member of members) {
+      if (isHere(member.state) || member.name === host.name) continue;
+      if (isRequested(member.name)) this.#remove(member, 'an operator ran lbctl forget');
+      // When all Nodes are deleted, as in a rebuild of the cluster, a deletion says nothing about one host.
+      else if (isDeleted(member.meta.node) && !isDeleted(host.node))
+        this.#remove(member, 'its Node was deleted');
+    }
+    if (this.#requests.size + senders.length === 0) return;
+    // The sender may be unable to reach a host that this one still hears.
+    const isGone = (name: string) => isRequested(name) && !running.some((member) => member.name === name);
+    if (addresses.forget(({ ip, name }) => isRequested(ip) || isGone(name))) onChange();
+  }
+
+  #whyReserved(ip: Ip): string | undefined {
+    const need = this.#options.needOf(ip);
+    return this.#options.addresses.whyInUse(ip) ?? (need && `${ip} is ${need}`);
+  }
+
+  #remove({ name }: Member, reason: string): void {
+    this.#options.removeMember(name);
+    if (this.#options.members()?.has(name) !== false) return;
+    this.#removed.delete(name);
+    this.#removed.set(name, after(this.#options.now(), REPORT_MS));
+    this.#options.logger.info({ member: name, reason }, 'gossip.removed');
+  }
+
+  #expire(): void {
+    const now = this.#options.now();
+    for (const [name, until] of this.#removed) {
+      if (now < until && this.#removed.size <= MEMBER_LIMIT) break;
+      this.#removed.delete(name);
+    }
+    if (this.#requests.size === 0) return;
+    const known = this.#known();
+    const over = [...this.#requests].filter(([subject, until]) => now >= until || isBack(subject, known));
+    for (const [subject] of over) this.#requests.delete(subject);
+    if (over.length > 0) this.#options.onChange();
+  }
+
+  #known(): KnownHosts {
+    const { host, members, addresses } = this.#options;
+    const others = Array.from(members()?.values() ?? [], ({ name, state, meta }) => ({
+      name,
+      node: meta.node,
+      isRunning: isHere(state),
+    }));
+    return {
+      members: [{ name: host.name, node: host.node, isRunning: true }, ...others],
+      addresses: addresses.known(),
+    };
+  }
+
+  /** The hosts that gossip does not bring the request to. */
+  #unreached(subjects: readonly string[]): readonly string[] | 'all' {
+    const members = this.#options.members();
+    const own = members?.get(this.#options.host.name as MemberName)?.meta;
+    if (members === undefined || own === undefined) return 'all';
+    if (!subjects.every((subject) => hasTag(own, forgetTag(subject)))) return 'all';
+    const older = members.values().filter(({ state, meta }) => isHere(state) && isBefore030(meta.version));
+    return Array.from(older, ({ name }) => name);
+  }
+}

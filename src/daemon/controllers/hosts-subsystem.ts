@@ -1,0 +1,90 @@
+import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
+import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../kube/io/kube-proxy-metrics.ts';
+import type { NodeName } from '../../kube/types.ts';
+import { bootId } from '../../sys/boot-id.ts';
+import { inTurns } from '../../sys/in-turns.ts';
+import { acceptsConnection } from '../../sys/sockets/accepts-connection.ts';
+import { ForwardingWatch } from '../state/boot/forwarding-watch.ts';
+import { findTargets } from '../state/boot/probe-targets.ts';
+import { networksOfOthers } from '../state/cluster-hosts.ts';
+import { HostAddressService } from '../state/hosts/host-address-watch.ts';
+import { PrefixPool } from './allocation/prefix-pool.ts';
+import { followCiliumNodes } from './cilium-nodes.ts';
+import type { ClusterSubsystem } from './cluster-subsystem.ts';
+import type { Context } from './context.ts';
+import { HostDrain } from './gossip/host-drain.ts';
+import type { NetworkSubsystem } from './network/subsystem.ts';
+
+export type HostsSubsystem = ReturnType<typeof buildHosts>;
+
+/** The hosts' own addresses and IPv6 prefixes, and whether this host is drained or cannot forward traffic yet. */
+export function buildHosts(
+  context: Context,
+  { cluster, network }: { readonly cluster: ClusterSubsystem; readonly network: NetworkSubsystem },
+) {
+  const { config, logger, now, changes, election, onChange } = context;
+  const { client } = cluster;
+  const ownNode = () => client.nodes().get(config.host.node as NodeName);
+  const kubeProxy = new KubeProxyMetrics(KUBE_PROXY_METRICS);
+  const forwarding = new ForwardingWatch({
+    boot: bootId(),
+    now,
+    askRules: (onlyPresence) => kubeProxy.rules(onlyPresence),
+    node: ownNode,
+    isNode: cluster.isNode,
+    findTargets: async () => {
+      if (!client.synced() || !client.endpointsSynced()) return undefined;
+      const own = ownNode();
+      if (own === undefined) return [];
+      return inTurns(
+        findTargets({
+          own,
+          nodes: client.nodes(),
+          services: client.services(),
+          slices: client.endpointSlices().values(),
+          subnets: network.host().nics.flatMap(({ subnets }) => subnets),
+          hasCilium: network.host().isCiliumNode === true,
+        }),
+      );
+    },
+    connect: acceptsConnection,
+    logger,
+    onChange: context.onOwnChange,
+    onProxy: changes.emitter('kube-proxy'),
+  });
+  const ciliumNodes = followCiliumNodes(
+    context,
+    () => ebpfProxyOf(network.observed().links.values(), forwarding.lacksProxy) === 'cilium',
+  );
+  const prefixPool = new PrefixPool({
+    config,
+    view: network.host,
+    addresses: () => network.observed().addresses.values(),
+    others: () => {
+      const elected = election();
+      return elected === undefined ? [] : networksOfOthers(elected, config.host.name);
+    },
+    onChange,
+  });
+  changes.on('kernel', (what) => prefixPool.kernelChanged(what));
+  const addresses = new HostAddressService({
+    ...context,
+    config: () => ({ ...context.currentConfig(), pools: prefixPool.known }),
+    nodes: cluster.nodes,
+    nodesAnswered: () => cluster.client.nodesAnswered(),
+    host: network.host,
+    isHeld: network.isHeld,
+  });
+  return {
+    drain: new HostDrain(config.state.directory, logger),
+    forwarding,
+    ciliumNodes,
+    prefixPool,
+    addresses,
+    parts: [{ codedProblems: () => forwarding.codedProblems() }],
+    start: () => forwarding.start(),
+    /** Stops polling. The state stays readable. */
+    quiesce: () => forwarding.close(),
+    close: () => addresses.close(),
+  };
+}

@@ -1,0 +1,182 @@
+import type { Config } from '../../config/types.ts';
+import type { Wanted } from '../../election/types.ts';
+import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
+import { type CheckTarget, HealthChecks } from '../../kube/health-checks.ts';
+import { askHealth } from '../../kube/io/health-prober.ts';
+import type { Node, NodeName, Service, ServiceKey } from '../../kube/types.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { Logger } from '../../lib/log/logger.ts';
+import { NEVER } from '../../lib/time.ts';
+import { bootTimeMs } from '../../sys/clock.ts';
+import { listed } from '../messages/problem.ts';
+import type { WantedForServices } from '../plan/eligible-nodes.ts';
+import { limitUnready } from '../plan/unready-limit.ts';
+
+const LOOPBACK = '127.0.0.1' as Ip;
+const LONGEST_TIMER_MS = 60_000;
+/** Report changes at most this often, so that 1,000 Services at a start do not cause 1,000 plans. */
+const REPORT_EVERY_MS = 100;
+
+export type HealthCheckOptions = {
+  /** The name of this host's Node. */
+  readonly node: string;
+  /** The addresses on this host now, with their states. */
+  readonly addresses: () => readonly AddressStatus[];
+  readonly logger: Logger;
+  /** `checked()` may give another result now. */
+  readonly onChange: () => void;
+};
+
+/** Checks by the Services' healthCheckNodePort whether this host's kube-proxy is ready for the addresses of this host. */
+export class HealthCheckService {
+  readonly problemCode = 'kube-proxy';
+  readonly #options: HealthCheckOptions;
+  readonly #checks = new HealthChecks(bootTimeMs());
+  #known: ReadonlySet<ServiceKey> = new Set();
+  #ip: Ip = LOOPBACK;
+  #timer: NodeJS.Timeout | undefined;
+  #reportedAt = bootTimeMs();
+  #reportTimer: NodeJS.Timeout | undefined;
+  #isClosed = false;
+
+  constructor(options: HealthCheckOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Sets the Services to check: those with an endpoint on this host. Adds to `wanted` the addresses that this host may not
+   * have, by the answers so far. Without a local endpoint the port always reports failure, so lbd does not ask.
+   */
+  checked(
+    wanted: WantedForServices,
+    desired: readonly DesiredAddress[],
+    services: ReadonlyMap<ServiceKey, Service>,
+    nodes: ReadonlyMap<NodeName, Node>,
+  ): Wanted {
+    const { node } = this.#options;
+    const users = usersOf(wanted, desired, services, node);
+    const own = nodes.get(node as NodeName);
+    // kube-proxy keeps listening on the address of a deleted Node, and maybe only there.
+    if (own !== undefined) this.#ip = own.internalIps[0] ?? LOOPBACK;
+    const isNew = [...users.keys()].some((service) => !this.#known.has(service));
+    const held = new Set(isNew ? heldOf(this.#options.addresses()) : []);
+    this.#checks.want(targetsOf(users, services, held), bootTimeMs());
+    this.#known = new Set(users.keys());
+    const vips = [...this.#checks.unready()].flatMap(([service, reason]) =>
+      (users.get(service) ?? []).map((ip) => ({ ip, service, reason })),
+    );
+    const refused = limitUnready(vips, this.#checks.ready());
+    const unready = new Map(refused.map(({ ip, service, reason }) => [ip, refusalText(service, reason)]));
+    return { ...wanted, unready };
+  }
+
+  /** Asks kube-proxy about the Services that `checked()` has set. */
+  plan(): void {
+    this.#ask();
+  }
+
+  /** For status: the Services for which kube-proxy is not ready here, and its answers. */
+  problems(): readonly string[] {
+    return listed([...this.#checks.refused()].map(([service, reason]) => refusalText(service, reason)));
+  }
+
+  /** How many Services are checked, by the last result. */
+  counts(): ReturnType<HealthChecks['counts']> {
+    return this.#checks.counts();
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    clearTimeout(this.#timer);
+    clearTimeout(this.#reportTimer);
+  }
+
+  #ask(): void {
+    if (this.#isClosed) return;
+    for (const { service, port } of this.#checks.take(bootTimeMs())) void this.#askOne(service, port);
+    clearTimeout(this.#timer);
+    const deadline = this.#checks.deadline();
+    if (deadline === NEVER) return;
+    const pauseMs = Math.min(LONGEST_TIMER_MS, Math.max(1, Math.ceil(deadline - bootTimeMs())));
+    this.#timer = setTimeout(() => this.#ask(), pauseMs);
+  }
+
+  async #askOne(service: ServiceKey, port: number): Promise<void> {
+    const answer = await askHealth(this.#ip, port);
+    if (this.#checks.answered(service, port, answer, bootTimeMs())) {
+      const { reason } = answer;
+      const isReady = reason === undefined;
+      this.#options.logger[isReady ? 'info' : 'warn'](
+        { service, port, reason },
+        isReady ? 'kube-proxy.ready' : 'kube-proxy.not-ready',
+      );
+      this.#report();
+    }
+    this.#ask();
+  }
+
+  /** Reports a first change at once. Further ones wait, so that one plan covers them. */
+  #report(): void {
+    if (this.#isClosed || this.#reportTimer !== undefined) return;
+    const pauseMs = Math.max(0, this.#reportedAt + REPORT_EVERY_MS - bootTimeMs());
+    this.#reportTimer = setTimeout(() => {
+      this.#reportTimer = undefined;
+      this.#reportedAt = bootTimeMs();
+      this.#options.onChange();
+    }, pauseMs);
+  }
+}
+
+/** Undefined when the configuration turns these checks off. */
+export function healthChecksOf(
+  { kubernetes, host }: Config,
+  options: Omit<HealthCheckOptions, 'node'>,
+): HealthCheckService | undefined {
+  return kubernetes.healthCheckNodePorts
+    ? new HealthCheckService({ ...options, node: host.node })
+    : undefined;
+}
+
+function refusalText(service: ServiceKey, reason: string): string {
+  return `kube-proxy on this host is not ready for ${service}: its healthCheckNodePort ${reason}`;
+}
+
+function heldOf(addresses: readonly AddressStatus[]): readonly Ip[] {
+  return addresses.filter(({ state }) => state === 'held').map(({ ip }) => ip);
+}
+
+/** The Services to check, each with its addresses that need endpoints on this host. */
+function usersOf(
+  wanted: WantedForServices,
+  desired: readonly DesiredAddress[],
+  services: ReadonlyMap<ServiceKey, Service>,
+  node: string,
+): ReadonlyMap<ServiceKey, readonly Ip[]> {
+  const users = new Map<ServiceKey, Ip[]>();
+  const isUnserved = (key: ServiceKey, ip: Ip) =>
+    wanted.unserved.some((one) => one.key === key && one.ip === ip);
+  for (const { ip, services: keys } of desired) {
+    const { nodes, isLastResort } = wanted.addresses.get(ip) ?? {};
+    // With only terminating endpoints here the port reports failure, but no other host can take the VIP yet.
+    if (nodes?.has(node) !== true || isLastResort) continue;
+    for (const key of keys as readonly ServiceKey[]) {
+      // Without an endpoint of the Service here, the port reports failure as well.
+      if (services.get(key)?.healthCheckNodePort === undefined || isUnserved(key, ip)) continue;
+      const known = users.get(key);
+      if (known === undefined) users.set(key, [ip]);
+      else known.push(ip);
+    }
+  }
+  return users;
+}
+
+function* targetsOf(
+  users: ReadonlyMap<ServiceKey, readonly Ip[]>,
+  services: ReadonlyMap<ServiceKey, Service>,
+  held: ReadonlySet<Ip>,
+): Iterable<CheckTarget> {
+  for (const [service, ips] of users) {
+    const port = services.get(service)?.healthCheckNodePort;
+    if (port !== undefined) yield { service, port, isServed: ips.some((ip) => held.has(ip)) };
+  }
+}

@@ -1,0 +1,83 @@
+import type { Config } from '../../config/types.ts';
+import type { Election } from '../../election/election.ts';
+import type { FailoverDriver } from '../../failover/io/failover-driver.ts';
+import type { ObservedChanges } from '../../iface/host/observed.ts';
+import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
+import { type AddressPlan, plannedEvent } from '../plan/vip-plan.ts';
+import { reachabilityProblems } from '../status/reachability-problems.ts';
+import type { Problem } from '../types.ts';
+import type { Context } from './context.ts';
+import { nicRules } from './network/nic-rules.ts';
+import type { NetworkSubsystem } from './network/subsystem.ts';
+import type { Part } from './part.ts';
+
+export type LocalServiceOptions = {
+  readonly failover: FailoverDriver;
+  /** Undefined on a host that does not gossip. */
+  readonly election: () => Election | undefined;
+  /** Marks addresses whose lease is over. */
+  readonly marked: (addresses: readonly DesiredAddress[]) => readonly DesiredAddress[];
+};
+
+/** Local addresses: with gossip, this host holds those that the election grants to it; without gossip, all that it can. */
+export class LocalService implements Part {
+  readonly #options: LocalServiceOptions;
+  /** Addresses that no host may announce. */
+  #unserved: readonly AddressStatus[] = [];
+
+  constructor(options: LocalServiceOptions) {
+    this.#options = options;
+  }
+
+  reconfigure(config: Config): void {
+    this.#options.failover.local.reconfigure(config.local, nicRules(config));
+  }
+
+  kernelChanged(changes: ObservedChanges): void {
+    this.#options.failover.local.kernelChanged(changes);
+  }
+
+  plan(plan: AddressPlan): void {
+    this.#unserved = plan.unserved;
+    const { failover, election, marked } = this.#options;
+    const event = plannedEvent(plan, election());
+    failover.dispatch({ ...event, desired: marked(event.desired) });
+  }
+
+  addresses(): readonly AddressStatus[] {
+    return [...this.#options.failover.local.statuses(), ...this.#unserved];
+  }
+
+  codedProblems(): readonly Problem[] {
+    const { failover } = this.#options;
+    const election = this.#options.election();
+    const facts = {
+      ...failover.silence(),
+      silent: failover.reachability.silent(),
+      nics: failover.local.host().nics,
+    };
+    return election === undefined ? [] : reachabilityProblems(election, facts);
+  }
+
+  removeAll(): Promise<void> {
+    return this.#options.failover.local.removeAll();
+  }
+
+  close(): void {
+    this.#options.failover.close();
+  }
+}
+
+export function buildLayer2(
+  { election }: Context,
+  {
+    network,
+    dhcp,
+  }: { readonly network: NetworkSubsystem; readonly dhcp: Pick<LocalServiceOptions, 'marked'> },
+): LocalService {
+  return new LocalService({
+    failover: network.failover,
+    election,
+    marked: (addresses) => dhcp.marked(addresses),
+  });
+}

@@ -1,0 +1,104 @@
+import { type PoolsConfig, servingPools } from '../../../config/serving-pools.ts';
+import type { Config } from '../../../config/types.ts';
+import { DefaultRouteMemory } from '../../../iface/host/default-route-memory.ts';
+import { NicHealth } from '../../../iface/host/nic-health.ts';
+import { type HostView, interfacesInUse, type Nic } from '../../../iface/host/nic-selection.ts';
+import { servesPool } from '../../../iface/host/range-placement.ts';
+import type { IfIndex, KernelRoute, Link } from '../../../iface/types.ts';
+import { familyOf } from '../../../lib/ip.ts';
+import type { Instant } from '../../../lib/time.ts';
+import { lostRouteProblem, nicProblem } from '../../messages/nic-problems.ts';
+import type { Problem } from '../../types.ts';
+import type { Part } from '../part.ts';
+
+export type NicWatchOptions = {
+  readonly config: PoolsConfig;
+  readonly host: () => HostView;
+  readonly observed: () => {
+    readonly links: ReadonlyMap<IfIndex, Pick<Link, 'name' | 'flags'>>;
+    readonly routes: readonly Pick<KernelRoute, 'family' | 'destination' | 'gateway' | 'ifIndex'>[];
+  };
+  readonly now: () => Instant;
+  /** Names of the NICs that carried addresses in an earlier run. */
+  readonly usedBefore: ReadonlySet<string>;
+};
+
+/** Finds the NICs that this host needs and that do not work, and lost default routes. Other problems may follow from that. */
+export class NicWatch implements Part {
+  readonly #options: NicWatchOptions;
+  readonly #health: NicHealth;
+  readonly #defaultRoutes = new DefaultRouteMemory();
+  #pools: Config['pools'];
+  /** The same array until a reload. */
+  #configured: Config['pools'];
+  /** The host as `#health` knows it. */
+  #seen: HostView | undefined;
+
+  constructor(options: NicWatchOptions) {
+    this.#options = options;
+    this.#pools = servingPools(options.config);
+    this.#configured = options.config.pools;
+    this.#health = new NicHealth(options.usedBefore);
+  }
+
+  /** After a reload, forgets which NICs and routes were needed: an operator may have taken one out of use. */
+  reconfigure(config: PoolsConfig): void {
+    this.#pools = servingPools(config);
+    this.#seen = undefined;
+    if (config.pools === this.#configured) return;
+    this.#configured = config.pools;
+    this.#health.forget();
+    this.#defaultRoutes.forget();
+  }
+
+  kernelChanged(): void {
+    this.#learn();
+  }
+
+  /** They are no `problems()` of this part, because they are errors and come before all others. */
+  troubles(): readonly Problem[] {
+    const host = this.#learn();
+    const { links } = this.#options.observed();
+    const troubles = this.#health.troubles(host);
+    // The kernel drops the routes of a NIC with its last address.
+    const lostRoutes = this.#defaultRoutes
+      .lost(this.#options.now())
+      .filter(
+        ({ ifIndex, family }) =>
+          !troubles.some(
+            (trouble) =>
+              trouble.ifIndex === ifIndex &&
+              trouble.subnets.every(({ network }) => familyOf(network) === family),
+          ),
+      );
+    return [
+      ...troubles.map((trouble) => nicProblem(trouble, links.get(trouble.ifIndex))),
+      ...lostRoutes.map((route) => lostRouteProblem(route, links.get(route.ifIndex))),
+    ];
+  }
+
+  close(): void {}
+
+  #learn(): HostView {
+    const { routes, links } = this.#options.observed();
+    this.#defaultRoutes.learn(routes, links, this.#options.now());
+    const host = this.#options.host();
+    if (host === this.#seen) return host;
+    this.#seen = host;
+    const inUse = new Set(interfacesInUse(host));
+    this.#health.learn(
+      host,
+      (nic) => (inUse.has(nic) && servesPool(nic.subnets, this.#pools)) || this.#hasDefaultRoute(nic),
+    );
+    return host;
+  }
+
+  /**
+   * Whether the NIC has a default route; undefined when the host has none. The kernel removes the route with its NIC, so then
+   * lbd cannot tell whether the host needs one.
+   */
+  #hasDefaultRoute({ ifIndex }: Nic): boolean | undefined {
+    const defaults = this.#options.observed().routes.filter(({ destination }) => destination.length === 0);
+    return defaults.length === 0 ? undefined : defaults.some((route) => route.ifIndex === ifIndex);
+  }
+}

@@ -1,0 +1,87 @@
+import { FailoverDriver } from '../../../failover/io/failover-driver.ts';
+import { ManagedAddresses } from '../../../iface/io/managed-addresses.ts';
+import { moveToAnchor } from '../../../iface/io/move-to-anchor.ts';
+import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
+import { SourceRouteDriver } from '../../../iface/io/source-route-driver.ts';
+import { Wire } from '../../../iface/io/wire.ts';
+import { claimOf } from '../../../iface/wire/wire-claims.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import { staticAddresses } from '../../plan/static-addresses.ts';
+import type { ClusterSubsystem } from '../cluster-subsystem.ts';
+import type { Context } from '../context.ts';
+import { addressRecord } from './address-record.ts';
+import { CiliumRecord } from './cilium-record.ts';
+import { nicRules } from './nic-rules.ts';
+import { type WireQuestions, wireQuestions } from './probe-requests.ts';
+
+export type NetworkSubsystem = ReturnType<typeof buildNetwork>;
+
+/** The kernel's links, addresses and routes, ARP and NDP, and the state machine of layer 2 VIPs. */
+export function buildNetwork(context: Context, { cluster }: { readonly cluster: ClusterSubsystem }) {
+  const { config, logger, changes } = context;
+  const ownership = new ManagedAddresses({ file: addressRecord(config.state.directory), logger });
+  const rtnetlink = new Rtnetlink({
+    logger,
+    ownRoutes: config.virtual.routes,
+    onChange: changes.emitter('kernel'),
+  });
+  const wire: Wire = new Wire({
+    logger,
+    onFrame: (ifIndex, message, at, hasWaited) => {
+      if (questions.heard(message)) failover.replyHeard(ifIndex, claimOf(message), at);
+      else failover.claimHeard(ifIndex, claimOf(message), at, hasWaited);
+    },
+  });
+  const lifetimeMs = () => failover.local.lifetimeMs();
+  const failover: FailoverDriver = new FailoverDriver({
+    rtnetlink,
+    wire,
+    ownership,
+    writer: new SourceRouteDriver({ rtnetlink, ownership, logger, lifetimeMs }),
+    settings: config.local,
+    rules: nicRules(config),
+    logger,
+    onReport: changes.emitter('vip-report'),
+    onRemoving: changes.emitter('vips-leaving'),
+    onSilence: changes.emitter('address-free'),
+    onReachability: changes.emitter('host-answers'),
+    onChange: changes.emitter('layer2-vips'),
+  });
+  const questions: WireQuestions = wireQuestions(config.host.name, wire, failover, {
+    services: () => cluster.client.services(),
+    isStatic: (ip) => staticAddresses(context.currentConfig().addresses).has(ip),
+    election: context.election,
+  });
+  const { local } = failover;
+  const cilium = new CiliumRecord({
+    directory: config.state.directory,
+    links: () => rtnetlink.observed().links.values(),
+    now: context.now,
+    logger,
+  });
+  changes.on('kernel', ({ links }) => cilium.saw(links.present));
+  return {
+    ownership,
+    rtnetlink,
+    wire,
+    failover,
+    local,
+    questions,
+    reachability: failover.reachability,
+    host: () => local.host(),
+    observed: () => rtnetlink.observed(),
+    /** Whether this host has the layer 2 VIP. */
+    isHeld: (ip: Ip) => local.state(ip) === 'held',
+    /** Reads the kernel's state and adopts the VIPs that the previous lbd left. */
+    async start(): Promise<void> {
+      await moveToAnchor({ ownership, logger });
+      await rtnetlink.start();
+      local.start(cilium.start());
+    },
+    close(): void {
+      cilium.close();
+      wire.close();
+      rtnetlink.close();
+    },
+  };
+}

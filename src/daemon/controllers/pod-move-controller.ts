@@ -1,0 +1,63 @@
+import { askHealth } from '../../kube/io/health-prober.ts';
+import type { Node, NodeName } from '../../kube/types.ts';
+import { familyOf, type Ip } from '../../lib/ip.ts';
+import { bootTimeMs } from '../../sys/clock.ts';
+import { DeadlineTimer } from '../../sys/deadline-timer.ts';
+import { PodMoves, type Probe, type ProbeResult } from '../state/pod-moves.ts';
+import type { Part } from './part.ts';
+
+const LOOPBACK = '127.0.0.1' as Ip;
+
+export type PodMoveOptions = {
+  /** The name of this host's Node. */
+  readonly node: string;
+  readonly nodes: () => ReadonlyMap<NodeName, Node>;
+  /** `moves.usable()` has other results now. */
+  readonly onChange: () => void;
+};
+
+/** Sends the probes of `PodMoves` to kube-proxy on the nodes that have just got an endpoint. */
+export class PodMoveService implements Part {
+  readonly moves: PodMoves;
+  readonly #options: PodMoveOptions;
+  readonly #timer = new DeadlineTimer(() => this.#advance());
+  #isClosed = false;
+
+  constructor(options: PodMoveOptions) {
+    this.#options = options;
+    this.moves = new PodMoves(options.node);
+  }
+
+  plan(): void {
+    this.moves.forgetOthers();
+    this.#timer.set(this.moves.deadline());
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#timer.close();
+  }
+
+  #advance(): void {
+    if (this.#isClosed) return;
+    const { probes, hasChanged } = this.moves.advance(bootTimeMs());
+    for (const probe of probes)
+      void this.#send(probe).then((result) => {
+        this.moves.answered(probe, result, bootTimeMs());
+        this.#advance();
+      });
+    this.#timer.set(this.moves.deadline());
+    if (hasChanged) this.#options.onChange();
+  }
+
+  async #send({ node, port, vip }: Probe): Promise<ProbeResult> {
+    // kube-proxy writes the rules of each IP family separately.
+    const ips = this.#options.nodes().get(node as NodeName)?.internalIps ?? [];
+    const own = node === this.#options.node ? LOOPBACK : undefined;
+    const ip = ips.find((each) => familyOf(each) === familyOf(vip)) ?? ips[0] ?? own;
+    // Without an address there is no kube-proxy to wait for.
+    if (ip === undefined) return 'closed';
+    const { reason, failure = 'not-ready' } = await askHealth(ip, port);
+    return reason === undefined ? 'ready' : failure;
+  }
+}

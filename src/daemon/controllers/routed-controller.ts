@@ -1,0 +1,179 @@
+import { servingPools } from '../../config/serving-pools.ts';
+import type { Config, PoolConfig } from '../../config/types.ts';
+import type { HostView } from '../../iface/host/nic-selection.ts';
+import { addressKey, type ObservedChanges } from '../../iface/host/observed.ts';
+import { hasVirtualPart } from '../../iface/host/range-placement.ts';
+import type { ManagedAddresses } from '../../iface/io/managed-addresses.ts';
+import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
+import { VirtualDriver } from '../../iface/io/routed-driver.ts';
+import { IFF_UP } from '../../iface/netlink/netlink-constants.ts';
+import { calicoWarning, chooseVirtualName, isCalicoLink } from '../../iface/routed/link-name.ts';
+import { mayStay } from '../../iface/routed/routed-diff.ts';
+import { isVirtualLink } from '../../iface/routed/routed-link.ts';
+import type { VirtualLinkStatus } from '../../iface/routed/routed-types.ts';
+import type { AddressStatus, Link } from '../../iface/types.ts';
+import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix } from '../../lib/ip.ts';
+import type { Logger } from '../../lib/log/logger.ts';
+import { type AddressPlan, virtualOf } from '../plan/vip-plan.ts';
+import type { AddressPlaces } from '../state/vip-modes.ts';
+import type { AggregateBypass } from './network/aggregate-bypass.ts';
+import type { Part } from './part.ts';
+
+export type VirtualServiceOptions = {
+  readonly config: Config;
+  readonly rtnetlink: Rtnetlink;
+  readonly ownership: ManagedAddresses;
+  /** The host's NICs, subnets and own addresses. */
+  readonly host: () => HostView;
+  readonly places: Pick<
+    AddressPlaces,
+    'isVirtual' | 'aggregateOf' | 'keepOnly' | 'lacking' | 'linkName' | 'isCalicoNode'
+  >;
+  /** False while routers may still send traffic for a virtual address to this host. */
+  readonly mayRemove: (ip: Ip) => boolean;
+  /** See `Reconciler`. */
+  readonly isUnwanted: (ip: Ip) => boolean;
+  readonly logger: Logger;
+  /** Absent: other machines in an aggregate cannot be reached from this host. */
+  readonly bypass?: Pick<AggregateBypass, 'plan' | 'lacking'>;
+  /** The plan uses an aggregate that has no rules. */
+  readonly onChange: () => void;
+  /** `present()` may have changed. */
+  readonly onProgrammed?: () => void;
+};
+
+/** Puts on this host the virtual addresses that it should serve. */
+export class VirtualService implements Part {
+  readonly #options: VirtualServiceOptions;
+  readonly #driver: VirtualDriver;
+  #pools: readonly PoolConfig[];
+  /** The last plan for the driver, which may have to wait for the rules of `bypass`. */
+  #planned: Parameters<VirtualDriver['plan']> | undefined;
+
+  constructor(options: VirtualServiceOptions) {
+    this.#options = options;
+    const { config, rtnetlink, ownership, mayRemove, onProgrammed, logger } = options;
+    const settings = config.virtual;
+    this.#driver = new VirtualDriver({ rtnetlink, ownership, settings, mayRemove, onProgrammed, logger });
+    this.#pools = servingPools(config);
+  }
+
+  reconfigure(config: Config): void {
+    this.#pools = servingPools(config);
+  }
+
+  kernelChanged(changes: ObservedChanges): void {
+    this.#driver.kernelChanged(changes);
+  }
+
+  plan(plan: AddressPlan): void {
+    const { places } = this.#options;
+    const name = this.#chooseName();
+    this.#driver.interface = name;
+    places.keepOnly(new Set(plan.addresses.map(({ ip }) => ip)));
+    const virtual = virtualOf(plan);
+    const isUnwanted = (ip: Ip) => !places.isVirtual(ip) || this.#options.isUnwanted(ip);
+    this.#planned = [virtual, plan.isComplete, isUnwanted];
+    const aggregates = virtual.filter(mayStay).flatMap(({ ip }) => places.aggregateOf(ip) ?? []);
+    const settled = this.#options.bypass?.plan(aggregates, name);
+    if (settled === undefined) this.#program();
+    else void settled.then(() => this.#program());
+  }
+
+  #program(): void {
+    // The plan may use an aggregate that turned out to have no rules.
+    const { bypass, places, onChange } = this.#options;
+    if (textOf(bypass?.lacking) !== textOf(places.lacking)) return onChange();
+    if (this.#planned !== undefined) this.#driver.plan(...this.#planned);
+  }
+
+  get awaitsKernel(): boolean {
+    return this.#driver.isProgramming;
+  }
+
+  /** Removes addresses that `mayRemove` had kept here. */
+  removalAllowed(): void {
+    this.#driver.removalAllowed();
+  }
+
+  /** The virtual addresses that the kernel has, if lbd's link is up. */
+  present(): ReadonlySet<Ip> {
+    const { links, addresses } = this.#options.rtnetlink.observed();
+    const own = addresses.values().filter(({ ifIndex }) => isVirtualUp(links.get(ifIndex)));
+    return new Set(own.map(({ ip }) => ip));
+  }
+
+  /** Whether the kernel has an address that is routed alone, if lbd's link is up. As `present()`, for many questions about single ones. */
+  hasAlone(ip: Ip): boolean {
+    const { links, addresses } = this.#options.rtnetlink.observed();
+    const prefixLength = FAMILY_BITS[familyOf(ip)];
+    return links
+      .values()
+      .some(
+        (link) => isVirtualUp(link) && addresses.has(addressKey({ ifIndex: link.index, ip, prefixLength })),
+      );
+  }
+
+  addresses(): readonly AddressStatus[] {
+    return this.#driver.statuses();
+  }
+
+  get linkName(): string {
+    return this.#driver.interface;
+  }
+
+  /** Whether another link has the name of lbd's, or the kernel refuses to make it. */
+  get lacksLink(): boolean {
+    return this.#driver.lacksLink;
+  }
+
+  linkStatus(): VirtualLinkStatus {
+    const status = this.#driver.linkStatus();
+    if (!this.#hasCalico || (status.type === undefined && !this.#mayNeedLink())) return status;
+    const isNamed = this.#options.config.virtual.isNamed === true;
+    const warning = calicoWarning(status.interface, isNamed, status.addresses > 0);
+    return warning === undefined ? status : { ...status, warning };
+  }
+
+  get #hasCalico(): boolean {
+    return (
+      this.#options.places.isCalicoNode ||
+      this.#options.rtnetlink.observed().links.values().some(isCalicoLink)
+    );
+  }
+
+  #chooseName(): string {
+    const { config, rtnetlink, places } = this.#options;
+    return chooseVirtualName({
+      configured: config.virtual.interface,
+      isConfigured: config.virtual.isNamed === true,
+      links: rtnetlink.observed().links.values(),
+      remembered: places.linkName,
+      hasCalico: this.#hasCalico,
+    });
+  }
+
+  /** Whether this host may need the link, because a pool has addresses outside its subnets. */
+  #mayNeedLink(): boolean {
+    const host = this.#options.host();
+    return this.#pools.some(({ ranges }) => ranges.some((range) => hasVirtualPart(range, host)));
+  }
+
+  /** Removes everything that lbd added for virtual addresses, with the link. */
+  removeAll(): Promise<void> {
+    return this.#driver.removeAll();
+  }
+
+  /** Leaves the link and its addresses on the host. */
+  close(): void {
+    this.#driver.close();
+  }
+}
+
+function isVirtualUp(link: Link | undefined): boolean {
+  return link !== undefined && isVirtualLink(link) && (link.flags & IFF_UP) !== 0;
+}
+
+function textOf(prefixes: readonly Prefix[] = []): string {
+  return prefixes.map(formatPrefix).join();
+}

@@ -1,0 +1,130 @@
+import { servingPools } from '../../config/serving-pools.ts';
+import type { WireVerdict } from '../../iface/layer2/layer2-types.ts';
+import { familyOf, type Ip } from '../../lib/ip.ts';
+import { isIpv6Disabled } from '../../sys/sysctl.ts';
+import { OutageWatch } from '../state/hosts/outage-watch.ts';
+import { AddressPlaces } from '../state/vip-modes.ts';
+import type { BgpService } from './bgp-controller.ts';
+import type { ClusterSubsystem } from './cluster-subsystem.ts';
+import type { Context } from './context.ts';
+import type { HostsSubsystem } from './hosts-subsystem.ts';
+import { makeBgpService } from './make-bgp-controller.ts';
+import { AggregateBypass } from './network/aggregate-bypass.ts';
+import { type SourceRouting, sourceRoutingOf } from './network/source-routing.ts';
+import type { NetworkSubsystem } from './network/subsystem.ts';
+import { VirtualService } from './routed-controller.ts';
+import { SelectorService } from './selector-controller.ts';
+import { StandbyService } from './standby-controller.ts';
+
+export type RoutedSubsystem = ReturnType<typeof buildRouted>;
+
+type Sources = {
+  readonly cluster: ClusterSubsystem;
+  readonly network: NetworkSubsystem;
+  readonly hosts: HostsSubsystem;
+};
+
+/** Routed VIPs: which VIPs are routed, `kube-lb0`, its routing rules, and BGP. */
+export function buildRouted(context: Context, { cluster, network, hosts }: Sources) {
+  const { config, currentConfig, logger, changes, descriptors } = context;
+  const { rtnetlink, ownership, local, host } = network;
+  const bypass = new AggregateBypass({
+    config: currentConfig,
+    host,
+    rtnetlink,
+    isOfHost: (ip) => hosts.addresses.verdict(ip) !== undefined,
+    settle: () => sourceRouting.settle(),
+    refused: () => sourceRouting.refused,
+  });
+  const socket = descriptors.socket('free-addresses');
+  const sourceRouting: SourceRouting = sourceRoutingOf(
+    currentConfig,
+    rtnetlink,
+    host,
+    bypass,
+    socket,
+    logger,
+  );
+  const places = new AddressPlaces({
+    ...context,
+    rtnetlink,
+    host,
+    chosenNics: local.chosenNics,
+    forwarding: hosts.forwarding,
+    isDrained: () => hosts.drain.isDraining,
+    isStopping: () => hosts.drain.isForStop,
+    lacking: () => bypass.lacking,
+  });
+  const virtual = new VirtualService({
+    ...context,
+    rtnetlink,
+    ownership,
+    host,
+    places,
+    bypass,
+    mayRemove: (ip) => bgp.mayRemove(ip),
+    onProgrammed: changes.emitter('routed-vips'),
+  });
+  const bgp: BgpService = makeBgpService({
+    config,
+    store: descriptors.rest,
+    rtnetlink,
+    ownership,
+    local,
+    virtual,
+    places,
+    cluster: cluster.client,
+    endpointsOf: cluster.endpointsOf,
+    logger,
+    onPeers: context.onChange,
+  });
+  const outages = new OutageWatch({
+    lacksLink: () => virtual.lacksLink,
+    lacksRouter: () => bgp.lacksRouter,
+    lacksPeer: () => currentConfig().bgp !== undefined && bgp.peers().length === 0,
+    lacksIpv6: () =>
+      servingPools(currentConfig()).some(({ ranges }) =>
+        ranges.some(({ first }) => familyOf(first) === 'v6'),
+      ) && isIpv6Disabled(virtual.linkName),
+    now: context.now,
+    onChange: context.onOwnChange,
+    onFault: context.onChange,
+  });
+  const selectors = new SelectorService({
+    config: currentConfig,
+    cluster: cluster.client,
+    onChange: context.onChange,
+  });
+  const standby = new StandbyService({
+    ...context,
+    bgp,
+    mayRoute: () => currentConfig().bgp !== undefined || places.linkName !== undefined,
+    reachability: network.reachability,
+    onTags: changes.emitter('own-meta'),
+  });
+  changes.on('members', () => standby.membersChanged());
+  changes.on('host-answers', () => standby.answersChanged());
+  return {
+    standby,
+    routeClasses: () => bgp.routeClasses(!virtual.lacksLink),
+    places,
+    virtual,
+    sourceRouting,
+    bgp,
+    outages,
+    selectors,
+    // BGP withdraws a route before its last VIP is removed.
+    parts: [bgp, places, virtual, selectors, standby],
+    /** Whether a Service may get the address, and if not, why. */
+    verdict: (ip: Ip): WireVerdict => {
+      const here = places.verdict(ip) ?? local.verdict(ip);
+      return here.kind === 'blocked' ? here : (hosts.addresses.verdict(ip) ?? here);
+    },
+    start(): void {
+      bgp.start();
+      outages.start(bgp.lackedRouter);
+    },
+    /** Stops polling. The state stays readable. */
+    quiesce: () => outages.close(),
+  };
+}

@@ -1,0 +1,53 @@
+import type { Config } from '../../config/types.ts';
+import type { KubeCluster } from '../../kube/io/cluster.ts';
+import type { ServiceKey } from '../../kube/types.ts';
+import { DeadlineTimer } from '../../sys/deadline-timer.ts';
+import { problem, problemList } from '../messages/problem.ts';
+import type { AddressPlan } from '../plan/vip-plan.ts';
+import { Departures } from '../state/delayed-withdrawals.ts';
+import { overruledServices, unmatchedSelectors } from '../status/selector-problems.ts';
+import type { Problem } from '../types.ts';
+import type { Part } from './part.ts';
+
+export type SelectorServiceOptions = {
+  readonly config: () => Config;
+  readonly cluster: Pick<KubeCluster, 'nodeLabels' | 'services'>;
+  /** A wait of `departures` is over. */
+  readonly onChange: () => void;
+};
+
+/** Runs the timer of `Departures`, and reports label selectors that have no effect or match no node. */
+export class SelectorService implements Part {
+  readonly departures = new Departures();
+  readonly #options: SelectorServiceOptions;
+  readonly #timer: DeadlineTimer;
+  #plan: AddressPlan | undefined;
+
+  constructor(options: SelectorServiceOptions) {
+    this.#options = options;
+    this.#timer = new DeadlineTimer(options.onChange);
+  }
+
+  plan(plan: AddressPlan): void {
+    this.#plan = plan;
+    this.#timer.set(this.departures.finish());
+  }
+
+  codedProblems(): readonly Problem[] {
+    const { config, cluster } = this.#options;
+    const shared = this.#plan?.addresses.filter(({ services }) => services.length > 1) ?? [];
+    const overruled = shared.flatMap(({ ip, services }) =>
+      overruledServices(
+        ip,
+        services.flatMap((key) => cluster.services().get(key as ServiceKey) ?? []),
+      ),
+    );
+    return [unmatchedSelectors(config(), cluster.nodeLabels()), overruled].flatMap((texts) =>
+      problemList(texts, (text) => problem('node-selector', text)),
+    );
+  }
+
+  close(): void {
+    this.#timer.close();
+  }
+}

@@ -1,0 +1,192 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Election } from '../../election/election.ts';
+import { type HostFacts, reluctanceOf } from '../../election/ownership/ineligibility.ts';
+import { hasPreferences } from '../../election/ownership/node-choice.ts';
+import type { MemberName } from '../../election/types.ts';
+import {
+  familyScope,
+  HAS_PEERS,
+  reachTag,
+  STARTING,
+  type Waits,
+  waitTags,
+} from '../../election/wire/route-tags.ts';
+import type { HostProbes } from '../../failover/io/failover-driver.ts';
+import type { Target } from '../../iface/probing/reachability.ts';
+import { isSameList } from '../../lib/comparison.ts';
+import { prefixContains } from '../../lib/ip.ts';
+import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import { DeadlineTimer } from '../../sys/deadline-timer.ts';
+import { type AddressPlan, type PlannedAddress, virtualOf } from '../plan/vip-plan.ts';
+import { AbsentHosts } from '../state/absent-hosts.ts';
+import type { BgpService } from './bgp-controller.ts';
+import type { Part } from './part.ts';
+
+/** Standbys use this share of the time for which routers keep the routes, so that their own routes arrive first. */
+const WAIT_SHARE = 0.8;
+const NO_WAITS: Waits = { restart: 0, crash: 0, silence: 0 };
+const ALL_DOWN = [reachTag(familyScope('v4'), 'down'), reachTag(familyScope('v6'), 'down')];
+/** For at most this long after its start, lbd says that it is starting while sessions are down. */
+const STARTING_MS = 12_000;
+const PROBE_EVERY_MS = 250;
+/** A stop waits at most this long for a standby. */
+const HAND_OVER_LIMIT_MS = 3_000;
+const HAND_OVER_POLL_MS = 20;
+/** Time for gossip to reach the standbys, and for their routes to reach the routers. */
+const SPREAD_MS = 300;
+
+export type StandbyServiceOptions = {
+  readonly election: () => Election | undefined;
+  readonly bgp: Pick<BgpService, 'retention' | 'routers' | 'routerHeardAt'>;
+  /** Whether this host has `[bgp]`, or routed VIPs of an earlier run. */
+  readonly mayRoute: () => boolean;
+  readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
+  readonly now: () => Instant;
+  /** `tags` changed. */
+  readonly onTags: () => void;
+  /** Asks for a new plan. */
+  readonly onChange: () => void;
+};
+
+/** What hosts that stand by for each other's routed VIPs need: this host's tags, the wait for absent hosts, and the hand-over at a stop. */
+export class StandbyService implements Part {
+  readonly #options: StandbyServiceOptions;
+  readonly #absent = new AbsentHosts();
+  readonly #timer: DeadlineTimer;
+  #startingUntil: Instant | undefined;
+  #plan: AddressPlan | undefined;
+  #hasRouted = false;
+  #tags: readonly number[] | undefined;
+  #isStopping = false;
+
+  constructor(options: StandbyServiceOptions) {
+    this.#options = options;
+    this.#timer = new DeadlineTimer(options.onChange);
+    this.#startingUntil = after(options.now(), STARTING_MS);
+  }
+
+  get tags(): readonly number[] {
+    if (this.#tags !== undefined || !this.#options.mayRoute()) return this.#tags ?? [];
+    return [STARTING, ...ALL_DOWN];
+  }
+
+  /** Call it for each plan. See `AbsentHosts`. */
+  others(members: readonly HostFacts[]): readonly HostFacts[] {
+    const { election, reachability, bgp, now } = this.#options;
+    const elected = election();
+    if (elected === undefined) return members;
+    const { swim, watch } = elected;
+    const isHealthy = swim.healthScore === 0 && !watch.isAnyIsolated && swim.sampleAlive(1).length > 0;
+    const evidence = {
+      silenceOf: (name: string) => swim.silence(name as MemberName),
+      kernelOf: (name: string) => {
+        const target = this.#targetOf(name);
+        return target === undefined ? 'unknown' : reachability.of(target.ip).answer;
+      },
+      // Without sessions of lbd, nothing else could ever end the wait.
+      isHeardSince: (at: Instant) => isHealthy || bgp.routers().length === 0 || bgp.routerHeardAt() >= at,
+      ownWaits: this.#waits(),
+    };
+    return this.#absent.update(members, evidence, now());
+  }
+
+  membersChanged(): void {
+    if (this.#hasRouted) this.#options.onChange();
+  }
+
+  answersChanged(): void {
+    if (this.#absent.awaited().length > 0) this.membersChanged();
+  }
+
+  plan(plan: AddressPlan): void {
+    const { reachability, now } = this.#options;
+    this.#plan = plan;
+    this.#hasRouted = plan.routeTags !== undefined;
+    if (!plan.isAnyDown || now() >= (this.#startingUntil ?? NEVER)) this.#startingUntil = undefined;
+    const awaited = this.#absent.awaited();
+    const probed = awaited.length > 0 && standsBy(plan) ? awaited : [];
+    reachability.watch(
+      'routed VIPs',
+      probed.flatMap((name) => this.#targetOf(name) ?? []),
+    );
+    const deadline = this.#hasRouted ? this.#absent.deadline() : NEVER;
+    this.#timer.set(earliest(deadline, this.#startingUntil ?? NEVER));
+    this.#updateTags();
+  }
+
+  /**
+   * Call it before a stop that ends the BGP sessions. Routers will not keep the routes, so standbys must not wait for this host. If it
+   * is the only one that serves a VIP, it calls `drain` and resolves when they have had time to advertise.
+   */
+  async beforeStop(drain: (() => void) | undefined): Promise<void> {
+    const { now } = this.#options;
+    this.#isStopping = true;
+    this.#updateTags();
+    const routed = () => (this.#plan === undefined ? [] : virtualOf(this.#plan));
+    const hasOtherHosts = this.#plan?.hosts.facts.others?.some(({ isUsable }) => isUsable) === true;
+    if (!hasOtherHosts || !routed().some(({ standing, others }) => standing === 'here' && others !== 'serve'))
+      return;
+    if (drain !== undefined) {
+      drain();
+      const isDone = () => this.#plan?.isDrained === true && !routed().some(({ isLeaving }) => isLeaving);
+      const until = after(now(), HAND_OVER_LIMIT_MS);
+      while (!isDone() && now() < until) await sleep(HAND_OVER_POLL_MS);
+    }
+    await sleep(SPREAD_MS);
+  }
+
+  close(): void {
+    this.#timer.close();
+  }
+
+  #updateTags(): void {
+    const { bgp, onTags } = this.#options;
+    const { serving = [], routeTags, isComplete } = this.#plan ?? {};
+    // Until lbd has listed the Services, others may have routed VIPs that this host does not know.
+    const withoutRouted = isComplete ? [] : ALL_DOWN;
+    const before = this.tags;
+    this.#tags =
+      routeTags === undefined
+        ? withoutRouted
+        : [
+            ...serving,
+            ...routeTags,
+            ...(this.#isStopping ? ALL_DOWN : []),
+            ...waitTags(this.#waits()),
+            ...(bgp.routers().length > 0 ? [HAS_PEERS] : []),
+            ...(this.#startingUntil === undefined || this.#isStopping ? [] : [STARTING]),
+          ];
+    if (!isSameList(before, this.#tags)) onTags();
+  }
+
+  #waits(): Waits {
+    if (this.#isStopping) return NO_WAITS;
+    const { restart, crash, silence } = this.#options.bgp.retention();
+    return { restart: restart * WAIT_SHARE, crash: crash * WAIT_SHARE, silence: silence * WAIT_SHARE };
+  }
+
+  /** Routers are witnesses, too: in a cluster of two, there may be no other. */
+  #targetOf(name: string): Target | undefined {
+    const { election, bgp } = this.#options;
+    const meta = election()?.swim.member(name as MemberName)?.meta;
+    if (meta === undefined) return undefined;
+    const { ip } = meta.endpoint;
+    const { mac, subnet } = meta.segments.find((segment) => segment.ip === ip) ?? {};
+    const witnesses = bgp.routers().filter((router) => subnet && prefixContains(subnet, router));
+    return {
+      ip,
+      mac,
+      everyMs: PROBE_EVERY_MS,
+      isUrgent: true,
+      witnesses: witnesses.map((router) => ({ ip: router })),
+    };
+  }
+}
+
+/** Whether this host may have left a VIP to others. Hosts that have not send no probes: there may be a thousand of them. */
+function standsBy(plan: AddressPlan): boolean {
+  const { self, rules } = plan.hosts.facts;
+  const routed = virtualOf(plan);
+  const isPreferring = ({ ip }: PlannedAddress) => hasPreferences(plan.wanted.addresses.get(ip)?.choice);
+  return routed.length > 0 && (reluctanceOf(self, rules) > 0 || routed.some(isPreferring));
+}

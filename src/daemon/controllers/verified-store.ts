@@ -1,0 +1,104 @@
+import type { Logger } from '../../lib/log/logger.ts';
+import type { StoreUsage } from '../../sys/systemd-store.ts';
+import { problem } from '../messages/problem.ts';
+import type { Problem } from '../types.ts';
+import type { DescriptorStore } from './descriptors.ts';
+import type { Part } from './part.ts';
+
+/** One query covers all the sockets of a start. */
+export const SETTLE_MS = 1_000;
+/** While sockets are missing or systemd does not answer. systemd and SELinux log each refusal. */
+export const RETRY_MS = 300_000;
+
+/**
+ * Compares systemd's store with what lbd sent. sd_notify has no reply, and systemd drops a descriptor when the store is full or disabled
+ * (service_add_fd_store), or when SELinux denies it the socket: the kernel then truncates the message, and systemd ignores it
+ * (manager_dispatch_notify_fd).
+ *
+ * Missing sockets are sent again, so the fix needs no restart, which would remove their tables. systemd ignores duplicates.
+ */
+export class VerifiedStore implements DescriptorStore, Part {
+  readonly descriptors: ReadonlyMap<string, number>;
+  readonly #store: DescriptorStore;
+  readonly #logger: Pick<Logger, 'warn'>;
+  readonly #ask: (() => Promise<StoreUsage | undefined>) | undefined;
+  /** The names that systemd should have. Inherited descriptors have no number here: it has these for certain. */
+  readonly #expected: Map<string, number | undefined>;
+  #timer: NodeJS.Timeout | undefined;
+  #isClosed = false;
+  #loss: string | undefined;
+
+  /** `ask`: undefined without a service manager. */
+  constructor(
+    store: DescriptorStore,
+    ask: (() => Promise<StoreUsage | undefined>) | undefined,
+    logger: Pick<Logger, 'warn'>,
+  ) {
+    this.#store = store;
+    this.#logger = logger;
+    this.#ask = ask;
+    this.descriptors = store.descriptors;
+    this.#expected = new Map(store.descriptors.keys().map((name) => [name, undefined]));
+  }
+
+  readonly keep = (name: string, fd: number): void => {
+    this.#store.keep(name, fd);
+    this.#expected.set(name, fd);
+    this.#verifyIn(SETTLE_MS);
+  };
+
+  readonly drop = (name: string): void => {
+    this.#store.drop(name);
+    this.#expected.delete(name);
+    if (this.#timer !== undefined) this.#verifyIn(SETTLE_MS);
+  };
+
+  /** Some nftables tables will vanish when this process exits. False while that is unknown. */
+  get hasLoss(): boolean {
+    return this.#loss !== undefined;
+  }
+
+  codedProblems(): readonly Problem[] {
+    return this.#loss === undefined ? [] : [problem('sockets-not-stored', this.#loss)];
+  }
+
+  /** Call it before the sockets are closed, because their numbers may be reused. */
+  quiesce(): void {
+    this.#isClosed = true;
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
+  }
+
+  #verifyIn(delayMs: number, sendsAgain = false): void {
+    if (this.#ask === undefined || this.#isClosed) return;
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => void this.#verify(sendsAgain), delayMs).unref();
+  }
+
+  async #verify(sendsAgain: boolean): Promise<void> {
+    const timer = this.#timer;
+    if (sendsAgain) for (const [name, fd] of this.#expected) if (fd !== undefined) this.#store.keep(name, fd);
+    const usage = await this.#ask?.();
+    // The store changed during the query.
+    if (this.#timer !== timer) return;
+    this.#timer = undefined;
+    if (usage === undefined) return this.#verifyIn(RETRY_MS, this.hasLoss);
+    if (usage.count >= this.#expected.size) {
+      this.#loss = undefined;
+      return;
+    }
+    // The first message may have found systemd's queue full.
+    if (!sendsAgain) return this.#verifyIn(0, true);
+    const [count, expected, cause] = [usage.count, this.#expected.size, causeOf(usage)];
+    const loss = `systemd stored only ${count} of ${expected} sockets, so a restart of lbd interrupts its nftables rules: ${cause}`;
+    if (loss !== this.#loss) this.#logger.warn({ count, expected, cause }, 'systemd.sockets-not-stored');
+    this.#loss = loss;
+    this.#verifyIn(RETRY_MS, true);
+  }
+}
+
+function causeOf({ count, max }: StoreUsage): string {
+  return count >= max
+    ? `the unit has FileDescriptorStoreMax=${max}`
+    : 'SELinux or another security module may deny it access';
+}

@@ -1,0 +1,44 @@
+import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
+import { FAMILIES } from '../../../../iface/netfilter/passing-rules.ts';
+import { counterOfRule } from '../../../../iface/netfilter/rule-counter.ts';
+import { familyOf, ipToBytes } from '../../../../lib/ip.ts';
+import { SO_BINDTODEVICE, SOCK_RAW, SOL_SOCKET } from '../../../../sys/constants.ts';
+import { sockaddrInet, sockaddrInet6 } from '../../../../sys/sockets/sockaddr.ts';
+import { RawSocket } from '../../../../sys/sockets/socket.ts';
+import { dumpTrialRules, type PacketTrial, trialPacket, trialTable } from '../test-packet.ts';
+
+/** The program supplies the IP header (raw(7)). */
+const IPPROTO_RAW = 255;
+
+/** `unknown`: the trial itself did not work, as without a route or without nf_tables. */
+export type TrialOutcome = 'passed' | 'dropped' | 'unknown';
+
+/** Whether this host's firewall lets a forwarded packet out. One call at a time. Rejects when a system call fails. */
+export async function tryForwarding(trial: PacketTrial): Promise<TrialOutcome> {
+  // The kernel removes the table with its socket.
+  const rules = NetfilterSocket.open();
+  try {
+    if ((await rules.change(trialTable(trial))) !== undefined) return 'unknown';
+    send(trial);
+    const counts: number[] = [];
+    await rules.ask(dumpTrialRules(trial), (rule) => counts.push(counterOfRule(rule)?.packets ?? 0));
+    const [forwarded = 0, passed] = counts;
+    if (forwarded === 0 || passed === undefined) return 'unknown';
+    return passed > 0 ? 'passed' : 'dropped';
+  } finally {
+    await rules.close();
+  }
+}
+
+/** The packet and its copy pass all chains within the call, which fails with EPERM because the table drops the original. */
+function send(trial: PacketTrial): void {
+  const family = familyOf(trial.host);
+  const socket = new RawSocket(FAMILIES[family].family, SOCK_RAW, IPPROTO_RAW);
+  try {
+    socket.setOption(SOL_SOCKET, SO_BINDTODEVICE, new TextEncoder().encode(trial.nic));
+    const sockaddr = family === 'v4' ? sockaddrInet : sockaddrInet6;
+    socket.send(trialPacket(trial), sockaddr(ipToBytes(trial.host), 0));
+  } finally {
+    socket.close();
+  }
+}

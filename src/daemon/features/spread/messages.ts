@@ -1,0 +1,19 @@
+import { EBPF_PROXIES } from '../common/ebpf-proxies.ts';
+
+/** Limit of the ports of one Service. It is above the size of the default NodePort range. */
+export const SERVICE_PORTS_MAX = 4_096;
+/** Limit of the ports of all spread VIPs, so that each table fits into one netlink batch. Namespaces share it fairly. */
+export const PORTS_MAX = 65_536;
+
+/** Why hosts do not share connections, although they are to. */
+export const SPREAD_REFUSALS = {
+  'no-gossip': 'this host has no [gossip], so it knows no other hosts',
+  'proxy-mode': 'with ipMode Proxy, kube-proxy on other hosts has no rule for the VIP',
+  forbidden: '[local] allow_spread_annotation is false, so lbd ignores lbd.io/spread: "true"',
+  'too-many-ports': `a Service of the VIP has more than ${SERVICE_PORTS_MAX} ports`,
+  'ports-exhausted': `active-active VIPs have more than ${PORTS_MAX} ports in total, and this namespace has used its share`,
+  cilium: `${EBPF_PROXIES.cilium}; use its own loadBalancer.algorithm: maglev`,
+  calico: EBPF_PROXIES.calico,
+} as const;
+
+export type SpreadRefusal = keyof typeof SPREAD_REFUSALS;

@@ -1,0 +1,229 @@
+import type { Aggregate, RoutedAddress } from '../../bgp/routes.ts';
+import { matches, poolsUnder, splitsAggregate } from '../../bgp/selectors.ts';
+import type { BgpRuleConfig, PoolConfig } from '../../config/types.ts';
+import type { Service, ServiceKey } from '../../kube/types.ts';
+import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
+import { namespaceOf } from '../../lib/fair-share.ts';
+import { FAMILY_BITS, familyOf, formatPrefix, type Ip, isSamePrefix, type Prefix } from '../../lib/ip.ts';
+import type { Labels } from '../../lib/label-selector.ts';
+import { eachInSteps, type Steps } from '../../lib/steps.ts';
+import { type EndpointsOf, hasEndpoints } from '../state/endpoint-counts.ts';
+import { choosesNodes } from './node-choices.ts';
+import { serviceLabels } from './route-classes.ts';
+import type { PlannedAddress } from './vip-plan.ts';
+
+/** What BGP may tell routers about the addresses of a plan. Pure. */
+
+export type RoutingFacts = {
+  readonly addresses: readonly PlannedAddress[];
+  readonly services: ReadonlyMap<ServiceKey, Service>;
+  /** Undefined while EndpointSlices are not known. */
+  readonly endpointsOf: EndpointsOf | undefined;
+  /** Whether the kernel of this host has the address. */
+  readonly isHeld: (address: PlannedAddress) => boolean;
+  readonly poolOf: (ip: Ip) => string | undefined;
+  /** Whether routers also learn of local addresses. */
+  readonly advertisesLocal: boolean;
+  /** This host is drained, but still announces its routes until routers had time to prefer other hosts. */
+  readonly isLeaving: boolean;
+  /** The same object until a reload. */
+  readonly policy?: RoutingPolicy;
+};
+
+export type RoutingPolicy = {
+  readonly rules: readonly Pick<BgpRuleConfig, 'serviceSelector' | 'pools'>[];
+  readonly pools: readonly Pick<PoolConfig, 'name' | 'ranges'>[];
+};
+
+/** The rank of an address whose Services are not known. */
+const UNRANKED = Number.MAX_SAFE_INTEGER;
+
+const ROUTED: Comparison<RoutedAddress> = {
+  ip: isSame,
+  services: isSameList,
+  route: isSamePrefix,
+  aggregate: isSameJson,
+  labels: isSameJson,
+  pool: isSame,
+  isLocal: isSame,
+  absence: isSame,
+  isHeld: isSame,
+  endpointsHere: isSame,
+  hasEndpoints: isSame,
+  createdAt: isSame,
+};
+
+/**
+ * Keeps the result for each address until its facts change: there are thousands, and few change at a time.
+ *
+ * It also ranks the routes for routers with `max_prefixes`: those of [[address]] first, then by the age of their Services. A route that appears
+ * later ranks after all that exist, so an old Service cannot displace others by adding VIPs, by leaving an aggregate or by
+ * matching other rules (safety rule 14).
+ */
+export class RoutedAddresses {
+  readonly #known = new Map<Ip, Known>();
+  #all: readonly RoutedAddress[] = [];
+  /** A rank after those of all routes of the last reading. */
+  #nextRank = 0;
+  /** For the addresses of one reading, by the text of the prefix. */
+  #aggregates = new Map<string, Aggregate>();
+  #policy: RoutingPolicy | undefined;
+
+  /** Reads all facts of the addresses, in steps. */
+  *read(facts: RoutingFacts): Steps<Reading> {
+    const reading: Known[] = [];
+    this.#aggregates = new Map();
+    yield* eachInSteps(facts.addresses, (address) => {
+      if (isAdvertised(address, facts)) reading.push(this.#routed(address, facts));
+    });
+    for (const { routed } of reading)
+      if (routed.createdAt < UNRANKED) this.#nextRank = Math.max(this.#nextRank, routed.createdAt + 1);
+    if (reading.length < this.#known.size) {
+      const present = new Set(reading.map(({ address }) => address.ip));
+      for (const ip of this.#known.keys()) if (!present.has(ip)) this.#known.delete(ip);
+    }
+    return reading;
+  }
+
+  /**
+   * The addresses of `reading` as they are now on this host: held or not, leaving or not. What has not changed since the last call is
+   * the same object: an address, or the whole list.
+   */
+  of(reading: Reading, facts: RoutingFacts): readonly RoutedAddress[] {
+    const all = reading.map((known, index) => {
+      const { address, routed, isLeaving } = known;
+      if (routed.isHeld === facts.isHeld(address) && isLeaving === facts.isLeaving) return routed;
+      const now = this.#routed(address, facts);
+      reading[index] = now;
+      return now.routed;
+    });
+    if (!isSameList(all, this.#all)) this.#all = all;
+    return this.#all;
+  }
+
+  #routed(address: PlannedAddress, facts: RoutingFacts): Known {
+    const { ip, services } = address;
+    const [only, ...others] = services as readonly ServiceKey[];
+    const from: Known['from'] = [
+      address,
+      only && facts.services.get(only),
+      only && facts.endpointsOf?.(only, familyOf(ip)),
+      facts.endpointsOf !== undefined,
+      facts.isHeld(address),
+      facts.poolOf(ip),
+      facts.isLeaving,
+      facts.policy,
+    ];
+    const before = this.#known.get(ip);
+    if (before !== undefined && others.length === 0 && isSameList(before.from, from)) return before;
+    const labels = serviceLabels(address, facts.services);
+    const isNew =
+      before === undefined ||
+      hasLeftAggregate(before.address, address, facts) ||
+      matchesOtherRules(before.lastLabels, labels, facts);
+    const leastRank = isNew ? this.#nextRank : before.leastRank;
+    const aggregate = this.#aggregateOf(address.route, facts);
+    const now = { ...routedAddress(address, facts, leastRank), aggregate, labels };
+    const routed = before !== undefined && isEqual(before.routed, now, ROUTED) ? before.routed : now;
+    const known = {
+      address,
+      isLeaving: facts.isLeaving,
+      leastRank,
+      lastLabels: labels ?? before?.lastLabels,
+      from,
+      routed,
+    };
+    this.#known.set(ip, known);
+    return known;
+  }
+
+  #aggregateOf(route: Prefix, { policy }: RoutingFacts): Aggregate | undefined {
+    if (policy === undefined || route.length === FAMILY_BITS[familyOf(route.network)]) return undefined;
+    if (policy !== this.#policy) this.#aggregates = new Map();
+    this.#policy = policy;
+    const key = formatPrefix(route);
+    const known = this.#aggregates.get(key);
+    if (known !== undefined) return known;
+    const pools = poolsUnder(route, policy.pools);
+    const aggregate = { pools, hasParts: policy.rules.some((rule) => splitsAggregate(rule, pools)) };
+    this.#aggregates.set(key, aggregate);
+    return aggregate;
+  }
+}
+
+/** `from`: what decides about an address with one Service. */
+type Known = {
+  readonly address: PlannedAddress;
+  readonly isLeaving: boolean;
+  readonly leastRank: number;
+  /** The labels when lbd last knew them. */
+  readonly lastLabels: RoutedAddress['labels'];
+  readonly from: readonly unknown[];
+  readonly routed: RoutedAddress;
+};
+
+/** The addresses of one plan. It is valid until the next plan or configuration. `of()` keeps it up to date. */
+export type Reading = Known[];
+
+function isSameJson(left: unknown, right: unknown): boolean {
+  return left === right || JSON.stringify(left) === JSON.stringify(right);
+}
+
+function isAdvertised({ kind }: PlannedAddress, { advertisesLocal }: RoutingFacts): boolean {
+  return kind === 'virtual' || advertisesLocal;
+}
+
+/** By a change of its own Services, not of the configuration. */
+function hasLeftAggregate(before: PlannedAddress, now: PlannedAddress, { services }: RoutingFacts): boolean {
+  const needsOwnRoute = (key: string) => {
+    const service = services.get(key as ServiceKey);
+    return service !== undefined && (service.externalTrafficPolicy === 'Local' || choosesNodes(service));
+  };
+  return now.route.length > before.route.length && now.services.some(needsOwnRoute);
+}
+
+/** By a change of labels, not of the configuration. A peer may get the route only now. */
+function matchesOtherRules(
+  before: RoutedAddress['labels'],
+  now: RoutedAddress['labels'],
+  { policy }: RoutingFacts,
+): boolean {
+  if (before === undefined || now === undefined || policy === undefined) return false;
+  const selectors = policy.rules.flatMap(({ serviceSelector }) => (serviceSelector ? [serviceSelector] : []));
+  const matched = (all: readonly Labels[]) =>
+    new Set(all.map((labels) => selectors.map((selector) => matches(selector, labels)).join()));
+  return selectors.length > 0 && matched(before).symmetricDifference(matched(now)).size > 0;
+}
+
+function routedAddress(address: PlannedAddress, facts: RoutingFacts, leastRank: number): RoutedAddress {
+  const { ip, kind, route } = address;
+  const keys = address.services as readonly ServiceKey[];
+  const services = keys.flatMap((key) => facts.services.get(key) ?? []);
+  const bound = services.filter(({ externalTrafficPolicy }) => externalTrafficPolicy === 'Local');
+  const { endpointsOf } = facts;
+  const countOf = ({ key }: Service) => endpointsOf?.(key, familyOf(ip)) ?? { here: 0, anywhere: 0 };
+  const isKnown = endpointsOf !== undefined && services.length > 0;
+  const isStatic = keys.some((key) => namespaceOf(key) === '');
+  const oldest = services.reduce((first, { createdAt }) => Math.min(first, createdAt), UNRANKED);
+  return {
+    ip,
+    services: address.services,
+    route,
+    pool: facts.poolOf(ip),
+    isLocal: kind === 'local',
+    absence: absenceOf(address, facts),
+    isHeld: facts.isHeld(address),
+    endpointsHere:
+      isKnown && bound.length > 0 ? bound.reduce((sum, one) => sum + countOf(one).here, 0) : undefined,
+    hasEndpoints: hasEndpoints(address, facts),
+    createdAt: isStatic ? 0 : Math.max(leastRank, oldest),
+  };
+}
+
+/** Why this host should not have an address; undefined when it should, or when lbd does not know. */
+function absenceOf(address: PlannedAddress, { isLeaving, isHeld }: RoutingFacts): string | undefined {
+  const { standing, reason, isDrained } = address;
+  if (isDrained === true && isLeaving) return undefined;
+  if (standing === 'elsewhere' || standing === 'nowhere') return reason ?? 'another host owns it';
+  return address.kind === 'local' && !isHeld(address) ? 'this host does not own it' : undefined;
+}

@@ -1,0 +1,60 @@
+import { WANTED_LIMIT } from '../../election/ownership/claims.ts';
+import type { Wanted } from '../../election/types.ts';
+import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
+import type { Service, ServiceKey } from '../../kube/types.ts';
+import { fairOrder, tenantOf } from '../../lib/fair-share.ts';
+import { compareIps, type Ip } from '../../lib/ip.ts';
+import { unservedStatus } from '../messages/unserved-status.ts';
+
+/**
+ * Limits the local addresses that the hosts with gossip share out. Beyond the limit their tables of claims would differ, and
+ * an address could have two owners. Namespaces share the limit fairly, and within each the oldest Services come first. That is
+ * the same choice on every host and after every restart. No host announces the others, and status says so. Pure.
+ */
+export function limitShared(
+  local: readonly DesiredAddress[],
+  wanted: Wanted,
+  services: ReadonlyMap<ServiceKey, Pick<Service, 'createdAt'>>,
+  limit: number = WANTED_LIMIT,
+): {
+  readonly local: readonly DesiredAddress[];
+  readonly wanted: Wanted;
+  readonly unserved: readonly AddressStatus[];
+} {
+  if (local.length <= limit) return { local, wanted, unserved: [] };
+  // Those of [[address]] come first.
+  const isStatic = ({ ip }: DesiredAddress) => wanted.addresses.get(ip)?.rule !== undefined;
+  const since = new Map<Ip, number>(
+    local.map((address) => [address.ip, isStatic(address) ? 0 : oldestUser(address, services)]),
+  );
+  const byAge = local.toSorted(
+    (left, right) => ageOf(since, left) - ageOf(since, right) || compareIps(left.ip, right.ip),
+  );
+  const sorted = fairOrder(
+    byAge,
+    (address) => (isStatic(address) ? '' : tenantOf(address.services)),
+    (address) => (isStatic(address) ? 0 : address.services.length === 0 ? limit : 1),
+  );
+  const refused = sorted.slice(limit);
+  const addresses = new Map(wanted.addresses);
+  for (const { ip } of refused) addresses.delete(ip);
+  const reason = `lbd supports at most ${limit} layer 2 VIPs: each namespace gets a fair share, oldest Services first`;
+  return {
+    local: sorted.slice(0, limit),
+    wanted: { ...wanted, addresses },
+    unserved: refused.map((address) => unservedStatus(address, reason)),
+  };
+}
+
+/** When the oldest Service of the address was created. An address without a known Service comes last. */
+function oldestUser(
+  { services: users }: DesiredAddress,
+  services: ReadonlyMap<ServiceKey, Pick<Service, 'createdAt'>>,
+): number {
+  const ages = users.map((key) => services.get(key as ServiceKey)?.createdAt ?? Number.MAX_VALUE);
+  return ages.reduce((oldest, age) => Math.min(oldest, age), Number.MAX_VALUE);
+}
+
+function ageOf(since: ReadonlyMap<Ip, number>, { ip }: DesiredAddress): number {
+  return since.get(ip) ?? Number.MAX_VALUE;
+}

@@ -1,0 +1,82 @@
+import type { PoolRules } from '../../config/types.ts';
+import type { NodeChoice, NodeSelector } from '../../election/types.ts';
+import { decidingServices } from '../../ipam/deciding-services.ts';
+import { type NodeAnnotation, requestedNodes } from '../../ipam/node-requests.ts';
+import { ANNOTATIONS, type Service } from '../../kube/types.ts';
+import { anyOfText, checkedSelector } from '../../lib/label-selector.ts';
+import { remembered } from '../../lib/memoize.ts';
+
+/** Combines the label selectors of a pool and of the Services that use a VIP. Pure. */
+
+export type ChoosingPool = { readonly name: string; readonly rules?: PoolRules | undefined };
+
+/** A selector as text: where it was written, and its alternatives. */
+type Written = readonly [source: string, anyOf: readonly string[]];
+
+const CHOICES_REMEMBERED = 4_096;
+
+/** Undefined when there are no selectors. An invalid annotation is ignored; the allocation warns of it. */
+export function nodeChoice(
+  pool: ChoosingPool | undefined,
+  services: readonly Service[] = [],
+): NodeChoice | undefined {
+  if (!services.some(choosesNodes)) return pool && poolChoice(pool);
+  const counted = decidingServices(services);
+  const annotated = (name: NodeAnnotation): readonly (readonly string[])[] =>
+    counted.flatMap((service) => {
+      const texts = requestedNodes(service, name);
+      return texts.ok && texts.value.length > 0 ? [texts.value] : [];
+    });
+  const each = (source: string, texts: Iterable<string>) =>
+    Array.from(texts, (text): Written => [source, [text]]);
+  const [preferred = []] = annotated(ANNOTATIONS.preferNodes);
+  return combine(
+    pool,
+    each(ANNOTATIONS.nodeSelector, new Set(annotated(ANNOTATIONS.nodeSelector).flat())),
+    each(ANNOTATIONS.preferNodes, preferred),
+  );
+}
+
+export function choosesNodes({ annotations }: Service): boolean {
+  return Boolean(annotations[ANNOTATIONS.nodeSelector] || annotations[ANNOTATIONS.preferNodes]);
+}
+
+export function selectsNodes({ rules }: ChoosingPool): boolean {
+  return (rules?.nodeSelector ?? rules?.preferNodes) !== undefined;
+}
+
+const ofPools = new WeakMap<ChoosingPool, NodeChoice | undefined>();
+
+function poolChoice(pool: ChoosingPool): NodeChoice | undefined {
+  if (!ofPools.has(pool)) ofPools.set(pool, combine(pool, [], []));
+  return ofPools.get(pool);
+}
+
+/** A Service's preferences come before those of its pool. */
+function combine(
+  pool: ChoosingPool | undefined,
+  required: readonly Written[],
+  preferred: readonly Written[],
+): NodeChoice | undefined {
+  const { nodeSelector, preferNodes = [] } = pool?.rules ?? {};
+  const ofPool = (key: string, anyOf: readonly string[]): Written => [`${key} of pool ${pool?.name}`, anyOf];
+  const lists = [
+    [...(nodeSelector === undefined ? [] : [ofPool('node_selector', nodeSelector)]), ...required],
+    [...preferred, ...preferNodes.map((text) => ofPool('prefer_nodes', [text]))],
+  ];
+  return lists.flat().length === 0 ? undefined : compile(JSON.stringify(lists));
+}
+
+const compile = remembered(CHOICES_REMEMBERED, (key): NodeChoice => {
+  const [required, preferred] = JSON.parse(key) as [Written[], Written[]];
+  return {
+    key,
+    required: required.map((written) => nodeSelector(...written)),
+    preferred: preferred.map((written) => nodeSelector(...written)),
+    isOfService: [...required, ...preferred].some(([source]) => source.startsWith('lbd.io/')),
+  };
+});
+
+export function nodeSelector(source: string, anyOf: readonly string[]): NodeSelector {
+  return { name: `${anyOfText(anyOf)} (${source})`, anyOf: anyOf.map(checkedSelector) };
+}

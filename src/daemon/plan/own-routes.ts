@@ -1,0 +1,89 @@
+import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
+import type { NodeChoice, Wanted } from '../../election/types.ts';
+import {
+  blockedTag,
+  EXTERNAL_ROUTING,
+  MAX_BLOCKED_TAGS,
+  RETIRED,
+  type Reach,
+  reachTags,
+  type ScopedReach,
+  vipScope,
+} from '../../election/wire/route-tags.ts';
+import { advertisedServing } from '../../election/wire/serving-tags.ts';
+import type { DesiredVirtual } from '../../iface/routed/routed-types.ts';
+import type { Ip } from '../../lib/ip.ts';
+import { eachInSteps, type Steps } from '../../lib/steps.ts';
+import type { EligibleHosts, RouteClass } from '../state/eligible-hosts.ts';
+import type { RoutingFault } from '../state/hosts/outage-watch.ts';
+
+/** What this host says in gossip about its routed VIPs, by the decisions of a plan. Pure. */
+
+export type OwnRoutes = {
+  /** See `serving-tags.ts`. Absent when no routed VIP has selectors. */
+  readonly serving?: readonly number[];
+  /** See `route-tags.ts`. Absent when there are no routed VIPs. */
+  readonly routeTags?: readonly number[];
+  /** The reach of some routed VIP is `down`. */
+  readonly isAnyDown?: boolean;
+};
+
+type Facts = {
+  readonly wanted: Pick<Wanted, 'addresses'>;
+  readonly fault?: RoutingFault | undefined;
+  readonly isHeld?: ((ip: Ip) => boolean) | undefined;
+};
+
+/** The reach of a VIP that this host neither has nor adds, for a reason that other hosts cannot know. */
+const HESITATIONS: Partial<Record<DesiredVirtual['standing'], Reach>> = { unknown: 'down', kept: 'none' };
+
+export function* ownRoutes(
+  routed: readonly DesiredVirtual[],
+  { facts: { self, rules, classes } }: EligibleHosts,
+  { wanted, fault, isHeld }: Facts,
+): Steps<OwnRoutes> {
+  if (routed.length === 0) return {};
+  const choices = new Map<NodeChoice, Set<'served' | 'left' | 'lacking'>>();
+  /** For each class, its hesitating VIPs, and one entry for all others. */
+  const reaches = new Map<RouteClass | Ip, ScopedReach>();
+  const blocked = new Set<RouteClass>();
+  yield* eachInSteps(routed, ({ ip, standing }) => {
+    const { choice, rule } = wanted.addresses.get(ip) ?? {};
+    // A failing check has tags of its own.
+    const hesitation = rule !== undefined && standing === 'kept' ? undefined : HESITATIONS[standing];
+    const stays = hesitation !== undefined && isHeld?.(ip) === true;
+    const known = classes?.get(ip);
+    // `fault` is polled, so it may still be `down` when a session is back.
+    const isUp = known?.isUp ?? fault !== 'down';
+    const isWanted = standing === 'here' || stays;
+    const state = isWanted && isUp ? 'served' : isWanted || hesitation ? 'lacking' : 'left';
+    if (choice !== undefined) choices.set(choice, (choices.get(choice) ?? new Set()).add(state));
+    if (known === undefined) return;
+    if (known.isBlocked && blocked.size < MAX_BLOCKED_TAGS) blocked.add(known);
+    const reach = known.isUp ? known.peers : 'down';
+    const isWorse = hesitation !== undefined && !stays && reach !== 'down' && reach !== hesitation;
+    if (isWorse) reaches.set(ip, { scopes: [...known.scopes, vipScope(ip)], reach: hesitation });
+    else if (!reaches.has(known)) reaches.set(known, { scopes: known.scopes, reach });
+  });
+  const labels = rules.labels?.get(self.node);
+  // One tag stands for all VIPs of a choice, and released hosts do not read the tags of single VIPs.
+  const served = [...choices].flatMap(([choice, all]) => {
+    const isSelected = rules.labels === undefined || excludingSelector(choice, labels) === undefined;
+    const isServed = all.has('served') && !all.has('lacking') && isSelected;
+    return isServed
+      ? [[choice, fault === 'no-peer' ? 'unranked' : preferenceRank(choice, labels)] as const]
+      : [];
+  });
+  // Without labels this host does not know its rank. Without the list, the others go by their own labels.
+  const isListed = choices.size > 0 && (rules.labels !== undefined || served.length < choices.size);
+  const all = [...reaches.values()];
+  return {
+    ...(isListed && { serving: advertisedServing(served) }),
+    routeTags: [
+      ...reachTags(all),
+      ...blocked.values().map(({ scopes }) => blockedTag(scopes)),
+      ...[RETIRED, EXTERNAL_ROUTING].filter((tag) => self.unready.hashes?.has(tag)),
+    ],
+    isAnyDown: all.some(({ reach }) => reach === 'down'),
+  };
+}

@@ -1,0 +1,64 @@
+import type { Subject } from '../../bgp/rules.ts';
+import { matches } from '../../bgp/selectors.ts';
+import type { PeerReach } from '../../bgp/types.ts';
+import type { BgpRuleConfig } from '../../config/types.ts';
+import { hashText } from '../../election/wire/rank.ts';
+import { familyScope } from '../../election/wire/route-tags.ts';
+import type { DesiredAddress } from '../../iface/types.ts';
+import { decidingServices } from '../../ipam/deciding-services.ts';
+import type { Service, ServiceKey } from '../../kube/types.ts';
+import { namespaceOf } from '../../lib/fair-share.ts';
+import { FAMILY_BITS, familyOf, type Ip } from '../../lib/ip.ts';
+import type { Labels } from '../../lib/label-selector.ts';
+import type { RouteClass } from '../state/eligible-hosts.ts';
+
+/** Groups the routed VIPs that BGP rules cannot tell apart, so that rules are evaluated, and gossiped, once for each group. Pure. */
+
+export type ClassSources = {
+  readonly rules: readonly Pick<BgpRuleConfig, 'serviceSelector'>[];
+  readonly services: ReadonlyMap<ServiceKey, Service>;
+  readonly poolOf: (ip: Ip) => string | undefined;
+  readonly reachOf: (subject: Subject) => PeerReach;
+};
+
+const NO_LABELS: Labels = {};
+
+/** The result is valid for one plan. */
+export function routeClasses(sources: ClassSources): (address: DesiredAddress) => RouteClass {
+  const selectors = sources.rules.flatMap(({ serviceSelector }) =>
+    serviceSelector ? [serviceSelector] : [],
+  );
+  const matched = (labels: Labels) => selectors.filter((selector) => matches(selector, labels)).join(';');
+  const known = new Map<string, RouteClass>();
+  return (address) => {
+    const { ip } = address;
+    const [family, pool] = [familyOf(ip), sources.poolOf(ip)];
+    const labels = selectors.length === 0 ? [] : serviceLabels(address, sources.services);
+    const ofPool = `routes ${family} of ${pool ?? ''}`;
+    const key = `${ofPool} matching ${labels?.map(matched).sort().join('|')}`;
+    const found = known.get(key) ?? {
+      key,
+      scopes: [familyScope(family), hashText(ofPool), hashText(key)],
+      ...sources.reachOf({
+        prefix: { network: ip, length: FAMILY_BITS[family] },
+        pool,
+        labels,
+        isLocal: false,
+        endpoints: undefined,
+      }),
+    };
+    known.set(key, found);
+    return found;
+  };
+}
+
+/** The labels of each Service that counts for `service_selector`: none for an [[address]]. Undefined when lbd does not know. */
+export function serviceLabels(
+  { services: keys }: Pick<DesiredAddress, 'services'>,
+  all: ReadonlyMap<ServiceKey, Service>,
+): readonly Labels[] | undefined {
+  if (keys.some((key) => namespaceOf(key) === '')) return [];
+  const services = keys.flatMap((key) => all.get(key as ServiceKey) ?? []);
+  if (services.length === 0 || services.length < keys.length) return undefined;
+  return decidingServices(services).map(({ labels = NO_LABELS }) => labels);
+}

@@ -1,0 +1,298 @@
+import type { MemberView } from '../../election/explain.ts';
+import {
+  type AddressFacts,
+  failsCheck,
+  type HostFacts,
+  hesitationOf,
+  type Obstacle,
+} from '../../election/ownership/ineligibility.ts';
+import {
+  nobodySelectedWords,
+  nobodyWords,
+  OUTAGE_WORDS,
+  obstacleWords,
+  preferenceWords,
+  reluctanceWords,
+} from '../../election/ownership/ineligibility-messages.ts';
+import type { MemberName, Wanted, WantedAddress } from '../../election/types.ts';
+import { outageOf } from '../../election/wire/member-tags.ts';
+import { hashText } from '../../election/wire/rank.ts';
+import type { DesiredVirtual } from '../../iface/routed/routed-types.ts';
+import type { DesiredAddress } from '../../iface/types.ts';
+import type { Service, ServiceKey } from '../../kube/types.ts';
+import { FAMILY_BITS, type Family, familyOf, type Ip, type Prefix } from '../../lib/ip.ts';
+import { withoutEndpoint, withoutHost } from '../messages/endpoint-messages.ts';
+import type { VirtualPlace } from '../state/address-classifier.ts';
+import type { Departure } from '../state/delayed-withdrawals.ts';
+import type { EligibleHosts } from '../state/eligible-hosts.ts';
+
+export type VirtualFacts = {
+  readonly hosts: EligibleHosts;
+  /** Without gossip, the other hosts are the Nodes, and this host has every local address that it can. */
+  readonly gossips: boolean;
+  /** Which nodes may serve each address. */
+  readonly wanted: ReadonlyMap<Ip, WantedAddress>;
+  /** Addresses for which kube-proxy of this host is not ready, and why. */
+  readonly unready: ReadonlyMap<Ip, string> | undefined;
+  readonly services: ReadonlyMap<ServiceKey, Service>;
+  /** Whether EndpointSlices and Nodes are known. */
+  readonly endpointsSynced: boolean;
+  /** Why it is too early to tell a virtual address from another host's local one; undefined when it is not. */
+  readonly unsure: Readonly<Record<Family, string | undefined>>;
+  /** What this host reaches at the address, such as a router: it would lose it. Undefined when that is nothing. */
+  readonly needHere?: (ip: Ip) => string | undefined;
+  /** Whether the kernel of this host has the address. */
+  readonly isHeld?: (ip: Ip) => boolean;
+  /** See `Departures.keeps()`. Default: labels take effect at once. */
+  readonly keeps?: (ip: Ip, departure: Departure) => boolean;
+};
+
+const PREFERRED_SERVES = 'this host: a preferred host serves it, and the labels of Nodes are not known yet';
+
+/**
+ * Decides whether this host serves a virtual address. Fail-static: what lbd does not know changes nothing on the host
+ * (safety rule 10).
+ */
+export function decideVirtual(
+  address: DesiredAddress,
+  place: VirtualPlace,
+  facts: VirtualFacts,
+): DesiredVirtual {
+  const { ip, services } = address;
+  const isBound = services.some(
+    (key) => facts.services.get(key as ServiceKey)?.externalTrafficPolicy === 'Local',
+  );
+  // Route the address alone: by an aggregate, a host without an endpoint or without the labels would attract this traffic, too.
+  const target = targetOf(ip, facts.wanted);
+  const isAlone = isBound || target.rule !== undefined || target.choice?.isOfService === true;
+  const route: Prefix = isAlone ? { network: ip, length: FAMILY_BITS[familyOf(ip)] } : place.route;
+  const isKnown = facts.endpointsSynced || !isBound;
+  const outage = isKnown && facts.hosts.isInOutage(target) && { outage: whyOut(target, facts.hosts) };
+  const common = { ip, services, route, ...outage };
+  const isHeld = facts.isHeld?.(ip) === true;
+  const deciding = isHeld ? { ...facts, hosts: facts.hosts.present } : facts;
+  const obstacle = deciding.hosts.obstacleHere(target);
+  if (!isKnown)
+    return { ...common, standing: 'unknown', reason: 'it is not known yet which hosts have endpoints' };
+  if (obstacle === 'not-selected' && facts.hosts.facts.rules.labels === undefined)
+    return { ...common, standing: 'unknown', reason: whyNotHere(obstacle, target, facts) };
+  const until = keptUntil(target, obstacle, deciding);
+  if (until !== undefined && obstacle !== undefined) {
+    const reason = `${whyNotHere(obstacle, target, facts)}; it stays ${until}`;
+    return { ...common, standing: 'here', reason, others: othersOf(target, facts), isLeaving: true };
+  }
+  const unsure = facts.unsure[familyOf(ip)];
+  if (obstacle !== undefined) {
+    const others = othersOf(target, facts);
+    if (others === 'none')
+      return { ...common, standing: 'nowhere', reason: whyNowhere(target, facts.hosts), others };
+    const why = whyNotHere(obstacle, target, facts);
+    const reason = others === 'unknown' && unsure !== undefined ? `${why}; ${unsure}` : why;
+    const isDrained = obstacle === 'drained' && { isDrained: true as const };
+    return { ...common, standing: 'elsewhere', reason, others, ...isDrained };
+  }
+  const { self, rules } = facts.hosts.facts;
+  const reluctance = reluctanceWords(self, target, rules);
+  const others = othersOf(target, facts);
+  const leaving = facts.hosts.awaitsRoute(target) && { isLeaving: true as const };
+  if (target.rule !== undefined) {
+    const reason = reluctance && `this host: ${reluctance}`;
+    // It may not have heard of the other hosts yet.
+    if (self.isDrained && !isHeld && unsure !== undefined)
+      return { ...common, standing: 'unknown', reason: unsure };
+    // While no host passes the check, those that have the address keep it.
+    return failsCheck(target, self)
+      ? { ...common, standing: 'kept', reason }
+      : { ...common, standing: 'here', reason, others, ...leaving };
+  }
+  const need = facts.needHere?.(ip);
+  const known = {
+    isPooled: place.isPooled,
+    isNeededHere: need !== undefined,
+    knowsSubnets: unsure === undefined,
+  };
+  const hesitation = hesitationOf(known);
+  if (hesitation === 'no-pool')
+    return { ...common, standing: 'kept', reason: 'it is not in any pool or host subnet' };
+  if (hesitation === 'needed-here')
+    return { ...common, standing: 'kept', reason: `this host needs it: ${need}`, others };
+  if (hesitation === 'too-early') return { ...common, standing: 'unknown', reason: unsure };
+  if (rules.labels === undefined && !isHeld && facts.hosts.isServedByPreferred(target))
+    return { ...common, standing: 'elsewhere', reason: PREFERRED_SERVES, others };
+  const remark = isBound ? undefined : place.reason;
+  const reason = reluctance === undefined ? remark : `this host: ${reluctance}`;
+  return { ...common, standing: 'here', reason, others, ...leaving };
+}
+
+/** Until when this host still serves a VIP with selectors in spite of the obstacle, in words; undefined when it does not. */
+function keptUntil(
+  target: AddressFacts,
+  obstacle: Obstacle | undefined,
+  facts: VirtualFacts,
+): string | undefined {
+  if (target.choice === undefined || facts.keeps === undefined) return undefined;
+  const { hosts, gossips } = facts;
+  const isOfLabels = obstacle === 'not-selected' || obstacle === 'not-preferred';
+  const isAble = obstacle !== undefined && hosts.isAbleHere(target);
+  const isAwaited = isAble && gossips && hosts.awaitsOthers(target);
+  const isKept = facts.keeps(target.ip, {
+    obstacle: isOfLabels && !hosts.facts.self.isDrained ? obstacle : obstacle && 'reluctant',
+    isHeld: isAble && facts.isHeld?.(target.ip) === true,
+    isAwaited,
+    hasPreferredHost: hosts.hasPreferredHost(target),
+  });
+  if (!isKept) return undefined;
+  return isAwaited
+    ? 'until an eligible host confirms that it serves it'
+    : 'until routers have had time to switch to other hosts';
+}
+
+/** Whether other hosts serve an address. */
+function othersOf(
+  target: AddressFacts,
+  { hosts, gossips, unsure }: VirtualFacts,
+): NonNullable<DesiredVirtual['others']> {
+  const isServed = hosts.isServedByOthers(target);
+  if (isServed === undefined) return 'unknown';
+  if (!isServed) {
+    // A host that has just started may not have heard of all others. Without an endpoint, none of them serves it either.
+    const isSure = unsure[familyOf(target.ip)] === undefined || target.nodes?.size === 0;
+    return isSure ? 'none' : 'unknown';
+  }
+  // A Node shows neither whether lbd runs there, nor whether it is drained. While this host is unsure of the subnets, others may be, too.
+  return gossips && unsure[familyOf(target.ip)] === undefined ? 'serve' : 'unknown';
+}
+
+/** Why this host does not serve an address. It knows more than the obstacle: where the endpoints are, or what kube-proxy answered. */
+export function whyNotHere(
+  obstacle: Obstacle,
+  target: AddressFacts,
+  { hosts, unready }: Pick<VirtualFacts, 'hosts' | 'unready'>,
+): string {
+  const { ip, nodes } = target;
+  if (obstacle === 'no-endpoint' && nodes !== undefined) return withoutEndpoint(nodes);
+  const answer = obstacle === 'not-ready' ? unready?.get(ip) : undefined;
+  return answer ?? `this host: ${wordsOf(obstacle, hosts.facts.self, target, hosts)}`;
+}
+
+export function targetOf(ip: Ip, wanted: ReadonlyMap<Ip, WantedAddress>): AddressFacts {
+  const { nodes, rule, choice } = wanted.get(ip) ?? {};
+  return { ip, nodes, rule, choice, hash: nodes === undefined ? 0 : hashText(ip) };
+}
+
+/** The snapshot by which a plan decided. */
+type Decided = {
+  readonly hosts: EligibleHosts;
+  readonly wanted: Pick<Wanted, 'addresses'>;
+  readonly addresses: readonly DesiredVirtual[];
+};
+
+/**
+ * Each host and whether it serves a virtual address, by the facts that decided it: those that do come first. `whyIdle`: why no router
+ * learns of the address, so that hosts have it in vain. `failure`: why this host cannot add it. `isHeld`: this host has it.
+ */
+export function membersOfVirtual(
+  ip: Ip,
+  plan: Decided | undefined,
+  whyIdle?: string,
+  { failure, isHeld = false }: { readonly failure?: string | undefined; readonly isHeld?: boolean } = {},
+): readonly MemberView[] {
+  if (plan === undefined) return [];
+  const target = targetOf(ip, plan.wanted.addresses);
+  const { self, rules } = plan.hosts.facts;
+  const here = plan.addresses.find((address) => address.ip === ip);
+  // Only this host knows why it hesitates. It then adds no address, but serves one that it has.
+  const hesitates = here?.standing === 'unknown' || here?.standing === 'kept';
+  const keeps = hesitates && isHeld;
+  const waits = hesitates && !keeps ? here.reason : failure;
+  const views = plan.hosts.obstacles(target).map(([host, obstacle]): MemberView => {
+    if (host === self && obstacle !== undefined && here?.standing === 'here')
+      return {
+        name: host.name as MemberName,
+        role: 'owner',
+        rank: 0,
+        reason: `it serves the VIP for now (${here.reason})`,
+      };
+    const name = host.name as MemberName;
+    const why = obstacle === undefined ? undefined : wordsOf(obstacle, host, target, plan.hosts);
+    const reason = why ?? (host === self ? waits : undefined);
+    if (reason !== undefined) return { name, role: 'ineligible', rank: undefined, reason };
+    const failing = failsCheck(target, host) && { isFailing: true as const };
+    const inVain = whyIdle ?? outageWords(host, target, plan.hosts);
+    if (inVain !== undefined) return { name, role: 'candidate', rank: 0, reason: inVain, ...failing };
+    const reluctance =
+      keeps && host === self && !failing
+        ? `it keeps the VIP, but would not add it now (${here.reason})`
+        : reluctanceWords(host, target, rules);
+    // Only the host itself knows whether it had the address when its check began to fail.
+    const serves =
+      failing && host !== self ? 'it serves the VIP only if it already had it' : 'it serves the VIP';
+    const remark = reluctance ?? preferenceWords(host, target, rules);
+    return {
+      name,
+      role: 'owner',
+      rank: 0,
+      reason: remark === undefined ? serves : `${serves}: ${remark}`,
+      ...failing,
+    };
+  });
+  const isOut = ({ role }: MemberView) => Number(role === 'ineligible');
+  return views.sort((left, right) => isOut(left) - isOut(right) || (left.name < right.name ? -1 : 1));
+}
+
+/** Why no host serves an address. */
+function whyNowhere(target: AddressFacts, hosts: EligibleHosts): string {
+  return sharedText(target, hosts, 'nowhere', () => {
+    const { nodes } = target;
+    const named = hosts.obstacles(target, true).flatMap(([host, obstacle]) => {
+      return obstacle === undefined ? [] : [{ ...host, words: wordsOf(obstacle, host, target, hosts) }];
+    });
+    const why = [nodes && withoutHost(nodes), nobodySelectedWords(named, target, hosts.facts.rules)].filter(
+      (text) => text !== undefined,
+    );
+    return ['no host is eligible now', ...why].join(': ');
+  });
+}
+
+/** Why no traffic reaches the hosts that serve an address. */
+function whyOut(target: AddressFacts, hosts: EligibleHosts): string {
+  return sharedText(target, hosts, `out ${hosts.facts.classes?.get(target.ip)?.key}`, () => {
+    const named = hosts.obstacles(target, true).flatMap(([host, obstacle]) => {
+      const words = obstacle === undefined ? outageWords(host, target, hosts) : undefined;
+      return words === undefined ? [] : [[host.name, words] as const];
+    });
+    return `no eligible host can serve it: ${nobodyWords(named)}`;
+  });
+}
+
+function outageWords(host: HostFacts, target: AddressFacts, hosts: EligibleHosts): string | undefined {
+  const outage = outageOf(host.unready, familyOf(target.ip));
+  if (outage !== undefined) return OUTAGE_WORDS[outage];
+  return hosts.advertisesToNoPeer(host, target) ? 'it advertises the route to no BGP peer' : undefined;
+}
+
+/** Thousands of addresses can share a text, so it is made once for each set of nodes, choice of nodes and [[address]]. */
+function sharedText(
+  { nodes, rule, choice }: AddressFacts,
+  hosts: EligibleHosts,
+  topic: string,
+  make: () => string,
+): string {
+  if (nodes !== undefined && choice !== undefined) return make();
+  const group = rule ?? nodes ?? choice;
+  const known = texts.get(hosts) ?? new Map<typeof group, Record<string, string>>();
+  texts.set(hosts, known);
+  const byTopic = known.get(group) ?? {};
+  known.set(group, byTopic);
+  byTopic[topic] ??= make();
+  return byTopic[topic];
+}
+
+const texts = new WeakMap<
+  EligibleHosts,
+  Map<AddressFacts['rule' | 'nodes' | 'choice'], Record<string, string>>
+>();
+
+function wordsOf(obstacle: Obstacle, host: HostFacts, address: AddressFacts, hosts: EligibleHosts): string {
+  return obstacleWords(obstacle, { host, address, rules: hosts.facts.rules, whyGone: host.whyGone });
+}

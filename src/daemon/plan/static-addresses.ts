@@ -1,0 +1,44 @@
+import type { StaticAddressConfig } from '../../config/types.ts';
+import type { HostRule } from '../../election/types.ts';
+import { addressHashes } from '../../election/wire/member-tags.ts';
+import type { DesiredAddress } from '../../iface/types.ts';
+import type { Ip } from '../../lib/ip.ts';
+import { nameMatcher } from '../../lib/text/glob.ts';
+
+/** Addresses of [[address]], which no Service asks for. They join the plan beside those of Services. Pure. */
+
+export type StaticAddress = { readonly name: string; readonly rule: HostRule };
+
+export type StaticAddresses = ReadonlyMap<Ip, StaticAddress>;
+
+const NONE: StaticAddresses = new Map();
+const made = new WeakMap<readonly StaticAddressConfig[], StaticAddresses>();
+
+/** The same map for the same configuration. */
+export function staticAddresses(configured: readonly StaticAddressConfig[] | undefined): StaticAddresses {
+  if (configured === undefined) return NONE;
+  const known = made.get(configured) ?? new Map(configured.flatMap(entriesOf));
+  made.set(configured, known);
+  return known;
+}
+
+function entriesOf({ name, ips, hosts }: StaticAddressConfig): readonly (readonly [Ip, StaticAddress])[] {
+  const allows = hosts.length === 0 ? () => true : nameMatcher(hosts);
+  const rule = { allows, hashes: addressHashes(name) };
+  return ips.map((ip) => [ip, { name, rule }] as const);
+}
+
+/** Adds them to the addresses that Services have. Their names stand beside those of Services. */
+export function withStatic(
+  desired: readonly DesiredAddress[],
+  statics: StaticAddresses,
+): readonly DesiredAddress[] {
+  if (statics.size === 0) return desired;
+  const shared = desired.map((address) => {
+    const name = statics.get(address.ip)?.name;
+    return name === undefined ? address : { ...address, services: [...address.services, name] };
+  });
+  const known = new Set(desired.map(({ ip }) => ip));
+  const alone = statics.entries().filter(([ip]) => !known.has(ip));
+  return [...shared, ...alone.map(([ip, { name }]) => ({ ip, services: [name] }))];
+}

@@ -1,0 +1,38 @@
+import {
+  type AddressFacts,
+  contenderOf,
+  lastingObstacle,
+  type Obstacle,
+} from '../../election/ownership/ineligibility.ts';
+import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
+import { unservedStatus } from '../messages/unserved-status.ts';
+import { targetOf, type VirtualFacts, whyNotHere } from './routed-vips.ts';
+
+/**
+ * A host without gossip takes every local address that it can, whatever its Node is like: no other host would take it. Nobody
+ * announces the others, such as those that follow their endpoints (externalTrafficPolicy Local) when it has none. Pure.
+ */
+export function splitLone(
+  desired: readonly DesiredAddress[],
+  facts: Pick<VirtualFacts, 'hosts' | 'wanted' | 'unready' | 'isHeld' | 'keeps'>,
+): { readonly local: readonly DesiredAddress[]; readonly unserved: readonly AddressStatus[] } {
+  const { self, rules } = facts.hosts.facts;
+  const here = { ...contenderOf(self, rules), isExcluded: false };
+  const keeps = (target: AddressFacts, obstacle: Obstacle | undefined): boolean =>
+    target.choice !== undefined &&
+    facts.keeps?.(target.ip, {
+      obstacle: obstacle === 'not-selected' ? obstacle : undefined,
+      isHeld: facts.isHeld?.(target.ip) === true && facts.hosts.isAbleHere(target),
+      isAwaited: rules.labels === undefined,
+      hasPreferredHost: false,
+    }) === true;
+  const local: DesiredAddress[] = [];
+  const unserved: AddressStatus[] = [];
+  for (const address of desired) {
+    const target = targetOf(address.ip, facts.wanted);
+    const obstacle = lastingObstacle(target, here);
+    if (keeps(target, obstacle) || obstacle === undefined) local.push(address);
+    else unserved.push(unservedStatus(address, whyNotHere(obstacle, target, facts)));
+  }
+  return { local, unserved };
+}

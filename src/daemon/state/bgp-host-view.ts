@@ -1,0 +1,158 @@
+import type { Gateway, HostSeen, OwnAddress } from '../../bgp/peers.ts';
+import { HostSubnets } from '../../iface/host/host-subnets.ts';
+import type { HostFacts } from '../../iface/host/nic-selection.ts';
+import { isProxyLink } from '../../iface/host/proxy-links.ts';
+import {
+  IFA_F_DADFAILED,
+  IFA_F_DEPRECATED,
+  IFA_F_SECONDARY,
+  IFA_F_TEMPORARY,
+  IFF_UP,
+  RT_SCOPE_UNIVERSE,
+} from '../../iface/netlink/netlink-constants.ts';
+import { isVirtualLink } from '../../iface/routed/routed-link.ts';
+import type { IfIndex, KernelAddress, KernelRoute, Link } from '../../iface/types.ts';
+import {
+  compareIps,
+  FAMILY_BITS,
+  type Family,
+  familyOf,
+  formatPrefix,
+  type Ip,
+  type Prefix,
+  prefixOf,
+} from '../../lib/ip.ts';
+
+const IFF_LOOPBACK = 0x8;
+
+export type HostSeenOptions = {
+  /** `host.name`. */
+  readonly name: string;
+  /** From rtnetlink, with one route for each next hop of a multipath route. */
+  readonly facts: HostFacts;
+  /** Whether lbd added this address for a Service. */
+  readonly isOurs: (address: KernelAddress) => boolean;
+  /** The router on each NIC, by the NIC's name, as far as lbd hears router advertisements. */
+  readonly routers?: ReadonlyMap<string, Ip>;
+};
+
+/**
+ * The state of the kernel that decides which BGP peers this host has:
+ *
+ *   gateways   every next hop of the default route with the lowest metric, sorted by address; the IPv6 one only if IPv4 has
+ *              none. ipv6Gateways has it in any case
+ *   nics       names of NICs that are administratively up, with or without a carrier; no members of a bond, bridge or VRF
+ *   addresses  the host's own global addresses, the most stable first; none of a Service and no temporary one
+ *   subnets    subnets of the host's NICs, in which a router is one hop away
+ *   primary    the IPv4 address of the NIC with the default route
+ *
+ * Pure. The same state gives the same result in the same order, whatever the order of `facts`. So a comparison as JSON shows
+ * whether something changed. Addresses of Services do not affect the result: call this again only after other changes.
+ */
+export function hostSeen({ name, facts, isOurs, routers = new Map() }: HostSeenOptions): HostSeen {
+  const links = new Map([...facts.links].map((link) => [link.index, link]));
+  const own = [...facts.addresses].filter((address) => {
+    const link = links.get(address.ifIndex);
+    return link !== undefined && isOfHost(link, links) && !isOurs(address);
+  });
+  const usable = own.filter(isSource).sort(bySteadiness);
+  const ipv6Defaults = defaultRoutes('v6', facts.routes, links);
+  const ipv4Defaults = defaultRoutes('v4', facts.routes, links);
+  const defaults = ipv4Defaults.length > 0 ? ipv4Defaults : ipv6Defaults;
+  return {
+    name,
+    gateways: gatewaysOf(defaults, links),
+    ipv6Gateways: gatewaysOf(ipv6Defaults, links),
+    nics: [...links.values()]
+      .filter(isNicInUse)
+      .map((link) => link.name)
+      .sort(),
+    addresses: usable.flatMap((address): readonly OwnAddress[] => {
+      const link = links.get(address.ifIndex);
+      return link === undefined ? [] : [{ ip: address.ip, nic: link.name }];
+    }),
+    subnets: subnetsOf(own, facts.routes, links),
+    primary: primaryOf(usable, defaults),
+    routers,
+  };
+}
+
+/** False for lbd's and a service proxy's links, which have addresses of Services, and in a VRF: lbd uses the main table. */
+function isOfHost(link: Link, links: ReadonlyMap<IfIndex, Link>): boolean {
+  const master = link.master === undefined ? undefined : links.get(link.master);
+  return !isVirtualLink(link) && !isProxyLink(link) && master?.kind !== 'vrf';
+}
+
+function isNicInUse(link: Link): boolean {
+  if (isVirtualLink(link) || isProxyLink(link) || link.master !== undefined) return false;
+  return (link.flags & IFF_UP) !== 0 && (link.flags & IFF_LOOPBACK) === 0;
+}
+
+/** Whether a session can use this source address for as long as it lasts. */
+function isSource({ ip, scope, flags }: KernelAddress): boolean {
+  if (scope !== RT_SCOPE_UNIVERSE) return false;
+  return familyOf(ip) === 'v4' || (flags & (IFA_F_TEMPORARY | IFA_F_DADFAILED)) === 0;
+}
+
+/** Sorts the host's own address before those that keepalived or an operator added, which may move to another host. */
+function bySteadiness(left: KernelAddress, right: KernelAddress): number {
+  return rank(left) - rank(right) || compareIps(left.ip, right.ip) || left.ifIndex - right.ifIndex;
+}
+
+function rank({ ip, flags, prefixLength }: KernelAddress): number {
+  const family = familyOf(ip);
+  const isDeprecated = (flags & IFA_F_DEPRECATED) !== 0;
+  const isSecondary = family === 'v4' && (flags & IFA_F_SECONDARY) !== 0;
+  const isAlone = prefixLength === FAMILY_BITS[family];
+  return (isDeprecated ? 4 : 0) + (isSecondary ? 2 : 0) + (isAlone ? 1 : 0);
+}
+
+/** The default routes with the lowest metric. Skips routes without a gateway, such as those into a tunnel. */
+function defaultRoutes(
+  family: Family,
+  routes: readonly KernelRoute[],
+  links: ReadonlyMap<IfIndex, Link>,
+): readonly KernelRoute[] {
+  const found = routes.filter((route) => {
+    const link = route.ifIndex === undefined ? undefined : links.get(route.ifIndex);
+    const isDefault = route.family === family && route.destination.length === 0;
+    return isDefault && route.gateway !== undefined && link !== undefined && isOfHost(link, links);
+  });
+  const lowest = Math.min(...found.map(({ metric }) => metric));
+  return found.filter(({ metric }) => metric === lowest);
+}
+
+function gatewaysOf(defaults: readonly KernelRoute[], links: ReadonlyMap<IfIndex, Link>): readonly Gateway[] {
+  const found = new Map<string, Gateway>();
+  for (const { gateway, ifIndex } of defaults) {
+    const link = ifIndex === undefined ? undefined : links.get(ifIndex);
+    if (gateway !== undefined && link !== undefined)
+      found.set(`${gateway} ${link.name}`, { ip: gateway, nic: link.name });
+  }
+  return [...found.values()].sort(
+    (left, right) => compareIps(left.ip, right.ip) || (left.nic < right.nic ? -1 : 1),
+  );
+}
+
+function subnetsOf(
+  own: readonly KernelAddress[],
+  routes: readonly KernelRoute[],
+  links: ReadonlyMap<IfIndex, Link>,
+): readonly Prefix[] {
+  const subnets = new HostSubnets();
+  for (const address of own) subnets.addOwn(address);
+  for (const route of routes) subnets.addRoute(route);
+  const ofNics = [...links.values()].filter((link) => isOfHost(link, links));
+  const all = [
+    ...ofNics.flatMap(({ index }) => subnets.of(index)),
+    // On a point-to-point link only the other end is one hop away.
+    ...own.flatMap(({ peer, prefixLength }) => (peer === undefined ? [] : [prefixOf(peer, prefixLength)])),
+  ];
+  const byText = new Map(all.map((subnet) => [formatPrefix(subnet), subnet]));
+  return [...byText].sort(([left], [right]) => (left < right ? -1 : 1)).map(([, subnet]) => subnet);
+}
+
+function primaryOf(usable: readonly KernelAddress[], defaults: readonly KernelRoute[]): Ip | undefined {
+  const nics = new Set(defaults.map(({ ifIndex }) => ifIndex));
+  return usable.find(({ ip, ifIndex }) => familyOf(ip) === 'v4' && nics.has(ifIndex))?.ip;
+}

@@ -1,0 +1,393 @@
+import { includes } from '../../../config/pool-rules.ts';
+import { servingPools } from '../../../config/serving-pools.ts';
+import type { Config, PoolConfig } from '../../../config/types.ts';
+import type { Election } from '../../../election/election.ts';
+import type { MemberMeta } from '../../../election/types.ts';
+import type { HostView } from '../../../iface/host/nic-selection.ts';
+import { ownAddresses } from '../../../iface/host/own-addresses.ts';
+import type { WireVerdict } from '../../../iface/layer2/layer2-types.ts';
+import type { AddressStatus, DesiredAddress } from '../../../iface/types.ts';
+import type { Allocation, NeededAddress, PoolUsage } from '../../../ipam/types.ts';
+import type { Node, NodeEventNote, NodeName } from '../../../kube/types.ts';
+import { familyOf, type Ip, type IpRange, prefixOf, prefixRange, rangeContains } from '../../../lib/ip.ts';
+import type { Logger } from '../../../lib/log/logger.ts';
+import { bootTimeMs } from '../../../sys/clock.ts';
+import type { StateRecord } from '../../../sys/files/state-record.ts';
+import { StoredTimes } from '../../../sys/files/stored-times.ts';
+import { pollEvery } from '../../../sys/poll-every.ts';
+import { problem, problemList } from '../../messages/problem.ts';
+import { unservedStatus } from '../../messages/unserved-status.ts';
+import type { Problem } from '../../types.ts';
+import { needOfHost } from '../protected-addresses/protected-addresses.ts';
+import { hostAddressRecord, type RememberedAddresses } from './host-address-record.ts';
+import {
+  type HostAddress,
+  HostAddresses,
+  type KnownAddress,
+  placeOf,
+  type ReportedAddress,
+  type Source,
+} from './host-addresses.ts';
+
+/** How often lbd checks whether the addresses of members changed. */
+const POLL_EVERY_S = 1;
+/** For each pool, name at most this many addresses of hosts; there may be thousands. */
+const NAMED_MAX = 64;
+
+export type HostAddressServiceOptions = {
+  readonly config: () => Config;
+  /** Undefined until the API server has listed all Nodes. */
+  readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
+  /** Whether the API server has listed the Nodes, or refuses to. */
+  readonly nodesAnswered: () => boolean;
+  readonly host: () => HostView;
+  /** Undefined on a host that does not gossip. */
+  readonly election: () => Election | undefined;
+  /** Whether lbd has the address on a NIC of this host. */
+  readonly isHeld: (ip: Ip) => boolean;
+  readonly logger: Logger;
+  /** The addresses of a member changed since the last `update()`. */
+  readonly onChange: () => void;
+};
+
+const FULL = problem(
+  'address-of-host',
+  'hosts have more addresses than lbd can track: make sure that no pool contains any of them',
+);
+
+type Blocked = PoolUsage['blocked'][number];
+
+/** Feeds `HostAddresses` from the API server, from gossip and from the kernel, and turns its answers into texts. */
+export class HostAddressService {
+  readonly #options: HostAddressServiceOptions;
+  readonly #record: StateRecord<RememberedAddresses>;
+  readonly #times = new StoredTimes();
+  readonly #addresses: HostAddresses;
+  readonly #nodes = new WeakMap<Node, readonly ReportedAddress[]>();
+  readonly #members = new WeakMap<MemberMeta, readonly ReportedAddress[]>();
+  readonly #hosts = new WeakMap<HostView, readonly ReportedAddress[]>();
+  #knowsNodes: boolean;
+  #nodesAnswered: boolean;
+  #allocations: readonly Allocation[] = [];
+  /** The version of the member list at the last `update()`. */
+  #swimVersion: number | undefined;
+  readonly #stopPolling: () => void;
+  /** Results of `named()` by pool, for one generation of the addresses. */
+  #covered: { readonly generation: number; readonly by: Map<PoolConfig, readonly Blocked[]> } = {
+    generation: -1,
+    by: new Map(),
+  };
+  /** The result of `inAggregates()`, for one generation of the addresses. */
+  #inAggregates: {
+    readonly generation: number;
+    readonly pools: readonly PoolConfig[];
+    readonly found: readonly NeededAddress[];
+  } = { generation: -1, pools: [], found: [] };
+  /** Events that lbd has written and that still hold. */
+  #writtenEvents: ReadonlySet<string> = new Set();
+
+  constructor(options: HostAddressServiceOptions) {
+    this.#options = options;
+    const { state } = options.config();
+    this.#record = hostAddressRecord({
+      directory: state.directory,
+      logger: options.logger,
+      remembered: () => ({
+        addresses: this.#addresses.remembered(),
+        nodesAnswered: this.#nodesAnswered,
+      }),
+      now: bootTimeMs,
+      times: this.#times,
+    });
+    const { addresses, nodesAnswered } = this.#record.load() ?? { addresses: [], nodesAnswered: false };
+    this.#nodesAnswered = nodesAnswered;
+    this.#knowsNodes = addresses.some(({ kind }) => kind === 'node');
+    this.#addresses = new HostAddresses(addresses);
+    this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.#poll());
+  }
+
+  /** Whether the API server listed the Nodes or refused to, in this run or an earlier one. */
+  get nodesAnswered(): boolean {
+    return this.#nodesAnswered;
+  }
+
+  /** Call this before each plan, with the allocations of the previous one. */
+  update(allocations: readonly Allocation[]): void {
+    this.#allocations = allocations;
+    this.#swimVersion = this.#options.election()?.swim.version;
+    const nodes = this.#options.nodes();
+    const before = this.#addresses.generation;
+    this.#addresses.update(
+      {
+        nodes: nodes && this.#nodeSources(nodes),
+        members: this.#memberSources(),
+        hadService: this.#hadService(allocations),
+      },
+      bootTimeMs(),
+    );
+    this.#knowsNodes ||= nodes !== undefined;
+    const isAnswered = !this.#nodesAnswered && this.#options.nodesAnswered();
+    this.#nodesAnswered ||= isAnswered;
+    if (isAnswered || this.#addresses.generation !== before) this.#record.changed();
+  }
+
+  /** Why no Service may keep the address, even if its status has it; undefined when a Service may. */
+  hostOf(ip: Ip): string | undefined {
+    const owner = this.#addresses.ownerOf(ip);
+    return owner?.isCertain === true ? describe(owner) : undefined;
+  }
+
+  /** The name of the host that has the address on a NIC now. */
+  nameOf(ip: Ip): string | undefined {
+    const owner = this.#addresses.ownerOf(ip);
+    return owner?.goneAt === undefined ? owner?.name : undefined;
+  }
+
+  /** The addresses of the Nodes, also while the API server is away. */
+  ofNodes(): Iterable<Pick<HostAddress, 'name' | 'ip'>> {
+    const all = Iterator.from(this.#addresses.all());
+    return all.filter(({ kind, goneAt, isCertain }) => kind === 'node' && goneAt === undefined && isCertain);
+  }
+
+  /** Why no Service should get the address; undefined when no host has it. */
+  verdict(ip: Ip): WireVerdict | undefined {
+    const owner = this.#addresses.ownerOf(ip);
+    return owner && { kind: 'blocked', reason: describe(owner) };
+  }
+
+  /**
+   * Separates the addresses that another host has on a NIC. An address that somebody put on a NIC of this host stays in
+   * `free`: `LocalAddresses` does not touch it, and takes it as soon as it is removed there. `isStatic`: the address is in
+   * [[address]]. Whoever put it on a NIC did so for the same purpose, unless it is the host's main address.
+   */
+  withhold(
+    desired: readonly DesiredAddress[],
+    isStatic: (ip: Ip) => boolean,
+  ): {
+    readonly free: readonly DesiredAddress[];
+    readonly withheld: readonly AddressStatus[];
+  } {
+    const { name: self } = this.#options.config().host;
+    const free: DesiredAddress[] = [];
+    const withheld: AddressStatus[] = [];
+    for (const address of desired) {
+      const owner = this.#addresses.ownerOf(address.ip);
+      const isHere = owner?.kind === 'member' && owner.name === self && owner.goneAt === undefined;
+      const isShared = isStatic(address.ip) && (owner?.kind === 'node' || owner?.isMain === false);
+      if (owner === undefined || isHere || isShared) free.push(address);
+      else
+        withheld.push(
+          unservedStatus(address, `${describe(owner)}; lbd uses it once that host no longer has it`),
+        );
+    }
+    return { free, withheld };
+  }
+
+  /** The addresses of hosts in aggregates of pools: routers must not send their packets to lbd's hosts. */
+  inAggregates(): readonly NeededAddress[] {
+    const pools = servingPools(this.#options.config());
+    const { generation } = this.#addresses;
+    if (this.#inAggregates.generation !== generation || this.#inAggregates.pools !== pools) {
+      const aggregates = pools.flatMap(aggregatesOf);
+      const isInside = ({ ip }: HostAddress) => aggregates.some((range) => rangeContains(range, ip));
+      const inside = aggregates.length === 0 ? [] : [...this.#addresses.all()].filter(isInside);
+      const found = inside.map(({ ip, name }) => needOfHost(ip, name));
+      this.#inAggregates = { generation, pools, found };
+    }
+    return this.#inAggregates.found;
+  }
+
+  /** Adds every host address that a pool covers to its blocked addresses, even if no allocation has tried it. */
+  named(usage: readonly PoolUsage[]): readonly PoolUsage[] {
+    const { pools } = this.#options.config();
+    return usage.map((pool) => {
+      const config = pools.find(({ name }) => name === pool.name);
+      const covered = config === undefined ? [] : this.#coveredBy(config);
+      const known = new Set(pool.blocked.map(({ ip }) => ip));
+      return { ...pool, blocked: [...pool.blocked, ...covered.filter(({ ip }) => !known.has(ip))] };
+    });
+  }
+
+  /** Problems for status. */
+  problems(allocations: readonly Allocation[]): readonly Problem[] {
+    const mistaken = problemList(this.#addresses.mistaken(), (address) => {
+      const user = allocations.find((each) => 'addresses' in each && each.addresses.includes(address.ip));
+      const whose = `the VIP of ${user?.service ?? 'a Service'}`;
+      const text = `Node ${address.node} lists ${address.ip} as its own address, but it is ${whose}: ${this.#remedy(address)}`;
+      return problem('node-lists-address', text);
+    });
+    const given = allocations.flatMap((each) =>
+      ('ofHosts' in each ? (each.ofHosts ?? []) : []).map((reason) => ({ service: each.service, reason })),
+    );
+    const kept = problemList(given, ({ service, reason }) =>
+      problem('address-of-host', `${service} cannot keep the VIP in its status: ${reason}`),
+    );
+    return [...mistaken, ...kept, ...(this.#addresses.isFull ? [FULL] : [])];
+  }
+
+  /** Events for Nodes that list an address of a Service. Each is written once while the Node lists it. */
+  events(): readonly NodeEventNote[] {
+    const notes = this.#addresses.mistaken().map((address): NodeEventNote => {
+      const note = `${address.ip} is listed as an address of this Node, but belongs to a Service: ${this.#remedy(address)}`;
+      const node = address.node as NodeName;
+      return { node, type: 'Warning', reason: 'AddressConflict', action: 'Announce', note };
+    });
+    const keyOf = ({ node, note }: NodeEventNote): string => `${node} ${note}`;
+    const before = this.#writtenEvents;
+    this.#writtenEvents = new Set(notes.map(keyOf));
+    return notes.filter((note) => !before.has(keyOf(note)));
+  }
+
+  /** The present and former addresses of all hosts. */
+  known(): readonly KnownAddress[] {
+    return this.#addresses.remembered();
+  }
+
+  /** See `HostAddresses.forget()`. */
+  forget(matches: (address: KnownAddress) => boolean): boolean {
+    const hasChanged = this.#addresses.forget(matches);
+    if (hasChanged) this.#record.changed();
+    return hasChanged;
+  }
+
+  /** Why `lbctl forget` cannot release the address; undefined when no host has it now. */
+  whyInUse(ip: Ip): string | undefined {
+    const owner = this.#addresses.ownerOf(ip);
+    if (owner === undefined || owner.goneAt !== undefined) return undefined;
+    const remedy =
+      owner.kind === 'node' ? `; if it was removed, run "kubectl delete node ${owner.name}" first` : '';
+    return `${describe(owner)}, which still uses it${remedy}`;
+  }
+
+  /** Writes pending changes and ends. Never rejects. */
+  close(): Promise<void> {
+    this.#stopPolling();
+    return this.#record.close();
+  }
+
+  #poll(): void {
+    if (this.#times.hasJumped(bootTimeMs())) this.#record.changed();
+    if (this.#options.election()?.swim.version === this.#swimVersion) return;
+    const before = this.#addresses.generation;
+    this.update(this.#allocations);
+    if (this.#addresses.generation !== before) this.#options.onChange();
+  }
+
+  #hadService(allocations: readonly Allocation[]): (ip: Ip) => boolean {
+    const { pools } = this.#options.config();
+    const claims = this.#options.election()?.ownership.claims();
+    let settled: ReadonlySet<Ip> | undefined;
+    const isSettled = (ip: Ip): boolean => {
+      settled ??= new Set(allocations.flatMap((each) => (each.kind === 'settled' ? each.addresses : [])));
+      return settled.has(ip);
+    };
+    let poolless: ReadonlySet<Ip> | undefined;
+    const isKeptWithoutPool = (ip: Ip): boolean => {
+      poolless ??= new Set(
+        allocations.flatMap((each) =>
+          each.kind === 'settled' ? each.addresses.filter((own) => each.foreign.includes(own)) : [],
+        ),
+      );
+      return poolless.has(ip);
+    };
+    return (ip) => {
+      if (!pools.some(({ ranges }) => ranges.some((range) => rangeContains(range, ip))))
+        return this.#knowsNodes && isKeptWithoutPool(ip);
+      // If an earlier run kept no record of Nodes, claims and the kernel show which addresses Services had.
+      if (claims?.get(ip)?.owner !== undefined || this.#options.isHeld(ip)) return true;
+      // Before lbd knew the Nodes, a Service may have had the address of a Node. So its status proves nothing.
+      return this.#knowsNodes && isSettled(ip);
+    };
+  }
+
+  *#nodeSources(nodes: ReadonlyMap<NodeName, Node>): Iterable<Source> {
+    for (const node of nodes.values()) {
+      const addresses = remember(this.#nodes, node, ({ internalIps, externalIps }) =>
+        [...new Set([...internalIps, ...externalIps])].map((ip) => ({ ip, nic: '', isMain: true })),
+      );
+      yield { kind: 'node', name: node.name, node: node.name, isHere: true, addresses };
+    }
+  }
+
+  *#memberSources(): Iterable<Source> {
+    const { name: self, node } = this.#options.config().host;
+    const own = remember(this.#hosts, this.#options.host(), addressesOfHost);
+    yield { kind: 'member', name: self, node, isHere: true, addresses: own };
+    for (const { name, state, meta } of this.#options.election()?.swim.members().values() ?? []) {
+      if (name === self) continue;
+      const addresses = remember(this.#members, meta, addressesOfMember);
+      const isHere = state === 'alive' || state === 'suspect';
+      yield { kind: 'member', name, node: meta.node, isHere, addresses };
+    }
+  }
+
+  #coveredBy(pool: PoolConfig): readonly Blocked[] {
+    const { generation } = this.#addresses;
+    if (this.#covered.generation !== generation) this.#covered = { generation, by: new Map() };
+    const known = this.#covered.by.get(pool) ?? this.#findCovered(pool);
+    this.#covered.by.set(pool, known);
+    return known;
+  }
+
+  #findCovered(pool: PoolConfig): readonly Blocked[] {
+    const covered: Blocked[] = [];
+    for (const owner of this.#addresses.all()) {
+      if (!includes(pool, owner.ip)) continue;
+      covered.push({ ip: owner.ip, reason: describe(owner) });
+      if (covered.length === NAMED_MAX) break;
+    }
+    return covered;
+  }
+
+  #remedy({ ip, node }: KnownAddress): string {
+    const family = familyOf(ip);
+    const own = [...this.#addresses.all()].find(
+      (each) => each.node === node && each.isMain && familyOf(each.ip) === family,
+    );
+    return `start kubelet there with --node-ip=${own?.ip ?? "and the host's own address"}`;
+  }
+}
+
+/** The ranges of the pool, each extended to the ends of its aggregates. */
+function aggregatesOf({ ranges, aggregate }: PoolConfig): readonly IpRange[] {
+  return ranges.flatMap(({ first, last }) => {
+    const length = aggregate[familyOf(first)];
+    if (length === undefined) return [];
+    const endOf = (ip: Ip, end: 'first' | 'last') => prefixRange(prefixOf(ip, length))[end];
+    return [{ first: endOf(first, 'first'), last: endOf(last, 'last') }];
+  });
+}
+
+/** `10.0.0.11 is an address of the host n1`. For a host that is away, also the command that forgets the address. */
+function describe({ ip, name, goneAt }: HostAddress): string {
+  if (goneAt === undefined) return `${ip} is an address of the host ${name}`;
+  return `${ip} is an address of the host ${name}, which is unreachable (run "lbctl forget ${ip}" if it was removed permanently)`;
+}
+
+function addressesOfHost(host: HostView): readonly ReportedAddress[] {
+  return ownAddresses(host).map(({ ip, mac, isMain }) => ({ ip, nic: mac, isMain }));
+}
+
+function addressesOfMember({ segments, cutOff = [], others = [] }: MemberMeta): readonly ReportedAddress[] {
+  const main = [...segments, ...cutOff].map(({ ip, mac }) => ({ ip, nic: mac, isMain: true }));
+  const reported: ReportedAddress[] = [...main];
+  for (const { ip, mac: nic } of others) {
+    if (main.some((each) => each.ip === ip)) continue;
+    // A member does not always announce its IPv6 subnets. Then the first IPv6 address of the NIC is the main one.
+    const isKnown = reported.some((each) => placeOf(each) === placeOf({ ip, nic }));
+    reported.push({ ip, nic, isMain: !isKnown && main.some((each) => each.nic === nic) });
+  }
+  return reported;
+}
+
+function remember<Key extends object>(
+  known: WeakMap<Key, readonly ReportedAddress[]>,
+  key: Key,
+  read: (key: Key) => readonly ReportedAddress[],
+): readonly ReportedAddress[] {
+  const before = known.get(key);
+  if (before !== undefined) return before;
+  const addresses = read(key);
+  known.set(key, addresses);
+  return addresses;
+}

@@ -1,0 +1,163 @@
+import {
+  type ClusterIdentity,
+  identityFields,
+  isSameCluster,
+  NO_CLUSTER,
+  parseIdentity,
+} from '../../../kube/cluster-identity.ts';
+import { recordOf } from '../../../kube/raw.ts';
+import type { Logger } from '../../../lib/log/logger.ts';
+import { bootTimeMs } from '../../../sys/clock.ts';
+import { DeadlineTimer } from '../../../sys/deadline-timer.ts';
+import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
+import {
+  DELETED,
+  type NodeView,
+  REMEMBERED_MAX,
+  type RememberedNode,
+  YieldingNodes,
+} from '../unhealthy-nodes.ts';
+
+const FILE_BYTES_MAX = 1 << 21;
+const LONGEST_NAME = 253;
+
+export type NodeWatchOptions = {
+  /** The name of this host's Node. */
+  readonly node: string;
+  readonly stateDirectory: string;
+  /** The cluster that the kubeconfig names now. */
+  readonly cluster: () => ClusterIdentity;
+  readonly logger: Logger;
+  /** Time has passed: call `update()` again. */
+  readonly onChange: () => void;
+};
+
+/** Runs `YieldingNodes` with a clock and a file. */
+export class NodeWatch {
+  readonly #options: NodeWatchOptions;
+  readonly #record: StateRecord<SavedNodes>;
+  #nodes: YieldingNodes;
+  /** The Nodes of an earlier run, until the API server has shown whether they are of its cluster. */
+  #saved: SavedNodes | undefined;
+  readonly #timer: DeadlineTimer;
+  #yielding: ReadonlyMap<string, string> = new Map();
+  #logged: ReadonlyMap<string, string> = new Map();
+  /** The revision that is on the disk or being written; undefined when the file names another cluster. */
+  #savedRevision: number | undefined = 0;
+
+  constructor(options: NodeWatchOptions) {
+    this.#options = options;
+    const { stateDirectory: directory, cluster, logger } = options;
+    this.#record = nodeRecord({
+      directory,
+      cluster,
+      nodes: () => this.#nodes.remembered(),
+      logger,
+    });
+    this.#saved = this.#record.load() ?? { nodes: [], cluster: NO_CLUSTER };
+    this.#nodes = restored(this.#saved, cluster());
+    this.#timer = new DeadlineTimer(options.onChange);
+  }
+
+  /** The Nodes whose hosts leave their addresses to others, and why. */
+  update(view: NodeView): ReadonlyMap<string, string> {
+    this.#compareClusters();
+    this.#nodes.update(view, bootTimeMs());
+    this.#yielding = this.#nodes.yielding();
+    return this.#yielding;
+  }
+
+  /** Saves and logs what `update()` has learned. */
+  plan(): void {
+    this.#timer.set(this.#nodes.deadline());
+    const { revision } = this.#nodes;
+    if (revision !== this.#savedRevision) this.#record.changed();
+    this.#savedRevision = revision;
+    this.#log();
+  }
+
+  /** The API server answers, so its own ID decides whether the saved Nodes count. */
+  #compareClusters(): void {
+    const saved = this.#saved;
+    if (saved === undefined) return;
+    const { cluster: clusterNow } = this.#options;
+    const cluster = clusterNow();
+    if (cluster.uid === undefined) return;
+    this.#saved = undefined;
+    const wasTaken = isSameCluster(saved.cluster, { ...cluster, uid: undefined });
+    if (isSameCluster(saved.cluster, cluster) !== wasTaken) this.#nodes = restored(saved, cluster);
+    const [before, now] = [saved.cluster, cluster].map((each) => JSON.stringify(identityFields(each)));
+    if (before !== now) this.#savedRevision = undefined;
+  }
+
+  /** Why this host leaves its addresses to others; undefined when it does not. */
+  get ownReason(): string | undefined {
+    return this.#yielding.get(this.#options.node);
+  }
+
+  /** Whether lbd saw that Node, and the API server has been without it for `CONFIRM_MS`. */
+  isDeleted(node: string): boolean {
+    return this.#yielding.get(node) === DELETED;
+  }
+
+  /** Whether lbd ever saw this host's Node. */
+  get hadNode(): boolean {
+    return this.#nodes.hasSeen(this.#options.node);
+  }
+
+  /** Writes pending changes and ends. Never rejects. */
+  close(): Promise<void> {
+    this.#timer.close();
+    return this.#record.close();
+  }
+
+  #log(): void {
+    const { logger } = this.#options;
+    const [before, yielding] = [this.#logged, this.#yielding];
+    for (const [node, reason] of yielding)
+      if (!before.has(node)) logger.warn({ node, reason }, 'node.yielding');
+    for (const node of before.keys()) if (!yielding.has(node)) logger.info({ node }, 'node.well');
+    this.#logged = yielding;
+  }
+}
+
+function restored({ nodes, cluster }: SavedNodes, own: ClusterIdentity): YieldingNodes {
+  return new YieldingNodes(isSameCluster(cluster, own) ? nodes : [], bootTimeMs());
+}
+
+type NodeRecordOptions = {
+  readonly directory: string;
+  /** The cluster of these Nodes, at the time of the write. */
+  readonly cluster: () => ClusterIdentity;
+  /** Gives the Nodes to write, at the time of the write. */
+  readonly nodes: () => readonly RememberedNode[];
+  readonly logger: Logger;
+};
+
+type SavedNodes = { readonly nodes: readonly RememberedNode[]; readonly cluster: ClusterIdentity };
+
+/**
+ * Keeps the Nodes of hosts in `nodes.json` in the state directory. After a restart, lbd must tell a deleted Node from one
+ * that never existed.
+ */
+export function nodeRecord(options: NodeRecordOptions): StateRecord<SavedNodes> {
+  const { directory, cluster, nodes, logger } = options;
+  return new StateRecord({
+    directory,
+    name: 'nodes',
+    bytesMax: FILE_BYTES_MAX,
+    read: (document) => ({ nodes: toNodes(document['nodes']), cluster: parseIdentity(document) }),
+    text: () => {
+      const entries = nodes().map(({ name, isDeleted }) => [name, isDeleted ? 'deleted' : 'there']);
+      return recordText({ ...identityFields(cluster()), nodes: Object.fromEntries(entries) });
+    },
+    logger,
+  });
+}
+
+function toNodes(nodes: unknown): readonly RememberedNode[] {
+  return Object.entries(recordOf(nodes))
+    .filter(([name, state]) => name.length <= LONGEST_NAME && (state === 'there' || state === 'deleted'))
+    .slice(0, REMEMBERED_MAX)
+    .map(([name, state]) => ({ name, isDeleted: state === 'deleted' }));
+}

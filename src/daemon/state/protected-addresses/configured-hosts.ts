@@ -1,0 +1,94 @@
+import type {
+  BgpPeerConfig,
+  GossipConfig,
+  RegisterConfig,
+  SeedConfig,
+  StaticAddressConfig,
+} from '../../../config/types.ts';
+import type { NeededAddress } from '../../../ipam/types.ts';
+import type { ApiContact } from '../../../kube/io/cluster.ts';
+import { type Ip, parseIp, unusableReason } from '../../../lib/ip.ts';
+import { alone } from './protected-addresses.ts';
+
+/** A machine that lbd or the host is set up to talk to. `host` is an address or a name. */
+export type NeededHost = Omit<NeededAddress, 'prefix'> & { readonly host: string };
+
+/** The part of the configuration that names machines. */
+export type TalkingConfig = {
+  readonly addresses?: readonly Pick<StaticAddressConfig, 'name' | 'ips'>[];
+  readonly bgp: { readonly peers: readonly Pick<BgpPeerConfig, 'address'>[] } | undefined;
+  readonly registers?: readonly Pick<RegisterConfig, 'name' | 'url'>[];
+  readonly gossip:
+    | (Pick<GossipConfig, 'reference'> & { readonly seeds: readonly Pick<SeedConfig, 'host'>[] })
+    | undefined;
+};
+
+/** The machines that the configuration names. */
+export function configuredHosts(config: TalkingConfig): readonly NeededHost[] {
+  const { bgp, registers = [], gossip, addresses = [] } = config;
+  const own = addresses.flatMap(({ name, ips }) => ips.map((host) => ({ host, name })));
+  const routers = bgp?.peers.flatMap(({ address }) => address ?? []) ?? [];
+  return [
+    ...own.map(({ host, name }) => ({ host, why: `"${name}" in [[address]]`, mayBeService: true }) as const),
+    ...routers.map((host) => ({ host, why: 'a router in [[bgp.peer]]' })),
+    ...registers.flatMap(({ name, url }) => hostOfUrl(url, `the external IPAM ${name} ([[ipam]])`)),
+    ...(gossip?.seeds ?? []).map(
+      ({ host }) => ({ host, why: 'a seed in [gossip]', mayBeService: true }) as const,
+    ),
+    ...(gossip?.reference ?? []).map(
+      (host) => ({ host, why: 'a reference in [gossip]', mayBeService: true }) as const,
+    ),
+  ];
+}
+
+/** The host of a URL; none when the text is no URL. */
+export function hostOfUrl(url: string | undefined, why: string): readonly NeededHost[] {
+  if (url === undefined || !URL.canParse(url)) return [];
+  const host = new URL(url).hostname.replace(/^\[|\]$/g, '');
+  return host === '' ? [] : [{ host, why, mayBeService: true }];
+}
+
+/** The needed addresses of the hosts. `addressesOf` gives those of a name. */
+export function needsOf(
+  hosts: readonly NeededHost[],
+  addressesOf: (name: string) => readonly Ip[],
+): readonly NeededAddress[] {
+  return hosts.flatMap(({ host, ...need }) => {
+    const ip = parseIp(host);
+    const addresses = ip === undefined ? addressesOf(host) : [ip];
+    // Every host has addresses such as 127.0.0.1 for itself.
+    const usable = addresses.filter((each) => unusableReason(each) === undefined);
+    return usable.map((each) => ({ ...need, prefix: alone(each) }));
+  });
+}
+
+/** The API server, its name or address as well as where it answers, or the proxy to it. */
+export function apiServerHosts({ server, proxyUrl, address }: ApiContact): readonly NeededHost[] {
+  const why = "the API server of this host's kubeconfig";
+  const byProxy = 'the proxy to the API server';
+  const answering = { why: proxyUrl === undefined ? why : byProxy, mayBeService: true } as const;
+  return [
+    ...hostOfUrl(server, why),
+    ...hostOfUrl(proxyUrl, byProxy),
+    ...(address === undefined ? [] : [{ host: address, ...answering }]),
+  ];
+}
+
+/** Where this host sends its packets: by default, and for single networks. */
+export type Routers = { readonly gateways: Iterable<Ip>; readonly others: Iterable<Ip> };
+
+/** The routers of this host. That of a single network, such as a VPN, may run in a pod behind a Service. */
+export function gatewayHosts({ gateways, others }: Routers): readonly NeededHost[] {
+  const why = "the gateway of one of this host's routes";
+  const known = new Set(gateways);
+  return [
+    ...[...known].map((host) => ({ host, why })),
+    ...[...others].filter((ip) => !known.has(ip)).map((host) => ({ host, why, mayBeService: true as const })),
+  ];
+}
+
+/** The DHCP servers that gave Services their addresses. Their leases end when the servers are gone. */
+export function dhcpServerHosts(servers: Iterable<Ip>): readonly NeededHost[] {
+  const why = 'the DHCP server that leased a VIP';
+  return [...servers].map((host) => ({ host, why, mayBeService: true }));
+}

@@ -1,0 +1,57 @@
+import type { PoolConfig } from '../../../config/types.ts';
+import type { NeededAddress } from '../../../ipam/types.ts';
+import { CLUSTER_SERVICE } from '../../../kube/cluster-identity.ts';
+import type { EndpointSlice, Node, Service } from '../../../kube/types.ts';
+import type { ServedClasses } from '../../../lib/compat.ts';
+import type { Prefix } from '../../../lib/ip.ts';
+import type { TalkingConfig } from './configured-hosts.ts';
+import { NeedsService } from './protected-address-watch.ts';
+import type { NeededAddresses } from './protected-addresses.ts';
+
+/** Do not wait longer for names: a name server may be away. */
+const LIMIT_MS = 3_000;
+const NOBODY: readonly NeededAddress[] = [];
+
+export type FindNeedsOptions = {
+  readonly config: TalkingConfig & {
+    readonly kubernetes: ServedClasses;
+    readonly pools?: readonly PoolConfig[];
+  };
+  /** The URL of the API server; undefined when the kubeconfig does not tell it. */
+  readonly server: string | undefined;
+  readonly proxyUrl: string | undefined;
+  readonly services: readonly Service[];
+  readonly clusterIps: readonly Prefix[];
+  readonly nodes: readonly Node[];
+  /** The endpoints of `CLUSTER_SERVICE`. */
+  readonly serverEndpoints: EndpointSlice | undefined;
+  /** Ask for no names. */
+  readonly isOffline: boolean;
+};
+
+/** The list as a running lbd would have it, for a command. Without gateways and DHCP servers, which the state of the host tells. */
+export async function findNeeds(options: FindNeedsOptions): Promise<NeededAddresses> {
+  const { config, server = '', proxyUrl, services, clusterIps, serverEndpoints, isOffline } = options;
+  const nodes = new Map(options.nodes.map((node) => [node.name, node]));
+  const needs = new NeedsService({
+    config: () => config,
+    contact: () => ({ server, proxyUrl, address: undefined }),
+    routers: () => ({ gateways: [], others: [] }),
+    dhcpServers: () => [],
+    cluster: () => ({
+      services,
+      served: config.kubernetes,
+      pools: config.pools,
+      clusterIps,
+      nodes,
+      endpointSlices: new Map(serverEndpoints && [[CLUSTER_SERVICE, serverEndpoints]]),
+    }),
+    clusterIpsAnswered: () => true,
+    others: () => NOBODY,
+    onChange: () => {},
+    ...(isOffline ? { resolve: async () => [] } : {}),
+  });
+  const late = AbortSignal.timeout(LIMIT_MS);
+  await Promise.race([needs.refresh(), new Promise((resolve) => late.addEventListener('abort', resolve))]);
+  return needs.list();
+}

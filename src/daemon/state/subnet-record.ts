@@ -1,0 +1,124 @@
+import * as z from 'zod/mini';
+import type { NicChoice } from '../../iface/host/nic-rules.ts';
+import type { RememberedSubnet } from '../../iface/routed/known-subnets.ts';
+import { formatPrefix, parsePrefix } from '../../lib/ip.ts';
+import type { Logger } from '../../lib/log/logger.ts';
+import { converted, validItems } from '../../lib/state-schemas.ts';
+import type { Instant } from '../../lib/time.ts';
+import { recordText, type StateDocument, StateRecord } from '../../sys/files/state-record.ts';
+import { StoredTimes } from '../../sys/files/stored-times.ts';
+import type { RememberedForwarding } from './boot/forwarding-watch.ts';
+
+/**
+ * Keeps in the state directory the subnets of this host and of the members, and the NICs that carried addresses. After a
+ * boot, lbd may know the Services from its cache before the NICs have their addresses. Without this record it could then take
+ * another host's local address for a virtual one.
+ */
+export type Remembered = {
+  readonly subnets: readonly RememberedSubnet[];
+  /** By name. */
+  readonly nics: readonly string[];
+  /** The NICs that the default route selected for addresses; absent in the file of an older lbd. */
+  readonly chosen?: NicChoice;
+  /** Whether this host has a kube-proxy, and in which boot it could forward traffic or waited for that. */
+  readonly forwarding?: RememberedForwarding;
+  /** The name of lbd's own link, to which the configuration of routing daemons may refer; undefined until the link existed. */
+  readonly link?: string | undefined;
+};
+
+type InstantOf = ReturnType<StoredTimes['reader']>;
+
+/** Far more than lbd ever writes. */
+const FILE_BYTES_MAX = 1 << 20;
+const SUBNETS_MAX = 4_096;
+const NICS_MAX = 256;
+const NIC_NAME = /^[^\s/]{1,15}$/;
+const NOTHING: Remembered = { subnets: [], nics: [] };
+
+export type SubnetRecordOptions = {
+  readonly directory: string;
+  readonly logger: Logger;
+  readonly times?: StoredTimes;
+};
+
+export class SubnetRecord {
+  readonly #record: StateRecord<StateDocument>;
+  readonly #times: StoredTimes;
+  #saved = '';
+  #text = '';
+
+  constructor({ directory, logger, times = new StoredTimes() }: SubnetRecordOptions) {
+    this.#times = times;
+    this.#record = new StateRecord({
+      directory,
+      name: 'subnets',
+      bytesMax: FILE_BYTES_MAX,
+      read: (document) => document,
+      text: () => this.#text,
+      isWrittenAtOnce: true,
+      logger,
+    });
+  }
+
+  /** The record of the previous run; empty when there is none that lbd can use. */
+  load(now: Instant): Remembered {
+    const document = this.#record.load();
+    return document === undefined ? NOTHING : parse(document, this.#times.reader(document['clock'], now));
+  }
+
+  /** Writes the record if it changed. */
+  save(remembered: Remembered, now: Instant): void {
+    const key = JSON.stringify(remembered);
+    if (key === this.#saved && !this.#times.hasJumped(now)) return;
+    this.#saved = key;
+    this.#text = textOf(remembered, this.#times.writer(now));
+    this.#record.changed();
+  }
+}
+
+function textOf(
+  { subnets, nics, chosen, forwarding, link }: Remembered,
+  { clock, wallOf }: ReturnType<StoredTimes['writer']>,
+): string {
+  const entries = subnets.slice(-SUBNETS_MAX).map(({ subnet, goneAt }) => {
+    return [formatPrefix(subnet), goneAt === undefined ? null : wallOf(goneAt)];
+  });
+  return recordText({ clock, subnets: entries, nics: nics.slice(0, NICS_MAX), chosen, forwarding, link });
+}
+
+/** Leaves out invalid entries. */
+function parse({ subnets, nics, chosen, forwarding, link }: StateDocument, instantOf: InstantOf): Remembered {
+  return {
+    subnets: validItems(SUBNET, SUBNETS_MAX, subnets).map(([subnet, wall]) => ({
+      subnet,
+      goneAt: typeof wall === 'number' ? instantOf(wall) : undefined,
+    })),
+    nics: nicsOf(nics),
+    ...(isObject(chosen) ? { chosen: { v4: nicsOf(chosen['v4']), v6: nicsOf(chosen['v6']) } } : {}),
+    ...(isObject(forwarding) ? { forwarding: forwardingOf(forwarding) } : {}),
+    ...(typeof link === 'string' && NIC_NAME.test(link) ? { link } : {}),
+  };
+}
+
+const PREFIX = converted(z.string(), (text) => {
+  const parsed = parsePrefix(text);
+  return parsed.ok ? parsed.value : undefined;
+});
+const SUBNET = z.tuple([PREFIX], z.unknown());
+const NIC = z.string().check(z.regex(NIC_NAME));
+
+function nicsOf(stored: unknown): readonly string[] {
+  return validItems(NIC, NICS_MAX, stored);
+}
+
+const WAITING = z.object({ boot: z.string(), sinceMs: z.number() });
+
+function forwardingOf({ boot, hasProxy, waiting }: StateDocument): RememberedForwarding {
+  const { data } = WAITING.safeParse(waiting);
+  const known = { boot: typeof boot === 'string' ? boot : undefined, hasProxy: hasProxy === true };
+  return data === undefined ? known : { ...known, waiting: data };
+}
+
+function isObject(value: unknown): value is StateDocument {
+  return typeof value === 'object' && value !== null;
+}

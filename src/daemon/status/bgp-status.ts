@@ -1,0 +1,168 @@
+import type { PeerView, RouteExport } from '../../bgp/io/speaker.ts';
+import type { ExcludedPeer, PeerProblem } from '../../bgp/peers.ts';
+import type { AdvertisableRoute } from '../../bgp/routes.ts';
+import type { ExportDecision } from '../../bgp/rules.ts';
+import type { PeerSetting, RouteAttributes } from '../../bgp/types.ts';
+import { formatCommunity } from '../../config/community.ts';
+import type { ConfigListing, ConfigValue } from '../../config/types.ts';
+import { formatPrefix } from '../../lib/ip.ts';
+import type { Instant } from '../../lib/time.ts';
+import { listAll, problem } from '../messages/problem.ts';
+import type { BgpExportStatus, BgpPeerStatus, BgpRouteStatus, Problem } from '../types.ts';
+
+/** The sessions and routes that `lbctl bgp` shows, and the BGP problems in status. Pure. */
+
+const BYTES_OF_ENDPOINT = 1_000_000;
+
+/** File and line of a key of a `[[bgp.peer]]`, which is given by its position. */
+export type PlaceOfSetting = (peer: number, setting: PeerSetting) => string | undefined;
+
+export function peerStatus(view: PeerView, now: Instant, placeOf?: PlaceOfSetting): BgpPeerStatus {
+  const { name, address, state, advertised, bfd } = view;
+  const isUp = state.status === 'established';
+  return {
+    name,
+    address,
+    asn: isUp ? state.peer.asn : view.asn,
+    state: isUp ? 'established' : state.status === 'idle' ? 'idle' : 'connecting',
+    sinceMs: Math.round(now - state.since),
+    sessions: view.sessions,
+    told: advertised,
+    ...(bfd === undefined ? {} : { bfd }),
+    reason: isUp ? view.shortages.join('; ') || undefined : (view.obstacle ?? endText(view, placeOf)),
+  };
+}
+
+/** Why there is no session. The cause is followed by the place of the setting that it is about. */
+function endText({ state: { lastEnd }, position }: PeerView, placeOf?: PlaceOfSetting): string | undefined {
+  const { cause, reason } = lastEnd ?? {};
+  if (cause?.setting === undefined || position === undefined) return reason;
+  const place = placeOf?.(position, cause.setting);
+  return place === undefined ? reason : `${cause.text} (${place})${reason?.slice(cause.text.length)}`;
+}
+
+/** The status of a peer with which this host cannot have a session, such as one without a known address. */
+export function unreachablePeer({ name, problem }: PeerProblem): BgpPeerStatus {
+  return {
+    name,
+    address: undefined,
+    asn: undefined,
+    state: 'idle',
+    sinceMs: undefined,
+    sessions: 0,
+    told: { v4: 0, v6: 0 },
+    reason: problem,
+  };
+}
+
+/** `placeOf` gives the file and line of a rule: `/etc/lbd.toml:31`. */
+export function routeStatus(
+  route: AdvertisableRoute,
+  routeExports: readonly RouteExport[],
+  placeOf: (rule: number) => string,
+): BgpRouteStatus {
+  const { prefix, pool, services, obstacle, note } = route;
+  return {
+    prefix: formatPrefix(prefix),
+    pool,
+    services,
+    obstacle,
+    note,
+    peers: routeExports.map((routeExport) => exportStatus(routeExport, placeOf)),
+  };
+}
+
+function exportStatus(
+  { peer, isAdvertised, verdict, selector, obstacle }: RouteExport,
+  placeOf: (rule: number) => string,
+): BgpExportStatus {
+  const attributes = verdict.kind === 'tell' ? attributeTexts(verdict.attributes) : [];
+  const reason = whyNot(verdict, placeOf) ?? obstacle;
+  const status = { name: peer, told: isAdvertised, attributes, reason };
+  if (selector === undefined) return status;
+  const { isMatch, text, rule } = selector;
+  return { ...status, selector: `${isMatch ? 'matches' : 'does not match'} ${text} (${placeOf(rule)})` };
+}
+
+function whyNot(verdict: ExportDecision, placeOf: (rule: number) => string): string | undefined {
+  switch (verdict.kind) {
+    case 'tell':
+      return undefined;
+    case 'withhold':
+      return verdict.rule === undefined ? 'it is a layer 2 VIP' : `withheld: ${placeOf(verdict.rule)}`;
+    case 'split':
+      return `it gets host routes, because of the service_selector of ${placeOf(verdict.rule)}`;
+    case 'covered':
+      return 'it gets the aggregate';
+    case 'unknown':
+      return 'a selector cannot be evaluated, because the labels are not known yet';
+    default:
+      return verdict satisfies never;
+  }
+}
+
+/** For `lbctl explain`: the peers that this node does not have, unless it has one of the same name. */
+export function excludedExports(
+  excluded: readonly ExcludedPeer[],
+  present: readonly BgpExportStatus[],
+): readonly BgpExportStatus[] {
+  return excluded
+    .filter(({ name }) => !present.some((peer) => peer.name === name))
+    .map(({ name, reason }) => ({ name, told: false, attributes: [], reason }));
+}
+
+function attributeTexts(attributes: RouteAttributes): readonly string[] {
+  const { communities, largeCommunities, med, localPref, prepend, bandwidth } = attributes;
+  return [
+    ...[...communities, ...largeCommunities].map(formatCommunity),
+    ...(med === undefined ? [] : [`med ${med}`]),
+    ...(localPref === undefined ? [] : [`local_pref ${localPref}`]),
+    ...(prepend === 0 ? [] : [`prepend ${prepend}`]),
+    ...(bandwidth === undefined ? [] : [`weight ${bandwidth / BYTES_OF_ENDPOINT}`]),
+  ];
+}
+
+/** A router without a session counts as an error once lbd has run for this long. */
+const PATIENCE_MS = 10_000;
+/** A healthy lbd has its sessions and its Services within this time after its start, so status does not warn before. */
+export const START_MS = 2_000;
+
+/** Problems for an operator to look at. `uptimeMs` is the uptime of lbd. */
+export function bgpProblems(peers: readonly BgpPeerStatus[], uptimeMs: number): readonly Problem[] {
+  const hasSession = peers.some(({ state }) => state === 'established');
+  const sessions = peers.flatMap(({ name, address, state, reason }) => {
+    const who = address === undefined || address === name ? name : `${name} (${address})`;
+    if (state === 'established')
+      return reason === undefined ? [] : [problem('bgp-routes', `BGP: ${who}: ${reason}`)];
+    const why = reason ?? 'no answer yet';
+    if (uptimeMs >= PATIENCE_MS) return [problem('bgp-session', `BGP: ${who} is not connected: ${why}`)];
+    if (hasSession || uptimeMs < START_MS) return [];
+    return [problem('bgp-starting', `BGP: no session is up yet: ${who}: ${why}`)];
+  });
+  const unwatched = peers.flatMap(({ name, bfd }) =>
+    bfd?.problem === undefined ? [] : [problem('bfd-off', `BFD: ${name} is not monitored: ${bfd.problem}`)],
+  );
+  return [...listAll(sessions), ...listAll(unwatched)];
+}
+
+/** Where a rule of `[[bgp.advertise]]` is written: `/etc/lbd.toml:31`. */
+export function placeOfRule({ values }: ConfigListing, rule: number): string {
+  const isOfRule = ({ path }: ConfigValue) =>
+    path[0] === 'bgp' && path[1] === 'advertise' && path[2] === rule;
+  const origin = values.find((value) => isOfRule(value) && value.origin !== undefined)?.origin;
+  return origin === undefined ? `rule ${rule + 1}` : `${origin.file}:${origin.line}`;
+}
+
+/** Where the value of a key of `[[bgp.peer]]` is written. Without a `local_asn`, that of [bgp] applies. */
+export function placeOfSetting(
+  { values }: ConfigListing,
+  peer: number,
+  setting: PeerSetting,
+): string | undefined {
+  const placeOf = (...wanted: ConfigValue['path']) =>
+    values.find(({ path }) => path.length === wanted.length && path.every((key, at) => key === wanted[at]))
+      ?.origin;
+  const own = placeOf('bgp', 'peer', peer, setting);
+  const origin = own ?? (setting === 'local_asn' ? placeOf('bgp', 'asn') : undefined);
+  return origin && `${origin.file}:${origin.line}`;
+}

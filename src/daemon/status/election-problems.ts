@@ -1,0 +1,208 @@
+import { MAX_SEGMENTS } from '../../election/wire/message.ts';
+import type { AddressStatus } from '../../iface/types.ts';
+import { listAll, problem, problemList } from '../messages/problem.ts';
+import {
+  COMPARE_KEYS,
+  REFUSAL_WORDS,
+  REFUSED,
+  REFUSES_KEY,
+  silenceWords,
+} from '../messages/silent-vip-messages.ts';
+import type {
+  AbsentSubnet,
+  ElectionStatus,
+  MemberStatus,
+  Problem,
+  RefusedSender,
+  SegmentStatus,
+} from '../types.ts';
+
+/** Problems of gossip. Pure. */
+
+export type ElectionProblemSources = {
+  /** Undefined on a host that does not gossip. */
+  readonly election: ElectionStatus | undefined;
+  readonly hostName: string;
+  readonly allocator: { readonly holder: string | undefined; readonly self: boolean };
+  readonly addresses: readonly AddressStatus[];
+};
+
+/** Of 8. From this score on, the host waits about five times as long as others before it judges a neighbour. */
+const UNHEALTHY_SCORE = 4;
+
+export function electionProblems(sources: ElectionProblemSources): readonly Problem[] {
+  const { election } = sources;
+  if (election === undefined) return missingGossip(sources);
+  return withPauseAsCause(gossipProblems(sources, election), election);
+}
+
+/** Problems that blame the network or the configuration for missing answers, which a paused host misses as well. */
+const OF_MISSING_ANSWERS: ReadonlySet<Problem['code']> = new Set([
+  'isolated',
+  'subnet-unheard',
+  'udp-blocked',
+  'key-refused',
+  'allocator-unknown',
+]);
+
+/** Names the pause in their place. One that has another cause comes back when the pause is no longer recent. */
+function withPauseAsCause(
+  problems: readonly Problem[],
+  { pausedMs, segments }: ElectionStatus,
+): readonly Problem[] {
+  const others = problems.filter(({ code }) => !OF_MISSING_ANSWERS.has(code));
+  if (pausedMs === undefined || others.length === problems.length) return problems;
+  const closed = segments
+    .filter(({ isolated, mayRenew }) => isolated && !mayRenew)
+    .map(({ subnet }) => subnet);
+  const end = closed.length === 0 ? '' : `; it releases its VIPs on ${closed.join(', ')}`;
+  const text = `this host was paused for ${pausedMs} ms recently, and is missing replies from other hosts${end}`;
+  return [problem('host-paused', text), ...others];
+}
+
+function gossipProblems(sources: ElectionProblemSources, election: ElectionStatus): readonly Problem[] {
+  const { segments, conflictingName } = election;
+  // The record of a name that two hosts use changes between them, so nothing else in it is true.
+  const members = election.members.filter(({ name }) => name !== conflictingName);
+  const differing = members.filter(({ state, drift }) => drift !== undefined && state === 'alive');
+  return [
+    ...nameConflict(election),
+    // Hosts that reject each other cause most of the problems below.
+    ...problemList(election.refusedBy ?? [], keyRefusal),
+    ...listAll((election.refusedLately ?? []).flatMap(refusal)),
+    ...problemIfAny(election.keyProblem, (text) =>
+      problem('keys-refused', `the last reload kept the old gossip keys: ${text}`),
+    ),
+    ...problemList(
+      segments.filter(({ isolated }) => isolated),
+      isolation,
+    ),
+    ...problemList(
+      segments.filter(({ isolated, neverHeard }) => !isolated && neverHeard),
+      unheard,
+    ),
+    ...problemList(
+      segments.filter(({ isolated, neverHeard, confirmed }) => !isolated && !neverHeard && !confirmed),
+      doubt,
+    ),
+    ...problemList(election.absent ?? [], absentSubnet),
+    ...listAll(members.flatMap(memberProblem)),
+    ...problemList(differing, ({ name, drift }) =>
+      problem('config-differs', `${name} has a different configuration: ${drift}`, { host: name }),
+    ),
+    ...unknownAllocator(sources, election),
+    ...slowness(election),
+    ...(election.drained ? [DRAINED] : []),
+    ...problemIfAny(election.drainProblem, (text) => problem('state-unwritten', text)),
+    ...problemIfAny(election.stateProblem, (text) =>
+      problem('state-unwritten', `claims and epochs would not survive a restart: ${text}`),
+    ),
+  ];
+}
+
+export const DRAINED = problem(
+  'drained',
+  'this host is drained: until "lbctl undrain" it serves only VIPs that no other host can take',
+);
+
+function problemIfAny(text: string | undefined, problemOf: (text: string) => Problem): readonly Problem[] {
+  return text === undefined ? [] : [problemOf(text)];
+}
+
+/** The member whose MAC address is in `text`. */
+export function memberOfMac(text: string, election: ElectionStatus | undefined): string | undefined {
+  const mac = /\b(?:[0-9a-f]{2}:){5}[0-9a-f]{2}\b/.exec(text)?.[0];
+  if (mac === undefined) return undefined;
+  return election?.members.find(({ isSelf, macs }) => !isSelf && macs.includes(mac))?.name;
+}
+
+/** Two hosts without gossip both take every local address. The holder of the Lease shows that there is another host. */
+function missingGossip({ hostName, allocator, addresses }: ElectionProblemSources): readonly Problem[] {
+  // Virtual addresses belong on every host and need no gossip.
+  if (addresses.length > 0 && addresses.every(({ kind }) => kind === 'virtual')) return [];
+  const { holder, self } = allocator;
+  if (self || holder === undefined || holder === hostName) return [];
+  const text = `${holder} also runs lbd for this cluster, and this host has no [gossip]: both announce the same VIPs; configure [gossip] on every host`;
+  return [problem('gossip-missing', text)];
+}
+
+function unknownAllocator(
+  { hostName, allocator }: ElectionProblemSources,
+  { members, removed = [] }: ElectionStatus,
+): readonly Problem[] {
+  const { holder, self } = allocator;
+  if (self || holder === undefined || holder === hostName) return [];
+  // A dead host holds the Lease until that expires.
+  if (members.some(({ name }) => name === holder) || removed.includes(holder)) return [];
+  const text = `the allocator ${holder} is not a gossip member: until it joins, it announces the same VIPs as these hosts; compare its [gossip] table with this host's`;
+  return [problem('allocator-unknown', text, { host: holder })];
+}
+
+function nameConflict(election: ElectionStatus): readonly Problem[] {
+  const { nameConflict: endpoints, conflictingName: name = election.name } = election;
+  if (endpoints === undefined) return [];
+  const text = `several hosts have the name ${name}: ${endpoints.join(', ')}; give each its own host.name`;
+  return [problem('name-conflict', text)];
+}
+
+function isolation(segment: SegmentStatus): Problem {
+  return problem('isolated', isolationText(segment));
+}
+
+function isolationText({ subnet, mayRenew, neverHeard }: SegmentStatus): string {
+  const end = mayRenew ? 'it keeps its VIPs there' : 'it releases its VIPs there';
+  if (!neverHeard)
+    return `isolated on ${subnet}: this host cannot reach another host or a reference address there; ${end}`;
+  return `isolated on ${subnet}: this host has not reached another host or a reference address there since lbd started; ${end}; check that the [gossip] port is open there for UDP and TCP, and that every host has the same VLAN`;
+}
+
+function unheard({ subnet }: SegmentStatus): Problem {
+  const text = `this host has not reached another host on ${subnet} yet: it announces no VIP there until another host or a reference address responds`;
+  return problem('subnet-unheard', text);
+}
+
+function doubt({ subnet }: SegmentStatus): Problem {
+  const text = `this host just started, or was paused or isolated: waiting until a neighbour on ${subnet} confirms which VIPs it owns`;
+  return problem('host-paused', text);
+}
+
+function absentSubnet({ subnet, ip, why }: AbsentSubnet): Problem {
+  const reason =
+    why === 'bind'
+      ? `[gossip] bind does not include ${ip}, the address of this host there, so other hosts cannot monitor it`
+      : `a host can announce VIPs in at most ${MAX_SEGMENTS} subnets, and this one exceeds the limit: list fewer NICs in [local] interfaces`;
+  return problem('subnet-not-served', `this host announces no VIPs in ${subnet}: ${reason}`);
+}
+
+function memberProblem(member: MemberStatus): readonly Problem[] {
+  const { name, state, isSelf, udpLost, endpoint } = member;
+  if (isSelf || state === 'left') return [];
+  // It may well live. `refusal()` and `keyRefusal()` say what is wrong.
+  if (member.silence === REFUSED || member.silence === REFUSES_KEY) return [];
+  const silence = silenceWords(member.silence);
+  const reason = silence === undefined ? '' : `: ${silence}`;
+  if (state === 'dead') return [problem('member-dead', `${name} is dead${reason}`, { host: name })];
+  if (state === 'suspect') return [problem('member-suspected', `${name} is suspected${reason}`)];
+  if (silence !== undefined)
+    return [problem('member-silent', `${name} is not serving its VIPs${reason}`, { host: name })];
+  if (!udpLost) return [];
+  const text = `${name} is reachable over TCP only: UDP port ${endpoint.port} is blocked between it and this host`;
+  return [problem('udp-blocked', text)];
+}
+
+function refusal({ why: reason, from, member = from }: RefusedSender): readonly Problem[] {
+  const words = REFUSAL_WORDS[reason];
+  return words === undefined ? [] : [problem('sender-refused', `lbd ignores ${member}: it ${words}`)];
+}
+
+function keyRefusal({ from, member = from }: RefusedSender): Problem {
+  return problem('key-refused', `${member} refuses this host's key: ${COMPARE_KEYS}`);
+}
+
+function slowness({ healthScore, segments, refusedBy }: ElectionStatus): readonly Problem[] {
+  // A host that is cut off, or whose key others refuse, gets no answers. So its score says nothing about its speed.
+  const isUnanswered = refusedBy !== undefined || segments.some(({ isolated }) => isolated);
+  if (healthScore < UNHEALTHY_SCORE || isUnanswered) return [];
+  const text = `this host responds too slowly (health score ${healthScore} of 8): it waits longer before it declares another host dead`;
+  return [problem('host-slow', text)];
+}

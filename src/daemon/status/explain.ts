@@ -1,0 +1,266 @@
+import type { PoolConfig } from '../../config/types.ts';
+import type { MemberView } from '../../election/explain.ts';
+import type { EbpfProxy } from '../../election/types.ts';
+import type { AddressStatus } from '../../iface/types.ts';
+import type { Release } from '../../ipam/former-addresses.ts';
+import { describeAudience } from '../../ipam/pool-access.ts';
+import type { Allocation, LeftAlone } from '../../ipam/types.ts';
+import { type EndpointSlice, isReleased, type Service, type ServiceKey } from '../../kube/types.ts';
+import type { ServedClasses } from '../../lib/compat.ts';
+import { type Ip, parseIp, rangeContains, unusableReason } from '../../lib/ip.ts';
+import { withoutKind } from '../../lib/text/without-kind.ts';
+import { ControlRefusal } from '../messages/control-refusal.ts';
+import { finalizerWords, isDeliberate, leftAloneWords } from '../messages/left-alone.ts';
+import type {
+  AddressExplanation,
+  BgpRouteStatus,
+  ClientStatus,
+  Explanation,
+  OwnerStatus,
+  ServiceLease,
+  ServiceStatus,
+  ServiceTraffic,
+} from '../types.ts';
+import { STATUS_VERSION } from '../types.ts';
+import { affinityWarning } from './affinity.ts';
+
+/** Answers `lbctl explain`: why a Service has its address, and why a host serves it or does not. */
+
+type ExplainedPool = Pick<PoolConfig, 'name' | 'ranges' | 'rules'> & Partial<Pick<PoolConfig, 'autoAssign'>>;
+
+export type ExplainSources = {
+  readonly hostName: string;
+  /** What serves Services on this host in place of kube-proxy. */
+  readonly proxy?: EbpfProxy | undefined;
+  readonly served: ServedClasses;
+  readonly services: ReadonlyMap<ServiceKey, Service>;
+  readonly allocations: readonly Allocation[];
+  readonly leftAlone?: readonly LeftAlone[];
+  readonly pools: readonly ExplainedPool[];
+  /** lbd has not listed the Services yet, so any address may be in use. */
+  readonly awaitsList?: boolean;
+  readonly statusOf: (service: Service, allocation: Allocation) => ServiceStatus | undefined;
+  /** The addresses of [[address]]. */
+  readonly statics?: () => Explanation['services'];
+  /** Whether lbd chose addresses for the Service but could not write them into its status yet. */
+  readonly isUnwritten: (service: ServiceKey) => boolean;
+  readonly localOf: (ip: Ip) => AddressStatus | undefined;
+  /** Why no Service would get the address now; undefined when lbd knows no reason. */
+  readonly obstacle: (ip: Ip) => string | undefined;
+  /** Who gave the address up; undefined when nobody did lately. */
+  readonly releaseOf: (ip: Ip) => Release | undefined;
+  /** Undefined while the endpoints are not known. */
+  readonly trafficOf?: (service: Service) => ServiceTraffic | undefined;
+  /** Undefined for a Service without an address from DHCP. */
+  readonly leaseOf?: (service: Service) => ServiceLease | undefined;
+  readonly serviceDetails?: (service: Service) => ServiceDetails;
+  /** See `AddressExplanation`. */
+  readonly hostOf?: ((ip: Ip, service: ServiceKey) => AddressExplanation['ofHost']) | undefined;
+  /** The route for the address, with its routers; undefined without `[bgp]` or when there is no such route. */
+  readonly routeOf: (ip: Ip) => BgpRouteStatus | undefined;
+  /** Undefined on a host that does not gossip. */
+  readonly ownerOf: ((ip: Ip) => OwnerStatus | undefined) | undefined;
+  /** The hosts and what each is to the address, as far as this one knows. */
+  readonly membersOf: (ip: Ip) => readonly MemberView[];
+  readonly addressDetails?: (ip: Ip) => AddressDetails;
+};
+
+/** What optional features add. */
+export type ServiceDetails = Pick<Explanation['services'][number], 'deadNodes' | 'egress'>;
+export type AddressDetails = Pick<AddressExplanation, 'lastMove' | 'formerHost' | 'sharing' | 'client'>;
+
+/** A client, as `lbctl explain --from` names it. */
+export type Client = { readonly ip: Ip; readonly port: number | undefined };
+
+/** Another load balancer may give one address to all its Services. */
+const LEFT_ALONE_AT_ADDRESS_MAX = 20;
+
+export const ALONE = 'the owner serves all connections';
+
+/** Which host serves a client of a VIP that is not spread. */
+export function unspreadClient(
+  kind: AddressStatus['kind'] | undefined,
+  owner: string | undefined,
+): ClientStatus {
+  if (kind === 'virtual') return { host: undefined, ports: [], reason: 'routers choose the host' };
+  return { host: owner, ports: [], reason: owner === undefined ? 'the VIP has no owner' : ALONE };
+}
+
+/** `subject` is an address, `namespace/name` or a name that only one namespace has. Throws `ControlRefusal`. */
+export function explain(subject: string, sources: ExplainSources): Explanation {
+  const ip = parseIp(subject);
+  const statics = sources.statics?.() ?? [];
+  const named = statics.filter(({ name, addresses }) =>
+    ip === undefined ? name === subject : addresses.includes(ip),
+  );
+  const isNamed = ip === undefined && named.length > 0;
+  const services =
+    ip !== undefined
+      ? [...usersOf(ip, sources), ...leftAloneWith(ip, sources)]
+      : isNamed
+        ? []
+        : [findService(subject, sources.services)];
+  const found = [...named, ...services.map((service) => explainService(service, sources))];
+  const ips = ip === undefined ? found.flatMap(({ addresses }) => addresses) : [ip];
+  return {
+    version: STATUS_VERSION,
+    host: sources.hostName,
+    gossips: sources.ownerOf !== undefined,
+    ...(sources.proxy === undefined ? {} : { proxy: sources.proxy }),
+    services: found,
+    addresses: [...new Set(ips)].map((each) => explainAddress(each, sources)),
+  };
+}
+
+/** The Service with this key, or with a name that only one namespace has, also as `service/web`. Throws `ControlRefusal`. */
+export function findService(subject: string, services: ReadonlyMap<ServiceKey, Service>): Service {
+  const exact = services.get(subject as ServiceKey);
+  if (exact !== undefined) return exact;
+  const wanted = withoutKind(subject);
+  const all = [...services.values()].filter(({ name }) => name === wanted);
+  const inUse = all.filter((service) => !isReleased(service));
+  const named = inUse.length === 0 ? all : inUse;
+  const [first, second] = named;
+  if (first === undefined) {
+    throw new ControlRefusal(404, `no Service "${subject}" of type LoadBalancer is known here`);
+  }
+  if (second === undefined) return first;
+  const keys = named.map(({ key }) => key);
+  throw new ControlRefusal(404, `expected one Service, got ${keys.length}: ${keys.slice(0, 10).join(', ')}`);
+}
+
+function usersOf(ip: Ip, { services, allocations }: ExplainSources): readonly Service[] {
+  const users = allocations.filter((one) => one.kind !== 'refused' && one.addresses.includes(ip));
+  return users.flatMap(({ service }) => services.get(service) ?? []);
+}
+
+function leftAloneWith(ip: Ip, { leftAlone = [] }: ExplainSources): readonly Service[] {
+  const found = leftAlone.filter(({ service }) => service.ingress.some((entry) => entry.ip === ip));
+  return found.slice(0, LEFT_ALONE_AT_ADDRESS_MAX).map(({ service }) => service);
+}
+
+function explainService(service: Service, sources: ExplainSources): Explanation['services'][number] {
+  const allocation = sources.allocations.find((one) => one.service === service.key);
+  if (allocation === undefined) return notServed(service, sources);
+  const status = sources.statusOf(service, allocation);
+  const isUnwritten = sources.isUnwritten(service.key);
+  const { state, addresses = [], reason, reasons, isIdle, isLeftToOthers } = status ?? {};
+  const refusal = allocation.kind === 'refused' ? allocation.reason : undefined;
+  const chosen = allocation.kind === 'refused' ? '' : allocation.explain;
+  const text = isUnwritten ? UNWRITTEN : ((state === 'refused' ? reason : refusal) ?? chosen);
+  const traffic = sources.trafficOf?.(service);
+  const dhcp = sources.leaseOf?.(service);
+  const affinity = affinityWarning(service, addresses, sources);
+  const finalizer = finalizerWords(service);
+  return {
+    name: service.key,
+    state,
+    addresses,
+    allocation: text,
+    reason: reason === text ? undefined : reason,
+    ...(reasons === undefined ? {} : { reasons }),
+    ...(isIdle === undefined ? {} : { isIdle }),
+    ...(isLeftToOthers === undefined ? {} : { isLeftToOthers }),
+    ...(traffic === undefined ? {} : { traffic }),
+    ...(dhcp === undefined ? {} : { dhcp }),
+    ...(affinity === undefined ? {} : { affinity }),
+    ...(finalizer === undefined ? {} : { finalizer }),
+    ...sources.serviceDetails?.(service),
+  };
+}
+
+const UNWRITTEN = "a VIP is chosen, but not written to the Service's status yet";
+
+function notServed(service: Service, { leftAlone, served }: ExplainSources): Explanation['services'][number] {
+  const common = { name: service.key, state: undefined, addresses: [], reason: undefined };
+  if (service.type !== 'LoadBalancer')
+    return { ...common, allocation: `its type is ${service.type}, not LoadBalancer` };
+  const left = leftAlone?.find((one) => one.service.uid === service.uid);
+  if (left === undefined) return { ...common, allocation: 'lbd has not processed it yet' };
+  const words = leftAloneWords(left, served);
+  // The load balancer that a Service asks for needs its finalizer.
+  const finalizer = isDeliberate(left) || left.cause === 'deleting' ? undefined : finalizerWords(service);
+  return {
+    ...common,
+    allocation: words.reason,
+    leftAlone: { cause: left.cause, ...words },
+    ...(finalizer === undefined ? {} : { finalizer }),
+  };
+}
+
+function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
+  const pool = sources.pools.find(({ ranges }) => ranges.some((range) => rangeContains(range, ip)));
+  const route = sources.routeOf(ip);
+  const release = sources.releaseOf(ip);
+  const users = usersOf(ip, sources);
+  const isWaiting = users.some(({ key }) => sources.isUnwritten(key));
+  const ofHost = users[0] && sources.hostOf?.(ip, users[0].key);
+  const { formerHost, ...details } = sources.addressDetails?.(ip) ?? {};
+  return {
+    ip,
+    pool: pool?.name,
+    ...(ofHost === undefined ? {} : { ofHost }),
+    local: sources.localOf(ip),
+    owner: sources.ownerOf?.(ip),
+    members: sources.membersOf(ip),
+    ...(route === undefined ? {} : { route }),
+    ...(users.length > 0 ? { obstacle: sources.obstacle(ip) } : availability(ip, pool, sources)),
+    ...(release === undefined ? {} : { released: releaseStatus(release, pool?.rules?.keepReleasedMs) }),
+    ...(isWaiting ? { isUnwritten: true } : {}),
+    // An eBPF proxy takes the packets before lbd's rules can forward them to the former owner.
+    ...(formerHost === undefined || sources.proxy !== undefined ? {} : { formerHost }),
+    ...details,
+  };
+}
+
+/** Why no Service can get an address that none has, or which Services can. */
+function availability(
+  ip: Ip,
+  pool: ExplainedPool | undefined,
+  sources: ExplainSources,
+): Pick<AddressExplanation, 'obstacle' | 'restriction'> {
+  // Other pools skip the address of a host, but this one consists of it.
+  if (pool?.rules?.isOfHost === true)
+    return {
+      obstacle: undefined,
+      restriction: `it is a host's own address, which only the Services of pool "${pool.name}" share`,
+    };
+  const obstacle = sources.obstacle(ip) ?? unusableReason(ip);
+  if (obstacle !== undefined) return { obstacle };
+  if (pool === undefined) return { obstacle: 'lbd allocates only addresses that are in a pool' };
+  if (sources.awaitsList === true)
+    return { obstacle: 'lbd has not listed the Services yet, so one of them may use it' };
+  const audience = describeAudience(pool.rules);
+  const limits = [
+    ...(audience === undefined ? [] : [`is only for ${audience}`]),
+    ...(pool.autoAssign === false
+      ? ['has auto_assign = false, so a Service must request the pool or the address']
+      : []),
+  ];
+  return {
+    obstacle,
+    ...(limits.length > 0 && { restriction: `pool "${pool.name}" ${limits.join(', and ')}` }),
+  };
+}
+
+function releaseStatus(
+  { services, agoMs }: Release,
+  keepMs = 0,
+): NonNullable<AddressExplanation['released']> {
+  return { by: services, agoMs, ...(keepMs > agoMs ? { keptForMs: keepMs - agoMs } : {}) };
+}
+
+export function trafficOf(
+  { key, ports }: Service,
+  slices: ReadonlyMap<string, EndpointSlice>,
+): ServiceTraffic {
+  let [endpoints, ready] = [0, 0];
+  for (const slice of slices.values()) {
+    if (slice.service !== key) continue;
+    for (const { count = 1, ready: isReady } of slice.endpoints) {
+      endpoints += count;
+      if (isReady) ready += count;
+    }
+  }
+  return { ports, endpoints, ready };
+}

@@ -1,0 +1,27 @@
+import type { LeftAlone } from '../../ipam/types.ts';
+import type { ServedClasses } from '../../lib/compat.ts';
+import { fairOrder } from '../../lib/fair-share.ts';
+import { isDeliberate, leftAloneWords } from '../messages/left-alone.ts';
+import type { StatusDocument } from '../types.ts';
+
+/** Status lists this many Services that lbd leaves alone, and counts the others. Namespaces share the limit. */
+export const LEFT_ALONE_LISTED_MAX = 500;
+
+/** The part of the status document about Services that lbd leaves alone. They are not problems: another load balancer may serve them. */
+export function leftAloneStatus(
+  all: readonly LeftAlone[],
+  served: ServedClasses,
+): Pick<StatusDocument, 'leftAlone'> {
+  if (all.length === 0) return {};
+  const fair = fairOrder(leftoversFirst(all), ({ service }) => service.namespace);
+  const services = leftoversFirst(fair.slice(0, LEFT_ALONE_LISTED_MAX)).map((left) => ({
+    name: left.service.key,
+    cause: left.cause,
+    ...leftAloneWords(left, served),
+  }));
+  return { leftAlone: { count: all.length, services } };
+}
+
+function leftoversFirst(all: readonly LeftAlone[]): readonly LeftAlone[] {
+  return [...all.filter((left) => !isDeliberate(left)), ...all.filter(isDeliberate)];
+}

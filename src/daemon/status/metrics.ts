@@ -1,0 +1,654 @@
+import type { TransportCounters } from '../../election/io/transport/transport.ts';
+import type { FrameCounters } from '../../iface/io/frame-sockets.ts';
+import type { RtnetlinkCounters } from '../../iface/io/netlink/rtnetlink.ts';
+import type { AddressStatus } from '../../iface/types.ts';
+import type { Allocation, PoolUsage } from '../../ipam/types.ts';
+import type { GossipStatistics } from '../state/gossip-statistics.ts';
+import type { RuntimeFigures } from '../state/runtime-monitor.ts';
+import type {
+  BgpPeerStatus,
+  ElectionOverview,
+  FamilyFigures,
+  MemberStatus,
+  PoolStatus,
+  Problem,
+  StatusDocument,
+} from '../types.ts';
+import { blockedCount } from './blocked-count.ts';
+import { type Metric, metric, metrics } from './metrics-text.ts';
+
+/** All metrics for Prometheus, from snapshots. Pure. docs/reference/metrics.md is generated from them. */
+
+export type MetricSources = {
+  readonly lbd: StatusDocument['lbd'];
+  readonly hostName: string;
+  readonly runtime: RuntimeFigures;
+  readonly kubernetes: StatusDocument['kubernetes'];
+  readonly skippedEvents: number;
+  readonly isReloaded: boolean;
+  readonly isDrained: boolean;
+  readonly allocations: readonly Pick<Allocation, 'kind'>[];
+  readonly pendingServices: number;
+  readonly pools: readonly PoolStatus[];
+  readonly addresses: readonly AddressStatus[];
+  readonly problems: readonly Pick<Problem, 'severity'>[];
+  /** Events of this host's addresses since the start, by kind. */
+  readonly addressEvents: ReadonlyMap<string, number>;
+  readonly announcements: number;
+  /** Repairs of virtual addresses, of their link and of their routes. */
+  readonly virtualRepairs: number;
+  readonly sourceRoutingRepairs: number;
+  /** Services for which lbd asks this host's kube-proxy, by its last answer; undefined when these checks are off. */
+  readonly kubeProxy: Readonly<Record<string, number>> | undefined;
+  /** Whether the check of each [[address]] passes on this host. */
+  readonly checks: ReadonlyMap<string, boolean>;
+  /** How often somebody else changed a sysctl that lbd had set. */
+  readonly sysctlDrifts: number;
+  readonly netlink: RtnetlinkCounters;
+  readonly wire: FrameCounters;
+  /** How long ago the kernel last confirmed an address, in ms; undefined when it never did. */
+  readonly renewalAgeMs: number | undefined;
+  readonly lifetimeMs: number;
+  /** The BGP peers of this host; undefined without `[bgp]`. */
+  readonly routers: readonly BgpPeerStatus[] | undefined;
+  readonly gossip: GossipSources | undefined;
+  /** Those of the optional features. */
+  readonly features: readonly Metric[];
+};
+
+export type GossipSources = {
+  readonly election: ElectionOverview;
+  readonly statistics: GossipStatistics;
+  readonly counters: TransportCounters;
+  readonly claims: number;
+  readonly owned: number;
+  readonly homeless: number;
+  /** VIPs whose live owner does not answer probes. */
+  readonly silent: number;
+};
+
+export function collectMetrics(sources: MetricSources): readonly Metric[] {
+  return Object.values(metricsByTopic(sources)).flat();
+}
+
+/** The keys are the headings of the reference page. */
+export function metricsByTopic(sources: MetricSources): Readonly<Record<string, readonly Metric[]>> {
+  const { gossip, routers } = sources;
+  return {
+    Process: processMetrics(sources),
+    Kubernetes: kubernetesMetrics(sources),
+    Pools: poolMetrics(sources),
+    'VIPs on this host': addressMetrics(sources),
+    ...(routers && { BGP: bgpMetrics(routers) }),
+    ...(gossip && {
+      Members: memberMetrics(gossip),
+      'Ownership and failover': ownershipMetrics(gossip),
+      'Optional features': sources.features,
+      'Gossip traffic': trafficMetrics(gossip.counters),
+    }),
+  };
+}
+
+function processMetrics(sources: MetricSources): readonly Metric[] {
+  const { lbd, hostName, runtime, isReloaded, isDrained, problems } = sources;
+  const { version, commit, node } = lbd;
+  return [
+    {
+      name: 'lbd_build_info',
+      help: 'The running version; always 1.',
+      type: 'gauge',
+      samples: [{ labels: { version, commit, node }, value: 1 }],
+    },
+    metrics('gauge', 'lbd_host_info', 'The name of this host, as in `lbctl members`; always 1.', 'member', [
+      [hostName, 1],
+    ]),
+    metric('gauge', 'process_resident_memory_bytes', 'Resident memory.', runtime.residentBytes),
+    metric('counter', 'process_cpu_seconds_total', 'User and system CPU time.', runtime.cpuSeconds),
+    metric(
+      'gauge',
+      'process_start_time_seconds',
+      'Start time of lbd, in seconds since the epoch.',
+      runtime.startedAtSeconds,
+    ),
+    metric(
+      'gauge',
+      'lbd_event_loop_lag_p99_seconds',
+      'Event loop lag: the 99th percentile over the last one to two minutes.',
+      runtime.lagP99Seconds,
+    ),
+    metric(
+      'gauge',
+      'lbd_event_loop_lag_max_seconds',
+      'Event loop lag: the maximum over the last one to two minutes.',
+      runtime.lagMaxSeconds,
+    ),
+    metric(
+      'gauge',
+      'lbd_config_last_reload_successful',
+      'Whether the last reload of the configuration and gossip keys succeeded.',
+      isReloaded,
+    ),
+    metric('gauge', 'lbd_drained', 'Whether this host is drained.', isDrained),
+    metrics(
+      'gauge',
+      'lbd_problems',
+      'Problems that `lbctl status` lists on this host, by severity.',
+      'severity',
+      (['error', 'warning'] as const).map((severity) => [
+        severity,
+        problems.filter((problem) => problem.severity === severity).length,
+      ]),
+    ),
+  ];
+}
+
+function kubernetesMetrics(sources: MetricSources): readonly Metric[] {
+  const { kubernetes, allocations, pendingServices, skippedEvents } = sources;
+  const { reflectors, reachable, fromCache, allocator, token } = kubernetes;
+  const silent = reflectors.flatMap(({ resource, silentMs }) =>
+    silentMs === undefined ? [] : [[resource, silentMs / 1000] as const],
+  );
+  return [
+    metric(
+      'gauge',
+      'lbd_kubernetes_reachable',
+      'Whether the API server responded to the last request.',
+      reachable,
+    ),
+    metric(
+      'gauge',
+      'lbd_kubernetes_from_cache',
+      'Whether lbd is serving cached Services because the API server has not responded since startup.',
+      fromCache,
+    ),
+    metrics(
+      'gauge',
+      'lbd_kubernetes_silent_seconds',
+      'Time since the last message from the API server, by resource.',
+      'resource',
+      silent,
+    ),
+    metrics(
+      'gauge',
+      'lbd_kubernetes_objects',
+      'Watched objects, by resource.',
+      'resource',
+      reflectors.map(({ resource, objects }) => [resource, objects]),
+    ),
+    metrics(
+      'counter',
+      'lbd_kubernetes_relists_total',
+      'Full lists after the first one, by resource.',
+      'resource',
+      reflectors.map(({ resource, relists }) => [resource, relists]),
+    ),
+    metric(
+      'counter',
+      'lbd_kubernetes_events_skipped_total',
+      'Kubernetes Events about pending or unserved Services that lbd skipped because more than 256 occurred at once.',
+      skippedEvents,
+    ),
+    metric(
+      'gauge',
+      'lbd_kubernetes_token_expiry_seconds',
+      'Time until the ServiceAccount token expires; negative once it has expired.',
+      token && token.expiresInMs / 1000,
+    ),
+    metric(
+      'gauge',
+      'lbd_kubernetes_token_lifetime_seconds',
+      'Total lifetime of the ServiceAccount token. lbd renews it halfway through.',
+      token && ((token.expiresInMs - token.renewsInMs) * 2) / 1000,
+    ),
+    metric('gauge', 'lbd_allocator', 'Whether this host is the allocator.', allocator.self),
+    metrics(
+      'gauge',
+      'lbd_services',
+      'Services that lbd manages, by allocation state.',
+      'allocation',
+      tally(allocations.map(({ kind }) => kind)),
+    ),
+    metric(
+      'gauge',
+      'lbd_pending_services',
+      'Services that lbd manages whose status has no VIP.',
+      pendingServices,
+    ),
+  ];
+}
+
+function poolMetrics({ pools }: MetricSources): readonly Metric[] {
+  const per = (name: string, help: string, value: (pool: PoolUsage) => number): Metric =>
+    metrics(
+      'gauge',
+      name,
+      help,
+      'pool',
+      pools.map((pool) => [pool.name, value(pool)]),
+    );
+  return [
+    per('lbd_pool_addresses', 'Total addresses in a pool.', ({ size }) => Number(size)),
+    per(
+      'lbd_pool_allocated_addresses',
+      'Addresses in a pool that are allocated to Services.',
+      (pool) => pool.allocated,
+    ),
+    per(
+      'lbd_pool_blocked_addresses',
+      'Addresses in a pool that are skipped because they are in use elsewhere.',
+      blockedCount,
+    ),
+    per(
+      'lbd_pool_free_addresses',
+      'Addresses in a pool that are available for allocation.',
+      (pool) => Number(pool.size) - pool.allocated - Number(pool.withheld ?? 0) - blockedCount(pool),
+    ),
+    {
+      name: 'lbd_pool_family_addresses',
+      help: 'Addresses in a pool, by IP family and state. Only `free` addresses can be allocated.',
+      type: 'gauge',
+      samples: pools.flatMap(({ name: pool, families = [] }) =>
+        families.flatMap((each) => familySamples(pool, each)),
+      ),
+    },
+  ];
+}
+
+function familySamples(pool: string, figures: FamilyFigures): Metric['samples'] {
+  const family = figures.family === 'v4' ? 'ipv4' : 'ipv6';
+  return (['free', 'used', 'reserved', 'kept', 'taken'] as const).map((state) => {
+    return { labels: { pool, family, state }, value: Number(figures[state]) };
+  });
+}
+
+function addressMetrics(sources: MetricSources): readonly Metric[] {
+  const { addresses, addressEvents, announcements, renewalAgeMs, lifetimeMs, netlink } = sources;
+  const { virtualRepairs, sourceRoutingRepairs, sysctlDrifts, kubeProxy, checks } = sources;
+  const states = tally(addresses.map(({ state }) => state));
+  // Always include these states, so that an alert on them needs no special case.
+  for (const state of ['held', 'conflict', 'failed', 'unserved'] as const)
+    states.set(state, states.get(state) ?? 0);
+  return [
+    metrics('gauge', 'lbd_addresses', 'VIPs that this host manages, by state.', 'state', states),
+    ...heldAddressMetrics(addresses),
+    metrics(
+      'counter',
+      'lbd_address_events_total',
+      'VIP events on this host, by event.',
+      'event',
+      addressEvents,
+    ),
+    metric(
+      'counter',
+      'lbd_address_announcements_total',
+      'Gratuitous ARP packets and unsolicited neighbour advertisements that lbd sent.',
+      announcements,
+    ),
+    ...wireMetrics(sources.wire),
+    metrics(
+      'counter',
+      'lbd_repairs_total',
+      'Changes by other programs that lbd reverted: to layer 2 VIPs (`local`), routed VIPs with their interface and routes (`virtual`), `source-routing` or a `sysctl`.',
+      'of',
+      [
+        ['local', addressEvents.get('repaired') ?? 0],
+        ['virtual', virtualRepairs],
+        ['source-routing', sourceRoutingRepairs],
+        ['sysctl', sysctlDrifts],
+      ],
+    ),
+    metrics(
+      'gauge',
+      'lbd_check_passes',
+      'Whether the health check of an `[[address]]` passes on this host.',
+      'address',
+      [...checks].map(([name, passes]) => [name, Number(passes)]),
+    ),
+    metrics(
+      'gauge',
+      'lbd_kube_proxy_services',
+      'Services whose healthCheckNodePort lbd checks on this host, by whether kube-proxy is ready for them.',
+      'state',
+      Object.entries(kubeProxy ?? {}),
+    ),
+    metric(
+      'counter',
+      'lbd_netlink_resynchronisations_total',
+      'Full resynchronisations of links, addresses and routes after lost netlink notifications.',
+      netlink.resynchronisations,
+    ),
+    metric(
+      'counter',
+      'lbd_netlink_missed_total',
+      'Changes that had no netlink notification and were found by the check that runs every minute.',
+      netlink.missed,
+    ),
+    metric(
+      'gauge',
+      'lbd_address_renewal_age_seconds',
+      'Time since the kernel last confirmed that it added or renewed a layer 2 VIP.',
+      renewalAgeMs === undefined ? undefined : renewalAgeMs / 1000,
+    ),
+    metric(
+      'gauge',
+      'lbd_address_lifetime_seconds',
+      'How long the kernel keeps a layer 2 VIP that is not renewed; 0 means forever.',
+      lifetimeMs / 1000,
+    ),
+  ];
+}
+
+/** Every series costs Prometheus memory, and a host may hold tens of thousands of addresses. */
+const ADDRESSES_LISTED = 1_000;
+
+function heldAddressMetrics(addresses: readonly AddressStatus[]): readonly Metric[] {
+  // Also held: an address that another machine claims, too.
+  const held = addresses.filter(({ heldSinceMs }) => heldSinceMs !== undefined);
+  return [
+    {
+      name: 'lbd_address_info',
+      help: `A VIP on this host; \`kind\` is \`local\` (layer 2) or \`virtual\` (routed). Always 1. Only the first ${ADDRESSES_LISTED} have a series.`,
+      type: 'gauge',
+      samples: held.slice(0, ADDRESSES_LISTED).map(({ ip, kind, interface: nic = '' }) => {
+        return { labels: { ip, kind, interface: nic }, value: 1 };
+      }),
+    },
+    metric(
+      'gauge',
+      'lbd_addresses_unlisted',
+      'VIPs on this host that are omitted from lbd_address_info.',
+      Math.max(0, held.length - ADDRESSES_LISTED),
+    ),
+  ];
+}
+
+function wireMetrics({ received, sent, unsent, refused }: FrameCounters): readonly Metric[] {
+  return [
+    metric(
+      'counter',
+      'lbd_wire_frames_received_total',
+      'ARP and NDP packets received from other hosts.',
+      received,
+    ),
+    metrics(
+      'counter',
+      'lbd_wire_frames_refused_total',
+      'ARP and NDP packets that lbd rejected, by reason; `own` means that its own packet was looped back.',
+      'reason',
+      Object.entries(refused),
+    ),
+    metric(
+      'counter',
+      'lbd_wire_frames_sent_total',
+      'ARP and NDP probes and announcements that lbd sent.',
+      sent,
+    ),
+    metric(
+      'counter',
+      'lbd_wire_frames_unsent_total',
+      'ARP and NDP probes and announcements that lbd could not send.',
+      unsent,
+    ),
+  ];
+}
+
+function bgpMetrics(peers: readonly BgpPeerStatus[]): readonly Metric[] {
+  const watched = peers.flatMap(({ name, bfd }) =>
+    bfd === undefined ? [] : [[name, bfd.state === 'up'] as const],
+  );
+  return [
+    metrics(
+      'gauge',
+      'lbd_bgp_session_up',
+      'Whether the BGP session is established, by peer.',
+      'peer',
+      peers.map(({ name, state }) => [name, state === 'established']),
+    ),
+    metrics(
+      'counter',
+      'lbd_bgp_sessions_total',
+      'BGP sessions established since lbd started, by peer. Sessions that survived a restart of lbd are not counted.',
+      'peer',
+      peers.map(({ name, sessions }) => [name, sessions]),
+    ),
+    {
+      name: 'lbd_bgp_told_routes',
+      help: 'Routes that this host advertises, by peer and IP family.',
+      type: 'gauge',
+      samples: peers.flatMap(({ name: peer, told }) => [
+        { labels: { peer, family: 'ipv4' }, value: told.v4 },
+        { labels: { peer, family: 'ipv6' }, value: told.v6 },
+      ]),
+    },
+    metrics('gauge', 'lbd_bfd_session_up', 'Whether the BFD session is up, by peer.', 'peer', watched),
+  ];
+}
+
+function memberMetrics({ election, statistics }: GossipSources): readonly Metric[] {
+  const { members, segments, removed = [] } = election;
+  const states = tally(members.map(({ state }) => state));
+  for (const state of MEMBER_STATES) states.set(state, states.get(state) ?? 0);
+  const count = (test: (member: MemberStatus) => boolean): number => members.filter(test).length;
+  return [
+    metrics('gauge', 'lbd_members', 'Known members, including this host, by state.', 'state', states),
+    metrics(
+      'gauge',
+      'lbd_member_dead',
+      '1 for a dead member, 0 for one whose lbd was stopped. Live members have no series.',
+      'member',
+      members.flatMap(({ name, state }) =>
+        state === 'dead' || state === 'left' ? [[name, state === 'dead'] as const] : [],
+      ),
+    ),
+    metrics(
+      'gauge',
+      'lbd_member_removed',
+      '1 for a host that was removed from the members within the last day, 0 if it has rejoined since.',
+      'member',
+      removed.map((name) => [name, !members.some((member) => member.name === name)] as const),
+    ),
+    metric(
+      'gauge',
+      'lbd_members_drifting',
+      'Live members whose configuration differs from that of this host.',
+      count(({ state, drift }) => state === 'alive' && drift !== undefined),
+    ),
+    metric(
+      'gauge',
+      'lbd_members_udp_lost',
+      'Neighbours that this host can reach only over TCP.',
+      count(({ udpLost }) => udpLost),
+    ),
+    metrics(
+      'counter',
+      'lbd_member_changes_total',
+      'Member state changes, as seen by this host.',
+      'change',
+      Object.entries(statistics.memberChanges),
+    ),
+    metrics(
+      'counter',
+      'lbd_verdicts_total',
+      'Neighbour failures that this host detected, by reason.',
+      'why',
+      Object.entries(statistics.verdicts),
+    ),
+    metric(
+      'counter',
+      'lbd_udp_losses_total',
+      'How often UDP from a neighbour stopped while TCP still worked.',
+      statistics.udpLosses,
+    ),
+    metrics(
+      'gauge',
+      'lbd_segment_isolated',
+      'Whether this host is isolated on a subnet.',
+      'segment',
+      segments.map(({ subnet, isolated }) => [subnet, isolated]),
+    ),
+    metrics(
+      'gauge',
+      'lbd_segment_renewing',
+      'Whether this host may add and renew VIPs on a subnet.',
+      'segment',
+      segments.map(({ subnet, mayRenew }) => [subnet, mayRenew]),
+    ),
+    metric(
+      'gauge',
+      'lbd_subnets_absent',
+      'Subnets where this host serves no VIPs, because gossip.bind does not include its IP there or it has too many subnets.',
+      election.absent?.length ?? 0,
+    ),
+    metric('counter', 'lbd_isolations_total', 'How often this host became isolated.', statistics.isolations),
+    metric(
+      'counter',
+      'lbd_pauses_total',
+      'How often this host was paused, as detected by its own clock or by a neighbour.',
+      statistics.pauses,
+    ),
+    metric(
+      'counter',
+      'lbd_paused_seconds_total',
+      'Total time that this host was paused.',
+      statistics.pausedMs / 1000,
+    ),
+    metric(
+      'gauge',
+      'lbd_health_score',
+      'Gossip health score, from 0 (healthy) to 8. A host with a higher score waits longer before it declares others dead.',
+      election.healthScore,
+    ),
+  ];
+}
+
+const MEMBER_STATES: readonly MemberStatus['state'][] = ['alive', 'suspect', 'dead', 'left'];
+
+function ownershipMetrics(gossip: GossipSources): readonly Metric[] {
+  const { election, statistics, claims, owned, homeless, silent } = gossip;
+  return [
+    metric('gauge', 'lbd_claims', 'VIPs that any host owns or has released.', claims),
+    metric('gauge', 'lbd_owned_addresses', 'Layer 2 VIPs that this host owns.', owned),
+    metric(
+      'gauge',
+      'lbd_homeless_addresses',
+      'VIPs in the cluster, layer 2 or routed, that no host can currently serve.',
+      homeless,
+    ),
+    metric(
+      'gauge',
+      'lbd_silent_addresses',
+      'Layer 2 VIPs in the cluster that have a live owner but do not answer ARP or NDP probes.',
+      silent,
+    ),
+    metrics(
+      'counter',
+      'lbd_addresses_taken_total',
+      'VIPs that this host acquired, by cause: `take-over` is a failover, `hand-over` a planned hand-over.',
+      'how',
+      Object.entries(statistics.taken),
+    ),
+    metrics(
+      'counter',
+      'lbd_address_moves_total',
+      'Moves of layer 2 VIPs between any two hosts, by reason, as seen by this host.',
+      'why',
+      statistics.moves,
+    ),
+    metric(
+      'counter',
+      'lbd_addresses_handed_over_total',
+      'VIPs that this host handed over to another host.',
+      statistics.handedOver,
+    ),
+    metric(
+      'counter',
+      'lbd_hand_over_seconds_total',
+      'Total duration of planned hand-overs to other hosts.',
+      statistics.handedOverMs / 1000,
+    ),
+    metric(
+      'counter',
+      'lbd_addresses_superseded_total',
+      'VIPs that this host lost to a newer claim.',
+      statistics.superseded,
+    ),
+    metric(
+      'counter',
+      'lbd_addresses_released_total',
+      'VIPs that this host released for any other host to claim.',
+      statistics.released,
+    ),
+    metric(
+      'gauge',
+      'lbd_drain_saved',
+      'Whether the drain state of this host is saved for the next start of lbd.',
+      election.drainProblem === undefined,
+    ),
+    metric(
+      'gauge',
+      'lbd_claims_saved',
+      'Whether claims and epochs are saved in the state directory.',
+      election.stateProblem === undefined,
+    ),
+  ];
+}
+
+function trafficMetrics(counters: TransportCounters): readonly Metric[] {
+  const { sessions, connections } = counters;
+  const { open, ...ends } = connections;
+  const total = (name: string, help: string, value: number): Metric => metric('counter', name, help, value);
+  return [
+    total('lbd_gossip_sent_packets_total', 'UDP packets sent.', counters.sent),
+    total('lbd_gossip_sent_bytes_total', 'UDP payload bytes sent.', counters.sentBytes),
+    total(
+      'lbd_gossip_received_packets_total',
+      'UDP packets received, including rejected ones.',
+      counters.received,
+    ),
+    total('lbd_gossip_received_bytes_total', 'UDP payload bytes received.', counters.receivedBytes),
+    metrics(
+      'counter',
+      'lbd_gossip_refused_packets_total',
+      'UDP packets and TCP connections that lbd rejected, by reason.',
+      'reason',
+      Object.entries(counters.refused),
+    ),
+    total('lbd_gossip_late_packets_total', 'UDP packets that arrived too late to be used.', counters.late),
+    total(
+      'lbd_gossip_send_failures_total',
+      'UDP packets that the kernel failed to send.',
+      counters.sendFailures,
+    ),
+    total(
+      'lbd_gossip_send_overflows_total',
+      'Outgoing UDP packets dropped before they reached the kernel.',
+      counters.sendOverflows,
+    ),
+    total(
+      'lbd_gossip_oversized_packets_total',
+      'UDP packets large enough to risk fragmentation.',
+      counters.oversized,
+    ),
+    metrics(
+      'gauge',
+      'lbd_gossip_sessions',
+      'Gossip peers, by whether they have proven to be alive; `held` counts packets that are waiting for that proof.',
+      'state',
+      Object.entries(sessions),
+    ),
+    metric('gauge', 'lbd_gossip_connections', 'Open TCP connections.', open),
+    metrics(
+      'untyped',
+      'lbd_gossip_connections_total',
+      'TCP connection and message events, by outcome.',
+      'outcome',
+      Object.entries(ends),
+    ),
+  ];
+}
+
+function tally(keys: readonly string[]): Map<string, number> {
+  const counts = new Map<string, number>();
+  for (const key of keys) counts.set(key, (counts.get(key) ?? 0) + 1);
+  return counts;
+}

@@ -1,0 +1,74 @@
+import type { Election } from '../../election/election.ts';
+import { addressesOf } from '../../election/member-addresses.ts';
+import { segmentsOf } from '../../election/member-segments.ts';
+import type { Member } from '../../election/types.ts';
+import type { Failover } from '../../failover/failover.ts';
+import type { Nic } from '../../iface/host/nic-selection.ts';
+import { FREEZE_MS } from '../../iface/probing/path-check.ts';
+import type { SilentPath } from '../../iface/probing/reachability.ts';
+import type { Ip } from '../../lib/ip.ts';
+import { listed, problem, problemList } from '../messages/problem.ts';
+import type { Problem } from '../types.ts';
+
+/** The problems that this host's ARP and NDP probes have found. Pure. */
+
+/** What follows for the users of `Reachability` that have an effect even if the host has left on purpose. */
+const EFFECTS: Readonly<Record<string, string>> = {
+  'dead nodes': 'new connections avoid its pods if its other addresses do not answer either',
+  'nodes without lbd': 'it gets no connections to active-active VIPs',
+};
+
+export type ReachabilityFacts = ReturnType<Failover['silence']> & {
+  readonly silent: readonly SilentPath[];
+  readonly nics: readonly Pick<Nic, 'ifIndex' | 'name'>[];
+};
+
+export function reachabilityProblems(election: Election, facts: ReachabilityFacts): readonly Problem[] {
+  return [
+    ...silentHosts(election, facts),
+    ...unconfirmedVips(election, facts),
+    ...formerVips(election, facts),
+  ];
+}
+
+function silentHosts({ swim }: Election, { silent, nics }: ReachabilityFacts): readonly Problem[] {
+  const hasAddress = (member: Member, ip: Ip) =>
+    addressesOf(member).includes(ip) || segmentsOf(member).some((segment) => segment.ip === ip);
+  const shown = silent.flatMap((path) => {
+    if (path.silentMs < FREEZE_MS) return [];
+    const member = swim
+      .members()
+      .values()
+      .find((each) => hasAddress(each, path.ip));
+    const effect = path.users.map((user) => EFFECTS[user]).find((text) => text !== undefined);
+    return effect === undefined && (member?.state ?? 'left') === 'left' ? [] : { ...path, member, effect };
+  });
+  return problemList(shown, ({ ip, ifIndex, member, effect = 'this host forwards no connections to it' }) => {
+    const nic = nics.find((each) => each.ifIndex === ifIndex)?.name;
+    const text = `${member?.name ?? 'a node'} does not answer probes for ${ip} on ${nic}: ${effect}`;
+    return problem('host-unreachable', text, { address: ip });
+  });
+}
+
+/** Confirmed ones are `address-silent` on all hosts. */
+function unconfirmedVips({ ownership }: Election, { reports }: ReachabilityFacts): readonly Problem[] {
+  return reports.flatMap(({ owner, segment, isAll, ips }) => {
+    const owned = ownership.claims().ownedBy(owner).values();
+    const vips = isAll
+      ? owned.filter((ip) => ownership.expectedOn(ip, owner).includes(segment))
+      : ips.values();
+    const ip = vips.find((each) => ownership.silentVips.get(each) === undefined);
+    if (ip === undefined) return [];
+    const text = `${owner} does not answer this host's probes for ${ip}, but no second witness confirms that: the VIP stays there`;
+    return problem('host-unreachable', text, { address: ip });
+  });
+}
+
+function formerVips({ ownership }: Election, { ownVips }: ReachabilityFacts): readonly Problem[] {
+  const moved = ownVips.filter(
+    (ip) => ownership.silentVips.get(ip) === undefined && !ownership.grants().has(ip),
+  );
+  if (moved.length === 0) return [];
+  const text = `this host ranks last for an hour, because VIPs did not answer here: ${listed(moved).join(', ')}`;
+  return [problem('address-was-silent', text)];
+}

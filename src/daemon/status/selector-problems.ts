@@ -1,0 +1,64 @@
+import type { Config } from '../../config/types.ts';
+import { matches } from '../../election/ownership/node-choice.ts';
+import type { NodeSelector } from '../../election/types.ts';
+import { decidingServices } from '../../ipam/deciding-services.ts';
+import type { Service } from '../../kube/types.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { LabelsByName } from '../../lib/label-selector.ts';
+import { someOf } from '../messages/endpoint-messages.ts';
+import { choosesNodes, nodeChoice, nodeSelector } from '../plan/node-choices.ts';
+
+/** Texts about label selectors for nodes, for `lbctl status` and `lbd check`. Pure. */
+
+type Use = { readonly selector: NodeSelector; readonly effect: string };
+
+/** One text for each selector of the configuration that matches no node. Undefined `labels`: lbd does not know the Nodes. */
+export function unmatchedSelectors(
+  config: Pick<Config, 'pools' | 'bgp'>,
+  labels: LabelsByName | undefined,
+): readonly string[] {
+  const isUnmatched = ({ selector }: Use) =>
+    labels?.values().some((each) => matches(selector, each)) !== true;
+  const start = labels === undefined ? 'the labels of Nodes are not known yet, so no node' : 'no node';
+  return usesOf(config)
+    .filter(isUnmatched)
+    .map(({ selector, effect }) => `${start} matches ${selector.name}: ${effect}`);
+}
+
+/** One text for each selector of the configuration that matches nodes, with their names. */
+export function matchedSelectors(
+  config: Pick<Config, 'pools' | 'bgp'>,
+  labels: LabelsByName,
+): readonly string[] {
+  return usesOf(config).flatMap(({ selector }) => {
+    const nodes = new Set(labels.keys().filter((node) => matches(selector, labels.get(node))));
+    return nodes.size === 0 ? [] : `${selector.name} matches ${someOf(nodes)}`;
+  });
+}
+
+function usesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly Use[] {
+  const uses = (selectors: readonly NodeSelector[] = [], effect: string) =>
+    selectors.map((selector) => ({ selector, effect }));
+  const ofTable = (name: string, texts: readonly string[] | undefined, effect: string) =>
+    uses(texts && [nodeSelector(`node_selector of ${name}`, texts)], effect);
+  return [
+    ...pools.flatMap((pool) => [
+      ...uses(nodeChoice(pool)?.required, 'the VIPs of the pool are withdrawn'),
+      ...uses(nodeChoice(pool)?.preferred, 'this preference has no effect'),
+    ]),
+    ...(bgp?.peers ?? []).flatMap((peer, index) =>
+      ofTable(`bgp.peer[${index}]`, peer.nodeSelector, 'no node has this peer'),
+    ),
+    ...(bgp?.rules ?? []).flatMap((rule, index) =>
+      ofTable(`bgp.advertise[${index}]`, rule.nodeSelector, 'this rule applies to no node'),
+    ),
+  ];
+}
+
+/** One text for each Service whose choice of nodes does not count. `services` share the VIP. */
+export function overruledServices(ip: Ip, services: readonly Service[]): readonly string[] {
+  const [first] = decidingServices(services);
+  return services
+    .filter((service) => service.namespace !== first?.namespace && choosesNodes(service))
+    .map(({ key }) => `${key} cannot choose nodes for ${ip}: ${first?.key} had the VIP first`);
+}

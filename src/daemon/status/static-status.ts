@@ -1,0 +1,144 @@
+import type { StaticAddressConfig } from '../../config/types.ts';
+import type { Election } from '../../election/election.ts';
+import type { MemberView } from '../../election/explain.ts';
+import { addressHashes, stateOf, unreadyOf } from '../../election/wire/member-tags.ts';
+import type { PoolUsage } from '../../ipam/types.ts';
+import type { ServiceKey } from '../../kube/types.ts';
+import type { Ip } from '../../lib/ip.ts';
+import { appliesTo } from '../../lib/text/glob.ts';
+import { listAll, problem } from '../messages/problem.ts';
+import { joined, reasonsOf } from '../messages/service-reason.ts';
+import type { CheckStatus, Explanation, Problem, ServiceStatus } from '../types.ts';
+import { checkFailure, failureHere } from './check-status.ts';
+import { livingMembers } from './election-status.ts';
+import { areLeftToOthers, type WhereFacts, whereIs } from './vip-location.ts';
+
+/** Addresses of [[address]] as status and `lbctl explain` show them: like Services, by their names. Pure. */
+
+/** Why the check of an address fails on this host; undefined when it passes, or when this host does not ask it. */
+export type FailureOf = (name: string) => string | undefined;
+
+export function staticStatuses(
+  configured: readonly StaticAddressConfig[] = [],
+  where: WhereFacts,
+  failureOf: FailureOf,
+): readonly ServiceStatus[] {
+  return configured.map(({ name, ips: addresses, check }) => {
+    const failure = failureOf(name);
+    const here = check && failure && failureHere(check.text, failure);
+    const places = addresses.map((ip) => whereIs(ip, name as ServiceKey, where));
+    const reasons = places.map((found) => (found.place === undefined ? found.reason : undefined));
+    const served = reasons.filter((reason) => reason === undefined).length;
+    const state = served === addresses.length ? 'announced' : served > 0 ? 'partial' : 'allocated';
+    const texts = reasons.map((reason) => reason && joined([reason, here]));
+    return {
+      name,
+      addresses,
+      state,
+      reason: joined([...reasons, here]),
+      ...reasonsOf(addresses, texts),
+      ...(areLeftToOthers(places) ? { isLeftToOthers: true } : {}),
+    };
+  });
+}
+
+/** The result of the check on this host and on each living member that runs it; undefined without a check. */
+function checkStatus(
+  { name, check, hosts }: StaticAddressConfig,
+  host: string,
+  failureOf: FailureOf,
+  election: Election | undefined,
+): CheckStatus | undefined {
+  if (check === undefined) return undefined;
+  const failure = failureOf(name);
+  const hashes = addressHashes(name);
+  const results = new Map<string, boolean>();
+  for (const member of election === undefined ? [] : livingMembers(election)) {
+    const state = stateOf(unreadyOf(member.meta), hashes);
+    results.set(member.name, state === 'able' || state === 'keeps');
+  }
+  results.set(host, failure === undefined);
+  const names = [...results.keys()].filter((each) => appliesTo(hosts, each)).sort();
+  return {
+    text: check.text,
+    port: check.port,
+    passingOn: names.filter((each) => results.get(each)),
+    failingOn: names.filter((each) => !results.get(each)),
+    ...(failure !== undefined && { failure }),
+  };
+}
+
+/** Checks that fail on some host. A VIP without an owner is a problem already, so its check is not listed as another one. */
+export function checkProblems(
+  configured: readonly StaticAddressConfig[] = [],
+  where: WhereFacts,
+  failureOf: FailureOf,
+  election: Election | undefined,
+): readonly Problem[] {
+  const problems = configured.flatMap((address) => {
+    const { name, ips } = address;
+    const check = checkStatus(address, where.host, failureOf, election);
+    const text = check && checkFailure(check, where.host);
+    if (check === undefined || text === undefined) return [];
+    const places = ips.map((ip) => whereIs(ip, name as ServiceKey, where));
+    if (places.every((found) => found.place === undefined && found.problem !== undefined)) return [];
+    // Without gossip, it may pass on a host that this one does not know.
+    return check.passingOn.length === 0 && !areLeftToOthers(places)
+      ? [
+          problem('check-fails-everywhere', `${name} has no healthy server: ${text}`, {
+            name,
+          }),
+        ]
+      : [problem('check-fails', `${name}: ${text}`, { name })];
+  });
+  return [...Map.groupBy(problems, ({ code }) => code).values()].flatMap(listAll);
+}
+
+/** A pool passes these addresses over because the configuration says so: that is no problem. */
+export function withoutStatic<Usage extends Pick<PoolUsage, 'blocked'>>(
+  pools: readonly Usage[],
+  statics: Pick<ReadonlySet<Ip>, 'has'>,
+): readonly Usage[] {
+  return pools.map((pool) => ({ ...pool, blocked: pool.blocked.filter(({ ip }) => !statics.has(ip)) }));
+}
+
+export function explainStatics(
+  configured: readonly StaticAddressConfig[] = [],
+  where: WhereFacts,
+  failureOf: FailureOf,
+  membersOf: (ip: Ip) => readonly MemberView[],
+  election: Election | undefined,
+): Explanation['services'] {
+  return configured.flatMap((address) => {
+    const members = address.ips.slice(0, 1).flatMap(membersOf);
+    const check = checkStatus(address, where.host, failureOf, election);
+    return staticStatuses([address], where, failureOf).map((status) => ({
+      ...explainStatic(address, status, members),
+      ...(check && { check }),
+    }));
+  });
+}
+
+/** `members`: the hosts, as they see the first address. */
+function explainStatic(
+  { check, hosts }: StaticAddressConfig,
+  { name, state, addresses, reason, reasons, isLeftToOthers }: ServiceStatus,
+  members: readonly MemberView[],
+): Explanation['services'][number] {
+  const where = hosts.length === 0 ? 'any host' : hosts.join(', ');
+  const rule = check === undefined ? '' : ` where ${check.text} passes`;
+  const allocation = `it is configured in [[address]], for ${where}${rule}`;
+  const ready = members.filter(({ role, isFailing }) => role !== 'ineligible' && !isFailing).length;
+  const port = { protocol: 'TCP', port: check?.port ?? 0 };
+  const traffic = check && { ports: [port], endpoints: members.length, ready };
+  return {
+    name,
+    state,
+    addresses,
+    allocation,
+    reason,
+    ...(reasons === undefined ? {} : { reasons }),
+    ...(isLeftToOthers === undefined ? {} : { isLeftToOthers }),
+    ...(traffic && members.length > 0 ? { traffic } : {}),
+  };
+}

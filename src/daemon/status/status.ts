@@ -1,0 +1,348 @@
+import type { VirtualLinkStatus } from '../../iface/routed/routed-types.ts';
+import type { AddressStatus, SysctlState } from '../../iface/types.ts';
+import type { Allocation, PoolUsage } from '../../ipam/types.ts';
+import type { TokenStatus } from '../../kube/account-token.ts';
+import type { CertificateStatus } from '../../kube/io/credentials/tls-material.ts';
+import { ALLOCATED, isRefused, type Service, type ServiceKey } from '../../kube/types.ts';
+import { familyOf, type Ip, parseIp } from '../../lib/ip.ts';
+import { finalizerWords } from '../messages/left-alone.ts';
+import { problem, problemList } from '../messages/problem.ts';
+import { joined, reasonsOf } from '../messages/service-reason.ts';
+import { OTHER_CONTROLLER_REMEDY, type UnwrittenStatus } from '../messages/unwritten-status.ts';
+import type { UnservedService } from '../plan/eligible-nodes.ts';
+import type { EndpointsOf } from '../state/endpoint-counts.ts';
+import type { ElectionStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
+import { DRAINED, electionProblems, memberOfMac } from './election-problems.ts';
+import {
+  areLeftToOthers,
+  type SilenceCode,
+  type SilentAddress,
+  type WhereFacts,
+  whereIs,
+  withoutEndpoints,
+} from './vip-location.ts';
+
+/** Turns the snapshots of the daemon into the status document. Pure. */
+
+type Kubernetes = StatusDocument['kubernetes'];
+/** Which host is the allocator. */
+type Allocating = Pick<Kubernetes['allocator'], 'self' | 'holder'>;
+
+/** The status of each LoadBalancer Service that lbd manages, oldest first. */
+export function serviceStatuses(
+  services: ReadonlyMap<ServiceKey, Service>,
+  allocations: readonly Allocation[],
+  where: Whereabouts,
+  allocator: Allocating = { self: true, holder: undefined },
+): readonly ServiceStatus[] {
+  return allocations.flatMap((allocation) => {
+    const service = services.get(allocation.service);
+    if (service === undefined || allocation.kind === 'release') return [];
+    return [serviceStatus(service, allocation, where, allocator)];
+  });
+}
+
+export type Whereabouts = WhereFacts & {
+  /** Services whose status lbd could not write yet, and why. */
+  readonly unwritten?: ReadonlyMap<string, string>;
+  /** How many endpoints of a Service get traffic; undefined until lbd knows them. */
+  readonly endpoints?: EndpointsOf | undefined;
+};
+
+/** The allocations, with the refusals of the allocator in place of what this host would decide. */
+export function asAllocated(
+  allocations: readonly Allocation[],
+  services: ReadonlyMap<ServiceKey, Service>,
+  isAllocator: boolean,
+): readonly Pick<Allocation, 'kind'>[] {
+  if (isAllocator) return allocations;
+  return allocations.map((allocation) => {
+    const service = services.get(allocation.service);
+    return service !== undefined && isRefused(service) ? { kind: 'refused' } : allocation;
+  });
+}
+
+/** Goes by the API server's copy, not by the allocation: a VIP that is chosen but never written leaves the Service pending. */
+export function countPending(
+  allocations: readonly Pick<Allocation, 'kind' | 'service'>[],
+  services: ReadonlyMap<ServiceKey, Pick<Service, 'ingress'>>,
+): number {
+  return allocations.filter(
+    ({ kind, service }) => kind !== 'release' && services.get(service)?.ingress.length === 0,
+  ).length;
+}
+
+function serviceStatus(
+  service: Service,
+  allocation: Exclude<Allocation, { kind: 'release' }>,
+  where: Whereabouts,
+  allocator: Allocating,
+): ServiceStatus {
+  const name = service.key;
+  // The reason of the allocator counts, which knows more of addresses in use than this host.
+  if (!allocator.self && isRefused(service))
+    return refused(service, service.conditions?.[ALLOCATED]?.message);
+  if (allocation.kind === 'refused') return refused(service, allocation.reason);
+  const isRestored = allocation.kind === 'assign' && allocation.isRestored === true;
+  const isSettled = allocation.kind === 'settled' || isRestored;
+  if (!isSettled && !allocator.self) {
+    // This host is not the allocator, which may choose other addresses.
+    return { name, addresses: allocation.current, state: 'allocated', reason: waitingFor(allocator) };
+  }
+  const wanted = allocation.addresses;
+  if (allocation.kind === 'probing') {
+    return {
+      name,
+      addresses: wanted,
+      state: 'probing',
+      reason: allocation.lease === undefined ? 'probing whether the address is in use' : allocation.explain,
+    };
+  }
+  const places = wanted.map((ip) => whereIs(ip, service.key, where));
+  const reasons = places.map((found) => (found.place === undefined ? found.reason : undefined));
+  const served = reasons.filter((reason) => reason === undefined);
+  if (isSettled && served.length === wanted.length && served.length > 0) {
+    const blocked = service.deleting ? finalizerWords(service) : undefined;
+    const remark = joined([
+      allocation.unmet?.reason ?? (isRestored ? allocation.explain : undefined),
+      blocked?.reason,
+    ]);
+    const silent = withoutEndpoints(service.key, wanted, where.endpoints);
+    const remarks = wanted.map((ip, index) =>
+      joined([index === 0 ? remark : undefined, silent.families.has(familyOf(ip)) ? silent.text : undefined]),
+    );
+    const reason = joined([remark, silent.text]);
+    return { name, addresses: wanted, state: 'announced', reason, ...reasonsOf(wanted, remarks) };
+  }
+  // The allocation treats a write under way as done, but the API server may still refuse it.
+  const addresses = statusAddresses(service);
+  const isWritten = allocation.kind === 'settled' && wanted.every((ip) => addresses.includes(ip));
+  const error = where.unwritten?.get(service.key);
+  const waits =
+    error === undefined ? 'its status is being written' : `its status cannot be written: ${error}`;
+  const state = served.length > 0 ? 'partial' : 'allocated';
+  const texts = isWritten ? reasons : reasons.map((reason) => reason && waits);
+  const reason = isWritten ? joined(reasons) : waits;
+  const silent = places.filter((found) => found.place === undefined);
+  const isIdle = isWritten && silent.length > 0 && silent.every((found) => found.isIdle === true);
+  return {
+    name,
+    addresses: wanted,
+    state,
+    reason,
+    ...reasonsOf(wanted, texts),
+    ...(isIdle ? { isIdle } : {}),
+    ...(isWritten && areLeftToOthers(places) ? { isLeftToOthers: true } : {}),
+  };
+}
+
+function refused(service: Service, reason: string | undefined): ServiceStatus {
+  return { name: service.key, addresses: statusAddresses(service), state: 'refused', reason };
+}
+
+function waitingFor({ holder }: Allocating): string {
+  return holder === undefined
+    ? 'no host is the allocator now'
+    : `waiting for the allocator; if this lasts, run "lbctl status" on ${holder}`;
+}
+
+/** The addresses in the status of the Service. */
+export function statusAddresses(service: Service): readonly Ip[] {
+  return service.ingress.flatMap(({ ip }) => (ip === undefined ? [] : (parseIp(ip) ?? [])));
+}
+
+export type ProblemSources = {
+  /** Problems of NICs. They come first, because others may follow from them. */
+  readonly nics?: readonly Problem[];
+  readonly kubernetes: Kubernetes;
+  /** There is a cluster, and its list of Services is late. */
+  readonly awaitsList?: boolean;
+  readonly unwritten: readonly UnwrittenStatus[];
+  /** Services whose status another controller changed lately. */
+  readonly overwritten: readonly ServiceKey[];
+  readonly unservedServices?: readonly UnservedService[];
+  /** The problem of this host's Node; undefined when there is none. */
+  readonly node?: string | undefined;
+  readonly pools: readonly PoolUsage[];
+  readonly services: readonly ServiceStatus[];
+  /** Addresses that answer for no Service. */
+  readonly silent: readonly SilentAddress[];
+  readonly addresses: readonly AddressStatus[];
+  readonly virtual?: VirtualLinkStatus;
+  readonly sysctls: readonly SysctlState[];
+  readonly config: StatusDocument['config'];
+  readonly hostName: string;
+  readonly election: ElectionStatus | undefined;
+  readonly hostAddresses?: readonly Problem[];
+  readonly routers?: readonly Problem[];
+  /** An operator drained this host; with gossip, `election` says so. */
+  readonly isDrained?: boolean;
+  /** Warnings of the configuration and of the parts of the daemon. */
+  readonly others?: readonly Problem[];
+};
+
+/**
+ * Problems for an operator to look at, errors before warnings, causes before what follows from them. Long lists are cut and
+ * end with a count.
+ */
+export function findProblems(sources: ProblemSources): readonly Problem[] {
+  const { kubernetes, config, election } = sources;
+  const problems = [
+    ...(sources.nics ?? []),
+    ...problemList(config.reloadProblems, (text) =>
+      problem('reload-refused', `the last reload was refused: ${text}`),
+    ),
+    ...kubernetesProblems(sources),
+    ...virtualProblems(sources.virtual),
+    ...sources.sysctls.flatMap(({ key, error }) =>
+      error === undefined ? [] : [problem('sysctl', error, { key })],
+    ),
+    ...addressProblems(sources),
+    ...(sources.hostAddresses ?? []),
+    ...(sources.routers ?? []),
+    ...electionProblems({ ...sources, allocator: kubernetes.allocator }),
+    ...(sources.isDrained === true && election === undefined ? [DRAINED] : []),
+    ...serviceProblems(sources),
+    ...(sources.others ?? []),
+  ];
+  return [
+    ...problems.filter(({ severity }) => severity === 'error'),
+    ...problems.filter(({ severity }) => severity === 'warning'),
+  ];
+}
+
+function kubernetesProblems(sources: ProblemSources): readonly Problem[] {
+  const { kubernetes, node } = sources;
+  const { fromCache, reflectors, token, certificate, allocator } = kubernetes;
+  const kind = kubernetes.reachable ? 'api-refuses' : 'api-unreachable';
+  // While the API server does not answer, every request fails: only the cause is an error.
+  const isAway = !kubernetes.reachable && kubernetes.error !== undefined;
+  const leaseError = isAway ? undefined : allocator.error;
+  const errors = apiErrors(kubernetes);
+  const waits = sources.awaitsList === true && errors.length === 0 && !fromCache;
+  return [
+    ...errors.map((error) => problem(kind, `Kubernetes API: ${error}`)),
+    ...(fromCache ? [problem('services-cached', CACHED)] : []),
+    ...(waits ? [problem('services-unknown', NOT_LISTED)] : []),
+    ...reflectors.flatMap(missingObjects),
+    ...(token === undefined ? [] : tokenProblems(token)),
+    ...(certificate?.isLate === true ? [certificateProblem(certificate)] : []),
+    ...(leaseError === undefined ? [] : [problem('lease-failed', `allocator: ${leaseError}`)]),
+    ...problemList(isAway ? [] : sources.unwritten, ({ service, error }) =>
+      problem('status-unwritten', `the status of ${service} is not written yet: ${error}`),
+    ),
+    ...kubernetes.unwritten.map((text) => problem('unwritten-elsewhere', text)),
+    ...(node === undefined ? [] : [problem('node-problem', node)]),
+    ...problemList(sources.overwritten, (service) => {
+      const text = `another controller writes the status of ${service}. ${OTHER_CONTROLLER_REMEDY}`;
+      return problem('status-overwritten', text);
+    }),
+  ];
+}
+
+function missingObjects({ doubt, resource }: Kubernetes['reflectors'][number]): readonly Problem[] {
+  if (doubt === undefined) return [];
+  const text = `${doubt.missing} of ${doubt.known} ${resource} disappeared at once: lbd keeps them until a second list confirms it`;
+  return [problem('objects-missing', text)];
+}
+
+const NOT_LISTED = 'lbd is waiting for the API server to list the Services and Nodes';
+const CACHED = 'the API server has not responded since lbd started: serving the last known Services';
+
+function virtualProblems(virtual: VirtualLinkStatus | undefined): readonly Problem[] {
+  const { obstacle, warning } = virtual ?? {};
+  return [
+    ...(obstacle === undefined ? [] : [problem('virtual-link', `routed VIPs: ${obstacle}`)]),
+    ...(warning === undefined ? [] : [problem('virtual-name', `routed VIPs: ${warning}`)]),
+  ];
+}
+
+function addressProblems({ addresses, election }: ProblemSources): readonly Problem[] {
+  const unwell = addresses.filter(({ state }) => state === 'conflict' || state === 'failed');
+  const defended = election?.owners.filter(({ isDefended }) => isDefended) ?? [];
+  const disputed = addresses.filter((address) => address.disputed !== undefined);
+  return [
+    ...problemList(unwell, ({ ip, state, reason = '' }) => {
+      const text = `${ip}: ${state}: ${withMember(reason, election)}`;
+      return problem(state === 'conflict' ? 'address-conflict' : 'address-failed', text, { address: ip });
+    }),
+    ...problemList(defended, ({ ip, reason }) =>
+      problem('address-conflict', `${ip}: conflict: ${reason}`, { address: ip }),
+    ),
+    ...problemList(disputed, ({ ip, disputed: text = '' }) =>
+      problem('address-disputed', `${ip}: ${withMember(text, election)}`, { address: ip }),
+    ),
+  ];
+}
+
+function serviceProblems(sources: ProblemSources): readonly Problem[] {
+  const { services, unservedServices = [], silent, pools } = sources;
+  const refused = services.filter(({ state }) => state === 'refused');
+  const isNews = ({ ip, reason }: UnservedService) =>
+    !silent.some((one) => one.ip === ip && one.reason === reason);
+  return [
+    ...problemList(refused, ({ name, reason = '' }) =>
+      problem('service-refused', `${name} has no VIP: ${reason}`, { service: name }),
+    ),
+    ...problemList(unservedServices.filter(isNews), ({ ip, key, reason }) =>
+      problem('service-unserved', `${ip} does not serve ${key}: ${reason}`, { service: key }),
+    ),
+    ...SILENCE_WORDS.flatMap(([code, wordsFor]) =>
+      problemList(
+        silent.filter((each) => each.problem === code),
+        ({ ip, reason }) => problem(code, `${wordsFor(ip)}: ${reason}`, { address: ip }),
+      ),
+    ),
+    ...pools.flatMap(({ name, blocked }) =>
+      problemList(blocked, ({ ip, reason }) =>
+        problem('pool-skips', `pool "${name}" skips ${ip}: ${reason}`, { pool: name }),
+      ),
+    ),
+  ];
+}
+
+const SILENCE_WORDS: readonly (readonly [SilenceCode, (ip: Ip) => string])[] = [
+  ['address-unowned', (ip) => `${ip} has no owner`],
+  ['address-moving', (ip) => `${ip} has no owner now`],
+  ['address-silent', (ip) => `${ip} does not answer`],
+  ['address-without-subnet', (ip) => `no host announces ${ip}`],
+  ['address-conflict', (ip) => `${ip}: conflict`],
+  ['address-not-here', (ip) => `${ip} is not announced here`],
+];
+
+function withMember(text: string, election: ElectionStatus | undefined): string {
+  const member = memberOfMac(text, election);
+  return member === undefined ? text : `${text} (a NIC of ${member})`;
+}
+
+/** The error of the API server and those of the resources, without duplicates. */
+function apiErrors({ reachable, error, reflectors }: Kubernetes): readonly string[] {
+  // The errors of the watches then have the same cause.
+  if (!reachable && error !== undefined) return [error];
+  return [...new Set([error, ...reflectors.map((one) => one.error)].filter((text) => text !== undefined))];
+}
+
+const HOUR_MS = 3_600_000;
+const MINUTE_MS = 60_000;
+
+function leftText(expiresInMs: number): string {
+  return expiresInMs < HOUR_MS
+    ? `${Math.ceil(expiresInMs / MINUTE_MS)} min`
+    : `${Math.floor(expiresInMs / HOUR_MS)} h`;
+}
+
+/** lbd cannot renew it: whoever wrote the kubeconfig has to. */
+function certificateProblem({ expiresInMs }: CertificateStatus): Problem {
+  const when = expiresInMs <= 0 ? 'has expired' : `expires in ${leftText(expiresInMs)}`;
+  return problem('certificate-expiring', `the client certificate of the kubeconfig ${when}`);
+}
+
+/** A token that cannot be renewed is a warning, one that nears its end an error. */
+function tokenProblems({ account, expiresInMs, isLate, error }: TokenStatus): readonly Problem[] {
+  const what = `the token of the ServiceAccount ${account}`;
+  if (expiresInMs <= 0)
+    return [problem('token-expired', `${what} has expired: create a new kubeconfig with "lbctl kubeconfig"`)];
+  if (error === undefined) return [];
+  const text = `${what} expires in ${leftText(expiresInMs)} and cannot be renewed: ${error}`;
+  return [problem(isLate ? 'token-expiring' : 'token-not-renewed', text)];
+}

@@ -1,0 +1,441 @@
+import type { LocalState } from '../../election/types.ts';
+import { errorText } from '../../lib/errors.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { Logger } from '../../lib/log/logger.ts';
+import { type Instant, NEVER } from '../../lib/time.ts';
+import { bootTimeMs } from '../../sys/clock.ts';
+import { netlinkProcess } from '../../sys/sockets/netlink-process.ts';
+import { ChosenNics } from '../host/chosen-nics.ts';
+import { NicNames } from '../host/nic-names.ts';
+import type { NicRules } from '../host/nic-rules.ts';
+import { type HostView, interfacesInUse, type Nic, viewHost } from '../host/nic-selection.ts';
+import { type AddressKey, addressKey, type ObservedChanges } from '../host/observed.ts';
+import { ownAddress } from '../host/own-address.ts';
+import { FrameBatches } from '../layer2/frame-batches.ts';
+import { addressStatuses, heldCount, interfaceName, wireVerdict } from '../layer2/layer2-status.ts';
+import type {
+  AddressReport,
+  Frame,
+  HostEvent,
+  LocalSettings,
+  Outcome,
+  Placed,
+  Program,
+  WireVerdict,
+} from '../layer2/layer2-types.ts';
+import type { LocalAddresses } from '../layer2/layer2-vips.ts';
+import { kernelKey, toAddressRequest } from '../programming/address-request.ts';
+import { anchorsFor, idleAnchors, isBesideAnchor } from '../programming/anchor.ts';
+import { isVirtualLink } from '../routed/routed-link.ts';
+import type { AddressRequest, AddressStatus, IfIndex, KernelAddress, KernelRoute } from '../types.ts';
+import { probeFrame, requestFrame, routineProbeFrame, unicastProbeFrame } from '../wire/frames.ts';
+import { Stations } from '../wire/stations.ts';
+import type { WireClaim } from '../wire/wire-claims.ts';
+import { AddressWriter } from './address-writer.ts';
+import { DampedLinks } from './damped-links.ts';
+import type { ManagedAddresses } from './managed-addresses.ts';
+import type { Rtnetlink } from './netlink/rtnetlink.ts';
+import { failure, faultyAfter, named } from './program-outcomes.ts';
+import { allowPromotions } from './promotion.ts';
+import type { SourceRouteDriver } from './source-route-driver.ts';
+import type { Wire } from './wire.ts';
+
+/** A report with names in place of numbers. */
+export type NamedReport = AddressReport & {
+  readonly interface: string | undefined;
+  /** Another machine that has or claims the address: its MAC, and its own address if that is known. */
+  readonly other?: string;
+  /** The program that made a repair necessary, if the kernel tells. */
+  readonly by?: string;
+};
+
+export type LocalDriverOptions = {
+  readonly rtnetlink: Rtnetlink;
+  readonly wire: Wire;
+  readonly ownership: ManagedAddresses;
+  /** Writes VIPs together with their source routes. Default: without them. */
+  readonly writer?: SourceRouteDriver;
+  readonly rules: NicRules;
+  readonly logger: Logger;
+  /** The addresses. The driver reads them; only events change them. */
+  readonly machine: LocalAddresses;
+  /** Takes an event for the addresses. If a step is under way, the event comes after it. */
+  readonly dispatch: (event: HostEvent) => void;
+  /** Called when the host changed: allocation may come out differently. */
+  readonly onChange: () => void;
+  /** This host is about to give these addresses up, and still has them. */
+  readonly onRemoving?: (ips: readonly Ip[]) => void;
+};
+
+/**
+ * Connects `LocalAddresses` with the kernel and the wire: tells it what changed there, sends its requests and frames, and
+ * gives their outcomes back.
+ */
+export class LocalDriver {
+  readonly #options: LocalDriverOptions;
+  readonly #machine: LocalAddresses;
+  readonly #writer: Pick<SourceRouteDriver, 'write'>;
+  #rules: NicRules;
+  readonly #names = new NicNames();
+  /** The NICs that carry addresses where the configuration names none. */
+  readonly chosenNics = new ChosenNics();
+  readonly #steady = new DampedLinks((bounced) => {
+    this.#viewHost();
+    this.#bounced(bounced);
+  });
+  #nics: readonly Nic[] = [];
+  /** NICs on which lbd has sent requests since the host last changed. It listens there even if they carry no VIPs. */
+  readonly #probedNics = new Set<IfIndex>();
+  readonly #stations = new Stations();
+  /** The number of IPv6 addresses of the host that the machine was last told. */
+  #v6OfHost = 0;
+  /** Netlink port of the program that removed or changed a held address, until lbd has repaired that. */
+  readonly #askers = new Map<Ip, number>();
+  #isProgramming = false;
+  #whenIdle: (() => void)[] = [];
+  /** The gateways of each NIC, kept until the routes change: lbd looks them up for each frame. */
+  #gateways:
+    | { readonly routes: readonly KernelRoute[]; readonly byNic: ReadonlyMap<IfIndex, readonly Ip[]> }
+    | undefined;
+  /** Stays true if Cilium's link goes, so that VIPs do not move back and forth while Cilium is reinstalled. */
+  #hadCilium = false;
+  #closed = false;
+
+  constructor(options: LocalDriverOptions) {
+    this.#options = options;
+    this.#machine = options.machine;
+    this.#writer = options.writer ?? new AddressWriter(options.rtnetlink, options.ownership);
+    this.#rules = options.rules;
+  }
+
+  /** Takes over what the kernel has. Call it once, after `Rtnetlink.start()`. `hadCilium`: see `NicRules`. */
+  start(hadCilium = false): void {
+    this.#hadCilium = hadCilium;
+    const addresses = [...this.#options.rtnetlink.observed().addresses.values()];
+    this.#options.ownership.forgetAllBut(addresses);
+    this.#viewHost();
+    const ours = addresses.filter((address) => this.#isOurs(address) && this.#isLocal(address));
+    this.#addressesChanged(ours, []);
+    this.#options.writer?.start();
+  }
+
+  kernelChanged(changes: ObservedChanges): void {
+    this.#options.writer?.kernelChanged(changes);
+    const present = changes.addresses.present.filter((address) => this.#isOurs(address));
+    const foreign = changes.addresses.present.filter((address) => !this.#isOurs(address));
+    const gone = changes.addresses.gone;
+    const linksChanged = changes.links.present.length > 0 || changes.links.gone.length > 0;
+    const hostChanged = foreign.length > 0 || gone.some((address) => !this.#isOurs(address));
+    this.#options.ownership.present(present);
+    this.#options.ownership.absent(
+      gone.filter((address) => this.#isVirtual(address) || this.#isLocal(address)),
+    );
+    const bounced = this.#steady.changed(changes.linkTransitions, this.#options.rtnetlink.observed().links);
+    const mayDiffer = linksChanged || changes.routesChanged || hostChanged;
+    if (mayDiffer && this.#steady.mayUpdate()) this.#viewHost();
+    this.#bounced(bounced);
+    this.#noteAskers([...present, ...gone], changes.askedBy);
+    // An address that lost the tag is somebody else's now.
+    const local = present.filter((address) => this.#isLocal(address));
+    const lost = [...gone, ...foreign].filter((address) => this.#isLocal(address));
+    this.#addressesChanged(local, lost);
+  }
+
+  #bounced(links: readonly IfIndex[]): void {
+    for (const ifIndex of links) this.#dispatch({ kind: 'link-bounced', ifIndex });
+  }
+
+  #addressesChanged(present: readonly KernelAddress[], gone: readonly Placed[]): void {
+    const { v6Count: v6OfHost } = this.#options.rtnetlink.observed();
+    if (present.length + gone.length === 0 && v6OfHost === this.#v6OfHost) return;
+    this.#v6OfHost = v6OfHost;
+    this.#dispatch({ kind: 'addresses-changed', present, gone, v6OfHost });
+  }
+
+  #noteAskers(addresses: readonly KernelAddress[], askedBy: ObservedChanges['askedBy']): void {
+    for (const address of addresses) {
+      const port = askedBy?.get(addressKey(address));
+      if (port === undefined || this.#machine.state(address.ip) !== 'held') this.#askers.delete(address.ip);
+      else this.#askers.set(address.ip, port);
+    }
+  }
+
+  /** Present kernel lifetime of each address. It grows with their number; 0 is permanent. */
+  lifetimeMs(): number {
+    return this.#machine.lifetimes.lifetimeMs;
+  }
+
+  /** When lbd sent the last renewal or addition that the kernel confirmed. */
+  lastRenewedAt(): Instant | undefined {
+    return this.#machine.lifetimes.lastRenewedAt;
+  }
+
+  state(ip: Ip): LocalState {
+    return this.#machine.state(ip);
+  }
+
+  host(): HostView {
+    return this.#machine.host();
+  }
+
+  /** The gateways of the default routes over that NIC. */
+  gateways(ifIndex: IfIndex): readonly Ip[] {
+    const { routes } = this.#options.rtnetlink.observed();
+    if (this.#gateways?.routes !== routes) this.#gateways = { routes, byNic: gatewaysByNic(routes) };
+    return this.#gateways.byNic.get(ifIndex) ?? [];
+  }
+
+  /**
+   * Sends an ordinary ARP request or neighbour solicitation for each of these addresses. Answers come as claims on the wire. Returns
+   * how many requests were sent.
+   */
+  askReference(ifIndex: IfIndex, ips: readonly Ip[]): number {
+    const nic = this.#nics.find((known) => known.ifIndex === ifIndex);
+    if (nic === undefined || this.#closed) return 0;
+    const frames = ips.flatMap((ip) => {
+      const source = ownAddress(this.#machine.host(), nic, ip);
+      return source === undefined ? [] : [requestFrame(nic.mac, source, ip)];
+    });
+    return frames.length === 0 ? 0 : this.#options.wire.send(ifIndex, frames).sent;
+  }
+
+  reconfigure(settings: LocalSettings, rules: NicRules): void {
+    this.#rules = rules;
+    this.#names.forget();
+    this.#viewHost();
+    this.#dispatch({ kind: 'settings-changed', settings });
+  }
+
+  /** The status of Services that lists these free addresses is being written: asks for them once more. */
+  given(ips: readonly Ip[]): void {
+    this.#dispatch({ kind: 'given', ips });
+  }
+
+  /** Whether another machine has the address, which this host may take or has just given to a Service. */
+  isTakenByOther(ip: Ip, options?: { readonly ignoreMembers: boolean }): boolean {
+    return this.#machine.isTakenByOther(ip, options);
+  }
+
+  /** Whether this host waits to take `ip` over, because its former owner still answers. */
+  isStillServed(ip: Ip): boolean {
+    const { servedSince, fabricUntil } = this.#machine.takeOver(ip) ?? {};
+    return servedSince !== undefined && fabricUntil === undefined;
+  }
+
+  /** How long it takes to ask for every held address once whether another machine has it. */
+  roundMs(): number {
+    return this.#machine.lifetimes.roundMs;
+  }
+
+  verdict(ip: Ip): WireVerdict {
+    return wireVerdict(this.#machine, ip, bootTimeMs());
+  }
+
+  statuses(): readonly AddressStatus[] {
+    return addressStatuses(this.#machine, bootTimeMs(), (mac) => this.#stations.nameOf(mac));
+  }
+
+  /** The number of `statuses()`, and of those that are `held`. */
+  counts(): { readonly all: number; readonly held: number } {
+    return { all: this.#machine.entries().size, held: heldCount(this.#machine) };
+  }
+
+  /** NICs that carry local addresses, or may have to. */
+  nics(): readonly Nic[] {
+    return this.#nics;
+  }
+
+  /** Removes all of lbd's local addresses from the kernel. Resolves when the kernel has answered. */
+  async removeAll(): Promise<void> {
+    this.#dispatch({ kind: 'stopped' });
+    while (this.#isProgramming) await new Promise<void>((resolve) => this.#whenIdle.push(resolve));
+    await this.#options.writer?.removeAll();
+  }
+
+  /** Stops renewing; what is in the kernel stays there until its lifetime ends. */
+  close(): void {
+    this.#closed = true;
+    this.#steady.close();
+    this.#options.writer?.close();
+  }
+
+  /** Notes which station a claim on the wire came from, for messages about it. */
+  claimHeard(claim: WireClaim): void {
+    this.#stations.note(claim);
+  }
+
+  #isOurs(address: KernelAddress): boolean {
+    return this.#options.ownership.isOurs(address);
+  }
+
+  /** Whether the address is on lbd's own link, which carries no local addresses. */
+  #isVirtual(address: KernelAddress): boolean {
+    const link = this.#options.rtnetlink.observed().links.get(address.ifIndex);
+    return link !== undefined && isVirtualLink(link);
+  }
+
+  /** Whether the address is where lbd puts local addresses of Services. */
+  #isLocal(address: KernelAddress): boolean {
+    return isBesideAnchor(address) && !this.#isVirtual(address);
+  }
+
+  #viewHost(): void {
+    const { links, addresses, routes } = this.#options.rtnetlink.observed();
+    const facts = { links: this.#steady.believed(links), addresses: addresses.values(), routes };
+    const now = bootTimeMs();
+    const rules = { ...this.#rules, chosen: this.chosenNics.at(now), hadCilium: this.#hadCilium };
+    const host = viewHost(facts, rules, (address) => this.#isOurs(address), this.#names.all);
+    this.#names.learn(host);
+    this.#hadCilium = host.isCiliumNode === true;
+    if (rules.interfaces.length === 0 && this.chosenNics.learn(host, routes, now)) return this.#viewHost();
+    if (host.signature === this.#machine.host().signature) return;
+    this.#watch(interfacesInUse(host));
+    this.#dispatch({ kind: 'host-changed', host });
+    this.#options.onChange();
+  }
+
+  #watch(nics: readonly Nic[]): void {
+    const { wire } = this.#options;
+    for (const ifIndex of [...this.#nics.map((nic) => nic.ifIndex), ...this.#probedNics])
+      if (!nics.some((other) => other.ifIndex === ifIndex)) wire.unwatch(ifIndex);
+    this.#probedNics.clear();
+    for (const nic of nics) wire.watch(nic.ifIndex, nic.mac);
+    this.#nics = nics;
+  }
+
+  #dispatch(event: HostEvent): void {
+    if (!this.#closed) this.#options.dispatch(event);
+  }
+
+  /** Sends the frames of one step, and tells which did not leave. */
+  send(frames: readonly Frame[]): void {
+    const batches = new FrameBatches();
+    for (const frame of frames) if (frame.frame !== 'request') this.#collectFrame(batches, frame);
+    const unsent = batches.send((ifIndex, each) => this.#options.wire.send(ifIndex, each).unsent);
+    for (const frame of frames) if (frame.frame === 'request') this.#sendRequest(frame);
+    if (unsent.probes.length > 0) this.#dispatch({ kind: 'probes-unsent', ips: unsent.probes });
+    if (unsent.announcements.length > 0)
+      this.#dispatch({ kind: 'announcements-unsent', frames: unsent.announcements });
+  }
+
+  /** A request that does not leave needs no report: its witness gets no reply either. */
+  #sendRequest({ ifIndex, ip, to }: Frame): void {
+    const { wire } = this.#options;
+    const host = this.#machine.host();
+    const nic = host.nics.find((known) => known.ifIndex === ifIndex);
+    const source = nic && ownAddress(host, nic, ip);
+    if (nic === undefined || source === undefined) return;
+    if (!this.#probedNics.has(ifIndex)) wire.watch(ifIndex, nic.mac);
+    this.#probedNics.add(ifIndex);
+    wire.send(ifIndex, [routineProbeFrame(nic.mac, ip, requestFrame(nic.mac, source, ip, to))]);
+  }
+
+  #collectFrame(batches: FrameBatches, { frame: kind, ifIndex, ip, to, form, isRoutine }: Frame): void {
+    const nic = this.#nics.find((known) => known.ifIndex === ifIndex);
+    if (kind === 'announce') return batches.announce(nic, ip, form);
+    if (nic === undefined) return;
+    const frame =
+      to === undefined
+        ? probeFrame(nic.mac, ip)
+        : unicastProbeFrame(nic.mac, ip, to, ownAddress(this.#machine.host(), nic, ip));
+    batches.probe(nic, ip, isRoutine ? routineProbeFrame(nic.mac, ip, frame) : frame);
+  }
+
+  /**
+   * Adds the names of the NIC, of the other machine and of the program that made a repair necessary. `names`: the programs of
+   * the netlink ports that were looked up already.
+   */
+  named({ report, services, entry }: AddressReport, names: Map<number, string | undefined>): NamedReport {
+    const name = 'ifIndex' in report ? interfaceName(this.#machine, report.ifIndex) : undefined;
+    const port = report.kind === 'repaired' ? this.#askers.get(report.ip) : undefined;
+    this.#askers.delete(report.ip);
+    if (port !== undefined && !names.has(port)) names.set(port, netlinkProcess(port));
+    const by = port === undefined ? undefined : names.get(port);
+    const isOther = report.kind === 'rival-heard' || report.kind === 'conflict';
+    return {
+      report,
+      interface: name,
+      services,
+      entry,
+      ...(by === undefined ? {} : { by }),
+      ...(isOther ? { other: this.#stations.nameOf(report.mac) } : {}),
+    };
+  }
+
+  /** Sends one batch to the kernel; its answers come back as `programmed`. */
+  program(asked: readonly Program[], deadline: Instant | undefined): void {
+    this.#isProgramming = true;
+    const sentAt = bootTimeMs();
+    const failures: Outcome[] = [];
+    let requests: readonly Program[] = asked.filter((request) => {
+      if (request.op === 'add' || !this.#isOthers(kernelKey(request))) return true;
+      failures.push(failure(request, 'EADDRNOTAVAIL', `${request.ip} was not added by lbd`));
+      return false;
+    });
+    const promotion = allowPromotions(requests, this.#machine.host().nics);
+    if (!promotion.ok) {
+      for (const request of requests) failures.push(failure(request, 'EPERM', promotion.error));
+      requests = [];
+    }
+    const leaving = requests.flatMap(({ op, ip }) =>
+      op === 'remove' && this.#machine.desired(ip) === undefined ? [ip] : [],
+    );
+    if (leaving.length > 0) this.#options.onRemoving?.(leaving);
+    const bounded = deadline === undefined || deadline === NEVER ? {} : { deadline };
+    const anchors = this.#anchorsFor(requests);
+    const idle = this.#idleAnchors(requests);
+    this.#writer
+      .write([...anchors, ...requests.map(toAddressRequest), ...idle], bounded)
+      .finally(() => promotion.ok && promotion.restore())
+      .then((outcomes) =>
+        this.#finish([...named(requests, outcomes.slice(anchors.length)), ...failures], sentAt),
+      )
+      .catch((error: unknown) => {
+        // Failures are outcomes. A rejection is a bug, but no reason to stop renewing.
+        this.#options.logger.error({ error: errorText(error) }, 'address.program-failed');
+        this.#finish(
+          asked.map((request) => failure(request, 'EIO', errorText(error))),
+          sentAt,
+        );
+      });
+  }
+
+  #anchorsFor(requests: readonly Program[]): readonly AddressRequest[] {
+    return anchorsFor(requests).filter((anchor) => !this.#isOthers(addressKey(anchor)));
+  }
+
+  #idleAnchors(requests: readonly Program[]): readonly AddressRequest[] {
+    const { addresses } = this.#options.rtnetlink.observed();
+    return idleAnchors(requests, addresses.values()).filter((anchor) => !this.#isOthers(addressKey(anchor)));
+  }
+
+  /** Whether another program put its own address in this place. The machine may not have heard of that yet. */
+  #isOthers(place: AddressKey): boolean {
+    const known = this.#options.rtnetlink.observed().addresses.get(place);
+    return known !== undefined && !this.#isOurs(known);
+  }
+
+  #finish(outcomes: readonly Outcome[], sentAt: Instant): void {
+    this.#isProgramming = false;
+    // This may lead to the next batch at once.
+    this.#dispatch({ kind: 'programmed', outcomes, sentAt });
+    const { broken, gone } = faultyAfter(outcomes, this.#options.rtnetlink.observed().addresses);
+    this.#addressesChanged(
+      broken.filter((address) => this.#isOurs(address)),
+      gone,
+    );
+    if (this.#isProgramming) return;
+    const waiting = this.#whenIdle;
+    this.#whenIdle = [];
+    for (const resolve of waiting) resolve();
+  }
+}
+
+function gatewaysByNic(routes: readonly KernelRoute[]): ReadonlyMap<IfIndex, readonly Ip[]> {
+  const byNic = new Map<IfIndex, readonly Ip[]>();
+  for (const { ifIndex, destination, gateway } of routes) {
+    if (ifIndex === undefined || gateway === undefined || destination.length > 0) continue;
+    byNic.set(ifIndex, [...new Set([...(byNic.get(ifIndex) ?? []), gateway])]);
+  }
+  return byNic;
+}

@@ -1,0 +1,230 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { errorText } from '../../lib/errors.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { Logger } from '../../lib/log/logger.ts';
+import { NEVER } from '../../lib/time.ts';
+import { bootTimeMs } from '../../sys/clock.ts';
+import { inOwnTurn } from '../../sys/in-turns.ts';
+import { netlinkProcess } from '../../sys/sockets/netlink-process.ts';
+import { addressKey, linkSubject, type ObservedChanges } from '../host/observed.ts';
+import { isVirtualLink } from '../routed/routed-link.ts';
+import type { VirtualLinkStatus, VirtualReport, VirtualSettings } from '../routed/routed-types.ts';
+import { VirtualAddresses, type VirtualOutcome } from '../routed/routed-vips.ts';
+import {
+  type AddressStatus,
+  type KernelAddress,
+  type KernelRequest,
+  LBD_PROTOCOL,
+  type Link,
+} from '../types.ts';
+import { AddressWriter } from './address-writer.ts';
+import type { ManagedAddresses } from './managed-addresses.ts';
+import type { Rtnetlink } from './netlink/rtnetlink.ts';
+
+export type VirtualDriverOptions = {
+  readonly rtnetlink: Rtnetlink;
+  readonly ownership: ManagedAddresses;
+  readonly settings: VirtualSettings;
+  readonly logger: Logger;
+  /** False while routers may still send traffic for the address to this host. Call `removalAllowed()` when that is over. */
+  readonly mayRemove?: ((ip: Ip) => boolean) | undefined;
+  /** The kernel has answered requests, so it may have other addresses now. */
+  readonly onProgrammed?: (() => void) | undefined;
+};
+
+/** Requests that go to the kernel in one batch. Requests for local addresses wait for one batch at most. */
+const BATCH_REQUESTS = 64;
+const TIMER_MAX_MS = 0x7fff_ffff;
+
+/**
+ * Sends the requests of `VirtualAddresses` to the kernel. Level-triggered: every event only makes it look at the kernel's
+ * state again. Owns only its timer.
+ */
+export class VirtualDriver {
+  readonly #options: VirtualDriverOptions;
+  readonly #machine: VirtualAddresses;
+  readonly #writer: AddressWriter;
+  /** Something else is wanted since the last look. */
+  #isOutdated = false;
+  #running: Promise<void> | undefined;
+  #timer: NodeJS.Timeout | undefined;
+  /** Netlink ports of the programs that changed lbd's link, addresses or routes since the last look, by what they changed. */
+  readonly #askers = new Map<'link' | 'routes' | Ip, number>();
+  #closed = false;
+
+  constructor(options: VirtualDriverOptions) {
+    this.#options = options;
+    const { settings, rtnetlink, ownership, mayRemove } = options;
+    this.#writer = new AddressWriter(rtnetlink, ownership);
+    this.#machine = new VirtualAddresses({
+      settings,
+      isOurs: (address) => ownership.isOurs(address),
+      kernelTags: ownership.kernelTags,
+      mayRemove,
+    });
+  }
+
+  /** The addresses that `mayRemove` kept here may go now. */
+  removalAllowed(): void {
+    this.#isOutdated = true;
+    // Use another turn of the event loop: this one may have withdrawn thousands of routes.
+    inOwnTurn(() => {
+      if (!this.#isStopped()) this.#reconcile();
+    });
+  }
+
+  /** The name that lbd's link gets from now on. */
+  set interface(name: string) {
+    this.#machine.interface = name;
+  }
+
+  get interface(): string {
+    return this.#machine.interface;
+  }
+
+  /** Replaces the list of what is wanted; see `VirtualAddresses.want()`. */
+  plan(...wanted: Parameters<VirtualAddresses['want']>): void {
+    if (!this.#machine.want(...wanted)) return;
+    this.#isOutdated = true;
+    this.#reconcile();
+  }
+
+  kernelChanged({ links, addresses, routesChanged, askedBy }: ObservedChanges): void {
+    const known = this.#options.rtnetlink.observed().links;
+    const own = [...addresses.present, ...addresses.gone].filter(({ ifIndex }) => {
+      const link = known.get(ifIndex);
+      return link !== undefined && isVirtualLink(link);
+    });
+    const changed = [...links.present, ...links.gone];
+    if (askedBy !== undefined) this.#noteAskers(changed.filter(isVirtualLink), own, askedBy);
+    // lbd looks again when the requests under way have been answered.
+    if (this.#running !== undefined) return;
+    if (own.length > 0 || routesChanged || changed.length > 0) this.#reconcile();
+  }
+
+  #noteAskers(
+    links: readonly Link[],
+    addresses: readonly KernelAddress[],
+    askedBy: NonNullable<ObservedChanges['askedBy']>,
+  ): void {
+    const note = (what: 'link' | 'routes' | Ip, port: number | undefined) => {
+      if (port !== undefined) this.#askers.set(what, port);
+    };
+    for (const link of links) note('link', askedBy.get(linkSubject(link)));
+    for (const address of addresses)
+      if (address.protocol === LBD_PROTOCOL) note(address.ip, askedBy.get(addressKey(address)));
+    note('routes', askedBy.get('routes'));
+  }
+
+  get isProgramming(): boolean {
+    return this.#running !== undefined;
+  }
+
+  statuses(): readonly AddressStatus[] {
+    return this.#machine.statuses(this.#options.rtnetlink.observed(), bootTimeMs());
+  }
+
+  get lacksLink(): boolean {
+    return this.#machine.lacksLink;
+  }
+
+  linkStatus(): VirtualLinkStatus {
+    return this.#machine.linkStatus(this.#options.rtnetlink.observed());
+  }
+
+  /** Removes all that lbd made from the host, the link included. Resolves when the kernel has answered. */
+  async removeAll(): Promise<void> {
+    this.#machine.stop();
+    this.#isOutdated = true;
+    await this.#running;
+    const requests = this.#machine.requests(this.#options.rtnetlink.observed(), bootTimeMs());
+    await this.#apply(requests);
+  }
+
+  /** Leaves everything where it is. */
+  close(): void {
+    this.#closed = true;
+    clearTimeout(this.#timer);
+  }
+
+  #reconcile(): void {
+    if (this.#closed || this.#running !== undefined) return;
+    this.#isOutdated = false;
+    const requests = this.#machine.requests(this.#options.rtnetlink.observed(), bootTimeMs());
+    this.#report(this.#machine.takeReports());
+    this.#askers.clear();
+    this.#arm();
+    if (requests.length === 0) return;
+    const reconcileAgain = () => {
+      if (!this.#isStopped()) this.#reconcile();
+    };
+    this.#running = this.#apply(requests).finally(() => {
+      this.#running = undefined;
+      this.#options.onProgrammed?.();
+      inOwnTurn(reconcileAgain);
+    });
+  }
+
+  #isStopped(): boolean {
+    return this.#closed || this.#machine.isStopped;
+  }
+
+  async #apply(requests: readonly KernelRequest[]): Promise<void> {
+    const totals = { added: 0, removed: 0 };
+    this.#isOutdated = false;
+    for (let from = 0; from < requests.length && !this.#closed; from += BATCH_REQUESTS) {
+      if (this.#isOutdated) break;
+      const outcomes = await this.#applyBatch(requests.slice(from, from + BATCH_REQUESTS));
+      this.#machine.answered(outcomes, bootTimeMs());
+      for (const report of this.#machine.takeReports()) {
+        if (report.kind !== 'programmed') this.#report([report]);
+        else {
+          totals.added += report.added;
+          totals.removed += report.removed;
+        }
+      }
+    }
+    if (totals.added + totals.removed > 0) this.#report([{ kind: 'programmed', ...totals }]);
+    // lbd has seen by now what the kernel did. `kernelChanged()` follows in this turn, and has nothing new.
+    await nextTurn();
+  }
+
+  async #applyBatch(requests: readonly KernelRequest[]): Promise<readonly VirtualOutcome[]> {
+    try {
+      return await this.#writer.write(requests);
+    } catch (error) {
+      // Failures are outcomes. A rejection is a bug, but no reason to stop.
+      const message = errorText(error);
+      this.#options.logger.error({ error: message }, 'virtual.program-failed');
+      return requests.map((request) => ({ ok: false, request, errno: 'EIO', message }));
+    }
+  }
+
+  #arm(): void {
+    clearTimeout(this.#timer);
+    const deadline = this.#machine.deadline();
+    if (deadline === NEVER) return;
+    const pause = Math.min(TIMER_MAX_MS, Math.max(1, Math.ceil(deadline - bootTimeMs())));
+    this.#timer = setTimeout(() => this.#reconcile(), pause);
+  }
+
+  #report(reports: readonly VirtualReport[]): void {
+    const { logger } = this.#options;
+    for (const report of reports) {
+      const { kind, ...fields } = report;
+      const level = kind === 'link-made' || kind === 'programmed' ? 'info' : 'warn';
+      const asker = kind === 'repaired' ? this.#askerOf(report) : undefined;
+      const by = asker === undefined ? {} : { by: netlinkProcess(asker) };
+      logger[level]({ interface: this.#machine.interface, ...fields, ...by }, `virtual.${kind}`);
+    }
+  }
+
+  /** The program that made a repair necessary. When the link went, everything on it went as well. */
+  #askerOf({ link, example, routes }: Extract<VirtualReport, { kind: 'repaired' }>): number | undefined {
+    return (
+      (link ? this.#askers.get('link') : undefined) ??
+      (example === undefined ? undefined : this.#askers.get(example)) ??
+      (routes > 0 ? this.#askers.get('routes') : undefined)
+    );
+  }
+}

@@ -1,0 +1,105 @@
+import type { LocalState } from '../../election/types.ts';
+import { familyOf, type Ip } from '../../lib/ip.ts';
+import { samePlace } from '../programming/kernel-addresses.ts';
+import type { Entry, Target } from './layer2-types.ts';
+
+/** The state of each wanted address, and which states changed since `takeChanges()` last returned them. */
+export class AddressStates {
+  readonly #entries = new Map<Ip, Entry>();
+  #heldCount = 0;
+  #heldV6Count = 0;
+  readonly #touched = new Set<Ip>();
+  /**
+   * Held but not announced yet. They are reported as `taking`: at `held` the former owner lets go, and by then clients must
+   * know the new MAC.
+   */
+  readonly #unannounced = new Set<Ip>();
+  /** The last reported state of each address, unless that is `absent`. */
+  readonly #reported = new Map<Ip, LocalState>();
+
+  get all(): ReadonlyMap<Ip, Entry> {
+    return this.#entries;
+  }
+
+  get heldCount(): number {
+    return this.#heldCount;
+  }
+
+  get heldV6Count(): number {
+    return this.#heldV6Count;
+  }
+
+  get(ip: Ip): Entry | undefined {
+    return this.#entries.get(ip);
+  }
+
+  /** The entry of `ip`, if it is in that place or on its way there. */
+  at(ip: Ip, place: Target): Entry | undefined {
+    const entry = this.#entries.get(ip);
+    return entry !== undefined && 'target' in entry && samePlace(entry.target, place) ? entry : undefined;
+  }
+
+  set(ip: Ip, entry: Entry): void {
+    if (this.#entries.get(ip)?.status === 'held') this.#countHeld(ip, -1);
+    if (entry.status === 'held') this.#countHeld(ip, 1);
+    else this.#unannounced.delete(ip);
+    this.#entries.set(ip, entry);
+    this.#touched.add(ip);
+  }
+
+  delete(ip: Ip): void {
+    if (this.#entries.get(ip)?.status === 'held') this.#countHeld(ip, -1);
+    this.#unannounced.delete(ip);
+    if (this.#entries.delete(ip)) this.#touched.add(ip);
+  }
+
+  #countHeld(ip: Ip, by: 1 | -1): void {
+    this.#heldCount += by;
+    if (familyOf(ip) === 'v6') this.#heldV6Count += by;
+  }
+
+  /** Reports `ip`, which has just become `held`, as `taking` until `announced()`. */
+  keepBack(ip: Ip): void {
+    this.#unannounced.add(ip);
+  }
+
+  announced(ip: Ip): void {
+    if (this.#unannounced.delete(ip)) this.#touched.add(ip);
+  }
+
+  /** The addresses whose state changed since the last call. */
+  takeChanges(): readonly (readonly [Ip, LocalState])[] {
+    if (this.#touched.size === 0) return [];
+    const changes: (readonly [Ip, LocalState])[] = [];
+    for (const ip of this.#touched) {
+      const state = this.#unannounced.has(ip) ? 'taking' : localState(this.#entries.get(ip));
+      if (state === (this.#reported.get(ip) ?? 'absent')) continue;
+      if (state === 'absent') this.#reported.delete(ip);
+      else this.#reported.set(ip, state);
+      changes.push([ip, state]);
+    }
+    this.#touched.clear();
+    return changes;
+  }
+}
+
+/**
+ * Translates to the states of the election. An address that belongs to the host itself is `failed`: the host cannot hold it
+ * for a Service.
+ */
+export function localState(entry: Entry | undefined): LocalState {
+  if (entry === undefined) return 'absent';
+  switch (entry.status) {
+    case 'waiting':
+      return entry.why === 'foreign' ? 'failed' : 'absent';
+    case 'probing':
+    case 'adding':
+      return 'taking';
+    case 'held':
+    case 'conflict':
+    case 'failed':
+      return entry.status;
+    default:
+      return entry satisfies never;
+  }
+}

@@ -1,0 +1,57 @@
+import type { Link } from '../types.ts';
+import { isVirtualLink } from './routed-link.ts';
+
+/**
+ * The name of lbd's link beside Calico. Unless it is configured, calico-node takes the node's own address from the first
+ * link whose name is not among its exceptions (`first-found`), and the same address on every node ends pod networking.
+ * Names that begin with "dummy" are among them (DEFAULT_INTERFACES_TO_EXCLUDE in node/pkg/lifecycle/startup/autodetection).
+ */
+export const NAME_BESIDE_CALICO = 'dummy-lb0';
+
+const EXCEPTION_OF_CALICO = /^dummy/;
+/**
+ * Links of pods (`cali12d4a061371`), of VXLAN and WireGuard (`vxlan-v6.calico`, `wireguard.cali`) and of
+ * eBPF (`bpfin.cali`).
+ */
+const CALICO_LINK = /^cali[0-9a-f]{11}$|\.cali(co)?$/;
+
+export type VirtualNameFacts = {
+  /** The name in the configuration, or its default. */
+  readonly configured: string;
+  readonly isConfigured: boolean;
+  readonly links: Iterable<Pick<Link, 'name' | 'kind' | 'mac'>>;
+  /** The name of lbd's link in an earlier run or before a boot. */
+  readonly remembered: string | undefined;
+  readonly hasCalico: boolean;
+};
+
+export function isCalicoLink({ name }: Pick<Link, 'name'>): boolean {
+  return CALICO_LINK.test(name);
+}
+
+/** Chooses the name of lbd's link. A name that routing daemons may know already stays, also after a reboot. */
+export function chooseVirtualName(facts: VirtualNameFacts): string {
+  const { configured, isConfigured, links, remembered, hasCalico } = facts;
+  if (isConfigured) return configured;
+  const own = new Set([...links].filter((link) => isVirtualLink(link as Link)).map(({ name }) => name));
+  const usual = [configured, NAME_BESIDE_CALICO];
+  const known = usual.find((name) => own.has(name)) ?? usual.find((name) => name === remembered);
+  return known ?? (hasCalico ? NAME_BESIDE_CALICO : configured);
+}
+
+/** A warning for the operator of a host with Calico; none once the configuration names a link that is in use or harmless. */
+export function calicoWarning(name: string, isConfigured: boolean, isInUse: boolean): string | undefined {
+  const method = 'IP_AUTODETECTION_METHOD=kubernetes-internal-ip in calico-node';
+  if (!EXCEPTION_OF_CALICO.test(name)) {
+    if (isConfigured && isInUse) return undefined;
+    return (
+      `Calico is on this host and can mistake a VIP on ${name} for the node's address, which breaks pod networking: ` +
+      `set [virtual] interface = "${NAME_BESIDE_CALICO}", or ${method}`
+    );
+  }
+  if (isConfigured) return undefined;
+  return (
+    `Because Calico is on this host, lbd named its interface ${name}: Calico can mistake a VIP on kube-lb0 for the node's address. ` +
+    `To keep the name and silence this warning, set [virtual] interface = "${name}"; for kube-lb0, set that and ${method}`
+  );
+}

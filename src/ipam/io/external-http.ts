@@ -1,0 +1,158 @@
+import { readFileSync } from 'node:fs';
+import { Agent as HttpAgent, request as httpRequest, type IncomingMessage } from 'node:http';
+import { Agent as HttpsAgent, request as httpsRequest } from 'node:https';
+import type { RegisterConfig } from '../../config/types.ts';
+import { errorText, LbdError } from '../../lib/errors.ts';
+import { remembered } from '../../lib/memoize.ts';
+import { decodeText } from '../../lib/text/decode-text.ts';
+import { parseInSteps } from '../../lib/text/parse-in-steps.ts';
+import { SecretFilter } from '../../lib/text/secret-filter.ts';
+import { badSecret, readSecretFile, type SecretKind } from '../../sys/files/secret-file.ts';
+import { inTurns } from '../../sys/in-turns.ts';
+
+/** JSON requests to a register. No message contains the token, even if the register's answer does. */
+
+/** 1,000 records of NetBox are about 1 MB. */
+const LARGEST_BODY_BYTES = 16 * 1_024 * 1_024;
+/** For one request, from its start to the end of the answer. */
+const TIMEOUT_MS = 10_000;
+/** So 1,000 addresses are recorded within some seconds, although a register takes 50 ms for each. */
+export const REQUESTS_AT_ONCE = 16;
+/** Closes an idle connection before a web server does. */
+const IDLE_MS = 4_000;
+const LONGEST_DETAIL = 300;
+
+const TOKEN: SecretKind = {
+  code: 'register.bad-token',
+  content: 'a token',
+  maxBytes: 4_096,
+  whenAbsent: 'write the token of the external IPAM to it (owner root:lbd, mode 0640)',
+  whenExposed: 'replace the token if others could have read it',
+};
+
+export type Answer = { readonly status: number; readonly body: unknown; readonly detail: string };
+
+export type Method = 'OPTIONS' | 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE';
+
+export class RegisterHttp {
+  readonly #config: RegisterConfig;
+  readonly #scheme: (token: string) => string;
+  readonly #agent: HttpAgent | HttpsAgent;
+  readonly #filterOf = remembered(1, (token) => new SecretFilter([Buffer.from(token)]));
+  #filter = new SecretFilter([]);
+
+  /** `scheme` makes the header `Authorization` of the token. */
+  constructor(config: RegisterConfig, scheme: (token: string) => string) {
+    this.#config = config;
+    this.#scheme = scheme;
+    const options = { keepAlive: true, maxSockets: REQUESTS_AT_ONCE, timeout: IDLE_MS };
+    this.#agent = config.url.startsWith('https:') ? new HttpsAgent(options) : new HttpAgent(options);
+  }
+
+  /** Resolves with an answer of 2xx or one of `expected`. Rejects with an LbdError `register.…` otherwise. */
+  async request(
+    method: Method,
+    path: string,
+    body?: unknown,
+    expected: readonly number[] = [],
+  ): Promise<Answer> {
+    const { name, url, tokenFile, caFile } = this.#config;
+    const token = tokenFile === undefined ? undefined : readToken(tokenFile);
+    if (token !== undefined) this.#filter = this.#filterOf(token);
+    const failed = (what: string, status?: number) =>
+      new LbdError('register.request-failed', `${name} (${url}): ${what}`, {
+        fields: { name, status },
+      });
+    const payload = body === undefined ? undefined : JSON.stringify(body);
+    const headers = {
+      accept: 'application/json',
+      ...(payload === undefined
+        ? {}
+        : { 'content-type': 'application/json', 'content-length': Buffer.byteLength(payload) }),
+      ...(token === undefined ? {} : { authorization: this.#scheme(token) }),
+    };
+    const { promise, resolve, reject } = Promise.withResolvers<IncomingMessage>();
+    const signal = AbortSignal.timeout(TIMEOUT_MS);
+    let answered: { readonly status: number; readonly text: string };
+    try {
+      const send = url.startsWith('https:') ? httpsRequest : httpRequest;
+      const ca = caFile === undefined ? {} : { ca: readFileSync(caFile) };
+      send(`${url}${path}`, { method, headers, agent: this.#agent, signal, ...ca }, resolve)
+        .on('error', reject)
+        .end(payload);
+      const response = await promise;
+      answered = { status: response.statusCode ?? 0, text: await textOf(response) };
+    } catch (error) {
+      if (signal.aborted) throw failed(`no response within ${TIMEOUT_MS / 1_000} s`);
+      throw failed(this.quote(errorText(error)));
+    }
+    const { status, text } = answered;
+    const parsed = await parseJson(text);
+    const detail = this.quote(text.trim());
+    const isGood = status >= 200 && status < 300;
+    if (isGood && text !== '' && parsed === undefined) throw failed('expected JSON, got something else');
+    if (isGood || expected.includes(status)) return { status, body: parsed, detail };
+    const meaning = status === 401 || status === 403 ? ', so the token is wrong or lacks a permission' : '';
+    throw failed(`${method} ${path.split('?')[0]} returned ${status}${meaning}: ${detail}`, status);
+  }
+
+  /** What the register says, without lbd's token, and short enough for an Event. */
+  quote(text: string): string {
+    return this.#filter.beginning(text, LONGEST_DETAIL);
+  }
+
+  close(): void {
+    this.#agent.destroy();
+  }
+}
+
+/** Reads the token. Throws an LbdError `register.bad-token` that says what was expected. */
+export function readToken(file: string): string {
+  const token = decodeText(readSecretFile(file, TOKEN))?.trim();
+  if (token === '') throw badSecret(file, TOKEN, 'expected a token, got an empty file');
+  if (token === undefined || !/^[\x21-\x7e]+$/.test(token))
+    throw badSecret(file, TOKEN, 'expected one token of ASCII characters without spaces, got something else');
+  return token;
+}
+
+async function textOf(response: IncomingMessage): Promise<string> {
+  const chunks: Buffer[] = [];
+  let size = 0;
+  for await (const chunk of response as AsyncIterable<Buffer>) {
+    size += chunk.length;
+    if (size > LARGEST_BODY_BYTES) throw new Error(`a response of more than ${LARGEST_BODY_BYTES} bytes`);
+    chunks.push(chunk);
+  }
+  return Buffer.concat(chunks).toString('utf8');
+}
+
+async function parseJson(text: string): Promise<unknown> {
+  try {
+    return await inTurns(parseInSteps(text));
+  } catch {
+    return undefined;
+  }
+}
+
+/** Runs `work` for each item, a few at once, and returns the results in order. After a failure it starts no more. */
+export async function inParallel<Item, Result>(
+  items: readonly Item[],
+  work: (item: Item) => Promise<Result>,
+): Promise<Result[]> {
+  const results: Result[] = [];
+  const left = items.entries();
+  let hasFailed = false;
+  const worker = async () => {
+    for (const [index, item] of left) {
+      if (hasFailed) return;
+      try {
+        results[index] = await work(item);
+      } catch (error) {
+        hasFailed = true;
+        throw error;
+      }
+    }
+  };
+  await Promise.all(Array.from({ length: REQUESTS_AT_ONCE }, worker));
+  return results;
+}

@@ -1,0 +1,125 @@
+import type { RegisterConfig } from '../../config/types.ts';
+import type { ServiceKey } from '../../kube/types.ts';
+import { LbdError } from '../../lib/errors.ts';
+import { type Ip, parseIp } from '../../lib/ip.ts';
+import { inTurns } from '../../sys/in-turns.ts';
+import type { Mark } from '../external/mark.ts';
+import type {
+  RefusedRecord,
+  RegisterClient,
+  RegisterContent,
+  RegisteredPool,
+  RegisterRecord,
+  WantedRecord,
+} from '../external/types.ts';
+import { inParallel, RegisterHttp } from './external-http.ts';
+
+/** Any register with the small interface that docs/reference/ipam-api.md describes. */
+
+const MOST_RECORDS = 200_000;
+/** What an answer of 409 without a text means. */
+const TAKEN = 'it is already in use';
+
+export class HttpRegister implements RegisterClient {
+  readonly #config: RegisterConfig;
+  readonly #owner: string;
+  readonly #http: RegisterHttp;
+
+  constructor(config: RegisterConfig, { owner, cluster }: Mark) {
+    this.#config = config;
+    this.#owner = `${owner}/${cluster}`;
+    this.#http = new RegisterHttp(config, (token) => `Bearer ${token}`);
+  }
+
+  async read(pools: readonly RegisteredPool[]): Promise<RegisterContent> {
+    const lists = await inParallel(pools, async ({ name }) => {
+      const { body } = await this.#http.request('GET', `/addresses?pool=${encodeURIComponent(name)}`);
+      if (!Array.isArray(body) || body.length > MOST_RECORDS) {
+        const message = `${this.#config.name}: expected a list of at most ${MOST_RECORDS} addresses of pool "${name}"`;
+        throw new LbdError('register.unexpected', message, { fields: { name: this.#config.name } });
+      }
+      return body;
+    });
+    return { records: await inTurns(this.#recordsOf(lists.flat())), populated: [] };
+  }
+
+  async make(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]> {
+    const answers = await inParallel(records, (record) => this.#put(record, record.pool));
+    return answers.flat();
+  }
+
+  async rename(_record: RegisterRecord, wanted: WantedRecord): Promise<string | undefined> {
+    const [refused] = await this.#put(wanted, wanted.pool);
+    return refused?.reason;
+  }
+
+  /** Sends our name, so that the register can refuse if the address belongs to somebody else by now. */
+  async remove({ ip }: RegisterRecord): Promise<string | undefined> {
+    const path = `/addresses/${encodeURIComponent(ip)}?owner=${encodeURIComponent(this.#owner)}`;
+    const { status, detail } = await this.#http.request('DELETE', path, undefined, [404, 409]);
+    return status === 409 ? detail || TAKEN : undefined;
+  }
+
+  async mayWrite(): Promise<undefined> {
+    return undefined;
+  }
+
+  close(): void {
+    this.#http.close();
+  }
+
+  *#recordsOf(entries: readonly unknown[]): Generator<undefined, readonly RegisterRecord[]> {
+    // A server that ignores `pool` lists each address once for every pool. Keep one, or lbd would delete the other as a
+    // duplicate. If one of them is not ours, somebody else has the address.
+    const records = new Map<Ip, RegisterRecord>();
+    for (const entry of entries) {
+      const record = this.#record(entry);
+      if (!records.has(record.ip) || record.service === undefined) records.set(record.ip, record);
+      yield;
+    }
+    return [...records.values()];
+  }
+
+  async #put(
+    { ip, service, hostName }: WantedRecord,
+    pool: string | undefined,
+  ): Promise<readonly RefusedRecord[]> {
+    const body = { pool, owner: this.#owner, service, hostname: hostName ?? '' };
+    const { status, detail } = await this.#http.request(
+      'PUT',
+      `/addresses/${encodeURIComponent(ip)}`,
+      body,
+      // A Service chooses its host name, and must not stop the records of others by that (safety rule 14).
+      hostName === undefined ? [409] : [400, 409, 422],
+    );
+    if (status < 400) return [];
+    const isAboutAddress = status === 409;
+    const reason = detail || (isAboutAddress ? TAKEN : `it returned ${status} for the host name`);
+    return [{ ip, service, reason, isAboutAddress }];
+  }
+
+  /** Throws when it cannot read an address: to leave it out would mean that it is free. */
+  #record(raw: unknown): RegisterRecord {
+    const fields = typeof raw === 'object' && raw !== null ? (raw as Readonly<Record<string, unknown>>) : {};
+    const textOf = (key: string) => (typeof fields[key] === 'string' ? fields[key] : '');
+    const ip = parseIp(textOf('address').trim());
+    if (ip === undefined) {
+      const { name } = this.#config;
+      const message = `${name}: expected an IP address in "address", got ${this.#http.quote(JSON.stringify(raw))}`;
+      throw new LbdError('register.unexpected', message, { fields: { name } });
+    }
+    const [owner, service] = [textOf('owner'), textOf('service')];
+    const quote = () => this.#http.quote([owner, service].filter((text) => text !== '').join(' '));
+    const isOurs = owner === this.#owner && service.includes('/');
+    return {
+      ip,
+      id: 0,
+      service: isOurs ? (service as ServiceKey) : undefined,
+      // Only when somebody reads it: a register may have 200,000 records.
+      get text() {
+        return quote() || 'somebody';
+      },
+      hostName: textOf('hostname'),
+    };
+  }
+}

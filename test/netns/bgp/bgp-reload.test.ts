@@ -1,0 +1,190 @@
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { PATIENT_HOLD, ROUTER_SYSCTLS, SECOND_KIND, Witness } from '../../support/bgp/bgp-witness.ts';
+import type { LabHost } from '../../support/lab/lab-host.ts';
+import type { Lbd } from '../../support/lab/lab-lbd.ts';
+import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { NO_ROUTING } from '../../support/routing.ts';
+import { onNic, SKIP } from '../../support/scenario.ts';
+import { VirtualLab } from '../../support/virtual-lab.ts';
+import { waitFor } from '../../support/wait.ts';
+
+const WEB = ['203.0.113.1', '203.0.113.2', '203.0.113.3'] as const;
+
+/** An address in the subnet of the host. */
+const LOCAL = '10.77.0.200';
+const PASSWORD_FILE = '/etc/lbd/password';
+
+type Written = {
+  /** Lines for the iBGP peer; default: `PATIENT_HOLD`. */
+  readonly inside?: string;
+  readonly morePeers?: readonly string[];
+  /** [[bgp.advertise]] */
+  readonly rules?: readonly string[];
+};
+
+/** One lbd whose configuration changes repeatedly. Each session stays up if its settings allow it. */
+describe('a reload of [bgp]', { skip: SKIP || NO_ROUTING }, () => {
+  let lab: VirtualLab;
+  let host: LabHost;
+  let bird: Witness;
+  let inside: Witness;
+  /** The router with one session for each family. */
+  let split: Witness;
+  let lbd: Lbd;
+
+  before(async () => {
+    const sysctls = ROUTER_SYSCTLS;
+    const routers = { bird: { sysctls }, inside: { sysctls }, split: { sysctls } };
+    lab = await VirtualLab.start({ hosts: { h1: {} }, others: routers });
+    host = lab.host('h1');
+    [bird, inside, split] = await Promise.all([
+      Witness.start('bird', lab.host('bird')),
+      Witness.start(SECOND_KIND, lab.host('inside'), { internal: [host] }),
+      Witness.start('bird', lab.host('split'), { splitWithPassword: 'first' }),
+    ]);
+    lbd = await lab.startLbd(host, POOL);
+    // Ordered by age, the youngest last.
+    for (const [index, ip] of WEB.entries()) {
+      await lab.setEndpoints(`web${index}`, [host]);
+      await lab.serve(`web${index}`, [ip], { externalTrafficPolicy: 'Local' });
+    }
+  });
+  after(() => lab?.close());
+
+  const POOL = `[[pool]]\nname = "default"\naddresses = ["203.0.113.0/24", "fd55::/120", "${LOCAL}"]\n`;
+
+  function toml({ inside: toInside = PATIENT_HOLD, morePeers = [], rules = [] }: Written): string {
+    return `[bgp]
+asn = 64512
+[[bgp.peer]]
+name = "bird"
+address = "${bird.host.ip}"
+${PATIENT_HOLD}
+[[bgp.peer]]
+name = "inside"
+address = "${inside.host.ip}"
+local_asn = 64513
+${toInside}
+${morePeers.map((peer) => `[[bgp.peer]]\n${peer}`).join('\n')}
+${rules.map((rule) => `[[bgp.advertise]]\n${rule}`).join('\n')}
+${POOL}`;
+  }
+
+  async function learn(router: Witness, expected: readonly string[]): Promise<void> {
+    await Promise.all(WEB.map((ip) => router.routes.until(ip, expected.includes(ip) ? [host] : [])));
+  }
+
+  /** Waits until the router's daemon shows this for the first address. */
+  async function has(router: Witness, expected: RegExp): Promise<void> {
+    const matches = async () => {
+      const text = await router.route(WEB[0]);
+      if (expected.test(text)) return true;
+      throw new Error(text);
+    };
+    await waitFor(matches, { describe: `${router.kind} to have ${expected}` });
+  }
+
+  const sessions = async () => [(await bird.heardAll(host)).sessions, (await inside.heardAll(host)).sessions];
+
+  test('starts the speaker when [bgp] is added, and both routers learn all routes', async () => {
+    await lbd.reload(toml({}));
+    await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
+    assert.deepEqual(await sessions(), [1, 1]);
+  });
+
+  test('sends an UPDATE to the peers that a changed rule names, on the hosts that it names', async () => {
+    await lbd.reload(
+      toml({
+        rules: [
+          'hosts = ["other-*"]\nwithhold = true',
+          'peers = ["bird"]\ncommunities = ["64512:100", "64512:1:2", "no-export"]\nmed = 50\nprepend = 2',
+          'peers = ["inside"]\nlocal_pref = 250',
+        ],
+      }),
+    );
+    await has(bird, /as_path: 64512 64512 64512\n/);
+    await has(bird, /med: 50\n/);
+    await has(bird, /community: .*\(64512,100\)/);
+    await has(bird, /community: .*\(65535,65281\)/);
+    await has(bird, /large_community: \(64512, 1, 2\)/);
+    await has(inside, /localpref 250, valid, internal|local_pref: 250\n/);
+    await lbd.reload(toml({ rules: ['peers = ["inside"]\nwithhold = true'] }));
+    await learn(inside, []);
+    await has(bird, /as_path: 64512\n(?![\s\S]*med)/);
+    assert.deepEqual(await sessions(), [1, 1]);
+  });
+
+  test('leaves out the youngest Service when max_prefixes is exceeded, and lbctl status says so', async () => {
+    await lbd.reload(toml({ inside: `${PATIENT_HOLD}\nmax_prefixes = 2` }));
+    await Promise.all([learn(bird, WEB), learn(inside, WEB.slice(0, 2))]);
+    const { stdout } = await lbd.lbctl(['status'], { mayFail: true });
+    assert.match(
+      stdout,
+      /BGP: inside .*: it accepts at most 2 routes per address family \(max_prefixes\): 1 of the newest/,
+    );
+    await lbd.reload(toml({}));
+    await learn(inside, WEB);
+    assert.deepEqual(await sessions(), [1, 1]);
+  });
+
+  test('reconnects only the peer whose OPEN changes, and that router keeps its routes', async () => {
+    const sinceMs = labTimeMs();
+    await lbd.reload(toml({ inside: 'hold_time = "90s"' }));
+    await inside.heardAll(host, 2);
+    assert.deepEqual(await sessions(), [1, 2]);
+    for (const ip of WEB) assert.deepEqual(inside.routes.lossesSince(ip, sinceMs), []);
+  });
+
+  test("changes a password while a router's sessions, one for each family, are up", async () => {
+    const setPassword = async (password: string) => {
+      await host.writeFile(PASSWORD_FILE, password);
+      await lbd.reload();
+      const isSet = async () => {
+        const { stdout } = await host.run(['ss', '-Htni', 'dport', '=', ':179']);
+        return stdout.split(password).length === 3 || Promise.reject(new Error(stdout));
+      };
+      await waitFor(isSet, { describe: `both connections to have the password ${password}` });
+    };
+    await host.writeFile(PASSWORD_FILE, 'first');
+    const peers = [split.host.ip, split.host.ip6].map(
+      (address) => `address = "${address}"\npassword_file = "${PASSWORD_FILE}"\n${PATIENT_HOLD}`,
+    );
+    await lab.setEndpoints('six', [host]);
+    await lab.serve('six', ['fd55::1'], { externalTrafficPolicy: 'Local' });
+    await lbd.reload(toml({ inside: 'hold_time = "90s"', morePeers: peers }));
+    await Promise.all([learn(split, WEB), split.routes.until('fd55::1', [host])]);
+    assert.doesNotMatch((await lbd.lbctl(['status'], { mayFail: true })).stdout, /BGP: .* does not accept/);
+
+    await setPassword('second');
+    // TCP retransmits what was sent meanwhile, signed with the old password, which the router still has.
+    await setPassword('first');
+    await lab.setEndpoints('six', []);
+    await split.routes.until('fd55::1', []);
+    assert.equal((await split.heard(host)).sessions, 2);
+  });
+
+  test('ends the sessions when [bgp] is removed, and routers receive the reason', async () => {
+    await lbd.reload(POOL);
+    await Promise.all([learn(bird, []), learn(inside, [])]);
+    for (const router of [bird, inside]) await router.logged(/"\[bgp\] was removed from the configuration"/);
+    await lbd.reload(toml({}));
+    await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
+  });
+
+  test('lbctl says what stays during a drain without [gossip]: local addresses, and routes to the only endpoint', async () => {
+    await lab.serve('local', [LOCAL]);
+    await onNic(host, LOCAL);
+    const { stdout, stderr } = await lbd.lbctl(['drain', '--wait']);
+    assert.equal(stdout, 'this host is drained: all VIPs that can move are on other hosts\n');
+    assert.equal(
+      stderr,
+      `lbctl: no other host is eligible for ${WEB.join(', ')}; see "lbctl explain"\n` +
+        'lbctl: 1 layer 2 VIP stays on this host: failover needs [gossip]\n',
+    );
+    await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
+    await onNic(host, LOCAL);
+    await lbd.lbctl(['undrain']);
+    await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
+  });
+});

@@ -1,0 +1,54 @@
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { connect, createServer, type Socket } from 'node:net';
+import { test } from 'node:test';
+import { OtherSpeakers, type SessionEnds, udpPortHolder } from '../../../src/bgp/io/other-programs.ts';
+import type { Ip } from '../../../src/lib/ip.ts';
+import { instant } from '../../../src/lib/time.ts';
+import { AF_INET, SOCK_DGRAM } from '../../../src/sys/constants.ts';
+import { sockaddrInet } from '../../../src/sys/sockets/sockaddr.ts';
+import { RawSocket } from '../../../src/sys/sockets/socket.ts';
+import { enterOwnNamespace, ip, SKIP } from '../own-namespace.ts';
+
+enterOwnNamespace(import.meta.filename);
+
+const AT = instant(0);
+const failure = () => ({ at: AT, reason: 'refused', cause: undefined, keptUntil: AT, prefixPauseMs: 0 });
+
+test('lbd finds other BGP sessions with its routers, and looks once after each failed attempt', {
+  skip: SKIP,
+}, async (t) => {
+  ip('link set lo up');
+  const [source, router] = ['127.0.0.1' as Ip, '127.0.0.2' as Ip];
+  const server = createServer().listen(179, router);
+  t.after(() => server.close());
+  await once(server, 'listening');
+  const speakers = new OtherSpeakers();
+  const since = (failed: ReturnType<typeof failure>, of: SessionEnds) =>
+    speakers.since(new Map([[failed, of]])).get(failed);
+  const ends = { source, router, scopeId: 0, ownInode: undefined };
+  const first = failure();
+  assert.equal(since(first, ends), undefined);
+  const accepted = once(server, 'connection');
+  const session = connect({ host: router, port: 179, localAddress: source });
+  const [peer] = (await accepted) as [Socket];
+  t.after(() => [session, peer].map((socket) => socket.destroy()));
+  assert.equal(since(first, ends), undefined);
+  assert.equal(
+    since(failure(), ends),
+    `user root already has a session from ${source} to this peer: set a different source`,
+  );
+  assert.equal(since(failure(), { ...ends, source: '127.0.0.3' as Ip }), undefined);
+  // The kernel goes through its sockets once for all of them.
+  const others = ['127.0.0.4', '127.0.0.5', 'fd77::1'].map((other) => ({ ...ends, router: other as Ip }));
+  const failures = new Map([...others, ends, ...others].map((each) => [failure(), each]));
+  assert.deepEqual([...speakers.since(failures).keys()], [[...failures.keys()][3]]);
+});
+
+test('lbd names the user of a UDP port', { skip: SKIP }, (t) => {
+  const socket = new RawSocket(AF_INET, SOCK_DGRAM);
+  t.after(() => socket.close());
+  socket.bind(sockaddrInet(new Uint8Array(4), 3784));
+  assert.equal(udpPortHolder(3784), 'user root is using UDP port 3784');
+  assert.equal(udpPortHolder(4784), 'another program is using UDP port 4784');
+});

@@ -1,0 +1,92 @@
+import assert from 'node:assert/strict';
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, readFileSync } from 'node:fs';
+import { type TestContext, test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+import { BIRD } from '../../support/routing.ts';
+import { SKIP } from '../../support/scenario.ts';
+import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
+
+/**
+ * The first command that the README gives a new reader, and what docs/demo.md lets them type afterwards. `make test` has already
+ * built the binary that it runs.
+ */
+
+const DEMO = fileURLToPath(new URL('../../../scripts/demo.ts', import.meta.url));
+const PAGE = fileURLToPath(new URL('../../../docs/demo.md', import.meta.url));
+/** For the whole demo, each of whose steps has the usual timeout. */
+const LIMIT_MS = 300_000;
+
+test('make demo shows a Service that gets a VIP, a failover with its gap, and a route advertised over BGP', {
+  skip: SKIP,
+}, async (t) => {
+  const demo = runDemo(t);
+  const stdout = await demo.until(/Ctrl-C stops the lab/);
+  const answers = [...stdout.matchAll(/^hello from (node\d), asked as (\S+)$/gm)];
+  assert.equal(answers.length, existsSync(BIRD) ? 3 : 2, stdout);
+  assert.equal(answers[0]?.[2], answers[1]?.[2], 'at another address');
+  // With the default timers, the VIP may move at any time. But it cannot be on the isolated host.
+  const [, isolated] = /\] (node\d) is disconnected/.exec(stdout) ?? assert.fail(stdout);
+  const [, standby] =
+    /^Failover: (node\d) answered ARP for \S+ after a gap of \d+ ms /m.exec(stdout) ?? assert.fail(stdout);
+  assert.notEqual(standby, isolated, stdout);
+  assert.notEqual(answers[1]?.[1], isolated, stdout);
+  assert.match(stdout, /^Duplicate owners for \d+ ms; the client lost /m);
+  assert.doesNotMatch(stdout, /no endpoint is ready|no EndpointSlice/);
+  await goOn(stdout);
+  if (existsSync(BIRD)) {
+    assert.match(stdout, /^10\.77\.0\.1 .* established .* 1 v4, 0 v6 /m);
+    assert.equal(stdout.match(/^\tnexthop via 10\.77\.0\.1[234] /gm)?.length, 3, stdout);
+    assert.equal(answers[2]?.[2], '203.0.113.10', stdout);
+  } else assert.match(stdout, /^\[.*\] No router is shown: this needs BIRD/m);
+  assert.equal(await demo.interrupt(), 0);
+});
+
+function runDemo(t: TestContext) {
+  const child = spawn(process.execPath, [DEMO, '--keep'], { stdio: ['ignore', 'pipe', 'inherit'] });
+  const ended = once(child, 'exit');
+  const interrupt = async (): Promise<unknown> => {
+    child.kill('SIGINT');
+    return (await ended)[0];
+  };
+  t.after(interrupt);
+  let stdout = '';
+  child.stdout.setEncoding('utf8').on('data', (text: string) => {
+    stdout += text;
+  });
+  const until = async (text: RegExp): Promise<string> => {
+    const isOver = () => text.test(stdout) || child.exitCode !== null;
+    await waitFor(isOver, { describe: `the demo to say ${text}`, timeoutMs: LIMIT_MS });
+    assert.match(stdout, text);
+    return stdout;
+  };
+  return { until, interrupt };
+}
+
+/** Types what the end of docs/demo.md has, in the lab that `stdout` describes. */
+async function goOn(stdout: string): Promise<void> {
+  const [, block = ''] = /^```console\n(.*?)^```/ms.exec(readFileSync(PAGE, 'utf8')) ?? [];
+  const typed = [...block.matchAll(/^(\w+)# (.*)$/gm)].map(([, host = '', command = '']) => ({
+    host,
+    command,
+  }));
+  assert.ok(typed.length > 0);
+  const type = (host: string, lines: readonly string[]) => {
+    const [, enter = ''] = new RegExp(`^ {2}${host} +(nsenter .*)$`, 'm').exec(stdout) ?? [];
+    const input = ['set -e', ...lines].join('\n');
+    return spawnSync('sh', ['-c', enter], { input, encoding: 'utf8', timeout: TIMEOUT_MS });
+  };
+  for (const [host, commands] of Map.groupBy(typed, (each) => each.host)) {
+    if (host === 'router' && !existsSync(BIRD)) continue;
+    const lines = commands.map(({ command }) => command);
+    // A person types slower than a new address is announced.
+    const works = () => type(host, lines).status === 0;
+    if (host === 'client') await waitFor(works, { describe: lines.join('; ') });
+    else {
+      const { status, stderr } = type(host, lines);
+      assert.equal(status, 0, `${host}: ${stderr}`);
+    }
+  }
+  await waitFor(() => type('node1', ['lbctl pools more']).status === 0, { describe: 'the new pool' });
+}

@@ -1,0 +1,180 @@
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { FreshHost, untilAnswered } from '../../support/fresh-host.ts';
+import { createLab, type Lab } from '../../support/lab/lab.ts';
+import { held, SKIP } from '../../support/scenario.ts';
+
+/** `lbctl setup` on hosts that have nothing but the package, with an API server as k3s runs it. */
+
+describe('lbctl setup', { skip: SKIP }, () => {
+  let lab: Lab;
+  let first: FreshHost;
+
+  before(async () => {
+    lab = await createLab({ hosts: { h1: {}, h2: {}, taken: {}, client: {} } });
+    const { ip } = lab.host('h1');
+    const args = ['--listen', '0.0.0.0:6443', '--certificate-host', ip];
+    const server = await lab.startApiServer('h1', { args });
+    first = await FreshHost.install(lab, 'h1');
+    await first.host.writeFile('/etc/rancher/k3s/k3s.yaml', await server.kubeconfig('admin'));
+    // Another machine has one of the addresses at the end of the subnet.
+    await lab.host('taken').ipBatch(['addr add 10.77.0.251/24 dev eth0']);
+  });
+  after(() => lab?.close());
+
+  test('without a terminal it refuses to guess, and changes nothing', async () => {
+    const before = await filesOf(first);
+    const { code, stderr } = await first.lbctl(['setup']);
+    assert.equal(code, 1);
+    assert.match(stderr, /no terminal to prompt on; use --admin-kubeconfig, or --yes /);
+    assert.equal(await filesOf(first), before);
+  });
+
+  test("finds the kubeconfigs of k0s and MicroK8s, and proposes the host's address for the API server", async () => {
+    const k3s = '/etc/rancher/k3s/k3s.yaml';
+    const admin = await first.host.readFile(k3s);
+    await first.host.run(['rm', k3s]);
+    for (const [path, server] of [
+      ['/var/lib/k0s/pki/admin.conf', 'localhost'],
+      ['/var/snap/microk8s/current/credentials/client.config', '127.0.0.1'],
+    ] as const) {
+      // The lab shares /var with the machine, so the file exists only for this command.
+      await first.host.writeFile('/etc/admin', admin.replace('127.0.0.1', server));
+      const { code, stdout, stderr } = await first.type(`unshare --mount sh -ec '
+        mount -t tmpfs tmpfs /var; install -D /etc/admin ${path}; lbctl setup --yes --dry-run'`);
+      assert.equal(code, 0, stdout + stderr);
+      assert.ok(stdout.includes(`--admin-kubeconfig ${path} --server https://10.77.0.11:6443\n`), stdout);
+      assert.equal(stderr, '');
+    }
+    await first.host.writeFile(k3s, admin);
+  });
+
+  test('asks with proposals, prints the commands that do the same, and changes nothing after a "no"', async () => {
+    const before = await filesOf(first);
+    const { code, stdout } = await first.lbctl(['setup'], {
+      typed: '\n\n10.77.0.200 - 210\n\n\n\nno\n',
+    });
+    assert.equal(code, 1, stdout);
+    const [questions = '', commands = ''] = stdout.replaceAll('\r', '').split(/^These commands .*:\n\n/m);
+    assert.match(questions, /Make sure that it is outside your DHCP range/);
+    const asked = [...questions.matchAll(/([^:\n]+) \[([^\]]+)\]: /g)].map(([, ...parts]) => parts);
+    assert.deepEqual(asked, [
+      ['Admin kubeconfig', '/etc/rancher/k3s/k3s.yaml'],
+      ['API server URL, as all hosts reach it', 'https://10.77.0.11:6443'],
+      // .251 is taken.
+      ['VIP range for Services', '10.77.0.241-10.77.0.250'],
+      ['VIP range for Services', '10.77.0.200-10.77.0.210'],
+      ["This host's IP, as other hosts reach it", '10.77.0.11'],
+      ["Block this host's own ports, such as SSH, on VIPs", 'yes'],
+    ]);
+    assert.equal(
+      commands,
+      `lbctl kubeconfig --admin-kubeconfig /etc/rancher/k3s/k3s.yaml --server https://10.77.0.11:6443
+lbctl keygen --out /etc/lbd/gossip.keys
+cat >>/etc/lbd.toml <<'END'
+[gossip]
+seeds = ["10.77.0.11"]
+discover = "kubernetes"
+
+[[pool]]
+name = "default"
+addresses = ["10.77.0.200-10.77.0.210"]
+
+[firewall]
+service_ports_only = true
+END
+lbctl check
+systemctl enable --now lbd
+
+Continue [yes]: nothing was changed
+`,
+    );
+    assert.equal(await filesOf(first), before);
+  });
+
+  test('asks nothing when each answer is given as a flag, and --dry-run only prints the commands', async () => {
+    const before = await filesOf(first);
+    await first.host.writeFile('/root/admin.conf', await first.host.readFile('/etc/rancher/k3s/k3s.yaml'));
+    const answers = {
+      '--admin-kubeconfig': '/root/admin.conf',
+      '--server': 'https://api.example:6443',
+      '--addresses': '10.77.0.100',
+      '--host-address': 'fd77::11',
+    };
+    const { code, stdout, stderr } = await first.lbctl([
+      'setup',
+      '--dry-run',
+      '--service-ports-only=no',
+      ...Object.entries(answers).flat(),
+    ]);
+    assert.deepEqual([code, stderr], [0, '']);
+    assert.doesNotMatch(stdout, /\]: |\[firewall\]/);
+    for (const answer of Object.values(answers)) assert.ok(stdout.includes(answer), `${answer}\n${stdout}`);
+    assert.equal(await filesOf(first), before);
+  });
+
+  test('Ctrl-C at a question changes nothing', async () => {
+    const before = await filesOf(first);
+    const { code, stdout } = await first.lbctl(['setup'], { typed: '\n\u0003' });
+    assert.notEqual(code, 0);
+    assert.doesNotMatch(stdout, /Continue/);
+    assert.equal(await filesOf(first), before);
+  });
+
+  test('goes on after a failure and keeps what is there; then a Service has an address that answers', async () => {
+    const [failed] = await Promise.all([first.lbctl(['setup', '--yes']), first.refuseStart()]);
+    assert.equal(failed.code, 1, failed.stdout);
+    assert.match(failed.stderr, /"systemctl enable --now lbd" failed \(1\); see "journalctl --unit lbd"/);
+    const before = await filesOf(first);
+    assert.match(before, /-rw-r----- .* kubeconfig\n/);
+    assert.match(before, /-rw-r----- .* gossip\.keys\n/);
+
+    const other = ['setup', '--yes', '--addresses', '10.77.0.100'];
+    const [done, started] = await Promise.all([first.lbctl(other), first.serveStart()]);
+    assert.equal(done.code, 0, done.stdout + done.stderr);
+    assert.equal(started, 'enable --now lbd');
+    assert.match(
+      done.stdout,
+      /keeping the pools in \/etc\/lbd\.toml: default \(10\.77\.0\.241-10\.77\.0\.250\)/,
+    );
+    assert.match(done.stdout, /remaining steps:\n\nlbctl check\nsystemctl enable --now lbd\n\n/);
+    assert.equal(await filesOf(first), before);
+
+    await lab.api.createService({ name: 'web' });
+    await held(first.lbd, '10.77.0.241');
+    await untilAnswered(lab.host('client'), ['ping', '-n', '-c', '1', '10.77.0.241']);
+  });
+
+  test('on a second host, with the kubeconfig of RKE2, it stops and points to --join', async () => {
+    const second = await FreshHost.install(lab, 'h2');
+    const admin = await first.host.readFile('/etc/rancher/k3s/k3s.yaml');
+    await second.host.writeFile('/etc/rancher/rke2/rke2.yaml', admin.replace('127.0.0.1', first.host.ip));
+    const before = await filesOf(second);
+    const { code, stdout, stderr } = await second.lbctl(['setup', '--yes']);
+    assert.deepEqual([code, stdout], [1, 'Admin kubeconfig: /etc/rancher/rke2/rke2.yaml\n']);
+    assert.match(stderr, /h1 holds the Lease .* "lbctl invite" on h1, then "lbctl setup --join h1" here/);
+    assert.equal(await filesOf(second), before);
+  });
+
+  test('with everything in place it only checks, and restarts lbd for a changed configuration', async () => {
+    const again = await first.lbctl(['setup']);
+    assert.equal(again.code, 0, again.stderr);
+    assert.match(again.stdout, /^lbd is running with this configuration$/m);
+    assert.match(again.stdout, /\nno errors\n$/);
+    await first.host.run(['sh', '-c', 'printf "[log]\\nlevel = \\"debug\\"\\n" >>/etc/lbd.toml']);
+    const [, started] = await Promise.all([first.lbctl(['setup', '--yes']), first.serveStart()]);
+    assert.equal(started, 'restart lbd');
+  });
+
+  test('refuses a configuration with an error, and names its line', async () => {
+    const before = await first.host.readFile('/etc/lbd.toml');
+    await first.host.writeFile('/etc/lbd.toml', `${before}[log]\nlevel = "loud"\n`);
+    const { code, stderr } = await first.lbctl(['setup', '--yes']);
+    assert.equal(code, 1);
+    assert.match(stderr, /^\/etc\/lbd\.toml:\d+:1: .*\nfix this, then run the same command again\n$/);
+  });
+});
+
+async function filesOf({ host }: FreshHost): Promise<string> {
+  return (await host.run(['sh', '-c', 'cat /etc/lbd.toml; ls -lR /etc/lbd 2>&1'])).stdout;
+}

@@ -1,0 +1,137 @@
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { Cluster } from '../../support/cluster.ts';
+import { eventually, hasEvent, hasProblem } from '../../support/cluster-waits.ts';
+import type { LabHost } from '../../support/lab/lab-host.ts';
+import { lbdCommand } from '../../support/lab/lab-lbd.ts';
+import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { BINARY, SKIP } from '../../support/scenario.ts';
+import {
+  assertHas,
+  FAST,
+  LAYER2_RANGE,
+  labelOnly,
+  ROUTED_RANGE,
+  selectingPool,
+  servedBy,
+  vipFrom,
+  ZONE,
+} from '../../support/selector-lab.ts';
+
+/** The tests share their Services, and each starts with the labels that the one before has left. */
+describe('pools that choose nodes by label', { skip: SKIP }, () => {
+  let cluster: Cluster;
+  let h1: LabHost;
+  let h2: LabHost;
+  let h3: LabHost;
+  let layer2: string;
+  let routed: string;
+
+  before(async () => {
+    const toml = selectingPool('dmz', LAYER2_RANGE) + selectingPool('routed', ROUTED_RANGE);
+    cluster = await Cluster.start({ hosts: 3, toml });
+    h1 = cluster.lab.host('h1');
+    h2 = cluster.lab.host('h2');
+    h3 = cluster.lab.host('h3');
+    await cluster.createNodes();
+    await labelOnly(cluster, ZONE, [h1, h2]);
+    await labelOnly(cluster, FAST, [h1]);
+    await cluster.startAll();
+    layer2 = await create('web', 'dmz');
+    routed = await create('far', 'routed');
+  });
+  after(() => cluster?.close());
+
+  const create = (name: string, pool: string, annotations = {}) =>
+    vipFrom(cluster, pool, { name, annotations });
+
+  const lbctl = async (...args: readonly string[]) =>
+    (await cluster.lbd(h3).lbctl(args, { mayFail: true })).stdout;
+
+  test('the preferred node serves the VIPs, and lbctl explain names the selector for each host', async () => {
+    await servedBy(cluster, [layer2, routed], [h1]);
+    for (const [service, pool] of Object.entries({ web: 'dmz', far: 'routed' }))
+      await eventually(`the selectors of ${service}`, async () =>
+        assertHas(
+          await lbctl('explain', service),
+          `it is preferred by "${FAST}" (prefer_nodes of pool ${pool})`,
+          `it does not match "${FAST}" (prefer_nodes of pool ${pool})`,
+          `h3 does not match "${ZONE}" (node_selector of pool ${pool})`,
+        ),
+      );
+  });
+
+  test('annotations narrow the nodes of the pool and come first, but never widen them', async () => {
+    await cluster.labelNode(h2, { rack: '2' });
+    await cluster.labelNode(h3, { rack: '3' });
+    const both = (name: string, annotations: object) =>
+      Promise.all(['dmz', 'routed'].map((pool) => create(`${name}-${pool}`, pool, annotations)));
+    const outside = await both('outside', { 'lbd.io/node-selector': 'rack=3' });
+    const narrowed = await both('narrowed', { 'lbd.io/node-selector': 'rack in (2, 3)' });
+    const preferring = await both('preferring', { 'lbd.io/prefer-nodes': 'rack=3; rack=2' });
+    const invalid = await create('invalid', 'dmz', { 'lbd.io/node-selector': 'rack: 2' });
+    await servedBy(cluster, [...narrowed, ...preferring], [h2]);
+    await servedBy(cluster, [invalid], [h1]);
+    await servedBy(cluster, outside, []);
+    assertHas(await lbctl('explain', 'outside-dmz'), 'h1 does not match "rack=3" (lbd.io/node-selector)');
+    const ignored = 'lbd.io/node-selector: expected a label selector such as "rack=2", got "rack: 2"';
+    assertHas(await lbctl('status'), ignored);
+    await hasEvent(cluster.lab.api, 'invalid', `AnnotationIgnored: ${ignored}`);
+    for (const name of ['outside', 'narrowed', 'preferring'])
+      for (const pool of ['dmz', 'routed']) await cluster.lab.api.deleteService(`${name}-${pool}`);
+    await cluster.lab.api.deleteService('invalid');
+  });
+
+  test('both kinds of VIP follow a label change, and a client loses nothing', async () => {
+    await cluster.settled();
+    const clients = await cluster.watch(layer2, { probeMs: 20 });
+    const fromMs = labTimeMs();
+    await labelOnly(cluster, ZONE, [h2]);
+    await servedBy(cluster, [layer2, routed], [h2]);
+    assert.deepEqual((await clients.stop(fromMs)).losses, []);
+  });
+
+  test('a selector that matches no node withdraws the VIPs, with a warning in lbctl status and lbd check', async () => {
+    await labelOnly(cluster, ZONE, []);
+    const warning = `node matches "${ZONE}" (node_selector of pool dmz): the VIPs of the pool are withdrawn`;
+    await hasProblem(cluster.lbd(h3), warning);
+    assertHas(await lbctl('status'), `no ${warning}`);
+    const check = await h3.run([...lbdCommand('lbd', BINARY), 'check'], { mayFail: true });
+    assertHas(check.stdout, `WARNING: No ${warning}.`);
+    await servedBy(cluster, [layer2, routed], []);
+
+    await labelOnly(cluster, ZONE, [h1]);
+    await servedBy(cluster, [layer2, routed], [h1]);
+  });
+
+  test('after a restart without the API server, a failover follows the saved labels', async () => {
+    await labelOnly(cluster, ZONE, [h1, h2, h3]);
+    await cluster.labelNode(h1, { second: 'yes', third: 'yes' });
+    await cluster.labelNode(h2, { second: 'yes' });
+    await cluster.labelNode(h3, { third: 'yes' });
+    const onH1Then = (name: string, pool: string, label: string) =>
+      create(name, pool, { 'lbd.io/node-selector': label });
+    const toH2 = [await onH1Then('a', 'dmz', 'second'), await onH1Then('b', 'routed', 'second')];
+    const toH3 = [await onH1Then('c', 'dmz', 'third'), await onH1Then('d', 'routed', 'third')];
+    await servedBy(cluster, [...toH2, ...toH3], [h1]);
+    await cluster.settled();
+    for (const host of [h2, h3])
+      await eventually(`${host.name} to have all labels and Services`, async () => {
+        const { stdout } = await cluster.lbd(host).lbctl(['explain', 'd']);
+        assertHas(stdout, 'h2 does not match "third"');
+        assert.doesNotMatch(stdout, /h3 does not match/);
+      });
+
+    await cluster.lab.apiServer.fault('refuseConnections');
+    await Promise.all(
+      [h2, h3].map(async (host) => {
+        await cluster.lbd(host).stop();
+        await cluster.startLbd(host);
+      }),
+    );
+    await cluster.joined();
+    await h1.powerOff();
+    await servedBy(cluster, toH2, [h2], [h1]);
+    await servedBy(cluster, toH3, [h3], [h1]);
+  });
+});

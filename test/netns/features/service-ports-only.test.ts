@@ -1,0 +1,159 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { drainOwner } from '../../support/clients/follow-owner.ts';
+import { Cluster } from '../../support/cluster.ts';
+import { NO_FAULTS } from '../../support/lab/lab-api-server.ts';
+import type { LabHost } from '../../support/lab/lab-host.ts';
+import { lbdCommand } from '../../support/lab/lab-lbd.ts';
+import { BINARY, POOL, SKIP } from '../../support/scenario.ts';
+import { Nodes } from '../../support/stand-ins/kube-proxy.ts';
+import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
+import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
+
+const KEY = '[firewall]\nservice_ports_only = true\n';
+const [ROUTED, STATIC] = ['192.0.2.7', '10.77.0.100'];
+const SSHD = `require('node:http').createServer((_, answer) => answer.end('sshd')).listen(22, () => console.log('listening'))`;
+/** lbd detects kube-proxy by its metrics. */
+const METRICS = `require('node:http').createServer((_, answer) => answer.end('kubeproxy_sync_proxy_rules_last_timestamp_seconds 1'))
+  .listen(10249, '127.0.0.1', () => console.log('listening'))`;
+const CACHE = '/var/lib/lbd/services.json';
+
+async function answers(client: LabHost, ip: string, port: number, withinS: number): Promise<boolean> {
+  const url = `http://${ip.includes(':') ? `[${ip}]` : ip}:${port}/`;
+  return (
+    (await client.run(['curl', '-gs', '--connect-timeout', String(withinS), url], { mayFail: true })).code ===
+    0
+  );
+}
+
+test("service_ports_only closes the host's ports at the VIPs of Services", {
+  skip: SKIP,
+}, async (context) => {
+  const cluster = await Cluster.start({
+    hosts: 2,
+    pool: [...POOL, 'fd77::200-fd77::220', ROUTED],
+    toml: `[[address]]\nname = "control-plane"\nv4 = "${STATIC}"\n`,
+  });
+  context.after(() => cluster.close());
+  const { hosts, client, lab } = cluster;
+  const nodes = await Nodes.start(hosts);
+  for (const host of hosts) await (await host.spawn([process.execPath, '-e', SSHD])).waitForLine(/listening/);
+  await cluster.startAll();
+  const v4 = await cluster.serve({ name: 'v4', spec: { loadBalancerIP: '10.77.0.200' } });
+  const v6 = await cluster.serve({ name: 'v6', spec: { ipFamilies: ['IPv6'] } });
+  await lab.api.createService({ name: 'routed', spec: { loadBalancerIP: ROUTED } });
+  await client.run(['ip', 'route', 'add', ROUTED, 'via', v4.owner.ip]);
+  const vips = [v4.ip, v6.ip, ROUTED];
+  await nodes.serve(Object.fromEntries(vips.map((vip) => [vip, 'Cluster'])));
+
+  const untilOpen = async (ips: readonly string[], port: number): Promise<void> => {
+    for (const ip of ips)
+      await waitFor(() => answers(client, ip, port, TIMEOUT_MS / 4_000), { describe: `${ip} port ${port}` });
+  };
+  const assertNoSsh = async (ips: readonly string[]): Promise<void> =>
+    assert.deepEqual(
+      await Promise.all(ips.map((ip) => answers(client, ip, 22, 0.3))),
+      ips.map(() => false),
+    );
+  const untilRules = async (isAsWanted: (ruleset: string) => boolean): Promise<void> => {
+    for (const host of hosts)
+      await waitFor(
+        async () =>
+          isAsWanted(
+            (await host.run(['nft', 'list', 'ruleset'])).stdout
+              .split(/^table /m)
+              .filter((table) => table.includes('lbd-ports'))
+              .join(),
+          ),
+        {
+          describe: `the filter on ${host.name}`,
+        },
+      );
+  };
+  const reload = async (toml: string): Promise<void> => {
+    for (const host of hosts) await cluster.lbd(host).reload(`${toml}${cluster.toml(host)}`);
+  };
+
+  await untilOpen(vips, 22);
+  const { stdout } = await v4.owner.run([...lbdCommand('lbd', BINARY), 'check', '--offline'], {
+    mayFail: true,
+  });
+  assert.match(stdout, /WARNING: These host ports are also reachable on the VIPs .*22\/tcp \(SSH\)/);
+
+  await reload(KEY);
+  await untilRules((rules) => vips.every((vip) => rules.includes(`${vip} . tcp . 80`)));
+  await untilOpen(vips, 80);
+  await untilOpen([STATIC, v4.owner.ip], 22);
+  await assertNoSsh(vips);
+
+  await drainOwner(cluster, v4.ip, v4.owner);
+  await untilOpen([v4.ip], 80);
+  await assertNoSsh([v4.ip]);
+
+  await lab.api.patchService('v4', { spec: { ports: [{ port: 22 }] } });
+  await untilRules(
+    (rules) => rules.includes(`${v4.ip} . tcp . 22`) && !rules.includes(`${v4.ip} . tcp . 80`),
+  );
+
+  await reload('');
+  await untilRules((rules) => rules === '');
+  await untilOpen([v6.ip], 22);
+});
+
+test('a stale filter is reported, and keeps host ports and NodePorts closed, also after a restart', {
+  skip: SKIP || NO_FAULTS,
+}, async (context) => {
+  ServiceManager.build();
+  const cluster = await Cluster.start({ hosts: 1, toml: KEY });
+  context.after(() => cluster.close());
+  const { client, lab } = cluster;
+  const host = lab.host('h1');
+  const nodes = await Nodes.start([host]);
+  for (const server of [SSHD, METRICS])
+    await (await host.spawn([process.execPath, '-e', server])).waitForLine(/listening/);
+  const lbd = await ServiceManager.start(lab, host, cluster.toml(host));
+  const ports = (...numbers: number[]) => numbers.map((port) => ({ name: `p${port}`, port }));
+  const cacheWith = (vip: string) =>
+    waitFor(
+      async () => {
+        const cache = await host.readFile(CACHE);
+        return cache.includes(vip) && cache;
+      },
+      { describe: `${vip} in the cache` },
+    );
+  const olderCache = await cacheWith((await cluster.serve({ name: 'older' })).ip);
+  const { ip } = await cluster.serve({ name: 'git', spec: { ports: ports(22) } });
+  await cacheWith(ip);
+  const lbctl = async (command: string) =>
+    (await host.run([...lbdCommand('lbctl', BINARY), command], { mayFail: true })).stdout;
+  const untilLogged = (name: string, count: number) =>
+    waitFor(() => lbd.logs.filter(({ event }) => event === name).length === count, { describe: name });
+  const assertClosed = async () =>
+    assert.deepEqual(await Promise.all([22, 80, 30_080].map((port) => answers(client, ip, port, 0.3))), [
+      false,
+      false,
+      false,
+    ]);
+
+  await lab.apiServer.fault('fail', 401, { users: ['lbd'] }, 'Unauthorized');
+  await lab.apiServer.fault('closeWatches');
+  await untilLogged('ports.stale', 1);
+  for (const command of ['status', 'doctor'])
+    assert.match(await lbctl(command), /service_ports_only filter is stale/);
+  // kube-proxy follows the change, so it no longer hides the host's port 22.
+  await lab.api.patchService('git', { spec: { ports: ports(80) } });
+  await nodes.serve({ [ip]: 'Cluster' }, { nodePorts: { [ip]: 30_080 } });
+  for (const port of [22, 30_080]) assert.ok(await answers(client, host.ip, port, TIMEOUT_MS / 1_000));
+  await assertClosed();
+
+  await host.writeFile(CACHE, olderCache);
+  await lbd.restart('kill');
+  await untilLogged('ports.stale', 2);
+  assert.deepEqual(await cluster.holders(ip), [host]);
+  await assertClosed();
+
+  await lab.apiServer.fault('clear');
+  await untilLogged('ports.current', 1);
+  assert.ok(await answers(client, ip, 80, TIMEOUT_MS / 1_000));
+  assert.doesNotMatch(await lbctl('status'), /stale/);
+});

@@ -1,0 +1,119 @@
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { Cluster } from '../../support/cluster.ts';
+import { agreedClaims, eventually, hasEvent, hasProblem, onlyOn } from '../../support/cluster-waits.ts';
+import { setEndpoints } from '../../support/endpoints.ts';
+import type { LabHost } from '../../support/lab/lab-host.ts';
+import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { onNic, POOL, SKIP, shown } from '../../support/scenario.ts';
+import { HealthServer } from '../../support/stand-ins/health-server.ts';
+import { sleep } from '../../support/wait.ts';
+
+const LOCAL = { externalTrafficPolicy: 'Local' } as const;
+
+describe('healthCheckNodePort', { skip: SKIP }, () => {
+  let cluster: Cluster;
+  const checked = '[kubernetes]\nhealth_check_node_ports = true';
+
+  before(async () => {
+    cluster = await Cluster.start({ hosts: 2, toml: checked });
+    await cluster.startAll();
+  });
+  after(() => cluster?.close());
+
+  test('a host is not eligible when its kube-proxy answers no or not at all, and a restart of lbd moves nothing', async () => {
+    const { api } = cluster.lab;
+    const [h1, h2] = cluster.hosts as [LabHost, LabHost];
+    await api.createService({ name: 'web', spec: LOCAL });
+    const { addresses } = await api.waitForAddresses('web');
+    const [ip = ''] = addresses;
+    const service = await api.getService('web');
+    await setEndpoints(api, 'web', [h1, h2]);
+    const notReady = /kube-proxy of its node h1 is not ready for the Service \(healthCheckNodePort\)/;
+    const explained = async (host: LabHost) => (await cluster.lbd(host).lbctl(['explain', ip])).stdout;
+    await eventually('h2 to know that kube-proxy on h1 does not answer', async () =>
+      assert.match(await explained(h2), notReady),
+    );
+    assert.deepEqual(await cluster.holders(ip), [], 'nobody answers on either host');
+
+    const first = await HealthServer.start(h1, service);
+    assert.equal(await cluster.ownerOf(ip), h1);
+    const second = await HealthServer.start(h2, service);
+    await eventually('h2 to be ready', async () => assert.doesNotMatch(await explained(h1), /not ready/));
+    assert.deepEqual(await cluster.holders(ip), [h1]);
+
+    const clients = await cluster.watch(ip, { probeMs: 20 });
+    const fromMs = labTimeMs();
+    await first.answer(503);
+    await onlyOn(cluster, ip, h2);
+    const port = service.spec['healthCheckNodePort'];
+    const problem = `kube-proxy on this host is not ready for default/web: its healthCheckNodePort 127.0.0.1:${port} returned 503`;
+    await hasProblem(cluster.lbd(h1), problem);
+    assert.match((await cluster.lbd(h1).lbctl(['status'])).stdout, /healthCheckNodePort .* returned 503/);
+    assert.deepEqual((await clients.stop(fromMs)).losses, []);
+    await first.answer(200);
+    await second.stop();
+    await onlyOn(cluster, ip, h1);
+
+    // After a restart, lbd finds the address on the same host.
+    const claims = await agreedClaims(cluster);
+    await cluster.lbd(h1).stop('SIGTERM');
+    await cluster.startLbd(h1);
+    await cluster.joined();
+    assert.deepEqual(await agreedClaims(cluster), claims);
+    assert.deepEqual(await cluster.holders(ip), [h1]);
+
+    await first.stop();
+    await onNic(h1, ip, false);
+    const unserved = /its endpoints are on h1, h2, where no host is eligible/;
+    await cluster
+      .lbd(h1)
+      .waitForStatus(({ services }) => unserved.test(services[0]?.reason ?? ''), { describe: 'the reason' });
+    await hasEvent(api, 'web', 'NoEligibleHost');
+  });
+});
+
+for (const isChecked of [false, true])
+  test(`VIPs stay with a terminating pod until the new node forwards (health_check_node_ports = ${isChecked})`, {
+    skip: SKIP,
+  }, async (context) => {
+    const toml = `[kubernetes]\nhealth_check_node_ports = ${isChecked}`;
+    const cluster = await Cluster.start({ hosts: 2, toml, pool: [...POOL, '198.51.100.0/28'] });
+    context.after(() => cluster.close());
+    await cluster.createNodes();
+    await cluster.startAll();
+    const { api } = cluster.lab;
+    const [old, next] = cluster.hosts as [LabHost, LabHost];
+    for (const [name, nic, wanted] of [
+      ['layer2', 'eth0', {}],
+      ['routed', 'kube-lb0', { loadBalancerIP: '198.51.100.1' }],
+    ] as const) {
+      await api.createService({ name, spec: { ...LOCAL, ...wanted } });
+      const [ip = ''] = (await api.waitForAddresses(name)).addresses;
+      const service = await api.getService(name);
+      const [oldProxy, nextProxy] = await Promise.all([
+        HealthServer.start(old, service),
+        HealthServer.start(next, service),
+      ]);
+      await nextProxy.answer(503);
+      await setEndpoints(api, name, [old]);
+      await onNic(old, ip, true, undefined, nic);
+      await eventually(`${next.name} to know the endpoint`, async () =>
+        assert.match(
+          (await cluster.lbd(next).lbctl(['explain', ip])).stdout,
+          new RegExp(`${old.name} +owner`),
+        ),
+      );
+      const clients = name === 'layer2' ? await cluster.watch(ip, { probeMs: 20 }) : undefined;
+      const fromMs = labTimeMs();
+      await setEndpoints(api, name, [{ host: old, state: 'terminating' }, next]);
+      await oldProxy.answer(503);
+      await sleep(1_500);
+      const has = async (host: LabHost) => (await shown(host, ip, nic)) !== undefined;
+      assert.deepEqual([await has(old), await has(next)], [true, false], name);
+      await nextProxy.answer(200);
+      await onNic(next, ip, true, undefined, nic);
+      await onNic(old, ip, false, undefined, nic);
+      if (clients !== undefined) assert.deepEqual((await clients.stop(fromMs)).losses, []);
+    }
+  });

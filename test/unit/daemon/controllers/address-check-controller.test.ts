@@ -1,0 +1,110 @@
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import { createServer as createSecureServer } from 'node:https';
+import type { AddressInfo } from 'node:net';
+import { test } from 'node:test';
+import { parseCheck } from '../../../../src/config/check-url.ts';
+import { CheckService } from '../../../../src/daemon/controllers/address-check-controller.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
+import { fail } from '../../../../src/lib/result.ts';
+import { CertificateAuthority } from '../../../support/apiserver/certificates.ts';
+import { waitFor } from '../../../support/wait.ts';
+
+test('a shorter timeout counts at once, also while the server hangs', async (t) => {
+  const server = createServer().listen(0, '127.0.0.1');
+  t.after(() => server.close().closeAllConnections());
+  await once(server, 'listening');
+  const check = parseCheck(`http://:${(server.address() as AddressInfo).port}/`);
+  assert.ok(check.ok);
+  const address = { name: 'dns', ips: ['10.0.0.1' as Ip], hosts: [], check: check.value, timeoutMs: 60_000 };
+  const config = (timeoutMs: number) => ({
+    addresses: [{ ...address, timeoutMs }],
+    host: { name: 'one', node: 'one' },
+  });
+  const changed = Promise.withResolvers<void>();
+  const service = new CheckService({
+    config: config(60_000),
+    isHeld: () => true,
+    isRouted: () => false,
+    identify: async () => fail('there is no kubeconfig'),
+    onChange: () => {
+      if (service.advertised().get('dns') === 'late') changed.resolve();
+    },
+    logger: SILENT_LOGGER,
+  });
+  t.after(() => service.close());
+  const asked = once(server, 'request');
+  service.start();
+  await asked;
+  assert.equal(service.advertised().get('dns'), 'able');
+  service.reconfigure(config(1_000));
+  await changed.promise;
+  // After 10 s, lbd gives the request up, with another reason.
+  assert.match(service.reason('dns') ?? '', /^no response for [\d.]+ s$/);
+});
+
+test('status warns of a certificate that clients of the address do not accept', async (t) => {
+  const pair = CertificateAuthority.create('kubernetes').server(['10.0.0.1']);
+  const server = createSecureServer({ cert: pair.certPem, key: pair.keyPem }, (_, response) =>
+    response.end(),
+  );
+  t.after(() => server.close().closeAllConnections());
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const check = parseCheck(`https://:${(server.address() as AddressInfo).port}/`);
+  assert.ok(check.ok);
+  const ips = ['10.0.0.1', '10.0.0.2'] as Ip[];
+  const address = { name: 'control-plane', ips, hosts: [], check: check.value, timeoutMs: 1_000 };
+  const service = new CheckService({
+    config: { addresses: [address], host: { name: 'one', node: 'one' } },
+    isHeld: () => true,
+    isRouted: () => false,
+    identify: async () => fail('there is no kubeconfig'),
+    onChange: () => {},
+    logger: SILENT_LOGGER,
+  });
+  t.after(() => service.close());
+  service.start();
+  await waitFor(async () => service.problems().length > 0, { describe: 'a warning' });
+  assert.deepEqual(service.problems(), [
+    `control-plane: the certificate at ${check.value.text} on this host is not valid for 10.0.0.2`,
+  ]);
+});
+
+test('status and the log report a check that passes on a 401 alone, and its end', async (t) => {
+  let [status, requests] = [401, 0];
+  const server = createServer((_, response) => {
+    requests += 1;
+    response.writeHead(status).end();
+  });
+  t.after(() => server.close().closeAllConnections());
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const check = parseCheck(`http://:${(server.address() as AddressInfo).port}/`);
+  assert.ok(check.ok);
+  const address = { name: 'web', ips: ['10.0.0.1' as Ip], hosts: [], check: check.value, timeoutMs: 1_000 };
+  const events: string[] = [];
+  const log = (_fields: object, event: string) => void events.push(event);
+  const service = new CheckService({
+    config: { addresses: [address], host: { name: 'one', node: 'one' } },
+    isHeld: () => false,
+    isRouted: () => false,
+    identify: async () => fail('there is no kubeconfig'),
+    onChange: () => {},
+    logger: { ...SILENT_LOGGER, info: log, warn: log },
+  });
+  t.after(() => service.close());
+  service.start();
+  await waitFor(async () => requests > 2 && service.codedProblems().length > 0, { describe: 'a warning' });
+  assert.match(
+    service.codedProblems()[0]?.text ?? '',
+    /^web: .* cannot detect an unhealthy server .* returned 401/,
+  );
+  status = 200;
+  await waitFor(async () => events.includes('check.restored'), { describe: 'the end of the warning' });
+  assert.deepEqual(service.codedProblems(), []);
+  assert.deepEqual(
+    events.filter((event) => /weak|restored/.test(event)),
+    ['check.weak', 'check.restored'],
+  );
+});

@@ -1,0 +1,83 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  ApiPath,
+  KEEP_MS,
+  RETRY_MS,
+} from '../../../../../src/daemon/controllers/allocation/api-server-bypass.ts';
+import { instant } from '../../../../../src/lib/time.ts';
+
+class Bench {
+  hasHostPool = true;
+  isAway = true;
+  server = 'https://192.0.2.7:6443';
+  proxyUrl: string | undefined;
+  listening = 6_443;
+  accepts = true;
+  refusal: string | undefined;
+  hasTable = false;
+  readonly logged: string[] = [];
+  #nowMs = 0;
+  readonly #log = (_: unknown, event: string) => void this.logged.push(event);
+  readonly #path = new ApiPath({
+    hasHostPool: () => this.hasHostPool,
+    contact: () => this,
+    isAway: () => this.isAway,
+    listensOn: (port) => port === this.listening,
+    accepts: async () => this.accepts,
+    socket: {
+      change: async () => {
+        this.hasTable = this.refusal === undefined;
+        return this.refusal;
+      },
+      remove: async () => {
+        this.hasTable = false;
+      },
+      close: async () => {},
+    },
+    logger: { info: this.#log, warn: this.#log },
+    now: () => instant(this.#nowMs),
+  });
+
+  /** Whether the table is there after a poll that comes `ms` later. */
+  async poll(ms = 0): Promise<boolean> {
+    this.#nowMs += ms;
+    await this.#path.poll();
+    return this.hasTable;
+  }
+}
+
+test('ApiPath bypasses kube-proxy until the API server has answered for a minute', async () => {
+  const bench = new Bench();
+  assert.deepEqual([await bench.poll(), await bench.poll(KEEP_MS)], [true, true]);
+  bench.isAway = false;
+  assert.deepEqual([await bench.poll(KEEP_MS - 1), await bench.poll(1)], [true, false]);
+  assert.deepEqual(bench.logged, ['api-path.bypassing']);
+});
+
+for (const [what, change] of Object.entries<Partial<Bench>>({
+  'without the pool': { hasHostPool: false },
+  'while the API server answers': { isAway: false },
+  'while nothing listens on its port': { listening: 80 },
+  'for a loopback address': { server: 'https://127.0.0.1:6443' },
+  'with a proxy': { proxyUrl: 'http://192.0.2.9:3128' },
+  'without a kubeconfig': { server: '' },
+}))
+  test(`ApiPath adds no rules ${what}`, async () => {
+    assert.equal(await Object.assign(new Bench(), change).poll(), false);
+  });
+
+test('ApiPath removes its rules when a firewall drops untracked packets, and tries again later', async () => {
+  const bench = new Bench();
+  await bench.poll();
+  bench.accepts = false;
+  assert.deepEqual([await bench.poll(), await bench.poll(RETRY_MS)], [false, false]);
+  bench.accepts = true;
+  assert.deepEqual([await bench.poll(RETRY_MS - 1), await bench.poll(1)], [false, true]);
+  assert.deepEqual(bench.logged, ['api-path.bypassing', 'api-path.blocked', 'api-path.bypassing']);
+});
+
+test('ApiPath logs it when the kernel refuses its rules', async () => {
+  const bench = Object.assign(new Bench(), { refusal: 'ENOENT' });
+  assert.deepEqual([await bench.poll(), bench.logged], [false, ['api-path.blocked']]);
+});

@@ -1,0 +1,202 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  CHANGED_AT_ONCE,
+  MADE_AT_ONCE,
+  RegisterLoop,
+} from '../../../../../src/daemon/controllers/allocation/external-ipam-sync.ts';
+import type { RegisterClient, RegisterRecord, WantedRecord } from '../../../../../src/ipam/external/types.ts';
+import type { ServiceKey } from '../../../../../src/kube/types.ts';
+import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
+import { bootTimeMs } from '../../../../../src/sys/clock.ts';
+import { ip } from '../../../ipam/fixtures.ts';
+
+/** A register with two records of Services that are gone, and whose time is over. */
+class Leftovers implements RegisterClient {
+  records: readonly RegisterRecord[] = ['192.0.2.1', '192.0.2.2'].map((address, id) => {
+    return { ip: ip(address), id, service: 'shop/old' as ServiceKey, text: '', hostName: '' };
+  });
+  onRead = () => {};
+  onRemove = () => {};
+
+  async read() {
+    this.onRead();
+    return { records: this.records, populated: [] };
+  }
+  async make() {
+    return [];
+  }
+  async rename(): Promise<undefined> {}
+  async remove(record: RegisterRecord): Promise<undefined> {
+    this.records = this.records.filter((each) => each !== record);
+    this.onRemove();
+  }
+  async mayWrite(): Promise<undefined> {
+    return undefined;
+  }
+
+  close() {}
+}
+
+/** Runs the loop until it waits for its timer. The client answers at once, but a comparison may take several turns. */
+async function lookOnce(loop: RegisterLoop): Promise<void> {
+  loop.schedule();
+  while (loop.isRunning) await new Promise(setImmediate);
+}
+
+type Host = { isDoubted: boolean; isAllocator: boolean };
+
+for (const [what, expected, arrange] of [
+  ['deletes what nothing needs any more', 0, () => {}],
+  [
+    'deletes nothing while the list of Services is doubted',
+    2,
+    (host) => {
+      host.isDoubted = true;
+    },
+  ],
+  [
+    'stops deleting when the doubt begins',
+    1,
+    (host, client) => {
+      client.onRemove = () => {
+        host.isDoubted = true;
+      };
+    },
+  ],
+  [
+    'deletes nothing when another host became the allocator meanwhile',
+    2,
+    (host, client) => {
+      client.onRead = () => {
+        host.isAllocator = false;
+      };
+    },
+  ],
+  [
+    'stops deleting when another host becomes the allocator',
+    1,
+    (host, client) => {
+      client.onRemove = () => {
+        host.isAllocator = false;
+      };
+    },
+  ],
+] as readonly (readonly [string, number, (host: Host, client: Leftovers) => void])[]) {
+  test(`RegisterLoop ${what}`, async (context) => {
+    const client = new Leftovers();
+    const host: Host = { isDoubted: false, isAllocator: true };
+    arrange(host, client);
+    const loop = new RegisterLoop({
+      config: { name: 'netbox', type: 'netbox', url: 'http://netbox.invalid', owner: 'edge-1' },
+      client,
+      pools: () => [],
+      wanted: () => new Map(),
+      exists: () => false,
+      keepMs: () => 0,
+      mayWrite: () => host.isAllocator,
+      isDoubted: () => host.isDoubted,
+      onChange: () => {},
+      logger: SILENT_LOGGER,
+      now: bootTimeMs,
+    });
+    context.after(() => loop.close());
+    await lookOnce(loop);
+    assert.equal(client.records.length, expected);
+  });
+}
+
+test('RegisterLoop reads the register again after some records, so that no Service waits for those of all others', async (context) => {
+  const client = new Leftovers();
+  client.records = [];
+  const made: number[] = [];
+  const make = async (records: readonly WantedRecord[]) => {
+    if (records.length > 0) made.push(records.length);
+    const news = records.map((each, id) => ({
+      ip: each.ip,
+      id,
+      service: each.service,
+      text: '',
+      hostName: '',
+    }));
+    client.records = [...client.records, ...news];
+    return [];
+  };
+  const wanted = Array.from({ length: 2 * MADE_AT_ONCE + 1 }, (_, index): WantedRecord => {
+    const address = ip(`10.0.${index >> 8}.${index & 255}`);
+    const service = `shop/s${index}` as ServiceKey;
+    return { ip: address, service, hostName: undefined, pool: 'p', isInUse: false, isReady: true };
+  });
+  const recorded: number[] = [];
+  const loop = new RegisterLoop({
+    config: { name: 'netbox', type: 'netbox', url: 'http://netbox.invalid', owner: 'edge-1' },
+    client: Object.assign(client, { make }),
+    pools: () => [],
+    wanted: () => new Map(wanted.map((each) => [each.ip, each])),
+    exists: () => true,
+    keepMs: () => 0,
+    mayWrite: () => true,
+    isDoubted: () => false,
+    onChange: () => recorded.push(wanted.filter((each) => loop.view?.isRecorded(each.ip)).length),
+    logger: SILENT_LOGGER,
+    now: bootTimeMs,
+  });
+  context.after(() => loop.close());
+  await lookOnce(loop);
+  assert.deepEqual(made, [MADE_AT_ONCE, MADE_AT_ONCE, 1]);
+  assert.deepEqual(recorded.slice(0, 4), [0, MADE_AT_ONCE, 2 * MADE_AT_ONCE, wanted.length]);
+});
+
+test('RegisterLoop looks for Services that need a record while it deletes many others', async (context) => {
+  const client = new Leftovers();
+  client.records = Array.from({ length: 2 * CHANGED_AT_ONCE + 1 }, (_, id) => {
+    return { ip: ip(`10.0.0.${id}`), id, service: 'shop/old' as ServiceKey, text: '', hostName: '' };
+  });
+  const seen: number[] = [];
+  client.onRead = () => seen.push(client.records.length);
+  const loop = new RegisterLoop({
+    config: { name: 'netbox', type: 'netbox', url: 'http://netbox.invalid', owner: 'edge-1' },
+    client,
+    pools: () => [],
+    wanted: () => new Map(),
+    exists: () => false,
+    keepMs: () => 0,
+    mayWrite: () => true,
+    isDoubted: () => false,
+    onChange: () => {},
+    logger: SILENT_LOGGER,
+    now: bootTimeMs,
+  });
+  context.after(() => loop.close());
+  await lookOnce(loop);
+  assert.deepEqual(seen, [2 * CHANGED_AT_ONCE + 1, CHANGED_AT_ONCE + 1, 1, 0]);
+});
+
+test('RegisterLoop lets namespaces take turns', async (context) => {
+  const owners = [...Array.from({ length: MADE_AT_ONCE }, (_, index) => `tenant/s${index}`), 'shop/web'];
+  const wanted = owners.map((owner, index): WantedRecord => {
+    const how = { hostName: undefined, pool: 'web', isInUse: false, isReady: true };
+    return { ip: ip(`192.0.2.${index}`), service: owner as ServiceKey, ...how };
+  });
+  let first: readonly WantedRecord[] | undefined;
+  const make = async (records: readonly WantedRecord[]) => {
+    first ??= records;
+    return [];
+  };
+  const loop = new RegisterLoop({
+    config: { name: 'netbox', type: 'netbox', url: 'http://netbox.invalid', owner: 'edge-1' },
+    client: Object.assign(new Leftovers(), { records: [], make }),
+    pools: () => [],
+    wanted: () => new Map(wanted.map((each) => [each.ip, each])),
+    exists: () => true,
+    keepMs: () => 0,
+    mayWrite: () => first === undefined,
+    isDoubted: () => false,
+    onChange: () => {},
+    logger: SILENT_LOGGER,
+    now: bootTimeMs,
+  });
+  context.after(() => loop.close());
+  await lookOnce(loop);
+  assert.equal(first?.[1]?.service, 'shop/web');
+});

@@ -1,0 +1,42 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { combineFeatures } from '../../../../src/daemon/controllers/feature.ts';
+import type { Service } from '../../../../src/kube/types.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+
+const VIP = '192.0.2.1' as Ip;
+
+test('without features, every hook leaves the core as it is', async () => {
+  const none = combineFeatures([]);
+  assert.deepEqual([none.meta(), none.explainAddress(VIP, 'h1', undefined), none.metrics()], [{}, {}, []]);
+  assert.equal(none.lacksRules(VIP), false);
+  assert.equal(none.egressConditions()({} as Service), null);
+  assert.equal(await none.countConnections(), undefined);
+});
+
+test('a feature starts only after the one before it has started', async () => {
+  const started: string[] = [];
+  const slow = async (): Promise<void> => {
+    await nextTurn();
+    started.push('first');
+  };
+  await combineFeatures([
+    { parts: [], start: slow },
+    { parts: [], start: () => void started.push('second') },
+  ]).start();
+  assert.deepEqual(started, ['first', 'second']);
+});
+
+test('the answers of several features are combined', async () => {
+  const counts = { connections: 0, udpFlows: 1 };
+  const egress = { always: [2], refused: [], overflow: 3 };
+  const all = combineFeatures([
+    { parts: [], lacksRules: () => false, meta: () => ({ spread: [1] }) },
+    { parts: [], lacksRules: () => true, countConnections: () => Promise.resolve(counts) },
+    { parts: [], meta: () => ({ egress }), connectionLoss: () => 'it is off' },
+  ]);
+  assert.equal(all.lacksRules(VIP), true);
+  assert.deepEqual(all.meta(), { spread: [1], egress });
+  assert.deepEqual([await all.countConnections(), all.connectionLoss()], [counts, 'it is off']);
+});

@@ -1,0 +1,126 @@
+import assert from 'node:assert/strict';
+import { afterEach, test } from 'node:test';
+import { Gossip } from '../../../../../src/daemon/controllers/gossip/gossip.ts';
+import type { Election } from '../../../../../src/election/election.ts';
+import { segmentKey } from '../../../../../src/election/segment-key.ts';
+import { PROFILES } from '../../../../../src/election/settings.ts';
+import type { MemberName } from '../../../../../src/election/types.ts';
+import type { FailoverDriver, MemberShell } from '../../../../../src/failover/io/failover-driver.ts';
+import type { Event } from '../../../../../src/failover/types.ts';
+import type { HostView, Nic } from '../../../../../src/iface/host/nic-selection.ts';
+import type { IfIndex } from '../../../../../src/iface/types.ts';
+import type { Ip, Prefix } from '../../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
+import type { Mac } from '../../../../../src/lib/mac.ts';
+
+const GATEWAY = '10.0.0.254' as Ip;
+const SUBNET: Prefix = { network: '10.0.0.0' as Ip, length: 24 };
+const ETH0: Nic = {
+  ifIndex: 2 as IfIndex,
+  name: 'eth0',
+  mac: '02:00:00:00:00:01' as Mac,
+  up: true,
+  subnets: [SUBNET],
+};
+
+const open: Gossip[] = [];
+
+// Also after a failure, which its timers would otherwise turn into a test that never ends.
+afterEach(() => {
+  for (const gossip of open.splice(0)) gossip.close('leaving');
+});
+
+/** Gossip whose `FailoverDriver` only notes what it is told. */
+function gossipOn(nics: () => readonly Nic[]): {
+  readonly gossip: Gossip;
+  readonly shell: MemberShell;
+  readonly told: Event[];
+} {
+  const told: Event[] = [];
+  let shell: MemberShell | undefined;
+  const host = (): HostView => ({
+    nics: nics(),
+    selected: { v4: new Set([ETH0.ifIndex]), v6: new Set([ETH0.ifIndex]) },
+    ownAddresses: new Map([
+      ['10.0.0.1' as Ip, 'eth0'],
+      ['fd00::1' as Ip, 'eth0'],
+    ]),
+    gateways: new Set([GATEWAY]),
+    macs: new Set([ETH0.mac]),
+    signature: '',
+  });
+  const failover = {
+    local: { host, nics, gateways: () => [GATEWAY] },
+    dispatch: (event: Event) => void told.push(event),
+    join: (_: unknown, given: MemberShell) => {
+      shell = given;
+      return {} as Election;
+    },
+  } as unknown as FailoverDriver;
+  const gossip = new Gossip({
+    name: 'h0' as MemberName,
+    meta: { node: 'n0', version: '1.0.0', weight: 1, configDigest: '0123456789abcdef', port: 7946 },
+    drained: false,
+    isBooting: () => false,
+    needed: () => [],
+    tags: () => ({}),
+    settings: PROFILES.lan,
+    isolation: 'auto',
+    random: () => 0.5,
+    reference: undefined,
+    restored: undefined,
+    transport: { port: 7946, label: '', keys: undefined, allow: [] },
+    bind: [],
+    addresses: ['10.0.0.9' as Ip],
+    failover,
+    logger: SILENT_LOGGER,
+    onReport: () => {},
+    onPersist: () => {},
+    onMembers: () => {},
+  });
+  open.push(gossip);
+  assert.ok(shell !== undefined);
+  return { gossip, shell, told };
+}
+
+test('a claim of the gateway proves that the NIC receives, and one in reply to this host that it sends', () => {
+  const { shell, told } = gossipOn(() => [ETH0]);
+  const mac = '02:00:00:00:00:99' as Mac;
+  shell.claimHeard(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'has' });
+  shell.claimHeard(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'has', isReply: true });
+  shell.claimHeard(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'wants' });
+  shell.claimHeard(ETH0.ifIndex, { ip: '10.0.0.9' as Ip, mac, kind: 'has' });
+  shell.claimHeard(3 as IfIndex, { ip: GATEWAY, mac, kind: 'has' });
+  const segment = segmentKey(SUBNET);
+  assert.deepEqual(told, [
+    { kind: 'reference-heard', segment, isReply: false },
+    { kind: 'reference-heard', segment, isReply: true },
+  ]);
+});
+
+test('hostChanged() announces this host’s subnets only when they changed', () => {
+  let nics: readonly Nic[] = [ETH0];
+  const { gossip, told } = gossipOn(() => nics);
+  gossip.hostChanged();
+  nics = [{ ...ETH0 }];
+  gossip.hostChanged();
+  assert.equal(told.length, 0);
+  nics = [{ ...ETH0, up: false }];
+  gossip.hostChanged();
+  const [event] = told;
+  assert.equal(event?.kind === 'own-meta-changed' && event.own.segments.size, 0);
+  assert.equal(told.length, 1);
+});
+
+test('this host announces its IPv6 subnets from the first IPv6 address that a Service has or can get', () => {
+  const dualStack = { ...ETH0, subnets: [SUBNET, { network: 'fd00::' as Ip, length: 64 }] };
+  const { gossip, told } = gossipOn(() => [dualStack]);
+  gossip.useFor(['10.0.0.8' as Ip]);
+  assert.equal(told.length, 0);
+  gossip.useFor(['10.0.0.8' as Ip, 'fd00::8' as Ip]);
+  gossip.useFor(['10.0.0.8' as Ip]);
+  assert.deepEqual(
+    told.map((event) => event.kind === 'own-meta-changed' && [...event.own.segments.keys()]),
+    [['10.0.0.0/24', 'fd00::/64']],
+  );
+});

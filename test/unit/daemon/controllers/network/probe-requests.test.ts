@@ -1,0 +1,186 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  QUESTIONS_PER_SECOND,
+  QUESTIONS_WAITING_MAX,
+  type QuestionPlace,
+  WireQuestions,
+  wireQuestions,
+} from '../../../../../src/daemon/controllers/network/probe-requests.ts';
+import { ControlRefusal } from '../../../../../src/daemon/messages/control-refusal.ts';
+import { EMPTY_HOST } from '../../../../../src/iface/host/nic-selection.ts';
+import type { LocalDriver } from '../../../../../src/iface/io/layer2-driver.ts';
+import type { IfIndex } from '../../../../../src/iface/types.ts';
+import { decodeArp, encodeArp, encodeArpProbe } from '../../../../../src/iface/wire/arp-codec.ts';
+import { decodeNd, encodeNd } from '../../../../../src/iface/wire/nd-codec.ts';
+import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
+import type { Mac } from '../../../../../src/lib/mac.ts';
+import { instant } from '../../../../../src/lib/time.ts';
+import { service } from '../../../ipam/fixtures.ts';
+
+const OWN = '02:00:00:00:00:01' as Mac;
+const OTHER = '02:00:00:00:00:02' as Mac;
+const IP = '10.0.0.10' as Ip;
+const IP6 = 'fd00::10' as Ip;
+const NIC = { ifIndex: 2 as IfIndex, name: 'eth0', mac: OWN, up: true, subnets: [] };
+
+/** Questions on a clock that only `wait()` moves, from a host with 10.0.0.1 and fd00::1. */
+function build(place: Partial<QuestionPlace> = {}, onSent: (frame: Uint8Array) => void = () => {}) {
+  let now = 1_000;
+  const sentAt: number[] = [];
+  const questions = new WireQuestions({
+    placeOf: (ip) => ({
+      nic: NIC,
+      source: (ip === IP6 ? 'fd00::1' : '10.0.0.1') as Ip,
+      subnet: '',
+      isHere: false,
+      ...place,
+    }),
+    send: (_nic, frame) => {
+      sentAt.push(now);
+      onSent(frame);
+      return undefined;
+    },
+    describe: (ip, { isHere }, macs) => ({
+      version: 1,
+      host: 'h1',
+      ip,
+      interface: 'eth0',
+      isHere,
+      owner: undefined,
+      answers: macs.map((mac) => ({ mac })),
+    }),
+    now: () => instant(now),
+    wait: async (ms) => {
+      // The shortest wait ends first, as with timers.
+      const until = now + ms;
+      await new Promise((resolve) => setImmediate(resolve));
+      now = Math.max(now, until);
+    },
+  });
+  return { questions, sentAt };
+}
+
+function arpReply(to: string) {
+  const frame = encodeArp({
+    kind: 'arp',
+    operation: 'reply',
+    ethernetSource: OTHER,
+    ethernetDestination: OWN,
+    senderMac: OTHER,
+    senderIp: IP,
+    targetMac: OWN,
+    targetIp: to as Ip,
+  });
+  const decoded = decodeArp(frame);
+  assert.ok(decoded.ok);
+  return decoded.value;
+}
+
+function advertisement(to: string) {
+  const frame = encodeNd({
+    kind: 'nd',
+    type: 'advertisement',
+    ethernetSource: OTHER,
+    ethernetDestination: OWN,
+    sourceIp: IP6,
+    destinationIp: to as Ip,
+    target: IP6,
+    router: false,
+    solicited: true,
+    override: true,
+    linkLayer: OTHER,
+  });
+  const decoded = decodeNd(frame);
+  assert.ok(decoded.ok, JSON.stringify(decoded));
+  return decoded.value;
+}
+
+test('all callers together send five questions a second, and no more than sixteen wait', async () => {
+  const { questions, sentAt } = build();
+  const asked = Array.from({ length: QUESTIONS_WAITING_MAX }, () => questions.ask(IP));
+  await assert.rejects(questions.ask(IP), (error) => error instanceof ControlRefusal && error.status === 409);
+  await Promise.all(asked);
+  assert.equal(sentAt.length, QUESTIONS_WAITING_MAX);
+  for (const [index, at] of sentAt.entries()) {
+    const next = sentAt[index + QUESTIONS_PER_SECOND];
+    if (next !== undefined) assert.ok(next - at >= 1_000, `${next} after ${at}`);
+  }
+  await questions.ask(IP);
+});
+
+test('a question is a plain request from the own address, which claims nothing', async () => {
+  let sent: Uint8Array | undefined;
+  const { questions } = build({}, (frame) => {
+    sent = frame;
+  });
+  await questions.ask(IP);
+  const decoded = decodeArp(sent ?? new Uint8Array());
+  assert.ok(decoded.ok);
+  const { operation, senderIp, targetIp } = decoded.value;
+  assert.deepEqual([operation, senderIp, targetIp], ['request', '10.0.0.1', IP]);
+});
+
+test('the answer to a question is not passed on to the election, and other claims are', async () => {
+  const heard: boolean[] = [];
+  const { questions } = build({}, () => {
+    heard.push(questions.heard(arpReply('10.0.0.1')));
+    // lbd's own probes come from 0.0.0.0, and so do the answers to them.
+    heard.push(questions.heard(arpReply('0.0.0.0')));
+    const probe = decodeArp(encodeArpProbe(OTHER, IP));
+    assert.ok(probe.ok);
+    heard.push(questions.heard(probe.value));
+  });
+  assert.deepEqual((await questions.ask(IP)).answers, [{ mac: OTHER }]);
+  assert.deepEqual(heard, [true, false, false]);
+  assert.equal(questions.heard(arpReply('10.0.0.1')), false, 'nobody asks any more');
+});
+
+test('an answer for an IPv6 address also reaches the probes of a host that may take it over', async () => {
+  for (const isHere of [true, false]) {
+    let isTaken: boolean | undefined;
+    const { questions } = build({ isHere }, () => {
+      isTaken = questions.heard(advertisement('fd00::1'));
+    });
+    assert.deepEqual((await questions.ask(IP6)).answers, [{ mac: OTHER }]);
+    assert.equal(isTaken, isHere);
+  }
+});
+
+test('lbd asks only for addresses of Services, and only where this host has an address of its own', async () => {
+  const subnet = parsePrefix('10.0.0.0/24');
+  assert.ok(subnet.ok);
+  const nic = { ...NIC, subnets: [subnet.value] };
+  const selected = { v4: new Set([nic.ifIndex]), v6: new Set<IfIndex>() };
+  const host = { ...EMPTY_HOST, nics: [nic], selected, ownAddresses: new Map([['10.0.0.1' as Ip, 'eth0']]) };
+  let sent = 0;
+  const send = () => {
+    sent += 1;
+    return { sent: 1, unsent: [] };
+  };
+  const local = { host: () => host, state: () => 'absent' } as unknown as LocalDriver;
+  const web = service('web', { status: [IP, '192.0.2.1' as Ip] });
+  const questions = wireQuestions(
+    'h1',
+    { send },
+    { local, memberWith: () => undefined },
+    {
+      services: () => new Map([[web.key, web]]),
+      isStatic: (ip) => ip === '192.0.2.9',
+      election: () => undefined,
+    },
+  );
+  const refused = (address: string, status: number, text: RegExp) =>
+    assert.rejects(questions.ask(address as Ip), (error) => {
+      assert.ok(error instanceof ControlRefusal);
+      assert.match(error.message, text);
+      return error.status === status;
+    });
+  await refused('10.0.0.11', 404, /no Service has 10\.0\.0\.11/);
+  // In [[address]], but in no subnet of this host.
+  await refused('192.0.2.9', 409, /cannot send a probe/);
+  await refused('192.0.2.1', 409, /cannot send a probe/);
+  assert.equal(sent, 0);
+  const { interface: name, isHere, answers } = await questions.ask(IP);
+  assert.deepEqual([name, isHere, answers, sent], ['eth0', false, [], 1]);
+});

@@ -1,0 +1,444 @@
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import { KERNEL_FIRST } from '../../../../src/daemon/controllers/plan-schedule.ts';
+import { Reconciler, type ReconcilerOptions } from '../../../../src/daemon/controllers/reconciler.ts';
+import { type AddressPlan, localHere } from '../../../../src/daemon/plan/vip-plan.ts';
+import { NeededAddresses } from '../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
+import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
+import { FormerAddresses } from '../../../../src/ipam/former-addresses.ts';
+import type { AnyNote } from '../../../../src/kube/events.ts';
+import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
+import { resultOf } from '../../../../src/lib/steps.ts';
+import { instant } from '../../../../src/lib/time.ts';
+import { ownTurn } from '../../../../src/sys/in-turns.ts';
+import { pool, service, usable } from '../../ipam/fixtures.ts';
+
+const POOLS = [pool('p', ['192.0.2.0/28'])];
+
+test('a plan that was made of the cache is not carried out when the first list has come meanwhile', (t) => {
+  const [cached, newest] = ['192.0.2.0', '192.0.2.1'].map((ip) => service(`has-${ip}`, { status: [ip] }));
+  assert.ok(cached !== undefined && newest !== undefined);
+  let services: ReadonlyMap<ServiceKey, Service> = new Map([[cached.key, cached]]);
+  let isListed = false;
+  const { reconciler, follow, plans } = started(t, { services: () => services, synced: () => isListed });
+  reconciler.plan();
+  services = new Map([cached, newest].map((each) => [each.key, each]));
+  isListed = true;
+  follow();
+  assert.equal(plans.length, 0, 'the plan of the cache lacks the newest address');
+  reconciler.plan();
+  follow();
+  assert.deepEqual(
+    plans.map(({ addresses }) => addresses.length),
+    [2],
+  );
+});
+
+test('a host that is too slow for its time slice still reads all Services, and plans', (t) => {
+  const services = ['a', 'b', 'c'].map((name) => service(name));
+  const byKey = new Map(services.map((each) => [each.key, each]));
+  const { reconciler, clock, counts } = started(t, { services: () => byKey });
+  clock.stepMs = 100;
+  for (const _ of services) reconciler.plan();
+  assert.equal(counts.allocations, 1);
+});
+
+test('silence for a free address asks for a plan while a Service lacks an address, and while lbd decides', (t) => {
+  const asksFor = (services: readonly Service[], isMeanwhile = false): number => {
+    const byKey = new Map(services.map((each) => [each.key, each]));
+    const meanwhile = isMeanwhile ? () => host.reconciler.silenceFound() : undefined;
+    const host = started(t, { services: () => byKey }, undefined, meanwhile);
+    host.reconciler.plan();
+    if (isMeanwhile) host.reconciler.plan();
+    else host.reconciler.silenceFound();
+    return host.asked();
+  };
+  const served = service('web', { status: ['192.0.2.1'] });
+  assert.equal(asksFor([served]), 0);
+  assert.equal(asksFor([served, service('new')]), 1);
+  assert.equal(asksFor([served], true), 2);
+});
+
+test('changes of Services count towards a flood, but not those of endpoints or of conditions', (t) => {
+  const host = started(t, {});
+  const web = service('web', { status: ['192.0.2.1'] });
+  host.reconciler.clusterChanged(undefined);
+  host.reconciler.clusterChanged('endpoints');
+  host.reconciler.clusterChanged({ before: web, after: web, isOfConditions: true });
+  assert.equal(host.flood.changes, 0);
+  host.reconciler.clusterChanged({ before: undefined, after: web });
+  assert.equal(host.flood.changes, 1);
+});
+
+test('in a flood, only a new address that a machine has taken asks for an early plan', (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const web = service('web');
+  const host = started(t, {
+    services: () => new Map([[web.key, web]]),
+    isAllocator: () => true,
+    mayAllocate: () => true,
+    writeStatus: () => new Promise(() => {}),
+  });
+  host.reconciler.plan();
+  host.flood.isOn = true;
+  const change = () => {
+    host.reconciler.clusterChanged({ before: undefined, after: web });
+    host.reconciler.addressesChanged();
+    t.mock.timers.tick(50);
+  };
+  change();
+  host.reconciler.clusterChanged('endpoints');
+  assert.deepEqual([host.asked(), host.flood.delayed], [0, 3]);
+  const [allocation] = host.reconciler.allocations;
+  assert.equal(allocation?.kind, 'assign');
+  for (const ip of allocation.addresses) {
+    host.wire.blocked.add(ip);
+    host.wire.ofMembers.add(ip);
+  }
+  change();
+  assert.equal(host.asked(), 0, 'a member that answers may be the owner');
+  host.wire.ofMembers.clear();
+  change();
+  assert.equal(host.asked(), 1, 'one look for both changes');
+});
+
+test('silence asks for a plan when a blocked address is free again', (t) => {
+  const { reconciler, follow, asked, wire } = started(t, {});
+  wire.blocked.add('192.0.2.1' as Ip);
+  wire.ofAbsentHosts.add('192.0.2.2' as Ip);
+  reconciler.plan();
+  follow();
+  reconciler.silenceFound();
+  assert.equal(asked(), 0);
+  wire.blocked.clear();
+  reconciler.silenceFound();
+  assert.equal(asked(), 1);
+});
+
+test('the status of a new Service is sent before lbd looks for the next free addresses', (t) => {
+  const web = service('web');
+  let judged: readonly Ip[] = [];
+  const { reconciler, follow, wire } = started(t, {
+    services: () => new Map([[web.key, web]]),
+    isAllocator: () => true,
+    mayAllocate: () => true,
+    writeStatus: () => {
+      judged = [...wire.judged];
+      return new Promise(() => {});
+    },
+  });
+  reconciler.plan();
+  follow();
+  assert.equal(judged.length, 1);
+  assert.ok(wire.judged.size > 1);
+});
+
+test('the first parts get the plan before lbd looks for the next free addresses', (t) => {
+  const { reconciler, rest, plans, wire } = started(t, {});
+  reconciler.plan();
+  for (const _ of rest()) if (plans.length > 0) break;
+  assert.equal(wire.judged.size, 0);
+  assert.equal(plans[0]?.candidates()[0]?.ip, '192.0.2.0');
+});
+
+test('a plan for endpoints uses the last allocation, if that was carried out, and keeps its time limit', (t) => {
+  const web = { ...service('web', { status: ['192.0.2.1'] }), externalTrafficPolicy: 'Local' } as const;
+  const slices = new Map<string, EndpointSlice>();
+  const cluster = { services: () => new Map([[web.key, web]]), endpointSlices: () => slices };
+  const { reconciler, follow, plans, counts } = started(t, cluster);
+  reconciler.plan();
+  follow();
+  const endpoints = [{ node: 'n1' as NodeName, ready: true, serving: true, terminating: false }];
+  slices.set('default/web-1', {
+    namespace: 'default',
+    name: 'web-1',
+    service: web.key,
+    addressType: 'IPv4',
+    endpoints,
+  });
+  reconciler.clusterChanged('endpoints');
+  follow();
+  assert.deepEqual(
+    plans.map((plan) => localHere(plan).length),
+    [0, 1],
+  );
+  assert.deepEqual(counts, { allocations: 1, timers: 1 });
+  reconciler.plan();
+  reconciler.plan(true);
+  follow();
+  assert.deepEqual(counts, { allocations: 3, timers: 2 });
+});
+
+test('a plan for endpoints never uses an allocation that a newer one has replaced', (t) => {
+  const { reconciler, rest, counts } = started(t, {});
+  reconciler.plan();
+  const older = rest();
+  reconciler.plan();
+  Array.from(older);
+  reconciler.plan(true);
+  assert.equal(counts.allocations, 3);
+});
+
+test('a plan goes on after the answers of the kernel when a part waits for them', (t) => {
+  const { reconciler, follow } = started(t, {});
+  reconciler.plan();
+  assert.ok(follow().includes(KERNEL_FIRST));
+});
+
+test('a Service is told why it lost an address, even if its status is written before the rest of the plan', async (t) => {
+  const named = service('web', { status: ['192.0.2.9'] });
+  const events: AnyNote[] = [];
+  const { reconciler } = started(
+    t,
+    {
+      services: () => new Map([[named.key, named]]),
+      isAllocator: () => true,
+      mayAllocate: () => true,
+      writeStatus: () => new Promise(() => {}),
+      event: (note) => void events.push(note),
+    },
+    (ip) => (ip === '192.0.2.9' ? `${ip} is an address of the host h2` : undefined),
+  );
+  // The answer asks for another plan, whose rest replaces that of this one.
+  reconciler.plan();
+  await ownTurn();
+  assert.deepEqual(
+    events.map(({ reason, note }) => `${reason}: ${note}`),
+    ['AddressConflict: Cannot keep the VIP in the status: 192.0.2.9 is an address of the host h2'],
+  );
+});
+
+test('a Service that changes while lbd decides gets its address by the next plan', async (t) => {
+  const first = service('web');
+  let services = new Map([[first.key, first]]);
+  const writes: (string | undefined)[] = [];
+  let meanwhile = () => {
+    services = new Map([[first.key, { ...first, resourceVersion: '2', loadBalancerIp: '192.0.2.9' }]]);
+  };
+  const { reconciler } = started(
+    t,
+    {
+      services: () => services,
+      isAllocator: () => true,
+      mayAllocate: () => true,
+      writeStatus: ({ resourceVersion }, { ips }) => {
+        writes.push(`${resourceVersion}: ${ips?.join()}`);
+        return new Promise(() => {});
+      },
+    },
+    undefined,
+    () => meanwhile(),
+  );
+  reconciler.plan();
+  assert.deepEqual(writes, [], 'the address was for what the Service was before');
+  meanwhile = () => {};
+  reconciler.plan();
+  assert.deepEqual(writes, ['2: 192.0.2.9']);
+});
+
+test('an address that left the status of a Service while lbd allocated is held no longer', (t) => {
+  const first = service('web', { status: ['192.0.2.1'] });
+  let services = new Map([[first.key, first]]);
+  const emptied = { ...first, resourceVersion: '2', ingress: [] };
+  const empty = () => {
+    services = new Map([[first.key, emptied]]);
+  };
+  const { reconciler, follow, plans } = started(
+    t,
+    { services: () => services },
+    undefined,
+    empty,
+    'allocation',
+  );
+  reconciler.plan();
+  follow();
+  assert.deepEqual(
+    plans.map(({ addresses }) => addresses),
+    [[]],
+  );
+});
+
+test('a host that is not the allocator any more when lbd has decided writes no address', (t) => {
+  const first = service('web');
+  let mayAllocate = true;
+  const { reconciler } = started(
+    t,
+    {
+      services: () => new Map([[first.key, first]]),
+      isAllocator: () => mayAllocate,
+      mayAllocate: () => mayAllocate,
+    },
+    undefined,
+    () => {
+      mayAllocate = false;
+    },
+  );
+  reconciler.plan();
+});
+
+/**
+ * A reconciler on a host that does not allocate, unless `cluster` says otherwise. `follow()` does the rest of its last plan.
+ * `meanwhile` is called while lbd decides about the Services, as if that took several turns of the event loop: after
+ * the step `after`.
+ */
+function started(
+  t: TestContext,
+  cluster: Partial<ReconcilerOptions['cluster']>,
+  hostOf: (ip: Ip) => string | undefined = () => undefined,
+  meanwhile?: () => void,
+  after: 'allocation' | 'plan' = 'plan',
+): {
+  readonly reconciler: Reconciler;
+  readonly follow: () => readonly unknown[];
+  /** The steps that `follow()` does. */
+  readonly rest: () => Iterable<unknown>;
+  readonly plans: readonly AddressPlan[];
+  /** How often the reconciler allocated, and set the time of the next plan. */
+  readonly counts: { readonly allocations: number; readonly timers: number };
+  /** How often the reconciler asked for a plan. */
+  readonly asked: () => number;
+  readonly flood: { readonly changes: number; readonly delayed: number; isOn: boolean };
+  /** Each reading advances it by `stepMs`. */
+  readonly clock: { stepMs: number };
+  /** Addresses for which a machine answers, those of them that members have, silent ones of hosts that are off, and those that lbd asked about. */
+  readonly wire: Readonly<Record<'blocked' | 'ofMembers' | 'ofAbsentHosts' | 'judged', Set<Ip>>>;
+} {
+  let asked = 0;
+  const flood = { changes: 0, delayed: 0, isOn: false };
+  const clock = { ms: 0, stepMs: 0 };
+  const wire = {
+    blocked: new Set<Ip>(),
+    ofMembers: new Set<Ip>(),
+    ofAbsentHosts: new Set<Ip>(),
+    judged: new Set<Ip>(),
+  };
+  const verdict = (ip: Ip) => {
+    wire.judged.add(ip);
+    return wire.blocked.has(ip) ? ({ kind: 'blocked', reason: 'a machine has it' } as const) : usable();
+  };
+  const counts = { allocations: 0, timers: 0 };
+  let rest: Iterable<unknown> = [];
+  const plans: AddressPlan[] = [];
+  const former = new FormerAddresses();
+  const reconciler: Reconciler = new Reconciler({
+    config: () => ({
+      host: { name: 'h1', node: 'n1' },
+      pools: POOLS,
+      gossip: undefined,
+      kubernetes: { loadBalancerClass: undefined },
+    }),
+    cluster: {
+      services: () => new Map(),
+      endpointSlices: () => new Map(),
+      nodes: () => new Map(),
+      namespaceLabels: () => undefined,
+      rememberedNodes: () => [],
+      nodeLabels: () => undefined,
+      nodesSteadySince: () => undefined,
+      isConfigured: true,
+      synced: () => true,
+      isServedWithoutNodes: () => false,
+      endpointsSynced: () => true,
+      nodesAnswered: () => true,
+      isAllocator: () => false,
+      mayAllocate: () => false,
+      reachable: true,
+      isAway: false,
+      writeStatus: () => assert.fail('this host does not allocate'),
+      event: () => {},
+      ...cluster,
+    },
+    endpointsOf: () => undefined,
+    election: () => undefined,
+    local: {
+      state: () => 'absent',
+      statuses: () => [],
+      given: () => {},
+      verdict,
+      isTakenByOther: (ip, options) =>
+        wire.blocked.has(ip) && !(options?.ignoreMembers && wire.ofMembers.has(ip)),
+      isStillServed: () => false,
+    },
+    virtual: { present: () => new Set() },
+    places: {
+      isVirtual: () => false,
+      kinds: () => ({
+        isBooting: false,
+        isDrained: false,
+        unsure: { v4: undefined, v6: undefined },
+        placeOf: () => undefined,
+      }),
+    },
+    hostAddresses: {
+      nodesAnswered: true,
+      update: () => {},
+      hostOf,
+      withhold: (free) => ({ free, withheld: [] }),
+      inAggregates: () => [],
+      named: (usage) => usage,
+      events: () => [],
+    },
+    former: { addresses: former, lookups: { former }, learn: function* () {}, complete: () => {} },
+    needs: { list: () => new NeededAddresses(), judge: (verdict) => verdict },
+    registers: {
+      pools: () => POOLS,
+      verdict: (ip) => (wire.ofAbsentHosts.has(ip) ? { kind: 'blocked', reason: 'h2 has it' } : verdict(ip)),
+      objection: () => undefined,
+      isTaken: () => false,
+      recordedFor: () => [],
+      waiting: () => [],
+    },
+    reassignments: {
+      *allocate(input) {
+        const result = yield* allocateInSteps(input);
+        if (after === 'allocation') meanwhile?.();
+        return result;
+      },
+    },
+    nodeWatch: { update: () => new Map() },
+    health: undefined,
+    schedule: {
+      soon: () => void asked++,
+      soonForEndpoints: () => reconciler.plan(true),
+      serviceChanged: () => void flood.changes++,
+      get isFlooded() {
+        return flood.isOn;
+      },
+      later: () => void flood.delayed++,
+      within: () => void counts.timers++,
+      get isLate() {
+        return meanwhile !== undefined;
+      },
+      begin: (work, then) => {
+        counts.allocations++;
+        const result = resultOf(work);
+        if (after === 'plan') meanwhile?.();
+        then(result);
+      },
+      finish: (steps) => {
+        rest = steps;
+      },
+    },
+    parts: () => [{ plan: (plan) => void plans.push(plan), awaitsKernel: true }],
+    logger: SILENT_LOGGER,
+    now: () => {
+      clock.ms += clock.stepMs;
+      return instant(clock.ms);
+    },
+  });
+  t.after(() => reconciler.close());
+  reconciler.start();
+  return {
+    reconciler,
+    follow: () => Array.from(rest),
+    rest: () => rest,
+    counts,
+    plans,
+    asked: () => asked,
+    flood,
+    wire,
+    clock,
+  };
+}

@@ -1,0 +1,303 @@
+import assert from 'node:assert/strict';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import type { Config } from '../../../../src/config/types.ts';
+import {
+  VirtualService,
+  type VirtualServiceOptions,
+} from '../../../../src/daemon/controllers/routed-controller.ts';
+import { planAddresses } from '../../../../src/daemon/plan/vip-plan.ts';
+import { AddressPlaces, type KnownOfCluster } from '../../../../src/daemon/state/vip-modes.ts';
+import type { Election } from '../../../../src/election/election.ts';
+import { ChosenNics } from '../../../../src/iface/host/chosen-nics.ts';
+import { EMPTY_HOST, type HostView, type Nic } from '../../../../src/iface/host/nic-selection.ts';
+import { ObservedState } from '../../../../src/iface/host/observed.ts';
+import type { ManagedAddresses } from '../../../../src/iface/io/managed-addresses.ts';
+import type { Rtnetlink } from '../../../../src/iface/io/netlink/rtnetlink.ts';
+import { LINGER_MS } from '../../../../src/iface/routed/known-subnets.ts';
+import { virtualMac } from '../../../../src/iface/routed/routed-link.ts';
+import type { IfIndex, Link } from '../../../../src/iface/types.ts';
+import { formatPrefix, type Ip, type Prefix } from '../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
+import type { Mac } from '../../../../src/lib/mac.ts';
+import { resultOf } from '../../../../src/lib/steps.ts';
+import { waitFor } from '../../../support/wait.ts';
+import { foreignAddress, prefix } from '../../iface/routed-kernel.ts';
+import { pool } from '../../ipam/fixtures.ts';
+import { stopClocks } from '../../stop-clocks.ts';
+
+const IP = '203.0.113.1' as Ip;
+
+function nic(ifIndex: number, name: string, subnets: readonly string[]): Nic {
+  const mac = `02:00:00:00:00:0${ifIndex}` as Mac;
+  return { ifIndex: ifIndex as IfIndex, name, mac, up: true, subnets: subnets.map(prefix) };
+}
+
+function link(name: string, index: number, mac = '02:00:00:00:00:99' as Mac): Link {
+  return { index: index as IfIndex, name, flags: 1, type: 1, mac, master: undefined, kind: 'dummy' };
+}
+
+function hostOf(...nics: readonly Nic[]): HostView {
+  return {
+    ...EMPTY_HOST,
+    nics,
+    selected: { v4: new Set([2 as IfIndex]), v6: new Set() },
+    ownAddresses: new Map([['10.0.0.1' as Ip, 'eth0']]),
+    signature: JSON.stringify(nics),
+  };
+}
+
+/** The service on a host without gossip and with a kernel that does nothing, and the state file that it writes. */
+function setUp(
+  t: { after(done: () => void): void },
+  record?: unknown,
+  gossips = false,
+  bypass?: VirtualServiceOptions['bypass'],
+) {
+  const directory = mkdtempSync(join(tmpdir(), 'lbd-virtual-'));
+  const file = join(directory, 'subnets.json');
+  if (record !== undefined) writeFileSync(file, JSON.stringify(record));
+  const counts = { changes: 0 };
+  const shown = {
+    host: hostOf(nic(2, 'eth0', ['10.0.0.0/24'])),
+    election: undefined as unknown,
+    isBooting: false,
+  };
+  const config = {
+    virtual: { interface: 'kube-lb0', type: 'auto', routes: undefined },
+    pools: [{ ...pool('a', ['203.0.113.0/24']), aggregate: bypass === undefined ? {} : { v4: 24 } }],
+    state: { directory },
+    host: { name: 'h1', node: 'n1' },
+    gossip: gossips ? {} : undefined,
+  };
+  const observed = new ObservedState();
+  const common = {
+    config: config as unknown as Config,
+    rtnetlink: { observed: () => observed, apply: () => Promise.resolve([]) } as unknown as Rtnetlink,
+    host: () => shown.host,
+    logger: SILENT_LOGGER,
+    onChange: () => {
+      counts.changes += 1;
+    },
+  };
+  const places = new AddressPlaces({
+    ...common,
+    chosenNics: new ChosenNics(),
+    forwarding: {
+      restore() {},
+      remembered: () => ({ hasProxy: false }),
+      get isBooting() {
+        return shown.isBooting;
+      },
+    },
+    election: () => shown.election as Election | undefined,
+    isDrained: () => false,
+    lacking: () => bypass?.lacking ?? [],
+  });
+  const service = new VirtualService({
+    ...common,
+    places,
+    ownership: {
+      isOurs: () => true,
+      kernelTags: true,
+      claim: () => undefined,
+      refused() {},
+      removed() {},
+    } as unknown as ManagedAddresses,
+    mayRemove: () => true,
+    isUnwanted: () => false,
+    ...(bypass === undefined ? {} : { bypass }),
+  });
+  t.after(() => {
+    places.close();
+    service.close();
+    rmSync(directory, { recursive: true, force: true });
+  });
+  const plan = (ip: Ip, known: KnownOfCluster) => {
+    const planned = resultOf(
+      planAddresses({
+        desired: [{ ip, services: ['default/web'] }],
+        withheld: [],
+        wanted: { addresses: new Map(), excludedNodes: new Set<string>(), fresh: true },
+        host: 'h1',
+        node: 'n1',
+        others: undefined,
+        services: new Map(),
+        gossips,
+        candidates: () => [],
+        isAllocator: true,
+        ...known,
+        ...places.kinds(known),
+      }),
+    );
+    places.plan();
+    service.plan(planned);
+    return planned;
+  };
+  const isLocal = (ip: string = IP) =>
+    plan(ip as Ip, { endpointsSynced: true, isComplete: true }).addresses[0]?.kind === 'local';
+  return { places, service, plan, isLocal, counts, shown, file, observed };
+}
+
+test('an address in a subnet from before a restart stays local until its hour is over, then the service reports a change', async (t) => {
+  const clock = stopClocks(t, 'boot');
+  t.mock.timers.enable({ apis: ['Date'], now: Date.now() });
+  const goneAt = Date.now() - LINGER_MS + 100;
+  const { isLocal, counts } = setUp(t, { format: 1, subnets: [['203.0.113.0/24', goneAt]], nics: [] });
+  assert.ok(isLocal());
+  assert.equal(counts.changes, 0);
+  clock.advance(101);
+  await waitFor(() => counts.changes > 0, { describe: 'the news that the hour is over' });
+  assert.ok(!isLocal());
+});
+
+test('the service records the subnets and NICs of this run for the next one', async (t) => {
+  const { places, isLocal, file } = setUp(t);
+  assert.ok(!isLocal());
+  places.nicsToGuard();
+  await waitFor(() => readFileSync(file, 'utf8').includes('eth0'), { describe: 'the NIC in the record' });
+  const { clock, ...record } = JSON.parse(readFileSync(file, 'utf8'));
+  assert.ok(clock.boot);
+  assert.deepEqual(record, {
+    format: 1,
+    subnets: [['10.0.0.0/24', null]],
+    nics: ['eth0'],
+    chosen: {},
+    forwarding: { hasProxy: false },
+  });
+});
+
+test('a plan saves a new subnet without waiting for the next look', async (t) => {
+  const { places, isLocal, file } = setUp(t, { format: 1, subnets: [], nics: [] });
+  places.close();
+  isLocal();
+  await waitFor(() => readFileSync(file, 'utf8').includes('10.0.0.0/24'), { describe: 'the subnet' });
+});
+
+test('nicsToGuard() returns NICs of an earlier run as long as they have no IPv4 subnet', (t) => {
+  const { places, shown } = setUp(t, { format: 1, subnets: [], nics: ['eth1', 'eth2', 'eth9'] });
+  const eth0 = nic(2, 'eth0', ['10.0.0.0/24']);
+  const guarded = (...nics: readonly Nic[]) => {
+    shown.host = hostOf(...nics);
+    return places.nicsToGuard();
+  };
+  const [eth1, eth2] = [nic(3, 'eth1', []), nic(4, 'eth2', ['fd00::/64'])];
+  assert.deepEqual(guarded(eth0, eth1, eth2, nic(5, 'lxc1', [])), ['eth0', 'eth1', 'eth2']);
+  assert.deepEqual(guarded(eth0, eth2), ['eth0', 'eth2'], 'eth1 is away');
+  assert.deepEqual(guarded(eth0, eth1), ['eth0', 'eth1'], 'and back');
+  const with1 = nic(3, 'eth1', ['192.0.2.0/24']);
+  assert.deepEqual(guarded(eth0, with1), ['eth0'], 'with an address it is in use or not');
+  assert.deepEqual(guarded(eth0, eth1), ['eth0']);
+});
+
+test('a host that gossips adds no virtual address before it has an election and has heard the other members', async (t) => {
+  const { service, isLocal, counts, shown } = setUp(t, undefined, true);
+  const state = () => {
+    assert.ok(!isLocal());
+    const [status] = service.addresses();
+    return `${status?.state}: ${status?.reason}`;
+  };
+  const unknown = 'unserved: it is not known yet whether it is in a subnet of another host';
+  assert.equal(state(), unknown, 'there is no election yet');
+  const members = new Map<string, unknown>();
+  shown.election = {
+    ownership: { inspect: () => ({ settling: { isSettled: true } }) },
+    swim: {
+      members: () => members,
+      member: () => undefined,
+      silence: () => undefined,
+      get version() {
+        return members.size;
+      },
+    },
+    persistent: () => ({ memberCount: 3, claims: [{ ip: '203.0.113.9', owner: 'h2', epoch: 1 }] }),
+  };
+  assert.equal(state(), unknown, 'nobody is heard, and there were others');
+  members.set('h2', { name: 'h2', state: 'alive', meta: { segments: [] } });
+  await waitFor(() => counts.changes > 0, { describe: 'the news of the other one' });
+  assert.match(state(), /^adding/);
+  assert.ok(isLocal('203.0.113.9'), 'somebody owned it');
+});
+
+test('without gossip, a host that boots leaves addresses to others only if the API server has answered all the time', (t) => {
+  const { places, shown } = setUp(t);
+  const isBooting = (isServerAway: boolean) =>
+    places.kinds({ endpointsSynced: true, isComplete: true, isServerAway, needed: [] }).isBooting;
+  assert.equal(isBooting(false), false);
+  shown.isBooting = true;
+  assert.equal(isBooting(false), true);
+  assert.equal(isBooting(true), false, 'it does not know of any other host');
+  assert.equal(isBooting(false), false, 'it serves them already');
+});
+
+test('the service names the link dummy-lb0 beside Calico, also after a boot, and warns before there is an address', async (t) => {
+  const { service, isLocal, observed, file } = setUp(t);
+  assert.equal(service.linkStatus().warning, undefined);
+  (observed.links as Map<IfIndex, Link>).set(7 as IfIndex, link('cali12d4a061371', 7));
+  assert.match(service.linkStatus().warning ?? '', /kubernetes-internal-ip/);
+  isLocal();
+  assert.equal(service.linkStatus().interface, 'dummy-lb0');
+  (observed.links as Map<IfIndex, Link>).set(8 as IfIndex, link('dummy-lb0', 8, virtualMac(undefined)));
+  isLocal();
+  await waitFor(() => readFileSync(file, 'utf8').includes('dummy-lb0'), {
+    describe: 'the name in the record',
+  });
+
+  const next = setUp(t, JSON.parse(readFileSync(file, 'utf8')));
+  next.isLocal();
+  assert.equal(next.service.linkStatus().interface, 'dummy-lb0');
+});
+
+test('the service says whether the kernel has a single address, while its link is up', (t) => {
+  const { service, observed } = setUp(t);
+  const has = (flags: number, text: string) => {
+    const own = { ...link('kube-lb0', 7, virtualMac(undefined)), flags };
+    observed.replaceAll({ links: [own], addresses: [foreignAddress(own.index, text)], routes: [] });
+    assert.equal(service.hasAlone(IP), service.present().has(IP));
+    return service.hasAlone(IP);
+  };
+  assert.equal(has(1, `${IP}/32`), true);
+  assert.equal(has(0, `${IP}/32`), false, 'the link is down');
+  assert.equal(has(1, '203.0.113.2/32'), false);
+});
+
+test('the service makes no new link before it knows from the Nodes whether the cluster runs Calico', (t) => {
+  const { service, plan } = setUp(t);
+  const planWith = (hasCalico: boolean | undefined) =>
+    plan(IP, { endpointsSynced: hasCalico !== undefined, isComplete: true, hasCalico });
+  planWith(undefined);
+  assert.match(service.addresses()[0]?.reason ?? '', /not known yet whether Calico/);
+  planWith(true);
+  assert.equal(service.linkStatus().interface, 'dummy-lb0');
+});
+
+test('an aggregate that has no rules is not used, and its addresses are routed alone', (t) => {
+  const refused = [prefix('203.0.112.0/23')];
+  const bypass: { lacking: readonly Prefix[]; plan(): undefined } = {
+    lacking: [],
+    plan() {
+      this.lacking = refused;
+    },
+  };
+  const { plan, counts, observed } = setUp(t, undefined, false, bypass);
+  const planned = () => {
+    const [address] = plan(IP, { endpointsSynced: true, isComplete: true, needed: [] }).addresses;
+    assert.ok(address !== undefined);
+    return [formatPrefix(address.route), address.reason];
+  };
+  assert.deepEqual(planned(), ['203.0.113.0/24', undefined]);
+  assert.equal(counts.changes, 1, 'lbd plans anew, without the aggregate');
+  assert.deepEqual([...observed.links], []);
+  const reason = 'advertised as a host route: this host has no rules for the aggregate 203.0.113.0/24';
+  assert.deepEqual(planned(), ['203.0.113.1/32', reason]);
+  assert.equal(counts.changes, 1);
+});
+
+test('the first plan gives nobody the first or last address of an aggregate', (t) => {
+  const { places } = setUp(t, undefined, false, { lacking: [], plan: () => undefined });
+  assert.equal(places.verdict('203.0.113.0' as Ip)?.kind, 'blocked');
+  assert.equal(places.verdict('203.0.113.255' as Ip)?.kind, 'blocked');
+  assert.equal(places.verdict(IP), undefined);
+});

@@ -1,0 +1,44 @@
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import { retentionOf } from '../../../../src/bgp/retention.ts';
+import { StandbyService } from '../../../../src/daemon/controllers/standby-controller.ts';
+import type { AddressPlan } from '../../../../src/daemon/plan/vip-plan.ts';
+import type { Unready } from '../../../../src/election/wire/member-tags.ts';
+import { familyScope, reachOf } from '../../../../src/election/wire/route-tags.ts';
+import { UNKNOWN } from '../../../../src/iface/probing/path-check.ts';
+import { instant } from '../../../../src/lib/time.ts';
+
+function standby(context: TestContext) {
+  const service = new StandbyService({
+    election: () => undefined,
+    bgp: { retention: () => retentionOf([]), routers: () => [], routerHeardAt: () => instant(0) },
+    mayRoute: () => true,
+    reachability: { watch: () => {}, of: () => UNKNOWN },
+    now: () => instant(0),
+    onTags: () => {},
+    onChange: () => {},
+  });
+  context.after(() => service.close());
+  const plan = (fields: Partial<AddressPlan>) =>
+    service.plan({ addresses: [], hosts: { facts: {} }, ...fields } as AddressPlan);
+  /** What other hosts read from its tags. */
+  const reach = () => reachOf({ hashes: new Set(service.tags) } as unknown as Unready, [familyScope('v4')]);
+  return { service, plan, reach };
+}
+
+test('no host leaves a routed VIP to one that starts, or has never listed the Services', (context) => {
+  const { service, plan, reach } = standby(context);
+  assert.equal(reach(), 'down');
+  plan({ isComplete: false });
+  assert.equal(reach(), 'down');
+  plan({ isComplete: true });
+  assert.deepEqual(service.tags, []);
+});
+
+test('no host leaves a routed VIP to one that stops', async (context) => {
+  const { service, plan, reach } = standby(context);
+  plan({ isComplete: true, routeTags: [] });
+  assert.equal(reach(), 'all');
+  await service.beforeStop(undefined);
+  assert.equal(reach(), 'down');
+});

@@ -1,0 +1,61 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { setImmediate as turn } from 'node:timers/promises';
+import { KernelWork } from '../../../../../../src/daemon/features/common/io/kernel-work.ts';
+import { stopClocks } from '../../../../stop-clocks.ts';
+
+const WORK_MS = 40;
+
+test('while something changes all the time, lbd follows for at most a quarter of the time', async (t) => {
+  const clock = stopClocks(t, 'performance');
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  let rounds = 0;
+  const work = new KernelWork(async () => {
+    rounds += 1;
+    clock.advance(WORK_MS);
+  }, assert.fail);
+  const roundsAfter = async (ms: number) => {
+    work.schedule();
+    t.mock.timers.tick(ms);
+    await turn();
+    await turn();
+    return rounds;
+  };
+  work.open();
+  assert.equal(await roundsAfter(0), 1);
+  for (const done of [1, 2, 3])
+    assert.deepEqual([await roundsAfter(3 * WORK_MS - 1), await roundsAfter(1)], [done, done + 1]);
+  await work.close();
+});
+
+test('a change during the work is followed after it', async () => {
+  const followed: string[] = [];
+  let state = 'first';
+  const second = Promise.withResolvers<void>();
+  const work = new KernelWork(async () => {
+    followed.push(state);
+    if (state === 'second') return second.resolve();
+    state = 'second';
+    work.schedule();
+  }, assert.fail);
+  work.open();
+  work.schedule();
+  // Its timers keep no process alive.
+  const alive = setInterval(() => {}, 1_000);
+  await second.promise;
+  clearInterval(alive);
+  await work.close();
+  assert.deepEqual(followed, ['first', 'second']);
+});
+
+test('urgent changes that come together are followed once, and a later one again', async () => {
+  let rounds = 0;
+  const work = new KernelWork(async () => void rounds++, assert.fail);
+  work.open();
+  for (const expected of [1, 2]) {
+    for (let host = 0; host < 100; host++) work.scheduleNow();
+    await work.do(async () => {});
+    assert.equal(rounds, expected);
+  }
+  await work.close();
+});

@@ -1,0 +1,52 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { PeerHosts } from '../../../../../src/daemon/features/common/peer-hosts.ts';
+import type { Election } from '../../../../../src/election/election.ts';
+import { type PathState, UNKNOWN } from '../../../../../src/iface/probing/path-check.ts';
+import type { Target } from '../../../../../src/iface/probing/reachability.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+
+const PEER = '10.0.0.2' as Ip;
+const SEGMENTS = [{ ip: PEER, mac: '02:00:00:00:00:02' }];
+const HEARD = { state: 'alive', meta: { segments: SEGMENTS } };
+
+function peerHosts(members: readonly object[], state: PathState = UNKNOWN) {
+  const watched: Target[] = [];
+  const swim = { members: () => members, silence: () => undefined };
+  const hosts = new PeerHosts({
+    election: () => ({ swim }) as unknown as Election,
+    reachability: { watch: (_user, targets) => watched.push(...targets), of: () => state },
+  });
+  return { hosts, watched };
+}
+
+function probing(members: readonly object[], which: 'all' | 'missed'): 'none' | 'routine' | 'urgent' {
+  const { hosts, watched } = peerHosts(members);
+  hosts.watch('test', new Set([PEER]), which);
+  if (watched[0] === undefined) return 'none';
+  return watched[0].isUrgent ? 'urgent' : 'routine';
+}
+
+test('a host that gossips in that subnet is probed only for users that ask for all hosts', () => {
+  assert.equal(probing([HEARD], 'missed'), 'none');
+  assert.equal(probing([HEARD], 'all'), 'routine');
+});
+
+test('a host is probed at once if it is dead, unknown, or gossips only in another subnet', () => {
+  const isolated = { state: 'alive', meta: { segments: [{ ip: '10.1.0.2' }], cutOff: SEGMENTS } };
+  for (const members of [[{ ...HEARD, state: 'dead' }], [], [isolated]])
+    assert.equal(probing(members, 'missed'), 'urgent', JSON.stringify(members));
+});
+
+test('a host that was renamed counts as heard, although its old name is dead', () => {
+  assert.equal(probing([HEARD, { ...HEARD, state: 'dead' }], 'missed'), 'none');
+});
+
+test('forwarding to a host stops after 0.7 s of proven silence, or 5 s without a witness', () => {
+  const answers = (state: Partial<PathState>) => peerHosts([], { ...UNKNOWN, ...state }).hosts.answers(PEER);
+  assert.equal(answers({}), true);
+  assert.equal(answers({ answer: 'no', silentMs: 300, unansweredMs: 300 }), true);
+  assert.equal(answers({ answer: 'no', silentMs: 700, unansweredMs: 700 }), false);
+  assert.equal(answers({ unansweredMs: 4_999 }), true);
+  assert.equal(answers({ unansweredMs: 5_000 }), false);
+});

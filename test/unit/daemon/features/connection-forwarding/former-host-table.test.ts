@@ -1,0 +1,93 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  addElements,
+  deleteElements,
+  type Element,
+  elementsIn,
+} from '../../../../../src/daemon/features/connection-forwarding/former-host-table.ts';
+import {
+  decodeMessages,
+  encodeBatch,
+  type NetfilterRequest,
+} from '../../../../../src/iface/netfilter/netfilter-message.ts';
+import type { IfIndex } from '../../../../../src/iface/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { fc } from '../../../fast-check.ts';
+
+/** What Linux 6.18 answered to a dump of a map with one element in a legacy table, and then the end of the dump. */
+const DUMPED = Uint8Array.fromHex(
+  [
+    '940000000c0a020002000000b16c00000a000002080001006c6264000e000200',
+    '6c6173742d686f737400000068000300640001001c00010018000100fd000000',
+    '000000000000000000000001030000001800020014000100fd00000000000000',
+    '00000000000000022c0007000c000100636f756e746572001c0002000c000100',
+    '00000000000001a40c0002000000000000000007',
+  ].join(''),
+);
+const DONE = Uint8Array.fromHex('140000000300020002000000b16c000000000000');
+const ELEMENT: Element = {
+  map: 'last-host',
+  ip: 'fd00::1' as Ip,
+  ifIndex: 3 as IfIndex,
+  host: 'fd00::2' as Ip,
+};
+
+test('the elements of a map are read with their packets', () => {
+  const messages = decodeMessages(Uint8Array.of(...DUMPED, ...DONE)) ?? [];
+  assert.deepEqual(
+    messages.flatMap((message) => elementsIn('last-host', message)),
+    [{ ...ELEMENT, packets: 7 }],
+  );
+  assert.deepEqual(messages.at(-1), { kind: 'answer', sequence: 2, errno: 0 });
+});
+
+test('nothing from the kernel makes the decoder throw', () => {
+  const sample = Uint8Array.of(...DUMPED, ...DONE);
+  const changes = fc.array(fc.tuple(fc.nat(sample.length - 1), fc.nat(255)), { maxLength: 8 });
+  fc.assert(
+    fc.property(changes, fc.nat(sample.length), (changed, length) => {
+      const bytes = sample.slice(0, length);
+      for (const [at, value] of changed) if (at < length) bytes[at] = value;
+      for (const message of decodeMessages(bytes) ?? []) elementsIn('last-host', message);
+    }),
+  );
+});
+
+/** The messages as `nft` itself sent them for such a change, read with strace, but with today's table name and key. */
+test('an element is added and deleted as nft does it', () => {
+  const element: Element = {
+    map: 'last-host',
+    ip: '10.9.1.1' as Ip,
+    ifIndex: 3 as IfIndex,
+    host: '10.9.0.11' as Ip,
+  };
+  const key = '10000180' + '0c000100' + '03ca9a3b' + '0a090101';
+  const data = '0c000280' + '08000100' + '0a09000b';
+  const head = '02000000' + '09000100' + '6c62642000000000' + '0e000200' + '6c6173742d686f73740000' + '00';
+  const elementOf = (body: string) => {
+    const inside = `${lengthOf(body)}0180${body}`;
+    return `${lengthOf(inside)}0380${inside}`;
+  };
+  const message = (requests: Iterable<NetfilterRequest>) => {
+    const [, change] = encodeBatch(requests, 2);
+    return change?.subarray(16).toHex();
+  };
+  assert.equal(message(addElements([element])), head + elementOf(key + data));
+  assert.equal(message(deleteElements([element])), head + elementOf(key));
+});
+
+/** The length field of an attribute with these bytes. */
+function lengthOf(hex: string): string {
+  return new Uint8Array(Uint16Array.of(hex.length / 2 + 4).buffer).toHex();
+}
+
+test('thousands of elements are divided among messages, because an attribute has 64 KiB', () => {
+  const elements = Array.from({ length: 1_200 }, (_, index) => ({
+    ...ELEMENT,
+    ip: `fd00::1:${index.toString(16)}` as Ip,
+  }));
+  const [, ...parts] = encodeBatch(addElements(elements), 2);
+  assert.equal(parts.length, 3 + 1);
+  for (const part of parts) assert.ok(part.length <= 65_536);
+});

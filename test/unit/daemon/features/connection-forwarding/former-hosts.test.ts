@@ -1,0 +1,203 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Element } from '../../../../../src/daemon/features/connection-forwarding/former-host-table.ts';
+import {
+  FormerHosts,
+  type Sources,
+} from '../../../../../src/daemon/features/connection-forwarding/former-hosts.ts';
+import {
+  KEPT_MS,
+  OWNERS_MAX,
+} from '../../../../../src/daemon/features/connection-forwarding/owner-history.ts';
+import type { Claim, Member, MemberName } from '../../../../../src/election/types.ts';
+import type { IfIndex } from '../../../../../src/iface/types.ts';
+import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
+import type { Mac } from '../../../../../src/lib/mac.ts';
+import { instant } from '../../../../../src/lib/time.ts';
+
+const VIP = '10.0.0.200' as Ip;
+const NIC = 2 as IfIndex;
+const HOSTS = Array.from({ length: 12 }, (_, index) => `h${index + 1}` as MemberName);
+const [H1, H2, H3, H4] = HOSTS as [MemberName, MemberName, MemberName, MemberName];
+
+function ipOf(name: MemberName): Ip {
+  return `10.0.0.${name.slice(1)}` as Ip;
+}
+
+function member(name: MemberName): Member {
+  const subnet = parsePrefix('10.0.0.0/24');
+  assert.ok(subnet.ok);
+  const mac = `02:00:00:00:00:${name.slice(1).padStart(2, '0')}` as Mac;
+  const meta = { segments: [{ subnet: subnet.value, ip: ipOf(name), mac }] };
+  return { name, incarnation: 1, state: 'alive', since: instant(0), meta } as unknown as Member;
+}
+
+/** What each host would have in its kernel, while an address moves among them. */
+class Cluster {
+  readonly hosts = new Map(HOSTS.map((name) => [name, new FormerHosts(name, () => NIC)]));
+  readonly elements = new Map(HOSTS.map((name) => [name, new Map<string, Element>()]));
+  readonly #members = new Map(HOSTS.map((name) => [name, member(name)]));
+  #claims: readonly Claim[] = [];
+  #now = instant(0);
+
+  get now() {
+    return this.#now;
+  }
+
+  /** `missed`: hosts that learn only of the present owner. */
+  own(owner: MemberName, missed: readonly MemberName[] = []): void {
+    const [last] = this.#claims;
+    this.#claims = [{ ip: VIP, owner, epoch: (last?.epoch ?? 0) + 1 }];
+    const from = last?.owner;
+    for (const [name, host] of this.hosts) {
+      if (from === undefined || missed.includes(name)) continue;
+      const moves = [{ ip: VIP, from, to: owner }];
+      host.moved(moves);
+    }
+    for (const name of HOSTS) if (!missed.includes(name)) this.look(name);
+  }
+
+  look(name: MemberName): void {
+    const host = this.hosts.get(name);
+    const sources: Sources = {
+      members: this.#members,
+      claims: this.#claims,
+    };
+    host?.update(sources);
+    this.take(name);
+  }
+
+  take(name: MemberName): void {
+    const elements = this.elements.get(name);
+    const changes = this.hosts.get(name)?.takeChanges(this.#now);
+    for (const { map } of changes?.removed ?? []) elements?.delete(map);
+    for (const element of changes?.added ?? []) elements?.set(element.map, element);
+  }
+
+  pass(ms: number): void {
+    this.#now = instant(this.#now + ms);
+  }
+
+  /** The hosts that see a packet of a client, beginning with the owner, until one knows the connection. */
+  wayOf(knows: MemberName | undefined): readonly string[] {
+    const way = [this.#claims[0]?.owner ?? H1];
+    for (
+      let map: Element['map'] = 'last-host';
+      way.at(-1) !== knows && way.length < 20;
+      map = 'host-before'
+    ) {
+      const next = this.elements.get(way.at(-1) ?? H1)?.get(map);
+      if (next === undefined) break;
+      way.push(HOSTS.find((name) => ipOf(name) === next.host) ?? H1);
+    }
+    return way;
+  }
+}
+
+test('a packet finds the host where its connection began, and no host twice', () => {
+  const cluster = new Cluster();
+  for (const owner of [H1, H2, H3, H2, H4]) cluster.own(owner);
+  assert.deepEqual(cluster.wayOf(H1), [H4, H2, H3, H1]);
+  assert.deepEqual(cluster.wayOf(undefined), [H4, H2, H3, H1]);
+  cluster.own(H1);
+  assert.deepEqual(cluster.wayOf(undefined), [H1, H4, H2, H3]);
+});
+
+test('the rules are there before the address comes, also while the former owner has not heard that it went', () => {
+  const cluster = new Cluster();
+  for (const owner of [H1, H2, H3]) cluster.own(owner);
+  cluster.own(H2, HOSTS);
+  assert.deepEqual(cluster.wayOf(H3), [H2, H3]);
+  // H3 still asks H2, where it got the address from, and H2 asks H1.
+  assert.deepEqual(cluster.wayOf(H1), [H2, H3, H2, H1]);
+});
+
+test('while a former owner does not answer, its packets go to the host before it, and it is still probed', () => {
+  const cluster = new Cluster();
+  for (const owner of [H1, H2, H3]) cluster.own(owner);
+  const host = cluster.hosts.get(H3) ?? assert.fail();
+  const wayWithout = (...silent: readonly MemberName[]) => {
+    host.probed((ip) => !silent.map(ipOf).includes(ip));
+    cluster.take(H3);
+    return cluster.wayOf(undefined);
+  };
+  assert.deepEqual([wayWithout(), [...host.watched]], [[H3, H2, H1], [ipOf(H2)]]);
+  assert.equal(host.formerHostOf(VIP), H2);
+  assert.deepEqual([wayWithout(H2), [...host.watched]], [[H3, H1], [H2, H1].map(ipOf)]);
+  assert.deepEqual(wayWithout(H1, H2), [H3]);
+  assert.equal(host.formerHostOf(VIP), undefined);
+  assert.deepEqual(wayWithout(), [H3, H2, H1]);
+});
+
+test('a former owner that was down is not named as having connections, until it has had the VIP again', () => {
+  const cluster = new Cluster();
+  for (const owner of [H1, H2]) cluster.own(owner);
+  const host = cluster.hosts.get(H2) ?? assert.fail();
+  for (const answers of [false, true]) {
+    host.probed(() => answers);
+    cluster.take(H2);
+  }
+  assert.deepEqual([cluster.wayOf(undefined), host.formerHostOf(VIP)], [[H2, H1], undefined]);
+  for (const owner of [H1, H2]) cluster.own(owner);
+  assert.equal(host.formerHostOf(VIP), H1);
+});
+
+test('a host probes nobody for the VIPs that it never had', () => {
+  const cluster = new Cluster();
+  for (const owner of [H1, H2]) cluster.own(owner);
+  assert.deepEqual([...(cluster.hosts.get(H3)?.watched ?? [VIP])], []);
+  assert.equal(cluster.hosts.get(H3)?.formerHostOf(VIP), undefined);
+});
+
+test('former owners are forgotten when nobody has used them for a day', () => {
+  const cluster = new Cluster();
+  for (const owner of [H1, H2]) cluster.own(owner);
+  const host = cluster.hosts.get(H2);
+  const element = cluster.elements.get(H2)?.get('last-host');
+  assert.ok(element);
+  cluster.pass(KEPT_MS - 1);
+  assert.equal(host?.counted([{ ...element, packets: 5 }], cluster.now), 5);
+  assert.equal(host?.counted([{ ...element, packets: 5 }], cluster.now), 0);
+  cluster.pass(KEPT_MS - 1);
+  host?.invalidateAll();
+  cluster.take(H2);
+  assert.deepEqual(cluster.wayOf(undefined), [H2, H1]);
+  cluster.pass(1);
+  host?.invalidateAll();
+  cluster.take(H2);
+  assert.deepEqual(cluster.wayOf(undefined), [H2]);
+});
+
+test('an address remembers a limited number of owners', () => {
+  const cluster = new Cluster();
+  for (const owner of HOSTS) cluster.own(owner);
+  assert.equal(cluster.wayOf(undefined).length, OWNERS_MAX);
+});
+
+test('a restarted lbd goes on with what the kernel has', () => {
+  const cluster = new Cluster();
+  for (const owner of [H1, H2, H3]) cluster.own(owner);
+  for (const name of HOSTS) {
+    const elements = [...(cluster.elements.get(name)?.values() ?? [])];
+    const before = cluster.elements.get(name);
+    const restarted = new FormerHosts(name, () => NIC);
+    restarted.restore(elements, () => name === H3, cluster.now);
+    cluster.hosts.set(name, restarted);
+    cluster.elements.set(name, new Map());
+    cluster.take(name);
+    assert.deepEqual(cluster.elements.get(name), before, name);
+    cluster.look(name);
+  }
+  assert.deepEqual(cluster.wayOf(undefined), [H3, H2, H1]);
+});
+
+test('the rule for an address comes when its owner becomes known, as after a start of lbd', () => {
+  const host = new FormerHosts(H2, () => NIC);
+  const sources = { claims: [{ ip: VIP, owner: H1, epoch: 1 }] };
+  host.update({ ...sources, members: new Map() });
+  assert.deepEqual(host.takeChanges(instant(0))?.added, []);
+  host.update({ ...sources, members: new Map([[H1, member(H1)]]) });
+  assert.deepEqual(host.takeChanges(instant(1))?.added, [
+    { map: 'last-host', ip: VIP, ifIndex: NIC, host: ipOf(H1) },
+  ]);
+});

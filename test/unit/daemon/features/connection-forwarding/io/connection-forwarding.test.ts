@@ -1,0 +1,268 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { setImmediate as turn } from 'node:timers/promises';
+import type { Config } from '../../../../../../src/config/types.ts';
+import {
+  KeptConnections,
+  type KeptConnectionsOptions,
+} from '../../../../../../src/daemon/features/connection-forwarding/io/connection-forwarding.ts';
+import type { Move } from '../../../../../../src/election/effects.ts';
+import type { Election } from '../../../../../../src/election/election.ts';
+import type { EbpfProxy, MemberName } from '../../../../../../src/election/types.ts';
+import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
+import type { Ip } from '../../../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
+import type { Mac } from '../../../../../../src/lib/mac.ts';
+import { instant } from '../../../../../../src/lib/time.ts';
+import { waitFor } from '../../../../../support/wait.ts';
+
+const CONFIG = { host: { name: 'h1' }, local: { keepConnections: true }, gossip: {} } as unknown as Config;
+const ELECTION = {
+  swim: { members: () => new Map(), silence: () => undefined },
+  ownership: { claims: () => ({ list: () => [] }) },
+} as unknown as Election;
+const DRIVER: KeptConnectionsOptions['driver'] = {
+  elements: async () => [],
+  change: async () => undefined,
+  remove: async () => {},
+  close: async () => {},
+};
+
+function keptWith(options: Partial<KeptConnectionsOptions>): KeptConnections {
+  return new KeptConnections({
+    config: CONFIG,
+    election: () => ELECTION,
+    host: () => EMPTY_HOST,
+    isHeld: () => false,
+    hosts: { watch: () => {}, answers: () => true },
+    driver: DRIVER,
+    countConnections: async () => ({ connections: 0, udpFlows: 0 }),
+    tryForwarding: async () => 'passed',
+    ranBefore: () => false,
+    proxy: () => undefined,
+    served: () => new Set(),
+    onPaths: () => {},
+    logger: SILENT_LOGGER,
+    now: () => instant(0),
+    ...options,
+  });
+}
+
+test('after a refusal, only a minute and a reload have the kernel try the table again', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  let refusal: string | undefined = 'EOPNOTSUPP';
+  let tries = 0;
+  const kept = keptWith({
+    driver: {
+      ...DRIVER,
+      change: async () => {
+        tries += 1;
+        return refusal;
+      },
+    },
+  });
+  /** Lets the event loop do what is due, after `ms`. */
+  const pass = async (ms: number): Promise<void> => {
+    t.mock.timers.tick(ms);
+    for (let count = 0; count < 10; count++) await turn();
+  };
+  const changeMembers = async (): Promise<void> => {
+    for (let count = 0; count < 5; count++) {
+      kept.schedule();
+      await pass(50);
+    }
+  };
+  await kept.start();
+  await changeMembers();
+  assert.equal(tries, 1);
+  assert.match(kept.problems().join(), /EOPNOTSUPP/);
+  kept.reconfigure(CONFIG);
+  await pass(0);
+  assert.equal(tries, 2);
+  for (let second = 0; second < 60; second++) await pass(1_010);
+  assert.equal(tries, 3);
+  refusal = undefined;
+  kept.reconfigure(CONFIG);
+  await pass(0);
+  assert.deepEqual(kept.problems(), []);
+  await changeMembers();
+  assert.ok(tries >= 8, 'after a success, each change is carried out again');
+  await kept.close();
+});
+
+test('connections() counts those to an address that left a moment ago, or before lbd was stopped', async () => {
+  const ip = '10.0.0.7' as Ip;
+  const subnet = { network: '10.0.0.0', length: 24 };
+  const segments = [{ subnet, ip: '10.0.0.2', mac: '02:00:00:00:00:02' }];
+  const members = new Map([['h2', { name: 'h2', state: 'alive', meta: { segments } }]]);
+  let claims = [{ ip, owner: 'h1', epoch: 1 }];
+  const election = {
+    swim: { members: () => members, silence: () => undefined },
+    ownership: { claims: () => ({ list: () => claims }) },
+  } as unknown as Election;
+  const countConnections = async (addresses: ReadonlySet<Ip>) => ({
+    connections: addresses.has(ip) ? 150 : 0,
+    udpFlows: 0,
+  });
+  const kept = keptWith({ election: () => election, countConnections });
+  await kept.start();
+  assert.equal((await kept.connections())?.connections, 0);
+  claims = [{ ip, owner: 'h2', epoch: 2 }];
+  assert.equal((await kept.connections())?.connections, 150);
+  await kept.close();
+  // After a stop, the next lbd has no rules that tell which addresses this host had. After a boot it had none.
+  for (const ranBefore of [true, false]) {
+    const next = keptWith({ election: () => election, countConnections, ranBefore: () => ranBefore });
+    await next.start();
+    assert.equal((await next.connections())?.connections, ranBefore ? 150 : 0);
+    await next.close();
+  }
+});
+
+const IP = '10.0.0.7' as Ip;
+const MAC = '02:00:00:00:00:02' as Mac;
+
+/** h2 has the address, and h3 is a member as well. `changes`: the hosts that the kernel's maps get and lose. */
+function besideOwner(
+  silence?: { readonly why: string },
+  options: Partial<KeptConnectionsOptions> = {},
+): {
+  readonly kept: KeptConnections;
+  readonly changes: readonly string[];
+} {
+  const subnet = { network: '10.0.0.0', length: 24 };
+  const memberAt = (name: string, at: string) =>
+    [name, { name, state: 'alive', meta: { segments: [{ subnet, ip: at, mac: MAC }] } }] as const;
+  const members = new Map([memberAt('h2', '10.0.0.2'), memberAt('h3', '10.0.0.3')]);
+  const claims = [{ ip: IP, owner: 'h2', epoch: 1 }];
+  const election = {
+    swim: { members: () => members, silence: () => silence },
+    ownership: { claims: () => ({ list: () => claims, size: 1 }) },
+  } as unknown as Election;
+  const nic = { ifIndex: 2, name: 'eth0', up: true, subnets: [subnet] };
+  const host = {
+    ...EMPTY_HOST,
+    nics: [nic],
+    selected: { v4: new Set([2]), v6: new Set() },
+  } as unknown as HostView;
+  const changes: string[] = [];
+  const kept = keptWith({
+    election: () => election,
+    host: () => host,
+    driver: {
+      ...DRIVER,
+      change: async (removed, added) => {
+        changes.push(...removed.map((each) => `- ${each.host}`), ...added.map((each) => `+ ${each.host}`));
+        return undefined;
+      },
+    },
+    ...options,
+  });
+  return { kept, changes };
+}
+
+test('an address that moves while lbd prepares its rules: the kernel removes only what it has', async () => {
+  const { kept, changes } = besideOwner();
+  await kept.start();
+  setImmediate(() => kept.moved([{ ip: IP, from: 'h2' as MemberName, to: 'h3' as MemberName } as Move]));
+  await kept.connections();
+  await kept.close();
+  assert.deepEqual(changes, ['+ 10.0.0.3']);
+});
+
+test('the rules for a silent owner are there before its VIP comes', async () => {
+  const { kept, changes } = besideOwner({ why: 'silent' });
+  await kept.start();
+  await kept.connections();
+  assert.deepEqual(changes, ['+ 10.0.0.2']);
+  await kept.close();
+});
+
+test('with Cilium or Calico in place of kube-proxy, the count is unknown, and a move ends connections', async () => {
+  let proxy: EbpfProxy | undefined;
+  let members = new Map([['h1', {}]]);
+  const election = {
+    swim: { members: () => members, silence: () => undefined },
+    ownership: { claims: () => ({ list: () => [], size: 1 }) },
+  } as unknown as Election;
+  const kept = keptWith({
+    election: () => election,
+    proxy: () => proxy,
+  });
+  proxy = 'cilium';
+  assert.equal(kept.loss, undefined, 'no other host can take an address');
+  members = new Map([...members, ['h2', {}]]);
+  assert.match(kept.loss ?? '', /^connections are reset when a layer 2 VIP moves: Cilium /);
+  assert.equal(await kept.connections(), undefined);
+  proxy = undefined;
+  assert.equal(kept.loss, undefined);
+  assert.equal((await kept.connections())?.connections, 0);
+  kept.reconfigure({ ...CONFIG, local: { ...CONFIG.local, keepConnections: false } });
+  assert.match(kept.loss ?? '', /keep_connections is false$/);
+  await kept.close();
+});
+
+test('keep_connections = false holds while spread uses other hosts', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const config = { ...CONFIG, local: { ...CONFIG.local, keepConnections: false } };
+  const tryForwarding = t.mock.fn(async () => 'passed' as const);
+  const { kept, changes } = besideOwner(undefined, { config, tryForwarding });
+  await kept.start();
+  kept.isSpreading = true;
+  kept.schedule();
+  for (let second = 0; second < 130; second++) {
+    t.mock.timers.tick(1_010);
+    for (let count = 0; count < 10; count++) await turn();
+  }
+  await kept.close();
+  assert.deepEqual(changes, []);
+  assert.equal(tryForwarding.mock.callCount(), 0);
+});
+
+/** Each look takes a minute, and all of it is long ago: the next trial is due at once. */
+function hurriedClock(): KeptConnectionsOptions['now'] {
+  let now = -1e12;
+  return () => {
+    now += 60_000;
+    return instant(now);
+  };
+}
+
+test('a firewall that drops forwarded packets removes the rules and is reported, until a trial passes', async () => {
+  let outcome: 'passed' | 'dropped' | 'unknown' = 'dropped';
+  const tried: unknown[] = [];
+  const { kept, changes } = besideOwner(undefined, {
+    now: hurriedClock(),
+    tryForwarding: async (trial) => {
+      tried.push(trial);
+      return outcome;
+    },
+  });
+  const untilChanges = (count: number) => waitFor(() => changes.length === count, { describe: 'the rules' });
+  try {
+    await kept.start();
+    kept.schedule();
+    await untilChanges(2);
+    assert.deepEqual(changes, ['+ 10.0.0.2', '- 10.0.0.2']);
+    assert.deepEqual(tried[0], { vip: IP, host: '10.0.0.2', port: 9, nic: 'eth0' });
+    const [problem] = kept.codedProblems();
+    assert.match(
+      problem?.text ?? '',
+      /^connections are reset .* firewall .* on eth0; accept "ct state untracked"/,
+    );
+    assert.equal(problem?.remedy, 'nft insert rule inet filter output ct state untracked accept');
+    assert.equal(kept.loss, problem?.text);
+    assert.equal(await kept.connections(), undefined);
+
+    outcome = 'unknown';
+    const before = tried.length;
+    await waitFor(() => tried.length > before + 3, { describe: 'trials without a result' });
+    assert.equal(changes.length, 2);
+
+    outcome = 'passed';
+    await untilChanges(3);
+    assert.deepEqual([changes[2], kept.codedProblems(), kept.loss], ['+ 10.0.0.2', [], undefined]);
+  } finally {
+    await kept.close();
+  }
+});

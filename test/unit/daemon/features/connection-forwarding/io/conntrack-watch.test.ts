@@ -1,0 +1,24 @@
+import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import type { Config } from '../../../../../../src/config/types.ts';
+import { ConntrackWatch } from '../../../../../../src/daemon/features/connection-forwarding/io/conntrack-watch.ts';
+import { temporaryDirectory } from '../../../../cli/support/fake-daemon.ts';
+
+test('problems() names the sysctl with which connections hang after a move, as long as it is 0 and addresses can move', (t) => {
+  const file = join(temporaryDirectory(t), 'nf_conntrack_tcp_loose');
+  const [gossips, alone] = [{ gossip: {} }, { gossip: undefined }] as unknown as [Config, Config];
+  const watch = new ConntrackWatch(gossips, file);
+  assert.deepEqual(watch.problems(), [], 'without conntrack');
+  writeFileSync(file, '0\n');
+  assert.match(
+    watch.problems().join(),
+    /^connections hang when a layer 2 VIP moves: .* \(nf_conntrack_tcp_loose is 0\)$/,
+  );
+  watch.reconfigure(alone);
+  assert.deepEqual(watch.problems(), []);
+  watch.reconfigure(gossips);
+  writeFileSync(file, '1\n');
+  assert.deepEqual(watch.problems(), []);
+});

@@ -1,0 +1,196 @@
+import assert from 'node:assert/strict';
+import type { Subject } from '../../../../src/bgp/rules.ts';
+import type { PeerReach } from '../../../../src/bgp/types.ts';
+import { wantedAddresses } from '../../../../src/daemon/plan/eligible-nodes.ts';
+import type { ChoosingPool } from '../../../../src/daemon/plan/node-choices.ts';
+import { type ClassSources, routeClasses } from '../../../../src/daemon/plan/route-classes.ts';
+import { type AddressPlan, planAddresses } from '../../../../src/daemon/plan/vip-plan.ts';
+import { Departures } from '../../../../src/daemon/state/delayed-withdrawals.ts';
+import type { RoutingFault } from '../../../../src/daemon/state/hosts/outage-watch.ts';
+import { LABEL_WAIT_MS } from '../../../../src/election/ownership/failback.ts';
+import type { HostFacts } from '../../../../src/election/ownership/ineligibility.ts';
+import { UNHEARD } from '../../../../src/election/wire/member-tags.ts';
+import { HAS_PEERS } from '../../../../src/election/wire/route-tags.ts';
+import type { Service } from '../../../../src/kube/types.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+import type { Labels, LabelsByName } from '../../../../src/lib/label-selector.ts';
+import { resultOf } from '../../../../src/lib/steps.ts';
+import { instant, NEVER } from '../../../../src/lib/time.ts';
+import { prefix } from '../../iface/routed-kernel.ts';
+import { service } from '../../ipam/fixtures.ts';
+
+/** Three hosts plan one VIP in virtual time. Each has its own copy of the labels, and hears the tags of the others' plans. */
+
+const VIP = '203.0.113.9' as Ip;
+const STEP_MS = 250;
+export const DMZ: ChoosingPool = { name: 'dmz', rules: { nodeSelector: ['dmz'] } };
+export const FAST: ChoosingPool = { name: 'fast', rules: { preferNodes: ['fast'] } };
+
+type Host = {
+  readonly name: string;
+  readonly departures: Departures;
+  pool: ChoosingPool;
+  labels: LabelsByName | undefined;
+  isUp: boolean;
+  isDrained: boolean;
+  isBooting: boolean;
+  fault: RoutingFault | undefined;
+  /** It needs the address of the VIP for something else. */
+  isNeeded: boolean;
+  isHeld: boolean;
+  /** Which peers would get each route. Undefined: a released lbd, which does not say. */
+  reach: ((subject: Subject) => PeerReach) | undefined;
+  /** Its lbd is gone, and the others wait for it. */
+  isAbsent: boolean;
+  /** It has just started. */
+  isUnsure: boolean;
+  hasExternalRouting?: boolean;
+  plan: AddressPlan | undefined;
+  deadline: number;
+};
+
+/** Gives each label to the named hosts. */
+export function labelled(label: string, ...names: readonly string[]): LabelsByName {
+  return new Map(
+    ['a', 'b', 'c'].map((name): [string, Labels] => [name, names.includes(name) ? { [label]: '' } : {}]),
+  );
+}
+
+export class Cluster {
+  readonly a: Host;
+  readonly b: Host;
+  readonly c: Host;
+  gossips = true;
+  hasBgpPeers = false;
+  isRouted = true;
+  service = service('web');
+  /** Further Services, each with a routed VIP of the same pool. */
+  others: readonly Service[] = [];
+  yielding: ReadonlyMap<string, string> = new Map();
+  rules: ClassSources['rules'] = [];
+  now = 0;
+
+  constructor(pool: ChoosingPool, labels: LabelsByName | undefined) {
+    const flags = {
+      isUp: true,
+      isDrained: false,
+      isBooting: false,
+      fault: undefined,
+      isNeeded: false,
+      isHeld: false,
+      reach: undefined,
+      isAbsent: false,
+      isUnsure: false,
+    };
+    const host = (name: string): Host => {
+      return { name, pool, labels, ...flags, departures: new Departures(), plan: undefined, deadline: NEVER };
+    };
+    [this.a, this.b, this.c] = [host('a'), host('b'), host('c')];
+  }
+
+  get hosts(): readonly Host[] {
+    return [this.a, this.b, this.c];
+  }
+
+  relabel(labels: LabelsByName, hosts = this.hosts): void {
+    for (const host of hosts) host.labels = labels;
+  }
+
+  /** The sets of serving hosts during that time, in their order. `''`: none. */
+  run(ms: number): readonly string[] {
+    const seen: string[] = [];
+    for (const end = this.now + ms; this.now < end; this.now += STEP_MS) {
+      for (const host of this.hosts) this.#plan(host);
+      const serving = this.hosts.flatMap(({ name, isHeld }) => (isHeld ? name : [])).join('');
+      if (seen.at(-1) !== serving) seen.push(serving);
+    }
+    return seen;
+  }
+
+  settle(): string | undefined {
+    return this.run(2 * LABEL_WAIT_MS).at(-1);
+  }
+
+  #plan(host: Host): void {
+    if (host.isAbsent) return;
+    if (!host.isUp) {
+      host.isHeld = false;
+      return;
+    }
+    const all = [this.service, ...this.others];
+    const desired = all.map(({ key }, index) => ({
+      ip: index === 0 ? VIP : (`203.0.113.${100 + index}` as Ip),
+      services: [key],
+    }));
+    const common = { desired, services: new Map(all.map((each) => [each.key, each])), endpointsSynced: true };
+    const wanted = wantedAddresses({
+      ...common,
+      endpointSlices: new Map(),
+      nodes: new Map(),
+      labels: host.labels,
+      poolOf: () => host.pool,
+      fresh: true,
+      excludeLabelled: false,
+      excludeNetworkUnavailable: false,
+      yieldingNodes: this.yielding,
+      nodesWithHost: () => undefined,
+    });
+    const place = { route: prefix('203.0.113.0/24'), reason: undefined, reserved: undefined, isPooled: true };
+    const { reach: reachOf } = host;
+    const unsure = host.isUnsure ? 'too early' : undefined;
+    const planning = planAddresses({
+      ...common,
+      withheld: [],
+      wanted: resultOf(wanted),
+      host: host.name,
+      node: host.name,
+      isComplete: true,
+      candidates: () => [],
+      isAllocator: false,
+      gossips: this.gossips,
+      others: this.hosts.filter((other) => other !== host).map((other) => this.#heard(other)),
+      isBooting: host.isBooting,
+      isDrained: host.isDrained,
+      fault: host.fault,
+      hasExternalRouting: host.hasExternalRouting,
+      hasBgpPeers: this.hasBgpPeers,
+      needHere: (ip) => (host.isNeeded && ip === VIP ? 'a router' : undefined),
+      unsure: { v4: unsure, v6: unsure },
+      classOf:
+        reachOf && routeClasses({ ...common, rules: this.rules, poolOf: () => host.pool.name, reachOf }),
+      placeOf: () => (this.isRouted ? place : undefined),
+      isHeld: () => host.isHeld,
+      keeps: (ip, departure) => host.departures.keeps(ip, departure, instant(this.now)),
+    });
+    host.plan = resultOf(planning);
+    host.deadline = host.departures.finish();
+    const standing = host.plan.addresses[0]?.standing;
+    host.isHeld = standing === 'here' || (standing === 'unknown' && host.isHeld);
+  }
+
+  #heard({ name, isUp, isDrained, isBooting, isAbsent, reach, plan }: Host): HostFacts {
+    const named = { name, node: name };
+    if (!this.gossips)
+      return { ...named, isUsable: true, isDrained: false, isBooting: false, unready: UNHEARD };
+    const hasPeers = plan?.hosts.facts.classes?.values().some(({ peers }) => peers !== 'none');
+    const list = [
+      ...(plan?.serving ?? []),
+      ...((reach && plan?.routeTags) ?? []),
+      ...(hasPeers ? [HAS_PEERS] : []),
+    ];
+    return {
+      ...named,
+      isUsable: isUp,
+      isAbsent,
+      isDrained,
+      isBooting,
+      unready: { list, hashes: new Set(list) },
+    };
+  }
+}
+
+export function settled(pool: ChoosingPool, labels: LabelsByName, serving: string): Cluster {
+  const cluster = new Cluster(pool, labels);
+  assert.equal(cluster.settle(), serving);
+  return cluster;
+}

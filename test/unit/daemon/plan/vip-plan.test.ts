@@ -1,0 +1,99 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { type AddressPlanInput, localHere, planAddresses } from '../../../../src/daemon/plan/vip-plan.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+import { resultOf } from '../../../../src/lib/steps.ts';
+import { prefix } from '../../iface/routed-kernel.ts';
+
+const noCandidates = () => [];
+
+const LOCAL = '10.0.0.9' as Ip;
+const VIRTUAL = '203.0.113.9' as Ip;
+const WITHHELD = '10.0.0.1' as Ip;
+
+function planOf(input: Partial<AddressPlanInput>) {
+  return resultOf(
+    planAddresses({
+      desired: [LOCAL, VIRTUAL].map((ip) => ({ ip, services: ['default/web'] })),
+      withheld: [],
+      wanted: { addresses: new Map(), excludedNodes: new Set(), fresh: true },
+      node: 'n1',
+      services: new Map(),
+      endpointsSynced: true,
+      isComplete: true,
+      candidates: noCandidates,
+      isAllocator: true,
+      gossips: false,
+      others: undefined,
+      host: 'h1',
+      isBooting: false,
+      isDrained: false,
+      unsure: { v4: undefined, v6: undefined },
+      placeOf: (ip) =>
+        ip === VIRTUAL
+          ? { route: prefix('203.0.113.0/24'), reason: undefined, reserved: undefined, isPooled: true }
+          : undefined,
+      ...input,
+    }),
+  );
+}
+
+function wantedOn(node: string): AddressPlanInput['wanted'] {
+  const addresses = new Map([LOCAL, VIRTUAL].map((ip) => [ip, { ip, nodes: new Set([node]) }]));
+  return { addresses, excludedNodes: new Set(), fresh: true };
+}
+
+function told(plan: ReturnType<typeof planOf>): readonly string[] {
+  return plan.addresses.map(({ ip, kind, standing }) => `${ip} ${kind} ${standing}`);
+}
+
+test('planAddresses() lists every address once, with its kind and where it stands', () => {
+  assert.deepEqual(told(planOf({})), [`${VIRTUAL} virtual here`, `${LOCAL} local here`]);
+  const elsewhere = planOf({ wanted: wantedOn('n2') });
+  assert.deepEqual(told(elsewhere), [`${VIRTUAL} virtual elsewhere`, `${LOCAL} local nowhere`]);
+  assert.deepEqual(localHere(elsewhere), []);
+  assert.deepEqual(
+    elsewhere.unserved.map(({ ip, state }) => [ip, state]),
+    [[LOCAL, 'unserved']],
+  );
+});
+
+test('planAddresses() leaves local addresses to the election when the host gossips, wherever the endpoints are', () => {
+  const plan = planOf({ wanted: wantedOn('n2'), gossips: true });
+  assert.deepEqual(
+    localHere(plan).map(({ ip }) => ip),
+    [LOCAL],
+  );
+  assert.deepEqual(plan.unserved, []);
+});
+
+test('planAddresses() lists a withheld address, one that a host has as its own, as unserved and plans it nowhere', () => {
+  const [own] = planOf({ wanted: wantedOn('n2') }).unserved;
+  assert.ok(own !== undefined);
+  const plan = planOf({ withheld: [{ ...own, ip: WITHHELD }] });
+  assert.deepEqual(
+    plan.unserved.map(({ ip }) => ip),
+    [WITHHELD],
+  );
+  assert.ok(plan.addresses.every(({ ip }) => ip !== WITHHELD));
+});
+
+test('planAddresses() keeps the objects of the plan before for what has not changed', () => {
+  const before = planOf({ wanted: wantedOn('n1') });
+  const same = planOf({ wanted: wantedOn('n1'), before });
+  assert.equal(same.addresses, before.addresses);
+  assert.equal(same.wanted.addresses, before.wanted.addresses);
+  const changed = planOf({
+    wanted: wantedOn('n1'),
+    desired: [
+      { ip: LOCAL, services: ['default/other'] },
+      { ip: VIRTUAL, services: ['default/web'] },
+    ],
+    before,
+  });
+  const find = (plan: typeof before, ip: Ip) => plan.addresses.find((each) => each.ip === ip);
+  assert.equal(find(changed, VIRTUAL), find(before, VIRTUAL));
+  assert.deepEqual(find(changed, LOCAL)?.services, ['default/other']);
+  const moved = planOf({ wanted: wantedOn('n2'), before });
+  assert.deepEqual(moved, planOf({ wanted: wantedOn('n2') }));
+});

@@ -1,0 +1,67 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { staticAddresses } from '../../../../src/daemon/plan/static-addresses.ts';
+import { splitLone } from '../../../../src/daemon/plan/without-gossip.ts';
+import { EligibleHosts } from '../../../../src/daemon/state/eligible-hosts.ts';
+import type { WantedAddress } from '../../../../src/election/types.ts';
+import { hashText } from '../../../../src/election/wire/rank.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+
+const IP = '10.0.0.9' as Ip;
+const DESIRED = [{ ip: IP, services: ['default/web'] }];
+
+/** What h1 decides, whose Node is n1 and excluded from load balancing. */
+function splitOn(
+  name: string,
+  wanted: readonly WantedAddress[],
+  unready: ReadonlyMap<Ip, string> = new Map(),
+) {
+  const self = {
+    name,
+    node: 'n1',
+    isUsable: true,
+    isDrained: false,
+    isBooting: false,
+    unready: { list: undefined, hashes: new Set(unready.keys().map(hashText)) },
+  };
+  const rules = { excludedNodes: new Set(['n1']), yieldingNodes: new Map<string, string>() };
+  const hosts = new EligibleHosts({ self, others: undefined, rules });
+  return splitLone(DESIRED, { hosts, wanted: new Map(wanted.map((each) => [each.ip, each])), unready });
+}
+
+function split(nodes: readonly string[] | undefined, unready?: ReadonlyMap<Ip, string>): string {
+  const wanted: WantedAddress = { ip: IP, nodes: nodes === undefined ? undefined : new Set(nodes) };
+  const { local, unserved } = splitOn('h1', [wanted], unready);
+  assert.equal(local.length + unserved.length, 1);
+  const [away] = unserved;
+  return away === undefined ? 'here' : `${away.state} ${away.kind}: ${away.reason}`;
+}
+
+test('splitLone() keeps an address that any node may serve or that has an endpoint here', () => {
+  assert.equal(split(undefined), 'here');
+  assert.equal(split(['n1', 'n2']), 'here');
+});
+
+test('splitLone() says why an address is not announced when its endpoints are on other nodes or missing', () => {
+  const policy = 'its externalTrafficPolicy is Local, and';
+  assert.equal(split([]), `unserved local: ${policy} no node has a usable endpoint`);
+  assert.equal(split(['n2']), `unserved local: ${policy} it has endpoints only on other nodes: n2`);
+});
+
+test('splitLone() keeps an address whose nodes are unknown', () => {
+  assert.deepEqual(splitOn('h1', []), { local: DESIRED, unserved: [] });
+});
+
+test('splitLone() drops an address when kube-proxy on this host is not ready for it', () => {
+  const unready = new Map([[IP, 'kube-proxy is not ready']]);
+  assert.equal(split(['n1'], unready), 'unserved local: kube-proxy is not ready');
+  assert.match(split(['n2'], unready), /it has endpoints only on other nodes: n2/);
+});
+
+test('splitLone() leaves an address of [[address]] to the hosts that its table names', () => {
+  const [table] = staticAddresses([{ name: 'api', ips: [IP], hosts: ['cp-*'], timeoutMs: 5_000 }]).values();
+  const on = (name: string) => splitOn(name, [{ ip: IP, nodes: undefined, rule: table?.rule }]);
+  assert.equal(on('cp-1').local.length, 1);
+  const [unserved] = on('worker-1').unserved;
+  assert.equal(unserved?.reason, 'this host: it is not in the "hosts" list of this [[address]]');
+});

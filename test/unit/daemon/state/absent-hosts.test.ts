@@ -1,0 +1,101 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { retentionOf } from '../../../../src/bgp/retention.ts';
+import {
+  AbsentHosts,
+  type Evidence,
+  OUTAGE_MS,
+  UNTAGGED_WAIT_MS,
+} from '../../../../src/daemon/state/absent-hosts.ts';
+import type { HostFacts } from '../../../../src/election/ownership/ineligibility.ts';
+import type { Silence } from '../../../../src/election/types.ts';
+import { STARTING, type Waits, waitTags } from '../../../../src/election/wire/route-tags.ts';
+import { instant } from '../../../../src/lib/time.ts';
+
+const WAITS: Waits = { restart: 7_000, crash: 2_000, silence: 4_000 };
+const STEP_MS = 100;
+
+function host(isUsable: boolean, list: readonly number[]): HostFacts {
+  const unready = { list, hashes: new Set(list) };
+  return { name: 'h1', node: 'h1', isUsable, isDrained: false, isBooting: false, unready };
+}
+
+type Fault = {
+  readonly why?: Silence['why'];
+  readonly kernel?: (atMs: number) => ReturnType<Evidence['kernelOf']>;
+  readonly tags?: readonly number[];
+  readonly isHeard?: (atMs: number) => boolean;
+  /** The host as gossip shows it. Default: gone. */
+  readonly seen?: (atMs: number) => HostFacts | undefined;
+  /** This host has started after the fault began. */
+  readonly isNew?: boolean;
+};
+
+/** When the wait ends for a host that was last heard at 0. */
+function waitedMs({ why, kernel, tags = waitTags(WAITS), isHeard, seen, isNew }: Fault): number {
+  const absent = new AbsentHosts();
+  const look = (facts: HostFacts, atMs: number) =>
+    absent.update(
+      [facts],
+      {
+        silenceOf: () => why && { why, lastHeardAt: instant(0) },
+        kernelOf: () => kernel?.(atMs) ?? 'unknown',
+        isHeardSince: () => isHeard?.(atMs) ?? true,
+        ownWaits: WAITS,
+      },
+      instant(atMs),
+    )[0];
+  if (!isNew) look(host(true, tags), 0);
+  for (let atMs = 200; ; atMs += STEP_MS) {
+    const found = look(seen?.(atMs) ?? host(false, tags), atMs);
+    if (found?.isAbsent !== true) return atMs;
+    assert.deepEqual([found.isUsable, found.unready.list], [true, tags]);
+    assert.ok(absent.deadline() > atMs && absent.deadline() <= atMs + WAITS.restart);
+  }
+}
+
+const replies = () => 'yes' as const;
+const diesAt = (diedMs: number) => (atMs: number) => (atMs < diedMs ? 'yes' : 'no');
+
+test('standbys wait for an lbd that exited or hangs for as long as its host allows', () => {
+  assert.equal(waitedMs({ why: 'restarting' }), WAITS.restart);
+  assert.equal(waitedMs({ why: 'process-gone' }), WAITS.crash);
+  assert.equal(waitedMs({ why: 'silent', kernel: replies }), WAITS.silence);
+  assert.equal(waitedMs({ why: 'restarting', isNew: true }), WAITS.restart);
+  assert.equal(waitedMs({ why: 'restarting', tags: [] }), UNTAGGED_WAIT_MS);
+});
+
+test('they do not wait when routers drop the routes, or the host says that it is isolated', () => {
+  assert.equal(waitedMs({ why: 'process-gone', tags: waitTags({ ...WAITS, crash: 0 }) }), 200);
+  assert.equal(waitedMs({ why: 'isolated' }), 200);
+});
+
+test('they only rule out a short outage when the kernel does not reply', () => {
+  assert.equal(waitedMs({ why: 'silent' }), OUTAGE_MS);
+  assert.equal(waitedMs({ why: 'silent', kernel: diesAt(0) }), OUTAGE_MS);
+  assert.equal(waitedMs({ why: 'restarting', kernel: diesAt(2_000) }), 2_000);
+  assert.equal(waitedMs({ why: 'silent', tags: waitTags({ ...WAITS, silence: 450 }) }), 400);
+});
+
+test('the wait goes on while the next lbd starts, and a crash loop does not extend it', () => {
+  const starting = host(true, [STARTING]);
+  assert.equal(
+    waitedMs({ why: 'restarting', seen: (at) => (at > 500 ? starting : undefined) }),
+    WAITS.restart,
+  );
+  const looping = (atMs: number) => (atMs % 500 === 0 ? starting : undefined);
+  assert.equal(waitedMs({ why: 'process-gone', seen: looping }), WAITS.crash);
+});
+
+test('a host that may be isolated itself begins to wait only when it is heard again', () => {
+  const waited = waitedMs({ isHeard: (atMs) => atMs > 60_000 });
+  assert.equal(waited, 60_000 + OUTAGE_MS);
+});
+
+test('routes last until the first router drops them, by its hold time, graceful restart or BFD', () => {
+  const usual = { holdTimeMs: 9_000, restartTimeMs: 9_000, bfdMs: undefined };
+  assert.deepEqual(retentionOf([usual]), { restart: 9_000, crash: 9_000, silence: 6_000 });
+  assert.equal(retentionOf([usual, { ...usual, restartTimeMs: undefined }]).crash, 0);
+  assert.deepEqual(retentionOf([{ ...usual, bfdMs: 300 }]), { restart: 3_000, crash: 900, silence: 900 });
+  assert.equal(retentionOf([]).crash, Number.POSITIVE_INFINITY);
+});

@@ -1,0 +1,191 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { setImmediate as turn } from 'node:timers/promises';
+import {
+  BYTES_MAX,
+  DEBUG_MAX,
+  EVENTS_MAX,
+  EVENTS_PER_TURN,
+  EventMemory,
+  WAITING_MAX,
+} from '../../../../src/daemon/state/event-memory.ts';
+import { GROUP_MAX } from '../../../../src/lib/log/log-groups.ts';
+import { instant } from '../../../../src/lib/time.ts';
+
+const START = '2026-03-01T03:12:00.000Z';
+
+function memory(): { readonly events: EventMemory; readonly pass: (ms: number) => void } {
+  let now = 1_000;
+  const pass = (ms: number): void => {
+    now += ms;
+  };
+  return { events: new EventMemory(() => instant(now), START), pass };
+}
+
+test('document() has the events in their order, with their age, sentence and subjects', () => {
+  const { events, pass } = memory();
+  events.add('info', 'address.held', { ip: '192.0.2.1', how: 'taken', services: ['default/web'] });
+  pass(500);
+  events.add('warn', 'gossip.died', { member: 'h2' });
+  assert.deepEqual(events.document('h1', 0), {
+    version: 1,
+    host: 'h1',
+    start: START,
+    next: 2,
+    forgotten: 0,
+    reachesMs: 500,
+    events: [
+      {
+        id: 1,
+        agoMs: 500,
+        severity: 'info',
+        event: 'address.held',
+        text: '192.0.2.1 is announced (added)',
+        addresses: ['192.0.2.1'],
+        services: ['default/web'],
+      },
+      {
+        id: 2,
+        agoMs: 0,
+        severity: 'warning',
+        event: 'gossip.died',
+        text: 'h2 is dead: no host can reach it',
+        members: ['h2'],
+      },
+    ],
+  });
+  assert.deepEqual(
+    events.document('h1', 1).events.map(({ id }) => id),
+    [2],
+  );
+});
+
+test('a subject finds its own events only', () => {
+  const { events } = memory();
+  events.add('warn', 'gossip.died', { member: 'h2' });
+  events.add('info', 'gossip.handed-over', { claim: { ip: '192.0.2.1', owner: 'h2', epoch: 2 }, tookMs: 3 });
+  events.add('info', 'gossip.joined', { member: 'h3' });
+  events.add('info', 'address.held', { ip: '192.0.2.1', services: ['default/web'] });
+  events.add('info', 'address.held', { ip: '192.0.2.10', services: ['default/web-2'] });
+  const found = (...subjects: readonly string[]) =>
+    events.document('h1', 0, subjects).events.map(({ id }) => id);
+  assert.deepEqual(found('192.0.2.1'), [2, 4]);
+  assert.deepEqual(found('default/web'), [4]);
+  assert.deepEqual(found('default/web', '192.0.2.1'), [2, 4]);
+  assert.deepEqual(found('default/next', '192.0.2.1'), [2], 'not those of another Service with its VIP');
+  assert.deepEqual(found('h2'), [1, 2]);
+  assert.deepEqual(found('h3'), [3]);
+  assert.deepEqual(found('nobody'), []);
+});
+
+function hold(events: EventMemory, index: number): void {
+  const fields = { ip: `10.77.0.${index}`, how: 'taken', services: [`default/web-${index}`] };
+  events.add('info', 'address.held', fields);
+}
+
+test('events that differ in the address alone are one, which each of its subjects finds with its own address', () => {
+  const { events, pass } = memory();
+  for (let index = 1; index <= 20; index++) {
+    hold(events, index);
+    events.add('info', 'gossip.claimed', {
+      claim: { ip: `10.77.0.${index}`, owner: 'h1', epoch: index === 5 ? 9 : 2 },
+    });
+  }
+  pass(1_000);
+  hold(events, 21);
+  const texts = (...subjects: readonly string[]) =>
+    events.document('h1', 0, subjects).events.map(({ text, services }) => `${services?.length ?? 0} ${text}`);
+  assert.deepEqual(texts(), [
+    '20 10.77.0.1 is announced (added); the same for 19 other VIPs',
+    '0 this host now owns 10.77.0.1, epoch 2; the same for 3 other VIPs',
+    '0 this host now owns 10.77.0.5, epoch 9',
+    '0 this host now owns 10.77.0.6, epoch 2; the same for 14 other VIPs',
+    '1 10.77.0.21 is announced (added)',
+  ]);
+  assert.deepEqual(texts('default/web-7', '10.77.0.7'), [
+    '20 10.77.0.7 is announced (added); the same for 19 other VIPs',
+    '0 this host now owns 10.77.0.7, epoch 2; the same for 14 other VIPs',
+  ]);
+});
+
+test('an event that was read gets no more addresses, nor does one have too many or one of them twice', () => {
+  const { events } = memory();
+  const sizes = () => events.document('h1', 0).events.map(({ addresses }) => addresses?.length);
+  hold(events, 1);
+  assert.deepEqual(sizes(), [1]);
+  hold(events, 2);
+  hold(events, 3);
+  hold(events, 2);
+  assert.deepEqual(sizes(), [1, 2, 1]);
+  for (let index = 0; index <= GROUP_MAX; index++) hold(events, index);
+  assert.deepEqual(sizes(), [1, 2, 1, GROUP_MAX, 1]);
+});
+
+test('latest() has the last events with certain names, the newest first', () => {
+  const { events, pass } = memory();
+  for (const member of ['h2', 'h3', 'h4']) {
+    events.add('warn', 'gossip.died', { member });
+    events.add('info', 'control.command', { command: 'drain' });
+    pass(100);
+  }
+  // Moves are logged a moment later than they happen.
+  events.add('warn', 'gossip.died', { member: 'h1', agoMs: 150 });
+  const latest = events.latest(new Set(['gossip.died']), 3);
+  assert.deepEqual(
+    latest.map(({ id, agoMs, text }) => [id, agoMs, text.split(' ')[0]]),
+    [
+      [5, 100, 'h4'],
+      [7, 150, 'h1'],
+      [3, 200, 'h3'],
+    ],
+  );
+});
+
+test('the memory keeps the last 4,096 events and says how many it forgot', () => {
+  const { events } = memory();
+  for (let count = 0; count < EVENTS_MAX + 10; count++) events.add('info', 'gossip.joined', { member: 'h2' });
+  const document = events.document('h1', 0);
+  assert.deepEqual(
+    [document.events.length, document.events[0]?.id, document.next, document.forgotten],
+    [EVENTS_MAX, 11, EVENTS_MAX + 10, 10],
+  );
+});
+
+test('long events take at most 2 MiB, and the newest one is always there', () => {
+  const { events } = memory();
+  const addresses = Array.from({ length: 500 }, (_, index) => `2001:db8::${index}`);
+  for (let count = 0; count < 1_000; count++)
+    events.add('info', 'service.allocated', { service: 'default/web', addresses });
+  const document = events.document('h1', 0);
+  assert.equal(document.events.at(-1)?.id, 1_000);
+  assert.ok(JSON.stringify(document).length < BYTES_MAX, `${document.events.length} events`);
+});
+
+test('strangers that connect again and again displace only their own events', () => {
+  const { events } = memory();
+  events.add('warn', 'gossip.died', { member: 'h2' });
+  for (let count = 0; count < 2 * EVENTS_MAX; count++)
+    events.add('debug', 'gossip.connection.failed', { from: '192.0.2.9', failure: 'closed' });
+  const { events: kept, forgotten } = events.document('h1', 0);
+  assert.deepEqual([kept.length, kept[0]?.event], [DEBUG_MAX + 1, 'gossip.died']);
+  assert.equal(forgotten, 2 * EVENTS_MAX - DEBUG_MAX);
+});
+
+test('thousands of events at once delay nothing: their sentences are made in later turns', async () => {
+  const { events } = memory();
+  let sentences = 0;
+  const fields = {
+    get member() {
+      sentences += 1;
+      return 'h2';
+    },
+  };
+  const add = () => events.add('info', 'gossip.left', fields, { members: ['h2'] });
+  for (let count = 0; count < WAITING_MAX; count++) add();
+  assert.equal(sentences, 0);
+  add();
+  assert.equal(sentences, EVENTS_PER_TURN, 'more do not wait');
+  await turn();
+  assert.equal(sentences, 2 * EVENTS_PER_TURN);
+  assert.equal(events.document('h1', 0).next, WAITING_MAX + 1, 'an answer has all of them');
+});

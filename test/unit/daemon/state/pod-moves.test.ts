@@ -1,0 +1,148 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  ARRIVALS_MAX,
+  ARRIVALS_PER_NAMESPACE_MAX,
+  type LocalVip,
+  NOT_READY_MAX_MS,
+  OVERLAP_MS,
+  PodMoves,
+  PROBE_EVERY_MS,
+  PROBED_NODES_MAX,
+  type ProbeResult,
+  UNANSWERED_MAX_MS,
+} from '../../../../src/daemon/state/pod-moves.ts';
+import type { ServiceKey } from '../../../../src/kube/types.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+import { instant, NEVER } from '../../../../src/lib/time.ts';
+
+const VIP: LocalVip = {
+  ip: '10.0.0.200' as Ip,
+  service: 'default/web' as ServiceKey,
+  port: 30_000,
+  isRouted: false,
+  isRefusedBy: () => false,
+};
+
+/** One host. It plans only when the endpoints change or `PodMoves` asks for it. Each letter is a node. */
+class Host {
+  readonly moves: PodMoves;
+  readonly probed = new Set<string>();
+  nodes = '';
+  isLastResort = false;
+  readonly #vip: LocalVip;
+  #endpoints = { ready: new Set<string>(), terminating: new Set<string>() };
+  #now = instant(0);
+
+  constructor(self: string, vip: Partial<LocalVip> = {}) {
+    this.moves = new PodMoves(self);
+    this.#vip = { ...VIP, ...vip };
+  }
+
+  endpoints(ready: Iterable<string>, terminating = ''): this {
+    this.#endpoints = { ready: new Set(ready), terminating: new Set(terminating) };
+    return this.plan();
+  }
+
+  plan(): this {
+    const { nodes, isLastResort } = this.moves.usable(this.#vip, this.#endpoints, this.#now);
+    this.moves.forgetOthers();
+    this.nodes = [...nodes].sort().join('');
+    this.isLastResort = isLastResort;
+    return this;
+  }
+
+  pass(ms: number, result: ProbeResult): this {
+    const until = instant(this.#now + ms);
+    while (this.moves.deadline() <= until) {
+      this.#now = this.moves.deadline();
+      const { probes, hasChanged } = this.moves.advance(this.#now);
+      for (const probe of probes) {
+        this.probed.add(probe.node);
+        this.moves.answered(probe, result, this.#now);
+      }
+      if (hasChanged) this.plan();
+    }
+    this.#now = until;
+    return this;
+  }
+}
+
+/** The pod moves from a to b. */
+const moving = (self: string, vip?: Partial<LocalVip>) =>
+  new Host(self, vip).endpoints('a').endpoints('ab').endpoints('b', 'a');
+
+test('the old node keeps the VIP until kube-proxy on the new one is ready, and a moment longer', () => {
+  const host = moving('a').pass(3_000, 'not-ready');
+  assert.deepEqual([host.nodes, host.isLastResort], ['a', true]);
+  assert.equal(host.pass(PROBE_EVERY_MS, 'ready').nodes, 'ab');
+  assert.equal(host.pass(OVERLAP_MS, 'ready').nodes, 'b');
+  assert.equal(host.moves.deadline(), NEVER);
+});
+
+test('the new node does not advertise a routed VIP before it forwards, but accepts a layer 2 VIP', () => {
+  const routed = moving('b', { isRouted: true }).pass(1_000, 'not-ready');
+  assert.equal(routed.nodes, 'a');
+  assert.equal(routed.pass(PROBE_EVERY_MS, 'ready').nodes, 'ab');
+  const layer2 = moving('b').pass(1_000, 'not-ready');
+  assert.deepEqual([layer2.nodes, layer2.isLastResort], ['ab', false]);
+  assert.equal(layer2.pass(PROBE_EVERY_MS + OVERLAP_MS, 'ready').nodes, 'b');
+});
+
+test('the wait has a limit, and a closed port needs none', () => {
+  for (const [result, ms] of [
+    ['not-ready', NOT_READY_MAX_MS],
+    ['unanswered', UNANSWERED_MAX_MS],
+  ] as const) {
+    const host = moving('a');
+    assert.equal(host.pass(ms - 1, result).nodes, 'a');
+    assert.equal(host.pass(1 + OVERLAP_MS, result).nodes, 'b');
+  }
+  assert.equal(moving('a').pass(OVERLAP_MS, 'closed').nodes, 'b');
+});
+
+test('nothing waits when no other node could serve, or after a start of lbd', () => {
+  assert.equal(moving('a').pass(500, 'not-ready').endpoints('b').nodes, 'b');
+  const first = new Host('b', { isRouted: true }).endpoints('').endpoints('bc');
+  assert.deepEqual([first.nodes, first.moves.deadline()], ['bc', NEVER]);
+  assert.equal(new Host('a').endpoints('b', 'a').nodes, 'b');
+});
+
+test('a node with terminating endpoints leaves at once if another one has forwarded for a while', () => {
+  assert.equal(new Host('a').endpoints('ab').endpoints('bc', 'a').nodes, 'b');
+});
+
+test('the old node serves for as long as the new one refuses the VIP for its health check', () => {
+  let isRefused = true;
+  const host = moving('a', { isRefusedBy: (node) => node === 'b' && isRefused });
+  assert.equal(host.pass(2 * NOT_READY_MAX_MS, 'not-ready').nodes, 'ab');
+  assert.equal(host.moves.isMoving, true);
+  isRefused = false;
+  assert.equal(host.plan().pass(OVERLAP_MS, 'ready').nodes, 'b');
+  assert.equal(host.endpoints('b').moves.isMoving, false);
+});
+
+test('hosts without an endpoint send no probes, and among many nodes each probes only itself', () => {
+  assert.deepEqual(moving('c').pass(1_000, 'ready').probed, new Set());
+  const many = Array.from({ length: PROBED_NODES_MAX }, (_, index) => `n${index}`);
+  const host = new Host('a').endpoints(many).endpoints([...many, 'a', 'b']);
+  assert.deepEqual(host.pass(1_000, 'ready').probed, new Set('a'));
+});
+
+test('arrivals are limited, in all and for each namespace, and end with their Service', () => {
+  const moves = new PodMoves('a');
+  const now = instant(0);
+  const probesAfter = (namespace: string): number => {
+    for (let index = 0; index < ARRIVALS_MAX; index++)
+      for (const ready of ['a', 'ab']) {
+        const vip = { ...VIP, service: `${namespace}/web${index}` as ServiceKey };
+        moves.usable(vip, { ready: new Set(ready), terminating: new Set() }, now);
+      }
+    return moves.advance(now).probes.length;
+  };
+  const rest = ARRIVALS_MAX - ARRIVALS_PER_NAMESPACE_MAX;
+  assert.deepEqual(['one', 'two', 'three'].map(probesAfter), [ARRIVALS_PER_NAMESPACE_MAX, rest, 0]);
+  moves.forgetOthers();
+  moves.forgetOthers();
+  assert.equal(moves.deadline(), NEVER);
+});

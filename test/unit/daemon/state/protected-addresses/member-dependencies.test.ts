@@ -1,0 +1,63 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  MemberNeeds,
+  NEED_KEPT_MS,
+} from '../../../../../src/daemon/state/protected-addresses/member-dependencies.ts';
+import type { Member, MemberState } from '../../../../../src/election/types.ts';
+import { instant } from '../../../../../src/lib/time.ts';
+
+const NOW = instant(0);
+
+type Told = { readonly state?: MemberState; readonly needed?: readonly string[] };
+
+let version = 0;
+
+function electionWith(told: Record<string, Told>, isSettled = true) {
+  version += 1;
+  const members = Object.entries(told).map(
+    ([name, { state = 'alive', needed }]) =>
+      [name, { name, state, meta: needed === undefined ? {} : { needed } } as unknown as Member] as const,
+  );
+  return {
+    swim: { members: () => new Map(members), version },
+    ownership: { inspect: () => ({ settling: { isSettled } }) },
+  } as unknown as Parameters<MemberNeeds['of']>[0];
+}
+
+test('of() has the needs of all other members, once each, and is the same array until they change', () => {
+  const needs = new MemberNeeds('h1');
+  const told = {
+    h1: { needed: ['192.0.2.1'] },
+    h3: { needed: ['192.0.2.2', '192.0.2.3'] },
+    h2: { state: 'dead', needed: ['192.0.2.2'] },
+    h4: { state: 'left', needed: ['192.0.2.4'] },
+    old: {},
+  } as const;
+  const found = needs.of(electionWith(told), NOW);
+  assert.deepEqual(
+    found?.map(({ prefix, why }) => `${prefix.network} is ${why}`),
+    [
+      '192.0.2.2 is an address that the host h2 needs',
+      '192.0.2.3 is an address that the host h3 needs',
+      '192.0.2.4 is an address that the host h4 needs',
+    ],
+  );
+  assert.equal(needs.of(electionWith({ ...told, h5: {} }), NOW), found);
+});
+
+test('of() is undefined until a host that hears no other one has waited for some, and empty without gossip', () => {
+  const needs = new MemberNeeds('h1');
+  assert.equal(needs.of(electionWith({ h1: {} }, false), NOW), undefined);
+  assert.deepEqual(needs.of(electionWith({ h1: {} }), NOW), []);
+  assert.deepEqual(needs.of(undefined, NOW), []);
+});
+
+test('of() keeps a need for a while when its host stops telling it, as after a restart of lbd', () => {
+  const needs = new MemberNeeds('h1');
+  const found = needs.of(electionWith({ h1: {}, h2: { needed: ['192.0.2.2'] } }), NOW);
+  assert.equal(needs.of(electionWith({ h1: {}, h2: {} }), instant(1_000)), found);
+  const later = electionWith({ h1: {}, h2: {}, h3: {} });
+  assert.equal(needs.of(later, instant(NEED_KEPT_MS)), found);
+  assert.deepEqual(needs.of(later, instant(NEED_KEPT_MS + 1_000)), []);
+});

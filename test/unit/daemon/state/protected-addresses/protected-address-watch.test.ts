@@ -1,0 +1,173 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { ClusterFacts } from '../../../../../src/daemon/state/protected-addresses/cluster-addresses.ts';
+import type { NeededHost } from '../../../../../src/daemon/state/protected-addresses/configured-hosts.ts';
+import { NeedsService } from '../../../../../src/daemon/state/protected-addresses/protected-address-watch.ts';
+import { alone } from '../../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
+import type { NeededAddress } from '../../../../../src/ipam/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { ip, pool } from '../../../ipam/fixtures.ts';
+
+const FILE_HOST: NeededHost = { host: '192.0.2.2', why: 'a name server' };
+
+const CLUSTER: ClusterFacts = {
+  services: [],
+  served: { loadBalancerClass: undefined },
+  clusterIps: [],
+  nodes: new Map(),
+  endpointSlices: new Map(),
+};
+
+const NOBODY: readonly NeededAddress[] = [];
+
+type Answers = Record<string, readonly string[] | undefined>;
+
+function serviceWith(answers: Answers, others: () => readonly NeededAddress[] | undefined = () => NOBODY) {
+  const seeds = [{ host: 'seed.example' }];
+  const asked: string[] = [];
+  const dhcpServers: Ip[] = [];
+  const clusterIps = { isAnswered: true };
+  let changes = 0;
+  const needs = new NeedsService({
+    config: () => ({ bgp: undefined, gossip: { seeds, reference: undefined } }),
+    contact: () => ({ server: 'https://192.0.2.1:6443', proxyUrl: undefined, address: undefined }),
+    routers: () => ({ gateways: [], others: [] }),
+    dhcpServers: () => dhcpServers,
+    cluster: () => CLUSTER,
+    clusterIpsAnswered: () => clusterIps.isAnswered,
+    others,
+    onChange: () => {
+      changes += 1;
+    },
+    resolve: async (name) => {
+      asked.push(name);
+      const found = answers[name];
+      if (found === undefined) throw new Error('no answer');
+      return found;
+    },
+    readFiles: async () => [FILE_HOST],
+  });
+  return { needs, seeds, dhcpServers, clusterIps, asked, changes: () => changes };
+}
+
+const addresses = (needs: NeedsService) => needs.list().all.map(({ prefix }) => prefix.network);
+
+test('the list has at once what needs no answer, and the rest after refresh()', async () => {
+  const { needs, changes } = serviceWith({ 'seed.example': ['192.0.2.3'] });
+  assert.deepEqual(addresses(needs), ['192.0.2.1']);
+  await needs.refresh();
+  assert.deepEqual(addresses(needs), ['192.0.2.1', '192.0.2.3', '192.0.2.2']);
+  assert.equal(changes(), 1);
+  assert.equal(needs.list(), needs.list(), 'the same object while nothing changes');
+  await needs.refresh();
+  assert.equal(changes(), 1);
+});
+
+test('no free address is usable before the API server has answered about the ranges of clusterIPs', async (t) => {
+  const { needs, clusterIps } = serviceWith({ 'seed.example': [] });
+  needs.start();
+  t.after(() => needs.close());
+  await needs.refresh();
+  await new Promise(setImmediate);
+  assert.equal(needs.judge({ kind: 'usable' }).kind, 'usable');
+  clusterIps.isAnswered = false;
+  assert.equal(needs.judge({ kind: 'usable' }).kind, 'unknown');
+});
+
+test('the list has the DHCP servers of the leases that this host keeps now', () => {
+  const { needs, dhcpServers } = serviceWith({ 'seed.example': [] });
+  const before = needs.list();
+  dhcpServers.push(ip('192.0.2.7'));
+  assert.equal(needs.list().of(ip('192.0.2.7'))?.why, 'the DHCP server that leased a VIP');
+  dhcpServers.pop();
+  assert.deepEqual(needs.list().all, before.all);
+});
+
+test('a name that does not resolve any more keeps its addresses, and a new name is asked for at once', async () => {
+  const answers: Answers = { 'seed.example': ['192.0.2.3'], 'new.example': ['192.0.2.4'] };
+  const { needs, seeds } = serviceWith(answers);
+  await needs.refresh();
+  answers['seed.example'] = undefined;
+  await needs.refresh();
+  assert(addresses(needs).includes(ip('192.0.2.3')));
+  seeds[0] = { host: 'new.example' };
+  needs.list();
+  await needs.refresh();
+  assert.deepEqual(addresses(needs), ['192.0.2.1', '192.0.2.4', '192.0.2.2']);
+});
+
+test('in the first ten minutes lbd asks each second while a name has no address', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const answers: Answers = { 'seed.example': undefined };
+  const { needs, seeds, asked } = serviceWith(answers);
+  needs.start();
+  t.after(() => needs.close());
+  await needs.refresh();
+  const seconds = async (count: number) => {
+    for (let second = 0; second < count; second++) {
+      t.mock.timers.tick(1_010);
+      await new Promise(setImmediate);
+    }
+  };
+  await seconds(3);
+  assert.equal(asked.length, 4);
+  answers['seed.example'] = ['192.0.2.3'];
+  await seconds(1);
+  assert(addresses(needs).includes(ip('192.0.2.3')));
+  const askedIn = async (count: number) => {
+    const before = asked.length;
+    await seconds(count);
+    return asked.length - before;
+  };
+  assert.equal(await askedIn(60), 1);
+  seeds[0] = { host: 'typo.example' };
+  needs.list();
+  assert.ok((await askedIn(120)) > 100);
+  await seconds(600);
+  assert.equal(await askedIn(60), 1);
+});
+
+test('free addresses wait until the first answers are there', async () => {
+  const { needs, changes } = serviceWith({ 'seed.example': undefined });
+  const blocked = { kind: 'blocked', reason: 'a host has it' } as const;
+  assert.deepEqual(needs.judge({ kind: 'usable' }), { kind: 'unknown' });
+  assert.deepEqual(needs.judge(blocked), blocked);
+  needs.start();
+  try {
+    await needs.refresh();
+    await new Promise(setImmediate);
+    assert.deepEqual(needs.judge({ kind: 'usable' }), { kind: 'usable' });
+    assert(changes() > 0);
+  } finally {
+    needs.close();
+  }
+});
+
+test('the list has what other hosts need, and free addresses wait until this host knows it', async () => {
+  let others: readonly NeededAddress[] | undefined;
+  const { needs, changes } = serviceWith({ 'seed.example': ['192.0.2.3'] }, () => others);
+  needs.start();
+  try {
+    await needs.refresh();
+    await new Promise(setImmediate);
+    assert.deepEqual(needs.judge({ kind: 'usable' }), { kind: 'unknown' });
+    const before = changes();
+    others = [{ prefix: alone(ip('192.0.2.9')), why: 'an address that the host h2 needs' }];
+    await needs.refresh();
+    assert.equal(changes(), before + 1);
+    assert.deepEqual(needs.judge({ kind: 'usable' }), { kind: 'usable' });
+    assert(addresses(needs).includes(ip('192.0.2.9')));
+  } finally {
+    needs.close();
+  }
+});
+
+test('forOthers() has what this host itself needs in pools, and then the servers that its files name', async () => {
+  const others = [{ prefix: alone(ip('192.0.2.4')), why: 'an address that the host h2 needs' }];
+  const { needs } = serviceWith({ 'seed.example': ['192.0.2.3'] }, () => others);
+  await needs.refresh();
+  const pools = [pool('a', ['192.0.2.2-192.0.2.9']), pool('b', ['198.51.100.0/24'])];
+  assert.deepEqual(needs.forOthers(pools), ['192.0.2.2', '192.0.2.3']);
+  assert.deepEqual(needs.forOthers([pool('a', ['192.0.2.3/32'])]), ['192.0.2.3', '192.0.2.2']);
+  assert.deepEqual(needs.forOthers([]), ['192.0.2.2']);
+});

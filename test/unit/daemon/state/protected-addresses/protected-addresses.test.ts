@@ -1,0 +1,64 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  alone,
+  machineAt,
+  NeededAddresses,
+  outsideAggregates,
+} from '../../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
+import { type Prefix, parsePrefix } from '../../../../../src/lib/ip.ts';
+import { ip } from '../../../ipam/fixtures.ts';
+
+function prefix(text: string): Prefix {
+  const parsed = parsePrefix(text);
+  assert(parsed.ok, text);
+  return parsed.value;
+}
+
+const LIST = new NeededAddresses([
+  { prefix: alone(ip('192.0.2.7')), why: 'the API server', mayBeService: true },
+  { prefix: alone(ip('192.0.2.7')), why: 'a router' },
+  { prefix: prefix('10.96.0.0/12'), why: 'the clusterIP range' },
+  { prefix: alone(ip('2001:db8::7')), why: 'a name server', mayBeService: true },
+]);
+
+test('of() finds who needs an address, alone or in a range', () => {
+  assert.equal(LIST.of(ip('192.0.2.7'))?.why, 'the API server');
+  assert.equal(LIST.of(ip('192.0.2.7'), ({ mayBeService }) => mayBeService === true)?.why, 'a router');
+  assert.equal(LIST.of(ip('10.100.3.4'))?.why, 'the clusterIP range');
+  assert.equal(LIST.of(ip('2001:db8::7'))?.mayBeService, true);
+  assert.equal(LIST.of(ip('192.0.2.8')), undefined);
+  assert.equal(LIST.of(ip('10.112.0.0')), undefined);
+});
+
+test('alone() leaves out ranges', () => {
+  const any = () => false;
+  assert.equal(LIST.alone(ip('192.0.2.7'), any)?.why, 'the API server');
+  assert.equal(LIST.alone(ip('10.100.3.4'), any), undefined);
+});
+
+test('within() finds a needed address in a prefix, and a range that overlaps it', () => {
+  assert.equal(LIST.within(prefix('192.0.2.0/24'))?.why, 'the API server');
+  assert.equal(LIST.within(prefix('10.96.7.0/24'))?.why, 'the clusterIP range');
+  assert.equal(LIST.within(prefix('10.0.0.0/8'))?.why, 'the clusterIP range');
+  assert.equal(LIST.within(prefix('2001:db8::/64'))?.why, 'a name server');
+  assert.equal(LIST.within(prefix('192.0.2.8/29')), undefined);
+});
+
+test('machineAt() finds what this host reaches at an address, unless that may be a Service', () => {
+  assert.equal(machineAt(LIST, ip('192.0.2.7')), '192.0.2.7 is a router');
+  assert.equal(machineAt(LIST, ip('2001:db8::7')), undefined, 'a name server may be a Service');
+  assert.equal(machineAt(LIST, ip('10.100.3.4')), undefined, 'no machine has a clusterIP');
+});
+
+test('outsideAggregates() leaves out what may be a Service that has the address, and externalIPs', () => {
+  const forwarded = {
+    prefix: alone(ip('192.0.2.9')),
+    why: 'one of the externalIPs of default/a',
+    isForwarded: true,
+  } as const;
+  const kept = outsideAggregates([...LIST.all, forwarded], (address) => address === '192.0.2.7').map(
+    ({ why }) => why,
+  );
+  assert.deepEqual(kept, ['the clusterIP range', 'a router', 'a name server']);
+});

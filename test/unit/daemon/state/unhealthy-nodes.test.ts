@@ -1,0 +1,202 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  CONFIRM_MS,
+  type NodeView,
+  REMEMBERED_MAX,
+  type RememberedNode,
+  YieldingNodes,
+} from '../../../../src/daemon/state/unhealthy-nodes.ts';
+import type { Node, NodeName } from '../../../../src/kube/types.ts';
+import { after, type Instant, instant, NEVER } from '../../../../src/lib/time.ts';
+
+const HOSTS = ['h1', 'h2', 'h3', 'h4'];
+
+/** The Nodes h1 to h4 as the API server lists them, with a clock that the test moves. */
+class Bench {
+  now: Instant = instant(0);
+  readonly nodes = new Map(HOSTS.map((name) => node(name)));
+  readonly yielding: YieldingNodes;
+  view: Partial<NodeView> = {};
+
+  constructor(restored: readonly RememberedNode[] = []) {
+    this.yielding = new YieldingNodes(restored, this.now);
+  }
+
+  /** Moves the clock and looks at the Nodes. Returns the Nodes that yield, and why. */
+  look(ms = 0): Readonly<Record<string, string>> {
+    this.now = after(this.now, ms);
+    const usual = {
+      nodes: this.nodes,
+      hosts: new Set(HOSTS),
+      steadySince: instant(0),
+      excludeNotReady: true,
+    };
+    this.yielding.update({ ...usual, ...this.view }, this.now);
+    return Object.fromEntries(this.yielding.yielding());
+  }
+
+  delete(...names: readonly string[]): void {
+    for (const name of names) this.nodes.delete(name as NodeName);
+  }
+
+  set(name: string, more: Partial<Node>): void {
+    this.nodes.set(...node(name, more));
+  }
+}
+
+function node(name: string, more: Partial<Node> = {}): [NodeName, Node] {
+  const usual = {
+    isExcluded: false,
+    internalIps: [],
+    externalIps: [],
+    ready: true,
+    networkUnavailable: false,
+  };
+  return [name as NodeName, { name: name as NodeName, ...usual, isOutOfService: false, ...more }];
+}
+
+const WAS_DELETED = { h1: 'was deleted' };
+
+test('a Node yields once it has been missing from the API server for 30 s, until it is back', () => {
+  const bench = new Bench();
+  bench.look();
+  assert.equal(bench.yielding.deadline(), NEVER);
+  bench.delete('h1');
+  bench.look();
+  assert.equal(bench.yielding.deadline(), CONFIRM_MS);
+  assert.deepEqual(bench.look(CONFIRM_MS - 1), {});
+  assert.deepEqual(bench.look(1), WAS_DELETED);
+  assert.equal(bench.yielding.deadline(), NEVER);
+  bench.set('h1', {});
+  assert.deepEqual(bench.look(), {});
+});
+
+test('a recreated Node without its labels goes on yielding, but does not begin to', () => {
+  for (const [deletedMs, expected] of [
+    [CONFIRM_MS, WAS_DELETED],
+    [CONFIRM_MS - 1, {}],
+  ] as const) {
+    const bench = new Bench();
+    bench.look();
+    bench.delete('h1');
+    bench.look();
+    bench.look(deletedMs);
+    bench.set('h1', {});
+    bench.view = { unlabelled: new Set(['h1']) };
+    assert.deepEqual(bench.look(1_000), expected);
+    bench.view = {};
+    assert.deepEqual(bench.look(), {});
+  }
+});
+
+test('a Node that comes back and is deleted again yields only after another 30 s', () => {
+  const bench = new Bench();
+  bench.look();
+  bench.delete('h1');
+  bench.look();
+  bench.set('h1', {});
+  bench.look(CONFIRM_MS - 1);
+  bench.delete('h1');
+  assert.deepEqual(bench.look(1), {});
+  assert.deepEqual(bench.look(CONFIRM_MS), WAS_DELETED);
+});
+
+test('nothing changes while the API server is away, and the 30 s start again afterwards', () => {
+  const bench = new Bench();
+  bench.look();
+  bench.delete('h1');
+  bench.look();
+  bench.view = { steadySince: undefined };
+  assert.deepEqual(bench.look(CONFIRM_MS), {});
+  assert.equal(bench.yielding.deadline(), 2 * CONFIRM_MS);
+  // The API server has been back for a while when lbd looks at the Nodes again.
+  bench.view = { steadySince: instant(CONFIRM_MS + 10_000) };
+  assert.deepEqual(bench.look(CONFIRM_MS), {});
+  assert.deepEqual(bench.look(9_999), {});
+  assert.deepEqual(bench.look(1), WAS_DELETED);
+  bench.view = { steadySince: undefined, nodes: new Map() };
+  assert.deepEqual(bench.look(10 * CONFIRM_MS), WAS_DELETED);
+});
+
+test('a host that never had a Node does not yield', () => {
+  const bench = new Bench();
+  bench.view = { hosts: new Set([...HOSTS, 'edge']) };
+  bench.look();
+  assert.deepEqual(bench.look(CONFIRM_MS), {});
+  assert.deepEqual([bench.yielding.hasSeen('edge'), bench.yielding.hasSeen('h1')], [false, true]);
+});
+
+test('the Nodes that existed, and those that were deleted, are remembered over a restart', () => {
+  const bench = new Bench();
+  bench.look();
+  const { revision } = bench.yielding;
+  bench.delete('h1');
+  bench.look();
+  assert.equal(bench.yielding.revision, revision, 'nothing new to write');
+  const there = new Bench(bench.yielding.remembered());
+  there.delete('h1');
+  assert.deepEqual(there.look(), {});
+  const before = there.yielding.revision;
+  assert.deepEqual(there.look(CONFIRM_MS), WAS_DELETED);
+  assert.notEqual(there.yielding.revision, before);
+  const deleted = new Bench(there.yielding.remembered());
+  assert.deepEqual(
+    Object.fromEntries(deleted.yielding.yielding()),
+    WAS_DELETED,
+    'before the API server answers',
+  );
+  assert.deepEqual(deleted.look(), {}, 'it is there again');
+});
+
+test('a Node that is not ready or out of service yields when exclude_not_ready is on, up to half of the Nodes', () => {
+  const bench = new Bench();
+  bench.set('h1', { ready: false });
+  bench.set('h2', { isOutOfService: true });
+  bench.view = { excludeNotReady: false };
+  bench.look();
+  assert.deepEqual(bench.look(CONFIRM_MS), {});
+  bench.view = {};
+  bench.look();
+  const both = { h1: 'is not ready', h2: 'is tainted node.kubernetes.io/out-of-service' };
+  assert.deepEqual(bench.look(CONFIRM_MS), both);
+  bench.set('h3', { ready: false });
+  assert.deepEqual(bench.look(CONFIRM_MS), { ...both }, 'h3 is new');
+});
+
+test('no Node yields while more than half of them are not ready, nor for 30 s after that', () => {
+  const bench = new Bench();
+  bench.look();
+  for (const name of HOSTS) {
+    bench.set(name, { ready: false });
+    assert.deepEqual(bench.look(5_000), {});
+  }
+  assert.deepEqual(bench.look(10 * CONFIRM_MS), {});
+  bench.set('h1', {});
+  bench.set('h2', {});
+  assert.deepEqual(bench.look(), {});
+  assert.deepEqual(bench.look(CONFIRM_MS - 1), {});
+  assert.deepEqual(Object.keys(bench.look(1)), ['h3', 'h4']);
+});
+
+test('a full record forgets deleted Nodes without a host first', () => {
+  const old = Array.from({ length: REMEMBERED_MAX }, (_, index) => ({
+    name: `old-${index}`,
+    isDeleted: true,
+  }));
+  const bench = new Bench([{ name: 'h1', isDeleted: true }, ...old]);
+  bench.look();
+  assert.equal(bench.yielding.remembered().length, REMEMBERED_MAX);
+  assert.ok(HOSTS.every((name) => bench.yielding.hasSeen(name)));
+  assert.ok(!bench.yielding.hasSeen('old-0'));
+});
+
+test('Nodes that are deleted one after the other yield together, so that the last one does not take all addresses', () => {
+  const bench = new Bench();
+  bench.look();
+  for (const name of HOSTS) {
+    bench.delete(name);
+    assert.deepEqual(bench.look(CONFIRM_MS - 1_000), {}, name);
+  }
+  assert.deepEqual(Object.keys(bench.look(CONFIRM_MS)), HOSTS);
+});

@@ -1,0 +1,48 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { PeerView } from '../../../../src/bgp/io/speaker.ts';
+import { listConfig } from '../../../../src/config/io/load.ts';
+import { parseConfig } from '../../../../src/config/parse.ts';
+import { peerStatus, placeOfSetting } from '../../../../src/daemon/status/bgp-status.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+import { instant, NEVER } from '../../../../src/lib/time.ts';
+
+const NOW = instant(1_000);
+
+/** A peer with no session, because of one of its settings. */
+function peerWithout(reason: string, cause: NonNullable<PeerView['state']['lastEnd']>['cause']): PeerView {
+  const lastEnd = { at: NOW, reason, cause, keptUntil: NOW, prefixPauseMs: 0 };
+  return {
+    name: 'tor',
+    position: 1,
+    address: '192.0.2.1' as Ip,
+    asn: 64_999,
+    state: { status: 'idle', retryAt: NEVER, since: NOW, failures: 1, lastEnd },
+    sessions: 0,
+    advertised: { v4: 0, v6: 0 },
+    bfd: undefined,
+    shortages: [],
+    obstacle: undefined,
+  };
+}
+
+test('the status of a peer says in which line the setting is that keeps it from a session', () => {
+  const text = '[bgp]\nasn = 64512\n[[bgp.peer]]\n[[bgp.peer]]\naddress = "192.0.2.1"\nasn = 64999\n';
+  const parsed = parseConfig(text, '/etc/lbd.toml', { hostName: 'h1' });
+  assert.ok(parsed.ok);
+  const listing = listConfig({ ...parsed.value, digest: '', files: [] });
+  const reasonOf = (...view: Parameters<typeof peerWithout>) =>
+    peerStatus(peerWithout(...view), NOW, (peer, setting) => placeOfSetting(listing, peer, setting)).reason;
+  const closed = '; since then: the peer closed the connection';
+  const wrong = 'the router has ASN 64513, expected 64999';
+  assert.equal(
+    reasonOf(`${wrong}${closed}`, { text: wrong, setting: 'asn' }),
+    `${wrong} (/etc/lbd.toml:6)${closed}`,
+  );
+  // Without a local_asn, that of [bgp] applies.
+  const other = 'the peer ended the session: expects another ASN of this host';
+  assert.equal(reasonOf(other, { text: other, setting: 'local_asn' }), `${other} (/etc/lbd.toml:2)`);
+  const held = 'the peer ended the session: unacceptable hold time';
+  assert.equal(reasonOf(held, { text: held, setting: 'hold_time' }), held, 'the default is in no line');
+  assert.equal(reasonOf('connection refused', undefined), 'connection refused');
+});

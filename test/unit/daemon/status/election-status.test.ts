@@ -1,0 +1,282 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { GossipStatistics } from '../../../../src/daemon/state/gossip-statistics.ts';
+import {
+  closedSubnets,
+  type ElectionFacts,
+  electionOverview,
+  homelessAddresses,
+  ownerStatuses,
+  refusalOf,
+} from '../../../../src/daemon/status/election-status.ts';
+import { NO_SUBNET } from '../../../../src/daemon/status/vip-location.ts';
+import type { Report } from '../../../../src/election/effects.ts';
+import type { Election } from '../../../../src/election/election.ts';
+import type { ElectionOptions } from '../../../../src/election/election-types.ts';
+import type { MemberMeta, MemberName, SegmentKey, WantedAddress } from '../../../../src/election/types.ts';
+import type { MemberUpdate } from '../../../../src/election/wire/message.ts';
+import { type Ip, parsePrefix } from '../../../../src/lib/ip.ts';
+import type { Mac } from '../../../../src/lib/mac.ts';
+import { instant } from '../../../../src/lib/time.ts';
+import { oneElection } from '../../../support/one-election.ts';
+
+const NOW = instant(1_000);
+const LATER = instant(10_000);
+const MINE = '10.0.0.1' as Ip;
+const THEIRS = '10.0.0.2' as Ip;
+const FREE = '10.0.0.3' as Ip;
+const NOBODYS = '10.0.0.4' as Ip;
+const VIRTUAL = '192.0.2.1' as Ip;
+
+function meta(host: number, fields: Partial<MemberMeta> = {}): MemberMeta {
+  const subnet = parsePrefix('10.0.0.0/24');
+  assert.ok(subnet.ok);
+  const ip = `10.0.0.${100 + host}` as Ip;
+  return {
+    endpoint: { ip, port: 7946 },
+    node: `n${host}`,
+    version: '0.1.0',
+    segments: [{ subnet: subnet.value, ip, mac: `02:00:00:00:00:0${host}` as Mac }],
+    drained: false,
+    weight: 100,
+    configDigest: '00000000',
+    lifetimeMs: 30_000,
+    ...fields,
+  };
+}
+
+function update(host: number, fields: Partial<MemberMeta> = {}): MemberUpdate {
+  return {
+    kind: 'member',
+    name: `h${host}` as MemberName,
+    incarnation: 1,
+    state: 'alive',
+    meta: meta(host, fields),
+    by: undefined,
+    silence: undefined,
+  };
+}
+
+function wanted(ip: Ip, nodes?: readonly string[]): readonly [Ip, WantedAddress] {
+  return [ip, { ip, nodes: nodes && new Set(nodes) }];
+}
+
+/** The election of h0, which knows h1 and h2 and the owner of each address. */
+function election(refusal?: ElectionOptions['refusal']): Election {
+  const one = oneElection({ meta: meta(0), now: NOW, refusal });
+  const addresses = new Map([
+    wanted(MINE),
+    wanted(THEIRS),
+    wanted(FREE, ['n1']),
+    wanted(NOBODYS, []),
+    wanted(VIRTUAL),
+  ]);
+  one.step({ kind: 'wanted-changed', wanted: { addresses, excludedNodes: new Set(), fresh: true } }, NOW);
+  const claims = [
+    { ip: MINE, owner: 'h0' as MemberName, epoch: 3 },
+    { ip: THEIRS, owner: 'h1' as MemberName, epoch: 4 },
+  ];
+  const members = [update(1), update(2, { configDigest: 'ffffffff', drained: true })];
+  one.step(
+    {
+      kind: 'message',
+      message: { kind: 'state', from: 'h1' as MemberName, wantsReply: false, members, claims },
+      from: meta(1).endpoint,
+      segment: undefined,
+      connection: undefined,
+    },
+    NOW,
+  );
+  one.step({ kind: 'local-changed', changes: [[MINE, 'held']] }, NOW);
+  return one;
+}
+
+const FACTS: ElectionFacts = {
+  name: 'h0' as MemberName,
+  draining: false,
+  encrypted: true,
+  stateProblem: undefined,
+  nameConflict: undefined,
+  counters: { sent: 1, sentBytes: 2, received: 3, receivedBytes: 4, refused: { key: 5 } },
+  drift: ({ configDigest }) => `not ${configDigest}`,
+  now: LATER,
+};
+
+test('electionOverview() lists the members by name, with their details', () => {
+  const { members, segments, traffic } = electionOverview(election(), FACTS);
+  assert.deepEqual(
+    members.map(({ name, state, isSelf, addresses, drained, drift, macs, sinceMs }) => {
+      return [name, state, isSelf, addresses, drained, drift, macs[0], sinceMs];
+    }),
+    [
+      ['h0', 'alive', true, 1, false, undefined, '02:00:00:00:00:00', 9_000],
+      ['h1', 'alive', false, 1, false, undefined, '02:00:00:00:00:01', 9_000],
+      ['h2', 'alive', false, 0, true, 'not ffffffff', '02:00:00:00:00:02', 9_000],
+    ],
+  );
+  assert.deepEqual(
+    segments.map(({ subnet, isolated, neighbours }) => [subnet, isolated, neighbours.toSorted()]),
+    [['10.0.0.0/24', false, ['h1', 'h2']]],
+  );
+  assert.deepEqual(traffic, FACTS.counters);
+});
+
+test('electionOverview() gives a refused key as the reason why a member seems dead', () => {
+  let now: Partial<ElectionFacts> = {};
+  const one = election((member) => refusalOf(member, now.refusing ?? new Set(), now.refusedLately ?? []));
+  const ip = meta(1).endpoint.ip;
+  const seen = (facts: Partial<ElectionFacts>) => {
+    now = facts;
+    const { members, refusedLately, refusedBy } = electionOverview(one, { ...FACTS, ...facts });
+    return [members.find(({ name }) => name === 'h1')?.silence, refusedLately, refusedBy];
+  };
+  const refused = [{ why: 'key', from: ip }];
+  const named = [{ why: 'key', from: ip, member: 'h1' }];
+  // Some packet was refused, but the host is heard.
+  assert.deepEqual(seen({ refusing: new Set([ip]), refusedLately: refused }), [undefined, named, named]);
+  one.step(
+    {
+      kind: 'message',
+      message: {
+        kind: 'gossip',
+        from: 'h2' as MemberName,
+        updates: [{ ...update(1), state: 'dead', by: 'h2' as MemberName }],
+      },
+      from: meta(2).endpoint,
+      segment: undefined,
+      connection: undefined,
+    },
+    NOW,
+  );
+  assert.deepEqual(seen({}), [undefined, undefined, undefined]);
+  assert.deepEqual(seen({ refusing: new Set([ip]) }), ['refuses-key', undefined, named]);
+  assert.deepEqual(seen({ refusedLately: refused }), ['refused', named, undefined]);
+  assert.deepEqual(seen({ refusedLately: [{ why: 'forged', from: ip }] })[0], undefined);
+});
+
+test('electionOverview() does not report that a host which has left refuses the key', () => {
+  const one = election();
+  one.step(
+    {
+      kind: 'message',
+      message: { kind: 'gossip', from: 'h1' as MemberName, updates: [{ ...update(1), state: 'left' }] },
+      from: meta(1).endpoint,
+      segment: undefined,
+      connection: undefined,
+    },
+    NOW,
+  );
+  const refusing = new Set([meta(1).endpoint.ip]);
+  assert.equal(electionOverview(one, { ...FACTS, refusing }).refusedBy, undefined);
+});
+
+test('closedSubnets() has the subnet of a NIC that is down, and until a host is heard there again', () => {
+  const one = election();
+  one.step(
+    {
+      kind: 'message',
+      message: { kind: 'gossip', from: 'h1' as MemberName, updates: [] },
+      from: meta(1).endpoint,
+      segment: '10.0.0.0/24' as SegmentKey,
+      connection: undefined,
+    },
+    NOW,
+  );
+  assert.deepEqual(closedSubnets(one), []);
+  one.step({ kind: 'meta-changed', meta: meta(0, { segments: [] }) }, LATER);
+  assert.deepEqual(closedSubnets(one), ['10.0.0.0/24']);
+  one.step({ kind: 'meta-changed', meta: meta(0) }, LATER);
+  assert.deepEqual(closedSubnets(one), ['10.0.0.0/24']);
+});
+
+test('ownerStatuses() names the owner of each address in a known subnet', () => {
+  const found = ownerStatuses(election(), LATER).map(({ ip, state, owner, epoch, heir, sinceMs }) => {
+    return [ip, state, owner, epoch, heir, sinceMs];
+  });
+  assert.deepEqual(found, [
+    [MINE, 'mine', 'h0', 3, 'h1', 9_000],
+    [THEIRS, 'theirs', 'h1', 4, 'h0', 9_000],
+    [FREE, 'free', undefined, 0, 'h1', undefined],
+    [NOBODYS, 'nobody', undefined, 0, undefined, undefined],
+  ]);
+});
+
+test('ownerStatuses() leaves out only heirs and reasons beyond its limit of work', () => {
+  const all = ownerStatuses(election(), LATER);
+  const quick = ownerStatuses(election(), LATER, 0);
+  for (const [index, { ip, state, owner, epoch, sinceMs, heir, reason }] of quick.entries()) {
+    const full = all[index] ?? assert.fail();
+    assert.deepEqual([ip, owner, epoch, sinceMs], [full.ip, full.owner, full.epoch, full.sinceMs]);
+    assert.equal(state, full.state === 'nobody' ? 'free' : full.state);
+    assert.equal(heir, undefined);
+    assert.equal(reason === undefined, full.state === 'mine' || full.state === 'theirs');
+  }
+  // With three members and a limit of 3, only the first of the four addresses gets an heir.
+  const some = ownerStatuses(election(), LATER, 3);
+  assert.deepEqual(
+    some.map(({ heir }) => heir),
+    ['h1', undefined, undefined, undefined],
+  );
+});
+
+test('homelessAddresses() returns addresses that no host may have, with the reason, once the cold start is over', () => {
+  const one = election();
+  assert.deepEqual(homelessAddresses(one, NOW), []);
+  one.step({ kind: 'time-passed' }, LATER);
+  const reason =
+    'no host is eligible now: its externalTrafficPolicy is Local, and no node has a usable endpoint';
+  assert.deepEqual(
+    homelessAddresses(one, LATER).map((owner) => [owner.ip, owner.reason]),
+    [
+      [NOBODYS, reason],
+      ['192.0.2.1', NO_SUBNET],
+    ],
+  );
+});
+
+test('GossipStatistics counts reports, and shows a name conflict for a minute', () => {
+  const statistics = new GossipStatistics();
+  const claim = { ip: MINE, owner: undefined, epoch: 1 };
+  const silence = { why: 'process-gone', lastHeardAt: NOW, lifetimeEndsAt: NOW } as const;
+  const endpoints = [meta(0).endpoint, meta(1).endpoint];
+  const reports: readonly Report[] = [
+    { kind: 'verdict', name: 'h1' as MemberName, silence },
+    { kind: 'paused', forMs: 250 },
+    { kind: 'handed-over', claim, tookMs: 40 },
+    { kind: 'handed-over', claim, tookMs: 60 },
+    { kind: 'superseded', claim },
+    { kind: 'name-conflict', name: 'h0' as MemberName, endpoints },
+  ];
+  for (const report of reports) statistics.count(report, NOW);
+  statistics.count({ kind: 'verdict', name: 'h1' as MemberName, silence }, NOW, 'refuses-key');
+  assert.equal(statistics.verdicts['refuses-key'], 1);
+  statistics.took('take-over');
+  assert.deepEqual(
+    [statistics.verdicts['process-gone'], statistics.pauses, statistics.pausedMs, statistics.superseded],
+    [1, 1, 250, 1],
+  );
+  assert.deepEqual(
+    [statistics.handedOver, statistics.handedOverMs, statistics.taken],
+    [2, 100, { first: 0, return: 0, 'hand-over': 0, 'take-over': 1 }],
+  );
+  assert.deepEqual(statistics.nameConflict(instant(66_000)), {
+    conflictingName: 'h0',
+    nameConflict: ['10.0.0.100 port 7946', '10.0.0.101 port 7946'],
+  });
+  assert.deepEqual(statistics.nameConflict(instant(91_000)), { nameConflict: undefined });
+});
+
+test('homelessAddresses() gives the reason for each host when all are excluded or drained', () => {
+  const one = election();
+  const addresses = new Map([wanted(FREE), wanted(NOBODYS, ['n1'])]);
+  const excludedNodes = new Set(['n0', 'n1', 'n2']);
+  one.step({ kind: 'wanted-changed', wanted: { addresses, excludedNodes, fresh: true } }, LATER);
+  const excluded = (host: number) => `h${host}: its node n${host} is excluded from load balancing`;
+  assert.deepEqual(
+    homelessAddresses(one, LATER).map(({ reason }) => reason),
+    [
+      `no host is eligible now: ${excluded(0)}; ${excluded(1)}; ${excluded(2)}`,
+      `no host is eligible now: its externalTrafficPolicy is Local, and its endpoints are on n1, where no host is eligible: ${excluded(1)}`,
+    ],
+  );
+});

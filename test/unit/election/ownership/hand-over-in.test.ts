@@ -1,0 +1,51 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { IncomingHandOvers } from '../../../../src/election/ownership/hand-over-in.ts';
+import { PROFILES } from '../../../../src/election/settings.ts';
+import type { MemberName } from '../../../../src/election/types.ts';
+import type { HandOver } from '../../../../src/election/wire/message.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+import { instant } from '../../../../src/lib/time.ts';
+
+const VIP = '10.0.0.200' as Ip;
+const OWNER = { ip: '10.0.0.1' as Ip, port: 7946 };
+const from = 'owner' as MemberName;
+const OFFER: HandOver = { kind: 'offer', from, seq: 1, claims: [{ ip: VIP, owner: from, epoch: 1 }] };
+
+function standby() {
+  const sent: string[] = [];
+  const incoming = new IncomingHandOvers('standby' as MemberName, PROFILES.lan, (_, { kind }) =>
+    sent.push(kind),
+  );
+  return { incoming, sent };
+}
+
+test('a declined offer stays declined when it is repeated, and a new offer is judged again', () => {
+  const { incoming, sent } = standby();
+  assert.deepEqual(
+    incoming.offered(OFFER, OWNER, instant(0), () => 'decline'),
+    [],
+  );
+  assert.deepEqual(
+    incoming.offered(OFFER, OWNER, instant(15), () => 'accept'),
+    [],
+  );
+  assert.deepEqual(sent, ['declined', 'declined']);
+  assert.deepEqual(
+    incoming.offered({ ...OFFER, seq: 2 }, OWNER, instant(30), () => 'accept'),
+    [VIP],
+  );
+});
+
+test('the time limit of an offer runs while it waits in the socket', () => {
+  const { incoming } = standby();
+  assert.deepEqual(
+    incoming.offered(OFFER, OWNER, instant(450), () => 'accept', instant(0)),
+    [],
+  );
+  assert.deepEqual(
+    incoming.offered({ ...OFFER, seq: 2 }, OWNER, instant(450), () => 'accept', instant(200)),
+    [VIP],
+  );
+  assert.equal(incoming.patientUntil(VIP), 600);
+});

@@ -1,0 +1,129 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { egressTag, egressTags } from '../../../../src/daemon/features/egress/tags.ts';
+import { type SpreadState, spreadTag, spreadTags } from '../../../../src/daemon/features/spread/tags.ts';
+import type { AddressState, MemberName } from '../../../../src/election/types.ts';
+import {
+  addressHashes,
+  advertisedStates,
+  advertisedUnready,
+  isUnready,
+  stateOf,
+  type Unready,
+} from '../../../../src/election/wire/member-tags.ts';
+import { hashText } from '../../../../src/election/wire/rank.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+
+function heard(list: ReturnType<typeof advertisedUnready>): Unready {
+  return { list, hashes: list === undefined || list === 'all' ? undefined : new Set(list) };
+}
+
+function states(able: number, unable: number): readonly (readonly [string, AddressState])[] {
+  return Array.from({ length: able + unable }, (_, index) => [`a${index}`, index < able ? 'able' : 'unable']);
+}
+
+test('advertisedStates() tells which addresses a host can take, whether it knows a few tables or 1,000', () => {
+  for (const [able, unable] of [
+    [1, 1],
+    [20, 900],
+    [970, 30],
+  ] as const) {
+    const told = heard(advertisedUnready([], advertisedStates(states(able, unable))));
+    const found = states(able, unable).filter(([name]) => stateOf(told, addressHashes(name)) === 'able');
+    assert.equal(found.length, able);
+  }
+});
+
+test('advertisedStates() tells each state, whether it lists the able tables or the others', () => {
+  for (const others of [0, 970]) {
+    const all = [
+      ...states(others, 0),
+      ...(['able', 'keeps', 'unable', 'late'] as const).map((state) => [state, state] as const),
+    ];
+    const told = heard(advertisedUnready([], advertisedStates(all)));
+    for (const [name, state] of all) assert.equal(stateOf(told, addressHashes(name)), state);
+  }
+});
+
+test('spreadTag() is what a host says of sharing, and first of all what serves Services there', () => {
+  const owner = 'h1' as MemberName;
+  const wordOf = (spread: Partial<SpreadState>, settings = 'true') => {
+    const well = {
+      settings: ['true', 'statics'],
+      isNode: true,
+      search: 'passes-on' as const,
+      triedBy: [owner],
+      blockedBy: [],
+      ownsForNodes: false,
+      silentNodes: [],
+    };
+    const told = { ...well, ...spread };
+    return spreadTag(
+      { unready: advertisedUnready([], advertisedStates([], spreadTags(told))) },
+      { settings, needsNode: settings === 'true' },
+      owner,
+    );
+  };
+  assert.equal(wordOf({}), 'able');
+  assert.equal(wordOf({}, 'statics'), 'able');
+  assert.equal(wordOf({ triedBy: [] }), 'untried');
+  const others = Array.from({ length: 9 }, (_, index) => `h${index + 2}` as MemberName);
+  assert.equal(wordOf({ triedBy: others.slice(1) }), 'untried', 'the way to another owner proves nothing');
+  assert.equal(wordOf({ triedBy: others }), 'able', 'they are too many to name');
+  assert.equal(wordOf({ search: 'leaving' }), 'untried', 'it could not pass older connections on');
+  assert.equal(wordOf({ isNode: false }), 'no-node');
+  assert.equal(wordOf({ isNode: false }, 'statics'), 'able');
+  assert.equal(wordOf({ triedBy: [], blockedBy: [owner] }), 'blocked');
+  assert.equal(wordOf({ blockedBy: [owner] }), 'blocked');
+  assert.equal(wordOf({}, 'false'), 'other-settings');
+  for (const proxy of ['cilium', 'calico'] as const) assert.equal(wordOf({ proxy }, 'false'), proxy);
+});
+
+test('egressTag() is what a host says of pods that leave with the address of their Service', () => {
+  const known = ['1024 h1', '10.0.0.200'];
+  const wordOf = (refused: readonly string[], hasLeaving = true, tables = 0) =>
+    egressTag({
+      unready: advertisedUnready(
+        [],
+        advertisedStates(states(tables, tables), undefined, egressTags({ known, refused, hasLeaving })),
+      ),
+    });
+  assert.equal(egressTag({ unready: advertisedUnready([], advertisedStates([])) }), undefined);
+  const word = wordOf(['default/web']);
+  assert.deepEqual(
+    ['1024 h1', '10.0.0.200', ''].map((text) => word?.knows(text)),
+    [true, true, false],
+  );
+  assert.deepEqual([word?.refuses('default/web'), word?.refuses('default/api')], [true, false]);
+  const all = Array.from({ length: 17 }, (_, index) => `default/s${index}`);
+  for (const [refused, hasLeaving, tables, told] of [
+    [all.slice(1), true, 0, [false, false]],
+    [all.slice(0, 16), true, 0, [true, false]],
+    [all, true, 0, [undefined, undefined]],
+    [all, false, 0, [true, true]],
+    // What it says of [[address]] leaves room for one word.
+    [all.slice(0, 1), true, 900, [true, false]],
+    [all.slice(0, 2), true, 900, [undefined, undefined]],
+    [[], true, 900, [false, false]],
+  ] as const) {
+    const word = wordOf(refused, hasLeaving, tables);
+    assert.ok(word?.knows('10.0.0.200'));
+    const answers = ['default/s0', 'default/api'].map((service) => word?.refuses(service));
+    assert.deepEqual(answers, told, `${refused.length} refused, ${tables} tables`);
+  }
+});
+
+test('a host that says nothing of an address cannot take it', () => {
+  assert.equal(stateOf(heard(undefined), addressHashes('api')), 'unable');
+  assert.equal(stateOf(heard('all'), addressHashes('api')), 'unable');
+});
+
+test('advertisedUnready() says as long as it can for which addresses of Services a host is not ready', () => {
+  const ips = Array.from({ length: 60 }, (_, index) => `10.0.0.${index}` as Ip);
+  const [first, other] = ['10.0.0.0', '10.0.1.0'].map(hashText) as [number, number];
+  const told = heard(advertisedUnready(ips, advertisedStates(states(2, 0))));
+  assert.deepEqual([isUnready(told, first), isUnready(told, other)], [true, false]);
+  const full = heard(advertisedUnready(ips, advertisedStates(states(8, 0))));
+  assert.deepEqual([isUnready(full, first), isUnready(full, other)], [true, true]);
+  assert.equal(stateOf(full, addressHashes('a7')), 'able');
+});

@@ -1,0 +1,131 @@
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { type TestContext, test } from 'node:test';
+import { markOf } from '../../../../src/ipam/external/mark.ts';
+import type { WantedRecord } from '../../../../src/ipam/external/types.ts';
+import { HttpRegister } from '../../../../src/ipam/io/generic-ipam-client.ts';
+import type { ServiceKey } from '../../../../src/kube/types.ts';
+import { compareIps } from '../../../../src/lib/ip.ts';
+import { ip, range } from '../fixtures.ts';
+
+const PAGE = readFileSync(new URL('../../../../docs/reference/ipam-api.md', import.meta.url), 'utf8');
+const POOLS = [{ name: 'web', ranges: [range('192.0.2.0/24')] }];
+
+function wanted(address: string, service: string): WantedRecord {
+  const how = { pool: 'web', isInUse: false, isReady: true };
+  return { ip: ip(address), service: service as ServiceKey, hostName: undefined, ...how };
+}
+
+test('the example server of docs/reference/ipam-api.md keeps the records of lbd in its CSV file', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'lbd-register-'));
+  const [program, file, tokenFile] = ['register.py', 'addresses.csv', 'token'].map((name) =>
+    join(directory, name),
+  );
+  assert.ok(program !== undefined && file !== undefined && tokenFile !== undefined);
+  writeFileSync(program, /^```python\n([^`]+)```$/m.exec(PAGE)?.[1] ?? '');
+  writeFileSync(file, 'address,pool,owner,service,hostname\n192.0.2.1,web,"printer, 3rd floor",,\n');
+  writeFileSync(tokenFile, 'secret\n', { mode: 0o600 });
+  const server = spawn('python3', [program, file, '0'], {
+    env: { ...process.env, TOKEN: 'secret' },
+    stdio: ['ignore', 'pipe', 'ignore'],
+  });
+  const ended = once(server, 'exit');
+  const [line] = await once(createInterface({ input: server.stdout }), 'line');
+  const url = `http://127.0.0.1:${/\d+/.exec(String(line))?.[0]}`;
+  const mark = markOf('edge-1', '3f2a91c0-0000');
+  const register = new HttpRegister({ name: 'csv', type: 'http', url, owner: 'edge-1', tokenFile }, mark);
+  t.after(async () => {
+    register.close();
+    server.kill();
+    await ended;
+    rmSync(directory, { recursive: true });
+  });
+  const refused = await register.make([wanted('192.0.2.1', 'shop/web'), wanted('192.0.2.2', 'shop/web')]);
+  const reason = '"taken by printer, 3rd floor"';
+  assert.deepEqual(refused, [{ ip: '192.0.2.1', service: 'shop/web', reason, isAboutAddress: true }]);
+  await register.make([wanted('192.0.2.2', 'shop/web'), wanted('2001:db8::1', 'shop/web')]);
+  // The server writes them in the order in which the parallel requests came.
+  const records = (await register.read(POOLS)).records.toSorted((left, right) =>
+    compareIps(left.ip, right.ip),
+  );
+  assert.deepEqual(
+    records.map((record) => [record.ip, record.service, record.text]),
+    [
+      ['192.0.2.1', undefined, 'printer, 3rd floor'],
+      ['192.0.2.2', 'shop/web', 'edge-1/3f2a91c0 shop/web'],
+      ['2001:db8::1', 'shop/web', 'edge-1/3f2a91c0 shop/web'],
+    ],
+  );
+  const [printer, web, other] = records;
+  assert.ok(printer !== undefined && web !== undefined && other !== undefined);
+  await register.rename(web, wanted('192.0.2.2', 'shop/api'));
+  for (const record of [printer, other, other]) await register.remove(record);
+  assert.deepEqual(readFileSync(file, 'utf8').trim().split(/\r?\n/).sort(), [
+    '192.0.2.1,web,"printer, 3rd floor",,',
+    '192.0.2.2,web,edge-1/3f2a91c0,shop/api,',
+    'address,pool,owner,service,hostname',
+  ]);
+});
+
+/** Reads two pools from a server that answers with `list` for each. */
+async function readFrom(list: readonly unknown[], t: TestContext) {
+  const server = createServer((_, response) => response.end(JSON.stringify(list))).listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const config = { name: 'csv', type: 'http', url, owner: 'edge-1' } as const;
+  const register = new HttpRegister(config, markOf('edge-1', '3f2a91c0-0000'));
+  t.after(() => {
+    register.close();
+    server.close();
+  });
+  const { records } = await register.read([...POOLS, { name: 'more', ranges: [range('198.51.100.0/24')] }]);
+  return records.map((record) => [record.ip, record.service]);
+}
+
+test('HttpRegister knows each address once, also from a server that does not look at the pool', async (t) => {
+  const web = { address: '192.0.2.2', owner: 'edge-1/3f2a91c0', service: 'shop/web' };
+  const printer = { address: '192.0.2.3', owner: 'printer' };
+  const claimed = { ...printer, owner: web.owner, service: 'shop/api' };
+  const expected = [
+    ['192.0.2.2', 'shop/web'],
+    ['192.0.2.3', undefined],
+  ];
+  assert.deepEqual(await readFrom([web, printer, claimed], t), expected);
+});
+
+test('HttpRegister takes no address for free because it is written in another way', async (t) => {
+  const written = [' 192.0.2.5\r', '2001:DB8:0::5'].map((address) => ({ address, owner: 'printer' }));
+  assert.deepEqual(await readFrom(written, t), [
+    ['192.0.2.5', undefined],
+    ['2001:db8::5', undefined],
+  ]);
+  await assert.rejects(
+    readFrom([{ address: '192.0.2.0/28' }], t),
+    /expected an IP address.*192\.0\.2\.0\/28/,
+  );
+});
+
+test('HttpRegister takes the refusal of a host name for one of that Service alone', async (t) => {
+  const server = createServer((_, response) => response.writeHead(422).end()).listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const register = new HttpRegister(
+    { name: 'csv', type: 'http', url, owner: 'edge-1' },
+    markOf('edge-1', '3f2a91c0-0000'),
+  );
+  t.after(() => {
+    register.close();
+    server.close();
+  });
+  const plain = wanted('192.0.2.1', 'tenant/web');
+  const [refused] = await register.make([{ ...plain, hostName: 'not-allowed.example' }]);
+  assert.deepEqual([refused?.service, refused?.isAboutAddress], ['tenant/web', false]);
+  await assert.rejects(register.make([plain]), /422/);
+});

@@ -1,0 +1,30 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { markedService, markOf, markText } from '../../../../src/ipam/external/mark.ts';
+import type { ServiceKey } from '../../../../src/kube/types.ts';
+
+const MARK = markOf('edge-1', '3f2a91c0-1b2c-4d3e-8f90-000000000000');
+const WEB = 'shop/web' as ServiceKey;
+
+test('markText() writes owner, cluster and Service, and markedService() reads only this mark', () => {
+  assert.equal(markText(MARK, WEB), 'lbd edge-1 3f2a91c0 shop/web');
+  assert.equal(markedService(MARK, markText(MARK, WEB)), WEB);
+  for (const text of [
+    'lbd edge-2 3f2a91c0 shop/web',
+    'lbd edge-1 00000000 shop/web',
+    'lbd edge-1 3f2a91c0 shop',
+    'lbd edge-1 3f2a91c0 shop/web, moved',
+    ' lbd edge-1 3f2a91c0 shop/web',
+    'printer, 3rd floor',
+    '',
+  ])
+    assert.equal(markedService(MARK, text), undefined, text);
+});
+
+test('the longest mark fits into a description of NetBox', () => {
+  const longest = markText(
+    { ...MARK, owner: 'o'.repeat(40) },
+    `${'n'.repeat(63)}/${'s'.repeat(63)}` as ServiceKey,
+  );
+  assert.ok(longest.length <= 200, String(longest.length));
+});

@@ -1,0 +1,39 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { ApiClient, WatchHandlers } from '../../../../src/kube/io/api-client.ts';
+import { ReflectorShell } from '../../../../src/kube/io/reflector-driver.ts';
+import { namespaceItem } from '../../../../src/kube/objects.ts';
+import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
+import { SecretFilter } from '../../../../src/lib/text/secret-filter.ts';
+import { bootTimeMs } from '../../../../src/sys/clock.ts';
+import { waitFor } from '../../../support/wait.ts';
+
+test('an error within a watch is told without the token of lbd', async (t) => {
+  const token = 'ab12cd34ef56';
+  const error = { type: 'ERROR', object: { code: 500, message: `the proxy got ${token} from lbd` } };
+  const client = {
+    filter: new SecretFilter([Buffer.from(token)]),
+    request: async () => ({ metadata: { resourceVersion: '1' }, items: [] }),
+    watch: async (_: unknown, handlers: WatchHandlers) => {
+      handlers.opened();
+      handlers.line(JSON.stringify(error));
+    },
+  };
+  const shell = new ReflectorShell({
+    client: client as unknown as ApiClient,
+    config: { resource: 'namespaces', doubts: 'most' },
+    path: '/api/v1/namespaces',
+    query: '',
+    convert: namespaceItem,
+    cached: [],
+    logger: SILENT_LOGGER,
+    random: () => 0.5,
+    now: bootTimeMs,
+    recovered: () => {},
+    notify: () => {},
+  });
+  t.after(() => shell.stop());
+  shell.start();
+  const said = await waitFor(() => shell.status().error, { describe: 'the error' });
+  assert.match(said, /the proxy got \(removed\) from lbd/);
+});

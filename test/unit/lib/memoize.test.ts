@@ -1,0 +1,20 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { remembered } from '../../../src/lib/memoize.ts';
+
+test('remembered() computes each text once, also when the result is undefined', () => {
+  const asked: string[] = [];
+  const first = remembered(2, (text) => {
+    asked.push(text);
+    return text[0];
+  });
+  assert.deepEqual(['web', '', 'web', ''].map(first), ['w', undefined, 'w', undefined]);
+  assert.deepEqual(asked, ['web', '']);
+});
+
+test('remembered() forgets texts that were not asked for lately', () => {
+  const asked: string[] = [];
+  const length = remembered(2, (text) => asked.push(text));
+  for (const text of ['a', 'b', 'c', 'a', 'd', 'e', 'b']) length(text);
+  assert.deepEqual(asked, ['a', 'b', 'c', 'd', 'e', 'b']);
+});
