@@ -1,7 +1,7 @@
 import { basename } from 'node:path';
 import { EXIT_USAGE, processIo } from './cli/cli-io.ts';
 
-/** One executable under two names; a run from the sources says the name first: `node src/main.ts lbctl status`. */
+/** The entry point of both `lbd` and `lbctl`. From source, pass the name first: `node src/main.ts lbctl status`. */
 async function main(): Promise<number> {
   const [name, args] = chooseProgram(basename(process.argv0), process.argv.slice(2));
   const io = processIo(name ?? 'lbd');
@@ -11,7 +11,7 @@ async function main(): Promise<number> {
   return EXIT_USAGE;
 }
 
-/** The name the executable was called by, also with a suffix such as `lbctl-1.2`; else the first argument. */
+/** Picks the program by the executable's name, ignoring a suffix as in `lbctl-1.2`, or else by the first argument. */
 function chooseProgram(
   calledAs: string,
   args: readonly string[],
@@ -20,7 +20,7 @@ function chooseProgram(
   return called === undefined ? [args[0], args.slice(1)] : [called, args];
 }
 
-/** Rejects because of a bug, which ends the process. No top-level await: the executable is bundled as CommonJS. */
+/** Rejects only on a bug, which crashes the process. Top-level await is unavailable, because the bundle is CommonJS. */
 export const ended = main().then((status) => {
   process.exitCode = status;
 });

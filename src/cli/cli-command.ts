@@ -1,18 +1,18 @@
 import { Command, InvalidArgumentError, Option } from 'commander';
 
-/** RFC 1123 label. */
+/** An RFC 1123 label. */
 const NAMESPACE = /^[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?$/;
 
-/** A command of lbd or lbctl. `--help`, the man pages, the completions and docs/reference/cli.md are all made from these. */
+/** A command of lbd or lbctl. `--help`, the man pages, shell completions and docs/reference/cli.md are generated from these. */
 export class CliCommand extends Command {
-  /** Whole command lines. The list of commands shows the first. */
+  /** Example command lines. The command list in `--help` shows the first. */
   readonly examples: string[] = [];
 
   override createCommand(name?: string): CliCommand {
     return new CliCommand(name);
   }
 
-  /** `summary` is the line in the list of commands. `details` are sentences that follow it in the command's own help. */
+  /** Sets the help text. `summary` appears in the command list; `details` follow it in the command's own help. */
   about(summary: string, ...details: readonly string[]): this {
     const sentence = `${summary.charAt(0).toUpperCase()}${summary.slice(1)}.`;
     return this.summary(summary).description([sentence, ...details].join(' '));
@@ -48,7 +48,7 @@ function readNamespace(text: string): string {
   throw new InvalidArgumentError('Expected the name of a namespace, such as default.');
 }
 
-/** kubectl accepts `-o=json`, of which commander makes the value `=json`. */
+/** kubectl accepts `-o=json`, which commander parses as the value `=json`. */
 function shortValue(text: string): string {
   return text.replace(/^=/, '');
 }

@@ -1,3 +1,8 @@
+/**
+ * lbctl's client for the daemon's control socket. Every request throws an `LbdError` that tells the operator what to do: on a
+ * timeout, a connection error or an incompatible response, or with the daemon's own message if it rejects the request.
+ */
+
 import type { ConfigListing } from '../config/types.ts';
 import {
   type BgpDocument,
@@ -22,10 +27,7 @@ const MAX_REFUSAL_CHARACTERS = 1_000;
 
 const STATUS_HINT = 'see "systemctl status lbd"';
 
-/**
- * Gets the answer to `GET /v1/status`, of any version, for output that passes it on unchanged. Without an answer within
- * `timeoutMs`, it throws an LbdError that says what to do.
- */
+/** Fetches the status document without checking its version, so that `--json` can print it unchanged. */
 export async function fetchStatus(socket: string, timeoutMs: number = TIMEOUT_MS): Promise<StatusAnswer> {
   const body = await ask(socket, 'GET', '/v1/status', timeoutMs);
   const answer = parseJson(body);
@@ -37,36 +39,30 @@ export async function fetchStatus(socket: string, timeoutMs: number = TIMEOUT_MS
   return answer;
 }
 
-/** Gets the configuration in use, from `GET /v1/config`. Throws as `fetchStatus()` does. */
+/** Fetches the running configuration. */
 export async function fetchConfig(socket: string, timeoutMs: number = TIMEOUT_MS): Promise<ConfigListing> {
   const answer = parseJson(await ask(socket, 'GET', '/v1/config', timeoutMs));
   if (isConfigListing(answer)) return answer;
   throw notOfThisVersion(socket);
 }
 
-/**
- * Gets the members of gossip, from `GET /v1/members`. Throws as `fetchStatus()` does, and with lbd's own message when
- * gossip is off.
- */
+/** Fetches the gossip members. Throws if gossip is off. */
 export async function fetchMembers(socket: string): Promise<MembersDocument> {
   return askForDocument(socket, 'GET', '/v1/members', ({ election }) => isRecord(election));
 }
 
-/** Gets BGP peers and routes, from `GET /v1/bgp`. Throws as `fetchStatus()` does, and with lbd's own message without `[bgp]`. */
+/** Fetches the BGP peers and routes. Throws if BGP is not configured. */
 export async function fetchBgp(socket: string): Promise<BgpDocument> {
   return askForDocument(socket, 'GET', '/v1/bgp', ({ routes }) => Array.isArray(routes));
 }
 
-/** Gets the pools, or the one with this name and its addresses. Throws as `fetchStatus()` does, and with lbd's own message for an unknown name. */
+/** Fetches all pools, or one pool with its addresses. Throws for an unknown name. */
 export async function fetchPools(socket: string, name: string | undefined): Promise<PoolsDocument> {
   const path = name === undefined ? '/v1/pools' : `/v1/pools?name=${encodeURIComponent(name)}`;
   return askForDocument(socket, 'GET', path, ({ pools }) => Array.isArray(pools));
 }
 
-/**
- * Gets the explanation for a Service or an address. Throws as `fetchStatus()` does, and with lbd's own message when lbd
- * does not know it.
- */
+/** Fetches the explanation for a Service or VIP. Throws if the daemon does not know the subject. */
 export async function fetchExplanation(
   socket: string,
   subject: string,
@@ -77,7 +73,7 @@ export async function fetchExplanation(
   return askForDocument(socket, 'GET', path, ({ addresses }) => Array.isArray(addresses));
 }
 
-/** Gets the events after the one with the id `after`, of one subject or of all. Throws as `fetchStatus()` does. */
+/** Fetches the events whose ID is greater than `after`, optionally for one subject only. */
 export async function fetchEvents(
   socket: string,
   after: number,
@@ -89,14 +85,14 @@ export async function fetchEvents(
   );
 }
 
-/** Asks who answers for an address. Throws as `fetchStatus()` does, and with lbd's own message when lbd cannot ask for it. */
+/** Makes the daemon send an ARP or NDP probe for `ip`, and returns the replies. Throws if the daemon cannot probe that IP. */
 export async function fetchWire(socket: string, ip: string): Promise<WireDocument> {
   return askForDocument(socket, 'GET', `/v1/wire?address=${encodeURIComponent(ip)}`, ({ answers }) =>
     Array.isArray(answers),
   );
 }
 
-/** Gets the progress of a drain. Throws as `fetchMembers()` does. */
+/** Fetches the progress of a drain. Throws if gossip is off. */
 export async function fetchDrain(
   socket: string,
   counted: 'with connections' | 'addresses only',
@@ -105,14 +101,12 @@ export async function fetchDrain(
   return asDrainStatus(socket, await ask(socket, 'GET', `/v1/drain${query}`, TIMEOUT_MS));
 }
 
-/** Starts a command in lbd; resolves when it has begun. Throws as `fetchMembers()` does. */
+/** Starts a drain, undrain or rebalance, and resolves once it has begun. Throws if gossip is off. */
 export async function command(socket: string, name: 'drain' | 'undrain' | 'rebalance'): Promise<DrainStatus> {
   return asDrainStatus(socket, await ask(socket, 'POST', `/v1/${name}`, TIMEOUT_MS));
 }
 
-/**
- * Makes lbd forget a removed host. Throws as `fetchStatus()` does, and with lbd's own message when it refuses.
- */
+/** Makes the daemon forget a removed host. Throws if it refuses. */
 export async function forget(
   socket: string,
   subject: { address: string } | { host: string },
@@ -121,20 +115,17 @@ export async function forget(
   return askForDocument(socket, 'POST', path, ({ ip, host }) => typeof (ip ?? host) === 'string');
 }
 
-/**
- * Gives Services other addresses. Throws as `fetchStatus()` does, and with lbd's own message when another host allocates or it
- * does not know a name.
- */
+/** Assigns new VIPs to Services. Throws if this host is not the allocator, or if a name is unknown. */
 export async function reassign(socket: string, query: URLSearchParams): Promise<ReassignDocument> {
   return askForDocument(socket, 'POST', `/v1/reassign?${query}`, ({ services }) => Array.isArray(services));
 }
 
-/** Makes lbd read its configuration again. Throws as `fetchStatus()` does; a refused configuration is an answer. */
+/** Makes the daemon reload its configuration. An invalid configuration is reported in the response, not thrown. */
 export async function reload(socket: string): Promise<ReloadDocument> {
   return askForDocument(socket, 'POST', '/v1/reload', ({ problems }) => Array.isArray(problems));
 }
 
-/** Requests a document. Throws unless it has the version of this lbctl and `hasContent` accepts it. */
+/** Requests a JSON document. Throws unless its version matches this lbctl and `hasContent` accepts it. */
 async function askForDocument<Document>(
   socket: string,
   method: 'GET' | 'POST',
@@ -175,7 +166,7 @@ function isConfigListing(value: unknown): value is ConfigListing {
 /** A status document, possibly of a version that this lbctl does not know. */
 export type StatusAnswer = { readonly version: number; readonly lbd: StatusDocument['lbd'] };
 
-/** Returns the document if this lbctl can show its version; throws otherwise. */
+/** Returns the status document, or throws if this lbctl cannot render its version. */
 export function asStatusDocument(answer: StatusAnswer): StatusDocument {
   if (answer.version !== STATUS_VERSION) {
     const message =
@@ -216,7 +207,7 @@ function httpError(status: number, body: string): Error {
   return new Error(`HTTP ${status}: ${body.trim().slice(0, 200)}`);
 }
 
-/** lbd's own message when it refuses the request; undefined for any other answer. */
+/** Converts the daemon's rejection of a request into an error with its message. Returns undefined for any other response. */
 function refusal(status: number, path: string, body: string): LbdError | undefined {
   if (status !== 400 && status !== 404 && status !== 409) return undefined;
   const answer = parseJson(body);

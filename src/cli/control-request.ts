@@ -1,17 +1,14 @@
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 
-/** The status of 10,000 Services has about 5 MB. */
+/** The status document for 10,000 Services is about 5 MB. */
 const MAX_ANSWER_BYTES = 64 << 20;
 
 export type ControlResponse = { readonly status: number; readonly body: string };
 
-/** The server did not answer completely in time. */
+/** The server did not send a complete response in time. */
 export class RequestTimeout extends Error {}
 
-/**
- * Sends an HTTP request without a body to a unix socket. Rejects with `RequestTimeout`, the error of a system call, or an error
- * that says what is wrong with the answer.
- */
+/** Sends an HTTP request without a body to a unix socket. Rejects with `RequestTimeout`, a system error or a protocol error. */
 export async function request(
   socketPath: string,
   method: 'GET' | 'POST',
@@ -44,7 +41,7 @@ async function readBody(response: AsyncIterable<Buffer>): Promise<string> {
   return Buffer.concat(chunks).toString('utf8');
 }
 
-/** Node's own messages, such as "socket hang up" and "aborted", do not tell an operator what happened. */
+/** Replaces Node's error messages, such as "socket hang up" and "aborted", with ones that an operator understands. */
 function withPlainMessage(thrown: unknown): unknown {
   const { code } = thrown as NodeJS.ErrnoException;
   if (code === 'ECONNRESET') return new Error('lbd closed the connection before its response was complete');

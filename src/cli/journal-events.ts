@@ -7,7 +7,7 @@ import type { CliIo } from './cli-io.ts';
 import type { ShownEvent } from './render/render-events.ts';
 import { runBounded, runBoundedSync } from './support-bundle/bounded-program.ts';
 
-/** Reads events of lbd from the journal: also of versions that wrote no fields, and lines that lbd wrote as text. */
+/** Reads lbd's events from the systemd journal, including plain text lines and entries from versions that set no journal fields. */
 
 const LIMITS = { timeoutMs: 5_000, maxBytes: 64 << 20 };
 const FIELDS = ['MESSAGE', 'PRIORITY', 'LBD_EVENT', 'LBD_ADDRESS', 'LBD_SERVICE', 'LBD_MEMBER'];
@@ -15,7 +15,7 @@ const FIELDS = ['MESSAGE', 'PRIORITY', 'LBD_EVENT', 'LBD_ADDRESS', 'LBD_SERVICE'
 type Severity = ShownEvent['severity'];
 type Fields = Readonly<Record<string, unknown>>;
 
-/** By the priority of syslog(3), 0 to 7. */
+/** Indexed by syslog(3) priority, 0 to 7. */
 const SEVERITIES: readonly Severity[] = [
   'error',
   'error',
@@ -36,20 +36,20 @@ const LEVELS: Readonly<Record<LogLevel, Severity>> = {
 export type JournalRange = {
   readonly fromMs: number;
   readonly untilMs: number;
-  /** If there are more, only the newest are read. */
+  /** If the range has more entries, only the newest are read. */
   readonly entriesMax: number;
 };
 
 export type JournalAnswer = {
-  /** The oldest first. */
+  /** Oldest first. */
   readonly events: readonly ShownEvent[];
-  /** Set when there were more than `entriesMax`: from this time on, no event is missing. */
+  /** Set if the entry limit was reached: the time from which the list is complete. */
   readonly allSinceMs?: number;
-  /** Why the newest are missing: journalctl was ended after some time or at some size. */
+  /** Set if the newest events are missing because journalctl hit the time or size limit; says which. */
   readonly cut?: string | undefined;
 };
 
-/** Rejects with an LbdError where the caller may not read the journal, or there is none. */
+/** Reads the events in a time range. Rejects with an `LbdError` if the journal is missing or not readable. */
 export async function journalEvents(
   { fromMs, untilMs, entriesMax }: JournalRange,
   { env, isBeside = false }: Pick<CliIo, 'env' | 'isBeside'>,
@@ -57,7 +57,7 @@ export async function journalEvents(
   const args = [
     '--no-pager',
     '--output=json',
-    // Without this, journalctl leaves out the text of long lines.
+    // Without --all, journalctl omits the text of long lines.
     '--all',
     `--output-fields=${FIELDS.join(',')}`,
     '--identifier=lbd',
@@ -67,8 +67,8 @@ export async function journalEvents(
   ];
   const run = isBeside ? runBounded : runBoundedSync;
   const { text, cut } = await run('journalctl', args, LIMITS, env);
-  // --output=json implies --quiet, which hides "No journal files were found." (systemd 252). With --header, journalctl prints
-  // that complaint and no output, so `run` throws.
+  // --output=json implies --quiet, which hides "No journal files were found." (systemd 252). --header prints that error and no
+  // output, so `run` throws.
   if (text === '') await run('journalctl', ['--no-pager', '--system', '--header'], LIMITS, env);
   const lines = text.trimEnd().split('\n');
   const thisBoot = currentBoot();
@@ -98,8 +98,8 @@ function eventOf(entry: Fields | undefined, thisBoot: Boot): ShownEvent | undefi
 }
 
 /**
- * The time in the line is that of the event; the journal has when the line arrived, in microseconds. Both are wrong if the clock
- * was set since then. So lines since the start of the host get their time from the monotonic clock, which nobody can set.
+ * Returns an event's time. Entries of the current boot use the monotonic clock, because the wall clock may have been set since.
+ * Others use the time in the log line, or else the journal's receive time (in microseconds).
  */
 function timeOf(entry: Fields, fields: Fields | undefined, { id, beganMs }: Boot): number {
   const sinceBoot = id !== undefined && entry['_BOOT_ID'] === id ? entry['__MONOTONIC_TIMESTAMP'] : undefined;
@@ -131,11 +131,11 @@ function recordOf(text: string): Fields | undefined {
   }
 }
 
-/** The `id` as the journal writes it, and when the host started, by the clock as it is now. */
+/** The boot ID in the journal's format, and the boot time by the current wall clock. */
 type Boot = { readonly id: string | undefined; readonly beganMs: number };
 
 function currentBoot(): Boot {
-  // CLOCK_MONOTONIC, as in the journal. It stops while the host is suspended, so it is no help after that.
+  // CLOCK_MONOTONIC, as in the journal. It stops during suspend, so it cannot date entries on a host that has been suspended.
   const upMs = Number(process.hrtime.bigint() / 1_000n) / 1_000;
   const wasSuspended = Math.abs(uptime() * 1_000 - upMs) > 1_000;
   const id = readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim().replaceAll('-', '');

@@ -22,10 +22,10 @@ import type { BundleOptions } from './support-bundle/support-bundle.ts';
 type JsonOption = { readonly json: boolean };
 type ListOptions = JsonOption & { readonly namespace?: string };
 
-/** Adds commands. `socket` returns the path of the control socket once the command line is parsed. */
+/** Registers commands. `socket` returns the path of the control socket once the command line is parsed. */
 type AddCommands = (program: CliCommand, io: CliIo, socket: () => string) => void;
 
-/** The groups of `--help`, in its order. */
+/** The command groups, in the order that `--help` lists them. */
 const GROUPS: Readonly<Record<string, readonly AddCommands[]>> = {
   'Set up hosts:': [addSetupCommands, addKubeconfigCommand, addImportCommand, addUninstallCommand],
   'Change the configuration:': [addCheckCommand, addConfigCommands],
@@ -36,12 +36,12 @@ const GROUPS: Readonly<Record<string, readonly AddCommands[]>> = {
   [OTHER_COMMANDS]: [addOtherCommands],
 };
 
-/** The operator's command line. */
+/** Runs lbctl and returns its exit status. */
 export function lbctl(args: readonly string[], io: CliIo): Promise<number> {
   return runProgram(lbctlProgram(io), args, io);
 }
 
-/** The commands of lbctl, from which its manual is made as well. Most show an answer from the daemon's control socket. */
+/** Defines lbctl's commands, from which its man page is also generated. Most query the daemon's control socket. */
 export function lbctlProgram(io: CliIo): CliCommand {
   const program = createProgram(
     'lbctl',
@@ -62,7 +62,6 @@ const ADMIN_KUBECONFIG = [
   "an admin kubeconfig; default: kubectl's, or that of kubeadm, k3s, RKE2, k0s or MicroK8s",
 ] as const;
 
-/** See docs/quick-start.md. */
 function addSetupCommands(program: CliCommand, io: CliIo): void {
   program
     .command('setup')
@@ -140,7 +139,6 @@ function addKubeconfigCommand(program: CliCommand, io: CliIo): void {
     });
 }
 
-/** See docs/migrating.md. */
 function addImportCommand(program: CliCommand, io: CliIo): void {
   const projects = ['metallb', 'purelb', 'openelb', 'kube-vip', 'cilium'];
   program
@@ -158,7 +156,6 @@ function addImportCommand(program: CliCommand, io: CliIo): void {
     );
 }
 
-/** See docs/maintenance.md. */
 function addUninstallCommand(program: CliCommand, io: CliIo): void {
   program
     .command('uninstall')
@@ -292,7 +289,6 @@ function addClusterCommands(program: CliCommand, io: CliIo, socket: () => string
 
 const SERVICE_NAMESPACE = 'the namespace of the Service';
 
-/** See docs/troubleshooting.md. */
 function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () => string): void {
   program
     .command('doctor')
@@ -363,7 +359,6 @@ function addSupportCommand(program: CliCommand, io: CliIo, socket: () => string)
     });
 }
 
-/** See docs/maintenance.md. */
 function addDrainCommands(program: CliCommand, io: CliIo, socket: () => string): void {
   program
     .command('drain')
@@ -438,7 +433,7 @@ function addAllocationCommands(program: CliCommand, io: CliIo, socket: () => str
     );
 }
 
-/** These commands work on files, without the daemon. */
+/** Registers the gossip key commands, which work on files and do not need the daemon. */
 function addKeyCommands(program: CliCommand, io: CliIo): void {
   program
     .command('keygen')
@@ -507,7 +502,7 @@ function addOtherCommands(program: CliCommand, io: CliIo, socket: () => string):
 }
 
 const WATCH_EVERY_S = 2;
-/** lbd makes the whole status for each question, so nobody asks more often. */
+/** Limits the refresh rate, because the daemon builds the whole status document for each request. */
 const WATCH_MIN_S = 0.5;
 const WATCH_MAX_S = 3600;
 

@@ -10,12 +10,12 @@ type CleanupCommand = {
   readonly unit: string;
 };
 
-/** The daemon's own command line. */
+/** Runs the `lbd` command line and returns its exit status. */
 export function lbd(args: readonly string[], io: CliIo): Promise<number> {
   return runProgram(lbdProgram(io), args, io);
 }
 
-/** The commands of lbd, from which its manual is made as well. Each command loads only the modules that it needs. */
+/** Defines lbd's commands, from which its man page is also generated. Each command loads only the modules that it needs. */
 export function lbdProgram(io: CliIo): CliCommand {
   const program = createProgram(
     'lbd',

@@ -6,10 +6,10 @@ import { CliCommand } from './cli-command.ts';
 import { type CliIo, EXIT_OK, EXIT_USAGE, reportFailure, UsageError } from './cli-io.ts';
 import { printable } from './render/text.ts';
 
-/** The last group of `--help`, which has the command `help`. */
+/** The heading of the last group in `--help`, which contains the `help` command. */
 export const OTHER_COMMANDS = 'Other:';
 
-/** A command tree that writes to `io` and never ends the process by itself. */
+/** Creates a root command that writes to `io` and never calls `process.exit()`. */
 export function createProgram(name: string, description: string, io: CliIo): CliCommand {
   return new CliCommand(name)
     .description(description)
@@ -26,21 +26,21 @@ export function createProgram(name: string, description: string, io: CliIo): Cli
     .configureOutput({ writeOut: io.out, writeErr: io.err, getOutHasColors: () => io.colour });
 }
 
-/** What the list of commands has beside a name: the summary, and an example below it. */
+/** Formats an entry of the command list: the summary, with an example below it. */
 function listEntry(command: Command): string {
   const [example] = command instanceof CliCommand ? command.examples : [];
   return example === undefined ? command.description() : `${command.summary()}\n$ ${example}`;
 }
 
-/** That a switch is off by default is no news. */
+/** Omits "(default: false)" from the help for boolean flags. */
 function optionDescription(option: Option): string {
   return new Help().optionDescription(option).replace(' (default: false)', '');
 }
 
-/** Runs a program on the arguments after its name and gives the exit status: 0 done, 1 failed, 2 called wrongly. */
+/** Runs a program with the given arguments and returns the exit status: 0 for success, 1 for failure, 2 for a usage error. */
 export async function runProgram(program: Command, args: readonly string[], io: CliIo): Promise<number> {
   nameHelp(program, program.name());
-  // `help bgp routes` is `bgp routes --help`: commander's own command takes one word.
+  // Rewrite `help bgp routes` to `bgp routes --help`, because commander's help command takes only one word.
   const [first, ...rest] = args;
   try {
     const asked =
@@ -57,7 +57,7 @@ export async function runProgram(program: Command, args: readonly string[], io: 
   }
 }
 
-/** kubectl users type `-n shop` and `-o json` before the command as well, where commander knows only the options of the program. */
+/** Moves a leading `-n shop` or `-o json` to the end. kubectl accepts them before the subcommand, but commander does not. */
 function withKubectlOptionsLast(program: Command, args: readonly string[]): readonly string[] {
   const at = args.findIndex((word) => /^(?:-[no]|--(?:namespace|output)(?:=|$))/.test(word));
   if (at < 0 || program.parseOptions(args.slice(0, at)).operands.length > 0) return args;
@@ -65,10 +65,7 @@ function withKubectlOptionsLast(program: Command, args: readonly string[]): read
   return [...withKubectlOptionsLast(program, args.toSpliced(at, length)), ...args.slice(at, at + length)];
 }
 
-/**
- * Commander gives the help of `lbctl` for `lbctl anything --help`, and counts the arguments for `lbctl bgp anything`. Both name
- * the unknown command instead.
- */
+/** Reports an unknown command by name. commander would print help for `lbctl typo --help`, and "too many arguments" for `lbctl bgp typo`. */
 function refuseUnknownCommand(program: Command, args: readonly string[]): void {
   let command = program;
   for (const word of program.parseOptions([...args]).operands) {
@@ -83,13 +80,13 @@ function refuseUnknownCommand(program: Command, args: readonly string[]): void {
   }
 }
 
-/** After a wrong call, each command names its own help: only that lists its arguments and options. */
+/** Makes each command's usage errors point to its own `--help`, which lists its arguments and options. */
 function nameHelp(command: Command, call: string): void {
   command.showHelpAfterError(`(see ${call} --help)`);
   for (const inner of command.commands) nameHelp(inner, `${call} ${inner.name()}`);
 }
 
-/** Ends a command with its exit status, because commander ignores the return value of an action. */
+/** Exits a command with `status` by throwing, because commander ignores the return value of an action. */
 export function exitWith(status: number): void {
   if (status !== EXIT_OK) throw new ExitStatus(status);
 }
@@ -103,13 +100,13 @@ class ExitStatus extends Error {
   }
 }
 
-/** The option of commands that check a text before `kubectl apply` takes it. */
+/** The `--file` option, which validates a ConfigMap before `kubectl apply`. */
 export const PROPOSED = [
   '-f, --file <file>',
   'check this ConfigMap manifest, or just its lbd.toml, before you apply it; - for standard input',
 ] as const;
 
-/** `lbd check` and `lbctl check` are one command. */
+/** Registers the `check` command, which lbd and lbctl share. */
 export function addCheckCommand(program: CliCommand, io: CliIo): void {
   const call = `${program.name()} check`;
   program

@@ -4,15 +4,12 @@ import { decodeText } from '../lib/text/decode-text.ts';
 
 const STANDARD_INPUT = '-';
 
-/** What messages call a file that somebody typed; `-` is standard input. */
+/** Returns the name of an input file for messages; `-` is standard input. */
 export function inputName(file: string): string {
   return file === STANDARD_INPUT ? 'standard input' : file;
 }
 
-/**
- * Reads a file of any kind, also a pipe such as that of `<(kubectl get …)`. Resolves with a little more than `mostBytes` where there is
- * more. Rejects with the system's error.
- */
+/** Reads a file or pipe, such as `<(kubectl get …)`. Stops soon after `maxBytes`, so a longer result means that it is truncated. */
 export async function readInput(file: string, mostBytes: number): Promise<Buffer> {
   const parts: Buffer[] = [];
   let length = 0;
@@ -24,7 +21,7 @@ export async function readInput(file: string, mostBytes: number): Promise<Buffer
   return Buffer.concat(parts);
 }
 
-/** The same as text. Rejects with LbdError `code`. */
+/** Reads a file or pipe as UTF-8 text. Rejects with an `LbdError` that has the given `code`. */
 export async function readInputText(file: string, mostBytes: number, code: string): Promise<string> {
   const refuse = (message: string) => new LbdError(code, `${inputName(file)}: ${message}`);
   let bytes: Buffer;

@@ -1,8 +1,8 @@
 import { createInterface } from 'node:readline';
 
 /**
- * Asks the person at the terminal, and resolves with the line that they type; undefined when the input ends (Ctrl-D). The
- * terminal itself edits the line, so that this works on every kind of terminal, and Ctrl-C ends the process as always.
+ * Prompts the user and resolves with the typed line, or undefined at end of input (Ctrl-D). Line editing is left to the tty, so that
+ * every terminal works and Ctrl-C exits as usual.
  */
 export function askTerminal(question: string): Promise<string | undefined> {
   (process.stdout.isTTY ? process.stdout : process.stderr).write(question);

@@ -13,7 +13,7 @@ import {
 import { field, type Places, type PoolProblem } from './pools.ts';
 import { quote } from './problem.ts';
 
-/** One or more overlapping aggregates of a pool and family, as one range. */
+/** The address range that a pool's aggregate routes cover in one IP family. Overlapping aggregates are merged. */
 type Cover = {
   readonly pool: number;
   readonly name: string;
@@ -22,16 +22,13 @@ type Cover = {
   readonly range: IpRange;
 };
 
-/**
- * Finds doubtful aggregates of pools. Like `poolProblems()`, it takes the document before validation and skips values of a
- * wrong type. It never enumerates a range.
- */
+/** Warns about aggregates that are unused or overlap. Takes unvalidated `[[pool]]` tables and never enumerates a range. */
 export function aggregateProblems(pools: unknown, places: Places): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   return [...missingFamilies(pools), ...sharedAggregates(pools).map((shared) => overlap(shared, places))];
 }
 
-/** Finds aggregates for a family of which the pool has no addresses. */
+/** Warns about an aggregate for an IP family in which the pool has no addresses. */
 function missingFamilies(pools: readonly unknown[]): readonly PoolProblem[] {
   return pools.flatMap((pool, index) => {
     const ranges = rangesOf(pool);
@@ -66,10 +63,10 @@ function coversOf(pool: unknown, index: number): readonly Cover[] {
   return covers;
 }
 
-/** Two pools with overlapping aggregates. The first address of `inner` is in both. */
+/** Two pools whose aggregates overlap. The first address of `inner` lies in both. */
 export type SharedAggregate = { readonly earlier: Cover; readonly later: Cover; readonly inner: Cover };
 
-/** Returns each pair of pools once. `pools` as in `aggregateProblems()`. */
+/** Finds pools whose aggregates overlap, and returns each pair once. `pools` may be unvalidated. */
 export function sharedAggregates(pools: unknown): readonly SharedAggregate[] {
   if (!Array.isArray(pools)) return [];
   const covers = pools.flatMap((pool, index) => coversOf(pool, index));
@@ -86,7 +83,7 @@ export function sharedAggregates(pools: unknown): readonly SharedAggregate[] {
   return [...found.values()];
 }
 
-/** For each pool, the names of all pools with addresses in its aggregates. */
+/** For each pool, returns the names of all pools that have addresses inside its aggregates. */
 export function poolsUnderAggregates(
   pools: readonly { readonly name: string }[],
 ): readonly (readonly string[])[] {

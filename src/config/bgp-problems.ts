@@ -8,28 +8,25 @@ import { type KeyPath, MAX_PROBLEMS, quote } from './problem.ts';
 import { BGP_PORT, type BgpDocument, MAX_PEERS, peerSchema } from './schema/bgp-schema.ts';
 import type { WarningContext } from './warnings/types.ts';
 
-/** Finds errors and doubtful settings in the table [bgp] that concern more than one value. */
+/** Finds errors and likely mistakes in `[bgp]` that involve more than one value. */
 
 type PeerDocument = BgpDocument['peer'][number];
 type RuleDocument = BgpDocument['advertise'][number];
 type PoolDocument = { readonly name: string };
 type Problem = { readonly path: KeyPath; readonly message: string };
 
-/** `hosts` and `node_selector` of a peer or a rule. Compiled once, because each is compared with all the others. */
+/** The `hosts` and `node_selector` keys of a peer or rule, compiled once because every pair of filters is compared. */
 type HostFilter = {
   readonly hosts: readonly string[];
   readonly matches: (name: string) => boolean;
-  /** The selectors as one text; undefined without any. */
+  /** All node selectors joined into one string for comparison; undefined if there are none. */
   readonly selector: string | undefined;
 };
 
-/** A peer with its position among all [[bgp.peer]]. */
+/** A `[[bgp.peer]]` table with its index in the list. */
 type Peer = PeerDocument & { readonly index: number; readonly filter: HostFilter };
 
-/**
- * Finds settings that exclude each other, in two peers or in one. It takes the table before validation, so that these
- * errors are reported together with wrong values. Peers with a wrong value are skipped here.
- */
+/** Finds conflicting peer settings. Takes the unvalidated table, so that all errors are reported together; skips invalid peers. */
 export function bgpErrors(written: unknown, places: Places): readonly Problem[] {
   const peers = soundPeers(written);
   return [
@@ -51,7 +48,7 @@ function soundPeers(written: unknown): readonly Peer[] {
   });
 }
 
-/** Warnings: settings that are allowed but are probably mistakes. */
+/** Warns about BGP settings that are valid but probably mistakes. */
 export function bgpHazards(
   bgp: BgpDocument | undefined,
   pools: readonly PoolDocument[],
@@ -68,7 +65,7 @@ export function bgpHazards(
   const peerNames = bgp.peer.map(peerName).filter((name) => name !== undefined);
   return [
     ...(places.isPartial ? [] : unknownNames('pools', rules, poolNames)),
-    // A peer without name and address is named after its gateway's address, which only the host itself knows.
+    // A peer without a name or address is named after the default gateway, which is unknown here, so skip the check.
     ...(peerNames.length < bgp.peer.length ? [] : unknownNames('peers', rules, peerNames, bgp.peer)),
     ...rules.flatMap((rule, index) => foreignLocalPref(rule, index, bgp, hostFilters, places)),
     ...rulesWithinAggregates(rules, pools, places),
@@ -77,7 +74,7 @@ export function bgpHazards(
   ];
 }
 
-/** The peer's name in rules and messages; undefined: the address of the default gateway. */
+/** Returns the name that rules and messages use for a peer. Undefined for the default gateway, which is named by its IP. */
 export function peerName({ name, address, interface: nic }: PeerDocument): string | undefined {
   return name ?? address ?? nic;
 }
@@ -116,8 +113,8 @@ function repeatedNames(peers: readonly Peer[], { place }: Places): readonly Prob
 }
 
 /**
- * Finds peers with the same pair of addresses. A router identifies a session by them, so two such sessions would close each
- * other. A peer with a `node_selector` may come before another one for the same session: on a node that matches both, the first applies.
+ * Finds peers with the same source and destination IP. A router identifies a session by that pair, so the sessions would reset each
+ * other. A peer with a `node_selector` may precede another for the same session: on a node that matches both, the first applies.
  */
 function repeatedPeers(peers: readonly Peer[], { place }: Places): readonly Problem[] {
   return peers.flatMap((peer) => {
@@ -146,14 +143,14 @@ function isSameSession(left: PeerDocument, right: PeerDocument): boolean {
   );
 }
 
-/** Normalizes an address, because IPv6 addresses can be written in several ways. */
+/** Normalizes an IP for comparison, because an IPv6 address has several spellings. */
 function canonical(address: string | undefined): string | undefined {
   return address === undefined ? undefined : (parseIp(address) ?? address.toLowerCase());
 }
 
 /**
- * Whether some host certainly matches both filters. For `a*` and `*b` that depends on the hosts' names, and for two
- * selectors on the labels of nodes, so `lbd check` reports it on the host.
+ * True if some host is certain to match both filters. An overlap of `a*` and `*b`, or of two selectors, depends on host names and
+ * Node labels, so `lbd check` reports it on the host.
  */
 function mayShareHost(left: HostFilter, right: HostFilter): boolean {
   if ((left.selector ?? right.selector) !== (right.selector ?? left.selector)) return false;
@@ -172,7 +169,7 @@ function unknownNames(
   names: readonly string[],
   peers: readonly PeerDocument[] = [],
 ): readonly Problem[] {
-  // The name of a peer can be a pattern itself: that of its interfaces.
+  // A peer's name can itself be a pattern, if the peer is named after its `interface` key.
   const isKnown = nameMatcher(names);
   const unknown = rules.flatMap((rule, index) =>
     rule[key].flatMap((name, position) => {
@@ -182,7 +179,7 @@ function unknownNames(
   );
   return unknown.map(({ path, name }, count) => {
     const what = key === 'pools' ? 'a pool' : 'a peer';
-    // Only this many problems are shown, and searching for a similar name takes time.
+    // Searching for a similar name is slow, so skip it for problems that will not be shown.
     const near =
       count < MAX_PROBLEMS
         ? (peers.find(({ address }) => address === name)?.name ?? nearest(name, names))
@@ -222,7 +219,7 @@ function foreignLocalPref(
   });
 }
 
-/** Warns when pools under one route have different rules: only the rules of one pool can apply to the route. */
+/** Warns when pools that share an aggregate route match different rules, since only one pool's rules can apply to the route. */
 function rulesWithinAggregates(
   rules: readonly RuleDocument[],
   pools: readonly PoolDocument[],
@@ -240,7 +237,7 @@ function rulesWithinAggregates(
   });
 }
 
-/** Warns once for each pool whose aggregate some peers do not get (`splitsAggregate()` in src/bgp). */
+/** Warns for each pool whose aggregate is replaced by host routes because of a `service_selector` (`splitsAggregate()` in src/bgp). */
 function splitAggregates(
   rules: readonly RuleDocument[],
   pools: readonly PoolDocument[],
@@ -260,7 +257,7 @@ function splitAggregates(
   });
 }
 
-/** An empty list matches every name. */
+/** Compiles name patterns into a predicate. An empty list matches every name. */
 function nameFilter(patterns: readonly string[]): (name: string | undefined) => boolean {
   const matches = nameMatcher(patterns);
   return (name) => patterns.length === 0 || (name !== undefined && matches(name));

@@ -2,24 +2,24 @@ import { type Ip, isLoopback, parseIp } from '../lib/ip.ts';
 import { fail, ok, type Result } from '../lib/result.ts';
 
 type Check = {
-  /** As written. */
+  /** The URL as configured. */
   readonly text: string;
   readonly scheme: 'http' | 'https' | 'tcp';
-  /** Undefined: `localhost`. */
+  /** The loopback IP to connect to; undefined for `localhost`. */
   readonly host: Ip | undefined;
   readonly port: number;
-  /** Empty for tcp. */
+  /** The HTTP path and query; empty for a TCP check. */
   readonly path: string;
 };
 
 const EXPECTED = 'expected a URL without a host, such as "https://:6443/readyz" or "tcp://:53"';
 const DEFAULT_PORTS = { http: 80, https: 443, tcp: undefined } as const;
 
-/** Reads `https://:6443/readyz`. The failure says what was expected. */
+/** Parses a health check URL such as `https://:6443/readyz`. The error says what was expected. */
 export function parseCheck(value: string): Result<Check, string> {
   const [, name = '', rest = ''] = /^(https?|tcp):\/\/(\S+)$/i.exec(value.trim()) ?? [];
   const scheme = name.toLowerCase() as Check['scheme'] | '';
-  // URLs need a host. Neither http nor https: they would drop their own port.
+  // `URL` needs a host, so insert one. Use a dummy scheme, because `URL` drops the default port of http and https.
   const url = scheme === '' ? null : URL.parse(`check://${rest.startsWith(':') ? 'localhost' : ''}${rest}`);
   if (scheme === '' || url === null || url.username !== '' || url.hash !== '') return fail(EXPECTED);
   const host = url.hostname.replace(/^\[|\]$/g, '');

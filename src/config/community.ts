@@ -1,16 +1,16 @@
 import { nearest } from '../lib/text/suggest.ts';
 
-/** A community of BGP (RFC 1997) as one number, or a large one (RFC 8092) as its three. */
+/** A standard BGP community (RFC 1997) as one number, or a large community (RFC 8092) as three. */
 export type Community = number | readonly [number, number, number];
 
-/** IANA: BGP Well-known Communities. lbd shows these by name. */
+/** The IANA well-known BGP communities that lbd prints by name. */
 const SHOWN_BY_NAME: Readonly<Record<string, number>> = {
   'no-export': 0xffff_ff01,
   'no-advertise': 0xffff_ff02,
   'no-export-subconfed': 0xffff_ff03,
   'no-peer': 0xffff_ff04,
 };
-/** The others. Output has them as numbers, which scripts may look for. */
+/** The remaining well-known communities. lbd prints them as numbers, which scripts may rely on. */
 const SHOWN_AS_NUMBERS: Readonly<Record<string, number>> = {
   'graceful-shutdown': 0xffff_0000,
   blackhole: 0xffff_029a,
@@ -24,7 +24,7 @@ const SHOWN_AS_NUMBERS: Readonly<Record<string, number>> = {
   'route-filter-translated-v6': 0xffff_0004,
   'route-filter-v6': 0xffff_0005,
 };
-/** Names that routers and other load balancers have for some of them, and for 0:0. */
+/** Aliases that routers and other load balancers use for well-known communities and for 0:0. */
 const OTHER_NAMES: Readonly<Record<string, number>> = {
   internet: 0,
   'local-as': 0xffff_ff03,
@@ -40,15 +40,12 @@ const BY_FOLDED_NAME = new Map(
 const MAX_U16 = 0xffff;
 const MAX_U32 = 0xffff_ffff;
 
-/** `NO_EXPORT`, `No-Export` and `no-export` are the same name. */
+/** Normalizes a community name, so that `NO_EXPORT`, `No-Export` and `no-export` are equal. */
 function folded(name: string): string {
   return name.toLowerCase().replaceAll(/[-_ ]/g, '');
 }
 
-/**
- * `64512:100`, `64512:1:2`, which can also be written `large:64512:1:2`, or the name of a well-known community; undefined for
- * anything else.
- */
+/** Parses `64512:100`, `64512:1:2`, `large:64512:1:2` or the name of a well-known community. Returns undefined for anything else. */
 export function parseCommunity(text: string): Community | undefined {
   const known = BY_FOLDED_NAME.get(folded(text));
   if (known !== undefined) return known;
@@ -60,7 +57,7 @@ export function parseCommunity(text: string): Community | undefined {
   return Math.max(first, second, third) <= MAX_U32 ? [first, second, third] : undefined;
 }
 
-/** What was expected of a text that is no community; undefined when it is one. */
+/** Returns an error message if `text` is not a valid community. */
 export function communityProblem(text: string): string | undefined {
   if (parseCommunity(text) !== undefined) return undefined;
   const [, asn = ''] = /^(\d{1,10}):\d{1,10}$/.exec(text) ?? [];
@@ -69,14 +66,14 @@ export function communityProblem(text: string): string | undefined {
   return `expected a community such as "64512:100", a large one such as "64512:1:2", or a name (${NAMES.join(', ')})`;
 }
 
-/** The community that a refused text probably means: `(64512,100)` as in BIRD, a number, or a misspelt name. */
+/** Suggests a correction for an invalid community: BIRD's `(64512,100)`, a plain number, or a misspelt name. */
 export function meantCommunity(text: string): string | undefined {
   if (/^\d{5,10}$/.test(text)) return formatCommunity(Number(text));
   const [, tuple] = /^\(([\d, ]+)\)$/.exec(text) ?? [];
   return tuple?.replaceAll(/\s*,\s*/g, ':').trim() ?? nearest(text, NAMES);
 }
 
-/** A text that `parseCommunity()` reads as this community. */
+/** The inverse of `parseCommunity()`. */
 export function formatCommunity(community: Community): string {
   if (typeof community !== 'number') return community.join(':');
   const name = Object.keys(SHOWN_BY_NAME).find((known) => SHOWN_BY_NAME[known] === community);

@@ -6,25 +6,25 @@ import type { MergedDocument } from './toml/merge.ts';
 import type { TomlTable } from './toml/syntax.ts';
 
 /**
- * The text in the ConfigMap of `kubernetes.config_map`: the first layer of the configuration of all hosts. Whoever may write it
- * must not get at a secret of a host. So it has only the tables here, and no key that names a file.
+ * The tables allowed in the ConfigMap (`kubernetes.config_map`), which is the base layer of every host's configuration. Write access
+ * to it must not expose a host's secrets, so other tables and keys that name files are rejected.
  */
 
 export const CONFIG_MAP_TABLES = ['pool', 'address', 'local', 'virtual', 'egress', 'bgp'] as const;
 const TABLES: ReadonlySet<string> = new Set(CONFIG_MAP_TABLES);
 const EXPECTED = 'expected only [[pool]], [[address]], [local], [virtual], [egress] and [bgp] in a ConfigMap';
 
-/** What keys that name a file of the host end in. */
+/** Matches keys whose value is a path on the host. */
 const FILE_KEY = /(?:^|_)(?:file|directory|path|socket|kubeconfig)$/;
 
-/** What messages call the text of the ConfigMap `namespace/name`, in place of a file name. */
+/** The label that messages use instead of a file name for the ConfigMap `namespace/name`. */
 export function configMapTitle(name: string): string {
   return `ConfigMap ${name}`;
 }
 
 export type ForeignKey = { readonly path: KeyPath; readonly message: string };
 
-/** Finds what belongs in the files of a host. `isKnown` tells whether lbd has a table of this name: others are misspelt. */
+/** Finds tables and keys that a ConfigMap must not contain. Skips unknown tables, which the schema reports as misspelt. */
 export function foreignKeys(document: TomlTable, isKnown: (table: string) => boolean): readonly ForeignKey[] {
   if (isEmpty(document))
     return [{ path: [], message: 'expected at least one table such as [[pool]], got none' }];
@@ -35,7 +35,7 @@ export function foreignKeys(document: TomlTable, isKnown: (table: string) => boo
   });
 }
 
-/** Finds values that suit only one host, although every host reads them. */
+/** Finds ConfigMap values that are valid for only one host, such as a router ID. */
 export function hostSpecificKeys(document: TomlTable): readonly ForeignKey[] {
   const { router_id: routerId, peer } = (document['bgp'] ?? {}) as TomlTable;
   const found: ForeignKey[] = [];
@@ -54,7 +54,7 @@ export function hostSpecificKeys(document: TomlTable): readonly ForeignKey[] {
   return found;
 }
 
-/** Also for an empty [[pool]]. */
+/** True if a table contains no values at any depth, for example only an empty `[[pool]]`. */
 function isEmpty(value: unknown): boolean {
   return typeof value === 'object' && value !== null && Object.values(value).every(isEmpty);
 }
@@ -69,20 +69,20 @@ function fileKeys(value: unknown, path: KeyPath): readonly ForeignKey[] {
   });
 }
 
-/** The document without the tables that are not for a ConfigMap, so that each gives one message only. */
+/** Removes the tables that a ConfigMap must not contain, so that each is reported only once. */
 export function withoutForeignTables(document: TomlTable, isKnown: (table: string) => boolean): TomlTable {
   const kept = Object.entries(document).filter(([name]) => TABLES.has(name) || !isKnown(name));
   return Object.fromEntries(kept);
 }
 
-/** Equal for two elements of a list, such as two [[pool]], that mean the same: also where one has defaults written out. */
+/** Returns a canonical string for a list element such as a `[[pool]]`. Spelling out a default does not change the result. */
 export function identityOf(list: KeyPath, element: TomlTable): string {
   const schema = schemaAt([...list, 0]);
   const read = schema && z.safeParse(schema, element);
   return JSON.stringify(read?.success === true ? read.data : element);
 }
 
-/** The values of the ConfigMap in whose place a host has one of its own. */
+/** Finds the ConfigMap values that this host's files override. */
 export function overriddenValues(
   { document, locate }: { readonly document: TomlTable; readonly locate: Locator },
   merged: MergedDocument,

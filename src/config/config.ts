@@ -21,19 +21,17 @@ import { type ConfigDocument, parseListen } from './schema/schema.ts';
 import { parseSeed } from './seed.ts';
 
 /**
- * Converts a checked document into the configuration that the rest of lbd reads. `types.ts` names the types of the results. The
- * schema describes the keys; comments here say what it does not. Durations are in milliseconds.
+ * Converts a validated TOML document into the `Config` that the rest of lbd reads (see `types.ts`). The schema documents the keys.
  *
- * Hosts compare digests of their configurations, so that equal ones must look equal in every version: a key that `present()`
- * leaves out stays absent.
+ * Hosts compare digests of their configurations across versions. The field names of pool rules and of static addresses are hashed, so
+ * do not rename them, and keep unset keys absent (`omitUndefined()`).
  */
 
 export type ConfigDefaults = {
-  /** The system's host name. */
   readonly hostName: string;
 };
 
-/** `isNamed`: the document names the link for virtual addresses. Otherwise lbd may choose another name, because of Calico. */
+/** `isNamed`: `virtual.interface` is set explicitly. Otherwise lbd may choose another interface name to suit Calico. */
 export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isNamed: boolean) {
   const { host, kubernetes, local, virtual, egress, metrics, gossip, bgp } = document;
   const registers = document.ipam.map((register) => register.name);
@@ -57,9 +55,9 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
     local: {
       interfaces: local.interfaces,
       prefix: local.prefix,
-      /** Whole seconds; 0: permanent. */
+      /** The kernel lifetime of a layer 2 VIP, a whole number of seconds. 0 means permanent. */
       lifetimeMs: durationMs(local.lifetime),
-      /** 0: never. */
+      /** 0 disables periodic announcements. */
       announceIntervalMs: durationMs(local.announce_interval),
       keepConnections: local.keep_connections,
       ...present({ skipsVerification: !local.verify_vips || undefined }),
@@ -77,7 +75,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       type: virtual.type,
       routes: ownRoutes(virtual),
     },
-    /** Not in `virtual`, which only a restart applies. */
+    /** Kept outside `virtual`, because a change there needs a restart and this setting can be reloaded. */
     ...present({ hasExternalRouting: virtual.external_routing || undefined }),
     ...present({
       egress: egress.enabled
@@ -91,9 +89,9 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
     ...present({ resetsEarly: document.dead_nodes.reset_early || undefined }),
     ...present({ servicePortsOnly: document.firewall.service_ports_only }),
     arp: { enforceSysctls: document.arp.enforce_sysctls },
-    /** Undefined: this host works alone and takes every address that it can. */
+    /** Undefined without `[gossip]`: this host runs standalone and acquires every VIP that it can serve. */
     gossip: gossip && toGossip(gossip),
-    /** Undefined: lbd tells no router anything. */
+    /** Undefined if BGP is disabled. */
     bgp: bgp && toBgp(bgp),
     control: document.control,
     metrics: {
@@ -105,13 +103,13 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
   };
 }
 
-/** Undefined for the [[pool]] of the shipped file, which has no addresses yet. */
+/** Returns undefined for the placeholder `[[pool]]` of the packaged file, which has no addresses. */
 function toPool(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
   if (pool.addresses === undefined) return undefined;
   const addresses = pool.addresses.map(withPlainDashes);
   return {
     name: pool.name,
-    /** As written, for messages. */
+    /** The ranges as configured, for use in messages. */
     addresses,
     ranges: addresses.filter((each) => each !== HOST).map(toRange),
     autoAssign: pool.auto_assign,
@@ -122,15 +120,15 @@ function toPool(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
 }
 
 /**
- * The rules for giving the addresses of a pool; undefined when it has none. They never take an address from a Service. Lists
- * without an order are sorted, so that pools with the same meaning have equal rules.
+ * Returns a pool's allocation rules, or undefined if it has none. Rules never revoke an assigned VIP. Unordered lists are sorted, so
+ * that equivalent pools have equal rules.
  */
 function toRules(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
   const reserved = Object.entries(pool.reserve ?? {})
     .toSorted(([left], [right]) => (left < right ? -1 : 1))
     .map(([service, texts]) => [service, [...new Set(texts.map(toIp))].sort(compareIps)] as const);
   const rules = present({
-    /** In ascending order of their first address. */
+    /** Excluded ranges, sorted by first address. */
     exclude: filled(
       pool.exclude
         .map(toRange)
@@ -138,11 +136,11 @@ function toRules(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
     ),
     avoidBuggyIps: pool.avoid_buggy_ips || undefined,
     namespaces: filled(pool.namespaces.toSorted()),
-    /** Selectors as `parseLabelSelector()` takes them, of which one has to fit. */
+    /** Label selectors in the syntax of `parseLabelSelector()`. At least one must match. */
     namespaceSelector: toSelectors(pool.namespace_selector),
     serviceSelector: toSelectors(pool.service_selector),
     nodeSelector: toSelectors(pool.node_selector),
-    /** The most preferred first. */
+    /** Node selectors in order of preference. */
     preferNodes: pool.prefer_nodes === undefined ? undefined : [pool.prefer_nodes].flat(),
     confine: pool.confine || undefined,
     maxPerNamespace: pool.max_per_namespace,
@@ -151,14 +149,14 @@ function toRules(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
     multi: pool.multi || undefined,
     spread: pool.spread,
     order: pool.order === 'lowest' ? undefined : pool.order,
-    /** The name of the register that has to agree. */
+    /** The name of the external IPAM that must approve each allocation. */
     register: isDhcp ? undefined : pool.ipam,
-    /** `addresses` is ["host"]: Services get the host's own addresses, which are in no `ranges`. */
+    /** Set for `addresses = ["host"]`: Services share the host's own IPs, which are not listed in `ranges`. */
     isOfHost: pool.addresses?.includes(HOST) || undefined,
     ciliumLbIpam: pool.cilium_lb_ipam,
-    /** A DHCP server gives the addresses of the pool, at most this many of them. */
+    /** Set only for a DHCP pool: the maximum number of leases. */
     maxLeases: isDhcp ? (pool.max_leases ?? DEFAULT_LEASES) : undefined,
-    /** The addresses for single Services, by `namespace/name`. */
+    /** IPs reserved for specific Services, keyed by `namespace/name`. */
     reserve: reserved.length === 0 ? undefined : Object.fromEntries(reserved),
   });
   return Object.keys(rules).length === 0 ? undefined : rules;
@@ -168,7 +166,7 @@ function toSelectors(written: string | readonly string[] | undefined): readonly 
   return written === undefined ? undefined : [written].flat().toSorted();
 }
 
-/** Whether a DHCP server gives the addresses of the pool. An [[ipam]] of this name goes before that meaning. */
+/** True if a pool's `ipam` value selects DHCP. An `[[ipam]]` table named "dhcp" takes precedence. */
 export function isOfDhcp(ipam: unknown, registers: readonly unknown[]): boolean {
   return ipam === DHCP && !registers.includes(DHCP);
 }
@@ -177,7 +175,7 @@ function toStaticAddress(table: ConfigDocument['address'][number]) {
   const check = table.check === undefined ? undefined : parseCheck(table.check);
   return {
     name: table.name,
-    /** One of each family at most. */
+    /** At most one VIP per IP family. */
     ips: [table.v4, table.v6].flatMap((text) => parseIp(text ?? '') ?? []),
     hosts: table.hosts,
     ...present({ check: check?.ok === true ? check.value : undefined }),
@@ -192,7 +190,7 @@ function toRegister(register: ConfigDocument['ipam'][number]) {
   return {
     name,
     type,
-    /** Without a slash at its end, as paths are added to it. */
+    /** The base URL, without a trailing slash. */
     url: `${origin}${pathname}`.replace(/\/+$/, ''),
     owner,
     ...present({
@@ -205,7 +203,7 @@ function toRegister(register: ConfigDocument['ipam'][number]) {
   };
 }
 
-/** Table and protocol of routes that lbd creates. Undefined: the kernel creates one for each address's prefix. */
+/** Returns the table and protocol of the routes that lbd adds for routed VIPs. Undefined if the kernel's prefix routes are used. */
 function ownRoutes({ table, protocol }: ConfigDocument['virtual']) {
   if (table === undefined && protocol === undefined) return undefined;
   return { table: table ?? DEFAULT_ROUTES.table, protocol: protocol ?? DEFAULT_ROUTES.protocol };
@@ -219,15 +217,15 @@ function toGossip(gossip: NonNullable<ConfigDocument['gossip']>) {
     port,
     bind: gossip.bind.map(toPrefix),
     label: gossip.label,
-    /** Undefined: without keys. */
+    /** Undefined if gossip is unencrypted. */
     keyFile: gossip.insecure ? undefined : gossip.key_file,
-    /** Accepted sources; empty: all. */
+    /** Accepted source prefixes. An empty list accepts all. */
     allow: gossip.allow.map(toPrefix),
     profile: gossip.profile,
     timing: toTiming(gossip.timing),
     weight: gossip.weight,
     isolation: gossip.isolation,
-    /** Undefined: the gateways; empty: none. */
+    /** IPs to probe when checking for isolation. Undefined selects the gateways; an empty list disables the probes. */
     reference: gossip.reference?.map(toIp),
     drainOnStop: gossip.drain_on_stop,
     preempt: gossip.preempt,
@@ -237,7 +235,7 @@ function toGossip(gossip: NonNullable<ConfigDocument['gossip']>) {
   };
 }
 
-/** By the names of the election's settings; only those that are set. */
+/** The timers that `[gossip.timing]` overrides, keyed by their names in the election's settings. */
 type Timing = { [Name in (typeof KNOBS)[keyof typeof KNOBS]['name']]?: number };
 
 function toTiming(written: NonNullable<ConfigDocument['gossip']>['timing']): Timing {
@@ -255,7 +253,6 @@ export function toBgp(bgp: BgpDocument) {
     asn: bgp.asn,
     routerId: bgp.router_id === undefined ? undefined : toIp(bgp.router_id),
     peers: bgp.peer.map((peer) => toPeer(peer, bgp.asn)),
-    /** The first rule that matches a route and a peer applies. */
     rules: bgp.advertise.map((rule) => ({
       pools: rule.pools,
       peers: rule.peers,
@@ -276,7 +273,7 @@ export function toBgp(bgp: BgpDocument) {
   };
 }
 
-/** For `bfd = true`. */
+/** The BFD interval for `bfd = true`. */
 const USUAL_BFD = '300ms';
 
 function toPeer(peer: BgpDocument['peer'][number], asn: number) {
@@ -289,11 +286,11 @@ function toPeer(peer: BgpDocument['peer'][number], asn: number) {
     port: peer.port,
     asn: peer.asn,
     localAsn: peer.local_asn ?? asn,
-    /** Connect from the host's own address in this prefix. */
+    /** The session's source IP is this host's address within this prefix. */
     source: peer.source === undefined ? undefined : toPrefix(peer.source),
     passwordFile: peer.password_file,
     holdTimeMs: checked(parseFineDuration(peer.hold_time)),
-    /** Interval between BFD packets; undefined: no BFD. */
+    /** The interval between BFD packets; undefined if BFD is off. */
     bfdMs: bfd === undefined ? undefined : checked(parseFineDuration(bfd)),
     ttlSecurity: peer.ttl_security,
     maxPrefixes: peer.max_prefixes,
@@ -302,7 +299,6 @@ function toPeer(peer: BgpDocument['peer'][number], asn: number) {
   };
 }
 
-/** Leaves out keys without a value. */
 function present<Table extends object>(
   table: Table,
 ): { [Key in keyof Table]?: Exclude<Table[Key], undefined> } {
@@ -313,7 +309,7 @@ function filled<List extends readonly unknown[]>(list: List): List | undefined {
   return list.length === 0 ? undefined : list;
 }
 
-/** 0 means "never" or "for ever" and needs no unit. */
+/** Converts a validated duration to milliseconds. The number 0 needs no unit and means "never" or "forever". */
 export function durationMs(written: string | 0): number {
   const duration = written === 0 ? undefined : parseDuration(written);
   return duration === undefined ? 0 : checked(duration.ok ? duration.value : undefined);
@@ -328,7 +324,7 @@ export function toRange(text: string): IpRange {
   return checked(range.ok ? range.value : undefined);
 }
 
-/** A single address becomes a prefix with only that address. */
+/** Parses a prefix. A single IP becomes a /32 or /128. */
 function toPrefix(text: string): Prefix {
   const ip = parseIp(text);
   if (ip !== undefined) return { network: ip, length: FAMILY_BITS[familyOf(ip)] };

@@ -1,23 +1,23 @@
-/** Paths of the package. They have their own file, so that commands need not load the schema for a default. */
+/** Default paths and values. They are kept apart from the schema, so that commands can use them without loading it. */
 export const DEFAULT_CONFIG_FILE = '/etc/lbd.toml';
 export const DEFAULT_SOCKET = '/run/lbd/lbd.sock';
 export const DEFAULT_KUBECONFIG = '/etc/lbd/kubeconfig';
 export const DEFAULT_KEY_FILE = '/etc/lbd/gossip.keys';
-/** `lbctl invite` waits on this TCP port; the one before it is that of gossip. */
+/** The TCP port on which `lbctl invite` listens: the gossip port plus one. */
 export const DEFAULT_INVITE_PORT = 7947;
 /** The name of a [[pool]] without `name`. */
 export const DEFAULT_POOL = 'default';
 
-/** `timeout` of an [[address]]. */
+/** The default `timeout` of an `[[address]]` health check. */
 export const DEFAULT_CHECK_TIMEOUT = '5s';
 
-/** In `addresses` of a pool: the host's own addresses. */
+/** The keyword in a pool's `addresses` that selects the host's own IPs. */
 export const HOST = 'host';
 
-/** `ipam` of a pool whose addresses a DHCP server gives, unless an [[ipam]] has this name. */
+/** The `ipam` value of a pool that leases its VIPs by DHCP, unless an `[[ipam]]` has this name. */
 export const DHCP = 'dhcp';
-/** A home router has few addresses, and its other clients need some. */
+/** The default `max_leases`. It is low because a home router has few addresses, and other clients need some. */
 export const DEFAULT_LEASES = 16;
 
-/** For routes that lbd creates for virtual addresses: the main table, and lbd's protocol number. */
+/** Defaults for the routes that lbd adds for routed VIPs: the main table, and lbd's protocol number. */
 export const DEFAULT_ROUTES = { table: 254, protocol: 108 };

@@ -3,7 +3,7 @@ import { fail, ok, type Result } from '../lib/result.ts';
 /** The pattern of `parseDuration()`, for the JSON Schema. */
 export const DURATION_PATTERN = /^(?=.)(?:(\d{1,3})d)?(?:(\d{1,4})h)?(?:(\d{1,5})m)?(?:(\d{1,6})s)?$|^0$/;
 
-/** `30s`, `1m30s`, `2h`, `7d` or `0` in milliseconds; whole seconds only. The failure says what was expected. */
+/** Parses `30s`, `1m30s`, `2h`, `7d` or `0` into milliseconds. Accepts only whole seconds. The error says what was expected. */
 export function parseDuration(text: string): Result<number, string> {
   const match = DURATION_PATTERN.exec(text);
   if (match === null) {
@@ -28,7 +28,7 @@ export const FINE_DURATION_PATTERN = new RegExp(
   `^(?=\\d)(?:${AMOUNT}h)?(?:${AMOUNT}m)?(?:${AMOUNT}s)?(?:${AMOUNT}ms)?$`,
 );
 
-/** `50ms`, `1.5s` or `1m30s` in whole milliseconds; undefined for anything else. */
+/** Parses `50ms`, `1.5s` or `1m30s` into whole milliseconds. Returns undefined for anything else. */
 export function parseFineDuration(text: string): number | undefined {
   const match = FINE_DURATION_PATTERN.exec(text);
   if (match === null) return undefined;

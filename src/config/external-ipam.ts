@@ -7,7 +7,7 @@ import { formatValue, quote } from './problem.ts';
 
 const ONLY_NETBOX = ['vrf', 'tenant', 'tags'] as const;
 
-/** Finds errors that concern several values of [[ipam]] and [[pool]]. It takes them before validation, like `poolProblems()`. */
+/** Finds conflicts within and between the unvalidated `[[ipam]]` and `[[pool]]` tables. */
 export function registerProblems(registers: unknown, pools: unknown, places: Places): readonly PoolProblem[] {
   const list: readonly unknown[] = Array.isArray(registers) ? registers : [];
   const names = list.map((register) => field(register, 'name'));
@@ -54,7 +54,7 @@ function typeProblems(register: unknown, index: number): readonly PoolProblem[] 
   ];
 }
 
-/** The other host that a URL names, if nothing encrypts what lbd sends there. */
+/** Returns the URL's host if requests to it would cross the network unencrypted. */
 function plainHost(url: string): string | undefined {
   const parsed = URL.parse(url);
   return parsed?.protocol === 'http:' && !isLoopback(parsed.hostname) ? parsed.hostname : undefined;
@@ -65,7 +65,7 @@ function exposed(index: number, host: string): PoolProblem {
   return { severity: 'warning', path: ['ipam', index, 'url'], message };
 }
 
-/** Keys that contradict a server which chooses the addresses, and gives one to each Service. */
+/** Finds keys that are incompatible with DHCP, where the server chooses the address and each Service gets one lease. */
 function dhcpProblems(pool: unknown, index: number): readonly PoolProblem[] {
   const error = (key: string, message: string, position: readonly number[] = []): PoolProblem => {
     return { severity: 'error', path: ['pool', index, key, ...position], message };
@@ -97,7 +97,7 @@ function dhcpProblems(pool: unknown, index: number): readonly PoolProblem[] {
 function otherProblems(pool: unknown, index: number, names: readonly unknown[]): readonly PoolProblem[] {
   const message = 'has no effect without ipam = "dhcp" in the same pool';
   const unknown = unknownRegister(pool, index, names);
-  // An unknown name may be a misspelt "dhcp".
+  // An unknown `ipam` name may be a misspelt "dhcp", so do not also warn about `max_leases`.
   if (unknown.length > 0 || field(pool, 'max_leases') === undefined) return unknown;
   return [{ severity: 'warning', path: ['pool', index, 'max_leases'], message }];
 }

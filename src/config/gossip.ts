@@ -6,22 +6,22 @@ import { DEFAULT_GOSSIP_PORT, KNOBS } from './schema/gossip-schema.ts';
 import type { ConfigDocument } from './schema/schema.ts';
 import type { GossipConfig } from './types.ts';
 
-/** Finds errors and doubtful settings in the table [gossip] that concern more than one value. */
+/** Finds errors and likely mistakes in `[gossip]` that involve more than one value. */
 
-/** Length limit of a member's name in gossip. Hosts without gossip may have longer names. */
+/** The maximum length of a gossip member's name. Hosts without gossip may have longer names. */
 export const LONGEST_MEMBER_NAME = 63;
-/** Time for kernel and timers, so that an isolated owner has removed its addresses before another host takes them over. */
+/** Allows for kernel and timer latency, so that an isolated owner removes its VIPs before a standby adds them. */
 const LEAST_MARGIN_MS = 40;
-/** Time for a TCP connection to a member that UDP does not reach, before the probe ends. */
+/** Time left in a probe interval for the TCP fallback, when UDP does not reach a member. */
 const LEAST_TCP_MS = 50;
-/** A heartbeat may be this late before a host starts an inquiry. */
+/** How late a heartbeat may be before a host starts probing whether it is isolated. */
 const LEAST_QUIET_MS = 10;
 
 type GossipDocument = NonNullable<ConfigDocument['gossip']>;
 type Problem = { readonly path: KeyPath; readonly message: string };
 type KnobKey = keyof typeof KNOBS;
 
-/** Finds errors in the table as it is written. Types are checked elsewhere. */
+/** Finds conflicts in the unvalidated `[gossip]` table. The schema checks the types. */
 export function gossipProblems(written: unknown): readonly Problem[] {
   const gossip = tableOf(written);
   if (gossip === undefined) return [];
@@ -36,7 +36,7 @@ export function gossipProblems(written: unknown): readonly Problem[] {
   return problems;
 }
 
-/** Checks each pair of ORDERED if at least one of its knobs is written. The other one may come from the profile. */
+/** Checks each pair in `TIMER_ORDER` of which at least one timer is configured. The other may come from the profile. */
 function wrongOrders(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
   return ORDERED.flatMap(([shorter, longer, marginMs, why, times = 1]) => {
     const at = longer in timing ? longer : shorter;
@@ -59,10 +59,7 @@ function wrongOrders(timing: Readonly<Record<string, unknown>>, profile: number)
   });
 }
 
-/**
- * A host starts asking whether it is isolated `inquiry` before `isolation` has passed. With slower heartbeats, idle hosts
- * would ask all the time.
- */
+/** A host starts isolation probes after `isolation` minus `inquiry` without packets. A slower heartbeat would trigger them constantly. */
 function tooSlowHeartbeat(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
   const keys = ['heartbeat', 'inquiry', 'isolation'] as const;
   const at = keys.find((key) => key in timing);
@@ -85,12 +82,12 @@ function knobMs(
   return key in timing ? msOf(timing[key]) : KNOBS[key].values[profile];
 }
 
-/** Index of a profile's values in KNOBS. */
+/** Returns the index of a profile in the `values` of each timing setting. */
 function profileIndex(profile: unknown): number {
   return typeof profile === 'string' ? Math.max(0, ['lan', 'fast', 'wan'].indexOf(profile)) : 0;
 }
 
-/** Pairs of knobs with the least difference between them in ms, the reason, and a factor for the first knob (default 1). */
+/** Timer constraints: the shorter timer, the longer one, the minimum gap in ms, the reason, and a factor for the shorter (default 1). */
 const ORDERED: readonly (readonly [KnobKey, KnobKey, number, string, number?])[] = [
   [
     'isolation',
@@ -109,7 +106,7 @@ const ORDERED: readonly (readonly [KnobKey, KnobKey, number, string, number?])[]
   ['inquiry_every', 'inquiry', 0, 'so that an inquiry sends at least one probe'],
 ];
 
-/** Warnings: settings that are allowed but are probably mistakes. */
+/** Warns about gossip settings that are valid but probably mistakes. */
 export function gossipHazards(gossip: GossipDocument | undefined): readonly Problem[] {
   if (gossip === undefined) return [];
   const hazards: Problem[] = [];
@@ -131,14 +128,14 @@ export function gossipHazards(gossip: GossipDocument | undefined): readonly Prob
   return hazards;
 }
 
-/** The address and port in a seed such as `2001:db8::1:7946`. */
+/** Splits a seed such as `2001:db8::1:7946` into the IP and port that the user probably meant. */
 function endpointMeant(seed: string, port: number): { readonly host: Ip; readonly port: number } | undefined {
   const last = [port, DEFAULT_GOSSIP_PORT].find((each) => addressBeforePort(seed, each) !== undefined);
   const host = last === undefined ? undefined : addressBeforePort(seed, last);
   return last === undefined || host === undefined ? undefined : { host, port: last };
 }
 
-/** The values of a profile for [gossip.timing], by key, as they are written in TOML. */
+/** Returns a profile's defaults for `[gossip.timing]` by key, in TOML notation. */
 export function profileTiming(profile: GossipConfig['profile']): ReadonlyMap<string, string | number> {
   const index = profileIndex(profile);
   return new Map(

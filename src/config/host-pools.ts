@@ -4,7 +4,7 @@ import { HOST } from './defaults.ts';
 import { field, type Places, type PoolProblem } from './pools.ts';
 import { formatValue, quote } from './problem.ts';
 
-/** They choose among the addresses of a pool, or keep and announce them. The host's own address is one, and belongs to the host. */
+/** Pool keys that select, retain or announce VIPs. They make no sense for `addresses = ["host"]`, which uses the host's own IP. */
 const WITHOUT_EFFECT = [
   'exclude',
   'avoid_buggy_ips',
@@ -19,10 +19,10 @@ const WITHOUT_EFFECT = [
   'prefer_nodes',
 ] as const;
 
-/** They find a pool by its addresses as written. */
+/** Pool keys whose features look a pool up by its literal addresses, so they cannot follow a changing IPv6 prefix. */
 const NOT_WITH_HOST_PARTS = ['interfaces', 'ipam', 'spread'] as const;
 
-/** Finds errors in pools with host parts such as `::1:0/112`. Like `poolProblems()`, it takes the document before validation. */
+/** Finds errors in unvalidated pools whose ranges give only IPv6 host bits, such as `::1:0/112`. */
 export function hostPartProblems(pools: unknown): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   return pools.flatMap((pool: unknown, index) => {
@@ -41,7 +41,7 @@ function isHostPartRange(text: string): boolean {
   return range.ok && isHostPart(range.value.last);
 }
 
-/** Finds errors in pools with `addresses = ["host"]`. Like `poolProblems()`, it takes the document before validation. */
+/** Finds errors in unvalidated pools with `addresses = ["host"]`. */
 export function hostPoolProblems(pools: unknown, { key, place }: Places): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   const first = pools.findIndex(isHostPool);

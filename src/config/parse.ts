@@ -30,18 +30,15 @@ import type { ConfigProblem, LoadedConfig } from './types.ts';
 import { configValues } from './values.ts';
 import { warningsOf } from './warnings/warnings.ts';
 
-/** One file of a configuration: the main one first, then its drop-ins in the order in which they apply. */
+/** One configuration file: the main file or a drop-in. */
 export type ConfigText = {
   readonly file: string;
   readonly text: string;
-  /** The text of `kubernetes.config_map`, which stands before the main file. */
+  /** Set for the text from `kubernetes.config_map`, which is merged before the main file. */
   readonly isConfigMap?: true;
 };
 
-/**
- * Returns the configuration in `text`, or all its errors in the order of the file (safety rule 8). Pure: `file` only names
- * the text in messages. Never throws, whatever the text.
- */
+/** Parses a configuration, or returns all its errors in file order (safety rule 8). Never throws. `file` is used only in messages. */
 export function parseConfig(
   text: string,
   file: string,
@@ -50,7 +47,7 @@ export function parseConfig(
   return parseConfigFiles([{ file, text }], defaults);
 }
 
-/** As `parseConfig()`, for a main file with drop-ins merged over it (see `merge.ts`). */
+/** Like `parseConfig()`, for a main file followed by its drop-ins in order of precedence (see `merge.ts`). */
 export function parseConfigFiles(
   texts: readonly ConfigText[],
   defaults: ConfigDefaults,
@@ -67,8 +64,7 @@ export function parseConfigFiles(
     hasHostFile: texts.some(({ isConfigMap }) => !isConfigMap),
   });
   if (syntaxProblems.length > 0) {
-    // The content of the broken file is unknown. So report only errors of the other files, no warnings: the broken file
-    // might resolve them.
+    // A file with a syntax error might resolve the warnings of the other files, so report only errors.
     const errors = report.problems.filter((problem) => problem.severity === 'error');
     return fail(sortProblems([...syntaxProblems, ...errors], texts));
   }
@@ -80,7 +76,7 @@ export function parseConfigFiles(
 
 function toLayer({ file, text: written }: ConfigText, problems: ConfigProblem[]): Layer {
   const text = withoutEmptyTables(withShippedPool(written));
-  // Parse the file a second time for line numbers only if a message needs one.
+  // Finding line numbers needs a second parse, so do it only when a message needs one.
   let locator: Locator | undefined;
   const locate: Locator = (path) => {
     locator ??= createLocator(text);
@@ -117,7 +113,7 @@ function reportConfigMap(shared: Layer, merged: MergedDocument, report: Report):
 
 type Report = {
   readonly problems: ConfigProblem[];
-  /** The key with its index in its own file. */
+  /** Formats a key path with the array index that it has in its own file. */
   readonly key: (path: KeyPath) => string;
   readonly place: (path: KeyPath) => string;
   readonly commentedAbove: Surroundings['commentedAbove'];
@@ -151,7 +147,7 @@ function createReport({ originOf }: MergedDocument, texts: readonly ConfigText[]
   };
 }
 
-/** The document with its defaults, or undefined once at least one error is in the report. */
+/** Validates the document and fills in defaults. Returns undefined if it reported an error. */
 function checkDocument(
   document: TomlTable,
   report: Report,
@@ -170,7 +166,7 @@ function checkDocument(
   // The pools may be in a ConfigMap that this host has not read yet.
   if (address.length === 0 && kubernetes.config_map === undefined) reportNoPool(document['pool'], report);
   reportHostName(shape.data, report, defaults);
-  // Most warnings would only follow from an error.
+  // Skip the warnings if there are errors, since most would only be consequences of those.
   if (report.problems.some((problem) => problem.severity === 'error')) return undefined;
   const isPartial = kubernetes.config_map !== undefined && !hasConfigMap;
   const context = {
@@ -184,7 +180,7 @@ function checkDocument(
   return shape.data;
 }
 
-/** A report that ignores further problems of values that are already refused: one mistake gets one message. */
+/** Wraps a report to drop further problems about values that are already rejected, so that each mistake gets one message. */
 function withoutRepeats(report: Report, refused: readonly { readonly path: KeyPath }[]): Report {
   const keys = new Set(refused.map(({ path }) => formatKey(path)));
   const once = (add: Report['error']) => (path: KeyPath, message: string) => {
@@ -193,7 +189,7 @@ function withoutRepeats(report: Report, refused: readonly { readonly path: KeyPa
   return { ...report, error: once(report.error), warn: once(report.warn) };
 }
 
-/** Reports values that contradict each other. It takes the document before validation, so that all errors are reported together. */
+/** Reports values that contradict each other. Takes the unvalidated document, so that all errors are reported together. */
 function reportConflicts(document: TomlTable, report: Report): void {
   const pools = document['pool'];
   const poolChecks = [
@@ -251,7 +247,7 @@ function reportRepeatedInterfaces(document: TomlTable, report: Report): void {
   }
 }
 
-/** Reports gateways of one [[interface]] that are of the same family. */
+/** Reports an `[[interface]]` with two gateways of the same IP family. */
 function reportRepeatedGateways(tables: unknown, report: Report): void {
   if (!Array.isArray(tables)) return;
   for (const [at, table] of tables.entries()) {
@@ -268,7 +264,7 @@ function reportRepeatedGateways(tables: unknown, report: Report): void {
   }
 }
 
-/** Reports a configuration without any pool. The empty [[pool]] of the shipped file does not count as one. */
+/** Warns if no pool is configured. The empty `[[pool]]` of the packaged file does not count. */
 function reportNoPool(pools: unknown, report: Report): void {
   const written = Array.isArray(pools) ? pools : [];
   if (!written.every(isEmptyPool)) return;

@@ -4,21 +4,18 @@ import { quote } from './problem.ts';
 import { MOST_ADDRESSES_OF_SERVICE } from './schema/pool-schema.ts';
 import type { PoolConfig } from './types.ts';
 
-/** Whether a pool is only for namespaces with certain labels. */
+/** True if any pool is restricted to namespaces by a label selector. */
 export function selectsNamespaces(pools: readonly PoolConfig[]): boolean {
   return pools.some(({ rules }) => rules?.namespaceSelector !== undefined);
 }
 
-/** Whether the pool has the address and does not exclude it. */
+/** True if `ip` is in the pool's ranges and not excluded. */
 export function includes({ ranges, rules }: PoolConfig, ip: Ip): boolean {
   const isIn = (range: IpRange) => rangeContains(range, ip);
   return ranges.some(isIn) && rules?.exclude?.some(isIn) !== true;
 }
 
-/**
- * Finds rules that contradict the rest of their pool. Like `poolProblems()`, it takes the document before validation and
- * skips values of a wrong type.
- */
+/** Finds allocation rules that contradict the rest of their pool. Takes unvalidated tables and skips values of the wrong type. */
 export function ruleProblems(pools: unknown): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   return pools.flatMap((pool: unknown, index) => {
@@ -34,7 +31,7 @@ export function ruleProblems(pools: unknown): readonly PoolProblem[] {
   });
 }
 
-/** `confine` in a pool for all namespaces. */
+/** Rejects `confine` in a pool that is not restricted to certain namespaces. */
 function looseConfinement(pool: unknown, index: number): readonly PoolProblem[] {
   const namespaces = field(pool, 'namespaces');
   const isForSome = Array.isArray(namespaces) ? namespaces.length > 0 : namespaces !== undefined;

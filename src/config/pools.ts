@@ -12,7 +12,7 @@ import { DEFAULT_POOL, DHCP } from './defaults.ts';
 import { type KeyPath, quote, USE_DHCP } from './problem.ts';
 import { poolKeys } from './schema/pool-schema.ts';
 
-/** 2^20 IPv4 addresses. In a larger pool, the prefix length is probably mistyped. */
+/** An IPv4 pool with more than 2^20 addresses probably has a mistyped prefix length. */
 const LARGE_V4_POOL = 1n << 20n;
 
 export type PoolProblem = {
@@ -21,7 +21,7 @@ export type PoolProblem = {
   readonly message: string;
 };
 
-/** For messages about a conflict: the key of the other value, and where it is written. */
+/** Formats the key and the file position of a value, for messages that cite the other side of a conflict. */
 export type Places = {
   readonly key: (path: KeyPath) => string;
   readonly place: (path: KeyPath) => string;
@@ -36,9 +36,8 @@ type Entry = {
 };
 
 /**
- * Finds errors that concern several values of pools: names and addresses given twice, and addresses that no Service can
- * have. It takes the document before validation, so that these errors are reported together with all others. Values of a
- * wrong type are skipped here. It never enumerates a range.
+ * Finds duplicate pool names, overlapping ranges and unusable addresses, without enumerating a range. Takes unvalidated tables, so
+ * that all errors are reported together, and skips values of the wrong type.
  */
 export function poolProblems(pools: unknown, places: Places): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
@@ -63,10 +62,7 @@ function entriesOf(pool: unknown, index: number): readonly Entry[] {
   });
 }
 
-/**
- * Reports a pool without addresses. Not an empty [[pool]], as in the shipped file, and not one with an unknown key, which
- * may be a misspelt `addresses`.
- */
+/** Reports a pool without addresses, unless it is empty (as in the packaged file) or has an unknown key, which may be a typo. */
 function missingAddresses(pool: unknown, index: number, known: ReadonlySet<string>): readonly PoolProblem[] {
   if (typeof pool !== 'object' || pool === null || isEmptyPool(pool)) return [];
   if (Object.hasOwn(pool, 'addresses') || !Object.keys(pool).every((key) => known.has(key))) return [];
@@ -94,10 +90,7 @@ function repeatedNames(pools: readonly unknown[], { key, place }: Places): reado
   });
 }
 
-/**
- * Compares each entry with the earlier one that reaches furthest. So there is one message for each entry to correct, not
- * for each pair.
- */
+/** Compares each range with the preceding one that ends last. This gives one message per overlapping range, not one per pair. */
 function overlaps(
   entries: readonly Entry[],
   pools: readonly unknown[],
@@ -128,7 +121,7 @@ function overlap(left: Entry, right: Entry, pools: readonly unknown[], { key, pl
   const expected = same ? 'expected each address once' : 'expected addresses that are in no other pool';
   const other = `${quote(earlier.text)} of ${same ? 'the same pool' : name(earlier)} on ${place(earlier.path)}`;
   const message = `${expected}, got ${quote(later.text)} of ${name(later)}, which shares ${formatRange(shared)} with ${other}`;
-  // An address has one pool, so a DHCP pool cannot name the whole subnet around another pool.
+  // Each address belongs to one pool, so a DHCP pool cannot list a whole subnet that contains another pool.
   const dhcp = same ? undefined : [later, earlier].find(({ pool }) => field(pools[pool], 'ipam') === DHCP);
   const remedy =
     dhcp === undefined
@@ -148,10 +141,10 @@ function unusableAddresses(entry: Entry): readonly PoolProblem[] {
   const which = firstReason === undefined ? last : first;
   const why = `${which} cannot be a VIP, ${firstReason ?? lastReason}`;
   const message = `expected usable addresses, got ${quote(entry.text)}: ${why}`;
-  // kube-vip's notation for DHCP.
+  // 0.0.0.0 is kube-vip's notation for DHCP.
   if (last === '0.0.0.0')
     return [{ severity: 'error', path: entry.path, message: `${message}; ${USE_DHCP}` }];
-  // The blocks are contiguous and each has its own reason, so equal reasons at both ends mean that no address is usable.
+  // Each reserved block is contiguous and has its own reason, so equal reasons at both ends mean that the whole range is unusable.
   if (firstReason === lastReason) return [{ severity: 'error', path: entry.path, message }];
   return [{ severity: 'warning', path: entry.path, message: `${message}; such addresses are skipped` }];
 }
@@ -174,7 +167,7 @@ function nameOf(pool: unknown): string | undefined {
   return typeof name === 'string' ? name : undefined;
 }
 
-/** The value of a key of any value. Undefined when that is no table or lacks the key. */
+/** Reads a key from an unvalidated value. Returns undefined if the value is not a table or lacks the key. */
 export function field(table: unknown, key: string): unknown {
   if (typeof table !== 'object' || table === null || !Object.hasOwn(table, key)) return undefined;
   return (table as Record<string, unknown>)[key];

@@ -1,23 +1,23 @@
 import type { ConfigProblem } from './types.ts';
 
-/** Where a value stands in the document: `['pool', 0, 'addresses', 1]`. */
+/** The path of a value in the TOML document, such as `['pool', 0, 'addresses', 1]`. */
 export type KeyPath = readonly (string | number)[];
 
-/** Without a limit, a file that is not for lbd could give a message per line. */
+/** Limits the output for a file that is not an lbd configuration, which could produce one problem per line. */
 export const MAX_PROBLEMS = 100;
 
 const LONGEST_QUOTE = 80;
 
-/** Keys that name the file of a secret. Some people write the secret itself there, so messages do not quote these values. */
+/** Keys that name a file with a secret. Users sometimes paste the secret itself, so messages never quote these values. */
 export const SECRET_FILES: readonly string[] = ['key_file', 'kubeconfig', 'password_file', 'token_file'];
-/** Messages have this text instead of such a value. */
+/** Replaces a possibly secret value in a message. */
 export const NOT_SHOWN = 'something else, not shown because it may be a secret';
 
-/** For a pool whose `addresses` ask for DHCP. */
+/** The hint for a pool that tries to enable DHCP through `addresses`. */
 export const USE_DHCP =
   'to use DHCP, set ipam = "dhcp", and set addresses to the range that the DHCP server leases';
 
-/** `file:line: key: message`, without the parts that are unknown; the form that editors and `grep -n` use. */
+/** Formats a problem as `file:line: key: message`, like compilers and `grep -n`. Omits unknown parts. */
 export function formatProblem(problem: ConfigProblem): string {
   const column = problem.column === undefined ? '' : `:${problem.column}`;
   const place = problem.line === undefined ? problem.file : `${problem.file}:${problem.line}${column}`;
@@ -25,7 +25,7 @@ export function formatProblem(problem: ConfigProblem): string {
   return `${place}: ${severity}${problem.key === '' ? '' : `${problem.key}: `}${problem.message}`;
 }
 
-/** `pool[0].addresses[1]`; a key that is not bare TOML is quoted, as in the file. */
+/** Formats a path as `pool[0].addresses[1]`. Quotes keys that TOML would quote. */
 export function formatKey(path: KeyPath): string {
   let text = '';
   for (const part of path) {
@@ -35,7 +35,7 @@ export function formatKey(path: KeyPath): string {
   return text;
 }
 
-/** Formats a wrong value for a message: simple values as in TOML, tables and arrays only by their type. */
+/** Formats an invalid value for a message: scalars as in TOML, tables and arrays only by their type. */
 export function formatValue(value: unknown): string {
   if (value === undefined) return 'nothing';
   if (value === null) return 'a date or time';
@@ -45,7 +45,7 @@ export function formatValue(value: unknown): string {
   return value === Number.POSITIVE_INFINITY ? 'inf' : String(value);
 }
 
-/** Quotes a text as JSON on one line, safe for a terminal. Long texts are cut. */
+/** Quotes a string as JSON, escaped for a terminal. Truncates long strings. */
 export function quote(text: string): string {
   return JSON.stringify(shorten(text)).replaceAll(
     /[\u007f-\u00a0\u00ad\u2000-\u200f\u2028-\u202f\u205f-\u206f\u3000\ufeff]/g,
@@ -53,7 +53,7 @@ export function quote(text: string): string {
   );
 }
 
-/** Errors and warnings in the order of the files, at most MAX_PROBLEMS, followed by one with the number of the rest. */
+/** Sorts problems by file and line. Keeps the first `MAX_PROBLEMS`, and appends an entry that counts the rest. */
 export function sortProblems(
   problems: readonly ConfigProblem[],
   files: readonly { readonly file: string }[] = [],

@@ -1,13 +1,13 @@
 import { parseIp } from '../lib/ip.ts';
 
-/** RFC 1123 names. A dot at the end is allowed. */
+/** An RFC 1123 host name, with an optional trailing dot. */
 const DNS_NAME =
   /^(?=.{1,254}$)[a-z0-9_](?:[-a-z0-9_]{0,61}[a-z0-9_])?(?:\.[a-z0-9_](?:[-a-z0-9_]{0,61}[a-z0-9_])?)*\.?$/i;
 
 /** `host` is an address or a DNS name. */
 type Seed = { readonly host: string; readonly port: number };
 
-/** `192.0.2.1`, `2001:db8::1`, `name`, `name:port`, `192.0.2.1:port` or `[2001:db8::1]:port`; undefined for anything else. */
+/** Parses `192.0.2.1`, `2001:db8::1`, `name`, `name:port`, `192.0.2.1:port` or `[2001:db8::1]:port`. Returns undefined otherwise. */
 export function parseSeed(text: string, defaultPort: number): Seed | undefined {
   const plain = parseIp(text);
   if (plain !== undefined) return { host: plain, port: defaultPort };
@@ -22,7 +22,7 @@ export function parseSeed(text: string, defaultPort: number): Seed | undefined {
   }
   const ip = parseIp(bare);
   if (ip !== undefined) return { host: ip, port };
-  // Refuse mistyped addresses. Otherwise lbd would look them up in DNS for ever.
+  // Reject a mistyped IPv4 address, or lbd would keep resolving it as a DNS name.
   if (!DNS_NAME.test(bare) || /^[\d.]+$/.test(bare)) return undefined;
   return { host: bare, port };
 }

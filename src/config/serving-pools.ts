@@ -7,8 +7,8 @@ type Known = { readonly formerRanges: readonly PoolSpan[]; readonly serving: rea
 const known = new WeakMap<readonly PoolConfig[], Known>();
 
 /**
- * The pools with their former ranges (`ipam/former-ranges.ts`). Use these to decide how a VIP is served, and `pools` to allocate one.
- * Returns the same array for the same input.
+ * Returns the pools, extended by removed ranges that still contain VIPs (`ipam/former-ranges.ts`). Use the result to decide how to
+ * serve a VIP, and `pools` to allocate one. The result is memoized.
  */
 export function servingPools({ pools, formerRanges }: PoolsConfig): readonly PoolConfig[] {
   if (formerRanges === undefined || formerRanges.length === 0) return pools;

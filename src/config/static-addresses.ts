@@ -2,7 +2,7 @@ import { parseIp } from '../lib/ip.ts';
 import { field, type Places, type PoolProblem } from './pools.ts';
 import { quote } from './problem.ts';
 
-/** Finds errors that concern several values of [[address]]. It takes them before validation, like `poolProblems()`. */
+/** Finds missing and duplicate values in the unvalidated `[[address]]` tables. */
 export function staticAddressProblems(tables: unknown, { key, place }: Places): readonly PoolProblem[] {
   const list: readonly unknown[] = Array.isArray(tables) ? tables : [];
   const seen = new Map<unknown, readonly (string | number)[]>();

@@ -5,10 +5,7 @@ import { type ConfigTable, configTables } from './schema/tables.ts';
 import type { MergedDocument } from './toml/merge.ts';
 import type { Config, ConfigValue } from './types.ts';
 
-/**
- * All values of a configuration and where they were written, table by table in the order of the schema. `document`: the
- * TOML with its defaults. `config`: the configuration made from it. `merged`: the TOML as written.
- */
+/** Lists every value with its source file and line, in schema order. `document` includes defaults; `merged` has only what is written. */
 export function configValues(
   document: ConfigDocument,
   config: Config,
@@ -34,7 +31,7 @@ export function configValues(
       derived.set(`gossip.timing.${key}`, value);
   }
   const addTable = (table: ConfigTable, path: KeyPath, content: unknown): void => {
-    // An optional table that is not written has no values.
+    // Skip an optional table that is absent.
     if (typeof content !== 'object' || content === null) return;
     for (const key of table.isOpen ? Object.keys(content) : table.keys)
       add([...path, key], field(content, key) ?? derived.get([...path, key].join('.')));

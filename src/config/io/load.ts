@@ -9,54 +9,51 @@ import { type ConfigText, parseConfigFiles } from '../parse.ts';
 import { quote } from '../problem.ts';
 import type { ConfigListing, ConfigProblem, LoadedConfig } from '../types.ts';
 
-/** Far more than a large configuration. A bigger file is certainly not one. */
+/** Far above the size of any real configuration file. */
 export const MAX_CONFIG_BYTES = 1 << 20;
-/** Far more files than a person maintains. */
+/** Far more drop-in files than anyone maintains by hand. */
 export const MAX_DROP_INS = 100;
-/** Ignored files that warnings name. */
+/** The maximum number of warnings about ignored files. */
 const MAX_UNREAD = 10;
-/** Names of backups and temporary files, and of files that somebody switched off by renaming them. */
+/** Matches backups, temporary files, and files that an administrator disabled by renaming them. */
 const PUT_ASIDE =
   /^[.#]|^readme|~$|\.(?:bak|old|orig|save|sw[a-p]|tmp|off|disabled|example|sample|(?:dpkg|ucf)-\w+|rpm\w+|\d+)$/i;
 
 export type LoadedFile = LoadedConfig & {
-  /**
-   * The first 12 hexadecimal digits of the SHA-256 of the file, and of the names and contents of its drop-ins if it has
-   * any: equal on hosts with the same configuration. With a ConfigMap, it covers that text too.
-   */
+  /** The first 12 hex digits of a SHA-256 over the main file, its drop-ins (names and contents) and the ConfigMap, if any. */
   readonly digest: string;
-  /** Only with a ConfigMap: the digest without it. */
+  /** The digest of the files alone. Set only when a ConfigMap is in use. */
   readonly filesDigest?: string;
   /** The main file, then its drop-ins in the order in which they apply. */
   readonly files: readonly string[];
-  /** What stands before them; absent when that is nothing. */
+  /** The ConfigMap that is merged before the files, if any. */
   readonly configMap?: ConfigMapText;
 };
 
-/** With the contents of the files, so that a ConfigMap can be put before them. */
+/** A loaded configuration that keeps the file contents, so that it can be parsed again with a ConfigMap. */
 export type ReadFile = LoadedFile & { readonly texts: readonly ConfigText[] };
 
-/** The text of the ConfigMap `name` (`namespace/name`). */
+/** The TOML text of the ConfigMap `name` (`namespace/name`). */
 export type ConfigMapText = {
   readonly name: string;
   readonly text: string;
-  /** Where the text is in a manifest, for messages. */
+  /** The position of the text in a YAML manifest, for line numbers in messages. */
   readonly source?: { readonly file: string; readonly linesBefore: number };
 };
 
 const REVISION_DIGITS = 8;
 
-/** What hosts call a text: the first digits of its SHA-256, as `sha256sum` prints it. */
+/** Returns the revision of a ConfigMap: the first digits of the SHA-256 of its text, as `sha256sum` prints it. */
 export function revisionOf({ text }: Pick<ConfigMapText, 'text'>): string {
   return createHash('sha256').update(text).digest('hex').slice(0, REVISION_DIGITS);
 }
 
-/** The directory whose `*.toml` files are merged over `file` in the order of their names: /etc/lbd.d of /etc/lbd.toml. */
+/** Returns the drop-in directory, such as /etc/lbd.d for /etc/lbd.toml. Its `*.toml` files are merged in name order. */
 export function dropInDirectory(file: string): string {
   return `${file.replace(/\.toml$/, '')}.d`;
 }
 
-/** Reads and checks a configuration: a file and its drop-ins. Never throws: every failure is a problem in the result. */
+/** Reads and validates a configuration file and its drop-ins. Never throws: every failure is returned as a problem. */
 export function loadConfig(file: string): Result<ReadFile, readonly ConfigProblem[]> {
   const dropIns = listDropIns(dropInDirectory(file));
   const files = [file, ...(dropIns.ok ? dropIns.value : [])];
@@ -73,7 +70,7 @@ export function loadConfig(file: string): Result<ReadFile, readonly ConfigProble
   return parseLoaded({ digest: digestOf(contents), files, texts });
 }
 
-/** The same configuration with the text of a ConfigMap as its first part. */
+/** Parses the files again with a ConfigMap as their base layer. */
 export function withConfigMap(
   { digest, files, texts }: Pick<ReadFile, 'digest' | 'files' | 'texts'>,
   configMap: ConfigMapText,
@@ -82,7 +79,7 @@ export function withConfigMap(
   return parseLoaded({ digest: whole, filesDigest: digest, files, texts, configMap });
 }
 
-/** The digest that tells whether the files changed, whatever the ConfigMap did. */
+/** Returns the digest of the files alone, which a change to the ConfigMap does not affect. */
 export function filesDigestOf({ digest, filesDigest }: Pick<LoadedFile, 'digest' | 'filesDigest'>): string {
   return filesDigest ?? digest;
 }
@@ -140,7 +137,7 @@ function isDropIn(name: string): boolean {
   return name.endsWith('.toml') && !name.startsWith('.');
 }
 
-/** Lists a loaded configuration for commands that show it. */
+/** Builds the listing that `config show` prints. */
 export function listConfig(loaded: LoadedFile): ConfigListing {
   const { files, digest, configMap } = loaded;
   const named = configMap && { name: configMap.name, revision: revisionOf(configMap) };
@@ -164,7 +161,7 @@ function listDropIns(directory: string): Result<readonly string[], string> {
     if (error.code === 'ENOTDIR') return fail('expected a directory of drop-ins, got a file');
     return fail(describeError(error));
   }
-  // Sorted by code units, so that the order is the same on every host and in every locale.
+  // Sort by code unit, so that the order is the same on every host and in every locale.
   const chosen = names.filter(isDropIn).sort();
   if (chosen.length > MAX_DROP_INS) {
     return fail(`expected at most ${MAX_DROP_INS} drop-ins, got ${chosen.length}`);

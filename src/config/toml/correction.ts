@@ -9,9 +9,8 @@ import { schemaAt } from '../schema/tables.ts';
 import { choiceMeant } from './other-names.ts';
 
 /**
- * What was probably meant by a refused value, as it is written in TOML: `["eth0"]` for "eth0" where a list is due, `true`
- * for "yes", `"30s"` for 30. Only values that the schema accepts there. `choices`: the texts that are allowed, if they are
- * few.
+ * Suggests a valid replacement for a rejected value, in TOML notation: `["eth0"]` for "eth0", `true` for "yes", `"30s"` for 30.
+ * `choices` lists the allowed strings if the key is an enum.
  */
 export function correctionOf(
   path: KeyPath,
@@ -33,12 +32,12 @@ export function correctionOf(
   return Array.isArray(right) ? `[${right.map(formatValue).join(', ')}]` : formatValue(right);
 }
 
-/** Guesses that need to know what the key means. */
+/** Corrections that are specific to one key. */
 const GUESS_BY_KEY: Readonly<Record<string, (text: string) => string | undefined>> = {
   communities: meantCommunity,
   addresses: (text) => nearest(text, [HOST]),
   exclude_labelled_nodes: (text) => nearest(text, ['last']),
-  // ":7472" is every address, as in Go.
+  // As in Go, ":7472" means all local IPs.
   listen: (text) =>
     text
       .replace(/^https?:\/\/|\/metrics$/g, '')
@@ -46,22 +45,19 @@ const GUESS_BY_KEY: Readonly<Record<string, (text: string) => string | undefined
       .replace(/^(?:\*?:)?(?=\d+$)/, '0.0.0.0:'),
   config_map: (text) =>
     text.includes('/') ? text.replace(/\/(?:configmaps?|cm)\//, '/') : `kube-system/${text}`,
-  // A health check always connects to the host itself.
+  // Drop the host from the URL, because a health check always connects to localhost.
   check: (text) =>
     /^:?\d+$/.test(text)
       ? `tcp://:${text.replace(':', '')}`
       : text.replace(/^(\w+:\/\/)[\w.-]+(?=:\d)/, '$1'),
 };
 
-/**
- * Whether the value is a selector or a list of them. Never split such a text: of a list only one entry has to fit, so the parts
- * select more than the whole.
- */
+/** True for keys that hold label selectors. Never split these at commas: list entries are ORed, so the parts would match more. */
 function isSelector(path: KeyPath): boolean {
   return path.some((part) => typeof part === 'string' && /_selector$|^prefer_nodes$/.test(part));
 }
 
-/** Reads also a table such as `{ app = "web" }`. */
+/** Guesses the label selector that a value means, including a table such as `{ app = "web" }`. */
 function selectorsLike(value: unknown): readonly unknown[] {
   if (typeof value === 'string') return [meantSelector(value)];
   if (typeof value === 'number') return [String(value)];
@@ -71,13 +67,13 @@ function selectorsLike(value: unknown): readonly unknown[] {
   return isFlat ? [labels.map((label) => label.join('=')).join(',')] : [];
 }
 
-/** Whether the schema takes the value at this place. */
+/** True if the schema accepts `value` at `path`. */
 export function isAccepted(path: KeyPath, value: unknown): boolean {
   const schema = value === undefined ? undefined : schemaAt(path);
   return schema !== undefined && safeParse(schema, value).success;
 }
 
-/** In the order of their likelihood. */
+/** Returns candidate corrections, the most likely first. */
 function guesses(value: unknown, choices: readonly string[]): readonly unknown[] {
   if (Array.isArray(value)) return value.length === 1 ? value : [];
   if (typeof value === 'number') return [String(value), ...guesses(String(value), choices)];
@@ -93,7 +89,7 @@ function guesses(value: unknown, choices: readonly string[]): readonly unknown[]
     lower,
     ...durationsLike(lower),
     meantAddress(value),
-    // An address with the prefix length of its subnet, or with a port.
+    // Strip a prefix length or a port from an IP.
     value.replace(/\/(?:\d|[12]\d|3[0-2]|64|128)$|(?<=^[\d.]+):\d+$/, ''),
     nearest(value, choices),
   ];
@@ -113,7 +109,7 @@ const UNITS: readonly (readonly [RegExp, string])[] = [
   [/(?<=\d)(?:hours?|hrs?)/g, 'h'],
 ];
 
-/** Durations that a text such as `5 sec`, `1d` or `300` can mean. */
+/** Returns the durations that a string such as `5 sec`, `1d` or `300` could mean. */
 function durationsLike(lower: string): readonly string[] {
   const days = /^(\d{1,2}) ?d(?:ays?)?$/.exec(lower)?.[1];
   if (days !== undefined) return [`${Number(days) * 24}h`];
@@ -122,7 +118,7 @@ function durationsLike(lower: string): readonly string[] {
   return [UNITS.reduce((text, [pattern, unit]) => text.replaceAll(pattern, unit), lower.replaceAll(' ', ''))];
 }
 
-/** What the schema expects of a text where the value has another type, such as 7472 for "127.0.0.1:7472". */
+/** For a value of the wrong type, such as 7472 for "127.0.0.1:7472", returns the schema's message about the expected string. */
 export function expectedText(path: KeyPath, value: unknown): string | undefined {
   const schema = schemaAt(path);
   if (schema === undefined || typeof value === 'object') return undefined;
@@ -130,7 +126,7 @@ export function expectedText(path: KeyPath, value: unknown): string | undefined 
   return parsed.error?.issues.find(({ message }) => message.startsWith('expected'))?.message;
 }
 
-/** The parts of a text that has several values; undefined when it has one. `path`: where the text is. */
+/** Splits a string that seems to contain several values. Returns undefined for a single value. */
 export function severalIn(text: string, path: KeyPath = []): readonly string[] | undefined {
   if (isSelector(path)) return undefined;
   const parts = text.split(/[\s,;]+/).filter((part) => part !== '');
@@ -139,7 +135,7 @@ export function severalIn(text: string, path: KeyPath = []): readonly string[] |
 
 const MOST_PARTS = 8;
 
-/** Whether the part can be a value. Not so the `-` or "to" of a range with spaces around it. */
+/** True if a word can be a value of its own, unlike the `-` or "to" in a range written with spaces. */
 function isName(part: string): boolean {
   return /^[\w.:*?/[\]-]+$/.test(part) && !/^-|-$|^to$/.test(part);
 }

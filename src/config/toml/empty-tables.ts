@@ -1,12 +1,12 @@
 /**
- * TOML allows the header of a table once. The shipped file has the headers of tables without any key, and people append tables of
- * their own to it, as the documentation shows. So a header counts only once its table has a key, or if no other follows.
+ * TOML allows each table header only once. The packaged file contains empty tables, and the documentation tells users to append their
+ * own. So lbd ignores the header of an empty table if the same header appears again later.
  */
 
 const HEADER = /^\s*\[\s*([\w.-]+)\s*\]\s*(?:#.*)?$/;
 const NOTHING = /^\s*(?:#.*)?$/;
 
-/** Blanks the header of each table that has no key yet and comes again below. All lines keep their numbers. */
+/** Blanks the header of each empty table that is repeated later in the file. Line numbers are preserved. */
 export function withoutEmptyTables(text: string): string {
   const lines = text.split('\n');
   const last = new Map<string, number>();

@@ -4,10 +4,7 @@ import type { KeyPath } from '../problem.ts';
 /** Finds the 1-based line of a key, or of the nearest enclosing table or array if the document lacks the key. */
 export type Locator = (path: KeyPath) => number | undefined;
 
-/**
- * A locator for a document that `toml.parse()` accepts: tables, arrays of tables, dotted keys, inline tables and the
- * elements of arrays. It reads the package's own syntax tree, so that positions always match the parser.
- */
+/** Builds a `Locator` for valid TOML. It uses the syntax tree of the toml package, so positions always match the parser's. */
 export function createLocator(text: string): Locator {
   const root = buildTree(parser.parse(text) as readonly TomlNode[]);
   const lineOf = createLineIndex(text);
@@ -22,7 +19,7 @@ export function createLocator(text: string): Locator {
   };
 }
 
-/** `start` and `end` are offsets in the text, and include the quotes. */
+/** A string in a TOML document. The offsets `start` and `end` include the quotes. */
 export type StringValue = {
   readonly path: KeyPath;
   readonly value: string;
@@ -30,7 +27,7 @@ export type StringValue = {
   readonly end: number;
 };
 
-/** The strings of a document in the order of the text, trimmed as by `parseToml()`. None if the syntax is wrong. */
+/** Lists a document's strings in source order, trimmed as by `parseToml()`. Returns none if there is a syntax error. */
 export function stringValues(text: string): StringValue[] {
   let nodes: readonly TomlNode[];
   try {
@@ -49,7 +46,7 @@ export function stringValues(text: string): StringValue[] {
   return below(buildTree(nodes), []).toSorted((left, right) => left.start - right.start);
 }
 
-/** 1-based line and column of an offset. */
+/** Converts an offset to a 1-based line and column. */
 export function lineAndColumn(
   text: string,
   offset: number,
@@ -58,7 +55,7 @@ export function lineAndColumn(
   return { line, column: offset - text.slice(0, offset).lastIndexOf('\n') };
 }
 
-/** The tree of the toml package, as far as positions need it. Offsets are in UTF-16 units. */
+/** The subset of the toml package's syntax tree that positions need. Offsets are in UTF-16 units. */
 type TomlNode =
   | {
       readonly type: 'ObjectPath' | 'ArrayPath';
@@ -138,7 +135,7 @@ function fill(target: KeyPosition, value: TomlValue): void {
   }
 }
 
-/** In a header, the name of an array of tables means its latest element (TOML 1.1, Array of Tables). */
+/** Follows a dotted path, creating missing tables. The name of an array of tables means its last element (TOML 1.1, Array of Tables). */
 function descend(from: KeyPosition, path: readonly string[], offset: number): KeyPosition {
   let table = from;
   for (const key of path) {

@@ -8,21 +8,18 @@ import type { TomlTable } from './syntax.ts';
  * earlier one.
  */
 
-/** One file of the configuration, parsed. */
+/** One parsed configuration file. */
 export type Layer = {
   readonly file: string;
   readonly document: TomlTable;
   readonly locate: Locator;
-  /**
-   * Only for the first layer: the same text for elements of an array of tables that are equal. Later files may repeat elements of
-   * this layer, which then count once.
-   */
+  /** Set only on the first layer: maps equal list elements to the same string, so that later files can repeat them without duplicates. */
   readonly identityOf?: (list: KeyPath, element: TomlTable) => string;
 };
 
 export type MergedDocument = {
   readonly document: TomlTable;
-  /** Where a value of the merged document was written; for a missing one, the nearest enclosing table or array. */
+  /** Returns where a merged value was written, or for a missing value the nearest enclosing table or array. */
   readonly originOf: (path: KeyPath) => Origin;
 };
 
@@ -32,14 +29,14 @@ export type Origin = {
   readonly file: string;
   /** 1-based; undefined for the root, which has no position. */
   readonly line: number | undefined;
-  /** The path within that file: the first [[pool]] of a drop-in is its `pool[0]`, however many come before it. */
+  /** The path within the source file. The first `[[pool]]` of a drop-in is `pool[0]`, whatever its merged index. */
   readonly path: KeyPath;
 };
 
 /** Nested tables are merged down to this depth, far deeper than the schema goes. Deeper ones are replaced as a whole. */
 const MERGE_DEPTH = 8;
 
-/** `layers` has at least the main file. Pure; the given documents are not changed. */
+/** Merges the layers in order, without modifying them. `layers` must contain at least the main file. */
 export function mergeLayers(layers: readonly Layer[]): MergedDocument {
   const [first] = layers;
   if (first === undefined) return { document: {}, originOf: () => NOWHERE };
@@ -55,7 +52,7 @@ const NOWHERE: Origin = { layer: 0, file: '', line: undefined, path: [] };
 
 type Spot = { readonly layer: number; readonly path: KeyPath };
 
-/** Where a value comes from. Parts are listed only for values merged from several files. */
+/** The origin of a value. Children are listed only for a value that was merged from several files. */
 type Source = Spot &
   (
     | { readonly kind: 'whole' }
@@ -68,7 +65,7 @@ type Merged = { readonly value: unknown; readonly source: Source };
 type Rules = Pick<Layer, 'identityOf'> & { readonly depth: number };
 
 function mergeTable(base: Merged, over: TomlTable, spot: Spot, rules: Rules): Merged {
-  // No prototype: a key may be called __proto__.
+  // Use no prototype, because a key may be named `__proto__`.
   const value: Record<string, unknown> = Object.assign(Object.create(null), base.value);
   const keys = new Map<string, Source>();
   for (const key of Object.keys(value)) keys.set(key, child(base.source, key));
@@ -102,7 +99,7 @@ function append(
   { identityOf }: Rules,
 ): Merged {
   const known = before.map((_, index) => child(source, index));
-  // An identity takes long to make, and elements with different names never have the same one. A missing name may be a default.
+  // `identityOf` is slow, so compare only elements whose names can be equal. A missing name may equal the default.
   const names = new Set(given.map((value) => value['name']));
   const mayRepeat = ({ name }: TomlTable) => name === undefined || names.has(name) || names.has(undefined);
   const candidates = before.filter((one, index) => known[index]?.layer === 0 && mayRepeat(one));
@@ -138,7 +135,7 @@ function originOf(path: KeyPath, root: Source, layers: readonly Layer[]): Origin
   return {
     layer: source.layer,
     file: layer.file,
-    // To find lines, the file is parsed once more, and not everybody needs them.
+    // Lazy, because finding the line parses the file again and few callers need it.
     get line() {
       return layer.locate(source.path);
     },

@@ -1,8 +1,8 @@
 import { fold } from '../../lib/text/suggest.ts';
 
-/** Names that MetalLB, kube-vip, routers or habit suggest for a table, key or value, and what lbd has instead. */
+/** Maps table, key and value names from MetalLB, kube-vip and routers to lbd's equivalents, for "did you mean" hints. */
 
-/** The names, separated by spaces, and the advice for them. Case, `-` and `_` do not count. */
+/** Space-separated aliases, and the hint to print for them. Matching ignores case, `-` and `_`. */
 type Row = readonly [names: string, advice: string];
 
 const use = (what: string): string => `did you mean ${what}?`;
@@ -17,7 +17,7 @@ const AGGREGATE: Row = [
   'set v4 or v6 in [pool.aggregate]',
 ];
 
-/** By table; the root has the empty name. */
+/** Key aliases by table name. The root table has the empty name. */
 const KEYS: Readonly<Record<string, readonly Row[]>> = {
   '': [
     [
@@ -122,13 +122,13 @@ const KEYS: Readonly<Record<string, readonly Row[]>> = {
   log: [['log_level vip_loglevel', use('"level"')]],
 };
 
-/** What to write instead of an unknown key of this table; undefined for a key that is not a well-known mistake. */
+/** Returns a hint for an unknown key, or undefined if the key is not a known alias. */
 export function adviceForKey(table: string, key: string): string | undefined {
   const folded = fold(key);
   return KEYS[table]?.find(([names]) => names.split(' ').some((name) => fold(name) === folded))?.[1];
 }
 
-/** Other words for the values of keys that have a fixed set of them. */
+/** Space-separated aliases for enum values. */
 const VALUES: Readonly<Record<string, string>> = {
   v4: 'ipv4 4 inet',
   v6: 'ipv6 6 inet6',
@@ -146,7 +146,7 @@ const VALUES: Readonly<Record<string, string>> = {
   endpoints: 'pods true',
 };
 
-/** The one of `choices` that the text is another word for. */
+/** Returns the element of `choices` for which `text` is an alias. */
 export function choiceMeant(text: string, choices: readonly string[]): string | undefined {
   return choices.find((choice) => VALUES[choice]?.split(' ').includes(fold(text)));
 }

@@ -1,8 +1,8 @@
 import type { ConfigProblem } from '../types.ts';
 
 /**
- * The shipped file has its [[pool]] commented out, because the first release refuses a pool without keys. People and their scripts
- * uncomment only its keys, as the files of other releases allow. So this one header counts once a key below it is set.
+ * The packaged file has its `[[pool]]` header commented out, because lbd's first release rejects an empty pool. Users and scripts
+ * often uncomment only the keys, which other releases allow. So lbd treats this header as active once a key below it is set.
  */
 
 const SHIPPED_HEADER = /^(# The addresses for Services\..*\r?\n)#(?=\[\[pool\]\]\r?\n)/m;
@@ -19,7 +19,7 @@ export function shippedPoolWarnings(file: string, text: string): readonly Config
   return line === undefined ? [] : [{ severity: 'warning', file, line, key: '', message }];
 }
 
-/** Undefined unless the header is commented out and has keys. */
+/** Returns the line of the packaged `[[pool]]` header if it is commented out but has keys below it. */
 function headerLine(text: string): number | undefined {
   const found = SHIPPED_HEADER.exec(text);
   if (found === null) return undefined;

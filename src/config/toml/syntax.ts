@@ -15,9 +15,8 @@ export type SyntaxProblem = {
 };
 
 /**
- * Parses TOML 1.1 into tables, arrays, strings, numbers and booleans. Dates and times become null, because no key of lbd
- * takes them; the package would return local ones as strings, and others as Dates, which look like tables. Strings are
- * trimmed: no value of lbd begins or ends with white space.
+ * Parses TOML 1.1 and trims all strings. Dates and times become null, because no key accepts them and the toml package would return
+ * them as strings, or as Dates that look like tables.
  */
 export function parseToml(text: string): Result<TomlTable, SyntaxProblem> {
   try {
@@ -27,7 +26,7 @@ export function parseToml(text: string): Result<TomlTable, SyntaxProblem> {
   }
 }
 
-/** Changes tables and arrays in place. */
+/** Trims all strings, modifying tables and arrays in place. */
 function trimmed(value: unknown): unknown {
   if (typeof value === 'string') return value.trim();
   if (typeof value !== 'object' || value === null) return value;
@@ -44,7 +43,7 @@ const DATES_AS_NULL = {
   PlainTime: NULL_TYPE,
 };
 
-/** Errors of the toml package. Errors from its grammar have `location`; those from later checks have `line` and `column`. */
+/** An error from the toml package. Grammar errors have `location`; semantic errors have `line` and `column`. */
 type TomlError = {
   readonly message: string;
   readonly location?: { readonly start: { readonly offset: number } };
@@ -62,7 +61,7 @@ function describeFailure(text: string, thrown: unknown): SyntaxProblem {
   }
   const { offset } = error.location.start;
   const expected = describeExpectations(error.expected, text, offset);
-  // Search the line up to the error: the parser notices a wrong closing quote only at the end of the line.
+  // Look for typographic lookalikes in the whole line: the parser notices a wrong closing quote only at the end of the line.
   const found = text.codePointAt(offset);
   const read = text.slice(text.lastIndexOf('\n', offset - 1) + 1, offset);
   const lookalike = lookalikeIn(`${found === undefined ? '' : String.fromCodePoint(found)}${read}`);
@@ -73,7 +72,7 @@ function describeFailure(text: string, thrown: unknown): SyntaxProblem {
   };
 }
 
-/** Explains errors that the grammar does not find, such as a key given twice. Advice for programmers is left out. */
+/** Explains a semantic error, such as a duplicate key, without the toml package's advice for programmers. */
 function describeRule({ message, line }: TomlError, text: string): string {
   const redefined = /^Cannot redefine existing key '(.*)'\.$/s.exec(message);
   const early = redefined === null ? undefined : tableBeforeItsList(text.split('\n'), line ?? 0);
@@ -90,7 +89,7 @@ function describeRule({ message, line }: TomlError, text: string): string {
   return quote(message).slice(1, -1).replaceAll('\\"', '"').replace(/\.$/, '');
 }
 
-/** A hint for repeated keys: a second [pool] that needs double brackets, a key whose header is still a comment, or the first line. */
+/** Returns a hint for a duplicate key: `[pool]` needs double brackets, the header is commented out, or where the first one is. */
 function repetitionHint(name: string, lines: readonly string[], line: number): string {
   const tables = configTables();
   if (tables.some(({ path, isList }) => isList && path.join('.') === name))
@@ -108,17 +107,17 @@ function repetitionHint(name: string, lines: readonly string[], line: number): s
   return first < 0 ? '' : `; the first is on line ${first + 1}`;
 }
 
-/** A hint for values in the style of other formats: without quotes, or `True` and `yes`. */
+/** Returns a hint for values written in the style of other formats: unquoted strings, `True` or `yes`. */
 function valueHint(rest: string, before: string): string {
   const word = /^(?:true|yes|on|false|no|off)\b/i.exec(rest)?.[0].toLowerCase();
   if (word !== undefined && /[=[,]\s*$/.test(before))
     return `; write ${['true', 'yes', 'on'].includes(word) ? 'true' : 'false'}`;
-  // A number that goes on is text: an address, a duration such as 30s.
+  // A number followed by more characters is an unquoted string, such as an IP or `30s`.
   if (/(?:^|[=[,])\s*\d+(?:\.\d+)?$/.test(before) && /^[.:/\w-]/.test(rest)) return '; text needs quotes';
   return /(?:^|[[,])\s*$/.test(before) && /^[a-z*]/i.test(rest) ? '; text needs quotes' : '';
 }
 
-/** Explains a [pool.aggregate] above the first [[pool]]. TOML reports that error at the [[pool]]. */
+/** Explains a `[pool.aggregate]` above the first `[[pool]]`, which the parser reports at the `[[pool]]` line. */
 function tableBeforeItsList(lines: readonly string[], line: number): string | undefined {
   const list = /^\s*\[\[\s*([\w-]+)\s*\]\]/.exec(lines[line - 1] ?? '')?.[1];
   if (list === undefined) return undefined;
@@ -137,16 +136,16 @@ function describeFound(text: string, offset: number): string {
   return quoteAfter(before, /^(?:[\w.-]+|.)/su.exec(rest)?.[0] ?? rest);
 }
 
-/** Keys that sound like a secret, whether lbd has them or not: `password = …` is a likely mistake. */
+/** Matches any key that may hold a secret, even one that lbd does not have: `password = …` is a likely mistake. */
 const SECRET_KEY =
   /(?:pass|pwd|secret|token|key|encrypt|md5|auth|credential|kubeconfig)[\w-]*["']?(?:\s*[=:]|\s)/i;
 
-/** A part of a line, quoted unless it may be a secret. */
+/** Quotes `found` for a message, unless the text before it on the line suggests a secret. */
 function quoteAfter(before: string, found: string): string {
   return SECRET_KEY.test(before) ? NOT_SHOWN : quote(found);
 }
 
-/** Says what is missing, in words. The grammar only lists every character that could follow. */
+/** Describes in plain English what the parser expected. The grammar only lists every character that could follow. */
 function describeExpectations(expected: readonly Expectation[], text: string, offset: number): string {
   const literals = new Set(expected.flatMap((one) => (one.type === 'literal' ? [one.text ?? ''] : [])));
   if (literals.has('true') && literals.has('{')) {

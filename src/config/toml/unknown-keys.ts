@@ -2,26 +2,26 @@ import { nearest } from '../../lib/text/suggest.ts';
 import { type KeyPath, MAX_PROBLEMS, quote } from '../problem.ts';
 import { adviceForKey } from './other-names.ts';
 
-/** Messages for unknown keys, with a guess at what was meant. */
+/** Builds error messages for unknown configuration keys, with a guess at what the user meant. */
 
-/** The tables of the schema by name (`gossip.timing`); the root, whose keys are tables, under the empty name. */
+/** The schema's tables by dotted name, such as `gossip.timing`. The root table has the empty name. */
 export type KnownTables = ReadonlyMap<string, KnownTable>;
 
 type KnownTable = {
-  /** As it is written: `[[pool]]`. */
+  /** The TOML header, such as `[[pool]]`. */
   readonly header: string;
-  /** Including nested tables. */
+  /** The valid keys, including the names of nested tables. */
   readonly keys: readonly string[];
-  /** Its keys are names of Services. */
+  /** True if the table accepts arbitrary keys (Service names). */
   readonly isOpen: boolean;
 };
 
-/** The header of a table that is still a comment. */
+/** A table header that is commented out. */
 export type CommentedHeader = { readonly table: string; readonly line: number };
 
 export type Surroundings = {
   readonly known: KnownTables;
-  /** The commented headers between a key and the header above it, the nearest first. */
+  /** Returns the commented-out headers between a key and its table's header, nearest first. */
   readonly commentedAbove: (path: KeyPath) => readonly CommentedHeader[];
   /** Whether the value at a path is a table or a list of tables. */
   readonly isTable: (path: KeyPath) => boolean;
@@ -29,7 +29,7 @@ export type Surroundings = {
 
 type Problem = { readonly path: KeyPath; readonly message: string };
 
-/** One problem for each key, but only one for all keys that belong in the same other table. */
+/** Reports each unknown key. Keys that all belong in the same other table share one problem. */
 export function unknownKeys(
   path: KeyPath,
   keys: readonly string[],
@@ -38,12 +38,12 @@ export function unknownKeys(
   const moved = new Map<string, string[]>();
   const problems: Problem[] = [];
   for (const [index, key] of keys.entries()) {
-    // Only this many problems are shown, and searching for a similar key takes time.
+    // Searching for a similar key is slow, so skip it for problems that will not be shown.
     if (index >= MAX_PROBLEMS) {
       problems.push({ path: [...path, key], message: `expected a known key, got ${quote(key)}` });
       continue;
     }
-    // A key under a header that is still a comment is misplaced, whatever else it may mean.
+    // A key below the commented-out header of its table is misplaced, so skip the other guesses.
     const commented = commentedHome(path, key, surroundings);
     const advice = commented === undefined ? adviceFor(path, key, keys, surroundings) : undefined;
     if (advice !== undefined) {
@@ -66,7 +66,7 @@ export function unknownKeys(
   return problems;
 }
 
-/** Undefined also if several unknown keys all belong in one other table, whose header is then probably missing. */
+/** Returns the hint for a known alias, unless all the unknown keys belong in one other table, whose header is probably missing. */
 function adviceFor(
   path: KeyPath,
   key: string,
@@ -79,7 +79,7 @@ function adviceFor(
   return isMoved ? undefined : adviceForKey(tableName(path), key);
 }
 
-/** The tables that have the key, if it is probably misplaced and not misspelt. */
+/** Returns the headers of the tables that accept the key, if it looks misplaced rather than misspelt. */
 function homeOf(
   path: KeyPath,
   key: string,
@@ -102,7 +102,7 @@ function isList(header: string): boolean {
   return header.startsWith('[[');
 }
 
-/** The table that has the key and whose header above it is still a comment. */
+/** Names the key's proper table if that table's header is commented out above the key. */
 export function commentedHome(
   path: KeyPath,
   key: string,
@@ -124,7 +124,7 @@ function misspelt(path: KeyPath, key: string, { known, isTable }: Surroundings):
     const near = nearest(key, siblings);
     if (near !== undefined)
       return `${got}; did you mean ${known.get(tableName([...path, near]))?.header ?? quote(near)}?`;
-    // A table without the name of the one that it is in, as in [[peer]], or one that is written as a key of another.
+    // The key may name a nested table without its parent, as in `[[peer]]`, or a table written as a key of another table.
     const table = [...known].find(([name]) => name.slice(name.lastIndexOf('.') + 1) === key);
     if (table !== undefined) return `${got}; did you mean ${table[1].header}?`;
   } else {
@@ -137,15 +137,15 @@ function misspelt(path: KeyPath, key: string, { known, isTable }: Surroundings):
   return `expected ${what} (${siblings.join(', ')}), got ${quote(key)}`;
 }
 
-/** `gossip.timing`, or `bgp.peer` for an element of a list. */
+/** Returns the dotted table name of a path without list indexes, such as `bgp.peer`. */
 export function tableName(path: KeyPath): string {
   return path.filter((part) => typeof part === 'string').join('.');
 }
 
-/** More lines than the longest block of comments in the shipped file. */
+/** Exceeds the longest comment block in the packaged configuration file. */
 const LINES_SEARCHED = 200;
 
-/** The commented headers above a line (1-based), up to the header that it is under. */
+/** Returns the commented-out headers between a line (1-based) and the nearest real header above it. */
 export function commentedHeadersAbove(lines: readonly string[], line: number): readonly CommentedHeader[] {
   const found: CommentedHeader[] = [];
   for (let at = line - 1; at > 0 && at > line - LINES_SEARCHED; at--) {
