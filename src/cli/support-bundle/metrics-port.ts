@@ -1,6 +1,6 @@
-import { get } from 'node:http';
 import type { ConfigListing } from '../../config/types.ts';
 import { LbdError } from '../../lib/errors.ts';
+import { boundedRequest, HttpTimeoutError } from '../../sys/http-request.ts';
 import type { Limits, Output } from './bounded-program.ts';
 
 /** Any address of the host, as programs write it, and one that reaches it. */
@@ -15,19 +15,11 @@ export function readMetrics(running: ConfigListing, { timeoutMs, maxBytes }: Lim
   }
   const url = new URL(`http://${listen}/metrics`);
   url.hostname = WILDCARDS[url.hostname] ?? url.hostname;
-  const { promise, resolve, reject } = Promise.withResolvers<Output>();
-  const refuse = (error: Error): void =>
-    reject(new LbdError('bundle.no-metrics', `${url.host} is unreachable: ${error.message}`));
-  get(url, { agent: false, signal: AbortSignal.timeout(timeoutMs) }, (response) => {
-    const chunks: Buffer[] = [];
-    let size = 0;
-    response.on('data', (chunk: Buffer) => {
-      chunks.push(chunk);
-      size += chunk.length;
-      if (size > maxBytes) response.destroy(new Error(`more than ${maxBytes} bytes`));
-    });
-    response.on('error', refuse);
-    response.on('end', () => resolve({ text: Buffer.concat(chunks).toString('utf8') }));
-  }).on('error', refuse);
-  return promise;
+  return boundedRequest(url, { timeoutMs, maxBytes }).then(
+    ({ text }) => ({ text }),
+    (error: Error) => {
+      const reason = error instanceof HttpTimeoutError ? 'The operation was aborted' : error.message;
+      throw new LbdError('bundle.no-metrics', `${url.host} is unreachable: ${reason}`);
+    },
+  );
 }

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
-import { Agent as HttpAgent, request as httpRequest, type IncomingMessage } from 'node:http';
-import { Agent as HttpsAgent, request as httpsRequest } from 'node:https';
+import { Agent as HttpAgent } from 'node:http';
+import { Agent as HttpsAgent } from 'node:https';
 import type { RegisterConfig } from '../../config/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { remembered } from '../../lib/memoize.ts';
@@ -8,14 +8,18 @@ import { decodeText } from '../../lib/text/decode-text.ts';
 import { parseInSteps } from '../../lib/text/parse-in-steps.ts';
 import { SecretFilter } from '../../lib/text/secret-filter.ts';
 import { badSecret, readSecretFile, type SecretKind } from '../../sys/files/secret-file.ts';
+import {
+  boundedRequest,
+  type HttpResponse,
+  HttpSizeError,
+  HttpTimeoutError,
+} from '../../sys/http-request.ts';
 import { inTurns } from '../../sys/in-turns.ts';
 
 /** JSON requests to a register. No message contains the token, even if the register's answer does. */
 
 /** 1,000 records of NetBox are about 1 MB. */
-const LARGEST_BODY_BYTES = 16 * 1_024 * 1_024;
-/** For one request, from its start to the end of the answer. */
-const TIMEOUT_MS = 10_000;
+const LIMITS = { maxBytes: 16 * 1_024 * 1_024, timeoutMs: 10_000 };
 /** So 1,000 addresses are recorded within some seconds, although a register takes 50 ms for each. */
 export const REQUESTS_AT_ONCE = 16;
 /** Closes an idle connection before a web server does. */
@@ -71,22 +75,18 @@ export class RegisterHttp {
         : { 'content-type': 'application/json', 'content-length': Buffer.byteLength(payload) }),
       ...(token === undefined ? {} : { authorization: this.#scheme(token) }),
     };
-    const { promise, resolve, reject } = Promise.withResolvers<IncomingMessage>();
-    const signal = AbortSignal.timeout(TIMEOUT_MS);
-    let answered: { readonly status: number; readonly text: string };
+    let response: HttpResponse;
     try {
-      const send = url.startsWith('https:') ? httpsRequest : httpRequest;
       const ca = caFile === undefined ? {} : { ca: readFileSync(caFile) };
-      send(`${url}${path}`, { method, headers, agent: this.#agent, signal, ...ca }, resolve)
-        .on('error', reject)
-        .end(payload);
-      const response = await promise;
-      answered = { status: response.statusCode ?? 0, text: await textOf(response) };
+      const options = { method, headers, body: payload, agent: this.#agent, ...ca, ...LIMITS };
+      response = await boundedRequest(`${url}${path}`, options);
     } catch (error) {
-      if (signal.aborted) throw failed(`no response within ${TIMEOUT_MS / 1_000} s`);
-      throw failed(this.quote(errorText(error)));
+      if (error instanceof HttpTimeoutError) throw failed(`no response within ${LIMITS.timeoutMs / 1_000} s`);
+      throw failed(
+        this.quote(`${error instanceof HttpSizeError ? 'a response of ' : ''}${errorText(error)}`),
+      );
     }
-    const { status, text } = answered;
+    const { status, text } = response;
     const parsed = await parseJson(text);
     const detail = this.quote(text.trim());
     const isGood = status >= 200 && status < 300;
@@ -113,17 +113,6 @@ export function readToken(file: string): string {
   if (token === undefined || !/^[\x21-\x7e]+$/.test(token))
     throw badSecret(file, TOKEN, 'expected one token of ASCII characters without spaces, got something else');
   return token;
-}
-
-async function textOf(response: IncomingMessage): Promise<string> {
-  const chunks: Buffer[] = [];
-  let size = 0;
-  for await (const chunk of response as AsyncIterable<Buffer>) {
-    size += chunk.length;
-    if (size > LARGEST_BODY_BYTES) throw new Error(`a response of more than ${LARGEST_BODY_BYTES} bytes`);
-    chunks.push(chunk);
-  }
-  return Buffer.concat(chunks).toString('utf8');
 }
 
 async function parseJson(text: string): Promise<unknown> {

@@ -1,5 +1,5 @@
-import { request } from 'node:http';
-import type { Ip } from '../../lib/ip.ts';
+import { formatEndpoint, type Ip } from '../../lib/ip.ts';
+import { boundedRequest } from '../../sys/http-request.ts';
 import { ProxyLines } from '../proxy-lines.ts';
 
 type ProxyEndpoint = { readonly ip: Ip; readonly port: number };
@@ -109,29 +109,15 @@ async function scrape(endpoint: ProxyEndpoint): Promise<{ readonly lines: string
 /** Resolves with whether the whole body of a successful response has arrived within the limits. */
 function get(
   { ip, port }: ProxyEndpoint,
-  { path, timeoutMs, maxBytes }: typeof METRICS,
+  { path, ...limits }: typeof METRICS,
   onChunk: (chunk: Buffer) => void,
 ): Promise<boolean> {
-  const { promise, resolve } = Promise.withResolvers<boolean>();
-  const abort = (): void => {
-    resolve(false);
-    asked.destroy();
-  };
-  const asked = request({ host: ip, port, path, agent: false }, (response) => {
-    let bytes = 0;
-    response.on('error', abort);
-    if (response.statusCode !== 200) return abort();
-    response.on('data', (chunk: Buffer) => {
-      bytes += chunk.length;
-      if (bytes > maxBytes) abort();
-      else onChunk(chunk);
-    });
-    response.on('end', () => resolve(true));
-  });
-  const timer = setTimeout(abort, timeoutMs);
-  asked.on('error', abort);
-  asked.end();
-  return promise.finally(() => clearTimeout(timer));
+  const isOk = (status: number): boolean => status === 200;
+  const url = `http://${formatEndpoint(ip, port)}${path}`;
+  return boundedRequest(url, { ...limits, shouldReadBody: isOk, onChunk }).then(
+    ({ status }) => isOk(status),
+    () => false,
+  );
 }
 
 export function proxyRules(metrics: string): ProxyRules {

@@ -1,0 +1,51 @@
+import { request as requestHttp } from 'node:http';
+import { type RequestOptions, request as requestHttps } from 'node:https';
+
+export type HttpRequest = Pick<RequestOptions, 'method' | 'headers' | 'agent' | 'ca'> & {
+  readonly body?: string | undefined;
+  /** From the start of the request to the end of the response body. */
+  readonly timeoutMs: number;
+  readonly maxBytes: number;
+  /** Return false to close the connection without reading the body. */
+  readonly shouldReadBody?: (status: number) => boolean;
+  /** Receives the body as it arrives. The response's `text` then stays empty. */
+  readonly onChunk?: (chunk: Buffer) => void;
+};
+export type HttpResponse = { readonly status: number; readonly text: string };
+
+export class HttpTimeoutError extends Error {}
+export class HttpSizeError extends Error {}
+
+/** Sends one HTTP or HTTPS request, on a new connection unless `agent` is set. Rejects with one of the errors above or a socket error. */
+export function boundedRequest(url: string | URL, request: HttpRequest): Promise<HttpResponse> {
+  const { body, timeoutMs, maxBytes, shouldReadBody, onChunk, ...options } = request;
+  const { promise, resolve, reject } = Promise.withResolvers<HttpResponse>();
+  const abort = (error: Error): void => {
+    reject(error);
+    outgoing.destroy();
+  };
+  const send = String(url).startsWith('https:') ? requestHttps : requestHttp;
+  const outgoing = send(url, { agent: false, ...options }, (response) => {
+    const status = response.statusCode ?? 0;
+    response.on('error', abort);
+    if (shouldReadBody?.(status) === false) {
+      resolve({ status, text: '' });
+      return void outgoing.destroy();
+    }
+    const chunks: Buffer[] = [];
+    let bytes = 0;
+    response.on('data', (chunk: Buffer) => {
+      bytes += chunk.length;
+      if (bytes > maxBytes) abort(new HttpSizeError(`more than ${maxBytes} bytes`));
+      else if (onChunk === undefined) chunks.push(chunk);
+      else onChunk(chunk);
+    });
+    response.on('end', () => resolve({ status, text: Buffer.concat(chunks).toString('utf8') }));
+  });
+  const timer = setTimeout(
+    () => abort(new HttpTimeoutError(`no response within ${timeoutMs} ms`)),
+    timeoutMs,
+  );
+  outgoing.on('error', abort).end(body);
+  return promise.finally(() => clearTimeout(timer));
+}
