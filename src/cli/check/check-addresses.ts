@@ -12,10 +12,7 @@ import { bootTimeMs } from '../../sys/clock.ts';
 import { socketsOf } from '../../sys/sockets/socket-queries.ts';
 import { note, type Remark, type Section, unseen, warning } from './check-report.ts';
 
-/**
- * What the tables [[address]] mean on this host. It asks each check once, as lbd does every second. `host` is undefined when this
- * user cannot see the NICs.
- */
+/** Describes each `[[address]]` VIP on this host, and runs its health check once. `host` is undefined if the NICs are unreadable. */
 export async function checkAddresses(
   {
     addresses = [],
@@ -74,7 +71,7 @@ async function checkAnswer(
       : warning(
           `${name}: the health check ${check.text} fails: ${answer.reason}. This host is not eligible for the VIP.`,
         );
-  // An API server with --bind-address does not answer at 127.0.0.1 either.
+  // Skip the listener test after a failed check: an API server with --bind-address is unreachable at 127.0.0.1 too.
   const deaf = answer.verdict === 'bad' ? [] : ips.filter((ip) => !isHeard(ip, check.port));
   return [
     passes,
@@ -90,7 +87,7 @@ async function checkAnswer(
   ];
 }
 
-/** Whether a program that listens on the port gets what comes to the address. True when the kernel does not tell. */
+/** True if a TCP listener on `port` accepts connections to `ip`. Also true if the kernel lists no listener at all. */
 function isHeard(ip: Ip, port: number): boolean {
   const listening = (['v4', 'v6'] as const).flatMap((family) =>
     socketsOf({ protocol: 'tcp', family, port }).map(({ local }) => local.ip),

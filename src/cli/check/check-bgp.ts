@@ -12,7 +12,7 @@ import { checkSecret, describeSecret } from './check-secret.ts';
 import { describeBgp } from './describe-bgp.ts';
 import type { ObservedHost } from './observe-host.ts';
 
-/** The effect of [bgp] on this host. `observed`: the state of the host, or why it could not be read. `nodes`: undefined when they were not listed. */
+/** Checks `[bgp]` against this host. `observed` is the host's state or an error text; `nodes` is undefined if not listed. */
 export function checkBgp(
   loaded: LoadedFile,
   observed: ObservedHost | string,
@@ -48,7 +48,7 @@ export function checkBgp(
   return { title, remarks: [...remarks, ...blind, ...passwords] };
 }
 
-/** The password files that this host needs, each once. */
+/** Returns the distinct password files of the peers that apply to this host. */
 function passwordFiles({ peers }: BgpConfig, hostName: string, labels: OwnLabels): readonly string[] {
   const own = peers.filter(
     ({ hosts, nodeSelector }) => appliesTo(hosts, hostName) && selectsNode(nodeSelector, labels),
@@ -56,7 +56,7 @@ function passwordFiles({ peers }: BgpConfig, hostName: string, labels: OwnLabels
   return [...new Set(own.flatMap(({ passwordFile }) => (passwordFile === undefined ? [] : [passwordFile])))];
 }
 
-/** The place of the peer's first key, because an empty table has no line. */
+/** Returns `file:line` of a peer's first key, because a table itself has no recorded line. */
 function placeOf(loaded: LoadedFile, peer: number): string {
   const value = loaded.values().find(({ path: [table, list, index], origin }) => {
     return table === 'bgp' && list === 'peer' && index === peer && origin !== undefined;

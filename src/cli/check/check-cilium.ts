@@ -20,13 +20,13 @@ import { note, type Remark, type Section, warning } from './check-report.ts';
 import { CILIUM_SETTINGS_FILE, type CiliumSettings, readCiliumSettings } from './cilium-settings.ts';
 import type { ObservedHost } from './observe-host.ts';
 
-/** Where Cilium may mistake one of lbd's addresses for the node's own. ADR 11 has the rules by which it chooses. */
+/** Warns where Cilium may mistake a VIP for the node's own IP. ADR 11 describes how Cilium chooses that IP. */
 
 const TITLE = 'Cilium';
 
 type Observed = Pick<ObservedHost, 'host' | 'links' | 'addresses'>;
 
-/** `nodes` is undefined when the API server was not asked. */
+/** Returns remarks only on a Cilium node. `nodes` is undefined if the API server was not queried. */
 export function checkCilium(
   config: Config,
   observed: Observed | string,
@@ -65,7 +65,10 @@ export function checkCilium(
 const ONLY_NODE_IPS =
   "CIDRs that contain the node IPs and no VIP, such as one /32 for each node, and restart Cilium's agents";
 
-/** Cilium serves NodePorts before lbd's filter sees a packet (`getAddressesFromDevice()` in pkg/datapath/tables/node_address.go). */
+/**
+ * Warns about NodePorts that are open on VIPs. Cilium serves them before lbd's port filter sees the packet
+ * (`getAddressesFromDevice()` in pkg/datapath/tables/node_address.go).
+ */
 function nodePorts(
   config: Config,
   observed: Observed,
@@ -80,7 +83,7 @@ function nodePorts(
   const vips = vipRanges(config, observed, dummy !== undefined);
   const open = listed.filter((prefix) => {
     const range = prefixRange(prefix);
-    // lbd skips the addresses of nodes in a pool.
+    // A /32 or /128 of a node's IP is harmless, because lbd never allocates that IP as a VIP.
     const isNode = nodeIps.includes(range.first) || observed.host.ownAddresses.has(range.first);
     return !(isNode && range.first === range.last) && vips.some((vip) => rangesOverlap(vip, range));
   });
@@ -102,7 +105,7 @@ function nodePorts(
   return remarks;
 }
 
-/** The VIPs that Cilium sees or may see on this host. `withRouted`: their link is a dummy; Cilium skips a bridge. */
+/** Returns the VIPs that Cilium may see on this host. `withRouted`: routed VIPs are on a dummy interface (Cilium skips a bridge). */
 function vipRanges(
   config: Config,
   { host, links, addresses }: Observed,
@@ -129,7 +132,7 @@ function configuredRanges({ pools, addresses = [] }: Config): readonly IpRange[]
   ];
 }
 
-/** An older lbd still uses the anchor beside Cilium. */
+/** Warns if a NIC's first IPv4 address is lbd's. Older versions add their link-local anchor address even on Cilium nodes. */
 function v4Source({ host, addresses }: Observed, { ifIndex, name }: Nic): readonly Remark[] {
   const first = addresses.find((address) => address.ifIndex === ifIndex && !isV6(address.ip));
   if (first === undefined || host.ownAddresses.has(first.ip)) return [];
@@ -149,7 +152,7 @@ function v6Source({ name }: Nic): Remark {
   );
 }
 
-/** Without the Node's IP on the NIC, Cilium takes the lowest address. */
+/** Warns if a VIP is the NIC's lowest IPv6 address, which Cilium picks when the Node's IP is not on that NIC. */
 function v6NodeAddress(observed: Observed, nic: Nic, vip: Ip): readonly Remark[] {
   const own = v6Of(observed, nic).filter(({ ip }) => observed.host.ownAddresses.has(ip));
   const [lowest] = own.map(({ ip }) => ip).sort(compareIps);
@@ -173,7 +176,7 @@ function lowestV6Vip(config: Config, observed: Observed, nic: Nic): Ip | undefin
   return [...configured, ...present].sort(compareIps)[0];
 }
 
-/** Without link-local addresses, which are in no subnet of the NIC. */
+/** Returns the NIC's IPv6 addresses within its subnets, which excludes link-local ones. */
 function v6Of({ addresses }: Observed, nic: Nic): readonly KernelAddress[] {
   return addresses.filter(
     ({ ifIndex, ip }) =>

@@ -9,10 +9,7 @@ import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { missingCapabilities } from '../../sys/capabilities.ts';
 import { note, type Remark, type Section, unseen, warning } from './check-report.ts';
 
-/**
- * Asks for each pool with `ipam = "dhcp"` what a DHCP server would give a Service, and takes nothing. `host` is undefined when
- * this user cannot see the NICs.
- */
+/** Requests a DHCP offer for each pool with `ipam = "dhcp"`, without taking a lease. `host` is undefined if the NICs are unreadable. */
 export async function checkDhcp(
   { pools, host: { name: hostName } }: Pick<Config, 'pools' | 'host'>,
   host: HostView | undefined,
@@ -41,7 +38,7 @@ export async function checkDhcp(
   return { title: 'DHCP', remarks: await Promise.all(remarks) };
 }
 
-/** The first offer; undefined when none comes in time. */
+/** Resolves with the first offered IP, or undefined on a timeout. */
 function askForOffer(nic: Nic, hostName: string): Promise<Ip | undefined> {
   const identity = leaseIdentity('lbctl check', hostName as ServiceKey);
   return new Promise((resolve) => {

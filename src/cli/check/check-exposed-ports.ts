@@ -3,7 +3,7 @@ import { familyOf } from '../../lib/ip.ts';
 import { socketsOf } from '../../sys/sockets/socket-queries.ts';
 import { note, type Section, warning } from './check-report.ts';
 
-/** The host's own ports that answer at the VIPs of Services, because their programs listen on all addresses. */
+/** Finds host ports that are also reachable on Service VIPs, because their programs listen on the wildcard address. */
 
 const TITLE = 'Host ports on VIPs';
 const KEY = '[firewall] service_ports_only';
@@ -14,7 +14,7 @@ const PROGRAMS: Readonly<Record<string, string>> = {
   '10250/tcp': 'kubelet',
 };
 
-/** An explicit `false` is the operator's decision, so it gets a note instead of a warning. */
+/** An explicit `service_ports_only = false` is the operator's decision, so it gets a note instead of a warning. */
 export function checkExposedPorts(
   { pools, servicePortsOnly }: Pick<Config, 'pools' | 'servicePortsOnly'>,
   sockets = socketsOf,
@@ -31,13 +31,13 @@ export function checkExposedPorts(
   return { title: TITLE, remarks: [servicePortsOnly === false ? note(text) : warning(text)] };
 }
 
-/** As in `22/tcp`. A socket on `::` counts for both families. */
+/** Lists the ports that listen on the wildcard address, as in `22/tcp`. A socket on `::` counts for both IP families. */
 function openPorts(sockets: typeof socketsOf, hasV4: boolean): readonly string[] {
   return (['tcp', 'udp'] as const).flatMap((protocol) => {
     const rows = (hasV4 ? (['v4', 'v6'] as const) : (['v6'] as const)).flatMap((family) =>
       sockets({ protocol, family, port: 'any' }),
     );
-    // A UDP socket with a remote port is a client's.
+    // A UDP socket with a remote port belongs to a client.
     const open = rows.filter(
       ({ local, remote }) => ['0.0.0.0', '::'].includes(local.ip) && remote.port === 0,
     );

@@ -8,7 +8,7 @@ import { plural } from '../render/text.ts';
 import { error, note, type Remark, type Section, unseen, warning } from './check-report.ts';
 import { checkSecret, describeSecret } from './check-secret.ts';
 
-/** Reads each register as the allocator does, because any host may become it. Writes nothing. `serviceGroup` as in `checkSecret()`. */
+/** Tests read-only that each external IPAM is usable, since any host may become the allocator. `serviceGroup` is the daemon's GID. */
 export async function checkRegisters(
   { registers = [], pools }: Pick<Config, 'registers' | 'pools'>,
   isOffline: boolean,

@@ -20,8 +20,8 @@ import { countRemarks, renderReport } from './check-report.ts';
 import { describeConfig } from './describe-config.ts';
 
 /**
- * Checks a file, with the text that is in its ConfigMap or that `proposed` names. Prints every problem, then the effect of the
- * configuration. The exit status says whether lbd would accept it.
+ * `lbctl config check`: validates a file together with its saved ConfigMap, or the one in the file `proposed`. Prints all problems
+ * and a summary. The exit status says whether lbd would accept the configuration.
  */
 export async function checkFile(file: string, proposed: string | undefined, io: CliIo): Promise<number> {
   const loaded = await loadOrExplain(
@@ -51,10 +51,9 @@ export async function checkFile(file: string, proposed: string | undefined, io: 
 }
 
 /**
- * Loads a configuration. Prints all its problems and whether it is valid. Resolves with undefined when it is not.
- *
- * `proposed`: a file with the ConfigMap, which also can be checked where there is no lbd. Without it, `find` gets the
- * present text for the files. `command` is the check that the user ran.
+ * Loads a configuration and prints its problems. Resolves with undefined if it is invalid.
+ * `proposed` is a ConfigMap file, which can be checked even where lbd is not installed. Without it, `findConfigMap` supplies the
+ * current ConfigMap. `command` is the user's command, for hints.
  */
 export async function loadOrExplain(
   {

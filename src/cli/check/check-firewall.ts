@@ -5,37 +5,37 @@ import { familyOf, type Ip, overlap, type Prefix, parseIp, prefixContains } from
 import { type Remark, type Section, unseen, warning } from './check-report.ts';
 import { incomingRules, type UfwRule } from './ufw-rules.ts';
 
-/** Whether a firewall of this host closes a port of lbd. Rocky Linux, Fedora and openSUSE close them in a new installation. */
+/** Checks whether firewalld or ufw blocks a port that lbd needs. Rocky Linux, Fedora and openSUSE do so by default. */
 
 export type FirewallSources = {
-  /** What a program prints; undefined where it is not there, or fails. */
+  /** Runs a program and returns its output; undefined if it is missing or fails. */
   readonly output: (program: string, args: readonly string[]) => string | undefined;
-  /** The text of a file; undefined where it cannot be read. */
+  /** Reads a file; undefined if it is unreadable. */
   readonly text: (path: string) => string | undefined;
 };
 
-/** A NIC on which other hosts are. */
+/** A NIC through which other hosts connect. */
 type Nic = { readonly name: string; readonly subnets: readonly Prefix[] };
 
-/** A port that other hosts have to reach. */
+/** A port that other hosts must be able to reach. */
 type Port = {
   readonly number: number;
   readonly protocols: readonly ('tcp' | 'udp')[];
-  /** Known addresses of other hosts, which may be beyond the subnets of the NICs. */
+  /** Known IPs of other hosts, which may be outside the NICs' subnets. */
   readonly peers: readonly Ip[];
-  /** What a closed port means. */
+  /** The consequence of blocking the port, for the warning. */
   readonly effect: string;
-  /** The service of firewalld that opens it. */
+  /** The name of a firewalld service that opens the port. */
   readonly service?: string;
-  /** The commands that open it, in a zone of firewalld and in ufw. */
+  /** Returns the command that opens the port in a firewalld zone. */
   readonly firewalld: (zone: string) => string;
   readonly ufw: string;
 };
 
-/** The port that the packages' service for firewalld opens. */
+/** The gossip port that the packaged firewalld service opens. */
 const DEFAULT_PORT = 7946;
 const TIMEOUT_MS = 3_000;
-/** Stands for a NIC that lbd does not know. */
+/** A placeholder for when no NIC is known. */
 const SOME_NIC: Nic = { name: '', subnets: [] };
 
 const SOURCES: FirewallSources = {
@@ -52,7 +52,7 @@ const SOURCES: FirewallSources = {
   },
 };
 
-/** The port of gossip. */
+/** Warns if a firewall blocks the gossip port. */
 export function checkFirewall(
   gossip: GossipConfig | undefined,
   nics: readonly Nic[],
@@ -64,7 +64,7 @@ export function checkFirewall(
   };
 }
 
-/** The port on which `lbctl invite` waits for some minutes, on the NIC `nic`. */
+/** Warns if a firewall blocks the port on which `lbctl invite` will listen for `minutes`. */
 export function checkInvitePort(
   port: number,
   nic: Nic,
@@ -108,7 +108,7 @@ function firewalld(port: Port, nics: readonly string[], { output }: FirewallSour
   const [first, ...others] = nics;
   if (first === undefined) return [];
   const zone = zoneOf(first);
-  // Everybody may ask for the state, but not for zones.
+  // Any user may query firewalld's state, but not its zones.
   if (zone === undefined) return ask('--state') === 'running' ? [hidden('firewalld', port)] : [];
   const zones = new Set([zone, ...others.flatMap((nic) => zoneOf(nic) ?? [])]);
   return [...zones].flatMap((name) => {
@@ -118,7 +118,7 @@ function firewalld(port: Port, nics: readonly string[], { output }: FirewallSour
   });
 }
 
-/** @param zone what `firewall-cmd --list-all` prints. Rich rules may open the port as well, so with them nothing is certain. */
+/** True if the `firewall-cmd --list-all` output in `zone` opens the port. Rich rules might open it, so they count as open. */
 function isOpen(zone: string, { number, protocols, service }: Port): boolean {
   const field = (name: string): string => new RegExp(`^ *${name}: *(.*)$`, 'm').exec(zone)?.[1] ?? '';
   const ranges = field('ports').split(' ');
@@ -152,7 +152,7 @@ function ufw(port: Port, nics: readonly Nic[], { text }: FirewallSources): reado
   return [];
 }
 
-/** A rule for a part of the subnet counts: lbd cannot know which addresses the other hosts have. */
+/** True if a ufw rule opens the port. A rule for part of the subnet counts, since the other hosts' IPs may be unknown. */
 function opens(rule: UfwRule, { number, peers }: Port, { name, subnets }: Nic): boolean {
   const isHere = (prefix: Prefix): boolean =>
     prefix.length === 0 || subnets.some((subnet) => overlap(subnet, prefix));
@@ -164,7 +164,7 @@ function opens(rule: UfwRule, { number, peers }: Port, { name, subnets }: Nic): 
   );
 }
 
-/** `range`: the first and the last port, or one alone. */
+/** True if `port` is in a range given as `[first, last]` or `[port]`. */
 function isWithin(port: number, [first = '', last = first]: readonly string[]): boolean {
   return Number(first) <= port && port <= Number(last);
 }

@@ -4,7 +4,7 @@ import { hostPoolOf } from '../../daemon/plan/host-pool.ts';
 import { type Section, warning } from './check-report.ts';
 import type { ObservedHost } from './observe-host.ts';
 
-/** What keeps the pool with `addresses = ["host"]` from serving Services on this host. */
+/** Warns if the pool with `addresses = ["host"]` cannot serve Services on this host. */
 export function checkHostPool(
   { pools }: Pick<Config, 'pools'>,
   observed: Pick<ObservedHost, 'links'> | string,

@@ -23,18 +23,18 @@ import {
 import { type RunSystemProgram, runSystemProgram } from './system-program.ts';
 
 /**
- * Finds hostPorts that can capture a port of a VIP. portmap matches every local address. If it and kube-proxy both use iptables, kube-proxy's
- * rules come first in one chain. Otherwise each has a NAT chain with the same priority, and the kernel runs the newer one first. That order can
- * change with each boot, so the present one does not matter here.
+ * Finds hostPorts that can capture traffic to a VIP, because the portmap CNI plugin matches every IP of the host. If portmap and
+ * kube-proxy both use iptables, kube-proxy's rules come first. Otherwise each has a NAT chain of equal priority, and the kernel runs
+ * the newer one first. That order can change at each boot, so the check ignores it.
  *
- * lbd cannot prevent this from a table of its own: a NAT chain can keep a packet from later ones only by translating it, and so would have
- * to replace kube-proxy. The exception belongs into portmap's chains, which are not lbd's (safety rule 5).
+ * lbd cannot prevent this in its own table: a NAT chain can hide a packet from later chains only by translating it, which would
+ * replace kube-proxy. The exception belongs in portmap's chains, which lbd must not modify (safety rule 5).
  */
 
 const TITLE = 'hostPorts';
 const API_TIMEOUT_MS = 2_500;
 const SERVICES_TIMEOUT_MS = 30_000;
-/** Overflow: the warning counts the rest. */
+/** The warning lists this many captured ports and counts the rest. */
 export const CAPTURES_SHOWN_MAX = 3;
 
 const NAMES = {
@@ -47,7 +47,7 @@ type Capture = Destination & { readonly service: string; readonly pod: string; r
 
 export type HostPortSources = {
   readonly run: RunSystemProgram;
-  /** Fails with the reason. */
+  /** Lists the cluster's Services, or returns why that failed. */
   readonly services: () => Promise<Result<readonly Service[], string>>;
 };
 
@@ -67,7 +67,7 @@ export function hostPortSources(config: Config, isOffline: boolean): HostPortSou
   return { run: runSystemProgram, services };
 }
 
-/** `proxyMode`: as kube-proxy reports it, if it does. Lists the Services only if a hostPort competes with kube-proxy. */
+/** Lists the Services only if portmap competes with kube-proxy. `proxyMode` is the mode that kube-proxy reports, if any. */
 export async function checkHostPorts(
   { pools }: Pick<Config, 'pools'>,
   proxyMode: string | undefined,
@@ -98,7 +98,7 @@ export async function checkHostPorts(
   );
 }
 
-/** The rules of portmap that do not share a chain with kube-proxy's. */
+/** Returns portmap's rule sets that are in a different chain from kube-proxy's rules, or why they could not be read. */
 function competingPortmaps(
   proxyMode: string | undefined,
   run: RunSystemProgram,
@@ -115,7 +115,7 @@ function competingPortmaps(
   for (const family of ['v4', 'v6'] as const) {
     const { iptables, nft } = NAMES[family];
     const read = {
-      // Without "-t nat", which would create the table with iptables-legacy.
+      // Omit "-t nat", which would make iptables-legacy create the table.
       iptables: mode === 'nftables' ? run(`${iptables}-save`, []) : undefined,
       nftables: tables.has(`table ${nft} cni_hostport`)
         ? run('nft', ['list', 'table', nft, 'cni_hostport'])
@@ -134,7 +134,7 @@ function competingPortmaps(
   return ok(found);
 }
 
-/** `hasOnlyVips`: every address that lbd wrote is a VIP, also one that has outlived its range. */
+/** Lists a Service's VIP and port pairs. With `hasOnlyVips` (no host pool), any IP that lbd assigned counts, even outside all pools. */
 function portsOf(
   service: Service,
   ranges: readonly IpRange[],

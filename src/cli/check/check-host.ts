@@ -14,7 +14,7 @@ import { describeManagers } from './managers/describe-managers.ts';
 import { findManagers } from './managers/network-managers.ts';
 import type { ObservedHost } from './observe-host.ts';
 
-/** What the configuration means for the links of this host, in several sections. Reads the kernel's state and changes nothing. */
+/** Checks the configuration against this host's interfaces, sysctls and firewall. Reads kernel state and changes nothing. */
 export function checkHost(
   config: Config,
   observed: ObservedHost | string,
@@ -50,10 +50,7 @@ function readPlace(place: SysctlPlace): SysctlReading {
   }
 }
 
-/**
- * Why not even the daemon could write the sysctl: /proc/sys is read-only. That this user may not write it (EACCES) does not
- * matter.
- */
+/** Returns a sysctl's name and error text if /proc/sys is read-only. Ignores EACCES, which affects this user but not the daemon. */
 function obstacle(place: SysctlPlace): readonly (readonly [string, string])[] {
   try {
     accessSync(sysctlPath({ family: 'ipv4', interface: place.interface, key: place.key }), constants.W_OK);

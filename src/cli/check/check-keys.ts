@@ -5,7 +5,7 @@ import { plural } from '../render/text.ts';
 import { note, type Section } from './check-report.ts';
 import { checkSecret } from './check-secret.ts';
 
-/** Loads the keys of gossip as the daemon does. `serviceGroup` as in `checkSecret()`. */
+/** Loads the gossip keys as the daemon would. `serviceGroup` is the daemon's GID, if the group exists. */
 export function checkKeys(
   gossip: GossipConfig | undefined,
   serviceGroup: number | undefined = groupId(SERVICE_GROUP),

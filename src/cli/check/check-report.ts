@@ -1,13 +1,10 @@
 import { type Paint, plainPaint, type Style } from '../render/table.ts';
 import { plural, printable } from '../render/text.ts';
 
-/** The report of `lbd check`: sentences under headings, each with a severity. */
+/** The report that `lbd check` prints: sections of remarks, each with a severity. */
 
 export type Remark = {
-  /**
-   * `note`: information. `unseen`: this user or this run could not check it. `warning`: allowed, but perhaps a mistake.
-   * `error`: lbd would not work with it.
-   */
+  /** `unseen`: the check could not run, for example without root. `warning`: valid but suspicious. `error`: lbd would not work. */
   readonly severity: 'note' | 'unseen' | 'warning' | 'error';
   readonly text: string;
 };

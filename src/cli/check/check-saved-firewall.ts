@@ -6,31 +6,30 @@ import { type Remark, type Section, unseen, warning } from './check-report.ts';
 import { runSystemProgram } from './system-program.ts';
 
 /**
- * Finds copies of lbd's tables in the files from which nftables.service loads the firewall. nft refuses all these files together when one
- * line fails, and the host then boots without a firewall. Most copies are harmless (ADR 21); this reports the others, and an nft
- * that is too old for any copy.
+ * Finds copies of lbd's nftables tables in the files that nftables.service loads. If one line fails, nft rejects the whole ruleset
+ * and the host boots without a firewall. Most copies are harmless (ADR 21); this reports the rest, and an nft too old to load any.
  */
 
-/** Those of Debian, Ubuntu and Arch; of Fedora and RHEL; of openSUSE. */
+/** The main nftables file on Debian, Ubuntu and Arch; on Fedora and RHEL; and on openSUSE. */
 const FIRST_FILES = ['/etc/nftables.conf', '/etc/sysconfig/nftables.conf', '/etc/nftables/rules/main.nft'];
-/** Where nft looks for a relative include. Since 1.1.0, it first looks next to the file that it was given. */
+/** nft's search path for relative includes. Since 1.1.0, it first searches the directory of the main file. */
 const INCLUDE_DIRECTORY = '/etc';
 
-/** Older versions may not know `flags owner`. 0.9.8 prints it as `flags ,`. */
+/** Older nft versions may not support `flags owner`. 0.9.8 prints it as `flags ,`. */
 const NFT_VERSION_MIN = '1.0.2';
 
-/** Limits. Overflow: the report says what was not read. */
+/** Beyond these limits, the report names the file that was not read. */
 export const FILES_MAX = 256;
 export const FILE_BYTES_MAX = 64 * 1024 * 1024;
 
-/** A table as nft prints it, perhaps indented. */
+/** Matches one of lbd's tables in nft's output format, possibly indented. */
 const TABLE =
   /^(?<indent>[ \t]*)table (?<name>(?:ip6?|netdev|inet(?= lbd-api )) lbd[\w-]*) +\{ *(?:#.*)?\r?\n[\s\S]*?^\k<indent>\}/gm;
 const INCLUDE = /^[^#"\n]*\binclude[ \t]+"(?<pattern>[^"\n]+)"/gm;
-/** Tells a copy from an administrator's own table with such a name, even if somebody has deleted `flags owner`. */
+/** Distinguishes an older lbd's table from an administrator's table of the same name, even if `flags owner` was deleted. */
 const OF_OLDER_VERSION =
   /^\s*flags owner\b|^\s*(?:set|map|chain) (?:last-host|lone-hosts|addresses-v4|left-out|own-address|to-aggregate|choose-1) \{/m;
-/** Keys of lbd 0.2.0 and earlier that nft 1.0.2 prints but cannot load: plain integers. */
+/** Matches the untyped integer keys of lbd 0.2.0 and earlier, which nft 1.0.2 prints but cannot load. */
 const UNTYPED_KEY = /\bjhash @th,\d+,\d+ \. |\[invalid type\]|^\s*type 0\b/m;
 const DEVICE = /\bhook ingress devices? (?:= \{ )?"?(?<name>[^"\s]+)/g;
 
@@ -52,7 +51,7 @@ export function checkSavedFirewall(
           `nft list ruleset | sed '/^table .* lbd.*  {/,/^}/d'`,
       ),
     );
-  // The loop also visits the files that it adds, each of them once.
+  // Iterating a Map also visits the includes that the loop adds, each once.
   const files = new Map(firstFiles.map((file) => [file, [dirname(file), includeDirectory]]));
   let count = 0;
   for (const [file, directories] of files) {
@@ -70,7 +69,7 @@ export function checkSavedFirewall(
   return { title: 'Saved firewall', remarks };
 }
 
-/** Negative for a version below NFT_VERSION_MIN, 0 for that one. An unknown version counts as newer. */
+/** Compares an nft version with `MIN_NFT_VERSION`: negative if older, 0 if equal. An unknown version counts as newer. */
 function againstMinimum(nft: string | undefined): number {
   if (nft === undefined) return 1;
   const parts = nft.split('.').map(Number);
@@ -78,7 +77,7 @@ function againstMinimum(nft: string | undefined): number {
   return differences.find((difference) => difference !== 0) ?? 0;
 }
 
-/** Empty for what does not exist or is not a regular file. */
+/** Returns a file's text, or a remark if it is unreadable. A missing or special file counts as empty. */
 function read(file: string): string | Remark {
   try {
     const stats = statSync(file, { throwIfNoEntry: false });
@@ -99,7 +98,7 @@ function includesOf(text: string, directories: readonly string[]): readonly stri
     // nft resolves "./" in its working directory, which is / for a service.
     (pattern.startsWith('./') ? ['/'] : directories).flatMap((directory) => {
       const path = resolve(directory, pattern);
-      // A glob would silently skip a file in a directory that this user cannot read.
+      // Glob only real patterns, because `globSync` silently skips files in unreadable directories.
       return /[*?[]/.test(pattern) ? globSync(path).sort() : [path];
     }),
   );
@@ -150,7 +149,7 @@ function remarksOn(file: string, copies: readonly Copy[], nft: string | undefine
 function remedy(file: string, copies: readonly Copy[]): string {
   const names = [...new Set(copies.map(({ name }) => name))];
   const what = `lbd does not need the copy. Delete ${names.map((name) => `"table ${name}"`).join(', ')} from the file`;
-  // The command relies on nft's own layout.
+  // The sed command below works only on unindented tables, as nft prints them.
   if (copies.some(({ isIndented }) => isIndented)) return `${what}.`;
   const path = `'${file.replaceAll("'", `'\\''`)}'`;
   return `${what}: sed -i --follow-symlinks -E '/^table (${names.join('|')}) +\\{/,/^\\}/d' ${path}`;

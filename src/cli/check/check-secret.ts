@@ -4,8 +4,8 @@ import { SERVICE_GROUP } from '../../sys/files/group.ts';
 import { error, note, type Remark, unseen, warning } from './check-report.ts';
 
 /**
- * Checks a file with a secret as the daemon would read it. `read` reads it and returns the remark for the report; it throws
- * like `readSecretFile()`. `serviceGroup`: the id of the daemon's group, if that exists.
+ * Checks that the daemon can read a secret file. `read` returns the remark for success, and throws like `readSecretFile()`.
+ * `serviceGroup` is the daemon's GID, if the group exists.
  */
 export function checkSecret(file: string, serviceGroup: number | undefined, read: () => Remark): Remark {
   try {
@@ -14,24 +14,21 @@ export function checkSecret(file: string, serviceGroup: number | undefined, read
     return remark;
   } catch (thrown) {
     if (!(thrown instanceof LbdError)) throw thrown;
-    // The daemon may still be able to read it.
+    // This user cannot read the file, but the daemon may be able to.
     if (thrown.fields['errno'] === 'EACCES')
       return unseen(`${file}, which this user cannot read; run as root.`);
     return error(`${errorText(thrown)}.`);
   }
 }
 
-/**
- * What to say of a secret that can be read. `what`: "a password". A router or server refuses one with quotes around it
- * without a reason.
- */
+/** Warns if a secret includes quotes or a key name, which a router or server rejects without saying why. `what`: such as "a password". */
 export function describeSecret(file: string, what: string, secret: string): Remark {
   if (!/^(["'`]).*\1$|^(?:password|token)\s*[:=]/i.test(secret)) return note(`${file} contains ${what}.`);
   const text = `${file} contains ${what} with quotes or a key name, which lbd treats as part of the secret: remove them`;
   return warning(`${text}.`);
 }
 
-/** Whether only root can read the file, such as a copy made by root. A check run by root does not notice that otherwise. */
+/** True if only root can read the file, so that a check run as root succeeds where the daemon would fail. */
 export function isForRootOnly(file: string, serviceGroup: number): boolean {
   const { uid, gid, mode } = statSync(file);
   const isForGroup = gid === serviceGroup && (mode & 0o040) !== 0;

@@ -8,15 +8,12 @@ import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
 import { error, type Remark, type Section, warning } from './check-report.ts';
 import { isForRootOnly, rootOnlyText } from './check-secret.ts';
 
-/** Directories that the unit hides from the service (`ProtectHome=`, `TemporaryFileSystem=`). */
+/** Directories that lbd.service cannot see (`ProtectHome=`, `TemporaryFileSystem=`). */
 const HIDDEN = /^\/(?:root|home|run\/user|tmp|var\/tmp)(?=\/)/;
-/** $PATH of systemd's services. */
+/** The default PATH of systemd services. */
 const SERVICE_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';
 
-/**
- * Finds files that root can read and the installed service cannot. `serviceGroup`: the id of the daemon's group; without
- * one, there is no service. `hidden` matches the hidden directory of a path.
- */
+/** Finds files that root can read but lbd.service cannot. `serviceGroup` is the daemon's GID; undefined if lbd is not installed. */
 export function checkService(
   loaded: Pick<LoadedFile, 'config' | 'files'>,
   serviceGroup: number | undefined = groupId(SERVICE_GROUP),
@@ -32,7 +29,7 @@ export function checkService(
   ].flatMap((file) => file ?? []);
   const named = openKubeconfig(kubernetes);
   const plain = [
-    // Another file is a draft, which the service does not read.
+    // The service reads only the default configuration file, so skip any other.
     ...(loaded.files[0] === DEFAULT_CONFIG_FILE ? loaded.files : []),
     kubernetes.kubeconfig,
     ...(named === undefined ? [] : filesOf(named)),
@@ -45,14 +42,14 @@ export function checkService(
       const remedy = 'copy it to /etc/lbd (root:lbd, mode 0640) and use that path';
       return [error(`${file} is hidden from lbd.service, which has no access to ${directory}: ${remedy}.`)];
     }
-    // The sections of the secrets report their modes.
+    // `checkSecret()` reports the permissions of secret files.
     return plain.includes(file) && isForRootOnly(file, serviceGroup) ? [error(rootOnlyText(file))] : [];
   });
   const plugin = named?.exec && checkPlugin(named.exec, hidden);
   return { title, remarks: [...remarks, ...(plugin ? [plugin] : []), ...notWritable(loaded.config)] };
 }
 
-/** Paths that lbd writes, where the unit makes all but its own directories read-only (`ProtectSystem=`). */
+/** Warns about paths that lbd must write but that the unit mounts read-only (`ProtectSystem=`). */
 function notWritable({ state, control }: LoadedFile['config']): readonly Remark[] {
   const written = [
     ['[state] directory', state.directory],
@@ -66,7 +63,7 @@ function notWritable({ state, control }: LoadedFile['config']): readonly Remark[
   });
 }
 
-/** Undefined if it is unusable, which is reported elsewhere. */
+/** Returns undefined if the kubeconfig is unusable, which another check reports. */
 function openKubeconfig({
   kubeconfig,
   context,
@@ -74,13 +71,13 @@ function openKubeconfig({
   return unlessRefused(() => loadKubeconfig(kubeconfig, context));
 }
 
-/** The files that a kubeconfig names and whose content it does not have itself. */
+/** Lists the token and certificate files that a kubeconfig refers to, except those whose content it embeds. */
 function filesOf({ tls, tokenFile }: LoadedKubeconfig): readonly string[] {
   const read = Object.values(tls).map(({ data, file }) => (data === undefined ? file : undefined));
   return [tokenFile, ...read].flatMap((file) => file?.path ?? []);
 }
 
-/** A plugin that runs in the shell of this user, and not in the service. */
+/** Reports a kubeconfig exec plugin that this user's shell can find but lbd.service cannot. */
 function checkPlugin(plugin: ExecPlugin, hidden: RegExp): Remark | undefined {
   if (unlessRefused(() => plugin.findCommand()) === undefined) return undefined;
   const found = unlessRefused(() => plugin.findCommand(SERVICE_PATH));
@@ -98,7 +95,7 @@ function unlessRefused<Value>(read: () => Value): Value | undefined {
   }
 }
 
-/** Undefined if this user cannot see the file. */
+/** Resolves symlinks. Returns undefined if this user cannot access the file. */
 function realPath(file: string): string | undefined {
   try {
     statSync(file);

@@ -9,14 +9,14 @@ import { readSysctlNumber } from '../../sys/sysctl.ts';
 import { type Remark, type Section, unseen, warning } from './check-report.ts';
 import type { ObservedHost } from './observe-host.ts';
 
-/** What keeps this host from sharing connections with others, where the configuration asks for that. */
+/** Checks whether this host can forward packets to other hosts, as active-active VIPs and egress IPs require. */
 
 export type SpreadSources = {
-  /** The mode of kube-proxy on this host; undefined where none answers. */
+  /** Queries the mode of this host's kube-proxy; undefined if it does not respond. */
   readonly kubeProxyMode: () => Promise<string | undefined>;
-  /** Whether the host forwards packets that come in over the NIC. */
+  /** True if IPv4 forwarding is enabled on the NIC. */
   readonly forwards: (nic: string) => boolean;
-  /** What `ethtool -k` prints; undefined where it is not installed. */
+  /** Returns the output of `ethtool -k`; undefined if ethtool is not installed. */
   readonly offloads: (nic: string) => string | undefined;
 };
 
@@ -27,7 +27,7 @@ const SOURCES: SpreadSources = {
   kubeProxyMode: () => askProxyMode(KUBE_PROXY_METRICS),
   forwards: (nic) => readSysctlNumber({ family: 'ipv4', interface: nic, key: 'forwarding' }) === 1,
   offloads: (nic) => {
-    // It is in sbin, which is not on the path of every user.
+    // ethtool is in sbin, which is not on every user's PATH.
     const env = { ...process.env, PATH: `${process.env['PATH'] ?? ''}:/usr/sbin:/sbin` };
     const { status, stdout } = spawnSync('ethtool', ['-k', nic], {
       encoding: 'utf8',
@@ -56,10 +56,9 @@ export async function checkSpread(
 }
 
 /**
- * Finds NICs that merge the packets that they receive (LRO). What is merged cannot be passed on to other hosts. The kernel ends this itself
- * where it forwards, as on each node, but a host in front of the cluster need not forward.
- *
- * lbd leaves it to the operator: drivers such as ixgbe and gve reset the NIC for it, and the host would lose its link while it has addresses.
+ * Finds NICs with large receive offload (LRO), whose merged packets cannot be forwarded. The kernel disables LRO where IP forwarding
+ * is on, as on every node, but a host outside the cluster may have forwarding off. lbd does not disable LRO itself, because drivers
+ * such as ixgbe and gve reset the NIC, which would drop the link while it has VIPs.
  */
 export function checkMerging(
   config: Config,
@@ -68,7 +67,7 @@ export function checkMerging(
 ): Section {
   if (typeof observed === 'string' || !passesOn(config)) return { title: TITLE, remarks: [] };
   const nics = interfacesInUse(observed.host).filter(({ name }) => !forwards(name));
-  // A bond or a VLAN has the MAC of the NIC below it, which does the merging.
+  // LRO happens on the physical NIC below a bond or VLAN, which has the same MAC.
   const below = observed.links.filter(
     ({ kind, mac }) => kind === undefined && nics.some((nic) => nic.mac === mac),
   );
@@ -84,9 +83,9 @@ export function checkMerging(
   return { title: TITLE, remarks };
 }
 
-/** Whether this host passes packets on to others: to those that share its connections, or whose pods leave with its addresses. */
+/** True if this host forwards packets to other hosts, for active-active VIPs or egress IPs. */
 function passesOn(config: Config): boolean {
-  // Without [gossip], the configuration has a warning already.
+  // Without `[gossip]`, validation already warns that these features are off.
   return config.gossip !== undefined && (config.egress !== undefined || isSpread(config));
 }
 

@@ -40,18 +40,17 @@ import { describeNeeds } from './describe-host.ts';
 import { describeAggregates } from './describe-routed.ts';
 import { type ObservedHost, observeHost } from './observe-host.ts';
 
-/** Time limit for all requests to the API server together. */
+/** The total timeout for the API server access checks. */
 const API_TIMEOUT_MS = 5_000;
-/** The same for the ConfigMap, which is read before. */
 const CONFIG_MAP_TIMEOUT_MS = 2_000;
-/** The same for the list of Services, of which there may be thousands. */
+/** Generous, because a cluster may have thousands of Services. */
 const SERVICES_TIMEOUT_MS = 30_000;
-/** People run the check rarely, so it warns of an expiring client certificate earlier than status does. */
+/** `lbd check` runs rarely, so it warns about an expiring client certificate earlier than `lbctl status` does. */
 const CERTIFICATE_NOTICE_MS = 30 * 86_400_000;
 
 /**
- * `lbd check`: prints every problem of the configuration, then its effect on this host. Changes nothing and needs no
- * privilege; it says what it could not check. The exit status tells whether lbd would work.
+ * `lbd check`: prints every configuration problem, then the configuration's effect on this host. It changes nothing, needs no
+ * privileges, and lists what it could not check. The exit status says whether lbd would work.
  */
 export async function check(
   file: string,
@@ -124,7 +123,7 @@ export async function check(
   return countRemarks(sections, 'error') > 0 ? EXIT_FAILURE : EXIT_OK;
 }
 
-/** The configuration with the addresses that `["host"]` and host parts in pools stand for now. */
+/** Resolves `["host"]` and IPv6 host-bit ranges in the pools to this host's current addresses. */
 function withOwnAddresses(config: Config, { host, seen, network }: ObservedHost): Config {
   const pools = withNetwork(config.pools, network);
   const pool = hostPoolOf(pools);
@@ -132,7 +131,7 @@ function withOwnAddresses(config: Config, { host, seen, network }: ObservedHost)
   return { ...config, pools: own === undefined ? pools : withHostAddresses(pools, own) };
 }
 
-/** What the ConfigMap has now. Where lbd cannot read it, what this host took last, as at a start. */
+/** Fetches the ConfigMap. If that fails, falls back to this host's saved copy, as the daemon does at startup. */
 async function presentText(
   config: Config,
   isOffline: boolean,
@@ -156,7 +155,7 @@ async function presentText(
   return saved;
 }
 
-/** Without --services, none. */
+/** Returns the cluster's Services, which are listed only with `--services`. */
 function listedServices({ api }: AccessReport): readonly Service[] {
   const cluster = api?.kind === 'answers' ? api.cluster : undefined;
   return cluster?.ok ? cluster.value.services.flatMap(({ service }) => service ?? []) : [];
@@ -172,7 +171,7 @@ async function checkServices(
   if (api?.kind !== 'answers' || api.cluster === undefined)
     return { title: 'Services', remarks: [unseen('the Services, because the API server was not queried.')] };
   if (!api.cluster.ok) return { title: 'Services', remarks: [unseen(`the Services: ${api.cluster.error}.`)] };
-  // What this host remembers of earlier addresses, if it has run lbd before. It is only read here.
+  // Read this host's record of the Services' former VIPs, if lbd has run here before.
   const { lookups } = new FormerAddressFile(config.state.directory, SILENT_LOGGER);
   const host = typeof observed === 'string' ? undefined : observed.host;
   const links = typeof observed === 'string' ? [] : observed.links;

@@ -10,23 +10,23 @@ import { FAMILY_BITS, familyOf, type Prefix, parseIp, prefixOf } from '../../lib
 export const CILIUM_SETTINGS_FILE = '/var/run/cilium/state/viper-agent-config.yaml';
 
 export type CiliumSettings = {
-  /** False where kube-proxy serves them. */
+  /** True if Cilium serves NodePorts, false if kube-proxy does. */
   readonly servesNodePorts: boolean;
-  /** `nodePort.addresses` in Helm. Empty: one address of each device. */
+  /** Helm's `nodePort.addresses`. If empty, Cilium uses one address of each device. */
   readonly nodePortAddresses: readonly Prefix[];
 };
 
-/** Undefined when the file is missing, unreadable or not a YAML mapping. */
+/** Reads cilium-agent's settings. Returns undefined if the file is missing, unreadable or not a YAML mapping. */
 export function readCiliumSettings(file = CILIUM_SETTINGS_FILE): CiliumSettings | undefined {
   try {
     return ciliumSettings(load(readFileSync(file, 'utf8'), { schema: CORE_SCHEMA }));
   } catch {
-    // The caller says that it cannot check them.
+    // The caller reports that it could not check Cilium's settings.
     return undefined;
   }
 }
 
-/** Values from the ConfigMap are strings, and those from flags and defaults have their types. */
+/** Accepts both value forms: Cilium writes ConfigMap values as strings, and flags and defaults with their types. */
 function ciliumSettings(raw: unknown): CiliumSettings | undefined {
   const settings = recordOf(raw);
   if (Object.keys(settings).length === 0) return undefined;
@@ -40,7 +40,7 @@ function ciliumSettings(raw: unknown): CiliumSettings | undefined {
   };
 }
 
-/** Cilium ignores host bits. */
+/** Parses a CIDR and ignores its host bits, as Cilium does. */
 function cidrOf(text: string): readonly Prefix[] {
   const [, address = '', length = ''] = /^(.+)\/(\d+)$/.exec(text) ?? [];
   const ip = parseIp(address);

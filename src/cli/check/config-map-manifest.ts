@@ -9,15 +9,15 @@ import { isMapping } from '../import/leftovers.ts';
 import { parseDocuments } from '../import/read.ts';
 import { type YamlPlace, yamlPlaces } from './yaml-locations.ts';
 
-/** Finds lbd's ConfigMap in a manifest, and what would keep its configuration from reaching the hosts. Pure. */
+/** Finds lbd's ConfigMap in a YAML manifest, and reports mistakes that would keep the hosts from reading it. Pure. */
 
 export type Manifest = {
-  /** Absent if the manifest has no usable configuration. `name` is `namespace/name`. */
+  /** The `lbd.toml` entry; absent if the manifest has no usable one. `name` is the ConfigMap's `namespace/name`. */
   readonly entry?: { readonly name: string; readonly text: string; readonly place: YamlPlace };
   readonly problems: readonly ConfigProblem[];
 };
 
-/** A value of the manifest with its position. */
+/** A YAML value with its position in the manifest. */
 type Node = { readonly value: unknown; readonly place: YamlPlace };
 
 type Report = {
@@ -26,18 +26,18 @@ type Report = {
 };
 
 const FIELDS = ['apiVersion', 'kind', 'metadata', 'data', 'binaryData', 'immutable'];
-/** Kinds and names that a message lists. */
+/** The maximum number of kinds or names in one message. */
 const MAX_LISTED = 10;
 const LITERAL = `write "${CONFIG_KEY}: |"`;
-/** The entry without `|`, so that YAML parses the TOML below it. */
+/** Matches an `lbd.toml:` entry that lacks `|`, so that YAML tries to parse the TOML below it. */
 const BARE_ENTRY = /^ *["']?lbd\.toml["']? *: *\n\s*[[#]/m;
 
-/** A configuration does not begin like JSON, and has no line like these of YAML. */
+/** True if the text looks like a JSON or YAML manifest instead of TOML. */
 export function isManifest(text: string): boolean {
   return text.trimStart().startsWith('{') || /^ *["']?(?:kind|apiVersion|lbd\.toml)["']? *:/m.test(text);
 }
 
-/** `file` names the text in messages. `wanted`: the ConfigMap that this host reads, if that is known. */
+/** Extracts the configuration from a manifest. `file` is for messages; `wanted` is the ConfigMap that this host reads, if known. */
 export function readManifest(text: string, file: string, wanted: string | undefined): Manifest {
   const problems: ConfigProblem[] = [];
   const report: Report = {
@@ -62,7 +62,7 @@ export function readManifest(text: string, file: string, wanted: string | undefi
   return entry === undefined ? { problems } : { entry: { name, ...entry }, problems };
 }
 
-/** A missing member has the position of its parent. */
+/** Returns the value of a mapping key. A missing key gets the position of its parent. */
 function member({ value, place }: Node, key: string): Node {
   return {
     value: isMapping(value) ? value[key] : undefined,
@@ -78,7 +78,7 @@ function textOf({ value }: Node): string | undefined {
   return typeof value === 'string' && value !== '' ? value : undefined;
 }
 
-/** The object itself, or the items of a list as `kubectl get` prints it. */
+/** Unwraps the items of a List, as `kubectl get` prints it. Returns any other object as is. */
 function objectsIn(node: Node): readonly Node[] {
   const { value, place } = member(node, 'items');
   if (!Array.isArray(value)) return [node];
@@ -91,7 +91,7 @@ function nameOf(object: Node, wanted: string): string {
   return `${textOf(member(metadata, 'namespace')) ?? namespace}/${textOf(member(metadata, 'name')) ?? name}`;
 }
 
-/** The ConfigMap with the wanted name, else the one with lbd's entry, else the only one. */
+/** Picks the ConfigMap with the wanted name, or else the one with an `lbd.toml` entry, or else the only one. */
 function chooseObject(objects: readonly Node[], wanted: string, report: Report): Node | undefined {
   const all = objects.filter((object) => member(object, 'kind').value === 'ConfigMap');
   const withEntry = all.filter((object) => keysOf(member(object, 'data')).includes(CONFIG_KEY));
@@ -134,7 +134,7 @@ function shown(text: string | undefined): string {
   return text === undefined ? 'none' : quote(text);
 }
 
-/** Returns `namespace/name`. */
+/** Checks the ConfigMap's namespace and name, and returns `namespace/name`. */
 function checkName(object: Node, wanted: string | undefined, report: Report): string {
   const metadata = member(object, 'metadata');
   const expected = wanted ?? DEFAULT_CONFIG_MAP;
@@ -191,7 +191,7 @@ function checkEntries(
     return undefined;
   }
   if (place.isFolded === undefined) return { text, place };
-  // Joined lines can be valid TOML: a comment then swallows the lines after it.
+  // Warn even if the folded text is valid TOML, because a comment then swallows the lines joined to it.
   const isBroken = !parseToml(text).ok;
   const cause = 'YAML joins the lines of this entry, because it uses ">", quotes or no block indicator';
   report.add(

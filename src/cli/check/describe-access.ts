@@ -16,8 +16,8 @@ import { error, note, type Remark, type Section, unseen, warning } from './check
 const MAX_COVERED_SHOWN = 5;
 
 /**
- * Describes the check of the kubeconfig and the API server. `ownIps` are this host's addresses. A client certificate gets a warning
- * when status would give one, or when less than `certificateNoticeMs` is left. Pure.
+ * Turns the results of the kubeconfig and API server checks into a report section. Pure. A client certificate gets a warning when
+ * `lbctl status` would give one, or when it expires within `certificateNoticeMs`.
  */
 export function describeAccess(
   config: Config,
@@ -37,7 +37,7 @@ export function describeAccess(
       ...describeKubeconfig(kubernetes.kubeconfig, kubeconfig, config.addresses !== undefined),
       ...(certificate === undefined ? [] : [describeCertificate(certificate, certificateNoticeMs)]),
       ...(api === undefined ? [] : describeApi(api, kubernetes)),
-      // A cluster without Nodes is still being set up: no warning.
+      // Do not warn if the cluster has no Nodes at all, because it is still being set up.
       ...(otherNodes === undefined || otherNodes.length === 0
         ? []
         : [warning(capitalised(`${missingNodeText(host.node, otherNodes, ownIps)}.`))]),
@@ -60,7 +60,7 @@ function compatText(compat: Compat): string {
   return `It also reads the annotations of ${compat.join(', ')} (compat).`;
 }
 
-/** `mayBeMissing`: lbd also runs without a cluster. */
+/** `mayBeMissing`: a missing kubeconfig is not an error, because lbd has static VIPs to serve without a cluster. */
 function describeKubeconfig(
   path: string,
   report: KubeconfigReport,
@@ -108,14 +108,14 @@ function describeToken({ account, expiresInMs, renewsInMs }: TokenStatus): Remar
   return note(`${what} is valid for ${formatAge(expiresInMs)}; lbd renews it ${renewal}.`);
 }
 
-/** An expired one is an error of the kubeconfig. */
+/** Describes a client certificate that is still valid. An expired one makes the kubeconfig unusable instead. */
 function describeCertificate({ expiresInMs, isLate }: CertificateStatus, noticeMs: number): Remark {
   const text = `The client certificate in the kubeconfig expires in ${formatAge(expiresInMs)}`;
   if (!isLate && expiresInMs >= noticeMs) return note(`${text}.`);
   return warning(`${text}, and lbd cannot renew it. Run "lbctl kubeconfig" to switch to a token.`);
 }
 
-/** Addresses of Nodes in the pools, which no Service gets, and what the labels of Nodes mean for this configuration. */
+/** Reports Node IPs that lie within pools, and how Node labels affect this configuration. */
 export function describeNodes(config: Config, { api }: AccessReport): Section {
   const { pools, host, gossip } = config;
   const title = 'Nodes';

@@ -12,11 +12,11 @@ import { error, note, type Remark, unseen, warning } from './check-report.ts';
 
 export type BgpSurroundings = {
   readonly seen: HostSeen;
-  /** The host's own address in a session; undefined: there is no route to the router. */
+  /** Returns this host's source IP for a session; undefined if there is no route to the peer. */
   readonly sourceOf: (target: PeerTarget) => Ip | undefined;
-  /** From the kernel's neighbour table; undefined when it is not there. */
+  /** Returns the peer's MAC from the kernel's neighbour table, if it has an entry. */
   readonly macOf: (target: PeerTarget) => Mac | undefined;
-  /** Where a [[bgp.peer]] is written, by its position: `/etc/lbd.toml:12`. */
+  /** Returns where the `[[bgp.peer]]` with this index is written, such as `/etc/lbd.toml:12`. */
   readonly placeOf: (peer: number) => string;
 };
 
@@ -25,7 +25,7 @@ type Session = { readonly target: PeerTarget; readonly source: Ip | undefined };
 export function describeBgp(bgp: BgpConfig, surroundings: BgpSurroundings): readonly Remark[] {
   const { seen, sourceOf, macOf } = surroundings;
   const { targets, problems, shadowed } = peersOf(bgp, seen, sourceOf);
-  // A gateway found in two ways has only one session.
+  // Deduplicate: a gateway that was discovered in two ways has only one session.
   const sessions = [
     ...new Map(targets.map((target) => [`${bgp.peers.indexOf(target.config)} ${target.key}`, target])),
   ].map(([, target]) => ({ target, source: sourceOf(target) }));
@@ -45,7 +45,7 @@ function describeSession({ target, source }: Session): Remark {
   const where = nic === undefined ? address : `${address} on ${nic}`;
   if (source === undefined) return warning(`${name}: this host has no route to ${where}.`);
   const parts = [
-    // The names of gateways end with their address already.
+    // A gateway's name already ends with its IP.
     ...(name.endsWith(address) ? [] : [where]),
     ...(config.port === 179 ? [] : [`port ${config.port}`]),
     config.asn === undefined ? 'any AS' : `AS ${config.asn}`,
@@ -54,7 +54,7 @@ function describeSession({ target, source }: Session): Remark {
   return note(`${name}: ${parts.join(', ')}.`);
 }
 
-/** A node that no peer selects is no mistake: often only some nodes speak BGP. */
+/** Notes the effect of `node_selector` on peers and rules. No warning if none matches, since often only some nodes run BGP. */
 function bySelectors(bgp: BgpConfig, seen: HostSeen): readonly Remark[] {
   const { peers, rules } = bgp;
   const { name: hostName, labels } = seen;
@@ -100,7 +100,7 @@ function ofOtherHosts({ peers }: BgpConfig, hostName: string): readonly Remark[]
   return [warning(`No [[bgp.peer]] applies to this host: its host.name is "${hostName}"${hint}.`)];
 }
 
-/** Peers with the same session. The check of the configuration finds only those with the same text. */
+/** Reports two peers that resolve to the same session on this host. Validation finds only those with identical settings. */
 function repeated(
   { target, source }: Session,
   before: readonly Session[],

@@ -16,17 +16,17 @@ import { plainPaint, renderColumns } from '../render/table.ts';
 import { formatCount, plural } from '../render/text.ts';
 
 /**
- * The summary of `lbctl config check`: rows for each table, in the order of the schema. A key that is set, and that the rows of its table
- * do not cover, is appended to the first as `key = value`. A table without rows gets one. So a new key or table cannot be left out.
+ * Builds the summary that `lbctl config check` prints: rows for each table, in schema order. A key that no row covers is appended to
+ * its table's first row as `key = value`, so that a newly added key or table is never omitted.
  */
 
 type Row = readonly [label: string, text: string];
 
-/** One table of the file. `index`: its position among the tables of a list such as [[pool]]. */
+/** One table of the configuration. `index` is its position in a list such as `[[pool]]`. */
 type Table = { readonly name: string; readonly index: number; readonly values: readonly ConfigValue[] };
 
 type Summary = {
-  /** The keys that `rows` put into words. */
+  /** The keys that `rows` already describes. */
   readonly covers: readonly string[];
   readonly rows: (config: Config, table: Table) => readonly Row[];
 };
@@ -135,12 +135,12 @@ const SUMMARIES: Readonly<Record<string, Summary>> = {
   log: { covers: ['level'], rows: ({ log }) => [['log level', log.level]] },
 };
 
-/** Features whose key is not the name that the manual uses. */
+/** Display names for keys whose feature has a different name in the manual. */
 const FEATURES: Readonly<Record<string, string>> = { spread: 'active-active', status_page: 'status page' };
-/** Keys that a row lists, such as those of [pool.reserve]; further ones are counted. */
+/** A row lists this many keys, such as those of `[pool.reserve]`, and counts the rest. */
 const MAX_KEYS_SHOWN = 25;
 
-/** Describes a configuration in words, with the defaults that matter most. */
+/** Summarizes a configuration in plain English, including the most important defaults. */
 export function describeConfig({ config, values }: Pick<LoadedConfig, 'config' | 'values'>): string {
   const rows = tablesOf(values()).flatMap((table) => describeTable(config, table));
   return renderColumns(rows, plainPaint)

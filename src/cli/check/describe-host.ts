@@ -30,15 +30,15 @@ import { error, note, type Remark, type Section, warning } from './check-report.
 /** Describes the effect of a configuration on a host, from the state of its kernel. Pure. */
 
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
-/** Skipped addresses that are listed; further ones are only counted. */
+/** The report lists this many skipped addresses per pool, and counts the rest. */
 const MAX_BLOCKED_SHOWN = 5;
-/** The same for needed addresses, each of which is a reason to correct the pool. */
+/** Higher than the limit for skipped addresses, because each protected address in a pool needs a fix. */
 const MAX_NEEDED_SHOWN = 20;
 
-/** The families that have a default route, which selects the NIC where the configuration names none. */
+/** Whether each IP family has a default route. That route selects the NIC if the configuration names none. */
 export type DefaultRoutes = Readonly<Record<Family, boolean>>;
 
-/** Which NICs local addresses go on. */
+/** Reports which NICs carry layer 2 VIPs. */
 export function describeNetwork(
   config: Config,
   host: HostView,
@@ -70,7 +70,7 @@ export function describeNetwork(
   };
 }
 
-/** Addresses to listen on that another host has, as in a configuration that was copied from it. */
+/** Reports listen addresses that this host does not have, as in a configuration copied from another host. */
 function strangeListeners({ metrics, gossip }: Config, { ownAddresses }: HostView): readonly Remark[] {
   const remarks: Remark[] = [];
   const { listen } = metrics;
@@ -84,7 +84,6 @@ function strangeListeners({ metrics, gossip }: Config, { ownAddresses }: HostVie
   return [...remarks, error(text)];
 }
 
-/** `0.0.0.0` and `::` stand for every address. */
 function isAnyOrLoopback(ip: Ip): boolean {
   return ip === '::' || ip === '::1' || /^(?:0|127)\./.test(ip);
 }
@@ -160,7 +159,7 @@ function howLong(lifetimeMs: number): string {
   return `expire ${formatDuration(lifetimeMs)} after lbd last renewed them.`;
 }
 
-/** Which parts of the pools are local here. `speaksBgp`: this host tells routers of virtual addresses. */
+/** Reports which parts of each pool are layer 2 or routed on this host. `speaksBgp`: this host advertises routed VIPs. */
 export function describePools(config: Config, host: HostView, speaksBgp = config.bgp !== undefined): Section {
   const routing = config.hasExternalRouting ? 'external' : speaksBgp ? 'bgp' : 'none';
   const remarks = config.pools.flatMap((pool) => describePool(pool, host, routing));
@@ -171,7 +170,7 @@ export function describePools(config: Config, host: HostView, speaksBgp = config
   return { title: 'Pools', remarks };
 }
 
-/** The addresses of pools that cluster and hosts live on. */
+/** Warns about protected addresses in pools: IPs that the cluster or its hosts depend on. */
 export function describeNeeds({ pools }: Pick<Config, 'pools'>, needs: NeededAddresses): Section {
   const ledger = new Ledger(compilePools(pools), () => undefined);
   const usage = pools.map(({ name }) => ({ name, blocked: [] }));
@@ -265,7 +264,7 @@ function count({ range }: RangePart): string {
   return `${formatCount(size)} ${size === 1n ? 'address' : 'addresses'}`;
 }
 
-/** Which ARP sysctls lbd sets. `locked`: sysctls that not even root can write, with the reason. */
+/** Reports which ARP sysctls lbd will set. `locked` maps sysctls that even root cannot write to the reason. */
 export function describeSysctls(
   config: Config,
   host: HostView,

@@ -29,7 +29,7 @@ import type { Instant } from '../../lib/time.ts';
 import type { ModuleState } from '../../sys/kernel-module.ts';
 import { error, note, type Remark, type Section, warning } from './check-report.ts';
 
-/** Says which link gets the virtual addresses of this host. Empty if no pool is virtual here. */
+/** Reports which interface carries this host's routed VIPs. Empty if no pool is routed here. */
 export function describeVirtual(
   config: Config,
   host: HostView,
@@ -89,10 +89,10 @@ function describeNewLink(
   );
 }
 
-/** Of each kind of remark; further aggregates are left out. */
+/** The maximum number of aggregates listed for each kind of remark. */
 const AGGREGATES_SHOWN = 5;
 
-/** Says of which aggregates routers are not told all, and which hold excluded addresses. `needed` is as in `AddressClassifier`. */
+/** Reports aggregates that lbd cannot advertise as one route, and those that contain excluded addresses. */
 export function describeAggregates(
   config: Pick<Config, 'pools'>,
   host: HostView,
@@ -101,7 +101,7 @@ export function describeAggregates(
   const places = new AddressClassifier();
   places.setPools(config.pools);
   places.update(host, [], 0 as Instant, needed);
-  /** Of each aggregate that routers are not told as a whole: why not. */
+  /** Reasons why an aggregate is split: it covers an address in use, or addresses outside all pools. */
   const harmed = new Set<string>();
   const wide = new Set<string>();
   const excluding = new Set<string>();
@@ -140,7 +140,7 @@ function excludedText(aggregates: readonly string[]): string {
   );
 }
 
-/** One address of the pool in each aggregate that may matter: at both ends of its ranges, and around the notable addresses. */
+/** Picks one pool address from each aggregate worth checking: at both ends of each range, and around each notable IP. */
 function samplesOf({ ranges, aggregate }: PoolConfig, notable: readonly Ip[]): readonly Ip[] {
   return ranges.flatMap((range) => {
     const length = aggregate[familyOf(range.first)];
@@ -155,7 +155,7 @@ function samplesOf({ ranges, aggregate }: PoolConfig, notable: readonly Ip[]): r
   });
 }
 
-/** Whether pools exclude addresses of the aggregate, besides those that no machine can have. */
+/** True if a pool excludes addresses inside the aggregate, other than special ones such as the broadcast address. */
 function hasExcluded(aggregate: Prefix, pools: readonly PoolConfig[]): boolean {
   const whole = prefixRange(aggregate);
   const isSpecial = ({ first, last }: IpRange) => first === last && meaningIn(aggregate, first) !== undefined;

@@ -20,35 +20,35 @@ import { ignoringAnnotation } from '../../lib/compat.ts';
 import { type Ip, parseIp, rangeContains } from '../../lib/ip.ts';
 import { note, type Remark, type Section, warning } from './check-report.ts';
 
-/** Of each kind of remark; further ones are only counted. */
+/** The report lists this many remarks of each kind, and counts the rest. */
 const MAX_SHOWN = 50;
 
 export type ClusterView = ClusterReport & {
   readonly nodes: readonly Node[];
-  /** Undefined when this host could not be observed. */
+  /** Undefined if this host's network state could not be read. */
   readonly host: HostView | undefined;
   readonly links?: readonly Link[];
-  /** What this host remembers of earlier addresses. */
+  /** This host's record of the Services' former VIPs. */
   readonly lookups?: Pick<AllocationInput, 'former' | 'releaseOf' | 'wantsOtherPool'>;
   readonly needs?: NeededAddresses;
 };
 
-/** What the configuration would mean for the Services of the cluster: decides like the allocator, and writes nothing. */
+/** Reports what the configuration would do to the cluster's Services, by a dry run of the allocator. */
 export function describeServices(config: Config, view: ClusterView): Section {
   const { loadBalancerClass, compat } = config.kubernetes;
   const services = view.services.flatMap(({ service }) => service ?? []);
-  // A Node may also list the address of a Service, when kubelet takes it for the host's own.
+  // Collect known VIPs, because kubelet may mistake one for a host IP and list it in the Node.
   const known = services.flatMap(({ key, uid }) => {
     const former = view.lookups?.former?.of(key);
     return former?.uid === uid ? former.addresses : [];
   });
   const hostOf = hostLookup(view.nodes, new Set(known));
-  // Nothing is probed, so no machine answers and the record stays as it is.
+  // The dry run sends no probes, so it detects no conflicting host and never changes the record of former VIPs.
   const provenance = new Provenance(
     () => ({ of: (key) => view.lookups?.former?.of(key), disown: () => {} }),
     () => false,
   );
-  // The statuses record the ranges that the pools have now.
+  // The Services' statuses record the pool ranges that are currently in effect.
   const recorded = services.flatMap((service) => recordedSource(service).spans);
   const ranges = new FormerRanges(config.pools, { current: recorded, former: [] });
   const { allocations, leftAlone } = allocate({
@@ -94,7 +94,7 @@ export function describeServices(config: Config, view: ClusterView): Section {
   };
 }
 
-/** Why no Service may have the address. `ofServices` are those that lbd knows to be a Service's. */
+/** Returns a lookup that says which Node has an IP, as a reason not to allocate it. `vips` are exempt. */
 function hostLookup(nodes: readonly Node[], ofServices: ReadonlySet<Ip>): (ip: Ip) => string | undefined {
   const owners = new Map(
     nodes.flatMap(({ name, internalIps, externalIps }) =>
@@ -104,7 +104,7 @@ function hostLookup(nodes: readonly Node[], ofServices: ReadonlySet<Ip>): (ip: I
   return (ip) => (owners.has(ip) ? `${ip} is an address of the Node ${owners.get(ip)}` : undefined);
 }
 
-/** Nothing is asked: a program or a pod may have the port on the host. */
+/** Decides whether a Service may share the host's IP. The dry run does not check whether a program or pod already uses the port. */
 function ownLookup(pools: Config['pools'], links: readonly Link[]): HostAddressLookup {
   const own = hostPoolOf(pools)?.ranges.map(({ first }) => first) ?? [];
   return {
@@ -118,7 +118,7 @@ function ownLookup(pools: Config['pools'], links: readonly Link[]): HostAddressL
   };
 }
 
-/** Nothing is probed: another machine may still have the address. */
+/** Decides whether an IP can be allocated. The dry run sends no ARP probe, so another machine may still be using it. */
 function verdictOn(
   ip: Ip,
   hostOf: (ip: Ip) => string | undefined,
@@ -166,7 +166,7 @@ function describeAllocation(
   }
 }
 
-/** Whose settings would apply to VIPs that are no longer in the pool that they came from. Undefined when all are. */
+/** Reports which pool's settings would apply to a VIP that has left its original pool. Undefined if no VIP has. */
 function describePoolChange(
   service: Service,
   addresses: readonly Ip[],
@@ -196,14 +196,14 @@ function isLocal(ip: Ip, host: HostView): boolean {
   return placeRange({ first: ip, last: ip }, host).every(({ kind }) => kind === 'local');
 }
 
-/** Services that ask for another load balancer are only counted. */
+/** Reports the Services that lbd would ignore. Those meant for another load balancer are only counted. */
 function describeLeftAlone(all: readonly LeftAlone[], { kubernetes }: Config): readonly Remark[] {
   const reasons = Map.groupBy(all.filter(isDeliberate), ({ service }) => {
     const { loadBalancerClass: name } = service;
     const ignoring = ignoringAnnotation(service, kubernetes);
     return ignoring ?? (name === undefined ? 'no class' : `class ${name}`);
   });
-  // `describeFinalizers()` has those that are being deleted.
+  // `describeFinalizers()` reports the Services that are being deleted.
   const leftovers = all.filter((left) => !isDeliberate(left) && left.cause !== 'deleting');
   return [
     ...limited(
@@ -217,7 +217,7 @@ function describeLeftAlone(all: readonly LeftAlone[], { kubernetes }: Config): r
   ];
 }
 
-/** Addresses whose connections hosts are to share, and cannot. */
+/** Warns about VIPs that are configured as active-active but cannot run that way. */
 function describeSpread(
   services: readonly Service[],
   config: Config,

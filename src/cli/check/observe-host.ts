@@ -22,18 +22,18 @@ export type ObservedHost = {
   readonly host: HostView;
   readonly defaults: DefaultRoutes;
   readonly links: readonly Link[];
-  /** In the kernel's order, lbd's included. */
+  /** All IP addresses in the kernel's order, including lbd's VIPs. */
   readonly addresses: readonly KernelAddress[];
   readonly routes: readonly KernelRoute[];
-  /** The IPv6 network for host parts in pools; undefined when there is none now. */
+  /** The current IPv6 prefix for pool ranges given as host bits, if there is one. */
   readonly network?: Prefix | undefined;
-  /** The facts that determine the host's BGP peers. */
+  /** The host state from which its BGP peers are derived. */
   readonly seen: HostSeen;
-  /** Read only with [bgp], because nothing else needs them. */
+  /** The kernel's neighbour table. Read only if BGP is configured. */
   readonly neighbours: Result<readonly Neighbour[], string>;
 };
 
-/** Reads the state of the host as the daemon would see it, or returns why that failed. Changes and sends nothing. */
+/** Reads the host's network state as the daemon would, or returns an error text. Changes nothing and sends no packets. */
 export async function observeHost(config: Config): Promise<ObservedHost | string> {
   const rtnetlink = new Rtnetlink({ logger: SILENT_LOGGER, onChange: () => {} });
   try {
@@ -62,7 +62,7 @@ export async function observeHost(config: Config): Promise<ObservedHost | string
   }
 }
 
-/** The daemon hears router advertisements itself; this command uses what the kernel remembers of them. */
+/** Finds each NIC's IPv6 router in the neighbour table. The daemon listens for router advertisements instead. */
 function routersOf(neighbours: readonly Neighbour[], links: readonly Link[]): ReadonlyMap<string, Ip> {
   const routers = neighbours
     .filter(({ ip, isRouter }) => isRouter && isLinkLocal(ip))

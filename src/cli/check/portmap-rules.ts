@@ -1,17 +1,17 @@
 import { type Ip, parseRange, rangeContains } from '../../lib/ip.ts';
 
-/** Reads the rules of the CNI plugin portmap, which implements hostPorts, and follows a packet through them. Pure. */
+/** Parses the rules of the portmap CNI plugin, which implements hostPorts, and traces a packet through them. Pure. */
 
 export type Backend = 'iptables' | 'nftables';
 
-/** `protocol`: in lower case. */
+/** A packet's destination. `protocol` is in lower case. */
 export type Destination = { readonly ip: Ip; readonly protocol: string; readonly port: number };
 
 type Condition = (destination: Destination) => boolean;
 
 type Rule = {
   readonly conditions: readonly Condition[];
-  /** Conditions on something else than the destination, such as the source. */
+  /** True if the rule also matches on something other than the destination, such as the source IP. */
   readonly hasOthers: boolean;
   readonly jump: string | undefined;
   readonly stop: string | undefined;
@@ -40,7 +40,7 @@ const SYNTAX = {
   },
 } as const;
 
-/** `listing`: the output of `iptables-save`, or of `nft list table` for portmap's table. Undefined if portmap has no hostPort there. */
+/** Parses the output of `iptables-save`, or of `nft list table` for portmap's table. Undefined if it has no hostPort. */
 export function parsePortmapRules(backend: Backend, listing: string): PortmapRules | undefined {
   const chains = new Map<string, Rule[]>();
   const lines =
@@ -69,7 +69,7 @@ function parseRule(backend: Backend, text: string): Rule {
   for (const field of ['ip', 'port', 'protocol'] as const) {
     for (const { groups: { not, list = '' } = {} } of rest.matchAll(syntax[field])) {
       const values = (list.match(/[^{}, ]+/g) ?? []).map(VALUES[field]);
-      // A named set is not in the listing. Somebody has restricted the rule with it, so do not guess.
+      // The listing omits the members of a named set. An administrator restricted the rule with it, so assume no match.
       const isKnown = !values.includes(undefined);
       conditions.push((to) => isKnown && values.some((is) => is?.(to)) === (not === undefined));
     }
@@ -93,7 +93,7 @@ const VALUES: Readonly<Record<keyof Destination, (text: string) => Condition | u
       protocol === text,
 };
 
-/** The address and port of the pod to which portmap sends some clients' packets to this local destination, if any. */
+/** Returns the pod IP and port to which portmap redirects packets for this destination, for at least some clients. */
 export function podFor({ entry, chains }: PortmapRules, destination: Destination): string | undefined {
   const visited = new Set<string>();
   const walk = (chain: string): { readonly pod?: string } | undefined => {
@@ -102,7 +102,7 @@ export function podFor({ entry, chains }: PortmapRules, destination: Destination
     for (const { conditions, hasOthers, jump, stop, pod } of chains.get(chain) ?? []) {
       if (!conditions.every((holds) => holds(destination))) continue;
       if (pod !== undefined) return { pod };
-      // An exception for only some clients leaves the others captured.
+      // An exception that covers only some clients does not stop the trace, because the other clients are still captured.
       if (stop !== undefined && !hasOthers) return stop.toLowerCase() === 'accept' ? {} : undefined;
       const verdict = jump === undefined ? undefined : walk(jump);
       if (verdict !== undefined) return verdict;

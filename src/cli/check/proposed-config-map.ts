@@ -14,7 +14,7 @@ import { inputName, readInputText } from '../read-input.ts';
 import { isManifest, readManifest } from './config-map-manifest.ts';
 import type { YamlPlace } from './yaml-locations.ts';
 
-/** `-f FILE` of the checks: a ConfigMap before it is applied. Problems name that file and its lines. */
+/** Implements `-f FILE` of the check commands: validates a ConfigMap before it is applied, with line numbers of that file. */
 
 /** A ConfigMap holds at most 1 MiB; its YAML is a little longer. */
 const MAX_BYTES = 4 << 20;
@@ -23,8 +23,8 @@ const NO_FILES = { digest: '', files: [], texts: [] };
 type Loaded = Result<ReadFile, readonly ConfigProblem[]>;
 
 /**
- * Loads a manifest in YAML or JSON, also with other objects, or only the text of its `lbd.toml`, together with the files of the
- * `host`, if there are any. `command` is the check that the user ran. Rejects with LbdError `cli.bad-config-map` if the file is unreadable.
+ * Loads a YAML or JSON manifest, or a bare `lbd.toml`, merged with the `host` files if there are any. `command` is the user's
+ * command, for hints. Rejects with `cli.bad-config-map` if the file is unreadable.
  */
 export async function loadProposal(
   path: string,
@@ -58,7 +58,7 @@ export async function loadProposal(
   ]);
 }
 
-/** The lines of a quoted string are not lines of the file, so messages give both: `lbd.json:7: lbd.toml:3`. */
+/** Locates the TOML within the manifest. A quoted string has its own line numbers, so messages give both: `lbd.json:7: lbd.toml:3`. */
 function sourceOf(file: string, { line, block }: YamlPlace) {
   return block === undefined
     ? { file: `${file}:${line}: ${CONFIG_KEY}`, linesBefore: 0 }
@@ -81,7 +81,7 @@ function unreadProblem(host: ReadFile | undefined, name: string): readonly Confi
   return [{ severity: 'warning', file, line: undefined, key: '', message }];
 }
 
-/** `-f` is for the ConfigMap, but kubectl users also pass it the file of a host. */
+/** Detects a host's configuration file passed to `-f`, which expects a ConfigMap. kubectl users make this mistake. */
 function hostFileProblem(
   path: string,
   text: string,
@@ -111,13 +111,13 @@ function isSameFile(...paths: readonly [string, string]): boolean {
   return left !== undefined && left.dev === right?.dev && left.ino === right.ino;
 }
 
-/** The opposite mistake: a manifest without `-f`. Returns the problems to show for a `file` that was refused as TOML. */
+/** Replaces TOML syntax errors with a hint if `file` is a Kubernetes manifest that was passed without `-f`. */
 export function explainManifest(
   file: string,
   problems: readonly ConfigProblem[],
   command: string,
 ): readonly ConfigProblem[] {
-  // Only a syntax error has a column, so the file is a readable one.
+  // Only syntax errors have a column, and they imply that the file is readable.
   const isSyntax = problems.some((problem) => problem.file === file && problem.column !== undefined);
   const text = isSyntax ? (decodeText(readFileSync(file)) ?? '') : '';
   if (!isManifest(text) || !text.includes('ConfigMap')) return problems;

@@ -2,12 +2,12 @@ import { spawnSync } from 'node:child_process';
 import { errorText } from '../../lib/errors.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 
-/** A plain user's PATH lacks these directories on Debian. */
+/** On Debian, a non-root user's PATH lacks these directories. */
 const SBIN = '/usr/local/sbin:/usr/sbin:/sbin';
 const TIMEOUT_MS = 5_000;
 const OUTPUT_BYTES_MAX = 64 * 1024 * 1024;
 
-/** What a program prints, or why it failed. Undefined when it is not installed. */
+/** Runs a program and returns its output or an error text. Returns undefined if the program is not installed. */
 export type RunSystemProgram = (name: string, args: readonly string[]) => Result<string, string> | undefined;
 
 export const runSystemProgram: RunSystemProgram = (name, args) => {

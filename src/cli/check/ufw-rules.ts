@@ -9,20 +9,20 @@ import { FAMILY_BITS, familyOf, type Prefix, parseIp, prefixOf } from '../../lib
  */
 
 export type UfwRule = {
-  /** `tcp`, `udp`, `any`, or another one. */
+  /** A protocol name such as `tcp` or `udp`, or `any`. */
   readonly protocol: string;
-  /** Each is `any`, `7946` or `7000:8000`. */
+  /** Destination ports, each in the form `any`, `7946` or `7000:8000`. */
   readonly ports: readonly string[];
   readonly destination: Prefix;
   readonly source: Prefix;
-  /** As in iptables, a `+` at the end stands for any rest of the name. */
+  /** The interface name. As in iptables, a trailing `+` is a wildcard. */
   readonly nic: string;
 };
 
 const INCOMING =
   /^### tuple ### (?:allow|limit)\S* (\S+) (\S+) (\S+) any (\S+)(?: \S+ \S+)? in(?:_(\S+))?(?: comment=\S*)?$/gm;
 
-/** The rules that let packets from any source port in to this host. */
+/** Returns the rules that allow incoming packets from any source port. */
 export function incomingRules(text: string): readonly UfwRule[] {
   return [...text.matchAll(INCOMING)].flatMap(
     ([, protocol = '', ports = '', to = '', from = '', nic = '+']) => {
@@ -32,7 +32,7 @@ export function incomingRules(text: string): readonly UfwRule[] {
   );
 }
 
-/** An address, or a prefix that may have host bits. */
+/** Parses an IP or a CIDR, ignoring host bits. */
 function prefixIn(text: string): Prefix | undefined {
   const [, address = '', length] = /^([^/]+)(?:\/(\d+))?$/.exec(text) ?? [];
   const ip = parseIp(address);

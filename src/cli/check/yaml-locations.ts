@@ -1,25 +1,25 @@
 import { EVENT_ID, type Event, getScalarValue, parseEvents, SCALAR_STYLE, type ScalarEvent } from 'js-yaml';
 import { separated } from '../import/read.ts';
 
-/** The positions of the keys and values of a YAML or JSON text, for messages. */
+/** Finds the line numbers of keys and values in YAML or JSON text, for error messages. */
 
 export type YamlPlace = {
-  /** 1-based: the line of its key, or its first line if it has no key. */
+  /** The 1-based line of the value's key, or the value's first line if it has no key. */
   readonly line: number;
   /** The members of a mapping by key, or the elements of a sequence by index. */
   readonly inner: ReadonlyMap<string | number, YamlPlace>;
-  /** Only for a `|` block, whose lines are lines of the file. */
+  /** Set for a `|` block, whose lines map one to one to lines of the file. */
   readonly block?: { readonly linesBefore: number; readonly indent: number };
-  /** Only for a scalar in which YAML replaced a line break with a space. */
+  /** Set for a scalar in which YAML replaced a line break with a space. */
   readonly isFolded?: true;
 };
 
-/** One place for each document of `parseDocuments()`, which must have accepted the text. */
+/** Returns the location tree of each YAML document. `parseDocuments()` must have accepted the text. */
 export function yamlPlaces(written: string): readonly YamlPlace[] {
   const text = separated(written);
   const events = parseEvents(text, {}).values();
   const lineAt = lineCounter(text);
-  /** The next node in the open collection or document; undefined at its end. */
+  /** Returns the next node of the current collection or document, or undefined at its end. */
   const next = (): Event | undefined => {
     const { value } = events.next();
     return value?.type === EVENT_ID.POP ? undefined : value;
@@ -75,7 +75,7 @@ function startOf(event: Event): number {
   return 'start' in event ? event.start : 0;
 }
 
-/** The line of an offset. Events are in the order of the text, so it only moves forward. */
+/** Returns a function that maps an offset to its line. It scans only forward, since parser events arrive in text order. */
 function lineCounter(text: string): (offset: number) => number {
   let [position, line] = [0, 1];
   return (offset) => {

@@ -4,7 +4,7 @@ import { note, type Remark, type Section, unseen, warning } from '../check-repor
 import type { ManagedNic } from './network-managers.ts';
 import type { Keeps, NetworkSettings } from './networkd-file.ts';
 
-/** Warns about network managers that would remove addresses of Services, and says how to prevent that. Pure. */
+/** Warns about network managers that would remove VIPs, and says how to prevent that. Pure. */
 export function describeManagers(managed: readonly ManagedNic[], lifetimeMs: number): Section {
   return { title: 'Network manager', remarks: managed.flatMap((each) => describeManager(each, lifetimeMs)) };
 }
@@ -88,15 +88,14 @@ function why(saidBy: string | undefined, keeps: Keeps, lifetimeMs: number): stri
 }
 
 /**
- * The strictest value that keeps both the addresses needed and those kept already. Every systemd knows `dhcp`; `dynamic`
- * needs 257.
+ * Returns the narrowest `KeepConfiguration=` value that keeps the VIPs and all that is kept now. `dynamic` needs systemd 257, so use `dhcp`.
  */
 function valueFor(keeps: Keeps, needed: 'static' | 'dynamic'): string {
   if (keeps !== 'nothing') return 'yes';
   return needed === 'dynamic' ? 'dhcp' : 'static';
 }
 
-/** A command that writes a drop-in file. netplan, for example, overwrites the main file but not the drop-in. */
+/** Returns a command that writes a networkd drop-in. Tools such as netplan overwrite the main file, but not its drop-ins. */
 function remedy(file: string, value: string): string {
   const directory = `/etc/systemd/network/${basename(file)}.d`;
   return (

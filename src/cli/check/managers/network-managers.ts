@@ -3,16 +3,15 @@ import { basename, join } from 'node:path';
 import { errorText } from '../../../lib/errors.ts';
 import { type NetworkFile, type NetworkSettings, networkSettings } from './networkd-file.ts';
 
-/** Finds the programs that manage addresses on this host's NICs. Reads only files that every user may read. */
+/** Finds the network managers of this host's NICs. Reads only world-readable files. */
 
-/** A NIC and what manages it. */
 export type ManagedNic =
   | {
       readonly manager: 'systemd-networkd';
       readonly nic: string;
       /** The .network file that applies. */
       readonly file: string;
-      /** The settings in it and its drop-ins, or why they cannot be read. */
+      /** The settings from that file and its drop-ins, or why they cannot be read. */
       readonly settings: NetworkSettings | string;
     }
   /** `hasNetplan`: netplan writes profiles for NetworkManager on this host. */
@@ -20,7 +19,7 @@ export type ManagedNic =
   | { readonly manager: 'ifupdown'; readonly nic: string }
   | { readonly manager: 'Antrea'; readonly nic: string };
 
-/** In the order of precedence: of two drop-ins with one name, the first directory's counts (systemd.network(5)). */
+/** In order of precedence: of two drop-ins with the same name, the one in the earlier directory wins (systemd.network(5)). */
 const NETWORK_DIRECTORIES = [
   '/etc/systemd/network',
   '/run/systemd/network',
@@ -28,7 +27,7 @@ const NETWORK_DIRECTORIES = [
   '/usr/lib/systemd/network',
 ];
 
-/** @param root in place of `/`, for tests. */
+/** Returns each NIC's network managers. `root` replaces `/` in tests. */
 export function findManagers(
   nics: readonly { readonly name: string; readonly ifIndex: number }[],
   root = '/',
@@ -45,13 +44,13 @@ function networkdOf(nic: string, ifIndex: number, root: string): readonly Manage
   if (!isActive('systemd-networkd.service', root)) return [];
   const state = readState(join(root, `/run/systemd/netif/links/${ifIndex}`));
   const file = state.get('NETWORK_FILE');
-  // `pending` is a NIC that networkd has not looked at yet.
+  // `pending` means that networkd has not processed the NIC yet.
   if (file === undefined || file === '' || ['unmanaged', 'pending'].includes(state.get('ADMIN_STATE') ?? ''))
     return [];
   return [{ manager: 'systemd-networkd', nic, file, settings: readNetworkFiles(file, root) }];
 }
 
-/** Reads the present files, which networkd will use from its next start or reload. */
+/** Reads the files as they are on disk, which networkd will use after its next restart or reload. */
 function readNetworkFiles(file: string, root: string): NetworkSettings | string {
   try {
     const paths = [file, ...dropInsOf(file, root)];
@@ -83,28 +82,25 @@ function networkManagerOf(nic: string, ifIndex: number, root: string): readonly 
   ];
 }
 
-/** ifup(8) writes the stanza of an active NIC into this file, and ifdown(8) empties it. */
+/** ifup(8) writes the stanza of an active NIC to `ifstate.NIC`, and ifdown(8) empties that file. */
 function ifupdownOf(nic: string, root: string): readonly ManagedNic[] {
   const state = readIfAny(join(root, `/run/network/ifstate.${nic}`));
   return state === undefined || state.trim() === '' ? [] : [{ manager: 'ifupdown', nic }];
 }
 
-/**
- * With `enableBridgingMode`, Antrea renames eth0 to `eth0~`, and makes a port of its bridge that has the name and the
- * addresses of the NIC (pkg/agent/util/net_linux.go there).
- */
+/** With `enableBridgingMode`, Antrea renames eth0 to `eth0~` and gives its name and IPs to a bridge port (pkg/agent/util/net_linux.go). */
 function antreaOf(nic: string, root: string): readonly ManagedNic[] {
   return namesIn(join(root, '/sys/class/net')).includes(`${nic}~`) ? [{ manager: 'Antrea', nic }] : [];
 }
 
-/** Whether the unit is active: systemd then has a link for it here. State files of a stopped service may still exist. */
+/** True if a systemd unit is active, judged by its invocation link. A stopped service may leave its state files behind. */
 function isActive(unit: string, root: string): boolean {
   return (
     lstatSync(join(root, `/run/systemd/units/invocation:${unit}`), { throwIfNoEntry: false }) !== undefined
   );
 }
 
-/** The lines `KEY=value` of a file; none when the file does not exist. */
+/** Parses the `KEY=value` lines of a file. A missing file gives an empty map. */
 function readState(path: string): ReadonlyMap<string, string> {
   const lines = (readIfAny(path) ?? '').split('\n');
   return new Map(
@@ -119,7 +115,7 @@ function readIfAny(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8');
   } catch {
-    // A file that cannot be read counts as missing. The report about the NIC does not depend on it.
+    // Treat an unreadable file as missing, since the rest of the report does not depend on it.
     return undefined;
   }
 }

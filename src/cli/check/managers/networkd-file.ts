@@ -1,25 +1,23 @@
-/** Reads from systemd-networkd's .network files what it does with addresses that other programs set. Pure. */
+/** Parses systemd-networkd's .network files to find out whether it keeps addresses that other programs added. Pure. */
 
 /** A .network file or one of its drop-ins. */
 export type NetworkFile = { readonly path: string; readonly text: string };
 
 /**
- * Which addresses of other programs networkd keeps when it configures a NIC again (KeepConfiguration= in systemd.network(5)).
- * `static`: those without a lifetime. `dynamic`: those with one; before systemd 257 the value is called `dhcp`.
+ * Which foreign addresses networkd keeps when it reconfigures a NIC (KeepConfiguration= in systemd.network(5)). `static`: those
+ * without a lifetime. `dynamic`: those with one; called `dhcp` before systemd 257.
  */
 export type Keeps = 'nothing' | 'static' | 'dynamic' | 'everything';
 
 export type NetworkSettings = {
   readonly keeps: Keeps;
-  /** The setting and its place: `KeepConfiguration=static (/etc/systemd/network/a.network:4)`; undefined when it is not set. */
+  /** The deciding setting and its location, as in `KeepConfiguration=static (/etc/systemd/network/a.network:4)`; undefined if unset. */
   readonly saidBy: string | undefined;
-  /** The NIC has an address by DHCP. */
+  /** True if DHCP is enabled on the NIC. */
   readonly hasDhcp: boolean;
 };
 
-/**
- * The addresses that each value keeps after networkd has started again. What happens while it is stopped does not matter here.
- */
+/** What each `KeepConfiguration=` value keeps after networkd restarts. Its effect while networkd is stopped is irrelevant here. */
 const KEEP_VALUES: Readonly<Record<string, Keeps>> = {
   static: 'static',
   dhcp: 'dynamic',
@@ -38,7 +36,7 @@ type Assignment = {
   readonly line: number;
 };
 
-/** The settings of a file and its drop-ins, in the order in which networkd reads them: the last value of a setting counts. */
+/** Merges a .network file and its drop-ins, given in networkd's read order. The last value of a setting wins. */
 export function networkSettings(files: readonly NetworkFile[]): NetworkSettings {
   let keep: Pick<NetworkSettings, 'keeps' | 'saidBy'> | undefined;
   let critical: typeof keep;
@@ -49,14 +47,14 @@ export function networkSettings(files: readonly NetworkFile[]): NetworkSettings 
       const saidBy = `${key}=${value} (${path}:${line})`;
       if (name === 'Network.DHCP') hasDhcp = YES.has(value.toLowerCase()) || DHCP_VALUES.has(value);
       if (name === 'Network.KeepConfiguration') keep = withKeeps(keepsOf(value), saidBy) ?? keep;
-      // The setting's name until systemd 243. It still counts if the new one is missing.
+      // This was the setting's name until systemd 243. It still applies if KeepConfiguration= is missing.
       if (name === 'DHCP.CriticalConnection') critical = withKeeps(keepsByBoolean(value), saidBy) ?? critical;
     }
   }
   return { ...(keep ?? critical ?? { keeps: 'nothing', saidBy: undefined }), hasDhcp };
 }
 
-/** networkd ignores unknown values. */
+/** Returns undefined for an unknown value, which networkd ignores. */
 function withKeeps(
   keeps: Keeps | undefined,
   saidBy: string,
@@ -74,7 +72,7 @@ function keepsByBoolean(value: string): Keeps | undefined {
   return NO.has(lower) ? 'nothing' : undefined;
 }
 
-/** The assignments of a file in systemd.syntax(7). */
+/** Parses the assignments of a file in systemd.syntax(7) format. */
 function assignments(text: string): readonly Assignment[] {
   const found: Assignment[] = [];
   let section = '';
