@@ -1,3 +1,4 @@
+import { MOST_ADDRESSES } from '../lib/annotation-parsers.ts';
 import { FAMILY_NAMES, type Family, type Ip } from '../lib/ip.ts';
 import type { Claimant } from './claimant.ts';
 import type { FormerLookup, KeptAddresses } from './former-addresses.ts';
@@ -19,7 +20,6 @@ import {
   withheldReason,
 } from './pools.ts';
 import type { Quotas } from './quotas.ts';
-import { MOST_ADDRESSES } from './requests.ts';
 import { type ExactAddress, isMulti, type Plan } from './service-request.ts';
 import { sharingRule } from './sharing.ts';
 import type { AddressAvailability, HostAddressLookup, NeededLease, NeedLookup, Refusal } from './types.ts';

@@ -1,8 +1,11 @@
 import { ALLOCATED, hasHostAddress, isReleased, type NamespaceLabels, type Service } from '../kube/types.ts';
+import { MOST_ADDRESSES } from '../lib/annotation-parsers.ts';
+import { ANNOTATIONS, annotationValue } from '../lib/annotations.ts';
 import { type Compat, isServed, type ServedClasses } from '../lib/compat.ts';
 import { hostPartOf, inNetwork, isHostPart, isUniqueLocal } from '../lib/host-part.ts';
 import { familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
+import { quote } from '../lib/text/quote.ts';
 import { grantOf, hasJoined, recordedGrant } from './grant.ts';
 import {
   isDhcp,
@@ -18,15 +21,11 @@ import {
   dhcpRequest,
   type FamilyRequest,
   ignoredAnnotation,
-  MOST_ADDRESSES,
-  quote,
   requestedAddresses,
   requestedFamilies,
-  requestedMulti,
   requestedPools,
   type ServiceRequests,
   sharedByName,
-  sharingKey,
 } from './requests.ts';
 import { ignoredPool, type Plan, planFor, requestsWith } from './service-request.ts';
 import type { Allocation, Grant, Refusal } from './types.ts';
@@ -176,7 +175,7 @@ function readClaimant(
   const current = ours ? status.current : status.current.filter(isInPool);
   const role = ours && !(service.deleting && current.length === 0) ? 'owner' : otherRole(ours, current);
   const sharing = {
-    sharingKey: sharingKey(service, compat),
+    sharingKey: annotationValue(service, ANNOTATIONS.sharingKey, compat),
     sharedByName: sharedByName(asked.request, compat),
   };
   const draft = {
@@ -191,7 +190,7 @@ function readClaimant(
       service.conditions?.[ALLOCATED]?.status === 'True' &&
       recordedGrant(service) !== grantFor({ service, ...sharing }, current).grant,
     remark: ours
-      ? (ignoredAnnotation(service, compat) ?? ignoredPool(requestsWith(current, asked).wantedPools, pools))
+      ? ignoredAnnotation(service, compat, ignoredPool(requestsWith(current, asked).wantedPools, pools))
       : undefined,
     plan: planFor(asked, current, pools),
     pools,
@@ -211,7 +210,7 @@ function requestsOf(
     request: withoutHostParts(requestedAddresses(service, compat, isOfPool), pools, current),
     wantedPools:
       requestedPools(service, compat) ?? dhcpRequest(service, compat ?? [], () => dhcpPools(pools)),
-    multi: requestedMulti(service, compat),
+    multi: annotationValue(service, ANNOTATIONS.multi, compat),
   };
 }
 

@@ -1,5 +1,6 @@
 import { isRefused } from '../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../lib/ip.ts';
+import { quote } from '../lib/text/quote.ts';
 import { type Choice, choose, type Pick as PoolPick, type Supply } from './choose.ts';
 import { byAge, type Claimant, grantFor, settle } from './claimant.ts';
 import { decidingServices } from './deciding-services.ts';
@@ -8,7 +9,6 @@ import { hasJoined } from './grant.ts';
 import { type Dispute, describeStranger, type Ledger } from './ledger.ts';
 import type { OutlivedSharing } from './outlived-sharing.ts';
 import { isInPool, isOfHost, locate, type PoolPosition, type Pools } from './pools.ts';
-import { quote } from './requests.ts';
 import { type Plan, planFor } from './service-request.ts';
 import type { Allocation, OfHosts, Refusal } from './types.ts';
 

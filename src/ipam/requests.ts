@@ -1,18 +1,15 @@
-import { ANNOTATIONS, type IpFamily, type Service } from '../kube/types.ts';
+import type { IpFamily, Service } from '../kube/types.ts';
+import { MOST_ADDRESSES } from '../lib/annotation-parsers.ts';
 import {
-  ADDRESS_FIELD,
-  COMPAT_PROJECTS,
-  type Compat,
-  DIALECTS,
-  FOREIGN_ANNOTATIONS,
-  unsupportedAnnotations,
-} from '../lib/compat.ts';
-import { type Family, familyOf, type Ip, parseIp } from '../lib/ip.ts';
-import { remembered } from '../lib/memoize.ts';
-import { lookalikeIn } from '../lib/text/lookalikes.ts';
-import { meantAddress } from '../lib/text/meant-address.ts';
-import { nearest } from '../lib/text/suggest.ts';
-import { requestedNodes } from './node-requests.ts';
+  ANNOTATIONS,
+  type AnnotationText,
+  annotationValue,
+  annotationWarnings,
+  findAnnotation,
+  misspeltAnnotation,
+} from '../lib/annotations.ts';
+import { COMPAT_PROJECTS, type Compat, DIALECTS, unsupportedAnnotations } from '../lib/compat.ts';
+import { type Family, familyOf, type Ip } from '../lib/ip.ts';
 import type { Refusal } from './types.ts';
 
 /** The addresses that a Service asks for by name, and where it does so. */
@@ -58,25 +55,7 @@ export type FamilyRequest = {
   readonly need: 'all' | 'any';
 };
 
-/** Addresses of one Service. Overflow: further entries of its status are removed. */
-export const MOST_ADDRESSES = 16;
-
-type RequestedValue = { readonly source: string; readonly text: string; readonly isInitial?: true };
-
-/** The annotation of lbd, or else the first one of `compat` that is set, which means the same. */
-function requestedValue(
-  service: Service,
-  what: Exclude<keyof typeof ANNOTATIONS, 'spread' | 'nodeSelector' | 'preferNodes'>,
-  compat: Compat,
-): RequestedValue | undefined {
-  const own = annotationOf(service, ANNOTATIONS[what]);
-  if (own !== undefined) return { source: ANNOTATIONS[what], text: own };
-  for (const source of compat.flatMap((project) => DIALECTS[project][what] ?? [])) {
-    const text = annotationOf(service, source);
-    if (text !== undefined) return { source, text, isInitial: true };
-  }
-  return undefined;
-}
+const ADDRESS_FIELD = 'spec.loadBalancerIP';
 
 /**
  * The value of `lbd.io/addresses`, that of an annotation of `compat`, `spec.loadBalancerIP`, or else the addresses of pools in
@@ -89,26 +68,30 @@ export function requestedAddresses(
   isOfPool: (ip: Ip) => boolean = () => false,
 ): AddressRequest {
   const misspelt = misspeltAnnotation(service);
-  if (misspelt !== undefined) return { kind: 'invalid', refusal: misspelt };
+  if (misspelt !== undefined)
+    return { kind: 'invalid', refusal: { code: 'annotation-misspelt', reason: misspelt } };
   const requested = requestedAddressText(service, compat);
   if (requested === undefined) return externalIpRequest(service, isOfPool);
-  const { source, text, isInitial } = requested;
+  const { source, text, isAlias } = requested;
   // `dhcpRequest()` has the pools for it.
   if (isForDhcp(requested, compat)) return NOTHING_ASKED;
-  const request = parseAddresses(source, text);
-  return isInitial ? { ...request, isInitial } : request;
+  const parsed = ANNOTATIONS.addresses.parse(text);
+  const initial = isAlias && { isInitial: isAlias };
+  if (parsed.ok) return { kind: 'exact', source, addresses: parsed.value, ...initial };
+  const reason = `${source}: ${parsed.error}`;
+  return { kind: 'invalid', refusal: { code: 'address-invalid', reason }, ...initial };
 }
 
-function requestedAddressText(service: Service, compat: Compat): RequestedValue | undefined {
+function requestedAddressText(service: Service, compat: Compat): AnnotationText | undefined {
   const field = service.loadBalancerIp?.trim();
   const inSpec = field ? { source: ADDRESS_FIELD, text: field } : undefined;
-  return requestedValue(service, 'addresses', compat) ?? inSpec;
+  return findAnnotation(service, ANNOTATIONS.addresses, compat) ?? inSpec;
 }
 
 /** How Services ask kube-vip for an address from DHCP. */
 const DHCP_OF_KUBE_VIP = '0.0.0.0';
 
-function isForDhcp({ text }: RequestedValue, compat: Compat): boolean {
+function isForDhcp({ text }: AnnotationText, compat: Compat): boolean {
   return compat.includes('kube-vip') && text === DHCP_OF_KUBE_VIP;
 }
 
@@ -137,167 +120,51 @@ function externalIpRequest(service: Service, isOfPool: (ip: Ip) => boolean): Add
 /** The addresses that the Service shares, without a key, with others that name them in the same way. */
 export function sharedByName(request: AddressRequest, compat: Compat = []): readonly Ip[] {
   if (request.kind !== 'exact') return NO_ADDRESSES;
-  const isShared = compat.some((project) => DIALECTS[project].sharesBy?.includes(request.source));
+  const isShared = compat.some(
+    (project) =>
+      DIALECTS[project].sharesRequestedVips &&
+      [ADDRESS_FIELD, ...ANNOTATIONS.addresses.aliases[project]].some((name) => name === request.source),
+  );
   return isShared ? request.addresses : NO_ADDRESSES;
 }
 
 const NO_ADDRESSES: readonly Ip[] = [];
 
-function parseAddresses(source: string, text: string): AskedAddresses {
-  const addresses: Ip[] = [];
-  const parts = partsOf(text);
-  for (const part of parts.length === 0 ? [text] : parts) {
-    const ip = parseIp(part);
-    if (ip === undefined) {
-      const got = `${source}: expected IP addresses separated by commas, got ${quote(part)}`;
-      return invalid(`${got}${addressHint(part)}`);
-    }
-    if (!addresses.includes(ip)) addresses.push(ip);
-    if (addresses.length > MOST_ADDRESSES) {
-      return invalid(`${source}: expected at most ${MOST_ADDRESSES} addresses, got more`);
-    }
-  }
-  return { kind: 'exact', source, addresses };
-}
-
-/** What is wrong with a text that should be an address, if lbd can tell. */
-function addressHint(text: string): string {
-  const lookalike = lookalikeIn(text);
-  if (lookalike !== undefined) return `; ${lookalike}`;
-  const meant = meantAddress(text.replaceAll(/^["']|["']$/g, ''));
-  return meant !== undefined && parseIp(meant) !== undefined ? `; did you mean ${meant}?` : '';
-}
-
-/** The parts of a list with commas, also with one at its end. */
-function partsOf(text: string): readonly string[] {
-  return text
-    .split(',')
-    .map((part) => part.trim())
-    .filter((part) => part !== '');
-}
-
-type AskedAddresses = Exclude<AddressRequest, { kind: 'none' }>;
-
-function invalid(reason: string): AskedAddresses {
-  return { kind: 'invalid', refusal: { code: 'address-invalid', reason } };
-}
-
-/** The pools that the Service names, or undefined. */
 export function requestedPools(service: Service, compat: Compat = []): PoolRequest | undefined {
-  const requested = requestedValue(service, 'pool', compat);
-  if (requested === undefined) return undefined;
-  const { text, ...origin } = requested;
-  const names = partsOf(text);
-  return names.length === 0 ? undefined : { ...origin, names };
+  const found = findAnnotation(service, ANNOTATIONS.pool, compat);
+  const names = annotationValue(service, ANNOTATIONS.pool, compat);
+  return found && names && { source: found.source, names, ...(found.isAlias && { isInitial: true }) };
 }
 
-/** Whether the Service wants an address of each entry of its pool; undefined: as the pool says. */
-export function requestedMulti(service: Service, compat: Compat = []): boolean | undefined {
-  return booleanOf(requestedValue(service, 'multi', compat)?.text);
+/**
+ * One warning about all annotations that have no effect. The Service still gets its VIP. Unsupported kube-vip annotations are
+ * reported even without `compat`, because a Service that has moved to `lbd.io/egress` may still rely on them.
+ */
+export function ignoredAnnotation(
+  service: Service,
+  compat: Compat = [],
+  poolWarning?: string,
+): Refusal | undefined {
+  const warnings = [
+    ...annotationWarnings(service, compat),
+    ignoredAddressAlias(service, compat),
+    unsupportedAnnotations(service.annotations),
+    poolWarning,
+  ].filter((warning) => warning !== undefined);
+  return warnings.length === 0 ? undefined : { code: 'annotation-ignored', reason: warnings.join('; ') };
 }
 
-/** Whether hosts serve the connections to the Service's local addresses together; undefined: as pool and [local] say. */
-export function requestedSpread(service: Service): boolean | undefined {
-  return booleanOf(annotationOf(service, ANNOTATIONS.spread));
-}
-
-/** Whether the pods of the Service leave the cluster with its address. */
-export function requestedEgress(service: Service, compat: Compat = []): boolean {
-  return (
-    service.type === 'LoadBalancer' && booleanOf(requestedValue(service, 'egress', compat)?.text) === true
-  );
-}
-
-function booleanOf(text: string | undefined): boolean | undefined {
-  const word = text?.toLowerCase();
-  return word === 'true' || word === 'false' ? word === 'true' : undefined;
-}
-
-/** The Service's sharing key, or undefined when it shares with nobody. */
-export function sharingKey(service: Service, compat: Compat = []): string | undefined {
-  return requestedValue(service, 'sharingKey', compat)?.text;
-}
-
-const KNOWN_ANNOTATIONS: readonly string[] = Object.values(ANNOTATIONS);
-const READ_ANNOTATIONS: ReadonlySet<string> = new Set([...KNOWN_ANNOTATIONS, ...FOREIGN_ANNOTATIONS]);
-
-/** Names whose comparison lbd remembers. Overflow: it compares them again. */
-const COMPARED_REMEMBERED = 4_096;
-
-/** The annotation that lbd knows and whose name is nearly this one. */
-const meantAnnotation = remembered(COMPARED_REMEMBERED, (name) => {
-  const meant = nearest(afterPrefix(name), KNOWN_ANNOTATIONS.map(afterPrefix));
-  return KNOWN_ANNOTATIONS.find((each) => afterPrefix(each) === meant);
-});
-
-/** An annotation whose name is nearly one that lbd knows. */
-function misspeltAnnotation(service: Service): Refusal | undefined {
-  for (const name of unknownAnnotations(service)) {
-    const known = meantAnnotation(name);
-    if (known === undefined) continue;
-    const reason = `unknown annotation ${quote(name)}: did you mean ${known}?`;
-    return { code: 'annotation-misspelt', reason };
-  }
-  return undefined;
-}
-
-/** An annotation that has no effect although it is for lbd or for the load balancer that it replaces. The Service gets its address all the same. */
-export function ignoredAnnotation(service: Service, compat: Compat = []): Refusal | undefined {
-  const multi = annotationOf(service, ANNOTATIONS.multi);
-  if (multi !== undefined && requestedMulti(service) === undefined) {
-    const reason = `${ANNOTATIONS.multi}: expected "true" or "false", got ${quote(multi)}; lbd ignores it`;
-    return { code: 'annotation-ignored', reason };
-  }
-  const spread = annotationOf(service, ANNOTATIONS.spread);
-  if (spread !== undefined && requestedSpread(service) === undefined) {
-    const reason = `${ANNOTATIONS.spread}: expected "true" or "false", got ${quote(spread)}; lbd ignores it`;
-    return { code: 'annotation-ignored', reason };
-  }
-  for (const name of [ANNOTATIONS.nodeSelector, ANNOTATIONS.preferNodes]) {
-    const selectors = requestedNodes(service, name);
-    if (selectors.ok) continue;
-    const reason = `${name}: ${selectors.error}, got ${quote(annotationOf(service, name) ?? '')}; lbd ignores it`;
-    return { code: 'annotation-ignored', reason };
-  }
-  const [name] = unknownAnnotations(service);
-  if (name === undefined) return foreignAddresses(service, compat) ?? unsupported(service);
-  const reason = `lbd ignores the unknown annotation ${quote(name)}; the known ones are ${KNOWN_ANNOTATIONS.join(', ')}`;
-  return { code: 'annotation-ignored', reason };
-}
-
-/** Also without `compat`: a Service that has moved to `lbd.io/egress` may still rely on them. */
-function unsupported({ annotations }: Service): Refusal | undefined {
-  const reason = unsupportedAnnotations(annotations);
-  return reason === undefined ? undefined : { code: 'annotation-ignored', reason };
-}
-
-/** Another load balancer's annotation with addresses that the Service does not have, while `compat` lacks that project. */
-function foreignAddresses(service: Service, compat: Compat): Refusal | undefined {
-  if (service.loadBalancerIp || requestedValue(service, 'addresses', compat) !== undefined) return undefined;
+/** Warns if the annotation of a project that is not in `compat` requests VIPs that the Service does not have. */
+function ignoredAddressAlias(service: Service, compat: Compat): string | undefined {
+  if (service.loadBalancerIp || findAnnotation(service, ANNOTATIONS.addresses, compat)) return undefined;
   for (const project of COMPAT_PROJECTS) {
-    const requested = requestedValue(service, 'addresses', [project]);
-    const request = requested && parseAddresses(requested.source, requested.text);
-    if (request?.kind !== 'exact') continue;
-    const { source, addresses } = request;
+    const addresses = annotationValue(service, ANNOTATIONS.addresses, [project]) ?? NO_ADDRESSES;
     if (addresses.every((address) => service.ingress.some(({ ip }) => ip === address))) continue;
-    const remedy = `use ${ANNOTATIONS.addresses}, or set compat = ["${project}"] in [kubernetes]`;
-    const reason = `lbd ignores ${source}, which requests ${addresses.join(', ')}: ${remedy}`;
-    return { code: 'annotation-ignored', reason };
+    const source = findAnnotation(service, ANNOTATIONS.addresses, [project])?.source;
+    const remedy = `use ${ANNOTATIONS.addresses.name}, or set compat = ["${project}"] in [kubernetes]`;
+    return `lbd ignores ${source}, which requests ${addresses.join(', ')}: ${remedy}`;
   }
   return undefined;
-}
-
-function unknownAnnotations({ annotations }: Service): readonly string[] {
-  return Object.keys(annotations).filter((name) => !READ_ANNOTATIONS.has(name));
-}
-
-function afterPrefix(name: string): string {
-  return name.slice(name.indexOf('/') + 1);
-}
-
-function annotationOf(service: Service, name: string): string | undefined {
-  const value = Object.hasOwn(service.annotations, name) ? service.annotations[name]?.trim() : undefined;
-  return value === '' ? undefined : value;
 }
 
 /**
@@ -318,12 +185,3 @@ export function requestedFamilies(service: Service): FamilyRequest {
 }
 
 const FAMILY_OF: Readonly<Record<IpFamily, Family>> = { IPv4: 'v4', IPv6: 'v6' };
-
-const QUOTED_LENGTH = 64;
-
-/** Quotes a user's text for a message: shortened, and with control characters escaped for the terminal. */
-export function quote(text: string): string {
-  return text.length > QUOTED_LENGTH
-    ? `${JSON.stringify(text.slice(0, QUOTED_LENGTH))}…`
-    : JSON.stringify(text);
-}

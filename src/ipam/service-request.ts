@@ -1,6 +1,7 @@
-import { ANNOTATIONS } from '../kube/types.ts';
+import { ANNOTATIONS } from '../lib/annotations.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip, unusableReason } from '../lib/ip.ts';
 import { lookalikeIn } from '../lib/text/lookalikes.ts';
+import { quote } from '../lib/text/quote.ts';
 import { type Applicant, audienceRefusal } from './pool-access.ts';
 import {
   describePool,
@@ -14,13 +15,7 @@ import {
   type Section,
   withheldReason,
 } from './pools.ts';
-import {
-  type FamilyRequest,
-  lastingRequests,
-  type PoolRequest,
-  quote,
-  type ServiceRequests,
-} from './requests.ts';
+import { type FamilyRequest, lastingRequests, type PoolRequest, type ServiceRequests } from './requests.ts';
 import type { Refusal, RefusalCode } from './types.ts';
 
 /** What one Service needs, decided without looking at other Services or at the network. */
@@ -146,7 +141,7 @@ function judgeRequest(
   named: readonly Pool[] | undefined,
   pools: Pools,
 ): { readonly kind: 'exact'; readonly exact: ExactAddress } | Extract<Plan, { kind: 'impossible' }> {
-  const source = asked.request.kind === 'exact' ? asked.request.source : ANNOTATIONS.addresses;
+  const source = asked.request.kind === 'exact' ? asked.request.source : ANNOTATIONS.addresses.name;
   const families = asked.families.families;
   if (!families.includes(familyOf(ip))) {
     return impossible(
@@ -254,9 +249,9 @@ function unknownPools({ source, names }: PoolRequest, pools: Pools): string {
 }
 
 /** A warning for a Service that names pools, of which some do not exist. */
-export function ignoredPool(wanted: PoolRequest | undefined, pools: Pools): Refusal | undefined {
+export function ignoredPool(wanted: PoolRequest | undefined, pools: Pools): string | undefined {
   if (wanted === undefined || wanted.names.every((name) => pools.byName.has(name))) return undefined;
-  return { code: 'annotation-ignored', reason: unknownPools(wanted, pools) };
+  return unknownPools(wanted, pools);
 }
 
 const POOLS_NAMED = 8;
@@ -270,7 +265,7 @@ function knownPools(pools: Pools): string {
 
 function noPoolReason(pools: Pools): string {
   if (pools.list.length === 0) return 'no pool is configured: add a [[pool]] with addresses';
-  return `every pool has auto_assign = false: select one with ${ANNOTATIONS.pool}; ${knownPools(pools)}`;
+  return `every pool has auto_assign = false: select one with ${ANNOTATIONS.pool.name}; ${knownPools(pools)}`;
 }
 
 function noFamilyReason(fill: readonly Family[], need: 'all' | 'any', candidates: readonly Pool[]): string {

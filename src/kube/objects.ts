@@ -3,7 +3,8 @@
  * fields of a wrong type or size. An object without a usable name is dropped (undefined).
  */
 
-import { FOREIGN_ANNOTATIONS, FOREIGN_FINALIZERS, HOST_NAME_ANNOTATIONS } from '../lib/compat.ts';
+import { KNOWN_ANNOTATION_NAMES } from '../lib/annotations.ts';
+import { FOREIGN_FINALIZERS } from '../lib/compat.ts';
 import {
   FAMILY_BITS,
   familyOf,
@@ -32,7 +33,6 @@ import {
 } from './raw.ts';
 import {
   ALLOCATED,
-  ANNOTATIONS,
   ANNOUNCED,
   type Conditions,
   type ConfigMap,
@@ -233,19 +233,13 @@ function ingressOf(raw: unknown): Ingress {
   };
 }
 
-/** Those of other projects are kept for every value of `compat`, so that a change of it needs no new list of Services. */
-const READ_ANNOTATIONS: ReadonlySet<string> = new Set([
-  ...Object.values(ANNOTATIONS),
-  ...FOREIGN_ANNOTATIONS,
-  ...HOST_NAME_ANNOTATIONS,
-]);
 const NO_ANNOTATIONS: Readonly<Record<string, string>> = Object.freeze({});
 
 function annotationsOf(raw: unknown): Readonly<Record<string, string>> {
   const kept: [string, string][] = [];
   let unknown = 0;
   for (const [name, value] of Object.entries(recordOf(raw))) {
-    const isRead = READ_ANNOTATIONS.has(name);
+    const isRead = KNOWN_ANNOTATION_NAMES.has(name);
     if (!isRead && (unknown === MOST_UNKNOWN_ANNOTATIONS || !isOwnAnnotation(name))) continue;
     const text = textOf(value, LONGEST_ANNOTATION);
     if (text === undefined) continue;

@@ -8,26 +8,6 @@ export type NodeName = string & { readonly __brand: 'NodeName' };
 
 export type IpFamily = 'IPv4' | 'IPv6';
 
-/** The annotations of a Service that lbd reads. */
-export const ANNOTATIONS = {
-  /** Names the pools that this Service's addresses may come from, separated by commas. */
-  pool: 'lbd.io/pool',
-  /** Names the addresses that this Service wants, separated by commas. */
-  addresses: 'lbd.io/addresses',
-  /** `true`: this Service wants an address of each entry of its pool; `false`: one. */
-  multi: 'lbd.io/multi',
-  /** Services with the same value may share an address, as long as their ports do not clash. */
-  sharingKey: 'lbd.io/sharing-key',
-  /** `true`: hosts serve the connections to its local addresses together; `false`: the owner of each address alone. */
-  spread: 'lbd.io/spread',
-  /** `true`: the pods of the Service leave the cluster with its address. */
-  egress: 'lbd.io/egress',
-  /** A label selector: of the nodes that its pool allows, only these serve its VIPs. */
-  nodeSelector: 'lbd.io/node-selector',
-  /** Label selectors separated by semicolons, the most preferred nodes first. */
-  preferNodes: 'lbd.io/prefer-nodes',
-} as const;
-
 /**
  * Annotations of one Service under lbd's prefix that lbd does not know. It keeps them for a warning, and compares their names
  * with those that it knows. Overflow: it ignores the others.
@@ -65,7 +45,7 @@ export type Service = {
   readonly ports: readonly ServicePort[];
   /** Absent when it has none. */
   readonly labels?: Labels;
-  /** Only those under lbd's prefix and those of `lib/compat.ts`, each value at most 1,024 characters. */
+  /** Only those under lbd's prefix and those that `lib/annotations.ts` knows, each value at most 1,024 characters. */
   readonly annotations: Readonly<Record<string, string>>;
   /**
    * status.loadBalancer.ingress, as the API server has it: it may contain host names, invalid entries or addresses from

@@ -5,16 +5,10 @@ export const COMPAT_PROJECTS = ['metallb', 'purelb', 'openelb', 'kube-vip', 'cil
 /** In the order in which their annotations count. */
 export type Compat = readonly (typeof COMPAT_PROJECTS)[number][];
 
-/** Each annotation with its names, the current one first: an older one counts only where that is absent. */
+/** How a project differs from lbd, apart from its names for lbd's annotations, which are in `annotations.ts`. */
 type Dialect = {
-  readonly pool?: readonly string[];
-  readonly addresses: readonly string[];
-  readonly sharingKey?: readonly string[];
-  readonly multi?: readonly string[];
-  /** Two Services that both name an address in one of these share it without a key. */
-  readonly sharesBy?: readonly string[];
-  /** `true`: the pods of the Service leave the cluster with its address. */
-  readonly egress?: readonly string[];
+  /** Services that request the same VIP, by the project's annotation or `spec.loadBalancerIP`, share it without a sharing key. */
+  readonly sharesRequestedVips?: true;
   /** Values of `spec.loadBalancerClass` that the project serves. */
   readonly classes?: readonly string[];
   /** `true` leaves the Service to another load balancer. */
@@ -29,44 +23,17 @@ export const HOST_NAME_ANNOTATIONS = [
   'external-dns.alpha.kubernetes.io/hostname',
 ] as const;
 
-/** The source of an address that `spec.loadBalancerIP` names. */
-export const ADDRESS_FIELD = 'spec.loadBalancerIP';
-
-const OPENELB_ADDRESS = 'eip.openelb.kubesphere.io/v1alpha1';
-const KUBE_VIP_ADDRESSES = 'kube-vip.io/loadbalancerIPs';
-
 export const DIALECTS: Readonly<Record<Compat[number], Dialect>> = {
-  metallb: {
-    pool: ['metallb.io/address-pool', 'metallb.universe.tf/address-pool'],
-    addresses: ['metallb.io/loadBalancerIPs', 'metallb.universe.tf/loadBalancerIPs'],
-    sharingKey: ['metallb.io/allow-shared-ip', 'metallb.universe.tf/allow-shared-ip'],
-  },
-  purelb: {
-    pool: ['purelb.io/service-group'],
-    addresses: ['purelb.io/addresses'],
-    sharingKey: ['purelb.io/allow-shared-ip'],
-    multi: ['purelb.io/multi-pool'],
-    classes: ['purelb.io/purelb', 'purelb.io/purelbv2'],
-  },
-  openelb: {
-    pool: ['eip.openelb.kubesphere.io/v1alpha2'],
-    addresses: [OPENELB_ADDRESS],
-    sharesBy: [OPENELB_ADDRESS, ADDRESS_FIELD],
-    finalizer: 'finalizer.lb.kubesphere.io/v1alpha1',
-  },
+  metallb: {},
+  purelb: { classes: ['purelb.io/purelb', 'purelb.io/purelbv2'] },
+  openelb: { sharesRequestedVips: true, finalizer: 'finalizer.lb.kubesphere.io/v1alpha1' },
   'kube-vip': {
-    addresses: [KUBE_VIP_ADDRESSES],
-    sharesBy: [KUBE_VIP_ADDRESSES, ADDRESS_FIELD],
-    egress: ['kube-vip.io/egress'],
+    sharesRequestedVips: true,
     classes: ['kube-vip.io/kube-vip-class'],
     ignore: 'kube-vip.io/ignore',
     finalizer: 'service.kubernetes.io/load-balancer-cleanup',
   },
-  cilium: {
-    addresses: ['lbipam.cilium.io/ips', 'io.cilium/lb-ipam-ips'],
-    sharingKey: ['lbipam.cilium.io/sharing-key', 'io.cilium/lb-ipam-sharing-key'],
-    classes: ['io.cilium/l2-announcer', 'io.cilium/bgp-control-plane'],
-  },
+  cilium: { classes: ['io.cilium/l2-announcer', 'io.cilium/bgp-control-plane'] },
 };
 
 const EGRESS_FOR_ALL = 'the egress IP applies to all traffic, except to the networks in [egress] inside';
@@ -108,17 +75,11 @@ export function unsupportedAnnotations(annotations: Readonly<Record<string, stri
   return `lbd ignores ${Array.from(groups, ([instead, group]) => `${group.join(', ')}: ${instead}`).join('; and ')}`;
 }
 
-/** Every annotation of another project that lbd can read, or warns of. */
-export const FOREIGN_ANNOTATIONS: readonly string[] = Object.values(DIALECTS)
-  .flatMap(({ pool = [], addresses, sharingKey = [], multi = [], egress = [], ignore }) => [
-    ...pool,
-    ...addresses,
-    ...sharingKey,
-    ...multi,
-    ...egress,
-    ...(ignore === undefined ? [] : [ignore]),
-  ])
-  .concat(Object.keys(UNSUPPORTED_ANNOTATIONS));
+/** Other projects' annotations that have no lbd equivalent, but that lbd obeys or warns about. */
+export const FOREIGN_ANNOTATIONS: readonly string[] = [
+  ...Object.values(DIALECTS).flatMap(({ ignore }) => ignore ?? []),
+  ...Object.keys(UNSUPPORTED_ANNOTATIONS),
+];
 
 /** Cloud controllers and ServiceLB of k3s set the same one as kube-vip. Older versions of ServiceLB had their own. */
 export const FOREIGN_FINALIZERS: readonly string[] = [

@@ -1,6 +1,6 @@
 import { isInPool, locate, type Pools } from '../../ipam/pools.ts';
-import { MOST_ADDRESSES } from '../../ipam/requests.ts';
 import type { Ingress } from '../../kube/types.ts';
+import { MOST_ADDRESSES } from '../../lib/annotation-parsers.ts';
 import { inNetwork, isUniqueLocal, networkOf } from '../../lib/host-part.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, parseIp } from '../../lib/ip.ts';
 

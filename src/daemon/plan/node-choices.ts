@@ -1,8 +1,8 @@
 import type { PoolRules } from '../../config/types.ts';
 import type { NodeChoice, NodeSelector } from '../../election/types.ts';
 import { decidingServices } from '../../ipam/deciding-services.ts';
-import { type NodeAnnotation, requestedNodes } from '../../ipam/node-requests.ts';
-import { ANNOTATIONS, type Service } from '../../kube/types.ts';
+import type { Service } from '../../kube/types.ts';
+import { ANNOTATIONS, type Annotation, annotationValue } from '../../lib/annotations.ts';
 import { anyOfText, checkedSelector } from '../../lib/label-selector.ts';
 import { remembered } from '../../lib/memoize.ts';
 
@@ -22,23 +22,23 @@ export function nodeChoice(
 ): NodeChoice | undefined {
   if (!services.some(choosesNodes)) return pool && poolChoice(pool);
   const counted = decidingServices(services);
-  const annotated = (name: NodeAnnotation): readonly (readonly string[])[] =>
+  const annotated = (annotation: Annotation<readonly string[]>): readonly (readonly string[])[] =>
     counted.flatMap((service) => {
-      const texts = requestedNodes(service, name);
-      return texts.ok && texts.value.length > 0 ? [texts.value] : [];
+      const texts = annotationValue(service, annotation) ?? [];
+      return texts.length > 0 ? [texts] : [];
     });
   const each = (source: string, texts: Iterable<string>) =>
     Array.from(texts, (text): Written => [source, [text]]);
   const [preferred = []] = annotated(ANNOTATIONS.preferNodes);
   return combine(
     pool,
-    each(ANNOTATIONS.nodeSelector, new Set(annotated(ANNOTATIONS.nodeSelector).flat())),
-    each(ANNOTATIONS.preferNodes, preferred),
+    each(ANNOTATIONS.nodeSelector.name, new Set(annotated(ANNOTATIONS.nodeSelector).flat())),
+    each(ANNOTATIONS.preferNodes.name, preferred),
   );
 }
 
 export function choosesNodes({ annotations }: Service): boolean {
-  return Boolean(annotations[ANNOTATIONS.nodeSelector] || annotations[ANNOTATIONS.preferNodes]);
+  return Boolean(annotations[ANNOTATIONS.nodeSelector.name] || annotations[ANNOTATIONS.preferNodes.name]);
 }
 
 export function selectsNodes({ rules }: ChoosingPool): boolean {

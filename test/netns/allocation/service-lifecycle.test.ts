@@ -47,6 +47,17 @@ describe('a Service', { skip: SKIP }, () => {
     });
   });
 
+  test('with several invalid annotations gets its VIP, and an Event and explain name each of them', async () => {
+    const { lbd } = await scenario.startWithService();
+    await announced('web');
+    const annotations = { 'lbd.io/multi': 'yes', 'lbd.io/egress': 'yes' };
+    await scenario.api.patchService('web', { metadata: { annotations } });
+    const warnings = /lbd.io\/multi: expected "true".*lbd.io\/egress: expected "true" or "false", got "yes"/s;
+    await scenario.event('web', new RegExp(`^AnnotationIgnored.*${warnings.source}`));
+    assert.match((await lbd.lbctl(['explain', 'web'])).stdout.replaceAll(/\s+/g, ' '), warnings);
+    await held(lbd, VIP);
+  });
+
   test('releases its address, with an Event, when it stops being a LoadBalancer, and can get one again', async () => {
     const { api, host } = scenario;
     const { lbd } = await scenario.startWithService();

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { FormerLookup } from '../../../src/ipam/former-addresses.ts';
 import type { NeededAddress, NeedLookup } from '../../../src/ipam/types.ts';
-import { ANNOTATIONS } from '../../../src/kube/types.ts';
+import { ANNOTATIONS } from '../../../src/lib/annotations.ts';
 import { parsePrefix, prefixContains } from '../../../src/lib/ip.ts';
 import { allocationOf, ip, pool, range, run, service, summary } from './fixtures.ts';
 
@@ -35,7 +35,7 @@ test('no Service gets a free address that somebody needs', () => {
 });
 
 test('a Service that has a needed address keeps it, and may share it', () => {
-  const annotations = { [ANNOTATIONS.sharingKey]: 'k' };
+  const annotations = { [ANNOTATIONS.sharingKey.name]: 'k' };
   const holder = service('api', { status: ['192.0.2.0'], annotations });
   const joiner = service('web', { annotations, ports: [{ protocol: 'TCP', port: 81 }], createdAt: 1 });
   const result = run([POOL], [holder, joiner], SERVER);
@@ -56,7 +56,7 @@ test('a Service whose status was emptied keeps a needed address', () => {
 
 test('a Service that asks for a needed address is refused with the reason', () => {
   const asking = [
-    service('a', { annotations: { [ANNOTATIONS.addresses]: '192.0.2.0' } }),
+    service('a', { annotations: { [ANNOTATIONS.addresses.name]: '192.0.2.0' } }),
     service('b', { loadBalancerIp: '192.0.2.0' }),
   ];
   const result = run([POOL], asking, SERVER);
@@ -111,7 +111,7 @@ describe('spec.externalIPs of a Service', () => {
   const own = needs({ '192.0.2.3/32': { why: 'one of the externalIPs of default/gateway', askedBy } });
 
   test('it gets the address of a pool that is there, and no other Service does', () => {
-    const asking = service('web', { annotations: { [ANNOTATIONS.addresses]: '192.0.2.3' } });
+    const asking = service('web', { annotations: { [ANNOTATIONS.addresses.name]: '192.0.2.3' } });
     assert.deepEqual(summary(run([POOL], [asking, gateway], own)), {
       web: 'refused address-taken',
       gateway: 'assign 192.0.2.3',

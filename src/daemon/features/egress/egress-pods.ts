@@ -3,8 +3,8 @@ import type { EbpfProxy } from '../../../election/types.ts';
 import { hasCilium } from '../../../iface/host/ebpf-proxy.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
 import type { Observed } from '../../../iface/host/observed.ts';
-import { requestedEgress } from '../../../ipam/requests.ts';
 import type { EndpointSlice, NodePods, Service, ServiceKey } from '../../../kube/types.ts';
+import { ANNOTATIONS, annotationValue } from '../../../lib/annotations.ts';
 import type { Compat } from '../../../lib/compat.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
 import { type Family, familyOf, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
@@ -201,4 +201,9 @@ function refusalOf(ip: Ip, facts: PodFacts): EgressWhy | undefined {
   // Cilium routes the pods of all nodes alike, by a gateway on its own link, and its eBPF programs decide where packets go.
   if (!facts.isRoutedHere(ip)) return facts.hasCilium ? 'cilium-routes' : 'not-routed';
   return facts.isInside(ip) ? undefined : 'unknown-range';
+}
+
+/** Whether the Service requests that its pods use its VIP as their egress IP. */
+export function requestedEgress(service: Service, compat?: Compat): boolean {
+  return service.type === 'LoadBalancer' && annotationValue(service, ANNOTATIONS.egress, compat) === true;
 }

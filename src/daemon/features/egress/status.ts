@@ -1,12 +1,11 @@
 import type { MemberMeta } from '../../../election/types.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
-import { requestedEgress } from '../../../ipam/requests.ts';
 import type { Condition, EndpointSlice, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Compat } from '../../../lib/compat.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { problem, problemList } from '../../messages/problem.ts';
 import type { Problem, ServiceEgress } from '../../types.ts';
-import { hasHostAddress } from './egress-pods.ts';
+import { hasHostAddress, requestedEgress } from './egress-pods.ts';
 import type { AddressUse } from './io/leaving-connections.ts';
 import { type EgressRefusal, egressReason } from './messages.ts';
 import { addressTexts, type BlocksView } from './port-blocks.ts';

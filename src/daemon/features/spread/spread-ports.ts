@@ -1,7 +1,7 @@
 import { type PoolsConfig, servingPools } from '../../../config/serving-pools.ts';
 import type { Config } from '../../../config/types.ts';
-import { requestedSpread } from '../../../ipam/requests.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
+import { ANNOTATIONS, annotationValue } from '../../../lib/annotations.ts';
 import { beyondLimit, tenantOf } from '../../../lib/fair-share.ts';
 import { compareIps, formatRange, type Ip, rangeContains } from '../../../lib/ip.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
@@ -218,7 +218,7 @@ function hasProxyMode(users: readonly Service[], ip: Ip): boolean {
 }
 
 function asksForSpread(service: Service, ip: Ip, config: Pick<Config, 'local' | 'pools'>): boolean {
-  return requestedSpread(service) ?? isSpreadByDefault(ip, config);
+  return annotationValue(service, ANNOTATIONS.spread) ?? isSpreadByDefault(ip, config);
 }
 
 function isSpreadByDefault(ip: Ip, config: PoolsConfig & Pick<Config, 'local'>): boolean {

@@ -3,8 +3,8 @@ import { test } from 'node:test';
 import { nodeChoice } from '../../../../src/daemon/plan/node-choices.ts';
 import { excludingSelector, preferenceRank } from '../../../../src/election/ownership/node-choice.ts';
 import type { NodeChoice } from '../../../../src/election/types.ts';
-import { MOST_REQUIREMENTS } from '../../../../src/ipam/node-requests.ts';
 import { ignoredAnnotation } from '../../../../src/ipam/requests.ts';
+import { MAX_REQUIREMENTS } from '../../../../src/lib/annotation-parsers.ts';
 import type { Labels } from '../../../../src/lib/label-selector.ts';
 import { service } from '../../ipam/fixtures.ts';
 
@@ -72,7 +72,7 @@ test('of Services that share a VIP, only those in the namespace that had it firs
 
 test('an invalid annotation is ignored with a warning, and the selectors of the pool stay', () => {
   const labels = (count: number) => Array.from({ length: count }, (_, index) => `!l${index}`);
-  assert.equal(ignoredAnnotation(selecting(labels(MOST_REQUIREMENTS).join())), undefined);
+  assert.equal(ignoredAnnotation(selecting(labels(MAX_REQUIREMENTS).join())), undefined);
   for (const [invalid, expected] of [
     [
       selecting('rack: 2'),
@@ -80,12 +80,9 @@ test('an invalid annotation is ignored with a warning, and the selectors of the 
     ],
     [selecting('rack=2;nic'), /such as "rack=2,nic"/],
     [selecting('{"rack": 2}'), /expected labels as for "kubectl get -l"/],
-    [selecting(labels(MOST_REQUIREMENTS + 1).join()), /expected at most 16 labels/],
+    [selecting(labels(MAX_REQUIREMENTS + 1).join()), /expected at most 16 labels/],
     [selecting(`rack in (${'2,'.repeat(500)}2)`), /expected at most 1000 characters/],
-    [
-      preferring(labels(MOST_REQUIREMENTS + 1).join(';')),
-      /^lbd.io\/prefer-nodes: expected at most 16 labels/,
-    ],
+    [preferring(labels(MAX_REQUIREMENTS + 1).join(';')), /^lbd.io\/prefer-nodes: expected at most 16 labels/],
   ] as const) {
     assert.match(ignoredAnnotation(invalid)?.reason ?? '', expected);
     assert.equal(nodeChoice(DMZ, [invalid])?.key, nodeChoice(DMZ)?.key);

@@ -5,8 +5,9 @@ import { parseConfig } from '../../../../src/config/parse.ts';
 import { configJsonSchema } from '../../../../src/config/schema/json-schema.ts';
 import { RegisterView } from '../../../../src/ipam/external/external-view.ts';
 import { NO_CONTENT } from '../../../../src/ipam/external/types.ts';
-import { ANNOTATIONS, type Service, type ServiceKey } from '../../../../src/kube/types.ts';
-import { DIALECTS } from '../../../../src/lib/compat.ts';
+import type { Service, ServiceKey } from '../../../../src/kube/types.ts';
+import { ANNOTATIONS, type Annotation } from '../../../../src/lib/annotations.ts';
+import { COMPAT_PROJECTS, DIALECTS } from '../../../../src/lib/compat.ts';
 import type { Labels } from '../../../../src/lib/label-selector.ts';
 import { finished } from '../../../support/finished.ts';
 import { ip, run, service } from '../fixtures.ts';
@@ -133,8 +134,10 @@ describe('the documentation of pools and Services', () => {
   });
 
   it('has each annotation and class of compat', () => {
-    const rows = Object.entries(DIALECTS).map(([project, { pool, addresses, sharingKey, classes }]) => {
-      const cells = [[project], pool?.slice(0, 1), addresses.slice(0, 1), sharingKey?.slice(0, 1), classes];
+    const columns: Annotation<unknown>[] = [ANNOTATIONS.pool, ANNOTATIONS.addresses, ANNOTATIONS.sharingKey];
+    const rows = COMPAT_PROJECTS.map((project) => {
+      const names = columns.map(({ aliases }) => aliases?.[project]?.slice(0, 1));
+      const cells = [[project], ...names, DIALECTS[project].classes];
       return cells.map((cell) => cell?.map((name) => `\`${name}\``).join(', ') ?? '–').join(' | ');
     });
     const written = PAGE.replaceAll('| same address |', '| – |');
@@ -161,13 +164,15 @@ describe('the documentation of pools and Services', () => {
       'spread',
       'node_selector',
       'prefer_nodes',
-      ANNOTATIONS.spread,
-      ANNOTATIONS.egress,
-      ANNOTATIONS.nodeSelector,
-      ANNOTATIONS.preferNodes,
+      ANNOTATIONS.spread.name,
+      ANNOTATIONS.egress.name,
+      ANNOTATIONS.nodeSelector.name,
+      ANNOTATIONS.preferNodes.name,
     ];
     const wanted = (names: readonly string[]) => names.filter((name) => !elsewhere.includes(name));
-    const annotations = wanted(Object.values(ANNOTATIONS)).map((name) => `\`${name}: `);
+    const annotations = wanted(Object.values(ANNOTATIONS).map(({ name }) => name)).map(
+      (name) => `\`${name}: `,
+    );
     assert.deepEqual(
       [...wanted(keys), ...annotations].filter((word) => !written.includes(word)),
       [],

@@ -6,8 +6,8 @@ import { prefixProblems } from '../../../../../src/daemon/status/pool-status.ts'
 import { hasLbdTag, viewHost } from '../../../../../src/iface/host/nic-selection.ts';
 import { IFA_F_DEPRECATED, IFA_F_TEMPORARY } from '../../../../../src/iface/netlink/netlink-constants.ts';
 import type { KernelAddress } from '../../../../../src/iface/types.ts';
-import { MOST_ADDRESSES } from '../../../../../src/ipam/requests.ts';
 import { ALLOCATED, HOST_PART, type Service } from '../../../../../src/kube/types.ts';
+import { MOST_ADDRESSES } from '../../../../../src/lib/annotation-parsers.ts';
 import { networkOf } from '../../../../../src/lib/host-part.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { resultOf } from '../../../../../src/lib/steps.ts';

@@ -1,0 +1,79 @@
+/** Parsers for the values of Service annotations. Each gets trimmed, non-empty text. An error reads "expected …, got …". */
+
+import { type Ip, parseIp } from './ip.ts';
+import { MOST_PREFERENCES, meantSelector, parseLabelSelector } from './label-selector.ts';
+import { remembered } from './memoize.ts';
+import { fail, ok, type Result } from './result.ts';
+import { lookalikeIn } from './text/lookalikes.ts';
+import { meantAddress } from './text/meant-address.ts';
+import { quote } from './text/quote.ts';
+
+/** VIPs per Service. A longer request is invalid, and further entries in a status are removed. */
+export const MOST_ADDRESSES = 16;
+/** Label requirements per annotation. Every host evaluates them for every node. */
+export const MAX_REQUIREMENTS = MOST_PREFERENCES;
+/** lbd truncates annotations that are slightly longer than this, and a truncated selector would match more nodes. */
+const MAX_SELECTOR_LENGTH = 1_000;
+const SELECTOR_CACHE_SIZE = 4_096;
+
+export function parseBoolean(text: string): Result<boolean, string> {
+  const word = text.toLowerCase();
+  if (word === 'true' || word === 'false') return ok(word === 'true');
+  return fail(`expected "true" or "false", got ${quote(text)}`);
+}
+
+export function parsePoolNames(text: string): Result<readonly string[], string> {
+  const names = splitList(text, ',');
+  return names.length > 0 ? ok(names) : fail(`expected pool names separated by commas, got ${quote(text)}`);
+}
+
+export function parseAddresses(text: string): Result<readonly Ip[], string> {
+  const addresses = new Set<Ip>();
+  const parts = splitList(text, ',');
+  for (const part of parts.length === 0 ? [text] : parts) {
+    const ip = parseIp(part);
+    if (ip === undefined)
+      return fail(`expected IP addresses separated by commas, got ${quote(part)}${addressHint(part)}`);
+    addresses.add(ip);
+    if (addresses.size > MOST_ADDRESSES)
+      return fail(`expected at most ${MOST_ADDRESSES} addresses, got more`);
+  }
+  return ok([...addresses]);
+}
+
+/** Names the likely typing error in an invalid IP address, or returns an empty string. */
+function addressHint(text: string): string {
+  const lookalike = lookalikeIn(text);
+  if (lookalike !== undefined) return `; ${lookalike}`;
+  const meant = meantAddress(text.replaceAll(/^["']|["']$/g, ''));
+  return meant !== undefined && parseIp(meant) !== undefined ? `; did you mean ${meant}?` : '';
+}
+
+/** Validates one label selector, and returns its text as a list of one. */
+export const parseSelector = remembered(SELECTOR_CACHE_SIZE, (text) => checkSelectors(text, [text]));
+/** Validates label selectors that are separated by semicolons, and returns their texts. */
+export const parseSelectors = remembered(SELECTOR_CACHE_SIZE, (text) =>
+  checkSelectors(text, splitList(text, ';')),
+);
+
+function checkSelectors(text: string, selectors: readonly string[]): Result<readonly string[], string> {
+  const invalid = (expected: string) => fail(`${expected}, got ${quote(text)}`);
+  if (text.length > MAX_SELECTOR_LENGTH) return invalid(`expected at most ${MAX_SELECTOR_LENGTH} characters`);
+  let requirements = 0;
+  for (const selector of selectors) {
+    const parsed = parseLabelSelector(selector);
+    if (!parsed.ok) {
+      const meant = meantSelector(selector);
+      return invalid(meant === undefined ? parsed.error : `expected a label selector such as "${meant}"`);
+    }
+    requirements += parsed.value.length;
+  }
+  return requirements > MAX_REQUIREMENTS
+    ? invalid(`expected at most ${MAX_REQUIREMENTS} labels`)
+    : ok(selectors);
+}
+
+/** Trims the entries and drops empty ones, so that a trailing separator is valid. */
+function splitList(text: string, separator: string): readonly string[] {
+  return text.split(separator).flatMap((entry) => entry.trim() || []);
+}
