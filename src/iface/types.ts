@@ -8,7 +8,7 @@ export type IfIndex = number & { readonly __brand: 'IfIndex' };
 /** IFA_PROTO (if_addr.h, Linux 5.18) of every address lbd adds, and the route protocol of every route. Unassigned upstream. */
 export const LBD_PROTOCOL = 108;
 
-/** How often lbd renews each address within its lifetime. */
+/** How many times lbd renews a layer 2 VIP within one kernel lifetime. */
 export const RENEWALS_PER_LIFETIME = 4;
 
 /** A link as rtnetlink reports it (RTM_NEWLINK), reduced to what lbd uses. */
@@ -20,9 +20,9 @@ export type Link = {
   /** ARPHRD_*: 1 is Ethernet. */
   readonly type: number;
   readonly mac: Mac | undefined;
-  /** lbd's own link, to which another program gave another MAC. `mac` is what it was. */
+  /** Set on lbd's dummy link if another program replaced the MAC that identifies it. `mac` keeps the original value. */
   readonly hasLostMark?: true;
-  /** IFLA_MASTER: the bridge, bond or VRF this link is a member of. */
+  /** IFLA_MASTER: the bridge, bond or VRF that this link belongs to. */
   readonly master: IfIndex | undefined;
   /** IFLA_INFO_KIND: `bridge`, `bond`, `veth`, `dummy`; undefined for a physical NIC. */
   readonly kind: string | undefined;
@@ -33,37 +33,33 @@ export type KernelAddress = {
   readonly ifIndex: IfIndex;
   readonly ip: Ip;
   readonly prefixLength: number;
-  /** The address at the other end (IFA_ADDRESS beside IFA_LOCAL), to which the prefix length belongs; absent: none. */
+  /** The point-to-point peer (IFA_ADDRESS, if it differs from IFA_LOCAL). The prefix length applies to the peer. */
   readonly peer?: Ip;
   /** RT_SCOPE_*. */
   readonly scope: number;
   /** IFA_F_*, from IFA_FLAGS when present. */
   readonly flags: number;
-  /** IFA_PROTO; undefined when the kernel tells none (older than 5.18, or none set). */
+  /** IFA_PROTO; undefined if none is set, or before Linux 5.18. */
   readonly protocol: number | undefined;
-  /** Another program changed the address, and the kernel removed the tag. `protocol` is what it was. */
+  /** Set if the kernel cleared lbd's IFA_PROTO tag because another program changed the address. `protocol` keeps the original value. */
   readonly hasLostTag?: true;
-  /** Another program deleted its route of the local table: the host does not answer for the address, though it is there. */
+  /** Set if another program deleted the address's route from the local table. The host then does not answer for the address. */
   readonly hasLostRoute?: true;
   /** IFA_CACHEINFO; seconds, Infinity for permanent. */
   readonly preferredSeconds: number;
   readonly validSeconds: number;
-  /**
-   * When it was added, in hundredths of a second since the boot (IFA_CACHEINFO). Later changes of the
-   * address do not alter this.
-   */
+  /** Creation time in centiseconds since boot (IFA_CACHEINFO). Later changes to the address do not update it. */
   readonly addedCs?: number;
 };
 
 /** A request to the kernel to change one address. */
 export type AddressRequest =
   | {
-      /** `add` fails with EEXIST when the address exists; `replace` renews one, and creates one that is absent. */
+      /** `add` fails with EEXIST if the address exists. `replace` renews the address, or creates it if it is missing. */
       readonly kind: 'add' | 'replace';
       readonly ifIndex: IfIndex;
       readonly ip: Ip;
       readonly prefixLength: number;
-      /** As in `KernelAddress`. */
       readonly peer?: Ip;
       /** RT_SCOPE_*. */
       readonly scope: number;
@@ -84,14 +80,13 @@ export type AddressRequest =
       readonly peer?: Ip;
     };
 
-/** A request to the kernel to change lbd's own link. */
+/** A request to the kernel to change lbd's dummy link. */
 export type LinkRequest =
-  /** Fails with EEXIST when the name is taken, with EOPNOTSUPP when the kernel has no such kind of link. */
+  /** Fails with EEXIST if the name is taken, or with EOPNOTSUPP if the kernel does not support the link type. */
   | { readonly kind: 'create-link'; readonly name: string; readonly type: string; readonly mac: Mac }
   /**
-   * Sets its sysctls while it is still down: `promote_secondaries` (IPv4), and no link-local address (IPv6). Each
-   * family has its own request, because the kernel refuses all of a request with a family that it lacks
-   * (EAFNOSUPPORT with `ipv6.disable=1`).
+   * Sets `promote_secondaries` (IPv4) or disables the link-local address (IPv6) while the link is still down. One request per family,
+   * because the kernel rejects a whole request that includes a disabled family (EAFNOSUPPORT with `ipv6.disable=1`).
    */
   | { readonly kind: 'configure-link'; readonly ifIndex: IfIndex; readonly family: Family }
   | { readonly kind: 'raise-link'; readonly ifIndex: IfIndex }
@@ -99,31 +94,31 @@ export type LinkRequest =
   | { readonly kind: 'mark-link'; readonly ifIndex: IfIndex; readonly mac: Mac }
   | { readonly kind: 'delete-link'; readonly ifIndex: IfIndex };
 
-/** A request to the kernel to change a route over lbd's own link. */
+/** A request to the kernel to add or delete one of lbd's routes. */
 export type RouteRequest = {
-  /** `add-route` fails with EEXIST when the table has the destination already. */
+  /** `add-route` fails with EEXIST if the table already has a route to the destination. */
   readonly kind: 'add-route' | 'delete-route';
   readonly ifIndex: IfIndex;
   readonly destination: Prefix;
   readonly table: number;
   readonly protocol: number;
-  /** The source address of packets that take this route; absent: none. */
+  /** The route's preferred source address (`src`), if any. */
   readonly source?: Ip;
   /** Absent: the kernel's default, which is 0 for IPv4 and 1024 for IPv6. */
   readonly metric?: number;
-  /** An IPv4 route of type `local`. It goes in front of other routes to the destination, so only the same route causes EEXIST. */
+  /** An IPv4 route of type `local`. It is prepended to other routes to the destination, so only an identical route causes EEXIST. */
   readonly isLocal?: true;
 };
 
 export type KernelRequest = AddressRequest | LinkRequest | RouteRequest;
 
-/** A route, as far as lbd needs it. */
+/** A route as rtnetlink reports it (RTM_NEWROUTE), reduced to what lbd uses. */
 export type KernelRoute = {
   readonly family: 'v4' | 'v6';
   readonly destination: Prefix;
   readonly gateway: Ip | undefined;
   readonly ifIndex: IfIndex | undefined;
-  /** The source address of packets that take this route, for a route over a gateway and lbd's local routes; absent: none. */
+  /** The preferred source address (`src`). Decoded only for routes via a gateway and for lbd's local routes. */
   readonly source?: Ip;
   readonly metric: number;
   readonly table: number;
@@ -131,57 +126,53 @@ export type KernelRoute = {
   readonly type: number;
 };
 
-/** Which MAC has an address on a link, from the kernel's neighbour table (ARP, ND). */
+/** An entry of the kernel's neighbour table (ARP or NDP). */
 export type Neighbour = {
   readonly ifIndex: IfIndex;
   readonly ip: Ip;
-  /** Undefined while the kernel asks, and when nobody answered. */
+  /** Undefined while the kernel resolves the address, or if resolution failed. */
   readonly mac: Mac | undefined;
   /** For IPv6 neighbours only. */
   readonly isRouter: boolean;
 };
 
-/** A rule of policy routing that looks up a table or drops packets, as far as lbd needs it. */
+/** A policy routing rule that looks up a table or drops packets, reduced to what lbd uses. */
 export type KernelRule = {
   readonly priority: number;
   readonly from: Prefix;
-  /** Absent: packets to all addresses. */
+  /** If absent, the rule matches all destinations. */
   readonly to?: Prefix;
-  /** The name of the interface that packets come in by; absent: any, and also packets of the host itself. */
+  /** The name of the input interface (`iif`). If absent, the rule matches all packets, including locally generated ones. */
   readonly incoming?: string;
-  /** The rule drops packets and looks up no table. */
   readonly isBlackhole?: true;
   readonly table: number;
   readonly protocol: number;
-  /** `suppress_prefixlength`: the rule ignores routes with a prefix no longer than this. Undefined: it uses all routes. */
+  /** `suppress_prefixlength`: the rule ignores routes whose prefix length is at most this value. */
   readonly suppressPrefixLength: number | undefined;
 };
 
-/** An address that lbd wants on this host. The plan always lists all of them, and lbd compares them with the kernel's. */
+/** A VIP that this host should hold. The plan always lists all such VIPs, and lbd compares them with the kernel's addresses. */
 export type DesiredAddress = {
   readonly ip: Ip;
-  /** The Services that use it, for messages: `namespace/name`. */
+  /** The Services that use the VIP, as `namespace/name`, for messages. */
   readonly services: readonly string[];
-  /** How this host may take it; absent: `first`. It matters only until the address is held. */
+  /** How this host acquires the VIP, which decides how it is probed. Defaults to `first`, and is ignored once the VIP is held. */
   readonly entry?: Acquisition;
-  /** A DHCP server may have given it to another machine. If one claims it, this host lets go. */
+  /** Set if the VIP's DHCP lease is lost. This host then releases the VIP as soon as another machine claims it. */
   readonly isLost?: true;
 };
 
-/** A free address that a Service might get, and for which lbd probes ahead of time. */
+/** A free address that a Service might get next. lbd probes it ahead of time. */
 export type Candidate = {
   readonly ip: Ip;
-  /** `now`: a Service waits for the answer. `next`: the lowest free one of its pool. `later`: any other. */
+  /** `now`: a Service is waiting for the probe result. `next`: the lowest free address of its pool. `later`: any other. */
   readonly need: 'now' | 'next' | 'later';
 };
 
-/**
- * Another cluster member. `runs`: lbd runs there, as far as known. `ended`: lbd stopped there and left its
- * addresses to the kernel.
- */
+/** Whether lbd on another member is believed to be running (`runs`), or has exited and left its VIPs in the kernel (`ended`). */
 export type WireMember = 'runs' | 'ended';
 
-/** What the wire said about an address, and when. lbd decides by it whether to use the address for the first time. */
+/** The latest ARP or NDP probe result for an address. It decides whether lbd may start to use the address. */
 export type WireEvidence =
   | { readonly kind: 'silent'; readonly at: Instant }
   | {
@@ -189,11 +180,11 @@ export type WireEvidence =
       readonly mac: Mac;
       readonly at: Instant;
       readonly retryAt: Instant;
-      /** Set when a member answers for an address that no Service has: since when. */
+      /** Set if a cluster member still answers for an address that no Service has: the time of its first such reply. */
       readonly releasingSince?: Instant;
     };
 
-/** The state of an address on this host, for status, Events and the allocator. */
+/** The state of a VIP on this host, for status, Events and the allocator. */
 export type AddressStatus = {
   readonly ip: Ip;
   readonly services: readonly string[];
@@ -206,38 +197,38 @@ export type AddressStatus = {
     | 'held'
     | 'failed'
     | 'removing'
-    /** Virtual, and left to other hosts. */
+    /** A routed VIP that only other hosts serve. */
     | 'elsewhere'
-    /** No host may serve it: a virtual address, or a local one on a host that is alone. */
+    /** No host is eligible for this routed VIP, or for this layer 2 VIP on a single host. */
     | 'unserved';
-  /** `local`: on the NIC whose subnet holds it, of one host. `virtual`: on lbd's own link, of every eligible host. */
+  /** `local`: a layer 2 VIP, on one host's NIC. `virtual`: a routed VIP, on the dummy link of every eligible host. */
   readonly kind: 'local' | 'virtual';
   readonly interface: string | undefined;
   readonly prefixLength: number | undefined;
-  /** Milliseconds until the kernel would remove it unless renewed; undefined when not held. */
+  /** Time until the kernel removes the VIP unless it is renewed; undefined if the VIP is not held. */
   readonly lifetimeLeftMs: number | 'permanent' | undefined;
   readonly heldSinceMs: number | undefined;
-  /** How often it was announced, counting only frames that left the host. */
+  /** How often the VIP was announced, counting only frames that left the host. */
   readonly announcements: number;
-  /** Frames of announcements that the NIC did not take. */
+  /** The number of announcement frames that the NIC failed to send. */
   readonly unsentFrames: number;
-  /** How often lbd repaired it since it is held, after another program had removed or changed it. */
+  /** How often lbd has restored the held VIP after another program removed or changed it. */
   readonly repairs: number;
-  /** Set when another cluster member answers for it as well, though it is held here. */
+  /** A message for the operator, set if this host holds the VIP and another cluster member also answers for it. */
   readonly disputed?: string | undefined;
-  /** Why it is not held, or what is wrong with it though it is, for the operator. */
+  /** For the operator: why the VIP is not held, or what is wrong with a held VIP. */
   readonly reason: string | undefined;
 };
 
-/** One ARP sysctl of a NIC, as status shows it: what it should be and what it is. */
+/** The expected and actual values of one ARP sysctl of a NIC, for status. */
 export type SysctlState = {
   readonly interface: string;
-  /** `net.ipv4.conf.eth0.arp_ignore` */
+  /** For example `net.ipv4.conf.eth0.arp_ignore`. */
   readonly key: string;
   readonly expected: string;
   /** The value in effect: the greater of `conf.all` and the NIC's own. */
   readonly current: string | undefined;
-  /** The NIC's own value before lbd first wrote it, also in an earlier run; undefined when lbd never had to. */
+  /** The NIC's value before lbd first changed it, possibly in an earlier run; undefined if lbd never changed it. */
   readonly before: string | undefined;
   readonly drifts: number;
   readonly error: string | undefined;

@@ -3,18 +3,15 @@ import { familyOf, type Ip } from '../../lib/ip.ts';
 import { samePlace } from '../programming/kernel-addresses.ts';
 import type { Entry, Target } from './layer2-types.ts';
 
-/** The state of each wanted address, and which states changed since `takeChanges()` last returned them. */
+/** Stores the state of each layer 2 VIP that this host should hold, and tracks changes for `takeChanges()`. */
 export class AddressStates {
   readonly #entries = new Map<Ip, Entry>();
   #heldCount = 0;
   #heldV6Count = 0;
   readonly #touched = new Set<Ip>();
-  /**
-   * Held but not announced yet. They are reported as `taking`: at `held` the former owner lets go, and by then clients must
-   * know the new MAC.
-   */
+  /** VIPs that are held but not yet announced. They are reported as `taking`, because `held` makes the previous owner release them. */
   readonly #unannounced = new Set<Ip>();
-  /** The last reported state of each address, unless that is `absent`. */
+  /** The last reported state of each VIP, except those that are `absent`. */
   readonly #reported = new Map<Ip, LocalState>();
 
   get all(): ReadonlyMap<Ip, Entry> {
@@ -33,7 +30,7 @@ export class AddressStates {
     return this.#entries.get(ip);
   }
 
-  /** The entry of `ip`, if it is in that place or on its way there. */
+  /** The state of `ip`, if it has or is getting this NIC and prefix length. */
   at(ip: Ip, place: Target): Entry | undefined {
     const entry = this.#entries.get(ip);
     return entry !== undefined && 'target' in entry && samePlace(entry.target, place) ? entry : undefined;
@@ -58,7 +55,7 @@ export class AddressStates {
     if (familyOf(ip) === 'v6') this.#heldV6Count += by;
   }
 
-  /** Reports `ip`, which has just become `held`, as `taking` until `announced()`. */
+  /** Keeps reporting a newly held VIP as `taking` until it is announced, so that clients learn the new MAC first. */
   keepBack(ip: Ip): void {
     this.#unannounced.add(ip);
   }
@@ -67,7 +64,7 @@ export class AddressStates {
     if (this.#unannounced.delete(ip)) this.#touched.add(ip);
   }
 
-  /** The addresses whose state changed since the last call. */
+  /** Returns the VIPs whose state changed since the last call. */
   takeChanges(): readonly (readonly [Ip, LocalState])[] {
     if (this.#touched.size === 0) return [];
     const changes: (readonly [Ip, LocalState])[] = [];
@@ -83,10 +80,7 @@ export class AddressStates {
   }
 }
 
-/**
- * Translates to the states of the election. An address that belongs to the host itself is `failed`: the host cannot hold it
- * for a Service.
- */
+/** Maps a VIP's state to the election's states. An address that the host uses for something else is `failed`. */
 export function localState(entry: Entry | undefined): LocalState {
   if (entry === undefined) return 'absent';
   switch (entry.status) {

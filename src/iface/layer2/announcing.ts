@@ -6,13 +6,13 @@ import type { IfIndex } from '../types.ts';
 import { type FrameNeed, FramePace } from '../wire/frame-rate-limit.ts';
 
 /**
- * Announces on the segment where an address is: gratuitous ARP as request and as reply (RFC 5227 3), or an unsolicited
- * neighbour advertisement (RFC 4861 7.2.6). lbd repeats that over the first seconds, because a frame may be lost and some
- * hosts believe only one of the two ARP forms. With `announce_interval` it goes on after that.
+ * Schedules VIP announcements: gratuitous ARP in two forms, a request and a reply (RFC 5227 3), or an unsolicited neighbour
+ * advertisement (RFC 4861 7.2.6). A series repeats them for a few seconds, because frames get lost and some hosts accept only one ARP
+ * form. With `announce_interval`, they continue periodically.
  *
- * Announcements that clients wait for leave at once; all others wait for room below the ARP limit of switch ports
- * (`frame-rate-limit.ts`). Where that limit is exceeded anyway, because many addresses were taken over, all go at the rates below.
- * With many IPv4 addresses, the first form of all of them goes out before any second form.
+ * Announcements that clients are waiting for are sent at once. Others wait for the switch port's ARP rate limit
+ * (`frame-rate-limit.ts`). If a large failover exceeds that limit anyway, only `FRAMES_PER_S` applies. All first forms are sent
+ * before any second form.
  */
 export const ANNOUNCE_AT_MS: Readonly<Record<Family, readonly number[]>> = {
   v4: [0, 100, 500, 1_500, 3_000],
@@ -22,17 +22,22 @@ export const ANNOUNCE_AT_MS: Readonly<Record<Family, readonly number[]>> = {
 
 const FRAMES_PER_S = { first: 5_000, correction: 2_000, repeat: 1_000 } as const;
 const BURST_FRAMES = 256;
-/** When the spare lane needs more frames than this to keep `announce_interval`, it has the rate of repeats. */
+/** If `announce_interval` needs more frames per second than this, reminders bypass the port's rate limit and use the rate for repeats. */
 const SPARE_FRAMES_PER_S = 4;
 
 /**
- * `first`: clients have another MAC or none, and wait for it. `correction`: clients have just heard another MAC. `fresh`: the
- * address is new, so clients ask for it. `second`: the second form of these. `repeat`: the rest of a series. `spare`: clients
- * most likely know it already.
+ * The priority queue of an announcement.
+ *
+ *   first        the VIP has moved here, and clients are waiting
+ *   correction   clients have just seen another MAC
+ *   newVip       the VIP is new, so clients resolve it themselves
+ *   second       the second ARP form of the three above
+ *   repeat       the rest of a series
+ *   reminder     clients most likely have the right MAC already
  */
 type Lane = 'first' | 'correction' | 'fresh' | 'second' | 'repeat' | 'spare';
 
-/** What waits for room below the limit, and how. */
+/** Each lane's class for the port's rate limit. Undefined means urgent: the frame never waits. */
 const NEEDS: Readonly<Record<Lane, FrameNeed | undefined>> = {
   first: undefined,
   correction: undefined,
@@ -44,38 +49,37 @@ const NEEDS: Readonly<Record<Lane, FrameNeed | undefined>> = {
 
 type Schedule = {
   readonly ifIndex: IfIndex;
-  /** Index in ANNOUNCE_AT_MS of the next announcement; undefined: the next one of `announce_interval`. */
+  /** The next announcement's index in `ANNOUNCE_AT_MS`; undefined for a periodic one (`announce_interval`). */
   readonly next: number | undefined;
   readonly at: Instant;
   readonly lane: Lane;
-  /** Which rate counts when there is no limit. */
+  /** The token bucket that applies when the frame bypasses the port's rate limit. */
   readonly rate: keyof typeof FRAMES_PER_S;
-  /** IPv4: the first form was sent, the second is due. */
+  /** IPv4 only: true if the ARP request was sent, and the ARP reply is due. */
   readonly isSecondForm: boolean;
 };
 
-/** Frames to send for one address. `both` is two frames of ARP, but one neighbour advertisement. */
+/** The frames to send for one VIP. `both` means two ARP frames, or one neighbour advertisement. */
 export type Announcement = {
   readonly ifIndex: IfIndex;
   readonly ip: Ip;
   readonly form: 'first' | 'second' | 'both';
 };
 
-/** The number of frames of an announcement. */
 export function frameCount({ ip, form }: Pick<Announcement, 'ip' | 'form'>): number {
   return familyOf(ip) === 'v4' && form === 'both' ? FORMS.length : 1;
 }
 
-/** The most urgent first. */
+/** Ordered by priority, most urgent first. */
 const LANES = ['first', 'correction', 'fresh', 'second', 'repeat', 'spare'] as const;
-/** Gratuitous ARP is a request and a reply. */
+/** Gratuitous ARP is sent in two forms: first a request, then a reply. */
 const FORMS = ['first', 'second'] as const;
-/** After a frame that the NIC did not send, lbd announces once more this much later, unless a series is under way. */
+/** If the NIC fails to send a frame, lbd announces the VIP again after this delay, unless a series is in progress. */
 const UNSENT_RETRY_MS = 1_000;
 
 export class Announcing {
   readonly #schedules = new Map<Ip, Schedule>();
-  /** When each address is due. */
+  /** When each VIP's next announcement is due, by priority. */
   readonly #lanes: Readonly<Record<Lane, Alarms<Ip>>> = {
     first: new Alarms(),
     correction: new Alarms(),
@@ -84,7 +88,7 @@ export class Announcing {
     repeat: new Alarms(),
     spare: new Alarms(),
   };
-  /** One budget for each rate, so that none waits for another. */
+  /** One token bucket per rate, so that one kind of announcement cannot delay another. */
   readonly #budgets = {
     first: new TokenBucket(FRAMES_PER_S.first, BURST_FRAMES),
     correction: new TokenBucket(FRAMES_PER_S.correction, BURST_FRAMES),
@@ -92,33 +96,33 @@ export class Announcing {
   };
   readonly #pace: FramePace;
   #advancedAt = instant(0);
-  /** How often each address was announced since it was taken. */
+  /** How often each VIP has been announced since it was acquired. */
   readonly #sent = new Map<Ip, number>();
-  /** How many of its frames the NIC did not send. */
+  /** How many of each VIP's announcement frames the NIC failed to send. */
   readonly #unsent = new Map<Ip, number>();
-  /** `announce_interval`; 0: none after the first seconds. */
+  /** `announce_interval`; 0 disables periodic announcements. */
   #intervalMs = 0;
 
   constructor(pace = new FramePace()) {
     this.#pace = pace;
   }
 
-  /** Announces `ip` over the next seconds, from `now` on. */
+  /** Starts an urgent series of announcements for `ip`. */
   start(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     this.#schedule(ip, { ifIndex, next: 0, at: now, lane: 'first', rate: 'first', isSecondForm: false });
   }
 
-  /** The same for an address that nobody had lately: no client waits for its first announcement. */
+  /** Starts a series of announcements for a VIP with no recent owner. It is not urgent, because no client has a stale MAC. */
   startFresh(ip: Ip, ifIndex: IfIndex, at: Instant): void {
     this.#schedule(ip, { ifIndex, next: 0, at, lane: 'fresh', rate: 'first', isSecondForm: false });
   }
 
-  /** Announces `ip` once, at `at`, unless a whole series is under way. */
+  /** Announces `ip` once, at `at`, unless a series is in progress. */
   once(ip: Ip, ifIndex: IfIndex, at: Instant): void {
     this.#once(ip, ifIndex, at, 'correction');
   }
 
-  /** Announces `ip` once, at low priority: clients know it, unless they missed a frame. */
+  /** Announces `ip` once at low priority, for clients that missed an earlier frame. */
   remind(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     this.#once(ip, ifIndex, now, 'spare');
   }
@@ -130,14 +134,14 @@ export class Announcing {
     this.#schedule(ip, { ifIndex, next, at, lane, rate, isSecondForm: false });
   }
 
-  /** Announces `ip` again over the next seconds, because clients have heard another MAC. */
+  /** Restarts the series of announcements for `ip`, because clients have seen another MAC. */
   again(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     if (this.#schedules.get(ip)?.lane === 'first') return;
     const lane = 'correction';
     this.#schedule(ip, { ifIndex, next: 0, at: now, lane, rate: lane, isSecondForm: false });
   }
 
-  /** Ends a series that is under way, unless its first announcement is still due. */
+  /** Cancels the remaining announcements of a series, unless the first one is still unsent. */
   quiet(ip: Ip): void {
     const schedule = this.#schedules.get(ip);
     if (schedule === undefined || !this.#isSeries(ip)) return;
@@ -152,7 +156,7 @@ export class Announcing {
     this.#unsent.delete(ip);
   }
 
-  /** From now on, announces each of `held` every `intervalMs`; 0 is never. */
+  /** Sets the interval for periodic announcements of the `held` VIPs; 0 disables them. */
   every(intervalMs: number, held: Iterable<readonly [Ip, IfIndex]>, now: Instant): void {
     if (intervalMs === this.#intervalMs) return;
     this.#intervalMs = intervalMs;
@@ -163,34 +167,33 @@ export class Announcing {
     }
   }
 
-  /** How often `ip` was announced since it was taken, counting only frames that left. */
+  /** How often `ip` has been announced since it was acquired, counting only frames that were sent. */
   count(ip: Ip): number {
     return this.#sent.get(ip) ?? 0;
   }
 
-  /** How many frames of its announcements did not leave, since it was taken. */
   unsentCount(ip: Ip): number {
     return this.#unsent.get(ip) ?? 0;
   }
 
-  /** The caller did not make an announcement that `advance()` returned. */
+  /** Corrects the count when the caller did not send an announcement that `advance()` returned. */
   notMade({ ip, form }: Pick<Announcement, 'ip' | 'form'>): void {
     if (form !== 'second') this.#sent.set(ip, Math.max(0, this.count(ip) - 1));
   }
 
-  /** The NIC did not send a frame for `ip`. lbd announces it once more, unless a series is under way. */
+  /** Handles a frame that the NIC failed to send: announces `ip` once more, unless a series is in progress. */
   unsent(ip: Ip, ifIndex: IfIndex, form: 'first' | 'second', now: Instant): void {
     this.notMade({ ip, form });
     this.#unsent.set(ip, this.unsentCount(ip) + 1);
     this.once(ip, ifIndex, after(now, UNSENT_RETRY_MS));
   }
 
-  /** Returns what is due and may leave now, the most urgent first. */
+  /** Returns the announcements that are due and within the rate limits, most urgent first. */
   advance(now: Instant): readonly Announcement[] {
     this.#advancedAt = now;
     const announcements = new Map<Ip, Announcement>();
     const finished: (readonly [Ip, Schedule])[] = [];
-    // Two passes: the first one makes the second ARP forms due.
+    // Two passes, because the first pass schedules the second ARP forms.
     for (const _ of FORMS) {
       for (const [ip, schedule] of this.#takeAll(now)) {
         const { ifIndex, isSecondForm } = schedule;
@@ -203,7 +206,7 @@ export class Announcing {
         else finished.push([ip, schedule]);
       }
     }
-    // Only now, so that a late call makes one announcement for each address and not all that it missed.
+    // Schedule follow-ups last, so that a late call sends one announcement per VIP instead of all the missed ones.
     for (const [ip, schedule] of finished) this.#follow(ip, schedule, now);
     return [...announcements.values()];
   }
@@ -217,7 +220,7 @@ export class Announcing {
     return first;
   }
 
-  /** When the next address of the lane may be announced. */
+  /** When the rate limits allow the lane's next announcement. */
   #readyAt(lane: Lane): Instant {
     const ip = this.#lanes[lane].peekDue(NEVER);
     const schedule = ip === undefined ? undefined : this.#schedules.get(ip);
@@ -227,7 +230,7 @@ export class Announcing {
     return this.#pace.readyAt(need, schedule.ifIndex, ip);
   }
 
-  /** Takes the frame from the limit of the port, or where that does not count, from the budget of its rate. */
+  /** Takes one frame from the port's rate limit, or from the token bucket if the frame bypasses that limit. Returns whether to send. */
   #mayLeave(ip: Ip, schedule: Schedule, now: Instant): boolean {
     const need = this.#needOf(ip, schedule, now);
     if (need !== undefined) return this.#pace.take(need, schedule.ifIndex, ip, now);
@@ -236,7 +239,7 @@ export class Announcing {
     return true;
   }
 
-  /** Undefined: the frame does not wait for the limit of the port. */
+  /** The frame's class for the port's rate limit, or undefined if it bypasses the limit. */
   #needOf(ip: Ip, { lane, ifIndex }: Schedule, now: Instant): FrameNeed | undefined {
     if (lane === 'spare' && this.#intervalMs > 0) {
       const neededPerS = (FORMS.length * this.#lanes.spare.size * 1_000) / this.#intervalMs;
@@ -250,7 +253,7 @@ export class Announcing {
     return schedule?.next !== undefined;
   }
 
-  /** Schedules what follows an announcement. */
+  /** Schedules the next announcement of the series, or the next periodic one. */
   #follow(ip: Ip, schedule: Schedule, now: Instant): void {
     const series = ANNOUNCE_AT_MS[familyOf(ip)];
     const next = (schedule.next ?? series.length) + 1;
@@ -273,7 +276,7 @@ export class Announcing {
     return taken;
   }
 
-  /** Moves the addresses that are due and may be announced from the schedule to `taken`. */
+  /** Moves the announcements that are due and within the rate limits from the schedule to `taken`. */
   #take(due: Alarms<Ip>, now: Instant, taken: (readonly [Ip, Schedule])[]): void {
     for (let ip = due.peekDue(now); ip !== undefined; ip = due.peekDue(now)) {
       const schedule = this.#schedules.get(ip);
@@ -297,7 +300,7 @@ export class Announcing {
   }
 }
 
-/** The second form of repeats follows the first at once, because both leave at the same pace. */
+/** The lane of the second ARP form. Repeats and reminders keep their lane, so that both forms are sent together. */
 function laneOfSecond({ lane }: Schedule): Lane {
   return lane === 'repeat' || lane === 'spare' ? lane : 'second';
 }

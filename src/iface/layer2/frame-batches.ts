@@ -4,25 +4,24 @@ import type { IfIndex } from '../types.ts';
 import { announcementFrames } from '../wire/frames.ts';
 import type { Announced } from './layer2-types.ts';
 
-/** What a frame is for: a probe for an address, or one form of its announcement. */
+/** Why a frame is sent: to probe an address, or to announce it. */
 type Purpose = { readonly kind: 'probe'; readonly ip: Ip } | ({ readonly kind: 'announcement' } & Announced);
 
 type Batch = { readonly frames: Uint8Array[]; readonly purposes: Purpose[] };
 
 export type Unsent = { readonly probes: readonly Ip[]; readonly announcements: readonly Announced[] };
 
-/** Collects the frames of one step by NIC, and returns what the unsent ones were for. */
+/** Batches outgoing frames by NIC, and reports which probes and announcements could not be sent. */
 export class FrameBatches {
   readonly #batches = new Map<IfIndex, Batch>();
   readonly #probes: Ip[] = [];
   readonly #announcements: Announced[] = [];
 
-  /** Adds a frame that probes for `ip`. */
   probe({ ifIndex }: Pick<Nic, 'ifIndex'>, ip: Ip, frame: Uint8Array): void {
     this.#add(ifIndex, frame, { kind: 'probe', ip });
   }
 
-  /** Adds one form or both. Without a `nic` to send them on, they count as unsent. */
+  /** Adds the frames of an announcement. If `nic` is undefined, the announcement counts as unsent. */
   announce(nic: Nic | undefined, ip: Ip, form: 'first' | 'second' | 'both' | undefined): void {
     if (nic === undefined) {
       this.#announcements.push({ ip, form: form === 'second' ? 'second' : 'first' });
@@ -34,7 +33,7 @@ export class FrameBatches {
     }
   }
 
-  /** Sends all frames. `send` returns the indexes of those that did not leave. */
+  /** Sends all frames. The `send` callback returns the indexes of the frames that it failed to send. */
   send(send: (ifIndex: IfIndex, frames: readonly Uint8Array[]) => readonly number[]): Unsent {
     for (const [ifIndex, { frames, purposes }] of this.#batches) {
       for (const place of send(ifIndex, frames)) {

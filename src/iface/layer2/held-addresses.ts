@@ -30,29 +30,29 @@ export type HeldAddressesParts = {
   readonly entries: AddressStates;
   readonly kernel: KernelRequests;
   readonly announcing: Announcing;
-  /** When to look at an address again. */
+  /** When to reconcile each VIP again. */
   readonly wakeAt: Alarms<Ip>;
-  /** Frame budget that all probes of the host share. */
+  /** The token bucket that all of the host's probes share. */
   readonly probeBudget: TokenBucket;
   readonly pace: FramePace;
   readonly report: (report: Report) => void;
-  /** Called when the lifetime of a held address has run out, or nearly. */
+  /** Called when a held VIP's kernel lifetime has expired, or it is too late to renew it. */
   readonly lost: (ip: Ip, entry: Held, now: Instant) => void;
 };
 
-/** Renews, repairs, announces and defends the addresses that this host holds. */
+/** Renews, repairs, announces and defends the layer 2 VIPs that this host holds. */
 export class HeldAddresses {
   readonly #parts: HeldAddressesParts;
   readonly renewals = new Renewals();
   readonly #checks: ResumeChecks;
-  /** Number of all IPv6 addresses of the host. The more there are, the more CPU time an IPv6 renewal takes. */
+  /** The total number of IPv6 addresses on the host. Each one makes an IPv6 renewal cost more CPU time. */
   v6OfHost = 0;
   #configuredMs: number;
   #lifetimeMs: number;
   readonly #rounds: HeldRounds;
-  /** When to ask the rival of an address again. */
+  /** When to probe each conflicting machine again, by VIP. */
   readonly #rivals = new Alarms<Ip>();
-  /** Announcements that lbd held back when they were due, because this host might not be the owner any more. */
+  /** VIPs whose announcement was deferred because this host might no longer be their owner. */
   readonly #owed = new Set<Ip>();
 
   constructor(parts: HeldAddressesParts, configuredMs: number) {
@@ -63,19 +63,13 @@ export class HeldAddresses {
     this.#lifetimeMs = configuredMs;
   }
 
-  /**
-   * Kernel lifetime of each address; 0 is permanent. It grows at once with the number of addresses, and shrinks when all
-   * are renewed.
-   */
+  /** The kernel lifetime of each VIP; 0 is permanent. It grows with the number of VIPs at once, but shrinks only when all are renewed. */
   get lifetimeMs(): number {
     this.#lifetimeMs = Math.max(this.#lifetimeMs, this.#neededMs());
     return this.#lifetimeMs;
   }
 
-  /**
-   * Time until the kernel has removed all of lbd's addresses, if none is renewed: 0 when it has none, undefined when one is
-   * permanent.
-   */
+  /** Time until the kernel removes the last VIP, if none is renewed. 0 if there are no VIPs; undefined if one is permanent. */
   lifetimeLeftMs(now: Instant): number | undefined {
     return this.#parts.entries.heldCount === 0 ? 0 : this.renewals.lifetimeLeftMs(now);
   }
@@ -99,15 +93,12 @@ export class HeldAddresses {
     });
   }
 
-  /** Whether lbd may renew and announce a held address now: renewals are allowed there, and the check of the wire has ended. */
+  /** Whether lbd may renew and announce a held VIP: renewals are allowed in its subnet, and no resume check is pending. */
   mayRenew(ip: Ip, { target: { ifIndex }, since }: Held): boolean {
     return this.renewals.isAllowed(ifIndex, ip) && !this.#checks.covers(ifIndex, ip, since);
   }
 
-  /**
-   * Allows or forbids renewals in `scope`. Returns whether more is allowed than before; lbd then checks the wire before it
-   * renews.
-   */
+  /** Allows or forbids renewals in `scope`. Returns true if they have just become allowed; lbd then probes the VIPs before it renews. */
   allow(allowed: boolean, scope: Scope, now: Instant): boolean {
     if (!this.renewals.allow(allowed, scope)) return false;
     if (!allowed) this.#checks.interrupt(scope);
@@ -115,7 +106,7 @@ export class HeldAddresses {
     return allowed;
   }
 
-  /** Returns the probes that are due for held addresses. When a check has ended, lbd looks at its addresses again. */
+  /** Returns the probes of resume checks and to conflicting machines that are due. Resumes renewals where a check has ended. */
   checkWire(now: Instant): readonly ProbeFrame[] {
     const { entries, wakeAt } = this.#parts;
     const { frames, ended } = this.#checks.advance(now);
@@ -132,7 +123,7 @@ export class HeldAddresses {
     return urgent;
   }
 
-  /** The questions whether another machine has taken an address that this host holds. */
+  /** Returns the routine probes that detect another machine using a held VIP. */
   askOthers(now: Instant): readonly ProbeFrame[] {
     return this.#rounds.advance(now, (ip, ifIndex) => {
       const entry = this.#parts.entries.get(ip);
@@ -141,27 +132,27 @@ export class HeldAddresses {
     });
   }
 
-  /** Takes an address that is not wanted any more out of the round of `askOthers()`. */
+  /** Removes a released VIP from the conflict scan. */
   forget(ip: Ip): void {
     this.#rounds.leave(ip);
   }
 
-  /** The earliest time at which `askOthers()` returns probes. It may be before `checkedAt`. */
+  /** The earliest time at which `scanForConflicts()` returns probes. It may be before `nextProbeAt`. */
   get askOthersAt(): Instant {
     return this.#rounds.readyAt;
   }
 
-  /** How long it takes to ask for each held address once. */
+  /** The time that the conflict scan takes to probe each held VIP once. */
   get roundMs(): number {
     return this.#rounds.longestMs;
   }
 
-  /** False when `defended()` is surely empty. Cheap enough for each step. */
+  /** False if `defended()` is certainly empty. Cheap enough to call on every event. */
   get hasRivals(): boolean {
     return this.#rivals.size > 0;
   }
 
-  /** The held addresses that machines outside the cluster claim, too. */
+  /** The held VIPs that a machine outside the cluster also claims. */
   defended(): IteratorObject<Ip> {
     return this.#rivals.keys().filter((ip) => {
       const entry = this.#parts.entries.get(ip);
@@ -169,7 +160,7 @@ export class HeldAddresses {
     });
   }
 
-  /** Asks each rival, by unicast, whether it still has the address, and announces the address when it has let go. */
+  /** Probes each conflicting machine by unicast, and announces the VIP again once that machine has released it. */
   #askRivals(now: Instant): readonly ProbeFrame[] {
     const { entries, probeBudget, announcing } = this.#parts;
     const frames: ProbeFrame[] = [];
@@ -192,7 +183,7 @@ export class HeldAddresses {
     return earliest(this.#checks.deadline(), this.#rivals.first(), this.#rounds.deadline());
   }
 
-  /** The NIC did not send the probes for these. */
+  /** Handles probes that the NIC failed to send. */
   unsent(ips: readonly Ip[], now: Instant): void {
     this.#checks.unsent(ips, now);
   }
@@ -206,8 +197,8 @@ export class HeldAddresses {
   }
 
   /**
-   * Starts to hold `ip`. `taken`: lbd has just added it. `adopted`: lbd found it in the kernel. `freshFrom`: nobody had the
-   * address lately, so it is announced from then on.
+   * Starts holding `ip`, which lbd has just added (`taken`) or found in the kernel (`adopted`). `announceFrom` is set only for a VIP
+   * with no recent owner.
    */
   begin(
     ip: Ip,
@@ -232,7 +223,7 @@ export class HeldAddresses {
     this.renewals.by(due);
   }
 
-  /** Renews, repairs or gives up one address, by what the kernel has of it. */
+  /** Compares a held VIP with the kernel's address, and renews, repairs or releases it as needed. */
   keep(ip: Ip, entry: Held, now: Instant): void {
     const { kernel, announcing, wakeAt, report, lost } = this.#parts;
     const { target } = entry;
@@ -241,7 +232,7 @@ export class HeldAddresses {
     if (upkeep.kind === 'nothing') return;
     if (upkeep.kind === 'lost') return lost(ip, entry, now);
     if (upkeep.kind === 'wait') return wakeAt.set(ip, upkeep.until);
-    // lbd looks at it again when renewals are allowed.
+    // The VIP is reconciled again when renewals are allowed.
     if (!this.mayRenew(ip, entry)) return;
     if (upkeep.kind === 'renew') {
       kernel.appeared({ ip, ...target, validUntil: entry.validUntil });
@@ -264,10 +255,7 @@ export class HeldAddresses {
     report({ kind: 'repaired', ip, ifIndex: target.ifIndex, was: 'removed', repairs });
   }
 
-  /**
-   * Gives a held VIP another prefix length without an interruption (`canOverlap()`): adds it at `target`, and removes it from
-   * its old place once the kernel has both. Until then it is held at the old place.
-   */
+  /** Changes a held VIP's prefix length without an outage (`canOverlap()`): adds it at `target`, then removes the old address. */
   move(ip: Ip, entry: Held, target: Target, now: Instant): void {
     const { kernel, wakeAt, lost } = this.#parts;
     const added = kernel.get(ip, target);
@@ -280,7 +268,7 @@ export class HeldAddresses {
       return;
     }
     if (now >= renewDeadline(entry)) return lost(ip, entry, now);
-    // lbd looks at it again when renewals are allowed.
+    // The VIP is reconciled again when renewals are allowed.
     if (!this.mayRenew(ip, entry)) return;
     if (entry.move === undefined || now >= entry.move.retryAt) {
       const attempts = (entry.move?.attempts ?? 0) + 1;
@@ -290,7 +278,7 @@ export class HeldAddresses {
     wakeAt.set(ip, entry.move.retryAt);
   }
 
-  /** The host's own address is back, so lbd puts `ip` back where it was. */
+  /** Adds a suspended VIP back to the kernel, because the host's own address has returned to the NIC. */
   resume(ip: Ip, entry: Held, now: Instant): void {
     const { kernel, announcing, lost } = this.#parts;
     const { target } = entry;
@@ -302,7 +290,7 @@ export class HeldAddresses {
     announcing.start(ip, target.ifIndex, now);
   }
 
-  /** Renews all addresses in one batch where that is allowed, and gives up those past their deadline. */
+  /** Renews all VIPs that may be renewed in one batch, and releases those that are past their renewal deadline. */
   renewAll(now: Instant): void {
     const { entries, kernel, lost } = this.#parts;
     this.renewals.forgetLifetime();
@@ -319,7 +307,7 @@ export class HeldAddresses {
     this.renewals.done(now, this.lifetimeMs, entries.heldCount > 0);
   }
 
-  /** The kernel renewed or repaired the address. Its new lifetime counts from `sentAt`. */
+  /** Handles a successful renewal or repair. The new lifetime counts from `sentAt`. */
   renewed(entry: Held, validUntil: Instant, sentAt: Instant, now: Instant): void {
     countDone(entry, now);
     entry.validUntil = validUntil;
@@ -327,11 +315,11 @@ export class HeldAddresses {
     entry.failure = undefined;
   }
 
-  /** The kernel did not renew or repair the address. */
+  /** Handles a failed renewal or repair. */
   notRenewed(ip: Ip, entry: Held, outcome: Extract<Outcome, { ok: false }>, now: Instant): void {
     const { wakeAt, report, lost } = this.#parts;
     if (now >= renewDeadline(entry)) return lost(ip, entry, now);
-    // The repair found an address in this place. The notification that follows says whose it is.
+    // The repair found an existing address. The netlink notification that follows shows whether it is lbd's.
     if (outcome.errno === 'EEXIST') return;
     wakeAt.set(ip, after(now, renewRetryMs(this.lifetimeMs)));
     if (entry.failure !== outcome.message && outcome.errno !== 'ETIME') {
@@ -341,9 +329,8 @@ export class HeldAddresses {
   }
 
   /**
-   * Another station claims an address that is held here. Between cluster members the election decides: the address may be
-   * on its way to that member, or the member took it while this host was cut off. If the election confirms this host, it
-   * announces the address then.
+   * Handles another machine's ARP or NDP claim on a held VIP. lbd defends the VIP only against machines outside the cluster. Between
+   * members the election decides, because the VIP may be in a hand-over, or may have failed over while this host was isolated.
    */
   rivalHeard(
     ip: Ip,
@@ -355,7 +342,7 @@ export class HeldAddresses {
     const { mac, isMember, isFormerOwner } = rival;
     const { announcing } = this.#parts;
     if (isMember) {
-      // The announcement of the former owner crossed the one of this host. Clients believe the last one.
+      // The previous owner's announcement crossed this host's, and clients keep the last one that they receive.
       if (isFormerOwner) announcing.again(ip, ifIndex, now);
       else announcing.quiet(ip);
       this.#checks.memberHeard(ifIndex, ip, now);
@@ -377,10 +364,7 @@ export class HeldAddresses {
     }
   }
 
-  /**
-   * Returns the announcements to make now. A host that may have lost an address must not draw clients to itself. It
-   * announces the address later, when it may again.
-   */
+  /** Returns the announcements to send now. Defers those for VIPs that this host may have lost, so that it does not attract their traffic. */
   announceDue(now: Instant): readonly Announcement[] {
     const { entries, announcing } = this.#parts;
     return announcing.advance(now).filter((announcement) => {
@@ -407,7 +391,7 @@ export class HeldAddresses {
     }
   }
 
-  /** The NIC did not send these frames of announcements. */
+  /** Handles announcement frames that the NIC failed to send. */
   notAnnounced(frames: readonly Announced[], now: Instant): void {
     const { entries, announcing } = this.#parts;
     for (const { ip, form } of frames) {
@@ -416,7 +400,7 @@ export class HeldAddresses {
     }
   }
 
-  /** Announces each held address every `intervalMs` from now on; 0 is never. */
+  /** Sets the interval for periodic announcements of held VIPs; 0 disables them. */
   announceEvery(intervalMs: number, now: Instant): void {
     const { entries, announcing } = this.#parts;
     const held = [...entries.all].flatMap(([ip, entry]) =>
@@ -426,8 +410,8 @@ export class HeldAddresses {
   }
 
   /**
-   * The link went down and came back. The kernel removed addresses with it, no other program did, so lbd repairs them at
-   * once. It announces all, because neighbours and switches may have forgotten them.
+   * Handles a link that went down and came back. Restores VIPs without backoff, because the kernel removed them, not another program.
+   * Announces all VIPs, because neighbours and switches may have forgotten them.
    */
   bounced(ifIndex: IfIndex, now: Instant): void {
     for (const [ip, entry] of [...this.#parts.entries.all]) {
@@ -438,7 +422,7 @@ export class HeldAddresses {
     this.announceAll(ifIndex, now);
   }
 
-  /** The NIC came back, or has another MAC. */
+  /** Announces all VIPs on a NIC that has come back up or changed its MAC. */
   announceAll(ifIndex: IfIndex, now: Instant): void {
     const { entries, announcing } = this.#parts;
     for (const [ip, entry] of entries.all) {

@@ -7,12 +7,11 @@ import { isRivalThere, MEMBER_SHOWN_MS, RIVAL_ADVICE } from './address-defence.t
 import type { Entry, Held, WireVerdict } from './layer2-types.ts';
 import type { LocalAddresses } from './layer2-vips.ts';
 
-/** What the operator and the allocator learn about local addresses. Reads the machine and never changes it. */
+/** Read-only views of the layer 2 VIPs, for status and for the allocator. */
 
 /**
- * Whether a Service may get `ip`, as far as this host knows.
- * `usable`: the wire was silent lately, or is silent so far during the probes, or no NIC here could probe.
- * `unknown`: lbd has to probe first, or a member is about to remove the address.
+ * Whether a Service may get `ip`, according to this host's probes. It is `usable` if the probes got no reply, or if no NIC here can
+ * probe it. It is `unknown` if lbd has yet to probe, or if a member is about to release it.
  */
 export function wireVerdict(local: LocalAddresses, ip: Ip, now: Instant): WireVerdict {
   const entry = local.entries().get(ip);
@@ -30,7 +29,7 @@ export function wireVerdict(local: LocalAddresses, ip: Ip, now: Instant): WireVe
   return { kind: 'blocked', reason: `${evidence.mac} answers for ${ip} on ${selection.nic.name}` };
 }
 
-/** Every address wanted on this host and how it stands. */
+/** The status of every layer 2 VIP that this host should hold. */
 export function addressStatuses(
   local: LocalAddresses,
   now: Instant,
@@ -39,7 +38,7 @@ export function addressStatuses(
   return [...local.entries()].map(([ip, entry]) => addressStatus(local, ip, entry, nameOf, now));
 }
 
-/** How many of `addressStatuses()` are `held`, without the work of making them. */
+/** Counts the VIPs that `addressStatuses()` would report as `held`, without building their statuses. */
 export function heldCount(local: LocalAddresses): number {
   let count = 0;
   for (const entry of local.entries().values())
@@ -47,13 +46,10 @@ export function heldCount(local: LocalAddresses): number {
   return count;
 }
 
-/** The name of another machine, by its MAC. */
+/** Returns a display name for the machine with this MAC. */
 type NameOf = (mac: Mac) => string;
 
-/**
- * Two members that answer for less than this are no dispute: it is a hand-over, or a host that came back and has not heard
- * yet.
- */
+/** Two members that answer for a VIP for less than this are not reported. That is normal during a hand-over or a host's return. */
 const DISPUTE_MS = 500;
 
 function addressStatus(
@@ -110,14 +106,14 @@ function rivalReason(entry: Held, nameOf: NameOf): string | undefined {
   return `${nameOf(entry.rival.mac)} claims it too; this host keeps it and defends it: ${RIVAL_ADVICE}`;
 }
 
-/** Set when another member answers for the address for longer than a hand-over takes. */
+/** A message for the operator if another member has answered for the VIP for longer than a hand-over takes. */
 function disputed({ member }: Held, now: Instant): string | undefined {
   if (member === undefined || now - member.heardAt > MEMBER_SHOWN_MS) return undefined;
   if (member.heardAt - member.since < DISPUTE_MS) return undefined;
   return `${member.mac} answers for it too, for ${seconds(now - member.since)}: both hosts are members, and gossip decides which one keeps the VIP`;
 }
 
-/** Why lbd does not take the address of a gone owner yet. */
+/** Explains why a failed owner's VIP has not failed over to this host yet. */
 function takeOverReason(local: LocalAddresses, ip: Ip, now: Instant): string | undefined {
   const takeOver = local.takeOver(ip);
   if (takeOver === undefined) return undefined;

@@ -9,72 +9,68 @@ import type { WireClaim } from '../wire/wire-claims.ts';
 import type { Announcement } from './announcing.ts';
 import type { Repaired } from './repair-backoff.ts';
 
-/** Events, effects and states of the local address machine, which is in `layer2-vips.ts`. */
+/** Events, effects and states of the layer 2 VIP state machine in `layer2-vips.ts`. */
 
 export type LocalSettings = {
   readonly prefix: 'host' | 'subnet';
-  /** Minimum kernel lifetime of each address. It grows with the number of addresses (`lifetime.ts`). 0 is permanent. */
+  /** The minimum kernel lifetime of a VIP; 0 is permanent. The actual lifetime grows with the number of VIPs (`lifetime.ts`). */
   readonly lifetimeMs: number;
-  /** Interval of repeated announcements of held addresses; 0 or absent: none. */
+  /** The interval for periodic announcements of held VIPs; 0 or absent disables them. */
   readonly announceIntervalMs?: number;
-  /** `verify_vips = false`. */
+  /** True if the configuration has `verify_vips = false`. */
   readonly skipsVerification?: boolean;
 };
 
-/** NIC and prefix length of an address in the kernel. */
+/** The NIC and prefix length with which a VIP is added to the kernel. */
 export type Target = { readonly ifIndex: IfIndex; readonly prefixLength: number };
 
-/** An address with its place in the kernel. */
+/** An address with its NIC and prefix length. */
 export type Placed = Target & { readonly ip: Ip };
 
 /** One frame of an announcement. IPv4 has two forms, an ARP request and an ARP reply; IPv6 has only the first. */
 export type Announced = { readonly ip: Ip; readonly form: 'first' | 'second' };
 
 export type Event =
-  /** What the plan wants now, and the free addresses that a Service might get next. */
+  /** The VIPs that this host should hold, and the free addresses that a Service might get next. */
   | {
       readonly kind: 'desired-changed';
       readonly addresses: readonly DesiredAddress[];
       readonly candidates: readonly Candidate[];
     }
   | { readonly kind: 'host-changed'; readonly host: HostView }
-  /** The link went down and is up again for good. No `host-changed` event reported that. */
+  /** The link went down and is stable again, without a `host-changed` event in between. */
   | { readonly kind: 'link-bounced'; readonly ifIndex: IfIndex }
-  /** Kernel notifications about addresses with lbd's tag. `v6OfHost`: the number of all IPv6 addresses of the host. */
+  /** Kernel notifications about addresses with lbd's protocol tag. `hostV6Count` is the total number of IPv6 addresses on the host. */
   | {
       readonly kind: 'addresses-changed';
       readonly present: readonly KernelAddress[];
       readonly gone: readonly Placed[];
       readonly v6OfHost?: number;
     }
-  /**
-   * Remove these at once: this host must not have them, or cannot know whether it may. They stay away until a
-   * `desired-changed` lists them.
-   */
+  /** Removes VIPs at once, because this host is not, or may not be, their owner. Only a later `desired-changed` brings them back. */
   | { readonly kind: 'withdraw'; readonly ips: readonly Ip[] }
-  /** Announce those of these that this host holds: another station that answered for them has stopped. */
+  /** Announces these VIPs, if they are held, because another machine has stopped answering for them. */
   | { readonly kind: 'announce'; readonly ips: readonly Ip[] }
-  /** Their owners in the cluster have given these up. lbd probes again for those for which one of them has answered. */
+  /** Other members have released these VIPs. lbd probes again those that a member had answered for. */
   | { readonly kind: 'released'; readonly ips: readonly Ip[] }
-  /** The allocator writes these into the status of Services now, because the wire was silent. */
+  /** The allocator is writing these addresses to Service statuses, because their probes got no reply. */
   | { readonly kind: 'given'; readonly ips: readonly Ip[] }
-  /** While not `allowed`, lbd renews and adds nothing there. */
+  /** Allows or forbids adding and renewing VIPs on a NIC or subnet. */
   | ({ readonly kind: 'renewals'; readonly allowed: boolean } & Scope)
-  /** lbd heard this claim on that NIC. `member` is set when the sender takes part in the election, whose claims then decide. */
+  /** An ARP or NDP frame claimed an address. `member` is set if the sender is a cluster member, so the election resolves any conflict. */
   | {
       readonly kind: 'claim-heard';
       readonly ifIndex: IfIndex;
       readonly claim: WireClaim;
       readonly member?: WireMember | undefined;
     }
-  /** The NIC did not send the probes for these addresses. */
+  /** The NIC failed to send the probes for these addresses. */
   | { readonly kind: 'probes-unsent'; readonly ips: readonly Ip[] }
-  /** The NIC did not send these frames of announcements. */
   | { readonly kind: 'announcements-unsent'; readonly frames: readonly Announced[] }
-  /** The kernel's answers to one `program` effect; lifetimes count from `sentAt`. */
+  /** The kernel's responses to one `program` effect. Lifetimes count from `sentAt`. */
   | { readonly kind: 'programmed'; readonly outcomes: readonly Outcome[]; readonly sentAt: Instant }
   | { readonly kind: 'settings-changed'; readonly settings: LocalSettings }
-  /** The daemon stops for good: remove all of lbd's addresses. */
+  /** The daemon is stopping, not restarting, so all VIPs must be removed. */
   | { readonly kind: 'stopped' }
   | { readonly kind: 'time-passed' };
 
@@ -96,7 +92,7 @@ export type HostEvent = Extract<
 >;
 
 export type Program = Target & {
-  /** `add` fails when the address exists. `renew` creates an absent address, which is why it has a deadline. */
+  /** `add` fails if the address exists. `renew` would recreate an expired address, which is why it has a deadline. */
   readonly op: 'add' | 'renew' | 'remove';
   readonly ip: Ip;
   readonly lifetimeMs: number;
@@ -108,7 +104,7 @@ export type Outcome =
   | { readonly ok: false; readonly request: Program; readonly errno: string; readonly message: string };
 
 export type Effect =
-  /** One batch for the kernel. The driver does not send it after `deadline` (safety rule 2). */
+  /** One batch of kernel requests. The driver does not send it after `deadline` (safety rule 2). */
   | {
       readonly kind: 'program';
       readonly requests: readonly Program[];
@@ -119,34 +115,33 @@ export type Effect =
       readonly frame: 'probe' | 'announce';
       readonly ip: Ip;
       readonly ifIndex: IfIndex;
-      /** Send the probe to this MAC alone; undefined asks the whole segment. */
+      /** The destination MAC of a unicast probe; undefined for a broadcast. */
       readonly to: Mac | undefined;
-      /** This host does not mean to take the address, so lbd on other hosts need not hear the probe. */
+      /** Set if this host is not trying to acquire the address, so lbd on other hosts can ignore the probe. */
       readonly isRoutine?: true;
-      /** For announcements only. */
+      /** Which gratuitous ARP frames to send. For announcements only. */
       readonly form?: Announcement['form'];
     }
-  /** The state of an address changed. */
   | { readonly kind: 'state-changed'; readonly ip: Ip; readonly state: LocalState }
-  /** The evidence about a candidate changed: the allocator may decide otherwise. `isSilence`: nobody answered its probes. */
+  /** A candidate address has a new probe result, so the allocation may change. `isSilence` is set if the probes got no reply. */
   | { readonly kind: 'evidence-changed'; readonly isSilence?: true }
   | { readonly kind: 'report'; readonly report: Report };
 
-/** A frame for the wire, as data. A `request` has this host's address as its source, and a `probe` has none. */
+/** An ARP or NDP frame to send. A `request` has this host's IP as its source, and a `probe` has no source IP. */
 export type Frame = Omit<Extract<Effect, { kind: 'send' }>, 'kind' | 'frame'> & {
   readonly frame: 'probe' | 'request' | 'announce';
 };
 
-/** A report with what was true when it was made. */
+/** A report about a VIP, with its context at the time of the report. */
 export type AddressReport = {
   readonly report: Report;
-  /** The Services that use the address. */
+  /** The Services that use the VIP. */
   readonly services: readonly string[];
-  /** How this host came to the address, if the election granted it. */
+  /** How this host acquired the VIP, if the election granted it. */
   readonly entry?: Acquisition | undefined;
 };
 
-/** What happened to an address, for the log, for Events on its Services and for counters. */
+/** What happened to a VIP, for the log, Service Events and metrics. */
 export type Report =
   | { readonly kind: 'held'; readonly ip: Ip; readonly ifIndex: IfIndex; readonly how: 'taken' | 'adopted' }
   | {
@@ -157,7 +152,7 @@ export type Report =
       readonly wasHeld: boolean;
     }
   | { readonly kind: 'conflict'; readonly ip: Ip; readonly mac: Mac; readonly ifIndex: IfIndex }
-  /** The last owner of this address seems gone but still answers, so lbd waits. `addresses`: how many wait for that owner. */
+  /** The VIP's previous owner seems dead but still answers, so the failover waits. `addresses` counts the VIPs that wait for that owner. */
   | {
       readonly kind: 'still-served';
       readonly ip: Ip;
@@ -174,11 +169,11 @@ export type Report =
       readonly kind: 'repaired';
       readonly ip: Ip;
       readonly ifIndex: IfIndex;
-      /** What another program had done to it. */
+      /** What another program had done to the VIP. */
       readonly was: 'removed' | 'changed';
       readonly repairs: number;
     }
-  /** It expired, or lbd was too late to renew it. */
+  /** The VIP's kernel lifetime expired, or lbd missed the renewal deadline. */
   | { readonly kind: 'lost'; readonly ip: Ip; readonly ifIndex: IfIndex }
   | { readonly kind: 'dropped'; readonly ip: Ip; readonly wasHeld: boolean };
 
@@ -186,35 +181,35 @@ export type Rival = {
   readonly mac: Mac;
   readonly heardAt: Instant;
   readonly defendedAt: Instant | undefined;
-  /** Probes that it left unanswered since it was last heard. */
+  /** The number of unanswered probes since the machine's last frame. */
   readonly unanswered: number;
 };
 
 export type Held = {
   readonly status: 'held';
   target: Target;
-  /** Set while lbd adds it with another prefix length. It stays at `target` until the kernel has both. */
+  /** Set while lbd changes the VIP's prefix length. The VIP stays at `target` until the kernel has both addresses. */
   move: { readonly target: Target; readonly attempts: number; readonly retryAt: Instant } | undefined;
   readonly since: Instant;
-  /** When the kernel removes it unless renewed; NEVER when permanent. */
+  /** When the kernel removes the VIP unless it is renewed; `NEVER` if it is permanent. */
   validUntil: Instant;
-  /** When its present lifetime began, or when lbd found it in the kernel. */
+  /** When the current lifetime began, or when lbd found the VIP in the kernel. */
   renewedAt: Instant;
-  /** Set while the host's own subnet is gone from the NIC. */
+  /** How long to keep the VIP while the host's own address in its subnet is missing from the NIC. */
   graceUntil: Instant | undefined;
-  /** Why lbd keeps it out of the kernel during that time: it would harm the host's own address. */
+  /** Set while the VIP is kept out of the kernel during the grace period, where it would displace the host's own address as primary. */
   aside: string | undefined;
-  /** A station outside the cluster that claims this address. */
+  /** A machine outside the cluster that claims this VIP. */
   rival: Rival | undefined;
-  /** A cluster member that claims this address: since when without a pause, and when it was last heard. */
+  /** Another cluster member that claims this VIP, with the times of the first and last frame of its ongoing claim. */
   member: { readonly mac: Mac; readonly since: Instant; readonly heardAt: Instant } | undefined;
   /** Why the last renewal failed. */
   failure: string | undefined;
   repairs: number;
-  /** Since when it is missing from the kernel although lbd did not remove it. */
+  /** When lbd first noticed that something else had removed the VIP from the kernel. */
   missingSince: Instant | undefined;
   lastRepair: Repaired | undefined;
-  /** lbd has asked the kernel for the last repair and has no answer yet. */
+  /** True while the kernel's response to the last repair is outstanding. */
   isRepairing: boolean;
 };
 
@@ -227,7 +222,7 @@ export type Entry =
       readonly status: 'conflict';
       readonly target: Target;
       readonly mac: Mac;
-      /** When lbd probes for it again. */
+      /** When lbd probes the address again. */
       readonly retryAt: Instant;
     }
   | {

@@ -38,23 +38,20 @@ import type {
 import { canOverlap, isSecondary, NicAssignment } from './nic-assignment.ts';
 
 /**
- * The state machine of the local addresses of one host. For each address it chooses the NIC, probes the segment, adds the
- * address to the kernel with a lifetime, renews it and announces it. It is level-triggered: events only say which addresses
- * to look at. `settle(ip)` compares what is wanted with the host and the kernel, and moves that address to where it should
- * be.
+ * The state machine for one host's layer 2 VIPs. For each VIP it selects the NIC, probes the segment, adds the address with a kernel
+ * lifetime, and then renews and announces it. It is level-triggered: an event only says which VIPs to pass to `#reconcile()`.
  *
- *   waiting ──NIC there──► probing ──silence──► adding ──done──► held ──renewed too late──► probing
- *                             └──answer──► conflict   └──error──► failed
+ *   waiting ──NIC found──► probing ──no reply──► adding ──done──► held ──renewed too late──► probing
+ *                             └──reply──► conflict   └──error──► failed
  *
- * lbd tries conflict and failed again. Any state goes to waiting when the NIC goes, or when the address belongs to
- * something else on this host. If only the host's own subnet went, a held address waits for SUBNET_GRACE_MS first.
- * At start, lbd holds its addresses that are in the kernel at once, whatever the wire says (adoption).
- * When an address is no longer wanted, lbd removes it from the kernel and forgets it, in any state.
+ * `conflict` and `failed` are retried. Any state goes to `waiting` if the NIC disappears, or if the host uses the address for
+ * something else. If only the subnet disappears, a held VIP first waits for `SUBNET_GRACE_MS`. At startup, lbd adopts the VIPs that
+ * it finds in the kernel, without probing. A VIP that is no longer wanted is removed in any state.
  *
- * Mutable, because hosts hold 10,000 addresses; the same events at the same instants give the same effects.
+ * The state is mutable, because a host may hold 10,000 VIPs. It is still deterministic: the same events and times give the same effects.
  */
 
-/** How long lbd keeps a held address while its NIC is up but the host's own subnet is gone (a DHCP client restarting). */
+/** How long lbd keeps a VIP while its NIC is up but has no host address in the subnet, for example while a DHCP client restarts. */
 export const SUBNET_GRACE_MS = 5_000;
 
 export class LocalAddresses {
@@ -64,13 +61,13 @@ export class LocalAddresses {
   readonly #kernel = new KernelRequests();
   readonly #probeBudget = probeBudget();
   readonly #questions: AddressProbes;
-  /** Counts all frames, so that fewer than 15 ARP frames leave a NIC in a second. */
+  /** Counts all outgoing frames, to keep each NIC below 15 ARP frames per second. */
   readonly #pace = new FramePace();
   readonly #announcing = new Announcing(this.#pace);
-  /** Undefined until the Services are known. Until then lbd keeps all its addresses in the kernel alive. */
+  /** Undefined until the Services are known. Until then, lbd keeps renewing all the VIPs that it finds in the kernel. */
   #desired: Map<Ip, DesiredAddress> | undefined;
   readonly #probeAhead: ProbeAhead;
-  /** When to look at an address again: retries, grace, repairs. */
+  /** When to reconcile each VIP again, for retries, grace periods and repairs. */
   readonly #wakeAt = new Alarms<Ip>();
   #effects: Effect[] = [];
   readonly #held: HeldAddresses;
@@ -111,7 +108,7 @@ export class LocalAddresses {
     return programs.length === 0 ? this.#effects : [...programs, ...this.#effects];
   }
 
-  /** When `step()` wants a `time-passed` event next. */
+  /** When the next `time-passed` event is due. */
   deadline(): Instant {
     return earliest(
       this.#held.renewals.at,
@@ -128,7 +125,7 @@ export class LocalAddresses {
     return this.#addressStates.all;
   }
 
-  /** State of `ip`, in the terms of the election. */
+  /** The state of `ip` as the election sees it. */
   state(ip: Ip): LocalState {
     return localState(this.#addressStates.get(ip));
   }
@@ -137,22 +134,22 @@ export class LocalAddresses {
     return this.#held;
   }
 
-  /** For other frames that count towards the same limit. */
+  /** Exposed so that other senders of ARP and NDP frames share the same rate limit. */
   get pace(): FramePace {
     return this.#pace;
   }
 
-  /** How long lbd's addresses stay in the kernel. */
+  /** The kernel lifetimes of the VIPs, and the period of the conflict scan. */
   get lifetimes(): Pick<HeldAddresses, 'lifetimeMs' | 'lifetimeLeftMs' | 'lastRenewedAt' | 'roundMs'> {
     return this.#held;
   }
 
-  /** Whether `time-passed` has work now that would otherwise need a wake-up of its own. */
+  /** Whether a `time-passed` event could do optional work now, and so save a later wake-up. */
   hasEarlyWork(now: Instant): boolean {
     return this.#held.askOthersAt <= now;
   }
 
-  /** Whether a queued request is still valid. One that is not must not reach the kernel (safety rule 4). */
+  /** Whether a queued kernel request is still valid. A stale one must not reach the kernel (safety rule 4). */
   isMeant(request: Program): boolean {
     if (request.op === 'remove') return true;
     const entry = this.#addressStates.get(request.ip);
@@ -175,7 +172,7 @@ export class LocalAddresses {
     return { announcements: this.#announcing.count(ip), unsentFrames: this.#announcing.unsentCount(ip) };
   }
 
-  /** Whether a claim on `ip`, heard on that NIC, would change anything here. */
+  /** Whether an ARP or NDP claim on `ip`, received on this NIC, could change any state. */
   isInterestedIn(ip: Ip, ifIndex: IfIndex): boolean {
     if (this.#questions.isInterestedIn(ip, ifIndex)) return true;
     const entry = this.#addressStates.get(ip);
@@ -184,19 +181,19 @@ export class LocalAddresses {
     return this.#nicAssignment.nicOf(ip) === ifIndex;
   }
 
-  /** What the wire said about `ip`, as long as that counts. */
+  /** The cached probe result for `ip`, unless it has expired. */
   evidence(ip: Ip, now: Instant): WireEvidence | undefined {
     return this.#questions.probing.evidence(ip, now);
   }
 
-  /** Whether the status of a Service may list `ip` already, while lbd still probes for it. */
+  /** Whether `ip` may already be written to a Service's status, although lbd is still waiting for late replies. */
   isPresumedFree(ip: Ip): boolean {
     return this.#questions.probing.isPresumedFree(ip);
   }
 
   /**
-   * Whether another machine has `ip`, which this host may take or has just given to a Service. A member counts only if nobody had the
-   * address lately, and with `ignoreMembers` never.
+   * Whether another machine uses `ip`, which this host is acquiring or has just allocated. A member counts only if the VIP had no
+   * recent owner, and never with `ignoreMembers`.
    */
   isTakenByOther(ip: Ip, { ignoreMembers = false } = {}): boolean {
     const entry = this.#addressStates.get(ip);
@@ -206,7 +203,7 @@ export class LocalAddresses {
     return !ignoreMembers && (this.desired(ip)?.entry ?? FIRST).kind === 'first';
   }
 
-  /** State of an address that waits until its last owner stops answering. */
+  /** The failover state of a VIP that is waiting for its previous owner to stop answering. */
   takeOver(ip: Ip): TakeOverState | undefined {
     return this.#questions.takeOver(ip);
   }
@@ -272,7 +269,7 @@ export class LocalAddresses {
     if (before === undefined) this.#removeOrphans(this.#kernel.all());
   }
 
-  /** Another host may have these now, so lbd also forgets that the wire was silent. */
+  /** Removes the VIPs and discards their probe results, because another host may hold them now. */
   #onWithdraw(ips: readonly Ip[], now: Instant): void {
     for (const ip of ips) {
       this.#desired?.delete(ip);
@@ -286,7 +283,7 @@ export class LocalAddresses {
     this.#effects.push({ kind: 'evidence-changed' });
   }
 
-  /** A machine may have come since the wire was silent. Asks once more while the status is on its way. */
+  /** Sends confirmation probes during the status write, because a machine may have appeared since the addresses were probed. */
   #onGiven(ips: readonly Ip[], now: Instant): void {
     for (const ip of ips) {
       const selection = this.#addressStates.get(ip) === undefined ? this.select(ip) : undefined;
@@ -345,7 +342,7 @@ export class LocalAddresses {
       return this.#held.rivalHeard(ip, entry, { mac, isMember: member !== undefined, isFormerOwner }, now);
     }
     const { probing } = this.#questions;
-    // The owner may announce the address before the other machine is heard, or after. That machine has it in both cases.
+    // A machine outside the cluster has answered the confirmation probe. The owner's announcement, earlier or later, does not override that.
     if (member !== undefined && probing.isRefuted(ip)) return;
     if (member === undefined && claim.isReply && probing.refute(ip) && entry === undefined) {
       probing.answered(ip, ifIndex, mac, now, CONFLICT_RETRY_MS);
@@ -381,7 +378,7 @@ export class LocalAddresses {
       const address = { ip, ifIndex, prefixLength, validUntil };
       if (request.op === 'add') this.#kernel.appeared(address);
       else this.#kernel.renewed(address);
-      // Finish a move first, so that its addition counts as a renewal.
+      // Finish a prefix length change first, so that its add request counts as a renewal.
       if (isMove(this.#addressStates.get(ip), request)) this.#settle(ip, now);
       const entry = this.#addressStates.at(ip, request);
       if (entry === undefined) {
@@ -409,7 +406,7 @@ export class LocalAddresses {
     this.#report({ kind: 'remove-failed', ip, ifIndex, reason: outcome.message });
   }
 
-  /** The VIP still answers at its old place, and `HeldAddresses.move()` tries again. */
+  /** Reports a failed prefix length change. The old address still answers, and `HeldAddresses.changePrefix()` retries. */
   #onMoveFailed({ request, errno, message }: Extract<Outcome, { ok: false }>): void {
     const { ip, ifIndex } = request;
     if (errno === 'ETIME' || errno === 'EEXIST' || !isMove(this.#addressStates.get(ip), request)) return;
@@ -425,8 +422,7 @@ export class LocalAddresses {
       return this.#probe(ip, entry.target, entry.attempts, now);
     }
     if (outcome.errno === 'EEXIST') {
-      // Another program on this host was faster. Until the notification that follows says whose address it is, it counts as
-      // foreign.
+      // Another program added the address first. Treat it as foreign until the netlink notification shows whose it is.
       this.#wait(ip, 'foreign', `${ip} is already on this NIC and was not added by lbd`);
       this.#wakeAt.set(ip, after(now, RETRY_FIRST_MS));
       return;
@@ -438,9 +434,9 @@ export class LocalAddresses {
     this.#report({ kind: 'add-failed', ip, ifIndex, reason: outcome.message });
   }
 
-  // --- one address --------------------------------------------------------------------------------------------
+  // --- one VIP ------------------------------------------------------------------------------------------------
 
-  /** Moves one address to where it should be, by all that is known now. Safe to call at any time. */
+  /** Compares one VIP's desired state with the host and the kernel, and takes the next step. Safe to call at any time. */
   #settle(ip: Ip, now: Instant): void {
     this.#wakeAt.cancel(ip);
     const entry = this.#addressStates.get(ip);
@@ -461,13 +457,13 @@ export class LocalAddresses {
     if (present !== undefined) return this.#hold(ip, target, present.validUntil, now, 'adopted');
     const former = this.#kernel.placesOf(ip).find((place) => canOverlap(ip, place, target));
     if (former === undefined) return this.#approach(ip, target, now);
-    // The previous lbd left it with another prefix length.
+    // An earlier lbd process left the VIP with a different prefix length.
     const { ifIndex, prefixLength, validUntil } = former;
     this.#hold(ip, { ifIndex, prefixLength }, validUntil, now, 'adopted');
     this.#settle(ip, now);
   }
 
-  /** Keeps a held VIP at `target`, or moves it there. Returns false if lbd has to remove it and probe first. */
+  /** Keeps a held VIP at `target`, or moves it there. Returns false if the VIP must be removed and probed first. */
   #settleHeld(ip: Ip, entry: Held, target: Target, now: Instant): boolean {
     entry.graceUntil = undefined;
     if (samePlace(entry.target, target)) {
@@ -481,7 +477,7 @@ export class LocalAddresses {
     return true;
   }
 
-  /** The next step towards holding `ip`: probe, wait or add, by what the wire said. */
+  /** Takes the next step towards holding `ip`: probe, wait or add, depending on the probe result. */
   #approach(ip: Ip, target: Target, now: Instant): void {
     const entry = this.#addressStates.get(ip);
     if (entry?.status === 'failed' && now < entry.retryAt) {
@@ -506,7 +502,7 @@ export class LocalAddresses {
     }
   }
 
-  /** Probes for `ip`, whatever its state was. */
+  /** Resets `ip` to `probing`, from any state. */
   #probe(ip: Ip, target: Target, attempts: number, now: Instant): void {
     this.#addressStates.set(ip, { status: 'probing', target, attempts });
     this.#approach(ip, target, now);
@@ -534,22 +530,19 @@ export class LocalAddresses {
     this.#wait(ip, 'no-interface', reason);
   }
 
-  /** Removes `ip` from the kernel and waits until the host changes. */
+  /** Removes `ip` from the kernel, and waits for the host's network configuration to change. */
   #wait(ip: Ip, why: 'no-interface' | 'foreign', reason: string): void {
     const entry = this.#addressStates.get(ip);
     this.#kernel.removeAllOf(ip);
     if (entry?.status === 'waiting' && entry.reason === reason) return;
     this.#forget(ip);
     this.#addressStates.set(ip, { status: 'waiting', why, reason });
-    // A NIC goes down in steps, each with its own reason. Status shows the last one, the log the first.
+    // A NIC goes down in steps, each with its own reason. Status shows the last reason, and the log shows the first.
     if (entry?.status === 'waiting' && entry.why === why) return;
     this.#report({ kind: 'waiting', ip, why, reason, wasHeld: entry?.status === 'held' });
   }
 
-  /**
-   * The lifetime ran out, or nearly. Another host may have the address, so lbd gives it up and probes before it adds it
-   * again.
-   */
+  /** Handles a missed renewal deadline. Another host may hold the VIP by now, so lbd removes it and probes before adding it again. */
   #takeAnew(ip: Ip, entry: Held, now: Instant): void {
     this.#announcing.stop(ip);
     this.#questions.spend(ip);
@@ -558,7 +551,9 @@ export class LocalAddresses {
     this.#probe(ip, entry.target, 0, now);
   }
 
-  /** Another station has the address by right: it answered the probe late, or has a lease of it. lbd removes it and probes. */
+  /**
+   * Removes the VIP and probes again, because another machine has a better right to it: it replied late to a probe, or has the DHCP lease.
+   */
   #giveBack(ip: Ip, { target }: Pick<Held, 'target'>, now: Instant): void {
     this.#announcing.stop(ip);
     this.#kernel.remove(ip, target);
@@ -571,7 +566,7 @@ export class LocalAddresses {
     const entry = this.#addressStates.get(ip);
     if (entry === undefined) return;
     this.#forget(ip);
-    // This host would have heard another owner while it held the address. A Service can get it again without a probe.
+    // While holding the VIP, this host would have seen any other machine's claim. So a Service can get it again without a probe.
     if (entry.status === 'held' && entry.rival === undefined && entry.member === undefined)
       this.#questions.probing.trust(ip, entry.target.ifIndex, now);
     this.#report({ kind: 'dropped', ip, wasHeld: entry.status === 'held' });
@@ -587,7 +582,7 @@ export class LocalAddresses {
 
   // --- the kernel ---------------------------------------------------------------------------------------------
 
-  /** Removes those of lbd's addresses that no entry has in that place: leftovers of another configuration or an earlier run. */
+  /** Removes lbd's addresses that match no VIP's NIC and prefix length: leftovers of an earlier configuration or process. */
   #removeOrphans(addresses: readonly Placed[]): void {
     for (const address of addresses)
       if (this.#addressStates.at(address.ip, address) === undefined) this.#kernel.remove(address.ip, address);
@@ -608,7 +603,7 @@ export class LocalAddresses {
     for (const ip of this.#wakeAt.takeDue(now)) this.#settle(ip, now);
     if (this.#kernel.keptUntil <= now) this.#removeOrphans(this.#kernel.takeKept(now));
     if (this.#held.renewals.at <= now) this.#held.renewAll(now);
-    // Announcements before questions that nobody waits for: room goes first to addresses that have clients.
+    // Announcements go before background probes, so that VIPs with clients have priority under the rate limit.
     const announcements = this.#held.announceDue(now);
     this.#probeAhead.advance(now, (ip) => this.#addressStates.get(ip) !== undefined);
     const round = this.#questions.advance(now);
@@ -630,7 +625,7 @@ export class LocalAddresses {
   }
 }
 
-/** Whether the request adds a held VIP at the place to which it moves. */
+/** Whether the request adds a held VIP with its new prefix length. */
 function isMove(entry: Entry | undefined, request: Program): boolean {
   const move = entry?.status === 'held' ? entry.move : undefined;
   return move !== undefined && request.op === 'add' && samePlace(move.target, request);

@@ -3,39 +3,32 @@ import { RENEWALS_PER_LIFETIME } from '../types.ts';
 import type { Held, Target } from './layer2-types.ts';
 
 /**
- * The dead-man's switch (safety rule 2): the kernel removes an address that lbd does not renew. lbd renews it when a
- * quarter of the lifetime is over, and tries several times more when that fails. It never renews after half of the
- * lifetime: on RTM_NEWADDR with NLM_F_REPLACE the kernel creates an absent address (net/ipv4/devinet.c, inet_rtm_newaddr),
- * and an expired address may have another owner by now.
+ * Kernel lifetimes are a dead man's switch (safety rule 2): the kernel removes a VIP that lbd stops renewing. lbd renews after a
+ * quarter of the lifetime, and retries on failure. It never renews after half of the lifetime, because RTM_NEWADDR with NLM_F_REPLACE
+ * recreates a missing address (inet_rtm_newaddr in net/ipv4/devinet.c), and an expired VIP may have a new owner.
  */
 const RENEW_FRACTION = 1 / RENEWALS_PER_LIFETIME;
-/**
- * Renewals take at most this share of a core. With more addresses than that allows, the lifetime is longer than configured
- * (docs/adr/0008-lifetimes-grow-with-the-addresses.md).
- */
+/** The fraction of a CPU core that renewals may use. With more VIPs, the lifetime grows beyond the configured one (ADR 8). */
 const RENEWAL_SHARE = 0.04;
 /** CPU time of one renewal, in the kernel and in lbd. */
 const RENEWAL_MS = 0.05;
 /** For each IPv6 renewal, the kernel walks all IPv6 addresses of the host (addrconf_verify_rtnl in net/ipv6/addrconf.c). */
 const V6_WALK_MS = 0.0004;
-/** A lifetime grows no longer than this: the addresses of a dead lbd must not stay for a day. */
+/** Caps the lifetime's growth, so that a dead daemon's VIPs do not stay for a day. */
 const LONGEST_GROWN_MS = 3_600_000;
 const DEADLINE_FRACTION = 0.5;
 const RETRY_FRACTION = 1 / 32;
 const RETRY_LEAST_MS = 250;
 
-/** Number of renewed addresses by family. `v6OfHost`: all IPv6 addresses of the host, its own and virtual ones as well. */
+/** The number of VIPs to renew, by family. `hostV6Count` counts all IPv6 addresses on the host, including its own and routed VIPs. */
 export type RenewalLoad = { readonly v4: number; readonly v6: number; readonly v6OfHost: number };
 
-/** CPU time of one renewal of all addresses, in milliseconds. */
+/** The CPU time needed to renew all VIPs once. */
 export function renewalCostMs({ v4, v6, v6OfHost }: RenewalLoad): number {
   return (v4 + v6) * RENEWAL_MS + v6 * v6OfHost * V6_WALK_MS;
 }
 
-/**
- * The lifetime that addresses get: `configuredMs`, or its first multiple with which renewals stay within RENEWAL_SHARE. 0
- * is permanent and stays so.
- */
+/** Returns the smallest multiple of `configuredMs` that keeps renewals within `MAX_RENEWAL_CPU_SHARE`. 0 (permanent) stays 0. */
 export function lifetimeFor(configuredMs: number, load: RenewalLoad): number {
   if (configuredMs === 0) return 0;
   const neededMs = renewalCostMs(load) / (RENEWAL_SHARE * RENEW_FRACTION);
@@ -43,7 +36,7 @@ export function lifetimeFor(configuredMs: number, load: RenewalLoad): number {
   return Math.max(configuredMs, Math.min(grownMs, LONGEST_GROWN_MS));
 }
 
-/** An address that the kernel has from `now` on, until `validUntil`. */
+/** The initial state of a VIP that this host has just added or adopted. */
 export function newlyHeld(target: Target, validUntil: Instant, now: Instant): Held {
   return {
     status: 'held',
@@ -64,14 +57,14 @@ export function newlyHeld(target: Target, validUntil: Instant, now: Instant): He
   };
 }
 
-/** When the next renewal of a batch renewed at `now` is due; NEVER for permanent addresses. */
+/** When a batch that was renewed at `now` is due again; `NEVER` for permanent VIPs. */
 export function nextRenewal(now: Instant, lifetimeMs: number): Instant {
   return lifetimeMs === 0 ? NEVER : after(now, lifetimeMs * RENEW_FRACTION);
 }
 
 /**
- * When to renew the addresses of an earlier run for the first time. Not at once, so that a restart writes nothing, unless
- * more than half of the lifetime is over.
+ * When to first renew a VIP adopted from an earlier process. Immediate only if half of its lifetime is over, so a restart usually
+ * writes nothing.
  */
 export function adoptedRenewal(now: Instant, validUntil: Instant, lifetimeMs: number): Instant {
   const leftMs = validUntil - now;
@@ -79,12 +72,12 @@ export function adoptedRenewal(now: Instant, validUntil: Instant, lifetimeMs: nu
   return isFresh ? after(now, leftMs * RENEW_FRACTION) : now;
 }
 
-/** Until when lbd may renew `held`: half of the lifetime that it had at its last renewal or adoption. */
+/** The last moment at which lbd may renew a VIP: halfway through the lifetime that it had at its last renewal or adoption. */
 export function renewDeadline({ validUntil, renewedAt }: Held): Instant {
   return validUntil === NEVER ? NEVER : after(renewedAt, (validUntil - renewedAt) * DEADLINE_FRACTION);
 }
 
-/** How long after a failed renewal the next attempt is made. */
+/** The delay before a failed renewal is retried. */
 export function renewRetryMs(lifetimeMs: number): number {
   return Math.max(RETRY_LEAST_MS, lifetimeMs * RETRY_FRACTION);
 }

@@ -12,12 +12,12 @@ import {
 import type { IfIndex } from '../types.ts';
 import type { Target } from './layer2-types.ts';
 
-/** A place in the kernel for an address, or why there is none on this host. */
+/** The NIC and prefix length for a VIP, or the reason why this host has none. */
 export type NicPlacement =
   | { readonly kind: 'target'; readonly target: Target }
   | Extract<NicSelection, { readonly reason: string }>;
 
-/** Finds the NIC for each address on the host as it is now, and remembers it until the host changes. */
+/** Selects the NIC for each VIP, and caches the selection until the host's network configuration changes. */
 export class NicAssignment {
   #host: HostView = EMPTY_HOST;
   #selections = new Map<Ip, NicSelection>();
@@ -26,7 +26,7 @@ export class NicAssignment {
     return this.#host;
   }
 
-  /** Returns the NICs that came up or have another MAC since, or undefined when nothing changed that matters. */
+  /** Updates the host view. Returns the NICs that came up or changed their MAC, or undefined if nothing relevant changed. */
   replace(host: HostView): readonly IfIndex[] | undefined {
     if (host.signature === this.#host.signature) return undefined;
     const renewed = this.#host.nics.flatMap(({ ifIndex, up, mac }) => {
@@ -50,17 +50,17 @@ export class NicAssignment {
     return nicOf(this.select(ip));
   }
 
-  /** Forgets the NICs of all other addresses. */
+  /** Evicts the cached selections of addresses that are no longer wanted. */
   keepOnly(isWanted: (ip: Ip) => boolean): void {
     for (const ip of this.#selections.keys()) if (!isWanted(ip)) this.#selections.delete(ip);
   }
 
-  /** Where `ip` belongs. An address that is held on `heldOn` stays there unless another NIC is better. */
+  /** The NIC and prefix length for `ip`. A VIP that is held on `heldOn` stays there unless another NIC is a better match. */
   of(ip: Ip, prefix: 'host' | 'subnet', heldOn: IfIndex | undefined): NicPlacement {
     const chosen = this.select(ip);
     const selection = heldOn === undefined ? chosen : stayOnNic(ip, this.#host, heldOn, chosen);
     if (selection.kind !== 'nic') return selection;
-    // Cilium would take the anchor of a /32 as its SNAT source (ADR 11).
+    // A /32 VIP needs a link-local anchor address, which Cilium would pick as its SNAT source (ADR 11).
     const isOfSubnet = prefix === 'subnet' || (this.#host.isCiliumNode === true && familyOf(ip) === 'v4');
     if (isOfSubnet && selection.nic.displaced?.includes(selection.subnet) === true) {
       const { nic, subnet } = selection;
@@ -83,17 +83,14 @@ export class NicAssignment {
 }
 
 /**
- * Whether the kernel counts the address as one more of the host's subnet. Without the host's own address it would become
- * the primary one. The host's own address would then come back as a secondary one without a route.
+ * Whether the VIP is a secondary IPv4 address in the host's subnet. If the host's own address disappeared, the VIP would become
+ * primary, and the host's address would come back as a secondary without a route.
  */
 export function isSecondary(ip: Ip, { prefixLength }: Target): boolean {
   return familyOf(ip) === 'v4' && prefixLength < FAMILY_BITS.v4;
 }
 
-/**
- * Whether the VIP goes from beside the anchor to the host's subnet on the same NIC, or back. The kernel allows both places at
- * once, so the VIP can answer throughout. A NIC has an IPv6 address only once.
- */
+/** Whether the VIP changes between /32 and the subnet's prefix length on one NIC. The kernel allows both at once, but only for IPv4. */
 export function canOverlap(ip: Ip, from: Target, to: Target): boolean {
   return from.ifIndex === to.ifIndex && isSecondary(ip, from) !== isSecondary(ip, to);
 }

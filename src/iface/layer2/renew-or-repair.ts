@@ -5,26 +5,22 @@ import { renewDeadline } from './lifetime.ts';
 import { nextRepairAt, repairedAgain } from './repair-backoff.ts';
 
 /**
- * How long lbd waits before it puts back a missing secondary address. Without `promote_secondaries` the kernel removes the
- * secondary addresses of a subnet right before the primary one, and reports them in that order. If lbd put its address back
- * in between, it would become the primary one, and the host's own would come back as a secondary one.
+ * The delay before lbd re-adds a missing secondary address. Without `promote_secondaries`, the kernel removes and reports a subnet's
+ * secondaries just before the primary. A VIP re-added in between would become primary, and the host's own address secondary.
  */
 const OWN_GOES_MS = 20;
 
-/** The kernel counts whole seconds, and lbd reads a notification a moment late. */
+/** The tolerance when comparing lifetimes. The kernel counts whole seconds, and lbd reads notifications slightly late. */
 const LIFETIME_SLACK_MS = 2_000;
 
-/** What a held address needs now, before its next regular renewal. `lost`: it is too late to renew; take the address anew. */
+/** What a held VIP needs before its next regular renewal. `lost` means that it is too late to renew, so the VIP must be reacquired. */
 export type RenewOrRepair =
   | { readonly kind: 'nothing' | 'renew' | 'restore' | 'repair' | 'lost' }
   | { readonly kind: 'wait'; readonly until: Instant };
 
 /**
- * Compares a held address with what the kernel has.
- * `repair`: another program removed it before its time was up.
- * `restore`: another program changed its lifetime or other properties.
- * `renew`: the last renewal failed, or the address is permanent and should not be, or the reverse.
- * `isShared`: it has the prefix length of the host's own subnet.
+ * Compares a held VIP with the kernel's address. Returns `repair` if another program removed it, `restore` if another program changed
+ * it, and `renew` if the last renewal failed or the VIP must switch between permanent and expiring.
  */
 export function upkeepOf(
   entry: Held,
@@ -48,7 +44,7 @@ export function upkeepOf(
   return { kind: present === undefined ? 'repair' : 'restore' };
 }
 
-/** Counts one more repair, of whatever kind. */
+/** Records that a repair of a held VIP has started. */
 export function countRepair(entry: Held, now: Instant): void {
   entry.lastRepair = repairedAgain(entry.lastRepair, now);
   entry.isRepairing = true;
@@ -56,8 +52,7 @@ export function countRepair(entry: Held, now: Instant): void {
 }
 
 /**
- * The kernel has done what lbd last asked for. The pause counts from now, because nobody can undo a repair earlier. With
- * thousands in a batch that is much later.
+ * Records that the kernel has confirmed a request. A repair's backoff starts now, which in a batch of thousands is long after the request.
  */
 export function countDone(entry: Held, now: Instant): void {
   if (entry.isRepairing && entry.lastRepair !== undefined)
@@ -70,8 +65,8 @@ function isChanged(entry: Held, present: Adopted, lifetimeMs: number, now: Insta
   const given = entry.validUntil;
   if (present.validUntil === NEVER) return given !== NEVER && lifetimeMs !== 0;
   if (given === NEVER) return lifetimeMs === 0;
-  // Longer than lbd gave it: it would outlive a dead daemon. Shorter: it would expire before its renewal. The range
-  // includes the lifetime that lbd is just giving it, which may be longer or shorter than the last.
+  // A longer lifetime would outlive a dead daemon, and a shorter one would expire before its renewal. The accepted range also covers
+  // a renewal in flight, whose lifetime may differ from the last one.
   const earliest = Math.min(given, after(now, lifetimeMs));
   const latest = Math.max(given, after(now, lifetimeMs));
   return present.validUntil > latest + LIFETIME_SLACK_MS || present.validUntil < earliest - LIFETIME_SLACK_MS;

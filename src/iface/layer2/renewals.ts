@@ -4,13 +4,12 @@ import { isIn, type Scope, scopeKey } from '../probing/resume-checks.ts';
 import type { IfIndex } from '../types.ts';
 import { nextRenewal } from './lifetime.ts';
 
-/** A renewal that is no later than this keeps the even pace. After a later one, the pace begins anew. */
+/** A renewal that is at most this late keeps the fixed schedule. After a later one, the schedule restarts from that time. */
 const ON_TIME_MS = 20;
 
 /**
- * Knows when all addresses are renewed next, on which NICs that is allowed, and how long the renewed ones last. A host that
- * paused or hears nobody must first find out whether its addresses are still its own. Until then lbd renews and adds
- * nothing on that NIC, and the lifetimes run.
+ * Tracks when the VIPs are renewed next, where renewals are allowed, and when the last kernel lifetime expires. After a pause or
+ * isolation, a host must first confirm that it still owns its VIPs. Until then it adds and renews none on the affected NIC.
  */
 export class Renewals {
   #at: Instant = NEVER;
@@ -45,38 +44,37 @@ export class Renewals {
     return this.#at;
   }
 
-  /** Renew by `at` at the latest. */
+  /** Schedules the next renewal no later than `at`. */
   by(at: Instant): void {
     this.#at = earliest(this.#at, at);
   }
 
   /**
-   * lbd sent all allowed renewals at `now`. The next ones follow a fraction of the lifetime later, if any address is held.
-   * The pace is even and small delays do not add up, because other hosts count on it.
+   * Schedules the next batch of renewals after one was sent. Small delays do not accumulate, because other hosts rely on the fixed schedule.
    */
   done(now: Instant, lifetimeMs: number, anyHeld: boolean): void {
     const isOnTime = now >= this.#at && now <= after(this.#at, ON_TIME_MS);
     this.#at = anyHeld ? nextRenewal(isOnTime ? this.#at : now, lifetimeMs) : NEVER;
   }
 
-  /** The kernel confirmed a lifetime that lbd asked for at `sentAt`. */
+  /** Records a lifetime that lbd requested at `sentAt`, and the kernel confirmed. */
   confirmed(validUntil: Instant, sentAt: Instant): void {
     this.#renewedAt = sentAt;
     this.found(validUntil);
   }
 
-  /** The kernel has an address until `validUntil`. */
+  /** Records that the kernel keeps some VIP until `validUntil`. */
   found(validUntil: Instant): void {
     if (this.#lifetimeEndsAt === undefined || validUntil > this.#lifetimeEndsAt)
       this.#lifetimeEndsAt = validUntil;
   }
 
-  /** Forgets the confirmed lifetimes: the addresses get others, or none is held. */
+  /** Forgets the latest expiry time, because all VIPs are about to get new lifetimes, or none is held. */
   forgetLifetime(): void {
     this.#lifetimeEndsAt = undefined;
   }
 
-  /** Time until the last address leaves the kernel, if none is renewed; undefined when one is permanent. */
+  /** Time until the kernel removes the last VIP, if none is renewed; undefined if one is permanent. */
   lifetimeLeftMs(now: Instant): number | undefined {
     const endsAt = this.#lifetimeEndsAt ?? now;
     return endsAt === NEVER ? undefined : Math.max(0, endsAt - now);

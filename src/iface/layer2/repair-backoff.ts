@@ -1,20 +1,19 @@
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 /**
- * How soon lbd repairs the same thing again. The first repair is immediate. Each time another program undoes it right away,
- * the pause doubles, so that two programs that fight over it do not use up the CPU. After a repair that lasted, the next
- * one is immediate again.
+ * Backoff for repairs of kernel state that another program changes. The first repair is immediate. The delay doubles each time a
+ * repair is undone at once, so that two competing programs do not exhaust the CPU. It resets after a repair that lasts.
  */
 
 const PAUSE_FIRST_MS = 50;
 const PAUSE_LAST_MS = 1_000;
-/** A repair has lasted when nobody undid it for twice its pause and this long. */
+/** A repair has lasted if it survives for twice its backoff delay plus this margin. */
 const UNDONE_MS = 100;
 
-/** The last repair of a thing: when it was done, and the pause before the next one. */
+/** The time of an object's last repair, and the minimum delay before the next one. */
 export type Repaired = { readonly at: Instant; readonly pauseMs: number };
 
-/** Counts one more repair of a thing whose last repair was `last`, if any. */
+/** Returns the backoff state after another repair. `last` is the state after the previous repair, if any. */
 export function repairedAgain(last: Repaired | undefined, now: Instant): Repaired {
   const pauseMs = last === undefined || hasLasted(last, now) ? PAUSE_FIRST_MS : 2 * last.pauseMs;
   return { at: now, pauseMs: Math.min(PAUSE_LAST_MS, pauseMs) };
@@ -28,7 +27,7 @@ function hasLasted({ at, pauseMs }: Repaired, now: Instant): boolean {
   return now > after(at, 2 * pauseMs + UNDONE_MS);
 }
 
-/** Repair paces of several things, by key. Bounded by the things repaired within the last two seconds or so. */
+/** Repair backoff for several objects, by key. Bounded by the objects that were repaired in about the last two seconds. */
 export class RepairPace {
   readonly #repaired = new Map<string, Repaired>();
 
@@ -37,13 +36,13 @@ export class RepairPace {
     return last === undefined ? undefined : nextRepairAt(last);
   }
 
-  /** lbd has repaired `key`. */
+  /** Records a repair of the object `key`. */
   count(key: string, now: Instant): void {
     this.#repaired.set(key, repairedAgain(this.#repaired.get(key), now));
     for (const [each, repaired] of this.#repaired) if (hasLasted(repaired, now)) this.#repaired.delete(each);
   }
 
-  /** Returns the `items` that may be repaired now, and when the next of the others may. */
+  /** Returns the `items` that may be repaired now, and when the next of the remaining items is due. */
   due<Item>(
     items: readonly Item[],
     keyOf: (item: Item) => string,

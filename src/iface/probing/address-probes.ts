@@ -27,50 +27,47 @@ import {
 } from './probing.ts';
 
 /**
- * What the wire must have said before lbd adds an address. It depends on how this host became entitled to the address:
+ * Decides whether lbd may add a VIP (safety rule 3). The probe result that it requires depends on how this host acquires the VIP:
  *
- *   first       silence, which lbd may have found ahead of time (`probing.ts`), unless another station claimed it since
- *   return      silence found now, by quick probes; older evidence does not count
- *   hand-over   nothing until the time limit of the owner, which agreed and still answers; later as `return`
- *   take-over   silence of the owner that is gone (`failover-probes.ts`); as `return` after this host has held the address
+ *   first       no reply. A result cached ahead of time (`probing.ts`) counts, unless another machine has claimed the VIP since
+ *   return      no reply to a new, fast probe series. Cached results do not count
+ *   hand-over   none, because the owner agreed and still answers. After the owner's deadline, the same as `return`
+ *   take-over   no reply from the failed owner (`failover-probes.ts`). Once this host has held the VIP, the same as `return`
  *
- * An answer from any other station is a conflict. lbd asks again after pauses that double, or when the station is a NIC of a
- * member that does not answer any more (`nic-polls.ts`).
+ * A reply from any other machine is a conflict. lbd probes again with exponential backoff, or, if the reply came from a cluster
+ * member's NIC, as soon as that NIC stops answering (`nic-polls.ts`).
  */
 
 const RETURN = evenPace(20);
-/** Silence counts this long for an address that had an owner lately. */
+/** How long a "no reply" result stays valid for a VIP that recently had an owner. */
 const RECENT_MS = 300;
 const CONFLICT_FIRST_RETRY_MS = 1_000;
-/** A kernel removes hundreds of addresses within this time. */
+/** Enough time for a kernel to remove hundreds of addresses. */
 const REMOVING_MS = 100;
-/** lbd may add an address this long after it decided to; later, it asks the wire again. 10,000 at once take 2 s. */
+/** lbd must add a VIP within this time after deciding to, or probe it again. Adding 10,000 at once takes 2 s. */
 const ADD_WITHIN_MS = 5_000;
-/** The same for an address that other hosts may take as well. */
+/** Replaces `ADD_WITHIN_MS` for a VIP that other hosts may also try to acquire. */
 const CONTESTED_ADD_WITHIN_MS = 300;
 
 export const FIRST: Acquisition = { kind: 'first' };
 
 type Entitled = {
   readonly entry: Acquisition;
-  /** This host has held the address since, or the time limit is over: from now on as `return`. */
+  /** True once this host has held the VIP, or has missed the hand-over deadline. The VIP is then probed as for `return`. */
   isSpent: boolean;
-  /**
-   * The owner's silence for other addresses proves nothing for this one. As `return`, until the owner is
-   * heard to answer for it.
-   */
+  /** True if the failover group's samples did not clear this VIP. It is probed as for `return`, until the previous owner replies for it. */
   isAlone: boolean;
-  /** When lbd asks once more for an address that is alone and was answered for. */
+  /** When to probe once more, after the previous owner replied to an individual probe. */
   askAgainAt: Instant | undefined;
-  /** Consecutive questions that another station answered. */
+  /** The number of consecutive probe series that another machine answered. */
   conflicts: number;
-  /** How often lbd let another host that asked as well go first. */
+  /** How often this host has yielded to another host that probed the same VIP. */
   yields: number;
-  /** When it was taken for the first time. */
+  /** When this host added the VIP. Set only for a `first` acquisition. */
   takenAt: Instant | undefined;
 };
 
-/** `asked`: wait for the answer. `answered`: another station has the address; lbd asks again at `retryAt`. */
+/** `probing`: no result yet. `answered`: another machine has the address, and lbd probes again at `retryAt`. */
 export type ProbeOutcome =
   | { readonly kind: 'free' }
   | { readonly kind: 'asked' }
@@ -78,9 +75,9 @@ export type ProbeOutcome =
 
 export type QuestionRound = {
   readonly frames: readonly ProbeFrame[];
-  /** Presumed free since this round: the status of a Service may list them, but no host may hold them yet. */
+  /** Addresses that are newly presumed free: a Service's status may list them, but no host may add them yet. */
   readonly presumed: readonly Ip[];
-  /** Look at these again. */
+  /** Addresses with a new probe result, which the caller must reconcile. */
   readonly concluded: readonly Ip[];
   readonly served: readonly StillServed[];
 };
@@ -94,7 +91,7 @@ export class AddressProbes {
   readonly #nicPolls = new NicPolls();
   readonly #hearing: Hearing | undefined;
   readonly #pace: FramePace;
-  /** One for each address that is wanted. */
+  /** One entry for each VIP that this host should hold. */
   readonly #entitled = new Map<Ip, Entitled>();
 
   constructor(budget = probeBudget(), hearing?: Hearing, pace = new FramePace()) {
@@ -105,8 +102,8 @@ export class AddressProbes {
   }
 
   /**
-   * The pace of the question for a free address that a Service waits for. A station that was heard to have the address
-   * lately may answer slowly, for example one with a sleeping radio.
+   * The probe timing for a free address that a Service is waiting for. Uses the slow timing if a machine outside the cluster recently
+   * claimed the address, because that machine may reply late, for example with a sleeping radio.
    */
   paceFor(ip: Ip, ifIndex: IfIndex, now: Instant): Pace {
     const known = this.probing.evidence(ip, now);
@@ -115,10 +112,7 @@ export class AddressProbes {
     return mac === undefined || this.isMember(mac) ? WAITED_FOR : AHEAD;
   }
 
-  /**
-   * Sets how `ip` may be taken from now on. An address that is held is not taken again. Returns whether that
-   * changes anything.
-   */
+  /** Sets how this host acquires `ip`; a VIP that is already held is not probed again. Returns whether anything changed. */
   entitle(ip: Ip, entry: Acquisition, isHeld: boolean): boolean {
     const known = this.#entitled.get(ip);
     if (known !== undefined && isSame(known.entry, entry)) return false;
@@ -140,20 +134,20 @@ export class AddressProbes {
     return true;
   }
 
-  /** `ip` is no longer wanted. Its evidence stays, because it may tell whether a Service can get the address. */
+  /** Stops acquiring `ip`. Keeps its probe result, which may decide whether a Service can get the address. */
   revoke(ip: Ip): void {
     this.#entitled.delete(ip);
     this.#nicPolls.leave(ip);
     this.#takeOvers.leave(ip);
   }
 
-  /** An addition missed its deadline. lbd asks the wire (again), even if the owner had agreed to hand the address over. */
+  /** Handles a kernel add that missed its deadline: `ip` must be probed, even if its owner had agreed to a hand-over. */
   late(ip: Ip): void {
     if (this.#entitled.get(ip)?.entry.kind === 'hand-over') this.spend(ip);
     else this.forget(ip);
   }
 
-  /** This host holds `ip` now. What entitled it to take the address does not count a second time. */
+  /** Marks the acquisition of `ip` as used, so that the same hand-over or failover cannot justify adding the VIP twice. */
   spend(ip: Ip): void {
     const entitled = this.#entitled.get(ip);
     if (entitled !== undefined) {
@@ -164,16 +158,13 @@ export class AddressProbes {
     this.forget(ip);
   }
 
-  /** lbd added `ip` after it found the wire silent. */
+  /** Records when lbd added `ip` after its probes got no reply. */
   taken(ip: Ip, now: Instant): void {
     const entitled = this.#entitled.get(ip);
     if (entitled?.entry.kind === 'first') entitled.takenAt = now;
   }
 
-  /**
-   * A station answers for `ip`, which is held here. Returns whether that answers a probe from before, so
-   * that lbd must give `ip` back.
-   */
+  /** Handles a reply for a VIP that this host holds. Returns true if it is a late reply to a probe, so lbd must release the VIP. */
   answeredLate(ip: Ip, ifIndex: IfIndex, mac: Mac, now: Instant): boolean {
     const takenAt = this.#entitled.get(ip)?.takenAt;
     if (takenAt === undefined) return false;
@@ -182,7 +173,7 @@ export class AddressProbes {
     return true;
   }
 
-  /** Whether another machine has answered for `ip`, which this host was about to take because the wire was silent before. */
+  /** Whether a machine outside the cluster answered the confirmation probe for `ip`, which a cached result had shown as free. */
   isFoundTaken(ip: Ip, now: Instant): boolean {
     if (mannerOf(this.#entitled.get(ip), now) !== 'first') return false;
     const known = this.probing.isConfirming(ip) ? this.probing.evidence(ip, now) : undefined;
@@ -193,19 +184,19 @@ export class AddressProbes {
     return this.#hearing?.memberOf?.(mac) !== undefined;
   }
 
-  /** Whether the station is a member whose lbd has stopped, and which may still have addresses of lbd. */
+  /** Whether `mac` belongs to a member whose lbd has exited, and whose kernel may still hold VIPs. */
   isLeftOver(mac: Mac): boolean {
     return this.#hearing?.memberOf?.(mac) === 'ended';
   }
 
-  /** Forgets all that is known about `ip`, and stops asking for it. */
+  /** Stops probing `ip`, and discards its probe results. */
   forget(ip: Ip): void {
     this.probing.forget(ip);
     this.#nicPolls.leave(ip);
     this.#takeOvers.leave(ip);
   }
 
-  /** Whether lbd may add `ip` on that NIC. Asks the wire if it has not said so yet. */
+  /** Returns whether lbd may add `ip` on the NIC. Starts probing if there is no valid result yet. */
   ask(ip: Ip, ifIndex: IfIndex, now: Instant): ProbeOutcome {
     const entitled = this.#entitled.get(ip);
     const manner = mannerOf(entitled, now);
@@ -232,14 +223,14 @@ export class AddressProbes {
     return ASKED;
   }
 
-  /** Until when lbd may add `ip`, if it decides so now. */
+  /** The deadline for adding `ip` to the kernel, if lbd decides now to add it. */
   addUntil(ip: Ip, now: Instant): Instant {
     const { entry, isSpent } = this.#entitled.get(ip) ?? { entry: FIRST, isSpent: false };
     if (entry.kind === 'hand-over' && !isSpent && now <= entry.until) return entry.until;
     return after(now, entry.kind === 'first' ? ADD_WITHIN_MS : CONTESTED_ADD_WITHIN_MS);
   }
 
-  /** The host changed; see `Probing.keepOnly()`. Take-overs follow when lbd looks at each address. */
+  /** Drops the probe state of addresses whose NIC changed. Failover groups are updated later, when each VIP is reconciled. */
   keepOnly(nicOf: (ip: Ip) => IfIndex | undefined): void {
     this.probing.keepOnly(nicOf);
   }
@@ -257,8 +248,8 @@ export class AddressProbes {
   }
 
   /**
-   * Another host claims an address that is not held here. `hasEnded`: it is a member whose lbd has stopped. Returns whether
-   * to look at the address again.
+   * Handles an ARP or NDP claim on an address that this host does not hold. Returns whether the address must be reconciled.
+   * `hasSenderExited` is true if the sender is a member whose lbd has exited.
    */
   heard(
     claim: WireClaim,
@@ -285,9 +276,8 @@ export class AddressProbes {
   }
 
   /**
-   * The gone owner let go of other addresses but still answers for this one. Its kernel may be about to remove it as well, so lbd
-   * asks once more, slowly, as that kernel is busy. Then it waits for the owner's silence, as for any other owner. Returns whether
-   * to look at the address again.
+   * Handles a previous owner that has dropped other VIPs but still answers for `ip`. Its kernel may be busy removing them, so lbd
+   * probes once more, slowly. After another reply, `ip` rejoins the failover group. Returns whether `ip` must be reconciled.
    */
   #rejoin(ip: Ip, entitled: Entitled, now: Instant): boolean {
     if (entitled.askAgainAt === undefined && this.probing.isAsking(ip)) {
@@ -301,8 +291,8 @@ export class AddressProbes {
   }
 
   /**
-   * Whether `ip` had another owner after the station that answers for it. If lbd has stopped on that station, nobody can
-   * make it let go. Clients that know the last owner would have no service until the lifetime ends.
+   * Whether `ip` has had another owner since the host with `mac`. If lbd has exited on that host, nothing can make it release `ip`.
+   * Waiting for its kernel lifetime to expire would be an outage for the clients of the later owner.
    */
   #hadAnotherSince(ip: Ip, mac: Mac): boolean {
     const { entry } = this.#entitled.get(ip) ?? { entry: FIRST };
@@ -315,7 +305,7 @@ export class AddressProbes {
   }
 
   advance(now: Instant): QuestionRound {
-    // Take-overs first: clients wait for them, and most other questions are asked ahead of time.
+    // Failover probes go first, because clients are waiting. Most other probes are sent ahead of time.
     const takeOvers = this.#takeOvers.advance(now);
     for (const { ip, how } of takeOvers.concluded) {
       const entitled = this.#entitled.get(ip);
@@ -328,7 +318,7 @@ export class AddressProbes {
     const probes = this.probing.advance(now);
     const polls = this.#nicPolls.advance(now);
     for (const { ifIndex, ip } of [...takeOvers.frames, ...polls.frames]) this.#pace.sent(ifIndex, ip, now);
-    // The answer that was heard does not count any more: lbd asks again when it looks at these.
+    // The polled NIC stopped answering, so its cached replies are stale. Reconciling these VIPs probes them again.
     for (const ip of polls.silent) this.probing.forget(ip);
     return {
       frames: [...takeOvers.frames, ...polls.frames, ...probes.frames],
@@ -343,8 +333,8 @@ export class AddressProbes {
   }
 
   /**
-   * Another host probes for `ip` as well. Two hosts that do not know of each other must not both find it free. The one with
-   * the lower MAC goes on (RFC 5227 2.1.1 would have both give up).
+   * Breaks the tie when another host probes `ip` at the same time, so that both cannot find it free. The host with the lower MAC
+   * continues, whereas RFC 5227 2.1.1 would have both give up.
    */
   #wanted(ip: Ip, mac: Mac, ownMac: Mac, ifIndex: IfIndex, now: Instant): void {
     this.#takeOvers.wanted(ip, mac, ownMac, ifIndex, now);
@@ -371,7 +361,7 @@ function mannerOf(entitled: Entitled | undefined, now: Instant): Acquisition['ki
   return entry.kind === 'hand-over' && now > entry.until ? 'return' : entry.kind;
 }
 
-/** Whether `mac` is the owner that is gone, of an address that lbd asks for by itself. */
+/** Whether `mac` is the previous owner of a VIP that lbd is probing individually during a failover. */
 function isStillServed({ entry, isSpent, isAlone }: Entitled, mac: Mac): boolean {
   return isAlone && !isSpent && entry.kind === 'take-over' && entry.predecessor.mac === mac;
 }

@@ -5,36 +5,35 @@ import type { FramePace } from '../wire/frame-rate-limit.ts';
 import type { ProbeFrame } from './probing.ts';
 
 /**
- * Asks for the addresses that this host holds, one after the other and again and again, whether another machine has taken one:
- * nobody else notices, because a machine that takes an address need not announce it.
+ * Probes each held VIP periodically, to detect a machine that has started to use the address without announcing it.
  *
- * Each NIC and family has a round of its own. A round takes ROUND_MS. One with too many addresses for that is a long round. It
- * sends half as many frames in a second, and sends them when lbd is awake for something else.
+ * Each NIC and address family has its own scan, which takes `SCAN_PERIOD_MS`. A scan with too many VIPs for that period is "long": it
+ * sends half as many frames per second, preferably when lbd is already awake for other work.
  */
 
 /**
- * Probes leave in steps, several at once: on an idle host, a wake-up costs more than its frames. Unless a round catches up, its steps
- * are at least this far apart. `FramePace` lets no more than one full step leave in a second.
+ * The minimum time between bursts of probes, unless a scan is catching up. Probes are batched because a wake-up costs an idle host
+ * more than the frames do. `FrameRateLimiter` allows at most one full burst per second.
  */
 const STEP_MS = 1_055;
-/** Leaves a second for delays, so that lbd finds a machine within 10 s. */
+/** Leaves one second for delays, so that a conflict is detected within 10 s. */
 const ROUND_MS = 8 * STEP_MS;
-/** Of one NIC and family. It leaves room for nine urgent frames below the limit of a switch port. */
+/** Per NIC and address family. Leaves room for nine urgent frames under a switch port's ARP rate limit. */
 const MOST_PER_STEP = 5;
-/** Between the steps of a long round. Each may leave up to STEP_MS early. */
+/** The time between bursts in a long scan. A burst may be sent up to `STEP_MS` early. */
 const LONG_STEP_MS = 2 * STEP_MS;
-/** A round that had to wait longer does not catch up with more than this. */
+/** A delayed scan catches up by at most this much. */
 const BEHIND_MS = 2_000;
 
 type Round = {
   readonly ifIndex: IfIndex;
-  /** The next one to ask for comes first. */
+  /** The VIPs to scan, starting with the next one to probe. */
   readonly ips: Set<Ip>;
-  /** When the next step is due. After a wait for other frames, the round catches up. */
+  /** When the next burst is due. May be in the past if the rate limit delayed the scan. */
   dueAt: Instant;
-  /** Not before this, although it is due. */
+  /** The earliest time for the next burst, even if it is overdue. */
   notBefore: Instant;
-  /** Frames of the present step that have left. */
+  /** The number of probes already sent in the current burst. */
   sent: number;
 };
 
@@ -48,7 +47,7 @@ export class HeldRounds {
     this.#pace = pace;
   }
 
-  /** This host holds `ip` now. It comes last in its round. */
+  /** Adds a newly held VIP to the end of its NIC's scan. */
   join(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     const key = keyOf(ip, ifIndex);
     const firstAt = after(now, ROUND_MS);
@@ -65,12 +64,11 @@ export class HeldRounds {
     round.dueAt = earliest(round.dueAt, after(now, pauseMs(round)));
   }
 
-  /** This host holds `ip` no longer. */
   leave(ip: Ip): void {
     for (const { ips } of this.#rounds.values()) ips.delete(ip);
   }
 
-  /** How long the longest round takes. */
+  /** The time that the slowest scan takes to probe each of its VIPs once. */
   get longestMs(): number {
     let longest = ROUND_MS;
     for (const round of this.#rounds.values())
@@ -78,7 +76,7 @@ export class HeldRounds {
     return longest;
   }
 
-  /** The probes that are due. `mayAsk` tells of an address whether lbd asks for it now; undefined: it is not held there any more. */
+  /** Returns the probes that are due. `mayProbe` returns false to skip a VIP, or undefined if it is no longer held on that NIC. */
   advance(now: Instant, mayAsk: MayAsk): readonly ProbeFrame[] {
     const frames: ProbeFrame[] = [];
     for (const [key, round] of this.#rounds) {
@@ -89,7 +87,7 @@ export class HeldRounds {
     return frames;
   }
 
-  /** Takes the addresses of the step that is due, as far as there is room for their frames. */
+  /** Returns the VIPs to probe in the current burst, as many as the rate limit allows. */
   #step(round: Round, now: Instant, mayAsk: MayAsk): readonly Ip[] {
     const { ips, ifIndex } = round;
     const asked: Ip[] = [];
@@ -120,7 +118,7 @@ export class HeldRounds {
     return first;
   }
 
-  /** The earliest time at which `advance()` takes a step. It may be before the deadline. */
+  /** The earliest time at which `advance()` can send probes. It may be before `deadline()`. */
   get readyAt(): Instant {
     let first: Instant = NEVER;
     for (const round of this.#rounds.values()) first = earliest(first, stepFrom(round));

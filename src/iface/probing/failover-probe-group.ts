@@ -3,52 +3,42 @@ import type { Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 import type { IfIndex } from '../types.ts';
 
-/**
- * State of one predecessor on one NIC, whose addresses are to be taken over together (`failover-probes.ts`), and
- * when to ask next.
- */
+/** State and timers of a failover group: the VIPs of one previous owner on one NIC. `failover-probes.ts` has the state machine. */
 
 export const TAKE_OVER_PROBES = 3;
 export const TAKE_OVER_PROBE_INTERVAL_MS = 15;
-/** Duration of a whole question. */
+/** The duration of a whole failover probe series. */
 export const ASKING_MS = TAKE_OVER_PROBES * TAKE_OVER_PROBE_INTERVAL_MS;
 const POLL_INTERVAL_MS = 50;
-/**
- * Used from LIFETIME_END_EARLY_MS before the lifetime ends until the kernel has surely removed the addresses. Heartbeats tell
- * the end of the lifetime to some ms.
- */
+/** The poll interval while the previous owner's kernel lifetime runs out. Heartbeats give the expiry time to within a few ms. */
 const LIFETIME_END_POLL_INTERVAL_MS = 5;
 export const LIFETIME_END_EARLY_MS = 100;
 /**
- * A poll without an answer for this long is missed. Around the end of the lifetime, a kernel that answers late costs one
- * broadcast, which it answers as well. The gap that clients see is one poll, this time and DOUBT_MS.
+ * The reply timeout of a poll. Near the lifetime's expiry, a late reply only costs one broadcast, which the kernel also answers. The
+ * outage that clients see is one poll interval, plus this timeout, plus `EXPIRY_RECHECK_MS`.
  */
 export const ANSWER_WITHIN_MS = 10;
 const LIFETIME_END_ANSWER_WITHIN_MS = 5;
 /**
- * After a missed poll near the end of the lifetime, lbd sends the poll again together with a broadcast, then another
- * broadcast. Silence for this long then means that the address has ended.
+ * After a missed poll near the lifetime's expiry, lbd repeats the poll with a broadcast probe, then sends another broadcast. If there
+ * is no reply within this time, the previous owner has dropped the VIP.
  */
 const DOUBT_MS = 16;
 const LIFETIME_END_DOUBT_PROBES = 2;
 /**
- * Number of samples near the end of the lifetime. The kernel takes some ms to remove hundreds of addresses. It may remove
- * those that were renewed more than 20 ms after the first one only a second later (ADDRCONF_TIMER_FUZZ_MINUS in
- * include/net/addrconf.h).
+ * How many VIPs to sample near the lifetime's expiry. The kernel takes a few ms to remove hundreds of addresses. Those renewed more
+ * than 20 ms after the first may be removed a second later (ADDRCONF_TIMER_FUZZ_MINUS in include/net/addrconf.h).
  */
 export const LIFETIME_END_SAMPLES = 64;
-/** When the predecessor answers for some addresses this long after others ended, lbd probes for each by itself. */
+/** If the previous owner still answers for some VIPs this long after dropping another, lbd probes each VIP individually. */
 const PARTED_MS = 50;
-/**
- * Probes for a predecessor that answered until now. With this many, lost frames do not look like silence in
- * half a minute of polls.
- */
+/** The number of probes after a missed poll. Enough that packet loss during 30 s of polling is not mistaken for silence. */
 const DOUBT_PROBES = 5;
 const HOST_POLL_INTERVAL_MS = 50;
-/** As many as DOUBT_PROBES: otherwise, after lost frames, lbd would conclude that a switch answers for a dead host. */
+/** As high as `RECHECK_PROBES`, so that lost frames do not look like a switch that answers for a dead host. */
 const HOST_MISSES = 5;
 const FABRIC_POLL_INTERVAL_MS = 250;
-/** While nobody answers, lbd pauses for this share of the time that it has asked so far. */
+/** While no machine replies at all, the delay between probes is this fraction of the time spent probing so far. */
 const UNHEARD_SHARE = 0.06;
 const UNHEARD_INTERVAL_MS = 300;
 const FABRIC_MS = 1_000;
@@ -58,19 +48,16 @@ export type Phase =
       readonly status: 'asking';
       readonly probes: number;
       readonly intervalMs: number;
-      /**
-       * When the question began; undefined before the first probe. An answer to any frame sent since then
-       * proves that this host is heard.
-       */
+      /** When the first probe was sent. A reply to any frame sent since then proves that this host has connectivity. */
       since: Instant | undefined;
-      /** This host was proven to be heard before the last probe, or nobody is there who could hear it. */
+      /** True if this host's connectivity was proven before the last probe, or if no other host on the segment could prove it. */
       isProven: boolean;
-      /** How often lbd went on asking because that was not proven. */
+      /** The number of extra probes sent because connectivity was not proven. */
       unproven: number;
       sent: number;
       nextAt: Instant;
     }
-  /** `sentAt`: when the open poll for `sample` was sent; undefined when none is open. */
+  /** `sentAt` is when the outstanding poll for `sample` was sent, if there is one. */
   | { readonly status: 'served'; sample: Ip; sentAt: Instant | undefined; nextAt: Instant }
   | { readonly status: 'yielding'; readonly until: Instant };
 
@@ -81,23 +68,23 @@ export type Group = {
   readonly key: string;
   readonly ifIndex: IfIndex;
   predecessor: Predecessor;
-  /** The waiting addresses, and since when. NEVER: another station was heard to have it, so the samples do not stand for it. */
+  /** The waiting VIPs, and when each joined. `NEVER` marks a VIP that a third machine has claimed, which the samples cannot clear. */
   readonly waiting: Map<Ip, Instant>;
-  /** Those of the waiting addresses that lbd probes for. */
+  /** The waiting VIPs that lbd probes on behalf of the whole group. */
   readonly samples: Set<Ip>;
   phase: Phase;
-  /** Since when the predecessor answers, as far as this host heard. */
+  /** When the previous owner first replied for one of the VIPs. */
   servedSince: Instant | undefined;
-  /** Polls for the predecessor's own address, while it answers for waiting addresses or nobody else answers. */
+  /** The state of the polls for the previous owner's node IP, which show whether that host is still up. */
   readonly host: { isAsked: boolean; misses: number; nextAt: Instant };
-  /** When the predecessor last answered for anything. */
+  /** When the previous owner last replied, for a VIP or for its node IP. */
   answeredAt: Instant | undefined;
-  /** When it last stopped answering for one of the addresses. */
+  /** When the previous owner last missed a poll for a VIP. */
   missedAt: Instant | undefined;
-  /** The first address that it stopped answering for while it answers for others. */
+  /** The first VIP that the previous owner stopped answering for while it still answered for others. */
   ended: { readonly ip: Ip; readonly at: Instant } | undefined;
   yields: number;
-  /** Another station answered for one of them. The samples then prove only that the predecessor is silent. */
+  /** True if a third machine claimed one of the VIPs, or only some of them expired. Each VIP must then be probed individually. */
   mixed: boolean;
 };
 
@@ -107,8 +94,8 @@ export function asking(from: Instant, since?: Instant): Asking {
 }
 
 /**
- * State after a missed poll, when the first of several broadcasts was just sent. Before the end of the lifetime, probably a
- * frame was lost, or lbd on that host let go of the address. Only several probes tell which.
+ * The phase after a missed poll, with the first broadcast already sent. Before the lifetime's expiry, either a frame was lost or the
+ * previous owner released the VIP, and it takes several probes to tell which.
  */
 export function doubting(group: Group, now: Instant): Asking {
   const [probes, intervalMs] = isNearLifetimeEnd(group, now)
@@ -117,15 +104,12 @@ export function doubting(group: Group, now: Instant): Asking {
   return { ...asking(after(now, intervalMs), now), probes, intervalMs, sent: 1 };
 }
 
-/** When a poll that is sent now counts as missed. */
+/** When a poll that is sent now times out. */
 export function missedAt(group: Group, now: Instant): Instant {
   return after(now, isNearLifetimeEnd(group, now) ? LIFETIME_END_ANSWER_WITHIN_MS : ANSWER_WITHIN_MS);
 }
 
-/**
- * The wire was silent before the floor. A host that only paused may answer again by then, so the last probes
- * go out as late as possible.
- */
+/** Schedules the last probes just before the earliest failover time, because a host that was only paused may answer again by then. */
 export function askingUntil(floor: Instant, now: Instant, { since, isProven }: Asking): Phase {
   const whole = asking(after(floor, -ASKING_MS));
   if (whole.nextAt >= now) return whole;
@@ -143,34 +127,30 @@ export function nextPoll(group: Group, from: Instant): Instant {
   return from < fastFrom ? earliest(regular, fastFrom) : regular;
 }
 
-/** Whether the predecessor's kernel may have removed some of its addresses and not yet others. */
+/** Whether the previous owner's kernel may be in the middle of removing its expired VIPs. */
 export function isNearLifetimeEnd({ predecessor }: Group, now: Instant): boolean {
   const { lifetimeEndsAt, lifetimeLateMs } = predecessor;
   return now >= after(lifetimeEndsAt, -LIFETIME_END_EARLY_MS) && now <= after(lifetimeEndsAt, lifetimeLateMs);
 }
 
-/** The address that has been silent for long enough while the predecessor's kernel goes on answering for others. */
+/** The VIP that has been silent for `PARTIAL_EXPIRY_MS` while the previous owner keeps answering for other VIPs, if any. */
 export function partedBy({ ended }: Group, now: Instant): Ip | undefined {
   return ended !== undefined && now > after(ended.at, PARTED_MS) ? ended.ip : undefined;
 }
 
-/** Whether the predecessor answered anything since the open poll was sent. */
+/** Whether the previous owner has replied to anything since the outstanding poll was sent. */
 export function answeredSince({ answeredAt }: Group, { sentAt }: Served): boolean {
   return answeredAt !== undefined && sentAt !== undefined && answeredAt >= sentAt;
 }
 
-/**
- * Whether the predecessor's kernel runs and its last lifetime is not over. What it added or renewed after the
- * samples may still be there.
- */
+/** Whether the previous owner has replied, and its kernel lifetime has not expired. It may then still hold VIPs other than the samples. */
 export function endedEarly({ answeredAt, predecessor: { lifetimeEndsAt } }: Group, now: Instant): boolean {
   return answeredAt !== undefined && now < after(lifetimeEndsAt, -LIFETIME_END_EARLY_MS);
 }
 
 /**
- * No address is free before this. A host that answered until a moment ago, and is now silent for its own address as
- * well, may be cut off and not know it yet, whenever gossip last heard it. A host that still answers for its own address
- * has let go of the others.
+ * The earliest time at which the group's VIPs may fail over. A previous owner that has just stopped replying, even for its node IP,
+ * may be isolated without knowing it yet, so it gets a delay. One that still replies for its node IP has released the VIPs.
  */
 export function floorOf({ missedAt, answeredAt, predecessor: { notBefore, floorMs } }: Group): Instant {
   if (missedAt === undefined) return notBefore;
@@ -178,7 +158,7 @@ export function floorOf({ missedAt, answeredAt, predecessor: { notBefore, floorM
   return latest(notBefore, after(missedAt, floorMs));
 }
 
-/** The predecessor answers for its own address, so it is not cut off and has let go. lbd need not wait any longer. */
+/** Handles a reply for the previous owner's node IP. That host is not isolated and has released the VIPs, so the delay is skipped. */
 export function answeredForItself(group: Group, now: Instant): void {
   group.answeredAt = now;
   const { phase, missedAt } = group;
@@ -186,10 +166,7 @@ export function answeredForItself(group: Group, now: Instant): void {
   if (isWaiting && missedAt !== undefined) group.phase = asking(now);
 }
 
-/**
- * When to ask again while nobody answers anything. That is no later than the end of the last lifetime, which
- * may decide the question.
- */
+/** When to probe again while no machine replies at all. Never later than the lifetime's expiry, which may allow the failover. */
 export function nextUnheard(group: Group, { since = NEVER }: Asking, now: Instant): Instant {
   const pauseMs = Math.max(TAKE_OVER_PROBE_INTERVAL_MS, (now - since) * UNHEARD_SHARE);
   const next = after(now, Math.min(UNHEARD_INTERVAL_MS, pauseMs));
@@ -201,17 +178,17 @@ export function nextHostPoll(group: Group, now: Instant): Instant {
   return after(now, isFabric(group) ? FABRIC_POLL_INTERVAL_MS : HOST_POLL_INTERVAL_MS);
 }
 
-/** Whether the addresses are answered for while their host is silent: a switch answers in its place. */
+/** Whether the VIPs answer while the previous owner's node IP does not, which means that a switch is answering by proxy. */
 export function isFabric({ phase, host }: Group): boolean {
   return phase.status === 'served' && host.misses >= HOST_MISSES;
 }
 
-/** When such answers stop counting. NEVER for permanent addresses: those may still be there, and only silence frees them. */
+/** When lbd starts to ignore a switch's proxy replies. `NEVER` for permanent VIPs, which the previous owner may still hold. */
 export function fabricUntil({ predecessor: { lifetimeEndsAt, notBefore } }: Group): Instant {
   return latest(notBefore, after(lifetimeEndsAt, FABRIC_MS));
 }
 
-/** Whether the last lifetime is over for good. A predecessor that answered after its end still renews its addresses. */
+/** Whether the previous owner's kernel lifetime has definitely expired. A reply after the expiry time means that it still renews its VIPs. */
 export function isOver(group: Group, now: Instant): boolean {
   const endsAt = fabricUntil(group);
   return now >= endsAt && (group.answeredAt === undefined || group.answeredAt < endsAt);

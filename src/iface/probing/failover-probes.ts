@@ -34,45 +34,37 @@ import {
 import { CHECKED_LATE_MS, type ProbeFrame, probeBudget } from './probing.ts';
 
 /**
- * Decides when lbd may take the addresses of an owner that seems gone: when the wire is silent (safety rule 3). All
- * addresses of one predecessor on one NIC are a group, and lbd probes for a few samples that stand for all. When some
- * addresses have ended and others are still answered for, lbd probes for each by itself, because a kernel may keep
- * longer what was renewed last.
+ * Decides when a standby may add the VIPs of a failed owner: only after ARP or NDP probes get no reply (safety rule 3). The VIPs of
+ * one previous owner on one NIC form a group, and lbd probes a few samples on behalf of the group. If some VIPs expire while others
+ * still answer, lbd probes each individually, because a kernel may keep the last renewed ones longer.
  *
- *   asking ──silence, and not before the floor──► free: all that wait may be added
- *     │ ▲ └──another heir with a lower MAC asks too──► yielding ──YIELD_MS──► asking
- *     │ └──one poll missed── served: the predecessor still answers; each address in turn is polled by unicast
- *     └──its MAC answers───────►┘
+ *   probing ──no reply, and the minimum delay has passed──► free: the standby may add all waiting VIPs
+ *     │ ▲ └──a standby with a lower MAC probes too──► yielding ──YIELD_MS──► probing
+ *     │ └──a poll times out── polling: the previous owner still answers; its VIPs get unicast probes (polls) in rotation
+ *     └──the previous owner replies──►┘
  *
- * An answer with the predecessor's MAC counts as long as that host answers for its own address as well: a switch that
- * suppresses ARP (RFC 9161) goes on answering for a host that is off. When the host itself is silent, its addresses are
- * free FABRIC_MS after the end of the last lifetime that it can have given them.
+ * - A switch with ARP suppression (RFC 9161) keeps answering with the MAC of a host that is off. So if the previous owner's node IP
+ *   is silent, lbd ignores replies for its VIPs from `PROXY_GRACE_MS` after their kernel lifetime has expired.
+ * - Silence counts only if this host has connectivity: a peer, or the previous owner's node IP, must answer a frame that was sent
+ *   between the first and the last probe (`ConnectivityOf`). Until then lbd keeps probing. With only two hosts, the expiry of the
+ *   kernel lifetime is enough.
+ * - A previous owner that stops answering altogether may be isolated, and gets time to release its VIPs (`earliestFailoverAt()`).
+ * - A reply from any other MAC is a conflict. That VIP leaves the group, and the others are probed individually.
  *
- * Silence counts only if this host is heard. If anybody is there who could answer it, somebody must have answered a
- * frame that it sent between the first probe and the last (`AnsweredAt`). An answer of the predecessor's kernel for
- * its own address is enough. Until then lbd goes on probing. In a cluster of two hosts, the end of the predecessor's
- * last lifetime is enough.
- *
- * A predecessor that answered until its host fell silent as well may be cut off. From then on it has
- * `floorMs` to let go (`floorOf()`).
- *
- * An answer with another MAC is a conflict. It ends the wait for that address, and lbd probes for each of
- * the others by itself.
- *
- * Bounded by the addresses that wait; frames by the budget that all questions of the host share.
+ * Memory is bounded by the waiting VIPs, and frames by the host's shared probe budget.
  */
 
 export const SAMPLES = 3;
-/** Upper limit, with the samples that are added because another heir asks for them. */
+/** Includes the samples that are added because another standby probes them. */
 const MOST_SAMPLES = LIFETIME_END_SAMPLES + SAMPLES;
-/** After this many more probes without any answer, lbd backs off. When somebody answers, it sends several probes again. */
+/** lbd backs off after this many extra probes without proof of connectivity. Once there is proof, it sends several probes again. */
 const UNHEARD_AFTER = 3;
 export const YIELD_MS = 100;
-/** lbd yields this often at most, so that a station that always asks for an address and never takes it does not block it. */
+/** Limits yielding, so that a machine that keeps probing an address without ever using it cannot block a failover. */
 export const YIELDS = 3;
-/** How long an address that was found free counts as free. */
+/** How long the result stays valid after a VIP was found free. */
 export const FREE_BELIEVED_MS = 200;
-/** Its multiples, modulo 1, are spread evenly over every interval. */
+/** Multiples of the golden ratio, modulo 1, are evenly distributed, which spreads the samples over the VIPs. */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
 export type StillServed = {
@@ -80,38 +72,35 @@ export type StillServed = {
   readonly ifIndex: IfIndex;
   readonly by: MemberName;
   readonly mac: Mac;
-  /** How many addresses wait for that predecessor. */
+  /** The number of VIPs that are waiting for this previous owner. */
   readonly addresses: number;
 };
 
 export type TakeOverRound = {
   readonly frames: readonly ProbeFrame[];
-  /** These wait no longer. `free`: lbd may add it. `alone`: lbd has to probe for it by itself. */
+  /** VIPs that stopped waiting. `free`: lbd may add the VIP. `unverified`: lbd must first probe it individually. */
   readonly concluded: readonly { readonly ip: Ip; readonly how: 'free' | 'alone' }[];
-  /** Groups whose predecessor was found to answer. */
+  /** One entry for each group whose previous owner was just found to be still answering. */
   readonly served: readonly StillServed[];
 };
 
-/** State of an address that waits to be taken over. */
+/** The state of a VIP that is waiting to fail over to this host. */
 export type TakeOverState = {
   readonly predecessor: Predecessor;
-  /** Since when the predecessor was heard to answer; undefined: not yet. */
+  /** When the previous owner first replied for a VIP of the group; undefined if it has not. */
   readonly servedSince: Instant | undefined;
-  /** Set when the host itself is silent, so that only a switch can answer: when lbd stops counting those answers. */
+  /** When lbd starts to ignore the replies. Set only if the previous owner's node IP is silent, so a switch must be sending them. */
   readonly fabricUntil: Instant | undefined;
 };
 
-/**
- * How well others hear this host where that address belongs. Undefined: nobody there could answer it, so silence alone
- * decides once the election allows the take-over.
- */
+/** Returns this host's connectivity on the segment of `ip`. Undefined if the segment has no peer, so silent probes alone decide. */
 export type AnsweredAt = (ifIndex: IfIndex, ip: Ip) => Answered | undefined;
 
-/** What this host hears besides the answers to its questions. */
+/** Information about the network that does not come from this host's own probes. */
 export type Hearing = {
   readonly answeredAt?: AnsweredAt | undefined;
   readonly overheard?: RecentClaims;
-  /** Whether that station is another cluster member. */
+  /** Returns undefined unless `mac` belongs to another cluster member. */
   readonly memberOf?: ((mac: Mac) => WireMember | undefined) | undefined;
 };
 
@@ -130,7 +119,7 @@ export class TakeOvers {
     this.#hearing = hearing;
   }
 
-  /** `ip` waits until its predecessor is silent. May be called again: `predecessor` then replaces what was known of it. */
+  /** Makes `ip` wait until its previous owner stops answering. A repeated call updates the details of the previous owner. */
   join(ip: Ip, ifIndex: IfIndex, predecessor: Predecessor, now: Instant): void {
     const group = this.#groupFor(ifIndex, predecessor, now);
     if (this.#groupOf.get(ip) === group) return;
@@ -141,7 +130,7 @@ export class TakeOvers {
     if (group.samples.size < SAMPLES) this.#addSample(group, ip, now);
   }
 
-  /** `ip` waits no longer, and what was found out about it is forgotten. */
+  /** Removes `ip` from its group, and discards its probe result. */
   leave(ip: Ip): void {
     this.#free.delete(ip);
     const group = this.#groupOf.get(ip);
@@ -154,7 +143,7 @@ export class TakeOvers {
     else if (group.samples.delete(ip) || isPolled) this.#replaceSample(group);
   }
 
-  /** Whether the wire was found silent for `ip` lately. */
+  /** Whether `ip` was found free within the last `FREE_VALID_MS`. */
   isFree(ip: Ip, now: Instant): boolean {
     const at = this.#free.get(ip);
     return at !== undefined && now <= after(at, FREE_BELIEVED_MS);
@@ -167,7 +156,7 @@ export class TakeOvers {
     return { predecessor, servedSince, fabricUntil: isFabric(group) ? fabricUntil(group) : undefined };
   }
 
-  /** Whether claims on `ip` matter here. */
+  /** Whether `ip` is a waiting VIP or a previous owner's node IP on this NIC. */
   isInterestedIn(ip: Ip, ifIndex: IfIndex): boolean {
     if (this.#groupOf.get(ip)?.ifIndex === ifIndex) return true;
     for (const group of this.#groups.values())
@@ -176,9 +165,8 @@ export class TakeOvers {
   }
 
   /**
-   * A station claims `ip`. `predecessor`: it is the last owner. `other`: it is another station, and `ip` waits no
-   * longer. `nobody`: the claim does not matter here. `isLeftOver`: lbd on that station has stopped, so only a claim
-   * of the predecessor counts.
+   * Handles an ARP or NDP claim on `ip`, and returns who sent it. With `other`, the VIP leaves its group. `isLeftOver` is true if the
+   * sender's lbd has exited; the claim then counts only if the sender is the previous owner.
    */
   heard(
     { ip, mac, isReply }: WireClaim,
@@ -207,9 +195,8 @@ export class TakeOvers {
   }
 
   /**
-   * Another host probes for `ip` as well, as an heir with another view of the members does. The one with the lower MAC goes
-   * on, and the other looks again after YIELD_MS. The first one must probe for `ip` itself and not for other samples, so
-   * that the other host hears of it.
+   * Breaks the tie when another standby, with a different view of the members, also probes `ip`. The host with the higher MAC waits
+   * for `YIELD_MS`. The other host adds `ip` to its samples, so that the waiting host sees its probes.
    */
   wanted(ip: Ip, mac: Mac, ownMac: Mac, ifIndex: IfIndex, now: Instant): void {
     const group = this.#groupOf.get(ip);
@@ -223,7 +210,7 @@ export class TakeOvers {
     group.phase = { status: 'yielding', until: after(now, YIELD_MS) };
   }
 
-  /** The NIC did not send the last frames for these: silence after them proves nothing. */
+  /** Repeats the probes that the NIC failed to send, because the lack of a reply to them proves nothing. */
   unsent(ips: readonly Ip[], now: Instant): void {
     const concerned = new Set<Group>();
     for (const ip of ips) {
@@ -242,7 +229,7 @@ export class TakeOvers {
     }
   }
 
-  /** Sends the probes that are due and within the budget, and draws conclusions. */
+  /** Returns the probes that are due and within the budget, and the VIPs that now have a result. */
   advance(now: Instant): TakeOverRound {
     const round: Round = { frames: [], concluded: [] };
     for (const group of this.#groups.values()) this.#advanceGroup(group, now, round);
@@ -280,10 +267,7 @@ export class TakeOvers {
     else this.#askOnceMore(group, phase, now, round);
   }
 
-  /**
-   * If this host is one of several and nobody answers it, it is cut off itself. Then the end of the lifetime
-   * proves nothing.
-   */
+  /** Whether the lifetime's expiry allows the failover. It does not if this host expects replies from peers, because it is then isolated. */
   #isOver(group: Group, now: Instant): boolean {
     return isOver(group, now) && this.#answeredIn(group)?.isExpected !== true;
   }
@@ -301,7 +285,7 @@ export class TakeOvers {
     else phase.nextAt = nextUnheard(group, phase, now);
   }
 
-  /** Notes whether this host is heard. One that was cut off a moment ago, or that cannot send, finds every wire silent. */
+  /** Records whether this host has connectivity. A host that was just isolated, or cannot send, would find every VIP silent. */
   #prove(group: Group, phase: Asking): void {
     const { answeredAt } = group;
     const { since } = phase;
@@ -336,14 +320,13 @@ export class TakeOvers {
   }
 
   /**
-   * Polls each address in turn, because they may not end together. The first that seemed to end is polled
-   * again before lbd believes it.
+   * Picks the next VIP to poll, in rotation, because VIPs may expire at different times. A VIP that seemed to expire early is polled again.
    */
   #pollAnother(group: Group, phase: Served, now: Instant, round: Round): void {
     const ended = partedBy(group, now);
     if (ended !== undefined) {
       phase.sample = ended;
-      // An answer of the predecessor for its own address proves that this host is heard.
+      // A reply for the previous owner's node IP proves this host's connectivity.
       return this.#askHost(group, now, round);
     }
     const { waiting } = group;
@@ -367,13 +350,13 @@ export class TakeOvers {
     group.ended ??= { ip, at: now };
     round.frames.push({ ifIndex, ip, to: predecessor.mac });
     this.#broadcast(group, round);
-    // A kernel that removes an address still answers for its own, which proves that this host is heard.
+    // A kernel that removes a VIP still replies for its node IP, which proves this host's connectivity.
     this.#askHost(group, now, round);
     group.missedAt = now;
     group.phase = doubting(group, now);
   }
 
-  /** Chooses `missed` and others. */
+  /** Picks new samples, including the VIP whose poll timed out. */
   #sampleAnew(group: Group, missed: Ip, now: Instant): void {
     const count = this.#sampleCount(group, now);
     group.samples.clear();
@@ -381,13 +364,13 @@ export class TakeOvers {
     this.#sample(group, count);
   }
 
-  /** Many when the samples stand for all, as far as the budget has frames for three questions. */
+  /** Uses many samples if they must represent the whole group, limited to what the budget allows for three probes each. */
   #sampleCount(group: Group, now: Instant): number {
     const affordable = Math.floor(this.#budget.available(now) / 3) - 1;
     return endedEarly(group, now) ? SAMPLES : Math.max(SAMPLES, Math.min(LIFETIME_END_SAMPLES, affordable));
   }
 
-  /** The predecessor answers for `ip`. */
+  /** Handles a reply from the previous owner for the VIP `ip`. */
   #answered(group: Group, ip: Ip, now: Instant): void {
     const { phase, ifIndex, predecessor, host } = group;
     if (group.ended?.ip === ip) group.ended = undefined;
@@ -409,7 +392,7 @@ export class TakeOvers {
   #askHost(group: Group, now: Instant, round: Round): void {
     if (!this.#budget.takeAll(1, now)) return;
     const { host, ifIndex, phase, predecessor } = group;
-    // While the addresses are silent as well, a silent host is no sign of a switch that answers in its place.
+    // A silent node IP indicates a switch's proxy replies only while the VIPs still answer.
     if (host.isAsked && phase.status === 'served') host.misses += 1;
     host.isAsked = true;
     round.frames.push({ ifIndex, ip: predecessor.ip, to: predecessor.mac });
@@ -421,14 +404,13 @@ export class TakeOvers {
     const { since: askedAt = now } = group.phase.status === 'asking' ? group.phase : {};
     for (const [ip, joinedAt] of group.waiting) {
       this.#groupOf.delete(ip);
-      // Another heir may have known earlier that it may take the address. It can have taken what joined
-      // after the first probe.
+      // The probes do not cover a VIP that joined after the first probe: another standby may have acquired it in the meantime.
       const isAsked = joinedAt <= askedAt && (standForAll || group.samples.has(ip));
       const isFree = !group.mixed && isAsked;
       if (isFree) this.#free.set(ip, now);
       round.concluded.push({ ip, how: isFree ? 'free' : 'alone' });
     }
-    // lbd probes again for addresses that join later: another heir may have taken them since.
+    // VIPs that join later start a new group and are probed again, because another standby may have acquired them.
     this.#groups.delete(group.key);
   }
 
@@ -458,7 +440,7 @@ export class TakeOvers {
       yields: 0,
       mixed: false,
     };
-    // Another MAC of the same host: it came back with another NIC. lbd probes again for the addresses that waited.
+    // The previous owner came back with a different MAC. Move its waiting VIPs to the new group, and probe them again.
     for (const ip of known?.waiting.keys() ?? []) {
       this.#groupOf.set(ip, group);
       group.waiting.set(ip, now);
@@ -473,7 +455,7 @@ export class TakeOvers {
     if (group.phase.status === 'asking' && group.phase.sent > 0) group.phase = asking(now);
   }
 
-  /** Replaces a sample that left. The question starts again at the next opportunity. */
+  /** Replaces a sample that left the group, and restarts the probe series if it has begun. */
   #replaceSample(group: Group): void {
     const { phase } = group;
     if (phase.status === 'served' && !group.waiting.has(phase.sample)) {
@@ -486,10 +468,7 @@ export class TakeOvers {
       group.phase = asking(instant(0));
   }
 
-  /**
-   * Adds samples up to `count`, spread over all waiting addresses at uneven distances: neighbours are
-   * renewed and end together.
-   */
+  /** Adds samples up to `count`, at uneven distances over the waiting VIPs, because adjacent VIPs are renewed and expire together. */
   #sample({ samples, waiting }: Group, count: number): void {
     let at = 0;
     for (const ip of waiting.keys()) {

@@ -6,38 +6,37 @@ import type { IfIndex } from '../types.ts';
 import type { ProbeFrame } from './probing.ts';
 
 /**
- * Takes over from another load balancer. While that runs on a host of the cluster, it answers for addresses of Services from the
- * NIC of that host. lbd polls the NIC twice a second, for one of its addresses in turn, and asks everybody for all of them once it
- * is silent. So clients wait less than a second: half of it until the poll, and the question that follows.
+ * Speeds up the migration from another load balancer, which answers for VIPs from a cluster member's NIC while it still runs. lbd
+ * sends that NIC a unicast probe (a poll) twice a second, rotating through its VIPs. When a poll times out, lbd probes all of those
+ * VIPs by broadcast, as urgently as in a failover. Clients see an outage of less than a second.
  *
- * Polls of all NICs together are at most POLLS_PER_S; beyond that, each NIC is polled less often. With the other frames that
- * nobody waits for (`spare-frames.ts`), that leaves room for a new Service below the 15 ARP frames a second that switches allow.
- * The question that follows is urgent, as in any failover.
+ * Polls of all NICs together are capped at `POLLS_PER_S`. With the other background frames (`wire/frame-rate-limit.ts`), that leaves
+ * room for a new Service under the 15 ARP frames per second that switches allow.
  */
 
 export const POLLS_PER_S = 5;
 const POLL_EVERY_MS = 500;
 const APART_MS = 1_000 / POLLS_PER_S;
-/** A poll without an answer for this long is missed. A mistake only costs the question that follows. */
+/** The reply timeout of a poll. A false timeout only costs one probe series. */
 const ANSWER_WITHIN_MS = 100;
 
 type Nic = {
   readonly ifIndex: IfIndex;
   readonly mac: Mac;
-  /** The next one to poll for comes first. */
+  /** The VIPs that the NIC answers for, starting with the next one to poll. */
   readonly ips: Set<Ip>;
-  /** When it is polled next; while a poll is open, when that counts as missed. */
+  /** When to send the next poll, or when the outstanding poll times out. */
   dueAt: Instant;
   isPolled: boolean;
 };
 
 export class NicPolls {
-  /** Bounded by the addresses that Services have. */
+  /** Bounded by the number of VIPs. */
   readonly #nicOf = new Map<Ip, Nic>();
   readonly #nics = new Map<string, Nic>();
   #readyAt: Instant = instant(Number.NEGATIVE_INFINITY);
 
-  /** The station `mac`, a NIC of a member, answers for `ip`. */
+  /** Starts polling `ip` at `mac`, the member's NIC that answers for it. */
   join(ip: Ip, ifIndex: IfIndex, mac: Mac, now: Instant): void {
     const key = keyOf(ifIndex, mac);
     const known = this.#nicOf.get(ip);
@@ -62,7 +61,7 @@ export class NicPolls {
     return this.#nicOf.has(ip);
   }
 
-  /** The station answers for one of its addresses. */
+  /** Handles a reply from a polled NIC for one of its VIPs. */
   heard(ip: Ip, mac: Mac, now: Instant): void {
     const nic = this.#nicOf.get(ip);
     if (nic?.mac !== mac || !nic.isPolled) return;
@@ -70,7 +69,7 @@ export class NicPolls {
     nic.dueAt = after(now, POLL_EVERY_MS);
   }
 
-  /** `silent`: the addresses of a NIC that answers no more. They have left. */
+  /** Returns the poll that is due, and in `silent` the VIPs of NICs that stopped answering. Those VIPs are no longer polled. */
   advance(now: Instant): { readonly frames: readonly ProbeFrame[]; readonly silent: readonly Ip[] } {
     const due = [...this.#nics.values()].filter(({ dueAt }) => dueAt <= now);
     const silent = due.filter(({ isPolled }) => isPolled).flatMap(({ ips }) => [...ips]);

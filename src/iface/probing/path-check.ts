@@ -2,19 +2,17 @@ import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 
 /**
- * The evidence about one address that `reachability.ts` probes: when the next probe is due, where it goes, and what the replies prove. Pure.
- *
- * The first probe is unicast and the next ones are broadcast, so a changed MAC is found. A switch that suppresses ARP (RFC 9161) replies
- * to a broadcast even for a host that is off. So a reply to a broadcast with the known MAC counts only when a unicast probe confirms it.
+ * The reachability state of one address for `reachability.ts`: when the next probe is due, where it goes, and what the replies prove.
+ * A witness is another machine on the same NIC, whose reply shows that this host's own link works.
  */
 
 export type PathState = {
   readonly answer: 'yes' | 'no' | 'unknown';
-  /** For how long `no` has been proven; otherwise 0. */
+  /** How long the address has been proven unreachable; 0 unless `answer` is `no`. */
   readonly silentMs: number;
-  /** For how long probes have gone unanswered, with or without a witness. 0 until MISSES have. */
+  /** How long probes have gone unanswered, whether or not a witness replied. 0 until the third probe has timed out. */
   readonly unansweredMs: number;
-  /** From the reply, while the answer is `yes`. */
+  /** The MAC of the last reply. Set while `answer` is `yes`. */
   readonly mac?: Mac;
 };
 
@@ -22,28 +20,28 @@ export const UNKNOWN: PathState = { answer: 'unknown', silentMs: 0, unansweredMs
 
 const MISSES = 3;
 export const REPLY_WITHIN_MS = 30;
-/** The delays after the first unanswered probes. Later ones are half of the silence so far, up to the regular interval. */
+/** The delays after the first unanswered probes. Later delays are half of the silence so far, capped at the regular interval. */
 const RETRY_MS = [30, 30, 240, 400];
 /** Silence of this length rules out a short freeze, such as a snapshot of a VM. The fifth probe reaches it. */
 export const FREEZE_MS = 700;
-/** An address that stays silent is probed less often. When its host returns, that host's own ARP requests prompt a probe. */
+/** An address that stays silent this long is probed less often. When its host returns, that host's ARP requests trigger a probe. */
 const LONG_SILENCE_MS = 300_000;
 const LONG_SILENCE_EVERY_MS = 10_000;
-/** After this many probes without a reply from a witness, the earlier ones prove nothing. An existing `no` survives a few lost frames. */
+/** After this many probes without a witness's reply, earlier misses no longer count. The limit for `no` tolerates a few lost frames. */
 const MAX_UNWITNESSED = { no: 6, yes: 2, unknown: 2 };
 
 export class PathCheck {
   state = UNKNOWN;
-  /** When the last probe left. */
+  /** When the last probe was sent. */
   sentAt: Instant;
   nextAt: Instant;
-  /** When the last probe counts as unanswered; NEVER if none is outstanding. */
+  /** When the outstanding probe times out; `NEVER` if there is none. */
   timeoutAt = NEVER;
   #mac: Mac | undefined;
-  /** Probes since the last reply, and when the first of them left. */
+  /** The number of probes since the last reply. */
   #sent = 0;
   #firstAt: Instant;
-  /** Those of them that count towards `no`. */
+  /** The number of unanswered probes that count towards the answer `no`. */
   #misses = 0;
   #firstMissAt: Instant;
   #unwitnessed = 0;
@@ -56,7 +54,7 @@ export class PathCheck {
     this.sentAt = this.nextAt = this.#firstAt = this.#firstMissAt = now;
   }
 
-  /** Whether the next probe decides something, unlike a routine poll. */
+  /** Whether the next probe can change the answer soon, so it takes priority over routine polls. */
   get isDecisive(): boolean {
     return this.#isPrompted || (this.#sent > 0 && this.#sent < 2 * RETRY_MS.length);
   }
@@ -67,7 +65,7 @@ export class PathCheck {
     this.#isPrompted = true;
   }
 
-  /** A probe leaves now. `witnessedAt`: the last reply of any machine on this path. `to` is undefined for a broadcast. */
+  /** Records a probe, and returns its destination MAC (undefined: broadcast). `witnessedAt` is the last reply from any machine on the NIC. */
   send(
     everyMs: number,
     witnessedAt: Instant,
@@ -89,7 +87,7 @@ export class PathCheck {
     return { to: this.#wasBroadcast ? undefined : this.#mac, needsWitness: this.#unwitnessed > 0 };
   }
 
-  /** Returns whether the reply is one to a unicast probe, so that it can serve as a witness for others. */
+  /** Handles a reply. Returns true if it answers a unicast probe, so that this machine can be a witness for other addresses. */
   replied(mac: Mac, everyMs: number, now: Instant): boolean {
     const wasBroadcast = this.#wasBroadcast;
     this.#wasBroadcast = false;
@@ -107,7 +105,7 @@ export class PathCheck {
     return !wasBroadcast;
   }
 
-  /** Call it at `timeoutAt`. */
+  /** Updates the state when the outstanding probe has timed out. */
   timedOut(witnessedAt: Instant): void {
     this.timeoutAt = NEVER;
     const unansweredMs = this.sentAt - this.#firstAt;

@@ -4,24 +4,22 @@ import type { NicSelection } from '../host/nic-selection.ts';
 import type { Candidate, IfIndex, WireEvidence } from '../types.ts';
 import { AHEAD, type Pace, type Probing, WAITED_FOR } from './probing.ts';
 
-/** The pace of the question for an address that a Service waits for. */
+/** Returns the probe timing for an address that a Service is waiting for. */
 type PaceFor = (ip: Ip, ifIndex: IfIndex, now: Instant) => Pace;
 
 /**
- * Probes ahead of time for the free addresses that a Service might get next, so that a new Service need not wait for it.
- * Probes again for addresses that somebody answered for, until they are free.
- *
- * For addresses that no Service waits for, lbd asks one question after the other, at the pace of spare frames.
+ * Probes the free addresses that Services might get next, so that a new Service need not wait. Also probes addresses in conflict
+ * until they are free. Addresses that no Service is waiting for are probed one at a time, at background priority.
  */
 export class ProbeAhead {
   readonly #probing: Probing;
   readonly #select: (ip: Ip) => NicSelection;
   readonly #paceFor: PaceFor;
   #wanted: ReadonlyMap<Ip, Candidate['need']> = new Map();
-  /** Each became the next one of its pool because a Service took the one before. Another Service may follow at once. */
+  /** Addresses that became the next in their pool because a Service got the preceding one. Another Service may follow at once. */
   readonly #movedUp = new Set<Ip>();
   #dueAt: Instant = NEVER;
-  /** Some are due, but wait until other questions have ended. */
+  /** True if background probes are due, but must wait for other probe series to finish. */
   #isWaiting = false;
 
   constructor(probing: Probing, select: (ip: Ip) => NicSelection, paceFor: PaceFor = () => AHEAD) {
@@ -36,19 +34,19 @@ export class ProbeAhead {
     for (const ip of this.#movedUp) if (this.#wanted.get(ip) !== 'next') this.#movedUp.delete(ip);
     for (const { ip, need } of candidates)
       if (need === 'next' && before.get(ip) === 'later') this.#movedUp.add(ip);
-    // A Service has these now. The answer of a member for them says nothing once they are free again.
+    // Former candidates now belong to Services. A member's earlier reply for one would be stale when the address is free again.
     for (const ip of before.keys()) if (!this.#wanted.has(ip)) this.#probing.forgetRelease(ip);
     this.#dueAt = instant(0);
   }
 
-  /** A member answered for `ip`, which this host should not hold. `before`: the evidence before that answer. */
+  /** Handles a member's reply for an address that this host should not hold. `previous` is the probe result before the reply. */
   memberAnswered(ip: Ip, before: WireEvidence | undefined, now: Instant): void {
     if (!this.#wanted.has(ip)) return this.#probing.forget(ip);
     this.#probing.expectRelease(ip, before, now);
     this.schedule(now);
   }
 
-  /** Members released these addresses, so their earlier answers no longer count. Returns whether there were any. */
+  /** Discards members' replies for addresses that they have since released. Returns whether there were any. */
   released(ips: readonly Ip[], now: Instant): boolean {
     const answered = ips.filter((ip) => this.#probing.forgetRelease(ip));
     if (answered.length > 0) this.schedule(now);
@@ -59,12 +57,12 @@ export class ProbeAhead {
     return this.#wanted.has(ip);
   }
 
-  /** Something changed that may make questions due. */
+  /** Makes the next `advance()` check which probes are due. */
   schedule(now: Instant): void {
     this.#dueAt = earliest(this.#dueAt, now);
   }
 
-  /** Asks the questions that are due. `isPursued` returns true for addresses that this host is already taking. */
+  /** Starts the probe series that are due. `isAcquiring` returns true for addresses that this host already holds or is acquiring. */
   advance(now: Instant, isPursued: (ip: Ip) => boolean): void {
     if (this.deadline() > now) return;
     const interesting = new Set(this.#wanted.keys());

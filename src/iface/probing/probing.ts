@@ -7,39 +7,33 @@ import type { IfIndex, WireEvidence } from '../types.ts';
 import { FramePace } from '../wire/frame-rate-limit.ts';
 
 /**
- * Asks the segment whether another station has an address: three ARP probes (sender 0.0.0.0) or neighbour solicitations,
- * then some time of listening. RFC 5227 2.1.1 takes 5 to 7 s for this, and a Service cannot wait that long.
+ * Checks whether another machine uses an address, and caches the result. A probe series is three ARP probes (sender 0.0.0.0) or
+ * neighbour solicitations, then a wait for replies. RFC 5227 2.1.1 takes 5 to 7 s for this, which is too long for a Service.
  *
- * lbd probes for the next candidates before a Service needs them (`AHEAD`, 150 ms). It probes for an address that a Service
- * names while the Service waits (`WAITED_FOR`, 40 ms), unless a station was heard to have it lately. A station that answers
- * within LATE_ANSWER_MS after lbd took the address gets it back, and so does one that answers while lbd asks once more. lbd reports
- * later answers as a conflict.
+ *   (none) ──request()──► probing ──3 probes, no reply──► presumed free ──still no reply──► silent, for RESULT_VALID_MS
+ *                            └──────────────a reply───────────┴──► answered; probed again after CONFLICT_RETRY_MS
  *
- *   (nothing) ──request──► asking ──3 probes, silence──► presumed free ──more silence──► silent, for EVIDENCE_FRESH_MS
- *                            └──────────────an answer──────────┴──► answered, asked again every CONFLICT_RETRY_MS
- *
- * The status of a Service may list an address that is presumed free, and no host holds it yet. The rest of the silence
- * passes while the status is on its way.
- *
- * Silence that is some seconds old does not show a machine that has come since. So lbd asks once more when a Service gets the
- * address, with one probe, for which nothing waits (`confirm()`).
- *
- * Three probes for each of several new Services would exceed the ARP limit of a switch port. So for an address that no station is
- * known to have had, lbd skips the second and third probe when there is no room for them. It listens as long as for three, and
- * asks once more after a second, when there is room.
- *
- * A member that answers for the address of a deleted Service has not heard of the deletion yet, and removes the address
- * when it does. lbd asks again after RELEASE_FIRST_RETRY_MS, then after pauses that double.
+ * - The next free addresses are probed ahead of time (`SLOW_TIMING`, 150 ms). An address that a Service requests is probed while the
+ *   Service waits (`FAST_TIMING`, 40 ms), unless another machine claimed it recently.
+ * - An address that is presumed free may be written to a Service's status, but not added. The rest of the wait overlaps the write.
+ * - A cached result misses a machine that appeared since. So when a Service gets the address, lbd sends one confirmation probe,
+ *   without waiting for it (`confirm()`).
+ * - lbd releases the VIP if a machine answers the confirmation probe, or replies within `LATE_REPLY_MS` after the VIP was added.
+ *   Later replies are reported as a conflict.
+ * - Three probes for each of several new Services would exceed a switch port's ARP rate limit. For an address with no known user, lbd
+ *   then skips the second and third probe, waits just as long, and sends a confirmation probe a second later.
+ * - A member that answers for a deleted Service's VIP has not seen the deletion yet. lbd probes again with exponential backoff,
+ *   starting at `RELEASE_FIRST_RETRY_MS`.
  */
 
 export const PROBE_COUNT = 3;
 
-/** The timing of a question: the time between probes, and how long lbd listens after the last one. */
+/** The timing of a probe series: the interval between probes, and the waits after the last one. */
 export type Pace = {
   readonly intervalMs: number;
   /** The address is presumed free this long after the last probe. */
   readonly presumeMs: number;
-  /** It is known to be free this long after the last probe. */
+  /** The address is confirmed free this long after the last probe. */
   readonly listenMs: number;
 };
 
@@ -47,92 +41,83 @@ export function evenPace(intervalMs: number): Pace {
   return { intervalMs, presumeMs: intervalMs, listenMs: intervalMs };
 }
 
-/** For questions whose answer nobody waits for, or that may get a slow answer. */
+/** For probes that no Service is waiting for, or that may get a slow reply. */
 export const AHEAD = evenPace(50);
-/** Takes about as long as the question before a take-over (`failover-probe-group.ts`). */
+/** For an address that a Service is waiting for. Takes about as long as a failover's probes (`failover-probe-group.ts`). */
 export const WAITED_FOR: Pace = { intervalMs: 8, presumeMs: 8, listenMs: 24 };
-/**
- * How long silence counts. Meanwhile lbd hears the announcements of new owners, so this only limits the
- * effect of missed ones.
- */
+/** How long a "no reply" result is cached. lbd also receives new owners' announcements, so this only limits the effect of missed ones. */
 export const EVIDENCE_FRESH_MS = 60_000;
-/** lbd asks again this long before silence stops counting, so that candidates are always fresh. */
+/** lbd probes again this long before a cached result expires, so that candidate addresses always have a valid one. */
 const REFRESH_BEFORE_MS = 20_000;
-/** A station that had the address before gets it back if it answers within this time after lbd took it. */
+/** lbd releases a new VIP if another machine replies for it within this time after it was added. */
 export const LATE_ANSWER_MS = 150;
-/** If lbd looks at the end of the silence this late, it did not run meanwhile and may have missed an answer. It asks again. */
+/** If a probe series ends this much later than scheduled, the process was stalled and may have missed a reply, so lbd probes again. */
 export const CHECKED_LATE_MS = 200;
 export const CONFLICT_RETRY_MS = 60_000;
-/** A member removes the address of a deleted Service within this time. */
+/** The time within which a member is expected to remove a deleted Service's VIP. */
 export const RELEASE_MS = 1_000;
-/** Silence that is younger needs no confirmation. */
+/** A "no reply" result that is newer than this needs no confirmation probe. */
 const CONFIRM_AFTER_MS = 100;
-/** An answer to the one probe counts for this long. */
+/** How long lbd accepts a reply to a confirmation probe. */
 const CONFIRMING_MS = 1_000;
-/** After skipped probes, lbd asks once more this much later (PROBE_MIN of RFC 5227). */
+/** If probes were skipped, a confirmation probe follows after this delay (PROBE_MIN of RFC 5227). */
 const AFTER_SKIPPED_MS = 1_000;
-/** So many confirmations wait for their turn at most. For others, silence counts as it is. */
+/** The maximum number of queued confirmation probes. Further addresses are not confirmed. */
 const CONFIRMATIONS_LIMIT = 64;
-/** A machine that has the address usually answers the one probe within this time. */
+/** The time within which a machine usually answers a confirmation probe. */
 export const ANSWER_MS = 5;
 const RELEASE_FIRST_RETRY_MS = 20;
-/** With more evidence than this, lbd forgets the oldest, which only costs a new question. */
+/** Above this many cached results, lbd evicts the oldest, which only costs another probe series. */
 export const EVIDENCE_LIMIT = 16_384;
 
 const FRAMES_PER_S = 5_000;
 const BURST_FRAMES = 256;
 
-/** Frame budget that all questions of a host share. */
+/** Creates the token bucket that all of a host's probes share. */
 export function probeBudget(): TokenBucket {
   return new TokenBucket(FRAMES_PER_S, BURST_FRAMES);
 }
 
-/** Evidence counts only for the NIC on which lbd found it. */
+/** A probe result is valid only for the NIC that the probes were sent on. */
 type Known = WireEvidence & { readonly ifIndex: IfIndex };
 
-/**
- * Which probes of a question ignore the limit of the port. `first`: the other two are skipped when there is no room.
- * `none`: all wait for room, because nobody waits for the answer.
- */
+/** Which probes of a series bypass the switch port's rate limit. With `first`, the other two are skipped if the limit is reached. */
 export type Urgency = 'all' | 'first' | 'none';
 
 type Question = {
   readonly ifIndex: IfIndex;
   pace: Pace;
-  /** Probes whose turn is over, also skipped ones. */
+  /** The number of probes sent or skipped so far. */
   sent: number;
   urgency: Urgency;
-  /** At least one probe has left. */
+  /** True once at least one probe has actually been sent. */
   hasProbed: boolean;
   hasSkipped: boolean;
   isPresumedFree: boolean;
 };
 
-/** `to`: send it to that station alone; undefined: to everybody. */
+/** `to` is the destination MAC of a unicast probe; undefined for a broadcast. */
 export type ProbeFrame = { readonly ifIndex: IfIndex; readonly ip: Ip; readonly to?: Mac };
 
 export type ProbeRound = {
   readonly frames: readonly ProbeFrame[];
-  /** Addresses that are presumed free from this round on, and were not known to be free. */
+  /** Addresses that have just become presumed free, and had no cached "no reply" result. */
   readonly presumed: readonly Ip[];
-  /** Addresses whose question got its final answer in this round. */
+  /** Addresses whose probe series has just ended without a reply. */
   readonly concluded: readonly Ip[];
 };
 
 export class Probing {
   readonly #questions = new Map<Ip, Question>();
-  /**
-   * When the next probe of each question is due. After the last probe, `#ends` has the end of the listening,
-   * which needs no budget.
-   */
+  /** When each series sends its next probe. After the last probe, the series moves to `#listenEnds`, which needs no frame budget. */
   readonly #due = new Alarms<Ip>();
   readonly #ends = new Alarms<Ip>();
   readonly #evidence = new Map<Ip, Known>();
-  /** Addresses to ask for once more, from `at` on, when there is room for a frame. */
+  /** Queued confirmation probes. Each is sent at `at` or later, when the rate limit allows. */
   readonly #unconfirmed = new Map<Ip, { readonly ifIndex: IfIndex; readonly at: Instant }>();
-  /** When lbd asked for them once more, oldest first. Bounded by CONFIRMING_MS and the budget. */
+  /** When each recent confirmation probe was sent, oldest first. Bounded by `CONFIRMATION_WINDOW_MS` and the rate limit. */
   readonly #confirmed = new Map<Ip, Instant>();
-  /** Those of `#confirmed` for which a machine outside the cluster has replied. */
+  /** Addresses whose confirmation probe was answered by a machine outside the cluster. */
   readonly #refuted = new Set<Ip>();
   readonly #budget: TokenBucket;
   readonly #pace: FramePace;
@@ -142,7 +127,7 @@ export class Probing {
     this.#pace = pace;
   }
 
-  /** Starts asking for `ip`, unless that is under way. */
+  /** Starts a probe series for `ip`, or speeds up the one in progress. */
   request(ip: Ip, ifIndex: IfIndex, now: Instant, pace = AHEAD, urgency: Urgency = 'all'): void {
     const question = this.#questions.get(ip);
     if (urgency === 'first' && pace === WAITED_FOR && question?.pace !== WAITED_FOR)
@@ -151,10 +136,7 @@ export class Probing {
     this.#ask(ip, { ifIndex, pace, sent: 0, urgency }, now);
   }
 
-  /**
-   * Asks for `ip` at the pace of spare frames. Returns false while there is any other question. One probe is enough to
-   * renew silence that still counts.
-   */
+  /** Probes `ip` at background priority, or returns false while any other series runs. One probe is enough to refresh a valid result. */
   requestSpare(ip: Ip, ifIndex: IfIndex, now: Instant): boolean {
     if (this.isBusy) return false;
     const sent = this.evidence(ip, now)?.kind === 'silent' ? PROBE_COUNT - 1 : 0;
@@ -162,12 +144,12 @@ export class Probing {
     return true;
   }
 
-  /** A Service gets `ip` because the wire was silent: asks once more, unless that was a moment ago. */
+  /** Queues a confirmation probe for an address that a Service gets based on a cached result, unless that result is very recent. */
   confirm(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     const known = this.#evidence.get(ip);
     if (known?.kind !== 'silent' || now < after(known.at, CONFIRM_AFTER_MS)) return;
     if (this.#confirmed.has(ip) || this.isAsking(ip)) return;
-    // In a batch there is room for one probe a second for each address.
+    // During a burst of new Services, the rate limit allows only one probe per second for each address.
     const isReserved = this.#pace.isReserved(ifIndex, ip, now);
     this.#askOnceMore(ip, ifIndex, isReserved ? latest(now, after(known.at, AFTER_SKIPPED_MS)) : now);
   }
@@ -177,25 +159,25 @@ export class Probing {
       this.#unconfirmed.set(ip, { ifIndex, at });
   }
 
-  /** Whether lbd asks for `ip` once more, and an answer still counts. */
+  /** Whether a confirmation probe for `ip` is queued, or was sent recently enough for a reply to count. */
   isConfirming(ip: Ip): boolean {
     return this.#unconfirmed.has(ip) || this.#confirmed.has(ip);
   }
 
-  /** A machine outside the cluster has replied for `ip`. Returns whether lbd has just asked for it once more. */
+  /** Handles a reply for `ip` from a machine outside the cluster. Returns whether it answers a confirmation probe. */
   refute(ip: Ip): boolean {
     if (this.#confirmed.has(ip)) this.#refuted.add(ip);
     return this.#refuted.has(ip);
   }
 
-  /** Whether a machine outside the cluster has just replied when lbd asked for `ip` once more. */
+  /** Whether a machine outside the cluster has just answered the confirmation probe for `ip`. */
   isRefuted(ip: Ip): boolean {
     return this.#refuted.has(ip);
   }
 
   /**
-   * When lbd has probably read the answer to the one probe for `ip`; `now` if it sent none. After a probe the result is always in
-   * the future, so that lbd reads its sockets first.
+   * When a reply to the confirmation probe should have arrived, or `now` if none was sent. Otherwise later than `now`, so that
+   * sockets are read first.
    */
   confirmedAt(ip: Ip, now: Instant): Instant {
     const sentAt = this.#confirmed.get(ip);
@@ -211,7 +193,7 @@ export class Probing {
     this.#due.set(ip, now);
   }
 
-  /** Somebody waits for the answer now. The rest of the question goes at the quicker pace, and not as spare frames. */
+  /** Speeds up a running probe series, because a caller is now waiting for its result. */
   #hurry(
     ip: Ip,
     question: Question,
@@ -229,17 +211,17 @@ export class Probing {
     if (this.#ends.has(ip) && this.#ends.get(ip) > endAt) this.#ends.set(ip, endAt);
   }
 
-  /** Records that nobody else has `ip`, where lbd knows it without a probe. */
+  /** Records that `ip` is free, when lbd knows this without probing. */
   trust(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     this.#remember(ip, { kind: 'silent', at: now, ifIndex });
   }
 
-  /** The NIC did not send the last probe for `ip`. Silence after it would prove nothing, so lbd repeats it. */
+  /** Repeats the last probe for `ip`, which the NIC failed to send. */
   unsent(ip: Ip): void {
     const question = this.#questions.get(ip);
     if (question === undefined || question.sent === 0) return;
     question.sent -= 1;
-    // The lost probe may be the only one so far.
+    // The unsent probe may have been the only one so far.
     question.hasProbed = false;
     question.isPresumedFree = false;
     const endAt = this.#ends.get(ip);
@@ -248,7 +230,7 @@ export class Probing {
     this.#due.set(ip, endAt);
   }
 
-  /** Starts the question for `ip` again at `at`, at that pace; the silence so far does not count. */
+  /** Restarts the probe series for `ip` at `at`, discarding its progress. */
   restart(ip: Ip, at: Instant, pace?: Pace): void {
     const question = this.#questions.get(ip);
     if (question === undefined) return;
@@ -264,12 +246,12 @@ export class Probing {
     return this.#questions.has(ip);
   }
 
-  /** Whether the wire was silent long enough to write `ip` into a status, but not yet long enough to hold it. */
+  /** Whether `ip` has been silent long enough to be written to a Service's status, but not yet long enough to be added. */
   isPresumedFree(ip: Ip): boolean {
     return this.#questions.get(ip)?.isPresumedFree === true;
   }
 
-  /** Ends the question and forgets the evidence: the address is no longer wanted, or its NIC is gone. */
+  /** Stops probing `ip` and discards its result, because the address is no longer wanted or its NIC is gone. */
   forget(ip: Ip): void {
     this.#stopAsking(ip);
     this.#evidence.delete(ip);
@@ -291,16 +273,13 @@ export class Probing {
     return frames;
   }
 
-  /**
-   * The host changed. Forgets questions and evidence of any other NIC than the one where the address belongs now. `nicOf`
-   * returns undefined for a NIC that is down.
-   */
+  /** Drops the probe series and results of addresses whose NIC has changed. `nicOf` returns undefined for a NIC that is down. */
   keepOnly(nicOf: (ip: Ip) => IfIndex | undefined): void {
     for (const [ip, { ifIndex }] of this.#questions) if (nicOf(ip) !== ifIndex) this.#stopAsking(ip);
     for (const [ip, { ifIndex }] of this.#evidence) if (nicOf(ip) !== ifIndex) this.#evidence.delete(ip);
   }
 
-  /** Perhaps nobody there heard this host. Forgets the silence that it found, and starts open questions again. */
+  /** Discards "no reply" results and restarts probe series in a scope where this host may have had no connectivity. */
   doubt(isThere: (ifIndex: IfIndex, ip: Ip) => boolean, now: Instant): void {
     for (const [ip, { ifIndex, sent }] of this.#questions) {
       const isAtStart = sent === 0 && this.#due.get(ip) <= now;
@@ -310,27 +289,27 @@ export class Probing {
       if (kind === 'silent' && isThere(ifIndex, ip)) this.#evidence.delete(ip);
   }
 
-  /** What the wire said about `ip`, if that still counts at `now`. An answer counts until the next question says otherwise. */
+  /** The cached probe result for `ip`, unless it has expired. A reply stays valid until the next probe series replaces it. */
   evidence(ip: Ip, now: Instant): WireEvidence | undefined {
     const known = this.#evidence.get(ip);
     if (known?.kind === 'silent' && now > after(known.at, EVIDENCE_FRESH_MS)) return undefined;
     return known;
   }
 
-  /** Whether lbd should ask for `ip` (again), if anything here needs to know. */
+  /** Whether `ip` has no probe result yet, or its result needs refreshing. */
   isDue(ip: Ip, now: Instant): boolean {
     const isUnknown = !this.#evidence.has(ip) && !this.#questions.has(ip);
     return isUnknown || now >= this.dueAt(ip);
   }
 
-  /** When `isDue()` will turn true for `ip`; NEVER while lbd asks for it, or knows nothing about it. */
+  /** When the result for `ip` needs refreshing; `NEVER` while it is being probed, or if it has no result. */
   dueAt(ip: Ip): Instant {
     const known = this.#evidence.get(ip);
     if (known === undefined || this.#questions.has(ip)) return NEVER;
     return known.kind === 'answered' ? known.retryAt : after(known.at, EVIDENCE_FRESH_MS - REFRESH_BEFORE_MS);
   }
 
-  /** Somebody claims `ip`. lbd asks again after `retryMs`. Returns whether this host had asked for `ip`. */
+  /** Records that `mac` claims `ip`, but only if `ip` is being probed or has a cached result. Returns whether it was recorded. */
   heard(ip: Ip, mac: Mac, now: Instant, retryMs = CONFLICT_RETRY_MS): boolean {
     const asked = this.#questions.get(ip) ?? this.#evidence.get(ip);
     if (asked === undefined) return false;
@@ -338,13 +317,13 @@ export class Probing {
     return true;
   }
 
-  /** Records that somebody has `ip`, whether this host had asked or not. */
+  /** Records that the machine with `mac` uses `ip`, and schedules another probe series after `retryMs`. */
   answered(ip: Ip, ifIndex: IfIndex, mac: Mac, now: Instant, retryMs: number): void {
     this.#stopAsking(ip);
     this.#remember(ip, { kind: 'answered', mac, at: now, retryAt: after(now, retryMs), ifIndex });
   }
 
-  /** The last answer for `ip` came from a member, which will remove the address. `before`: the evidence before that answer. */
+  /** Schedules an early retry, because the last reply for `ip` came from a member that will release it. `previous` is the earlier result. */
   expectRelease(ip: Ip, before: WireEvidence | undefined, now: Instant): void {
     const known = this.#evidence.get(ip);
     if (known?.kind !== 'answered') return;
@@ -353,7 +332,7 @@ export class Probing {
     this.#evidence.set(ip, { ...known, releasingSince, retryAt: after(now, pauseMs) });
   }
 
-  /** Forgets the answer of a member for `ip`, but not that of a station outside the cluster. Returns whether there was one. */
+  /** Discards the cached reply for `ip` if it came from a member that is releasing the address. Returns whether it did. */
   forgetRelease(ip: Ip): boolean {
     const known = this.#evidence.get(ip);
     if (known?.kind !== 'answered' || known.releasingSince === undefined) return false;
@@ -361,12 +340,12 @@ export class Probing {
     return true;
   }
 
-  /** All addresses that somebody answered for. */
+  /** All addresses whose cached result is a reply from another machine. */
   *conflicts(): Iterable<readonly [Ip, Extract<WireEvidence, { kind: 'answered' }>]> {
     for (const [ip, known] of this.#evidence) if (known.kind === 'answered') yield [ip, known];
   }
 
-  /** Sends the probes that are due and within the budget, and ends the questions whose time is over. */
+  /** Returns the probes that are due and within the budget, and ends the probe series whose wait is over. */
   advance(now: Instant): ProbeRound {
     const { presumed, concluded } = this.#conclude(now);
     const frames: ProbeFrame[] = [...this.#confirm(now)];
@@ -397,7 +376,7 @@ export class Probing {
     return { frames, presumed, concluded };
   }
 
-  /** Counts the next probe of the question for the limit of the port. Returns false if it is to be skipped. */
+  /** Counts the series' next probe against the switch port's rate limit. Returns false if the probe must be skipped. */
   #leaves(ip: Ip, { ifIndex, urgency, hasProbed }: Question, now: Instant): boolean {
     if (urgency === 'none') return true;
     if (urgency === 'first' && hasProbed && !this.#pace.isOpen(ifIndex, ip, now))

@@ -10,23 +10,21 @@ import type { WireClaim } from '../wire/wire-claims.ts';
 import { PathCheck, type PathState, REPLY_WITHIN_MS, UNKNOWN } from './path-check.ts';
 
 /**
- * Answers "does this address reply on the NIC of its subnet?" for every optional reaction (safety rule 15). Pure.
+ * Tracks whether addresses answer ARP or NDP on the NIC of their subnet, for all optional reactions to faults (safety rule 15).
  *
- *   yes       it replied
- *   no        three probes in a row got no reply, while a witness on the same NIC did reply
- *   unknown   it has not been probed yet, or no witness replies, so the fault may be on this host's side
+ *   yes       the address replied
+ *   no        three probes in a row got no reply, while a witness (another machine on the same NIC) did reply
+ *   unknown   not probed yet, or no witness replies, so the fault may be on this host's side
  *
- * Probes are ordinary ARP requests and neighbour solicitations, which switches treat like those of clients. They go on while the answer
- * is `no`, and a `no` expires when the witnesses stop replying. `path-check.ts` has the rules for one address.
- *
- * A failover has its own probes (`failover-probes.ts`), because it polls every 5 to 15 ms and must hear other standbys that probe.
+ * Probes are ordinary ARP requests and neighbour solicitations, which switches treat like those of clients. They continue while the
+ * answer is `no`, and a `no` expires when the witnesses stop replying. `path-check.ts` has the rules for one address.
  */
 
-/** Until a silence has lasted this long, its users learn of each unanswered probe. */
+/** During this first part of an outage, watchers are notified of every unanswered probe. */
 const RECENT_MS = 10_000;
-/** A silent host that sends frames is probed at most this often. It may be unable to receive. */
+/** The minimum probe interval for a host that sends frames but does not reply. It may be unable to receive. */
 const PROMPT_GAP_MS = 250;
-/** Urgent probes may exceed the rate that switches allow, because a failover uses it up. Enough for two hosts that die together. */
+/** Urgent probes may exceed the switch port's rate limit, because a failover exhausts it. Enough for two hosts that fail together. */
 const URGENT_PER_SECOND = 2;
 const URGENT_BURST = 10;
 const LONG_AGO = instant(Number.NEGATIVE_INFINITY);
@@ -36,15 +34,15 @@ export type Station = { readonly ip: Ip; readonly mac?: Mac | undefined };
 
 export type Target = Station & {
   readonly everyMs: number;
-  /** The host has probably just failed, so clients wait for the answer. A change of this flag prompts a probe. */
+  /** True if the host has probably just failed, so clients are waiting. A change of this flag triggers a probe. */
   readonly isUrgent?: boolean;
   /** Default: the NIC whose subnet contains the address. */
   readonly ifIndex?: IfIndex;
-  /** In addition to those of `ReachabilityOptions`. */
+  /** Extra machines whose replies prove that this host's link works, in addition to `ReachabilityOptions.witnesses`. */
   readonly witnesses?: readonly Station[];
 };
 
-/** A target whose answer is `no`, for status. */
+/** A target that is proven unreachable, for status. */
 export type SilentPath = {
   readonly ip: Ip;
   readonly ifIndex: IfIndex;
@@ -55,29 +53,29 @@ export type SilentPath = {
 export type ReachabilityOptions = {
   readonly pace: FramePace;
   readonly host: () => HostView;
-  /** Other machines in the subnet that should reply. */
+  /** Returns other machines in the subnet, whose replies prove that this host's link works. */
   readonly witnesses: (ifIndex: IfIndex, subnet: Prefix) => readonly Station[];
-  /** From recent frames. A witness counts only for a unicast probe, so its first reply just gives its MAC. */
+  /** Returns the MAC seen in recent frames. Without one, a witness's first reply only supplies its MAC, because only unicast probes count. */
   readonly macOf: (ip: Ip, ifIndex: IfIndex) => Mac | undefined;
 };
 
-/** One address family on one NIC. */
+/** The witness state of one address family on one NIC. */
 type Path = {
   readonly ifIndex: IfIndex;
   /** When a unicast probe last got a reply. A switch may reply to a broadcast by itself. */
   witnessedAt: Instant;
-  /** The witness whose reply is outstanding. */
+  /** The witness that was last probed and has not replied yet. */
   witness: Station | undefined;
   witnessProbedAt: Instant;
   witnessTurn: number;
 };
 
-/** `path`: that of the last probe. */
+/** `path` is the NIC and address family of the last probe. */
 type Watched = { target: Target; readonly check: PathCheck; path?: Path | undefined };
 
 export class Reachability {
   readonly #options: ReachabilityOptions;
-  /** Users bound their targets: by the members, the Nodes, or a few VIPs of each neighbour. */
+  /** The targets of each watcher. Bounded by the members, the Nodes, or a few VIPs per neighbour. */
   readonly #users = new Map<string, readonly Target[]>();
   readonly #watched = new Map<Ip, Watched>();
   /** Bounded by the NICs that lbd has used. */
@@ -89,7 +87,7 @@ export class Reachability {
     this.#options = options;
   }
 
-  /** Replaces the targets of one user. Users share the probes of a common target. */
+  /** Replaces the targets of one watcher. Watchers of the same address share its probes. */
   watch(user: string, targets: readonly Target[], now: Instant): void {
     this.#users.set(user, targets);
     const all = Map.groupBy([...this.#users.values()].flat(), ({ ip }) => ip);
@@ -105,7 +103,7 @@ export class Reachability {
     }
   }
 
-  /** `unknown` for an address that nobody watches. */
+  /** The reachability of `ip`; `unknown` if it is not watched. */
   of(ip: Ip): PathState {
     return this.#watched.get(ip)?.check.state ?? UNKNOWN;
   }
@@ -118,7 +116,7 @@ export class Reachability {
     });
   }
 
-  /** The users with a target that has stopped replying or recovered since the last call. */
+  /** Returns the watchers with a target that has stopped replying or recovered since the last call. */
   takeChanged(): readonly string[] {
     if (this.#changed.size === 0) return [];
     const users = this.#usersOf(this.#changed);
@@ -126,7 +124,7 @@ export class Reachability {
     return users;
   }
 
-  /** Takes any ARP or NDP frame. Returns whether `takeChanged()` has news, or `deadline()` is earlier now. */
+  /** Handles any ARP or NDP frame. Returns true if a target recovered, or if `deadline()` moved forward. */
   heard(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
     const { ip, mac, kind } = claim;
     const isReply = claim.isReply && !claim.isUnsolicited;
@@ -164,12 +162,14 @@ export class Reachability {
       if (check.state.unansweredMs > 0 && (isRecent || check.state.answer !== answer)) this.#changed.add(ip);
     }
     const due = [...this.#watched.values()].filter(({ check }) => check.nextAt <= readSince);
-    // When frames are scarce, the target that has waited longest goes first.
+    // Under the rate limit, the target that has waited longest goes first.
     due.sort((left, right) => left.check.sentAt - right.check.sentAt);
     return due.flatMap((watched) => this.#probe(watched, now));
   }
 
-  /** Without a NIC for the address, the probe is not sent and counts as unanswered. */
+  /**
+   * Returns the probes for a target and, if needed, a witness. If the address has no NIC, nothing is sent and the probe counts as unanswered.
+   */
   #probe(watched: Watched, now: Instant): readonly Frame[] {
     const { target, check } = watched;
     const { ifIndex, subnet } = locate(target, this.#options.host());
@@ -188,7 +188,7 @@ export class Reachability {
     }));
   }
 
-  /** Takes room for one frame, or postpones the probe. */
+  /** Takes one frame from the rate limit, or postpones the probe and returns false. */
   #takeRoom({ target: { ip, isUrgent }, check }: Watched, ifIndex: IfIndex, now: Instant): boolean {
     const { pace } = this.#options;
     const need = check.isDecisive ? 'check' : 'verify';
@@ -201,7 +201,7 @@ export class Reachability {
     return false;
   }
 
-  /** Stays with a witness as long as it replies. One probe serves all targets on the path. */
+  /** Picks the witness to probe, and keeps the same one while it replies. One witness probe serves all targets on the NIC. */
   #nextWitness(target: Target, path: Path, subnet: Prefix, now: Instant): Station | undefined {
     if (now < after(path.witnessProbedAt, REPLY_WITHIN_MS)) return undefined;
     const { witnesses, macOf, pace } = this.#options;
@@ -228,7 +228,7 @@ export class Reachability {
   }
 }
 
-/** A NIC that carries VIPs goes before another one with the same subnet. */
+/** Finds the target's NIC and subnet. A NIC that may carry VIPs is preferred to another one in the same subnet. */
 function locate({ ip, ifIndex }: Target, host: HostView) {
   const nics = ifIndex === undefined ? host.nics : host.nics.filter((nic) => nic.ifIndex === ifIndex);
   const match = longestMatch(ip, nics, allowedFor(ip, host)[familyOf(ip)]) ?? longestMatch(ip, nics);

@@ -7,47 +7,45 @@ import { SAMPLES } from './failover-probes.ts';
 import type { ProbeFrame } from './probing.ts';
 
 /**
- * Other hosts may have taken addresses of this host while it did not run or heard nobody. Even when a peer has confirmed
- * its claims, lbd probes for the addresses before it renews or announces them again (safety rule 3). A few addresses stand
- * for all of a subnet, each time others, because a host that takes over takes all that it can.
+ * Probes held VIPs before lbd resumes renewing and announcing them after a pause or isolation, because other hosts may have acquired
+ * them (safety rule 3). This applies even if a peer has confirmed this host's claims. A few rotating samples represent each subnet,
+ * because a standby acquires all the VIPs that it can.
  *
- *   (none) ──renewals allowed again──► asking ──3 probes, silence──► (none): go on
- *     ▲                                  │ └──a member answers──► comparing ──COMPARE_MS──► (none): go on
+ *   (none) ──renewals allowed again──► probing ──3 probes, no reply──► (none): resume
+ *     ▲                                  │ └──a member replies──► comparing ──COMPARE_MS──► (none): resume
  *     └───────────forbidden again────────┴──────────────────────────┘
  *
- * comparing: lbd probes for each of the other addresses once. A member that answers is told the claims, and the host
- * with the lower epoch lets go.
+ * While comparing, lbd probes each of the other VIPs once. It sends its claims to a member that replies, and the lower epoch loses.
  *
- * The lifetimes run meanwhile. After INTERRUPTIONS checks in a row that a new pause of the host cut short, a
- * short check is enough. If the NIC does not take the probes, lbd stops waiting for it after UNSENT_RETRIES,
- * because a peer was heard on it.
+ * Kernel lifetimes keep running meanwhile. So after `MAX_INTERRUPTIONS` consecutive checks that another pause cut short, a short
+ * check is enough. If the NIC fails to send, lbd stops waiting after `UNSENT_RETRIES`, because a peer was just received on it.
  */
 export const WIRE_CHECK_MS = TAKE_OVER_PROBES * TAKE_OVER_PROBE_INTERVAL_MS;
-/** Time for the claims to reach a member that answers and, when they are outdated, for its reply. */
+/** Time for this host's claims to reach a member that also answers, and for that member's response if the claims are outdated. */
 export const COMPARE_MS = 200;
 export const INTERRUPTIONS = 3;
 const SHORT_MS = 5;
 const UNSENT_RETRY_MS = 50;
 const UNSENT_RETRIES = 5;
 
-/** One subnet of a NIC. Undefined means all its subnets, or all NICs. */
+/** One subnet of one NIC. An undefined field matches all subnets, or all NICs. */
 export type Scope = { readonly ifIndex: IfIndex | undefined; readonly subnet?: Prefix | undefined };
 
 type Held = { readonly ip: Ip; readonly ifIndex: IfIndex };
 
 type Check = {
   readonly scope: Scope;
-  /** The check covers only addresses that were held before this. */
+  /** The check covers only VIPs that were acquired before this time. */
   readonly startedAt: Instant;
   readonly held: readonly Held[];
   readonly samples: readonly Held[];
   readonly intervalMs: number;
   /** Rounds of probes left to send. */
   rounds: number;
-  /** When the next round, or the end, is due. */
+  /** When the next round of probes, or the end of the check, is due. */
   nextAt: Instant;
   unsent: number;
-  /** While comparing: the addresses left to probe for. */
+  /** The VIPs left to probe after a member replied; undefined until then. */
   others: Held[] | undefined;
 };
 
@@ -58,7 +56,7 @@ const NOTHING: CheckRound = { frames: [], ended: [] };
 export class ResumeChecks {
   readonly #budget: TokenBucket;
   readonly #checks = new Map<string, Check>();
-  /** How many checks in a row were interrupted. */
+  /** The number of consecutive interrupted checks, by scope. */
   readonly #interrupted = new Map<string, number>();
   #turn = 0;
 
@@ -66,7 +64,7 @@ export class ResumeChecks {
     this.#budget = budget;
   }
 
-  /** Starts a check. lbd renews none of `held` before the check has ended. `held` may be in any order. */
+  /** Starts a check of the `held` VIPs, in any order. lbd renews none of them until the check has ended. */
   begin(scope: Scope, held: readonly Held[], now: Instant): void {
     const key = scopeKey(scope);
     if (held.length === 0) {
@@ -88,21 +86,21 @@ export class ResumeChecks {
     });
   }
 
-  /** Renewals are forbidden there again: the check ends without a result. */
+  /** Aborts the checks in `scope`, because renewals are forbidden again. */
   interrupt(scope: Scope): void {
     const keys = scope.ifIndex === undefined ? [...this.#checks.keys()] : [scopeKey(scope)];
     for (const key of keys)
       if (this.#checks.delete(key)) this.#interrupted.set(key, (this.#interrupted.get(key) ?? 0) + 1);
   }
 
-  /** Whether an address that is held since then waits for the end of a check. */
+  /** Whether a VIP that has been held since `since` must wait for a check to end. */
   covers(ifIndex: IfIndex, ip: Ip, since: Instant): boolean {
     for (const { scope, startedAt } of this.#checks.values())
       if (since < startedAt && isIn(scope, ifIndex, ip)) return true;
     return false;
   }
 
-  /** A member claims an address that is held here. */
+  /** Handles another member's ARP or NDP claim on a held VIP: extends the check to all VIPs in its scope. */
   memberHeard(ifIndex: IfIndex, ip: Ip, now: Instant): void {
     for (const check of this.#checks.values()) {
       if (check.others !== undefined || !isIn(check.scope, ifIndex, ip)) continue;
@@ -111,7 +109,7 @@ export class ResumeChecks {
     }
   }
 
-  /** The NIC did not send the last frames for these: silence after them proves nothing. */
+  /** Repeats the probes that the NIC failed to send, because the lack of a reply to them proves nothing. */
   unsent(ips: readonly Ip[], now: Instant): void {
     for (const check of this.#checks.values()) {
       if (check.others !== undefined || check.unsent >= UNSENT_RETRIES) continue;
@@ -122,7 +120,7 @@ export class ResumeChecks {
     }
   }
 
-  /** Sends the probes that are due and within the budget. lbd may renew what it still holds in the scopes that have `ended`. */
+  /** Returns the probes that are due and within the budget, and the scopes whose check has ended, where renewals may resume. */
   advance(now: Instant): CheckRound {
     if (this.#checks.size === 0) return NOTHING;
     const frames: ProbeFrame[] = [];
@@ -172,7 +170,7 @@ export function isIn({ ifIndex, subnet }: Scope, on: IfIndex, ip: Ip): boolean {
   return (ifIndex === undefined || ifIndex === on) && (subnet === undefined || prefixContains(subnet, ip));
 }
 
-/** Chooses SAMPLES of them, as far apart in the list as possible. */
+/** Picks up to `SAMPLES` VIPs, as far apart in the list as possible. */
 function spread(held: readonly Held[], turn: number): readonly Held[] {
   const count = Math.min(SAMPLES, held.length);
   return Array.from({ length: count }, (_, index) =>

@@ -3,36 +3,33 @@ import { after, earliest, type Instant, instant, latest } from '../../lib/time.t
 import type { IfIndex } from '../types.ts';
 
 /**
- * Counts the frames that lbd sends on each NIC, and decides when those that can wait may leave. Dynamic ARP inspection disables
- * a switch port on which more than 15 ARP frames come in a second. The kernel sends some, too: it answers clients, and asks for the
- * MAC of others.
+ * Rate limits the ARP and NDP frames that lbd sends on each NIC. Dynamic ARP inspection disables a switch port that receives more
+ * than 15 ARP frames per second, including the kernel's own. IPv6 is counted separately, because switches count only ARP.
  *
- *   urgent     never waits: a client or a Service waits for it. Report it with `sent()`
- *   check      waits only for the limit: it asks once more for the address of a new Service, or for a VIP that did not answer
- *   wanted     announces a new address, or repeats a probe for it
- *   round      asks whether another machine has taken an address that this host holds
- *   verify     asks whether a VIP of a neighbour answers
- *   repeat     announces an address again
- *   spare      asks for addresses that no Service has yet
- *   reminder   announces an address that clients most likely know
+ *   urgent       never waits, because a client or a Service is waiting. Record it with `recordUrgent()`
+ *   confirm      waits only for the overall limit: probes a new Service's VIP, or a VIP that did not answer, once more
+ *   newVip       announces a new VIP, or repeats a probe for it
+ *   scan         checks whether another machine uses a VIP that this host holds
+ *   verify       checks whether a neighbour's VIP answers
+ *   repeat       repeats an announcement
+ *   background   probes addresses that no Service has yet
+ *   reminder     announces a VIP that clients most likely know
  *
- * The last five leave room for urgent frames. When urgent frames alone exceed the limit, the port has none, or is off: then
- * nothing waits for it (`isOpen()`).
+ * The last five classes leave room for urgent frames. If urgent frames alone exceed the limit, the port either has no limit or is
+ * already disabled, so the limit is suspended (`isSuspended()`).
  *
- * Services often come in a batch, and each needs an urgent probe unless lbd probed its address ahead. So other frames leave
- * room for ten such probes for one second (`serviceWaits()`). `wanted` frames do so only once a second Service has come.
- *
- * IPv6 frames have a count of their own, because switches count ARP.
+ * Services often arrive in a burst, and each needs an urgent probe unless its address was probed ahead. So for one second, other
+ * frames leave room for ten such probes (`reserveForService()`). `newVip` frames do so only after a second Service has arrived.
  */
 export const PORT_LIMIT = 14;
-/** Frames that can wait leave only while fewer than this have left in the last second. */
+/** Non-urgent frames are sent only while fewer than this many frames were sent in the last second. */
 const ROOM = 12;
-/** In the first second of a batch of new Services, at most this many frames leave beside their probes. */
+/** The maximum number of other frames in the first second of a burst of new Services. */
 const BESIDE_BATCH = 4;
 
 export type FrameNeed = 'check' | 'wanted' | 'round' | 'verify' | 'repeat' | 'spare' | 'reminder';
 
-/** A frame may leave while fewer than `all` frames, and fewer than `own` of its need, have left in the last second. */
+/** A frame may be sent while the last second had fewer than `all` frames in total, and fewer than `own` frames of its class. */
 const SHARES: Readonly<Record<FrameNeed, { readonly all: number; readonly own: number }>> = {
   check: { all: ROOM, own: ROOM },
   wanted: { all: ROOM, own: ROOM },
@@ -42,34 +39,34 @@ const SHARES: Readonly<Record<FrameNeed, { readonly all: number; readonly own: n
   spare: { all: 7, own: 5 },
   reminder: { all: 5, own: 5 },
 };
-/** When the others leave no room, one frame may leave after this long, below this limit. */
+/** Prevents starvation: after this wait, a class may send one frame if the total is below `STARVED_TOTAL_LIMIT`. */
 const LONGEST_WAIT_MS = 1_000;
 const BELOW_AFTER_WAIT = 8;
 
-/** A second, and how much later than another frame a frame may reach the switch. */
+/** One second, plus a margin for jitter on the path to the switch. */
 const WINDOW_MS = 1_050;
-/** How long the limit counts as absent. The announcements of a new address take 3 s. */
+/** How long the rate limit stays suspended after urgent frames exceeded it. Covers the 3 s of a VIP's announcements. */
 const OPEN_MS = 4_000;
 const LONG_AGO = instant(Number.NEGATIVE_INFINITY);
 
 type Lane = {
   readonly all: Recent;
   readonly urgent: Recent;
-  /** All but urgent frames and checks. */
+  /** All frames except urgent and `confirm` frames. */
   readonly paced: Recent;
   readonly needs: Readonly<Record<FrameNeed, Recent>>;
   openUntil: Instant;
-  /** When the first and the last Service of a batch came. A second without a new one ends the batch. */
+  /** When the first and the last Service of a burst arrived. A second without a new Service ends the burst. */
   batch: { readonly from: Instant; readonly to: Instant };
-  /** Until then, BESIDE_BATCH applies to `wanted` frames, too. */
+  /** Until this time, `MAX_FRAMES_BESIDE_BURST` also applies to `newVip` frames. */
   reservedUntil: Instant;
 };
 
-/** Bounded by the NICs that lbd has used. */
+/** Keeps one set of counters per NIC and address family, so memory is bounded by the NICs that lbd has used. */
 export class FramePace {
   readonly #lanes = new Map<string, Lane>();
 
-  /** Takes one frame; returns whether it may leave now. */
+  /** Returns whether a frame of this class may be sent now, and if so, counts it. */
   take(need: FrameNeed, ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
     const lane = this.#lane(ifIndex, ip);
     const isFree = now < lane.openUntil && now >= lane.needs[need].below(SHARES[need].own);
@@ -80,16 +77,16 @@ export class FramePace {
     return true;
   }
 
-  /** When `take()` grants a frame at the latest, if no other leaves before. */
+  /** The time by which `take()` will allow a frame of this class, if no other frame is sent first. */
   readyAt(need: FrameNeed, ifIndex: IfIndex, ip: Ip): Instant {
     const lane = this.#lane(ifIndex, ip);
     if (need === 'check') return lane.all.below(ROOM);
-    // The first Service may stay alone: its own probes and its announcement leave as usual.
+    // A single new Service is not a burst, so its own probes and announcement are not held back.
     const reservedUntil = need === 'wanted' ? lane.reservedUntil : after(lane.batch.from, WINDOW_MS);
     return latest(shareFreeAt(lane, need), earliest(reservedUntil, lane.paced.below(BESIDE_BATCH)));
   }
 
-  /** A new Service waits for an urgent probe. More Services may follow. */
+  /** Reserves room for urgent probes, because a new Service is waiting for one and more Services may follow. */
   serviceWaits(ifIndex: IfIndex, ip: Ip, now: Instant): void {
     const lane = this.#lane(ifIndex, ip);
     const isBatch = now < after(lane.batch.to, WINDOW_MS);
@@ -97,12 +94,12 @@ export class FramePace {
     if (isBatch) lane.reservedUntil = after(lane.batch.from, WINDOW_MS);
   }
 
-  /** Whether the room is reserved for the first probes of a batch. */
+  /** Whether the rate limit is currently reserved for the first probes of a burst of new Services. */
   isReserved(ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
     return now < this.#lane(ifIndex, ip).reservedUntil;
   }
 
-  /** An urgent frame has left. */
+  /** Counts an urgent frame, which is sent regardless of the limit. */
   sent(ifIndex: IfIndex, ip: Ip, now: Instant): void {
     const lane = this.#lane(ifIndex, ip);
     if (lane.urgent.below(PORT_LIMIT) > now) lane.openUntil = after(now, OPEN_MS);
@@ -110,7 +107,7 @@ export class FramePace {
     lane.all.add(now);
   }
 
-  /** Whether urgent frames have exceeded the limit lately. */
+  /** Whether the rate limit is suspended, because urgent frames alone have recently exceeded it. */
   isOpen(ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
     return now < this.#lane(ifIndex, ip).openUntil;
   }
@@ -142,7 +139,7 @@ export class FramePace {
   }
 }
 
-/** When the share of `need` has room for a frame. */
+/** When the share of a frame class has room for another frame. */
 function shareFreeAt({ all, needs }: Lane, need: FrameNeed): Instant {
   const share = SHARES[need];
   const roomAt = all.below(share.all);
@@ -151,7 +148,7 @@ function shareFreeAt({ all, needs }: Lane, need: FrameNeed): Instant {
   return latest(needs[need].below(share.own), earliest(roomAt, waitedUntil));
 }
 
-/** When the last PORT_LIMIT frames left. */
+/** The send times of the last `PORT_LIMIT` frames. */
 class Recent {
   /** Oldest first. */
   readonly #times: Instant[] = [];
@@ -165,7 +162,7 @@ class Recent {
     return this.#times.at(-1) ?? LONG_AGO;
   }
 
-  /** From when on fewer than `count` of them are in the last second. */
+  /** The time from which fewer than `count` frames fall within the last second. */
   below(count: number): Instant {
     const nth = this.#times[this.#times.length - count];
     return nth === undefined ? LONG_AGO : after(nth, WINDOW_MS);

@@ -4,30 +4,30 @@ import type { Random } from '../../lib/prng.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 
 /**
- * The router at the other end of one NIC, for unnumbered BGP, and when this host solicits and advertises there (RFC 4861 6.2
- * and 6.3).
+ * The state machine that discovers the router on one NIC for unnumbered BGP, and times this host's router solicitations and
+ * advertisements (RFC 4861 6.2 and 6.3).
  *
- *   unknown ──advertisement──► known ──no answer, no session, and another router is heard──► known: the other one
+ *   unknown ──advertisement──► known ──no reply, no session, and another router advertises──► known: the other router
  *
- * - The lifetime in an advertisement does not matter: it tells who may be a default router. FRR says 30 s, BIRD often 0.
- * - Silence alone does not make lbd forget a router. BGP and BFD notice when it is gone, and there is no other to connect to.
- * - With a switch in between, lbd may hear several routers. The first one is the peer as long as it answers or has a session;
- *   the others get no routes. An operator who wants them all gives each a [[bgp.peer]] with its address.
- * - Other hosts with lbd advertise as well. They are no routers: the driver leaves them out.
+ * - The advertised lifetime is ignored, because it only concerns default routers. FRR sends 30 s, and BIRD often 0.
+ * - Silence alone does not make lbd forget a router. BGP and BFD detect its failure, and there is no other peer to try.
+ * - Behind a switch, lbd may see several routers. The first is the peer while it replies or has a session, and the others get no
+ *   routes. To peer with all of them, configure a [[bgp.peer]] with each address.
+ * - Other lbd hosts also send advertisements. The driver filters them out.
  */
 
-/** RTR_SOLICITATION_INTERVAL and MAX_RTR_SOLICITATIONS (RFC 4861 10). A router that answers none is silent. */
+/** RTR_SOLICITATION_INTERVAL and MAX_RTR_SOLICITATIONS (RFC 4861 10). A router that does not reply is marked as silent. */
 const ANSWER_MS = 4_000;
 const SOLICITATIONS = 3;
-/** A NIC that flaps solicits no more often than this. */
+/** The minimum time between solicitations, which matters when the NIC flaps. */
 const SOLICIT_PAUSE_MS = 1_000;
-/** MaxRtrAdvInterval as FRR has it for BGP, and the part of it that is random. */
+/** MaxRtrAdvInterval as FRR sets it for BGP. Up to `ADVERTISE_JITTER` of it is subtracted at random. */
 const ADVERTISE_MS = 10_000;
 const ADVERTISE_JITTER = 0.25;
 /** MIN_DELAY_BETWEEN_RAS and MAX_RA_DELAY_TIME (RFC 4861 10). */
 const ADVERTISE_PAUSE_MS = 3_000;
 const ANSWER_DELAY_MS = 500;
-/** FRR advertises every 10 s. lbd solicits a router that was silent for this long, once it hears another one. */
+/** When another router appears, lbd solicits the current one if it has been silent this long. FRR advertises every 10 s. */
 const QUIET_MS = 15_000;
 /** The longest interval between advertisements (RFC 4861 6.2.1). */
 const OTHERS_LAST_MS = 1_800_000;
@@ -37,13 +37,13 @@ export type NeighbourRouter = {
   /** Whether the NIC can send from a link-local address. */
   readonly isReady: boolean;
   readonly router: Ip | undefined;
-  /** When each router was last heard, since the NIC became ready; at most MAX_ROUTERS. */
+  /** When each router last advertised since the NIC became ready. At most `MAX_ROUTERS` entries. */
   readonly heard: ReadonlyMap<Ip, Instant>;
-  /** Solicitations left to send unless the router answers. */
+  /** The number of solicitations left to send unless the router replies. */
   readonly solicitations: number;
   readonly solicitAt: Instant;
   readonly solicitedAt: Instant;
-  /** When the router counts as silent, unless it answers before. */
+  /** When the router is marked as silent, unless it replies first. */
   readonly silentAt: Instant;
   readonly isSilent: boolean;
   readonly advertiseAt: Instant;
@@ -51,13 +51,13 @@ export type NeighbourRouter = {
 };
 
 export type NeighbourEvent =
-  /** The NIC, its link-local address or a session came or went. */
+  /** The NIC, its link-local address or a BGP session went up or down. */
   | { readonly kind: 'link-changed'; readonly isReady: boolean }
   | { readonly kind: 'advertised'; readonly by: Ip }
   | { readonly kind: 'solicited' }
   | { readonly kind: 'time-passed' };
 
-/** What this host sends to all on the NIC. */
+/** The multicast message that this host must send on the NIC. */
 export type NeighbourEffect = 'solicit' | 'advertise';
 
 type Moment = {
@@ -69,7 +69,7 @@ type Moment = {
 
 const LONG_AGO = Number.NEGATIVE_INFINITY as Instant;
 
-/** `router`: the one that was known before a restart. */
+/** `router` is the router that was saved before a restart, if any. */
 export function initialNeighbour(router: Ip | undefined): NeighbourRouter {
   return {
     isReady: false,
@@ -85,12 +85,12 @@ export function initialNeighbour(router: Ip | undefined): NeighbourRouter {
   };
 }
 
-/** When `time-passed` is due. */
+/** When the next `time-passed` event is due. */
 export function neighbourDeadline({ solicitAt, silentAt, advertiseAt }: NeighbourRouter): Instant {
   return earliest(solicitAt, silentAt, advertiseAt);
 }
 
-/** The routers that are heard and are not the peer, sorted as text. */
+/** The routers on the link other than the BGP peer, sorted as text. */
 export function otherRouters({ router, heard }: NeighbourRouter): readonly Ip[] {
   return [...heard.keys()].filter((ip) => ip !== router).sort();
 }
@@ -119,7 +119,7 @@ function apply(state: NeighbourRouter, event: NeighbourEvent, moment: Moment): N
   }
 }
 
-/** The NIC may be on another cable now, so the routers that were heard before do not count. */
+/** Forgets the routers seen so far when the NIC goes up or down, because it may be on a different cable now. */
 function onLink(state: NeighbourRouter, isReady: boolean, now: Instant): NeighbourRouter {
   const { router, solicitedAt, advertisedAt } = state;
   const silent = { ...initialNeighbour(router), solicitedAt, advertisedAt };
@@ -140,7 +140,7 @@ function onAdvertised(state: NeighbourRouter, by: Ip, moment: Moment): Neighbour
   if (by === router) {
     const answered = { solicitations: 0, solicitAt: NEVER, silentAt: NEVER, isSilent: false };
     const known = { ...state, ...answered, heard, router };
-    // The router may have started just now. It accepts a session only from a neighbour whose advertisement it has heard.
+    // The router may have just started. It accepts a BGP session only from a neighbour whose advertisement it has received.
     return hasSession(router) ? known : advertiseSoon(known, moment);
   }
   const isAsked = state.isSilent || state.silentAt !== NEVER;
@@ -154,7 +154,7 @@ function advertiseSoon(state: NeighbourRouter, { now, random }: Moment): Neighbo
   return { ...state, advertiseAt: earliest(state.advertiseAt, soon) };
 }
 
-/** Replaces a silent router by the one that was heard last, unless the silent one has a session all the same. */
+/** Replaces a silent router with the one that advertised last, unless the silent router still has a BGP session. */
 function replace(state: NeighbourRouter, moment: Moment): NeighbourRouter {
   const { router, isSilent } = state;
   if (router === undefined || !isSilent || moment.hasSession(router)) return state;

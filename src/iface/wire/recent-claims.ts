@@ -4,21 +4,20 @@ import { after, type Instant, instant } from '../../lib/time.ts';
 import type { IfIndex } from '../types.ts';
 import type { WireClaim } from './wire-claims.ts';
 
-/** How long a claim counts that did not matter here when it was heard. By then gossip has told who has the address. */
+/** How long an overheard ARP or NDP claim affects a failover. By then, gossip has reported the VIP's owner. */
 const BELIEVED_MS = 1_000;
-/** How long a station is remembered, at least. One that is in use sends a claim now and then. */
+/** The minimum time for which a claim is remembered. A machine that is in use sends ARP or NDP frames more often than this. */
 export const STATION_MS = 300_000;
-/** More than a dead host leaves. Forged claims must not fill the memory. */
+/** More than the number of VIPs that a failed host leaves behind. Forged claims must not exhaust memory. */
 const MOST = 16_384;
 
 type Said = { readonly mac: Mac; readonly ifIndex: IfIndex; readonly at: Instant };
 
 /**
- * Remembers which station last claimed an address that did not matter here at that time. Of two heirs, the one that learns
- * later that it may take the address finds here that the other has taken it.
+ * Remembers which machine last claimed an address that was of no interest to this host at the time. If two standbys race for a VIP,
+ * the slower one finds here that the other has acquired it.
  *
- * The memory has two halves, and the older one is dropped as a whole: a segment has many claims, and this
- * must cost next to nothing.
+ * The cache has two generations, and the older one is dropped whole, because a segment has many claims and this must be cheap.
  */
 export class RecentClaims {
   #newer = new Map<Ip, Said>();
@@ -35,19 +34,19 @@ export class RecentClaims {
     this.#newer.set(ip, { mac, ifIndex, at: now });
   }
 
-  /** Whether a station other than `than` claimed `ip` a moment ago. */
+  /** Whether a machine other than `ignoredMac` claimed `ip` within the last second. */
   isSaidByOther(ip: Ip, ifIndex: IfIndex, than: Mac, now: Instant): boolean {
     const said = this.#last(ip, ifIndex);
     return said !== undefined && said.mac !== than && now <= after(said.at, BELIEVED_MS);
   }
 
-  /** Whether a station claimed `ip` after `at`, minutes ago at most. */
+  /** Whether any machine claimed `ip` after `at`. Claims are remembered for a few minutes. */
   isClaimedAfter(ip: Ip, ifIndex: IfIndex, at: Instant): boolean {
     const said = this.#last(ip, ifIndex);
     return said !== undefined && said.at > at;
   }
 
-  /** The station that claimed `ip` in the last minutes. */
+  /** The MAC that claimed `ip` within the last few minutes, if any. */
   stationOf(ip: Ip, ifIndex: IfIndex, now: Instant): Mac | undefined {
     const said = this.#last(ip, ifIndex);
     return said !== undefined && now <= after(said.at, STATION_MS) ? said.mac : undefined;

@@ -22,7 +22,7 @@ import {
 
 const ROUTER_SOLICITATION = 133;
 const ROUTER_ADVERTISEMENT = 134;
-/** After the checksum: 4 reserved bytes; or hop limit, flags, lifetime, reachable time and retransmission timer. */
+/** Fixed body lengths after the checksum: 4 reserved bytes, or hop limit, flags, lifetime, reachable time and retransmission timer. */
 const BODIES: ReadonlyMap<number, number> = new Map([
   [ROUTER_SOLICITATION, 4],
   [ROUTER_ADVERTISEMENT, 12],
@@ -32,8 +32,7 @@ const V6_ALL_NODES = 'ff02::1' as Ip;
 export const V6_ALL_ROUTERS = 'ff02::2' as Ip;
 
 /**
- * An option for experiments (RFC 4727 5), which others skip (RFC 4861 4.6). Hosts with lbd recognise each other's
- * advertisements by it, and do not take each other for routers.
+ * An experimental option (RFC 4727 5), which other receivers skip (RFC 4861 4.6). It keeps lbd hosts from mistaking each other for routers.
  */
 const OPTION_EXPERIMENT = 253;
 const LBD_MARK = new TextEncoder().encode('lbd\0\0\0');
@@ -42,9 +41,9 @@ export type RouterMessage = NdEnvelope & { readonly linkLayer: Mac | undefined }
     | { readonly type: 'router-solicitation' }
     | {
         readonly type: 'router-advertisement';
-        /** For how long hosts may use the sender as default router; 0: not at all. */
+        /** How long hosts may use the sender as a default router; 0 means not at all. */
         readonly lifetimeS: number;
-        /** The sender is a host with lbd, which has routes but is no router. */
+        /** True if the sender is another lbd host, and so is not a router. */
         readonly isLbd: boolean;
       }
   );
@@ -53,7 +52,7 @@ export type RouterProblem = NdPacketProblem | 'bad-option' | 'bad-source';
 
 type Decoded = Result<RouterMessage, FrameProblem<RouterProblem>>;
 
-/** Reads one Ethernet frame and validates it as RFC 4861 6.1.1 and 6.1.2 demand. Total: never throws. */
+/** Decodes one Ethernet frame and validates it as RFC 4861 6.1.1 and 6.1.2 require. Never throws. */
 export function decodeRouterMessage(frame: Uint8Array): Decoded {
   const packet = decodeNdPacket(frame, BODIES);
   if (!packet.ok) return packet;
@@ -93,7 +92,7 @@ function problem(code: RouterProblem, offset: number, detail: string): Decoded {
   return fail({ code, offset, detail });
 }
 
-/** Asks all routers of the link to advertise themselves now. */
+/** Encodes a request for all routers on the link to advertise themselves now. */
 export function encodeRouterSolicitation(mac: Mac, sourceIp: Ip): Uint8Array {
   const envelope = envelopeOf(mac, sourceIp, V6_ALL_ROUTERS);
   const body = new ByteWriter(12).u32(0);
@@ -101,7 +100,7 @@ export function encodeRouterSolicitation(mac: Mac, sourceIp: Ip): Uint8Array {
   return encodeNdPacket({ envelope, type: ROUTER_SOLICITATION, body: body.finish() });
 }
 
-/** Tells all nodes that `sourceIp` speaks BGP here: without a prefix and with lifetime 0, as it forwards for no host. */
+/** Advertises `sourceIp` to all nodes as a BGP neighbour. It has no prefix and a lifetime of 0, because this host is not a router. */
 export function encodeRouterAdvertisement(mac: Mac, sourceIp: Ip): Uint8Array {
   const envelope = envelopeOf(mac, sourceIp, V6_ALL_NODES);
   const body = new ByteWriter(28).zeros(12);

@@ -2,10 +2,10 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import type { WireClaim } from './wire-claims.ts';
 
-/** More than most segments have. On overflow, the one that was heard first is forgotten, and named by its MAC alone. */
+/** More machines than most segments have. On overflow, the oldest entry is evicted, and messages show only its MAC. */
 const MOST = 4_096;
 
-/** The IP addresses of other machines, from the source of their requests. An operator finds a machine by them. */
+/** Learns other machines' IP addresses from the source of their ARP and NDP requests, so that messages can identify a machine by IP. */
 export class Stations {
   readonly #addresses = new Map<Mac, Ip>();
 
@@ -17,7 +17,7 @@ export class Stations {
     if (!first.done) this.#addresses.delete(first.value);
   }
 
-  /** `02:00:00:00:00:02 (192.0.2.3)`, or the MAC alone. */
+  /** Returns text such as `02:00:00:00:00:02 (192.0.2.3)`, or only the MAC if the IP is unknown. */
   nameOf(mac: Mac): string {
     const ip = this.#addresses.get(mac);
     return ip === undefined ? mac : `${mac} (${ip})`;

@@ -4,21 +4,21 @@ import { MAC_BROADCAST } from '../mac.ts';
 import type { ArpMessage } from './arp-codec.ts';
 import type { NdMessage } from './nd-codec.ts';
 
-/** What a frame says about who has an address. */
+/** What an ARP or NDP frame says about which MAC uses an address. */
 export type WireClaim = {
   readonly ip: Ip;
   readonly mac: Mac;
-  /** `wants`: the sender probes for it and takes it unless somebody answers (RFC 5227 2.1.1, RFC 4862 5.4.3). */
+  /** `wants` means that the sender is probing the address, and will use it unless a machine replies (RFC 5227 2.1.1, RFC 4862 5.4.3). */
   readonly kind: 'has' | 'wants';
-  /** The sender answers a request. The host that gets the answer was heard. */
+  /** Set if the frame replies to a request, which proves that the requester's frames get through. */
   readonly isReply?: true;
   /** An advertisement without the Solicited flag: an announcement, or the reply to a probe without a source address. */
   readonly isUnsolicited?: true;
-  /** The sender uses it as the source of a request, so it is the machine's own address. */
+  /** Set if `ip` is the source of a request, which makes it the sender's own address. */
   readonly isOwn?: true;
 };
 
-/** Returns the one claim that every valid ARP or ND message makes about its sender. */
+/** Extracts the claim that every valid ARP or NDP message makes about its sender. */
 export function claimOf(message: ArpMessage | NdMessage): WireClaim {
   if (message.kind === 'arp') {
     const { operation, senderIp, senderMac: mac, targetIp, ethernetDestination } = message;
@@ -29,7 +29,7 @@ export function claimOf(message: ArpMessage | NdMessage): WireClaim {
     return isReply ? { ip: senderIp, mac, kind: 'has', isReply } : { ip: senderIp, mac, kind: 'has' };
   }
   const mac = message.linkLayer ?? message.ethernetSource;
-  // An advertisement to all nodes may be an answer, too: a solicitation from `::` gets one (RFC 4861 7.2.4).
+  // An advertisement to all nodes may also be a reply, namely to a solicitation from `::` (RFC 4861 7.2.4).
   if (message.type === 'advertisement') {
     const reply = { ip: message.target, mac, kind: 'has', isReply: true } as const;
     return message.solicited ? reply : { ...reply, isUnsolicited: true };
