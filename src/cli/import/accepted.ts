@@ -6,20 +6,17 @@ import { disabled } from './serving.ts';
 import { renderTables } from './toml.ts';
 import type { Tables } from './types.ts';
 
-/** lbd's own limits (`config/schema/schema.ts`, `config/io/load.ts`). */
+/** Copies of lbd's limits in `config/schema/schema.ts` and `config/io/load.ts`. */
 const MAX_POOLS = 1_000;
 const MAX_CONFIG_BYTES = 1 << 20;
 const LONGEST_TITLE = 'kube-vip';
 
-/**
- * The tables without those that the parser of lbd refuses, so that its rules need no copy here. Each is replaced by something
- * that exposes less, and reported.
- */
+/** Runs the imported tables through lbd's own parser. Each rejected table is reported, and dropped or replaced by a safer one. */
 export function acceptedTables(tables: Tables, leftovers: Leftovers): Tables {
   for (const { origin } of tables.pool.slice(MAX_POOLS))
     leftovers.add(origin, '', `left out, because lbd accepts at most ${MAX_POOLS} pools`);
   let current: Tables = { ...tables, pool: tables.pool.slice(0, MAX_POOLS) };
-  // Each round removes a table. The parser reports a limited number of problems at a time.
+  // Repeat until the parser accepts the rest, because it reports only a limited number of problems at a time.
   for (;;) {
     const text = renderTables(LONGEST_TITLE, current);
     if (Buffer.byteLength(text) > MAX_CONFIG_BYTES) {
@@ -37,24 +34,24 @@ export function acceptedTables(tables: Tables, leftovers: Leftovers): Tables {
   }
 }
 
-/** The parser warns where lbd would do something else than the tables suggest, such as replace an aggregate with host routes. */
+/** Passes on the parser's warnings, for example that an aggregate will be replaced by host routes. */
 function noteWarnings({ pool, bgp }: Tables, warnings: readonly ConfigProblem[], leftovers: Leftovers): void {
   const lists = { pool, 'bgp.peer': bgp?.peer, 'bgp.advertise': bgp?.advertise };
   for (const { key, message } of warnings) {
     const [, list, index, rest] = /^(pool|bgp\.peer|bgp\.advertise)\[(\d+)\]\.?(.*)/.exec(key) ?? [];
     const table = lists[list as keyof typeof lists]?.[Number(index)];
-    // [gossip] is in the host's own file, not in what is imported.
+    // Skip the warning that `prefer_nodes` needs `[gossip]`: that table is in the host's own file.
     if (table !== undefined && rest !== 'prefer_nodes')
       leftovers.add(table.origin, '', `lbd warns: ${rest || 'table'}: ${withoutLines(message)}`);
   }
 }
 
-/** The lines are those of a text that is not printed. */
+/** Strips line numbers from a message, because they refer to an intermediate text that the user never sees. */
 function withoutLines(message: string): string {
   return message.replaceAll(/ on line \d+/g, '');
 }
 
-/** Without the rules, or else without the later half of the pools, or else without the peers. */
+/** Shrinks an oversized configuration by dropping the BGP rules, or else the second half of the pools, or else the peers. */
 function smaller(tables: Tables, leftovers: Leftovers): Tables {
   const { pool, bgp } = tables;
   const reason = `because lbd reads at most ${MAX_CONFIG_BYTES >> 20} MiB of configuration`;
@@ -68,7 +65,7 @@ function smaller(tables: Tables, leftovers: Leftovers): Tables {
   return pool.length > 0 ? { ...tables, pool: pool.slice(0, kept) } : { pool };
 }
 
-/** Undefined when no error is about a table. That there is no pool is none: another file may have it. */
+/** Removes the tables that have errors. Returns undefined if there are none; a missing pool is fine, as another file may have one. */
 function withoutRefused(
   { local, virtual, pool, bgp }: Tables,
   errors: readonly { readonly key: string; readonly message: string }[],

@@ -19,12 +19,9 @@ import { fail, ok, type Result } from '../../lib/result.ts';
 import type { Fields, Leftovers } from './leftovers.ts';
 import type { Aggregate, PoolTable } from './types.ts';
 
-/** The addresses of pools, in a form that lbd accepts. */
+/** Converts the address ranges of imported pools to a form that lbd accepts. */
 
-/**
- * An entry of `addresses`: a prefix, a range or one address. In a prefix such as 192.0.2.10/24, the other projects ignore the
- * host part, and lbd would refuse it.
- */
+/** Normalizes a CIDR, range or single IP. Clears the host bits of a CIDR such as 192.0.2.10/24, which only lbd would reject. */
 function entryOf(text: string): Result<string, string> {
   const prefix = writtenPrefix(text);
   const entry = prefix === undefined ? text : formatPrefix(prefixOf(prefix.ip, prefix.length));
@@ -41,7 +38,7 @@ function writtenPrefix(text: string): { readonly ip: Ip; readonly length: number
   return ip !== undefined && length <= FAMILY_BITS[familyOf(ip)] ? { ip, length } : undefined;
 }
 
-/** For a prefix with host bits, as "ip address" prints it. Its author may have meant one address, or a range that starts there. */
+/** Returns a warning for a CIDR with host bits set. Its author may have meant a single IP, or a range that starts there. */
 function hostBitsNote(text: string): string | undefined {
   const written = writtenPrefix(text);
   if (written === undefined) return undefined;
@@ -51,13 +48,13 @@ function hostBitsNote(text: string): string | undefined {
   return `${text} has host bits set, and is imported as all of ${formatPrefix(prefix)}; for fewer addresses, write a range such as ${range}`;
 }
 
-/** The entries without addresses that an earlier one has. */
+/** Removes from each entry the addresses that an earlier entry already has. */
 export function distinctEntries(entries: readonly string[]): readonly string[] {
   const seen = new AddressSet();
   return entries.flatMap((entry) => seen.add(entry));
 }
 
-/** The valid entries among `texts`, which are in `fields[key]`. The others are reported as leftovers. */
+/** Returns the valid address entries among `texts`, and warns about the others under `fields[key]`. */
 export function entriesOf(fields: Fields, key: string, texts: readonly string[]): readonly string[] {
   return texts.flatMap((text) => {
     const entry = entryOf(text);
@@ -69,7 +66,7 @@ export function entriesOf(fields: Fields, key: string, texts: readonly string[])
   });
 }
 
-/** The first and the last address of a prefix, in which these are the subnet's own. None of other entries. */
+/** Returns the first and last IP of a CIDR (its network and broadcast address). Empty for a range, a single IP or a /31. */
 export function endsOf(entry: string): readonly string[] {
   const [address = '', length] = entry.split('/');
   const ip = parseIp(address);
@@ -82,10 +79,10 @@ export function familiesOf(addresses: readonly string[]): readonly Family[] {
   return [...new Set(addresses.map((entry) => (entry.includes(':') ? 'v6' : 'v4')))];
 }
 
-/** The longest prefixes that lbd takes as an aggregate, and the shortest. A full length means a route for each address. */
+/** The shortest and longest prefix length that lbd accepts for an aggregate. A full-length prefix means host routes. */
 export const AGGREGATES: Readonly<Record<Family, readonly [number, number]>> = { v4: [8, 31], v6: [16, 127] };
 
-/** The aggregate of a pool with these addresses. It has only families of the pool, and no length that means no aggregate. */
+/** Builds a pool's `aggregate` table from the prefix lengths that are valid and apply to the pool's IP families. */
 export function aggregateOf(addresses: readonly string[], lengths: Aggregate): Aggregate | undefined {
   const families = familiesOf(addresses);
   const [v4, v6] = (['v4', 'v6'] as const).map((family) => {
@@ -99,8 +96,8 @@ export function aggregateOf(addresses: readonly string[], lengths: Aggregate): A
 }
 
 /**
- * Leaves each address in one pool, because lbd refuses pools that share addresses. Pools for named namespaces are served first,
- * then those with selectors, then the others. Each name is left to its first pool.
+ * Removes overlaps and duplicate names between pools, which lbd rejects. Pools for named namespaces keep a shared address first, then
+ * pools with selectors, then the rest.
  */
 export function separatePools(pools: readonly PoolTable[], leftovers: Leftovers): readonly PoolTable[] {
   const taken = new AddressSet();
@@ -130,10 +127,10 @@ function rankOf(pool: PoolTable): number {
 }
 
 class AddressSet {
-  /** Ascending, and not overlapping. */
+  /** Sorted, disjoint ranges for each IP family. */
   readonly #ranges: Readonly<Record<Family, NumberRange[]>> = { v4: [], v6: [] };
 
-  /** Adds an entry of `addresses`. Returns what of it was not in the set: the entry itself, or ranges. */
+  /** Adds an address entry. Returns the part that is new to the set: the entry itself, or the remaining ranges. */
   add(entry: string): readonly string[] {
     const parsed = parseRange(entry);
     if (!parsed.ok) return [];
@@ -151,7 +148,7 @@ class AddressSet {
   }
 }
 
-/** The index of the first range that fits, in a list in which all after it fit as well. */
+/** Binary search for the first range that satisfies a monotonic predicate. */
 function firstIndex(ranges: readonly NumberRange[], isFit: (range: NumberRange) => boolean): number {
   let [low, high] = [0, ranges.length];
   while (low < high) {
@@ -163,7 +160,7 @@ function firstIndex(ranges: readonly NumberRange[], isFit: (range: NumberRange) 
   return low;
 }
 
-/** The parts from `first` to `last` that are in none of the ascending ranges. */
+/** Returns the parts of `first` to `last` that the sorted `ranges` do not cover. */
 function gaps(first: bigint, last: bigint, ranges: readonly NumberRange[]): readonly NumberRange[] {
   const starts = [first, ...ranges.map((range) => range.last + 1n)];
   const ends = [...ranges.map((range) => range.first - 1n), last];

@@ -4,12 +4,12 @@ import { covers, EVERYTHING, intersection, type Selection, selectionText } from 
 import type { AdvertiseTable, Resource } from './types.ts';
 
 /**
- * Turns advertisements into [[bgp.advertise]]. In the other projects all advertisements of a route add up, and a route without
- * any is not advertised. In lbd the first matching rule applies, and a route without one is advertised. So each overlap gets a
- * rule of its own, in front of its parts, and the last rule withholds the rest.
+ * Converts advertisements to `[[bgp.advertise]]` rules. In the source projects, all matching advertisements add up, and a route that
+ * matches none is not advertised. In lbd, the first matching rule wins, and an unmatched route is advertised. So each overlap gets
+ * its own rule ahead of the broader ones, and a final rule withholds everything else.
  */
 
-/** The routes of these pools and Services, from these nodes to these peers. */
+/** The routes that a rule matches: those of certain pools and Services, sent from certain nodes to certain peers. */
 export type Scope = {
   readonly pools: ReadonlySet<string>;
   readonly peers: ReadonlySet<string>;
@@ -21,25 +21,25 @@ export type Rule = Scope & {
   readonly origins: readonly string[];
   readonly communities: readonly string[];
   readonly localPref?: number | undefined;
-  /** Goes before all advertisements of the same routes. */
+  /** True if the rule suppresses its routes. Such rules precede all others. */
   readonly isWithheld?: boolean;
-  /** Only for a rule that withholds. */
+  /** Restricts a withholding rule to one IP family. */
   readonly family?: AdvertiseTable['family'];
 };
 
-/** All that is imported. */
+/** All imported pools, peers and Nodes. */
 export type Universe = Pick<Scope, 'pools' | 'peers'> & {
-  /** The peers that get LOCAL_PREF. */
+  /** The iBGP peers, which receive LOCAL_PREF. */
   readonly internalPeers: ReadonlySet<string>;
   readonly nodes: readonly Resource[];
 };
 
-/** lbd's own limits (`config/schema/bgp-schema.ts`). */
+/** Copies of lbd's limits in `config/schema/bgp-schema.ts`. */
 export const MAX_RULES = 200;
 const MAX_COMMUNITIES = 32;
-/** Rules that are kept free for withholding the routes of advertisements that do not fit. */
+/** Rule slots reserved for withholding the routes of advertisements that exceed the limits. */
 const RESERVED_RULES = 10;
-/** After this many advertisements that do not fit, no further one is tried. */
+/** Once this many advertisements have exceeded the limits, the rest are not tried. */
 const MAX_MISFITS = 20;
 const ORIGINS_SHOWN = 4;
 
@@ -71,14 +71,14 @@ export function advertiseTables(
   const first =
     sizeOf([...withheld, ...list]) <= MAX_RULES ? withheld : [enclosing(withheld, rest, leftovers)];
   const tables = [...first, ...list].flatMap((rule) => tablesOf(rule, universe));
-  // The last rule matches everything. Without attributes, it is what lbd does by itself.
+  // The last rule matches everything. Drop it if it sets no attributes, since that is lbd's default.
   const { origin: _, ...last } = tables.at(-1) ?? WITHHOLD_REST;
   return Object.values(last).every((value) => value === undefined) ? tables.slice(0, -1) : tables;
 }
 
 /**
- * What replaces an advertisement that is left out. Its communities, such as no-export, may restrict the routes of other
- * advertisements, so these routes must not go out without them.
+ * Returns the rule that replaces a skipped advertisement. Its communities, such as no-export, may restrict routes that other
+ * advertisements also match, so those routes must be withheld.
  */
 export function withholding(rule: Rule, mayRestrict = rule.communities.length > 0): readonly Rule[] {
   return mayRestrict ? [{ ...rule, isWithheld: true }] : [];
@@ -90,7 +90,7 @@ export function consequenceFor(rule: Rule, mayRestrict = rule.communities.length
     : 'it is left out';
 }
 
-/** Undefined when it takes too many selectors. */
+/** Intersects two scopes. Returns undefined if the result needs too many selectors. */
 export function overlapOf(left: Scope, right: Scope): Scope | 'none' | undefined {
   if (left.pools.isDisjointFrom(right.pools) || left.peers.isDisjointFrom(right.peers)) return 'none';
   const nodes = intersection(left.nodes, right.nodes);
@@ -110,7 +110,7 @@ function contains(outer: Scope, inner: Scope): boolean {
   );
 }
 
-/** Splits each rule of a first-match list into its overlap with the advertisement, and the remainder. */
+/** Adds an advertisement to a first-match rule list, by splitting each rule into the overlap and the remainder. */
 function added(list: readonly Rule[], advertisement: Rule): readonly Rule[] | undefined {
   const next: Rule[] = [];
   for (const rule of list) {
@@ -124,7 +124,7 @@ function added(list: readonly Rule[], advertisement: Rule): readonly Rule[] | un
   return next;
 }
 
-/** All communities, and the highest LOCAL_PREF. */
+/** Combines two rules' attributes: the union of their communities, and the higher LOCAL_PREF. */
 function mergedAttributes(left: Rule, right: Rule): Omit<Rule, keyof Scope> {
   const preferences = [left.localPref, right.localPref].filter((each) => each !== undefined);
   return {
@@ -134,7 +134,7 @@ function mergedAttributes(left: Rule, right: Rule): Omit<Rule, keyof Scope> {
   };
 }
 
-/** The routes that no advertisement selects. */
+/** True for the final rule, which matches the routes that no advertisement selects. */
 function isRest({ origins }: Rule): boolean {
   return origins.length === 0;
 }
@@ -148,7 +148,7 @@ function hasSameEffect(left: Rule, right: Rule): boolean {
   );
 }
 
-/** Without rules whose routes would get the same from the rules after them. */
+/** Removes each rule whose routes would get the same attributes from a later rule. */
 function withoutRedundant(list: readonly Rule[]): readonly Rule[] {
   const later: Rule[] = [];
   for (const rule of list.toReversed()) {
@@ -167,7 +167,7 @@ function withinCommunities(rule: Rule, leftovers: Leftovers): Rule {
   return { ...rule, isWithheld: true };
 }
 
-/** One rule that withholds at least what these do. */
+/** Merges withholding rules into one that withholds at least the same routes. */
 function enclosing(rules: readonly Rule[], all: Rule, leftovers: Leftovers): Rule {
   const [pools = all.pools, peers = all.peers] = (['pools', 'peers'] as const).map(
     (key) => new Set(rules.flatMap((rule) => [...rule[key]])),
@@ -178,7 +178,7 @@ function enclosing(rules: readonly Rule[], all: Rule, leftovers: Leftovers): Rul
   return { ...all, pools: pools.size > MAX_NAMES ? all.pools : pools, peers, origins, isWithheld: true };
 }
 
-/** The values of `pools`: more names than one rule takes need several rules. */
+/** Splits pool names into `pools` lists that fit one rule each. Undefined stands for all pools. */
 function poolLists(
   pools: ReadonlySet<string>,
   universe: Universe,

@@ -3,7 +3,7 @@ import { formatFineDuration, parseFineDuration } from '../../config/duration.ts'
 import { parseIp } from '../../lib/ip.ts';
 import type { Fields } from './leftovers.ts';
 
-/** Reads the BGP settings that the projects have in common, in the limits of lbd (`config/schema/bgp-schema.ts`). */
+/** Reads the BGP settings that all source projects share, within lbd's limits (`config/schema/bgp-schema.ts`). */
 
 export const LAST_ASN = 4_294_967_294;
 export const LAST_PORT = 65_535;
@@ -14,12 +14,12 @@ const SHORTEST_BFD_MS = 50;
 const LONGEST_BFD_MS = 10_000;
 const LONGEST_PEER_NAME = 63;
 
-/** Texts for leftovers that several projects have. */
+/** Warning texts that several importers share. */
 export const NEVER_LISTENS = 'lbd connects and never listens: the router must accept the connection';
 export const ONE_ROUTER_ID =
   'lbd chooses one for each host; to set it, write "router_id" in the file of that host';
 
-/** The address of a router, also with a full prefix length. */
+/** Reads a BGP peer's IP, which may have a /32 or /128 suffix. Rejects link-local addresses. */
 export function routerAddress(fields: Fields, key: string): string | undefined {
   const text = fields.text(key);
   if (text === undefined) return undefined;
@@ -29,7 +29,7 @@ export function routerAddress(fields: Fields, key: string): string | undefined {
   return undefined;
 }
 
-/** A name that lbd takes for a peer, and that is not in `taken`. Adds it there. */
+/** Derives a valid peer name that is not yet in `usedNames`, and adds it to that set. */
 export function peerName(text: string, taken: Set<string>): string {
   const name = text.replaceAll(/[^-_.:A-Za-z0-9]/g, '-').slice(0, LONGEST_PEER_NAME) || 'peer';
   let own = name;
@@ -38,10 +38,7 @@ export function peerName(text: string, taken: Set<string>): string {
   return own;
 }
 
-/**
- * The file for the password of a session. Passwords are never printed. A peer whose file is missing has no session, as it would
- * have without its password.
- */
+/** Returns the path for a session's password file, since the import never prints passwords. The session stays down until it exists. */
 export function passwordFile(fields: Fields, key: string, peer: string): string | undefined {
   if (!fields.has(key)) return undefined;
   const file = `/etc/lbd/${peer.replaceAll(':', '-')}.password`;
@@ -49,7 +46,7 @@ export function passwordFile(fields: Fields, key: string, peer: string): string 
   return file;
 }
 
-/** `hold_time` from a field with a number of seconds, or with a duration as Go writes it. */
+/** Reads `hold_time` from a number of seconds or a Go duration. */
 export function holdTime(fields: Fields, key: string): string | undefined {
   const text = fields.text(key);
   const ms = text === undefined ? undefined : durationMs(text);
@@ -60,19 +57,19 @@ export function holdTime(fields: Fields, key: string): string | undefined {
   return undefined;
 }
 
-/** `bfd` from an interval in milliseconds. */
+/** Clamps a BFD interval to lbd's limits and formats it as a `bfd` value. */
 export function bfdInterval(fields: Fields, key: string, ms: number): string {
   const nearest = Math.min(Math.max(ms, SHORTEST_BFD_MS), LONGEST_BFD_MS);
   if (nearest !== ms) fields.leave(key, `lbd takes 50ms to 10s, so ${formatFineDuration(nearest)} apply`);
   return formatFineDuration(nearest);
 }
 
-/** `90`, `90s` or `1m30s` in milliseconds. */
+/** Parses `90`, `90s` or `1m30s` into milliseconds. */
 function durationMs(text: string): number | undefined {
   return parseFineDuration(/^\d+$/.test(text) ? `${text}s` : text);
 }
 
-/** Communities as lbd writes them. Others put `fields[key]` in doubt: an unknown alias may stand for no-export. */
+/** Converts communities to lbd's notation. An invalid one rejects the field, because an unknown alias may stand for no-export. */
 export function communitiesOf(fields: Fields, key: string, texts: readonly string[]): readonly string[] {
   const communities = texts.flatMap((text) => {
     const number = /^\d{1,10}$/.test(text) && Number(text) <= MAX_U32 ? Number(text) : undefined;

@@ -21,19 +21,19 @@ import type { SourcePool } from './serving.ts';
 import type { Aggregate, Labels, Resource } from './types.ts';
 
 /**
- * The BGP control plane of Cilium. A cluster configuration has peers, their peer configurations select advertisements by
- * labels, and these select Services. Before Cilium 1.16, a peering policy had it all.
+ * Imports Cilium's BGP control plane. A CiliumBGPClusterConfig lists peers, their CiliumBGPPeerConfigs select advertisements by
+ * label, and those select Services. Before Cilium 1.16, one CiliumBGPPeeringPolicy held everything.
  */
 
-/** An advertisement before its peers are known. Without `pools`, it is for all. */
+/** An advertisement whose peers are not resolved yet. Without `pools`, it applies to all pools. */
 type Advert = Omit<Advertisement, 'pools' | 'peers' | 'nodes'> & { readonly pools?: readonly string[] };
 
-/** A peer gets this advertisement for this address family. */
+/** An advertisement that a peer receives for one address family. */
 type Offer = { readonly advert: Advert; readonly family: Family };
 
 type Router = { readonly neighbour: Neighbour; readonly offers: readonly Offer[] };
 
-/** A CiliumBGPAdvertisement. */
+/** A parsed CiliumBGPAdvertisement resource. */
 type AdvertObject = { readonly spec: Fields; readonly labels: Labels; readonly adverts: readonly Advert[] };
 
 const ONLY_SERVICES =
@@ -91,7 +91,7 @@ export function ciliumRouters(
   );
 }
 
-/** Rules of lbd know only the labels of Services. A pool that is for certain namespaces can stand for these. */
+/** Restricts an advertisement to one pool. lbd's rules match only Service labels, but the pool may imply the namespace condition. */
 function forPool(
   advert: Advert,
   peers: Advertisement['peers'],
@@ -112,7 +112,7 @@ function forPool(
   return [{ ...advert, pools: [name], peers, nodes: EVERYTHING, services, lengths, isExpressible }];
 }
 
-/** The aggregate, unless it is larger than each entry of the pool. */
+/** Returns the pool's aggregate, unless it is larger than every range of the pool. */
 function aggregateWithin(addresses: readonly string[], lengths: Aggregate): Aggregate | undefined {
   const isWithin = (entry: string): boolean => {
     const range = parseRange(entry);
@@ -127,7 +127,7 @@ const FAMILIES: ReadonlyMap<string, Family> = new Map([
   ['ipv6', 'v6'],
 ]);
 
-/** None for other routes than unicast ones. */
+/** Reads an AFI and SAFI. Returns no family unless they mean IPv4 or IPv6 unicast. */
 function familyIn(fields: Fields): readonly Family[] {
   const family = FAMILIES.get(fields.text('afi') ?? '');
   if (fields.text('safi') === 'unicast' && family !== undefined) return [family];
@@ -135,7 +135,7 @@ function familyIn(fields: Fields): readonly Family[] {
   return [];
 }
 
-// --- Since 1.16 ---
+// --- Cilium 1.16 and later ---
 
 function clusterRouters(
   spec: Fields,
@@ -159,7 +159,7 @@ function clusterRouters(
       const discovery = peer.table('autoDiscovery');
       const nic =
         interfaceName(peer, 'peerInterface') ?? interfaceName(discovery.table('unnumbered'), 'interface');
-      // Without an address and an interface, lbd connects to the default gateway.
+      // lbd connects to the default gateway if a peer has neither an address nor an interface.
       const isGateway =
         discovery.text('mode') === 'DefaultGateway' && !peer.has('peerAddress') && nic === undefined;
       const gateway = FAMILIES.get(discovery.table('defaultGateway').text('addressFamily') ?? '');
@@ -186,7 +186,7 @@ function clusterRouters(
   });
 }
 
-/** What a peer configuration selects. Also reads its fields that lbd does not need. */
+/** Returns the advertisements that a CiliumBGPPeerConfig selects, and marks its irrelevant fields as read. */
 function offersOf(config: Fields, objects: readonly AdvertObject[]): readonly Offer[] {
   config.ignore('ebgpMultihop');
   config.table('gracefulRestart').ignore('enabled', 'restartTimeSeconds');
@@ -200,7 +200,7 @@ function offersOf(config: Fields, objects: readonly AdvertObject[]): readonly Of
   });
 }
 
-/** None when it is not for addresses of LoadBalancer Services. */
+/** Parses one Cilium advertisement. Returns nothing unless it covers LoadBalancer IPs. */
 function advertOf(fields: Fields): readonly Advert[] {
   if (fields.text('advertisementType') !== 'Service') {
     fields.leaveOut('advertisementType', ONLY_SERVICES);
@@ -240,7 +240,7 @@ function listedCommunities(fields: Fields): readonly string[] {
   return [...new Set(keys.flatMap((key) => communitiesOf(fields, key, fields.texts(key))))];
 }
 
-// --- Before 1.16 ---
+// --- Before Cilium 1.16 ---
 
 function policyRouters(
   spec: Fields,
@@ -292,7 +292,7 @@ function policyRouters(
   });
 }
 
-/** Without a list, Cilium advertises only these addresses. */
+/** True if a virtual router advertises LoadBalancer IPs, which is Cilium's default. */
 function advertisesLoadBalancers(router: Fields): boolean {
   const kinds = router.texts('serviceAdvertisements');
   const isIncluded = kinds.length === 0 || kinds.includes('LoadBalancerIP');
@@ -305,7 +305,7 @@ function advertisesLoadBalancers(router: Fields): boolean {
   return isIncluded;
 }
 
-/** The routes of `plain` that get these path attributes. */
+/** Converts one `advertisedPathAttributes` entry into a copy of `baseAdvert` with those attributes, for the pools it selects. */
 function withAttributes(fields: Fields, plain: Advert, pools: readonly Resource[]): readonly Advert[] {
   if (fields.text('selectorType') !== 'CiliumLoadBalancerIPPool') {
     fields.leaveOut('selectorType', ONLY_SERVICES);

@@ -14,20 +14,20 @@ import {
 } from './selectors.ts';
 import type { PoolTable } from './types.ts';
 
-/** In Cilium's selectors of Services, these two are not labels but the namespace and the name. */
+/** Pseudo-labels by which Cilium's Service selectors match the namespace and the name. */
 export const NAMESPACE = 'io.kubernetes.service.namespace';
 export const NAME = 'io.kubernetes.service.name';
-/** Each namespace has its name as this label. */
+/** Kubernetes sets this label on every namespace to its name. */
 const NAMESPACE_LABEL = 'kubernetes.io/metadata.name';
 
 function isLabel({ key }: Requirement): boolean {
   return key !== NAMESPACE && key !== NAME;
 }
 
-/** Each Service has a namespace and a name. */
+/** Requirements that are always true, because every Service has a namespace and a name. */
 const GIVEN: Selector = [NAMESPACE, NAME].map((key) => ({ key, operator: 'Exists', values: [] }));
 
-/** A selection for the Services of a pool, without the requirements for namespace and name that all of these meet. */
+/** Simplifies a selection for a pool's `audience`, by dropping the namespace and name requirements that the audience implies. */
 export function within(audience: Selection, selection: Selection): Selection {
   const known = audience.map((selector) => [...selector.filter((each) => !isLabel(each)), ...GIVEN]);
   const possible = selection.filter((selector) => intersection(known, [selector])?.length !== 0);
@@ -38,7 +38,7 @@ export function within(audience: Selection, selection: Selection): Selection {
   );
 }
 
-/** Without the requirements for namespace and name, so it may match more. */
+/** Drops the namespace and name requirements, so the result may match more Services. */
 export function labelsOnly(selection: Selection): Selection {
   return union(...selection.map((selector) => [selector.filter(isLabel)]));
 }
@@ -46,8 +46,8 @@ export function labelsOnly(selection: Selection): Selection {
 type AudienceKeys = Pick<PoolTable, 'namespaces' | 'namespace_selector' | 'service_selector'>;
 
 /**
- * The keys of a pool for these Services, whatever their names. lbd selects namespaces and labels apart, so `isWhole` is false
- * if selectors are left out because they are not for the namespaces of the first.
+ * Converts a Service selection to pool keys, ignoring name requirements. lbd matches namespaces and labels independently, so
+ * selectors whose namespaces differ from the first one's may be dropped, and `isComplete` is then false.
  */
 export function audienceKeys(selection: Selection): {
   readonly keys: AudienceKeys;
@@ -74,10 +74,7 @@ export function audienceKeys(selection: Selection): {
   };
 }
 
-/**
- * The nodes of each BGP configuration of one kind. Cilium applies at most one to a node, and the input does not say which. So a node
- * that several select gets none.
- */
+/** Returns the nodes of each BGP configuration. Cilium applies only one per node and does not say which, so overlaps get none. */
 export function exclusiveNodes(specs: readonly Fields[]): readonly Selection[] {
   const selections = specs.map((spec) => selectorIn(spec, 'nodeSelector'));
   return specs.map((spec, index) => {

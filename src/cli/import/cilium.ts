@@ -10,7 +10,7 @@ import { MATCHES_NOTHING, matches, type Selection, type Selector } from './selec
 import { type Announcement, type SourcePool, servedPool } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
 
-/** Cilium: the pools of its LB IPAM, its L2 announcements and the routers of its BGP control plane. */
+/** Imports Cilium's LB IPAM pools, L2 announcement policies and BGP control plane. */
 export const CILIUM: Project = {
   title: 'Cilium',
   types: [
@@ -44,7 +44,7 @@ function sourcePool(
   leftovers: Leftovers,
 ): readonly SourcePool[] {
   const { name } = resource;
-  // Their name until Cilium 1.14.
+  // `blocks` was called `cidrs` until Cilium 1.14.
   const blocks = [...spec.tables('cidrs'), ...spec.tables('blocks')];
   const prefixes = blocks.flatMap((block) =>
     entriesOf(block, 'cidr', block.has('cidr') ? [block.text('cidr') ?? ''] : []),
@@ -85,7 +85,7 @@ function sourcePool(
         '',
         'its L2 policies differ in their namespaces: only the namespaces of the first policy get VIPs',
       );
-    // Without an annotation that says otherwise, Services of other namespaces share no address.
+    // By default, Cilium shares a VIP only between Services of the same namespace.
     return {
       ...keys,
       ...(isForNobody && { service_selector: MATCHES_NOTHING }),
@@ -113,10 +113,7 @@ function sourcePool(
   ];
 }
 
-/**
- * Whether Services get the first and the last address of each block. By default they do since Cilium 1.16. Until 1.17, nothing
- * in a pool tells its version.
- */
+/** True if the first and last IP of each block are allocated, the default since Cilium 1.16. Only `/v2` pools reveal their version. */
 function givesEnds({ body }: Resource, spec: Fields): boolean {
   if (spec.has('allowFirstLastIPs')) return spec.flag('allowFirstLastIPs');
   const isNew = isMapping(body) && String(body['apiVersion']).endsWith('/v2');
@@ -128,7 +125,7 @@ function givesEnds({ body }: Resource, spec: Fields): boolean {
   return isNew;
 }
 
-/** Pools of one address are often for one Service. In lbd, this Service has the address reserved, whatever its labels. */
+/** Converts a single-IP pool that selects one Service by name into a reservation for that Service. */
 function reservationOf(selector: Selector, addresses: readonly string[]): PoolTable['reserve'] {
   const [namespace, name] = [NAMESPACE, NAME].map((key) => {
     const rule = selector.find((one) => one.key === key && one.operator === 'In');

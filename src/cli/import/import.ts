@@ -25,13 +25,10 @@ const PROJECTS: Readonly<Record<string, Project>> = {
   cilium: CILIUM,
 };
 
-/** More than anybody reads. */
+/** Limits the warnings that are printed; the rest are counted. */
 const MAX_LEFTOVERS = 1_000;
 
-/**
- * `lbctl import`: prints TOML on standard output, with `asConfigMap` for `kubectl apply`, and on standard error each field without
- * counterpart.
- */
+/** `lbctl import`: prints TOML, or a ConfigMap, to standard output, and a warning for each unsupported field to standard error. */
 export async function importFiles(
   name: string,
   files: readonly string[],
@@ -66,7 +63,7 @@ export async function importFiles(
   io.out((asConfigMap ? renderConfigMap : renderTables)(project.title, tables));
 }
 
-/** Converts the resources of the project. Pure. */
+/** Converts a project's resources to lbd's tables. Pure. */
 export function convert(project: Project, resources: readonly Resource[], leftovers: Leftovers): Tables {
   const tables = project.convert(resources, leftovers);
   const others = Map.groupBy(
@@ -83,7 +80,7 @@ export function convert(project: Project, resources: readonly Resource[], leftov
   return acceptedTables({ ...tables, pool: separatePools(tables.pool, leftovers) }, leftovers);
 }
 
-/** One line for each. */
+/** Formats the warnings, one per line. */
 export function renderLeftovers(leftovers: readonly Leftover[]): string {
   const lines = leftovers.slice(0, MAX_LEFTOVERS).map(({ resource, field, text }) => {
     return printable([resource, ...(field === '' ? [] : [field]), text].join(': '));

@@ -2,24 +2,21 @@ import { MAX_INTERFACES } from '../../config/schema/schema-text.ts';
 import type { Fields } from './leftovers.ts';
 import { type Atom, type Sequence, sequencesOf } from './name-expression.ts';
 
-/** Other projects choose network interfaces by names or regular expressions, lbd by patterns with `*` and `?`. */
+/** Converts the interface names and regular expressions of other projects to lbd's glob patterns (`*` and `?`). */
 
-/** Names that the kernel accepts, at most 15 characters (IFNAMSIZ), with wildcards. */
+/** An interface name of at most 15 characters (IFNAMSIZ), with wildcards. */
 const PATTERN = /^[\w.@*?-]{1,15}$/;
-/** Without wildcards, and without characters that separate or follow names in the output of `ip`. */
+/** A literal interface name: no wildcards, and no characters that delimit names in the output of `ip`. */
 const NAME = /^[^\s/:,;@*?]{1,15}$/;
 const MAX_NAME_LENGTH = 15;
 const DIGITS = [...'0123456789'];
 
-/** `isExact` is false when the patterns and the expression differ for some names. */
+/** `isExact` is false if the globs match a different set of names than the regular expression. */
 type Patterns = { readonly patterns: readonly string[]; readonly isExact: boolean };
 
-/**
- * Patterns for the names that a regular expression matches; undefined when lbd cannot convert it. They are exact where that is possible.
- * Otherwise, and with `isBrief`, `?` stands for a class such as `[0-9]`.
- */
+/** Converts a regular expression to globs, or returns undefined. If no exact form fits, or with `isBrief`, `?` replaces `[0-9]`. */
 export function patternsOf(expression: string, isBrief = false): Patterns | undefined {
-  // Somebody who writes eth0 means that one, although the expression matches veth0, too.
+  // Treat a plain name such as eth0 as exact, although as a regular expression it also matches veth0.
   if (/^[\w-]{0,14}\d$/.test(expression)) return { patterns: [expression], isExact: true };
   const parts = sequencesOf(expression)?.map((sequence) => converted(sequence, isBrief));
   if (parts === undefined || !parts.every((part) => part !== undefined)) return undefined;
@@ -37,7 +34,7 @@ function converted(sequence: Sequence, isBrief: boolean): Patterns | undefined {
   const inner = sequence.slice(start < 0 ? sequence.length : start, end + 1);
   if (!inner.every((each) => typeof each === 'object')) return undefined;
   const [before, after] = [sequence[0] === '^' ? '' : '*', sequence.at(-1) === '$' ? '' : '*'];
-  // At an open end, it makes no difference how often something is repeated.
+  // Drop repeated atoms at an unanchored end, where `*` covers them anyway.
   const atoms = inner.slice(
     before === ''
       ? 0
@@ -55,7 +52,7 @@ function converted(sequence: Sequence, isBrief: boolean): Patterns | undefined {
   const close = isExact
     ? listed
     : atoms.map((atom, index) => approximated(atom, after === '' && index === atoms.length - 1));
-  // Without the third digit of a trailing number, if that makes too many patterns.
+  // Stop matching a third digit in a trailing number if that needs too many patterns.
   const isShortened = countOf(close) > MAX_INTERFACES && close.at(-1)?.includes('0?') === true;
   const choices = isShortened ? close.with(-1, ['', '?']) : close;
   if (countOf(choices) > MAX_INTERFACES) return undefined;
@@ -70,7 +67,7 @@ function countOf(choices: readonly (readonly string[])[]): number {
   return choices.reduce((count, { length }) => count * length, 1);
 }
 
-/** A class such as `[0-9]` or `[a-z]`. Others, such as `[12]` and `[^0]`, are meant to exclude some NICs. */
+/** True for a wide class such as `[0-9]` or `[a-z]`. Narrow ones such as `[12]` or `[^0]` are meant to exclude some NICs. */
 function isBroad({ characters }: Atom): boolean {
   if (characters === 'any') return false;
   const has = (each: string) => characters.includes(each);
@@ -82,19 +79,19 @@ function approximated(atom: Atom, endsName: boolean): readonly string[] {
   if (characters === 'any') return [repeats ? '*' : '?'];
   if (!repeats) return isBroad(atom) ? ['?'] : characters;
   if (!isBroad(atom)) return ['', ...characters];
-  // `^eth[0-9]+$` excludes VLANs such as eth0.2, which `*` would match. So these stand for up to two more digits.
+  // `^eth[0-9]+$` excludes VLANs such as eth0.2, which `*` would match. So match up to two more digits explicitly.
   const isNumber = endsName && characters.length === DIGITS.length;
   return isNumber ? ['', '?', ...DIGITS.map((digit) => `${digit}?`)] : ['*'];
 }
 
-/** None if no name is that long. */
+/** Fits a pattern to the maximum name length. Returns nothing if it can match only longer names. */
 function fitted(pattern: string): readonly string[] {
   const fixed = pattern.replaceAll('*', '');
   if (fixed.length > MAX_NAME_LENGTH) return [];
   return [fixed.length === MAX_NAME_LENGTH ? fixed : pattern.replaceAll(/\*+/g, '*')];
 }
 
-/** The patterns for the regular expressions in `fields[key]`. Differences are reported. */
+/** Converts the regular expressions from `fields[key]` to globs, and warns if the result is inexact. */
 export function interfacePatterns(
   fields: Fields,
   key: string,
@@ -122,7 +119,7 @@ export function interfacePatterns(
   return patterns.slice(0, MAX_INTERFACES);
 }
 
-/** The name in `fields[key]`. */
+/** Reads and validates the interface name in `fields[key]`. */
 export function interfaceName(fields: Fields, key: string): string | undefined {
   const name = fields.text(key);
   if (name === undefined || NAME.test(name)) return name;
@@ -130,7 +127,7 @@ export function interfaceName(fields: Fields, key: string): string | undefined {
   return undefined;
 }
 
-/** The valid names in `fields[key]`, each once. Undefined when there is no list. */
+/** Reads the distinct, valid interface names in `fields[key]`. Returns undefined if the field is absent. */
 export function interfaceNames(fields: Fields, key: string): readonly string[] | undefined {
   const names = [...new Set(fields.texts(key))];
   const valid = names.filter((name) => NAME.test(name)).slice(0, MAX_INTERFACES);

@@ -7,16 +7,16 @@ import type { Project } from './project.ts';
 import { disabled } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
 
-/** kube-vip: the ConfigMap of its allocator, kube-vip-cloud-provider. Services are read only for warnings. */
+/** Imports the ConfigMap of kube-vip-cloud-provider, kube-vip's allocator. Services are read only to warn about annotations. */
 export const KUBE_VIP: Project = {
   title: 'kube-vip',
   types: ['ConfigMap'],
   convert,
 };
 
-/** Keys end with a namespace, or with this for all that have no key of their own. */
+/** ConfigMap keys end with a namespace, or with this suffix for the default of all other namespaces. */
 const GLOBAL = 'global';
-/** Instead of addresses, it means that a DHCP server gives them. */
+/** kube-vip's notation for a pool that uses DHCP. */
 const DHCP = '0.0.0.0/32';
 const POOL_KEY = /^(cidr|range)-(.+)$/;
 
@@ -60,7 +60,7 @@ function poolTables(data: Fields, keys: readonly string[]): readonly PoolTable[]
     if (setting === 'allow-share' && data.flag(key))
       data.leave(key, 'in lbd, Services share a VIP when they have the same lbd.io/sharing-key');
   }
-  // The global pool is not for namespaces with other addresses or another interface. `confine` needs a pool to say so.
+  // Namespaces with their own range or interface must not use the global pool. If `confine` cannot say so, add a selector.
   const special = keys.flatMap((key) => {
     const [, setting, name = GLOBAL] = /^(cidr|range|interface)-([-a-z0-9]+)$/.exec(key) ?? [];
     const isSameInterface = setting === 'interface' && data.text(key) === data.text(`interface-${GLOBAL}`);
@@ -73,10 +73,7 @@ function poolTables(data: Fields, keys: readonly string[]): readonly PoolTable[]
   return tables.map((table) => (table.name === GLOBAL ? { ...table, namespace_selector: others } : table));
 }
 
-/**
- * The pool of a namespace, or the global one. kube-vip looks for `cidr-` of the namespace, `cidr-global`, `range-` of the
- * namespace and `range-global`, and takes the first that is there.
- */
+/** Imports a namespace's pool or the global one. kube-vip uses the first of `cidr-NS`, `cidr-global`, `range-NS`, `range-global`. */
 function poolTable(data: Fields, name: string): readonly PoolTable[] {
   const key = data.has(`cidr-${name}`) ? `cidr-${name}` : `range-${name}`;
   const isUnused = key.startsWith('range-') && data.has(`cidr-${GLOBAL}`);
@@ -99,7 +96,7 @@ function poolTable(data: Fields, name: string): readonly PoolTable[] {
     entriesOf(
       data,
       key,
-      // A comma at the end is no entry.
+      // Ignore a trailing comma.
       text
         .replace(/,\s*$/, '')
         .split(',')
@@ -120,14 +117,14 @@ function poolTable(data: Fields, name: string): readonly PoolTable[] {
       avoid_buggy_ips: addresses.some(hasBuggyIp) || undefined,
       auto_assign: isUnused ? false : undefined,
       namespaces: isGlobal ? undefined : [name],
-      // A namespace with its own pool got no global address.
+      // In kube-vip, a namespace with its own pool never gets a global address.
       confine: isGlobal || isUnused ? undefined : true,
       interfaces: nic === undefined ? undefined : [nic],
     },
   ];
 }
 
-/** Whether an entry has an IPv4 address that ends in .0 or .255. kube-vip never gives these. */
+/** True if an entry contains an IPv4 address that ends in .0 or .255, which kube-vip never allocates. */
 function hasBuggyIp(entry: string): boolean {
   const range = parseRange(entry);
   if (!range.ok || entry.includes(':')) return false;

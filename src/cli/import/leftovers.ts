@@ -1,27 +1,27 @@
 import { parseIp } from '../../lib/ip.ts';
 import type { Labels, Resource } from './types.ts';
 
-/** A field that lbd has no counterpart for, or whose counterpart behaves differently. */
+/** A warning about a source field that lbd has no equivalent for, or whose equivalent behaves differently. */
 export type Leftover = {
-  /** Kind and name, as in `BGPPeer tor`. */
+  /** The resource's kind and name, as in `BGPPeer tor`. */
   readonly resource: string;
-  /** Its path in the resource; empty when the text is about the whole resource. */
+  /** The field's path in the resource; empty if the warning is about the whole resource. */
   readonly field: string;
   readonly text: string;
 };
 
 const NO_COUNTERPART = 'lbd has no equivalent';
 const UNKNOWN = 'lbctl import does not know this field';
-/** The reason in notes about an object for which `isUnderstood()` is false. */
+/** The reason that warnings give for an object whose `isUnderstood()` is false. */
 export const NOT_UNDERSTOOD = 'a field that is not imported may restrict it';
 
-/** Collects leftovers. Each field that the conversion never reads becomes one. */
+/** Collects the warnings of an import. Every field that the conversion never reads also produces one. */
 export class Leftovers {
   readonly #found = new Map<string, Leftover>();
   readonly #fields: Fields[] = [];
   readonly #resources = new Set<Resource>();
 
-  /** A leftover that is added twice is reported once. */
+  /** Records a warning. Duplicates are reported once. */
   add(resource: string, field: string, text: string): void {
     this.#found.set(JSON.stringify([resource, field, text]), { resource, field, text });
   }
@@ -34,7 +34,7 @@ export class Leftovers {
     return this.#resources.has(resource);
   }
 
-  /** The `spec` of a resource. */
+  /** Marks a resource as read and returns a reader for its `spec`. */
   specOf(resource: Resource): Fields {
     this.markRead(resource);
     const object = this.fieldsOf(resource.body, titleOf(resource), '');
@@ -42,14 +42,14 @@ export class Leftovers {
     return object.table('spec');
   }
 
-  /** Reads `value`, which is at `path` in the resource. Without a mapping there, the result has no fields. */
+  /** Returns a reader for the mapping `value`, found at `path` in the resource. A value that is not a mapping has no fields. */
   fieldsOf(value: unknown, resource: string, path: string, spelling = asWritten, parent?: Fields): Fields {
     const fields = new Fields(value, { resource, path, leftovers: this, spelling, parent });
     this.#fields.push(fields);
     return fields;
   }
 
-  /** Returns all leftovers, those of one resource together. Call this once, after the conversion. */
+  /** Returns all warnings, grouped by resource. Call this once, after the conversion. */
   all(): readonly Leftover[] {
     for (const fields of this.#fields) {
       for (const field of fields.unread()) this.add(fields.resource, field, UNKNOWN);
@@ -60,12 +60,12 @@ export class Leftovers {
   }
 }
 
-/** Kind and name, as in `BGPPeer tor`. */
+/** Formats a resource's kind and name, as in `BGPPeer tor`. */
 export function titleOf({ type, name }: Resource): string {
   return `${type.replace(/^.*\//, '')} ${name}`;
 }
 
-/** Turns the name of a field into that of an older configuration, as `peerPort` into `peer-port`. */
+/** Maps a field name to its spelling in an older format, such as `peerPort` to `peer-port`. */
 export type Spelling = (key: string) => string;
 
 const asWritten: Spelling = (key) => key;
@@ -79,15 +79,14 @@ type FieldLocation = {
 };
 
 /**
- * One mapping of a resource. It remembers which fields were read. A value of a wrong type is reported as a leftover, counts
- * as absent, and makes the mapping not understood. Leftovers quote no value unless it was expected to be an address or a number,
- * because some values are secrets.
+ * A reader for one YAML mapping that tracks which fields were read. A value of the wrong type produces a warning, counts as absent,
+ * and makes `isUnderstood()` false. Warnings quote only expected IPs and numbers, because other values may be secrets.
  */
 export class Fields {
   readonly #values: Readonly<Record<string, unknown>>;
   readonly #place: FieldLocation;
   readonly #read = new Set<string>();
-  /** So that each is read as one, however often it is asked for. */
+  /** Cached readers of nested mappings, so that repeated access shares one record of the fields read. */
   readonly #inner = new Map<string, Fields>();
   #hasDoubt = false;
   #isLeftOut = false;
@@ -104,18 +103,18 @@ export class Fields {
     return this.#place.resource;
   }
 
-  /** Whether the field is there and is not empty. */
+  /** True if the field is present and not empty. */
   has(key: string): boolean {
     return !isEmpty(this.#get(key));
   }
 
-  /** Whether the field is there, also when it is empty: an empty selector selects everything, and none selects nothing. */
+  /** True if the field is present, even if empty. An empty selector matches everything, while a missing one may match nothing. */
   isSet(key: string): boolean {
     const value = this.#get(key);
     return value !== undefined && value !== null;
   }
 
-  /** A text. Numbers and booleans count as texts, because YAML makes them of texts without quotes. */
+  /** Reads a string. Accepts numbers and booleans too, because YAML parses unquoted strings as those. */
   text(key: string): string | undefined {
     const value = this.#get(key);
     if (isEmpty(value)) return undefined;
@@ -123,17 +122,17 @@ export class Fields {
     return this.#refuse(key, 'a string');
   }
 
-  /** Whether the field is true. As in Kubernetes, `yes` and `on` are true. */
+  /** True if the field is `true`, `yes` or `on`, as in Kubernetes. */
   flag(key: string): boolean {
     return this.#truth(key) === true;
   }
 
-  /** Whether the field is false, and not only absent. */
+  /** True if the field is explicitly false, not merely absent. */
   isOff(key: string): boolean {
     return this.#truth(key) === false;
   }
 
-  /** A whole number in these bounds, both included. */
+  /** Reads an integer within inclusive bounds. */
   number(key: string, least: number, most: number): number | undefined {
     const text = this.text(key);
     if (text === undefined) return undefined;
@@ -141,14 +140,14 @@ export class Fields {
     return value >= least && value <= most ? value : this.#refuse(key, `a number from ${least} to ${most}`);
   }
 
-  /** An address, without prefix length or interface. */
+  /** Reads an IP address without a prefix length or zone. */
   address(key: string): string | undefined {
     const text = this.text(key);
     if (text === undefined) return undefined;
     return parseIp(text) ?? this.#refuse(key, 'an address');
   }
 
-  /** A list of texts. */
+  /** Reads a list of strings. */
   texts(key: string): readonly string[] {
     return this.#list(key).flatMap((value, index) => {
       if (typeof value !== 'object') return [String(value).trim()];
@@ -157,7 +156,7 @@ export class Fields {
     });
   }
 
-  /** A mapping of names to texts. */
+  /** Reads a string-to-string mapping. */
   labels(key: string): Labels {
     const value = this.#get(key);
     const labels = labelsOf(value);
@@ -174,54 +173,54 @@ export class Fields {
     return this.#list(key).map((value, index) => this.#fieldsAt(`${this.#spelled(key)}[${index}]`, value));
   }
 
-  /** Marks fields for which lbd needs no setting, because it always behaves so. */
+  /** Marks fields as read without a warning, because lbd needs no setting for them. */
   ignore(...keys: readonly string[]): void {
     for (const key of keys) this.#get(key);
   }
 
-  /** Reports those of these fields that are set: lbd has nothing like them, and exposes no more without them. */
+  /** Warns about each of these unsupported fields that is set. Use it for fields that are safe to ignore. */
   drop(...keys: readonly string[]): void {
     for (const key of keys) if (this.has(key)) this.leave(key, NO_COUNTERPART);
   }
 
-  /** Reports those of these fields that are set: lbd has nothing like them, and could expose more without them. */
+  /** Rejects each of these unsupported fields that is set. Use it where ignoring a field could expose more VIPs or routes. */
   miss(...keys: readonly string[]): void {
     for (const key of keys) if (this.has(key)) this.doubt(key, NO_COUNTERPART);
   }
 
-  /** Reports a field without which lbd could expose more. The mapping is then not understood. */
+  /** Warns about a field and makes `isUnderstood()` false, because ignoring the field could expose more VIPs or routes. */
   doubt(key: string, text: string): void {
     this.leave(key, text);
     this.#hasDoubt = true;
   }
 
-  /** Whether this mapping and those in it have no unknown field and none in doubt. Ask after all are read. */
+  /** True if neither this mapping nor a nested one has an unknown or rejected field. Call it after reading all fields. */
   isReadable(): boolean {
     return (
       this.#isLeftOut || (this.#isSound() && [...this.#inner.values()].every((inner) => inner.isReadable()))
     );
   }
 
-  /** Whether it is readable, and the mappings around it have no such field of their own. */
+  /** True if this mapping is fully parsed, and no enclosing mapping has an unknown or rejected field of its own. */
   isUnderstood(): boolean {
     for (let outer = this.#place.parent; outer !== undefined; outer = outer.#place.parent)
       if (!outer.#isSound()) return false;
     return this.isReadable();
   }
 
-  /** Reports why a field is left over, or what is different in lbd. */
+  /** Warns that a field is not imported, or that it behaves differently in lbd. */
   leave(key: string, text: string): void {
     this.#get(key);
     this.#place.leftovers.add(this.resource, this.#pathOf(this.#spelled(key)), text);
   }
 
-  /** Reports why the whole mapping is left out. Its other fields are not reported. */
+  /** Warns that the whole mapping is skipped, and suppresses warnings about its unread fields. */
   leaveOut(key: string, text: string): void {
     this.leave(key, text);
     this.#isLeftOut = true;
   }
 
-  /** The paths of fields that were not read. Also `false` and `{}` count: in an unknown field they can mean anything. */
+  /** Returns the paths of unread fields. Even `false` and `{}` count, because in an unknown field they could mean anything. */
   unread(): readonly string[] {
     if (this.#isLeftOut) return [];
     const left = Object.keys(this.#values).filter(
@@ -286,7 +285,7 @@ export function labelsOf(value: unknown): Labels {
   return Object.fromEntries(texts.map(([key, text]) => [key, String(text)]));
 }
 
-/** Kubernetes treats empty values as absent ones, and prints defaults such as `false`. */
+/** True for zero values. Kubernetes treats them as absent, and prints defaults such as `false`. */
 function isEmpty(value: unknown): boolean {
   if (value === undefined || value === null || value === '' || value === false || value === 0) return true;
   if (typeof value !== 'object') return false;

@@ -24,8 +24,8 @@ import { type Announcement, type SourcePool, servedPool } from './serving.ts';
 import type { Labels, PoolTable, Resource, Tables } from './types.ts';
 
 /**
- * MetalLB: custom resources of metallb.io v1beta1 and v1beta2, the AddressPool before them, and the ConfigMap of the versions
- * before 0.13. The older two have pools with a protocol and the advertisements in them.
+ * Imports MetalLB: the metallb.io v1beta1 and v1beta2 resources, the legacy AddressPool, and the ConfigMap of versions before 0.13.
+ * In both legacy formats, a pool contains its protocol and advertisements.
  */
 export const METALLB: Project = {
   title: 'MetalLB',
@@ -42,7 +42,7 @@ export const METALLB: Project = {
   convert,
 };
 
-/** A resource, or an element of the old ConfigMap. */
+/** A MetalLB resource, or an element of the legacy ConfigMap. */
 type Part = {
   readonly origin: string;
   readonly name: string;
@@ -50,12 +50,12 @@ type Part = {
   readonly fields: Fields;
 };
 
-/** A peer with the name by which advertisements refer to it, and the address families of its session. */
+/** A BGP peer, with the name that advertisements use for it and the address families of its session. */
 type Peer = { readonly name: string; readonly families: readonly Family[]; readonly neighbour: Neighbour };
 
 type Layer2 = Announcement & { readonly pools: readonly string[]; readonly hasServiceSelectors: boolean };
 
-/** Used after all pools with a priority. */
+/** The sort key of pools without a priority, which come last. */
 const LOWEST_PRIORITY = Number.MAX_SAFE_INTEGER;
 const DEFAULT_BFD_MS = 300;
 const USUAL_NAMESPACE = 'metallb-system';
@@ -113,7 +113,7 @@ function convert(input: readonly Resource[], leftovers: Leftovers): Tables {
   return { pool: pools.map((pool) => servedPool(pool, routing, resources, leftovers)), bgp: routing.bgp };
 }
 
-/** MetalLB reads its resources only in its own namespace, which has to be that of its pools. */
+/** Drops resources outside MetalLB's namespace, which it would not read. That namespace is inferred from the pools. */
 function inOwnNamespace(resources: readonly Resource[], leftovers: Leftovers): readonly Resource[] {
   const placed = new Set(
     resources.filter(({ type, namespace }) => type.startsWith('metallb.io/') && namespace !== ''),
@@ -140,7 +140,7 @@ function sourcePool({ fields, name, origin }: Part, layer2: readonly Layer2[]): 
   const namespaces = allocation.texts('namespaces');
   const namespaceSelection = selectorsIn(allocation, 'namespaceSelectors');
   const audience = selectorsIn(allocation, 'serviceSelectors');
-  // Not every version of MetalLB gives addresses of such a pool to Services that do not ask for it.
+  // Some MetalLB versions do not auto-assign from a pool whose `serviceAllocation` selects nothing.
   const isForNobody =
     fields.has('serviceAllocation') &&
     !['namespaces', 'namespaceSelectors', 'serviceSelectors'].some((key) => allocation.has(key));
@@ -171,14 +171,14 @@ function sourcePool({ fields, name, origin }: Part, layer2: readonly Layer2[]): 
   return addresses.length === 0 ? [] : [{ table, source: fields, audience, announcements, isAnnounced }];
 }
 
-/** The lowest goes first, 0 and none last. */
+/** Returns a pool's sort key: the lowest priority comes first, and 0 or none comes last. */
 function priorityOf({ fields }: Part): number {
   return fields.table('serviceAllocation').number('priority', 0, LOWEST_PRIORITY) || LOWEST_PRIORITY;
 }
 
 // --- Advertisements ---
 
-/** The names of the pools that an advertisement of either kind is for. */
+/** Returns the names of the pools that an L2Advertisement or BGPAdvertisement selects. */
 function poolsOf(fields: Fields, pools: readonly Part[], unreadable: Selection): readonly string[] {
   const named = fields.texts('ipAddressPools');
   const hasSelectors = fields.has('ipAddressPoolSelectors');
@@ -235,11 +235,11 @@ function oldAnnouncement({ origin, name, fields }: Part): readonly Layer2[] {
 
 type AdvertPart = Pick<Part, 'origin' | 'fields'> & { readonly pools: readonly string[] };
 
-/** The advertisements in a pool. A pool of the protocol BGP without any has one with the defaults. */
+/** Returns the advertisements inside a legacy pool. A BGP pool without any gets one with default values. */
 function oldAdverts({ origin, name, fields }: Part): readonly AdvertPart[] {
   if (fields.text('protocol') !== 'bgp') return [];
   const written = fields.tables('bgpAdvertisements');
-  // A mapping without fields.
+  // `defaultAdvertisement` is not a real field, so this yields an empty mapping.
   const adverts = written.length === 0 ? [fields.table('defaultAdvertisement')] : written;
   return adverts.map((advert) => ({ origin, fields: advert, pools: [name] }));
 }
@@ -271,8 +271,8 @@ function advertisementOf(
 }
 
 /**
- * Where two advertisements give one route different values of localPref, and one of them has Service selectors, the node
- * advertises that Service to no peer (checkBGPAdvConflicts). Without Service selectors, only older versions accept the two.
+ * Mirrors MetalLB's checkBGPAdvConflicts: if two advertisements give a route different localPref values and either has Service
+ * selectors, the node advertises that Service to no peer. Without Service selectors, only older versions accept the pair.
  */
 function conflictsOf(
   adverts: readonly Advertisement[],
@@ -367,7 +367,7 @@ function bfdOf(fields: Fields, profiles: ReadonlyMap<string, string>): string | 
   return `${DEFAULT_BFD_MS}ms`;
 }
 
-/** Intervals of BFD packets by the name of the profile. */
+/** Returns the BFD interval of each profile, by profile name. */
 function bfdProfiles(parts: readonly Part[]): ReadonlyMap<string, string> {
   return new Map(
     parts.map(({ name, fields }) => {
@@ -383,9 +383,9 @@ function bfdProfiles(parts: readonly Part[]): ReadonlyMap<string, string> {
   );
 }
 
-// --- The old ConfigMap ---
+// --- The legacy ConfigMap ---
 
-/** The text of the ConfigMap has the same fields in another spelling. */
+/** Parses the legacy ConfigMap, which has the same fields as the resources in kebab-case. */
 function oldConfig(resource: Resource, leftovers: Leftovers): readonly Fields[] {
   const { type, name, body } = resource;
   const data = type === 'ConfigMap' && isMapping(body) ? body['data'] : undefined;
@@ -414,7 +414,7 @@ const ODD_SPELLINGS: Readonly<Record<string, string>> = {
   localPref: 'localpref',
 };
 
-/** `peerPort` as `peer-port`. */
+/** Converts `peerPort` to `peer-port`. */
 function kebabCase(key: string): string {
   return ODD_SPELLINGS[key] ?? key.replaceAll(/([a-z0-9])([A-Z])/g, '$1-$2').toLowerCase();
 }

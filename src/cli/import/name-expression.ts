@@ -1,12 +1,12 @@
-/** Parses the regular expressions (RE2) that people write for names of network interfaces. */
+/** Parses the subset of RE2 regular expressions that is commonly used for interface names. */
 
-/** One character of a set. `any`: that of `.`. With `repeats`, any number of them. */
+/** Matches one character from a set (`any` for `.`), or with `repeats` any number of them. */
 export type Atom = { readonly characters: readonly string[] | 'any'; readonly repeats: boolean };
 
-/** An expression without alternatives. */
+/** A regular expression without alternation. */
 export type Sequence = readonly (Atom | '^' | '$')[];
 
-/** Overflow: the expression is not converted. */
+/** A regular expression that exceeds one of these limits is not converted. */
 const MAX_EXPRESSION_LENGTH = 512;
 const MAX_SEQUENCES = 256;
 const MAX_SEQUENCE_LENGTH = 32;
@@ -23,7 +23,7 @@ const POSIX_CLASSES: Readonly<Record<string, string>> = {
 const ATOM = /\[(?:\[:\w+:\]|\\.|[^\]\\])+\]|\\[dDwS._-]|[\w.@-]/y;
 const QUANTIFIER = /(?:[?*+]|\{(\d\d?)(,(\d\d?)?)?\})\??/y;
 
-/** The alternatives of the expression. Undefined when it is invalid, too large, or has syntax such as flags. */
+/** Expands a regular expression into its alternatives. Undefined if it is invalid, too large, or uses syntax such as flags. */
 export function sequencesOf(expression: string): readonly Sequence[] | undefined {
   if (expression.length > MAX_EXPRESSION_LENGTH) return undefined;
   const reader = new Reader(expression);
@@ -43,7 +43,7 @@ class Reader {
     return this.#at === this.#text.length;
   }
 
-  /** `token` has the sticky flag. */
+  /** Consumes `token` if it matches at the current position. It must have the sticky flag. */
   take(token: RegExp): RegExpExecArray | undefined {
     token.lastIndex = this.#at;
     const match = token.exec(this.#text) ?? undefined;
@@ -104,7 +104,7 @@ function product(
   return all.every(({ length }) => length <= MAX_SEQUENCE_LENGTH) ? all : undefined;
 }
 
-/** Undefined for a class that is invalid, such as one with a range that runs backwards. */
+/** Lists the characters that an atom matches. Undefined for an invalid class, such as a reversed range. */
 function charactersOf(atom: string): Atom['characters'] | undefined {
   if (atom === '.' || atom === '\\S') return 'any';
   if (atom.length === 1) return [atom];

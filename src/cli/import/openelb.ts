@@ -19,7 +19,7 @@ import { EVERYTHING, MATCHES_NOTHING, selectionText } from './selectors.ts';
 import { type SourcePool, servedPool } from './serving.ts';
 import type { Resource, Tables } from './types.ts';
 
-/** OpenELB, which was called Porter: resources of network.kubesphere.io v1alpha1 and v1alpha2. */
+/** Imports OpenELB (formerly Porter): the network.kubesphere.io v1alpha1 and v1alpha2 resources. */
 export const OPENELB: Project = {
   title: 'OpenELB',
   types: ['network.kubesphere.io/Eip', 'network.kubesphere.io/BgpConf', 'network.kubesphere.io/BgpPeer'],
@@ -29,7 +29,6 @@ export const OPENELB: Project = {
 const DEFAULT_ANNOTATION = 'eip.openelb.kubesphere.io/is-default-eip';
 const LOWEST_PRIORITY = Number.MAX_SAFE_INTEGER;
 
-/** An object with its `spec`. */
 type Part = { readonly resource: Resource; readonly spec: Fields };
 
 function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
@@ -67,7 +66,7 @@ function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
 
 // --- Pools ---
 
-/** The lowest goes first. */
+/** Returns an Eip's sort key: the lowest priority comes first. */
 function priorityOf({ spec }: Part): number {
   return spec.number('priority', 0, LOWEST_PRIORITY) ?? 0;
 }
@@ -117,7 +116,7 @@ function sourcePool({ resource, spec }: Part): readonly SourcePool[] {
   return [{ table, source: spec, announcements }];
 }
 
-// --- Routers ---
+// --- BGP peers ---
 
 type Configuration = { readonly spec: Fields; readonly asn: number | undefined };
 
@@ -186,7 +185,7 @@ function peerOf(
 }
 
 function familyIn(afiSafi: Fields): readonly Family[] {
-  // Each host advertises its own path.
+  // ADD-PATH is unnecessary, because each host advertises its own path.
   afiSafi.ignore('addPaths', 'mpGracefulRestart');
   const config = afiSafi.table('config');
   const [afi, safi] = ['afi', 'safi'].map((key) => config.table('family').text(key));

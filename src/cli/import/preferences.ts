@@ -8,7 +8,7 @@ import {
   selectorText,
 } from './selectors.ts';
 
-/** A node's score is the sum of the weights of all preferences that it matches. */
+/** A weighted node preference. A node's score is the sum of the weights of all preferences that it matches. */
 export type Preference = { readonly weight: number; readonly nodes: Selection };
 
 type Entry = { readonly score: number; readonly selector: Selector };
@@ -16,14 +16,11 @@ type Entry = { readonly score: number; readonly selector: Selector };
 export type Ranking = {
   /** The value of `prefer_nodes`. */
   readonly selectors: readonly string[];
-  /** How it differs from the scores; undefined when it gives the same order. */
+  /** Describes how `selectors` deviates from the ranking by score; undefined if both give the same order. */
   readonly difference: string | undefined;
 };
 
-/**
- * lbd ranks a node by the first selector that it matches. So each combination of preferences is an entry, in the order of the
- * sums. `allowed` are the nodes that are ranked.
- */
+/** Converts weights to `prefer_nodes` for the `allowed` nodes. lbd ranks by first match, so list each combination by total weight. */
 export function rankingOf(preferences: readonly Preference[], allowed: Selection): Ranking {
   const telling = preferences.filter(
     ({ nodes }) => !covers(nodes, allowed) && intersection(nodes, allowed)?.length !== 0,
@@ -43,7 +40,7 @@ export function rankingOf(preferences: readonly Preference[], allowed: Selection
   };
 }
 
-/** Undefined when there are too many. */
+/** Lists every combination of preferences with its total weight. Returns undefined if there are too many. */
 function combinations(preferences: readonly Preference[]): readonly Entry[] | undefined {
   let entries: readonly Entry[] = [{ score: 0, selector: [] }];
   for (const { weight, nodes } of preferences) {
@@ -56,7 +53,7 @@ function combinations(preferences: readonly Preference[]): readonly Entry[] | un
   return entries.filter(({ selector }) => selector.length > 0);
 }
 
-/** The highest score first, without entries that no node reaches. */
+/** Sorts entries by descending score, and drops those that an earlier entry shadows. */
 function ranked(entries: readonly Entry[]): readonly Entry[] {
   const sorted = entries.toSorted((left, right) => right.score - left.score);
   return sorted.filter(

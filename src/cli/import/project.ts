@@ -1,11 +1,11 @@
 import type { Leftovers } from './leftovers.ts';
 import type { Resource, Tables } from './types.ts';
 
-/** One of the projects that lbd can take over from. */
+/** A load balancer whose configuration `lbctl import` can convert. */
 export type Project = {
   readonly title: string;
-  /** The types of resources that tell pools, routers and interfaces. */
+  /** The resource types that define its pools, BGP peers and interfaces. */
   readonly types: readonly string[];
-  /** Converts the resources that it knows among these. What has no place in lbd goes to `leftovers`. */
+  /** Converts the project's resources to lbd's tables, and records unsupported settings in `warnings`. */
   readonly convert: (resources: readonly Resource[], leftovers: Leftovers) => Tables;
 };

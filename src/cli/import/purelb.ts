@@ -27,16 +27,16 @@ import {
 import { disabled } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
 
-/** PureLB: resources of purelb.io v1 and v2, and the BGPConfiguration of its router k8gobgp. */
+/** Imports PureLB: the purelb.io v1 and v2 resources, and the BGPConfiguration of its BGP daemon k8gobgp. */
 export const PURELB: Project = {
   title: 'PureLB',
   types: ['purelb.io/ServiceGroup', 'purelb.io/LBNodeAgent', 'bgp.purelb.io/BGPConfiguration'],
   convert,
 };
 
-/** Services that name no group, in a namespace without one, get addresses of this group. */
+/** The ServiceGroup for Services that request none and whose namespace has none. */
 const DEFAULT_GROUP = 'default';
-/** lbd's own limit for `multi`. */
+/** lbd's limit on the number of ranges in a pool with `multi`. */
 const MAX_MULTI = 16;
 const DEFAULT_DUMMY = 'kube-lb0';
 
@@ -46,9 +46,9 @@ type Group = {
   readonly spec: Fields;
   readonly namespaces: readonly string[];
   readonly isEnforced: boolean;
-  /** Whether it is the one for Services of its namespaces, where others are for these, too. */
+  /** True if the group is the default for its namespaces when several groups serve them. */
   readonly isMarked: boolean;
-  /** Whether its addresses can be on the dummy interface. In v1, those of every group can. */
+  /** True if the group's VIPs can be on the dummy interface, which holds for every group in v1. */
   readonly mayBeRemote: boolean;
 };
 
@@ -64,7 +64,7 @@ function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
   const peers = ofType('bgp.purelb.io/BGPConfiguration').flatMap((resource) =>
     peersOf(leftovers.specOf(resource), agents.dummy, names),
   );
-  // The router advertises every address on the dummy interface to each neighbour.
+  // k8gobgp advertises every address on the dummy interface to every peer.
   const advertisement = {
     origin: 'Each remote ServiceGroup',
     pools: groups.filter(({ mayBeRemote }) => mayBeRemote).map(({ name }) => name),
@@ -122,7 +122,7 @@ function poolTable(group: Group, groups: readonly Group[]): readonly PoolTable[]
   const isMulti = settings.flag('multiPool');
   if (isMulti && addresses.length > MAX_MULTI)
     settings.leave('multiPool', `lbd allocates at most ${MAX_MULTI} VIPs to a Service`);
-  // With a boundary around one of its namespaces, a group is for no other ones.
+  // If any group enforces one of this group's namespaces, this group serves no other namespaces.
   const isBoundary = groups.some(
     (other) => other.isEnforced && other.namespaces.some((namespace) => namespaces.includes(namespace)),
   );
@@ -153,14 +153,14 @@ function poolTable(group: Group, groups: readonly Group[]): readonly PoolTable[]
   ];
 }
 
-/** The group for Services of a namespace that name none; undefined when that is the group called `default`. */
+/** Returns a namespace's default ServiceGroup; undefined if that is the group named `default`. */
 function groupFor(namespace: string, groups: readonly Group[]): Group | undefined {
   const serving = groups.filter(({ namespaces }) => namespaces.includes(namespace));
   const marked = serving.filter(({ isMarked }) => isMarked);
   return serving.length === 1 ? serving[0] : marked.length === 1 ? marked[0] : undefined;
 }
 
-/** Each has `pool`, `subnet` and `aggregation`. The oldest form has them in the settings themselves. */
+/** Returns a group's ranges, each with `pool`, `subnet` and `aggregation`. The oldest format has these fields at the top level. */
 function rangesOf(settings: Fields): readonly Fields[] {
   const ranges = ['v4pool', 'v6pool'].flatMap((key) => [
     ...(settings.has(key) ? [settings.table(key)] : []),
@@ -170,8 +170,8 @@ function rangesOf(settings: Fields): readonly Fields[] {
 }
 
 /**
- * The prefix length of the routes to remote addresses. `default` means that of the subnet. Where ranges differ, the longest
- * counts. Local addresses have no routes; in v1, which has one kind for both, only a length that is written counts.
+ * Returns the prefix length of a group's routes: the longest among its ranges. For a remote group, `default` means the subnet's
+ * length. Layer 2 VIPs have no routes, so in v1, which does not distinguish the two kinds, only an explicit length counts.
  */
 function lengthFor(family: 'v4' | 'v6', ranges: readonly Fields[], isRemote: boolean): number | undefined {
   const lengths = ranges.flatMap((range) => {
@@ -194,18 +194,18 @@ function lengthFor(family: 'v4' | 'v6', ranges: readonly Fields[], isRemote: boo
 type Agent = {
   readonly spec: Fields;
   readonly nodes: Selection;
-  /** Undefined: the one with the default route. */
+  /** The layer 2 interfaces; undefined selects the one with the default route. */
   readonly interfaces: readonly string[] | undefined;
   readonly dummy: string;
 };
 
-/** The settings of the most general agent, and the nodes that serve local and remote groups with them. */
+/** The interfaces of the most general LBNodeAgent, and the nodes that use them for local and for remote groups. */
 type Agents = Pick<Agent, 'interfaces' | 'dummy'> & {
   readonly localNodes: Selection;
   readonly remoteNodes: Selection;
 };
 
-/** A node follows the first agent that selects it: those with a selector first, then by namespace and name. Without one, it announces nothing. */
+/** Merges the LBNodeAgents. A node uses the first match (agents with a selector first, then by namespace and name), or announces nothing. */
 function agentsOf(resources: readonly Resource[], leftovers: Leftovers): Agents {
   const keyOf = ({ namespace, name }: Resource): string => `${namespace}/${name}`;
   const isGeneral = ({ spec, nodes }: Agent): boolean =>
@@ -259,7 +259,7 @@ function agentOf(spec: Fields): readonly Agent[] {
   return [{ spec, nodes: selectorIn(spec, 'nodeSelector', EVERYTHING), interfaces, dummy }];
 }
 
-// --- Routers ---
+// --- BGP peers ---
 
 type Peer = { readonly neighbour: Neighbour; readonly families: readonly Family[] };
 
@@ -268,7 +268,7 @@ function peersOf(spec: Fields, dummy: string, names: Set<string>): readonly Peer
   global.ignore('families', 'gracefulRestart', 'useMultiplePaths', 'nodeStatus', 'routerIDPool');
   global.drop('listenAddresses', 'routeSelectionOptions', 'defaultRouteDistance', 'confederation');
   global.miss('applyPolicy', 'bindToDevice');
-  // They have an effect only where a field that is missed refers to them.
+  // These definitions take effect only through fields such as `applyPolicy`, which are rejected where they occur.
   spec.drop('peerGroups', 'dynamicNeighbors', 'vrfs', 'policyDefinitions', 'definedSets', 'netlinkExport');
   if (global.has('routerID')) global.leave('routerID', ONE_ROUTER_ID);
   if (global.has('listenPort')) global.leave('listenPort', NEVER_LISTENS);
@@ -310,7 +310,7 @@ function peersOf(spec: Fields, dummy: string, names: Set<string>): readonly Peer
       sources: [fields, global, routes],
     };
     const listed = fields.tables('afiSafis');
-    // Without a list, GoBGP takes the family of the address.
+    // Without `afiSafis`, GoBGP uses the family of the peer's address.
     const families = listed.length === 0 ? familiesOf([address ?? '::']) : listed.flatMap(familyIn);
     if (config.has('adminDown')) config.leaveOut('adminDown', 'this neighbour is left out');
     else if (address === undefined && nic === undefined)

@@ -4,11 +4,11 @@ import { fail, ok, type Result } from '../../lib/result.ts';
 import { isMapping, type Leftovers, labelsOf } from './leftovers.ts';
 import type { Resource } from './types.ts';
 
-/** Reads what kubectl prints and takes: YAML or JSON, one document after the other, and lists of objects. */
+/** Reads Kubernetes manifests as kubectl does: YAML or JSON, multiple documents, and List objects. */
 
-/** Enough for the configuration and some hundred Nodes, and read within seconds. */
+/** Enough for a configuration plus several hundred Nodes, and small enough to parse within seconds. */
 export const MAX_INPUT_BYTES = 16 << 20;
-/** References such as `*name` can make a small text mean any number of values. */
+/** YAML aliases such as `*name` can expand a small text into any number of values. */
 const MAX_VALUES = 2_000_000;
 const MAX_REFERENCES = 1_000;
 const MAX_DEPTH = 100;
@@ -16,7 +16,7 @@ export const MAX_OBJECTS = 10_000;
 
 const SCHEMA = CORE_SCHEMA.withTags(mergeTag);
 
-/** The documents of a text, without empty ones. The failure says what is wrong and on which line, and quotes nothing. */
+/** Parses all non-empty documents. The error gives the problem and its line, but quotes no input, which may be secret. */
 export function parseDocuments(text: string): Result<readonly unknown[], string> {
   let documents: readonly unknown[];
   const options = { schema: SCHEMA, maxDepth: MAX_DEPTH, maxAliases: MAX_REFERENCES };
@@ -29,7 +29,7 @@ export function parseDocuments(text: string): Result<readonly unknown[], string>
   return fail(`expected at most ${MAX_VALUES} values and ${MAX_DEPTH} levels, got more through YAML aliases`);
 }
 
-/** JSON documents can follow each other without a separator. */
+/** Inserts `---` between concatenated JSON documents, so that the YAML parser accepts them. */
 export function separated(text: string): string {
   return text.trimStart().startsWith('{') ? text.replaceAll(/\}(\s*\n)\s*\{/g, '}$1--- {') : text;
 }
@@ -43,7 +43,7 @@ function hintFor(text: string): string {
   return (objects ?? 0) > (separators ?? 0) + 1 ? '; separate documents by a line "---"' : '';
 }
 
-/** Counts no further than just beyond `most`. Too many levels count as too many values. */
+/** Counts nested values, stopping just above `max`. Exceeding the depth limit counts as too many values. */
 function countValues(value: unknown, most: number, depth: number): number {
   if (typeof value !== 'object' || value === null) return 1;
   if (depth > MAX_DEPTH) return most + 1;
@@ -55,7 +55,7 @@ function countValues(value: unknown, most: number, depth: number): number {
   return count;
 }
 
-/** The objects in a file, with those of lists. What is no object is reported as a leftover. */
+/** Extracts the Kubernetes objects from a file's documents, unwrapping lists. Warns about anything else. */
 export function resourcesIn(
   documents: readonly unknown[],
   file: string,
@@ -72,7 +72,7 @@ export function resourcesIn(
   });
 }
 
-/** Fields that the elements of a list such as IPAddressPoolList take from it. */
+/** The fields that items inherit from a typed list such as IPAddressPoolList. */
 type Inherited = { readonly apiVersion?: unknown; readonly kind?: string };
 
 function objectsIn(value: unknown, inherited: Inherited): readonly unknown[] {
@@ -101,7 +101,7 @@ function toResource(object: unknown): Resource | undefined {
   };
 }
 
-/** Of objects that are there twice, the last one counts, as for `kubectl apply`. */
+/** Deduplicates objects. The last one wins, as with `kubectl apply`. */
 export function lastOfEach(resources: readonly Resource[]): readonly Resource[] {
   const byName = resources.map((resource) => {
     const { type, namespace, name } = resource;

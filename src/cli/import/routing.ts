@@ -8,41 +8,41 @@ import { nodeKeys, remedyFor } from './selector-fields.ts';
 import { covers, EVERYTHING, NOTHING, type Selection, selectionText } from './selectors.ts';
 import type { Aggregate, BgpTable, NodeKeys, PeerTable, PoolTable, Resource } from './types.ts';
 
-/** Makes [bgp] and the aggregates of pools from the peers and advertisements of any project. */
+/** Builds `[bgp]` and the pools' aggregates from the peers and advertisements of any source project. */
 
-/** A peer with the ASN of the host. `local_asn` is only for an ASN that the host has towards this peer alone. */
+/** An imported BGP peer. `ownAsn` is the host's ASN; `local_asn` is set only if it differs for this peer. */
 export type Neighbour = Omit<PeerTable, 'name' | keyof NodeKeys> & {
   readonly name: string;
   readonly ownAsn: number | undefined;
   readonly nodes: Selection;
-  /** Where it was read. If one of them is not understood, no node gets the peer. */
+  /** The source mappings of the peer. If any is not understood, no node uses the peer. */
   readonly sources: readonly Fields[];
 };
 
 export type Advertisement = Omit<Rule, 'origins' | 'pools' | 'peers'> & {
   readonly origin: string;
   readonly pools: readonly string[];
-  /** The address families that each peer gets. */
+  /** The address families that each peer receives, by peer name. */
   readonly peers: ReadonlyMap<string, readonly Family[]>;
-  /** Undefined: the aggregate that the pool has already. */
+  /** The aggregate prefix lengths; undefined keeps the pool's own. */
   readonly lengths?: Aggregate | undefined;
-  /** False when it also selects Services by namespace or name. Then `services` is the most that it can apply to. */
+  /** False if the advertisement also selects Services by namespace or name, in which case `services` is an upper bound. */
   readonly isExpressible?: boolean;
-  /** Whether it has communities, also ones that could not be read. Default: by `communities`. */
+  /** True if the source lists communities, even invalid ones. Defaults to whether `communities` is non-empty. */
   readonly hasCommunities?: boolean;
-  /** Where it was read. If that is not understood, the other fields are the most that it can apply to. */
+  /** The source mapping. If it is not understood, the other fields are only an upper bound on what the advertisement matches. */
   readonly source?: Fields;
 };
 
 export type Routing = {
   readonly bgp: BgpTable | undefined;
-  /** The pools that are advertised to some peer, with their aggregates. */
+  /** The aggregate of each pool that is advertised to some peer, by pool name. */
   readonly routed: ReadonlyMap<string, Aggregate | undefined>;
 };
 
 export const BOTH_FAMILIES: readonly Family[] = ['v4', 'v6'];
 
-/** Call this after all fields are read. */
+/** Builds the `[bgp]` table and the pools' aggregates. Call it after all source fields have been read. */
 export function routingOf(
   found: readonly Neighbour[],
   advertisements: readonly Advertisement[],
@@ -57,7 +57,7 @@ export function routingOf(
   const context = { neighbours, doubted, without: peersWithout(neighbours, advertisements), leftovers };
   const routed = new Map<string, Aggregate | undefined>();
   const rules = new Map(advertisements.map((each) => [each, [] as Rule[]]));
-  // Rules take the names of pools as patterns. lbd refuses a pool with another name.
+  // Skip pools with invalid names, which lbd rejects anyway and rules would treat as patterns.
   for (const pool of pools.filter(({ name }) => DNS_SUBDOMAIN.test(name))) {
     const own = advertisements.filter((each) => each.pools.includes(pool.name));
     const aggregate = chosenAggregate(
@@ -85,7 +85,7 @@ export function routingOf(
   return { bgp: { asn, peer, advertise }, routed };
 }
 
-/** lbd advertises nothing then. A pool that went to every peer without restrictions is ready for peers of another file, or for BIRD. */
+/** Handles an input without BGP peers. A pool with unrestricted advertisements stays routed, for peers in another file or BIRD. */
 function withoutPeers(
   advertisements: readonly Advertisement[],
   pools: readonly PoolTable[],
@@ -147,10 +147,10 @@ function peerTable(
   };
 }
 
-/** Routes with these communities stay near the cluster, so they are rarely the ones that clients use. */
+/** These communities keep a route near the cluster, so it is rarely the route that clients use. */
 const CONFINING = ['no-advertise', 'no-export', 'no-export-subconfed'];
 
-/** A pool has one aggregate: that of its first advertisement, preferably of one whose routes travel on. */
+/** Picks a pool's single aggregate: that of its first advertisement, preferring one without a no-export style community. */
 function chosenAggregate(pool: PoolTable, advertisements: readonly Advertisement[]): Aggregate | undefined {
   const travelling = advertisements.find(
     ({ communities }) => !communities.some((one) => CONFINING.includes(one)),
@@ -159,7 +159,7 @@ function chosenAggregate(pool: PoolTable, advertisements: readonly Advertisement
   return lengths === undefined ? pool.aggregate : aggregateOf(pool.addresses, lengths);
 }
 
-/** For each address family, the peers that got no route of it. lbd offers both families on every session. */
+/** For each address family, returns the peers that receive no route of it. lbd offers both families on every session. */
 function peersWithout(
   neighbours: readonly Neighbour[],
   advertisements: readonly Advertisement[],
@@ -179,7 +179,7 @@ type Context = {
   readonly leftovers: Leftovers;
 };
 
-/** What an advertisement means for one pool. Rules of lbd do not tell prefix lengths apart. */
+/** Converts an advertisement to rules for one pool. lbd's rules cannot distinguish prefix lengths. */
 function rulesFor(
   advertisement: Advertisement,
   pool: PoolTable,
@@ -241,7 +241,7 @@ function rulesFor(
   ];
 }
 
-/** Rules that differ only in their pools become one. */
+/** Merges rules that differ only in their pools. */
 function joinedPools(rules: readonly Rule[]): readonly Rule[] {
   const groups = Map.groupBy(
     rules,

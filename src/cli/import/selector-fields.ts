@@ -12,17 +12,14 @@ import {
 } from './selectors.ts';
 import type { NodeKeys, Resource } from './types.ts';
 
-/**
- * Reads label selectors. One that is invalid or has an unknown field is reported, and stands for `unreadable`: by default
- * nothing, because to skip a requirement would select more.
- */
+/** Reads label selectors. An invalid one is reported and replaced by `fallback`, which by default matches nothing, to be safe. */
 
-/** The selector in `fields[key]`. Without one, everything. */
+/** Reads the label selector in `fields[key]`. A missing selector matches everything. */
 export function selectorIn(fields: Fields, key: string, unreadable = NOTHING): Selection {
   return selectorOf(fields.table(key), unreadable);
 }
 
-/** The list of selectors in `fields[key]`. Without any, everything. */
+/** Reads the list of label selectors in `fields[key]`. An empty list matches everything. */
 export function selectorsIn(fields: Fields, key: string, unreadable = NOTHING): Selection {
   const tables = fields.tables(key);
   if (tables.length === 0) return fields.has(key) ? unreadable : EVERYTHING;
@@ -32,7 +29,7 @@ export function selectorsIn(fields: Fields, key: string, unreadable = NOTHING): 
   return unreadable;
 }
 
-/** The labels in `fields[key]`, which all have to match. */
+/** Reads `fields[key]` as labels that must all match. */
 export function labelsIn(fields: Fields, key: string): Selector {
   return Object.entries(fields.labels(key)).flatMap(([name, value]) =>
     checked(fields, key, { key: name, operator: 'In', values: [value] }),
@@ -47,11 +44,11 @@ function selectorOf(fields: Fields, unreadable: Selection): Selection {
   return fields.isReadable() ? union([selector]) : unreadable;
 }
 
-/** As metav1.LabelSelectorAsSelector() takes it. */
+/** Reads one `matchExpressions` entry by the rules of metav1.LabelSelectorAsSelector(). */
 function expressionOf(fields: Fields): Selector {
   const [key = '', operator = ''] = [fields.text('key'), fields.text('operator')];
   const values = fields.texts('values');
-  // Cilium's manual selects all Services this way. As a selector, it would replace aggregates with host routes.
+  // Cilium's manual uses this idiom to select all Services. Importing it literally would replace aggregates with host routes.
   if (operator === 'NotIn' && values.join() === 'never-used-value') return [];
   if (operator === 'In' || operator === 'NotIn') {
     if (values.length > 0) return checked(fields, 'key', { key, operator, values });
@@ -65,7 +62,7 @@ function expressionOf(fields: Fields): Selector {
 
 function checked(fields: Fields, field: string, requirement: Requirement): Selector {
   const { key, values } = requirement;
-  // Characters of the syntax, as in the value "a,b", would be valid there and mean something else.
+  // Reject syntax characters first: a value such as "a,b" would parse, but with a different meaning.
   const isPlain = [key, ...values].every((text) => /^[-\w./]*$/.test(text));
   if (isPlain && parseLabelSelector(`${key} in (${values.join(',')})`).ok) return [requirement];
   fields.doubt(field, 'expected a valid label with valid values');
@@ -73,13 +70,10 @@ function checked(fields: Fields, field: string, requirement: Requirement): Selec
 }
 
 const HOST_NAME_LABEL = 'kubernetes.io/hostname';
-/** lbd's own limit for lists of names (`config/schema/schema-text.ts`). */
+/** lbd's limit for a list of names (`config/schema/schema-text.ts`). */
 export const MAX_NAMES = 100;
 
-/**
- * The keys of a peer or a rule for these nodes. A selection of nothing but host names becomes `hosts`, unless the Nodes show that
- * the label differs from the name.
- */
+/** Converts a node selection to `node_selector`, or to `hosts` if it only lists hostname labels that equal the Node names. */
 export function nodeKeys(selection: Selection, nodes: readonly Resource[]): NodeKeys {
   const isNamed = selection.every(
     ([only, ...more]) => only?.key === HOST_NAME_LABEL && only.operator === 'In' && more.length === 0,
@@ -93,7 +87,7 @@ export function nodeKeys(selection: Selection, nodes: readonly Resource[]): Node
   return isSame ? { hosts } : { node_selector: selectionText(selection) };
 }
 
-/** How to undo a `node_selector` that matches no node, given the value that it would have had. */
+/** Returns the advice for re-enabling a table whose `node_selector` was set to match no node. */
 export function remedyFor(wanted: NodeKeys['node_selector']): string {
   return wanted === undefined ? 'delete "node_selector"' : `set node_selector = ${JSON.stringify(wanted)}`;
 }

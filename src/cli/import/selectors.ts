@@ -1,6 +1,6 @@
 import type { Labels } from './types.ts';
 
-/** Label selectors of Kubernetes (metav1.LabelSelector) as sets: intersection, union, difference and inclusion. */
+/** Set operations on Kubernetes label selectors (metav1.LabelSelector): intersection, union, difference and inclusion. */
 
 export type Requirement = {
   readonly key: string;
@@ -8,19 +8,19 @@ export type Requirement = {
   readonly values: readonly string[];
 };
 
-/** All requirements must match. An empty selector matches everything. */
+/** An AND of requirements. An empty selector matches everything. */
 export type Selector = readonly Requirement[];
 
-/** One of the selectors must match. An empty selection matches nothing. */
+/** An OR of selectors. An empty selection matches nothing. */
 export type Selection = readonly Selector[];
 
 export const EVERYTHING: Selection = [[]];
 export const NOTHING: Selection = [];
 
-/** lbd's own limit for a list of selectors (`config/schema/schema-text.ts`). */
+/** lbd's limit for a list of selectors (`config/schema/schema-text.ts`). */
 export const MAX_SELECTORS = 1_000;
 
-/** lbd has no empty list of selectors. No labels can match this text, whoever sets them. */
+/** A self-contradictory selector that no labels can match. It is needed because lbd does not accept an empty selector list. */
 export const MATCHES_NOTHING = 'lbd.io/none,!lbd.io/none';
 
 export function matches(selection: Selection, labels: Labels): boolean {
@@ -29,7 +29,7 @@ export function matches(selection: Selection, labels: Labels): boolean {
   );
 }
 
-/** `value` is undefined for a label that is not set. */
+/** True if a label value meets the requirement. `value` is undefined if the label is absent. */
 function allows({ operator, values }: Requirement, value: string | undefined): boolean {
   const isListed = value !== undefined && setOf(values).has(value);
   if (operator === 'In') return isListed;
@@ -39,17 +39,17 @@ function allows({ operator, values }: Requirement, value: string | undefined): b
 
 const sets = new WeakMap<readonly string[], ReadonlySet<string>>();
 
-/** Two requirements are compared value by value, and a list may have thousands. */
+/** Caches a list as a Set, because requirements are compared value by value and may have thousands of values. */
 function setOf(values: readonly string[]): ReadonlySet<string> {
   const set = sets.get(values) ?? new Set(values);
   sets.set(values, set);
   return set;
 }
 
-/** No label has this value, so it stands for all values that no requirement lists. */
+/** An invalid label value that stands for every value that no requirement lists. */
 const UNLISTED = ' ';
 
-/** Whether some value of the label `key`, or its absence, meets all requirements for that label. */
+/** True if some value of the label `key`, or its absence, meets all of the selector's requirements for that label. */
 function isPossible(selector: Selector, key: string): boolean {
   const own = selector.filter((each) => each.key === key);
   const candidates = own.find(({ operator }) => operator === 'In')?.values ?? [undefined, UNLISTED];
@@ -62,18 +62,18 @@ function opposite(requirement: Requirement): Requirement {
   return { ...requirement, operator: OPPOSITES[requirement.operator] };
 }
 
-/** Whether all labels that match the selector meet the requirement. */
+/** True if every label set that matches the selector also meets the requirement. */
 export function implies(selector: Selector, requirement: Requirement): boolean {
   return !isPossible([...selector, opposite(requirement)], requirement.key);
 }
 
-/** Whether `outer` matches all that `inner` matches. False also where only several selectors of `outer` together do so. */
+/** True if `outer` matches everything that `inner` does. Conservative: false if that takes several of `outer`'s selectors together. */
 export function covers(outer: Selection, inner: Selection): boolean {
   if (outer === inner) return true;
   return inner.every((one) => outer.some((other) => other.every((each) => implies(one, each))));
 }
 
-/** Without selectors that match nothing, or only what a selector of another selection matches. */
+/** Unites selections, dropping selectors that match nothing or are covered by another selection. */
 export function union(...selections: readonly Selection[]): Selection {
   let kept = NOTHING;
   for (const selection of selections) {
@@ -85,7 +85,7 @@ export function union(...selections: readonly Selection[]): Selection {
   return kept;
 }
 
-/** Undefined when it could take more than `MAX_SELECTORS` selectors. */
+/** Intersects two selections. Returns undefined if the result could exceed `MAX_SELECTORS`. */
 export function intersection(left: Selection, right: Selection): Selection | undefined {
   if (covers(right, left)) return left;
   if (covers(left, right)) return right;
@@ -100,7 +100,7 @@ export function intersection(left: Selection, right: Selection): Selection | und
   );
 }
 
-/** What `left` matches and `right` does not. Nothing when that takes too many selectors. */
+/** Returns what `left` matches and `right` does not, or nothing if that needs too many selectors. */
 export function difference(left: Selection, right: Selection): Selection {
   return right.reduce<Selection>((rest, selector) => {
     if (intersection(rest, [selector])?.length === 0) return rest;
@@ -109,7 +109,7 @@ export function difference(left: Selection, right: Selection): Selection {
   }, left);
 }
 
-/** The text of `kubectl get -l`. */
+/** Formats a selector in the syntax of `kubectl get -l`. */
 export function selectorText(selector: Selector): string {
   return selector
     .map(({ key, operator, values }) => {
@@ -121,7 +121,7 @@ export function selectorText(selector: Selector): string {
     .join(',');
 }
 
-/** The value of a key such as `node_selector`; undefined for everything. */
+/** Formats a selection as the value of a key such as `node_selector`. Returns undefined if it matches everything. */
 export function selectionText(selection: Selection): string | readonly string[] | undefined {
   if (covers(selection, EVERYTHING)) return undefined;
   const texts = [...new Set(selection.map(selectorText))];

@@ -28,45 +28,45 @@ import {
 import type { PoolTable, Resource } from './types.ts';
 
 /**
- * Decides which nodes serve a pool, on which interfaces and for which Services. The other projects announce a layer 2 VIP only
- * where an advertisement selects it; lbd announces every one. A pool that must not be announced is *disabled*: its
- * `node_selector` matches no node, so that Services keep their addresses and nobody answers for them.
+ * Decides which nodes serve an imported pool, on which interfaces and for which Services. The source projects announce a layer 2 VIP
+ * only if an advertisement selects it, while lbd announces them all. So a pool that must not be announced is disabled: its
+ * `node_selector` matches no node, and its Services keep their VIPs but no host answers for them.
  */
 
-/** Each of these nodes may announce each of these Services on each of these interfaces. */
+/** A layer 2 scope: each of these nodes may announce each of these Services on each of these interfaces. */
 type Reach = {
   readonly nodes: Selection;
   readonly services: Selection;
-  /** Undefined: all. */
+  /** Undefined means all interfaces. */
   readonly interfaces: readonly string[] | undefined;
 };
 
-/** A layer 2 advertisement or policy. */
+/** A MetalLB L2Advertisement or its equivalent in another project. */
 export type Announcement = Reach & {
   readonly origin: string;
   readonly preferences?: readonly Preference[];
-  /** Where it was read. If that is not understood, it is left out. */
+  /** The source mapping. If it is not understood, the announcement is skipped. */
   readonly source?: Fields;
 };
 
 export type SourcePool = {
   readonly table: PoolTable;
-  /** Where it was read. If that is not understood, the pool is disabled. */
+  /** The source mapping. If it is not understood, the pool is disabled. */
   readonly source: Fields;
   readonly announcements: readonly Announcement[];
-  /** The Services that may get its addresses. Default: all. */
+  /** The Services that may get VIPs from the pool. Defaults to all. */
   readonly audience?: Selection;
-  /** The keys for a smaller audience. Default: `service_selector`. */
+  /** Returns the pool keys that restrict it to fewer Services. Defaults to setting `service_selector`. */
   readonly narrowed?: (audience: Selection) => Partial<PoolTable>;
-  /** Whether the project announces this Service, if `services` selects those that it announces. Default: by its labels. */
+  /** True if the source project would announce this Service under the selection `services`. Defaults to matching its labels. */
   readonly isAnnounced?: (service: Resource, services: Selection) => boolean;
 };
 
-/** Only so many announcements of a pool are tried as the start of its reach. */
+/** The maximum number of announcements tried as the seed of a pool's combined scope. */
 const MAX_STARTS = 16;
 const SERVICES_SHOWN = 5;
 
-/** Call this after all fields are read. */
+/** Applies announcements and BGP routing to an imported pool. Call it after all source fields have been read. */
 export function servedPool(
   pool: SourcePool,
   { routed }: Pick<Routing, 'routed'>,
@@ -115,7 +115,7 @@ export function servedPool(
   return risk === undefined ? served : disable(served, risk);
 }
 
-/** The pool with a `node_selector` that matches no node. The note says why, and how to enable it. */
+/** Sets a pool's `node_selector` to match no node, with a warning that says why and how to enable the pool. */
 export function disabled(table: PoolTable, reason: string, leftovers: Leftovers): PoolTable {
   const { node_selector: nodes } = table;
   if (nodes === MATCHES_NOTHING) return table;
@@ -127,7 +127,7 @@ export function disabled(table: PoolTable, reason: string, leftovers: Leftovers)
   return { ...table, node_selector: MATCHES_NOTHING };
 }
 
-/** The announcements that are understood and apply to something, each for its Services within the pool's audience. */
+/** Returns the announcements that are understood and match something, restricted to the pool's Services. */
 function effective(
   { announcements, audience = EVERYTHING }: SourcePool,
   leftovers: Leftovers,
@@ -148,14 +148,14 @@ function effective(
   });
 }
 
-/** A reach within the announcements together. It serves the whole audience if it can, and else most of the announcements. */
+/** Finds one scope within the union of the announcements. Prefers one that covers all the pool's Services, then the most announcements. */
 function reachOf(announcements: readonly Announcement[], audience: Selection): Reach | undefined {
   const isWhole = ({ services }: Reach): number => Number(covers(services, audience));
   const starts = announcements.toSorted((left, right) => isWhole(right) - isWhole(left)).slice(0, MAX_STARTS);
   const found: { readonly reach: Reach; readonly size: number }[] = [];
   for (const start of starts) {
     if (found.some(({ reach }) => contains(reach, start))) continue;
-    // What one pass adds can let the next one add more.
+    // Make two passes, because the first may widen the scope enough for the second to merge more.
     const reach = [...announcements, ...announcements].reduce<Reach>(extended, start);
     found.push({ reach, size: announcements.filter((each) => contains(reach, each)).length });
   }
@@ -163,7 +163,7 @@ function reachOf(announcements: readonly Announcement[], audience: Selection): R
     ?.reach;
 }
 
-/** Where `other` has all of `reach` in two respects, the third can be that of both. */
+/** Widens a scope: if `other` covers it in two of the three dimensions, the third becomes their union. */
 function extended(reach: Reach, other: Reach): Reach {
   const [nodes, services, interfaces] = containment(other, reach);
   if (nodes && services && interfaces) return other;
@@ -179,7 +179,7 @@ function extended(reach: Reach, other: Reach): Reach {
   return (names?.length ?? 0) <= MAX_INTERFACES ? { ...reach, interfaces: names } : reach;
 }
 
-/** Whether `outer` has all nodes, all Services and all interfaces of `inner`. */
+/** Returns whether `outer` covers `inner` in each dimension: nodes, Services and interfaces. */
 function containment(outer: Reach, inner: Reach): readonly [boolean, boolean, boolean] {
   const { interfaces: names } = outer;
   const hasInterfaces =
@@ -201,7 +201,7 @@ function preferredNodes(
   const preferences = announcements.flatMap(({ preferences = [], ...each }) => {
     if (preferences.length === 0) return [];
     if (!isRouted && covers(each.services, reach.services)) {
-      // A preference counts only on the nodes of its own announcement.
+      // A preference applies only to the nodes of its own announcement.
       const own = covers(each.nodes, reach.nodes) ? EVERYTHING : each.nodes;
       return preferences.map(({ weight, nodes }) => ({ weight, nodes: intersection(own, nodes) ?? NOTHING }));
     }
@@ -217,10 +217,7 @@ function preferredNodes(
   return selectors.length === 0 ? undefined : selectors;
 }
 
-/**
- * A Service keeps its address whatever the pool's selectors say, and lbd announces it. Returns why that could expose a Service;
- * undefined when the Services in the input show that it does not.
- */
+/** Returns a reason if lbd might announce a VIP that the source project did not, since Services keep their VIPs regardless of selectors. */
 function unannouncedHolders(
   { table, isAnnounced = ({ labels }, services) => matches(services, labels) }: SourcePool,
   reach: Reach,
@@ -244,7 +241,7 @@ function unannouncedHolders(
   return `lbd would also announce ${plural(names.length, 'other Service')} with a VIP from it (${shown})`;
 }
 
-/** A Node does not tell its subnet, so the usual lengths are assumed. */
+/** A Node does not list its subnet, so assume the usual prefix lengths. */
 const USUAL_SUBNET = { v4: 24, v6: 64 } as const;
 
 function nodeBeside(table: PoolTable, resources: readonly Resource[]): string | undefined {
@@ -264,7 +261,7 @@ function isIn({ addresses }: PoolTable, first: Ip, last: Ip): boolean {
   });
 }
 
-/** The addresses under `key` in the elements of the list at `path`. */
+/** Reads the IP in `key` from each element of the list at `path`. */
 function ipsAt(body: unknown, path: readonly string[], key: string): readonly Ip[] {
   const list = path.reduce((value, name) => (isMapping(value) ? value[name] : undefined), body);
   if (!Array.isArray(list)) return [];

@@ -4,10 +4,7 @@ import { toToml } from '../render/render-config.ts';
 import { printable } from '../render/text.ts';
 import type { Tables } from './types.ts';
 
-/**
- * Writes the tables of an import as TOML. Texts from the input are quoted, and in comments they stay on one line, so that
- * none of them can become a key.
- */
+/** Renders imported tables as TOML. Input strings are quoted, or kept on one line in comments, so they cannot inject keys. */
 export function renderTables(title: string, { local, virtual, pool, bgp }: Tables): string {
   const { peer = [], advertise = [], ...session } = bgp ?? {};
   const blocks = [
@@ -22,10 +19,7 @@ export function renderTables(title: string, { local, virtual, pool, bgp }: Table
   return blocks.map((lines) => `${lines.join('\n')}\n`).join('\n');
 }
 
-/**
- * Writes the same as a ConfigMap for `kubectl apply`. A ConfigMap names no file of a host: where a router has a password, [bgp] is in
- * the comment above, to be put on each host.
- */
+/** Renders imported tables as a ConfigMap. It cannot refer to password files, so `[bgp]` with passwords goes in a comment instead. */
 export function renderConfigMap(title: string, tables: Tables): string {
   const { bgp, ...others } = tables;
   const isForHosts = bgp?.peer.some((peer) => peer.password_file !== undefined) === true;
@@ -61,7 +55,7 @@ function indented(text: string, start: string): readonly string[] {
 
 type Table = Readonly<Record<string, unknown>> & { readonly origin?: string };
 
-/** One table with those in it, which follow its own keys. No table without a key. */
+/** Renders one table, followed by its nested tables. Renders nothing for a table without keys. */
 function tableOf(header: string, table: Table | undefined): readonly (readonly string[])[] {
   const { origin, ...values } = table ?? {};
   const set = Object.entries(values).filter(([, value]) => value !== undefined);
@@ -83,7 +77,7 @@ function tableOf(header: string, table: Table | undefined): readonly (readonly s
 
 type TomlValue = Parameters<typeof toToml>[0];
 
-/** Longer arrays have a line for each element. */
+/** Arrays that exceed this line width get one line per element. */
 const WIDEST_ARRAY = 110;
 
 function isTable(value: unknown): value is Table {

@@ -1,19 +1,19 @@
-/** An object of the Kubernetes API, as `kubectl get -o yaml` prints it. */
+/** A Kubernetes API object, as `kubectl get -o yaml` prints it. */
 export type Resource = {
-  /** The API group and the kind, as in `metallb.io/IPAddressPool`. Without a group, the kind: `ConfigMap`. */
+  /** The API group and kind, as in `metallb.io/IPAddressPool`; only the kind for the core group. */
   readonly type: string;
   readonly name: string;
-  /** Empty for objects of the whole cluster. */
+  /** Empty for cluster-scoped objects. */
   readonly namespace: string;
   readonly labels: Labels;
   readonly annotations: Labels;
-  /** The whole object. */
+  /** The complete, unvalidated object. */
   readonly body: unknown;
 };
 
 export type Labels = Readonly<Record<string, string>>;
 
-/** Tables of lbd.toml, with its names of keys. A key that is undefined is not written, so that its default applies. */
+/** The imported tables, with lbd.toml's key names. An undefined key is omitted, so its default applies. */
 export type Tables = {
   readonly local?: { readonly interfaces: readonly string[] } | undefined;
   readonly virtual?: { readonly interface: string } | undefined;
@@ -22,7 +22,7 @@ export type Tables = {
 };
 
 export type PoolTable = {
-  /** What the pool was, for a comment. */
+  /** The source resource, printed as a comment above the table. */
   readonly origin: string;
   readonly name: string;
   readonly addresses: readonly string[];
@@ -40,7 +40,7 @@ export type PoolTable = {
   readonly node_selector?: string | readonly string[] | undefined;
   readonly prefer_nodes?: readonly string[] | undefined;
   readonly aggregate?: Aggregate | undefined;
-  /** Addresses by Service, as `namespace/name`. */
+  /** Reserved IPs, keyed by the Service's `namespace/name`. */
   readonly reserve?: Readonly<Record<string, readonly string[]>> | undefined;
 };
 
@@ -52,7 +52,7 @@ export type BgpTable = {
   readonly advertise: readonly AdvertiseTable[];
 };
 
-/** The nodes of a peer or a rule. */
+/** The keys that restrict a BGP peer or rule to certain nodes. */
 export type NodeKeys = {
   readonly hosts?: readonly string[] | undefined;
   readonly node_selector?: string | readonly string[] | undefined;
