@@ -1,4 +1,4 @@
-/** Times in milliseconds. docs/internals/timing.md says what each of them trades. */
+/** Times in milliseconds. docs/reference/timers.md says what each of them trades. */
 export type ElectionSettings = {
   /** Between two heartbeats to a neighbour. */
   readonly heartbeatMs: number;

@@ -8,19 +8,19 @@ import { ASKING_MS } from '../../../src/iface/probing/failover-probe-group.ts';
 
 /** Compares the settings and times in the documentation with the code. */
 
-const TIMING = read('timing.md');
+const TIMING = read('reference/timers.md');
 
 function read(page: string): string {
-  return readFileSync(new URL(`../../../docs/internals/${page}`, import.meta.url), 'utf8');
+  return readFileSync(new URL(`../../../docs/${page}`, import.meta.url), 'utf8');
 }
 
-test('docs/internals/timing.md explains for every setting what a higher and a lower value do', () => {
+test('docs/reference/timers.md explains for every setting what a higher and a lower value do', () => {
   const rows = TIMING.slice(TIMING.indexOf('| Setting | Higher | Lower |')).split('\n\n', 1)[0] ?? '';
   const named = rows.split('\n').flatMap((row) => row.split(' | ', 1)[0]?.match(/(?<=`)[a-z_]+(?=`)/g) ?? []);
   assert.deepEqual(named.sort(), Object.keys(KNOBS).sort());
 });
 
-test('docs/internals/timing.md lists the times of the profiles that the formulas give', () => {
+test('docs/reference/timers.md lists the times of the profiles that the formulas give', () => {
   const formulas: readonly (readonly [string, (settings: ElectionSettings) => number])[] = [
     ['detection', verdictMs],
     ['failover', (settings) => Math.max(verdictMs(settings) + ASKING_MS, settings.takeoverFloorMs)],
@@ -39,7 +39,7 @@ function timesOf(name: string): readonly number[] {
   return texts.map((text) => Number.parseFloat(text) * (text.endsWith(' ms') ? 1 : 1_000));
 }
 
-test('docs/internals/election.md explains heartbeats and isolation with the times of the profile lan', () => {
+test('docs/internals explains heartbeats and isolation with the times of the profile lan', () => {
   const { heartbeatMs, inquiryMs, isolationMs, takeoverFloorMs, settleMs } = PROFILES.lan;
   const sentences = [
     `a heartbeat every ${heartbeatMs} ms`,
@@ -48,6 +48,6 @@ test('docs/internals/election.md explains heartbeats and isolation with the time
     `only when no host has heard from the owner for ${takeoverFloorMs} ms`,
     `hears from none for \`settle\` (${settleMs / 1_000} s`,
   ];
-  const text = read('election.md').replaceAll('\n', ' ');
+  const text = (read('internals/failures.md') + read('internals/ownership.md')).replaceAll('\n', ' ');
   for (const sentence of sentences) assert.ok(text.includes(sentence), sentence);
 });
