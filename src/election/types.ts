@@ -256,3 +256,6 @@ export type PersistentState = {
   /** The claims last known. Those of members that are dead at the next start do not count. */
   readonly claims: readonly Claim[];
 };
+
+/** A member's tags as a set, for the codecs in `wire/`. */
+export type TagSet = { readonly hashes: ReadonlySet<number> };

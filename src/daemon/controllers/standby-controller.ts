@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Election } from '../../election/election.ts';
-import { type HostFacts, reluctanceOf } from '../../election/ownership/ineligibility.ts';
+import { type HostFacts, reluctanceOf, TIER } from '../../election/ownership/ineligibility.ts';
 import { hasPreferences } from '../../election/ownership/node-choice.ts';
 import type { MemberName } from '../../election/types.ts';
 import {
@@ -188,5 +188,5 @@ function standsBy(plan: AddressPlan): boolean {
   const { self, rules } = plan.hosts.facts;
   const routed = virtualOf(plan);
   const isPreferring = ({ ip }: PlannedAddress) => hasPreferences(plan.wanted.addresses.get(ip)?.choice);
-  return routed.length > 0 && (reluctanceOf(self, rules) > 0 || routed.some(isPreferring));
+  return routed.length > 0 && (reluctanceOf(self, rules) !== TIER.normal || routed.some(isPreferring));
 }

@@ -82,7 +82,8 @@ export function* ownRoutes(
     routeTags: [
       ...reachTags(all),
       ...blocked.values().map(({ scopes }) => blockedTag(scopes)),
-      ...[RETIRED, EXTERNAL_ROUTING].filter((tag) => self.unready.hashes?.has(tag)),
+      ...(self.unready.isRetired ? [RETIRED] : []),
+      ...(self.unready.hasExternalRouting ? [EXTERNAL_ROUTING] : []),
     ],
     isAnyDown: all.some(({ reach }) => reach === 'down'),
   };

@@ -1,5 +1,5 @@
 import type { Member } from '../../election/types.ts';
-import { isUnready, ownsForNodes, unreadyOf } from '../../election/wire/member-tags.ts';
+import { isUnready, unreadyOf } from '../../election/wire/member-tags.ts';
 import { hashText } from '../../election/wire/rank.ts';
 import { type Ip, prefixContains } from '../../lib/ip.ts';
 import { elsewhereThan, withoutEndpoint, withoutHost } from '../messages/endpoint-messages.ts';
@@ -66,7 +66,7 @@ export function nodesWithHost(
 ): ReadonlySet<string> | undefined {
   const members = [...living];
   const near = members.filter(({ meta }) => meta.segments.some(({ subnet }) => prefixContains(subnet, ip)));
-  if (isSpread && near.some(({ meta }) => ownsForNodes(unreadyOf(meta)))) return undefined;
+  if (isSpread && near.some(({ meta }) => unreadyOf(meta).ownsForNodes)) return undefined;
   return new Set((near.length > 0 ? near : members).map(({ meta }) => meta.node));
 }
 

@@ -1,7 +1,7 @@
 import type { Election } from '../../election/election.ts';
 import type { HostFacts } from '../../election/ownership/ineligibility.ts';
 import type { AddressState, Outage, Wanted, WantedAddress } from '../../election/types.ts';
-import { advertisedOutage, advertisedStates } from '../../election/wire/member-tags.ts';
+import { advertisedOutage, advertisedStates, decodeTags } from '../../election/wire/member-tags.ts';
 import { hashText } from '../../election/wire/rank.ts';
 import { EXTERNAL_ROUTING, RETIRED } from '../../election/wire/route-tags.ts';
 import type { DesiredVirtual } from '../../iface/routed/routed-types.ts';
@@ -249,7 +249,7 @@ function hostsOf(
 ): EligibleHosts {
   const { host, node, isDrained, isStopping = false, isBooting, others, wanted, states = [] } = input;
   const { excludedNodes, labels, unready = new Map<Ip, string>() } = wanted;
-  const hashes = new Set([
+  const tags = decodeTags([
     ...unready.keys().map(hashText),
     ...advertisedStates(states),
     ...advertisedOutage(input.outage),
@@ -263,7 +263,7 @@ function hostsOf(
     isDrained,
     isStopping,
     isBooting,
-    unready: { list: undefined, hashes },
+    unready: tags,
   };
   const rules = { excludedNodes, yieldingNodes: yieldingOf(input), labels };
   return new EligibleHosts({ self, others, rules, stopped: input.stopped, classes });

@@ -1,7 +1,7 @@
 import type { HostFacts } from '../../election/ownership/ineligibility.ts';
 import type { Silence } from '../../election/types.ts';
 import type { Unready } from '../../election/wire/member-tags.ts';
-import { type End, STARTING, type Waits, waitOf } from '../../election/wire/route-tags.ts';
+import { type End, type Waits, waitOf } from '../../election/wire/route-tags.ts';
 import type { PathState } from '../../iface/probing/path-check.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 
@@ -75,8 +75,7 @@ export class AbsentHosts {
 
   #follow(host: HostFacts, evidence: Evidence, now: Instant): Known | undefined {
     const { name, isUsable } = host;
-    const isStarting = host.unready.hashes?.has(STARTING) === true;
-    if (isUsable && !isStarting) return { unready: host.unready };
+    if (isUsable && !host.unready.isStarting) return { unready: host.unready };
     const silence = isUsable ? undefined : evidence.silenceOf(name);
     // After its own start, this host learns of an absence from other members.
     const before = this.#known.get(name) ?? (silence && { unready: host.unready, absence: undefined });

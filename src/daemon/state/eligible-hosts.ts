@@ -3,26 +3,23 @@ import {
   type AddressFacts,
   type Contender,
   contenderOf,
-  FAILING,
   type HostFacts,
   lastingObstacle,
   mayTake,
   type NodeRules,
   type Obstacle,
   obstacleOf,
-  type Reluctance,
+  type PriorityTier,
   reluctanceFor,
+  TIER,
 } from '../../election/ownership/ineligibility.ts';
 import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice } from '../../election/types.ts';
-import { outageOf, UNHEARD, type Unready } from '../../election/wire/member-tags.ts';
+import { mergeTags, outageOf, UNHEARD, type Unready } from '../../election/wire/member-tags.ts';
 import {
-  blockedTag,
-  EXTERNAL_ROUTING,
-  HAS_PEERS,
+  isBlockedIn,
   mentions,
   REACHES,
-  RETIRED,
   type Reach,
   reachOf,
   type Scopes,
@@ -56,7 +53,7 @@ export class EligibleHosts {
   readonly #answers = new Map<NodeChoice | undefined, Map<string, unknown>>();
   readonly #hasOutage: boolean;
   /** The tags of all other hosts. */
-  #tags: ReadonlySet<number> | undefined;
+  #tags: Unready | undefined;
   #present: EligibleHosts | undefined;
 
   constructor(facts: HostsFacts) {
@@ -90,7 +87,7 @@ export class EligibleHosts {
   /** Whether this host serves the address only until a less reluctant one can: its sessions are down, or its lbd restarts. */
   awaitsRoute(address: AddressFacts): boolean {
     const than = reluctanceFor(address, this.#contenderOf(this.facts.self));
-    if (than === 0 || than === FAILING) return false;
+    if (than === TIER.normal || than === TIER.checkFailing) return false;
     const isDue = (host: HostFacts) =>
       host.isUsable &&
       mayTake(address, this.#contenderOf(host), than) &&
@@ -187,7 +184,7 @@ export class EligibleHosts {
     const known = this.facts.classes?.get(address.ip);
     if (known === undefined || this.reachOf(host, address) !== 'none') return false;
     return this.#shared({ ...address, nodes: undefined }, 'has speaker', () => {
-      const isBlocked = known.isBlocked === true || this.#tagsOfOthers().has(blockedTag(known.scopes));
+      const isBlocked = known.isBlocked === true || isBlockedIn(this.#tagsOfOthers(), known.scopes);
       return this.#hasSpeaker(known) || (isBlocked && !this.#hasExternalRouting());
     });
   }
@@ -213,14 +210,13 @@ export class EligibleHosts {
   /** Whether some host, even a dead or stopped one, has a peer that would get these routes. */
   #hasSpeaker({ peers, scopes }: RouteClass): boolean {
     const { others = [], stopped = [] } = this.facts;
-    const would = (unready: Unready) =>
-      unready.hashes?.has(HAS_PEERS) === true && reachOf(unready, scopes) !== 'none';
+    const would = (unready: Unready) => unready.hasPeers && reachOf(unready, scopes) !== 'none';
     return peers !== 'none' || others.some(({ unready }) => would(unready)) || stopped.some(would);
   }
 
   #hasExternalRouting(): boolean {
     const lists = [...this.#all.map(({ unready }) => unready), ...(this.facts.stopped ?? [])];
-    return lists.some(({ hashes }) => hashes?.has(EXTERNAL_ROUTING));
+    return lists.some(({ hasExternalRouting }) => hasExternalRouting);
   }
 
   /** Each host with what speaks against it, for people who ask. `isNear`: only those with an endpoint of a bound address. */
@@ -235,11 +231,11 @@ export class EligibleHosts {
   }
 
   #beforePreference(host: HostFacts, address: AddressFacts): Obstacle | undefined {
-    const hasBetter = (than: Reluctance) => {
+    const hasBetter = (than: PriorityTier) => {
       // A failing check withdraws the route in any case: its traffic would be lost here.
-      const least = than === FAILING ? 0 : this.#reachNeededBy(host, address);
+      const least = than === TIER.checkFailing ? 0 : this.#reachNeededBy(host, address);
       // Otherwise the deletion of the last healthy Node would make all hosts with a deleted one advertise again.
-      const isRetired = than === 1 && this.#isRetired(host);
+      const isRetired = than === TIER.unhealthyNode && host.unready.isRetired;
       const question = `${than} ${least} ${isRetired}`;
       return this.#shared(address, question, () => this.#find(address, than, least, isRetired));
     };
@@ -258,10 +254,6 @@ export class EligibleHosts {
     return REACHES.indexOf(own ?? this.reachOf(host, address));
   }
 
-  #isRetired({ unready }: HostFacts): boolean {
-    return unready.hashes?.has(RETIRED) === true;
-  }
-
   #isAdvertisedByAll({ ip }: AddressFacts): boolean {
     const known = this.facts.classes?.get(ip);
     if (known === undefined) return true;
@@ -269,8 +261,8 @@ export class EligibleHosts {
     return known.peers !== 'none' && ![...known.scopes, vipScope(ip)].some((scope) => mentions(tags, scope));
   }
 
-  #tagsOfOthers(): ReadonlySet<number> {
-    this.#tags ??= new Set(this.facts.others?.flatMap(({ unready }) => [...(unready.hashes ?? [])]));
+  #tagsOfOthers(): Unready {
+    this.#tags ??= mergeTags(this.facts.others?.map(({ unready }) => unready) ?? []);
     return this.#tags;
   }
 
@@ -316,16 +308,20 @@ export class EligibleHosts {
   }
 
   /** Whether a host may serve the address, is less reluctant `than` that, and has at `least` that reach. */
-  #find(address: AddressFacts, than: Reluctance, least: number, isRetired: boolean): boolean {
+  #find(address: AddressFacts, than: PriorityTier, least: number, isRetired: boolean): boolean {
     const { self, others } = this.facts;
     // A host that boots or is drained leaves its addresses to hosts that it does not know. One with a bad Node does not.
-    if (others === undefined && than >= 2)
+    if (others === undefined && than >= TIER.drained)
       return address.nodes?.values().some((node) => node !== self.node) ?? true;
     return this.#someNear(
       address,
       (host) =>
         host.isUsable &&
-        mayTake(address, this.#contenderOf(host), isRetired && !this.#isRetired(host) ? 2 : than) &&
+        mayTake(
+          address,
+          this.#contenderOf(host),
+          isRetired && !host.unready.isRetired ? TIER.drained : than,
+        ) &&
         REACHES.indexOf(this.reachOf(host, address)) >= least,
     );
   }

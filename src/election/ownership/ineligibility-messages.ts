@@ -2,11 +2,11 @@ import type { Outage } from '../types.ts';
 import {
   type AddressFacts,
   contenderOf,
-  FAILING,
   type HostFacts,
   type NodeRules,
   type Obstacle,
   reluctanceFor,
+  TIER,
 } from './ineligibility.ts';
 import { allowsSome, excludingSelector, preferenceRank } from './node-choice.ts';
 
@@ -85,16 +85,16 @@ export function reluctanceWords(
 ): string | undefined {
   const alone = 'but no better host is available';
   switch (reluctanceFor(address, contenderOf(host, rules))) {
-    case 0:
+    case TIER.normal:
       return undefined;
-    case 1:
+    case TIER.unhealthyNode:
       return `its node ${host.node} ${rules.yieldingNodes.get(host.node)}, ${alone}`;
-    case 3:
+    case TIER.unproven:
       return `${host.isBooting ? 'it has booted and cannot forward traffic yet' : WAS_SILENT_WORDS}, ${alone}`;
-    case 2:
-    case 4:
+    case TIER.drained:
+    case TIER.unprovenAndDrained:
       return `${drainWords(host)}, ${alone}`;
-    case FAILING:
+    case TIER.checkFailing:
       return `its health check fails, ${alone}`;
   }
 }

@@ -1,7 +1,7 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { Labels, LabelsByName } from '../../lib/label-selector.ts';
 import type { HostRule, NodeChoice } from '../types.ts';
-import { isUnready, ownsForNodes, stateOf, type Unready } from '../wire/member-tags.ts';
+import { isUnready, stateOf, type Unready } from '../wire/member-tags.ts';
 import { type SilenceSubject, wasSilent } from '../wire/silence-tags.ts';
 import { excludingSelector } from './node-choice.ts';
 
@@ -38,16 +38,23 @@ export type Obstacle =
   /** A preferred host serves the routed VIP. In the election, preference only ranks the candidates. */
   | 'not-preferred';
 
-/**
- * A host serves only what no host with a lower number may. 1: its Node was deleted, does not work or is labelled out of load
- * balancing. 2: it is drained. 3: it has booted and cannot forward traffic yet, so a drained host keeps its addresses until
- * then. The same if the layer 2 VIP was silent there. 4: it is drained, too.
- * 5: the check of the address fails there: it keeps the address until another host passes, and takes none.
- */
-export type Reluctance = 0 | 1 | 2 | 3 | 4 | typeof FAILING;
+/** Priority tiers, best first. A host serves a VIP only if no host in a better tier may. */
+export const TIER = {
+  normal: 0,
+  /** Its Node is deleted, not ready, or labelled out of load balancing. */
+  unhealthyNode: 1,
+  drained: 2,
+  /** It has booted and cannot forward traffic yet, or the layer 2 VIP was silent there. A drained host keeps its VIPs meanwhile. */
+  unproven: 3,
+  unprovenAndDrained: 4,
+  /** The check of the [[address]] fails there. It acquires no VIP, but keeps its own until the check passes on another host. */
+  checkFailing: 5,
+} as const;
 
-export const FAILING = 5;
-const RELUCTANT = [undefined, 'yields', 'drained', 'booting', 'drained', 'check-fails'] as const;
+export type PriorityTier = (typeof TIER)[keyof typeof TIER];
+
+/** By tier: why a host leaves a VIP to a host in a better tier. */
+const TIER_REASONS = [undefined, 'yields', 'drained', 'booting', 'drained', 'check-fails'] as const;
 
 export type HostFacts = {
   readonly name: string;
@@ -81,7 +88,7 @@ export type Contender = Pick<HostFacts, 'name' | 'node' | 'isDrained' | 'unready
   readonly isExcluded: boolean;
   /** Undefined when it has no Node, or lbd does not know the Nodes. */
   readonly labels: Labels | undefined;
-  readonly reluctance: Reluctance;
+  readonly reluctance: PriorityTier;
 };
 
 export type NodeRules = {
@@ -98,7 +105,7 @@ export function obstacleOf(
   address: AddressFacts,
   rules: NodeRules,
   isNear: boolean,
-  hasBetter: (than: Reluctance) => boolean,
+  hasBetter: (than: PriorityTier) => boolean,
 ): Obstacle | undefined {
   if (!host.isUsable) return 'gone';
   if (!isNear) return 'no-subnet';
@@ -106,8 +113,8 @@ export function obstacleOf(
   const obstacle = lastingObstacle(address, contender);
   if (obstacle !== undefined) return obstacle;
   const reluctance = reluctanceFor(address, contender);
-  if (reluctance === 0 || !hasBetter(reluctance)) return undefined;
-  return RELUCTANT[reluctance];
+  if (reluctance === TIER.normal || !hasBetter(reluctance)) return undefined;
+  return TIER_REASONS[reluctance];
 }
 
 /**
@@ -143,21 +150,21 @@ export function contenderOf(host: Omit<HostFacts, 'isUsable'>, rules: NodeRules)
 export function reluctanceOf(
   { isDrained, isBooting, node }: Pick<HostFacts, 'isDrained' | 'isBooting' | 'node'>,
   { yieldingNodes }: Pick<NodeRules, 'yieldingNodes'>,
-): Reluctance {
-  if (isBooting) return isDrained ? 4 : 3;
-  if (isDrained) return 2;
-  return yieldingNodes.has(node) ? 1 : 0;
+): PriorityTier {
+  if (isBooting) return isDrained ? TIER.unprovenAndDrained : TIER.unproven;
+  if (isDrained) return TIER.drained;
+  return yieldingNodes.has(node) ? TIER.unhealthyNode : TIER.normal;
 }
 
 /** The same for one address. An address of [[address]] needs neither a Node nor kube-proxy. */
 export function reluctanceFor(
   address: Pick<AddressFacts, 'rule'> & SilenceSubject,
   host: Contender,
-): Reluctance {
-  if (failsCheck(address, host)) return FAILING;
-  if (wasSilent(host.unready, address)) return host.isDrained ? 4 : 3;
+): PriorityTier {
+  if (failsCheck(address, host)) return TIER.checkFailing;
+  if (wasSilent(host.unready, address)) return host.isDrained ? TIER.unprovenAndDrained : TIER.unproven;
   if (address.rule === undefined) return host.reluctance;
-  return host.isDrained ? 2 : 0;
+  return host.isDrained ? TIER.drained : TIER.normal;
 }
 
 /** Whether it is an [[address]] whose check fails on the host. */
@@ -170,7 +177,7 @@ export function failsCheck({ rule }: Pick<AddressFacts, 'rule'>, host: Pick<Host
 export function mayTake(
   address: Omit<AddressFacts, 'ip'>,
   host: Contender,
-  than: Reluctance = FAILING,
+  than: PriorityTier = TIER.checkFailing,
 ): boolean {
   const { rule } = address;
   if (lastingObstacle(address, host) !== undefined || reluctanceFor(address, host) >= than) return false;
@@ -184,7 +191,7 @@ export function lastingObstacle(
 ): 'not-listed' | 'excluded' | 'not-selected' | 'no-endpoint' | 'not-ready' | undefined {
   if (rule !== undefined) return rule.allows(name) ? undefined : 'not-listed';
   if (isExcluded) return 'excluded';
-  if (isSpread && nodes?.size !== 0 && ownsForNodes(unready)) return undefined;
+  if (isSpread && nodes?.size !== 0 && unready.ownsForNodes) return undefined;
   if (excludingSelector(choice, labels) !== undefined) return 'not-selected';
   if (nodes === undefined) return undefined;
   if (!nodes.has(node)) return 'no-endpoint';

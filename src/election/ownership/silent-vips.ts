@@ -5,15 +5,8 @@ import { verdictMs } from '../failure-detector/watch-timing.ts';
 import { segmentOf } from '../member-segments.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
-import { hasTag } from '../wire/member-tags.ts';
-import {
-  cannotVerifyTag,
-  HAS_SILENCE,
-  ownerTag,
-  segmentTag,
-  VERIFIES_NOTHING,
-  vipTag,
-} from '../wire/silence-tags.ts';
+import { unreadyOf } from '../wire/member-tags.ts';
+import { canVerify, reportsOwner, reportsVip } from '../wire/silence-tags.ts';
 
 /**
  * The VIPs that a live owner claims and that do not answer, by the reports of all members (`failover/vip-verifier.ts`). A standby
@@ -101,12 +94,10 @@ export class SilentVips {
 
   /** The live hosts that check reports about an owner on a segment. Drained hosts count. */
   probers(owner: MemberName, segment: SegmentKey): readonly MemberName[] {
-    const refusals = [VERIFIES_NOTHING, cannotVerifyTag(segment)];
     const canProbe = (meta: MemberMeta) =>
       segmentOf({ meta }, segment) !== undefined &&
       !isBefore030(meta.version) &&
-      meta.unready !== 'all' &&
-      !refusals.some((tag) => hasTag(meta, tag));
+      canVerify(unreadyOf(meta), segment);
     return [...this.#members].flatMap(([name, meta]) => (name !== owner && canProbe(meta) ? name : []));
   }
 
@@ -116,7 +107,7 @@ export class SilentVips {
     this.changed();
     if (meta === undefined) this.#members.delete(name);
     else this.#members.set(name, meta);
-    if (meta !== undefined && hasTag(meta, HAS_SILENCE)) this.#reporters.set(name, meta);
+    if (meta !== undefined && unreadyOf(meta).hasSilenceReports) this.#reporters.set(name, meta);
     else this.#reporters.delete(name);
     this.changed();
   }
@@ -162,17 +153,18 @@ export class SilentVips {
   /** The VIPs whose reports count, with their owners. Notes the others as unconfirmed. */
   #reported(): ReadonlyMap<Ip, MemberName> {
     const { self, ownedBy, expectedOn } = this.#options;
-    const isOff = hasTag(this.#members.get(self) ?? {}, VERIFIES_NOTHING);
+    const isOff = unreadyOf(this.#members.get(self) ?? {}).isVerificationOff;
     const reporters = isOff ? [] : [...this.#reporters];
-    const against = (owner: MemberName) => reporters.filter(([, meta]) => hasTag(meta, ownerTag(owner)));
+    const against = (owner: MemberName) =>
+      reporters.filter(([, meta]) => reportsOwner(unreadyOf(meta), owner));
     this.reportedOwners = [...this.#members.keys()].filter((owner) => against(owner).length > 0);
     const [reported, once] = [new Map<Ip, MemberName>(), new Set<Ip>()];
     for (const owner of this.reportedOwners) {
       const [witnesses, probers] = [against(owner), new Map<SegmentKey, readonly MemberName[]>()];
       for (const ip of ownedBy(owner))
         for (const key of expectedOn(ip, owner)) {
-          const tags = [segmentTag(owner, key), vipTag(owner, ip)];
-          const [first, second] = witnesses.filter(([, meta]) => tags.some((tag) => hasTag(meta, tag)));
+          const isReporting = reportsVip(owner, key, ip);
+          const [first, second] = witnesses.filter(([, meta]) => isReporting(unreadyOf(meta)));
           if (first === undefined) continue;
           if (!probers.has(key)) probers.set(key, this.probers(owner, key));
           if (second !== undefined || probers.get(key)?.every((name) => name === first[0]))

@@ -1,40 +1,74 @@
 import type { Family, Ip } from '../../lib/ip.ts';
 import type { AddressHashes, AddressState, MemberMeta, Outage } from '../types.ts';
+import { forgetTag, HAS_FORGET } from './forget-tags.ts';
 import { MAX_UNREADY } from './message.ts';
 import { hashText } from './rank.ts';
+import { EXTERNAL_ROUTING, HAS_PEERS, RETIRED, STARTING } from './route-tags.ts';
+import { HAS_SILENCE, VERIFIES_NOTHING } from './silence-tags.ts';
 
 /**
- * The list `unready` of a member. It has the addresses with `externalTrafficPolicy: Local` for which its kube-proxy is not ready, and what it
- * can take of [[address]]. Outages, conflicts and features (their `tags.ts`) add tags: hashes of fixed texts. A version of lbd that does not
- * know a tag takes it for an address that no Service has.
+ * Codec of `MemberMeta.unready`. It lists the hashes of the VIPs for which the member's kube-proxy is not ready, and tags: hashes of
+ * fixed texts. lbd gossips the list unchanged, and takes an unknown tag for a VIP that no Service has. Only the `*-tags.ts` files and a
+ * feature's `tags.ts` search the list.
  */
 
-/** The list, and the same as a set for fast look-ups. */
-export type Unready = {
-  readonly list: MemberMeta['unready'];
-  readonly hashes: ReadonlySet<number> | undefined;
-};
+/** A member's decoded tags. A hash cannot be inverted, so tags that name a VIP or a host are looked up by functions such as `stateOf()`. */
+export type Unready = Readonly<ReturnType<typeof decodeTags>>;
 
-export function unreadyOf({ unready: list }: MemberMeta): Unready {
-  if (list === undefined) return READY;
-  return { list, hashes: list === 'all' ? undefined : new Set(list) };
+export function decodeTags(list: MemberMeta['unready']) {
+  const hashes: ReadonlySet<number> = new Set(list === 'all' ? [] : list);
+  return {
+    list,
+    hashes,
+    isUnreadyForAll: list === 'all' || hashes.has(ALL_ADDRESSES),
+    isStopping: hashes.has(STOPPING),
+    isStarting: hashes.has(STARTING),
+    isRetired: hashes.has(RETIRED),
+    hasPeers: hashes.has(HAS_PEERS),
+    hasExternalRouting: hashes.has(EXTERNAL_ROUTING),
+    hasCiliumProxy: hashes.has(CILIUM_PROXY),
+    hasForgetRequests: hashes.has(HAS_FORGET),
+    hasSilenceReports: hashes.has(HAS_SILENCE),
+    isVerificationOff: hashes.has(VERIFIES_NOTHING),
+    ownsForNodes: hashes.has(OWNS_FOR_NODES),
+    outage: OUTAGES.find(([, hash]) => hashes.has(hash))?.[0],
+  };
 }
 
-/** Ready for every address. */
-export const READY: Unready = { list: undefined, hashes: undefined };
+/** Lists are immutable, so each is decoded once. */
+const decodedLists = new WeakMap<readonly number[], Unready>();
 
-/** Whether the member is not ready for the address with this hash. */
-export function isUnready({ list, hashes }: Unready, hash: number): boolean {
-  if (list === 'all') return true;
-  return hashes !== undefined && (hashes.has(hash) || hashes.has(ALL_ADDRESSES));
+export function unreadyOf({ unready: list }: Pick<MemberMeta, 'unready'>): Unready {
+  if (list === undefined) return NO_TAGS;
+  if (list === 'all') return UNREADY_FOR_ALL;
+  let tags = decodedLists.get(list);
+  if (tags === undefined) {
+    tags = decodeTags(list);
+    decodedLists.set(list, tags);
+  }
+  return tags;
 }
 
-/** What the member says of an [[address]]. One that does not know the table is unable. */
+/** The union of several members' tags. */
+export function mergeTags(members: readonly Unready[]): Unready {
+  return decodeTags(members.flatMap(({ hashes }) => [...hashes]));
+}
+
+/** Whether the member's kube-proxy is not ready for the VIP with this hash. */
+export function isUnready({ isUnreadyForAll, hashes }: Unready, hash: number): boolean {
+  return isUnreadyForAll || hashes.has(hash);
+}
+
+/** The member's check state for an [[address]]. A member that does not know the [[address]] is `unable`. */
 export function stateOf({ hashes }: Unready, { able, unable, late }: AddressHashes): AddressState {
-  if (hashes === undefined) return 'unable';
   const isAble = hashes.has(able) || (hashes.has(ALL_OTHERS) && !hashes.has(unable));
   if (hashes.has(late)) return isAble ? 'keeps' : 'late';
   return isAble ? 'able' : 'unable';
+}
+
+/** Whether the member relays `lbctl forget` for this member name, Node name or IP. */
+export function requestsForget({ hashes }: Unready, subject: string): boolean {
+  return hashes.has(forgetTag(subject));
 }
 
 export function sameUnready(one: MemberMeta['unready'], other: MemberMeta['unready']): boolean {
@@ -57,20 +91,13 @@ const ALL_ADDRESSES = hashText('all addresses');
 /** The host is able to take each [[address]] that it does not list. */
 const ALL_OTHERS = hashText('all others');
 const MAX_STATES = MAX_UNREADY / 2;
-/** A host that lbd does not know by gossip: it may be able to serve any address. */
-export const UNHEARD: Unready = { list: undefined, hashes: new Set([ALL_OTHERS]) };
 
-/** A tag of spread that the election reads as well. */
+/** An active-active tag that the election reads too: the member is not a node, and may own spread VIPs without a local endpoint. */
 export const OWNS_FOR_NODES = hashText('spread owns for nodes');
 
-/** Whether the member is not a node, and may own spread VIPs although it has no endpoint. */
-export function ownsForNodes({ hashes }: Unready): boolean {
-  return hashes?.has(OWNS_FOR_NODES) === true;
-}
-
-/** Whether a member's list has the tag with this hash. */
-export function hasTag({ unready }: Pick<MemberMeta, 'unready'>, hash: number): boolean {
-  return unready !== undefined && unready !== 'all' && unready.includes(hash);
+/** For the codec of a feature (`tags.ts`), whose tags the election does not know. */
+export function hasTag(meta: Pick<MemberMeta, 'unready'>, hash: number): boolean {
+  return unreadyOf(meta).hashes.has(hash);
 }
 
 /** The member is drained only because its lbd is stopping. Only texts depend on it. */
@@ -78,7 +105,7 @@ export const STOPPING = hashText('stopping');
 
 /** Whether the member hands its VIPs over because its lbd is stopping, and not because an operator drained it. */
 export function isStopping(meta: Pick<MemberMeta, 'drained' | 'unready'> | undefined): boolean {
-  return meta?.drained === true && hasTag(meta, STOPPING);
+  return meta?.drained === true && unreadyOf(meta).isStopping;
 }
 
 /** Cilium replaces kube-proxy on the member, so endpoints without a `nodeName` count as local there. */
@@ -140,6 +167,11 @@ const OUTAGES = (['no-link', 'no-router', 'no-ipv6'] as const).map(
   (outage) => [outage, outageHash(outage)] as const,
 );
 
+const NO_TAGS = decodeTags(undefined);
+const UNREADY_FOR_ALL = decodeTags('all');
+/** The assumed tags of a host that is not known through gossip: it may serve any VIP. */
+export const UNHEARD = decodeTags([ALL_OTHERS]);
+
 export function advertisedOutage(outage: Outage | undefined): readonly number[] {
   return outage === undefined ? [] : [outageHash(outage)];
 }
@@ -161,8 +193,7 @@ export function withTags(unready: MemberMeta['unready'], tags: readonly number[]
 }
 
 /** The member's outage, if it affects routed VIPs of that family. */
-export function outageOf({ hashes }: Unready, family: Family): Outage | undefined {
-  const outage = hashes && OUTAGES.find(([, hash]) => hashes.has(hash))?.[0];
+export function outageOf({ outage }: Unready, family: Family): Outage | undefined {
   return outage === 'no-ipv6' && family === 'v4' ? undefined : outage;
 }
 

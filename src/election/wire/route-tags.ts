@@ -1,5 +1,5 @@
 import type { Family, Ip } from '../../lib/ip.ts';
-import type { Unready } from './member-tags.ts';
+import type { TagSet } from '../types.ts';
 import { hashText, mix } from './rank.ts';
 
 /**
@@ -32,6 +32,7 @@ export const EXTERNAL_ROUTING = hashText('external routing');
 
 /** Its rules allow the routes of the narrowest of these scopes, but no session can carry their address family. */
 export const blockedTag = (scopes: Scopes): number => hashText(`blocked ${scopes.at(-1)}`);
+export const isBlockedIn = ({ hashes }: TagSet, scopes: Scopes): boolean => hashes.has(blockedTag(scopes));
 /** Overflow: other hosts take the remaining routes for withheld, which is only a warning. */
 export const MAX_BLOCKED_TAGS = 4;
 
@@ -45,12 +46,12 @@ export function reachTag(scope: number, reach: Reach): number {
 }
 
 /** Whether any of `tags` is about the scope. */
-export function mentions(tags: ReadonlySet<number>, scope: number): boolean {
-  return LISTED.some((reach) => tags.has(reachTag(scope, reach)));
+export function mentions({ hashes }: TagSet, scope: number): boolean {
+  return LISTED.some((reach) => hashes.has(reachTag(scope, reach)));
 }
 
-export function reachOf({ hashes }: Unready, scopes: Scopes): Reach {
-  return LISTED.find((reach) => scopes.some((scope) => hashes?.has(reachTag(scope, reach)))) ?? 'all';
+export function reachOf({ hashes }: TagSet, scopes: Scopes): Reach {
+  return LISTED.find((reach) => scopes.some((scope) => hashes.has(reachTag(scope, reach)))) ?? 'all';
 }
 
 export type ScopedReach = { readonly scopes: Scopes; readonly reach: Reach };
@@ -93,6 +94,6 @@ export function waitTags(waits: Waits): readonly number[] {
 }
 
 /** Undefined when the host does not say. */
-export function waitOf({ hashes }: Unready, end: End): number | undefined {
-  return WAITS_MS.find((waitMs) => hashes?.has(waitTag(end, waitMs)));
+export function waitOf({ hashes }: TagSet, end: End): number | undefined {
+  return WAITS_MS.find((waitMs) => hashes.has(waitTag(end, waitMs)));
 }

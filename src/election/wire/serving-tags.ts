@@ -1,5 +1,4 @@
-import type { NodeChoice } from '../types.ts';
-import type { Unready } from './member-tags.ts';
+import type { NodeChoice, TagSet } from '../types.ts';
 import { hashText } from './rank.ts';
 
 /**
@@ -31,11 +30,7 @@ export function advertisedServing(
 }
 
 /** Whether the member says that it serves VIPs of this choice at this rank; undefined when it sends no such tags. */
-export function saysItServes(
-  { hashes }: Unready,
-  choice: NodeChoice,
-  rank: ServingRank,
-): boolean | undefined {
-  const isListed = hashes?.has(choice.isOfService ? LISTS_SERVICES : LISTS_POOLS) === true;
+export function saysItServes({ hashes }: TagSet, choice: NodeChoice, rank: ServingRank): boolean | undefined {
+  const isListed = hashes.has(choice.isOfService ? LISTS_SERVICES : LISTS_POOLS);
   return isListed ? hashes.has(servingTag(choice, rank)) : undefined;
 }

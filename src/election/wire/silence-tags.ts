@@ -1,6 +1,5 @@
 import type { Ip } from '../../lib/ip.ts';
-import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
-import type { Unready } from './member-tags.ts';
+import type { MemberMeta, MemberName, SegmentKey, TagSet } from '../types.ts';
 import { MAX_UNREADY } from './message.ts';
 import { hashText } from './rank.ts';
 
@@ -35,9 +34,25 @@ export const wasSilentTag = (subject: Ip | SegmentKey): number => hashText(`was 
 export type SilenceSubject = { readonly ip?: Ip; readonly groups?: readonly { readonly key: SegmentKey }[] };
 
 /** Whether the member says that this VIP, or all its VIPs on that segment, did not answer there. */
-export function wasSilent({ hashes }: Unready, { ip, groups }: SilenceSubject): boolean {
-  if (hashes?.has(WAS_SILENT) !== true || ip === undefined || groups === undefined) return false;
+export function wasSilent({ hashes }: TagSet, { ip, groups }: SilenceSubject): boolean {
+  if (!hashes.has(WAS_SILENT) || ip === undefined || groups === undefined) return false;
   return [ip, ...groups.map(({ key }) => key)].some((subject) => hashes.has(wasSilentTag(subject)));
+}
+
+/** Whether the member reports any VIP of `owner` as silent. */
+export function reportsOwner({ hashes }: TagSet, owner: MemberName): boolean {
+  return hashes.has(ownerTag(owner));
+}
+
+/** Returns a predicate: whether a member reports that `owner` does not answer for the VIP on this segment. */
+export function reportsVip(owner: MemberName, key: SegmentKey, ip: Ip): (tags: TagSet) => boolean {
+  const [ofSegment, ofVip] = [segmentTag(owner, key), vipTag(owner, ip)];
+  return ({ hashes }) => hashes.has(ofSegment) || hashes.has(ofVip);
+}
+
+/** Whether the member can probe VIPs on the segment. With the list `all` it has no room for reports. */
+export function canVerify({ list, hashes }: TagSet & { readonly list: unknown }, key: SegmentKey): boolean {
+  return list !== 'all' && !hashes.has(VERIFIES_NOTHING) && !hashes.has(cannotVerifyTag(key));
 }
 
 /** The most important first. */

@@ -73,9 +73,9 @@ test('memberMeta() tells an outage if there is room, and displaces nothing', () 
     const conflicts = ['10.2.0.1' as Ip];
     const without = unreadyOf(memberMeta(OWN, 30_000, ips, conflicts));
     const meta = memberMeta({ ...OWN, outage: 'no-router' }, 30_000, ips, conflicts);
-    const { hashes = new Set() } = unreadyOf(meta);
+    const { hashes } = unreadyOf(meta);
     assert.ok(
-      without.list === 'all' ? meta.unready === 'all' : without.hashes?.isSubsetOf(hashes),
+      without.list === 'all' ? meta.unready === 'all' : without.hashes.isSubsetOf(hashes),
       `${count}`,
     );
     assert.ok(metaBytes(meta) <= MAX_META_BYTES && hashes.size <= MAX_UNREADY);
@@ -89,7 +89,7 @@ test('memberMeta() sends the tags of served VIPs whole or not at all', () => {
   const sent = (count: number) => {
     const unready = Array.from({ length: count }, (_, index) => `10.1.0.${index}` as Ip);
     const { hashes } = unreadyOf(memberMeta({ ...OWN, serving }, 30_000, unready));
-    return serving.filter((tag) => hashes?.has(tag));
+    return serving.filter((tag) => hashes.has(tag));
   };
   assert.deepEqual([0, MAX_UNREADY - 4, MAX_UNREADY - 3].map(sent), [serving, serving, []]);
 });

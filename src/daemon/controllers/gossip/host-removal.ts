@@ -2,7 +2,7 @@ import type { HostConfig } from '../../../config/types.ts';
 import { isHere, MEMBER_LIMIT } from '../../../election/membership/member-table.ts';
 import type { Member, MemberName } from '../../../election/types.ts';
 import { forgetTag, HAS_FORGET, MAX_FORGET_TAGS } from '../../../election/wire/forget-tags.ts';
-import { hasTag } from '../../../election/wire/member-tags.ts';
+import { requestsForget, unreadyOf } from '../../../election/wire/member-tags.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant } from '../../../lib/time.ts';
@@ -96,9 +96,11 @@ export class HostRemoval {
     this.#expire();
     const members = [...(this.#options.members()?.values() ?? [])];
     const running = members.filter(({ state }) => isHere(state));
-    const senders = running.filter(({ name, meta }) => name !== host.name && hasTag(meta, HAS_FORGET));
+    const senders = running.filter(
+      ({ name, meta }) => name !== host.name && unreadyOf(meta).hasForgetRequests,
+    );
     const isRequested = (subject: string): boolean =>
-      this.#requests.has(subject) || senders.some(({ meta }) => hasTag(meta, forgetTag(subject)));
+      this.#requests.has(subject) || senders.some(({ meta }) => requestsForget(unreadyOf(meta), subject));
     for (const member of members) {
       if (isHere(member.state) || member.name === host.name) continue;
       if (isRequested(member.name)) this.#remove(member, 'an operator ran lbctl forget');
@@ -156,7 +158,7 @@ export class HostRemoval {
     const members = this.#options.members();
     const own = members?.get(this.#options.host.name as MemberName)?.meta;
     if (members === undefined || own === undefined) return 'all';
-    if (!subjects.every((subject) => hasTag(own, forgetTag(subject)))) return 'all';
+    if (!subjects.every((subject) => requestsForget(unreadyOf(own), subject))) return 'all';
     const older = members.values().filter(({ state, meta }) => isHere(state) && isBefore030(meta.version));
     return Array.from(older, ({ name }) => name);
   }

@@ -9,7 +9,7 @@ import { Departures } from '../../../../src/daemon/state/delayed-withdrawals.ts'
 import type { RoutingFault } from '../../../../src/daemon/state/hosts/outage-watch.ts';
 import { LABEL_WAIT_MS } from '../../../../src/election/ownership/failback.ts';
 import type { HostFacts } from '../../../../src/election/ownership/ineligibility.ts';
-import { UNHEARD } from '../../../../src/election/wire/member-tags.ts';
+import { decodeTags, UNHEARD } from '../../../../src/election/wire/member-tags.ts';
 import { HAS_PEERS } from '../../../../src/election/wire/route-tags.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -184,7 +184,7 @@ export class Cluster {
       isAbsent,
       isDrained,
       isBooting,
-      unready: { list, hashes: new Set(list) },
+      unready: decodeTags(list),
     };
   }
 }

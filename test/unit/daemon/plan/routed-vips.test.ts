@@ -12,7 +12,7 @@ import { otherNodes } from '../../../../src/daemon/state/cluster-hosts.ts';
 import { homelessIn, whereIs } from '../../../../src/daemon/status/vip-location.ts';
 import type { HostFacts } from '../../../../src/election/ownership/ineligibility.ts';
 import type { AddressState, Wanted } from '../../../../src/election/types.ts';
-import { addressHashes, advertisedStates } from '../../../../src/election/wire/member-tags.ts';
+import { addressHashes, advertisedStates, decodeTags } from '../../../../src/election/wire/member-tags.ts';
 import type { NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import { formatPrefix, type Ip } from '../../../../src/lib/ip.ts';
 import { resultOf } from '../../../../src/lib/steps.ts';
@@ -26,7 +26,7 @@ function hosts(...nodes: readonly string[]): readonly HostFacts[] {
     isUsable: true,
     isDrained: false,
     isBooting: false,
-    unready: { list: undefined, hashes: undefined },
+    unready: decodeTags(undefined),
   };
   return nodes.map((node) => ({ ...common, name: node.replace('n', 'h'), node }));
 }
@@ -181,7 +181,7 @@ test('planAddresses() takes a routed [[address]] off a host whose check fails on
   const standing = (own: AddressState, others: AddressPlanInput['others']) =>
     shown(input({ on: onAny, states: new Map([['dns', own]]), others })).split(' ')[0];
   const saying = (state: AddressState) => {
-    const unready = { list: undefined, hashes: new Set(advertisedStates([['dns', state]])) };
+    const unready = decodeTags(advertisedStates([['dns', state]]));
     return hosts('n2').map((host) => ({ ...host, unready }));
   };
   assert.equal(standing('able', saying('able')), 'here');

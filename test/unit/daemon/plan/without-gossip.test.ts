@@ -4,6 +4,7 @@ import { staticAddresses } from '../../../../src/daemon/plan/static-addresses.ts
 import { splitLone } from '../../../../src/daemon/plan/without-gossip.ts';
 import { EligibleHosts } from '../../../../src/daemon/state/eligible-hosts.ts';
 import type { WantedAddress } from '../../../../src/election/types.ts';
+import { decodeTags } from '../../../../src/election/wire/member-tags.ts';
 import { hashText } from '../../../../src/election/wire/rank.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 
@@ -22,7 +23,7 @@ function splitOn(
     isUsable: true,
     isDrained: false,
     isBooting: false,
-    unready: { list: undefined, hashes: new Set(unready.keys().map(hashText)) },
+    unready: decodeTags([...unready.keys().map(hashText)]),
   };
   const rules = { excludedNodes: new Set(['n1']), yieldingNodes: new Map<string, string>() };
   const hosts = new EligibleHosts({ self, others: undefined, rules });

@@ -9,6 +9,7 @@ import {
 } from '../../../../src/daemon/state/absent-hosts.ts';
 import type { HostFacts } from '../../../../src/election/ownership/ineligibility.ts';
 import type { Silence } from '../../../../src/election/types.ts';
+import { decodeTags } from '../../../../src/election/wire/member-tags.ts';
 import { STARTING, type Waits, waitTags } from '../../../../src/election/wire/route-tags.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
@@ -16,7 +17,7 @@ const WAITS: Waits = { restart: 7_000, crash: 2_000, silence: 4_000 };
 const STEP_MS = 100;
 
 function host(isUsable: boolean, list: readonly number[]): HostFacts {
-  const unready = { list, hashes: new Set(list) };
+  const unready = decodeTags(list);
   return { name: 'h1', node: 'h1', isUsable, isDrained: false, isBooting: false, unready };
 }
 

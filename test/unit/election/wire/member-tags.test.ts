@@ -7,16 +7,12 @@ import {
   addressHashes,
   advertisedStates,
   advertisedUnready,
+  decodeTags,
   isUnready,
   stateOf,
-  type Unready,
 } from '../../../../src/election/wire/member-tags.ts';
 import { hashText } from '../../../../src/election/wire/rank.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
-
-function heard(list: ReturnType<typeof advertisedUnready>): Unready {
-  return { list, hashes: list === undefined || list === 'all' ? undefined : new Set(list) };
-}
 
 function states(able: number, unable: number): readonly (readonly [string, AddressState])[] {
   return Array.from({ length: able + unable }, (_, index) => [`a${index}`, index < able ? 'able' : 'unable']);
@@ -28,7 +24,7 @@ test('advertisedStates() tells which addresses a host can take, whether it knows
     [20, 900],
     [970, 30],
   ] as const) {
-    const told = heard(advertisedUnready([], advertisedStates(states(able, unable))));
+    const told = decodeTags(advertisedUnready([], advertisedStates(states(able, unable))));
     const found = states(able, unable).filter(([name]) => stateOf(told, addressHashes(name)) === 'able');
     assert.equal(found.length, able);
   }
@@ -40,7 +36,7 @@ test('advertisedStates() tells each state, whether it lists the able tables or t
       ...states(others, 0),
       ...(['able', 'keeps', 'unable', 'late'] as const).map((state) => [state, state] as const),
     ];
-    const told = heard(advertisedUnready([], advertisedStates(all)));
+    const told = decodeTags(advertisedUnready([], advertisedStates(all)));
     for (const [name, state] of all) assert.equal(stateOf(told, addressHashes(name)), state);
   }
 });
@@ -114,16 +110,16 @@ test('egressTag() is what a host says of pods that leave with the address of the
 });
 
 test('a host that says nothing of an address cannot take it', () => {
-  assert.equal(stateOf(heard(undefined), addressHashes('api')), 'unable');
-  assert.equal(stateOf(heard('all'), addressHashes('api')), 'unable');
+  assert.equal(stateOf(decodeTags(undefined), addressHashes('api')), 'unable');
+  assert.equal(stateOf(decodeTags('all'), addressHashes('api')), 'unable');
 });
 
 test('advertisedUnready() says as long as it can for which addresses of Services a host is not ready', () => {
   const ips = Array.from({ length: 60 }, (_, index) => `10.0.0.${index}` as Ip);
   const [first, other] = ['10.0.0.0', '10.0.1.0'].map(hashText) as [number, number];
-  const told = heard(advertisedUnready(ips, advertisedStates(states(2, 0))));
+  const told = decodeTags(advertisedUnready(ips, advertisedStates(states(2, 0))));
   assert.deepEqual([isUnready(told, first), isUnready(told, other)], [true, false]);
-  const full = heard(advertisedUnready(ips, advertisedStates(states(8, 0))));
+  const full = decodeTags(advertisedUnready(ips, advertisedStates(states(8, 0))));
   assert.deepEqual([isUnready(full, first), isUnready(full, other)], [true, true]);
   assert.equal(stateOf(full, addressHashes('a7')), 'able');
 });

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { decodeTags } from '../../../../src/election/wire/member-tags.ts';
 import { hashText } from '../../../../src/election/wire/rank.ts';
 import { MAX_REACH_TAGS, type Reach, reachOf, reachTags } from '../../../../src/election/wire/route-tags.ts';
 
@@ -12,7 +13,7 @@ function heard(routes: readonly ReturnType<typeof route>[]) {
   const list = reachTags(routes);
   return {
     count: list.length,
-    reaches: routes.map(({ scopes }) => reachOf({ list, hashes: new Set(list) }, scopes)),
+    reaches: routes.map(({ scopes }) => reachOf(decodeTags(list), scopes)),
   };
 }
 
