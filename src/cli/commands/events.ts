@@ -21,24 +21,21 @@ export type EventsOptions = {
   readonly namespace?: string;
 };
 
-/** Which events to show: those about a subject, those of a namespace, or all. At most one is set. */
+/** Selects the events of one subject, of one namespace, or all of them. At most one field is set. */
 type Scope = { readonly subject?: string; readonly namespace?: string | undefined };
 
-/** How often `--follow` asks for news: soon enough for people, and cheap for lbd. */
+/** The polling interval of `--follow`: responsive enough for a user, and cheap for the daemon. */
 const FOLLOW_MS = 500;
-/**
- * Reading the journal takes longer than all the rest. Without `--since`, it is asked for the last day only, and not at all if
- * lbd remembers this many events.
- */
+/** Reading the journal is slow, so a plain `lbctl events` skips it if the daemon has this many events in memory. */
 const ENOUGH_EVENTS = 200;
 const JOURNAL_MS = 86_400_000;
-/** Lines of the journal that are read, without and with `--since`. */
+/** The number of journal lines to read without `--since`. */
 const JOURNAL_LINES = 1_000;
 const JOURNAL_LINES_MAX = 50_000;
-/** An event may be in the memory and in the journal, with times that differ by less than this. */
+/** An event's timestamps in the daemon's memory and in the journal differ by less than this. */
 const SAME_EVENT_MS = 1_000;
 
-/** `lbctl events`. With `--follow`, it goes on until `signal` aborts it or the process ends. */
+/** Implements `lbctl events`. With `--follow`, it runs until `signal` aborts or the process exits. */
 export async function showEvents(
   socket: string,
   given: string | undefined,
@@ -68,7 +65,7 @@ export async function showEvents(
     io.out(`no events${scopeText(scope)} since ${timeText(coversMs)} (searched ${source})\n`);
   }
   if (problem !== undefined) io.err(`lbctl: ${problem}\n`);
-  // It comes last, where it is seen. Programs that read lines of JSON get it on standard error.
+  // Print the hint about older events last, where it is noticed. With `--follow`, use stderr to keep the JSON lines parseable.
   if (older !== undefined && !json && !follow) io.out(`${older}\n`);
   else if (older !== undefined && follow) io.err(`lbctl: ${older}\n`);
   if (follow) await followEvents(socket, scope, document, print, io, signal);
@@ -79,7 +76,7 @@ function scopeText({ subject, namespace }: Scope): string {
   return namespace === undefined ? '' : ` in namespace ${namespace}`;
 }
 
-/** lbd filters by subject itself, but not by namespace. */
+/** Filters events by namespace on the client, because the daemon filters only by subject. */
 async function inNamespace(
   socket: string,
   { namespace }: Scope,
@@ -89,7 +86,7 @@ async function inNamespace(
   const { services } = await fetchStatus(socket)
     .then(asStatusDocument)
     .catch((error: unknown) => {
-      // The journal has events when lbd is not running, too.
+      // Continue without the Service list: the journal has events even when lbd is not running.
       if (error instanceof LbdError) return { services: [] };
       throw error;
     });
@@ -98,18 +95,18 @@ async function inNamespace(
 
 type History = {
   readonly events: readonly ShownEvent[];
-  /** From this time on, no event is missing. */
+  /** The time from which the event list is complete. */
   readonly coversMs: number;
-  /** Who was asked, for the sentence that there are no events. A journal may be empty because it was never kept. */
+  /** The sources that were searched, for the "no events" message. The journal may be empty because it is not persistent. */
   readonly source: "lbd's memory" | 'the journal' | "lbd's memory and the journal";
-  /** Undefined when lbd does not answer; `problem` says why. */
+  /** Undefined if the daemon did not respond; `problem` says why. */
   readonly document: EventsDocument | undefined;
   readonly problem: string | undefined;
-  /** How to see what happened before these events, if that is not among them. */
+  /** A hint on how to see older events, if there may be any. */
   readonly older: string | undefined;
 };
 
-/** The events that lbd remembers, and older ones from the journal. Rejects when neither can be read. */
+/** Reads recent events from the daemon's memory and older ones from the journal. Rejects if neither is readable. */
 async function history(
   socket: string,
   { subject, namespace }: Scope,
@@ -163,7 +160,7 @@ async function history(
   }
 }
 
-/** How to see what happened before these events. */
+/** Returns a hint on how to see the events before `firstMs`. */
 function olderText(firstMs: number, sinceMs: number | undefined): string {
   const how = sinceMs === undefined ? 'add --since 24h' : 'run journalctl -u lbd';
   return `to see what happened before ${timeText(firstMs)}, ${how}`;
@@ -173,7 +170,7 @@ function timeText(ms: number): string {
   return `${formatDay(ms)} ${formatClock(ms)}`;
 }
 
-/** The subject with the addresses that the events give a Service of that name. */
+/** Expands a subject to its aliases: for a Service, its full name and the VIPs that the events associate with it. */
 async function namesIn(events: readonly ShownEvent[], subject: string): Promise<readonly string[]> {
   const { parseIp } = await import('../../lib/ip.ts');
   const names = new Set([parseIp(subject) ?? subject]);
@@ -187,7 +184,7 @@ async function namesIn(events: readonly ShownEvent[], subject: string): Promise<
   return [...names];
 }
 
-/** Leaves out older events that are also among the remembered ones, which begin at `beganMs`. */
+/** Drops journal events that duplicate ones in the daemon's memory, which starts at `memoryStartMs`. */
 function withoutSame(
   older: readonly ShownEvent[],
   remembered: readonly ShownEvent[],
@@ -201,7 +198,7 @@ function withoutSame(
   );
 }
 
-/** Lines of the journal that differ in their address alone become one event, as in the memory of lbd. */
+/** Merges journal lines that differ only in their VIP into one event, as the daemon does in memory. */
 function joined(events: readonly ShownEvent[]): readonly ShownEvent[] {
   const last = new Map<string, EventGroup>();
   const groups: EventGroup<ShownEvent['severity']>[] = [];
@@ -216,11 +213,11 @@ function joined(events: readonly ShownEvent[]): readonly ShownEvent[] {
     const { event, severity, atMs, subjects } = group;
     return { event, severity, atMs, text: textOf(group), ...subjects };
   });
-  // Moves are logged a moment later than they happen.
+  // Sort again, because a VIP move is logged slightly after it happens.
   return shownEvents.sort((left, right) => left.atMs - right.atMs);
 }
 
-/** Prints what happens from now on, also after a restart of lbd. */
+/** Polls the daemon and prints new events, continuing across its restarts. */
 async function followEvents(
   socket: string,
   scope: Scope,

@@ -4,7 +4,7 @@ import type { CliIo } from '../cli-io.ts';
 import { forget } from '../control-client.ts';
 import { jsonText, printable } from '../render/text.ts';
 
-/** `lbctl forget`. `subject` is the name of a removed host, or an IP. */
+/** Implements `lbctl forget`. `subject` is the name or an IP of a removed host. */
 export async function forgetHost(socket: string, subject: string, json: boolean, io: CliIo): Promise<void> {
   const status = await forget(
     socket,

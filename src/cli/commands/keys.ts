@@ -19,14 +19,13 @@ import { printable } from '../render/text.ts';
 import { writeSecret } from './write-secret.ts';
 
 /**
- * The commands for the file with the gossip keys: `lbctl keygen` and `lbctl keys`. The first key encrypts messages; all
- * keys can decrypt them. Replace a key in three steps, and finish each step on all hosts before the next: add the new key,
- * use it, remove the old one.
+ * Implements `lbctl keygen` and `lbctl keys`, which edit the gossip key file. The first key encrypts; all keys decrypt. A rotation
+ * has three steps, each finished on all hosts before the next: add the new key, use it, remove the old one.
  */
 
 const RELOAD = 'copy the file to every host and run "lbctl reload" there';
 
-/** Prints a new key, or writes it as the first of a new file. Throws LbdError when the file is there already. */
+/** Prints a new key, or writes it to a new key file. Throws if that file already exists. */
 export async function generateKey(out: string | undefined, io: CliIo): Promise<void> {
   const key = newKey();
   if (out === undefined) return io.out(`${keyText(key)}\n`);
@@ -41,7 +40,7 @@ export async function generateKey(out: string | undefined, io: CliIo): Promise<v
   io.out(`${printable(out)}: key ${key.id} written (${how}); ${RELOAD}\n`);
 }
 
-/** Prints the ids of the keys, never the keys themselves. */
+/** Prints the key IDs, never the keys themselves. */
 export function listKeys(file: string, json: boolean, io: CliIo): void {
   const keys = load(file).map(({ id }, index) => ({ id, seals: index === 0 }));
   if (json) return io.out(`${JSON.stringify(keys, undefined, 2)}\n`);
@@ -49,7 +48,7 @@ export function listKeys(file: string, json: boolean, io: CliIo): void {
   io.out(`${renderTable(['KEY', 'USE'], rows, plainPaint).join('\n')}\n`);
 }
 
-/** Adds the keys in the file `from` (`-` is standard input), or a new one. From then on, they can decrypt. */
+/** Appends the keys from the file `from` (`-` is standard input), or a newly generated key. They only decrypt at first. */
 export async function addKeys(file: string, from: string | undefined, io: CliIo): Promise<void> {
   const present = load(file);
   const given = from === undefined ? [newKey()] : await keysFrom(from);
@@ -64,7 +63,7 @@ export async function addKeys(file: string, from: string | undefined, io: CliIo)
   say(file, `key ${idsOf(added)} added for decryption`, `then "lbctl keys use ${first?.id}"`, io);
 }
 
-/** Moves a key to the first place, so that it encrypts. */
+/** Moves a key to the top of the file, which makes it the encryption key. */
 export async function useKey(file: string, id: string, io: CliIo): Promise<void> {
   const { lines, at } = await find(file, id);
   const line = lines[at] ?? '';
@@ -77,7 +76,7 @@ export async function useKey(file: string, id: string, io: CliIo): Promise<void>
   say(file, `key ${id} now encrypts`, next, io);
 }
 
-/** Removes a key that is not the first, so no longer encrypts. */
+/** Removes a key from the file. Refuses to remove the encryption key. */
 export async function removeKey(file: string, id: string, io: CliIo): Promise<void> {
   const { lines, at } = await find(file, id);
   const [first] = loadKeys(file);
@@ -102,7 +101,7 @@ function load(file: string): readonly GossipKey[] {
   return loadKeys(file);
 }
 
-/** Messages name the file. Somebody may have typed the key itself there: do not print it. */
+/** Rejects a key that the user passed in place of a file name, so that error messages do not print it. */
 function refuseKey(file: string): void {
   if (keyIdOf(file) === undefined) return;
   const remedy = '"lbctl keys add --from -" reads a key from standard input';
@@ -124,13 +123,13 @@ async function readStandardInput(): Promise<string> {
   return keyFileText(Buffer.concat(parts));
 }
 
-/** Returns the lines of the file and the index of the key's line. Comments are kept. */
+/** Returns the key file's lines, including comments, and the index of the line with this key ID. */
 async function find(file: string, id: string): Promise<{ readonly lines: string[]; readonly at: number }> {
   const keys = load(file);
   const lines = readKeyFile(file).split('\n');
   const at = lines.findIndex((line) => keyIdOf(line) === id);
   if (at >= 0) return { lines, at };
-  // Somebody may have typed the key itself instead of its id: do not print it.
+  // The user may have typed the key instead of its ID, so print only what looks like an ID.
   const given = /^[0-9a-f]{1,8}$/i.test(id) ? id : 'something else';
   throw new LbdError('cli.key-unknown', `${file}: expected the id of a key (${idsOf(keys)}), got ${given}`);
 }
@@ -148,7 +147,7 @@ function say(file: string, done: string, next: string | undefined, io: CliIo): v
   io.out(`${printable(file)}: ${done}; ${RELOAD}${next === undefined ? '' : `, ${next}`}\n`);
 }
 
-/** Replaces the file, with the same mode and owner. Checks the new text first. */
+/** Validates the new text, then replaces the key file, keeping its mode and owner. */
 async function rewrite(file: string, text: string): Promise<void> {
   const parsed = parseKeys(text);
   if (!parsed.ok) throw new LbdError('gossip.bad-keys', `${file}: ${parsed.error}; nothing was changed`);

@@ -14,7 +14,7 @@ import type { CliIo } from '../cli-io.ts';
 import { formatAge, printable } from '../render/text.ts';
 import { writeSecret } from './write-secret.ts';
 
-/** Administrators' kubeconfigs of kubeadm, k3s, RKE2, k0s and MicroK8s. */
+/** The admin kubeconfig paths of kubeadm, k3s, RKE2, k0s and MicroK8s. */
 export const ADMIN_FILES = [
   '/etc/kubernetes/admin.conf',
   '/etc/rancher/k3s/k3s.yaml',
@@ -25,7 +25,7 @@ export const ADMIN_FILES = [
 /** A TokenRequest needs a lifetime of at least ten minutes. */
 const SHORTEST_LIFETIME_MS = 600_000;
 const VERIFY_TIMEOUT_MS = 5_000;
-/** An API server uses new accounts and roles a moment after it has stored them, when its own watches bring them. */
+/** Verification is retried, because the API server honours new accounts and roles only once its own watches deliver them. */
 const VERIFY_ATTEMPTS = 4;
 const VERIFY_PAUSE_MS = 300;
 const STDOUT = '-';
@@ -36,7 +36,7 @@ export type KubeconfigOptions = {
   readonly adminKubeconfig?: string;
   readonly adminContext?: string;
   readonly leaseNamespace: string;
-  /** Default: `DEFAULT_CONFIG_MAP`. */
+  /** Defaults to `DEFAULT_CONFIG_MAP`. */
   readonly configMap?: string;
   readonly egress?: boolean;
   readonly tokenLifetime: string;
@@ -45,13 +45,12 @@ export type KubeconfigOptions = {
 };
 
 /**
- * `lbctl kubeconfig`: creates lbd's ServiceAccount and roles with an administrator's kubeconfig, and writes a kubeconfig
- * for lbd. Another run changes only the token. Throws LbdError on failure. The file is written last, and only if the API
- * server accepts it.
+ * Implements `lbctl kubeconfig`: uses an admin kubeconfig to create lbd's ServiceAccount and roles, then writes a kubeconfig for lbd,
+ * but only if the API server accepts it. Running it again changes only the token. Throws `LbdError` on failure.
  */
 export async function makeKubeconfig(options: KubeconfigOptions, io: CliIo): Promise<void> {
   const lifetimeMs = lifetimeOf(options.tokenLifetime);
-  // Standard output is only for the kubeconfig itself.
+  // With `-o -`, print progress to stderr, so that stdout contains only the kubeconfig.
   const say = (text: string) => (options.output === STDOUT ? io.err : io.out)(`${printable(text)}\n`);
   const made = await provision({
     adminKubeconfig: options.adminKubeconfig ?? adminKubeconfig(io, options.adminContext),
@@ -91,14 +90,13 @@ function configMapOf({ configMap = DEFAULT_CONFIG_MAP }: KubeconfigOptions): str
 }
 
 function lifetimeOf(text: string): number {
-  // lbctl prints lifetimes in days, so it takes them as well.
   const parsed = parseDuration(text);
   const expected = parsed.ok ? `expected at least ${formatDuration(SHORTEST_LIFETIME_MS)}` : parsed.error;
   if (parsed.ok && parsed.value >= SHORTEST_LIFETIME_MS) return parsed.value;
   throw new LbdError('cli.bad-option', `--token-lifetime: ${expected}, got ${JSON.stringify(text)}`);
 }
 
-/** Like `findAdminKubeconfig()`, but throws LbdError when there is none. */
+/** Like `findAdminKubeconfig()`, but throws if it finds none. */
 export function adminKubeconfig(io: CliIo, context: string | undefined): string {
   const found = findAdminKubeconfig(io, context);
   if (found !== undefined) return found;
@@ -109,10 +107,7 @@ export function adminKubeconfig(io: CliIo, context: string | undefined): string 
   );
 }
 
-/**
- * Finds the kubeconfig as kubectl does: $KUBECONFIG, then .kube/config in the home directory. If there is neither, it takes
- * the one that the distribution wrote. $KUBECONFIG may name several files: the first that exists and has the context.
- */
+/** Finds an admin kubeconfig: in $KUBECONFIG (the first file that exists and has the context), ~/.kube/config, or the distribution's. */
 export function findAdminKubeconfig(io: CliIo, context?: string): string | undefined {
   const listed = (io.env['KUBECONFIG'] ?? '').split(':').filter((path) => path !== '');
   const named = listed.filter((path) => existsSync(path));
@@ -124,7 +119,7 @@ function homeKubeconfig(io: CliIo): string {
   return join(io.env['HOME'] ?? homedir(), '.kube/config');
 }
 
-/** Without a context, the first file counts: its current one goes before those of the others. */
+/** True if the file has the context. Without a context any file qualifies, because kubectl uses the first file's current context. */
 function hasContext(path: string, context: string | undefined): boolean {
   if (context === undefined) return true;
   try {
@@ -135,9 +130,7 @@ function hasContext(path: string, context: string | undefined): boolean {
   }
 }
 
-/**
- * Checks the new file with requests to the API server, as lbd would send them. Throws LbdError when lbd could not work with it.
- */
+/** Tests the new kubeconfig against the API server with lbd's own access checks. Throws if lbd could not work with it. */
 async function verify({ kubeconfig, server }: Provisioned, leaseNamespace: string): Promise<void> {
   const directory = mkdtempSync(join(tmpdir(), 'lbctl-'));
   try {

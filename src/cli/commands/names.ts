@@ -2,10 +2,10 @@ import { LbdError } from '../../lib/errors.ts';
 import type { CliIo } from '../cli-io.ts';
 import { asStatusDocument, fetchMembers, fetchPools, fetchStatus } from '../control-client.ts';
 
-/** What `lbctl names` lists, for the completions of shells. */
+/** The kinds of names that the hidden `lbctl names` command lists for shell completion. */
 export type NameKind = 'services' | 'namespaces' | 'addresses' | 'pools' | 'hosts';
 
-/** Prints the names, one a line. A kind that lbd cannot tell now has none: a message would stand in the middle of a command line. */
+/** Prints one name per line. Errors are suppressed, because a message would appear in the middle of the user's command line. */
 export async function showNames(socket: string, kinds: readonly NameKind[], io: CliIo): Promise<void> {
   for (const kind of kinds) {
     const names = await NAMES[kind](socket).catch((error: unknown) => {
@@ -24,13 +24,13 @@ const NAMES: Readonly<Record<NameKind, (socket: string) => Promise<readonly stri
   hosts: async (socket) => (await fetchMembers(socket)).election.members.map(({ name }) => name),
 };
 
-/** Adds `web` to `default/web`, unless another namespace has a Service of that name. */
+/** Adds the short name `web` for `default/web`, unless another namespace also has a Service of that name. */
 function withBareNames(keys: readonly string[]): readonly string[] {
   const byName = Map.groupBy(keys, (key) => key.slice(key.indexOf('/') + 1));
   return [...keys, ...[...byName].flatMap(([name, named]) => (named.length === 1 ? [name] : []))];
 }
 
-/** The name of an `[[address]]` has none. */
+/** Extracts the distinct namespaces from Service keys. The name of an `[[address]]` has no namespace. */
 function namespacesOf(keys: readonly string[]): readonly string[] {
   return [...new Set(keys.flatMap((key) => key.split('/').slice(0, -1)))];
 }

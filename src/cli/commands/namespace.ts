@@ -3,9 +3,9 @@ import { eventsAbout, type LogSubjects } from '../../lib/log/log-subjects.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import { UsageError } from '../cli-io.ts';
 
-/** What `-n NAMESPACE` does: it completes the name of a Service, or filters a list. */
+/** Implements `-n NAMESPACE`, which qualifies a Service name or filters a list. */
 
-/** `shop/web` for `web`, `svc/web` or `shop/web`. Throws UsageError for an address, and for a Service of another namespace. */
+/** Returns `shop/web` for `web`, `svc/web` or `shop/web`. Throws `UsageError` for an IP or a Service of another namespace. */
 export function serviceIn(namespace: string | undefined, subject: string): string {
   if (namespace === undefined || isIn(namespace, subject)) return subject;
   const name = withoutKind(subject);
@@ -16,7 +16,7 @@ export function serviceIn(namespace: string | undefined, subject: string): strin
   return `${namespace}/${name}`;
 }
 
-/** Keeps the Services of the namespace and their VIPs. Pools and problems stay: they concern the whole host. */
+/** Filters a status to a namespace's Services and their VIPs. Keeps pools and problems, which concern the whole host. */
 export function statusIn(namespace: string, { leftAlone, ...document }: StatusDocument): StatusDocument {
   const isOwn = ({ name }: { readonly name: string }): boolean => isIn(namespace, name);
   const { election } = document;
@@ -36,10 +36,7 @@ export function statusIn(namespace: string, { leftAlone, ...document }: StatusDo
   };
 }
 
-/**
- * Keeps the events about the Services of the namespace and their VIPs. Many events name only a
- * VIP: its Service is known from the current `services`, or from an event that names both.
- */
+/** Filters events to a namespace's Services and their VIPs. A VIP's Service is looked up in `services`, or in events that name both. */
 export function eventsIn<Event extends LogSubjects>(
   namespace: string,
   services: readonly Pick<ServiceStatus, 'name' | 'addresses'>[],
@@ -51,7 +48,7 @@ export function eventsIn<Event extends LogSubjects>(
     ...events.flatMap((event) => event.services?.filter(isOwn) ?? []),
     ...events.flatMap((event) => (event.services?.every(isOwn) ? (event.addresses ?? []) : [])),
   ]);
-  // A VIP may have belonged to a Service of another namespace before.
+  // Exclude events of other namespaces, because a VIP may have belonged to one of their Services earlier.
   const candidates = events.filter((event) => event.services?.some(isOwn) ?? true);
   return eventsAbout([...subjects], candidates, (event) => event);
 }

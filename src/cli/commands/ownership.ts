@@ -9,21 +9,20 @@ import { renderMembers } from '../render/render-members.ts';
 import { colourPaint, plainPaint } from '../render/table.ts';
 import { jsonText } from '../render/text.ts';
 
-/** The commands about members and owners, see docs/maintenance.md. */
+/** Implements `lbctl members`, `explain`, `drain`, `undrain` and `rebalance` (see docs/maintenance.md). */
 
 const POLL_EVERY_MS = 50;
-/** On a host with 100,000 connections, lbd works for half a second to count them. */
+/** Connections are polled slowly, because counting 100,000 of them keeps the daemon busy for half a second. */
 const COUNT_EVERY_MS = 2_000;
-/** Enough for many addresses: a batch takes about 100 ms to move. */
+/** The default for `--wait`. It is enough for many VIPs, since each batch moves in about 100 ms. */
 const DEFAULT_WAIT = '60s';
 
-/** `lbctl members`. */
 export async function showMembers(socket: string, json: boolean, io: CliIo): Promise<void> {
   const document = await fetchMembers(socket);
   io.out(json ? jsonText(document) : renderMembers(document.election, paintOf(io), io.terminal?.()?.columns));
 }
 
-/** `lbctl explain`. */
+/** Implements `lbctl explain`. */
 export async function showExplanation(
   socket: string,
   subject: string,
@@ -37,13 +36,13 @@ export async function showExplanation(
 }
 
 export type DrainOptions = {
-  /** How long to wait until this host has no address left: a duration, or `true` for the default. */
+  /** How long to wait for all VIPs to move off this host: a duration, or `true` for the default. */
   readonly wait?: string | true;
-  /** Whether to wait for the connections, too, which stay on this host when their address moves. */
+  /** Also wait for established connections, which this host keeps serving after their VIP has moved. */
   readonly connections: boolean;
 };
 
-/** `lbctl drain`. Resolves with the exit status. */
+/** Implements `lbctl drain`, and resolves with the exit status. */
 export async function drain(
   socket: string,
   { wait, connections }: DrainOptions,
@@ -64,7 +63,7 @@ export async function drain(
     status = await fetchDrain(socket, 'addresses only');
   }
   if (wait !== undefined && status.done) status = await fetchDrain(socket, 'with connections');
-  // conntrack forgets these flows within minutes, so only the first count tells how many have moved.
+  // Keep the first count of moved UDP flows, because conntrack expires them within minutes.
   const { udpFlows } = status;
   const isServing = (): boolean => connections && status.connections !== undefined && status.connections > 0;
   while (isServing() && status.drained && performance.now() < deadline) {
@@ -86,7 +85,6 @@ export async function drain(
   return isDone ? EXIT_OK : EXIT_FAILURE;
 }
 
-/** `lbctl undrain`. */
 export async function undrain(socket: string, json: boolean, io: CliIo): Promise<void> {
   const status = await command(socket, 'undrain');
   const text =
@@ -95,7 +93,6 @@ export async function undrain(socket: string, json: boolean, io: CliIo): Promise
   if (status.problem !== undefined) io.err(`lbctl: ${status.problem}\n`);
 }
 
-/** `lbctl rebalance`. */
 export async function rebalance(socket: string, json: boolean, io: CliIo): Promise<void> {
   const status = await command(socket, 'rebalance');
   const text =
@@ -103,7 +100,7 @@ export async function rebalance(socket: string, json: boolean, io: CliIo): Promi
   io.out(json ? jsonText(status) : text);
 }
 
-/** Whether to stop waiting because no host can take the layer 2 VIPs. With an explicit duration, a stopped or dead host may return. */
+/** True if waiting is pointless because no other host can take the VIPs. With an explicit duration, wait for a down host to return. */
 function isStuck(
   { drained, isLastHost, goneHosts, staying }: DrainStatus,
   wait: DrainOptions['wait'],

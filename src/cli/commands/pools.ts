@@ -5,7 +5,7 @@ import { USAGE_HEADER, usageRows } from '../render/pool-columns.ts';
 import { type Cell, colourPaint, type Paint, plainPaint, renderTable, type Style } from '../render/table.ts';
 import { formatAge, jsonText, printable } from '../render/text.ts';
 
-/** `lbctl pools`, and `lbctl pools NAME`. */
+/** Implements `lbctl pools` and `lbctl pools NAME`. */
 export async function showPools(
   socket: string,
   name: string | undefined,
@@ -19,7 +19,7 @@ export async function showPools(
 
 const ADDRESS_HEADER = ['ADDRESS', 'STATE', 'SERVICE', 'REASON'];
 
-/** The figures of all pools, or the addresses of one. */
+/** Renders the usage of all pools, or the address list of one. */
 export function renderPools(document: PoolsDocument, paint: Paint, width?: number): string {
   const { pools, addresses, addressCount = 0 } = document;
   const lines =
@@ -79,7 +79,7 @@ function whyText({ reason, released }: PoolAddressStatus): string {
   return `released ${formatAge(released.agoMs)} ago, free in ${formatAge(released.keptForMs)}`;
 }
 
-/** Other hosts do not probe every address that the allocator does. */
+/** Adds a footnote on any host but the allocator (the Lease holder), because only the allocator probes every candidate address. */
 function allocatorLines({ host, allocator, pools }: PoolsDocument): readonly string[] {
   if (allocator.self || pools.length === 0) return [];
   const { holder } = allocator;

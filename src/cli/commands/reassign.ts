@@ -14,10 +14,10 @@ export type ReassignOptions = {
   readonly json: boolean;
 };
 
-/** The names travel in the first line of a request. */
+/** Service names are sent in the request URL, which limits their number. */
 const MOST_SERVICES = 100;
 
-/** `lbctl reassign`. Resolves with the exit status: failure when a Service that should get new addresses does not have them. */
+/** Implements `lbctl reassign`. The exit status is a failure if any Service was refused a new VIP or is still waiting for it. */
 export async function reassignServices(
   socket: string,
   services: readonly string[],

@@ -4,7 +4,7 @@ import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { fetchStatus, reload } from '../control-client.ts';
 import { jsonText, printable } from '../render/text.ts';
 
-/** `lbctl reload`. Resolves with the exit status: failure when lbd refuses the configuration or the gossip keys. */
+/** Implements `lbctl reload`. The exit status is a failure if the daemon rejects the configuration or the gossip keys. */
 export async function reloadConfig(socket: string, json: boolean, io: CliIo): Promise<number> {
   const document = await reload(socket).catch(async (error: unknown) => {
     throw error instanceof LbdError && error.code === 'control.unknown-path' ? await tooOld(socket) : error;
@@ -32,7 +32,7 @@ function report(document: ReloadDocument, io: CliIo): void {
   io.out(`changes to ${tables} need a restart: run "systemctl restart lbd"\n`);
 }
 
-/** After a package upgrade, the previous lbd may still be running. It reloads on SIGHUP only. */
+/** Builds the error for an older daemon, still running after a package upgrade, that reloads only on SIGHUP. */
 async function tooOld(socket: string): Promise<LbdError> {
   const { version, pid } = (await fetchStatus(socket)).lbd;
   const remedy = `run "systemctl reload lbd" or "kill -HUP ${pid}" instead, then "lbctl status" to see the result`;

@@ -2,7 +2,7 @@ import { restartFollows } from '../../daemon/run/lifecycle/restart-follows.ts';
 import { queuedJobs } from '../../sys/systemd-jobs.ts';
 import type { CliIo } from '../cli-io.ts';
 
-/** Whether systemd will start the unit again; if so, also prints that. For a command in the unit's ExecStopPost. */
+/** For ExecStopPost: returns true, and prints a message, if systemd is about to restart the unit. */
 export function restartIsAhead(unit: string, io: CliIo): boolean {
   const result = io.env['SERVICE_RESULT'];
   const jobs = queuedJobs(unit);

@@ -4,7 +4,7 @@ import { renderConfig } from '../render/render-config.ts';
 import { colourPaint, plainPaint } from '../render/table.ts';
 import { jsonText } from '../render/text.ts';
 
-/** `config show`: the configuration of the daemon behind a socket, or that in a file. Resolves with the exit status. */
+/** Implements `config show`, for the running daemon or for a file. Resolves with the exit status. */
 export async function showConfig(
   source: { readonly socket: string } | { readonly file: string },
   json: boolean,

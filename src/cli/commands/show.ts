@@ -6,25 +6,24 @@ import { jsonText } from '../render/text.ts';
 type ListOptions = { readonly json: boolean; readonly namespace?: string };
 
 export type StatusOptions = ListOptions & {
-  /** Show all rows, also those that do not fit the terminal. */
+  /** Show all rows, even those that do not fit the terminal. */
   readonly all: boolean;
   /** Show details such as sysctls. */
   readonly verbose?: boolean;
 };
 
-/** `lbctl status`; with `json` and no namespace, the whole document unchanged, whatever its version. */
+/** Implements `lbctl status`. With `--json` and no namespace, prints the daemon's document unchanged, whatever its version. */
 export async function showStatus(socket: string, options: StatusOptions, io: CliIo): Promise<void> {
   const { json, all, verbose = false, namespace } = options;
   const answer = await fetchStatusIn(socket, namespace);
   if (json) return io.out(jsonText(answer));
   const { renderStatus } = await import('../render/render-status.ts');
   const size = io.terminal?.();
-  // The shell writes its prompt on the last line.
+  // Leave the last line for the shell prompt.
   const room = size && (all ? { columns: size.columns } : { columns: size.columns, rows: size.rows - 1 });
   io.out(renderStatus(asStatusDocument(answer), io.colour ? colourPaint : plainPaint, { ...room, verbose }));
 }
 
-/** `lbctl addresses`. */
 export async function showAddresses(
   socket: string,
   { json, namespace }: ListOptions,
@@ -36,7 +35,7 @@ export async function showAddresses(
   io.out(renderAddresses(document, io.colour ? colourPaint : plainPaint, io.terminal?.()?.columns));
 }
 
-/** The status, with only the Services of the namespace if there is one. Throws as `fetchStatus()` does. */
+/** Fetches the status, filtered to the namespace if one is given. */
 export async function fetchStatusIn(socket: string, namespace: string | undefined): Promise<StatusAnswer> {
   const answer = await fetchStatus(socket);
   if (namespace === undefined) return answer;

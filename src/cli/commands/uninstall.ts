@@ -18,7 +18,7 @@ import type { CliIo } from '../cli-io.ts';
 import { printable } from '../render/text.ts';
 import { adminKubeconfig } from './kubeconfig.ts';
 
-/** A holder renews the Lease every 4 s, and the other hosts read it at least every 9 s. */
+/** The holder renews the allocator Lease every 4 s, and the other hosts read it at least every 9 s. */
 const PACE = { watchMs: 10_000, everyMs: 500 };
 const EVENTS_AT_ONCE = 16;
 
@@ -29,10 +29,10 @@ export type UninstallOptions = {
   readonly dryRun: boolean;
 };
 
-/** `what` completes "removed …". */
+/** One deletion in the cluster. `what` completes the message "removed …". */
 type Removal = { readonly what: string; readonly run: () => Promise<void> };
 
-/** `lbctl uninstall`. Throws LbdError while lbd runs on any host, and when a request fails. A second run does what is left. */
+/** Implements `lbctl uninstall`. Throws if lbd still runs on any host or a request fails. Running it again finishes the job. */
 export async function uninstall(options: UninstallOptions, io: CliIo, pace = PACE): Promise<void> {
   const say = (text: string): void => io.out(`${printable(text)}\n`);
   const { adminContext: context, dryRun } = options;
@@ -97,7 +97,7 @@ function removalsOf(created: CreatedObjects, client: ApiClient, keepsVips: boole
   return [...objects, ...statuses, ...(events.length === 0 ? [] : [{ what, run: deleteEvents }])];
 }
 
-/** A running lbd would go on announcing VIPs that it can no longer update, and kube-proxy would stop forwarding them. */
+/** Throws if the Lease is still renewed. A running lbd would keep announcing VIPs that kube-proxy no longer forwards. */
 async function refuseWhileRunning(
   reader: Reader,
   { namespace, record }: CreatedObjects['leases'][number],
@@ -115,7 +115,7 @@ async function refuseWhileRunning(
   throw new LbdError('cli.still-running', `nothing was changed: ${cause}`);
 }
 
-/** Other hosts acquire the Lease only after it has expired. A holder's clock may be wrong, so its time proves nothing. */
+/** Returns how long to watch the Lease. Other hosts acquire it only after it expires, and the holder's clock may be wrong. */
 function watchMsOf({ holder, renewTime = '', durationMs }: LeaseRecord, { watchMs }: typeof PACE): number {
   const ageMs = Math.abs(Date.now() - Date.parse(renewTime)) || 0;
   return Math.max(durationMs + watchMs - ageMs, holder === '' ? 0 : watchMs);

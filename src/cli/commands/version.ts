@@ -8,11 +8,11 @@ export type VersionInfo = {
   readonly version: string;
   readonly commit: string;
   readonly node: string;
-  /** Undefined from daemons of older builds. */
+  /** The native addon's version; older daemons do not report it. */
   readonly addon?: string | undefined;
 };
 
-/** Short, because the version is not worth a wait. `lbctl status` tells whether the daemon is busy. */
+/** Short, because the daemon's version is not worth waiting for. `lbctl status` shows whether it is busy. */
 const TIMEOUT_MS = 1_000;
 
 export function ownVersion(): VersionInfo {
@@ -24,7 +24,7 @@ export function formatVersion(info: VersionInfo): string {
   return printable(`${info.version} (${info.commit}), Node ${info.node}${addon}`);
 }
 
-/** Prints the version of lbctl and that of the daemon. They differ after an upgrade until the daemon is restarted. */
+/** Prints the versions of lbctl and of the daemon, which differ after an upgrade until the daemon restarts. */
 export async function showVersion(socket: string, json: boolean, io: CliIo): Promise<void> {
   const own = ownVersion();
   const daemon = await fetchStatus(socket, TIMEOUT_MS).catch((thrown: unknown) => errorText(thrown));

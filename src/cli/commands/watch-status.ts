@@ -11,21 +11,18 @@ import { fetchStatusIn, type StatusOptions } from './show.ts';
 
 export type WatchOptions = StatusOptions & { readonly everyMs: number };
 
-/** The result of one request for the status. `atMs` is the time of day. */
+/** The result of one status request. `atMs` is wall-clock time. */
 type Poll =
   | { readonly kind: 'answer'; readonly atMs: number; readonly answer: StatusAnswer }
-  /** `sinceMs`: the time of the last answer, or of the first request. */
+  /** `sinceMs` is the time of the last response, or of the first request. */
   | { readonly kind: 'silence'; readonly atMs: number; readonly sinceMs: number; readonly error: LbdError };
 
-/**
- * lbd does nothing else while it makes a status, which takes long with tens of thousands of addresses. So the pause after an
- * answer is at least this many times as long as the answer took.
- */
+/** Wait at least this multiple of the last response time between polls: building a large status blocks the daemon. */
 const PAUSE_SHARE = 4;
 
 /**
- * `lbctl status --watch`. On a terminal it draws each status over the one before; elsewhere it prints one only when something
- * changed. It goes on while lbd is away, until `signal` aborts it or the process ends.
+ * Implements `lbctl status --watch`: redraws in place on a terminal, and otherwise prints only on changes. It keeps polling while the
+ * daemon is down, until `signal` aborts or the process exits.
  */
 export async function watchStatus(
   socket: string,
@@ -41,7 +38,7 @@ export async function watchStatus(
     const askedAt = performance.now();
     const poll = await pollStatus(socket, namespace, heardMs);
     const tookMs = poll.kind === 'answer' ? performance.now() - askedAt : 0;
-    // Waiting does not help a user who may not ask. While lbd starts, its socket may refuse everybody for a moment.
+    // Exit on a permission error, unless an earlier poll succeeded: a restarting daemon's socket may briefly deny all users.
     if (poll.kind === 'silence' && poll.error.code === 'control.denied' && !wasHeard) throw poll.error;
     if (poll.kind === 'answer') {
       heardMs = poll.atMs;
@@ -73,7 +70,7 @@ function jsonLines(io: CliIo): (poll: Poll) => void {
   };
 }
 
-/** What a status says, without its times. A version that this lbctl cannot show counts as a change each time. */
+/** Returns a key for change detection: the status text without durations. An unknown version always counts as changed. */
 function keyOf(answer: StatusAnswer): string {
   try {
     return withoutTimes(renderStatus(asStatusDocument(answer), plainPaint, { verbose: true }));
@@ -101,7 +98,7 @@ function log(io: CliIo, verbose: boolean): (poll: Poll) => void {
 
 type View = Room & { readonly verbose: boolean };
 
-/** Columns at the left that show which lines changed. */
+/** The left margin, which marks changed lines. */
 const MARK = '* ';
 const NO_MARK = '  ';
 
@@ -113,7 +110,7 @@ function frames(io: CliIo, { all, verbose = false, everyMs }: WatchOptions): (po
   let last: StatusDocument | undefined;
   return (poll) => {
     const size = io.terminal?.() ?? FALLBACK_SIZE;
-    // The last line and the one for the cursor stay free.
+    // Reserve two lines for the footer and the cursor.
     const height = size.rows - 2;
     const columns = size.columns - NO_MARK.length;
     const room = (used: number): View => ({ columns, verbose, ...(!all && { rows: height - used }) });
@@ -127,7 +124,7 @@ function frames(io: CliIo, { all, verbose = false, everyMs }: WatchOptions): (po
   };
 }
 
-/** For a terminal that went away while the program still runs. */
+/** Used if the terminal disappears while the command is running. */
 const FALLBACK_SIZE: TerminalSize = { columns: 80, rows: 24 };
 
 function liveFrame(
@@ -137,7 +134,7 @@ function liveFrame(
   paint: Paint,
   room: View,
 ): readonly string[] {
-  // A row that was left out before is no news, so compare all of them.
+  // Compare the full status, so that a row that was merely off screen does not count as changed.
   const { rows: _, ...unlimited } = room;
   changes.update(linesOf(renderStatus(document, plainPaint, unlimited)), nowMs);
   const plain = linesOf(renderStatus(document, plainPaint, room));
@@ -146,7 +143,7 @@ function liveFrame(
   );
 }
 
-/** The last status is shown without colours, so that it does not look like the present one. */
+/** Renders the frame for an unresponsive daemon. The last known status is dimmed, so that it does not look current. */
 function silentFrame(
   poll: Extract<Poll, { kind: 'silence' }>,
   last: StatusDocument | undefined,
@@ -169,32 +166,32 @@ function linesOf(text: string): readonly string[] {
   return text.trimEnd().split('\n');
 }
 
-/** A line that changed is marked for this long, so that a glance now and then is enough. */
+/** How long a changed line stays marked, so that an occasional glance catches it. */
 export const MARKED_MS = 10_000;
 
-/** `3d4h`, `12.5 s`, `150ms`, `10 min`, but no part of an address: `::1d`. */
+/** Matches durations such as `3d4h`, `12.5 s`, `150ms` and `10 min`, but not part of an IP such as `::1d`. */
 const TIMES = /(?<![\w:.])(?:\d+(?:\.\d+)? ?(?:ms|min|[dhms]))+(?![\w:])/g;
 
-/** The text without what changes by itself: times, and the spaces that align columns. Equal texts say the same. */
+/** Masks durations and column padding, which change even when the status does not. */
 export function withoutTimes(text: string): string {
   return text.replaceAll(TIMES, '~').replaceAll(/ {2,}/g, '  ');
 }
 
-/** Remembers since when the last text has had each of its lines. */
+/** Tracks when each line of the status first appeared, in order to mark recent changes. */
 export class LineChanges {
   #since: ReadonlyMap<string, number> | undefined;
 
-  /** Takes all lines of the present text. */
+  /** Records the lines of the current status. */
   update(lines: readonly string[], nowMs: number): void {
     const keys = lines.map(withoutTimes);
     const before = this.#since;
-    // On the first look, nothing counts as changed.
+    // In the first update, no line counts as changed.
     const newSinceMs = before === undefined ? Number.NEGATIVE_INFINITY : nowMs;
     const since = new Map(keys.map((key) => [key, before?.get(key) ?? newSinceMs]));
     this.#since = since;
   }
 
-  /** Whether a line of the text is new or changed lately. */
+  /** True if the line appeared or changed recently. */
   isMarked(line: string, nowMs: number): boolean {
     const since = this.#since?.get(withoutTimes(line));
     return line !== '' && since !== undefined && nowMs - since < MARKED_MS;

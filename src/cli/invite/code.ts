@@ -1,9 +1,6 @@
 import { randomInt } from 'node:crypto';
 
-/**
- * The code by which two hosts know each other: 16 letters and digits, 80 random bits. Crockford's base 32 has no letter that looks
- * like a digit, so what people read as O, I or L is a digit.
- */
+/** The one-time code that authenticates both sides of an invitation: 16 characters, 80 random bits, in Crockford's base 32. */
 
 const ALPHABET = '0123456789ABCDEFGHJKMNPQRSTVWXYZ';
 const LENGTH = 16;
@@ -13,12 +10,12 @@ export function newCode(): string {
   return Array.from({ length: LENGTH }, () => ALPHABET[randomInt(ALPHABET.length)]).join('');
 }
 
-/** `7K3M-9QXA-2B4C-D5EF` */
+/** Groups a code for display, as in `7K3M-9QXA-2B4C-D5EF`. */
 export function formatCode(code: string): string {
   return (code.match(new RegExp(`.{${GROUP}}`, 'g')) ?? []).join('-');
 }
 
-/** The code as people type it: in any case, with spaces and dashes. Undefined when it cannot be one. */
+/** Normalizes a typed code: ignores case and separators, and reads O, I and L as digits. Returns undefined if it is malformed. */
 export function readCode(typed: string): string | undefined {
   const code = typed
     .toUpperCase()

@@ -6,26 +6,25 @@ import { formatEndpoint, type Ip, parseIp } from '../../lib/ip.ts';
 import { HANDSHAKES_MAX, Handshakes } from './handshakes.ts';
 
 /**
- * Hands a text over between two hosts whose administrator knows a code. TLS 1.3 has the code as its pre-shared key: both sides prove
- * that they know it. The keys of the connection come from an ephemeral exchange, so a code that leaks later opens no recording
- * (docs/adr/0015).
+ * Transfers a payload from the inviting host to a joining host (the guest). The invitation code is the TLS 1.3 pre-shared key, so it
+ * authenticates both sides. Session keys are ephemeral, so a code that leaks later cannot decrypt a recording (ADR 15).
  *
- *   guest: {"host":"edge-2"}    host: the text    guest: {"received":true}      a line each
+ *   guest: {"host":"edge-2"}    host: the payload    guest: {"received":true}      one line each
  *
- * A guest with the name of another host gets NAME_TAKEN instead of the text.
+ * A guest whose name is already in use receives NAME_TAKEN instead of the payload.
  */
 
-/** For the text: a configuration and its drop-ins take a few kilobytes. */
+/** The payload limit. A configuration with its drop-ins is normally a few kilobytes. */
 export const TEXT_BYTES_MAX = 4 << 20;
 
 const IDENTITY = 'lbd-invite';
 const NAME_TAKEN = '{"refused":"name"}';
 const GUEST_LINE_BYTES_MAX = 4 << 10;
 const NAME_LENGTH_MAX = 253;
-/** The text needs requests to the API server, which take at most 5 s each. */
+/** Building the payload needs API server requests, which take up to 5 s each. */
 const EXCHANGE_TIMEOUT_MS = 30_000;
 const HANDSHAKE_TIMEOUT_MS = 10_000;
-/** Connections of guests that know the code. */
+/** The limit on concurrent authenticated connections. */
 const EXCHANGES_MAX = 16;
 
 export type Guest = { readonly name: string; readonly address: string };
@@ -35,32 +34,32 @@ export type HostOptions = {
   readonly port: number;
   readonly code: string;
   readonly ownName: string;
-  /** How many guests get the text, and how long the code is valid. */
+  /** How many guests may receive the payload. */
   readonly guests: number;
   readonly validMs: number;
-  /** Makes the text for one guest. */
+  /** Builds the payload for one guest. */
   readonly textFor: (guest: Guest) => Promise<string>;
-  /** Called for each guest that got the text. It has joined if it says that it could use the text. */
+  /** Called for each guest that received the payload. `hasJoined`: the guest confirmed that it applied it. */
   readonly onGuest: (guest: Guest, hasJoined: boolean) => void;
-  /** A connection ended without the text; others go on. */
+  /** Called when a connection ends without the payload. Other connections continue. */
   readonly onFailure: (address: string, problem: string) => void;
-  /** For one guest. */
+  /** The timeout for one guest's exchange. */
   readonly timeoutMs?: number;
   readonly handshakeTimeoutMs?: number;
 };
 
-/** How many guests got the text, and how many of them joined. */
+/** How many guests received the payload, and how many of those joined. */
 type Outcome = { readonly served: number; readonly joined: number };
 
-/** The side that has the text. */
+/** The inviting host's side of the exchange: a TLS server that sends the payload to guests that know the code. */
 export class Invitation {
   readonly #options: HostOptions;
   readonly #server: Server;
   readonly #handshakes: Handshakes;
   readonly #finished = Promise.withResolvers<void>();
-  /** The names of this host, and of guests that have joined or are joining. */
+  /** The names of this host and of the guests that have joined or are joining. */
   readonly #names: Set<string>;
-  /** Guests that have the text or are about to get it; those of them whose exchange has ended; those that have joined. */
+  /** Guests that have received the payload or are about to. `#served` counts those that finished, `#joined` those that succeeded. */
   #admitted = 0;
   #served = 0;
   #joined = 0;
@@ -85,7 +84,7 @@ export class Invitation {
     });
   }
 
-  /** Resolves when others can connect. Throws LbdError when the port cannot be used. */
+  /** Starts listening. Throws `LbdError` if the port is unavailable. */
   static async open(options: HostOptions): Promise<Invitation> {
     const invitation = new Invitation(options);
     const { ip, port } = options;
@@ -103,7 +102,7 @@ export class Invitation {
     return (this.#server.address() as AddressInfo).port;
   }
 
-  /** Resolves when all guests got the text, or when the code is not valid any more. Waits for exchanges that have begun. */
+  /** Resolves once all guests have the payload or the code has expired, after waiting for exchanges in progress. */
   async finish(): Promise<Outcome> {
     const timer = setTimeout(() => {
       this.#isExpired = true;
@@ -134,7 +133,7 @@ export class Invitation {
           throw new Error(`another host is already named ${guest.name}`);
         }
         socket.write(`${await this.#admit(guest)}\n`);
-        // From here on the guest may have the text, however the connection ends.
+        // From here on, assume that the guest has the payload, however the connection ends.
         const hasJoined = await nextLine(lines).then(
           () => true,
           () => false,
@@ -152,7 +151,7 @@ export class Invitation {
     this.#finishIfDone();
   }
 
-  /** Takes a place for the guest, and resolves with its text. When there is no text, another guest can have the place. */
+  /** Reserves a slot for the guest and resolves with its payload. Frees the slot if building the payload fails. */
   async #admit(guest: Guest): Promise<string> {
     const { guests, textFor } = this.#options;
     if (this.#isExpired) throw new Error(`${guest.name} connected after the code expired`);
@@ -170,7 +169,7 @@ export class Invitation {
 }
 
 export type GuestOptions = {
-  /** A name or an address. */
+  /** The inviting host's DNS name or IP. */
   readonly host: string;
   readonly port: number;
   readonly code: string;
@@ -178,8 +177,8 @@ export type GuestOptions = {
 };
 
 /**
- * The other side: gives the text to `take`, and tells the host when that has ended well. Throws what `take()` throws, and otherwise
- * LbdError; its code is `invite.wrong-code` when the host refuses the code, and then another one can be tried.
+ * The guest's side of the exchange: passes the payload to `apply`, then confirms it. Rethrows errors of `apply`; any other failure is
+ * an `LbdError`. After `invite.wrong-code`, the caller may retry with another code.
  */
 export async function acceptInvitation<Value>(
   { host, port, code, ownName }: GuestOptions,
@@ -191,9 +190,9 @@ export async function acceptInvitation<Value>(
     port,
     minVersion: 'TLSv1.3',
     pskCallback: () => ({ psk: Buffer.from(code), identity: IDENTITY }),
-    // Called only for a certificate, with which a host proves nothing here.
+    // Called only if the server presents a certificate, which proves nothing here.
     checkServerIdentity: () => new Error('the server presented a certificate instead of the code'),
-    // A name that is an address is refused.
+    // TLS does not allow an IP as the server name.
     ...(parseIp(host) === undefined ? { servername: host } : {}),
   });
   try {
@@ -212,7 +211,7 @@ export async function acceptInvitation<Value>(
   }
 }
 
-/** Machines made from one image often have one name, and lbd tells hosts apart by it. */
+/** The error for a duplicate host name, which is common among cloned machines. lbd identifies hosts by name. */
 export function sameName(name: string): LbdError {
   const remedy = 'rename this host with "hostnamectl hostname NAME", or under [host] in /etc/lbd.toml';
   return new LbdError('invite.same-name', `another host is already named ${name}; ${remedy}`);
@@ -228,13 +227,13 @@ function explain(error: unknown, where: string): LbdError {
   return new LbdError('invite.failed', `cannot join ${where}: ${hint}`, { cause: error });
 }
 
-/** The proof of the code in the first message does not verify (RFC 8446 4.2.11.2): on the host, and as the alert on the guest. */
+/** True if the PSK binder did not verify (RFC 8446 4.2.11.2), as the host detects it or as the guest receives the alert. */
 function isWrongCode(error: unknown): boolean {
   const { code = '' } = error as NodeJS.ErrnoException;
   return code === 'ERR_SSL_BINDER_DOES_NOT_VERIFY' || code === 'ERR_SSL_TLSV1_ALERT_DECRYPT_ERROR';
 }
 
-/** Ends the connection when `work` has ended or takes too long. */
+/** Runs `work`, and closes the connection when it finishes or times out. */
 async function withinTime<Value>(
   socket: TLSSocket,
   timeoutMs: number,
@@ -242,7 +241,7 @@ async function withinTime<Value>(
 ): Promise<Value> {
   const late = new Error(`no response within ${timeoutMs / 1_000} s`);
   const timer = setTimeout(() => socket.destroy(late), timeoutMs);
-  // Each failure also rejects what waits for the socket; without a listener it would end the process.
+  // Socket errors also reject the pending read or write. Without a listener, they would crash the process.
   socket.on('error', () => {});
   try {
     return await work();

@@ -11,27 +11,27 @@ import { TEXT_BYTES_MAX } from './exchange.ts';
 import { isUntouched, withoutHost } from './host-table.ts';
 import { readOwnAddresses } from './own-addresses.ts';
 
-/** What a host gets that joins others: files with their paths, as one line of JSON. */
+/** The payload of `lbctl invite`: the files that a joining host needs, sent as one line of JSON. The field names are the wire format. */
 export type Handover = {
   readonly format: typeof FORMAT;
-  /** The name and the version of the host that it is from. */
+  /** The inviting host's name. */
   readonly from: string;
   readonly version: string;
   readonly files: readonly HandedFile[];
-  /** Files that the configuration names outside of /etc/lbd. They have to be copied by hand. */
+  /** Files outside /etc/lbd that the configuration refers to. They must be copied by hand. */
   readonly left: readonly string[];
-  /** The NIC of each address of that host. Absent up to 0.2.0. */
+  /** Maps each IP of the inviting host to its NIC. Versions up to 0.2.0 do not send it. */
   readonly addresses?: Readonly<Record<string, string>>;
 };
 
 export type HandedFile = { readonly path: string; readonly text: string };
 
 const FORMAT = 1;
-/** A configuration has at most 100 drop-ins, and each secret has a file. */
+/** Allows for 100 drop-ins plus one file per secret. */
 const FILES_MAX = 500;
 const SECRETS = '/etc/lbd/';
 
-/** Collects the files of this host, with a kubeconfig for another one. Throws LbdError. */
+/** Collects this host's configuration and secrets, plus a new kubeconfig for the joining host. Throws `LbdError`. */
 export async function collectHandover({ config, files }: LoadedFile): Promise<Handover> {
   const secrets = secretsOf(config);
   const handover: Handover = {
@@ -55,7 +55,7 @@ export function handoverText(handover: Handover): string {
   return JSON.stringify(handover);
 }
 
-/** Throws LbdError when the text is none, or has a file that is not lbd's. */
+/** Parses a received bundle. Throws `LbdError` if it is malformed or contains a path that does not belong to lbd. */
 export function readHandover(text: string): Handover {
   const handover = parsed(text);
   if (handover === undefined) {
@@ -82,7 +82,7 @@ export function isConfiguration(path: string): boolean {
   );
 }
 
-/** The files with secrets, and with CAs, that the configuration names. */
+/** Lists the secret and CA files that the configuration refers to. */
 function secretsOf({ gossip, bgp, registers = [] }: Config): readonly string[] {
   const named = [
     gossip?.keyFile,
@@ -92,7 +92,7 @@ function secretsOf({ gossip, bgp, registers = [] }: Config): readonly string[] {
   return [...new Set(named.flatMap((path) => path ?? []))];
 }
 
-/** None outside of /etc/lbd, and none where lbd works without a cluster. */
+/** Creates a kubeconfig for the joining host, unless its path is outside /etc/lbd or lbd runs without a cluster. */
 async function kubeconfigFor({ kubernetes, state, addresses }: Config): Promise<readonly HandedFile[]> {
   const { kubeconfig: path, context } = kubernetes;
   if (!isSecret(path) || (addresses !== undefined && !existsSync(path))) return [];

@@ -1,11 +1,11 @@
 import type { Socket } from 'node:net';
 
-/** Overflow: the address with the most of them loses its oldest, so a port scanner displaces only its own connections. */
+/** Beyond this limit, the IP with the most handshakes loses its oldest, so a port scanner evicts only its own connections. */
 export const HANDSHAKES_MAX = 16;
 
-/** The connections whose peers have not proved yet that they know the code. Anybody can open them, so they must not keep guests out. */
+/** Tracks connections that have not authenticated yet. Anyone can open one, so they must not lock out real guests. */
 export class Handshakes {
-  /** By the peer's endpoint, which a TLS socket has in common with its TCP socket. Oldest first. */
+  /** Oldest first, keyed by the remote endpoint, which a TLS socket shares with its TCP socket. */
   readonly #open = new Map<string, Socket>();
   readonly #timeoutMs: number;
 
@@ -16,7 +16,7 @@ export class Handshakes {
   begin(socket: Socket): void {
     const peer = peerOf(socket);
     const isOpen = () => this.#open.get(peer) === socket;
-    // Node.js only reports its own handshake timeout, and leaves the connection open.
+    // Use our own timer, because Node.js only reports its handshake timeout and leaves the connection open.
     const timer = setTimeout(() => isOpen() && socket.destroy(), this.#timeoutMs);
     socket.once('close', () => {
       clearTimeout(timer);
@@ -26,7 +26,7 @@ export class Handshakes {
     if (this.#open.size > HANDSHAKES_MAX) this.#evict();
   }
 
-  /** The peer knows the code. */
+  /** Stops tracking a connection once its peer has authenticated. */
   complete(socket: Socket): void {
     this.#open.delete(peerOf(socket));
   }

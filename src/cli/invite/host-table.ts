@@ -3,14 +3,14 @@ import { withShippedPool } from '../../config/toml/shipped-pool.ts';
 import { parseToml, type TomlTable } from '../../config/toml/syntax.ts';
 import { toToml } from '../render/render-config.ts';
 
-/** The table [host] has the names of one host, so it is never copied. host-values.ts adapts its addresses. Pure. */
+/** Strips and restores the `[host]` table, which names one host and so is never copied. See also host-values.ts. Pure. */
 
 const HEADER = /^\s*\[/;
 const HOST_HEADER = /^\s*\[\s*host\s*\]/;
 const HOST_KEY = /^\s*host\s*[.=]/;
 const REMARK = /^\s*(?:#.*)?$/;
 
-/** The text without the keys of [host]; undefined when it cannot be told which lines they are on. */
+/** Removes the keys of `[host]` from TOML text. Returns undefined if they cannot be removed line by line. */
 export function withoutHost(text: string): string | undefined {
   let table: 'root' | 'host' | 'other' = 'root';
   const kept = text.split('\n').filter((line) => {
@@ -24,7 +24,7 @@ export function withoutHost(text: string): string | undefined {
   return document !== undefined && isEmpty(document['host']) ? rest : undefined;
 }
 
-/** The table [host] of a configuration, to be appended to another one; empty when it has none. */
+/** Extracts a configuration's `[host]` table as text to append to another one; empty if it has none. */
 export function hostTable(text: string): string {
   const host = tablesOf(text)?.['host'];
   if (isEmpty(host)) return '';
@@ -32,7 +32,7 @@ export function hostTable(text: string): string {
   return `\n[host]\n${keys.map(([key, value]) => `${key} = ${toToml(value)}\n`).join('')}`;
 }
 
-/** Whether the configuration sets nothing but the names of this host, as the shipped one. */
+/** True if the configuration sets nothing outside `[host]`, like the packaged file. */
 export function isUntouched(text: string): boolean {
   const { host: _, ...rest } = tablesOf(text) ?? { broken: true };
   return isEmpty(rest);
@@ -43,7 +43,7 @@ function tablesOf(text: string): TomlTable | undefined {
   return parsed.ok ? parsed.value : undefined;
 }
 
-/** Whether a value has only tables without keys. */
+/** True if a value is absent or contains only empty tables. */
 function isEmpty(value: unknown): boolean {
   if (value === undefined) return true;
   return typeof value === 'object' && value !== null && Object.values(value).every(isEmpty);

@@ -1,4 +1,4 @@
-/** Adapts the values in a copied configuration that belong to one host: its addresses and its BGP router ID. Pure. */
+/** Rewrites the host-specific values in a configuration copied from the inviting host: its IPs and its BGP router ID. Pure. */
 
 import { createHash } from 'node:crypto';
 import { formatKey, type KeyPath } from '../../config/problem.ts';
@@ -20,25 +20,25 @@ export type OwnAddress = {
   readonly ip: Ip;
   readonly prefixLength: number;
   readonly nic: string;
-  /** Whether lbd uses this NIC for layer 2 VIPs, by default the one with the default route. */
+  /** True if lbd uses this NIC for layer 2 VIPs, by default the one with the default route. */
   readonly isMain: boolean;
 };
 
 export type Hosts = {
   readonly from: string;
-  /** The NIC of each address of the inviting host. Versions up to 0.2.0 do not send them. */
+  /** Maps each IP of the inviting host to its NIC. Versions up to 0.2.0 do not send it. */
   readonly theirs: Readonly<Record<string, string>> | undefined;
   readonly ownName: string;
-  /** The most stable come first. */
+  /** This host's addresses, the most stable first. */
   readonly own: readonly OwnAddress[];
 };
 
-/** `isGuess`: this host has no corresponding address, so the operator should check the value. */
+/** A message about a rewritten value. `isGuess`: this host has no corresponding IP, so the operator should check it. */
 export type Change = { readonly text: string; readonly isGuess: boolean };
 
 const HOST_KEY = /^(?:metrics\.listen|gossip\.bind|bgp\.router_id|bgp\.peer\.source)$/;
 
-/** Replaces only those values, so that comments and layout stay. Text that is not TOML is returned as it is. */
+/** Replaces the host-specific values in place, preserving comments and layout. Returns invalid TOML unchanged. */
 export function withOwnValues(
   text: string,
   hosts: Hosts,
@@ -51,7 +51,7 @@ export function withOwnValues(
     const replacement = replacementOf(found, values, hosts);
     if (replacement === undefined) continue;
     const { value, why, isGuess } = replacement;
-    // So that `bind` does not get the same address twice.
+    // Record the new value, so that `gossip.bind` does not get the same IP twice.
     if (keyOf(found.path) === 'gossip.bind') values[index] = { ...found, value };
     adapted += `${text.slice(copied, found.start)}"${value}"`;
     copied = found.end;
@@ -73,21 +73,21 @@ function replacementOf(
   const listen = key === 'metrics.listen' ? parseListen(found.value) : undefined;
   const ip = listen?.ip ?? singleAddress(found.value);
   if (ip === undefined || hosts.own.some((own) => own.ip === ip)) return undefined;
-  // A router ID must be unique even if it is not an address. Other addresses may be meant for a third host.
+  // Replace only the inviting host's IPs, as others may be meant for a third host. A router ID must always be unique.
   const isTheirs = !isAnyOrLoopback(ip) && (hosts.theirs === undefined || ip in hosts.theirs);
   if (key !== 'bgp.router_id' && !isTheirs) return undefined;
   if (key === 'bgp.peer.source' && !appliesTo(besides(found, 'hosts', values), hosts.ownName))
     return undefined;
   const own = counterpartOf(ip, hosts) ?? guess(key, ip, hosts);
   if (own === undefined) return undefined;
-  // A configuration may already list every host's address.
+  // Skip the value if the configuration already lists this host's IP, as it may list every host's.
   if (alternativesTo(found, values).some(({ value }) => singleAddress(value) === own.ip)) return undefined;
   return { ...own, value: listen === undefined ? own.ip : formatEndpoint(own.ip, listen.port) };
 }
 
 type Choice = Omit<Replacement, 'value'> & { readonly ip: Ip };
 
-/** This host's address in the same subnet, or else on the NIC of the same name, as in another rack or on `lo`. */
+/** Finds this host's IP in the same subnet, or else on the NIC of the same name (another rack, or `lo`). */
 function counterpartOf(ip: Ip, { theirs, own }: Hosts): Choice | undefined {
   const inSubnet = own.find((each) => prefixContains(prefixOf(each.ip, each.prefixLength), ip));
   if (inSubnet !== undefined)
@@ -102,7 +102,7 @@ function guess(key: string, ip: Ip, { own, ownName }: Hosts): Choice | undefined
     why: 'this host has no address in that subnet, so check the value',
     isGuess: true,
   });
-  // The port has no authentication, so do not open it to a network that the operator did not choose.
+  // The metrics port has no authentication, so do not expose it on a network that the operator did not choose.
   if (key === 'metrics.listen') return guessed(familyOf(ip) === 'v4' ? '127.0.0.1' : '::1');
   const main = own.find((each) => each.isMain && familyOf(each.ip) === familyOf(ip));
   if (key !== 'bgp.router_id') return main && guessed(main.ip);
@@ -110,7 +110,7 @@ function guess(key: string, ip: Ip, { own, ownName }: Hosts): Choice | undefined
   return { ip: main?.ip ?? ipFromNumber('v4', derived), why: 'each host needs its own', isGuess: false };
 }
 
-/** The other values of `bind`, or the sources of other peers with the same address. */
+/** Returns all values of the same key: the entries of `bind`, or the `source` of each peer for the same router. */
 function alternativesTo(found: StringValue, values: readonly StringValue[]): readonly StringValue[] {
   const peerOf = (value: StringValue): string =>
     ['address', 'interface', 'gateway'].map((key) => besides(value, key, values)).join(' ');
@@ -120,7 +120,7 @@ function alternativesTo(found: StringValue, values: readonly StringValue[]): rea
   );
 }
 
-/** The strings of another key in the same table. */
+/** Returns the string values of another key in the same table. */
 function besides({ path }: StringValue, key: string, values: readonly StringValue[]): readonly string[] {
   const wanted = [...path.slice(0, -1), key];
   return values
@@ -132,7 +132,7 @@ function keyOf(path: KeyPath): string {
   return path.filter((part) => typeof part === 'string').join('.');
 }
 
-/** Also as /32 or /128. A shorter prefix suits every host in it. */
+/** Parses a single IP, with or without /32 or /128. A shorter prefix needs no rewriting, since it fits every host in it. */
 function singleAddress(value: string): Ip | undefined {
   const [address = '', length] = value.split('/');
   const ip = parseIp(address);

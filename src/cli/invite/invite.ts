@@ -16,19 +16,19 @@ import { Invitation } from './exchange.ts';
 import { collectHandover, type Handover, handoverText } from './handover.ts';
 
 const VALID_MINUTES = 10;
-/** Somebody who guesses codes must not fill the terminal. */
+/** Limits the output, so that an attacker who guesses codes cannot flood the terminal. */
 const FAILURES_SHOWN = 10;
 
 export type InviteOptions = {
-  /** How many hosts may come. */
+  /** How many hosts may join. */
   readonly hosts: number;
   readonly port: number;
   readonly print: boolean;
 };
 
 /**
- * `lbctl invite`: hands the configuration, its secrets and access to the API server to hosts that know the code which it prints. Ends
- * when they have come, and after ten minutes at the latest; the exit status tells whether all have joined.
+ * Implements `lbctl invite`: prints a code, then sends the configuration, its secrets and a kubeconfig to hosts that know it. Exits
+ * once all have joined, or after ten minutes with a failure status.
  */
 export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): Promise<number> {
   requireRoot();
@@ -57,7 +57,7 @@ export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): 
     guests: hosts,
     validMs: VALID_MINUTES * 60_000,
     textFor: async () => {
-      // Each host gets a token of its own.
+      // Collect a new bundle for each further host, so that each gets its own token.
       const next = prepared ?? collectHandover(loaded);
       prepared = undefined;
       return handoverText(await next);
@@ -87,7 +87,7 @@ export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): 
   return EXIT_FAILURE;
 }
 
-/** The configuration, if other hosts can share it. */
+/** Loads the configuration to share. Throws if it is invalid or lacks `[gossip]`. */
 function loadShared(): LoadedFile {
   const loaded = loadConfig(DEFAULT_CONFIG_FILE);
   if (!loaded.ok) {
@@ -101,7 +101,7 @@ function loadShared(): LoadedFile {
   );
 }
 
-/** The address at which other hosts reach this one: the one among the seeds, or one where lbd listens. */
+/** Returns the IP at which other hosts reach this one: its IP among the seeds, or in `gossip.bind`, or on its default NIC. */
 export function gossipAddress({ gossip }: Config, host: HostView): Ip {
   const own = [...host.ownAddresses.keys()];
   const seeds = new Set(gossip?.seeds.map((seed) => seed.host));

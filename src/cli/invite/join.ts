@@ -21,10 +21,7 @@ const MEET_WITHIN_MS = 5_000;
 const POLL_EVERY_MS = 100;
 const NEXT = 'run "lbctl setup" to continue';
 
-/**
- * `lbctl setup --join`: gets configuration, secrets and access to the API server from a host where `lbctl invite` runs, or from
- * standard input, and starts lbd. Never changes a configuration that this host has.
- */
+/** Implements `lbctl setup --join`: receives the files from `lbctl invite` and starts lbd. Never overwrites an existing configuration. */
 export async function join(target: string, io: CliIo): Promise<number> {
   requireRoot();
   const present = readPresent(DEFAULT_CONFIG_FILE, io);
@@ -42,7 +39,7 @@ export async function join(target: string, io: CliIo): Promise<number> {
   return EXIT_OK;
 }
 
-/** Asks for the code until the host accepts it. */
+/** Prompts for the code until the inviting host accepts it, then applies the payload. */
 async function askHost(
   target: string,
   ownName: string,
@@ -79,7 +76,7 @@ async function readPiped(io: CliIo): Promise<string> {
   );
 }
 
-/** The first line of standard input, which may stay open. */
+/** Reads the first line of standard input, without waiting for it to close. */
 async function readInput(bytesMax: number): Promise<string> {
   const parts: Buffer[] = [];
   let length = 0;
@@ -95,7 +92,7 @@ async function readInput(bytesMax: number): Promise<string> {
   return Buffer.concat(parts).toString();
 }
 
-/** Looks until another host is heard: a closed port is what most often goes wrong. */
+/** Polls until another gossip member is alive. A blocked gossip port is the most common setup mistake. */
 async function meetOthers({ control, gossip }: Config): Promise<string> {
   const deadline = performance.now() + MEET_WITHIN_MS;
   for (;;) {

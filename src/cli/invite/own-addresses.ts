@@ -8,13 +8,13 @@ import type { OwnAddress } from './host-values.ts';
 
 const RT_SCOPE_LINK = 253;
 
-/** The addresses at which other machines can reach this host, without VIPs. Throws LbdError. */
+/** Lists the IPs at which other machines can reach this host, excluding VIPs. Throws `LbdError`. */
 export async function readOwnAddresses(config: Config): Promise<readonly OwnAddress[]> {
   const observed = await observeHost(config);
   if (typeof observed === 'string')
     throw new LbdError('setup.no-host', `cannot list the NICs of this host: ${observed}`);
   const { host, addresses } = observed;
-  // For IPv6, the flag of secondary addresses marks temporary ones.
+  // For IPv6, the IFA_F_SECONDARY bit marks temporary addresses.
   const rank = ({ flags }: KernelAddress): number => flags & (IFA_F_SECONDARY | IFA_F_DEPRECATED);
   return addresses
     .filter(({ scope }) => scope < RT_SCOPE_LINK)

@@ -14,19 +14,16 @@ import { hostTable, isUntouched } from './host-table.ts';
 import { type Change, type Hosts, withOwnValues } from './host-values.ts';
 import { readOwnAddresses } from './own-addresses.ts';
 
-/**
- * Writes what another host handed over. Resolves with whether anything is new here. Throws LbdError, and writes nothing, when this
- * host has other files of its own.
- */
+/** Writes the files from the inviting host, and resolves with true if any changed. Throws before writing if local files conflict. */
 export async function receive(handover: Handover, config: Config, io: CliIo): Promise<boolean> {
   const ownName = config.host.name;
-  // Through a pipe, the other host cannot check the name.
+  // Check the name here too, because with `--print` the inviting host cannot.
   if (ownName === handover.from) throw sameName(ownName);
   const own = await readOwnAddresses(config);
   const hosts = { from: handover.from, theirs: handover.addresses, ownName, own };
   const files = handover.files.map((file) => compare(file, hosts));
   refuseConflicts(files, handover);
-  // The configuration comes last: after a failure, one without its secrets would look complete.
+  // Write the configuration last: after a failure, a configuration without its secrets would look complete.
   const changed = files
     .filter(({ state }) => state !== 'same')
     .sort((left, right) => Number(isConfiguration(left.path)) - Number(isConfiguration(right.path)));
@@ -50,7 +47,7 @@ type Compared = HandedFile & {
   readonly changes: readonly Change[];
 };
 
-/** Adapts a file to this host, whose own names stay, and compares it with the one that is here. */
+/** Adapts a received file to this host, keeping the local `[host]` table, and compares it with the existing file. */
 function compare({ path, text: given }: HandedFile, hosts: Hosts): Compared {
   const there = existsSync(path) ? readFileSync(path, 'utf8') : undefined;
   const copy = isConfiguration(path) ? `${given}${hostTable(there ?? '')}` : given;
@@ -60,7 +57,7 @@ function compare({ path, text: given }: HandedFile, hosts: Hosts): Compared {
   };
   if (there === undefined) return { ...file, state: 'new' };
   if (there === file.text) return { ...file, state: 'same' };
-  // A plain copy was made by hand, or by the join of an older version.
+  // An unadapted copy is safe to replace: it was made by hand, or by an older version's join.
   const isReplaceable =
     there === copy || (isConfiguration(path) ? isUntouched(there) : there.startsWith(MADE_BY_LBCTL));
   return { ...file, state: isReplaceable ? 'new' : 'conflict' };

@@ -10,7 +10,7 @@ import { findAdminKubeconfig, makeKubeconfig } from '../commands/kubeconfig.ts';
 import { type Misread, misread, type Questions } from './questions.ts';
 import { type Findings, shellWord } from './steps.ts';
 
-/** lbd's access to the API server, which `lbctl setup` makes with the kubeconfig of an administrator. */
+/** The part of `lbctl setup` that creates lbd's kubeconfig from an admin kubeconfig. */
 
 const API_TIMEOUT_MS = 5_000;
 const API_PORT = 6_443;
@@ -18,7 +18,7 @@ const TOKEN_LIFETIME = '720h';
 
 export type AccessOptions = { readonly adminKubeconfig?: string; readonly server?: string };
 
-/** Undefined when lbd's own kubeconfig works, so that none is needed. */
+/** Prompts for an admin kubeconfig. Returns undefined if lbd's own kubeconfig already works. */
 export async function askForAdmin(
   config: Config,
   options: AccessOptions,
@@ -35,7 +35,7 @@ export async function askForAdmin(
   });
 }
 
-/** `ownIp`: this host's address, which replaces 127.0.0.1 for the API server. */
+/** Plans the step that creates lbd's kubeconfig. `ownIp` replaces a loopback address in the API server URL. */
 export async function findAccess(
   config: Config,
   admin: AdminKubeconfig | undefined,
@@ -99,13 +99,13 @@ function readAdminKubeconfig(path: string): Result<AdminKubeconfig, Misread> {
   }
 }
 
-/** k3s, RKE2 and MicroK8s write 127.0.0.1 into their kubeconfig, and k0s localhost, which no other host can use. */
+/** Replaces a loopback host in the server URL, which k3s, RKE2, MicroK8s and k0s write but other hosts cannot use. */
 export function reachable(server: string, ownIp: Ip): string {
   const { hostname, port } = new URL(server);
   return isLoopback(hostname) ? `https://${formatEndpoint(ownIp, Number(port || 443))}` : server;
 }
 
-/** Takes `10.0.0.11` and `10.0.0.11:6443` as well. */
+/** Parses an API server URL. Also accepts `10.0.0.11` and `10.0.0.11:6443`. */
 export function readServer(answer: string): Result<string, Misread> {
   const hasScheme = /^\w+:\/\//.test(answer);
   const host = parseIp(answer) === undefined ? answer : formatEndpoint(answer as Ip, API_PORT);

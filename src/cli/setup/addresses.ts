@@ -11,11 +11,11 @@ import { findFreeRange, homeSubnet } from './free-addresses.ts';
 import { askWhichAreFree } from './probe-addresses.ts';
 import { type Misread, misread, type Questions } from './questions.ts';
 
-/** The addresses for Services, of which `lbctl setup` proposes free ones. */
+/** The part of `lbctl setup` that proposes a free VIP range and prompts for the first pool. */
 
 const EXAMPLE = '192.0.2.240-192.0.2.250';
 
-/** Resolves with the table [[pool]]. */
+/** Prompts for the VIP range, and resolves with the TOML text of the `[[pool]]`. */
 export async function askForPool(
   config: Config,
   host: HostView,
@@ -54,7 +54,7 @@ function poolTable(addresses: readonly string[]): string {
   return `[[pool]]\nname = ${toToml(DEFAULT_POOL)}\naddresses = ${toToml(addresses)}\n`;
 }
 
-/** Takes a list with commas or spaces, quotes from a configuration, and spaces around dashes. */
+/** Parses address ranges leniently: separated by commas or spaces, with TOML quotes, or with spaces around dashes. */
 export function readAddresses(answer: string): Result<readonly string[], Misread> {
   const parts = answer
     .replaceAll(/["'[\]]/g, ' ')

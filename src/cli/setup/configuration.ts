@@ -12,21 +12,21 @@ import type { CliIo } from '../cli-io.ts';
 import { printable } from '../render/text.ts';
 import type { Step } from './steps.ts';
 
-/** Reads the configuration of this host and appends tables to it. Never changes what is there. */
+/** Reads this host's configuration for `lbctl setup` and appends tables to it. Existing content is never changed. */
 
 const NEW_FILE_MODE = 0o644;
-/** What to do after a failure. */
+/** The advice that follows a failure. */
 export const AGAIN = 'run the same command again';
 
 export type PresentConfig = {
   readonly file: string;
   readonly config: Config;
   readonly dropIns: readonly string[];
-  /** Undefined when there is no file. */
+  /** Undefined if the file does not exist. */
   readonly digest: string | undefined;
 };
 
-/** Undefined when it has errors, which are printed. `next`: what to do when they are corrected. */
+/** Loads the existing configuration. On errors, prints them with the advice `nextStep` and returns undefined. */
 export function readPresent(file: string, io: CliIo, next = AGAIN): PresentConfig | undefined {
   if (!existsSync(file)) {
     const parsed = parse(file, '', []);
@@ -55,12 +55,12 @@ function parse(file: string, text: string, dropIns: readonly string[]) {
   return parseConfigFiles(texts, { hostName: hostname() });
 }
 
-/** The step that appends `tables`, after it has checked the result. */
+/** Returns the step that appends `tables` to the file, if the result is valid. */
 export function appendStep({ file, dropIns }: PresentConfig, tables: string, io: CliIo): Step {
   return {
     command: `cat >>${file} <<'END'\n${tables}END`,
     run: async () => {
-      // Somebody may have edited the file since the first question.
+      // Read the file again, since it may have been edited during the prompts.
       const text = existsSync(file) ? readFileSync(file, 'utf8') : '';
       const gap = text === '' ? '' : text.endsWith('\n') ? '\n' : '\n\n';
       const whole = `${text}${gap}${tables}`;
@@ -72,7 +72,7 @@ export function appendStep({ file, dropIns }: PresentConfig, tables: string, io:
   };
 }
 
-/** Keeps mode and owner of the file, and a link to it. Throws LbdError. */
+/** Replaces a configuration file, following symlinks and keeping its mode and owner. Throws `LbdError`. */
 export async function writeConfig(file: string, text: string): Promise<void> {
   try {
     if (!existsSync(file)) {

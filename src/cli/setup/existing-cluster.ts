@@ -9,8 +9,8 @@ import { fetchStatus } from '../control-client.ts';
 import { printable } from '../render/text.ts';
 
 /**
- * Keeps `lbctl setup` from creating a second gossip cluster. Hosts with different keys cannot hear each other, and would compete for
- * the same VIPs. A running lbd shows in the allocator's Lease.
+ * Stops `lbctl setup` from creating a second gossip cluster: hosts with different keys cannot communicate, and would compete for the
+ * same VIPs. A running lbd is detected by the allocator Lease.
  */
 
 /** The holder renews the Lease every 4 s. */
@@ -24,8 +24,8 @@ export type SetupPlan = {
 };
 
 /**
- * Throws LbdError when setup would give a new host its own gossip key while lbd runs on another one. Only warns where the operator has
- * prepared this host: with a key, which may be that of the others, or with a working configuration without gossip.
+ * Throws if setup would generate a new gossip key while lbd runs on another host. Only warns if the operator has prepared this host
+ * with a key, which may be the cluster's, or with a working configuration without gossip.
  */
 export async function refuseSecondCluster(plan: SetupPlan, io: CliIo, pace = PACE): Promise<void> {
   const { config, adminKubeconfig, createsKey } = plan;
@@ -49,7 +49,7 @@ export async function refuseSecondCluster(plan: SetupPlan, io: CliIo, pace = PAC
   );
 }
 
-/** The host that holds the Lease and is alive; undefined when there is none, or when it is this one. */
+/** Returns the live holder of the allocator Lease; undefined if there is none, or if it is this host. */
 async function otherAllocator(
   { config, adminKubeconfig }: SetupPlan,
   io: CliIo,
@@ -67,7 +67,7 @@ async function otherAllocator(
   const isOwnName = lease.holder === config.host.name;
   if (isOwnName && (await runsHere(config))) return ok(undefined);
   if (!isOwnName && lease.holder !== '' && isRecent(lease)) return ok(lease.holder);
-  // Only a renewal can tell now: the holder's clock may be wrong, a clone may have this host's name, or another host may take over.
+  // Wait for a renewal: the holder's clock may be wrong, a clone may share this host's name, or another host may acquire the Lease.
   io.out('Checking whether lbd still runs on another host ...\n');
   return awaitRenewal(reader, leaseNamespace, lease, pace);
 }

@@ -1,6 +1,6 @@
 import { type Questions, readYesOrNo } from './questions.ts';
 
-/** Resolves with the table [firewall], or with undefined after a "no": older versions also refuse the key with `false`. */
+/** Resolves with the `[firewall]` table, or undefined for "no", because older versions reject the key even when it is false. */
 export async function askForFirewall(
   given: string | undefined,
   questions: Questions,

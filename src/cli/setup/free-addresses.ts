@@ -10,16 +10,16 @@ import {
   prefixRange,
 } from '../../lib/ip.ts';
 
-/** Finds addresses of a subnet that `lbctl setup` can propose for Services. */
+/** Finds a range of free IPs in the host's subnet for `lbctl setup` to propose as a pool. */
 
-/** Enough for a start, and few enough to be asked at once. */
+/** Enough VIPs to get started, and few enough to probe in one batch. */
 export const PROPOSED_MAX = 10;
-/** When so many are asked, the longest range so far has to do. */
+/** After this many probes, settle for the longest free range found so far. */
 const ASKED_MAX = 50;
-/** The last candidate of an IPv6 subnet is the one with this number: short to write, and no machine makes such addresses itself. */
+/** The highest host number tried in an IPv6 subnet. Such addresses are short to type, and SLAAC never generates them. */
 const LAST_OF_V6 = 0x1ffn;
 
-/** The NIC and the subnet where addresses of Services go by default. Undefined: this host has none that is up. */
+/** Returns the default NIC and subnet for layer 2 VIPs; undefined if no selected NIC is up. */
 export function homeSubnet(host: HostView): { readonly nic: Nic; readonly subnet: Prefix } | undefined {
   for (const family of ['v4', 'v6'] satisfies readonly Family[]) {
     for (const nic of host.nics) {
@@ -31,10 +31,7 @@ export function homeSubnet(host: HostView): { readonly nic: Nic; readonly subnet
   return undefined;
 }
 
-/**
- * The highest addresses of the subnet that are free, as one range. DHCP servers mostly begin at the other end. `isWithheld`: not to
- * be proposed. `ask` resolves with those that no machine has. Undefined: there is none.
- */
+/** Finds the highest free range in the subnet, since DHCP servers usually start at the bottom. `probe` returns the unused IPs. */
 export async function findFreeRange(
   host: HostView,
   subnet: Prefix,
@@ -66,7 +63,7 @@ function* highestFirst(subnet: Prefix): Generator<Ip> {
   for (let value = start; value >= first; value--) yield ipFromNumber(family, value);
 }
 
-/** The longest run of neighbours, with at most PROPOSED_MAX addresses; the highest one of equals. `ips`: highest first. */
+/** Returns the longest run of consecutive IPs, up to `MAX_PROPOSED`, preferring the highest. `ips` must be in descending order. */
 function longestRange(ips: readonly Ip[]): IpRange | undefined {
   let best: IpRange | undefined;
   let run: IpRange | undefined;

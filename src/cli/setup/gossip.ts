@@ -11,9 +11,9 @@ import { toToml } from '../render/render-config.ts';
 import { type Misread, misread, type Questions } from './questions.ts';
 import { type Findings, shellWord } from './steps.ts';
 
-/** What hosts need to share the addresses out: a table [gossip] and a key. */
+/** The part of `lbctl setup` that creates the `[gossip]` table and key, which hosts need to elect VIP owners. */
 
-/** A second host without [gossip] would take the same addresses, so the first one has it as well. */
+/** Resolves with the `[gossip]` table. Even the first host needs it, or a second host would announce the same VIPs. */
 export async function askForGossip(
   host: HostView,
   ownIp: Ip,
@@ -40,7 +40,7 @@ export function findKeys({ gossip }: Config, { ownAddresses }: HostView, io: Cli
   const file = gossip === undefined ? DEFAULT_KEY_FILE : gossip.keyFile;
   if (file === undefined) return { present: ['[gossip] is unencrypted: insecure = true'], steps: [] };
   if (existsSync(file)) return { present: [`keeping ${file}`], steps: [] };
-  // With a key of its own, this host would hear none of the others, and take their addresses.
+  // Never generate a key if other hosts are configured: this host could not gossip with them, and would claim their VIPs.
   const others = gossip?.seeds.filter(({ host }) => !ownAddresses.has(host as Ip));
   if (others !== undefined && (others.length > 0 || gossip?.seeds.length === 0)) {
     const where = others[0] === undefined ? 'another host' : `${others[0].host}, a seed in [gossip]`;

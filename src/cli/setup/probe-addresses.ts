@@ -10,18 +10,12 @@ import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 
-/**
- * At most so many addresses a second: switches with ARP inspection disable a port on which more than 15 ARP frames come in a
- * second, and the kernel sends some as well.
- */
+/** Probes per second. Switches with ARP inspection disable a port above 15 ARP frames per second, and the kernel also sends some. */
 const ASKED_AT_ONCE = 10;
-/** A machine that saves power may sleep through the first question. */
+/** Probe repeatedly, because a machine in power saving may miss the first request. */
 const PACE: Pace = { intervalMs: 1_100, presumeMs: 300, listenMs: 300 };
 
-/**
- * Asks the segment of a NIC who has these addresses, at most ASKED_AT_ONCE of them. Resolves after 2.5 s with those that nobody
- * has. Rejects with LbdError when the NIC does not send the questions.
- */
+/** Sends ARP or NDP probes for up to `MAX_PROBE_BATCH` IPs, and resolves after 2.5 s with the unused ones. Rejects if sending fails. */
 export async function askWhichAreFree(nic: Nic, ips: readonly Ip[]): Promise<readonly Ip[]> {
   assert(ips.length <= ASKED_AT_ONCE, `${ips.length} addresses are asked for at once`);
   const { ifIndex, mac } = nic;
@@ -31,7 +25,7 @@ export async function askWhichAreFree(nic: Nic, ips: readonly Ip[]): Promise<rea
     logger: SILENT_LOGGER,
     onFrame: (from, message, at) => {
       const claim = claimOf(message);
-      // Another machine that probes for the address is about to take it.
+      // A probe from another machine counts as a claim too, since that machine is about to use the IP.
       if (from === ifIndex) probing.heard(claim.ip, claim.mac, at);
     },
   });

@@ -3,20 +3,20 @@ import { fail, ok, type Result } from '../../lib/result.ts';
 import type { CliIo } from '../cli-io.ts';
 import { printable } from '../render/text.ts';
 
-/** Each question of `lbctl setup` has a flag with the same answer, and nearly all have a proposal. */
+/** A prompt of `lbctl setup`. Each has an equivalent flag, and nearly all have a default. */
 export type Question<Value> = {
   readonly text: string;
-  /** `--addresses` */
+  /** The equivalent flag, such as `--addresses`. */
   readonly flag: string;
-  /** The value of the flag; undefined: not given. */
+  /** The flag's value, if it was passed. */
   readonly given: string | undefined;
-  /** What an empty answer means; undefined: there is nothing to propose. */
+  /** The default for an empty answer, if there is one. */
   readonly proposal: string | undefined;
-  /** Takes an answer as people type it, without white space around it. */
+  /** Parses and validates a trimmed answer. */
   readonly read: (answer: string) => Result<Value, Misread>;
 };
 
-/** `problem`: what was expected and what came. `meant`: what the person probably meant. */
+/** An invalid answer: the error message, and a suggested correction. */
 export type Misread = { readonly problem: string; readonly meant?: string | undefined };
 
 export function misread(expected: string, answer: string, meant?: string): { ok: false; error: Misread } {
@@ -30,20 +30,20 @@ export function readYesOrNo(answer: string): Result<boolean, Misread> {
 }
 
 const TAKE_PROPOSALS = '--yes';
-/** So many wrong answers to one question come from no person. */
+/** After this many invalid answers to one prompt, assume that the input is not from a person. */
 const WRONG_ANSWERS_MAX = 10;
 
 export class Questions {
   readonly #io: CliIo;
   readonly #takesProposals: boolean;
 
-  /** `takesProposals`: ask nobody, as with `--yes`. */
+  /** `acceptsDefaults`: never prompt, as with `--yes`. */
   constructor(io: CliIo, takesProposals: boolean) {
     this.#io = io;
     this.#takesProposals = takesProposals;
   }
 
-  /** Resolves with the value of the flag, of the proposal or of the answer. Throws LbdError when there is none of them. */
+  /** Resolves with the flag's value, the user's answer or the default. Throws `LbdError` if there is none. */
   async ask<Value>(question: Question<Value>): Promise<Value> {
     const { text, flag, given, proposal } = question;
     if (given !== undefined) return accepted(question, given, flag);
@@ -61,7 +61,7 @@ export class Questions {
     return this.#converse(question, this.#io.ask);
   }
 
-  /** Whether to go on. Without a terminal, only `--yes` says so. */
+  /** Asks for confirmation. Without a terminal, this requires `--yes`. */
   async confirm(text: string): Promise<boolean> {
     return this.ask({
       text,

@@ -9,7 +9,7 @@ import { runProgram } from '../doctor/unit-state.ts';
 import type { PresentConfig } from './configuration.ts';
 import type { Findings, Step } from './steps.ts';
 
-/** lbd's service, which `lbctl setup` starts. */
+/** The part of `lbctl setup` that checks the configuration and starts the systemd unit. */
 
 const UNIT = 'lbd';
 
@@ -18,7 +18,7 @@ export function requireRoot(): void {
   throw new LbdError('setup.not-root', 'this command must run as root, to read and write /etc/lbd; use sudo');
 }
 
-/** `next`: what to do when the errors are corrected. */
+/** Returns the step that runs `lbctl check`. `nextStep` is the advice to print if it finds errors. */
 export function checkStep(io: CliIo, next: string): Step {
   return {
     command: 'lbctl check',
@@ -31,12 +31,12 @@ export function checkStep(io: CliIo, next: string): Step {
   };
 }
 
-/** `hasChanges`: other steps change what lbd reads at its start. */
+/** Plans the step that starts or restarts lbd. `hasChanges`: earlier steps change files that lbd reads at startup. */
 export async function findService(present: PresentConfig, hasChanges: boolean): Promise<Findings> {
   const isActive = (await runProgram('systemctl', ['is-active', UNIT])).ok;
   if (isActive && !hasChanges && (await isInUse(present)))
     return { present: ['lbd is running with this configuration'], steps: [] };
-  // A running lbd reads [gossip] and the name of its kubeconfig only at a start.
+  // Restart instead of reloading, because lbd reads `[gossip]` and the kubeconfig path only at startup.
   const args = isActive ? ['restart', UNIT] : ['enable', '--now', UNIT];
   return { present: [], steps: [{ command: `systemctl ${args.join(' ')}`, run: () => systemctl(args) }] };
 }
@@ -51,7 +51,7 @@ async function isInUse({ config, digest }: PresentConfig): Promise<boolean> {
   }
 }
 
-/** Resolves when lbd is ready, because systemctl waits for that. systemctl prints its own errors. */
+/** Runs systemctl, which waits until lbd is ready and prints its own errors. */
 function systemctl(args: readonly string[]): Promise<string> {
   const command = `systemctl ${args.join(' ')}`;
   const { promise, resolve, reject } = Promise.withResolvers<string>();

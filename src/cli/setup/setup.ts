@@ -26,8 +26,8 @@ export type SetupOptions = AccessOptions & {
 };
 
 /**
- * `lbctl setup`: asks for what lbd needs on the first host, prints the commands that do it, and does it. Changes nothing before the
- * last answer. What is there already stays, so that it goes on when it is run again after a failure.
+ * Implements `lbctl setup` on the first host: prompts for the settings, prints the equivalent commands, then runs the steps. Nothing
+ * changes before the last answer. Existing state is kept, so running it again resumes after a failure.
  */
 export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
   requireRoot();
@@ -61,7 +61,7 @@ export async function hostOf(config: Config): Promise<HostView> {
   throw new LbdError('setup.no-host', `cannot list the NICs of this host: ${observed}`);
 }
 
-/** Asks all questions. */
+/** Runs all prompts, and returns the steps that they lead to. */
 async function find(
   present: PresentConfig,
   host: HostView,
@@ -93,7 +93,7 @@ async function find(
   else tables.push(await askForPool(config, host, options.addresses, questions, io));
   if (config.gossip !== undefined) there.push(`keeping [gossip] in ${file}`);
   else tables.unshift(await askForGossip(host, ownIp, options.hostAddress, questions));
-  // A configuration that already has VIPs keeps its behaviour, unless the flag asks for the key.
+  // Do not change the port filter of a configuration that already has VIPs, unless the flag was passed.
   if (config.servicePortsOnly !== undefined) there.push(`keeping service_ports_only in ${file}`);
   else if (isNew || options.servicePortsOnly !== undefined) {
     const firewall = await askForFirewall(options.servicePortsOnly, questions);

@@ -1,18 +1,18 @@
 import type { CliIo } from '../cli-io.ts';
 import { printable } from '../render/text.ts';
 
-/** One thing that `lbctl setup` does. */
+/** One action of `lbctl setup`. */
 export type Step = {
-  /** What does the same by hand. */
+  /** The equivalent shell command. */
   readonly command: string;
-  /** Resolves with what is there now, or with undefined after it has printed why it failed. May throw LbdError. */
+  /** Resolves with a success message, or with undefined after printing why it failed. May throw `LbdError`. */
   readonly run: () => Promise<string | undefined>;
 };
 
-/** What `lbctl setup` finds out before it changes anything: what is there already, and what is left to do. */
+/** The result of inspecting one part of the setup: messages about what already exists, and the remaining steps. */
 export type Findings = { readonly present: readonly string[]; readonly steps: readonly Step[] };
 
-/** Runs the steps in their order, up to the first that fails. Resolves with whether all are done. */
+/** Runs the steps in order, stopping at the first failure. Resolves with true if all succeeded. */
 export async function runSteps(steps: readonly Step[], io: CliIo): Promise<boolean> {
   for (const { run } of steps) {
     const done = await run();
@@ -22,7 +22,7 @@ export async function runSteps(steps: readonly Step[], io: CliIo): Promise<boole
   return true;
 }
 
-/** An argument as a shell takes it. */
+/** Quotes an argument for the shell, if necessary. */
 export function shellWord(value: string): string {
   return /^[\w./:@%+,-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`;
 }

@@ -1,11 +1,11 @@
 import { spawn, spawnSync } from 'node:child_process';
 import { LbdError } from '../../lib/errors.ts';
 
-/** Runs programs of the host that change nothing, with a limit of time and output. */
+/** Runs read-only system programs with limits on time and output size. */
 
 export type Output = {
   readonly text: string;
-  /** Why the end is missing; undefined when it is not. */
+  /** Set if the output is truncated: the limit that was hit, such as "after 5 s". */
   readonly cut?: string | undefined;
 };
 
@@ -16,10 +16,7 @@ export type Limits = {
 
 const LONGEST_COMPLAINT = 500;
 
-/**
- * Resolves with what the program writes to standard output. At a limit the program is ended, and the output so far counts.
- * Rejects with an LbdError when the program fails without any.
- */
+/** Resolves with a program's stdout. At a limit, kills it and keeps the partial output. Rejects if it fails without output. */
 export function runBounded(
   program: string,
   args: readonly string[],
@@ -41,10 +38,10 @@ export function runBounded(
   };
   const end = (reason: string): void => {
     child.kill('SIGKILL');
-    // A child of the program may still hold the pipes.
+    // Destroy the pipes, because a child of the program may still hold them open.
     child.stdout.destroy();
     child.stderr.destroy();
-    // A program in uninterruptible sleep survives the signal. lbctl must not wait for it.
+    // A program in uninterruptible sleep survives SIGKILL, and lbctl must not wait for it.
     child.unref();
     finish(null, reason);
   };
@@ -65,7 +62,7 @@ export function runBounded(
   return promise;
 }
 
-/** The same, but blocks the process. `lbctl events` takes 15 ms less with it. */
+/** The blocking variant of `runBounded()`, which saves `lbctl events` 15 ms. */
 export function runBoundedSync(
   program: string,
   args: readonly string[],
@@ -111,12 +108,12 @@ function notStarted(program: string, { code, message }: NodeJS.ErrnoException): 
   return new LbdError('bundle.program', `${program}: ${reason}`);
 }
 
-/** Leaves out a last line that is not complete: half a secret in it would not be recognised. */
+/** Drops an incomplete last line, because the secret filter would not recognise half a secret. */
 export function wholeLines(text: string): string {
   return text.slice(0, text.lastIndexOf('\n') + 1);
 }
 
-/** Only what the programs need. A plain user's PATH may lack `ip`. */
+/** Builds a minimal environment. Adds the sbin directories, because a non-root user's PATH may lack `ip`. */
 function environmentOf(env: Readonly<Record<string, string | undefined>>): NodeJS.ProcessEnv {
   const path = `${env['PATH'] ?? '/usr/bin:/bin'}:/usr/sbin:/sbin`;
   return { PATH: path, LC_ALL: 'C.UTF-8', SYSTEMD_COLORS: '0' };

@@ -1,15 +1,15 @@
 import { renderColumns } from '../render/table.ts';
 import { plural } from '../render/text.ts';
 
-/** The page of a support bundle that says what is in it, what is not, and how far its reader can trust that. */
+/** Renders a support bundle's manifest.txt: the files included, those missing, and any secrets that may not have been removed. */
 
 export type Entry = {
   readonly file: string;
   readonly origin: string;
   readonly bytes: number;
-  /** Places from which a secret was removed. */
+  /** The number of secrets that were redacted from the file. */
   readonly removed: number;
-  /** Why the end is missing; undefined when it is not. */
+  /** Set if the file is truncated: the limit that was hit. */
   readonly cut: string | undefined;
 };
 
@@ -19,7 +19,7 @@ export type Manifest = {
   readonly title: string;
   readonly entries: readonly Entry[];
   readonly absent: readonly Absence[];
-  /** Secrets of this host that could not be read, so that the filter does not know them. */
+  /** Secret files that could not be read, so their contents could not be redacted. */
   readonly unknownSecrets: readonly string[];
 };
 
@@ -48,7 +48,7 @@ export function renderManifest({ title, entries, absent, unknownSecrets }: Manif
     .join('\n');
 }
 
-/** One line for each reason: an lbd that is dead is one for many files. */
+/** Groups missing files by reason, since a stopped daemon is the same reason for many files. */
 export function absenceLines(absent: readonly Absence[]): readonly string[] {
   const byReason = Map.groupBy(absent, ({ reason }) => reason);
   return [...byReason].map(([reason, files]) => `${files.map(({ file }) => file).join(', ')}: ${reason}`);

@@ -3,10 +3,10 @@ import { LbdError } from '../../lib/errors.ts';
 import { boundedRequest, HttpTimeoutError } from '../../sys/http-request.ts';
 import type { Limits, Output } from './bounded-program.ts';
 
-/** Any address of the host, as programs write it, and one that reaches it. */
+/** Maps each wildcard listen address to the loopback address to connect to. */
 const WILDCARDS: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '[::]': '[::1]' };
 
-/** Asks the running lbd for its metrics, on the port that its configuration names. */
+/** Fetches the running daemon's metrics from its configured `metrics.listen` address. */
 export function readMetrics(running: ConfigListing, { timeoutMs, maxBytes }: Limits): Promise<Output> {
   const listen = running.values.find(({ path }) => path.join('.') === 'metrics.listen')?.value;
   if (listen === undefined) {

@@ -6,39 +6,36 @@ import { decodeText } from '../../lib/text/decode-text.ts';
 import { SHORTEST_BYTES } from '../../lib/text/secret-filter.ts';
 
 /**
- * Finds the secrets of this host: gossip keys, passwords of routers, tokens of registers, tokens and keys for the API server.
- * The configuration may be broken and lbd dead, so this reads more than the daemon would and refuses nothing.
+ * Finds this host's secrets, so that a support bundle can redact them: gossip keys, BGP passwords, external IPAM tokens and API
+ * credentials. The configuration may be invalid and lbd stopped, so the search is lenient and reads more than the daemon would.
  */
 
 export type OwnSecrets = {
   readonly secrets: readonly Uint8Array[];
-  /** What the filter does not know, for the reader of the bundle. */
+  /** Secrets that could not be read and so cannot be redacted, for a warning in the manifest. */
   readonly unknown: readonly string[];
 };
 
 const LARGEST_FILE_BYTES = 4 << 20;
 const MOST_FILES = 500;
 
-/** Where the package has them, from the directory of lbd.toml. */
+/** The packaged default paths, relative to the directory of lbd.toml. */
 const USUAL_KEYS = 'lbd/gossip.keys';
 const USUAL_KUBECONFIG = 'lbd/kubeconfig';
 
-/** Keys of the configuration, and of a kubeconfig, that name a file with a secret. */
+/** Keys in lbd's configuration or a kubeconfig whose value is the path of a secret file. */
 const FILE_KEY = /^(?:key_file|password_file|token_file|client-key|tokenFile|token-file)$/;
-/** The same in a text that may be no valid TOML. */
+/** Finds path assignments in raw text, which may not be valid TOML. */
 const WRITTEN_FILE =
   /\b(key_file|password_file|token_file|kubeconfig|directory)\b["']?\s*=\s*["']([^"'\n]+)["']/g;
-/** Keys of a user entry of a kubeconfig that have a secret, those of auth-providers included. */
+/** Keys in a kubeconfig's user entry that hold a secret, including those of auth providers. */
 const SECRET_KEY = /^(?:token|password|client-key-data|client-secret|(?:id|access|refresh)-token)$/;
-/** Anything else at the place of a file may be the secret itself, written there by mistake. */
+/** A value that does not look like an absolute path may be the secret itself, pasted by mistake. */
 const PATH = /^(?:\/[\w.@-]+)+$/;
-/** Variables for an exec plugin that may have one. */
+/** Names of an exec plugin's environment variables that may hold a secret. */
 const SECRET_VARIABLE = /passw|secret|token|key|credential/i;
 
-/**
- * `configFiles`: the files of the configuration on disk, the main one first. `listings`: the configurations that are valid, of
- * the running lbd or on disk.
- */
+/** Collects secrets from `configFiles` (raw files, the main one first) and `listings` (valid configurations, running or on disk). */
 export function findOwnSecrets(
   configFiles: readonly string[],
   listings: readonly ConfigListing[],
@@ -55,7 +52,7 @@ export function findOwnSecrets(
   for (const { key, file } of [...listed, ...written]) {
     if (FILE_KEY.test(key)) search.secretFile(file);
     else if (key === 'kubeconfig') search.kubeconfig(file);
-    // The token that lbd renewed; there need not be one.
+    // The state directory may contain a token that lbd has renewed.
     else if (key === 'directory') search.secretFile(join(file, 'token'), 'quiet');
   }
   const directory = dirname(configFiles[0] ?? '');
@@ -64,7 +61,7 @@ export function findOwnSecrets(
   return search.found();
 }
 
-/** Whether to report a file that does not exist. One that exists and cannot be read is always reported. */
+/** Whether to report a missing file. A file that exists but is unreadable is always reported. */
 type Absence = 'report' | 'quiet';
 
 class Search {
@@ -76,7 +73,7 @@ class Search {
     return { secrets: [...this.#secrets.values()], unknown: [...this.#unknown] };
   }
 
-  /** Every line is a secret, whatever the file is for. */
+  /** Treats every line of a file as a secret. */
   secretFile(file: string, absence: Absence = 'report'): void {
     if (!PATH.test(file) && !existsSync(file)) return this.#add(file, 'the configuration');
     for (const line of linesOf(this.text(file, absence))) {
@@ -94,7 +91,7 @@ class Search {
     else for (const word of text.match(/[^\s"']{16,}/g) ?? []) this.#add(word, file);
   }
 
-  /** The text of a file; empty when it cannot be read. */
+  /** Returns a file's text, cached; empty if it is unreadable. */
   text(file: string, absence: Absence): string {
     const known = this.#texts.get(file);
     if (known !== undefined) return known;
@@ -137,9 +134,9 @@ class Search {
     }
   }
 
-  /** Adds the text, and what it is in base64: a key, or a file in PEM with its lines. */
+  /** Records a secret, and its base64-decoded form if it has one: a binary key, or the lines of a PEM file. */
   #add(text: string, file: string): void {
-    // Lines that frame a key in PEM are the same in every file.
+    // PEM boundary lines are not secret.
     if (text === '' || text.startsWith('-----')) return;
     const bytes = Buffer.from(text, 'utf8');
     if (bytes.length < SHORTEST_BYTES) {
@@ -156,7 +153,7 @@ class Search {
   }
 }
 
-/** Leaves out the full lines of a key in PEM: the filter removes such a line whatever key it is of, and there may be a hundred. */
+/** Splits a secret file into lines. Skips full-length PEM lines, which may number a hundred and which the filter always redacts. */
 function linesOf(text: string): readonly string[] {
   const lines = text.split('\n').map((line) => line.trim());
   return text.includes('-----BEGIN ') ? lines.filter((line) => line.length < 64) : lines;

@@ -8,28 +8,28 @@ import { type Limits, type Output, runBounded } from './bounded-program.ts';
 import { readMetrics } from './metrics-port.ts';
 import { listSysctls } from './sysctls.ts';
 
-/** Every file of a support bundle, and where it comes from. A new source is a new line in one of the two tables. */
+/** Defines every file of a support bundle and how to collect it. To add one, extend `DAEMON_SOURCES` or `HOST_SOURCES`. */
 
 export type Source = {
-  /** Its name in the bundle. */
+  /** The file name in the bundle. */
   readonly file: string;
-  /** For the manifest: what a person would type or read. */
+  /** The equivalent command or path, for the manifest. */
   readonly origin: string;
   readonly limits: Limits;
-  /** Rejects with an error that says why there is nothing. */
+  /** Collects the file's content. Rejects with an error that says why it is unavailable. */
   readonly read: (host: SourceHost, limits: Limits) => Promise<Output>;
 };
 
-/** What sources may use. */
+/** The environment that a source can use. */
 export type SourceHost = {
   readonly env: CliIo['env'];
-  /** Runs a command of lbctl, with the same socket. */
+  /** Runs an lbctl command in this process, with the same control socket. */
   readonly lbctl: (args: readonly string[], io: CliIo) => Promise<number>;
-  /** The configuration to look at if lbd does not name it. */
+  /** The configuration file from `--config`, or the default one. */
   readonly namedConfig: string;
-  /** That of lbd, or `namedConfig`. */
+  /** The `--config` file if given, or else the running daemon's file, or else the default one. */
   readonly configFile: Promise<string>;
-  /** The configuration in use, or why lbd does not answer. */
+  /** The running configuration, or the error if the daemon does not respond. */
   readonly running: Promise<ConfigListing | LbdError>;
   readonly sinceMs: number;
   /** Milliseconds since the epoch. */
@@ -42,13 +42,13 @@ const USUAL: Limits = { timeoutMs: 5_000, maxBytes: 4 * MIB };
 const DOCUMENT: Limits = { timeoutMs: 5_000, maxBytes: 16 * MIB };
 const JOURNAL: Limits = { timeoutMs: 6_000, maxBytes: 20_000_000 };
 
-/** A little more than doctor takes when nothing answers. */
+/** Slightly longer than `lbctl doctor` takes when all its probes time out. */
 const DOCTOR: Limits = { timeoutMs: 8_000, maxBytes: 4 * MIB };
 
-/** When lbd does not answer within 5 s, they come from the journal. */
+/** Leaves time to fall back to the journal if the daemon does not respond within 5 s. */
 const EVENTS: Limits = { timeoutMs: 8_000, maxBytes: 16 * MIB };
 
-/** What asks lbd. One after another, because an answer about thousands of Services takes lbd some milliseconds. */
+/** Sources that query the daemon. They run sequentially, because with thousands of Services each response blocks it for milliseconds. */
 export const QUESTIONS: readonly Source[] = [
   fromDaemon('status.txt', ['status', '--verbose'], DOCUMENT),
   fromDaemon('status.json', ['status', '--json'], DOCUMENT),
@@ -65,7 +65,7 @@ export const QUESTIONS: readonly Source[] = [
   },
 ];
 
-/** The rest, all at once. */
+/** The remaining sources, which run concurrently. */
 export const READINGS: readonly Source[] = [
   {
     file: 'doctor.txt',
@@ -81,7 +81,7 @@ export const READINGS: readonly Source[] = [
     limits: USUAL,
     read: async (host) => {
       const { out, err } = await runCommand(host, ['config', 'show', '--file', await host.configFile]);
-      // What is wrong with the file, or doubtful, comes first.
+      // Put the file's errors and warnings first, as TOML comments.
       return { text: `${err.replaceAll(/^(?=.)/gm, '# ')}${out}` };
     },
   },
@@ -91,7 +91,7 @@ export const READINGS: readonly Source[] = [
     'lbd.service',
     'lbd-cleanup.service',
     'lbd.slice',
-    // By name, because all of them would include the environment.
+    // List the properties explicitly, because the full set includes the unit's environment.
     `--property=${[
       ...['Id', 'LoadState', 'ActiveState', 'SubState', 'Result', 'UnitFileState', 'FragmentPath'],
       ...['DropInPaths', 'NeedDaemonReload', 'NRestarts', 'MainPID', 'ExecMainCode', 'ExecMainStatus'],
@@ -115,7 +115,7 @@ export const READINGS: readonly Source[] = [
   },
 ];
 
-/** For a command that works with lbd dead. */
+/** A source for an lbctl command that also works when the daemon is down. */
 function fromCommand(file: string, args: readonly string[], limits: Limits): Source {
   const read: Source['read'] = async (host) => ({ text: await outputOf(host, args) });
   return { file, origin: `lbctl ${args.join(' ')}`, limits, read };
@@ -126,14 +126,14 @@ function fromDaemon(file: string, args: readonly string[], limits = USUAL): Sour
   return {
     ...source,
     read: async (host, limits) => {
-      // One that does not answer would otherwise take the time limit of each command.
+      // Fail early if the daemon is unresponsive, instead of waiting for each command's timeout.
       await listingOf(host);
       return source.read(host, limits);
     },
   };
 }
 
-/** Rejects when lbd does not answer. */
+/** Resolves with the running configuration, or rejects if the daemon does not respond. */
 async function listingOf(host: SourceHost): Promise<ConfigListing> {
   const running = await host.running;
   if (running instanceof LbdError) throw running;
@@ -168,14 +168,14 @@ async function runCommand({ lbctl, env }: SourceHost, args: readonly string[]): 
   return { ...printed, status };
 }
 
-/** Rejects with what the command says when it fails without other output. */
+/** Resolves with an lbctl command's output. Rejects with its error message if it fails without output. */
 async function outputOf(host: SourceHost, args: readonly string[]): Promise<string> {
   const { out, err, status } = await runCommand(host, args);
   if (out !== '' || status === 0) return out;
   throw new LbdError('bundle.command', err.trim().replace(/^lbctl: /, '') || `exited with status ${status}`);
 }
 
-/** The newest lines are read first, so that the oldest are missing at a limit. They are put into order again. */
+/** Reads the journal newest first, so that truncation loses the oldest entries, then restores the order. */
 async function readJournal({ env, sinceMs, now }: SourceHost, limits: Limits): Promise<Output> {
   const since = `--since=@${Math.floor((now - sinceMs) / 1_000)}`;
   const units = ['--unit=lbd.service', '--unit=lbd-cleanup.service'];
@@ -186,7 +186,7 @@ async function readJournal({ env, sinceMs, now }: SourceHost, limits: Limits): P
       'no journal entries for lbd; only root and the groups adm and systemd-journal can read them';
     throw new LbdError('bundle.no-journal', message);
   }
-  // Further lines of an entry are indented.
+  // Continuation lines of a journal entry are indented.
   const entries = text.replace(/\n$/, '').split(/\n(?=\S)/);
   if (cut !== undefined && entries.length > 1) entries.pop();
   return { text: `${entries.reverse().join('\n')}\n`, cut };

@@ -22,7 +22,7 @@ import { tarOf } from './tar.ts';
 export type BundleOptions = {
   readonly output?: string;
   readonly since: string;
-  /** Undefined: that of the running lbd, or else the package's. */
+  /** Defaults to the running daemon's file, or else /etc/lbd.toml. */
   readonly config?: string;
 };
 
@@ -33,18 +33,17 @@ type Found = {
   readonly cut: string | undefined;
 };
 
-/** For the first question to lbd. If it does not answer, no other is asked. */
+/** The timeout of the first request to the daemon. If it expires, the other daemon sources are skipped. */
 const ANSWER_MS = 3_000;
-/** No question to lbd begins later than this after the start. */
+/** No request to the daemon starts later than this after the first. */
 const LATEST_QUESTION_MS = 5_000;
 const INTERRUPTIONS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
-/** For a program to be ended at its own limit, which keeps its output. */
+/** Extra time that lets a program hit its own timeout first, which preserves its partial output. */
 const GRACE_MS = 500;
 
 /**
- * `lbctl support-bundle`: collects what explains a problem with lbd in one file that only its owner can read. The manifest names
- * what is missing; only a bad option or a file that cannot be written is a failure. `patience` multiplies each time limit, for
- * tests on a busy machine.
+ * Implements `lbctl support-bundle`: writes diagnostics to one archive with mode 0600. Missing sources are listed in the manifest;
+ * only a bad option or an unwritable file is an error. Tests on a busy machine raise `timeoutFactor`.
  */
 export async function makeSupportBundle(
   socket: string,
@@ -60,7 +59,7 @@ export async function makeSupportBundle(
   const name = `lbd-support-${hostname().replaceAll(/[^\w.-]/g, '_')}-${stamp}`;
   const output = options.output ?? `${name}.tar.gz`;
   if (output === '-') throw new LbdError('bundle.write-failed', '-o: expected the name of a file, got "-"');
-  // A wrong name is told before the work. The file is made after it, so that an interrupted run leaves none.
+  // Test the output path before collecting, but create the file only afterwards, so that an interrupted run leaves nothing.
   uninterrupted(() => {
     writeNewFile(output, Buffer.alloc(0));
     rmSync(output);
@@ -101,8 +100,8 @@ export async function makeSupportBundle(
 }
 
 /**
- * Ignores signals while `write` runs, so that none leaves a part of the file. It must not wait: Node.js holds a signal that has a
- * listener until the next turn of the event loop, when this one is gone again.
+ * Ignores signals while `write` runs, so that none leaves a partial file. `write` must be synchronous: Node.js defers a handled
+ * signal to the next event loop turn, by which time the listener is gone.
  */
 function uninterrupted(write: () => void): void {
   const ignore = (): void => {};
@@ -114,7 +113,7 @@ function uninterrupted(write: () => void): void {
   }
 }
 
-/** Only its owner can read it. One that exists may be a link that somebody else made, or have readers. */
+/** Creates a file with mode 0600. Refuses an existing one, which may be another user's symlink or already open for reading. */
 function writeNewFile(path: string, content: Buffer): void {
   let file: number | undefined;
   try {
@@ -153,7 +152,7 @@ async function askInTurn(host: SourceHost, patience: number): Promise<readonly (
   return found;
 }
 
-/** Reads a source within its limits. */
+/** Reads a source within its time and size limits. */
 async function readSource(source: Source, host: SourceHost, patience: number): Promise<Found | Absence> {
   const { file, origin } = source;
   const limits = { ...source.limits, timeoutMs: source.limits.timeoutMs * patience };

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-/** The sysctls that decide how a host answers for addresses. Never all: some hold secrets, such as `stable_secret`. */
+/** Lists the sysctls that affect ARP, NDP and forwarding. Never dump them all: some hold secrets, such as `stable_secret`. */
 
 const ROOT = '/proc/sys/net';
 
@@ -35,10 +35,10 @@ const OF_INTERFACES: Readonly<Record<string, readonly string[]>> = {
   ipv6: ['accept_dad', 'accept_ra', 'disable_ipv6', 'forwarding', 'ndisc_notify', 'proxy_ndp'],
 };
 
-/** A node with 250 pods has as many interfaces. */
+/** Generous, because a node has one interface per pod. */
 const MOST_INTERFACES = 2_000;
 
-/** Lines as sysctl(8) reads them, with `/` because a name of an interface may have a dot. */
+/** Formats the sysctls in sysctl(8) syntax, with `/` as the separator because interface names may contain dots. */
 export function listSysctls(): string {
   const ofInterfaces = Object.entries(OF_INTERFACES).flatMap(([family, keys]) =>
     readdirSync(join(ROOT, family, 'conf'))
@@ -52,7 +52,7 @@ function lineOf(name: string): string {
   try {
     return `net/${name} = ${readFileSync(join(ROOT, name), 'utf8').trim()}\n`;
   } catch {
-    // Not every kernel has each of them, and an interface may have gone.
+    // The kernel may lack this sysctl, or the interface may have been removed.
     return '';
   }
 }

@@ -1,14 +1,14 @@
 import { assert } from '../../lib/assert.ts';
 
-/** Writes a tar archive as POSIX.1-2017 describes it in `pax`, "ustar Interchange Format". */
+/** Writes a tar archive in the ustar format (POSIX.1-2017, `pax`, "ustar Interchange Format"). */
 
 export type ArchivedFile = { readonly name: string; readonly content: Uint8Array };
 
 const BLOCK_BYTES = 512;
-/** Longer names need the header's second field. No file of lbd has one. */
+/** Longer names would need the header's prefix field, which no bundle file requires. */
 const LONGEST_NAME = 100;
 
-/** An archive of regular files that only their owner can read. `modifiedMs`: milliseconds since the epoch. */
+/** Builds an archive of regular files with mode 0600. `modifiedMs` is in milliseconds since the epoch. */
 export function tarOf(files: readonly ArchivedFile[], modifiedMs: number): Buffer {
   const end = Buffer.alloc(2 * BLOCK_BYTES);
   return Buffer.concat([...files.flatMap((file) => entryOf(file, modifiedMs)), end]);
@@ -25,12 +25,12 @@ function headerOf(name: string, size: number, modifiedMs: number): Buffer {
   const number = (value: number, digits: number): string => `${value.toString(8).padStart(digits, '0')}\0`;
   header.write(name, 0);
   header.write(number(0o600, 7), 100);
-  // User and group 0, whoever made the archive.
+  // The UID and GID are always 0, whoever creates the archive.
   header.write(number(0, 7), 108);
   header.write(number(0, 7), 116);
   header.write(number(size, 11), 124);
   header.write(number(Math.floor(modifiedMs / 1_000), 11), 136);
-  // The checksum counts itself as eight spaces.
+  // The checksum is computed with its own field set to eight spaces.
   header.write(' '.repeat(8), 148);
   header.write('0', 156);
   header.write('ustar\x0000', 257);
