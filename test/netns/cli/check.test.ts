@@ -40,7 +40,7 @@ describe('lbd check', { skip: SKIP }, () => {
     return (await scenario.host.run(['cat', ...paths])).stdout;
   }
 
-  test('names the link for virtual addresses, and the command to run when the kernel has no dummy device', async () => {
+  test('names the interface for routed VIPs, and the command to run when the kernel has no dummy device', async () => {
     const { host } = scenario;
     const pool = ['203.0.113.0/24'];
     const { stdout } = await checked({ pool });
@@ -99,7 +99,7 @@ no errors
     assert.equal((await host.run(['ip', '-o', 'addr'])).stdout, addressesBefore);
   });
 
-  test("reports no error while lbd runs, and does not treat the addresses of lbd as the host's own", async () => {
+  test("reports no error while lbd runs, and does not mistake VIPs for the host's own IPs", async () => {
     await scenario.startWithService();
     const { code, stdout } = await checked();
     assert.equal(code, 0, stdout);
@@ -208,7 +208,7 @@ no errors
     assert.match(stdout, /\nno errors, 1 not checked\n$/);
   });
 
-  test('refuses a missing kubeconfig, one that everybody can read, and sysctls that nobody can write', async () => {
+  test('refuses a missing or world-readable kubeconfig, and read-only sysctls', async () => {
     const { host } = scenario;
     await checked();
     await host.run(['chmod', '644', KUBECONFIG]);

@@ -62,7 +62,7 @@ describe('lbctl invite', { skip: SKIP }, () => {
     return (await invite.waitForLine(/^ {2}[0-9A-Z]{4}(?:-[0-9A-Z]{4}){3}$/)).trim();
   }
 
-  test('two hosts join by a code, however it is typed, and a Service has an address that answers', async () => {
+  test('two hosts join with a code, however it is typed, and a Service gets a reachable VIP', async () => {
     const invite = await h1.spawnLbctl(['invite', '--hosts', '2']);
     const code = await codeOf(invite);
     // As people type it, after a wrong one and one that is too short.
@@ -161,7 +161,7 @@ describe('lbctl invite', { skip: SKIP }, () => {
     assert.match(itself.stderr, /another host is already named h1; /);
   });
 
-  test('hands over each secret that the configuration names, and names a file outside of /etc/lbd', async () => {
+  test('transfers each secret that the configuration refers to, and lists files outside /etc/lbd', async () => {
     const secrets = { 'bgp.password': 'router\n', 'netbox.token': 'token\n', 'netbox-ca.pem': 'CA\n' };
     for (const [name, text] of Object.entries(secrets)) await h1.host.writeFile(`/etc/lbd/${name}`, text);
     await h1.host.writeFile('/root/spine.password', 'spine\n');
@@ -196,7 +196,7 @@ describe('lbctl invite', { skip: SKIP }, () => {
     await h1.host.run(['rm', file]);
   });
 
-  test('names a firewall that closes the ports, with the command that opens each', async () => {
+  test('reports a firewall that blocks the ports, with the command that opens each', async () => {
     await h1.putProgram('firewall-cmd', FIREWALL_CMD);
     // doctor asks it, and the lab has no journal.
     await h1.putProgram('journalctl', '#!/bin/sh\n');

@@ -22,7 +22,7 @@ const ELSEWHERE = /^(apt|make) |^kubectl (create deployment|rollout) /;
 /** Takes each proposal. */
 const ENTER = '\n'.repeat(6);
 
-test('the quick start of the README ends with an answer on a control plane node of kubeadm, and two hosts join it', {
+test("the README's quick start yields a reachable VIP on a kubeadm control plane node, and two hosts join it", {
   skip: SKIP,
 }, async () => {
   await using lab = await createLab({ hosts: { api: {}, h1: {}, h2: {}, h3: {} } });
@@ -102,7 +102,7 @@ test('docs/quick-start.md shows what lbctl setup prints', { skip: SKIP }, async 
   assert.match(await first.check(), /\nno errors\n$/);
 });
 
-/** Runs a command that starts lbd, on a terminal where somebody types that. Resolves with what the terminal shows. */
+/** Runs a command that starts lbd on a terminal, with the given typed input. Resolves with the terminal's output. */
 async function finished(host: FreshHost, args: readonly string[], typed: string): Promise<string> {
   const [{ code, stdout }] = await Promise.all([host.lbctl(args, { typed }), host.serveStart()]);
   assert.equal(code, 0, stdout);

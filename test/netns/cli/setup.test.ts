@@ -49,7 +49,7 @@ describe('lbctl setup', { skip: SKIP }, () => {
     await first.host.writeFile(k3s, admin);
   });
 
-  test('asks with proposals, prints the commands that do the same, and changes nothing after a "no"', async () => {
+  test('prompts with defaults, prints the equivalent commands, and changes nothing after a "no"', async () => {
     const before = await filesOf(first);
     const { code, stdout } = await first.lbctl(['setup'], {
       typed: '\n\n10.77.0.200 - 210\n\n\n\nno\n',
@@ -92,7 +92,7 @@ Continue [yes]: nothing was changed
     assert.equal(await filesOf(first), before);
   });
 
-  test('asks nothing when each answer is given as a flag, and --dry-run only prints the commands', async () => {
+  test('does not prompt when every answer is a flag, and --dry-run only prints the commands', async () => {
     const before = await filesOf(first);
     await first.host.writeFile('/root/admin.conf', await first.host.readFile('/etc/rancher/k3s/k3s.yaml'));
     const answers = {
@@ -113,7 +113,7 @@ Continue [yes]: nothing was changed
     assert.equal(await filesOf(first), before);
   });
 
-  test('Ctrl-C at a question changes nothing', async () => {
+  test('Ctrl-C at a prompt changes nothing', async () => {
     const before = await filesOf(first);
     const { code, stdout } = await first.lbctl(['setup'], { typed: '\n\u0003' });
     assert.notEqual(code, 0);
@@ -121,7 +121,7 @@ Continue [yes]: nothing was changed
     assert.equal(await filesOf(first), before);
   });
 
-  test('goes on after a failure and keeps what is there; then a Service has an address that answers', async () => {
+  test('resumes after a failure and keeps existing files; a Service then gets a reachable VIP', async () => {
     const [failed] = await Promise.all([first.lbctl(['setup', '--yes']), first.refuseStart()]);
     assert.equal(failed.code, 1, failed.stdout);
     assert.match(failed.stderr, /"systemctl enable --now lbd" failed \(1\); see "journalctl --unit lbd"/);

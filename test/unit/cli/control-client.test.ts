@@ -71,7 +71,7 @@ test('fetchStatus() says how to get access when this user may not open the socke
   }
 });
 
-test('fetchStatus() gives up on a daemon that does not answer in time', async (context) => {
+test('fetchStatus() times out on a daemon that does not respond', async (context) => {
   const socket = await listen(context, () => {});
   assert.deepEqual(await failureOf(fetchStatus(socket, 50)), {
     code: 'control.timeout',
@@ -79,14 +79,14 @@ test('fetchStatus() gives up on a daemon that does not answer in time', async (c
   });
 });
 
-test('fetchStatus() gives up on an answer that never ends', async (context) => {
+test('fetchStatus() times out on a response that never ends', async (context) => {
   const socket = await listen(context, (_request, response) => {
     response.writeHead(200).write('{');
   });
   assert.equal((await failureOf(fetchStatus(socket, 50))).code, 'control.timeout');
 });
 
-test('fetchStatus() reports a response that is cut off', async (context) => {
+test('fetchStatus() reports a truncated response', async (context) => {
   const socket = await listen(context, (_request, response) => {
     response.writeHead(200, { 'content-length': '100' }).write('{', () => response.destroy());
   });

@@ -89,7 +89,7 @@ test('lbctl status --json gives the whole document, also of a version that lbctl
   assert.deepEqual(JSON.parse(io.stdout()), JSON.parse(JSON.stringify(document)));
 });
 
-test('lbctl addresses shows them as a table and as JSON', async (context) => {
+test('lbctl addresses shows the VIPs as a table and as JSON', async (context) => {
   const socket = await fakeDaemon(context, statusDocument({ addresses: [ADDRESS] }));
   const [table, json] = [testIo(), testIo()];
   assert.equal(await lbctl(['-s', socket, 'addresses'], table), 0);
@@ -160,7 +160,7 @@ test('lbctl config check accepts and refuses the same files as the daemon', asyn
   assert.equal(await lbctl(['config', 'check', file], testIo()), 0);
 });
 
-test('lbctl ends with status 2 and a hint when it is called wrongly', async () => {
+test('lbctl exits with status 2 and a hint on a usage error', async () => {
   const cases: readonly (readonly [readonly string[], RegExp])[] = [
     [[], /^Usage: lbctl /],
     [['statu'], /unknown command 'statu'\n\(Did you mean status\?\)\n\(see lbctl --help/],
@@ -194,7 +194,7 @@ test('lbctl help shows the help of lbctl, and lbctl help COMMAND that of the com
   }
 });
 
-test('lbctl names lists what completions offer, and nothing when lbd does not answer', async (context) => {
+test('lbctl names lists names for shell completion, and nothing when lbd does not respond', async (context) => {
   const web = {
     name: 'a/web',
     addresses: [ip('192.0.2.10')],
@@ -228,7 +228,7 @@ test('lbctl names lists the bare name of a Service only when no other namespace 
   assert.equal(io.stdout(), 'a/web\na/shop\nb/shop\nweb\n');
 });
 
-test('lbctl --help and --version end with status 0', async () => {
+test('lbctl --help and --version exit with status 0', async () => {
   const [help, version] = [testIo(), testIo()];
   assert.equal(await lbctl(['--help'], help), 0);
   for (const command of ['status', 'addresses', 'version', 'config'])

@@ -60,7 +60,7 @@ test('lbd version prints the version', async () => {
   assert.match(io.stdout(), /^lbd 0\.3\.0-dev \(source\), Node v\d+\.\d+\.\d+, addon source\n$/);
 });
 
-test('lbd ends with status 2 when it is called wrongly', async () => {
+test('lbd exits with status 2 on a usage error', async () => {
   for (const args of [[], ['rnu'], ['run', '--config'], ['check', 'a', 'b']]) {
     const io = testIo();
     assert.equal(await lbd(args, io), 2, args.join(' '));

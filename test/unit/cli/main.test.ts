@@ -51,7 +51,7 @@ test('main exits with the status of the command', () => {
   assert.equal(call(['lbctl', 'version']).status, 0);
 });
 
-test('a command whose output cannot be written ends with one line and status 1', (context) => {
+test('a command whose output cannot be written exits with one error line and status 1', (context) => {
   const full = openSync('/dev/full', 'w');
   context.after(() => closeSync(full));
   const run = (args: readonly string[], stdio: StdioOptions) =>
@@ -88,7 +88,7 @@ test('lbctl writes all of its output to a pipe before it exits', { timeout: TIME
   assert.equal(JSON.parse(stdout).services.length, MANY_SERVICES.length);
 });
 
-test('lbctl status ends without an error when the reader closes the pipe', {
+test('lbctl status exits without an error when the reader closes the pipe', {
   timeout: TIMEOUT_MS,
 }, async (context) => {
   const socket = await fakeDaemon(context, statusDocument({ services: MANY_SERVICES }));

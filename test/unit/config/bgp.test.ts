@@ -94,7 +94,7 @@ describe('the table [bgp]', () => {
     ]);
   });
 
-  test('bfd = true is BFD at the usual interval, and false is none', () => {
+  test('bfd = true enables BFD at the default interval, and false disables it', () => {
     const { peers } = toBgp(document('[[peer]]\nbfd = true\n[[peer]]\nbfd = false\n[[peer]]\nbfd = "1s"\n'));
     assert.deepEqual(
       peers.map(({ bfdMs }) => bfdMs),

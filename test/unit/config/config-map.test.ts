@@ -49,7 +49,7 @@ test('the ConfigMap is the first layer: files of the host add to it', () => {
   assert.deepEqual(origin('pool.1.name'), { file: 'a', line: 4 });
 });
 
-test("the host's own value goes first, with a warning that names both places unless they are equal", () => {
+test("the host's own value wins, with a warning that cites both locations unless the values are equal", () => {
   const shared = `${POOL}[local]\ninterfaces = ["eth0"]\nlifetime = "60s"\n[bgp]\nasn = 64512\n[[bgp.peer]]\n`;
   const { config, warnings } = accepted(
     shared,
@@ -66,7 +66,7 @@ test("the host's own value goes first, with a warning that names both places unl
   ]);
 });
 
-test('[egress] is for all hosts: a host replaces the whole list, and one without [gossip] is told the line', () => {
+test('[egress] applies to all hosts: a host replaces the whole list, and one without [gossip] gets a warning with the line', () => {
   const shared = `${POOL}[egress]\nenabled = true\ninside = ["10.42.0.0/16"]\n`;
   const gossip = '[gossip]\nseeds = ["192.0.2.7"]\n';
   assert.deepEqual(accepted(shared, gossip).warnings, []);
@@ -81,14 +81,14 @@ test('[egress] is for all hosts: a host replaces the whole list, and one without
   );
 });
 
-test('a host that takes back the pools of the ConfigMap says so', () => {
+test("a host that clears the ConfigMap's pools gets a warning", () => {
   const { config, warnings } = accepted(POOL, 'pool = []\n[kubernetes]\nconfig_map = "kube-system/lbd"\n');
   assert.deepEqual(config.pools, []);
   assert.equal(warnings.length, 1);
   assert.match(warnings[0] ?? '', /^a:1: warning: pool: expected the value of ConfigMap kube-system\/lbd:1/);
 });
 
-test('what is equal in both counts once, also with defaults written out', () => {
+test('a table that is equal in the ConfigMap and a file counts once, also with defaults written out', () => {
   const address = '[[address]]\nname = "api"\nv4 = "192.0.2.200"\n';
   const router = '[bgp]\nasn = 64512\n[[bgp.peer]]\naddress = "192.0.2.1"\n';
   const gossip = '[gossip]\nseeds = ["192.0.2.7"]\n';
@@ -118,7 +118,7 @@ test('a pool that two files of the host have is an error, as without a ConfigMap
   );
 });
 
-test('two different pools with one name are an error that names both places', () => {
+test('two different pools with one name are an error that cites both locations', () => {
   assert.deepEqual(refused(POOL, '[[pool]]\nname = "shop"\naddresses = ["198.51.100.0/24"]\n'), [
     'a:2: pool[0].name: expected a unique name, got "shop", which is pool[0].name on ConfigMap kube-system/lbd:2 too',
   ]);
@@ -173,7 +173,7 @@ function isListAt(path: readonly string[], part: string): boolean {
   return configTables().some((table) => table.path.join('.') === upTo && table.isList);
 }
 
-test('a text without a table is refused: it is a mistake, not the wish to have no pools', () => {
+test('a ConfigMap without any table is rejected as a mistake, not read as having no pools', () => {
   for (const text of ['', '# nothing\n', '[[pool]]\n']) {
     assert.deepEqual(refused(text, POOL), [
       'ConfigMap kube-system/lbd: expected at least one table such as [[pool]], got none',

@@ -83,7 +83,7 @@ test("the example with the '#' taken off the lines of a pool has that pool", () 
   }
 });
 
-test("the example with the '#' taken off [bgp], its ASN and a peer speaks with the gateway", () => {
+test('the example with [bgp], its ASN and a peer uncommented peers with the gateway', () => {
   const lines = ['[bgp]', 'asn = 64512', '[[bgp.peer]]'];
   const text = lines.reduce(
     (edited, line) => edited.replace(`\n#${line}\n`, `\n${line}\n`),

@@ -17,7 +17,7 @@ function problems(text: string): readonly string[] {
   return (parsed.ok ? parsed.value.warnings : parsed.error).map(formatProblem);
 }
 
-test('parseConfig() reads [[ipam]], and the pool names its register', () => {
+test('parseConfig() reads [[ipam]], and the pool names its external IPAM', () => {
   const text = `${POOL}ipam = "netbox"\n${NETBOX}vrf = 7\ntenant = "edge"\ntags = ["lbd"]\nca_file = "/ca.pem"\n`;
   const parsed = parseConfig(text, 'f', { hostName: 'edge' });
   assert.ok(parsed.ok, JSON.stringify(parsed));
@@ -38,7 +38,7 @@ test('parseConfig() reads [[ipam]], and the pool names its register', () => {
   ]);
 });
 
-test('parseConfig() takes a URL with capital letters, spaces around it and a path', () => {
+test('parseConfig() accepts a URL with capital letters, spaces around it and a path', () => {
   const written = NETBOX.replace(/https.*(?=")/, ' HTTPS://NetBox.example.com/ipam// ');
   const parsed = parseConfig(`${POOL}ipam = "netbox"\n${written}`, 'f', { hostName: 'edge' });
   assert.ok(parsed.ok, JSON.stringify(parsed));
@@ -90,7 +90,7 @@ const DHCP_CASES: typeof CASES = [
   ],
 ];
 
-test('parseConfig() takes ipam = "dhcp" without an [[ipam]], and limits its leases', () => {
+test('parseConfig() accepts ipam = "dhcp" without an [[ipam]], and limits its leases', () => {
   const rulesOf = (text: string) => {
     const parsed = parseConfig(text, 'f', { hostName: 'edge' });
     assert.ok(parsed.ok, JSON.stringify(parsed));
@@ -107,7 +107,7 @@ for (const [text, problem] of [...CASES, ...DHCP_CASES]) {
   test(`parseConfig() says: ${problem}`, () => assert.deepEqual(problems(text), [problem]));
 }
 
-test('parseConfig() has nothing against http to this host itself', () => {
+test('parseConfig() does not warn about http to localhost', () => {
   for (const host of ['127.0.0.1:8000', '[::1]', 'localhost'])
     assert.deepEqual(
       problems(`${POOL}ipam = "netbox"\n${NETBOX.replace(/https.*(?=")/, `http://${host}/`)}`),
@@ -115,7 +115,7 @@ test('parseConfig() has nothing against http to this host itself', () => {
     );
 });
 
-test('parseConfig() refuses a URL that is none for the web, and one with a password, which it does not show', () => {
+test('parseConfig() rejects a URL that is not http or https, and one with a password, which it does not show', () => {
   for (const url of ['netbox.example.com', 'ftp://a', 'https://a/?b=c'])
     assert.equal(problems(POOL + NETBOX.replace(/https.*(?=")/, url)).length, 1, url);
   const [message = ''] = problems(POOL + NETBOX.replace('https://', 'https://admin:hidden@'));

@@ -124,7 +124,7 @@ for (const [text, expected] of RESERVE) {
   });
 }
 
-test('parseConfig() accepts reserved addresses that exclude has, for several Services, and in any spelling', () => {
+test('parseConfig() accepts reserved addresses that are also excluded, for several Services, and in any spelling', () => {
   const text =
     'exclude = ["192.0.2.0/25"]\n[pool.reserve]\n"b/udp" = ["2001:DB8::1", "192.0.2.7"]\n"a/tcp" = ["192.0.2.7"]';
   assert.deepEqual(problems(text), []);
@@ -156,7 +156,7 @@ test('parseConfig() warns about excluded addresses that are not in the pool', ()
   );
 });
 
-test('includes() is false for an address that the pool excludes or does not have', () => {
+test('poolContains() is false for an address that the pool excludes or does not have', () => {
   const pool = poolOf('exclude = ["192.0.2.1"]');
   assert.deepEqual(
     ['192.0.2.1', '192.0.2.2', '192.0.3.2', '2001:db8::1'].map((text) => includes(pool, ip(text))),

@@ -19,7 +19,7 @@ function problems(tables: string): readonly string[] {
 const CONTROL_PLANE = '[[address]]\nname = "control-plane"\nv4 = "10.0.0.100"\n';
 
 describe('[[address]]', () => {
-  test('gives an address with its check, and needs no pool', () => {
+  test('defines a VIP with its health check, and needs no pool', () => {
     const text = `${CONTROL_PLANE}v6 = "2001:DB8::100"\ncheck = "https://:6443/readyz"\nhosts = ["cp-*"]\n`;
     assert.deepEqual(problems(text), []);
     const result = parsed(text);
@@ -41,7 +41,7 @@ describe('[[address]]', () => {
     ]);
   });
 
-  test('without [gossip] gives a warning, because every host takes the address', () => {
+  test('without [gossip] gives a warning, because every host would add the VIP', () => {
     const result = parsed(CONTROL_PLANE);
     assert.ok(result.ok);
     assert.deepEqual(
@@ -78,7 +78,7 @@ describe('[[address]]', () => {
   }
 });
 
-describe('a check', () => {
+describe('a health check URL', () => {
   for (const [text, expected] of [
     ['https://:6443/readyz', ['https', undefined, 6443, '/readyz']],
     ['HTTPS://localhost:6443/readyz?verbose', ['https', undefined, 6443, '/readyz?verbose']],

@@ -30,7 +30,7 @@ test('the changelog says what a version does, and its limits, in few lines', () 
   for (const version of versions) assert.ok(lines(version) <= VERSION_MAX_LINES, version);
 });
 
-test('the manual speaks of today: no dates', () => {
+test('the manual describes the present, without dates', () => {
   const months = 'January|February|March|April|May|June|July|August|September|October|November|December';
   const date = new RegExp(String.raw`\b20\d\d-\d\d-\d\d\b|\b(?:${months}) 20\d\d\b`);
   const manual = PAGES.filter(({ path }) => path.startsWith('docs/') && !path.startsWith('docs/adr/'));

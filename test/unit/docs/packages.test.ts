@@ -11,7 +11,7 @@ import { PAGES, ROOT } from './pages.ts';
 
 const REPOSITORY = 'http://repository.example';
 
-test('the addresses of downloads have the version of package.json', () => {
+test('the download URLs have the version of package.json', () => {
   const ignition = 'packaging/examples/flatcar/lbd.ign';
   const files = [...PAGES, { path: ignition, text: readFileSync(join(ROOT, ignition), 'utf8') }];
   const named = files.flatMap(({ path, text }) =>

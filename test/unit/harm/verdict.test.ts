@@ -74,7 +74,7 @@ describe('judge()', () => {
     assert.ok(!isAccepted({ role: 'owner', hanging: 4 }, powerLoss));
   });
 
-  test('accepts losses in a cut only between a preferred node and the pod at the other end', () => {
+  test('accepts losses in a partition only between a preferred node and the pod at the other end', () => {
     const hanging = { role: 'owner', service: 'routed Cluster', pod: 'h2', hanging: 4 } as const;
     const cut: Case = { topology: 'routed', fault: 'cut' };
     assert.ok(isAccepted(hanging, cut));

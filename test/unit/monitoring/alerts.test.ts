@@ -721,7 +721,7 @@ function testsOf(alert: string, { firing, alsoFiring = [], quiet }: AlertCases):
 }
 
 if (IS_TEST_ALL)
-  test('every alert fires once for its incident, and is quiet when something like it is normal', {
+  test('every alert fires once for its incident, and stays quiet in a similar but normal situation', {
     skip: SKIP,
   }, () => {
     assert.deepEqual(

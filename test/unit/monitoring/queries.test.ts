@@ -62,7 +62,7 @@ test('the dashboard shows words where a label has a code', () => {
   ]);
 });
 
-test('the dashboard has every metric of sessions with routers', () => {
+test('the dashboard has every BGP session metric', () => {
   const shown = new Set(QUERIES.flatMap(({ text }) => selectorsOf(text)).map(({ metric }) => metric));
   for (const metric of ['lbd_bgp_session_up', 'lbd_bfd_session_up', 'lbd_bgp_told_routes'])
     assert.ok(shown.has(metric), metric);

@@ -29,7 +29,7 @@ async function releasedCache(services: readonly Service[], commit: string | unde
 /** Hosts of the released version and of this one share a cluster during an upgrade, and a host starts with the files of the other. */
 for (const [release, commit] of RELEASES)
   describe(`rules of pools and ${release}`, { skip: NO_RELEASED }, () => {
-    test('a Service cache of the released version takes no address from anybody, whatever the pools', async () => {
+    test('a Service cache of the released version costs no Service its VIP, whatever the pools', async () => {
       const wishes: readonly Readonly<Record<string, string>>[] = [
         {},
         { 'lbd.io/pool': 'a' },
@@ -78,7 +78,7 @@ for (const [release, commit] of RELEASES)
       );
     });
 
-    test('the released version takes away none of the addresses that rules of pools give', async () => {
+    test('the released version revokes none of the VIPs that pool rules allocate', async () => {
       const { allocate } = await loadReleased<typeof import('../../../src/ipam/allocate.ts')>(
         'src/ipam/allocate.ts',
         commit,

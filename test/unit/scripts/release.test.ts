@@ -18,7 +18,7 @@ test('releaseObstacle() accepts a committed tree with a dated version, also when
   assert.equal(releaseObstacle({ ...READY, releasedCommit: 'f07af1c8' }), undefined);
 });
 
-test('a trial goes to a directory of its own: a release signs all packages that are in its directory', () => {
+test('a test release goes to its own directory, because a release signs all packages in its directory', () => {
   assert.deepEqual([false, true].map(releaseDirectory), ['build/release', 'build/trial']);
 });
 

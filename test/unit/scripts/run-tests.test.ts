@@ -78,7 +78,7 @@ describe('scripts/run-tests.ts', { concurrency: true }, () => {
     assert.match(printed, /itself \(outside of its tests\)\n.*\n +Error: no end/);
   });
 
-  test('goes on with the other files when one ends the process that they share', async () => {
+  test('continues with the other files when one kills their shared process', async () => {
     const count = 3 * availableParallelism();
     const names = Array.from(
       { length: count },

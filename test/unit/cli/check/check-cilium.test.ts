@@ -67,13 +67,13 @@ const warnings = (range: string, given?: Case) =>
 
 const V4 = '192.0.2.10-192.0.2.20';
 
-test('checkCilium() says nothing without Cilium, and only what a move costs with IPv4', () => {
+test('checkCilium() reports nothing without Cilium, and only the cost of a VIP move with IPv4', () => {
   assert.deepEqual(remarks('fd00::100-fd00::110', { links: [] }), []);
   assert.equal(warnings(V4), '');
   assert.match(remarks(V4).join('\n'), /reload all endpoints of both nodes/);
 });
 
-test('checkCilium() finds the anchor of an older lbd', () => {
+test('checkCilium() finds the link-local anchor address of an older lbd', () => {
   const ours = [ownAddress(ETH0, ANCHOR, 32, 60)];
   assert.match(
     warnings(V4, { ours }),
@@ -81,7 +81,7 @@ test('checkCilium() finds the anchor of an older lbd', () => {
   );
 });
 
-test('checkCilium() warns of layer 2 IPv6 VIPs on the NIC with the Node’s IP, and each cure ends the warning', () => {
+test('checkCilium() warns of layer 2 IPv6 VIPs on the NIC with the Node’s IP, and each remedy clears the warning', () => {
   const nodeIps = ['192.0.2.2'];
   const warning = /^warning: If cilium-agent starts while eth0 has an IPv6 VIP[^\n]*$/;
   assert.match(warnings('fd00::100-fd00::110', { nodeIps }), warning);

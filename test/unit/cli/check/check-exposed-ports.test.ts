@@ -29,18 +29,18 @@ function remarks(addresses: string, more = ''): readonly string[] {
   );
 }
 
-test('without the key, a warning names the ports that listen on all addresses, and the key', () => {
+test('without service_ports_only, a warning lists the wildcard listeners and names that key', () => {
   assert.match(
     remarks('192.0.2.0/28').join(),
     /^warning: .*: 22\/tcp \(SSH\), 10250\/tcp \(kubelet\), 8472\/udp\. .*service_ports_only = true.* refuse/,
   );
 });
 
-test('sockets for IPv4 do not answer at IPv6 VIPs', () => {
+test('IPv4 sockets are not reachable on IPv6 VIPs', () => {
   assert.match(remarks('2001:db8::/120').join(), /: 22\/tcp \(SSH\), 10250\/tcp \(kubelet\)\. /);
 });
 
-test('the key ends the warning, and with false a note remains', () => {
+test('service_ports_only = true clears the warning, and false turns it into a note', () => {
   const set = (value: boolean) => remarks('192.0.2.0/28', `[firewall]\nservice_ports_only = ${value}`).join();
   assert.equal(set(true), '');
   assert.match(set(false), /^note: .*22\/tcp/);

@@ -7,7 +7,7 @@ import { parseConfig } from '../../../../src/config/parse.ts';
 import { NetBoxServer } from '../../../support/stand-ins/netbox.ts';
 import { temporaryDirectory } from '../support/fake-daemon.ts';
 
-test('checkRegisters() reads each register and writes nothing', async (context) => {
+test('checkExternalIpams() reads each external IPAM and writes nothing', async (context) => {
   const server = new NetBoxServer();
   const url = await server.listen();
   context.after(() => server.close());

@@ -55,7 +55,7 @@ function told(sources: FirewallSources, port = 7946, nics = [ETH0]): readonly st
 }
 
 describe('checkFirewall()', () => {
-  it('names the port that firewalld closes, and the command that opens it', () => {
+  it('reports a port that firewalld blocks, and the command that opens it', () => {
     const [text = '', ...others] = told(firewalld(ROCKY));
     assert.deepEqual(others, []);
     assert.match(text, /^firewalld blocks port 7946, .* To open it: /);
@@ -104,7 +104,7 @@ describe('checkFirewall()', () => {
       assert.equal(told(ufw(tuple)).length, isOpen ? 0 : 1);
     });
 
-  it('wants a rule of ufw for each NIC, and a general one on a host without a NIC in use', () => {
+  it('requires a ufw rule for each NIC, or a general one on a host without a NIC in use', () => {
     const onEth0 = ufw('allow any 7946 0.0.0.0/0 any 0.0.0.0/0 in_eth0');
     assert.equal(told(onEth0, 7946, [ETH0, { ...ETH0, name: 'eth1' }]).length, 1);
     assert.equal(told(ufw(), 7946, []).length, 1);
@@ -124,7 +124,7 @@ describe('checkFirewall()', () => {
     assert.equal(told(from('2001:db8:42::/56'), 7946, nics).length, 1);
   });
 
-  it('says what it cannot see, when only root may ask the firewall', () => {
+  it('reports the check as skipped when only root may query the firewall', () => {
     const text = (firewall: string) => `whether ${firewall} blocks port 7946: only root can read its rules`;
     const files = ufw();
     const isHidden = (path: string) => path === '/etc/ufw/user.rules';

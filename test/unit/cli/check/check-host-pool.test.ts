@@ -11,7 +11,7 @@ function remarks(pool: string, linkName: string): readonly string[] {
   return section.remarks.map(({ severity, text }) => `${severity}: ${text}`);
 }
 
-test('checkHostPool() warns beside Cilium until the operator confirms its setting', () => {
+test('checkHostPool() warns on a Cilium node until the operator sets cilium_lb_ipam', () => {
   const host = 'addresses = ["host"]';
   assert.match(
     remarks(host, 'cilium_host').join(),

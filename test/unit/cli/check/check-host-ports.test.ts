@@ -74,7 +74,7 @@ test('a hostPort is reported unless it shares the iptables chain with kube-proxy
   assert.equal(await check(undefined, nftables()), '');
 });
 
-test('rules that exclude the VIP end the warning, and other conditions do not', async () => {
+test('rules that exclude the VIP clear the warning, and other conditions do not', async () => {
   for (const outputs of [
     iptables({ hostIp: '-d 10.0.0.11/32' }),
     iptables({ condition: '! -d 10.0.0.192/26' }),
@@ -120,7 +120,7 @@ test('many Services make one warning, with one command for their range', async (
   );
 });
 
-test('what cannot be read is reported as not checked', async () => {
+test('unreadable rules are reported as not checked', async () => {
   assert.match(await check('nftables', { 'nft list tables': fail('EPERM') }), /^unseen: .*only root/);
   assert.match(await check('nftables', { 'iptables-save': fail('denied') }), /^unseen: .*: denied$/);
   assert.match(

@@ -25,6 +25,6 @@ Kubernetes
   assert.ok(renderReport(sections, colourPaint).includes('\u001b[31mERROR: It is'));
 });
 
-test('renderReport() says that all is well', () => {
+test('renderReport() reports that there are no errors', () => {
   assert.equal(renderReport([{ title: 'A', remarks: [note('b')] }]), 'A\n  b\n\nno errors\n');
 });

@@ -35,7 +35,7 @@ function etc(t: TestContext, files: Readonly<Record<string, string>>, nft = '1.0
   return { paths, lines, fix };
 }
 
-test('harmless copies and the own tables of an administrator are not reported', (t) => {
+test("harmless copies and an administrator's own tables are not reported", (t) => {
   const own = 'table ip lbd-ports {\n\tchain input {\n\t}\n}\ntable ip lbd { chain input { }; }\n';
   const commented = OLDER.replaceAll(/^/gm, '# ');
   assert.deepEqual(etc(t, { 'nftables.conf': `${FIREWALL}${own}${PRESENT}${commented}` }).lines(), []);
@@ -84,7 +84,7 @@ test('includes are followed: absolute, relative, with wildcards and in a cycle, 
   assert.deepEqual(files, ['/d/a.nft', '/sysconfig/near.nft', '/far.nft']);
 });
 
-test('what is beyond the limits is reported as not seen', (t) => {
+test('files beyond the limits are reported as not checked', (t) => {
   const many = Array.from({ length: FILES_MAX }, (_, index) => [`d/${index}`, '']);
   const { paths, lines } = etc(t, { 'nftables.conf': 'include "$/d/*"\n', ...Object.fromEntries(many) });
   truncateSync(paths[1] ?? '', FILE_BYTES_MAX + 1);
@@ -105,7 +105,7 @@ test('an nft before 1.0.2 is reported, also without a saved firewall', (t) => {
     assert.deepEqual(etc(t, { 'nftables.conf': PRESENT }, nft).lines(), [], nft);
 });
 
-test('with such an nft every copy is reported, and the command deletes them all', (t) => {
+test('with an nft before 1.0.2 every copy is reported, and the command deletes them all', (t) => {
   const copies = ['ip lbd', 'inet lbd-api'].map((name) => PRESENT.replace('ip lbd', name));
   const text = `${copies.join('').replaceAll('flags owner', 'flags ,')}${FIREWALL}`;
   const { paths, lines, fix } = etc(t, { 'nftables.conf': text }, '0.9.8');

@@ -54,7 +54,7 @@ function lines(
   );
 }
 
-test('describeServices() counts who keeps its address, and names who gets one', () => {
+test('describeServices() counts the Services that keep their VIP, and lists those that get one', () => {
   const settled = ['a', 'b'].map((name, index) => service(name, { status: [`192.0.2.${index}`] }));
   assert.deepEqual(lines(settled), ['note: 2 keep their VIPs']);
   const asks = service('new', { annotations: { 'lbd.io/pool': 'shop' } });
@@ -65,12 +65,12 @@ test('describeServices() counts who keeps its address, and names who gets one', 
   assert.deepEqual(lines([]), ['note: none of type LoadBalancer']);
 });
 
-test('describeServices() says who would ask a DHCP server for an address', () => {
+test('describeServices() lists the Services that would get a DHCP lease', () => {
   const text = '[[pool]]\nname = "home"\naddresses = ["192.0.2.0/24"]\nipam = "dhcp"\n';
   assert.deepEqual(lines([service('new')], {}, text), ['note: default/new would get a VIP from pool "home"']);
 });
 
-test('describeServices() names addresses in no pool, and says when no NIC here would take them', () => {
+test('describeServices() lists VIPs outside all pools, and warns if no NIC is in their subnet', () => {
   const has = (ip: string) => [service('a', { status: [ip], isIngressOwn: true })];
   assert.deepEqual(lines(has('10.0.0.7')), ['note: default/a keeps 10.0.0.7, which is no longer in a pool']);
   const stranded = 'default/a keeps 192.0.2.77, which is no longer in a pool';
@@ -89,7 +89,7 @@ test('describeServices() names Services that another controller left behind, as 
   assert.match(named ?? '', /^warning: default\/a would be ignored: .* a hostname .*: lb\.example\. /);
 });
 
-test('describeServices() warns of each Service that would lose its address or get none', () => {
+test('describeServices() warns about each Service that would lose its VIP or get none', () => {
   const older = service('a', { status: ['192.0.2.1'], annotations: { 'metallb.io/allow-shared-ip': 'k' } });
   const younger = {
     ...service('b', { ...older, createdAt: 1, ports: [{ protocol: 'TCP', port: 443 }] }),
@@ -109,7 +109,7 @@ test('describeServices() warns of each Service that would lose its address or ge
   );
 });
 
-test('describeServices() gives no address of a Node, and says so when a status has one', () => {
+test("describeServices() allocates no Node IP, and warns when a Service's status has one", () => {
   const node = nodeItem({
     metadata: { name: 'n1' },
     status: { addresses: [{ type: 'InternalIP', address: '192.0.2.0' }] },
@@ -131,7 +131,7 @@ test('describeServices() counts Services of classes that lbd does not serve', ()
   assert.deepEqual(lines(services), ['note: 2 with class purelb.io/purelb, which lbd does not serve']);
 });
 
-test('describeServices() shows the first of many like remarks and counts the others', () => {
+test('describeServices() shows the first of many similar remarks and counts the rest', () => {
   const services = Array.from({ length: 60 }, (_, index) => service(`s${index}`));
   const told = lines(services, {}, '[[pool]]\naddresses = ["192.0.2.0/24"]\n');
   assert.deepEqual([told.length, told.at(-1)], [51, 'note: and 10 more like these']);
@@ -176,7 +176,7 @@ test('lbd check --services lists the Services of the cluster and changes nothing
   );
 });
 
-test('describeServices() names local addresses that hosts are to share and cannot', () => {
+test('describeServices() lists layer 2 VIPs that are configured as active-active but cannot be', () => {
   const asks = { annotations: { 'lbd.io/spread': 'true' }, isIngressOwn: true } as const;
   const told = (text: string, ...services: readonly Service[]) =>
     lines(services, {}, text).filter((line) => line.includes('serves all connections'));

@@ -35,7 +35,7 @@ async function told(
   return remarks.map(({ severity, text }) => `${severity}: ${text}`);
 }
 
-test('checkSpread() names a network plugin that takes packets before lbd does', async () => {
+test('checkSpread() reports a CNI that intercepts packets before lbd does', async () => {
   const hasProxy = { kubeProxyMode: async () => 'iptables' };
   const cilium = [{ name: 'eth0' }, { name: 'cilium_host' }];
   const [first = ''] = await told(TOML, cilium);
@@ -51,7 +51,7 @@ test('checkSpread() names a network plugin that takes packets before lbd does', 
   assert.deepEqual(await told(GOSSIP, cilium), []);
 });
 
-test('checkSpread() has the command for a NIC that merges packets on a host that does not forward', async () => {
+test('checkSpread() gives the command to disable LRO on a host without IP forwarding', async () => {
   const links = [
     { name: 'eth0', mac: MAC },
     { name: 'bond0', mac: MAC, kind: 'bond' },

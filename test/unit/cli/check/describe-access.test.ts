@@ -33,7 +33,7 @@ function answers(fields: Partial<Extract<ApiReport, { kind: 'answers' }>> = {}):
   return { kind: 'answers', version: 'v1.36.0', tookMs: 12.4, asked: 13, missing: [], ...fields };
 }
 
-test('describeAccess() names the classes and annotations of other load balancers that count', () => {
+test('describeAccess() lists the classes and annotations of other load balancers that lbd honours', () => {
   const kubeconfig = { kind: 'unseen' } as const;
   const [classes, annotations] = lines(
     { kubeconfig, api: undefined },
@@ -103,7 +103,7 @@ test('describeAccess() describes the kubeconfig and its problems', () => {
   }
 });
 
-test('describeAccess() says how the API server answers', () => {
+test("describeAccess() reports the API server's response", () => {
   assert.deepEqual(lines({ kubeconfig: USABLE, api: answers() }), [
     FIRST,
     NAMES,
@@ -151,7 +151,7 @@ test('describeAccess() warns of the permissions of egress, and prints the comman
   ]);
 });
 
-test('describeAccess() warns when the cluster has no Node of the name that this host gives', () => {
+test("describeAccess() warns when the cluster has no Node with this host's node name", () => {
   const node = nodeItem({ metadata: { name: 'edge.example.com' } })?.value ?? assert.fail();
   const last = (otherNodes: readonly (typeof node)[] | undefined) =>
     lines({ kubeconfig: USABLE, api: answers({ otherNodes }) }).at(-1);
@@ -186,7 +186,7 @@ test('describeNodes() names the addresses of Nodes that a pool covers and does n
   assert.deepEqual(texts(undefined), []);
 });
 
-test('describeNodes() says when the address of the host is no longer for Services', () => {
+test('describeNodes() warns when the host pool is closed to new Services', () => {
   const parsed = parseConfig('[[pool]]\naddresses = ["host"]\n', 'f', { hostName: 'n1' });
   assert.ok(parsed.ok);
   const { config } = parsed.value;
@@ -205,7 +205,7 @@ test('describeNodes() says when the address of the host is no longer for Service
   ]);
 });
 
-test('describeNodes() says why a control plane node owns no addresses among hosts that gossip', () => {
+test('describeNodes() explains why a control plane node owns no VIPs with gossip', () => {
   const labels = { 'node.kubernetes.io/exclude-from-external-load-balancers': '' };
   const node = nodeItem({ metadata: { name: 'edge', labels } })?.value;
   assert.ok(node !== undefined);

@@ -109,7 +109,7 @@ test('the sample uses every table of the schema', () => {
   assert.deepEqual(unused, []);
 });
 
-test('describeConfig() is silent about no table and no key that is in use', () => {
+test('describeConfig() mentions every table and key that is in use', () => {
   const whole = summaryOf(EVERYTHING);
   assert.ok(whole !== undefined);
   const tables = EVERYTHING.split(/^(?=\[)/m);

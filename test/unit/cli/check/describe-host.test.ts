@@ -54,7 +54,7 @@ const LAST = 'note: They are added as /32 or /128, and expire 30s after lbd last
 const ETH0 = nic(0, ['10.0.0.0/24', 'fd00::/64']);
 const ETH1 = nic(1, ['10.1.0.0/24']);
 
-test('describeNetwork() says which NIC carries addresses, and why that one', () => {
+test('describeNetwork() reports which NIC carries layer 2 VIPs, and why', () => {
   const only1 = '[local]\ninterfaces = ["eth1"]\n';
   const cases: readonly (readonly [string, HostView, DefaultRoutes, readonly string[]])[] = [
     [
@@ -119,7 +119,7 @@ test('describeNetwork() says which NIC carries addresses, and why that one', () 
   }
 });
 
-test('describeNetwork() says how lbd adds addresses to the NICs', () => {
+test('describeNetwork() reports how lbd adds VIPs to the NICs', () => {
   const last = (text: string) => lines(describeNetwork(config(text), hostOf([ETH0], [0]), BOTH)).at(-1);
   assert.equal(
     last('[local]\nprefix = "subnet"\nlifetime = 0\n'),
@@ -167,7 +167,7 @@ test('describePools() names the address of the host that Services share', () => 
   ]);
 });
 
-test('describePools() says which addresses are local and which are virtual, also for part of a range', () => {
+test('describePools() reports which addresses are layer 2 and which are routed, also for part of a range', () => {
   const pool = (addresses: string, more = '') =>
     `[[pool]]\nname = "a"\naddresses = ["${addresses}"]\n${more}`;
   const host = hostOf([ETH0, ETH1], [0]);

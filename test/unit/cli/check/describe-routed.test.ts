@@ -29,7 +29,7 @@ function link(kind: string | undefined, mac = virtualMac(undefined)): Link {
   return { index, name: 'kube-lb0', kind, mac, flags: 0 } as unknown as Link;
 }
 
-test('describeVirtual() names the link that lbd creates, and the command to run when the kernel cannot create it', () => {
+test('describeRouted() names the link that lbd creates, and the command to run when the kernel cannot create it', () => {
   const run = 'run "modprobe dummy" (and add "dummy" to /etc/modules-load.d/ for the next boot)';
   assert.equal(remark(''), undefined, 'no address is virtual');
   assert.equal(remark(POOL), 'note: They use kube-lb0, a dummy interface that lbd creates when needed.');
@@ -52,7 +52,7 @@ test('describeVirtual() names the link that lbd creates, and the command to run 
   );
 });
 
-test('describeVirtual() describes an existing link and says whose it is', () => {
+test('describeRouted() describes an existing link and whether lbd created it', () => {
   assert.equal(
     remark(POOL, BOTH, [link('dummy')]),
     'note: They use kube-lb0, a dummy interface that lbd created.',
@@ -71,7 +71,7 @@ test('describeVirtual() describes an existing link and says whose it is', () => 
   );
 });
 
-test('describeVirtual() warns about Calico before the link exists', () => {
+test('describeRouted() warns about Calico before the link exists', () => {
   const parsed = parseConfig(POOL, 'f', { hostName: 'edge' });
   assert.ok(parsed.ok);
   const cali = { ...link('veth'), name: 'cali12d4a061371' };
@@ -92,7 +92,7 @@ test('describeVirtual() warns about Calico before the link exists', () => {
   }
 });
 
-test('describeAggregates() names those of which routers are not told all, and those with excluded addresses', () => {
+test('describeAggregates() lists aggregates that are not advertised whole, and those with excluded addresses', () => {
   const remarks = (pool: string, needed: readonly string[] = []) => {
     const parsed = parseConfig(`[[pool]]\nname = "a"\n${pool}`, 'f', { hostName: 'edge' });
     assert.ok(parsed.ok, JSON.stringify(parsed));

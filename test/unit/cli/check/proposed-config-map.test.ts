@@ -200,7 +200,7 @@ test('config check points to -f when it gets a manifest without it', async (cont
   }
 });
 
-test("config check -f names both places of a conflict with this host's files", async (context) => {
+test("config check -f cites both locations of a conflict with this host's files", async (context) => {
   const { status, err } = await run(context, GOOD, `${READS}${POOL.replace('.2.', '.3.')}`);
   assert.match(err, /^host:4: .* given:9 /);
   assert.equal(status, 1);

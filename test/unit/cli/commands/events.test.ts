@@ -50,7 +50,7 @@ async function daemonWith(context: TestContext, events: readonly Event[]) {
   return Object.assign(state, { socket });
 }
 
-test('lbctl events prints a line for each event: the time, a mark for what needs attention, the sentence', async (t) => {
+test('lbctl events prints a line for each event: the time, a severity mark and the message', async (t) => {
   const { socket, asked } = await daemonWith(t, [HELD, DIED]);
   const io = ioWith(t);
   assert.equal(await lbctl(['-s', socket, 'events', 'default/web'], io), 0);
@@ -63,7 +63,7 @@ test('lbctl events prints a line for each event: the time, a mark for what needs
   assert.deepEqual(asked, ['/v1/events?after=0&subject=default%2Fweb']);
 });
 
-test('lbctl events --since leaves out what is older, and refuses what is no duration', async (t) => {
+test('lbctl events --since omits older events, and rejects an invalid duration', async (t) => {
   const { socket } = await daemonWith(t, [HELD, DIED]);
   const io = ioWith(t);
   assert.equal(await lbctl(['-s', socket, 'events', '--since', '30s'], io), 0);
@@ -83,7 +83,7 @@ test('lbctl events --json prints one document with the time of each event', asyn
   assert.ok(Math.abs(Date.now() - 1_000 - Date.parse(time)) < 60_000);
 });
 
-test('lbctl events --follow goes on with what is new, also after a restart of lbd', async (t) => {
+test('lbctl events --follow keeps printing new events, also after a restart of lbd', async (t) => {
   const daemon = await daemonWith(t, [HELD]);
   const io = ioWith(t);
   const stop = new AbortController();
@@ -104,7 +104,7 @@ test('lbctl events --follow goes on with what is new, also after a restart of lb
   assert.deepEqual(texts(), ['192.0.2.1 is announced', 'h2 is dead', 'anew']);
 });
 
-test('a line with the date comes before events of another day, and no text can move the cursor', () => {
+test('a date line precedes events of another day, and control characters are escaped', () => {
   const now = new Date(2026, 2, 2, 0, 0, 1).getTime();
   const lines = new EventLines(plainPaint, now);
   const event = { severity: 'error', event: 'x', text: 'red \u001b[31m' } as const;
@@ -171,7 +171,7 @@ const ADOPTED: Event = {
   addresses: ['192.0.2.1'],
 };
 
-test('lbctl events continues the memory of lbd with the journal, in the same form', async (t) => {
+test("lbctl events extends the daemon's in-memory events with the journal, in the same format", async (t) => {
   const { socket } = await daemonWith(t, [ADOPTED, DIED]);
   const io = ioWith(t, prints(journal()));
   assert.equal(await lbctl(['-s', socket, 'events'], io), 0);
@@ -194,7 +194,7 @@ test('lbctl events continues the memory of lbd with the journal, in the same for
   );
 });
 
-test('lines of the journal that differ in their address alone are one event', async (t) => {
+test('journal lines that differ only in their VIP are merged into one event', async (t) => {
   const { socket } = await daemonWith(t, []);
   const lines = [1, 2, 3].map((index) =>
     entry(2 * HOUR_MS, { level: 'info', ip: `192.0.2.${index}`, how: 'taken', event: 'address.held' }),
@@ -206,7 +206,7 @@ test('lines of the journal that differ in their address alone are one event', as
   assert.match(io.stdout(), /^[\d:.]+ +192\.0\.2\.3 is announced \(added\)$/m);
 });
 
-test('a Service finds its events in the journal by its name and by the addresses that it had', async (t) => {
+test('journal events of a Service are found by its name and by its former VIPs', async (t) => {
   const { socket } = await daemonWith(t, []);
   const io = ioWith(t, prints(journal()));
   assert.equal(await lbctl(['-s', socket, 'events', 'default/web', '--json'], io), 0);
@@ -216,7 +216,7 @@ test('a Service finds its events in the journal by its name and by the addresses
   );
 });
 
-test('an address finds its events in the journal in any spelling', async (t) => {
+test('journal events of a VIP are found in any spelling of the IP', async (t) => {
   const { socket } = await daemonWith(t, []);
   const held = entry(HOUR_MS * 2, { level: 'info', ip: '2001:db8::a', how: 'taken', event: 'address.held' });
   const io = ioWith(t, prints(held));
@@ -224,7 +224,7 @@ test('an address finds its events in the journal in any spelling', async (t) => 
   assert.match(io.stdout(), / 2001:db8::a is announced \(added\)$/m);
 });
 
-test('lbctl events asks the journal only for what lbd does not remember', async (t) => {
+test("lbctl events reads the journal only for the time before the daemon's oldest event", async (t) => {
   const daemon = await daemonWith(t, [DIED]);
   const { socket } = daemon;
   const io = ioWith(t, 'echo "$@" >&2; exit 1');
@@ -300,7 +300,7 @@ test('lbctl events says so when nothing happened, and since when', async (t) => 
   );
 });
 
-test('lbctl events shows the journal when lbd is dead, and says so', async (t) => {
+test('lbctl events shows the journal when lbd is not running, and says so', async (t) => {
   const nowhere = `${temporaryDirectory(t)}/lbd.sock`;
   const io = ioWith(t, prints(journal()));
   assert.equal(await lbctl(['-s', nowhere, 'events', '--since=150m'], io), 0);
@@ -327,7 +327,7 @@ test('lbctl events says that older events are unknown when the host has no journ
   );
 });
 
-test('lbctl events fails when lbd is dead and the host has no journal files', async (t) => {
+test('lbctl events fails when lbd is not running and the host has no journal files', async (t) => {
   const io = ioWith(t, NO_FILES);
   assert.equal(await lbctl(['-s', `${temporaryDirectory(t)}/lbd.sock`, 'events'], io), 1);
   assert.equal(io.stdout(), '');

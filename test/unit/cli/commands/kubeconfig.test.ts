@@ -99,7 +99,7 @@ test('lbctl kubeconfig finds the administrator’s kubeconfig as kubectl does, a
   assert.match(made.stderr(), /RoleBinding kube-system\/lbd applied\nthe token is valid for 2h;/);
 });
 
-test('lbctl kubeconfig refuses to write a kubeconfig that would not work for lbd, unless told to', async (context) => {
+test('lbctl kubeconfig refuses to write a kubeconfig that would not work for lbd, except with --no-verify', async (context) => {
   const output = join(directory, 'unreachable');
   const server = createServer((socket) => void socket.destroy());
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));

@@ -84,7 +84,7 @@ async function daemon(context: TestContext) {
 }
 
 for (const command of ['explain', 'doctor', 'events', 'reassign']) {
-  test(`lbctl ${command} -n completes the name of a Service, and refuses what contradicts it`, async (t) => {
+  test(`lbctl ${command} -n qualifies a Service name, and rejects a conflicting namespace`, async (t) => {
     const { run, asked } = await daemon(t);
     for (const name of ['web', 'svc/web', 'shop/web']) {
       await run(`${command} ${name} -n shop`);
@@ -124,7 +124,7 @@ test('lbctl status and addresses -n list only that namespace, as text and as JSO
   }
 });
 
-test('the filter keeps the problems of the host, and only its own Services of those that lbd ignores', () => {
+test("the namespace filter keeps the host's problems, and also filters the ignored Services", () => {
   const ignored = (name: string) => ({ name, cause: 'class', reason: '', advice: '' }) as never;
   const document: StatusDocument = {
     ...STATUS,

@@ -76,7 +76,7 @@ function segment() {
   return first;
 }
 
-test('lbctl status shows the owner of each address and the problems of gossip', async (context) => {
+test('lbctl status shows the owner of each VIP and the gossip problems', async (context) => {
   const document = statusDocument({
     services: [
       { name: 'a/here', addresses: [ip('192.0.2.10')], state: 'announced', reason: undefined },
@@ -198,7 +198,7 @@ const EXPLANATION: Explanation = {
   ],
 };
 
-test('lbctl explain describes a Service, its addresses and every host', async (context) => {
+test('lbctl explain describes a Service, its VIPs and every host', async (context) => {
   const asked: (string | null)[] = [];
   const socket = await daemon(context, {
     'GET /v1/explain': (query) => {
@@ -262,7 +262,7 @@ test('lbctl explain shows the share of each host, and the host that serves a cli
   assert.equal(lines[6], '  edge-1 (this host)  owner         owns it');
 });
 
-test('lbctl explain says why an address has no owner', async (context) => {
+test('lbctl explain says why a VIP has no owner', async (context) => {
   const [first] = EXPLANATION.addresses;
   assert.ok(first);
   const bare = { ...first, local: undefined, owner: undefined, members: [] };
@@ -320,7 +320,7 @@ test('lbctl explain says why an address has no owner', async (context) => {
   }
 });
 
-test('lbctl drain begins a drain, and with --wait waits for its end', async (context) => {
+test('lbctl drain starts a drain, and with --wait waits until it finishes', async (context) => {
   let looks = 0;
   const socket = await daemon(context, {
     'POST /v1/drain': () => drained({ done: false, left: 3 }),
@@ -386,7 +386,7 @@ test('lbctl drain --wait says how many UDP flows have moved, and --connections d
   assert.deepEqual(JSON.parse(io.stdout()), drained({ connections: 0, udpFlows: 30 }));
 });
 
-test('lbctl drain says why the connections end with a move, and when lbd cannot count them', async (context) => {
+test('lbctl drain says why a VIP move resets connections, and when lbd cannot count them', async (context) => {
   let more: Partial<DrainStatus> = { connectionLoss: 'a move of a local address ends its connections: …' };
   const socket = await daemon(context, {
     'POST /v1/drain': () => drained(more),
@@ -405,7 +405,7 @@ test('lbctl drain says why the connections end with a move, and when lbd cannot 
   assert.match(io.stderr(), /cannot count the connections that this host still serves/);
 });
 
-test('lbctl drain --wait fails when it takes too long, and when somebody ends the drain', async (context) => {
+test('lbctl drain --wait fails on a timeout, and when the host is undrained meanwhile', async (context) => {
   let status = drained({ done: false, left: 1 });
   const socket = await daemon(context, {
     'POST /v1/drain': () => drained({ done: false, left: 1 }),
@@ -427,7 +427,7 @@ test('lbctl drain --wait fails when it takes too long, and when somebody ends th
   );
 });
 
-test('lbctl drain lists the addresses that no other host may have during the drain', async (context) => {
+test('lbctl drain lists the VIPs for which no other host is eligible', async (context) => {
   const homeless = [ip('192.0.2.10'), ip('192.0.2.11')];
   const socket = await daemon(context, {
     'POST /v1/drain': () => drained({ homeless, homelessCount: 12 }),
@@ -440,7 +440,7 @@ test('lbctl drain lists the addresses that no other host may have during the dra
   );
 });
 
-test('lbctl drain says that local addresses stay when the host does not gossip', async (context) => {
+test('lbctl drain says that layer 2 VIPs stay on a host without gossip', async (context) => {
   const socket = await daemon(context, { 'POST /v1/drain': () => drained({ staying: 2 }) });
   const { io } = await run(socket, ['drain']);
   assert.equal(io.stdout(), 'this host is drained: all VIPs that can move are on other hosts\n');
@@ -461,7 +461,7 @@ test('lbctl drain and undrain warn when a restart would undo them', async (conte
   }
 });
 
-test('lbctl undrain and rebalance say what they began', async (context) => {
+test('lbctl undrain and rebalance report what they started', async (context) => {
   const socket = await daemon(context, {
     'POST /v1/undrain': () => drained({ drained: false, done: false }),
     'POST /v1/rebalance': () => drained({ drained: false, done: false }),
@@ -498,7 +498,7 @@ test('commands print the daemon’s refusal, and recognise an older lbd', async 
   }
 });
 
-test('lbctl reassign shows each Service with its addresses before and after', async (context) => {
+test('lbctl reassign shows each Service with its old and new VIPs', async (context) => {
   const services = [
     { name: 'shop/web', state: 'written', before: [ip('192.0.2.5')], after: [ip('198.51.100.0')] },
     {
@@ -543,7 +543,7 @@ test('lbctl reassign shows each Service with its addresses before and after', as
   }
 });
 
-test('lbctl forget frees an address with a released daemon, or prints why lbd refuses', async (context) => {
+test('lbctl forget frees an IP with a daemon of a released version, or prints why lbd refuses', async (context) => {
   const answers = {
     'POST /v1/forget': (query: URLSearchParams) =>
       query.get('address') === '10.0.0.11'

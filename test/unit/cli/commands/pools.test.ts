@@ -129,7 +129,7 @@ test('lbctl pools names the allocator on every other host', () => {
   ]);
 });
 
-test('lbctl pools asks for the pool by its name, and prints the JSON or the refusal of lbd', async (context) => {
+test("lbctl pools requests the pool by name, and prints the JSON or the daemon's error", async (context) => {
   const asked: (string | undefined)[] = [];
   const socket = await listen(context, ({ url }, response) => {
     asked.push(url);

@@ -76,7 +76,7 @@ test('lbctl status --watch draws in place on a terminal, and marks what changed'
   assert.match(terminal.lines()[0] ?? '', /edge-1: 1 warning/);
 });
 
-test('lbctl status --watch says since when nothing answers, and goes on after a restart of lbd', async (t) => {
+test('lbctl status --watch shows since when lbd has not responded, and continues after its restart', async (t) => {
   const daemon = await changingDaemon(t);
   const terminal = new FakeTerminal({ columns: 200, rows: 30 });
   const io = { ...testIo(), out: (text: string) => terminal.write(text), terminal: () => terminal.size };
@@ -132,7 +132,7 @@ test('lbctl status --watch --json prints one document a line', async (t) => {
   assert.match(io.stderr(), /^lbctl: no response since [^\n]*\n$/);
 });
 
-test('lbctl status --watch asks less often when lbd takes long for an answer', async (t) => {
+test('lbctl status --watch polls less often when lbd responds slowly', async (t) => {
   const asked: number[] = [];
   const answered: number[] = [];
   const socket = await listen(t, (_, response) => {
@@ -150,7 +150,7 @@ test('lbctl status --watch asks less often when lbd takes long for an answer', a
   assert.ok(second - end >= 4 * (end - first) - 2, `asked again ${second - end} ms after the answer`);
 });
 
-test('lbctl status --watch takes seconds within its limits, and nothing else', async () => {
+test('lbctl status --watch accepts only an interval within its limits', async () => {
   for (const wrong of ['0.4', '3601', '-1', 'soon', '']) {
     const io = testIo();
     assert.equal(await lbctl(['status', `--watch=${wrong}`], io), 2, wrong);
@@ -158,7 +158,7 @@ test('lbctl status --watch takes seconds within its limits, and nothing else', a
   }
 });
 
-test('lbctl status --watch ends when the user may not ask', async (t) => {
+test('lbctl status --watch exits when permission is denied', async (t) => {
   const { socket } = await changingDaemon(t);
   // Only root and the owner can look into the directory of the socket.
   const user = process.geteuid?.() ?? 0;
@@ -175,7 +175,7 @@ test('lbctl status --watch ends when the user may not ask', async (t) => {
   }
 });
 
-test('withoutTimes() removes times, which always change, and keeps addresses and figures', () => {
+test('maskDurations() masks durations, and keeps IPs and other numbers', () => {
   for (const [text, expected] of [
     ['up 3d4h, heard 12m5s ago', 'up ~, heard ~ ago'],
     ['after 3.0 s, for 150ms, in 10 min', 'after ~, for ~, in ~'],

@@ -39,7 +39,7 @@ const audience = fc.oneof(fc.constant({}), selectorOver(['tier', NAMESPACE], fal
 const services = selectorOver(['tier', 'tier', 'tier', NAMESPACE, NAME], true);
 const nodes = selectorOver(['rack', 'edge'], true);
 
-test('BGP routes are among those of Cilium, with the same communities and the highest preference', () => {
+test("imported BGP routes are a subset of Cilium's, with the same communities and the highest preference", () => {
   const advert = fc.record({
     group: fc.constantFrom('x', 'y'),
     selector: services,
@@ -113,7 +113,7 @@ test('BGP routes are among those of Cilium, with the same communities and the hi
   assert.ok(compared > 500, `${compared} routes were compared`);
 });
 
-test('layer 2 VIPs are answered only where the policies of Cilium do', () => {
+test("layer 2 VIPs are announced only where Cilium's policies announce them", () => {
   const policy = fc.record({
     nodeSelector: nodes,
     serviceSelector: services,

@@ -33,7 +33,7 @@ name = "first"
 addresses = ["192.0.2.0/24"]
 `;
 
-test('lbctl import prints TOML, and on standard error what has no counterpart', async (context) => {
+test('lbctl import prints TOML, and lists unsupported fields on standard error', async (context) => {
   const file = join(temporaryDirectory(context), 'pools.yaml');
   const io = testIo();
   writeFileSync(file, `${POOL}---\nkind: Secret\nmetadata: {name: bgp}\n`);
@@ -42,7 +42,7 @@ test('lbctl import prints TOML, and on standard error what has no counterpart', 
   assert.equal(io.stderr(), 'Secret: 1 object of this kind is not imported\n');
 });
 
-test('lbctl import --config-map prints what kubectl apply takes, and lbctl config check -f accepts', async (context) => {
+test('lbctl import --config-map prints a manifest for kubectl apply that lbctl config check -f accepts', async (context) => {
   const directory = temporaryDirectory(context);
   const file = join(directory, 'pools.yaml');
   const router = {
@@ -104,7 +104,7 @@ test('lbctl import reads standard input', () => {
   assert.deepEqual({ status, stdout }, { status: 0, stdout: TOML });
 });
 
-test('lbctl import takes files as editors save them', async (context) => {
+test('lbctl import accepts files in the encodings that editors save', async (context) => {
   const file = join(temporaryDirectory(context), 'pools.yaml');
   const utf16 = Buffer.from(`\ufeff${POOL}`, 'utf16le');
   for (const content of [`\ufeff${POOL}`, POOL.replaceAll('\n', '\r\n'), utf16]) {

@@ -19,7 +19,7 @@ function converted(expressions: readonly string[]) {
   return { patterns, notes: leftovers.all().map(({ text }) => text) };
 }
 
-test('patternsOf() is exact where patterns can be', () => {
+test('patternsOf() is exact wherever globs can express the regular expression', () => {
   const digits = (start: string, end = '') => [...'0123456789'].map((digit) => `${start}${digit}${end}`);
   const cases: readonly (readonly [string, readonly string[]])[] = [
     ['eth0', ['eth0']],

@@ -135,7 +135,7 @@ const common = (isOdd: boolean) => ({
 for (const isOdd of [false, true]) {
   const input = isOdd ? 'invalid and conflicting' : 'valid';
 
-  test(`BGP routes of ${input} advertisements are among those of MetalLB, with the same attributes`, () => {
+  test(`BGP routes of ${input} advertisements are a subset of MetalLB's, with the same attributes`, () => {
     const spec = fc.record<Bgp>({
       ...common(isOdd),
       peers: fc.subarray(isOdd ? [...PEERS, 'gone'] : PEERS),
@@ -179,7 +179,7 @@ for (const isOdd of [false, true]) {
     assert.ok(compared > 1_000, `${compared} routes were compared`);
   });
 
-  test(`layer 2 VIPs of ${input} advertisements are answered only where MetalLB does, by its preferences`, () => {
+  test(`layer 2 VIPs of ${input} advertisements are announced only where MetalLB announces them, with its preferences`, () => {
     const preference = fc.record({
       weight: fc.constantFrom(1, 10, 30, 35),
       preference: selectorOver(['rack', HOST_NAME], isOdd),
@@ -343,7 +343,7 @@ test('a list of 1,000 selectors is imported, and a longer one selects nothing', 
   }
 });
 
-test('more pools or peers than one rule or lbd takes are split or left out', () => {
+test('pools or peers beyond the limits of one rule or of lbd are split or left out', () => {
   const names = range(150).map((index) => `p${index}`);
   const peers = range(101).map((index) => peer(`r${index}`));
   const { config, notes } = run(
@@ -417,7 +417,7 @@ test('an advertisement in another namespace than the pools is left out', () => {
   assert.match(notes, /L2Advertisement a: left out, because it is in namespace "default"/);
 });
 
-test('a pool that announced only some Services is served when the input shows that no other has an address', () => {
+test('a pool that announced only some Services is served when the input shows that no other has a VIP', () => {
   const documents = [
     pool('p0'),
     announcement('a', { serviceSelectors: [labelled('public')], nodeSelectors: [labelled('dmz')] }),
@@ -511,7 +511,7 @@ test('peers with one address and different node selectors are both imported', ()
   assert.deepEqual([config.bgp?.peer.map((each) => each.node_selector), notes], [['rack=x', 'rack=y'], '']);
 });
 
-test('the Nodes show a BGP pool in their subnet, and host name labels that are not their names', () => {
+test('Nodes in the input reveal a BGP pool in their subnet, and hostname labels that differ from their names', () => {
   const node = (address: string) => ({
     kind: 'Node',
     metadata: { name: 'a.example.com', labels: { [HOST_NAME]: 'a' } },

@@ -9,7 +9,7 @@ function namesIn(text: string): readonly string[] {
   return resourcesIn(documents.value, 'input', new Leftovers()).map(({ type, name }) => `${type} ${name}`);
 }
 
-test('parseDocuments() and resourcesIn() read what kubectl prints and takes', () => {
+test('parseDocuments() and resourcesIn() read the formats that kubectl prints and accepts', () => {
   const pool = (name: string) => ({
     apiVersion: 'metallb.io/v1beta1',
     kind: 'IPAddressPool',

@@ -43,12 +43,12 @@ function join(ownName: string, port = invitation.port, known = code): Promise<st
   return acceptInvitation({ host: HERE, port, code: known, ownName }, async (text) => text);
 }
 
-test('a host that knows the code gets the text, and the other one learns its name', async () => {
+test('a guest that knows the code gets the payload, and the inviting host learns its name', async () => {
   assert.equal(await join('h2'), 'for h2');
   assert.deepEqual(guests, [{ name: 'h2', address: HERE }]);
 });
 
-test('a wrong code ends that connection only', async () => {
+test('a wrong code closes only that connection', async () => {
   await assert.rejects(join('h3', invitation.port, newCode()), {
     code: 'invite.wrong-code',
     message: `${HERE}:${invitation.port} rejected the code`,
@@ -75,7 +75,7 @@ async function inviteOne(validMs: number, guests = 1, handshakeTimeoutMs = 600_0
   return { single, told, guest: { host: HERE, port: single.port, code, ownName: 'h5' } };
 }
 
-test('a host that got the text and did not join is told as a guest, and keeps its place', async () => {
+test('a guest that got the payload but did not join is reported, and uses up its slot', async () => {
   const { single, told, guest } = await inviteOne(600_000);
   const finished = single.finish();
   const refuse = async () => {
@@ -87,7 +87,7 @@ test('a host that got the text and did not join is told as a guest, and keeps it
   await assert.rejects(join('h6', guest.port), /connection refused/);
 });
 
-test('a host with the name of the inviting one or of an earlier guest gets nothing, and uses no place', async () => {
+test('a guest with the name of the inviting host or of an earlier guest gets nothing, and uses no slot', async () => {
   const { single, told, guest } = await inviteOne(600_000, 2);
   const finished = single.finish();
   const sameName = (name: string) => ({
@@ -108,7 +108,7 @@ test('a host with the name of the inviting one or of an earlier guest gets nothi
   ]);
 });
 
-test('a host that got the text and did not join may come again with its name', async () => {
+test('a guest that got the payload but did not join may retry with the same name', async () => {
   const { single, told, guest } = await inviteOne(600_000, 2);
   const finished = single.finish();
   await assert.rejects(acceptInvitation(guest, () => Promise.reject(new LbdError('test', 'no room'))));
@@ -117,7 +117,7 @@ test('a host that got the text and did not join may come again with its name', a
   assert.deepEqual(told, ['h5 joined: false', 'h5 joined: true']);
 });
 
-test('a host that has the text when the code ends is counted', async () => {
+test('a guest that has the payload when the code expires is counted', async () => {
   const { single, told, guest } = await inviteOne(1);
   const { finished } = await acceptInvitation(guest, async () => {
     const finished = single.finish();
@@ -128,7 +128,7 @@ test('a host that has the text when the code ends is counted', async () => {
   assert.deepEqual(told, ['h5 joined: true']);
 });
 
-test('a host that connects in time and asks after the code has ended gets nothing', async () => {
+test('a guest that connects in time but sends its request after the code has expired gets nothing', async () => {
   const { single, told, guest } = await inviteOne(1);
   const psk = { psk: Buffer.from(code), identity: 'lbd-invite' };
   const late = connect({ host: HERE, port: guest.port, pskCallback: () => psk });
@@ -148,7 +148,7 @@ async function idle(port: number, localAddress: string = HERE) {
   return { socket, closed };
 }
 
-test('idle connections displace only their own, keep no guest out, and are closed with the invitation', async () => {
+test('idle connections evict only those from their own IP, lock no guest out, and are closed with the invitation', async () => {
   const { single, guest } = await inviteOne(600_000, 2);
   const slow = await idle(guest.port);
   const scans = [];
@@ -167,7 +167,7 @@ test('a connection that does not complete its handshake in time is closed', asyn
   assert.deepEqual(await single.finish(), { served: 0, joined: 0 });
 });
 
-test('a text that is too long is refused', async () => {
+test('an oversized payload is rejected', async () => {
   await assert.rejects(join('long'), /at most 4194304 bytes, got more/);
 });
 
@@ -194,7 +194,7 @@ test('the keys of a connection come from an ephemeral exchange of TLS 1.3', asyn
   socket.destroy();
 });
 
-test('the code is for so many hosts, and the place of one that got no text is free again', async (t) => {
+test('the code admits a limited number of guests, and the slot of one that got no payload is freed', async (t) => {
   const told: string[] = [];
   const small = await Invitation.open({
     ip: HERE,
@@ -234,7 +234,7 @@ test('the code is for so many hosts, and the place of one that got no text is fr
   await assert.rejects(join('h4', port), /connection refused/);
 });
 
-test('the code ends after its time, whoever came', async () => {
+test('the code expires on time, however many guests came', async () => {
   const short = await Invitation.open({
     ip: HERE,
     port: 0,
@@ -266,14 +266,14 @@ test('a server with a certificate is refused, even one that this machine trusts'
   }
 });
 
-test('nobody there is told apart from a wrong code', async () => {
+test('a refused connection is distinguished from a wrong code', async () => {
   await assert.rejects(join('h2', 1, code), {
     code: 'invite.failed',
     message: /connection refused: run "lbctl invite" on that host/,
   });
 });
 
-test('a code has 80 random bits, and is read as people type it', () => {
+test('a code has 80 random bits, and is parsed leniently', () => {
   assert.match(newCode(), /^[0-9A-HJKMNP-TV-Z]{16}$/);
   assert.notEqual(newCode(), newCode());
   assert.equal(formatCode('7K3M9QXA2B4CD5EF'), '7K3M-9QXA-2B4C-D5EF');

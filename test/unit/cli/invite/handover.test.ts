@@ -14,17 +14,17 @@ import { testIo } from '../support/test-io.ts';
 const SHIPPED = readFileSync(join(ROOT, 'etc/lbd.toml.example'), 'utf8');
 const POOL = '[[pool]]\naddresses = ["192.0.2.1"]\n';
 
-test('a configuration is handed over without the names of the host', () => {
+test('a configuration is transferred without its [host] table', () => {
   const host = '[host]\n# the rack\nname = "edge-1"\nnode = "node-1"\n';
   assert.equal(withoutHost(`${host}\n${POOL}`), `[host]\n# the rack\n\n${POOL}`);
   assert.equal(withoutHost(`host.name = "edge-1"\n${POOL}`), POOL);
   assert.equal(withoutHost(`host = { name = "edge-1" }\n${POOL}`), POOL);
   assert.equal(withoutHost(SHIPPED), SHIPPED);
-  // Not told from other lines: refused, and not handed over by mistake.
+  // Host keys that cannot be removed line by line cause a refusal, so that they are not transferred by mistake.
   assert.equal(withoutHost(`["host"]\nname = "edge-1"\n${POOL}`), undefined);
 });
 
-test('the names of a host go into the configuration that it gets', () => {
+test('a joining host keeps its own [host] table in the configuration that it receives', () => {
   assert.equal(hostTable(`${POOL}[host]\nname = "edge-1"\n`), '\n[host]\nname = "edge-1"\n');
   assert.equal(hostTable(SHIPPED), '');
 });
@@ -38,7 +38,7 @@ test('only a configuration that sets nothing may be replaced', () => {
   assert.ok(!isUntouched('no TOML'));
 });
 
-test('a host takes only files of lbd from another one', () => {
+test('a joining host accepts only files that belong to lbd', () => {
   const handover = (path: string): Handover => {
     return { format: 1, from: 'h1', version: '1', files: [{ path, text: '' }], left: [] };
   };
@@ -61,7 +61,7 @@ test('a host takes only files of lbd from another one', () => {
     assert.throws(() => read(path), { code: 'invite.foreign-file' }, path);
 });
 
-test('anything but a handover is refused', () => {
+test('anything but a join bundle is rejected', () => {
   const texts = ['', 'null', '[]', '{}', '{"format":2,"from":"h1","version":"1","files":[],"left":[]}'];
   const files = JSON.stringify(Array(501).fill({ path: '/etc/lbd/x', text: '' }));
   texts.push(`{"format":1,"from":"h1","version":"1","files":${files},"left":[]}`);
@@ -70,7 +70,7 @@ test('anything but a handover is refused', () => {
     assert.throws(() => readHandover(text), { code: 'invite.unreadable' }, text.slice(0, 80));
 });
 
-test('a kubeconfig that is of no use for another host is not handed over', async () => {
+test('a kubeconfig that another host cannot use is not transferred', async () => {
   const api = await startApiServer();
   const directory = mkdtempSync(join(tmpdir(), 'lbd-handover-'));
   const kubeconfig = join(directory, 'kubeconfig');

@@ -50,19 +50,19 @@ test('proposes the ten highest addresses below the router and the broadcast addr
   assert.deepEqual(await proposal(HOST, []), { range: '192.0.2.244-192.0.2.253', asked: 10 });
 });
 
-test('goes below addresses that another machine or the configuration has', async () => {
+test('skips addresses that another machine or the configuration uses', async () => {
   assert.deepEqual(await proposal(HOST, ['192.0.2.250']), { range: '192.0.2.240-192.0.2.249', asked: 20 });
   assert.equal((await proposal(HOST, [], ['192.0.2.250'])).range, '192.0.2.240-192.0.2.249');
 });
 
-test('takes the longest range after 50 questions, and none where all are taken', async () => {
+test('picks the longest range after 50 probes, and none if all addresses are in use', async () => {
   const everyThird = Array.from({ length: 85 }, (_, index) => `192.0.2.${index * 3}`);
   assert.deepEqual(await proposal(HOST, everyThird), { range: '192.0.2.250-192.0.2.251', asked: 50 });
   const all = Array.from({ length: 256 }, (_, index) => `192.0.2.${index}`);
   assert.deepEqual(await proposal(HOST, all), { range: undefined, asked: 50 });
 });
 
-test('a small subnet ends before there are ten', async () => {
+test('proposes fewer than ten addresses in a small subnet', async () => {
   const host = hostIn('192.0.2.0/29', '192.0.2.2', '192.0.2.1');
   assert.deepEqual(await proposal(host, []), { range: '192.0.2.3-192.0.2.6', asked: 4 });
 });

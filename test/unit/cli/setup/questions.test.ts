@@ -15,7 +15,7 @@ const ADDRESSES: Question<readonly string[]> = {
   read: readAddresses,
 };
 
-/** A terminal where somebody types these lines, and then Ctrl-D. */
+/** A terminal on which the user types these lines, and then Ctrl-D. */
 function typing(lines: readonly string[]): TestIo & { readonly asked: readonly string[] } {
   const asked: string[] = [];
   const left = [...lines];
@@ -26,7 +26,7 @@ function typing(lines: readonly string[]): TestIo & { readonly asked: readonly s
   return { ...testIo(), ask, asked };
 }
 
-test('an empty answer takes the proposal, and white space does not count', async () => {
+test('an empty answer selects the default, and white space is ignored', async () => {
   const io = typing(['', '  192.0.2.10 ']);
   const questions = new Questions(io, false);
   assert.deepEqual(await questions.ask(ADDRESSES), ['192.0.2.240']);
@@ -34,21 +34,21 @@ test('an empty answer takes the proposal, and white space does not count', async
   assert.deepEqual(io.asked, ['Addresses [192.0.2.240]: ', 'Addresses [192.0.2.240]: ']);
 });
 
-test('a wrong answer is explained, and what it probably means is proposed', async () => {
+test('an invalid answer is explained, and its likely correction becomes the default', async () => {
   const io = typing(['192.0.2.10-20', '']);
   assert.deepEqual(await new Questions(io, false).ask(ADDRESSES), ['192.0.2.10-192.0.2.20']);
   assert.match(io.stdout(), /^ {2}expected addresses such as .*, got "192\.0\.2\.10-20"\n$/);
   assert.equal(io.asked[1], 'Addresses [192.0.2.10-192.0.2.20]: ');
 });
 
-test('Ctrl-D ends the questions, and so does a program that types nonsense for ever', async () => {
+test('Ctrl-D aborts the prompts, and so does an endless stream of invalid answers', async () => {
   await assert.rejects(new Questions(typing([]), false).ask(ADDRESSES), /got none; nothing was changed/);
   const io = typing(Array(1_000).fill('nonsense'));
   await assert.rejects(new Questions(io, false).ask(ADDRESSES), /got none; nothing was changed/);
   assert.ok(io.asked.length < 20, `${io.asked.length} questions`);
 });
 
-test('a flag answers before anybody is asked, and a wrong one is refused', async () => {
+test('a flag replaces the prompt, and an invalid flag value is rejected', async () => {
   const io = typing(['192.0.2.1']);
   const questions = new Questions(io, false);
   assert.deepEqual(await questions.ask({ ...ADDRESSES, given: '192.0.2.7' }), ['192.0.2.7']);
@@ -59,7 +59,7 @@ test('a flag answers before anybody is asked, and a wrong one is refused', async
   assert.deepEqual(io.asked, []);
 });
 
-test('--yes takes proposals and shows them; without one it names the flag', async () => {
+test('--yes accepts and prints the defaults; without a default it names the flag', async () => {
   const io = typing(['192.0.2.1']);
   const questions = new Questions(io, true);
   assert.deepEqual(await questions.ask(ADDRESSES), ['192.0.2.240']);
@@ -80,7 +80,7 @@ test('without a terminal, the refusal names the flag and --yes', async () => {
   await assert.rejects(questions.confirm('Continue'), /no terminal to prompt on; use --yes$/);
 });
 
-test('confirm() takes yes and no, in any case', async () => {
+test('confirm() accepts yes and no, in any case', async () => {
   const questions = new Questions(typing(['', 'Y', 'NO', 'perhaps', 'n']), false);
   assert.equal(await questions.confirm('Go on'), true);
   assert.equal(await questions.confirm('Go on'), true);
@@ -88,7 +88,7 @@ test('confirm() takes yes and no, in any case', async () => {
   assert.equal(await questions.confirm('Go on'), false);
 });
 
-test('addresses are taken as people write them', () => {
+test('address ranges are accepted in common notations', () => {
   const lists: readonly (readonly [string, readonly string[]])[] = [
     ['192.0.2.1 - 192.0.2.9', ['192.0.2.1-192.0.2.9']],
     ['192.0.2.1 – 192.0.2.9', ['192.0.2.1-192.0.2.9']],
@@ -107,7 +107,7 @@ test('addresses are taken as people write them', () => {
   assert.match(JSON.stringify(refused('eth0')), /got \\"eth0\\"/);
 });
 
-test('the API server is taken as a URL, an address or a name', () => {
+test('the API server is accepted as a URL, an IP or a name', () => {
   const servers = {
     'https://10.0.0.10:6443/': 'https://10.0.0.10:6443',
     '10.0.0.10': 'https://10.0.0.10:6443',

@@ -8,13 +8,13 @@ for (const runProgram of [runBounded, runBoundedSync]) {
   const run = async (script: string, { timeoutMs = 60_000, maxBytes = 1_000 } = {}) =>
     runProgram('/bin/sh', ['-c', script], { timeoutMs, maxBytes }, { PATH: '/bin', SECRET: 'x' });
 
-  test(`${name}() ends a program at its limit of size, and keeps whole lines`, async () => {
+  test(`${name}() kills a program at the size limit, and keeps whole lines`, async () => {
     const { text, cut } = await run('while :; do echo 123456789; done');
     assert.equal(text, '123456789\n'.repeat(100));
     assert.equal(cut, 'at 1000 bytes');
   });
 
-  test(`${name}() ends a program at its limit of time, and keeps what it wrote`, async () => {
+  test(`${name}() kills a program at the time limit, and keeps its output`, async () => {
     // The child keeps the pipe open after its parent was ended. The limit gives a busy machine time to start the shell.
     const { text, cut } = await run('echo first; printf half; sleep 10 & wait', { timeoutMs: 4_000 });
     assert.deepEqual({ text, cut }, { text: 'first\n', cut: 'after 4 s' });

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { findOwnSecrets } from '../../../../src/cli/support-bundle/own-secrets.ts';
 import { temporaryDirectory } from '../support/fake-daemon.ts';
 
-test('findOwnSecrets() finds them by a configuration that is not valid, and where the package has them', (context) => {
+test('findOwnSecrets() finds secrets through an invalid configuration, and at the default paths', (context) => {
   const directory = temporaryDirectory(context);
   const token = randomBytes(32).toString('hex');
   const files = {

@@ -45,7 +45,7 @@ function privateKey(): string {
   }) as string;
 }
 
-/** Every way in which somebody may have written the text into an annotation or a log. */
+/** Every encoding in which the text may appear in an annotation or a log. */
 function writings(secret: string): readonly string[] {
   const bytes = Buffer.from(secret);
   return [
@@ -229,7 +229,7 @@ async function bundleOf(
   return { directory, output, io, files: unpack(output, join(directory, 'unpacked')) };
 }
 
-test('lbctl support-bundle works with lbd dead, and says what is missing and why', async (context) => {
+test('lbctl support-bundle works when lbd is not running, and says what is missing and why', async (context) => {
   const entry = JSON.stringify({
     MESSAGE: 'node2 is silent',
     __REALTIME_TIMESTAMP: `${Date.now() * 1_000 - 60e6}`,
@@ -257,7 +257,7 @@ test('lbctl support-bundle works with lbd dead, and says what is missing and why
   assert.match(files.get('sysctls.txt') ?? '', /^net\/ipv4\/conf\/all\/arp_ignore = \d$/m);
 });
 
-test('lbctl support-bundle warns of secrets that it cannot know', async (context) => {
+test('lbctl support-bundle warns about secrets that it cannot read', async (context) => {
   const directory = temporaryDirectory(context);
   const config = join(directory, 'own.toml');
   writeFileSync(join(directory, 'short'), 'abc\n');
@@ -271,7 +271,7 @@ test('lbctl support-bundle warns of secrets that it cannot know', async (context
   assert.match(files.get('manifest.txt') ?? '', /they were not removed:\n.*\/short/);
 });
 
-test('lbctl support-bundle takes the newest lines of the journal, in their order, since the time it was given', async (context) => {
+test('lbctl support-bundle includes the newest journal lines since --since, in order', async (context) => {
   const journalctl = `echo "3 $*"; echo '2 b'; echo '  more of b'; echo '1 a'`;
   const { files } = await bundleOf(context, { since: '1h' }, { journalctl });
   const journal = files.get('journal.txt') ?? '';

@@ -84,7 +84,7 @@ test('loadConfig() says what to do when this user may not read the file', () => 
   );
 });
 
-/** Root can read every file, so a test that runs as root switches to user nobody for a moment. */
+/** Root can read every file, so a test that runs as root briefly switches to an unprivileged user. */
 function asNobody<Value>(action: () => Value): Value {
   if (process.geteuid?.() !== 0) return action();
   process.seteuid?.(65_534);

@@ -13,7 +13,7 @@ function question(text: string): string | undefined {
   return /; did you mean (.*)\?$/.exec(parsed.error[0]?.message ?? '')?.[1];
 }
 
-test('parseConfig() asks whether a refused value was meant in the form that the key takes', () => {
+test('parseConfig() suggests the correct form of a rejected value', () => {
   const cases: readonly (readonly [string, string, string | undefined])[] = [
     // Lists, numbers and booleans.
     ['[local]\ninterfaces = ', '"eth0"', '["eth0"]'],

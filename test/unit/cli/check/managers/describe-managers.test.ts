@@ -44,7 +44,7 @@ test('describeManagers() warns when systemd-networkd removes addresses, and give
   assert.deepEqual(networkd({}, 0)[1], remedy('static'));
 });
 
-test('describeManagers() explains why a value of KeepConfiguration= does not keep the addresses of lbd', () => {
+test('describeManagers() explains why a value of KeepConfiguration= does not keep VIPs', () => {
   assert.deepEqual(networkd({ keeps: 'static', saidBy: 'KeepConfiguration=static (f:4)' }), [
     `warning: ${WITH}, whose KeepConfiguration=static (f:4) keeps only addresses without a lifetime, but VIPs have a lifetime of 30s. ${REMOVES}`,
     remedy('yes'),

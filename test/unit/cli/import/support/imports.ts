@@ -28,7 +28,7 @@ export function testImports(project: Project, cases: readonly ImportCase[]): voi
       assertParses(output.toml);
     });
   }
-  test(`lbctl import writes texts of ${project.title} as texts, whatever they are`, () => {
+  test(`lbctl import quotes strings from ${project.title}, whatever they contain`, () => {
     const documents = cases.map(({ input }) => documentsOf(input));
     const change = fc.tuple(fc.nat(), ODD_VALUE);
     fc.assert(
