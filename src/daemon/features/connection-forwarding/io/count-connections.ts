@@ -1,7 +1,14 @@
 import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
+import {
+  DUMP_ALL_ENTRIES,
+  decodeEntry,
+  isTcpEstablished,
+  tupleIp,
+  tupleProtocol,
+} from '../../../../iface/netfilter/conntrack-codec.ts';
 import type { Ip } from '../../../../lib/ip.ts';
+import { IPPROTO_UDP } from '../../../../sys/constants.ts';
 import type { FlowCounts } from '../../../types.ts';
-import { DUMP_CONNECTIONS, servedFlow } from '../conntrack-codec.ts';
 
 /**
  * Counts the established TCP connections and the UDP flows to these addresses that this host serves; undefined when the kernel does not tell. It tells in
@@ -11,9 +18,14 @@ export async function countConnections(addresses: ReadonlySet<Ip>): Promise<Flow
   const counts = { tcp: 0, udp: 0 };
   const socket = NetfilterSocket.open();
   try {
-    const failure = await socket.ask(DUMP_CONNECTIONS, (message) => {
-      const flow = servedFlow(message);
-      if (flow !== undefined && addresses.has(flow.ip)) counts[flow.protocol] += 1;
+    const failure = await socket.ask(DUMP_ALL_ENTRIES, (message) => {
+      const entry = decodeEntry(message);
+      if (entry === undefined) return;
+      const isUdp = tupleProtocol(entry.original) === IPPROTO_UDP;
+      if (!isUdp && !isTcpEstablished(entry)) return;
+      const [vip, backend] = [tupleIp(entry.original, 'destination'), tupleIp(entry.reply, 'source')];
+      // If replies come from the VIP itself, there was no DNAT: this host is the client, and another host serves the flow.
+      if (vip && backend && backend !== vip && addresses.has(vip)) counts[isUdp ? 'udp' : 'tcp'] += 1;
     });
     return failure === undefined ? { connections: counts.tcp, udpFlows: counts.udp } : undefined;
   } finally {

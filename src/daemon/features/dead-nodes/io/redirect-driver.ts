@@ -1,9 +1,9 @@
 import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
 import { TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
-import type { Ip } from '../../../../lib/ip.ts';
+import { DUMP_ALL_ENTRIES, deleteEntry } from '../../../../iface/netfilter/conntrack-codec.ts';
+import { familyOf, type Ip } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
-import { DUMP_CONNECTIONS } from '../../connection-forwarding/conntrack-codec.ts';
-import { deleteFlow, type Flow, flowOf } from '../flows.ts';
+import { type Flow, flowOf } from '../flows.ts';
 import { replaceTables } from '../redirect-table.ts';
 import type { Redirect } from '../redirects.ts';
 import { ClientPrompter } from './client-prompter.ts';
@@ -29,7 +29,7 @@ export class RedirectDriver {
     try {
       for (let deleted = 0; ; ) {
         const found: Flow[] = [];
-        const failure = await socket.ask(DUMP_CONNECTIONS, (message) => {
+        const failure = await socket.ask(DUMP_ALL_ENTRIES, (message) => {
           const flow = flowOf(message);
           if (flow !== undefined && found.length < FLOWS_MAX && isSwept(flow)) found.push(flow);
         });
@@ -45,12 +45,13 @@ export class RedirectDriver {
   }
 }
 
+/** The next packet of each deleted flow reaches a live pod, which takes over a UDP flow and resets a TCP connection. */
 async function deleteOfVip(socket: NetfilterSocket, vip: Ip, flows: Iterable<Flow>): Promise<number> {
   const prompter = new ClientPrompter(vip);
   let deleted = 0;
   try {
     for (const flow of flows) {
-      if ((await socket.ask(deleteFlow(flow), () => {})) !== undefined) continue;
+      if ((await socket.ask(deleteEntry(familyOf(vip), flow.key), () => {})) !== undefined) continue;
       deleted += 1;
       if (flow.protocol === IPPROTO_TCP && flow.isAnswered) prompter.prompt(flow);
     }

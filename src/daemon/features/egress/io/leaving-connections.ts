@@ -1,14 +1,9 @@
 import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
+import { deleteEntry, dumpEntriesBy } from '../../../../iface/netfilter/conntrack-codec.ts';
 import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
-import type { Ip } from '../../../../lib/ip.ts';
+import { familyOf, type Ip } from '../../../../lib/ip.ts';
 import { BLOCK_PORTS } from '../../../../lib/port-ranges.ts';
-import {
-  deleteConnection,
-  dumpFrom,
-  dumpSeenAs,
-  type LeavingConnection,
-  leavingConnection,
-} from '../leaving-connections.ts';
+import { type LeavingConnection, leavingConnection } from '../leaving-connections.ts';
 
 /** Limit of connections of one pod or address that are ended at a time. Overflow: the others go on with the address that they have. */
 const ENDED_MAX = 65_536;
@@ -26,7 +21,7 @@ export async function endMisaddressed(
     for (const [pod, address] of pods)
       count += await end(
         ask,
-        dumpFrom(pod),
+        dumpEntriesBy('original-source', pod),
         (each) => each.pod === pod && each.address !== address && !isRight(each),
       );
     return count;
@@ -41,7 +36,7 @@ export async function endLeaving(addresses: Iterable<Ip>, blocks: ReadonlySet<nu
     for (const address of addresses)
       count += await end(
         ask,
-        dumpSeenAs(address),
+        dumpEntriesBy('reply-destination', address),
         (each) => each.address === address && each.pod !== address && blocks.has(blockOf(each)),
       );
     return count;
@@ -57,7 +52,7 @@ async function end(
   await ask(dump, (connection) => {
     if (found.length < ENDED_MAX && isOver(connection)) found.push(connection);
   });
-  for (const connection of found) await ask(deleteConnection(connection), () => {});
+  for (const { pod, key } of found) await ask(deleteEntry(familyOf(pod), key), () => {});
   return found.length;
 }
 
@@ -99,7 +94,7 @@ export async function countLeaving(
     for (const address of addresses) {
       const servers = new Map<string, Map<number, number>>();
       all.set(address, servers);
-      const failure = await ask(dumpSeenAs(address), (connection) => {
+      const failure = await ask(dumpEntriesBy('reply-destination', address), (connection) => {
         const { address: seen, protocol, server, serverPort } = connection;
         const block = blockOf(connection);
         if (seen !== address || !blocks.has(block)) return;
