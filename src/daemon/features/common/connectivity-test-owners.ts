@@ -1,37 +1,41 @@
 import type { MemberName } from '../../../election/types.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 
-/** Which machines help a host to try whether clients get its packets with the address of another host. Pure. */
+/**
+ * Types and target selection for connectivity tests, which check that clients receive packets that this host sends from another host's VIP.
+ */
 
-/** DNS: many gateways take connections there. Others refuse them, which is an answer, too, but only to the first packet. */
+/** DNS, which many gateways serve. Other gateways refuse the connection, which proves only that the first packet arrives. */
 const GATEWAY_PORT = 53;
 
-/** `isHost`: it runs lbd. Another machine may refuse the connection, which shows that one packet arrives each way. */
+/**
+ * The third machine, which plays the client in a test. `isHost`: it runs lbd. A gateway may refuse the connection, which still proves
+ * one round trip.
+ */
 export type Third = { readonly ip: Ip; readonly port: number; readonly isHost: boolean };
 
-/** What trials have shown: whether clients in a subnet get this host's packets with an address of that owner. */
+/** The test result: whether clients in a subnet receive the packets that this host sends from a given owner's VIP. */
 export type WayState = 'untried' | 'works' | 'blocked';
 
-/** An owner of shared addresses in one subnet. */
+/** A host that owns VIPs in one subnet, with the parameters for testing the path through it. */
 export type TrialOwner = {
   readonly name: MemberName;
-  /** One of its addresses. */
+  /** One of the owner's VIPs, used as the source IP of the test connection. */
   readonly as: Ip;
-  /** Another one, which takes turns with `as` while trials fail. */
+  /** A second VIP of the owner. While tests fail, they alternate between the two VIPs. */
   readonly spare?: Ip | undefined;
-  /** This host's own address there. */
+  /** This host's own IP in the subnet. */
   readonly from: Ip;
   readonly ports: readonly number[];
-  /** Third machines that take connections. */
   readonly thirds: readonly Third[];
 };
 
-/** The network may block the way to an owner in one subnet only. */
+/** Paths are tested per subnet, because the network may block an owner in one subnet only. */
 export function wayKey(subnet: Prefix, owner: MemberName): string {
   return `${subnet.network} ${owner}`;
 }
 
-/** `members`: other hosts with lbd than this one and the owner. Without any in the subnet, its gateways are asked. */
+/** Returns the `members` in the subnet, or its gateways if there are none. `members` must exclude this host and the VIP's owner. */
 export function thirdsIn(
   subnet: Prefix,
   members: Iterable<Omit<Third, 'isHost'>>,

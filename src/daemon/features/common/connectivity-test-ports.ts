@@ -1,26 +1,26 @@
 import type { MemberName } from '../../../election/types.ts';
 
 /**
- * The ports of a shared address by which its owner knows packets of a host that tries whether its answers to clients arrive. They lie above
- * those from which Linux makes connections. Each host has several, so that a trial does not meet the end of the one before. Pure.
+ * Source ports of test connections. A VIP's owner uses the port to tell which host a reply belongs to. The ports lie above Linux's
+ * ephemeral range. Each host has several, so that a test does not collide with the previous connection while that is closing.
  */
 
 const FIRST_PORT = 61_000;
 const PORTS_OF_HOST = 8;
-/** Limit of hosts in a subnet that can be tried. Overflow: the last ones by name get no share. */
+/** Maximum number of hosts per subnet that get test ports. Hosts beyond the limit, sorted by name, get no active-active traffic. */
 const HOSTS_MAX = 500;
 
-/** The first port above those of so many hosts. */
+/** The exclusive end of the port range that `hostCount` hosts use. */
 export function trialPortsEnd(hostCount: number): number {
   return FIRST_PORT + Math.min(hostCount, HOSTS_MAX) * PORTS_OF_HOST;
 }
 
-/** Whether trials may use this TCP port. */
+/** Whether this TCP port is reserved for connectivity tests. */
 export function isTrialPort(port: number): boolean {
   return port >= FIRST_PORT && port < trialPortsEnd(HOSTS_MAX);
 }
 
-/** `names`: the hosts in the subnet. */
+/** Assigns test ports to the hosts of one subnet, in name order. */
 export function trialPorts(names: Iterable<MemberName>): ReadonlyMap<MemberName, readonly number[]> {
   const sorted = [...names].sort().slice(0, HOSTS_MAX);
   return new Map(

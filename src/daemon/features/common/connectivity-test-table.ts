@@ -10,23 +10,21 @@ import { destination, FAMILIES, ofProtocol } from '../../../iface/netfilter/pass
 import { familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
-/** One connection of this host that has the address of another one as its source. */
+/** A TCP connection from this host whose source IP is rewritten to another host's VIP. */
 export type Trial = {
-  /** The address of the other host. */
   readonly as: Ip;
-  /** The port of this host, also behind that address. */
+  /** The source port, which SNAT preserves. */
   readonly port: number;
-  /** The third machine. */
   readonly to: Ip;
   readonly toPort: number;
 };
 
-/** NF_INET_POST_ROUTING; shortly before NF_IP_PRI_NAT_SRC, where network plugins hide the addresses of pods. */
+/** NF_INET_POST_ROUTING, just before NF_IP_PRI_NAT_SRC, where CNIs masquerade pod IPs. */
 const POSTROUTING = { number: 4, priority: 95, type: 'nat' } as const;
 
 /**
- * The table that gives that connection its source, such as `lbd-trial-61000`. Each port has its own, because trials of `spread` and
- * `egress` run at the same time, and the kernel refuses changes to the table of another socket.
+ * Builds the SNAT table for a test connection, such as `lbd-trial-61000`. Each port has its own table, because `spread` and `egress`
+ * test concurrently and the kernel rejects changes to a table that another socket owns.
  */
 export function trialTable({ as, port, to, toPort }: Trial): readonly NetfilterRequest[] {
   const family = familyOf(as);

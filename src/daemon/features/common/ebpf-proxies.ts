@@ -1,6 +1,6 @@
 import type { EbpfProxy } from '../../../election/types.ts';
 
-/** Why lbd's rules have no effect where these CNIs replace kube-proxy. */
+/** For each CNI that can replace kube-proxy, a message that says why lbd's nftables rules have no effect. */
 export const EBPF_PROXIES = {
   cilium: "Cilium handles Services with eBPF, before lbd's rules see a packet",
   calico: "Calico's eBPF dataplane handles Services before lbd's rules see a packet",
@@ -11,13 +11,13 @@ const NAMES = {
   calico: "Calico's eBPF dataplane",
 } as const satisfies Readonly<Record<EbpfProxy, string>>;
 
-/** Why the move of a layer 2 VIP resets its connections there, and what else it causes. */
+/** For each eBPF proxy, a message that says why moving a layer 2 VIP resets its connections, with any side effects. */
 export const EBPF_MOVES = {
   cilium: `${EBPF_PROXIES.cilium}. With DSR and without maglev, many hang instead of being reset. Cilium also reloads all endpoints of both nodes`,
   calico: EBPF_PROXIES.calico,
 } as const satisfies Readonly<Record<EbpfProxy, string>>;
 
-/** What serves Services on a host, for texts. */
+/** The name of a host's service proxy, for messages. */
 export function proxyName(proxy: EbpfProxy | undefined): string {
   return proxy === undefined ? 'kube-proxy' : NAMES[proxy];
 }

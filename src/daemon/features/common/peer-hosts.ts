@@ -5,15 +5,17 @@ import type { Target } from '../../../iface/probing/reachability.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Core } from '../../controllers/feature.ts';
 
-/** How often lbd probes a host that gossip misses. Other hosts share a lower rate. */
+/** Probe interval for a host whose gossip has stopped arriving. All other hosts share a lower probe rate. */
 const MISSED_EVERY_MS = 1_000;
 const HEARD_EVERY_MS = 3_000;
-/** Without a witness, lbd cannot tell. After this long it stops forwarding anyway, because a reset is better than a connection that hangs. */
+/**
+ * If no other machine replies either, probes cannot prove a host dead. Stop forwarding after this long anyway: a reset is better than a hang.
+ */
 const UNPROVEN_MS = 5_000;
 
 /**
- * Knows whether the hosts to which features forward packets are reachable in that subnet. A host without lbd still forwards, and one that
- * gossips on another NIC may not, so probes decide.
+ * Tracks whether the hosts to which features forward packets are reachable in the VIP's subnet. Probes decide, not gossip: a host
+ * whose lbd is stopped still forwards, and one that gossips on another NIC may not.
  */
 export class PeerHosts {
   readonly #core: Pick<Core, 'reachability' | 'election'>;
@@ -22,7 +24,7 @@ export class PeerHosts {
     this.#core = core;
   }
 
-  /** Has these hosts probed, or only those that gossip misses. Call it again when members change. */
+  /** Probes `hosts`: all of them, or only those whose gossip has stopped arriving (`missed`). Call it again when members change. */
   watch(user: string, hosts: ReadonlySet<Ip>, which: 'all' | 'missed'): void {
     const { reachability, election } = this.#core;
     const known = hosts.size === 0 ? undefined : knownHosts(election()?.swim);
@@ -35,7 +37,7 @@ export class PeerHosts {
     reachability.watch(user, targets);
   }
 
-  /** False once probes have ruled out a short freeze. */
+  /** False once a host has ignored probes for longer than a short stall would explain. */
   answers(host: Ip): boolean {
     const { silentMs, unansweredMs } = this.#core.reachability.of(host);
     return silentMs < FREEZE_MS && unansweredMs < UNPROVEN_MS;
@@ -48,6 +50,6 @@ function knownHosts(swim: Election['swim'] | undefined) {
       ({ ip, mac }) => [ip, { mac, isHeard: isHeardAt(member, swim?.silence(member.name), ip) }] as const,
     ),
   );
-  // After a change of its host name, a host is a member twice.
+  // A renamed host is a member twice. Sort so that the reachable entry wins.
   return new Map(entries.sort(([, left], [, right]) => Number(left.isHeard) - Number(right.isHeard)));
 }

@@ -8,16 +8,16 @@ import { FormerHostDriver } from './io/former-host-driver.ts';
 import { tryForwarding } from './io/try-forwarding.ts';
 import { keptMetrics } from './metrics.ts';
 
-/** For features that also forward packets to other hosts. */
+/** What connection forwarding offers to the other features that forward packets between hosts. */
 export type Peers = Pick<KeptConnections, 'mayForward'> &
   Pick<PeerHosts, 'answers'> & {
-    /** Has those of the hosts probed that gossip misses. */
+    /** Probes those of `hosts` whose gossip has stopped arriving. */
     useAlso(user: 'spread' | 'egress', hosts: ReadonlySet<Ip>): void;
-    /** Has a drain count the connections to these VIPs of other hosts, too. */
+    /** Adds VIPs that other hosts own to the connection count that a drain waits for. */
     countAlso(vips: () => ReadonlySet<Ip>): void;
   };
 
-/** `[local] keep_connections`: a TCP connection stays on the host where it began when its VIP moves. */
+/** Connection forwarding (`[local] keep_connections`): when a VIP moves, each TCP connection stays on the host where it began. */
 export function keptConnectionsFeature(core: Core): Feature & { readonly peers: Peers } {
   const { changes } = core;
   const counted: (() => ReadonlySet<Ip>)[] = [];

@@ -48,22 +48,21 @@ import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../../..
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
 /**
- * lbd's table of nf_tables: `table ip lbd`, and `ip6 lbd`. A TCP packet in the middle of a connection that conntrack does
- * not know belongs to a connection that began on another host, before the address moved. The rules pass it there by its MAC, before
- * kube-proxy takes it for a new connection:
+ * The nftables tables `ip lbd` and `ip6 lbd`. A mid-stream TCP packet without a conntrack entry belongs to a connection that began on
+ * another host before the VIP moved. The rules forward it to that host's MAC before kube-proxy treats it as a new connection:
  *
- *   from a client              to `last-host`, the last other host that had the address
- *   from such a host, because
- *   it does not know it either to `host-before`, the host that had the address before this one
+ *   packet from a client     to `last-host`, the most recent owner other than this host
+ *   packet from a host that
+ *   has no entry either      to `host-before`, the host that owned the VIP before this host
  *
- * So each connection is found, however often its address has moved, and the last host resets one that nobody knows. Where hosts disagree
- * on the order of owners, the packet's TTL ends it (`passing-rules.ts`).
+ * The chain finds a connection however often its VIP has moved, and the last host resets a connection that no host knows. If hosts
+ * disagree on the order of owners, the TTL ends the loop (`passing-rules.ts`).
  */
 
 export const MAPS = ['last-host', 'host-before'] as const;
 export type MapName = (typeof MAPS)[number];
 
-/** Packets for `ip` that come in over that NIC go to `host`, an address of another host in the same subnet. */
+/** A map element: packets for the VIP `ip` that arrive on `ifIndex` are forwarded to `host`, another host's IP in the same subnet. */
 export type Element = {
   readonly map: MapName;
   readonly ip: Ip;
@@ -71,10 +70,10 @@ export type Element = {
   readonly host: Ip;
 };
 
-/** An element that the kernel has, and how many packets it has passed on. */
+/** A map element read from the kernel, with the number of packets that it has forwarded. */
 export type CountedElement = Element & { readonly packets: number };
 
-/** Limit of each map. The election knows no more addresses (`CLAIM_LIMIT`). */
+/** Size of each map. The election tracks at most this many VIPs. */
 const ELEMENTS_MAX = 65_536;
 
 const TABLE = 'lbd';
@@ -83,7 +82,7 @@ const PASS_CHAIN = 'unknown-connection';
 
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 
-/** Replaces lbd's table of this family by one without elements, or creates it. */
+/** Creates lbd's table for this family with empty maps, replacing any existing table. */
 export function replaceTable(family: Family): readonly NetfilterRequest[] {
   const table = TABLES[family];
   const { type, bytes } = FAMILIES[family];
@@ -105,7 +104,7 @@ export function replaceTable(family: Family): readonly NetfilterRequest[] {
     ...ofUnknownConnections(family).map(({ comment, expressions }) =>
       table.rule(HOOK_CHAIN, comment, [...expressions, verdict(NFT_GOTO, PASS_CHAIN)]),
     ),
-    // Linux before 6.5 refuses a lookup in a map without a register. nft does not print a lookup whose register is unused.
+    // Linux before 6.5 rejects a map lookup without a destination register, and nft does not print a lookup whose register is unused.
     table.rule(
       PASS_CHAIN,
       'a reset from a former owner with a bridge, if its source is in last-host',
@@ -145,7 +144,7 @@ export function addElements(elements: readonly Element[]): Iterable<NetfilterReq
   );
 }
 
-/** The kernel refuses the whole batch if it does not have one of them. */
+/** The kernel rejects the whole batch if one of the elements does not exist. */
 export function deleteElements(elements: readonly Element[]): Iterable<NetfilterRequest> {
   return perMap(elements, (table, map, group) =>
     table.add(
@@ -156,12 +155,12 @@ export function deleteElements(elements: readonly Element[]): Iterable<Netfilter
   );
 }
 
-/** Asks for all elements of a map. The answer ends with `done`. */
+/** Requests a dump of all elements of a map. */
 export function dumpElements(family: Family, map: MapName): NetfilterRequest {
   return TABLES[family].dumpElements(map);
 }
 
-/** The elements in a part of the answer to `dumpElements()`. */
+/** Decodes the elements in one message of the reply to `dumpElements()`. */
 export function elementsIn(map: MapName, message: NetfilterMessage): readonly CountedElement[] {
   return elementsOfDump(message).flatMap((dumped) => {
     const address = addressOnNicOf(dumped);
@@ -182,7 +181,7 @@ function* perMap(
   }
 }
 
-/** Puts the host that the map has for this packet into NFT_REG_3. */
+/** Looks up the packet's VIP and NIC in `map`, and loads the host's IP into NFT_REG_3. */
 function findHost(family: Family, map: MapName): readonly Attribute[] {
   return [...destinationAndNic(family), lookup(map, NFT_REG_1, NFT_REG_3)];
 }

@@ -8,10 +8,10 @@ import type { CountedElement, Element } from './former-host-table.ts';
 import { type Host, OWNERS_MAX, OwnerHistory, type Passing, passingOf } from './owner-history.ts';
 
 /**
- * Decides, for each local address, to which hosts the kernel passes packets of connections that this host does not know. This host
- * decides that for the addresses of others as well, so that the rules are there before an address comes.
+ * Decides, for each layer 2 VIP, which previous owners receive the packets that have no conntrack entry on this host. It covers the
+ * VIPs of other hosts too, so that the rules exist before a VIP moves here.
  *
- * Give it each change of members and claims; `takeChanges()` then has what is to change in the kernel.
+ * Pass in every change of members and claims. `takeChanges()` then returns the map elements to add and remove.
  */
 
 export type Changes = { readonly removed: readonly Element[]; readonly added: readonly Element[] };
@@ -21,43 +21,43 @@ export type Sources = {
   readonly claims: readonly Claim[];
 };
 
-/** The elements of the kernel's maps for one address. */
+/** The map elements of one VIP. `isHere`: this host owns the VIP. */
 type Placed = Passing & { readonly ifIndex: IfIndex; readonly isHere: boolean };
 
-/** Addresses that one `takeChanges()` looks at, so that the event loop has its turn in between. */
+/** Maximum number of VIPs per `takeChanges()` call, so that the event loop can run in between. */
 const ADDRESSES_AT_ONCE = 250;
 
 export class FormerHosts {
   readonly #self: MemberName;
   readonly #nicOf: (ip: Ip) => IfIndex | undefined;
   readonly #history = new OwnerHistory();
-  /** Hosts that have connections to addresses of this host, each with the number of those addresses. */
+  /** The hosts to which this host forwards packets, each with the number of VIPs that use it. */
   readonly #inUse = new Map<Ip, number>();
-  /** Hosts that do not answer. Packets for their connections are not forwarded, so the connections are reset. */
+  /** Hosts that do not answer probes. Packets are not forwarded to them, so their connections are reset. */
   #silent: ReadonlySet<Ip> = new Set();
   #members: Sources['members'] = new Map();
   readonly #claims = new Map<Ip, Claim>();
   #claimList: readonly Claim[] = [];
-  /** Moves and claims that the history does not have yet. */
+  /** Owners from moves and claims that are not yet in `#history`. */
   readonly #news = new Map<Ip, MemberName[]>();
-  /** Addresses whose owner was no known member in their subnet. After a start, claims may come before members. */
+  /** VIPs whose owner was not a known member in the VIP's subnet. At startup, claims may arrive before members. */
   readonly #ofUnknown = new Set<Ip>();
-  /** Addresses that an earlier lbd may have had here; undefined until the first claims tell which there are. */
+  /** VIPs that this host may have owned before lbd restarted. Undefined until the first claims arrive. */
   #maybeHad: ReadonlySet<Ip> | undefined = new Set();
-  /** What the kernel has. */
+  /** The elements that are programmed in the kernel, by VIP. */
   readonly #placed = new Map<Ip, Placed>();
-  /** Addresses whose elements may have to change. */
+  /** VIPs whose elements must be recomputed. */
   readonly #changed = new Set<Ip>();
-  /** The packets that each element had passed on. */
+  /** The last packet count read for each element. */
   #counts: ReadonlyMap<string, number> = new Map();
 
-  /** `nicOf`: the NIC on which this host has the address, or would have it; undefined if its connections are not kept. */
+  /** `nicOf` returns the NIC on which this host has or would have the VIP, or undefined if the VIP's connections are not forwarded. */
   constructor(self: MemberName, nicOf: (ip: Ip) => IfIndex | undefined) {
     this.#self = self;
     this.#nicOf = nicOf;
   }
 
-  /** Takes over what an earlier lbd told the kernel. `isHeld`: whether this host has the address. */
+  /** Rebuilds the owner history from the elements that the previous lbd process left in the kernel. `isHeld`: this host has the VIP. */
   restore(elements: readonly Element[], isHeld: (ip: Ip) => boolean, now: Instant): void {
     const before = new Map<Ip, Ip>();
     for (const { map, ip, host } of elements) if (map === 'host-before') before.set(ip, host);
@@ -76,7 +76,7 @@ export class FormerHosts {
     return this.#silent.union(this.#inUse);
   }
 
-  /** Applies the results of the probes. Returns whether `takeChanges()` has more to do. */
+  /** Applies probe results. Returns true if `takeChanges()` has more to do. */
   probed(answers: (host: Ip) => boolean): boolean {
     const isKnown = (host: Ip) => Iterator.from(this.#history.addressesOf(new Set([host]))).some(() => true);
     const silent = new Set(this.watched.values().filter((host) => !answers(host) && isKnown(host)));
@@ -85,14 +85,14 @@ export class FormerHosts {
     return this.#changed.size > 0;
   }
 
-  /** Addresses went from one host to another. Claims tell only the last owner, and an address may move twice at once. */
+  /** Records VIP moves. Claims are not enough: they show only the latest owner, and a VIP may move twice between updates. */
   moved(moves: readonly Pick<Move, 'ip' | 'from' | 'to'>[]): void {
     for (const { ip, from, to } of moves) this.#note(ip, from, to);
   }
 
   update({ members, claims }: Sources): void {
     this.#members = members;
-    // The list stays the same until a claim changes.
+    // The list keeps its identity until a claim changes.
     if (claims !== this.#claimList) this.#learnClaims(claims);
     for (const ip of this.#ofUnknown) {
       const owner = this.#claims.get(ip)?.owner;
@@ -102,14 +102,14 @@ export class FormerHosts {
     }
   }
 
-  /** NICs changed, or the time of former owners may be over. */
+  /** Recomputes all VIPs. Call it when NICs change or previous owners may have expired. */
   invalidateAll(): void {
     for (const ip of this.#history.addresses()) this.#changed.add(ip);
   }
 
   /**
-   * What is to change in the kernel for some of the addresses; undefined when nothing is left to look at. It counts as done until
-   * `lost()` says otherwise.
+   * Returns the kernel changes for the next batch of VIPs, or undefined if none is left. They count as applied until
+   * `forgetProgrammed()` is called.
    */
   takeChanges(now: Instant): Changes | undefined {
     if (this.#changed.size === 0) return undefined;
@@ -125,7 +125,7 @@ export class FormerHosts {
     return { removed, added };
   }
 
-  /** The kernel has none of the elements. */
+  /** Call it when the kernel has lost or rejected the elements. */
   lost(): void {
     this.#placed.clear();
     this.#inUse.clear();
@@ -133,7 +133,7 @@ export class FormerHosts {
     this.invalidateAll();
   }
 
-  /** Notes which elements passed packets on: connections use them. Returns how many packets that were since the last call. */
+  /** Extends the expiry of previous owners whose elements forwarded packets. Returns the number of packets since the last call. */
   counted(elements: readonly CountedElement[], now: Instant): number {
     const counts = new Map<string, number>();
     let sum = 0;
@@ -149,14 +149,15 @@ export class FormerHosts {
     return sum;
   }
 
-  /** Whether other hosts can have connections to addresses of this one. */
+  /** Whether this host may be forwarding packets to another host. */
   get isInUse(): boolean {
     return this.#inUse.size > 0;
   }
 
   /**
-   * The host that has the old connections to an address of this host: its name, or its address if it is no member. One that was down
-   * meanwhile has probably rebooted and lost them. It still gets their packets, in case only its link was down.
+   * The host that serves the older connections to a VIP of this host: its name, or its IP if it is not a member. A host that has been
+   * down since is not returned, because it probably rebooted and lost them. It still gets their packets, in case only its link was
+   * down.
    */
   formerHostOf(ip: Ip): string | undefined {
     const placed = this.#placed.get(ip);
@@ -166,12 +167,12 @@ export class FormerHosts {
     return this.#members.values().find(hasIt)?.name ?? host;
   }
 
-  /** An earlier lbd ran since the boot and left no rules. So this host may have had any address of the first claims. */
+  /** Call it if lbd ran earlier in this boot and left no rules. This host may then have owned any VIP in the first claims. */
   doubtHistory(): void {
     this.#maybeHad = undefined;
   }
 
-  /** Addresses that this host had, or may have had, and others have now. */
+  /** VIPs that this host owned, or may have owned, and that have moved to other hosts. */
   left(now: Instant): ReadonlySet<Ip> {
     const hasLeft = (ip: Ip): boolean => {
       const at = this.#history.ownersOf(ip, now).indexOf('here');
@@ -185,7 +186,7 @@ export class FormerHosts {
     if (claims.length > 0) this.#maybeHad ??= new Set(claims.map(({ ip }) => ip));
     for (const claim of claims) {
       const { ip, owner } = claim;
-      // Fast path: few claims change at a time, and the others are the same objects.
+      // Fast path: few claims change at a time, and unchanged claims keep their identity.
       if (this.#claims.get(ip) === claim) continue;
       this.#claims.set(ip, claim);
       if (owner !== undefined) this.#note(ip, owner);
@@ -204,7 +205,7 @@ export class FormerHosts {
   #note(ip: Ip, ...owners: readonly MemberName[]): void {
     const news = this.#news.get(ip) ?? [];
     news.push(...owners);
-    // An address that moves again and again before anybody looks has its last owners.
+    // Keep only the latest owners of a VIP that moves many times between two syncs.
     this.#news.set(ip, news.slice(-OWNERS_MAX));
     this.#changed.add(ip);
   }
@@ -237,7 +238,7 @@ export class FormerHosts {
     this.#history.down(ip, this.#silent);
     const owners = this.#history.ownersOf(ip, now);
     const passing = passingOf(owners, (host) => !this.#silent.has(host));
-    // Also for a VIP that needs no rule yet: its path is verified before the first move.
+    // Also called for a VIP that needs no rule yet, so that its path is tested before the first move.
     const ifIndex = owners.length === 0 ? undefined : this.#nicOf(ip);
     const needsRule = ifIndex !== undefined && passing.lastHost !== undefined;
     const placed = needsRule ? { ...passing, ifIndex, isHere: owners[0] === 'here' } : undefined;
@@ -262,7 +263,7 @@ function isSame(one: Element, other: Element): boolean {
   return one.map === other.map && one.host === other.host && one.ifIndex === other.ifIndex;
 }
 
-/** The hosts that get packets by these elements. Those for an address of another host only wait until it comes here. */
+/** The hosts to which these elements forward packets. The `last-host` element of another host's VIP is idle until the VIP moves here. */
 function usedBy(placed: Placed | undefined): readonly Ip[] {
   const { isHere = false, lastHost, hostBefore } = placed ?? {};
   return [...new Set([isHere ? lastHost : undefined, hostBefore])].filter((host) => host !== undefined);

@@ -2,26 +2,26 @@ import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../../lib/time.ts';
 
 /**
- * Remembers which hosts had each local address, the last one first. A host that gets an address back moves to the front. So each host
- * passes unknown connections to hosts that had the address before it, and no packet circles.
+ * Remembers the owners of each layer 2 VIP, newest first. A host that gets a VIP back moves to the front. Each host forwards unknown
+ * connections only to owners before it, so packets cannot loop.
  */
 
-/** As long as kube-proxy has conntrack keep a connection without packets (`--conntrack-tcp-timeout-established`). */
+/** Matches kube-proxy's default for idle connections (`--conntrack-tcp-timeout-established`). */
 export const KEPT_MS = 24 * 60 * 60 * 1_000;
-/** Owners of one address. A packet is passed on once less, at most. */
+/** Maximum number of owners remembered per VIP. A packet is forwarded at most one time fewer than this. */
 export const OWNERS_MAX = 9;
 
-/** This host, or the own address of another host in the subnet of the address. */
+/** This host (`here`), or another host's own IP in the VIP's subnet. */
 export type Host = Ip | 'here';
 
-/** `wasDown`: it has failed to answer since it lost the address. */
+/** `wasDown`: the host has been unreachable at some time since it lost the VIP. */
 type Owner = { readonly host: Host; until: Instant; wasDown: boolean };
 
 export class OwnerHistory {
-  /** Only addresses with a claim: the election bounds them. */
+  /** Only VIPs with a claim are stored, so the election's limit bounds this map. */
   readonly #owners = new Map<Ip, readonly Owner[]>();
 
-  /** `host` has the address now. */
+  /** Records that `host` now owns the VIP. */
   owned(ip: Ip, host: Host, now: Instant): void {
     const known = this.#owners.get(ip) ?? [];
     const [last] = known;
@@ -31,13 +31,13 @@ export class OwnerHistory {
     this.#owners.set(ip, [{ host, until: NEVER, wasDown: false }, ...others]);
   }
 
-  /** Connections to the address still use that former owner. */
+  /** Extends the expiry of a previous owner that still serves connections to the VIP. */
   used(ip: Ip, host: Host, now: Instant): void {
     const owner = this.#owners.get(ip)?.find((known) => known.host === host);
     if (owner !== undefined && owner.until !== NEVER) owner.until = after(now, KEPT_MS);
   }
 
-  /** These hosts do not answer now. */
+  /** Marks the VIP's previous owners that are among the unreachable `hosts`. */
   down(ip: Ip, hosts: ReadonlySet<Host>): void {
     for (const owner of this.#owners.get(ip) ?? [])
       owner.wasDown ||= owner.until !== NEVER && hosts.has(owner.host);
@@ -47,7 +47,7 @@ export class OwnerHistory {
     return this.#owners.get(ip)?.find((known) => known.host === host)?.wasDown === true;
   }
 
-  /** The present owner and those before it, as far as they can have connections. */
+  /** The current owner, followed by the previous owners that may still have connections. */
   ownersOf(ip: Ip, now: Instant): readonly Host[] {
     return (this.#owners.get(ip) ?? []).filter(({ until }) => now < until).map(({ host }) => host);
   }
@@ -56,7 +56,7 @@ export class OwnerHistory {
     return this.#owners.keys();
   }
 
-  /** The addresses that one of these hosts has or had. */
+  /** The VIPs that any of `hosts` owns or has owned. */
   *addressesOf(hosts: ReadonlySet<Host>): Iterable<Ip> {
     for (const [ip, owners] of this.#owners) if (owners.some(({ host }) => hosts.has(host))) yield ip;
   }
@@ -66,11 +66,11 @@ export class OwnerHistory {
   }
 }
 
-/** The hosts to which this one passes packets of unknown connections to an address. */
+/** Where this host forwards a VIP's packets that have no conntrack entry. */
 export type Passing = {
-  /** Packets that come from clients. */
+  /** The target for packets that come from clients. */
   readonly lastHost: Ip | undefined;
-  /** Packets that another host passed on, because it does not know the connection either. */
+  /** The target for packets that another host forwarded because it has no entry either. */
   readonly hostBefore: Ip | undefined;
 };
 

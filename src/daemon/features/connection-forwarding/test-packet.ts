@@ -33,18 +33,18 @@ import { familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
 /**
- * A trial of the path that forwarded packets take through this host. The kernel sends the copy that `dup` makes like a packet of its own,
- * so the firewall's output and postrouting chains see it, as untracked (net/ipv4/netfilter/nf_dup_ipv4.c).
+ * Tests the path of forwarded packets through this host's firewall. The kernel treats the copy that `dup` makes as a local packet, so
+ * the output and postrouting chains see it, as untracked (net/ipv4/netfilter/nf_dup_ipv4.c).
  *
- * The trial packet looks like one from the middle of a client's connection to a VIP. The table `lbd-trial-kept` forwards it before all
- * other chains, as the table `lbd` would, and counts and drops the copy after all other chains. So nothing leaves the host.
+ * The test packet looks like a mid-stream packet from a client to a VIP. The table `lbd-trial-kept` forwards it before all other
+ * chains, as the table `lbd` would, then counts and drops the copy after all other chains. Nothing leaves the host.
  */
 
 export type PacketTrial = {
   readonly vip: Ip;
-  /** Another host in the subnet. It stands in for the client and for the former owner. */
+  /** Another host in the subnet, which stands in for both the client and the previous owner. */
   readonly host: Ip;
-  /** The name of the NIC in that subnet. */
+  /** The name of this host's NIC in the VIP's subnet. */
   readonly nic: string;
   readonly port: number;
 };
@@ -59,7 +59,7 @@ export function trialTable(trial: PacketTrial): readonly NetfilterRequest[] {
   const { vip, host, port } = trial;
   const family = familyOf(vip);
   const table = tableOf(trial);
-  // No real connection has the same port at both ends, and comes from another host.
+  // No real connection from another host has the same port at both ends.
   const isTrial = [
     payload(source(family), NFT_REG_1),
     compare(NFT_REG_1, NFT_CMP_EQ, ipToBytes(host)),
@@ -87,15 +87,15 @@ export function trialTable(trial: PacketTrial): readonly NetfilterRequest[] {
   ];
 }
 
-/** The answer has the rule that forwards, then the one that counts the copy. */
+/** The dump returns the forwarding rule first, then the rule that counts the copy. */
 export function dumpTrialRules(trial: PacketTrial): NetfilterRequest {
   return tableOf(trial).dumpRules();
 }
 
-/** With its IP header. The TCP checksum is left wrong, so that a `reject` rule sends no reply to the other host. */
+/** Builds the test packet with its IP header. The TCP checksum is left wrong, so that a `reject` rule sends no reply to the other host. */
 export function trialPacket({ vip, host, port }: PacketTrial): Uint8Array {
   const packet = new ByteWriter();
-  // The kernel fills in the length and the checksum of IPv4 (raw(7)).
+  // The kernel fills in the IPv4 length and checksum (raw(7)).
   if (familyOf(vip) === 'v4') packet.u8(0x45).zeros(7).u8(TTL).u8(IPPROTO_TCP).u16(0);
   else packet.u8(0x60).zeros(3).u16(TCP_BYTES).u8(IPPROTO_TCP).u8(TTL);
   packet.bytes(ipToBytes(host)).bytes(ipToBytes(vip));

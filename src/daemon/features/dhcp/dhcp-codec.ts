@@ -7,8 +7,8 @@ import { fail, ok, type Result } from '../../../lib/result.ts';
 import { ETH_P_IP, IPPROTO_UDP } from '../../../sys/constants.ts';
 
 /**
- * DHCP for IPv4 over Ethernet (RFC 2131 2, options of RFC 2132), as a client needs it. Each frame goes to everybody, and each
- * answer comes back the same way: the Service's address may be on no NIC yet, or on that of another host.
+ * The client side of DHCPv4 over Ethernet (RFC 2131 2, options of RFC 2132). Requests and replies are all broadcast, because the
+ * Service's VIP may be on another host's NIC, or on none yet.
  */
 
 const SERVER_PORT = 67;
@@ -48,24 +48,24 @@ const ANSWER_TYPES: ReadonlyMap<number, DhcpAnswer['type']> = new Map([
   [5, 'ack'],
   [6, 'nak'],
 ]);
-/** A lease without an end. */
+/** The lease time that means "never expires". */
 const INFINITE_S = 0xffff_ffff;
 
-/** By what a DHCP server knows a client. */
+/** How a DHCP server identifies a client. */
 export type DhcpIdentity = {
-  /** `chaddr`, and with its type before it also the client identifier. Not the sender of frames. */
+  /** Sent as `chaddr`, and with the hardware type as the client identifier. It is not the Ethernet source of frames. */
   readonly mac: Mac;
-  /** A label of DNS. Many routers answer for it. */
+  /** A DNS label. Many routers resolve it to the leased address. */
   readonly hostName: string;
 };
 
-/** What lbd sends, without the identity. */
+/** A message from lbd to a DHCP server, without the client's identity. */
 export type DhcpQuestion = {
   readonly type: keyof typeof SENT_TYPES;
   readonly xid: number;
   /** Option 50. For a release, the address goes into `ciaddr` (RFC 2131, table 5). */
   readonly ip: Ip | undefined;
-  /** Option 54: the server whose offer lbd takes or whose lease it gives back. */
+  /** Option 54: the server whose offer lbd accepts or whose lease it releases. */
   readonly server: Ip | undefined;
 };
 
@@ -73,12 +73,12 @@ export type DhcpAnswer = {
   readonly type: 'offer' | 'ack' | 'nak';
   readonly ethernetSource: Mac;
   readonly xid: number;
-  /** `chaddr`: the client that it is for. */
+  /** `chaddr`: the client that the reply is for. */
   readonly client: Mac;
-  /** `0.0.0.0` in a refusal. */
+  /** `0.0.0.0` in a NAK. */
   readonly ip: Ip;
   readonly server: Ip;
-  /** Infinity for ever; 0 in a refusal. */
+  /** Infinity for a permanent lease, 0 in a NAK. */
   readonly leaseMs: number;
 };
 
@@ -87,9 +87,9 @@ export type DhcpProblem = 'truncated' | 'not-dhcp' | 'fragment' | 'other-client'
 type Decoded = Result<DhcpAnswer, FrameProblem<DhcpProblem>>;
 
 /**
- * Reads one Ethernet frame with a server's answer. Total: never throws. Does not check the UDP checksum: a virtual NIC hands
- * packets of its own machine over before it is computed. Does not read options in `sname` and `file` (option 52): a server puts
- * some there only when it has more than fit, and lbd asks for few.
+ * Decodes an Ethernet frame with a server's reply. Never throws. The UDP checksum is not verified, because a virtual NIC delivers
+ * local packets before it is computed. Options in `sname` and `file` (option 52) are ignored: servers use them only on overflow, and
+ * lbd requests few options.
  */
 export function decodeDhcp(frame: Uint8Array): Decoded {
   const reader = new ByteReader(frame);
@@ -147,7 +147,7 @@ function decodeMessage(reader: ByteReader, ethernetSource: Mac, start: number): 
   return ok({ ...answer, ip, leaseMs: leaseS === INFINITE_S ? Number.POSITIVE_INFINITY : leaseS * 1_000 });
 }
 
-/** The first value of each option; undefined when one is longer than what is left. At most 255 entries, as a code has one byte. */
+/** Returns the first value of each option, or undefined if an option is truncated. The one-byte code bounds the map to 255 entries. */
 function readOptions(reader: ByteReader): ReadonlyMap<number, Uint8Array> | undefined {
   const options = new Map<number, Uint8Array>();
   while (reader.remaining > 0) {
@@ -169,7 +169,7 @@ function truncated(frame: Uint8Array): Decoded {
   return problem('truncated', frame.length, `${frame.length} bytes`);
 }
 
-/** The whole frame. `sender`: the NIC's own MAC, because guarded ports of switches let no other one pass. */
+/** Encodes a whole Ethernet frame. `sender` must be the NIC's own MAC, because switches with port security drop any other. */
 export function encodeDhcp(
   sender: Mac,
   { mac, hostName }: DhcpIdentity,
@@ -202,7 +202,7 @@ function broadcastFrame(sender: Mac, message: Uint8Array): Uint8Array {
   new DataView(header.buffer, header.byteOffset).setUint16(10, headerChecksum(header));
   const writer = new ByteWriter(ETHERNET_HEADER + length);
   writer.bytes(macToBytes(MAC_BROADCAST)).bytes(macToBytes(sender)).u16(ETH_P_IP).bytes(header);
-  // UDP over IPv4 may go without a checksum (RFC 768).
+  // The UDP checksum is optional over IPv4 (RFC 768).
   writer
     .u16(CLIENT_PORT)
     .u16(SERVER_PORT)
@@ -211,7 +211,7 @@ function broadcastFrame(sender: Mac, message: Uint8Array): Uint8Array {
   return writer.bytes(message).finish();
 }
 
-/** RFC 791 3.1, over a header whose checksum is 0. */
+/** The IPv4 header checksum (RFC 791 3.1). The checksum field of `header` must be 0. */
 function headerChecksum(header: Uint8Array): number {
   const reader = new ByteReader(header);
   let sum = 0;

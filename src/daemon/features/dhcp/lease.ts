@@ -6,100 +6,99 @@ import { after, doublingPauseMs, earliest, type Instant } from '../../../lib/tim
 import type { DhcpAnswer, DhcpQuestion } from './dhcp-codec.ts';
 
 /**
- * The lease of one Service: a DHCP client (RFC 2131 4.4) that never stops asking.
+ * The state machine for one Service's lease: a DHCP client (RFC 2131 4.4) that never gives up.
  *
- *   confirming ──ack──► bound ──half of the lease is over, or this host got the address──► confirming
- *       │ nak, or three requests without an answer
+ *   confirming ──ack──► bound ──half the lease time has passed, or the VIP moved here──► confirming
+ *       │ nak, or three requests without a reply
  *       ▼
- *   selecting ──offer that suits──► requesting ──ack──► bound
- *       └─no such offer─► pause, longer each time ─► the next round: confirming, or selecting where there is nothing to confirm
+ *   selecting ──acceptable offer──► requesting ──ack──► bound
+ *       └─no such offer─► exponential backoff ─► next round: confirming, or selecting if there is nothing to confirm
  *
- * - A client that knows its address confirms it as after a reboot (4.3.2), also to renew it. `ciaddr` stays empty, because the
- *   address may be on another host.
- * - lbd sends a DISCOVER for an address in use only when no server confirms it: ISC dhcpd pings an address before it offers it,
- *   and gives out no address that answers.
- * - A server that forgot its leases says no or nothing. Then it offers the address to the DISCOVER that wishes for it.
- * - While a lease is valid, only the server that granted it can refuse it. Requests are broadcast, and other servers on the LAN may refuse
- *   what they do not know, although they should stay silent (4.3.2). Any server may extend it (4.4.5).
- * - The Service keeps its address while no server answers, also after the end of the lease (docs/adr/0018).
+ * - A client that knows its address confirms and renews it as after a reboot (4.3.2). `ciaddr` stays empty, because the VIP may be on
+ *   another host.
+ * - lbd sends a DISCOVER for a VIP in use only if no server confirms it: ISC dhcpd pings an address first, and never offers one that replies.
+ * - A server that lost its leases sends a NAK or nothing. It then offers the address when a DISCOVER requests it.
+ * - Only the server that granted a valid lease can refuse it. Requests are broadcast, and other servers on the LAN may NAK
+ *   unknown leases although they should stay silent (4.3.2). Any server may extend a lease (4.4.5).
+ * - The Service keeps its VIP while no server responds, even after the lease expires (docs/adr/0018).
  */
 
-/** A server answers a request at once. */
+/** Short, because a server replies to a DHCPREQUEST at once. */
 const REQUEST_MS = 2_000;
 const REQUESTS = 3;
-/** RFC 2131 4.1. A server may ping an address for 3 s before it offers it. */
+/** Backoff between rounds (RFC 2131 4.1). A server may ping an address for 3 s before it offers it. */
 const PAUSE_FIRST_MS = 4_000;
 const PAUSE_LAST_MS = 64_000;
 const JITTER_MS = 1_000;
-/** RFC 2131 3.1 (5): the pause after a DECLINE. */
+/** The delay after a DECLINE (RFC 2131 3.1, step 5). */
 const DECLINED_MS = 10_000;
-/** A shorter lease is renewed no more often than this. */
+/** Minimum renewal interval, however short the lease is. */
 const RENEW_FIRST_MS = 5_000;
-/** A home router that forgot its leases when it rebooted knows them again after this time. */
+/** Maximum renewal interval, so that a home router that lost its leases in a reboot relearns them within an hour. */
 const RENEW_LAST_MS = 3_600_000;
-/** After so many rounds in which servers refuse its address, a Service gets another one. */
+/** A Service accepts a different address after servers have refused its VIP for this many rounds. */
 export const DENIALS_BEFORE_CHANGE = 2;
 
-/** What the Service needs. */
+/** The address that a Service needs a lease for. */
 export type LeaseRequest = {
-  /** The address that it has, had or names; undefined: any. */
+  /** The VIP that the Service has, had or requests. Undefined means any address. */
   readonly ip: Ip | undefined;
   readonly hasIt: boolean;
-  /** Whether another address will do: `late` only after DENIALS_BEFORE_CHANGE. */
+  /** When a different address is acceptable. `late` means after `DENIALS_BEFORE_CHANGE` refusals. */
   readonly others: 'now' | 'late' | 'never';
 };
 
 export type Grant = RecordedLease & {
-  /** When the lease ends unless a server confirms it again; NEVER: it has no end. */
+  /** When the lease expires unless it is renewed. `NEVER` for a permanent lease. */
   readonly until: Instant;
 };
 
 export type Lease = {
   readonly status: 'confirming' | 'selecting' | 'requesting' | 'bound';
   readonly xid: number;
-  /** Without `granted`: when this host began to ask for the lease. */
+  /** When this host began to request the lease. Used only while `granted` is undefined. */
   readonly since: Instant;
-  /** When `time-passed` is due. */
+  /** When the next `time-passed` event is due. */
   readonly at: Instant;
-  /** How often the request of this state was sent. */
+  /** How many times the current state's request has been sent. */
   readonly sent: number;
-  /** What a server last confirmed, also after its end. */
+  /** The lease that a server last confirmed. Kept after it expires. */
   readonly granted: Grant | undefined;
-  /** The offer that `requesting` takes. */
+  /** The offer that is being requested in the `requesting` state. */
   readonly chosen: Pick<Grant, 'ip' | 'server'> | undefined;
-  /** What a server last offered in place of the address that the Service needs. */
+  /** The address that a server last offered instead of the requested one. */
   readonly instead: Ip | undefined;
-  /** The last server whose refusal did not count, because the lease is from another one. */
+  /** The last server whose refusal was ignored because a different server granted the lease. */
   readonly ignored: Ip | undefined;
-  /** A server answered in this round. */
+  /** Whether any server replied in this round. */
   readonly isHeard: boolean;
-  /** Rounds since the last answer, and rounds since the last `ack` in which servers refused. */
+  /** Rounds since the last reply, and rounds with a refusal since the last ACK. */
   readonly silences: number;
   readonly denials: number;
 };
 
 export type LeaseEvent =
   | { readonly kind: 'time-passed' }
-  /** An answer with the `xid` of the lease. */
+  /** A server's reply with the lease's `xid`. */
   | { readonly kind: 'answered'; readonly answer: DhcpAnswer }
-  /** This host got the address. */
+  /** The VIP moved to this host. */
   | { readonly kind: 'moved-here' }
-  /** Another machine has the address, which no Service uses yet. */
+  /** Another machine uses the leased address, which is not yet any Service's VIP. */
   | { readonly kind: 'found-taken' };
 
 type Moment = {
   readonly now: Instant;
   readonly random: Random;
   readonly request: LeaseRequest;
-  /** Whether the Service can have the address. */
+  /** Whether the Service can use an offered address. */
   readonly isUsable: (ip: Ip) => boolean;
-  /** The lease in the status of the Service. */
+  /** Returns the lease that is recorded in the Service's status. */
   readonly recorded?: (() => RecordedLease | undefined) | undefined;
 };
 
 type Step = { readonly lease: Lease; readonly send?: DhcpQuestion };
 
-/** A lease that lbd begins to ask for at `at`. */
+/** The state of a new lease, whose first message is due at `at`. */
 export function initialLease(at: Instant): Lease {
   return {
     status: 'bound',
@@ -118,8 +117,8 @@ export function initialLease(at: Instant): Lease {
 }
 
 /**
- * Whether the Service has no right to `ip` any more: the lease ended, is for another address, or servers refuse it. After a restart or a
- * takeover lbd does not know its end, so it counts as ended when no server answers for one round.
+ * Whether the Service has lost its right to `ip`: the lease expired, is for another address, or is refused. After a restart or
+ * failover the expiry is unknown, so the lease counts as expired after one round without a reply.
  */
 export function isLost({ granted, denials, silences }: Lease, ip: Ip, now: Instant): boolean {
   if (denials > 0) return true;
@@ -127,8 +126,8 @@ export function isLost({ granted, denials, silences }: Lease, ip: Ip, now: Insta
 }
 
 /**
- * Whether the lease has to start over, because it is for an address that the Service will not get: its status has changed to a third one,
- * or this host is no longer the allocator. Otherwise this host would keep asking for it, against the new allocator.
+ * Whether the lease must restart because the Service will not get its address: the status now has a different VIP, or this host is no
+ * longer the allocator. Otherwise this host would keep renewing the lease, in conflict with the new allocator.
  */
 export function isObsolete(
   { granted }: Lease,
@@ -145,7 +144,7 @@ export function stepLease(lease: Lease, event: LeaseEvent, moment: Moment): Step
     case 'answered':
       return onAnswer(lease, event.answer, moment);
     case 'moved-here':
-      // In the other states, lbd is asking already.
+      // In the other states, a request is already in progress.
       return { lease: lease.status === 'bound' ? { ...lease, at: earliest(lease.at, moment.now) } : lease };
     case 'found-taken':
       return decline(lease, moment);
@@ -165,12 +164,11 @@ function onTime(lease: Lease, moment: Moment): Step {
   return begin(lease, moment);
 }
 
-/** The address that the lease should be for; undefined: any. */
+/** The address to request. Undefined means any. */
 function targetOf({ granted }: Lease, { request }: Pick<Moment, 'request'>): Ip | undefined {
   return granted?.ip ?? request.ip;
 }
 
-/** Begins a round. */
 function begin(last: Lease, moment: Moment): Step {
   const { status, isHeard, silences, denials, granted } = last;
   const isFailed = status !== 'bound';
@@ -211,11 +209,11 @@ function nextRound({ silences, denials }: Lease, { now, random }: Moment): Insta
   return after(now, pauseMs + JITTER_MS * (2 * random() - 1));
 }
 
-/** The server that granted the lease, while that is valid. */
+/** The server that granted the lease, or undefined if there is no valid lease. */
 function lessorOf({ granted, since, denials }: Lease, { now, request, recorded }: Moment): Ip | undefined {
   if (denials > 0) return undefined;
   if (granted !== undefined) return now < granted.until ? granted.server : undefined;
-  // After a restart or a failover. Another host may have renewed the lease until this one began to ask.
+  // After a restart or failover, use the recorded lease. Another host may have renewed it until this host took over.
   const lease = request.hasIt ? recorded?.() : undefined;
   return lease !== undefined && lease.ip === request.ip && now < after(since, lease.leaseMs)
     ? lease.server
@@ -237,10 +235,10 @@ function onAnswer(last: Lease, answer: DhcpAnswer, moment: Moment): Step {
     case 'offer':
       return status === 'selecting' ? onOffer(lease, answer, moment) : { lease };
     case 'nak':
-      // In `requesting`, the server may have given the address to somebody else since its offer.
+      // A NAK in `requesting` may only mean that another client got the offered address first.
       return status === 'confirming' ? discover(lease, moment) : { lease };
     case 'ack':
-      // One may come late, when lbd selects already, or requests what a faster server offered in place of the Service's VIP.
+      // An ACK may arrive late: while selecting, or while requesting what a faster server offered instead of the Service's VIP.
       return answer.ip === chosen?.ip || (isForTarget && (chosen === undefined || moment.request.hasIt))
         ? bind(answer, moment)
         : { lease };
@@ -256,7 +254,7 @@ function onOffer(lease: Lease, { ip, server }: DhcpAnswer, moment: Moment): Step
     target === undefined ||
     request.others === 'now' ||
     (request.others === 'late' && lease.denials >= DENIALS_BEFORE_CHANGE);
-  // Another server may offer the right one yet. The pause may be from when no server answered.
+  // Another server may still offer the right address. Shorten a backoff that built up while no server responded.
   if (ip !== target && !(mayDiffer && isUsable(ip)))
     return { lease: { ...lease, instead: ip, at: earliest(lease.at, nextRound(lease, moment)) } };
   const chosen = { ip, server };

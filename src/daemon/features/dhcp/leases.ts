@@ -7,27 +7,26 @@ import type { Ip } from '../../../lib/ip.ts';
 import type { LeaseRequest } from './lease.ts';
 
 /**
- * Which Services need a lease of which address, by the pools with `ipam = "dhcp"`. Each Service has one lease: that of its first
- * address in such a pool. Of Services that share an address, the oldest one has the lease. Pure.
+ * Plans the leases of pools with `ipam = "dhcp"`. Each Service has one lease, for its first VIP in such a pool. If Services share a
+ * VIP, the oldest has the lease.
  */
 
 export type PlannedLease = {
   readonly service: ServiceKey;
-  /** The name of the pool. */
   readonly pool: string;
   readonly request: LeaseRequest;
-  /** The addresses from DHCP in its status, in that order. */
+  /** The VIPs from DHCP pools in the Service's status, in status order. */
   readonly current: readonly Ip[];
 };
 
 export type LeasePlan = {
-  /** The oldest Service first. */
+  /** Sorted by Service age, oldest first. */
   readonly leases: readonly PlannedLease[];
-  /** Services that have an address although their pool has as many leases as it may. */
+  /** The leases that exceed their pool's `max_leases`. */
   readonly beyond: readonly PlannedLease[];
-  /** What Services have beside the address of their lease: a server gave them another one since. */
+  /** VIPs that Services still have although a server has since leased them a different address. */
   readonly former: ReadonlySet<Ip>;
-  /** The addresses from DHCP in the status of any Service. */
+  /** The VIPs from DHCP pools in the status of any Service. */
   readonly inUse: ReadonlySet<Ip>;
 };
 
@@ -35,7 +34,7 @@ export type LeasePlanInput = {
   readonly pools: readonly PoolConfig[];
   readonly allocations: readonly Allocation[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
-  /** Only the allocator gets new addresses, for all hosts. */
+  /** Only the allocator requests new addresses. */
   readonly isAllocator: boolean;
 };
 
@@ -92,18 +91,15 @@ export function planLeases({ pools, allocations, services, isAllocator }: LeaseP
   return { leases, beyond, inUse, former: new Set(others.filter((ip) => !holders.has(ip))) };
 }
 
-/**
- * How the status of a Service changes when a server gives it `granted`: that address comes first, and the others stay behind it. Undefined
- * when it is the first already.
- */
+/** The status change when a server grants a new address: it goes first, and the old VIPs stay after it. Undefined if it is already first. */
 export function renumberingFor({ current }: PlannedLease, granted: Ip | undefined): Renumbering | undefined {
   if (granted === undefined || current.length === 0 || current[0] === granted) return undefined;
   return { old: new Set(current.filter((ip) => ip !== granted)), keepsOld: true, first: granted };
 }
 
 /**
- * Whether a Service cannot have an address that a server offers. A server that has lost its leases may offer that of another Service,
- * and no probe finds a VIP that is not announced. A probe does find one that the Service has itself.
+ * Whether an offered address is in use elsewhere. A server that lost its leases may offer another Service's VIP, which no probe finds
+ * while it is not announced. The Service's own VIPs are exempt, because a probe does find those.
  */
 export function isTaken(
   ip: Ip,
@@ -114,7 +110,7 @@ export function isTaken(
   return !current.includes(ip) && (inUse.has(ip) || isBlocked(ip));
 }
 
-/** The owner of an address cannot write the status, so it takes no other one. */
+/** Only the allocator can write a Service's status, so no other host may accept a different address. */
 function othersFor(hasIt: boolean, isAllocator: boolean): LeaseRequest['others'] {
   if (!isAllocator) return 'never';
   return hasIt ? 'late' : 'now';

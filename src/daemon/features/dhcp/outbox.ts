@@ -1,31 +1,33 @@
 import { after, type Instant, instant } from '../../../lib/time.ts';
 
 /**
- * Some switches with DHCP snooping disable a port that receives more than 15 DHCP frames in a second. lbd sends less than half of that:
- * it may restart within that second, and the host has its own client.
+ * Some switches with DHCP snooping disable a port that receives more than 15 DHCP frames in a second. lbd stays below half of that,
+ * because it may restart within that second, and the host has its own client.
  */
 export const FRAMES_PER_SECOND = 7;
-/** A second, and how much later than another frame a frame may reach the switch. */
+/** One second, plus a margin for jitter on the path to the switch. */
 const WINDOW_MS = 1_050;
 
-/** Paces the DHCP frames of all NICs together, because VLANs share a switch port. Pure. */
+/** Rate-limits the DHCP frames of all NICs together, because VLANs share a switch port. */
 export class Outbox<Frame> {
-  /** Oldest first. Bounded by the leases: their timers wait for an empty outbox, and only answers and releases add frames meanwhile. */
+  /**
+   * Oldest first. Bounded by the number of leases: their timers wait for an empty outbox, so only replies and releases add frames meanwhile.
+   */
   readonly #waiting: Frame[] = [];
-  /** When the last FRAMES_PER_SECOND frames left, oldest first. */
+  /** The send times of the last `MAX_FRAMES_PER_SECOND` frames, oldest first. */
   readonly #sentAt: Instant[] = [];
 
   get waiting(): readonly Frame[] {
     return this.#waiting;
   }
 
-  /** When the next frame may leave. */
+  /** The earliest time at which the next frame may be sent. */
   get readyAt(): Instant {
     const oldest = this.#sentAt.at(-FRAMES_PER_SECOND);
     return oldest === undefined ? instant(0) : after(oldest, WINDOW_MS);
   }
 
-  /** Whether another frame would leave at once. */
+  /** Whether a new frame would be sent without delay. */
   hasRoom(now: Instant): boolean {
     return this.#waiting.length === 0 && this.readyAt <= now;
   }
@@ -34,7 +36,7 @@ export class Outbox<Frame> {
     this.#waiting.push(frame);
   }
 
-  /** Removes and returns the frames that may leave now. */
+  /** Removes and returns the frames that the rate limit allows now. */
   take(now: Instant): readonly Frame[] {
     const due: Frame[] = [];
     while (this.#waiting.length > 0 && this.readyAt <= now) {

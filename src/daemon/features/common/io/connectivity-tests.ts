@@ -7,24 +7,24 @@ import type { TrialOwner, WayState } from '../connectivity-test-owners.ts';
 import type { Trial } from '../connectivity-test-table.ts';
 
 /**
- * Tries whether clients get this host's answers for the addresses of each other host. Switches and firewalls may drop them, because they come
- * from another port than those of the owner.
+ * Tests, for each other host, whether clients receive the replies that this host sends from that host's VIPs. Switches and firewalls
+ * may drop these replies, because they do not come from the owner's switch port.
  *
- *   untried ──a whole connection──► works ──3 failures in a row──► blocked ──a whole connection──► works
+ *   untried ──test passes──► works ──3 failures in a row──► blocked ──test passes──► works
  *
- * With two hosts, their gateway is the third machine. A failure shows nothing then, so the way stays as it is.
+ * In a cluster of two hosts, the gateway plays the client. A failure then proves nothing, so the path keeps its state.
  */
 
 const AGAIN_MS = 600_000;
 const FIRST_PAUSE_MS = 250;
 const LONGEST_PAUSE_MS = 30_000;
 const FAILURES = 3;
-/** `retry()` may be called for each of thousands of moves. */
+/** Rate limit for `retry()`, which may be called for each of thousands of VIP moves. */
 const RETRY_PAUSE_MS = 2_000;
-/** Ways to owners that have no shared address now are forgotten beyond this number. */
+/** Above this many paths, those whose owner no longer has a VIP to test are evicted. */
 const WAYS_MAX = 4_096;
 
-/** Why a trial failed; undefined when it did not. `isSure`: the third machine takes connections, so the network is the cause. */
+/** `failure` is undefined on success. `isConclusive`: the target is known to accept connections, so a failure is the network's fault. */
 type Result = { readonly failure: string | undefined; readonly isSure: boolean };
 
 type Way = {
@@ -33,25 +33,25 @@ type Way = {
   failures: number;
   count: number;
   nextAt: Instant;
-  /** The earliest time for a trial that `retry()` asks for. */
+  /** The earliest time to which `retry()` may advance the next test. */
   retryAt: Instant;
 };
 
 export type TrialsOptions = {
   readonly run: (trial: Trial, from: Ip) => Promise<string | undefined>;
-  /** The state of a way has changed. */
+  /** Called when the state of a path changes. */
   readonly onChange: () => void;
   readonly onFailure: (owner: MemberName, reason: string) => void;
   readonly now: () => Instant;
-  /** The owners with which trials worked before a restart of lbd. They count until a new trial has a result. */
+  /** The owners whose tests passed before lbd restarted. They count as verified until a new test has a result. */
   readonly earlier?: readonly MemberName[];
 };
 
 export class Trials {
   readonly #options: TrialsOptions;
-  /** By `wayKey()`. */
+  /** Keyed by `pathKey()`. */
   #owners: ReadonlyMap<string, TrialOwner> = new Map();
-  /** Bounded by the owners. */
+  /** Keyed by `pathKey()`. Bounded by the number of owners. */
   readonly #ways = new Map<string, Way>();
   readonly #earlier: Set<MemberName>;
   #isRunning = false;
@@ -62,7 +62,7 @@ export class Trials {
     this.#earlier = new Set(options.earlier);
   }
 
-  /** Also former owners, which may get an address back. */
+  /** The owners whose test passed. Includes previous owners, which may get a VIP back. */
   get triedBy(): readonly MemberName[] {
     const ways = this.#ways.values().filter(({ state }) => state === 'works');
     return [...new Set(ways.map(({ owner }) => owner)).union(this.#earlier)].sort();
@@ -73,18 +73,18 @@ export class Trials {
     return [...new Set(blocked.map(([, { name }]) => name))].sort();
   }
 
-  /** Whether the trials to some owner fail, and do not show why: only a gateway could answer, and it does not. */
+  /** Whether the tests for some owner keep failing inconclusively: the only target is a gateway, and it does not respond. */
   get isUnanswered(): boolean {
     const ways = this.#owners.keys().map((key) => this.#ways.get(key));
     return ways.some((way) => way?.state === 'untried' && way.failures >= FAILURES);
   }
 
-  /** What is known of one owner in one subnet. `key`: see `wayKey()`. */
+  /** The test result for one owner in one subnet. `key` comes from `pathKey()`. */
   stateOf(key: string): WayState {
     return this.#ways.get(key)?.state ?? 'untried';
   }
 
-  /** All owners but this host. */
+  /** Sets the owners to test, which must exclude this host. */
   update(owners: ReadonlyMap<string, TrialOwner>): void {
     this.#owners = owners;
     const now = this.#options.now();
@@ -96,7 +96,7 @@ export class Trials {
     this.#wait();
   }
 
-  /** Tries all ways again soon, because traffic is about to depend on them. */
+  /** Retests all paths soon, because traffic is about to depend on them. */
   retry(): void {
     for (const way of this.#ways.values()) way.nextAt = earliest(way.nextAt, way.retryAt);
     this.#wait();
@@ -148,7 +148,7 @@ export class Trials {
     way.count += 1;
     way.failures = failure === undefined ? 0 : way.failures + 1;
     if (failure === undefined) way.state = 'works';
-    // A gateway may drop such packets, although it would forward the answers.
+    // Only a conclusive failure blocks the path: a gateway may drop test packets and still forward real replies.
     else if (way.failures >= FAILURES && isSure) way.state = 'blocked';
     const pause =
       failure === undefined ? AGAIN_MS : Math.min(LONGEST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** way.failures);

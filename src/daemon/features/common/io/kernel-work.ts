@@ -1,36 +1,36 @@
 import { errorText } from '../../../../lib/errors.ts';
 
-/** Changes of members and claims come in groups. The first one is carried out at once. */
+/** Member and claim changes come in bursts. The first is applied at once, and later ones are batched for at least this long. */
 const TOGETHER_MS = 50;
-/** Then lbd waits this many times as long as the work took. Otherwise a busy host could do nothing else while members come and go. */
+/** After a sync, wait this many times its duration. Otherwise membership churn could use all CPU time of a busy host. */
 const PAUSE_PER_WORK = 3;
 
-/** Changes rules in the kernel, one thing at a time. */
+/** Serializes and rate-limits a feature's changes to kernel rules. */
 export class KernelWork {
   readonly #follow: () => Promise<void>;
   readonly #failed: (reason: string) => void;
   #isOpen = false;
   #isDue = false;
-  /** From the first change until the end of the pause. */
+  /** True from the first scheduled sync until the end of the delay that follows it. */
   #isFollowing = false;
-  /** `scheduleNow()` has queued work that has not begun. */
+  /** True while a sync that `scheduleNow()` queued has not started. */
   #isQueued = false;
   #pause: NodeJS.Timeout | undefined;
-  /** Ends when the kernel has all changes. */
+  /** Resolves when all queued work is done. */
   #last: Promise<void> = Promise.resolve();
 
-  /** `follow`: carries out what changed. `failed`: learns why the kernel or the host refused something. */
+  /** `sync` applies the desired state to the kernel. `onFailure` receives the error text when any queued work throws. */
   constructor(follow: () => Promise<void>, failed: (reason: string) => void) {
     this.#follow = follow;
     this.#failed = failed;
   }
 
-  /** Before this, nothing is carried out. */
+  /** Starts accepting work. Work that is due before this call is skipped. */
   open(): void {
     this.#isOpen = true;
   }
 
-  /** Something that the rules depend on may have changed. */
+  /** Requests a rate-limited sync. Call it when an input of the rules may have changed. */
   schedule(): void {
     this.#isDue = true;
     if (this.#isFollowing || !this.#isOpen) return;
@@ -38,7 +38,7 @@ export class KernelWork {
     setImmediate(() => void this.do(() => this.#followNow()));
   }
 
-  /** The same without the pause. Calls that come before the work begins share it. */
+  /** Requests a sync that bypasses the rate limit. Calls made before the sync starts are coalesced. */
   scheduleNow(): void {
     if (this.#isQueued || !this.#isOpen) return;
     this.#isQueued = true;
@@ -62,7 +62,7 @@ export class KernelWork {
     }
   }
 
-  /** Resolves when `work` is done, after all that was asked for before. */
+  /** Runs `work` after all earlier work, and resolves when it is done. */
   do(work: () => Promise<void>): Promise<void> {
     this.#last = this.#last
       .then(() => (this.#isOpen ? work() : undefined))

@@ -2,16 +2,16 @@ import { connect } from 'node:net';
 import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
 import { type Trial, trialTable } from '../connectivity-test-table.ts';
 
-/** Long enough for two lost packets (initial RTO of 1 s, RFC 6298). */
+/** Long enough to retransmit two lost packets (initial RTO of 1 s, RFC 6298). */
 const WITHIN_MS = 4_000;
 
 /**
- * Opens and closes a whole connection to a third machine whose source is the address of another host. The answers go to that host, which
- * passes them on, as it does for clients. Resolves with the reason when that fails: the network then drops packets of hosts that share an
- * address. `from`: this host's own address.
+ * Opens and closes a TCP connection from `localIp`, rewritten by SNAT to another host's VIP. The replies go to the VIP's owner, which
+ * forwards them here as it does for clients. Resolves with the reason on failure, which means that the network drops the packets of
+ * hosts that share a VIP.
  */
 export async function tryConnection(trial: Trial, from: string): Promise<string | undefined> {
-  // The kernel removes the table with its socket.
+  // The kernel removes the table when this socket closes.
   const rules = NetfilterSocket.open();
   try {
     const refusal = await rules.change(trialTable(trial));
@@ -34,7 +34,7 @@ function connectOnce({ port, to, toPort }: Trial, from: string): Promise<string 
       isOpen = true;
       socket.end();
     });
-    // The third machine accepts the connection, and ends it, only when all of its three first packets have arrived.
+    // The target accepts and closes the connection only after our first three packets (SYN, ACK, FIN) have arrived.
     socket.once('end', () => finish(undefined));
     socket.once('error', (error: NodeJS.ErrnoException) => finish(error.code ?? error.message));
     socket.resume();

@@ -22,34 +22,34 @@ import type { countConnections } from './count-connections.ts';
 import type { FormerHostDriver } from './former-host-driver.ts';
 import { ForwardingPaths, type ForwardingPathsOptions } from './forwarding-paths.ts';
 
-/** How often lbd reads which rules are used, and tries again after the kernel refused them. */
+/** Interval for reading the packet counters, and for retrying rules that the kernel rejected. */
 const COUNT_EVERY_S = 60;
 const LOSS = 'connections are reset when a layer 2 VIP moves';
 
 export type KeptConnectionsOptions = {
   readonly config: Config;
-  /** Undefined until the host gossips. */
+  /** Undefined until gossip has started. */
   readonly election: () => Election | undefined;
   readonly host: () => HostView;
-  /** Whether this host has the local address. */
+  /** Whether this host has the layer 2 VIP. */
   readonly isHeld: (ip: Ip) => boolean;
   readonly hosts: Pick<PeerHosts, 'watch' | 'answers'>;
   readonly driver: Pick<FormerHostDriver, 'elements' | 'change' | 'remove' | 'close'>;
   readonly countConnections: typeof countConnections;
   readonly tryForwarding: ForwardingPathsOptions['tryForwarding'];
-  /** What serves Services on this host by eBPF. Then lbd's rules have no effect, and conntrack knows no connections. */
+  /** The eBPF replacement for kube-proxy on this host, if any. With one, lbd's rules have no effect and conntrack has no entries. */
   readonly proxy: () => EbpfProxy | undefined;
-  /** Addresses of other hosts whose connections this one serves as well. */
+  /** Active-active VIPs of other hosts whose connections this host also serves. */
   readonly served: () => ReadonlySet<Ip>;
-  /** Whether an earlier lbd ran on this host since its boot, and could forward traffic. */
+  /** Whether an earlier lbd process could forward traffic on this host since it booted. */
   readonly ranBefore: () => boolean;
-  /** `mayForward()` has changed. */
+  /** Called when the result of `mayForward()` may have changed. */
   readonly onPaths: () => void;
   readonly logger: Logger;
   readonly now: () => Instant;
 };
 
-/** Keeps the connections to local addresses when these move: carries out in the kernel what `FormerHosts` decides. */
+/** Keeps connections alive when a layer 2 VIP moves, by programming the kernel with what `FormerHosts` decides. */
 export class KeptConnections implements Part {
   readonly problemCode = 'connections-not-kept';
   readonly #options: KeptConnectionsOptions;
@@ -65,7 +65,7 @@ export class KeptConnections implements Part {
   );
   #problem: string | undefined;
   #counting: Promise<FlowCounts | undefined> | undefined;
-  /** Packets that were passed on to other hosts since this lbd started. */
+  /** Packets forwarded to other hosts since this process started. */
   #packets = 0;
   /** `spread` forwards packets too, so the paths are tested even with `keep_connections = false`. */
   isSpreading = false;
@@ -88,7 +88,7 @@ export class KeptConnections implements Part {
     });
   }
 
-  /** Goes on with the rules of the previous lbd. Call it when lbd knows which addresses the kernel has. */
+  /** Adopts the rules of the previous lbd process. Call it once lbd knows which VIPs the kernel has. */
   async start(): Promise<void> {
     const { isHeld, now } = this.#options;
     const elements = await this.#driver.elements().catch((): readonly Element[] => []);
@@ -109,28 +109,30 @@ export class KeptConnections implements Part {
     this.schedule();
   }
 
-  /** Addresses went from one host to another. */
   moved(moves: readonly Move[]): void {
     this.#formers.moved(moves);
     const self = this.#options.config.host.name;
-    // The firewall may have changed since the last trial.
+    // The firewall may have changed since the last test.
     if (moves.some(({ from, to }) => from === self || to === self)) this.#paths.retry();
     this.schedule();
   }
 
-  /** Members, claims or the host itself may have changed. */
+  /** Call it when members, claims or this host's NICs may have changed. */
   schedule(): void {
     this.#work.schedule();
   }
 
-  /** A host has stopped answering, or answers again. Until the rules are back, each packet for it resets a connection. */
+  /**
+   * Call it when a host stops or resumes answering probes. It skips the rate limit: until a rule is restored, each packet resets a
+   * connection.
+   */
   answersChanged(): void {
     if (this.#formers.watched.size > 0) this.#work.scheduleNow();
   }
 
-  /** For `spread`: false if this host's firewall drops the packets for this VIP that `dup` forwards. Their connections would hang. */
+  /** For `spread`: false if this host's firewall drops the VIP's packets that `dup` forwards, which would make connections hang. */
   mayForward(vip: Ip): boolean {
-    // The subnet may be new to the trials.
+    // The VIP's subnet may not have been tested yet.
     this.schedule();
     return this.#paths.nicOf(vip) !== undefined;
   }
@@ -144,7 +146,7 @@ export class KeptConnections implements Part {
     return blockage === undefined ? [] : [problem('connections-blocked', blockage)];
   }
 
-  /** Why the connections to a local address end when it moves; undefined when they go on, and when no other host could take one. */
+  /** Why connections are reset when a layer 2 VIP moves. Undefined if they survive, or if no VIP can move to another host. */
   get loss(): string | undefined {
     const election = this.#options.election();
     if (election === undefined || election.swim.members().size < 2) return undefined;
@@ -155,14 +157,14 @@ export class KeptConnections implements Part {
     return this.#isWanted ? this.#paths.blockage : `${LOSS}: [local] keep_connections is false`;
   }
 
-  /** The host that serves the connections to `ip` that began before this host got it: its name, or its address if lbd ended there. */
+  /** The host that serves the connections to `ip` that began before the VIP moved here: its name, or its IP if it is no longer a member. */
   formerHostOf(ip: Ip): string | undefined {
     return this.#formers.formerHostOf(ip);
   }
 
   /**
-   * The connections and UDP flows through this host whose address is on another host now; undefined when lbd cannot tell. Several callers at a time
-   * get the same count.
+   * Counts the connections and UDP flows that this host serves for VIPs of other hosts. Undefined if unknown. Concurrent calls share
+   * one dump.
    */
   connections(): Promise<FlowCounts | undefined> {
     this.#counting ??= this.#countConnections().finally(() => {
@@ -174,9 +176,9 @@ export class KeptConnections implements Part {
   async #countConnections(): Promise<FlowCounts | undefined> {
     const served = this.#options.served();
     if (this.#problem !== undefined || this.#options.proxy() !== undefined) return undefined;
-    // Other hosts probably have the same firewall, and have reset connections that conntrack here still lists.
+    // Other hosts probably have the same firewall, and have already reset connections that the local conntrack still lists.
     if ((!this.#isWanted || this.#paths.blockage !== undefined) && served.size === 0) return undefined;
-    // An address may have left a moment ago, as at the end of a drain.
+    // A VIP may have just moved away, as at the end of a drain.
     await this.#work.do(() => this.#follow());
     const addresses = this.#formers.left(this.#options.now()).union(served);
     return addresses.size === 0
@@ -184,12 +186,11 @@ export class KeptConnections implements Part {
       : this.#options.countConnections(addresses).catch(() => undefined);
   }
 
-  /** How many packets this host passed on to others since lbd started here. */
   get packets(): number {
     return this.#packets;
   }
 
-  /** Without a service manager that keeps the socket, the rules end here. */
+  /** The kernel removes the rules now, unless systemd keeps the socket that owns them. */
   async close(): Promise<void> {
     this.#stopCounting();
     await this.#work.close();
@@ -197,7 +198,7 @@ export class KeptConnections implements Part {
     await this.#driver.close();
   }
 
-  /** After a refusal, the kernel would get the whole table again: only `#count()` and a reload do that. */
+  /** After a failure, the whole table would have to be sent again. Only `#readCounters()` and a reload retry that. */
   async #follow(): Promise<void> {
     if (this.#problem === undefined) await this.#carryOut();
   }
@@ -210,7 +211,7 @@ export class KeptConnections implements Part {
       this.#problem = undefined;
       await this.#driver.remove();
     }
-    // The previous lbd's rules stay until this one has begun to gossip.
+    // Keep the rules of the previous lbd process until gossip has started.
     if (election === undefined) return;
     if (host() !== this.#view) {
       this.#view = host();
@@ -234,10 +235,10 @@ export class KeptConnections implements Part {
     const keyOf = ({ map, ip, ifIndex, host }: Element) => `${map} ${ip} ${ifIndex} ${host}`;
     for (;;) {
       const changes = this.#formers.takeChanges(this.#options.now());
-      // A host that has just come into use may be known to be silent already.
+      // A host that has just come into use may already be known to be unreachable.
       if (changes === undefined && !this.#formers.probed((ip) => this.#options.hosts.answers(ip))) break;
       if (changes === undefined) continue;
-      // An address may change again between two turns. The kernel refuses to remove an element that it never got.
+      // A VIP may change again between batches. The kernel rejects the removal of an element that was never added.
       for (const element of changes.removed) if (!added.delete(keyOf(element))) removed.push(element);
       for (const element of changes.added) added.set(keyOf(element), element);
       await nextTurn();
@@ -247,7 +248,7 @@ export class KeptConnections implements Part {
     else this.#failed(failure);
   }
 
-  /** The next `#count()` tries again. */
+  /** The next `#readCounters()` retries. */
   #failed(reason: string): void {
     this.#formers.lost();
     if (this.#problem === undefined) this.#options.logger.warn({ reason }, 'connections.not-kept');
@@ -262,14 +263,17 @@ export class KeptConnections implements Part {
     await this.#carryOut();
   }
 
-  /** Undefined for an address of [[address]], whose connections end when it moves: what it is for may have ended. Also where the path is blocked. */
+  /**
+   * Undefined if the path is blocked, and for an `[[address]]`: its connections are reset on a move, because the server behind it may
+   * have stopped.
+   */
   #nicOf(ip: Ip): IfIndex | undefined {
     if (this.#statics.has(ip)) return undefined;
     return this.#paths.nicOf(ip);
   }
 }
 
-/** Without gossip, a host knows no other one. */
+/** Without gossip, there are no other hosts to forward to. */
 function isWanted({ local, gossip }: Config): boolean {
   return local.keepConnections && gossip !== undefined;
 }

@@ -5,15 +5,15 @@ import type { Part } from '../../../controllers/part.ts';
 const TCP_LOOSE = '/proc/sys/net/netfilter/nf_conntrack_tcp_loose';
 
 /**
- * Reports a conntrack that takes no packet in the middle of a connection which it does not know. After a move, such packets are neither
- * new to the rules of `KeptConnections`, which would pass them on, nor to kube-proxy, whose pods would reset the connection.
+ * Reports a problem if conntrack does not pick up mid-stream TCP packets (`nf_conntrack_tcp_loose` is 0). After a VIP moves, such
+ * packets are then neither forwarded by lbd's rules nor sent by kube-proxy to a pod that would reset the connection.
  */
 export class ConntrackWatch implements Part {
   readonly problemCode = 'conntrack-strict';
   readonly #file: string;
   #isMoving: boolean;
 
-  /** `file` replaces that of the kernel, for tests. */
+  /** Tests pass a `file` to replace the sysctl. */
   constructor(config: Config, file = TCP_LOOSE) {
     this.#file = file;
     this.#isMoving = mayMove(config);
@@ -35,13 +35,13 @@ export class ConntrackWatch implements Part {
     try {
       return readFileSync(this.#file, 'utf8').trim() === '0';
     } catch {
-      // The kernel has loaded no conntrack.
+      // The conntrack module is not loaded.
       return false;
     }
   }
 }
 
-/** Without gossip, addresses stay where they are. */
+/** Without gossip, VIPs never move. */
 function mayMove({ gossip }: Config): boolean {
   return gossip !== undefined;
 }

@@ -11,8 +11,8 @@ import { IPPROTO_UDP } from '../../../../sys/constants.ts';
 import type { FlowCounts } from '../../../types.ts';
 
 /**
- * Counts the established TCP connections and the UDP flows to these addresses that this host serves; undefined when the kernel does not tell. It tells in
- * parts of 32 KiB, between which the event loop has its turn.
+ * Counts the established TCP connections and UDP flows that this host serves for these VIPs. Undefined if the conntrack dump fails.
+ * The dump arrives in parts of 32 KiB, so it does not block the event loop.
  */
 export async function countConnections(addresses: ReadonlySet<Ip>): Promise<FlowCounts | undefined> {
   const counts = { tcp: 0, udp: 0 };

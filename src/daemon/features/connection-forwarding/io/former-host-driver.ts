@@ -15,19 +15,19 @@ import {
 
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
-/** Keeps the tables as wanted by which packets of older connections go on to the hosts that had the address before. */
+/** Programs the nftables tables that forward packets of older connections to a VIP's previous owners. */
 export class FormerHostDriver {
   readonly #socket: TableSocket;
-  /** Families whose table this process has made. */
+  /** Families whose table this process created. */
   readonly #made = new Set<Family>();
-  /** Families with a table of an earlier process, or one that the kernel refused to change. */
+  /** Families whose table must be replaced: an earlier process left it, or the kernel rejected a change. */
   readonly #stale = new Set<Family>();
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
   }
 
-  /** The elements that the kernel has now, also those of an earlier process. */
+  /** Reads the elements from the kernel, including those of an earlier process. */
   async elements(): Promise<readonly CountedElement[]> {
     const found: CountedElement[] = [];
     if (!this.#socket.isOpen) return found;
@@ -42,8 +42,8 @@ export class FormerHostDriver {
   }
 
   /**
-   * Removes elements and adds others, one after the other for each family. The first call, and the next one after a failure, replaces
-   * the table by one with only the elements of `added`. Resolves with the reason when the kernel refuses. One call at a time.
+   * Removes and adds elements, one family at a time. The first call, and the first after a failure, replaces the table with one that
+   * has only `added`. Resolves with the reason if the kernel rejects a change. Calls must not overlap.
    */
   async change(removed: readonly Element[], added: readonly Element[]): Promise<string | undefined> {
     const isOf = (family: Family) => (element: Element) => familyOf(element.ip) === family;
@@ -58,13 +58,12 @@ export class FormerHostDriver {
     return undefined;
   }
 
-  /** Removes the table. */
   async remove(): Promise<void> {
     this.#forget();
     await this.#socket.remove(removeTables());
   }
 
-  /** The table stays as long as the service manager has the socket. */
+  /** The tables stay in the kernel as long as systemd keeps the socket. */
   async close(): Promise<void> {
     this.#forget();
     await this.#socket.close();

@@ -12,32 +12,32 @@ import { Trials } from '../../common/io/connectivity-tests.ts';
 import type { tryForwarding } from './try-forwarding.ts';
 
 /**
- * Discard (RFC 863). The result counts for all Services, so the trial must use a port that no firewall opens on purpose, unlike the ports
- * of Services, of gossip and of other trials. Nothing is bound to it.
+ * Discard (RFC 863). The result applies to all Services, so the test needs a port that no firewall opens on purpose, unlike those of
+ * Services, gossip and other tests. Nothing binds to it.
  */
 const TRIAL_PORT = 9;
 
 export type ForwardingPathsOptions = {
   readonly tryForwarding: typeof tryForwarding;
   readonly host: () => HostView;
-  /** A path is blocked now, or open again. */
+  /** Called when a path becomes blocked or unblocked. */
   readonly onChange: () => void;
   readonly logger: Logger;
   readonly now: () => Instant;
 };
 
-/** A subnet on a NIC, with one of its VIPs for the trials. */
+/** A subnet on a NIC, with one of its VIPs to use in tests. */
 type Place = { readonly key: string; readonly nic: Nic; readonly subnet: Prefix; readonly vip: Ip };
 
 /** Verifies, for each subnet with layer 2 VIPs, that this host's firewall lets forwarded packets out to other hosts. */
 export class ForwardingPaths {
   readonly #options: ForwardingPathsOptions;
   readonly #trials: Trials;
-  /** By VIP, as long as the host stays the same. */
+  /** Cached by VIP until the host's NICs change. */
   readonly #places = new Map<Ip, Place | undefined>();
-  /** Each of them once, by `key`. */
+  /** The distinct subnets, by `key`. */
   readonly #samples = new Map<string, Place>();
-  /** Those of them that have another host, and are tried. */
+  /** The subnets that have another host, and so can be tested. */
   #tried: readonly Place[] = [];
 
   constructor(options: ForwardingPathsOptions) {
@@ -50,14 +50,17 @@ export class ForwardingPaths {
     });
   }
 
-  /** The NIC on which packets for this VIP are forwarded; undefined if there is none, or if it is blocked. Has its subnet tried. */
+  /**
+   * The NIC on which the VIP's packets are forwarded, or undefined if there is none or it is blocked. Also registers the VIP's subnet
+   * for testing.
+   */
   nicOf(vip: Ip): IfIndex | undefined {
     if (!this.#places.has(vip)) this.#place(vip);
     const place = this.#places.get(vip);
     return place === undefined || this.#isBlocked(place) ? undefined : place.nic.ifIndex;
   }
 
-  /** The NICs may have changed. */
+  /** Call it when the NICs may have changed. */
   hostChanged(): void {
     const samples = [...this.#samples.values()];
     this.#places.clear();
@@ -65,7 +68,7 @@ export class ForwardingPaths {
     for (const { vip } of samples) this.#place(vip);
   }
 
-  /** `others`: the other members. Without any, the trials stop. */
+  /** Sets the other members. An empty list stops the tests. */
   update(others: readonly Member[]): void {
     const paths = new Map<string, TrialOwner>();
     for (const [key, { vip, subnet }] of this.#samples) {
@@ -81,12 +84,12 @@ export class ForwardingPaths {
     this.#trials.update(paths);
   }
 
-  /** A VIP has come to this host, or has left it. */
+  /** Retests soon. Call it when a VIP moves to or from this host. */
   retry(): void {
     this.#trials.retry();
   }
 
-  /** What is blocked, for status; undefined if nothing is. */
+  /** The status message about blocked NICs, or undefined if none is blocked. */
   get blockage(): string | undefined {
     const nics = this.#blockedNics();
     if (nics === '') return undefined;
@@ -110,7 +113,7 @@ export class ForwardingPaths {
     this.#places.set(vip, place && this.#samples.get(place.key));
   }
 
-  /** Not until trials have failed: the rules of the previous lbd may be in use. */
+  /** An untested path counts as open, because the rules of the previous lbd process may be in use. */
   #isBlocked({ key }: Place): boolean {
     return this.#trials.stateOf(key) === 'blocked';
   }
@@ -120,7 +123,7 @@ export class ForwardingPaths {
     return [...new Set(blocked.map(({ nic }) => nic.name))].sort().join(', ');
   }
 
-  /** A trial that could not run confirms what was known before. */
+  /** A test that could not run keeps the previous result. */
   async #run({ as: vip, to: host, port }: Trial): Promise<string | undefined> {
     const sample = this.#tried.find((each) => each.vip === vip);
     if (sample === undefined) return undefined;

@@ -7,15 +7,15 @@ import { sockaddrInet, sockaddrInet6 } from '../../../../sys/sockets/sockaddr.ts
 import { RawSocket } from '../../../../sys/sockets/socket.ts';
 import { dumpTrialRules, type PacketTrial, trialPacket, trialTable } from '../test-packet.ts';
 
-/** The program supplies the IP header (raw(7)). */
+/** With this protocol, the caller supplies the IP header (raw(7)). */
 const IPPROTO_RAW = 255;
 
-/** `unknown`: the trial itself did not work, as without a route or without nf_tables. */
+/** `unknown`: the test could not run, for example without a route or without nf_tables. */
 export type TrialOutcome = 'passed' | 'dropped' | 'unknown';
 
-/** Whether this host's firewall lets a forwarded packet out. One call at a time. Rejects when a system call fails. */
+/** Tests whether this host's firewall lets a forwarded packet out. Calls must not overlap. Rejects if a system call fails. */
 export async function tryForwarding(trial: PacketTrial): Promise<TrialOutcome> {
-  // The kernel removes the table with its socket.
+  // The kernel removes the table when this socket closes.
   const rules = NetfilterSocket.open();
   try {
     if ((await rules.change(trialTable(trial))) !== undefined) return 'unknown';
@@ -30,7 +30,7 @@ export async function tryForwarding(trial: PacketTrial): Promise<TrialOutcome> {
   }
 }
 
-/** The packet and its copy pass all chains within the call, which fails with EPERM because the table drops the original. */
+/** The packet and its copy traverse all chains during the send call, which fails with EPERM because the table drops the original. */
 function send(trial: PacketTrial): void {
   const family = familyOf(trial.host);
   const socket = new RawSocket(FAMILIES[family].family, SOCK_RAW, IPPROTO_RAW);

@@ -40,27 +40,27 @@ import {
 } from '../lease.ts';
 import { Outbox } from '../outbox.ts';
 
-/** Runs a DHCP client for each Service, on packet sockets: port 68 belongs to the host's own client. */
+/** Runs a DHCP client for each Service. It uses packet sockets, because UDP port 68 belongs to the host's own client. */
 
 export type WantedLease = {
-  /** The Service, for the log. */
+  /** The Service's key, for log events. */
   readonly name: string;
   readonly identity: DhcpIdentity;
-  /** The NIC on which to ask; undefined while there is none. */
+  /** The NIC on which to send requests. Undefined while there is none. */
   readonly nic: { readonly ifIndex: IfIndex; readonly mac: Mac } | undefined;
   readonly request: LeaseRequest;
-  /** Whether the Service can have another address. */
+  /** Whether the Service can use an offered address other than the requested one. */
   readonly isUsable: (ip: Ip) => boolean;
-  /** The lease in the status of the Service. */
+  /** Returns the lease that is recorded in the Service's status. */
   readonly recorded?: () => RecordedLease | undefined;
 };
 
 export type DhcpClientOptions = {
   readonly logger: Logger;
   readonly random: Random;
-  /** A lease came, ended or was refused, or no server answers. Not called from within `want()`. */
+  /** Called when a lease is granted, expires or is refused, or when no server responds. Never called from within `setLeases()`. */
   readonly onChange: () => void;
-  /** For tests. */
+  /** Tests replace the packet sockets. */
   readonly sockets?: Sockets;
 };
 
@@ -70,12 +70,12 @@ type Frame = { readonly nic: NonNullable<WantedLease['nic']>; readonly bytes: Ui
 type Entry = {
   wanted: WantedLease;
   lease: Lease;
-  /** What `onChange` told of last. */
+  /** The `summaryOf()` the lease at the last step, used to detect changes. */
   reported: string;
 };
 
 const FRAGMENT_OFFSET = 0x1fff;
-/** IPv4 with UDP to port 68. Frames start at the Ethernet header. */
+/** Matches IPv4 UDP packets to port 68. Offsets start at the Ethernet header. */
 const DHCP: FrameProtocol<DhcpAnswer> = {
   name: 'dhcp',
   etherType: ETH_P_IP,
@@ -98,7 +98,7 @@ export class DhcpClient {
   readonly #options: DhcpClientOptions;
   readonly #sockets: Sockets;
   readonly #outbox = new Outbox<Frame>();
-  /** By the MAC in requests. Bounded by the caller. */
+  /** Keyed by the client MAC (`chaddr`). Bounded by the caller. */
   readonly #entries = new Map<Mac, Entry>();
   #watched: ReadonlySet<IfIndex> = new Set();
   readonly #timer = new DeadlineTimer(() => this.#timePassed());
@@ -115,12 +115,12 @@ export class DhcpClient {
   }
 
   /**
-   * Sets all leases that this host keeps. It forgets the others, and gives those back for which `isOver`: the Service does not have
-   * the address any more.
+   * Sets the leases that this host maintains, and drops the rest. A dropped lease is released if `isUnused` says that its Service no
+   * longer has the VIP.
    */
   want(all: readonly WantedLease[], isOver: (name: string, ip: Ip) => boolean): void {
     const wanted = new Map(all.map((each) => [each.identity.mac, each]));
-    // First, because another Service may have the address now.
+    // Release first, because another Service may now have the address.
     for (const [mac, entry] of this.#entries) {
       if (wanted.has(mac)) continue;
       this.#entries.delete(mac);
@@ -143,13 +143,15 @@ export class DhcpClient {
     return this.#entries.get(mac)?.lease;
   }
 
-  /** This host got the address of the lease. Asks for it as soon as the pace allows, also if this host kept the lease before. */
+  /**
+   * Call it when the lease's VIP moves to this host. Renews as soon as the rate limit allows, even if this host already maintained the lease.
+   */
   confirm(mac: Mac): void {
     const entry = this.#entries.get(mac);
     if (entry !== undefined) this.#dispatch([entry], { kind: 'moved-here' });
   }
 
-  /** Another machine has the address of the lease. Asks for another one. */
+  /** Declines the leased address because another machine uses it, and requests a new one. */
   decline(mac: Mac): void {
     const entry = this.#entries.get(mac);
     if (entry !== undefined) this.#step(entry, { kind: 'found-taken' });
@@ -162,7 +164,7 @@ export class DhcpClient {
     this.#sockets.close();
   }
 
-  /** Also the NICs on which releases still have to leave. */
+  /** Opens sockets on the NICs of all leases, and on NICs that still have queued releases. */
   #watch(): void {
     const all = [...this.#outbox.waiting, ...this.#entries.values().map(({ wanted }) => wanted)];
     const nics = new Map(all.flatMap(({ nic }) => (nic === undefined ? [] : [[nic.ifIndex, nic.mac]])));
@@ -191,12 +193,12 @@ export class DhcpClient {
     if (changed.length > 0) this.#options.onChange();
   }
 
-  /** Returns whether the step changed what status and allocation need to know. */
+  /** Returns true if the step changed anything that status or allocation depends on. */
   #step(entry: Entry, event: LeaseEvent): boolean {
     const { request, isUsable, recorded } = entry.wanted;
     const now = bootTimeMs();
     const moment = { now, random: this.#options.random, request, isUsable, recorded };
-    // The lease waits, not its frame: otherwise the time in the outbox would count as silence of the server.
+    // Delay the state machine instead of queueing its frame. Otherwise time in the outbox would count against the server's timeout.
     const waits = event.kind === 'time-passed' && !this.#outbox.hasRoom(now);
     const { lease, send } = waits ? { lease: entry.lease } : stepLease(entry.lease, event, moment);
     if (send !== undefined) this.#send(entry, send);
@@ -213,7 +215,7 @@ export class DhcpClient {
     this.#flush();
   }
 
-  /** lbd asks again, so it drops what the NIC does not take now. */
+  /** A frame that the NIC does not accept now is dropped, because the client retransmits. */
   #flush(): void {
     for (const { nic, bytes } of this.#outbox.take(bootTimeMs())) this.#sockets.send(nic.ifIndex, [bytes]);
   }

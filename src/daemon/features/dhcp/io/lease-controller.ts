@@ -27,9 +27,9 @@ export type LeaseServiceOptions = {
   readonly cluster: Pick<KubeCluster, 'services' | 'servicesDoubted' | 'mayAllocate' | 'clusterUid'>;
   readonly allocations: () => readonly Allocation[];
   readonly host: () => HostView;
-  /** Whether this host has the address. */
+  /** Whether this host has the VIP. */
   readonly isHeld: (ip: Ip) => boolean;
-  /** Whether a Service can have the free address. */
+  /** Whether an unallocated address is available to a Service. */
   readonly verdict: (ip: Ip) => AddressAvailability;
   readonly random: Random;
   readonly onChange: () => void;
@@ -39,8 +39,8 @@ export type LeaseServiceOptions = {
 type Kept = PlannedLease & Pick<WantedLease, 'identity'> & { readonly nic: Nic | undefined };
 
 /**
- * The leases of pools with `ipam = "dhcp"`. The allocator gets them for new Services and keeps all. The owner of an address keeps
- * its lease as well, which needs no API server.
+ * Maintains the leases of pools with `ipam = "dhcp"`. The allocator acquires leases for new Services and renews all of them. A VIP's
+ * owner also renews its lease, which works without the API server.
  */
 export class LeaseService implements Part {
   readonly problemCode = 'dhcp';
@@ -48,9 +48,9 @@ export class LeaseService implements Part {
   readonly #client: DhcpClient;
   #config: PoolsConfig;
   #plan: LeasePlan | undefined;
-  /** Of all leases of the plan, so that hosts agree on the names. Empty until lbd knows the ID of the cluster. */
+  /** Covers every lease in the plan, so that all hosts choose the same host names. Empty until the cluster's UID is known. */
   #identities: ReadonlyMap<ServiceKey, DhcpIdentity> = new Map();
-  /** What this host keeps, by Service. */
+  /** The leases that this host maintains, by Service. */
   #kept: ReadonlyMap<ServiceKey, Kept> = new Map();
 
   constructor(options: LeaseServiceOptions) {
@@ -83,7 +83,7 @@ export class LeaseService implements Part {
       if (this.#isGrantTaken(kept)) this.#client.decline(kept.identity.mac);
   }
 
-  /** This host got or lost the address. An heir asks for its lease at once. */
+  /** Call it when this host acquires or releases a VIP. A new owner confirms the lease at once. */
   moved(ip: Ip): void {
     const lease = this.#plan?.leases.find(({ request }) => request.ip === ip);
     if (this.#plan === undefined || lease === undefined) return;
@@ -101,7 +101,7 @@ export class LeaseService implements Part {
       const { ip } = lease.request;
       if (!isAllocator && (ip === undefined || !isHeld(ip))) return [];
       const nic = this.#nicFor(lease);
-      // Other hosts have a NIC there, and one of them has the address.
+      // This host has no NIC in the subnet. Leave the lease to the hosts that do, one of which owns the VIP.
       if (nic === undefined && lease.request.hasIt) return [];
       return [{ ...lease, nic, identity }];
     });
@@ -118,26 +118,26 @@ export class LeaseService implements Part {
     );
   }
 
-  /** Those that gave Services the leases which this host keeps. */
+  /** The DHCP servers that granted the leases which this host maintains. */
   servers(): ReadonlySet<Ip> {
     return new Set(
       [...this.#kept.keys()].flatMap((service) => this.#stateOf(service)?.granted?.server ?? []),
     );
   }
 
-  /** What a server last confirmed to this host. The same object until the next renewal. */
+  /** The lease that a server last confirmed to this host. The object keeps its identity until the next renewal. */
   leaseOf(service: ServiceKey): RecordedLease | undefined {
     return this.#stateOf(service)?.granted;
   }
 
-  /** The address that a server gave the Service, unless another machine turned out to have it. */
+  /** The address that a server granted to the Service, unless another machine turned out to use it. */
   recordedFor(service: ServiceKey): readonly Ip[] {
     const given = this.#stateOf(service)?.granted?.ip;
     const kept = this.#kept.get(service);
     return given === undefined || kept === undefined || this.#isGrantTaken(kept) ? [] : [given];
   }
 
-  /** Services to which a server gives another address than they have. They get it beside the old one. */
+  /** The Services that were granted an address other than their VIP. Each gets the new VIP in addition to the old one. */
   renumberings(): Renumberings {
     return new Map(
       [...this.#kept.values()].flatMap((kept) => {
@@ -147,7 +147,7 @@ export class LeaseService implements Part {
     );
   }
 
-  /** Marks the addresses to which their Services have no right any more: lbd leaves them to another machine that claims them. */
+  /** Sets `isLost` on VIPs whose lease is gone. lbd does not defend these against another machine that claims them. */
   marked(addresses: readonly DesiredAddress[]): readonly DesiredAddress[] {
     const lost = new Set(this.#plan?.former);
     const now = bootTimeMs();
@@ -160,13 +160,13 @@ export class LeaseService implements Part {
     return addresses.map((address) => (lost.has(address.ip) ? { ...address, isLost: true } : address));
   }
 
-  /** Why a Service waits for an address; undefined when that is not for want of a lease. */
+  /** Why a Service is still waiting for a lease, or undefined if it is not. */
   obstacleOf(service: ServiceKey): string | undefined {
     const kept = this.#kept.get(service);
     return kept === undefined || kept.request.hasIt ? undefined : this.#troubleOf(kept);
   }
 
-  /** Undefined for a Service without an address from DHCP. */
+  /** Returns undefined for a Service that does not use DHCP. */
   explain(service: ServiceKey): ServiceLease | undefined {
     const identity = this.#identities.get(service);
     if (identity === undefined) return undefined;
@@ -205,7 +205,7 @@ export class LeaseService implements Part {
     return kept && this.#client.leaseOf(kept.identity.mac);
   }
 
-  /** A Service keeps its address when its pool is removed or gets no more leases. */
+  /** A Service keeps its VIP when its pool is removed or stops using DHCP. */
   #isInUse(name: string, ip: Ip): boolean {
     return this.#options.allocations().some((each) => {
       const hasAddresses = each.kind !== 'refused' && each.kind !== 'release';

@@ -4,16 +4,16 @@ import type { ServiceKey } from '../../../../kube/types.ts';
 import { assert } from '../../../../lib/assert.ts';
 import type { DhcpIdentity } from '../dhcp-codec.ts';
 
-/** The longest label of DNS (RFC 1035 2.3.4). */
+/** The maximum length of a DNS label (RFC 1035 2.3.4). */
 const LONGEST_LABEL = 63;
 
 /**
- * By what DHCP servers know a Service. The same on all hosts, and for a Service that is deleted and created again. So this must
- * never change: fixed leases in routers name the MAC. `cluster` is the cluster's own ID.
+ * Derives a Service's DHCP identity from the cluster's UID. It is the same on all hosts, and after the Service is recreated. Never
+ * change this function: static leases in routers refer to the MAC.
  */
 export function leaseIdentity(cluster: string, service: ServiceKey): DhcpIdentity {
   const digest = createHash('sha256').update(`lbd ${cluster} ${service}`).digest();
-  // Locally administered, and no group (IEEE 802-2014 8.2).
+  // 0x02 means locally administered and unicast (IEEE 802-2014 8.2).
   const mac = macFromBytes(Uint8Array.of(0x02, ...digest.subarray(0, 5)));
   assert(mac !== undefined, 'six bytes are a MAC address');
   const name = `lbd-${service.replaceAll(/[^a-z0-9-]/g, '-')}`;
@@ -23,9 +23,9 @@ export function leaseIdentity(cluster: string, service: ServiceKey): DhcpIdentit
 }
 
 /**
- * The identities of these Services, given oldest first. `shop/prod-web` and `shop-prod/web` have the same host name, and a router would
- * answer for it with the VIP of the last one that asked. So the oldest keeps the name, and others get their MAC behind `lbd`:
- * no other name has a digit there.
+ * Derives the identities of `services`, which must be sorted oldest first. `shop/prod-web` and `shop-prod/web` map to the same host
+ * name, which a router would resolve to the VIP that was requested last. So the oldest Service keeps the name, and the others get
+ * their MAC after `lbd`, where no other name has a digit.
  */
 export function leaseIdentities(
   cluster: string,

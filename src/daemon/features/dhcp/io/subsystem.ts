@@ -10,7 +10,7 @@ type Sources = {
   readonly routed: RoutedSubsystem;
 };
 
-/** Pools with `ipam = "dhcp"`. This is not a `Feature`, because the allocation itself has to know about leases. */
+/** Builds the controller for pools with `ipam = "dhcp"`. It is not a `Feature`, because allocation depends on the leases. */
 export function buildDhcp(context: Context, { cluster, network, routed }: Sources): LeaseService {
   const leases = new LeaseService({
     ...context,
