@@ -7,11 +7,11 @@ import { problem } from '../messages/problem.ts';
 import type { Problem, StatusDocument } from '../types.ts';
 import type { ConfigMapService } from './config-map/config-map-controller.ts';
 
-/** A configuration as it was read. */
+/** Metadata of a loaded configuration. */
 export type ReadConfig = {
   readonly digest: string;
   readonly warnings: readonly ConfigProblem[];
-  /** Every value, and where it was written. */
+  /** Lists every value with the file and line that set it. */
   readonly listing: () => ConfigListing;
 };
 
@@ -20,7 +20,7 @@ export function readConfigOf(loaded: LoadedFile): ReadConfig {
   return { digest, warnings, listing: () => listConfig(loaded) };
 }
 
-/** Where the configuration in use is from, and what is wrong with it or with the one on disk. */
+/** Tracks where the configuration in use came from, its warnings, and the errors of the last reload. */
 export class ConfigOrigin {
   readonly #file: string;
   readonly #configMap: () => ConfigMapService | undefined;
@@ -40,7 +40,7 @@ export class ConfigOrigin {
     this.#warnings = warningsOf(read);
   }
 
-  /** lbd runs with `read` now, but for the tables in `waiting`: they need a restart. */
+  /** Records a successful reload. The tables in `waiting` keep their old values until a restart. */
   reloaded(read: ReadConfig, waiting: readonly string[]): void {
     const { listing: running } = this.#read;
     const shown = waiting.length > 0 ? withWaiting(running(), read.listing(), waiting) : undefined;
@@ -59,7 +59,7 @@ export class ConfigOrigin {
     ];
   }
 
-  /** lbd did not take the configuration on disk. Only errors are a reason for that. Returns them as people read them. */
+  /** Records a rejected reload. Returns its errors, formatted and without the warnings. */
   refused(problems: readonly ConfigProblem[]): readonly string[] {
     this.#reloadProblems = problems.filter(({ severity }) => severity === 'error').map(formatProblem);
     return this.#reloadProblems;
@@ -77,7 +77,7 @@ export class ConfigOrigin {
     return this.#read.listing();
   }
 
-  /** For status. `warnings` are all that belong to the configuration, also those of the parts of the daemon. */
+  /** The `config` section of the status. `warnings` must include those of the daemon's controllers. */
   status(warnings: readonly Problem[]): StatusDocument['config'] {
     const configMap = this.#configMap()?.status();
     return {
@@ -91,9 +91,7 @@ export class ConfigOrigin {
   }
 }
 
-/**
- * The configuration in use after a reload. Tables in `waiting` need a restart to change, so they keep the values of `running`.
- */
+/** The listing of the configuration in use after a reload. Tables in `waiting` need a restart, so they keep the values of `running`. */
 export function withWaiting(
   running: ConfigListing,
   loaded: ConfigListing,
@@ -108,7 +106,7 @@ export function withWaiting(
   return { ...loaded, values, waiting };
 }
 
-/** Whether a value of the table comes from the ConfigMap. */
+/** Whether any value in the table comes from the ConfigMap. */
 function isOfConfigMap(table: string, read: ReadConfig): boolean {
   const { configMap, values } = read.listing();
   const file = configMap && configMapTitle(configMap.name);
@@ -116,6 +114,6 @@ function isOfConfigMap(table: string, read: ReadConfig): boolean {
 }
 
 function warningsOf({ warnings }: ReadConfig): readonly Problem[] {
-  // The kind of the problem says already that it is a warning.
+  // Format as an error to omit the "warning" label, which the problem code already carries.
   return warnings.map((one) => problem('config-warning', formatProblem({ ...one, severity: 'error' })));
 }

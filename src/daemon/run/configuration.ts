@@ -18,7 +18,10 @@ export type ConfigurationOptions = {
   readonly vips: () => VipView;
 };
 
-/** The configuration in use. Applies reloads from the files and from the ConfigMap, and emits `config` for each, and when former ranges change. */
+/**
+ * The configuration in use. Applies reloads from the files and the ConfigMap. Emits `config` after each reload, and when former pool
+ * ranges change.
+ */
 export class Configuration {
   readonly origin: ConfigOrigin;
   readonly history: PoolHistory;
@@ -66,12 +69,12 @@ export class Configuration {
     return this.#current;
   }
 
-  /** That of the ConfigMap in use. */
+  /** The ConfigMap revision in use. */
   get revision(): string | undefined {
     return this.#options.source.revision;
   }
 
-  /** Tables that only a restart can change keep their old values. */
+  /** Applies a reloaded configuration. Tables that require a restart keep their old values. */
   apply(config: Config, read: ReadConfig): void {
     const { logger } = this.#options;
     const { config: taken, waiting } = takeReloaded(this.#current, config);
@@ -87,7 +90,7 @@ export class Configuration {
     this.#options.changes.emit('config', this.#current);
   }
 
-  /** Keeps the running configuration, and reports why the one on disk was refused. */
+  /** Keeps the running configuration, and logs why the one on disk was rejected. */
   refuse(found: readonly ConfigProblem[]): void {
     this.#options.logger.error({ problems: this.origin.refused(found) }, 'config.reload-refused');
   }

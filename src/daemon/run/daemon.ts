@@ -30,10 +30,10 @@ import { isRestart } from './lifecycle/restart-follows.ts';
 export type DaemonOptions = {
   readonly configFile: string;
   readonly source: ConfigSource;
-  /** Keeps BGP sessions and nftables rules over a restart. */
+  /** systemd's file descriptor store, which keeps BGP sessions and nftables rules across a restart. */
   readonly store: VerifiedStore;
   readonly logger: DaemonLogger;
-  /** Does what SIGHUP does, for `lbctl reload`. */
+  /** Reloads the configuration as SIGHUP does. Used by `lbctl reload`. */
   readonly reload: () => void;
 };
 
@@ -48,7 +48,7 @@ export class Daemon {
     this.#subsystems = buildSubsystems(options);
   }
 
-  /** Resolves when lbd serves VIPs, without waiting for the API server. Throws `LbdError` when lbd cannot run on this host. */
+  /** Resolves once lbd can serve VIPs, without waiting for the API server. Throws `LbdError` if lbd cannot run on this host. */
   async start(): Promise<void> {
     const all = this.#subsystems;
     const { state, host } = all.configuration.current;
@@ -66,7 +66,7 @@ export class Daemon {
     all.cluster.start();
     all.configuration.start();
     all.allocation.start();
-    // Last. With a plan but without the election, this host would try to take the VIPs of its peers.
+    // Start the planner last. With a plan but no election, this host would try to acquire its peers' VIPs.
     all.planner.start();
     this.#logger.info({ version: VERSION, commit: COMMIT, host: host.name }, 'daemon.started');
   }
@@ -87,7 +87,7 @@ export class Daemon {
       await all.routed.standby.beforeStop(
         config.gossip?.drainOnStop ? () => gossip.drainForStop() : undefined,
       );
-    // Withdraw routes first, so that routers stop sending traffic before the VIPs go.
+    // Withdraw routes first, so that routers stop sending traffic before the VIPs are removed.
     if (!isRestarting) bgp.end(`lbd is stopping on ${config.host.name}`);
     for (const each of [all.planner, all.allocation, all.hosts, all.routed, all.gossip]) each.quiesce();
     if (addresses === 'remove') await Promise.all(all.parts.map((part) => part.removeAll?.()));
@@ -106,7 +106,7 @@ export class Daemon {
     this.#logger.info({ addresses }, 'daemon.stopped');
   }
 
-  /** Applies a new configuration, and new gossip keys. */
+  /** Applies a new configuration, and reloads the gossip keys. */
   reconfigure(config: Config, read: ReadConfig): void {
     this.#subsystems.gossip.service()?.reloadKeys();
     this.#subsystems.configuration.apply(config, read);
@@ -122,10 +122,10 @@ export class Daemon {
   }
 }
 
-/** A subsystem uses those above it. It reaches later ones only through `changes` and the `Lookups` of the context. */
+/** Each subsystem may use those built before it. It reaches later ones only through `changes` and the context's `Lookups`. */
 function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOptions) {
   const changes = new Notifier<Changes>();
-  // Parts come first: the other listeners read the view of the host that these update.
+  // Register the controllers first, because other listeners read the host view that the controllers update.
   changes.on('kernel', (what) => {
     for (const part of parts) part.kernelChanged?.(what);
   });
@@ -192,7 +192,7 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
   const gossip: GossipSubsystem = buildGossip(context, { ...built, planner });
   const control = buildControl(context, { ...built, planner, gossip, reload }, () => parts);
 
-  // They get each plan, each reload and each change in the kernel in this order.
+  // Controllers receive each plan, reload and kernel change in this order.
   const parts: readonly Part[] = [
     ...routed.parts,
     layer2,

@@ -1,9 +1,9 @@
 import type { Config } from '../../config/types.ts';
 
-/** Tables of the configuration that only a restart can change. */
+/** Configuration tables whose changes require a restart. */
 export const FIXED = ['host', 'kubernetes', 'virtual', 'gossip', 'control', 'metrics', 'state'] as const;
 
-/** The configuration to run with after a reload, and the changed tables that wait for a restart. */
+/** Returns the configuration to use after a reload, and the changed tables that are waiting for a restart. */
 export function takeReloaded(
   running: Config,
   read: Config,

@@ -82,7 +82,7 @@ import type { ReadinessSources } from './metrics/readiness.ts';
 
 const LBD = { version: VERSION, commit: COMMIT, node: process.version, addon: ADDON, pid: process.pid };
 
-/** The parts of the daemon that the documents are made from. */
+/** The daemon components from which status, `explain` and metrics are built. */
 export type DocumentSources = {
   readonly config: () => Config;
   readonly origin: Pick<ConfigOrigin, 'status' | 'warnings' | 'listing' | 'isReloaded'>;
@@ -92,7 +92,7 @@ export type DocumentSources = {
     KubeCluster,
     'services' | 'status' | 'endpointsSynced' | 'endpointSlices' | 'nodes' | 'reachable' | 'isConfigured'
   >;
-  /** Undefined until lbd knows the endpoints. */
+  /** Returns undefined until the EndpointSlices have been listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly registers: Pick<RegisterService, 'taken' | 'readAgoMs' | 'objection' | 'isTaken' | 'recordedFor'>;
   readonly leases?: Pick<LeaseService, 'explain'>;
@@ -104,7 +104,7 @@ export type DocumentSources = {
   readonly hostAddresses: Pick<HostAddressService, 'problems'>;
   /** Whether a Service may get the address, and if not, why. */
   readonly verdict: (ip: Ip) => WireVerdict;
-  /** Undefined on a host that does not gossip. */
+  /** Returns undefined if gossip is not configured. */
   readonly gossip: () =>
     | Pick<GossipService, 'status' | 'drainStatus' | 'figures' | 'election' | 'keyProblem'>
     | undefined;
@@ -123,23 +123,23 @@ export type DocumentSources = {
   readonly bootWait?: () => Pick<Explanation, 'waitsFor'>;
   readonly sourceRouting: Pick<SourceRouting, 'repairs'>;
   readonly sysctls: Pick<SysctlGuard, 'states'>;
-  /** Undefined when the configuration turns the health checks of kube-proxy off. */
+  /** Undefined if kube-proxy health checks are disabled. */
   readonly health: Pick<HealthCheckService, 'counts'> | undefined;
   readonly checks: Pick<CheckService, 'reason' | 'states'>;
   readonly rtnetlink: Pick<Rtnetlink, 'counters'>;
   readonly wire: Pick<Wire, 'counters'>;
 };
 
-/** Status tells of rounds from this length on. */
+/** The status shows the duration of a conflict scan over all VIPs only if it is at least this long. */
 const LONG_ROUND_MS = 10_000;
-/** Of so many Services the status is made in one step. */
+/** How many Services or VIPs the status processes before it yields to the event loop. */
 const AT_ONCE = 500;
 
-/** What lbctl, the status page and Prometheus read of this host, made from its parts as they are now. */
+/** Builds the documents that lbctl, the status page and Prometheus read, from the daemon's current state. */
 export class HostDocuments {
   readonly #daemon: DocumentSources;
   readonly #startedAt: number;
-  /** File and line of a `[[bgp.advertise]]` rule. */
+  /** The file and line of a `[[bgp.advertise]]` rule. */
   readonly #placeOfRule = (rule: number) => placeOfRule(this.#daemon.origin.listing(), rule);
   readonly #placeOfSetting: PlaceOfSetting = (peer, setting) =>
     placeOfSetting(this.#daemon.origin.listing(), peer, setting);
@@ -171,7 +171,7 @@ export class HostDocuments {
     return [...this.#daemon.localService.addresses(), ...this.#daemon.virtual.addresses()];
   }
 
-  /** Makes it in steps, because thousands of Services take long. With few addresses, all is as it was at one moment. */
+  /** Yields between steps, because thousands of Services take a long time. With few VIPs, the result is a consistent snapshot. */
   *status(): Steps<StatusDocument> {
     const addresses = this.addresses();
     if (addresses.length > AT_ONCE) yield;
@@ -265,14 +265,14 @@ export class HostDocuments {
     };
   }
 
-  /** Without gossip no other host takes local addresses, so a drain moves only virtual ones. */
+  /** Without gossip, no other host can take over layer 2 VIPs, so a drain moves only routed VIPs. */
   drainStatus(): DrainStatus {
     const { drain, features, local, virtual } = this.#daemon;
-    // The kernel keeps a virtual address until its route is withdrawn, so count what is still there.
+    // A routed VIP stays in the kernel until its route is withdrawn, so count those that are still present.
     const present = virtual.present();
     const { addressPlan } = this.#daemon.reconciler;
-    // A plan from before the drain says nothing about it.
-    // What stays only until another host has booted counts as left, so that nobody reboots this one before.
+    // Ignore a plan from before the drain. A VIP that stays only until another host has booted counts as remaining, so that this host
+    // is not rebooted first.
     const isSettled = addressPlan?.isDrained === true && !addressPlan.hosts.isAnotherBooting;
     const planned = isSettled ? addressPlan.addresses : [];
     const staying = new Set(
@@ -298,7 +298,7 @@ export class HostDocuments {
     };
   }
 
-  /** What tells where each address answers. */
+  /** Collects the inputs that determine which host serves each VIP. */
   #where(addresses: ReadonlyMap<Ip, AddressStatus>, owners: Whereabouts['owners']): Whereabouts {
     const { reconciler, bgp } = this.#daemon;
     const { host, hasExternalRouting } = this.#daemon.config();
@@ -333,7 +333,7 @@ export class HostDocuments {
     const locals = byIp(this.addresses());
     const where = this.#where(locals, election && { get: ownerOf });
     const rolesOf = (ip: Ip) => {
-      // Without gossip the hosts are all Nodes, and lbd may run on none of them. So only their obstacles are sure.
+      // Without gossip, the candidates are all Nodes, which may not run lbd. Only their ineligibility is then certain.
       const isSure = election !== undefined || where.planned?.get(ip)?.standing === 'nowhere';
       const own = locals.get(ip);
       if (own?.kind === 'virtual') {
@@ -413,12 +413,12 @@ export class HostDocuments {
     return { ...details, client: [unspreadClient(here?.kind, owner)] };
   }
 
-  /** Undefined without `[bgp]`. */
+  /** The result is undefined if `[bgp]` is not configured. */
   bgp(): Steps<BgpDocument | undefined> {
     return this.#daemon.bgp.document(this.#placeOfRule, this.#placeOfSetting);
   }
 
-  /** The pools, or the one with this name and its addresses. Throws `ControlRefusal` for an unknown name. */
+  /** Lists all pools, or the named pool with its addresses. Throws `ControlRefusal` for an unknown name. */
   pools(name: string | undefined): PoolsDocument {
     if (this.#daemon.reconciler.addressPlan === undefined)
       throw new ControlRefusal(409, 'lbd is waiting for the API server to list the Services and Nodes');
@@ -494,7 +494,7 @@ export class HostDocuments {
       name: this.#daemon.config().host.node,
       nodes: cluster.endpointsSynced() ? cluster.nodes() : undefined,
       hadNode,
-      // Without gossip this host leaves its addresses to nobody.
+      // Without gossip, an unhealthy Node has no other host to hand its VIPs to.
       yields: this.#daemon.gossip() && ownReason,
       ownIps: local.host().ownAddresses,
     });

@@ -4,29 +4,32 @@ import { isOverflow } from '../messages/problem.ts';
 import { PROBLEM_KINDS } from '../messages/problem-codes.ts';
 import type { Problem } from '../types.ts';
 
-/** A status document is expensive with thousands of VIPs, so the checks slow down while the problems stay the same. */
+/** A status document is expensive with thousands of VIPs, so the checks back off while the problems stay the same. */
 export const CHECK_FIRST_MS = 2_000;
 export const CHECK_LAST_MS = 60_000;
-/** Overflow: a problem that a long list no longer shows is forgotten, and its end is not logged. */
+/** Limit on tracked problems. Beyond it, a problem that the status truncates away is forgotten, and its end is not logged. */
 const OPEN_MAX = 1_000;
 
 type OpenProblem = {
   readonly problem: Problem;
   readonly since: Instant;
-  /** It has lasted, or was there after a warning. The others are moments of a start or a failover that a reader happened to see. */
+  /**
+   * True if the problem persisted or followed a warning. Others are transients of a start or failover that a reader happened to see,
+   * and are not logged.
+   */
   readonly isNotable: boolean;
 };
 
 export type ProblemLogOptions = {
-  /** Makes a status document. Its problems come back through `seen()`. */
+  /** Builds a status document, whose problems come back through `observe()`. */
   readonly check: () => void;
   readonly logger: Pick<Logger, 'info'>;
   readonly now: () => Instant;
 };
 
 /**
- * Logs when a problem of the status has ended, whatever its kind. It learns of problems from each status document that anybody asks for,
- * and asks for one itself after a warning in the log and while there are problems. So a healthy host does no work for it.
+ * Logs when a problem in the status ends. It sees every status document that is built, and requests one itself only after a logged
+ * warning or while problems are open. A healthy host therefore does no extra work.
  */
 export class ProblemLog {
   readonly #options: ProblemLogOptions;
@@ -41,13 +44,13 @@ export class ProblemLog {
     this.#options = options;
   }
 
-  /** lbd logged a warning or an error. */
+  /** Call it when lbd logs a warning or an error. */
   warned(): void {
     this.#unchangedChecks = 0;
     this.#schedule();
   }
 
-  /** Takes all problems that status has now. */
+  /** Compares the current problems of the status with the previous ones. */
   seen(problems: readonly Problem[]): void {
     if (this.#isClosed) return;
     const now = this.#options.now();
@@ -66,11 +69,11 @@ export class ProblemLog {
     }
     this.#isChecking = false;
     if (begun.size > 0) this.#unchangedChecks = 0;
-    // Status lists only the first problems of a kind. One that is missing may be among the others.
+    // The status lists only the first problems of each code, so a missing problem may just be truncated.
     const cut = new Set(problems.filter(isOverflow).map(({ code }) => code));
     for (const [key, known] of before) {
       const { problem, since, isNotable } = known;
-      // A member that was silent and is dead now still has a problem.
+      // A problem has not ended if a new one replaces it, as when a silent member is declared dead.
       if (this.#open.has(key) || !isNotable || begun.has(subjectOf(problem))) continue;
       const { code, text } = problem;
       if (!cut.has(code))
@@ -100,7 +103,7 @@ export class ProblemLog {
   }
 }
 
-/** The text of a problem changes while it lasts: it has durations, counts and the latest error. */
+/** The key omits the text, which changes while a problem lasts: it has durations, counts and the latest error. */
 function keyOf(problem: Problem): string {
   return `${problem.code} ${problem.remedy} ${subjectOf(problem)}`;
 }

@@ -3,32 +3,29 @@ import { threadCpuMs } from '../../sys/clock.ts';
 import { inTurns, ownTurn } from '../../sys/in-turns.ts';
 import type { StatusDocument } from '../types.ts';
 
-/**
- * `recent()` takes a new document this often, or less often where it takes long: with tens of thousands of addresses one takes
- * 0.1 s.
- */
+/** Minimum cache time of `recent()`. It grows with the cost of a document, which is 0.1 s with tens of thousands of VIPs. */
 export const FRESH_MS = 1_000;
 const LARGEST_SHARE = 0.01;
 const OLDEST_MS = 5_000;
-/** Timers may fire a little early. */
+/** Added to the eviction timer, because timers may fire slightly early. */
 const LATER_MS = 50;
 
-/** A status document, and when it was made, on the clock of `performance.now()`. */
+/** A status document with its creation time, on the clock of `performance.now()`. */
 export type DatedStatus = { readonly document: StatusDocument; readonly atMs: number };
 
 type Made = DatedStatus & { readonly freshUntilMs: number };
 
-/** Makes the status document for all readers together, so that their number does not matter. */
+/** Builds and caches one status document for all readers, so that the cost does not grow with their number. */
 export class SharedStatus {
   readonly #make: () => Steps<StatusDocument>;
   readonly #nowMs: () => number;
   readonly #cpuMs: () => number;
   #last: Made | undefined;
   #recent: Made | undefined;
-  /** The document that readers of `recent()` wait for. */
+  /** The document being built, which callers of `recent()` wait for. */
   #coming: Promise<Made> | undefined;
 
-  /** `cpuMs`: as in `AnswerQueue`. */
+  /** `cpuMs` returns this thread's CPU time. */
   constructor(
     make: () => Steps<StatusDocument>,
     nowMs: () => number = () => performance.now(),
@@ -39,12 +36,12 @@ export class SharedStatus {
     this.#cpuMs = cpuMs;
   }
 
-  /** Makes the document as it is now, for `lbctl`. `AnswerQueue` limits how often. */
+  /** Builds a fresh document, for `lbctl`. `ResponseQueue` limits the rate. */
   *now(): Steps<StatusDocument> {
     return (yield* this.#makeNow()).document;
   }
 
-  /** Resolves with a document that may be some seconds old, for readers that ask all the time: browsers and Prometheus. */
+  /** Resolves with a document that may be a few seconds old, for clients that poll: browsers and Prometheus. */
   async recent(): Promise<DatedStatus> {
     const nowMs = this.#nowMs();
     const fresh = [this.#recent, this.#last].find((made) => made !== undefined && nowMs < made.freshUntilMs);
@@ -56,7 +53,7 @@ export class SharedStatus {
     const make = async () => {
       try {
         const made = await inTurns(this.#makeNow());
-        // What readers do with thousands of addresses takes long as well.
+        // Yield first, because the callers also take long to process thousands of VIPs.
         await ownTurn();
         return made;
       } finally {
@@ -87,7 +84,7 @@ export class SharedStatus {
     return made;
   }
 
-  /** Frees the memory when nobody reads any more: with many addresses a document takes tens of megabytes. */
+  /** Frees expired documents, which take tens of megabytes with many VIPs. */
   #forgetOld(): void {
     const nowMs = this.#nowMs();
     if (this.#last !== undefined && nowMs >= this.#last.freshUntilMs) this.#last = undefined;

@@ -15,13 +15,13 @@ import type { Refusal } from './config-source.ts';
 import { ignoredEntryText } from './entries.ts';
 import { LockoutGuard, type LockoutGuardOptions, UNREACHABLE_S } from './lockout-guard.ts';
 
-/** An Event has room for few. */
+/** An Event's note has room for only a few problems. */
 const PROBLEMS_IN_EVENT = 3;
-/** This key names an [[ipam]], which is in the files of each host. So other hosts may take a text with an error here. */
+/** This key refers to an `[[ipam]]` in each host's own files, so an error here may affect only this host. */
 const REGISTER_KEY = /^pool\[\d+\]\.ipam$/;
 
 export type ConfigMapServiceOptions = Omit<LockoutGuardOptions, 'cluster'> & {
-  /** `namespace/name` */
+  /** The ConfigMap, as `namespace/name`. */
   readonly name: string;
   readonly cluster: () => ReturnType<LockoutGuardOptions['cluster']> & {
     readonly reachable: boolean;
@@ -32,7 +32,7 @@ export type ConfigMapServiceOptions = Omit<LockoutGuardOptions, 'cluster'> & {
   };
   readonly stateDirectory: string;
   readonly hostName: string;
-  /** lbd runs with this from now on. */
+  /** Applies a new configuration to the running daemon. */
   readonly take: (loaded: LoadedFile) => void;
   /** Calls `callback` every second, until the returned function is called. */
   readonly everySecond: (callback: () => void) => () => void;
@@ -40,25 +40,26 @@ export type ConfigMapServiceOptions = Omit<LockoutGuardOptions, 'cluster'> & {
 };
 
 /**
- * Follows the ConfigMap with the configuration of all hosts: takes a new text or refuses it, keeps the last good one on disk, and
- * says what it did. Nothing changes while the ConfigMap is missing or cannot be read, unless `LockoutGuard` finds that a text is the cause.
+ * Watches the ConfigMap that configures all hosts. Applies or rejects each revision, saves the last good one to disk, and reports the
+ * outcome. While the ConfigMap is missing or unreadable nothing changes, unless `LockoutGuard` rolls back the revision that caused
+ * it.
  */
 export class ConfigMapService implements Part {
   readonly #options: ConfigMapServiceOptions;
   readonly #file: StateFileWriter;
   readonly #guard: LockoutGuard;
   #stopTicks: (() => void) | undefined;
-  /** The Event of a rollback, until the API server is reachable. */
+  /** The Event for a rollback, held until the API server is reachable. */
   #rollback: AnyNote | undefined;
-  /** A reload of the files may have made a skipped text harmless. */
+  /** Set on a reload, because the new files may have made a rolled-back revision safe. */
   #isCheckDue = false;
   #isClosed = false;
-  /** The text that was logged last. */
+  /** The ConfigMap text that was last logged as applied. */
   #taken: string | undefined;
-  /** The refusal that was told last. */
+  /** The ConfigMap text whose rejection was last reported. Null if none. */
   #refused: Refusal['text'] | null = null;
   #isMissing = false;
-  /** A refusal that the allocator has to tell, and this host is not the allocator yet. */
+  /** A rejection Event that only the allocator may write, held in case this host becomes the allocator. */
   #unreported: AnyNote | undefined;
 
   constructor(options: ConfigMapServiceOptions) {
@@ -69,12 +70,12 @@ export class ConfigMapService implements Part {
     this.#file = configMapWriter(stateDirectory, taken, () => cluster().identity(), logger);
   }
 
-  /** Resumes a trial that a restart interrupted. That must not wait for the API server. */
+  /** Resumes the probation of a revision after a restart, without waiting for the API server. */
   start(): void {
     this.#review();
   }
 
-  /** Call this when the API server may say something else of the ConfigMap. */
+  /** Call it when the watched ConfigMap may have changed. */
   check(): void {
     const { name, source, cluster, logger } = this.#options;
     const found = cluster().configMap();
@@ -89,7 +90,7 @@ export class ConfigMapService implements Part {
     this.#keep();
   }
 
-  /** The files were read again: a text that was refused before may be in use now. */
+  /** After a reload of the files, a revision that was rejected earlier may now be in use. */
   reconfigure(): void {
     this.#isCheckDue = true;
     if (this.#options.source.refusal === undefined) {
@@ -99,7 +100,7 @@ export class ConfigMapService implements Part {
     this.#keep();
   }
 
-  /** A new allocator may have something to tell. */
+  /** Writes pending Events. This host may have become the allocator. */
   plan(): void {
     this.#reportRollback();
     const note = this.#unreported;
@@ -120,7 +121,7 @@ export class ConfigMapService implements Part {
     };
   }
 
-  /** Whether the last text is not in use, because it has mistakes or was rolled back. */
+  /** Whether the latest revision is not in use, because it is invalid or was rolled back. */
   get isRefused(): boolean {
     return this.#options.source.refusal !== undefined || this.#guard.state.skipped !== undefined;
   }
@@ -175,7 +176,7 @@ export class ConfigMapService implements Part {
       const text = `ConfigMap ${name} does not exist: lbd continues with ${goesOn}`;
       return [problem('config-map-missing', text, { namespace })];
     }
-    // Why nothing can be read is a problem of its own.
+    // An unreachable API server is reported as a separate problem.
     if (found?.kind === 'unread' && found.why !== undefined && cluster().reachable) {
       const text = `cannot read ConfigMap ${name}, so lbd continues with ${goesOn}: ${found.why}`;
       const user = /User "([^"]+)"/.exec(found.why)?.[1] ?? '';
@@ -188,7 +189,7 @@ export class ConfigMapService implements Part {
     });
   }
 
-  /** Without `lbd.toml`, the refusal names the other entries. */
+  /** Warns about entries other than `lbd.toml`. If `lbd.toml` is missing, the rejection already lists them. */
   #entryTroubles(): readonly Problem[] {
     const { name, cluster } = this.#options;
     const found = cluster().configMap();
@@ -252,7 +253,7 @@ export class ConfigMapService implements Part {
       this.#reportApplied(configMap);
       return;
     }
-    // The API server tells the same text again when it lists anew.
+    // A relist delivers the same text again.
     if (text === this.#refused) return;
     this.#refused = text;
     const errors = loaded.error.filter(({ severity }) => severity === 'error');
@@ -265,7 +266,7 @@ export class ConfigMapService implements Part {
     this.#reportRefused(configMap, problems, isOfText);
   }
 
-  /** What is wrong with the text itself is the same on all hosts, so only the allocator tells it. */
+  /** An error in the ConfigMap itself is the same on all hosts, so only the allocator reports it. */
   #reportRefused(configMap: ConfigMap, problems: readonly string[], isOfText: boolean): void {
     const { hostName, cluster } = this.#options;
     const shown = problems.slice(0, PROBLEMS_IN_EVENT);
@@ -301,7 +302,7 @@ export class ConfigMapService implements Part {
     const { name, source, logger } = this.#options;
     const text = source.loaded.configMap?.text;
     this.#review();
-    // The writer skips a file that has not changed.
+    // The writer skips the write if the content is unchanged.
     if (text !== undefined || this.#guard.state.vip !== undefined) this.#file.changed();
     if (text === this.#taken) return;
     this.#taken = text;
@@ -310,7 +311,7 @@ export class ConfigMapService implements Part {
   }
 }
 
-/** Without the text. */
+/** The reference to the ConfigMap in an Event. */
 function subjectOf({ namespace, name, uid }: ConfigMap): Pick<ConfigMap, 'namespace' | 'name' | 'uid'> {
   return { namespace, name, uid };
 }

@@ -14,38 +14,38 @@ import { fail, ok, type Result } from '../../../lib/result.ts';
 import { missingEntryText } from './entries.ts';
 
 /**
- * The configuration of this host: its files, and before them the text of the ConfigMap that they name. The files have to be valid
- * without that text, because a new host may start before it can read the ConfigMap.
+ * This host's configuration: the text of the ConfigMap that its files name, followed by the files. The files must be valid alone,
+ * because a new host may start before it can read the ConfigMap.
  *
- * Each text is taken or refused whole, together with the files. While one is refused, the last good one stays in use. A change of
- * the files may make a refused text good, so it is tried again then.
+ * Each ConfigMap text is validated together with the files, and applied or rejected as a whole. After a rejection the last good text
+ * stays in use. A reload retries the rejected text, because changed files may make it valid.
  */
 
-/** How long the first start waits for the ConfigMap. Later starts have the last good text. */
+/** How long the first start waits for the ConfigMap. Later starts use the saved text. */
 const FIRST_READ_MS = 3_000;
 
 type Loaded = Result<ReadFile, readonly ConfigProblem[]>;
 
 export type Refusal = {
-  /** Undefined when the ConfigMap has no text at all. */
+  /** Undefined if the ConfigMap has no `lbd.toml` entry. */
   readonly text: string | undefined;
   readonly problems: readonly ConfigProblem[];
 };
 
-/** The files with the last good text of their ConfigMap, as lbd would start with them while the API server is away. */
+/** Loads the files and the saved ConfigMap text, as lbd would at a start without the API server. */
 export function loadHostConfig(file: string): Loaded {
   const files = loadConfig(file);
   const saved = files.ok ? savedFor(files.value.config) : undefined;
   return files.ok && saved !== undefined ? withConfigMap(files.value, saved) : files;
 }
 
-/** The text that this host took last; undefined when there is none or the files name no ConfigMap. */
+/** The ConfigMap text that this host last applied. Undefined if none is saved or the files name no ConfigMap. */
 export function savedFor({ kubernetes, state }: Config): ConfigMapText | undefined {
   const { configMap: name, kubeconfig: path, context } = kubernetes;
   return name === undefined ? undefined : savedConfigMap(state.directory, name, { path, context });
 }
 
-/** Reads the configuration for a start. Never rejects. */
+/** Loads the configuration at startup. Never rejects. */
 export async function openConfig(file: string): Promise<Result<ConfigSource, readonly ConfigProblem[]>> {
   const files = loadConfig(file);
   if (!files.ok) return files;
@@ -55,27 +55,27 @@ export async function openConfig(file: string): Promise<Result<ConfigSource, rea
   const saved = savedState(config.state.directory, name, { path, context });
   const source = new ConfigSource(file, files.value, saved);
   const started = saved.text === undefined ? undefined : source.offer(saved.text);
-  // A host that has rolled its first text back runs with its files alone.
+  // A host that rolled back its first revision runs with its files alone.
   if (started?.ok ?? saved.skipped !== undefined) return ok(source);
-  // The first start, or one after the files were changed so that they no longer go with the last good text.
+  // This is the first start, or the files have changed and are invalid with the saved text.
   const present = await fetchConfigMap(config.kubernetes, config.state.directory, FIRST_READ_MS);
   const tried = present.ok ? source.offer(present.value.text, present.value.ignored) : undefined;
   return tried?.ok === true || started === undefined ? ok(source) : started;
 }
 
 export class ConfigSource {
-  /** `namespace/name`. Another one in the files takes effect with a restart. */
+  /** The ConfigMap, as `namespace/name`. Changing it in the files requires a restart. */
   readonly configMap: string | undefined;
-  /** What the previous run left. */
+  /** The ConfigMap state that the previous run saved to disk. */
   readonly saved: SavedState;
   readonly #file: string;
   #files: ReadFile;
   #loaded: ReadFile;
-  /** What was in use before the last text, so that `preview()` need not parse it again. */
+  /** The configuration before the latest revision, cached so that `preview()` need not parse it again. */
   #previous: ReadFile | undefined;
   #refusal: Refusal | undefined;
 
-  /** `files` is what was read from `file` and its drop-ins. */
+  /** `files` is the parsed content of `file` and its drop-ins. */
   constructor(file: string, files: ReadFile, saved: SavedState = {}) {
     this.saved = saved;
     this.#file = file;
@@ -84,23 +84,23 @@ export class ConfigSource {
     this.configMap = files.config.kubernetes.configMap;
   }
 
-  /** What lbd runs with. */
+  /** The configuration in use. */
   get loaded(): LoadedFile {
     return this.#loaded;
   }
 
-  /** The revision in use; undefined while there is none. */
+  /** The ConfigMap revision in use, or undefined if there is none. */
   get revision(): string | undefined {
     const { configMap } = this.#loaded;
     return configMap && revisionOf(configMap);
   }
 
-  /** The last text from the ConfigMap, if lbd did not take it. */
+  /** The latest ConfigMap text and its problems, if lbd rejected it. */
   get refusal(): Refusal | undefined {
     return this.#refusal;
   }
 
-  /** Reads the files again. On failure, what was there stays in use. */
+  /** Reads the files again. On failure, the current configuration stays in use. */
   reload(): Loaded {
     const files = loadConfig(this.#file);
     if (!files.ok) return files;
@@ -116,7 +116,10 @@ export class ConfigSource {
     return joined;
   }
 
-  /** Takes the text of the ConfigMap as the first part of the configuration, or refuses it. Undefined: it has only the `ignored` entries. */
+  /**
+   * Merges the ConfigMap's text with the files and uses the result if it is valid. `text` is undefined if the ConfigMap has only
+   * `ignored` entries.
+   */
   offer(text: string | undefined, ignored: readonly string[] = []): Loaded {
     const joined = text === undefined ? fail([this.#withoutText(ignored)]) : this.#join(this.#files, text);
     this.#refusal = joined.ok ? undefined : { text, problems: joined.error };
@@ -124,13 +127,13 @@ export class ConfigSource {
     return joined;
   }
 
-  /** The configuration that this text would give. Undefined: the files alone. */
+  /** The configuration that `text` would produce, without applying it. Undefined means the files alone. */
   preview(text: string | undefined): Loaded {
     const known = [this.#loaded, this.#previous].find((one) => one && one.configMap?.text === text);
     return known === undefined ? this.#join(this.#files, text) : ok(known);
   }
 
-  /** Returns to an earlier text whose `preview()` is valid. */
+  /** Reverts to an earlier ConfigMap text, unless it is invalid with the current files. */
   revert(text: string | undefined): void {
     const earlier = this.preview(text);
     if (earlier.ok) [this.#previous, this.#loaded] = [this.#loaded, earlier.value];

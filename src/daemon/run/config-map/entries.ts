@@ -3,7 +3,7 @@ import { CONFIG_KEY } from '../../../kube/objects.ts';
 
 /** Messages about the entries of the ConfigMap, shared by the daemon and the checks. lbd reads only `lbd.toml`. */
 
-/** For a ConfigMap without `lbd.toml`. `others` are the entries that it has. */
+/** The error for a ConfigMap without `lbd.toml`. `others` lists the entries that it has instead. */
 export function missingEntryText(others: readonly string[]): string {
   const expected = `expected an entry "${CONFIG_KEY}" in its data`;
   if (others.length === 0) return `${expected}, got none`;
@@ -11,7 +11,7 @@ export function missingEntryText(others: readonly string[]): string {
   return `${expected}, got ${others.map(quote).join(', ')}; ${remedy}`;
 }
 
-/** For an entry beside `lbd.toml`. */
+/** The warning for an entry other than `lbd.toml`. */
 export function ignoredEntryText(entry: string): string {
   return `the entry ${quote(entry)} has no effect: lbd reads only "${CONFIG_KEY}"; move its settings there, or remove it`;
 }

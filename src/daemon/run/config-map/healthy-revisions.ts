@@ -7,19 +7,19 @@ import { livingMembers } from '../../status/election-status.ts';
 
 export type VipView = {
   readonly election: Election | undefined;
-  /** The results of this host's checks. */
+  /** The results of this host's `[[address]]` health checks, by name. */
   readonly states: ReadonlyMap<string, AddressState>;
   readonly isHeld: (ip: Ip) => boolean;
   readonly isRouted: (ip: Ip) => boolean;
 };
 
-/** For each host where the check of the VIP passes, the revision of the ConfigMap that it uses. `own` is that of this host. */
+/** The ConfigMap revision of each host on which the VIP's health check passes. `ownRevision` is this host's. */
 export function healthyRevisions(
   { name, ips }: StaticAddressConfig,
   { election, states, isHeld }: VipView,
   own: string | undefined,
 ): readonly (string | undefined)[] {
-  // Without gossip, this host sees only its own check. Unless it has the VIP, responses through the VIP are all the evidence there is.
+  // Without gossip, this host sees only its own check. If another host has the VIP, API responses through the VIP are the only evidence.
   if (election === undefined) return states.get(name) === 'able' || !ips.some(isHeld) ? [own] : [];
   const hashes = addressHashes(name);
   return livingMembers(election)

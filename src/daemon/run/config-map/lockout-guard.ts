@@ -9,17 +9,16 @@ import type { ConfigSource } from './config-source.ts';
 import { apiServerIps, type Risk, riskOf } from './lockout.ts';
 
 /**
- * Keeps a ConfigMap from locking this host out of the API server, and so out of the ConfigMap.
+ * Rolls back a ConfigMap revision that cuts this host off from the API server, and so from any later fix to the ConfigMap.
  *
- *   good         the text in use is the last good one     a text changes the kubeconfig's VIP: on trial
- *   on trial     the last good text is kept as well       the VIP works with the new text, or the kubeconfig points elsewhere: good
- *                                                         no response from the API server for UNREACHABLE_S: rolled back
- *   rolled back  the last good text is in use again       another text, or the kubeconfig points elsewhere: good, and that text is applied
+ *   good         the revision in use is the last good one   a revision changes the kubeconfig's VIP → probation
+ *   probation    the last good revision is kept as well     the VIP works with the new revision, or the kubeconfig points elsewhere → good
+ *                                                           no response from the API server for UNREACHABLE_S → rolled back
+ *   rolled back  the last good revision is in use again     a new revision, or the kubeconfig points elsewhere → good, and it is applied
  *
- * A trial has no time limit. An owner keeps its VIP with a wrong check until it reboots, and a host that has rolled back makes the API server
- * reachable for those that have not.
- *
- * Time is counted in calls of `tick()`, so a stall of this host does not count as an outage.
+ * Probation has no time limit: an owner keeps its VIP despite a wrong health check until it reboots, and a host that has rolled back
+ * makes the API server reachable for those that have not. Time is counted in calls of `tick()`, so a stall of this host is not an
+ * outage.
  */
 
 export const UNREACHABLE_S = 10;
@@ -32,27 +31,27 @@ export type LockoutGuardOptions = {
     ping(): void;
   };
   readonly isRouted: (vip: Ip) => boolean;
-  /** For each host where the check of the VIP passes, the revision that it uses. */
+  /** Returns the ConfigMap revision of each host on which the VIP's health check passes. */
   readonly healthyRevisions: (table: StaticAddressConfig) => readonly (string | undefined)[];
 };
 
 type Trial = Risk & {
   readonly text: string | undefined;
-  /** A check keeps its last result for its timeout. After this many seconds, its result is that of the new text. */
+  /** A health check keeps its old result until its timeout. After this many seconds, the result reflects the new revision. */
   readonly settledAfterS: number;
   elapsedS: number;
   silentS: number;
   heardAt: Instant | undefined;
 };
 
-/** `changed`: the ConfigMap has to be looked at again, and the state saved. */
+/** `changed`: the caller must check the ConfigMap again and save the state. */
 export type TickOutcome = 'nothing' | 'changed' | 'rolled-back';
 
 export class LockoutGuard {
   readonly #options: LockoutGuardOptions;
-  /** A change of [virtual] takes effect only with a restart. */
+  /** The `[virtual]` table from startup, because a change to it requires a restart. */
   readonly #virtualInUse: VirtualConfig;
-  /** Undefined: the files of this host alone. */
+  /** The last good ConfigMap text. Undefined means this host's files alone. */
   #good: string | undefined;
   #trial: Trial | undefined;
   #state: SavedLockout;
@@ -67,18 +66,18 @@ export class LockoutGuard {
     this.#state = { vip, fallback, skipped };
   }
 
-  /** What has to survive a restart. `vip` is set while `tick()` has work to do. */
+  /** The state that must survive a restart. `vip` is set while `tick()` has work to do. */
   get state(): SavedLockout {
     return this.#state;
   }
 
-  /** A text on trial that removes the VIP, or that should have been confirmed by now. */
+  /** The risk of a revision on probation that removes the VIP, or whose confirmation is overdue. */
   get doubt(): Risk | undefined {
     const trial = this.#trial;
     return trial && (trial.table === undefined || trial.elapsedS > trial.settledAfterS) ? trial : undefined;
   }
 
-  /** Whether this text of the ConfigMap was rolled back, and would take the VIP away again. */
+  /** Whether this ConfigMap text was rolled back and would still put the VIP at risk. */
   skips(text: string | undefined): boolean {
     const { skipped } = this.#state;
     if (skipped === undefined) return false;
@@ -101,7 +100,7 @@ export class LockoutGuard {
     this.#state = { vip: risk.vip, fallback: { text: this.#good } };
   }
 
-  /** Call it every second while `state.vip` is set. After `rolled-back`, the source has the last good text in use. */
+  /** Call it every second while `state.vip` is set. After `rolled-back`, the source uses the last good text. */
   tick(): TickOutcome {
     const cluster = this.#options.cluster();
     const before = this.#ips;
@@ -116,7 +115,7 @@ export class LockoutGuard {
       this.#accept(trial.text);
       return 'changed';
     }
-    // Watches are silent when all is well, too.
+    // A healthy watch can be silent too, so force a response.
     if (trial.silentS > 0) cluster.ping();
     return 'nothing';
   }
@@ -136,7 +135,7 @@ export class LockoutGuard {
     return 'rolled-back';
   }
 
-  /** Whether hosts can serve the VIP with the new text, and none of them only because it has the old one. */
+  /** Whether some host can serve the VIP, and no host passes its health check only because it still runs the old revision. */
   #isConfirmed({ vip, table }: Trial): boolean {
     const { source, isRouted, healthyRevisions } = this.#options;
     if (table === undefined) return false;
@@ -146,12 +145,12 @@ export class LockoutGuard {
     return revisions.length > 0 && !revisions.includes(good);
   }
 
-  /** Undefined, too, if the files of this host no longer go with the last good text: then there is nothing to return to. */
+  /** Also undefined if the last good text is invalid with the current files, because there is then nothing to roll back to. */
   #riskOf(text: string | undefined): Risk | undefined {
     const { source, isRouted } = this.#options;
     const [good, next] = [source.preview(this.#good), source.preview(text)];
     if (!good.ok || !next.ok) return undefined;
-    // Right after a start, lbd may not know yet that the VIP of a saved trial is routed.
+    // Right after a restart, lbd may not know yet that the VIP of a saved probation is routed.
     const mayBeRouted = (ip: Ip) => ip === this.#state.vip || isRouted(ip);
     return riskOf(good.value.config, next.value.config, this.#noteIps(), mayBeRouted);
   }

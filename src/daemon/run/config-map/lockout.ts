@@ -4,17 +4,17 @@ import type { ApiContact } from '../../../kube/io/cluster.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import { hostOfUrl } from '../../state/protected-addresses/configured-hosts.ts';
 
-/** Which changes of the configuration can take away the VIP through which this host reads the ConfigMap. Pure. */
+/** Detects configuration changes that can break the control plane VIP through which this host reads the ConfigMap. */
 
 export type Risk = {
   readonly vip: Ip;
-  /** Its table after the change; undefined if the change removes it. */
+  /** The VIP's `[[address]]` table after the change, or undefined if the change removes it. */
   readonly table: StaticAddressConfig | undefined;
 };
 
 /**
- * The IPs that this host connects to for the API server. For a DNS name that is where the last response came from, and before the first one
- * `remembered`, from the previous run.
+ * The IPs at which this host reaches the API server. For a DNS name, this is the source of the last response, or before any response
+ * the `remembered` IP from the previous run.
  */
 export function apiServerIps(
   { server, proxyUrl, address }: ApiContact,
@@ -27,7 +27,7 @@ export function apiServerIps(
   return reached === undefined ? named : [...new Set([...named, reached])];
 }
 
-/** Undefined if `good` has none of `ips` as a VIP, or if `next` changes nothing that this VIP depends on. */
+/** Returns undefined if none of `ips` is a VIP in `good`, or if `next` changes nothing that such a VIP depends on. */
 export function riskOf(
   good: Config,
   next: Config,
@@ -46,7 +46,7 @@ function tableOf({ addresses }: Config, vip: Ip): StaticAddressConfig | undefine
   return addresses?.find(({ ips }) => ips.includes(vip));
 }
 
-/** What decides whether a host has the VIP, and whether clients reach it there. */
+/** The settings that decide whether a host has the VIP and whether clients can reach it. */
 function settingsOf(config: Config, vip: Ip, isRouted: boolean): readonly unknown[] {
   const table = tableOf(config, vip);
   const { local, virtual, bgp } = config;

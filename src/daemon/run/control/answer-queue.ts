@@ -1,16 +1,15 @@
 import { threadCpuMs } from '../../../sys/clock.ts';
 
 /**
- * Answers the requests on the control socket one after another. Making an answer keeps the event loop busy, which also renews
- * addresses and sends heartbeats. So lbd pauses after each answer, and does its other work: somebody who asks in a loop gets
- * late answers, and delays nothing else.
+ * Serializes and rate-limits requests on the control socket. Building a response blocks the event loop, which also renews VIPs and
+ * sends heartbeats. So a delay follows each response: a client that polls in a loop gets slow responses, and delays nothing else.
  */
 
-/** Making answers takes at most this share of the processor time of the event loop. */
+/** The maximum share of the event loop's time that responses may use. */
 const LARGEST_SHARE = 0.2;
-/** The shortest pause. It allows for HTTP, whose processor time is not counted. */
+/** Minimum delay between responses. It covers HTTP handling, whose CPU time is not measured. */
 export const PAUSE_MIN_MS = 5;
-/** A request that has waited for this long is answered without a pause: lbctl gives up after 5 s. */
+/** A request that has waited this long skips the delay, because lbctl times out after 5 s. */
 export const WAIT_MAX_MS = 1_000;
 
 type Waiting = {
@@ -24,21 +23,21 @@ type Waiting = {
 export class AnswerQueue {
   readonly #nowMs: () => number;
   readonly #cpuMs: () => number;
-  /** The oldest first. No longer than the number of connections, because each has one request. */
+  /** Oldest first. Bounded by the connection limit, because each connection has one request. */
   #waiting: readonly Waiting[] = [];
-  /** The end of the pause after the last answer. */
+  /** When the delay after the last response ends. */
   #dueMs = 0;
   #timer: NodeJS.Timeout | undefined;
 
-  /** `cpuMs`: the processor time that this thread has used. On a busy host the clock would count other programs. */
+  /** `cpuMs` returns this thread's CPU time. On a busy host, wall time would include other processes. */
   constructor(nowMs: () => number = () => performance.now(), cpuMs: () => number = threadCpuMs) {
     this.#nowMs = nowMs;
     this.#cpuMs = cpuMs;
   }
 
   /**
-   * Calls `make` when it is this request's turn, and resolves with the result. Requests with the same key share one, which is
-   * made after the last of them came. `isGone`: whether nobody waits for the answer any more; then it is not made.
+   * Queues a request and resolves with the result of `build`. Waiting requests with the same key share one call, made after the last
+   * of them arrived. A request is dropped once `isAborted` returns true.
    */
   add<Answer>(key: unknown, make: () => Answer, isGone: () => boolean): Promise<Awaited<Answer>> {
     const { promise, resolve } = Promise.withResolvers<unknown>();
@@ -53,11 +52,11 @@ export class AnswerQueue {
     if (first === undefined || this.#timer !== undefined) return;
     const next = () => {
       this.#timer = undefined;
-      // The last answer may have taken longer meanwhile.
+      // `chargeCpu()` may have extended the delay meanwhile.
       if (this.#pauseMs(first) <= 0) this.#answerNext();
       this.#wait();
     };
-    // Even a late answer leaves the event loop a turn for other work. An lbd that has stopped does not wait for it.
+    // Wait at least 1 ms, so that the event loop can do other work. `unref()` lets a stopped lbd exit.
     this.#timer = setTimeout(next, Math.max(1, this.#pauseMs(first))).unref();
   }
 
@@ -77,7 +76,7 @@ export class AnswerQueue {
     this.#waiting = this.#waiting.filter(({ key }) => key !== first.key);
   }
 
-  /** An answer took another `tookMs` after `make` had returned. */
+  /** Extends the delay for CPU time that a response used after `build` returned. */
   spent(tookMs: number): void {
     this.#dueMs = Math.max(this.#dueMs, this.#nowMs()) + tookMs / LARGEST_SHARE - tookMs;
   }

@@ -23,32 +23,32 @@ import type {
 import { STATUS_VERSION } from '../../types.ts';
 import type { ControlApi } from './control-server.ts';
 
-/** The functions of the daemon that answer requests on the control socket. */
+/** The daemon functions behind the control socket's routes. */
 export type ControlHost = {
   readonly status: () => Iterator<void, StatusDocument>;
   readonly config: () => ConfigListing;
-  /** Also says which host serves the client, if there is one. Throws `ControlRefusal` for an unknown subject. */
+  /** With a `client`, also reports which host serves it. Throws `ControlRefusal` for an unknown subject. */
   readonly explain: (subject: string, client: Client | undefined) => Explanation;
-  /** Undefined on a host that does not gossip. */
+  /** Returns undefined if gossip is not configured. */
   readonly gossip: () => GossipService | undefined;
-  /** Resolves when a restart would keep the new state, or when `drainStatus()` says why not. */
+  /** Resolves once the new state is saved to disk, or once `drainStatus()` reports why it is not. */
   readonly drain: (command: 'drain' | 'undrain') => Promise<void>;
   readonly drainStatus: () => DrainStatus;
-  /** The connections that this host serves for addresses of other hosts. */
+  /** Counts the connections that this host serves for VIPs of other hosts. */
   readonly connections: () => Promise<FlowCounts | undefined>;
-  /** The pools, or the one with this name and its addresses. Throws `ControlRefusal` for an unknown name. */
+  /** Lists all pools, or the named pool with its addresses. Throws `ControlRefusal` for an unknown name. */
   readonly pools: (name: string | undefined) => PoolsDocument;
-  /** Gives Services other addresses. Throws `ControlRefusal` when this host does not allocate. */
+  /** Gives Services new VIPs. Throws `ControlRefusal` if this host is not the allocator. */
   readonly reassign: (query: URLSearchParams) => Promise<ReassignDocument>;
-  /** Reads the configuration again. Rejects with `ControlRefusal` while lbd stops. */
+  /** Reloads the configuration. Rejects with `ControlRefusal` while lbd is stopping. */
   readonly reload: () => Promise<ReloadDocument>;
-  /** Undefined without `[bgp]`. */
+  /** The result is undefined if `[bgp]` is not configured. */
   readonly bgp: () => Steps<BgpDocument | undefined>;
-  /** Forgets a removed host, given by name or IP. Throws `ControlRefusal`. */
+  /** Forgets a decommissioned host, given by name or IP. Throws `ControlRefusal`. */
   readonly forget: (subject: string) => ForgetStatus;
-  /** What happened after the event `after`, of one subject or of all. */
+  /** Lists the log events with an ID above `after`, optionally only those about `subject`. */
   readonly events: (after: number, subject: string | undefined) => EventsDocument;
-  /** Asks the segment who answers for the address. Rejects with `ControlRefusal`. */
+  /** Sends ARP or NDP probes for the IP and lists who replies. Rejects with `ControlRefusal`. */
   readonly askWire: (ip: Ip) => Promise<WireDocument>;
   readonly logger: Logger;
 };

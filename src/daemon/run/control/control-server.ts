@@ -12,35 +12,31 @@ import { limitConnections } from '../metrics/connection-limit.ts';
 import { AnswerQueue } from './answer-queue.ts';
 
 /**
- * HTTP with JSON on a unix socket, for `lbctl` and `curl --unix-socket`. It has documents, such as `GET /v1/status`, and
- * commands, such as `POST /v1/drain`. The mode of the socket controls access: root and members of the groups `lbctl` and
- * `lbd` may use both.
+ * Serves JSON over HTTP on a unix socket, for `lbctl` and `curl --unix-socket`: documents such as `GET /v1/status`, and commands such
+ * as `POST /v1/drain`. The socket's permissions control access: root and members of the groups `lbctl` and `lbd` may use both.
  */
 
 /** The socket gets mode 0660. */
 const SOCKET_UMASK = 0o117;
 
 export type ControlLimits = {
-  /** When there are more, a new connection replaces an old one. */
+  /** Maximum number of open connections. At the limit, a new connection evicts an old one. */
   readonly connections: number;
-  /** The time from the connection to a complete request. */
+  /** Time allowed from connecting until the request is complete. */
   readonly requestTimeoutMs: number;
-  /** Closes a connection without a byte in either direction for this long, such as one whose client does not read the answer. */
+  /** Closes a connection with no traffic in either direction for this long, such as one whose client does not read the response. */
   readonly idleTimeoutMs: number;
 };
 
 const LIMITS: ControlLimits = { connections: 64, requestTimeoutMs: 5_000, idleTimeoutMs: 10_000 };
 
-/** No command takes a body. lbd reads up to this many bytes of one, and then refuses the request. */
+/** No command takes a body. lbd reads at most this much of one before it rejects the request. */
 const MAX_BODY_BYTES = 1_024;
 
-/**
- * Returns the document, a promise of it, or a generator that makes it in steps and returns it. It may throw or reject with
- * `ControlRefusal`.
- */
+/** Returns the response body, a promise of it, or a generator that builds it in steps. May throw or reject with `ControlRefusal`. */
 type Handler = (query: URLSearchParams) => unknown;
 
-/** The handler of each path. Equal requests for a document that wait for their turn share one call. */
+/** Handlers by URL path. Identical queued requests for a document share one call. */
 export type ControlApi = {
   readonly documents: Readonly<Record<string, Handler>>;
   readonly commands: Readonly<Record<string, Handler>>;
@@ -56,7 +52,7 @@ export class ControlServer {
     this.#path = path;
     this.#logger = logger;
     const requestTimeout = limits.requestTimeoutMs;
-    // By default Node checks for timeouts only every 30 s. A few slow clients could block everybody else for that time.
+    // By default, Node checks timeouts only every 30 s. A few slow clients could block all others for that long.
     const options = { requestTimeout, connectionsCheckingInterval: requestTimeout / 5 };
     this.#server = createServer(options, (request, response) => {
       answer(request, response, api, this.#queue).catch((error: unknown) => {
@@ -66,18 +62,18 @@ export class ControlServer {
       });
     });
     limitConnections(this.#server, limits.connections);
-    // A client may end its side of the connection after the request, as `socat` does. Its answer still has to come.
+    // A client may half-close after the request, as `socat` does, and must still get the response.
     Object.assign(this.#server, { httpAllowHalfOpen: true });
     // One connection must not fill the queue.
     this.#server.maxRequestsPerSocket = 1;
     this.#server.setTimeout(limits.idleTimeoutMs);
-    // The client closed the connection or sent no valid HTTP: nothing to do for lbd.
+    // The client disconnected or sent invalid HTTP.
     this.#server.on('clientError', (_error, socket) => socket.destroy());
   }
 
   /**
-   * Takes over the socket's path. Call this only with the host lock: then an existing socket is left over from a daemon that
-   * has ended. Throws `LbdError` when lbd cannot create the directory or the socket.
+   * Binds the socket, replacing an existing one. Call it only while holding the host lock, which proves that an existing socket is
+   * stale. Throws `LbdError` if the directory or the socket cannot be created.
    */
   async listen(): Promise<void> {
     try {
@@ -85,7 +81,7 @@ export class ControlServer {
       removeLeftOver(this.#path);
       await new Promise<void>((resolve, reject) => {
         this.#server.once('error', reject);
-        // Set the mode by the umask: chmod(2) would follow a symbolic link that user lbd puts in the socket's place.
+        // Set the mode through the umask, because chmod(2) would follow a symlink that user lbd puts in the socket's place.
         const umask = process.umask(SOCKET_UMASK);
         try {
           this.#server.listen(this.#path, () => resolve());
@@ -105,12 +101,12 @@ export class ControlServer {
     this.#admit(groupId(SERVICE_GROUP), groupId(OPERATORS_GROUP));
   }
 
-  /** Gives access to the members of both groups, if these groups exist. */
+  /** Grants socket access to the service group and the operators' group, if they exist. */
   #admit(service: number | undefined, operators: number | undefined): void {
     try {
       if (service !== undefined) lchownSync(this.#path, -1, service);
     } catch {
-      // This process is not root and not in the group: the socket keeps the daemon's own group.
+      // This process is neither root nor in the group, so the socket keeps the process's own group.
     }
     try {
       if (operators !== undefined) shareWithGroup(this.#path, operators);
@@ -125,7 +121,7 @@ export class ControlServer {
   }
 }
 
-/** Removes only a socket: with a typing mistake in the configuration, the path may name any other file. */
+/** Removes the path only if it is a socket, because a typo in the configuration could name any other file. */
 function removeLeftOver(path: string): void {
   const found = lstatSync(path, { throwIfNoEntry: false });
   if (found === undefined) return;
@@ -164,7 +160,7 @@ async function answer(
   respond(response, 405, { error: `${method} is not allowed here` });
 }
 
-/** Resolves at the end of a request with no body or an empty JSON object; rejects for any other. */
+/** Resolves when a request ends with no body or with `{}`. Rejects for any other body. */
 function refuseBody(request: IncomingMessage): Promise<void> {
   return new Promise((resolve, reject) => {
     let text = '';
@@ -182,7 +178,10 @@ function refuseBody(request: IncomingMessage): Promise<void> {
   });
 }
 
-/** Makes the text in the same turn if it can, so that the queue counts the time, and a long one in several turns. */
+/**
+ * Serializes the response. A short one is built in this event loop turn, so the queue measures it. A long one takes several turns,
+ * which are charged afterwards.
+ */
 function jsonOf(handler: Handler, query: string | undefined, queue: AnswerQueue): Promise<Buffer> {
   function* make(body: unknown): Generator<unknown, Buffer> {
     const parts: Buffer[] = [];

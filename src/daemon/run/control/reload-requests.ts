@@ -3,14 +3,14 @@ import { type ReloadDocument, STATUS_VERSION } from '../../types.ts';
 import type { ConfigOrigin } from '../config-origin.ts';
 
 export type ReloadSources = {
-  /** What SIGHUP does. */
+  /** Reloads the configuration, as SIGHUP does. */
   readonly reload: () => void;
   readonly origin: Pick<ConfigOrigin, 'status' | 'warnings' | 'listing'>;
-  /** Undefined on a host without gossip keys. */
+  /** Returns undefined on a host without gossip keys. */
   readonly keys: () => { readonly keyProblem: string | undefined } | undefined;
 };
 
-/** Answers `POST /v1/reload`: reloads as SIGHUP does, and reports the result, which a signal cannot. */
+/** Handles `POST /v1/reload`: reloads as SIGHUP does and, unlike a signal, reports the result. */
 export class ReloadRequests {
   readonly #sources: ReloadSources;
   #isClosed = false;
@@ -19,10 +19,10 @@ export class ReloadRequests {
     this.#sources = sources;
   }
 
-  /** Rejects with `ControlRefusal` while lbd stops: a reload could restart parts that have stopped. */
+  /** Rejects with `ControlRefusal` while lbd is stopping, because a reload could restart stopped controllers. */
   answer(): Promise<ReloadDocument> {
     return new Promise((resolve, reject) => {
-      // Outside of the promise, so that a bug crashes lbd as it does after SIGHUP, and leaves no configuration half applied.
+      // Reload outside the promise, so that a bug crashes lbd, as after SIGHUP, instead of leaving a half-applied configuration.
       setImmediate(() => {
         if (this.#isClosed) reject(new ControlRefusal(409, 'cannot reload: lbd is stopping'));
         else resolve(this.#reload());

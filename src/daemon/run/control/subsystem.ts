@@ -43,7 +43,9 @@ type Sources = {
   readonly reload: () => void;
 };
 
-/** The operator's interfaces: the control socket, metrics and the status page. Status lists the problems of `parts`. */
+/**
+ * Builds the operator's interfaces: the control socket, metrics and the status page. The status lists the problems of the given controllers.
+ */
 export function buildControl(context: ControlContext, sources: Sources, parts: DocumentSources['parts']) {
   const { config, logger, changes } = context;
   const documents = buildDocuments(context, sources, parts);
@@ -81,10 +83,10 @@ export function buildControl(context: ControlContext, sources: Sources, parts: D
       await server.listen();
       metrics?.start();
       logger.onWarning(() => problemLog.warned());
-      // For the warnings of the start.
+      // Cover the warnings that were logged during startup.
       problemLog.warned();
     },
-    /** What ends while lbd stops is no news. */
+    /** Call it when shutdown begins. Problems that end during shutdown are not worth logging. */
     quiesce(): void {
       problemLog.close();
       reloads.close();
@@ -149,7 +151,7 @@ function controlHost(
     drain: async (command) => {
       hosts.drain.set(command === 'drain');
       gossip.service()?.drainChanged();
-      // Plan at once: the answer says what stays here.
+      // Reconcile now, because the response lists the VIPs that stay on this host.
       planner.planNow();
       await hosts.drain.save();
     },

@@ -24,14 +24,14 @@ const DEFAULT_STATE_DIRECTORY = '/var/lib/lbd';
 
 export type CleanupOptions = {
   readonly configFile: string;
-  /** Also set the ARP sysctls back to what they were before lbd. */
+  /** Also restore the ARP sysctls to their values from before lbd changed them. */
   readonly sysctls: boolean;
 };
 
 /**
- * Removes everything that lbd put on this host, which the kernel's own tag shows. Works without the daemon, and needs the
- * configuration only for the path of the state directory. Prints a line for each thing. Resolves with the exit status: 1 when
- * something of lbd's could not be removed. A link that somebody else also uses stays, which is no failure.
+ * `lbd cleanup`: removes everything that is tagged as lbd's in the kernel, and prints a line for each item. Needs no daemon, and
+ * reads the configuration only for the state directory. Resolves with the exit status: 1 if a removal failed. A link that another
+ * program also uses is kept, which is not a failure.
  */
 export async function cleanup(options: CleanupOptions): Promise<number> {
   const pid = await hostLockHolder();
@@ -52,11 +52,11 @@ async function removeFromKernel(directory: string): Promise<Removed> {
   const rtnetlink = new Rtnetlink({ logger: SILENT_LOGGER, onChange: () => {} });
   try {
     const observed = await rtnetlink.start();
-    // Remove links first: the addresses on them go as well and need no requests of their own.
+    // Remove links first, because that also removes their addresses.
     const links = await removeLinks(rtnetlink, observed, managedAddresses);
     const addresses = await removeAddresses(rtnetlink, observed, managedAddresses, links.gone);
     const routing = await cleanUpSourceRouting();
-    // They go with the link, which was named above.
+    // These rules and routes belong to the link, so they get a line only if no link was listed.
     if (routing.bypasses > 0 && links.found === 0)
       process.stdout.write('removed the rules and routes for aggregates\n');
     const source = await removeSourceLink(rtnetlink, observed, addresses.found);
@@ -76,8 +76,8 @@ async function removeFromKernel(directory: string): Promise<Removed> {
 type Removed = { readonly found: number; readonly failures: number };
 
 /**
- * Removes the links of virtual addresses with everything on them. A link that somebody else also uses stays, but lbd's
- * addresses on it do not.
+ * Removes the links that hold routed VIPs. A link that another program also uses is kept, and only lbd's routes and addresses are
+ * removed from it.
  */
 async function removeLinks(
   rtnetlink: Rtnetlink,
@@ -111,7 +111,7 @@ async function removeLinks(
   return { found: links.length, failures, gone };
 }
 
-/** Like the anchor, the link belongs to layer 2 VIPs, so it gets a line only when none of them was listed. */
+/** The source link, like the anchor address, only supports layer 2 VIPs. It gets a line only if no VIP was listed. */
 async function removeSourceLink(rtnetlink: Rtnetlink, observed: Observed, vips: number): Promise<Removed> {
   const link = observed.links.values().find(isSourceLink);
   if (link === undefined) return { found: 0, failures: 0 };
@@ -124,7 +124,7 @@ async function removeSourceLink(rtnetlink: Rtnetlink, observed: Observed, vips: 
   return { found: 1, failures: 0 };
 }
 
-/** Removes the routes that lbd made over a link that stays, in any table. Returns how many it could not remove. */
+/** Removes lbd's routes, in all tables, over a link that is kept. Returns the number of failures. */
 async function removeRoutes(link: Link): Promise<number> {
   const protocol = routeProtocolOf(link);
   if (protocol === undefined) return 0;
@@ -152,7 +152,7 @@ async function removeRoutes(link: Link): Promise<number> {
   }
 }
 
-/** Lists at most this many addresses, and counts the others. */
+/** Output lists at most this many addresses per link, and counts the rest. */
 const LISTED_MAX = 20;
 
 function listed(addresses: readonly string[]): string {
@@ -175,7 +175,7 @@ async function removeAddresses(
   const nameOf = ({ ifIndex }: KernelAddress) => observed.links.get(ifIndex)?.name ?? `interface ${ifIndex}`;
   const promotions = allowPromotions(found, nameOf);
   const ours = found.filter((address) => promotions.get(nameOf(address))?.ok !== false);
-  // Remove the anchors last: the kernel may remove the addresses beside an anchor together with it.
+  // Remove the anchors last, because the kernel may remove an anchor's secondary addresses with it.
   const outcomes = await rtnetlink.apply([...ours, ...anchors].map(toRemoval));
   let failures = found.length - ours.length;
   for (const [nic, promotion] of promotions) {
@@ -188,7 +188,7 @@ async function removeAddresses(
   for (const [index, address] of ours.entries()) {
     const outcome = outcomes[index];
     const what = `${address.ip}/${address.prefixLength} from ${nameOf(address)}`;
-    // An address that expired meanwhile is gone as well.
+    // EADDRNOTAVAIL means that the address has expired meanwhile.
     if (outcome?.ok === true || outcome?.errno === 'EADDRNOTAVAIL') {
       process.stdout.write(`removed ${what}\n`);
       continue;
@@ -200,7 +200,9 @@ async function removeAddresses(
   return { found: found.length, failures };
 }
 
-/** Prepares each NIC where lbd may remove the primary address of a subnet: the kernel must keep the other addresses there. */
+/**
+ * Enables `promote_secondaries` on each NIC where a VIP may be its subnet's primary address, so that the other addresses survive its removal.
+ */
 function allowPromotions(
   addresses: readonly KernelAddress[],
   nameOf: (address: KernelAddress) => string,
@@ -209,7 +211,7 @@ function allowPromotions(
   return new Map([...new Set(shared.map(nameOf))].map((nic) => [nic, allowPromotion(nic)]));
 }
 
-/** Restores the sysctls. Returns how many it could not write. */
+/** Returns the number of sysctls that could not be restored. */
 function restoreSysctls(directory: string): number {
   let failures = 0;
   for (const write of planRestore(loadSysctlsBefore(directory), readPlace)) {

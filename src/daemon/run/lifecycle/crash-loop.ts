@@ -3,37 +3,32 @@ import { type Environment, remember, remembered, runtimeFile } from '../../../sy
 import { pause } from './restart-backoff.ts';
 
 /**
- * Delays an lbd that crashes again and again, by a bug, a signal or a lack of memory. Without the delay, systemd would start
- * it twenty times a second.
+ * Backs off when lbd crashes repeatedly (a bug, a signal, out of memory). Otherwise systemd would restart it twenty times a second.
  *
- * lbd notes each start, and removes the notes when it ends in order. So notes that exist at a start come from crashes. The
- * first restarts are immediate, so that no address is missed. From the fifth start within a minute, lbd waits before it
- * starts: 1 s, then twice as long each time, at most 10 s and never more than a third of the addresses' lifetime. So even an
- * lbd that works only for a moment renews them. A change of the configuration or a stop ends the wait.
+ * lbd records each start in a file that a clean exit removes, so records found at startup mean crashes. The first restarts are
+ * immediate, so that no VIP is lost. From the fifth start within a minute, the delay doubles from 1 s to 10 s. It never exceeds a
+ * third of the VIP lifetime, so even a short-lived lbd renews them. A configuration change or a stop ends the delay.
  */
 
 const WITHIN_MS = 60_000;
 const STARTS_AT_ONCE = 4;
 const FIRST_PAUSE_MS = 1_000;
 const LONGEST_PAUSE_MS = 10_000;
-/** More notes would not change the pause. */
+/** More records would not lengthen the delay. */
 const NOTES_MAX = 10;
 
 export type CrashLoopOptions = {
-  /** Files and directories whose change ends the pause. */
+  /** A change to any of these files or directories ends the delay. */
   readonly watched: readonly string[];
-  /** The lifetime of local addresses; 0 when they are permanent. */
+  /** The kernel lifetime of layer 2 VIPs, or 0 if they are permanent. */
   readonly lifetimeMs: number;
-  /** The time now, by a clock that continues from one process to the next. */
+  /** The current time, on a clock that is continuous across processes. */
   readonly nowMs: number;
-  /** Called before the pause. */
+  /** Called before the delay begins. */
   readonly onPause: (crashes: number, pauseMs: number) => void;
 };
 
-/**
- * Notes this start, and waits if earlier ones crashed. Resolves with `stopped` when SIGTERM came during the wait, else with
- * `start`; never rejects.
- */
+/** Records this start, and waits if earlier ones crashed. Resolves with `stopped` if SIGTERM arrived during the wait. Never rejects. */
 export async function beforeStart(
   options: CrashLoopOptions,
   environment: Environment,
@@ -43,7 +38,7 @@ export async function beforeStart(
   const { nowMs, lifetimeMs, watched } = options;
   const crashed = notesOf(remembered(file)).filter((atMs) => atMs <= nowMs && nowMs - atMs < WITHIN_MS);
   const pauseMs = pauseBefore(crashed.length, lifetimeMs);
-  // A failed write does not matter: after a kill, lbd must not wait because a disk is full.
+  // Ignore a failed write: a full disk must not delay the restart after a kill.
   remember(file, [...crashed, nowMs].slice(-NOTES_MAX));
   if (pauseMs === 0) return 'start';
   options.onPause(crashed.length, pauseMs);
@@ -53,18 +48,18 @@ export async function beforeStart(
   return 'stopped';
 }
 
-/** lbd ends on request, or for a reason that it can name: forget earlier crashes. */
+/** Forgets earlier crashes. Call it when lbd exits on request or with a known error. */
 export function endedInOrder(environment: Environment): void {
   const file = notesFile(environment);
   if (file === undefined) return;
   try {
     rmSync(file, { force: true });
   } catch {
-    // The notes that stay may cause a pause later.
+    // At worst, the stale records delay a later start.
   }
 }
 
-/** How long to wait before a start after this many crashes within a minute, in ms. */
+/** The startup delay in ms after this many crashes within a minute. */
 export function pauseBefore(crashes: number, lifetimeMs: number): number {
   if (crashes < STARTS_AT_ONCE) return 0;
   const longestMs = lifetimeMs > 0 ? Math.min(LONGEST_PAUSE_MS, lifetimeMs / 3) : LONGEST_PAUSE_MS;

@@ -4,22 +4,21 @@ import { type Environment, remember, remembered, runtimeFile } from '../../../sy
 import { pause } from './restart-backoff.ts';
 
 /**
- * Delays an lbd that cannot start. Without the delay, systemd would start it twenty times a second.
+ * Backs off when lbd cannot start. Otherwise systemd would restart it twenty times a second.
  *
- * After a first failure the process ends at once, so that `systemctl start` reports it at once. If the start before failed in
- * the same way, the process waits before it ends: 1 s, then twice as long each time, at most 10 s. A change of the
- * configuration or a stop ends the wait.
+ * After a first failure the process exits at once, so that `systemctl start` reports it without delay. If the same failure repeats,
+ * the process waits before it exits, doubling from 1 s to 10 s. A configuration change or a stop ends the wait.
  */
 
 const FIRST_PAUSE_MS = 1_000;
 const LONGEST_PAUSE_MS = 10_000;
 
-/** A failure, and how often it has come in a row. */
+/** The hash of a failure's text, and how many times in a row it has occurred. */
 type Memory = { readonly failure: string; readonly times: number };
 
 /**
- * Call this after printing the failure; it waits if the same failure came before. A change in the files and directories of
- * `watched` may help, and ends the wait. Resolves with `stopped` when SIGTERM came, else with `failed`; never rejects.
+ * Waits if the previous start had the same failure. Call it after printing the failure. A change to the `watched` files or
+ * directories ends the wait. Resolves with `stopped` if SIGTERM arrived. Never rejects.
  */
 export async function afterFailedStart(
   failure: string,
@@ -31,29 +30,29 @@ export async function afterFailedStart(
   const known = remembered(file);
   const hash = createHash('sha256').update(failure).digest('hex');
   const times = isMemory(known) && known.failure === hash ? known.times + 1 : 1;
-  // If lbd cannot save the failure, it cannot tell a first one from a repeated one: wait as long as for a repeated one.
+  // If the failure cannot be saved, repeats cannot be detected, so use the maximum delay.
   const pauseMs = remember(file, { failure: hash, times }) ? pauseAfter(times) : LONGEST_PAUSE_MS;
   if (pauseMs === 0) return 'failed';
   const status = `cannot start; retrying in ${pauseMs / 1_000} s, or when the configuration changes`;
   const outcome = await pause({ pauseMs, status, watched }, environment);
   if (outcome === 'over') return 'failed';
-  // Somebody stopped or restarted lbd on purpose: report the next failure at once.
+  // An operator stopped or restarted lbd, so report the next failure without delay.
   forgetFailedStarts(environment);
   return 'stopped';
 }
 
-/** lbd has started: forget earlier failures. */
+/** Resets the backoff. Call it after a successful start. */
 export function forgetFailedStarts(environment: Environment): void {
   const file = memoryFile(environment);
   if (file === undefined) return;
   try {
     rmSync(file, { force: true });
   } catch {
-    // The file that stays may cause a pause later.
+    // At worst, the stale file delays a later exit.
   }
 }
 
-/** How long to wait when the same start failed this many times in a row, in ms. */
+/** The delay in ms after the same failure has occurred this many times in a row. */
 export function pauseAfter(times: number): number {
   return times <= 1 ? 0 : Math.min(FIRST_PAUSE_MS * 2 ** (times - 2), LONGEST_PAUSE_MS);
 }

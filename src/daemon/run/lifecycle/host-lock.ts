@@ -13,26 +13,26 @@ import { RawSocket } from '../../../sys/sockets/socket.ts';
 import { isSystemError } from '../../../sys/system-error.ts';
 
 /**
- * Allows one lbd per host. Two would fight over the same tagged addresses, whatever sockets and directories they are
- * configured with, so the lock belongs to the network namespace. It has two parts, and both end with the process:
+ * Allows only one lbd per host. Two would fight over the same tagged addresses, whatever their configuration, so the lock is per
+ * network namespace. It has two parts, both released when the process exits:
  *
- *   file    a lock on one byte of a file that only root and user lbd can open. The number of the network namespace selects
+ *   file    a lock on one byte of a file that only root and user lbd can open. The network namespace's inode selects
  *           the byte, because several namespaces may share a file system.
- *   socket  an abstract unix socket. It is the only lock of lbd 0.1.0, and an lbd in a container with another file system
- *           sees it, too. Any local user can take its name, and so can a container with the host's network. So it counts only
- *           if its process belongs to root or user lbd and answers with its pid, as every lbd does.
+ *   socket  an abstract unix socket. It is the only lock of lbd 0.1.0, and is also visible to an lbd in a container with another
+ *           file system. Any local user or host-network container can bind its name, so it counts only if its process
+ *           belongs to root or user lbd and replies with its pid, as every lbd does.
  */
 export type HostLockPlace = {
   readonly file: string;
-  /** The name of the abstract socket, without the NUL. */
+  /** The name of the abstract socket, without the leading NUL. */
   readonly socket: string;
 };
 
 const PLACE: HostLockPlace = { file: '/var/lib/lbd/host-lock', socket: 'lbd.host-lock' };
 
-/** The most clients of the socket at once. lbd closes further connections without an answer. */
+/** Maximum number of concurrent clients of the lock socket. Further connections are closed without a reply. */
 const ASKING_MAX = 16;
-/** A running lbd answers at once. What gives no answer for this long is no running lbd. */
+/** A running lbd replies at once, so a listener that is silent for this long is not lbd. */
 const ANSWER_MS = 1_000;
 const ASK_AGAIN_MS = 10;
 /** Longer than any pid. */
@@ -40,12 +40,12 @@ const LONGEST_ANSWER = 16;
 
 export type HostLock = { release(): Promise<void> };
 
-/** A process; `pid` is 0 when it is in another PID namespace. */
+/** `pid` is 0 if the process is in another PID namespace. */
 type Process = { readonly pid: number; readonly uid: number };
-/** The process that listens on the socket, and what it answered. */
+/** The process that listens on the lock socket, and its reply. */
 type Holder = { readonly process: Process; readonly answer: string };
 
-/** Takes the lock. Throws `LbdError` `host-lock.held` with the pid of the process that has it. `place` is for tests. */
+/** Acquires the lock. Throws `LbdError` `host-lock.held` with the holder's pid if another lbd has it. Tests override `paths`. */
 export async function takeHostLock(logger: Logger, place = PLACE): Promise<HostLock> {
   const file = openLockFile(place.file, logger);
   try {
@@ -59,7 +59,7 @@ export async function takeHostLock(logger: Logger, place = PLACE): Promise<HostL
   }
 }
 
-/** The pid of the lbd that runs on this host, 0 when that is in another PID namespace; undefined when none runs. */
+/** The pid of the lbd that runs on this host: 0 if it is in another PID namespace, undefined if none runs. */
 export async function hostLockHolder(place = PLACE): Promise<number | undefined> {
   const pid = fileHolder(place.file);
   if (pid !== undefined) return pid;
@@ -67,7 +67,7 @@ export async function hostLockHolder(place = PLACE): Promise<number | undefined>
   return holder !== undefined && isLbd(holder, place.file) ? holder.process.pid : undefined;
 }
 
-/** Opens the lock file. Undefined when that fails, as on a read-only disk: then the socket is the only lock. */
+/** Returns undefined on failure, as on a read-only disk. The socket is then the only lock. */
 function openLockFile(path: string, logger: Logger): number | undefined {
   try {
     makeDirectory(dirname(path), 0o750);
@@ -96,11 +96,11 @@ function namespaceNumber(): number {
   return statSync('/proc/self/ns/net').ino;
 }
 
-/** Listens on the abstract socket. Undefined when a process that is no lbd has the name; throws when an lbd has it. */
+/** Listens on the abstract socket. Throws if another lbd has bound the name, and returns undefined if any other process has. */
 async function takeName(place: HostLockPlace, logger: Logger): Promise<Server | undefined> {
   const server = createServer((socket) => {
     socket.on('error', () => socket.destroy());
-    // Not `end()` alone: a client that never closes its side would hold the socket, and `release()`, for ever.
+    // Also destroy the socket. Otherwise a client that never closes its side would block `release()` forever.
     socket.end(`${process.pid}\n`, () => socket.destroy());
   });
   server.maxConnections = ASKING_MAX;
@@ -113,7 +113,7 @@ async function takeName(place: HostLockPlace, logger: Logger): Promise<Server | 
     logger.warn({ socket: `@${place.socket}`, ...holder?.process }, 'host-lock.name-taken');
     return undefined;
   }
-  // Without free file descriptors, clients get no answer, but lbd still holds the lock.
+  // Ignore accept errors. Without free file descriptors clients get no reply, but lbd still holds the lock.
   server.on('error', () => {});
   server.unref();
   return server;
@@ -140,7 +140,7 @@ function held(pid: number): LbdError {
   );
 }
 
-/** Asks the process that listens on an abstract socket; undefined when there is none. */
+/** Queries the process that listens on an abstract socket. Returns undefined if there is none. */
 async function socketHolder(name: string): Promise<Holder | undefined> {
   const address = sockaddrUnix(`@${name}`);
   assert(address !== undefined, 'the name of a socket fits into its address');
@@ -153,19 +153,19 @@ async function socketHolder(name: string): Promise<Holder | undefined> {
       const process = credentials(socket.option(SOL_SOCKET, SO_PEERCRED, 12));
       holder = { process, answer: await answerOf(socket.release(), deadline - performance.now()) };
     } catch (error) {
-      // EAGAIN: too many others are asking.
+      // EAGAIN means that the listen backlog is full, so retry.
       if (!isSystemError(error, 'EAGAIN')) return undefined;
     } finally {
       socket.close();
     }
-    // lbd closes connections beyond a limit without an answer.
+    // Retry after an empty reply, because lbd closes connections beyond its limit.
     if (holder !== undefined && holder.answer !== '') return holder;
     await new Promise((resolve) => setTimeout(resolve, ASK_AGAIN_MS));
   } while (performance.now() < deadline);
   return holder;
 }
 
-/** What the other side says until it closes the connection, says too much, or the time is over. Closes `fd`. */
+/** Reads until the peer closes, sends too much, or times out. Closes `fd`. */
 function answerOf(fd: number, limitMs: number): Promise<string> {
   const socket = new Socket({ fd, readable: true, writable: false });
   return new Promise((resolve) => {
@@ -183,16 +183,13 @@ function answerOf(fd: number, limitMs: number): Promise<string> {
   });
 }
 
-/** struct ucred, unix(7). */
+/** Decodes struct ucred (unix(7)). */
 function credentials(bytes: Uint8Array): Process {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   return { pid: view.getInt32(0, true), uid: view.getUint32(4, true) };
 }
 
-/**
- * Whether the process answered as lbd does, and belongs to root, to this user, or to the owner of the lock file's directory,
- * which is user lbd.
- */
+/** Whether the process replied with its pid, and belongs to root, to this user, or to user lbd (the owner of the lock file's directory). */
 function isLbd({ process: { pid, uid }, answer }: Holder, file: string): boolean {
   const [, digits] = /^(\d+)\n$/.exec(answer) ?? [];
   if (digits === undefined || (pid > 0 && !pidsOf(pid).includes(digits))) return false;
@@ -200,7 +197,7 @@ function isLbd({ process: { pid, uid }, answer }: Holder, file: string): boolean
   return uid === 0 || uid === process.geteuid?.() || uid === owner;
 }
 
-/** The pids of a process: ours for it, and its own if it is in a PID namespace of a container. */
+/** All pids of a process: in our PID namespace, and in any nested one, such as a container's. */
 function pidsOf(pid: number): readonly string[] {
   try {
     const [, pids = ''] = /^NSpid:\s*(.*)$/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8')) ?? [];

@@ -6,35 +6,33 @@ import { sockaddrUnix } from '../../../sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../sys/sockets/socket.ts';
 
 /**
- * Writes log lines to journald with fields to find them by: its native protocol
- * (https://systemd.io/JOURNAL_NATIVE_PROTOCOL/), one datagram for an entry.
+ * Writes log entries with searchable fields to journald, one datagram each (https://systemd.io/JOURNAL_NATIVE_PROTOCOL/). Never blocks.
  *
- * Nothing here blocks. Lines that the socket does not take go to stderr, which journald reads as well, with the priority
- * before the line (sd-daemon(3)). The last lines of a process go there, too: journald looks up the unit of a datagram's
- * sender, and finds none once the process is gone.
+ * Entries that the socket does not accept go to stderr with a priority prefix (sd-daemon(3)), where journald also reads them. So do
+ * the last lines of a process, because journald cannot look up the unit of a datagram's sender once the process has exited.
  */
 const JOURNAL_SOCKET = '/run/systemd/journal/socket';
-/** Entries that are sent in one turn of the event loop, so that other work is not delayed. */
+/** Maximum number of entries sent per event loop turn, so that other work is not delayed. */
 const ENTRIES_PER_TURN = 64;
-/** The most entries that wait for the socket. Further ones go to stderr. */
+/** Maximum number of entries queued for the socket. Further entries go to stderr. */
 export const WAITING_MAX = 4_096;
-/** journald takes 1,024 fields of an entry (ENTRY_FIELD_COUNT_MAX); some are not of subjects. */
+/** journald accepts 1,024 fields per entry (ENTRY_FIELD_COUNT_MAX). The rest are reserved for fixed fields such as MESSAGE. */
 const SUBJECTS_MAX = 1_016;
 
-/** As in syslog(3). */
+/** Priority numbers of syslog(3). */
 const PRIORITIES: Readonly<Record<LogLevel, number>> = { error: 3, warn: 4, info: 6, debug: 7 };
 
 export type JournalEntry = {
   readonly level: LogLevel;
   readonly event: string;
-  /** One line, with its end. */
+  /** The text, including its trailing newline. */
   readonly line: string;
   readonly subjects: LogSubjects;
 };
 
 type Stderr = { readonly write: (line: string) => void };
 
-/** Whether stderr is a stream to journald: $JOURNAL_STREAM has its device and inode (systemd.exec(5)). */
+/** Whether stderr is connected to journald, in which case $JOURNAL_STREAM has its device and inode (systemd.exec(5)). */
 export function isJournal(stream: string | undefined, fd = 2): boolean {
   if (stream === undefined || stream === '') return false;
   try {
@@ -45,7 +43,7 @@ export function isJournal(stream: string | undefined, fd = 2): boolean {
   }
 }
 
-/** A line for stderr; where journald reads it, with its priority. */
+/** Formats a line for stderr, with a priority prefix if journald reads it. */
 export function stderrLine(level: LogLevel, text: string): string {
   return `${isJournal(process.env['JOURNAL_STREAM']) ? `<${PRIORITIES[level]}>` : ''}${text}\n`;
 }
@@ -69,14 +67,14 @@ export class JournalWriter {
     this.#turn ??= setImmediate(() => this.#send());
   }
 
-  /** Writes all waiting entries to stderr. */
+  /** Writes all queued entries to stderr. */
   flush(): void {
     clearImmediate(this.#turn);
     this.#turn = undefined;
     for (const entry of this.#waiting.splice(0)) this.#writeToStderr(entry);
   }
 
-  /** The process ends soon: from now on, all lines go to stderr. */
+  /** Sends all further lines to stderr. Call it when the process is about to exit. */
   ending(): void {
     this.#isEnding = true;
     this.flush();
@@ -89,7 +87,7 @@ export class JournalWriter {
     for (let next = 0; next < entries.length; ) {
       const { sent, failure } = this.#trySend(datagrams.slice(next));
       next += sent;
-      // An entry that is too large is refused alone: the socket takes those behind it.
+      // EMSGSIZE affects only the oversized entry. The socket still accepts those after it.
       const refused = entries.slice(next, failure === 'EMSGSIZE' ? next + 1 : undefined);
       for (const entry of refused) this.#writeToStderr(entry);
       next += refused.length;
@@ -101,7 +99,7 @@ export class JournalWriter {
       this.#socket ??= new RawSocket(AF_UNIX, SOCK_DGRAM);
       return this.#socket.sendMany(datagrams);
     } catch {
-      // Without journald's socket lbd goes on, and stderr takes the lines.
+      // If journald's socket is unavailable, the lines go to stderr.
       return { sent: 0, failure: undefined };
     }
   }
@@ -123,7 +121,7 @@ function datagramOf({ level, event, line, subjects }: JournalEntry): Uint8Array 
     'SYSLOG_IDENTIFIER=lbd',
     `PRIORITY=${PRIORITIES[level]}`,
     `LBD_EVENT=${event}`,
-    // A line break would begin another field.
+    // A newline in a value would start another field.
     ...found.filter((field) => !field.includes('\n')).slice(0, SUBJECTS_MAX),
   ];
   return Buffer.from(`${fields.join('\n')}\n`);

@@ -13,24 +13,24 @@ import { RecentPauses } from '../../state/recent-pauses.ts';
 import { isJournal, JournalWriter } from './journal-writer.ts';
 import { StderrWriter } from './stderr-writer.ts';
 
-/** The buffer for a slow reader of stderr. When it is full, lbd drops lines instead of using more memory. */
+/** Buffer size for a slow reader of stderr. When it is full, lbd drops lines instead of using more memory. */
 const BUFFER_BYTES = 1 << 20;
 
 export type DaemonLogger = Logger & {
-  /** Every event of this process, also those below the log level. */
+  /** The recent events of this process, including those below the log level. */
   readonly memory: EventMemory;
   configure(config: LogConfig): void;
-  /** Sets the function to call after each warning or error that is not just counted. */
+  /** Sets a listener for each warning or error that is logged, as opposed to suppressed as a repeat. */
   onWarning(listener: () => void): void;
-  /** Call this when the process is about to end: journald cannot find the unit of a process that is gone. */
+  /** Switches to stderr. Call it before exiting, because journald cannot find the unit of a process that has exited. */
   ending(): void;
-  /** Writes the summaries and the lines that are still buffered. Call this last, before the process ends. */
+  /** Writes pending summaries of repeats and all buffered lines. Call it last, before the process exits. */
   flush(): void;
 };
 
 /**
- * One line for each event, to journald where stderr leads there (`journalSocket` is for tests), else on stderr. Never blocks
- * the event loop on a slow reader. Warnings that repeat are summarised (`repeats.ts`).
+ * Logs one line per event: to journald if stderr is connected to it, else to stderr. Never blocks on a slow reader. Repeated warnings
+ * are summarised (`repeats.ts`). Tests override `journalSocket`.
  */
 export function createLogger(config: LogConfig, journalSocket?: string): DaemonLogger {
   const stderr = new StderrWriter(BUFFER_BYTES);
@@ -39,7 +39,7 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
     : undefined;
   const memory = new EventMemory(bootTimeMs, new Date().toISOString());
   let { format } = config;
-  // pino writes at once, and nothing below its level.
+  // pino writes the line here synchronously, or not at all if it is below the log level.
   let json = '';
   const log = pino(
     {

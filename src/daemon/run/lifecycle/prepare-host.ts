@@ -3,7 +3,7 @@ import { missingCapabilities } from '../../../sys/capabilities.ts';
 import { makeDirectory } from '../../../sys/files/directory.ts';
 import type { DaemonLogger } from './logger.ts';
 
-/** Throws `LbdError` when a capability is missing: without it, lbd could not add or probe any address. */
+/** Throws `LbdError` if lbd lacks a capability that it needs to add or probe addresses. */
 export function requireCapabilities(): void {
   const missing = missingCapabilities();
   if (missing.length === 0) return;
@@ -14,7 +14,7 @@ export function requireCapabilities(): void {
   );
 }
 
-/** Creates the state directory. On failure lbd goes on without: it must serve addresses even on a full or read-only disk. */
+/** A failure is only logged, because lbd must serve VIPs even on a full or read-only disk. */
 export function makeStateDirectory(path: string, logger: DaemonLogger): void {
   try {
     makeDirectory(path, 0o750);

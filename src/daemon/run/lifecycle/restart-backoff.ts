@@ -5,21 +5,21 @@ import type { Environment } from '../../../sys/files/runtime-file.ts';
 import { ServiceNotifier } from '../../../sys/sd-notify.ts';
 
 /**
- * The wait of an lbd that failed before. The systemd unit always starts lbd again at once, because after a kill every
- * millisecond counts. So lbd itself has to wait: `failed-start.ts` and `crash-loop.ts` decide when.
+ * The delay after repeated failures. The systemd unit always restarts lbd at once, because every millisecond counts after a kill. So
+ * lbd must back off by itself; `failed-start.ts` and `crash-loop.ts` decide when.
  */
 
 const POLL_EVERY_MS = 250;
 
 export type Pause = {
   readonly pauseMs: number;
-  /** The text for `systemctl status`, which shows nothing else about an lbd that is not ready. */
+  /** The text for `systemctl status`, which shows nothing else until lbd is ready. */
   readonly status: string;
-  /** Files and directories whose change may help, and therefore ends the pause. */
+  /** A change to any of these files or directories may fix the failure, so it ends the delay. */
   readonly watched: readonly string[];
 };
 
-/** Resolves with `stopped` when SIGTERM came, else with `over`; never rejects. */
+/** Waits out the delay. Resolves with `stopped` if SIGTERM arrived, else with `over`. Never rejects. */
 export async function pause(options: Pause, environment: Environment): Promise<'over' | 'stopped'> {
   const notify = notifyServiceManager(options.status, environment);
   const outcome = await untilChange(options.watched, options.pauseMs);
@@ -56,7 +56,7 @@ function untilChange(watched: readonly string[], pauseMs: number): Promise<'over
   });
 }
 
-/** Changes when one of the files changes, or a file in one of the directories. */
+/** Returns a string that changes when any of the files, or any file in the directories, changes. */
 function fingerprint(paths: readonly string[]): string {
   return paths.flatMap((path) => [path, ...entriesOf(path)].map(stamp)).join('\n');
 }

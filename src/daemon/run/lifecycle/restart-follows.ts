@@ -5,16 +5,15 @@ import { type QueuedJobs, queuedJobs } from '../../../sys/systemd-jobs.ts';
 export const UNIT = 'lbd.service';
 
 /**
- * Whether systemd starts the service again after the current stop. `serviceResult` is what ExecStopPost gets as
- * $SERVICE_RESULT.
+ * Whether systemd will start the service again after the current stop. `serviceResult` is ExecStopPost's $SERVICE_RESULT.
  *
- *   job of the unit       $SERVICE_RESULT     lbd comes back
+ *   job of the unit       $SERVICE_RESULT     lbd restarts
  *   restart, start        any                 yes: systemctl restart, an upgrade, a start during the stop
  *   stop                  any                 no: systemctl stop, a shutdown, even if systemd had to kill lbd
  *   none, or unknown      not "success"       yes, by Restart=always: killed, crashed, hung
- *   none, or unknown      "success", absent   no: ended by hand, or not called by systemd at all
+ *   none, or unknown      "success", absent   no: stopped by hand, or not run by systemd at all
  *
- * If this is wrong and nothing starts, the kernel removes the addresses within seconds, when their lifetime ends.
+ * If the expected restart does not come, the kernel removes the VIPs within seconds, when their lifetime expires.
  */
 export function restartFollows(serviceResult: string | undefined, jobs: QueuedJobs): boolean {
   const types = jobs.kind === 'known' ? jobs.types : [];
@@ -23,10 +22,10 @@ export function restartFollows(serviceResult: string | undefined, jobs: QueuedJo
   return serviceResult !== undefined && serviceResult !== '' && serviceResult !== 'success';
 }
 
-/** The job types that end in a running service. While a restart stops the old process its job still says `restart`. */
+/** The job types that result in a running service. While a restart stops the old process, its job type is still `restart`. */
 const STARTING_JOBS: ReadonlySet<string> = new Set(['restart', 'try-restart', 'start', 'reload-or-start']);
 
-/** The same for an lbd that was just told to stop. */
+/** Whether systemd will restart this process, which has just received a stop signal. */
 export function isRestart(environment: Environment, logger: Pick<Logger, 'warn'>): boolean {
   if (environment['NOTIFY_SOCKET'] === undefined) return false;
   const jobs = queuedJobs(UNIT);

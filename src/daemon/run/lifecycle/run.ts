@@ -21,31 +21,30 @@ import { UNIT } from './restart-follows.ts';
 
 /** How often lbd updates its line in `systemctl status`. */
 const SUMMARY_EVERY_S = 5;
-/** By then lbd has listed and set up everything, and the memory that this took is garbage. */
+/** Delay of the first garbage collection. By then, startup is complete and its temporary memory is garbage. */
 const STARTED_MS = 4_000;
-/** Hosts that started together should not pause for their collections at the same time. */
+/** Random extra delay, so that hosts that started together do not pause for garbage collection at the same time. */
 const SPREAD_MS = 1_000;
-/** This long after a collection, most of what was collected is free memory. */
+/** This long after a garbage collection, most of the collected memory is free and can be returned to the kernel. */
 const COLLECTED_MS = 1_000;
-/** The last writes after a burst of work are done, and what they needed can go as well. */
+/** Memory is returned again after this long, when the last writes of a burst of work have finished. */
 const AT_REST_MS = 15_000;
 
 export type RunOptions = {
   readonly configFile: string;
-  /** Somebody runs lbd in a terminal: remove the addresses whenever it stops. */
+  /** lbd runs in a terminal, so remove the VIPs whenever it stops. */
   readonly foreground: boolean;
 };
 
 /**
- * Runs the daemon: configuration, start, signals, stop. Resolves with the exit status: 0 after a requested stop, 1 when lbd
- * could not start.
+ * Runs the daemon and handles its signals. Resolves with the exit status: 0 after a requested stop, 1 if lbd could not start.
  *
- *   SIGTERM  stops; addresses stay, because a restart may follow. `lbd cleanup` or the end of their lifetime removes them
- *   SIGINT   stops and removes the addresses at once, as a user at a terminal expects
- *   SIGHUP   reads the configuration again; an invalid one changes nothing
+ *   SIGTERM  stops and keeps the VIPs, because a restart may follow. `lbd cleanup` or the expiry of their lifetime removes them
+ *   SIGINT   stops and removes the VIPs at once, as a user at a terminal expects
+ *   SIGHUP   reloads the configuration; an invalid one changes nothing
  */
 export async function run(options: RunOptions): Promise<number> {
-  // The name in ps, top and pgrep. Without it, every Node program is called MainThread.
+  // The name in ps, top and pgrep. Otherwise every Node program is called MainThread.
   process.title = 'lbd';
   const opened = await openConfig(options.configFile);
   printProblems(opened.ok ? opened.value.loaded.warnings : opened.error);
@@ -63,7 +62,7 @@ export async function run(options: RunOptions): Promise<number> {
   return outcome === 'stopped' ? 0 : 1;
 }
 
-/** Runs the daemon until somebody stops it. If it cannot start, prints the reason and resolves with it. */
+/** Runs the daemon until a stop signal arrives. If it cannot start, logs the reason and resolves with it. */
 async function serve(
   options: RunOptions,
   source: ConfigSource,
@@ -102,15 +101,15 @@ async function serve(
   } catch (error) {
     return startFailed(error, logger);
   }
-  // Handle SIGHUP before the start, or the signal would end the process. A reload during the start then applies to it.
+  // Install the handler before the start, or SIGHUP would kill the process. A reload during startup is then applied too.
   process.on('SIGHUP', onHangup);
-  // Handle a stop during the start as well, so that lbd still tells the other hosts.
+  // Handle a stop signal during startup too, so that lbd still notifies the other hosts.
   const stop = listenForStop();
   try {
     await daemon.start();
   } catch (error) {
     const failure = startFailed(error, logger);
-    // Stop the parts that have started: they would keep the process alive, and with it the host lock.
+    // Stop the controllers that did start. They would keep the process alive, and with it the host lock.
     await daemon.stop('leave');
     process.off('SIGHUP', onHangup);
     stop.listenNoMore();
@@ -131,7 +130,7 @@ async function serve(
   return undefined;
 }
 
-/** Logs why lbd cannot start on this host, and returns it. Throws any error that is no `LbdError`, because it is a bug. */
+/** Logs and returns the reason why lbd cannot start. Rethrows anything but an `LbdError`, because that is a bug. */
 function startFailed(error: unknown, logger: DaemonLogger): string {
   if (!(error instanceof LbdError)) throw error;
   logger.ending();
@@ -149,7 +148,7 @@ function reload(source: ConfigSource, daemon: Daemon, notify: ServiceNotifier): 
 }
 
 /**
- * Updates the status line and feeds the watchdog until the returned function is called. Both run on the event loop, so
+ * Updates the status line and pings the systemd watchdog until the returned function is called. Both run on the event loop, so
  * systemd restarts a daemon whose loop hangs.
  */
 function keepAlive(daemon: Daemon, notify: ServiceNotifier): () => void {
@@ -160,7 +159,7 @@ function keepAlive(daemon: Daemon, notify: ServiceNotifier): () => void {
     last = text;
   };
   sendStatus();
-  /** These timers keep no process that has stopped. */
+  /** The timers are unref'd, so that they do not keep a stopped process alive. */
   const clean = (afterMs: number): void => {
     setTimeout(collectGarbage, afterMs).unref();
     setTimeout(returnFreeMemory, afterMs + COLLECTED_MS).unref();
@@ -183,7 +182,7 @@ function keepAlive(daemon: Daemon, notify: ServiceNotifier): () => void {
 type StopSignal = {
   readonly signal: Promise<NodeJS.Signals>;
   readonly hasCome: () => boolean;
-  /** After this call the signals have their default effect. */
+  /** Restores the default handling of the stop signals. */
   readonly listenNoMore: () => void;
 };
 
@@ -202,7 +201,7 @@ function listenForStop(): StopSignal {
   return { signal: promise, hasCome: () => hasCome, listenNoMore };
 }
 
-/** A bug ends the process with its stack in the log; the restart reconciles. */
+/** On an uncaught exception, logs the stack and exits. The restarted process reconciles. */
 function crashLoudly(logger: DaemonLogger): void {
   process.on('uncaughtException', (error, origin) => {
     logger.error({ error: errorText(error), stack: error.stack, origin }, 'daemon.crashed');

@@ -2,13 +2,10 @@ import { write, writeSync } from 'node:fs';
 
 const STDERR = 2;
 const RETRY_MS = 10;
-/** At the end of the process, wait for a slow reader this many times `RETRY_MS`. */
+/** At exit, retry this many times, `RETRY_MS` apart, if the reader is slow. */
 const FLUSH_RETRIES = 20;
 
-/**
- * Writes lines to stderr without waiting for the reader. Buffers up to a limit for a slow reader, and drops lines beyond it.
- * If the reader is gone, only its lines are lost.
- */
+/** Writes lines to stderr without blocking. Buffers up to a limit for a slow reader, and drops lines beyond it. Write errors are ignored. */
 export class StderrWriter {
   readonly #limitBytes: number;
   #waiting: string[] = [];
@@ -26,7 +23,7 @@ export class StderrWriter {
     if (!this.#isWriting) this.#writeNext();
   }
 
-  /** Writes the buffered lines, as far as that works without a long wait. Call this last, before the process ends. */
+  /** Writes the buffered lines synchronously, with a short timeout. Call it last, before the process exits. */
   flush(): void {
     let rest = this.#take();
     for (let tries = 0; rest.length > 0 && tries < FLUSH_RETRIES; ) {

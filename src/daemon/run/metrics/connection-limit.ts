@@ -5,14 +5,13 @@ import { assert } from '../../../lib/assert.ts';
 type Connection = { readonly socket: Socket; readonly client: string; response?: ServerResponse | undefined };
 
 /**
- * Keeps at most `most` connections of a server: a new one replaces an old one. So clients that connect and then do nothing,
- * or do not read the answer, cannot lock others out.
+ * Limits a server's open connections by evicting an old one for each new one, so that idle or slow clients cannot lock others out.
  *
- * lbd closes a connection of the client address that has the most. Among these it prefers one that waits for no answer, then one
- * whose client is slow to read its answer, each time the oldest. If all wait for their turn, the youngest has waited least.
+ * The victim comes from the client IP with the most connections: its oldest idle connection, else its oldest that is slow to read the
+ * response. If all are waiting for a response, the newest is evicted, because it has waited least.
  */
 export function limitConnections(server: Server, most: number): void {
-  // Oldest first.
+  // In insertion order, so oldest first.
   const open = new Map<Socket, Connection>();
   server.on('connection', (socket: Socket) => {
     if (open.size >= most) {

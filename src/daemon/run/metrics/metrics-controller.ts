@@ -10,7 +10,7 @@ import type { Problem } from '../../types.ts';
 import { type Answer, type Handler, MetricsServer, PLAIN_TEXT } from './metrics-server.ts';
 import { type ReadinessSources, unreadyReasons } from './readiness.ts';
 
-/** Requests this soon after the last one get the same answer. */
+/** Responses are cached for this long. */
 const FRESH_MS = 200;
 
 type Counted = 'runtime' | 'addressEvents' | 'announcements' | 'problems';
@@ -18,16 +18,16 @@ type Counted = 'runtime' | 'addressEvents' | 'announcements' | 'problems';
 export type MetricsServiceOptions = {
   readonly listen: NonNullable<MetricsConfig['listen']>;
   readonly logger: Logger;
-  /** The snapshots, at the time of a scrape. */
+  /** Returns the current state of the daemon for a scrape. */
   readonly sources: () => Promise<Omit<MetricSources, Counted>>;
-  /** Resolves with what status lists, maybe some seconds ago. */
+  /** Resolves with the problems in the status, which may be a few seconds old. */
   readonly problems: () => Promise<readonly Problem[]>;
   readonly readiness: () => ReadinessSources;
-  /** What else the port answers. */
+  /** Additional routes to serve on the metrics port. */
   readonly paths?: Readonly<Record<string, Handler>> | undefined;
 };
 
-/** The parts that only metrics need: the server, the measurement of the event loop, and totals that nothing else keeps. */
+/** Owns what only metrics need: the HTTP server, the event loop monitor, and counters that nothing else keeps. */
 export class MetricsService {
   readonly problemCode = 'metrics-port';
   readonly #runtime = new RuntimeMonitor();
@@ -66,12 +66,12 @@ export class MetricsService {
     this.#server.start();
   }
 
-  /** Why lbd cannot listen for Prometheus now. */
+  /** Reports why lbd cannot listen on the metrics port, if so. */
   problems(): readonly string[] {
     return this.#server.problem === undefined ? [] : [this.#server.problem];
   }
 
-  /** Counts an event of an address. `event` must be one of a few fixed words, because it becomes a label. */
+  /** Counts a VIP event. `event` becomes a label, so it must come from a small fixed set. */
   count(event: string): void {
     this.#addressEvents.set(event, (this.#addressEvents.get(event) ?? 0) + 1);
   }
@@ -84,19 +84,19 @@ export class MetricsService {
 
 const OK: Answer = { status: 200, type: PLAIN_TEXT, body: 'ok\n' };
 
-/** `GET /readyz`: one line for each reason why this host does not serve what it should. */
+/** The response to `GET /readyz`: 200, or 503 with one line per reason why this host is not ready. */
 export function readyAnswer(sources: ReadinessSources): Answer {
   const reasons = unreadyReasons(sources);
   return reasons.length === 0 ? OK : { ...OK, status: 503, body: `${reasons.join('\n')}\n` };
 }
 
-/** A total that never falls, although the counter of an address disappears with the address. */
+/** Sums the announcements of all VIPs into a monotonic counter, although each VIP's own counter disappears with the VIP. */
 export class Announcements {
   #total = 0;
-  /** Bounded by the addresses of this host. */
+  /** The previous count of each VIP. Bounded by this host's VIPs. */
   #last: ReadonlyMap<Ip, number> = new Map();
 
-  /** Misses announcements since the last call for an address that is gone by now. */
+  /** Misses the announcements of a VIP that was removed since the last call. */
   total(addresses: readonly AddressStatus[]): number {
     for (const { ip, announcements } of addresses) {
       const before = this.#last.get(ip) ?? 0;
@@ -107,10 +107,7 @@ export class Announcements {
   }
 }
 
-/**
- * Calls `make` at most once in `intervalMs`, however many ask. Until then everybody gets the last result: it takes long to make
- * and has hardly changed.
- */
+/** Caches the result of an expensive `compute` for `intervalMs`, however many callers there are. */
 export function atMostEvery<T>(
   intervalMs: number,
   make: () => T,

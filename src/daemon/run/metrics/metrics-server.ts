@@ -4,10 +4,7 @@ import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { limitConnections } from './connection-limit.ts';
 
-/**
- * HTTP on the port for Prometheus, if the configuration has one. Everybody who reaches the port may read what it answers. There
- * is no other method than GET and HEAD.
- */
+/** The HTTP server on the metrics port, if one is configured. It has no authentication, and allows only GET and HEAD. */
 
 export type Answer = {
   readonly status: 200 | 421 | 503;
@@ -16,15 +13,15 @@ export type Answer = {
   readonly body: string | Buffer;
 };
 
-/** Answers GET and HEAD of one path. */
+/** Handles GET and HEAD for one path. */
 export type Handler = (request: IncomingMessage) => Answer | Promise<Answer>;
 
 export type MetricsLimits = {
-  /** When there are more, a new connection replaces an old one. */
+  /** Maximum number of open connections. At the limit, a new connection evicts an old one. */
   readonly connections: number;
-  /** The time for a complete request, from the connection or from the end of the previous request. */
+  /** Time allowed for a complete request, from connecting or from the end of the previous request. */
   readonly requestTimeoutMs: number;
-  /** Closes a connection without a byte in either direction for this long. */
+  /** Closes a connection with no traffic in either direction for this long. */
   readonly idleTimeoutMs: number;
 };
 
@@ -39,9 +36,9 @@ export const PLAIN_TEXT = 'text/plain; charset=utf-8';
 
 export type MetricsServerOptions = {
   readonly ip: Ip;
-  /** 0: any free port, for tests. */
+  /** Tests pass 0 for any free port. */
   readonly port: number;
-  /** What answers each path. */
+  /** Handlers by URL path. */
   readonly paths: Readonly<Record<string, Handler>>;
   readonly logger: Logger;
   readonly limits?: MetricsLimits;
@@ -68,7 +65,7 @@ export class MetricsServer {
     this.#server.on('clientError', (_error, socket) => socket.destroy());
   }
 
-  /** Listens, and tries again until that works: the address may come up after lbd, or another program may have the port. */
+  /** Listens, and retries until that works: the IP may come up after lbd, or another program may hold the port. */
   start(): void {
     this.listen().then(
       () => {
@@ -83,12 +80,12 @@ export class MetricsServer {
     );
   }
 
-  /** Why lbd cannot listen for Prometheus now; undefined when it can. */
+  /** Why lbd cannot listen on the metrics port, or undefined if it is listening. */
   get problem(): string | undefined {
     return this.#problem;
   }
 
-  /** Resolves with the port. Rejects with an LbdError when lbd cannot listen on it. */
+  /** Resolves with the bound port. Rejects with `LbdError` if lbd cannot listen on it. */
   async listen(): Promise<number> {
     const { ip, port, logger } = this.#options;
     try {

@@ -1,22 +1,21 @@
 import type { AddressStatus } from '../../../iface/types.ts';
 
-/** Whether this host serves what it should, for `GET /readyz`. Pure. */
+/** Decides `GET /readyz`: whether this host serves all the VIPs that it should. */
 
 export type ReadinessSources = {
-  /** False until lbd knows enough to decide which addresses this host has. */
+  /** False until lbd has enough data to decide which VIPs belong on this host. */
   readonly hasPlan: boolean;
   readonly addresses: readonly Pick<AddressStatus, 'ip' | 'state'>[];
-  /** Subnets in which this host may have no address now, although other hosts may. */
+  /** Subnets in which this host is isolated and so may not hold VIPs. */
   readonly closed: readonly string[];
 };
 
-/** The address is on this host, or another host's, or nobody's: this host serves what it should. */
+/** VIP states that do not make this host unready: it has the VIP, or is not expected to. */
 const IN_ORDER: ReadonlySet<AddressStatus['state']> = new Set(['held', 'elsewhere', 'unserved', 'removing']);
 
 /**
- * Why this host does not serve what it should; empty when it does. A drained host leaves its addresses to others, and an API
- * server that is away changes nothing on the wire: neither is a reason. The texts name no Service, because everybody who
- * reaches the port may read them.
+ * Why this host is not ready, or an empty list. A drain is no reason, because other hosts take the VIPs. Nor is an unreachable API
+ * server, which does not affect traffic. The texts name no Service, because the port has no authentication.
  */
 export function unreadyReasons({ hasPlan, addresses, closed }: ReadinessSources): readonly string[] {
   if (!hasPlan) return ['lbd is waiting for the API server to list the Services and Nodes'];

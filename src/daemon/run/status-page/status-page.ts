@@ -10,27 +10,27 @@ import type { Answer, Handler } from '../metrics/metrics-server.ts';
 import { PLAIN_TEXT } from '../metrics/metrics-server.ts';
 import type { DatedStatus } from '../shared-status.ts';
 
-/** `GET /` and `GET /status.json` on the port for metrics, with `[metrics] status_page = true`. */
+/** Serves `GET /` and `GET /status.json` on the metrics port, if `[metrics] status_page = true`. */
 
 export type StatusPageOptions = {
-  /** Resolves with the same document for some time. */
+  /** Resolves with the cached status document. */
   readonly status: () => Promise<DatedStatus>;
   readonly events: Pick<EventMemory, 'latest'>;
-  /** The names of this host. */
+  /** This host's names, which are accepted in the `Host` header. */
   readonly names: readonly string[];
   readonly nowMs?: () => number;
 };
 
-/** Limits of filtering each document: the number of filters, and their total time. Beyond, lbd answers without a filter. */
+/** Limits per status document on the number of filters and their total time. Beyond them, the response is unfiltered. */
 export const FILTERS_MAX = 16;
 const FILTERS_MS = 10;
 const FILTER_LENGTH_MAX = 200;
 
-/** The answers made of one status document. */
+/** The responses cached for one status document. */
 type Made = {
   readonly atMs: number;
   readonly content: PageContent;
-  /** By the filter. */
+  /** Keyed by the filter text. */
   readonly answers: Map<string, Buffer>;
   filters: number;
   filteringMs: number;
@@ -71,7 +71,7 @@ export class StatusPage {
         ...HEADERS,
         'cache-control': 'no-store',
         'content-security-policy': "default-src 'none'",
-        // How old the document is, in seconds.
+        // The age of the document in seconds.
         age: String(Math.floor((this.#nowMs() - made.atMs) / 1000)),
       },
       body: this.#body(made, words),
@@ -123,9 +123,8 @@ function filterOf(url: string): readonly string[] {
 }
 
 /**
- * Whether a request names this host as a person would: by an address, as `localhost`, or by one of `names`. A page of another
- * site can make its own name lead to this host's address (DNS rebinding), and the browser would let it read what lbd answers.
- * Its requests have that name in their header `Host`.
+ * Whether the `Host` header is an IP address, `localhost`, or one of `names`. This blocks DNS rebinding, where another site resolves
+ * its own name to this host so that its scripts can read lbd's responses.
  */
 export function isHostHeaderAllowed(header: string | undefined, names: readonly string[]): boolean {
   const [, bracketed, name = ''] = /^(?:\[([^\]]*)\]|([^:]*))(?::\d*)?$/.exec(header ?? '') ?? [];
@@ -134,7 +133,7 @@ export function isHostHeaderAllowed(header: string | undefined, names: readonly 
   return ['localhost', ...names].some((known) => known.toLowerCase() === name.toLowerCase());
 }
 
-/** The page as it is in the sources. It needs nothing else: style, script and icon are inside. */
+/** Reads the page, which is self-contained: style, script and icon are inline. */
 function readPage(): string {
   return isSea()
     ? getAsset('status-page.html', 'utf8')
@@ -142,8 +141,8 @@ function readPage(): string {
 }
 
 /**
- * Lets the browser run only the script and the style that are in the page, ask only this port, and make no markup from texts
- * (`require-trusted-types-for`).
+ * The Content-Security-Policy. It allows only the page's inline script and style, requests only to this origin, and no HTML built
+ * from strings (`require-trusted-types-for`).
  */
 function securityPolicy(page: string): string {
   const hashes = (tag: string): string =>
