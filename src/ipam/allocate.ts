@@ -4,6 +4,7 @@ import type { NamespaceLabels, Service } from '../kube/types.ts';
 import type { ServedClasses } from '../lib/compat.ts';
 import type { Ip } from '../lib/ip.ts';
 import { resultOf, type Steps } from '../lib/steps.ts';
+import type { Supply } from './choose.ts';
 import { type Claimant, claimantsOf, keepingItsPools, readAhead } from './claimant.ts';
 import { byPrecedence, decide, hasNothing, type Pending, pendingOf, postponed, restore } from './decide.ts';
 import { type FormerLookup, KeptAddresses, type Release } from './former-addresses.ts';
@@ -57,54 +58,17 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
   const pools = compilePools(input.pools);
   const { ofHost, former = NOTHING_FORMER } = input;
   const ledger = new Ledger(pools, input.hostOf ?? (() => undefined), input.foundTaken, ofHost?.isGiven);
-  const allocations: Allocation[] = [];
-  const left: LeftAlone[] = [];
-  const owners: Claimant[] = [];
-  const strangers: Claimant[] = [];
-  const exists = uidFinder(owners);
-  const kept = new KeptAddresses((ip) => input.releaseOf?.(ip, exists), input.register, { pools, former });
-  const needOf = input.needOf ?? (() => undefined);
-  const freeAddresses = new FreeAddresses(ledger, input.verdict, kept, needOf);
-  const { loadBalancerClass, compat, namespaces, renumberings } = input;
-  const served = { loadBalancerClass, compat };
-  // A copy: the list is valid until the next call of `claimantsOf()`, which may be between two steps.
-  const claimants = [...claimantsOf(input.services, { pools, served, namespaces })];
-  for (const [index, whole] of claimants.entries()) {
-    if (index % READ_AT_ONCE === READ_AT_ONCE - 1) yield;
-    const each = withoutThoseOfOthers(whole, input);
-    if (each?.role !== 'owner' && whole.service.type === 'LoadBalancer') left.push(leftAlone(whole));
-    if (each === undefined) continue;
-    const isOpen = each.decided === undefined && each.wantedPools !== undefined;
-    const settled = isOpen && input.wantsOtherPool?.(each.service) === false ? keepingItsPools(each) : each;
-    const renumbering = renumberings?.get(each.service.key);
-    const claimant = renumbering === undefined ? settled : renumbered(settled, renumbering);
-    if (claimant.role === 'owner') {
-      ledger.claim(claimant);
-      owners.push(claimant);
-    } else if (claimant.role === 'stranger') {
-      ledger.claimStranger(claimant);
-      strangers.push(claimant);
-      if (claimant.decided !== undefined) allocations.push(claimant.decided);
-    }
-  }
+  const { managed, unmanaged, left } = yield* claimStatusVips(input, ledger);
+  const allocations = unmanaged.flatMap(({ decided }) => decided ?? []);
   const disputes = ledger.resolve(former);
-  const lacking: Pending[] = [];
-  for (const claimant of owners) {
+  const undecided: Pending[] = [];
+  for (const claimant of managed) {
     const dispute = disputes.size === 0 ? undefined : disputes.get(claimant);
     if (claimant.decided !== undefined && dispute === undefined) allocations.push(claimant.decided);
-    else lacking.push(pendingOf(claimant, dispute, pools));
+    else undecided.push(pendingOf(claimant, dispute, pools));
   }
-  lacking.sort(byPrecedence);
-  const pending = restore(lacking, former, ledger, pools);
-  const reserved = reserveHostParts(owners, ledger);
-  const formerPoolOf = (ip: Ip) => pools.byName.get(input.formerPoolOf?.(ip) ?? '');
-  const quotas = new Quotas(
-    () => [...holdingsOf([...owners, ...strangers], pending), ...reserved],
-    formerPoolOf,
-  );
-  const outlived = new OutlivedSharing(owners, formerPoolOf);
-  const leaving = new Set(renumberings?.values().flatMap(({ old }) => old));
-  const leasing = new Map();
+  const pending = restore(undecided.sort(byPrecedence), former, ledger, pools);
+  const supply = buildSupply(input, ledger, { managed, unmanaged }, pending);
   const unprobed: Ip[] = [];
   const { mostChoices = Number.POSITIVE_INFINITY } = input;
   let choices = 0;
@@ -113,19 +77,13 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
     const allocation =
       choices >= mostChoices && hasNothing(each)
         ? postponed(each, 'waiting for the allocator to assign its VIPs')
-        : decide(
-            each,
-            { ledger, freeAddresses, former, quotas, kept, leaving, needOf, leasing, ofHost },
-            outlived,
-          );
-    if (allocation === undefined) {
-      left.push(leftAlone(each.claimant));
-      continue;
-    }
-    allocations.push(allocation);
-    if (allocation.kind === 'probing' || allocation.kind === 'assign') choices += 1;
-    if (allocation.kind === 'probing') for (const ip of allocation.unprobed) unprobed.push(ip);
+        : decide(each, supply, supply.outlived);
+    if (allocation === undefined) left.push(leftAlone(each.claimant));
+    else allocations.push(allocation);
+    if (allocation?.kind === 'probing' || allocation?.kind === 'assign') choices += 1;
+    if (allocation?.kind === 'probing') unprobed.push(...allocation.unprobed);
   }
+  const { freeAddresses, kept } = supply;
   let known: Outlook | undefined;
   const outlook = (): Outlook =>
     (known ??= {
@@ -135,6 +93,79 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
       validForMs: kept.endsInMs,
     });
   return { allocations, leftAlone: left, ledger, outlook };
+}
+
+type ClaimantsByRole = { readonly managed: readonly Claimant[]; readonly unmanaged: readonly Claimant[] };
+
+/** Reads every Service, and records the VIPs from its status in the ledger. */
+function* claimStatusVips(
+  input: AllocationInput,
+  ledger: Ledger,
+): Steps<ClaimantsByRole & { left: LeftAlone[] }> {
+  const managed: Claimant[] = [];
+  const unmanaged: Claimant[] = [];
+  const left: LeftAlone[] = [];
+  const { loadBalancerClass, compat, namespaces } = input;
+  const setting = { pools: ledger.pools, served: { loadBalancerClass, compat }, namespaces };
+  // Copy the list: the next call of `claimantsOf()` overwrites it, possibly between two steps.
+  for (const [index, original] of [...claimantsOf(input.services, setting)].entries()) {
+    if (index % READ_AT_ONCE === READ_AT_ONCE - 1) yield;
+    const filtered = withoutThoseOfOthers(original, input);
+    if (filtered?.role !== 'managed' && original.service.type === 'LoadBalancer')
+      left.push(leftAlone(original));
+    if (filtered === undefined) continue;
+    const claimant = withPoolChanges(filtered, input);
+    if (claimant.role === 'managed') {
+      ledger.claim(claimant);
+      managed.push(claimant);
+    } else if (claimant.role === 'unmanaged') {
+      ledger.claimStranger(claimant);
+      unmanaged.push(claimant);
+    }
+  }
+  return { managed, unmanaged, left };
+}
+
+/** Adjusts the Service's demand: it keeps a VIP that was moved to another pool, and replaces those that `lbctl reassign` names. */
+function withPoolChanges(claimant: Claimant, input: AllocationInput): Claimant {
+  const { service, decided, wantedPools } = claimant;
+  const keepsVips =
+    decided === undefined && wantedPools !== undefined && input.wantsOtherPool?.(service) === false;
+  const adjusted = keepsVips ? keepingItsPools(claimant) : claimant;
+  const renumbering = input.renumberings?.get(service.key);
+  return renumbering === undefined ? adjusted : renumbered(adjusted, renumbering);
+}
+
+/** Collects the sources of new VIPs and the limits on them. Call this once the ledger has all existing VIPs. */
+function buildSupply(
+  input: AllocationInput,
+  ledger: Ledger,
+  { managed, unmanaged }: ClaimantsByRole,
+  pending: readonly Pending[],
+): Supply & { readonly outlived: OutlivedSharing } {
+  const { pools } = ledger;
+  const { ofHost, former = NOTHING_FORMER, needOf = () => undefined } = input;
+  const exists = uidFinder(managed);
+  const kept = new KeptAddresses((ip) => input.releaseOf?.(ip, exists), input.register, { pools, former });
+  const freeAddresses = new FreeAddresses(ledger, input.verdict, kept, needOf);
+  const reserved = reserveHostParts(managed, ledger);
+  const formerPoolOf = (ip: Ip) => pools.byName.get(input.formerPoolOf?.(ip) ?? '');
+  const holdings = () => [...holdingsOf([...managed, ...unmanaged], pending), ...reserved];
+  const quotas = new Quotas(holdings, formerPoolOf);
+  const outlived = new OutlivedSharing(managed, formerPoolOf);
+  const leaving = new Set(input.renumberings?.values().flatMap(({ old }) => old));
+  return {
+    ledger,
+    freeAddresses,
+    former,
+    quotas,
+    kept,
+    leaving,
+    needOf,
+    leasing: new Map(),
+    ofHost,
+    outlived,
+  };
 }
 
 /**
@@ -151,7 +182,7 @@ function withoutThoseOfOthers(
   claimant: Claimant,
   { isOthers, former, hostOf }: Pick<AllocationInput, 'isOthers' | 'former' | 'hostOf'>,
 ): Claimant | undefined {
-  if (isOthers === undefined || !claimant.hasHomeless || claimant.role !== 'owner') return claimant;
+  if (isOthers === undefined || !claimant.hasHomeless || claimant.role !== 'managed') return claimant;
   const { key, uid } = claimant.service;
   const had = former?.of(key);
   return withoutOthers(claimant, {

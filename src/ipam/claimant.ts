@@ -40,7 +40,7 @@ export type Claimant = ServiceRequests & {
    * `owner`: lbd handles this Service. `stranger`: it does not, but the status has addresses of our pools. `bystander`:
    * neither.
    */
-  readonly role: 'owner' | 'stranger' | 'bystander';
+  readonly role: 'managed' | 'unmanaged' | 'irrelevant';
   /** Usable addresses in the Service's status, whether or not another Service has them too. */
   readonly current: readonly PoolPosition[];
   /** The other entries of the status: texts that are no address, unusable addresses, and those beyond MOST_ADDRESSES. */
@@ -173,7 +173,7 @@ function readClaimant(
     ...(ours ? requestsOf(service, compat, pools, status.current) : NO_REQUESTS),
   };
   const current = ours ? status.current : status.current.filter(isInPool);
-  const role = ours && !(service.deleting && current.length === 0) ? 'owner' : otherRole(ours, current);
+  const role = ours && !(service.deleting && current.length === 0) ? 'managed' : otherRole(ours, current);
   const sharing = {
     sharingKey: annotationValue(service, ANNOTATIONS.sharingKey, compat),
     sharedByName: sharedByName(asked.request, compat),
@@ -298,8 +298,8 @@ function isElsewhere(requests: ServiceRequests, current: readonly PoolPosition[]
   );
 }
 
-function otherRole(ours: boolean, current: readonly PoolPosition[]): 'stranger' | 'bystander' {
-  return ours || current.length === 0 ? 'bystander' : 'stranger';
+function otherRole(ours: boolean, current: readonly PoolPosition[]): 'unmanaged' | 'irrelevant' {
+  return ours || current.length === 0 ? 'irrelevant' : 'unmanaged';
 }
 
 function readStatus(
@@ -328,8 +328,8 @@ function readStatus(
 
 function decideAlone(claimant: Omit<Claimant, 'decided'>): Allocation | undefined {
   const { role, service, current, plan } = claimant;
-  if (role === 'bystander') return undefined;
-  if (role === 'stranger') return service.type === 'LoadBalancer' ? undefined : releaseOf(claimant);
+  if (role === 'irrelevant') return undefined;
+  if (role === 'unmanaged') return service.type === 'LoadBalancer' ? undefined : releaseOf(claimant);
   if (service.deleting) return settle(claimant, current, undefined);
   const asItStands =
     plan.kind === 'possible' &&

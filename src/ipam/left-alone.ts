@@ -44,7 +44,7 @@ export function leftAlone(claimant: Claimant): LeftAlone {
   return {
     service: claimant.service,
     cause: causeOf(claimant),
-    hasPoolAddress: claimant.role === 'stranger',
+    hasPoolAddress: claimant.role === 'unmanaged',
   };
 }
 

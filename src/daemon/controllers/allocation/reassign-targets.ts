@@ -39,7 +39,7 @@ export function targetsOf(
     const before = addressesOf(service);
     const claimant = before
       .flatMap((ip) => ledger.holders(locate(ledger.pools, ip)))
-      .find((each) => each.role === 'owner' && each.service.uid === service.uid);
+      .find((each) => each.role === 'managed' && each.service.uid === service.uid);
     const common = { service, before, keepsOld };
     if (claimant === undefined || service.deleting)
       return isNamed ? [{ ...common, old: new Set(), note: 'it has no VIP from lbd' }] : [];
