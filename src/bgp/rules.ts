@@ -23,7 +23,7 @@ export type Subject = Pick<AdvertisableRoute, 'prefix' | 'aggregate' | 'isPart' 
 };
 
 export type ExportDecision =
-  | { readonly kind: 'tell'; readonly attributes: RouteAttributes }
+  | { readonly kind: 'advertise'; readonly attributes: RouteAttributes }
   /** `rule`: the index of the rule in [[bgp.advertise]]. Undefined: no rule allows this local address. */
   | { readonly kind: 'withhold'; readonly rule: number | undefined }
   /** An aggregate, in place of which the peer gets host routes because of the `service_selector` of `rule`. */
@@ -48,7 +48,7 @@ const NO_ATTRIBUTES: RouteAttributes = {
   bandwidth: undefined,
 };
 
-const ADVERTISED: ExportDecision = { kind: 'tell', attributes: NO_ATTRIBUTES };
+const ADVERTISED: ExportDecision = { kind: 'advertise', attributes: NO_ATTRIBUTES };
 const WITHHELD: ExportDecision = { kind: 'withhold', rule: undefined };
 const COVERED: ExportDecision = { kind: 'covered' };
 export const UNKNOWN: ExportDecision = { kind: 'unknown' };
@@ -88,7 +88,10 @@ export class PeerRules {
     if (found === undefined) return isLocal ? WITHHELD : ADVERTISED;
     if (found.rule.withhold) return { kind: 'withhold', rule: found.index };
     const isWeighted = found.rule.weight === 'endpoints' && endpoints !== undefined && endpoints > 0;
-    return { kind: 'tell', attributes: isWeighted ? this.#weighted(found, endpoints) : found.attributes };
+    return {
+      kind: 'advertise',
+      attributes: isWeighted ? this.#weighted(found, endpoints) : found.attributes,
+    };
   }
 
   /** Whether this node withholds a route that a node with other labels may advertise. */

@@ -1,6 +1,7 @@
 import { closeSync } from 'node:fs';
 import { ADMINISTRATIVE_SHUTDOWN } from '../../bgp/constants.ts';
-import { LEAVING_MS, Speaker } from '../../bgp/io/speaker.ts';
+import { LEAVING_MS } from '../../bgp/io/advertiser.ts';
+import { Speaker } from '../../bgp/io/speaker.ts';
 import { cease } from '../../bgp/notification.ts';
 import { type HostSeen, unnumberedNics } from '../../bgp/peers.ts';
 import {
@@ -291,7 +292,7 @@ export class BgpService implements Part {
       peers: this.peers(placeOfSetting),
       ...(speaker.excluded().length === 0 ? {} : { excluded: speaker.excluded() }),
       routes: yield* mapInSteps(this.#routes.values(), (route) =>
-        routeStatus(route, speaker.routeExports(route), placeOf),
+        routeStatus(route, speaker.status.routeExports(route), placeOf),
       ),
     };
   }
@@ -303,8 +304,8 @@ export class BgpService implements Part {
     if (speaker === undefined || address === undefined) return undefined;
     const [route, aggregate] = routeKeys(address).flatMap((key) => this.#routes.get(key) ?? []);
     if (route === undefined) return undefined;
-    const ofAggregate = aggregate && speaker.routeExports(aggregate);
-    const exports = speaker
+    const ofAggregate = aggregate && speaker.status.routeExports(aggregate);
+    const exports = speaker.status
       .routeExports(route)
       .map((own, peer) => (own.verdict.kind === 'covered' && ofAggregate?.[peer]) || own);
     const status = routeStatus(route, exports, placeOf);
@@ -315,12 +316,12 @@ export class BgpService implements Part {
   whyUnsent(ip: Ip): Unsent | undefined {
     this.#byIp ??= new Map(this.#addresses.map((address) => [address.ip, address]));
     const address = this.#byIp.get(ip);
-    return address && this.#speaker?.whyUnsent(routeKeys(address));
+    return address && this.#speaker?.status.whyUnsent(routeKeys(address));
   }
 
   peers(placeOf?: PlaceOfSetting): readonly BgpPeerStatus[] {
     const now = bootTimeMs();
-    const known = this.#speaker?.peers().map((peer) => peerStatus(peer, now, placeOf)) ?? [];
+    const known = this.#speaker?.status.peers().map((peer) => peerStatus(peer, now, placeOf)) ?? [];
     return [...known, ...(this.#speaker?.problems().map(unreachablePeer) ?? [])];
   }
 
@@ -332,27 +333,27 @@ export class BgpService implements Part {
       services: services(),
       poolOf,
       reachOf: (subject) => {
-        const reach = this.#speaker?.reachOf(subject) ?? { peers: 'none', isUp: true };
+        const reach = this.#speaker?.status.reachOf(subject) ?? { peers: 'none', isUp: true };
         return { ...reach, isUp: reach.isUp && canHold };
       },
     });
   }
 
   retention(): Retention {
-    return this.#speaker?.retention() ?? retentionOf([]);
+    return this.#speaker?.status.retention() ?? retentionOf([]);
   }
 
   routers(): readonly Ip[] {
-    return this.#speaker?.routers() ?? [];
+    return this.#speaker?.status.routers() ?? [];
   }
 
   routerHeardAt(): Instant {
-    return this.#speaker?.heardAt() ?? instant(0);
+    return this.#speaker?.status.heardAt() ?? instant(0);
   }
 
   /** Whether this host has peers, and no session with any of them. */
   get lacksRouter(): boolean {
-    return this.#speaker?.isUnconnected === true;
+    return this.#speaker?.status.isUnconnected === true;
   }
 
   /** Leaves every session open for the next lbd, without a message to the router. Resolves when the next lbd can take over. */
@@ -435,7 +436,7 @@ export class BgpService implements Part {
       logger: this.#options.logger,
       random: Math.random,
       known: this.#restartState.routers,
-      hasSession: (nic, router) => this.#speaker?.hasSession(nic, router) === true,
+      hasSession: (nic, router) => this.#speaker?.status.hasSession(nic, router) === true,
       onChange: () => this.#updateSpeaker(),
     });
     this.#discovery.update([...this.#options.links()].filter((link) => names.has(link.name)));
@@ -450,7 +451,7 @@ export class BgpService implements Part {
 
   /** Asks for a plan only if something changed: each pod that starts changes a link. */
   #peersChanged(): void {
-    const peers = this.#speaker?.summary();
+    const peers = this.#speaker?.status.summary();
     if (peers !== this.#peersText) this.#options.onPeers?.();
     this.#peersText = peers;
   }
@@ -587,7 +588,7 @@ export class BgpService implements Part {
       const ending = leaving.routes.filter(
         (key) => !this.#routes.has(key) || this.#routes.get(key)?.obstacle !== undefined,
       );
-      if (!leaving.isWithdrawn && !ending.some((key) => this.#speaker?.mayBeAdvertised(key))) {
+      if (!leaving.isWithdrawn && !ending.some((key) => this.#speaker?.status.mayBeAdvertised(key))) {
         leaving.isWithdrawn = true;
         leaving.until = earliest(leaving.until, after(now, FORWARDING_MS));
       }

@@ -1,4 +1,4 @@
-import type { PeerView, RouteExport } from '../../bgp/io/speaker.ts';
+import type { PeerView, RouteExport } from '../../bgp/io/speaker-status.ts';
 import type { ExcludedPeer, PeerProblem } from '../../bgp/peers.ts';
 import type { AdvertisableRoute } from '../../bgp/routes.ts';
 import type { ExportDecision } from '../../bgp/rules.ts';
@@ -76,7 +76,7 @@ function exportStatus(
   { peer, isAdvertised, verdict, selector, obstacle }: RouteExport,
   placeOf: (rule: number) => string,
 ): BgpExportStatus {
-  const attributes = verdict.kind === 'tell' ? attributeTexts(verdict.attributes) : [];
+  const attributes = verdict.kind === 'advertise' ? attributeTexts(verdict.attributes) : [];
   const reason = whyNot(verdict, placeOf) ?? obstacle;
   const status = { name: peer, told: isAdvertised, attributes, reason };
   if (selector === undefined) return status;
@@ -86,7 +86,7 @@ function exportStatus(
 
 function whyNot(verdict: ExportDecision, placeOf: (rule: number) => string): string | undefined {
   switch (verdict.kind) {
-    case 'tell':
+    case 'advertise':
       return undefined;
     case 'withhold':
       return verdict.rule === undefined ? 'it is a layer 2 VIP' : `withheld: ${placeOf(verdict.rule)}`;

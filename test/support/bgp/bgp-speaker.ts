@@ -83,7 +83,7 @@ speaker.update(configOf(toml), host);
 
 function standing(): SpeakerStanding {
   return {
-    peers: speaker.peers().map(({ name, state, advertised, bfd }) => ({
+    peers: speaker.status.peers().map(({ name, state, advertised, bfd }) => ({
       name,
       status: state.status,
       told: advertised.v4 + advertised.v6,

@@ -25,7 +25,7 @@ const discovery = new RouterDiscovery({
   logger,
   random: Math.random,
   known: new Map(),
-  hasSession: (nic, router) => speaker.hasSession(nic, router),
+  hasSession: (nic, router) => speaker.status.hasSession(nic, router),
   onChange: look,
 });
 const speaker = new Speaker({
@@ -69,7 +69,7 @@ function look(): void {
 
 function tellStanding(): void {
   say({
-    peers: speaker.peers().map((peer) => [peer.name, peer.address, peer.state.status]),
+    peers: speaker.status.peers().map((peer) => [peer.name, peer.address, peer.state.status]),
     problems: [...speaker.problems(), ...discovery.problems],
   });
 }

@@ -32,39 +32,39 @@ function answer(subject: Subject, ...rules: readonly Partial<BgpRuleConfig>[]): 
     'tor',
   );
   const verdict = peer.verdict(subject);
-  if (verdict.kind === 'tell') return `tell ${verdict.attributes.med}`;
+  if (verdict.kind === 'advertise') return `advertise ${verdict.attributes.med}`;
   return verdict.kind === 'withhold' ? `withhold ${verdict.rule}` : verdict.kind;
 }
 
 describe('PeerRules', () => {
   for (const [what, found, expected] of [
-    ['announces virtual addresses when there are no rules', answer(VIRTUAL), 'tell undefined'],
+    ['announces virtual addresses when there are no rules', answer(VIRTUAL), 'advertise undefined'],
     ['withholds local addresses when there are no rules', answer(LOCAL), 'withhold undefined'],
-    ['uses the first rule that matches', answer(VIRTUAL, { med: 1 }, { med: 2 }), 'tell 1'],
+    ['uses the first rule that matches', answer(VIRTUAL, { med: 1 }, { med: 2 }), 'advertise 1'],
     [
       'skips a rule for other pools',
       answer(VIRTUAL, { pools: ['shop'], med: 1 }, { pools: ['pub*'], med: 2 }),
-      'tell 2',
+      'advertise 2',
     ],
     [
       'skips a rule for the other family',
       answer(VIRTUAL, { family: 'v6', med: 1 }, { family: 'v4', med: 2 }),
-      'tell 2',
+      'advertise 2',
     ],
     [
       'skips a rule for other peers',
       answer(VIRTUAL, { peers: ['core'], med: 1 }, { peers: ['to?'], med: 2 }),
-      'tell 2',
+      'advertise 2',
     ],
     [
       'skips a rule for other hosts',
       answer(VIRTUAL, { hosts: ['rack2-*'], med: 1 }, { hosts: ['rack1-*'], med: 2 }),
-      'tell 2',
+      'advertise 2',
     ],
     [
       'announces a virtual address when no rule matches',
       answer(VIRTUAL, { pools: ['shop'], withhold: true }),
-      'tell undefined',
+      'advertise undefined',
     ],
     [
       'withholds a route when the matching rule says so',
@@ -74,12 +74,12 @@ describe('PeerRules', () => {
     [
       'skips a rule without `local` for a local address',
       answer(LOCAL, { med: 1 }, { local: true, med: 2 }),
-      'tell 2',
+      'advertise 2',
     ],
     [
       'uses a rule with `local` for a virtual address too',
       answer(VIRTUAL, { local: true, med: 2 }),
-      'tell 2',
+      'advertise 2',
     ],
   ] as const) {
     test(what, () => assert.equal(found, expected));
@@ -89,8 +89,8 @@ describe('PeerRules', () => {
     const rules = new PeerRules([{ ...RULE, weight: 'endpoints' }], 'h1', 'tor');
     const weightOf = (endpoints: number | undefined) => {
       const verdict = rules.verdict({ ...VIRTUAL, endpoints });
-      assert.equal(verdict.kind, 'tell');
-      return verdict.kind === 'tell' ? verdict.attributes : undefined;
+      assert.equal(verdict.kind, 'advertise');
+      return verdict.kind === 'advertise' ? verdict.attributes : undefined;
     };
     assert.equal(weightOf(3)?.bandwidth, 3_000_000);
     assert.equal(weightOf(3), weightOf(3));

@@ -95,7 +95,7 @@ describe('Speaker', () => {
       await connected;
       assert.deepEqual(speaker.problems(), [{ name: 'secret', problem: '/etc/lbd/tor: EACCES' }]);
       assert.deepEqual(
-        speaker.peers().map(({ name }) => name),
+        speaker.status.peers().map(({ name }) => name),
         ['good'],
       );
       isReadable = true;
@@ -146,7 +146,7 @@ describe('Speaker', () => {
     const router = await listen();
     router.on('connection', (socket: Socket) => socket.once('data', () => socket.end(frame(3, '0601'))));
     const speaker = speakerOf(() => new Uint8Array(0));
-    const status = () => speaker.peers()[0]?.state.status;
+    const status = () => speaker.status.peers()[0]?.state.status;
     const tor = peer('tor', router.port);
     try {
       speaker.update(configOf(tor), HOST);
@@ -166,7 +166,7 @@ describe('Speaker', () => {
     const speaker = speakerOf(() => new Uint8Array(0));
     const config = configOf({ ...peer('tor', ipv4.port), address: undefined, holdTimeMs: HOLD_MS });
     const hostWith = (...ips: readonly Ip[]) => ({ ...HOST, gateways: ips.map((ip) => ({ ip, nic: 'lo' })) });
-    const peers = () => speaker.peers().map(({ address }) => address);
+    const peers = () => speaker.status.peers().map(({ address }) => address);
     try {
       const connected = once(ipv4, 'connection');
       speaker.update(config, hostWith(LOOPBACK));

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
 import { GRACEFUL_SHUTDOWN } from '../../../../src/bgp/constants.ts';
-import { LEAVING_MS } from '../../../../src/bgp/io/speaker.ts';
+import { LEAVING_MS } from '../../../../src/bgp/io/advertiser.ts';
 import type { OwnLabels } from '../../../../src/bgp/selectors.ts';
 import { renderPeers, routeText } from '../../../../src/cli/render/render-bgp.ts';
 import { plainPaint } from '../../../../src/cli/render/table.ts';

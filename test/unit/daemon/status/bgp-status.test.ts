@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { PeerView } from '../../../../src/bgp/io/speaker.ts';
+import type { PeerView } from '../../../../src/bgp/io/speaker-status.ts';
 import { listConfig } from '../../../../src/config/io/load.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { peerStatus, placeOfSetting } from '../../../../src/daemon/status/bgp-status.ts';

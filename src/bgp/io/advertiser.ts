@@ -1,0 +1,192 @@
+import { FAMILY_BITS, familyOf, formatPrefix, type Ip, prefixContains } from '../../lib/ip.ts';
+import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import { bootTimeMs } from '../../sys/clock.ts';
+import { DeadlineTimer } from '../../sys/deadline-timer.ts';
+import { GRACEFUL_SHUTDOWN } from '../constants.ts';
+import type { AdvertisableRoute } from '../routes.ts';
+import { type ExportDecision, type Subject, UNKNOWN } from '../rules.ts';
+import type { Route, RouteAttributes } from '../types.ts';
+import type { Peer, PeerTable } from './peer-table.ts';
+
+/** RFC 8326: how long a host keeps serving while routers move to other paths, after a drain or a label change. */
+export const LEAVING_MS = 5_000;
+/** The minimum interval between changes of a route's weight. Each change moves connections to other hosts. */
+const MIN_WEIGHT_INTERVAL_MS = 10_000;
+
+/** Decides which routes each peer gets, and with which attributes: export rules, `max_prefixes`, weights and graceful shutdown. */
+export class Advertiser {
+  readonly #table: PeerTable;
+  readonly #vipsInKernel: () => ReadonlySet<Ip>;
+  readonly #weights = new Map<string, { readonly endpoints: number; readonly at: Instant }>();
+  readonly #weightTimer = new DeadlineTimer(() => this.refresh());
+  readonly #fadeTimer = new DeadlineTimer(() => this.refresh());
+  readonly #leavingCache = new WeakMap<RouteAttributes, RouteAttributes>();
+  #routes: ReadonlyMap<string, AdvertisableRoute> | undefined;
+  #isLeaving = false;
+  #isEarly = false;
+
+  constructor(table: PeerTable, vipsInKernel: () => ReadonlySet<Ip>) {
+    this.#table = table;
+    this.#vipsInKernel = vipsInKernel;
+  }
+
+  /** Undefined until the first call of `setRoutes()`. */
+  get routes(): ReadonlyMap<string, AdvertisableRoute> | undefined {
+    return this.#routes;
+  }
+
+  setRoutes(routes: ReadonlyMap<string, AdvertisableRoute>, isLeaving: boolean, isEarly: boolean): void {
+    this.#routes = routes;
+    this.#isLeaving = isLeaving;
+    this.#isEarly = isEarly;
+    this.refresh();
+  }
+
+  close(): void {
+    this.#weightTimer.close();
+    this.#fadeTimer.close();
+  }
+
+  /** Passes each session the routes that its peer should have. */
+  refresh(): void {
+    const routes = this.#routes;
+    if (routes === undefined) {
+      // Until the routes are known, peers keep only the routes from before the restart that are still valid.
+      for (const peer of this.#table.peers.values())
+        if (peer.inheritedRoutes.length > 0) this.#keepAdvertised(peer);
+      return;
+    }
+    this.#dampWeights(routes);
+    const now = bootTimeMs();
+    let fadesAt: Instant = NEVER;
+    for (const peer of this.#table.peers.values()) {
+      if (this.#isEarly && peer.inheritedRoutes.length > 0) {
+        this.#keepAdvertised(peer);
+        continue;
+      }
+      peer.excess = this.#excessOf(peer, routes);
+      peer.fading = this.#fadingOf(peer, routes);
+      fadesAt = peer.fading.values().reduce((next, at) => (at > now ? earliest(next, at) : next), fadesAt);
+      peer.session.want(routes, this.#attributesFor(peer));
+    }
+    this.#fadeTimer.set(fadesAt);
+  }
+
+  /** The returned function gives the attributes of a route for this peer, or undefined to withhold the route. */
+  #attributesFor(peer: Peer): (route: AdvertisableRoute, key: string) => RouteAttributes | undefined {
+    const { adjRibOut } = peer.session;
+    const inherited = this.awaitsLabels(peer) ? peer.inheritedRoutes : [];
+    const inheritedAttributes = new Map(
+      inherited.map(({ prefix, attributes }) => [formatPrefix(prefix), attributes]),
+    );
+    const now = bootTimeMs();
+    return (route, key) => {
+      if (route.obstacle !== undefined || peer.excess.has(key)) return undefined;
+      const decision = this.decisionOf(peer, route, key);
+      const isFading = peer.endsAt !== undefined || now < (peer.fading.get(key) ?? now);
+      let attributes: RouteAttributes | undefined;
+      if (decision.kind === 'unknown')
+        attributes = inheritedAttributes.get(key) ?? adjRibOut.attributesOf(key);
+      else if (isFading) attributes = adjRibOut.attributesOf(key);
+      else if (decision.kind === 'advertise') attributes = decision.attributes;
+      return attributes && (this.#isLeaving || isFading) ? this.#leavingAttributes(attributes) : attributes;
+    };
+  }
+
+  /** While its `node_selector` is not known to match, a peer keeps its current routes and gets no new routes. */
+  decisionOf({ target, rules }: Peer, route: AdvertisableRoute, key: string): ExportDecision {
+    return this.#table.isSelected(target) === true ? rules.verdict(this.subjectOf(route, key)) : UNKNOWN;
+  }
+
+  awaitsLabels({ target, rules }: Peer): boolean {
+    return (
+      this.#table.host?.labels === undefined &&
+      (rules.dependsOnNode || target.config.nodeSelector !== undefined)
+    );
+  }
+
+  /** Routes that move to other nodes are withdrawn gracefully, as in a drain, because those nodes may see the new labels later. */
+  #fadingOf(
+    { rules, session, fading }: Peer,
+    routes: ReadonlyMap<string, AdvertisableRoute>,
+  ): Peer['fading'] {
+    if (!rules.dependsOnNode) return new Map();
+    const until = after(bootTimeMs(), LEAVING_MS);
+    const withdrawAt = new Map<string, Instant>();
+    for (const [key, route] of routes)
+      if (session.adjRibOut.has(key) && rules.leavesToOtherNodes(route))
+        withdrawAt.set(key, fading.get(key) ?? until);
+    return withdrawAt;
+  }
+
+  /** Keeps advertising the routes from before the restart that are still valid. */
+  #keepAdvertised({ session, inheritedRoutes, endsAt }: Peer): void {
+    session.want(this.#withVipInKernel(inheritedRoutes), ({ attributes }) =>
+      endsAt === undefined ? attributes : this.#leavingAttributes(attributes),
+    );
+  }
+
+  #withVipInKernel(routes: readonly Route[]): ReadonlyMap<string, Route> {
+    const vips = this.#vipsInKernel();
+    const hasVip = ({ prefix }: Route) =>
+      prefix.length === FAMILY_BITS[familyOf(prefix.network)]
+        ? vips.has(prefix.network)
+        : vips.values().some((ip) => prefixContains(prefix, ip));
+    const present = routes.filter(hasVip);
+    return new Map(present.map((route) => [formatPrefix(route.prefix), route]));
+  }
+
+  /** Adds the GRACEFUL_SHUTDOWN community for eBGP and the lowest preference for iBGP (RFC 8326). Cached, so identity is stable. */
+  #leavingAttributes(attributes: RouteAttributes): RouteAttributes {
+    if (attributes.localPref === 0 && attributes.communities.includes(GRACEFUL_SHUTDOWN)) return attributes;
+    const cached = this.#leavingCache.get(attributes);
+    if (cached !== undefined) return cached;
+    const communities = [...attributes.communities, GRACEFUL_SHUTDOWN];
+    const leaving = { ...attributes, communities, localPref: 0 };
+    this.#leavingCache.set(attributes, leaving);
+    return leaving;
+  }
+
+  /** The routes of the newest Services that exceed the peer's `max_prefixes`. */
+  #excessOf(
+    { rules, target: { config } }: Peer,
+    all: ReadonlyMap<string, AdvertisableRoute>,
+  ): ReadonlySet<string> {
+    const { maxPrefixes } = config;
+    if (maxPrefixes === undefined) return new Set();
+    const advertised = [...all].filter(([key, route]) => {
+      return route.obstacle === undefined && rules.verdict(this.subjectOf(route, key)).kind === 'advertise';
+    });
+    const excess = new Set<string>();
+    for (const family of ['v4', 'v6'] as const) {
+      const routes = advertised.filter(([, { prefix }]) => familyOf(prefix.network) === family);
+      if (routes.length <= maxPrefixes) continue;
+      const sorted = routes.toSorted(([, left], [, right]) => left.createdAt - right.createdAt);
+      for (const [key] of sorted.slice(maxPrefixes)) excess.add(key);
+    }
+    return excess;
+  }
+
+  subjectOf(route: AdvertisableRoute, key: string): Subject {
+    const weight = this.#weights.get(key);
+    return weight === undefined ? route : { ...route, endpoints: weight.endpoints };
+  }
+
+  #dampWeights(routes: ReadonlyMap<string, AdvertisableRoute>): void {
+    const isWeighted = this.#table.config?.rules.some(({ weight }) => weight !== undefined) ?? false;
+    const now = bootTimeMs();
+    let next: Instant = NEVER;
+    const present = new Set<string>();
+    for (const [key, { endpoints, obstacle }] of isWeighted ? routes : []) {
+      if (endpoints === undefined || obstacle !== undefined) continue;
+      present.add(key);
+      const previous = this.#weights.get(key);
+      if (previous?.endpoints === endpoints) continue;
+      const dueAt = previous === undefined ? now : after(previous.at, MIN_WEIGHT_INTERVAL_MS);
+      if (now >= dueAt) this.#weights.set(key, { endpoints, at: now });
+      else next = earliest(next, dueAt);
+    }
+    for (const key of this.#weights.keys()) if (!present.has(key)) this.#weights.delete(key);
+    this.#weightTimer.set(next);
+  }
+}

@@ -1,0 +1,96 @@
+import { prefixContains } from '../../lib/ip.ts';
+import type { Logger } from '../../lib/log/logger.ts';
+import { bootTimeMs } from '../../sys/clock.ts';
+import type { BfdSessionRestartState } from '../restart-state.ts';
+import { RESTART_BFD_MS } from '../retention.ts';
+import { type BfdChange, BfdSessions, type BfdTarget } from './bfd-thread.ts';
+import { isEstablished, type PeerTable } from './peer-table.ts';
+
+/** How long to wait for routers to confirm a new BFD interval. A router answers a poll with its next packet. */
+const POLL_TIMEOUT_MS = 500;
+
+type PeerBfdOptions = {
+  readonly logger: Logger;
+  readonly random: () => number;
+  readonly onChange: () => void;
+};
+
+/** Runs a BFD session for each BGP peer that has `bfd` set, and takes the BGP session down when BFD fails. */
+export class PeerBfd {
+  readonly sessions: BfdSessions;
+  readonly #table: PeerTable;
+  readonly #options: PeerBfdOptions;
+  /** BFD sessions from before the restart that have not been resumed yet. */
+  #inherited: readonly BfdSessionRestartState[];
+  /** Keys of the BFD sessions from before the restart, until each first changes state. */
+  readonly #resumedKeys: Set<string>;
+
+  constructor(table: PeerTable, inherited: readonly BfdSessionRestartState[], options: PeerBfdOptions) {
+    this.#table = table;
+    this.#options = options;
+    this.#inherited = inherited;
+    this.#resumedKeys = new Set(inherited.map(({ key }) => key));
+    this.sessions = new BfdSessions({
+      random: options.random,
+      onChange: (key, change) => this.#handleChange(key, change),
+      onThrow: (thrown) => {
+        throw thrown;
+      },
+    });
+  }
+
+  update(): void {
+    this.sessions.set(this.#targets(), this.#inherited);
+    this.#inherited = this.#inherited.filter(({ key }) => this.sessions.state(key) === undefined);
+  }
+
+  /** BFD has no source address while there is no route to the peer. An established BGP session provides one. */
+  startIfMissing(key: string): void {
+    const peer = this.#table.peers.get(key);
+    if (peer?.target.config.bfdMs !== undefined && peer.bfd === undefined && isEstablished(peer))
+      this.sessions.set(this.#targets(), this.#inherited);
+  }
+
+  /** Negotiates a slow interval with a Poll Sequence, so that routers wait 3 s for the next packet (RFC 5880 6.8.3). */
+  async slowDown(): Promise<readonly BfdSessionRestartState[]> {
+    this.sessions.setInterval(RESTART_BFD_MS);
+    const deadline = bootTimeMs() + POLL_TIMEOUT_MS;
+    while (!this.sessions.isSettled && bootTimeMs() < deadline)
+      await this.sessions.changed(deadline - bootTimeMs());
+    return this.sessions.restartState();
+  }
+
+  #targets(): readonly BfdTarget[] {
+    return this.#table.list().flatMap((peer) => {
+      const { target, session } = peer;
+      const { key, address: ip, nic, config } = target;
+      if (config.bfdMs === undefined) return [];
+      const source = session.ownAddress ?? this.#table.sourceOf(target);
+      // While the source address is missing, keep the BFD session: it can detect a failed path, and a new session could not start.
+      if (source !== undefined && !this.#table.isMissing(source)) {
+        const isNeighbour =
+          nic !== undefined || (this.#table.host?.subnets ?? []).some((subnet) => prefixContains(subnet, ip));
+        peer.bfd = {
+          key,
+          ip,
+          scopeId: this.#table.scopeOf(nic),
+          source,
+          isNeighbour,
+          intervalMs: config.bfdMs,
+        };
+      }
+      return peer.bfd === undefined ? [] : [{ ...peer.bfd, intervalMs: config.bfdMs }];
+    });
+  }
+
+  #handleChange(key: string, change: BfdChange): void {
+    const peer = this.#table.peers.values().find(({ target }) => target.key === key);
+    // If lbd was killed and returned after the router's detection time, this change concerns the previous BGP session.
+    const isStale = this.#resumedKeys.delete(key) && (peer?.session.count ?? 0) > 0;
+    const fields = { peer: peer?.target.name, ...(change.kind === 'down' ? { reason: change.reason } : {}) };
+    this.#options.logger[change.kind === 'up' ? 'info' : 'warn'](fields, `bfd.session.${change.kind}`);
+    // RFC 5882 3.2: if the peer disabled BFD, the path may still work.
+    if (change.kind === 'down' && !change.isDeliberate && !isStale) peer?.session.bfdDown();
+    this.#options.onChange();
+  }
+}

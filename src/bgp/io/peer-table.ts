@@ -1,0 +1,85 @@
+import { isDeepStrictEqual } from 'node:util';
+import type { BgpConfig, BgpPeerConfig } from '../../config/types.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { Instant } from '../../lib/time.ts';
+import { bootTimeMs } from '../../sys/clock.ts';
+import { sourceTowards } from '../../sys/sockets/source-address.ts';
+import { type HostSeen, isLinkLocal, type PeerProblem, type PeerTarget } from '../peers.ts';
+import type { PeerRules } from '../rules.ts';
+import { selectsNode } from '../selectors.ts';
+import type { Route } from '../types.ts';
+import type { BfdTarget } from './bfd-thread.ts';
+import type { PeerSession } from './peer-session.ts';
+
+export type Peer = {
+  readonly target: PeerTarget;
+  readonly session: PeerSession;
+  readonly rules: PeerRules;
+  /** The NIC's index if the peer's address is link-local, otherwise 0. */
+  readonly scopeId: number;
+  /** The routes that lbd had advertised to this peer before it restarted. */
+  readonly inheritedRoutes: readonly Route[];
+  /** When the session was last seen established; undefined if never. */
+  readonly upAt: Instant | undefined;
+  /** The peer was this host's default gateway, and another router has replaced it. */
+  readonly isFormer: boolean;
+  /** When the session closes because the peer's `node_selector` no longer matches. */
+  readonly endsAt: Instant | undefined;
+  /** Keys of the routes that are withheld because they exceed `max_prefixes`. Set by `Advertiser`. */
+  excess: ReadonlySet<string>;
+  /** Withdrawal times of advertised routes that a rule's `node_selector` now leaves to other nodes. Set by `Advertiser`. */
+  fading: ReadonlyMap<string, Instant>;
+  /** The BFD session's settings from when the host last had their source address. Set by `PeerBfd`. */
+  bfd: BfdTarget | undefined;
+};
+
+/** The current BGP peers and the inputs that they were derived from. `Speaker` updates the table, and its components read it. */
+export class PeerTable {
+  /** By session key. */
+  readonly peers = new Map<string, Peer>();
+  config: BgpConfig | undefined;
+  host: HostSeen | undefined;
+  /** Configured peers for which no session can start. */
+  problems: readonly PeerProblem[] = [];
+  readonly #ifIndexOf: (nic: string) => number;
+
+  constructor(ifIndexOf: (nic: string) => number) {
+    this.#ifIndexOf = ifIndexOf;
+  }
+
+  list(): readonly Peer[] {
+    return [...this.peers.values()];
+  }
+
+  isConfigured(peerConfig: BgpPeerConfig): boolean {
+    return this.config?.peers.some((peer) => isDeepStrictEqual(peer, peerConfig)) === true;
+  }
+
+  /** Whether the peer's `node_selector` matches this host; undefined while the Node's labels are unknown. */
+  isSelected({ config }: PeerTarget): boolean | undefined {
+    return selectsNode(config.nodeSelector, this.host?.labels);
+  }
+
+  /** Whether the host currently lacks this local address, for example because its NIC is down. */
+  isMissing(localIp: Ip): boolean {
+    return !isLinkLocal(localIp) && this.host?.addresses.some(({ ip }) => ip === localIp) !== true;
+  }
+
+  scopeOf(nic: string | undefined): number {
+    return nic === undefined ? 0 : this.#ifIndexOf(nic);
+  }
+
+  sourceOf({ address, nic, source }: PeerTarget): Ip | undefined {
+    return source ?? sourceTowards(address, this.scopeOf(nic));
+  }
+}
+
+export function isEstablished(peer: Pick<Peer, 'session'> | undefined): boolean {
+  return peer?.session.state.status === 'established';
+}
+
+/** When the session was last seen established. `previous` is the result of the last call. */
+export function lastEstablishedAt(session: PeerSession, previous: Instant | undefined): Instant | undefined {
+  if (isEstablished({ session })) return bootTimeMs();
+  return previous ?? (session.count > 0 ? bootTimeMs() : undefined);
+}

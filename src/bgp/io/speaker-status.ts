@@ -1,0 +1,268 @@
+import { isDeepStrictEqual } from 'node:util';
+import type { BgpPeerConfig } from '../../config/types.ts';
+import { FAMILY_NAMES, type Family, familyOf, formatPrefix, type Ip } from '../../lib/ip.ts';
+import { type Instant, instant } from '../../lib/time.ts';
+import { bootTimeMs } from '../../sys/clock.ts';
+import type { SessionEnd, SessionState } from '../fsm.ts';
+import type { PeerOpen } from '../open.ts';
+import { type Retention, retentionOf } from '../retention.ts';
+import type { AdvertisableRoute } from '../routes.ts';
+import { type ExportDecision, type SelectorResult, type Subject, UNKNOWN } from '../rules.ts';
+import type { PeerReach, Unsent } from '../types.ts';
+import type { Advertiser } from './advertiser.ts';
+import type { BfdSessions } from './bfd-thread.ts';
+import { OtherSpeakers, type SessionEnds } from './other-programs.ts';
+import { isEstablished, type Peer, type PeerTable } from './peer-table.ts';
+
+/** The state of a peer, for status. */
+export type PeerView = {
+  readonly name: string;
+  /** Its `[[bgp.peer]]`, by position; undefined when that is gone. */
+  readonly position: number | undefined;
+  readonly address: Ip;
+  /** The ASN that the peer must have; undefined: any. */
+  readonly asn: number | undefined;
+  readonly state: SessionState;
+  /** How many sessions came up. One that was continued from the previous lbd does not count. */
+  readonly sessions: number;
+  readonly advertised: Readonly<Record<Family, number>>;
+  readonly bfd:
+    | {
+        /** `off`: the peer has switched it off. */
+        readonly state: 'down' | 'init' | 'up' | 'off';
+        readonly intervalMs: number;
+        readonly problem: string | undefined;
+      }
+    | undefined;
+  /** Why the peer does not get all routes that the rules allow. */
+  readonly shortages: readonly string[];
+  /** What prevents a connection, in addition to the error of the last attempt. */
+  readonly obstacle: string | undefined;
+};
+
+/** Whether a peer has a route of this host, and why or why not. */
+export type RouteExport = {
+  readonly peer: string;
+  /** The peer has the route from this host, by the messages that lbd sent. */
+  readonly isAdvertised: boolean;
+  /** The result of the rules. */
+  readonly verdict: ExportDecision;
+  readonly selector?: SelectorResult | undefined;
+  /** Why the peer does not have it although the rules allow it: `it takes no IPv6 routes`. */
+  readonly obstacle: string | undefined;
+};
+
+type ExportState = Pick<Advertiser, 'routes' | 'decisionOf' | 'awaitsLabels' | 'subjectOf'>;
+type BfdStates = Pick<BfdSessions, 'state' | 'problem'>;
+
+/** Read-only queries about the speaker's sessions and routes, for status, metrics and gossip. */
+export class SpeakerStatus {
+  readonly #table: PeerTable;
+  readonly #advertiser: ExportState;
+  readonly #bfd: BfdStates;
+  readonly #otherSpeakers = new OtherSpeakers();
+
+  constructor(table: PeerTable, advertiser: ExportState, bfd: BfdStates) {
+    this.#table = table;
+    this.#advertiser = advertiser;
+    this.#bfd = bfd;
+  }
+
+  /** Whether some router may have the route from this host. */
+  mayBeAdvertised(prefix: string): boolean {
+    return this.#table.peers.values().some(({ session }) => session.mayHave(prefix));
+  }
+
+  /** Whether there are peers, and no session is established. */
+  get isUnconnected(): boolean {
+    if (this.#table.peers.size === 0) return this.#table.problems.length > 0;
+    return this.#table.peers.values().every(({ session }) => session.state.status !== 'established');
+  }
+
+  /** Which peers would get this route. A peer whose labels are unknown counts while it has routes. */
+  reachOf(subject: Subject): PeerReach {
+    const family = familyOf(subject.prefix.network);
+    const allowed = this.#table.list().flatMap(({ target, rules, session, endsAt }) => {
+      const { kind } = this.#table.isSelected(target) === true ? rules.verdict(subject) : UNKNOWN;
+      if (endsAt !== undefined || kind === 'withhold') return [];
+      const isRefused = isEstablished({ session }) && !session.carries(family);
+      const isUp = session.carries(family) && (kind === 'advertise' || session.adjRibOut.counts[family] > 0);
+      return { config: target.config, isUp, isRefused };
+    });
+    const accepting = allowed.filter(({ isRefused }) => !isRefused);
+    if (accepting.length === 0)
+      return this.#table.peers.size === 0 && this.#table.problems.length > 0
+        ? { peers: 'all', isUp: false }
+        : { peers: 'none', isUp: true, ...(allowed.length > 0 && { isBlocked: true }) };
+    const isServed = (peer: BgpPeerConfig) =>
+      accepting.some(({ config }) =>
+        peer.name ? config.name === peer.name : isDeepStrictEqual(config, peer),
+      );
+    const peers = this.#table.config?.peers.every(isServed) === false ? 'some' : 'all';
+    return { peers, isUp: accepting.some(({ isUp }) => isUp) };
+  }
+
+  /** `keys`: the routes that contain one VIP. Undefined if a peer has one of them or may still get it, or if no peer should. */
+  whyUnsent(keys: readonly string[]): Unsent | undefined {
+    let unsent: Unsent | undefined;
+    for (const key of keys) {
+      const route = this.#advertiser.routes?.get(key);
+      if (route === undefined || route.obstacle !== undefined) return undefined;
+      const family = familyOf(route.prefix.network);
+      for (const peer of this.#table.peers.values()) {
+        const { kind } = this.#advertiser.decisionOf(peer, route, key);
+        if (kind !== 'advertise' && kind !== 'unknown') continue;
+        const isOverLimit = peer.session.carries(family);
+        if (!isEstablished(peer) || (isOverLimit && !peer.excess.has(key))) return undefined;
+        const why = isOverLimit ? 'max_prefixes is reached' : peer.session.obstacleTo(family);
+        if (unsent?.isOverLimit !== true)
+          unsent = { reason: `its route is not advertised to ${peer.target.name}: ${why}`, isOverLimit };
+      }
+    }
+    return unsent;
+  }
+
+  retention(): Retention {
+    const sessions = this.#table.list().flatMap(({ target: { key, config }, session: { state } }) => {
+      if (state.status !== 'established') return [];
+      return {
+        holdTimeMs: state.session.holdTimeMs,
+        restartTimeMs: state.peer.restartTimeMs === undefined ? undefined : config.holdTimeMs,
+        bfdMs: this.#bfd.state(key)?.status === 'up' ? config.bfdMs : undefined,
+      };
+    });
+    return retentionOf(sessions);
+  }
+
+  /** A text that changes whenever `reachOf()` or `retention()` may, except by a reload. */
+  summary(): string {
+    const peers = Array.from(this.#table.peers, ([key, { target, session, endsAt }]) => [
+      key,
+      endsAt,
+      isEstablished({ session }),
+      session.carries('v4'),
+      session.carries('v6'),
+      this.#bfd.state(target.key)?.status === 'up',
+    ]);
+    return JSON.stringify([peers, this.#table.problems.length, this.#table.host?.labels]);
+  }
+
+  routers(): readonly Ip[] {
+    return Array.from(this.#table.peers.values(), ({ target }) => target.address);
+  }
+
+  /** When a router was last heard, by BGP or BFD. */
+  heardAt(): Instant {
+    const times = this.#table.list().flatMap(({ target, session: { state } }) => {
+      if (state.status !== 'established') return [];
+      const isBfdUp = this.#bfd.state(target.key)?.status === 'up';
+      return isBfdUp ? bootTimeMs() : state.holdUntil - state.session.holdTimeMs;
+    });
+    return instant(Math.max(0, ...times));
+  }
+
+  peers(): readonly PeerView[] {
+    const conflicts = this.#conflictingSpeakers();
+    return this.#table.list().map((peer) => {
+      const { target, session } = peer;
+      const { config, name, address } = target;
+      const { bfdMs: intervalMs, asn } = config;
+      const bfd = this.#bfd.state(target.key);
+      const position = this.#table.config?.peers.indexOf(config) ?? -1;
+      const bfdState = bfd?.peer?.status === 'admin-down' ? 'off' : (bfd?.status ?? 'down');
+      return {
+        name,
+        position: position < 0 ? undefined : position,
+        address,
+        asn,
+        state: session.state,
+        sessions: session.count,
+        advertised: { ...session.adjRibOut.counts },
+        shortages: this.#shortagesOf(peer),
+        obstacle: session.state.lastEnd && conflicts.get(session.state.lastEnd),
+        bfd:
+          intervalMs === undefined
+            ? undefined
+            : { state: bfdState, intervalMs, problem: this.#bfd.problem(target.key) },
+      };
+    });
+  }
+
+  /** Whether the session with that router over that NIC is up. */
+  hasSession(nic: string, router: Ip): boolean {
+    return this.#table.peers.values().some(({ target, session }) => {
+      return target.nic === nic && target.address === router && session.state.status === 'established';
+    });
+  }
+
+  /** For each peer, whether it has the route, and why or why not. */
+  routeExports(route: AdvertisableRoute): readonly RouteExport[] {
+    const key = formatPrefix(route.prefix);
+    // `excluded()` explains the peers whose sessions are about to end.
+    const staying = this.#table.list().filter(({ endsAt }) => endsAt === undefined);
+    return staying.map((peer) => {
+      const { target, rules, session } = peer;
+      const verdict = this.#advertiser.decisionOf(peer, route, key);
+      const isAdvertised = session.adjRibOut.has(key);
+      const isMissing = !isAdvertised && verdict.kind === 'advertise' && route.obstacle === undefined;
+      const obstacle = isMissing ? session.obstacleTo(familyOf(route.prefix.network)) : undefined;
+      return { peer: target.name, isAdvertised, verdict, selector: rules.selectorOf(route), obstacle };
+    });
+  }
+
+  /** For the last end of each session that is down, the program that has the session instead. */
+  #conflictingSpeakers(): ReadonlyMap<SessionEnd, string> {
+    const ends = new Map<SessionEnd, SessionEnds>();
+    for (const { target, session, scopeId } of this.#table.peers.values()) {
+      const { lastEnd, status } = session.state;
+      if (lastEnd === undefined || status === 'established') continue;
+      const source = this.#table.sourceOf(target);
+      if (source !== undefined)
+        ends.set(lastEnd, { source, router: target.address, scopeId, ownInode: session.inode });
+    }
+    return this.#otherSpeakers.since(ends);
+  }
+
+  /** Whether any session with the router carries routes of the family: there may be one session for each family. */
+  #routerCarries({ routerId, asn }: PeerOpen, family: Family): boolean {
+    return this.#table.peers.values().some(({ session }) => {
+      const { state } = session;
+      if (state.status !== 'established') return false;
+      return state.peer.routerId === routerId && state.peer.asn === asn && session.carries(family);
+    });
+  }
+
+  /** Why the peer does not get all routes that the rules allow. */
+  #shortagesOf(peer: Peer): readonly string[] {
+    const { session, rules, excess, target } = peer;
+    const { state } = session;
+    if (state.status !== 'established' || this.#advertiser.routes === undefined) return [];
+    const shortages: string[] = [];
+    const isWaiting = ([key, route]: readonly [string, AdvertisableRoute]) =>
+      route.obstacle === undefined &&
+      !session.adjRibOut.has(key) &&
+      this.#advertiser.decisionOf(peer, route, key).kind === 'unknown';
+    if (this.#advertiser.awaitsLabels(peer) && this.#advertiser.routes.entries().some(isWaiting))
+      shortages.push(
+        'it gets no new routes until the API server has listed the Nodes, because of a node_selector',
+      );
+    if (excess.size > 0)
+      shortages.push(
+        `it accepts at most ${target.config.maxPrefixes} routes per address family (max_prefixes): ${excess.size} of the newest Services ${excess.size === 1 ? 'is' : 'are'} not advertised`,
+      );
+    for (const family of ['v4', 'v6'] as const) {
+      if (this.#routerCarries(state.peer, family)) continue;
+      const isDue = ([key, route]: readonly [string, AdvertisableRoute]) =>
+        familyOf(route.prefix.network) === family &&
+        route.obstacle === undefined &&
+        rules.verdict(this.#advertiser.subjectOf(route, key)).kind === 'advertise';
+      if (this.#advertiser.routes.entries().some(isDue))
+        shortages.push(
+          state.session.families.includes(family)
+            ? `${session.obstacleTo(family)}, so lbd advertises no ${FAMILY_NAMES[family]} routes to it`
+            : `${session.obstacleTo(family)}, so lbd advertises none to it`,
+        );
+    }
+    return shortages;
+  }
+}
