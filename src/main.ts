@@ -16,8 +16,8 @@ function chooseProgram(
   calledAs: string,
   args: readonly string[],
 ): readonly [string | undefined, readonly string[]] {
-  const called = /^(lbctl|lbd)(?:[^a-z]|$)/.exec(calledAs)?.[1];
-  return called === undefined ? [args[0], args.slice(1)] : [called, args];
+  const programName = /^(lbctl|lbd)(?:[^a-z]|$)/.exec(calledAs)?.[1];
+  return programName === undefined ? [args[0], args.slice(1)] : [programName, args];
 }
 
 /** Rejects only on a bug, which crashes the process. Top-level await is unavailable, because the bundle is CommonJS. */

@@ -1,7 +1,7 @@
 import { Command, InvalidArgumentError, Option } from 'commander';
 
 /** An RFC 1123 label. */
-const NAMESPACE = /^[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?$/;
+const NAMESPACE_PATTERN = /^[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?$/;
 
 /** A command of lbd or lbctl. `--help`, the man pages, shell completions and docs/reference/cli.md are generated from these. */
 export class CliCommand extends Command {
@@ -27,28 +27,28 @@ export class CliCommand extends Command {
   withJson(): this {
     const output = new Option('-o, --output <format>', 'the same as --json')
       .choices(['json'])
-      .argParser(readFormat)
+      .argParser(parseFormat)
       .implies({ json: true });
     return this.option('--json', 'print JSON', false).addOption(output);
   }
 
   withNamespace(description: string): this {
-    return this.option('-n, --namespace <namespace>', description, readNamespace);
+    return this.option('-n, --namespace <namespace>', description, parseNamespace);
   }
 }
 
-function readFormat(text: string): string {
-  if (shortValue(text) === 'json') return 'json';
+function parseFormat(text: string): string {
+  if (stripEqualsSign(text) === 'json') return 'json';
   throw new InvalidArgumentError('The only output format is json. Omit the option for text.');
 }
 
-function readNamespace(text: string): string {
-  const namespace = shortValue(text);
-  if (NAMESPACE.test(namespace)) return namespace;
+function parseNamespace(text: string): string {
+  const namespace = stripEqualsSign(text);
+  if (NAMESPACE_PATTERN.test(namespace)) return namespace;
   throw new InvalidArgumentError('Expected the name of a namespace, such as default.');
 }
 
 /** kubectl accepts `-o=json`, which commander parses as the value `=json`. */
-function shortValue(text: string): string {
+function stripEqualsSign(text: string): string {
   return text.replace(/^=/, '');
 }

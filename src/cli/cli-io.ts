@@ -12,9 +12,9 @@ export type CliIo = {
   /** Returns the current terminal size, or undefined if standard output is not a terminal. */
   readonly terminal?: () => TerminalSize | undefined;
   /** Prompts the user and resolves with the typed line, or undefined at end of input. Absent if the session is not interactive. */
-  readonly ask?: (question: string) => Promise<string | undefined>;
+  readonly prompt?: (question: string) => Promise<string | undefined>;
   /** True if other commands run concurrently in this process, so this command must not block the event loop. */
-  readonly isBeside?: boolean;
+  readonly isConcurrent?: boolean;
 };
 
 export type TerminalSize = { readonly columns: number; readonly rows: number };
@@ -51,22 +51,22 @@ export function processIo(name: string): CliIo {
   });
   // The daemon must keep running when it cannot write its log, for example on a full disk.
   process.stderr.on('error', onError);
-  const failed = (error: Error | null | undefined): void => {
+  const onWriteDone = (error: Error | null | undefined): void => {
     if (error) process.once('exit', () => (process.exitCode ||= EXIT_FAILURE));
   };
   return {
     out: (text) => void process.stdout.write(text),
-    err: (text) => void process.stderr.write(text, failed),
+    err: (text) => void process.stderr.write(text, onWriteDone),
     env: process.env,
     // Any non-empty NO_COLOR disables colour (https://no-color.org).
     colour: process.stdout.isTTY === true && !process.env['NO_COLOR'] && process.env['TERM'] !== 'dumb',
     terminal: () => terminalSize(process.stdout),
-    ...(isatty(STANDARD_INPUT) ? { ask } : {}),
+    ...(isatty(STANDARD_INPUT) ? { prompt } : {}),
   };
 }
 
-async function ask(question: string): Promise<string | undefined> {
-  return (await import('./terminal-question.ts')).askTerminal(question);
+async function prompt(question: string): Promise<string | undefined> {
+  return (await import('./terminal-question.ts')).promptTerminal(question);
 }
 
 /** Returns undefined for a pipe, and for a dumb terminal, which cannot move its cursor. */

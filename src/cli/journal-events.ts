@@ -9,8 +9,8 @@ import { runBounded, runBoundedSync } from './support-bundle/bounded-program.ts'
 
 /** Reads lbd's events from the systemd journal, including plain text lines and entries from versions that set no journal fields. */
 
-const LIMITS = { timeoutMs: 5_000, maxBytes: 64 << 20 };
-const FIELDS = ['MESSAGE', 'PRIORITY', 'LBD_EVENT', 'LBD_ADDRESS', 'LBD_SERVICE', 'LBD_MEMBER'];
+const JOURNALCTL_LIMITS = { timeoutMs: 5_000, maxBytes: 64 << 20 };
+const JOURNAL_FIELDS = ['MESSAGE', 'PRIORITY', 'LBD_EVENT', 'LBD_ADDRESS', 'LBD_SERVICE', 'LBD_MEMBER'];
 
 type Severity = ShownEvent['severity'];
 type Fields = Readonly<Record<string, unknown>>;
@@ -26,7 +26,7 @@ const SEVERITIES: readonly Severity[] = [
   'info',
   'debug',
 ];
-const LEVELS: Readonly<Record<LogLevel, Severity>> = {
+const SEVERITY_BY_LEVEL: Readonly<Record<LogLevel, Severity>> = {
   error: 'error',
   warn: 'warning',
   info: 'info',
@@ -37,46 +37,46 @@ export type JournalRange = {
   readonly fromMs: number;
   readonly untilMs: number;
   /** If the range has more entries, only the newest are read. */
-  readonly entriesMax: number;
+  readonly maxEntries: number;
 };
 
-export type JournalAnswer = {
+export type JournalResult = {
   /** Oldest first. */
   readonly events: readonly ShownEvent[];
   /** Set if the entry limit was reached: the time from which the list is complete. */
-  readonly allSinceMs?: number;
+  readonly completeSinceMs?: number;
   /** Set if the newest events are missing because journalctl hit the time or size limit; says which. */
   readonly cut?: string | undefined;
 };
 
 /** Reads the events in a time range. Rejects with an `LbdError` if the journal is missing or not readable. */
 export async function journalEvents(
-  { fromMs, untilMs, entriesMax }: JournalRange,
-  { env, isBeside = false }: Pick<CliIo, 'env' | 'isBeside'>,
-): Promise<JournalAnswer> {
+  { fromMs, untilMs, maxEntries }: JournalRange,
+  { env, isConcurrent = false }: Pick<CliIo, 'env' | 'isConcurrent'>,
+): Promise<JournalResult> {
   const args = [
     '--no-pager',
     '--output=json',
     // Without --all, journalctl omits the text of long lines.
     '--all',
-    `--output-fields=${FIELDS.join(',')}`,
+    `--output-fields=${JOURNAL_FIELDS.join(',')}`,
     '--identifier=lbd',
-    `--lines=${entriesMax}`,
+    `--lines=${maxEntries}`,
     `--until=@${Math.ceil(untilMs / 1_000)}`,
     `--since=@${Math.floor(fromMs / 1_000)}`,
   ];
-  const run = isBeside ? runBounded : runBoundedSync;
-  const { text, cut } = await run('journalctl', args, LIMITS, env);
+  const run = isConcurrent ? runBounded : runBoundedSync;
+  const { text, cut } = await run('journalctl', args, JOURNALCTL_LIMITS, env);
   // --output=json implies --quiet, which hides "No journal files were found." (systemd 252). --header prints that error and no
   // output, so `run` throws.
-  if (text === '') await run('journalctl', ['--no-pager', '--system', '--header'], LIMITS, env);
+  if (text === '') await run('journalctl', ['--no-pager', '--system', '--header'], JOURNALCTL_LIMITS, env);
   const lines = text.trimEnd().split('\n');
   const thisBoot = currentBoot();
-  const events = lines.flatMap((line) => eventOf(recordOf(line), thisBoot) ?? []);
-  const [first] = lines.length >= entriesMax ? events : [];
+  const events = lines.flatMap((line) => eventOf(parseJsonObject(line), thisBoot) ?? []);
+  const [first] = lines.length >= maxEntries ? events : [];
   return {
     events: events.filter(({ atMs }) => atMs >= fromMs && atMs <= untilMs),
-    ...(first && { allSinceMs: first.atMs }),
+    ...(first && { completeSinceMs: first.atMs }),
     cut,
   };
 }
@@ -84,13 +84,14 @@ export async function journalEvents(
 function eventOf(entry: Fields | undefined, thisBoot: Boot): ShownEvent | undefined {
   const message = entry?.['MESSAGE'];
   if (entry === undefined || typeof message !== 'string') return undefined;
-  const fields = recordOf(message);
+  const fields = parseJsonObject(message);
   const name = fields?.['event'] ?? entry['LBD_EVENT'];
   const event = typeof name === 'string' ? name : '';
   const subjects = entry['LBD_EVENT'] === undefined ? subjectsOf(event, fields ?? {}) : subjectsIn(entry);
   return {
     atMs: timeOf(entry, fields, thisBoot),
-    severity: LEVELS[fields?.['level'] as LogLevel] ?? SEVERITIES[Number(entry['PRIORITY'])] ?? 'info',
+    severity:
+      SEVERITY_BY_LEVEL[fields?.['level'] as LogLevel] ?? SEVERITIES[Number(entry['PRIORITY'])] ?? 'info',
     event,
     text: fields === undefined ? message : sentenceOf(event, fields),
     ...subjects,
@@ -101,9 +102,10 @@ function eventOf(entry: Fields | undefined, thisBoot: Boot): ShownEvent | undefi
  * Returns an event's time. Entries of the current boot use the monotonic clock, because the wall clock may have been set since.
  * Others use the time in the log line, or else the journal's receive time (in microseconds).
  */
-function timeOf(entry: Fields, fields: Fields | undefined, { id, beganMs }: Boot): number {
-  const sinceBoot = id !== undefined && entry['_BOOT_ID'] === id ? entry['__MONOTONIC_TIMESTAMP'] : undefined;
-  let atMs = beganMs + Number(sinceBoot) / 1_000;
+function timeOf(entry: Fields, fields: Fields | undefined, { id, startedAtMs }: Boot): number {
+  const monotonicUs =
+    id !== undefined && entry['_BOOT_ID'] === id ? entry['__MONOTONIC_TIMESTAMP'] : undefined;
+  let atMs = startedAtMs + Number(monotonicUs) / 1_000;
   if (Number.isNaN(atMs)) atMs = Date.parse(String(fields?.['time']));
   if (Number.isNaN(atMs)) atMs = Number(entry['__REALTIME_TIMESTAMP']) / 1_000;
   const agoMs = fields?.['agoMs'];
@@ -121,7 +123,7 @@ function subjectsIn(entry: Fields): LogSubjects {
   };
 }
 
-function recordOf(text: string): Fields | undefined {
+function parseJsonObject(text: string): Fields | undefined {
   if (!text.startsWith('{')) return undefined;
   try {
     const value: unknown = JSON.parse(text);
@@ -132,12 +134,12 @@ function recordOf(text: string): Fields | undefined {
 }
 
 /** The boot ID in the journal's format, and the boot time by the current wall clock. */
-type Boot = { readonly id: string | undefined; readonly beganMs: number };
+type Boot = { readonly id: string | undefined; readonly startedAtMs: number };
 
 function currentBoot(): Boot {
   // CLOCK_MONOTONIC, as in the journal. It stops during suspend, so it cannot date entries on a host that has been suspended.
-  const upMs = Number(process.hrtime.bigint() / 1_000n) / 1_000;
-  const wasSuspended = Math.abs(uptime() * 1_000 - upMs) > 1_000;
+  const uptimeMs = Number(process.hrtime.bigint() / 1_000n) / 1_000;
+  const wasSuspended = Math.abs(uptime() * 1_000 - uptimeMs) > 1_000;
   const id = readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim().replaceAll('-', '');
-  return { id: wasSuspended ? undefined : id, beganMs: Date.now() - upMs };
+  return { id: wasSuspended ? undefined : id, startedAtMs: Date.now() - uptimeMs };
 }

@@ -15,7 +15,14 @@ import type { ReassignOptions } from './commands/reassign.ts';
 import type { StatusOptions } from './commands/show.ts';
 import type { UninstallOptions } from './commands/uninstall.ts';
 import type { InviteOptions } from './invite/invite.ts';
-import { addCheckCommand, createProgram, exitWith, OTHER_COMMANDS, PROPOSED, runProgram } from './program.ts';
+import {
+  addCheckCommand,
+  CONFIG_MAP_FILE_OPTION,
+  createProgram,
+  exitWith,
+  OTHER_COMMANDS,
+  runProgram,
+} from './program.ts';
 import type { SetupOptions } from './setup/setup.ts';
 import type { BundleOptions } from './support-bundle/support-bundle.ts';
 
@@ -26,7 +33,7 @@ type ListOptions = JsonOption & { readonly namespace?: string };
 type AddCommands = (program: CliCommand, io: CliIo, socket: () => string) => void;
 
 /** The command groups, in the order that `--help` lists them. */
-const GROUPS: Readonly<Record<string, readonly AddCommands[]>> = {
+const COMMAND_GROUPS: Readonly<Record<string, readonly AddCommands[]>> = {
   'Set up hosts:': [addSetupCommands, addKubeconfigCommand, addImportCommand, addUninstallCommand],
   'Change the configuration:': [addCheckCommand, addConfigCommands],
   'Show the current state:': [addStatusCommands, addClusterCommands],
@@ -50,14 +57,14 @@ export function lbctlProgram(io: CliIo): CliCommand {
   );
   program.option('-s, --socket <path>', 'the control socket', io.env['LBD_SOCKET'] || DEFAULT_SOCKET);
   const socket = (): string => program.opts<{ socket: string }>().socket;
-  for (const [heading, adders] of Object.entries(GROUPS)) {
+  for (const [heading, adders] of Object.entries(COMMAND_GROUPS)) {
     program.commandsGroup(heading);
     for (const add of adders) add(program, io, socket);
   }
   return program;
 }
 
-const ADMIN_KUBECONFIG = [
+const ADMIN_KUBECONFIG_OPTION = [
   '--admin-kubeconfig <file>',
   "an admin kubeconfig; default: kubectl's, or that of kubeadm, k3s, RKE2, k0s or MicroK8s",
 ] as const;
@@ -75,7 +82,7 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
       'lbctl setup --yes --addresses 192.0.2.240-192.0.2.250',
       'lbctl setup --join 192.0.2.11',
     )
-    .option(...ADMIN_KUBECONFIG)
+    .option(...ADMIN_KUBECONFIG_OPTION)
     .option('--server <url>', 'the API server URL, as all hosts reach it')
     .option('--addresses <ranges>', 'the VIP range for Services, such as 192.0.2.240-192.0.2.250')
     .option('--host-address <address>', "this host's IP, as other hosts reach it")
@@ -103,8 +110,8 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
       'Each host receives the configuration, its secrets and a kubeconfig. Exits with 1 unless all hosts have joined.',
     )
     .example('lbctl invite --hosts 2', 'lbctl invite --print | ssh edge-2 lbctl setup --join -')
-    .option('--hosts <number>', 'how many hosts may join', wholeNumber(1, INVITED_MAX), 1)
-    .option('--port <number>', 'the TCP port to listen on', wholeNumber(1, 65_535), DEFAULT_INVITE_PORT)
+    .option('--hosts <number>', 'how many hosts may join', integerParser(1, MAX_INVITED), 1)
+    .option('--port <number>', 'the TCP port to listen on', integerParser(1, 65_535), DEFAULT_INVITE_PORT)
     .option(
       '--print',
       'print the configuration and secrets for "lbctl setup --join -" instead of waiting',
@@ -125,7 +132,7 @@ function addKubeconfigCommand(program: CliCommand, io: CliIo): void {
     .example('lbctl kubeconfig --server https://192.0.2.11:6443')
     .option('--server <url>', 'the API server URL for lbd; default: the one in the admin kubeconfig')
     .option('--ca <file>', "the API server's CA in PEM; default: the one in the admin kubeconfig")
-    .option(...ADMIN_KUBECONFIG)
+    .option(...ADMIN_KUBECONFIG_OPTION)
     .option('--admin-context <name>', 'the context of the admin kubeconfig; default: the current one')
     .option('--lease-namespace <name>', 'the value of kubernetes.lease_namespace', 'kube-system')
     .option('--config-map <name>', 'the value of kubernetes.config_map', 'kube-system/lbd')
@@ -165,7 +172,7 @@ function addUninstallCommand(program: CliCommand, io: CliIo): void {
       'Stop lbd on all hosts first. It changes nothing on this host: remove the package afterwards.',
     )
     .example('lbctl uninstall --dry-run', 'lbctl uninstall')
-    .option(...ADMIN_KUBECONFIG)
+    .option(...ADMIN_KUBECONFIG_OPTION)
     .option('--admin-context <name>', 'the context of the admin kubeconfig; default: the current one')
     .option('--keep-vips', 'leave the VIPs in the status, for a load balancer that takes them over', false)
     .option('--dry-run', 'list the changes and make none', false)
@@ -199,7 +206,7 @@ function addConfigCommands(program: CliCommand, io: CliIo, socket: () => string)
     )
     .example('lbctl config check lbd.toml')
     .argument('[file]', 'the configuration file', DEFAULT_CONFIG_FILE)
-    .option(...PROPOSED)
+    .option(...CONFIG_MAP_FILE_OPTION)
     .action(async (file: string, { file: proposed }: { file?: string }) => {
       const { checkFile } = await import('./check/check-file.ts');
       exitWith(await checkFile(file, proposed, io));
@@ -224,8 +231,8 @@ function addStatusCommands(program: CliCommand, io: CliIo, socket: () => string)
     .example('lbctl status', 'lbctl status -n shop --watch', 'lbctl status -o json')
     .option(
       '-w, --watch [seconds]',
-      `refresh continuously and mark changes; default: every ${WATCH_EVERY_S} s`,
-      watchSeconds,
+      `refresh continuously and mark changes; default: every ${WATCH_INTERVAL_S} s`,
+      parseWatchSeconds,
     )
     .option('-a, --all', 'on a terminal, also show healthy rows that do not fit the screen', false)
     .option('-v, --verbose', 'also show details such as sysctls', false)
@@ -233,8 +240,12 @@ function addStatusCommands(program: CliCommand, io: CliIo, socket: () => string)
     .withJson()
     .action(async ({ watch, ...options }: StatusOptions & { watch?: number | true }) => {
       if (watch === undefined) return (await import('./commands/show.ts')).showStatus(socket(), options, io);
-      const everyMs = (watch === true ? WATCH_EVERY_S : watch) * 1000;
-      await (await import('./commands/watch-status.ts')).watchStatus(socket(), { ...options, everyMs }, io);
+      const intervalMs = (watch === true ? WATCH_INTERVAL_S : watch) * 1000;
+      await (await import('./commands/watch-status.ts')).watchStatus(
+        socket(),
+        { ...options, everyMs: intervalMs },
+        io,
+      );
     });
   program
     .command('addresses')
@@ -287,7 +298,7 @@ function addClusterCommands(program: CliCommand, io: CliIo, socket: () => string
     });
 }
 
-const SERVICE_NAMESPACE = 'the namespace of the Service';
+const NAMESPACE_HELP = 'the namespace of the Service';
 
 function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () => string): void {
   program
@@ -300,13 +311,13 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
     .example('lbctl doctor', 'lbctl doctor web -n shop')
     .argument('[subject]', 'a VIP, or a Service as name or namespace/name')
     .option('-c, --config <file>', 'the configuration to use if lbd is not running', DEFAULT_CONFIG_FILE)
-    .withNamespace(SERVICE_NAMESPACE)
+    .withNamespace(NAMESPACE_HELP)
     .withJson()
     .action(
-      async (given: string | undefined, { json, config, namespace }: ListOptions & { config: string }) => {
-        if (given === undefined && namespace !== undefined)
+      async (argument: string | undefined, { json, config, namespace }: ListOptions & { config: string }) => {
+        if (argument === undefined && namespace !== undefined)
           throw new UsageError('--namespace needs the name of a Service');
-        const subject = given && (await import('./commands/namespace.ts')).serviceIn(namespace, given);
+        const subject = argument && (await import('./commands/namespace.ts')).serviceIn(namespace, argument);
         const { doctor, followAddress } = await import('./doctor/doctor.ts');
         exitWith(
           subject === undefined
@@ -321,10 +332,10 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
     .example('lbctl explain web -n shop', 'lbctl explain 192.0.2.240')
     .argument('<subject>', 'a VIP, or a Service as name or namespace/name')
     .option('--from <client>', 'also show which host serves this client, such as 198.51.100.7:40000')
-    .withNamespace(SERVICE_NAMESPACE)
+    .withNamespace(NAMESPACE_HELP)
     .withJson()
-    .action(async (given: string, options: ListOptions & { from?: string }) => {
-      const subject = (await import('./commands/namespace.ts')).serviceIn(options.namespace, given);
+    .action(async (argument: string, options: ListOptions & { from?: string }) => {
+      const subject = (await import('./commands/namespace.ts')).serviceIn(options.namespace, argument);
       await (await import('./commands/ownership.ts')).showExplanation(socket(), subject, options, io);
     });
   program
@@ -334,7 +345,7 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
     .argument('[subject]', 'a VIP, a host, or a Service as name or namespace/name')
     .option('--since <duration>', 'show only events newer than this, such as 10m')
     .option('-f, --follow', 'keep printing new events')
-    .withNamespace(`${SERVICE_NAMESPACE}; without a subject, show the events of all Services in it`)
+    .withNamespace(`${NAMESPACE_HELP}; without a subject, show the events of all Services in it`)
     .withJson()
     .action(async (subject: string | undefined, options: EventsOptions) =>
       (await import('./commands/events.ts')).showEvents(socket(), subject, options, io),
@@ -354,7 +365,7 @@ function addSupportCommand(program: CliCommand, io: CliIo, socket: () => string)
     .option('-c, --config <file>', 'the configuration file; default: that of the running lbd')
     .action(async (options: BundleOptions) => {
       const { makeSupportBundle } = await import('./support-bundle/support-bundle.ts');
-      const command: typeof lbctl = (args, own) => lbctl(['--socket', socket(), ...args], own);
+      const command: typeof lbctl = (args, commandIo) => lbctl(['--socket', socket(), ...args], commandIo);
       await makeSupportBundle(socket(), options, command, io);
     });
 }
@@ -413,9 +424,9 @@ function addAllocationCommands(program: CliCommand, io: CliIo, socket: () => str
     .addOption(new Option('--finish', 'remove the old VIPs that --keep-old kept').conflicts('keepOld'))
     .withNamespace('the namespace of the named Services')
     .withJson()
-    .action(async (given: readonly string[], options: ReassignOptions & ListOptions) => {
+    .action(async (argument: readonly string[], options: ReassignOptions & ListOptions) => {
       const { serviceIn } = await import('./commands/namespace.ts');
-      const services = given.map((name) => serviceIn(options.namespace, name));
+      const services = argument.map((name) => serviceIn(options.namespace, name));
       const { reassignServices } = await import('./commands/reassign.ts');
       exitWith(await reassignServices(socket(), services, options, io));
     });
@@ -501,23 +512,23 @@ function addOtherCommands(program: CliCommand, io: CliIo, socket: () => string):
     );
 }
 
-const WATCH_EVERY_S = 2;
+const WATCH_INTERVAL_S = 2;
 /** Limits the refresh rate, because the daemon builds the whole status document for each request. */
-const WATCH_MIN_S = 0.5;
-const WATCH_MAX_S = 3600;
+const MIN_WATCH_S = 0.5;
+const MAX_WATCH_S = 3600;
 
-const INVITED_MAX = 1_000;
+const MAX_INVITED = 1_000;
 
-function wholeNumber(least: number, most: number): (text: string) => number {
+function integerParser(min: number, max: number): (text: string) => number {
   return (text) => {
     const value = Number(text);
-    if (/^\d+$/.test(text) && value >= least && value <= most) return value;
-    throw new InvalidArgumentError(`Expected a number from ${least} to ${most}.`);
+    if (/^\d+$/.test(text) && value >= min && value <= max) return value;
+    throw new InvalidArgumentError(`Expected a number from ${min} to ${max}.`);
   };
 }
 
-function watchSeconds(text: string): number {
+function parseWatchSeconds(text: string): number {
   const seconds = Number(text);
-  if (text.trim() !== '' && seconds >= WATCH_MIN_S && seconds <= WATCH_MAX_S) return seconds;
-  throw new InvalidArgumentError(`Expected seconds from ${WATCH_MIN_S} to ${WATCH_MAX_S}.`);
+  if (text.trim() !== '' && seconds >= MIN_WATCH_S && seconds <= MAX_WATCH_S) return seconds;
+  throw new InvalidArgumentError(`Expected seconds from ${MIN_WATCH_S} to ${MAX_WATCH_S}.`);
 }

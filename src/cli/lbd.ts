@@ -3,7 +3,7 @@ import type { CliCommand } from './cli-command.ts';
 import type { CliIo } from './cli-io.ts';
 import { addCheckCommand, createProgram, exitWith, OTHER_COMMANDS, runProgram } from './program.ts';
 
-type CleanupCommand = {
+type CleanupFlags = {
   readonly config: string;
   readonly sysctls: boolean;
   readonly unlessRestarting: boolean;
@@ -41,7 +41,7 @@ export function lbdProgram(io: CliIo): CliCommand {
     .option('--sysctls', 'also restore the ARP sysctls that lbd changed', false)
     .option('--unless-restarting', 'for ExecStopPost: do nothing if lbd is about to restart', false)
     .option('--unit <name>', 'the unit for --unless-restarting', 'lbd.service')
-    .action(async (options: CleanupCommand) => {
+    .action(async (options: CleanupFlags) => {
       if (options.unlessRestarting) {
         const { restartIsAhead } = await import('./commands/restart-is-ahead.ts');
         if (restartIsAhead(options.unit, io)) return;

@@ -19,7 +19,7 @@ export function createProgram(name: string, description: string, io: CliIo): Cli
     .helpCommand('help [command]', 'show the options and examples of a command')
     .configureHelp({
       subcommandTerm: (command) => command.name(),
-      subcommandDescription: listEntry,
+      subcommandDescription: formatListEntry,
       optionDescription,
     })
     .exitOverride()
@@ -27,7 +27,7 @@ export function createProgram(name: string, description: string, io: CliIo): Cli
 }
 
 /** Formats an entry of the command list: the summary, with an example below it. */
-function listEntry(command: Command): string {
+function formatListEntry(command: Command): string {
   const [example] = command instanceof CliCommand ? command.examples : [];
   return example === undefined ? command.description() : `${command.summary()}\n$ ${example}`;
 }
@@ -39,14 +39,14 @@ function optionDescription(option: Option): string {
 
 /** Runs a program with the given arguments and returns the exit status: 0 for success, 1 for failure, 2 for a usage error. */
 export async function runProgram(program: Command, args: readonly string[], io: CliIo): Promise<number> {
-  nameHelp(program, program.name());
+  addHelpHints(program, program.name());
   // Rewrite `help bgp routes` to `bgp routes --help`, because commander's help command takes only one word.
   const [first, ...rest] = args;
   try {
-    const asked =
+    const rewrittenArgs =
       first === 'help' && rest.length > 0 ? [...rest, '--help'] : withKubectlOptionsLast(program, args);
-    refuseUnknownCommand(program, asked);
-    await program.parseAsync(asked, { from: 'user' });
+    rejectUnknownCommand(program, rewrittenArgs);
+    await program.parseAsync(rewrittenArgs, { from: 'user' });
     return EXIT_OK;
   } catch (thrown) {
     if (thrown instanceof ExitStatus) return thrown.status;
@@ -59,31 +59,36 @@ export async function runProgram(program: Command, args: readonly string[], io: 
 
 /** Moves a leading `-n shop` or `-o json` to the end. kubectl accepts them before the subcommand, but commander does not. */
 function withKubectlOptionsLast(program: Command, args: readonly string[]): readonly string[] {
-  const at = args.findIndex((word) => /^(?:-[no]|--(?:namespace|output)(?:=|$))/.test(word));
-  if (at < 0 || program.parseOptions(args.slice(0, at)).operands.length > 0) return args;
-  const length = /^(?:-[no]|--namespace|--output)$/.test(args[at] ?? '') ? 2 : 1;
-  return [...withKubectlOptionsLast(program, args.toSpliced(at, length)), ...args.slice(at, at + length)];
+  const optionIndex = args.findIndex((word) => /^(?:-[no]|--(?:namespace|output)(?:=|$))/.test(word));
+  if (optionIndex < 0 || program.parseOptions(args.slice(0, optionIndex)).operands.length > 0) return args;
+  const length = /^(?:-[no]|--namespace|--output)$/.test(args[optionIndex] ?? '') ? 2 : 1;
+  return [
+    ...withKubectlOptionsLast(program, args.toSpliced(optionIndex, length)),
+    ...args.slice(optionIndex, optionIndex + length),
+  ];
 }
 
 /** Reports an unknown command by name. commander would print help for `lbctl typo --help`, and "too many arguments" for `lbctl bgp typo`. */
-function refuseUnknownCommand(program: Command, args: readonly string[]): void {
+function rejectUnknownCommand(program: Command, args: readonly string[]): void {
   let command = program;
   for (const word of program.parseOptions([...args]).operands) {
-    const names = command.commands.flatMap((inner) => [inner.name(), ...inner.aliases()]);
-    const next = command.commands.find((inner) => inner.name() === word || inner.aliases().includes(word));
+    const names = command.commands.flatMap((subcommand) => [subcommand.name(), ...subcommand.aliases()]);
+    const next = command.commands.find(
+      (subcommand) => subcommand.name() === word || subcommand.aliases().includes(word),
+    );
     if (names.length === 0 || (command === program && word === 'help')) return;
     if (next === undefined) {
-      const meant = nearest(word, names);
-      const hint = meant === undefined ? '' : `\n(Did you mean ${meant}?)`;
+      const suggestion = nearest(word, names);
+      const hint = suggestion === undefined ? '' : `\n(Did you mean ${suggestion}?)`;
       command.error(`error: unknown command '${word}'${hint}`, { exitCode: EXIT_USAGE });
     } else command = next;
   }
 }
 
 /** Makes each command's usage errors point to its own `--help`, which lists its arguments and options. */
-function nameHelp(command: Command, call: string): void {
-  command.showHelpAfterError(`(see ${call} --help)`);
-  for (const inner of command.commands) nameHelp(inner, `${call} ${inner.name()}`);
+function addHelpHints(command: Command, commandLine: string): void {
+  command.showHelpAfterError(`(see ${commandLine} --help)`);
+  for (const subcommand of command.commands) addHelpHints(subcommand, `${commandLine} ${subcommand.name()}`);
 }
 
 /** Exits a command with `status` by throwing, because commander ignores the return value of an action. */
@@ -101,25 +106,25 @@ class ExitStatus extends Error {
 }
 
 /** The `--file` option, which validates a ConfigMap before `kubectl apply`. */
-export const PROPOSED = [
+export const CONFIG_MAP_FILE_OPTION = [
   '-f, --file <file>',
   'check this ConfigMap manifest, or just its lbd.toml, before you apply it; - for standard input',
 ] as const;
 
 /** Registers the `check` command, which lbd and lbctl share. */
 export function addCheckCommand(program: CliCommand, io: CliIo): void {
-  const call = `${program.name()} check`;
+  const commandLine = `${program.name()} check`;
   program
     .command('check')
     .about(
       'check the configuration, the host and API access',
       'Shows the effect of the configuration on this host, and changes nothing. Exits with 1 if it finds an error.',
     )
-    .example(call, `${call} --services new.toml`, `${call} --file configmap.yaml`)
+    .example(commandLine, `${commandLine} --services new.toml`, `${commandLine} --file configmap.yaml`)
     .argument('[file]', 'the configuration file', DEFAULT_CONFIG_FILE)
     .option('--offline', 'do not contact the API server', false)
     .option('--services', 'show which Services would keep, get or lose a VIP', false)
-    .option(...PROPOSED)
+    .option(...CONFIG_MAP_FILE_OPTION)
     .action(async (file: string, options: { offline: boolean; services: boolean; file?: string }) => {
       const { check } = await import('./check/check.ts');
       exitWith(await check(file, options, io));

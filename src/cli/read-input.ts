@@ -10,28 +10,28 @@ export function inputName(file: string): string {
 }
 
 /** Reads a file or pipe, such as `<(kubectl get …)`. Stops soon after `maxBytes`, so a longer result means that it is truncated. */
-export async function readInput(file: string, mostBytes: number): Promise<Buffer> {
-  const parts: Buffer[] = [];
+export async function readInput(file: string, maxBytes: number): Promise<Buffer> {
+  const chunks: Buffer[] = [];
   let length = 0;
-  for await (const part of file === STANDARD_INPUT ? process.stdin : createReadStream(file)) {
-    parts.push(part as Buffer);
-    length += (part as Buffer).length;
-    if (length > mostBytes) break;
+  for await (const chunk of file === STANDARD_INPUT ? process.stdin : createReadStream(file)) {
+    chunks.push(chunk as Buffer);
+    length += (chunk as Buffer).length;
+    if (length > maxBytes) break;
   }
-  return Buffer.concat(parts);
+  return Buffer.concat(chunks);
 }
 
 /** Reads a file or pipe as UTF-8 text. Rejects with an `LbdError` that has the given `code`. */
-export async function readInputText(file: string, mostBytes: number, code: string): Promise<string> {
-  const refuse = (message: string) => new LbdError(code, `${inputName(file)}: ${message}`);
+export async function readInputText(file: string, maxBytes: number, code: string): Promise<string> {
+  const inputError = (message: string) => new LbdError(code, `${inputName(file)}: ${message}`);
   let bytes: Buffer;
   try {
-    bytes = await readInput(file, mostBytes);
+    bytes = await readInput(file, maxBytes);
   } catch (error) {
-    throw refuse(`expected a file, got ${errorText(error)}`);
+    throw inputError(`expected a file, got ${errorText(error)}`);
   }
-  if (bytes.length > mostBytes) throw refuse(`expected at most ${mostBytes} bytes, got more`);
+  if (bytes.length > maxBytes) throw inputError(`expected at most ${maxBytes} bytes, got more`);
   const text = decodeText(bytes);
-  if (text === undefined) throw refuse('expected text in UTF-8, got another encoding');
+  if (text === undefined) throw inputError('expected text in UTF-8, got another encoding');
   return text;
 }

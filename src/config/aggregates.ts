@@ -10,11 +10,11 @@ import {
   prefixRange,
   rangesOverlap,
 } from '../lib/ip.ts';
-import { field, type Places, type PoolProblem } from './pools.ts';
+import { field, type KeyLocations, type PoolProblem } from './pools.ts';
 import { quote } from './problem.ts';
 
 /** The address range that a pool's aggregate routes cover in one IP family. Overlapping aggregates are merged. */
-type Cover = {
+type AggregateRange = {
   readonly pool: number;
   readonly name: string;
   readonly family: Family;
@@ -23,9 +23,12 @@ type Cover = {
 };
 
 /** Warns about aggregates that are unused or overlap. Takes unvalidated `[[pool]]` tables and never enumerates a range. */
-export function aggregateProblems(pools: unknown, places: Places): readonly PoolProblem[] {
+export function aggregateProblems(pools: unknown, locations: KeyLocations): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
-  return [...missingFamilies(pools), ...sharedAggregates(pools).map((shared) => overlap(shared, places))];
+  return [
+    ...missingFamilies(pools),
+    ...sharedAggregates(pools).map((shared) => overlapWarning(shared, locations)),
+  ];
 }
 
 /** Warns about an aggregate for an IP family in which the pool has no addresses. */
@@ -34,7 +37,7 @@ function missingFamilies(pools: readonly unknown[]): readonly PoolProblem[] {
     const ranges = rangesOf(pool);
     if (ranges.length === 0) return [];
     return (['v4', 'v6'] as const).flatMap((family): readonly PoolProblem[] => {
-      if (lengthOf(pool, family) === undefined) return [];
+      if (aggregateLengthOf(pool, family) === undefined) return [];
       if (ranges.some(({ first }) => familyOf(first) === family)) return [];
       const message = `has no effect in a pool without ${family === 'v4' ? 'IPv4' : 'IPv6'} addresses`;
       return [{ severity: 'warning', path: ['pool', index, 'aggregate', family], message }];
@@ -42,45 +45,56 @@ function missingFamilies(pools: readonly unknown[]): readonly PoolProblem[] {
   });
 }
 
-function coversOf(pool: unknown, index: number): readonly Cover[] {
+function aggregateRangesOf(pool: unknown, index: number): readonly AggregateRange[] {
   const name = field(pool, 'name');
-  const covers: Cover[] = [];
+  const aggregates: AggregateRange[] = [];
   for (const range of rangesOf(pool).toSorted((left, right) => compareIps(left.first, right.first))) {
     const family = familyOf(range.first);
-    const length = lengthOf(pool, family);
+    const length = aggregateLengthOf(pool, family);
     if (length === undefined) continue;
     const { first } = prefixRange(prefixOf(range.first, length));
     const { last } = prefixRange(prefixOf(range.last, length));
-    const before = covers.at(-1);
-    if (before !== undefined && rangesOverlap(before.range, { first, last })) {
-      const reach = compareIps(before.range.last, last) > 0 ? before.range.last : last;
-      covers[covers.length - 1] = { ...before, range: { first: before.range.first, last: reach } };
+    const previous = aggregates.at(-1);
+    if (previous !== undefined && rangesOverlap(previous.range, { first, last })) {
+      const end = compareIps(previous.range.last, last) > 0 ? previous.range.last : last;
+      aggregates[aggregates.length - 1] = { ...previous, range: { first: previous.range.first, last: end } };
     } else {
-      const known = typeof name === 'string' ? name : String(index);
-      covers.push({ pool: index, name: known, family, length, range: { first, last } });
+      const poolName = typeof name === 'string' ? name : String(index);
+      aggregates.push({ pool: index, name: poolName, family, length, range: { first, last } });
     }
   }
-  return covers;
+  return aggregates;
 }
 
 /** Two pools whose aggregates overlap. The first address of `inner` lies in both. */
-export type SharedAggregate = { readonly earlier: Cover; readonly later: Cover; readonly inner: Cover };
+export type SharedAggregate = {
+  readonly earlier: AggregateRange;
+  readonly later: AggregateRange;
+  readonly inner: AggregateRange;
+};
 
 /** Finds pools whose aggregates overlap, and returns each pair once. `pools` may be unvalidated. */
 export function sharedAggregates(pools: unknown): readonly SharedAggregate[] {
   if (!Array.isArray(pools)) return [];
-  const covers = pools.flatMap((pool, index) => coversOf(pool, index));
-  const found = new Map<string, SharedAggregate>();
-  let reach: Cover | undefined;
-  for (const cover of covers.toSorted((left, right) => compareIps(left.range.first, right.range.first))) {
-    if (reach !== undefined && reach.pool !== cover.pool && rangesOverlap(reach.range, cover.range)) {
-      const [earlier, later] = reach.pool < cover.pool ? [reach, cover] : [cover, reach];
+  const aggregates = pools.flatMap((pool, index) => aggregateRangesOf(pool, index));
+  const byPoolPair = new Map<string, SharedAggregate>();
+  let furthest: AggregateRange | undefined;
+  for (const aggregate of aggregates.toSorted((left, right) =>
+    compareIps(left.range.first, right.range.first),
+  )) {
+    if (
+      furthest !== undefined &&
+      furthest.pool !== aggregate.pool &&
+      rangesOverlap(furthest.range, aggregate.range)
+    ) {
+      const [earlier, later] = furthest.pool < aggregate.pool ? [furthest, aggregate] : [aggregate, furthest];
       const pair = `${earlier.pool} ${later.pool}`;
-      if (!found.has(pair)) found.set(pair, { earlier, later, inner: cover });
+      if (!byPoolPair.has(pair)) byPoolPair.set(pair, { earlier, later, inner: aggregate });
     }
-    if (reach === undefined || compareIps(cover.range.last, reach.range.last) > 0) reach = cover;
+    if (furthest === undefined || compareIps(aggregate.range.last, furthest.range.last) > 0)
+      furthest = aggregate;
   }
-  return [...found.values()];
+  return [...byPoolPair.values()];
 }
 
 /** For each pool, returns the names of all pools that have addresses inside its aggregates. */
@@ -89,27 +103,31 @@ export function poolsUnderAggregates(
 ): readonly (readonly string[])[] {
   const ranges = pools.map(rangesOf);
   return pools.map((pool, index) => {
-    const covers = coversOf(pool, index);
-    const isUnder = (range: IpRange) => covers.some((cover) => rangesOverlap(cover.range, range));
-    return pools.flatMap(({ name }, other) => (ranges[other]?.some(isUnder) ? name : []));
+    const aggregates = aggregateRangesOf(pool, index);
+    const isCovered = (range: IpRange) =>
+      aggregates.some((aggregate) => rangesOverlap(aggregate.range, range));
+    return pools.flatMap(({ name }, other) => (ranges[other]?.some(isCovered) ? name : []));
   });
 }
 
-function overlap({ earlier, later, inner }: SharedAggregate, { place }: Places): PoolProblem {
+function overlapWarning(
+  { earlier, later, inner }: SharedAggregate,
+  { locationOf }: KeyLocations,
+): PoolProblem {
   const { family, length } = later;
-  const [own, other] = [later, earlier].map((cover) =>
-    formatPrefix(prefixOf(inner.range.first, cover.length)),
+  const [ownPrefix, otherPrefix] = [later, earlier].map((aggregate) =>
+    formatPrefix(prefixOf(inner.range.first, aggregate.length)),
   );
   const consequence =
     earlier.length === length
       ? 'both pools share one route, which is advertised until neither has a VIP'
       : 'where both are routed, the longer prefix wins';
-  const at = ['pool', later.pool, 'aggregate', family];
-  const otherPlace = place(['pool', earlier.pool, 'aggregate', family]);
+  const keyPath = ['pool', later.pool, 'aggregate', family];
+  const otherLocation = locationOf(['pool', earlier.pool, 'aggregate', family]);
   const message =
-    `expected an aggregate that overlaps no other, got ${length}, whose ${own} overlaps ${other} ` +
-    `of pool ${quote(earlier.name)} on ${otherPlace}: ${consequence}`;
-  return { severity: 'warning', path: at, message };
+    `expected an aggregate that overlaps no other, got ${length}, whose ${ownPrefix} overlaps ${otherPrefix} ` +
+    `of pool ${quote(earlier.name)} on ${otherLocation}: ${consequence}`;
+  return { severity: 'warning', path: keyPath, message };
 }
 
 function rangesOf(pool: unknown): readonly IpRange[] {
@@ -121,7 +139,7 @@ function rangesOf(pool: unknown): readonly IpRange[] {
   });
 }
 
-function lengthOf(pool: unknown, family: Family): number | undefined {
+function aggregateLengthOf(pool: unknown, family: Family): number | undefined {
   const length = field(field(pool, 'aggregate'), family);
   if (typeof length !== 'number' || !Number.isInteger(length)) return undefined;
   return length >= 0 && length <= FAMILY_BITS[family] ? length : undefined;

@@ -3,7 +3,7 @@ import { isPattern, nameMatcher } from '../lib/text/glob.ts';
 import { addressBeforePort } from '../lib/text/meant-address.ts';
 import { nearest } from '../lib/text/suggest.ts';
 import { poolsUnderAggregates, sharedAggregates } from './aggregates.ts';
-import type { Places } from './pools.ts';
+import type { KeyLocations } from './pools.ts';
 import { type KeyPath, MAX_PROBLEMS, quote } from './problem.ts';
 import { BGP_PORT, type BgpDocument, MAX_PEERS, peerSchema } from './schema/bgp-schema.ts';
 import type { WarningContext } from './warnings/types.ts';
@@ -27,19 +27,19 @@ type HostFilter = {
 type Peer = PeerDocument & { readonly index: number; readonly filter: HostFilter };
 
 /** Finds conflicting peer settings. Takes the unvalidated table, so that all errors are reported together; skips invalid peers. */
-export function bgpErrors(written: unknown, places: Places): readonly Problem[] {
-  const peers = soundPeers(written);
+export function bgpErrors(bgpTable: unknown, locations: KeyLocations): readonly Problem[] {
+  const peers = validPeersOf(bgpTable);
   return [
     ...bothAddressAndInterface(peers),
-    ...gatewayBesideAddress(peers),
-    ...repeatedNames(peers, places),
-    ...repeatedPeers(peers, places),
+    ...bothGatewayAndAddress(peers),
+    ...duplicateNames(peers, locations),
+    ...duplicateSessions(peers, locations),
   ];
 }
 
-function soundPeers(written: unknown): readonly Peer[] {
-  if (typeof written !== 'object' || written === null || !('peer' in written)) return [];
-  const { peer: peers } = written;
+function validPeersOf(bgpTable: unknown): readonly Peer[] {
+  if (typeof bgpTable !== 'object' || bgpTable === null || !('peer' in bgpTable)) return [];
+  const { peer: peers } = bgpTable;
   if (!Array.isArray(peers) || peers.length > MAX_PEERS) return [];
   const schema = peerSchema();
   return peers.flatMap((peer: unknown, index) => {
@@ -49,10 +49,10 @@ function soundPeers(written: unknown): readonly Peer[] {
 }
 
 /** Warns about BGP settings that are valid but probably mistakes. */
-export function bgpHazards(
+export function bgpWarnings(
   bgp: BgpDocument | undefined,
   pools: readonly PoolDocument[],
-  places: Places & Pick<WarningContext, 'isPartial'>,
+  locations: KeyLocations & Pick<WarningContext, 'isPartial'>,
 ): readonly Problem[] {
   if (bgp === undefined) return [];
   const { advertise: rules } = bgp;
@@ -64,12 +64,12 @@ export function bgpHazards(
   const poolNames = pools.map(({ name }) => name);
   const peerNames = bgp.peer.map(peerName).filter((name) => name !== undefined);
   return [
-    ...(places.isPartial ? [] : unknownNames('pools', rules, poolNames)),
+    ...(locations.isPartial ? [] : unknownNames('pools', rules, poolNames)),
     // A peer without a name or address is named after the default gateway, which is unknown here, so skip the check.
     ...(peerNames.length < bgp.peer.length ? [] : unknownNames('peers', rules, peerNames, bgp.peer)),
-    ...rules.flatMap((rule, index) => foreignLocalPref(rule, index, bgp, hostFilters, places)),
-    ...rulesWithinAggregates(rules, pools, places),
-    ...splitAggregates(rules, pools, places),
+    ...rules.flatMap((rule, index) => localPrefOverEbgp(rule, index, bgp, hostFilters, locations)),
+    ...rulesWithinAggregates(rules, pools, locations),
+    ...splitAggregates(rules, pools, locations),
     ...bgp.peer.flatMap(portInAddress),
   ];
 }
@@ -87,7 +87,7 @@ function bothAddressAndInterface(peers: readonly Peer[]): readonly Problem[] {
   });
 }
 
-function gatewayBesideAddress(peers: readonly Peer[]): readonly Problem[] {
+function bothGatewayAndAddress(peers: readonly Peer[]): readonly Problem[] {
   return peers.flatMap(({ index, address, interface: nic, gateway }) => {
     const other = address ?? nic;
     if (gateway === undefined || other === undefined) return [];
@@ -96,18 +96,18 @@ function gatewayBesideAddress(peers: readonly Peer[]): readonly Problem[] {
   });
 }
 
-function repeatedNames(peers: readonly Peer[], { place }: Places): readonly Problem[] {
+function duplicateNames(peers: readonly Peer[], { locationOf }: KeyLocations): readonly Problem[] {
   return peers.flatMap((peer) => {
     const { name, index } = peer;
     const first = peers.find(
       (other) =>
         other.name === name &&
         other.filter.selector === peer.filter.selector &&
-        mayShareHost(other.filter, peer.filter),
+        matchSameHost(other.filter, peer.filter),
     );
     if (name === undefined || first === undefined || first.index >= index) return [];
-    const where = place(['bgp', 'peer', first.index, 'name']);
-    const message = `expected a unique name, got ${quote(name)}, which the peer on ${where} also uses`;
+    const location = locationOf(['bgp', 'peer', first.index, 'name']);
+    const message = `expected a unique name, got ${quote(name)}, which the peer on ${location} also uses`;
     return [{ path: ['bgp', 'peer', index, 'name'], message }];
   });
 }
@@ -116,35 +116,35 @@ function repeatedNames(peers: readonly Peer[], { place }: Places): readonly Prob
  * Finds peers with the same source and destination IP. A router identifies a session by that pair, so the sessions would reset each
  * other. A peer with a `node_selector` may precede another for the same session: on a node that matches both, the first applies.
  */
-function repeatedPeers(peers: readonly Peer[], { place }: Places): readonly Problem[] {
+function duplicateSessions(peers: readonly Peer[], { locationOf }: KeyLocations): readonly Problem[] {
   return peers.flatMap((peer) => {
     const first = peers.find(
       (other) =>
         isSameSession(other, peer) &&
-        mayShareHost(other.filter, peer.filter) &&
+        matchSameHost(other.filter, peer.filter) &&
         (other.filter.selector === undefined || other.filter.selector === peer.filter.selector),
     );
     if (first === undefined || first.index >= peer.index) return [];
     const target = peer.address ?? peer.interface ?? 'the default gateway';
     const message =
       `expected one peer for each address and source, got ${target} again, ` +
-      `which the peer on ${place(['bgp', 'peer', first.index])} also uses: set a different source or hosts for each`;
+      `which the peer on ${locationOf(['bgp', 'peer', first.index])} also uses: set a different source or hosts for each`;
     return [{ path: ['bgp', 'peer', peer.index], message }];
   });
 }
 
 function isSameSession(left: PeerDocument, right: PeerDocument): boolean {
   return (
-    canonical(left.address) === canonical(right.address) &&
+    canonicalIp(left.address) === canonicalIp(right.address) &&
     left.interface === right.interface &&
     (left.gateway ?? right.gateway) === (right.gateway ?? left.gateway) &&
     left.port === right.port &&
-    canonical(left.source) === canonical(right.source)
+    canonicalIp(left.source) === canonicalIp(right.source)
   );
 }
 
 /** Normalizes an IP for comparison, because an IPv6 address has several spellings. */
-function canonical(address: string | undefined): string | undefined {
+function canonicalIp(address: string | undefined): string | undefined {
   return address === undefined ? undefined : (parseIp(address) ?? address.toLowerCase());
 }
 
@@ -152,7 +152,7 @@ function canonical(address: string | undefined): string | undefined {
  * True if some host is certain to match both filters. An overlap of `a*` and `*b`, or of two selectors, depends on host names and
  * Node labels, so `lbd check` reports it on the host.
  */
-function mayShareHost(left: HostFilter, right: HostFilter): boolean {
+function matchSameHost(left: HostFilter, right: HostFilter): boolean {
   if ((left.selector ?? right.selector) !== (right.selector ?? left.selector)) return false;
   if (left.hosts.length === 0 || right.hosts.length === 0) return true;
   return left.hosts.some(right.matches) || right.hosts.some(left.matches);
@@ -171,23 +171,23 @@ function unknownNames(
 ): readonly Problem[] {
   // A peer's name can itself be a pattern, if the peer is named after its `interface` key.
   const isKnown = nameMatcher(names);
-  const unknown = rules.flatMap((rule, index) =>
+  const unknownEntries = rules.flatMap((rule, index) =>
     rule[key].flatMap((name, position) => {
       if (isKnown(name) || (isPattern(name) && names.some(nameMatcher([name])))) return [];
       return [{ path: ['bgp', 'advertise', index, key, position], name }];
     }),
   );
-  return unknown.map(({ path, name }, count) => {
-    const what = key === 'pools' ? 'a pool' : 'a peer';
+  return unknownEntries.map(({ path, name }, count) => {
+    const expectedKind = key === 'pools' ? 'a pool' : 'a peer';
     // Searching for a similar name is slow, so skip it for problems that will not be shown.
-    const near =
+    const suggestion =
       count < MAX_PROBLEMS
         ? (peers.find(({ address }) => address === name)?.name ?? nearest(name, names))
         : undefined;
-    const hint = near === undefined ? '' : `; did you mean ${quote(near)}?`;
+    const hint = suggestion === undefined ? '' : `; did you mean ${quote(suggestion)}?`;
     return {
       path,
-      message: `expected the name of ${what}, or a pattern that matches one, got ${quote(name)}${hint}`,
+      message: `expected the name of ${expectedKind}, or a pattern that matches one, got ${quote(name)}${hint}`,
     };
   });
 }
@@ -199,22 +199,22 @@ function portInAddress({ address = '', port }: PeerDocument, index: number): rea
   return [{ path: ['bgp', 'peer', index, 'address'], message }];
 }
 
-function foreignLocalPref(
+function localPrefOverEbgp(
   rule: RuleDocument,
   index: number,
   { asn, peer: peers }: BgpDocument,
   filters: readonly HostFilter[],
-  { place }: Places,
+  { locationOf }: KeyLocations,
 ): readonly Problem[] {
   if (rule.local_pref === undefined) return [];
-  const isFor = nameFilter(rule.peers);
+  const matches = nameFilter(rule.peers);
   const filter = hostFilter(rule);
   return peers.flatMap((peer, position) => {
-    const isForeign = peer.asn !== undefined && peer.asn !== (peer.local_asn ?? asn);
-    if (!isForeign || !isFor(peerName(peer)) || !mayShareHost(filter, filters[position] ?? filter)) return [];
+    const isEbgp = peer.asn !== undefined && peer.asn !== (peer.local_asn ?? asn);
+    if (!isEbgp || !matches(peerName(peer)) || !matchSameHost(filter, filters[position] ?? filter)) return [];
     const name = quote(peerName(peer) ?? 'the default gateway');
-    const where = place(['bgp', 'peer', position, 'asn']);
-    const message = `expected peers of the same ASN, got ${name} of AS ${peer.asn} on ${where}, and LOCAL_PREF is not sent over eBGP: use med or prepend`;
+    const location = locationOf(['bgp', 'peer', position, 'asn']);
+    const message = `expected peers of the same ASN, got ${name} of AS ${peer.asn} on ${location}, and LOCAL_PREF is not sent over eBGP: use med or prepend`;
     return [{ path: ['bgp', 'advertise', index, 'local_pref'], message }];
   });
 }
@@ -223,14 +223,14 @@ function foreignLocalPref(
 function rulesWithinAggregates(
   rules: readonly RuleDocument[],
   pools: readonly PoolDocument[],
-  { place }: Places,
+  { locationOf }: KeyLocations,
 ): readonly Problem[] {
   const filters = rules.map((rule) => nameFilter(rule.pools));
   return sharedAggregates(pools).flatMap(({ earlier, later, inner }) => {
-    const rule = filters.findIndex((isFor) => isFor(earlier.name) !== isFor(later.name));
+    const rule = filters.findIndex((matches) => matches(earlier.name) !== matches(later.name));
     if (rule < 0) return [];
     const [first, second] = [earlier, later].map(
-      ({ name, pool }) => `${quote(name)} on ${place(['pool', pool])}`,
+      ({ name, pool }) => `${quote(name)} on ${locationOf(['pool', pool])}`,
     );
     const message = `expected one rule for all pools of an aggregate, got one that matches only one of ${first} and ${second}, which share a route for ${inner.family}`;
     return [{ path: ['bgp', 'advertise', rule, 'pools'], message }];
@@ -241,17 +241,17 @@ function rulesWithinAggregates(
 function splitAggregates(
   rules: readonly RuleDocument[],
   pools: readonly PoolDocument[],
-  { place }: Places,
+  { locationOf }: KeyLocations,
 ): readonly Problem[] {
   const filters = rules.map((rule) => rule.service_selector !== undefined && nameFilter(rule.pools));
   if (!filters.some(Boolean)) return [];
-  const covered = poolsUnderAggregates(pools);
+  const poolsByAggregate = poolsUnderAggregates(pools);
   return pools.flatMap(({ name }, index) => {
-    const under = covered[index] ?? [];
-    const rule = filters.findIndex((isFor) => isFor !== false && under.some(isFor));
+    const coveredPools = poolsByAggregate[index] ?? [];
+    const rule = filters.findIndex((matches) => matches !== false && coveredPools.some(matches));
     if (rule < 0) return [];
     const message =
-      `expected pools without an aggregate, got ${quote(name)} on ${place(['pool', index])}: the peers of this rule get a host route for each VIP ` +
+      `expected pools without an aggregate, got ${quote(name)} on ${locationOf(['pool', index])}: the peers of this rule get a host route for each VIP ` +
       'in place of its aggregate. To keep it, limit the rule with pools or peers';
     return [{ path: ['bgp', 'advertise', rule, 'service_selector'], message }];
   });

@@ -25,30 +25,30 @@ const SHOWN_AS_NUMBERS: Readonly<Record<string, number>> = {
   'route-filter-v6': 0xffff_0005,
 };
 /** Aliases that routers and other load balancers use for well-known communities and for 0:0. */
-const OTHER_NAMES: Readonly<Record<string, number>> = {
+const ALIASES: Readonly<Record<string, number>> = {
   internet: 0,
   'local-as': 0xffff_ff03,
   gshut: 0xffff_0000,
   'planned-shut': 0xffff_0000,
 };
-const NAMES = [...Object.keys(SHOWN_BY_NAME), ...Object.keys(SHOWN_AS_NUMBERS)];
-const BY_FOLDED_NAME = new Map(
-  [SHOWN_BY_NAME, SHOWN_AS_NUMBERS, OTHER_NAMES].flatMap((names) =>
-    Object.entries(names).map(([name, community]) => [folded(name), community] as const),
+const WELL_KNOWN_NAMES = [...Object.keys(SHOWN_BY_NAME), ...Object.keys(SHOWN_AS_NUMBERS)];
+const BY_NORMALIZED_NAME = new Map(
+  [SHOWN_BY_NAME, SHOWN_AS_NUMBERS, ALIASES].flatMap((names) =>
+    Object.entries(names).map(([name, community]) => [normalizeName(name), community] as const),
   ),
 );
 const MAX_U16 = 0xffff;
 const MAX_U32 = 0xffff_ffff;
 
 /** Normalizes a community name, so that `NO_EXPORT`, `No-Export` and `no-export` are equal. */
-function folded(name: string): string {
+function normalizeName(name: string): string {
   return name.toLowerCase().replaceAll(/[-_ ]/g, '');
 }
 
 /** Parses `64512:100`, `64512:1:2`, `large:64512:1:2` or the name of a well-known community. Returns undefined for anything else. */
 export function parseCommunity(text: string): Community | undefined {
-  const known = BY_FOLDED_NAME.get(folded(text));
-  if (known !== undefined) return known;
+  const wellKnown = BY_NORMALIZED_NAME.get(normalizeName(text));
+  if (wellKnown !== undefined) return wellKnown;
   const [, large, numbers = ''] = /^(large:)?(\d{1,10}(?::\d{1,10}){1,2})$/.exec(text) ?? [];
   const [first, second = 0, third] = numbers === '' ? [] : numbers.split(':').map(Number);
   if (first === undefined || (large !== undefined && third === undefined)) return undefined;
@@ -63,19 +63,19 @@ export function communityProblem(text: string): string | undefined {
   const [, asn = ''] = /^(\d{1,10}):\d{1,10}$/.exec(text) ?? [];
   if (Number(asn) > MAX_U16)
     return `expected an ASN up to ${MAX_U16}, or a large community such as "${asn}:1:2"`;
-  return `expected a community such as "64512:100", a large one such as "64512:1:2", or a name (${NAMES.join(', ')})`;
+  return `expected a community such as "64512:100", a large one such as "64512:1:2", or a name (${WELL_KNOWN_NAMES.join(', ')})`;
 }
 
 /** Suggests a correction for an invalid community: BIRD's `(64512,100)`, a plain number, or a misspelt name. */
-export function meantCommunity(text: string): string | undefined {
+export function suggestCommunity(text: string): string | undefined {
   if (/^\d{5,10}$/.test(text)) return formatCommunity(Number(text));
   const [, tuple] = /^\(([\d, ]+)\)$/.exec(text) ?? [];
-  return tuple?.replaceAll(/\s*,\s*/g, ':').trim() ?? nearest(text, NAMES);
+  return tuple?.replaceAll(/\s*,\s*/g, ':').trim() ?? nearest(text, WELL_KNOWN_NAMES);
 }
 
 /** The inverse of `parseCommunity()`. */
 export function formatCommunity(community: Community): string {
   if (typeof community !== 'number') return community.join(':');
-  const name = Object.keys(SHOWN_BY_NAME).find((known) => SHOWN_BY_NAME[known] === community);
+  const name = Object.keys(SHOWN_BY_NAME).find((candidate) => SHOWN_BY_NAME[candidate] === community);
   return name ?? `${Math.floor(community / 0x1_0000)}:${community % 0x1_0000}`;
 }

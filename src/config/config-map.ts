@@ -11,8 +11,9 @@ import type { TomlTable } from './toml/syntax.ts';
  */
 
 export const CONFIG_MAP_TABLES = ['pool', 'address', 'local', 'virtual', 'egress', 'bgp'] as const;
-const TABLES: ReadonlySet<string> = new Set(CONFIG_MAP_TABLES);
-const EXPECTED = 'expected only [[pool]], [[address]], [local], [virtual], [egress] and [bgp] in a ConfigMap';
+const ALLOWED_TABLES: ReadonlySet<string> = new Set(CONFIG_MAP_TABLES);
+const EXPECTED_TABLES =
+  'expected only [[pool]], [[address]], [local], [virtual], [egress] and [bgp] in a ConfigMap';
 
 /** Matches keys whose value is a path on the host. */
 const FILE_KEY = /(?:^|_)(?:file|directory|path|socket|kubeconfig)$/;
@@ -22,36 +23,39 @@ export function configMapTitle(name: string): string {
   return `ConfigMap ${name}`;
 }
 
-export type ForeignKey = { readonly path: KeyPath; readonly message: string };
+export type KeyProblem = { readonly path: KeyPath; readonly message: string };
 
 /** Finds tables and keys that a ConfigMap must not contain. Skips unknown tables, which the schema reports as misspelt. */
-export function foreignKeys(document: TomlTable, isKnown: (table: string) => boolean): readonly ForeignKey[] {
+export function forbiddenKeys(
+  document: TomlTable,
+  isKnownTable: (table: string) => boolean,
+): readonly KeyProblem[] {
   if (isEmpty(document))
     return [{ path: [], message: 'expected at least one table such as [[pool]], got none' }];
   return Object.entries(document).flatMap(([name, content]) => {
-    if (TABLES.has(name)) return fileKeys(content, [name]);
-    const message = `${EXPECTED}, got ${name}; it belongs in the files of each host`;
-    return isKnown(name) ? [{ path: [name], message }] : [];
+    if (ALLOWED_TABLES.has(name)) return fileKeys(content, [name]);
+    const message = `${EXPECTED_TABLES}, got ${name}; it belongs in the files of each host`;
+    return isKnownTable(name) ? [{ path: [name], message }] : [];
   });
 }
 
 /** Finds ConfigMap values that are valid for only one host, such as a router ID. */
-export function hostSpecificKeys(document: TomlTable): readonly ForeignKey[] {
+export function hostSpecificKeys(document: TomlTable): readonly KeyProblem[] {
   const { router_id: routerId, peer } = (document['bgp'] ?? {}) as TomlTable;
-  const found: ForeignKey[] = [];
+  const problems: KeyProblem[] = [];
   if (routerId !== undefined) {
     const message =
       'expected no router ID in a ConfigMap, because all hosts would share it: remove it, or set it in the files of each host';
-    found.push({ path: ['bgp', 'router_id'], message });
+    problems.push({ path: ['bgp', 'router_id'], message });
   }
   for (const [index, table] of (Array.isArray(peer) ? peer : []).entries()) {
     const { source, hosts = [], node_selector: selector = [] } = (table ?? {}) as TomlTable;
-    const isForAll = [hosts, selector].flat().length === 0;
-    if (!isForAll || typeof source !== 'string' || !/^[^/]+$|\..*\/32$|\/128$/.test(source)) continue;
+    const isForAllHosts = [hosts, selector].flat().length === 0;
+    if (!isForAllHosts || typeof source !== 'string' || !/^[^/]+$|\..*\/32$|\/128$/.test(source)) continue;
     const message = `expected a source that every host has, got ${quote(source)}: write the prefix of its subnet, or set hosts`;
-    found.push({ path: ['bgp', 'peer', index, 'source'], message });
+    problems.push({ path: ['bgp', 'peer', index, 'source'], message });
   }
-  return found;
+  return problems;
 }
 
 /** True if a table contains no values at any depth, for example only an empty `[[pool]]`. */
@@ -59,27 +63,32 @@ function isEmpty(value: unknown): boolean {
   return typeof value === 'object' && value !== null && Object.values(value).every(isEmpty);
 }
 
-function fileKeys(value: unknown, path: KeyPath): readonly ForeignKey[] {
+function fileKeys(value: unknown, path: KeyPath): readonly KeyProblem[] {
   if (typeof value !== 'object' || value === null) return [];
   return Object.entries(value).flatMap(([key, inner]) => {
-    const at = [...path, Array.isArray(value) ? Number(key) : key];
-    if (Array.isArray(value) || !FILE_KEY.test(key)) return fileKeys(inner, at);
+    const keyPath = [...path, Array.isArray(value) ? Number(key) : key];
+    if (Array.isArray(value) || !FILE_KEY.test(key)) return fileKeys(inner, keyPath);
     const message = `expected no file paths in a ConfigMap, got ${key}; move the whole table to the files of each host`;
-    return [{ path: at, message }];
+    return [{ path: keyPath, message }];
   });
 }
 
 /** Removes the tables that a ConfigMap must not contain, so that each is reported only once. */
-export function withoutForeignTables(document: TomlTable, isKnown: (table: string) => boolean): TomlTable {
-  const kept = Object.entries(document).filter(([name]) => TABLES.has(name) || !isKnown(name));
-  return Object.fromEntries(kept);
+export function withoutForbiddenTables(
+  document: TomlTable,
+  isKnownTable: (table: string) => boolean,
+): TomlTable {
+  const allowed = Object.entries(document).filter(
+    ([name]) => ALLOWED_TABLES.has(name) || !isKnownTable(name),
+  );
+  return Object.fromEntries(allowed);
 }
 
 /** Returns a canonical string for a list element such as a `[[pool]]`. Spelling out a default does not change the result. */
 export function identityOf(list: KeyPath, element: TomlTable): string {
   const schema = schemaAt([...list, 0]);
-  const read = schema && z.safeParse(schema, element);
-  return JSON.stringify(read?.success === true ? read.data : element);
+  const parsed = schema && z.safeParse(schema, element);
+  return JSON.stringify(parsed?.success === true ? parsed.data : element);
 }
 
 /** Finds the ConfigMap values that this host's files override. */
@@ -87,17 +96,18 @@ export function overriddenValues(
   { document, locate }: { readonly document: TomlTable; readonly locate: Locator },
   merged: MergedDocument,
 ): readonly { readonly path: KeyPath; readonly line: number | undefined }[] {
-  const found: { readonly path: KeyPath; readonly line: number | undefined }[] = [];
-  const visit = (table: object, inUse: unknown, path: KeyPath): void => {
+  const overridden: { readonly path: KeyPath; readonly line: number | undefined }[] = [];
+  const visit = (table: object, mergedTable: unknown, path: KeyPath): void => {
     for (const [key, value] of Object.entries(table)) {
-      const at = [...path, key];
-      const used = typeof inUse === 'object' && inUse !== null ? Reflect.get(inUse, key) : undefined;
+      const keyPath = [...path, key];
+      const mergedValue =
+        typeof mergedTable === 'object' && mergedTable !== null ? Reflect.get(mergedTable, key) : undefined;
       const isTable = typeof value === 'object' && value !== null && !Array.isArray(value);
-      if (isTable) visit(value, used, at);
-      else if (merged.originOf(at).layer > 0 && JSON.stringify(value) !== JSON.stringify(used))
-        found.push({ path: at, line: locate(at) });
+      if (isTable) visit(value, mergedValue, keyPath);
+      else if (merged.originOf(keyPath).layer > 0 && JSON.stringify(value) !== JSON.stringify(mergedValue))
+        overridden.push({ path: keyPath, line: locate(keyPath) });
     }
   };
   visit(document, merged.document, []);
-  return found;
+  return overridden;
 }

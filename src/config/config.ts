@@ -11,9 +11,9 @@ import {
   parseRange,
 } from '../lib/ip.ts';
 import { withPlainDashes } from '../lib/text/lookalikes.ts';
-import { parseCheck } from './check-url.ts';
+import { parseCheckUrl } from './check-url.ts';
 import { parseCommunity } from './community.ts';
-import { DEFAULT_LEASES, DEFAULT_ROUTES, DHCP, HOST } from './defaults.ts';
+import { DEFAULT_MAX_LEASES, DEFAULT_ROUTES, DHCP, HOST_KEYWORD } from './defaults.ts';
 import { parseDuration, parseFineDuration } from './duration.ts';
 import type { BgpDocument } from './schema/bgp-schema.ts';
 import { KNOBS } from './schema/gossip-schema.ts';
@@ -34,7 +34,7 @@ export type ConfigDefaults = {
 /** `isNamed`: `virtual.interface` is set explicitly. Otherwise lbd may choose another interface name to suit Calico. */
 export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isNamed: boolean) {
   const { host, kubernetes, local, virtual, egress, metrics, gossip, bgp } = document;
-  const registers = document.ipam.map((register) => register.name);
+  const externalIpams = document.ipam.map((register) => register.name);
   const name = host.name ?? defaults.hostName;
   return {
     host: { name, node: host.node ?? name.toLowerCase() },
@@ -45,12 +45,12 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       compat: kubernetes.compat,
       leaseNamespace: kubernetes.lease_namespace,
       healthCheckNodePorts: kubernetes.health_check_node_ports,
-      ...present({ configMap: kubernetes.config_map }),
+      ...omitUndefined({ configMap: kubernetes.config_map }),
     },
-    pools: document.pool.flatMap((pool) => toPool(pool, isOfDhcp(pool.ipam, registers)) ?? []),
-    ...present({
-      addresses: filled(document.address.map(toStaticAddress)),
-      registers: filled(document.ipam.map(toRegister)),
+    pools: document.pool.flatMap((pool) => toPool(pool, usesDhcp(pool.ipam, externalIpams)) ?? []),
+    ...omitUndefined({
+      addresses: nonEmpty(document.address.map(toStaticAddress)),
+      registers: nonEmpty(document.ipam.map(toExternalIpam)),
     }),
     local: {
       interfaces: local.interfaces,
@@ -60,9 +60,9 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       /** 0 disables periodic announcements. */
       announceIntervalMs: durationMs(local.announce_interval),
       keepConnections: local.keep_connections,
-      ...present({ skipsVerification: !local.verify_vips || undefined }),
-      ...present({ spread: local.spread || undefined }),
-      ...present({ forbidsSpreadAnnotation: !local.allow_spread_annotation || undefined }),
+      ...omitUndefined({ skipsVerification: !local.verify_vips || undefined }),
+      ...omitUndefined({ spread: local.spread || undefined }),
+      ...omitUndefined({ forbidsSpreadAnnotation: !local.allow_spread_annotation || undefined }),
     },
     interfaces: document.interface.map((table) => ({
       name: table.name,
@@ -71,23 +71,23 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
     })),
     virtual: {
       interface: virtual.interface,
-      ...present({ isNamed: isNamed || undefined }),
+      ...omitUndefined({ isNamed: isNamed || undefined }),
       type: virtual.type,
-      routes: ownRoutes(virtual),
+      routes: toRouteSettings(virtual),
     },
     /** Kept outside `virtual`, because a change there needs a restart and this setting can be reloaded. */
-    ...present({ hasExternalRouting: virtual.external_routing || undefined }),
-    ...present({
+    ...omitUndefined({ hasExternalRouting: virtual.external_routing || undefined }),
+    ...omitUndefined({
       egress: egress.enabled
         ? {
             inside: egress.inside.map(toPrefix),
-            ...present({ namespaces: filled(egress.namespaces.toSorted()) }),
+            ...omitUndefined({ namespaces: nonEmpty(egress.namespaces.toSorted()) }),
           }
         : undefined,
     }),
-    ...present({ ignoresDeadNodes: !document.dead_nodes.enabled || undefined }),
-    ...present({ resetsEarly: document.dead_nodes.reset_early || undefined }),
-    ...present({ servicePortsOnly: document.firewall.service_ports_only }),
+    ...omitUndefined({ ignoresDeadNodes: !document.dead_nodes.enabled || undefined }),
+    ...omitUndefined({ resetsEarly: document.dead_nodes.reset_early || undefined }),
+    ...omitUndefined({ servicePortsOnly: document.firewall.service_ports_only }),
     arp: { enforceSysctls: document.arp.enforce_sysctls },
     /** Undefined without `[gossip]`: this host runs standalone and acquires every VIP that it can serve. */
     gossip: gossip && toGossip(gossip),
@@ -96,7 +96,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
     control: document.control,
     metrics: {
       listen: metrics.listen === undefined ? undefined : parseListen(metrics.listen),
-      ...present({ statusPage: metrics.status_page || undefined }),
+      ...omitUndefined({ statusPage: metrics.status_page || undefined }),
     },
     state: document.state,
     log: document.log,
@@ -111,11 +111,11 @@ function toPool(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
     name: pool.name,
     /** The ranges as configured, for use in messages. */
     addresses,
-    ranges: addresses.filter((each) => each !== HOST).map(toRange),
+    ranges: addresses.filter((each) => each !== HOST_KEYWORD).map(toRange),
     autoAssign: pool.auto_assign,
-    ...present({ interfaces: filled(pool.interfaces) }),
+    ...omitUndefined({ interfaces: nonEmpty(pool.interfaces) }),
     aggregate: { v4: pool.aggregate?.v4, v6: pool.aggregate?.v6 },
-    ...present({ rules: toRules(pool, isDhcp) }),
+    ...omitUndefined({ rules: toRules(pool, isDhcp) }),
   };
 }
 
@@ -127,15 +127,15 @@ function toRules(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
   const reserved = Object.entries(pool.reserve ?? {})
     .toSorted(([left], [right]) => (left < right ? -1 : 1))
     .map(([service, texts]) => [service, [...new Set(texts.map(toIp))].sort(compareIps)] as const);
-  const rules = present({
+  const rules = omitUndefined({
     /** Excluded ranges, sorted by first address. */
-    exclude: filled(
+    exclude: nonEmpty(
       pool.exclude
         .map(toRange)
         .toSorted((left, right) => compareIps(left.first, right.first) || compareIps(left.last, right.last)),
     ),
     avoidBuggyIps: pool.avoid_buggy_ips || undefined,
-    namespaces: filled(pool.namespaces.toSorted()),
+    namespaces: nonEmpty(pool.namespaces.toSorted()),
     /** Label selectors in the syntax of `parseLabelSelector()`. At least one must match. */
     namespaceSelector: toSelectors(pool.namespace_selector),
     serviceSelector: toSelectors(pool.service_selector),
@@ -152,40 +152,40 @@ function toRules(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
     /** The name of the external IPAM that must approve each allocation. */
     register: isDhcp ? undefined : pool.ipam,
     /** Set for `addresses = ["host"]`: Services share the host's own IPs, which are not listed in `ranges`. */
-    isOfHost: pool.addresses?.includes(HOST) || undefined,
+    isOfHost: pool.addresses?.includes(HOST_KEYWORD) || undefined,
     ciliumLbIpam: pool.cilium_lb_ipam,
     /** Set only for a DHCP pool: the maximum number of leases. */
-    maxLeases: isDhcp ? (pool.max_leases ?? DEFAULT_LEASES) : undefined,
+    maxLeases: isDhcp ? (pool.max_leases ?? DEFAULT_MAX_LEASES) : undefined,
     /** IPs reserved for specific Services, keyed by `namespace/name`. */
     reserve: reserved.length === 0 ? undefined : Object.fromEntries(reserved),
   });
   return Object.keys(rules).length === 0 ? undefined : rules;
 }
 
-function toSelectors(written: string | readonly string[] | undefined): readonly string[] | undefined {
-  return written === undefined ? undefined : [written].flat().toSorted();
+function toSelectors(selectors: string | readonly string[] | undefined): readonly string[] | undefined {
+  return selectors === undefined ? undefined : [selectors].flat().toSorted();
 }
 
 /** True if a pool's `ipam` value selects DHCP. An `[[ipam]]` table named "dhcp" takes precedence. */
-export function isOfDhcp(ipam: unknown, registers: readonly unknown[]): boolean {
-  return ipam === DHCP && !registers.includes(DHCP);
+export function usesDhcp(ipam: unknown, ipamNames: readonly unknown[]): boolean {
+  return ipam === DHCP && !ipamNames.includes(DHCP);
 }
 
 function toStaticAddress(table: ConfigDocument['address'][number]) {
-  const check = table.check === undefined ? undefined : parseCheck(table.check);
+  const check = table.check === undefined ? undefined : parseCheckUrl(table.check);
   return {
     name: table.name,
     /** At most one VIP per IP family. */
     ips: [table.v4, table.v6].flatMap((text) => parseIp(text ?? '') ?? []),
     hosts: table.hosts,
-    ...present({ check: check?.ok === true ? check.value : undefined }),
+    ...omitUndefined({ check: check?.ok === true ? check.value : undefined }),
     timeoutMs: durationMs(table.timeout),
-    ...present({ spread: table.spread || undefined }),
+    ...omitUndefined({ spread: table.spread || undefined }),
   };
 }
 
-function toRegister(register: ConfigDocument['ipam'][number]) {
-  const { name, type, url, owner, vrf, tenant } = register;
+function toExternalIpam(table: ConfigDocument['ipam'][number]) {
+  const { name, type, url, owner, vrf, tenant } = table;
   const { origin, pathname } = new URL(url);
   return {
     name,
@@ -193,18 +193,18 @@ function toRegister(register: ConfigDocument['ipam'][number]) {
     /** The base URL, without a trailing slash. */
     url: `${origin}${pathname}`.replace(/\/+$/, ''),
     owner,
-    ...present({
-      tokenFile: register.token_file,
-      caFile: register.ca_file,
+    ...omitUndefined({
+      tokenFile: table.token_file,
+      caFile: table.ca_file,
       vrf,
       tenant,
-      tags: filled(register.tags),
+      tags: nonEmpty(table.tags),
     }),
   };
 }
 
 /** Returns the table and protocol of the routes that lbd adds for routed VIPs. Undefined if the kernel's prefix routes are used. */
-function ownRoutes({ table, protocol }: ConfigDocument['virtual']) {
+function toRouteSettings({ table, protocol }: ConfigDocument['virtual']) {
   if (table === undefined && protocol === undefined) return undefined;
   return { table: table ?? DEFAULT_ROUTES.table, protocol: protocol ?? DEFAULT_ROUTES.protocol };
 }
@@ -212,7 +212,7 @@ function ownRoutes({ table, protocol }: ConfigDocument['virtual']) {
 function toGossip(gossip: NonNullable<ConfigDocument['gossip']>) {
   const { port } = gossip;
   return {
-    seeds: gossip.seeds.map((text) => checked(parseSeed(text, port))),
+    seeds: gossip.seeds.map((text) => validated(parseSeed(text, port))),
     discover: gossip.discover,
     port,
     bind: gossip.bind.map(toPrefix),
@@ -238,12 +238,12 @@ function toGossip(gossip: NonNullable<ConfigDocument['gossip']>) {
 /** The timers that `[gossip.timing]` overrides, keyed by their names in the election's settings. */
 type Timing = { [Name in (typeof KNOBS)[keyof typeof KNOBS]['name']]?: number };
 
-function toTiming(written: NonNullable<ConfigDocument['gossip']>['timing']): Timing {
+function toTiming(table: NonNullable<ConfigDocument['gossip']>['timing']): Timing {
   const timing: Timing = {};
   for (const [key, { name }] of Object.entries(KNOBS)) {
-    const value = written[key as keyof typeof KNOBS];
+    const value = table[key as keyof typeof KNOBS];
     if (value !== undefined)
-      timing[name] = typeof value === 'number' ? value : checked(parseFineDuration(value));
+      timing[name] = typeof value === 'number' ? value : validated(parseFineDuration(value));
   }
   return timing;
 }
@@ -257,12 +257,12 @@ export function toBgp(bgp: BgpDocument) {
       pools: rule.pools,
       peers: rule.peers,
       hosts: rule.hosts,
-      ...present({
+      ...omitUndefined({
         family: rule.family,
         nodeSelector: toSelectors(rule.node_selector),
         serviceSelector: toSelectors(rule.service_selector),
       }),
-      communities: rule.communities.map((text) => checked(parseCommunity(text))),
+      communities: rule.communities.map((text) => validated(parseCommunity(text))),
       med: rule.med,
       localPref: rule.local_pref,
       prepend: rule.prepend,
@@ -274,54 +274,54 @@ export function toBgp(bgp: BgpDocument) {
 }
 
 /** The BFD interval for `bfd = true`. */
-const USUAL_BFD = '300ms';
+const DEFAULT_BFD_INTERVAL = '300ms';
 
 function toPeer(peer: BgpDocument['peer'][number], asn: number) {
-  const bfd = peer.bfd === true ? USUAL_BFD : peer.bfd || undefined;
+  const bfd = peer.bfd === true ? DEFAULT_BFD_INTERVAL : peer.bfd || undefined;
   return {
     name: peer.name,
     address: peer.address === undefined ? undefined : toIp(peer.address),
     interface: peer.interface,
-    ...present({ gateway: peer.gateway }),
+    ...omitUndefined({ gateway: peer.gateway }),
     port: peer.port,
     asn: peer.asn,
     localAsn: peer.local_asn ?? asn,
     /** The session's source IP is this host's address within this prefix. */
     source: peer.source === undefined ? undefined : toPrefix(peer.source),
     passwordFile: peer.password_file,
-    holdTimeMs: checked(parseFineDuration(peer.hold_time)),
+    holdTimeMs: validated(parseFineDuration(peer.hold_time)),
     /** The interval between BFD packets; undefined if BFD is off. */
-    bfdMs: bfd === undefined ? undefined : checked(parseFineDuration(bfd)),
+    bfdMs: bfd === undefined ? undefined : validated(parseFineDuration(bfd)),
     ttlSecurity: peer.ttl_security,
     maxPrefixes: peer.max_prefixes,
     hosts: peer.hosts,
-    ...present({ nodeSelector: toSelectors(peer.node_selector) }),
+    ...omitUndefined({ nodeSelector: toSelectors(peer.node_selector) }),
   };
 }
 
-function present<Table extends object>(
+function omitUndefined<Table extends object>(
   table: Table,
 ): { [Key in keyof Table]?: Exclude<Table[Key], undefined> } {
   return Object.fromEntries(Object.entries(table).filter(([, value]) => value !== undefined)) as Table;
 }
 
-function filled<List extends readonly unknown[]>(list: List): List | undefined {
+function nonEmpty<List extends readonly unknown[]>(list: List): List | undefined {
   return list.length === 0 ? undefined : list;
 }
 
 /** Converts a validated duration to milliseconds. The number 0 needs no unit and means "never" or "forever". */
-export function durationMs(written: string | 0): number {
-  const duration = written === 0 ? undefined : parseDuration(written);
-  return duration === undefined ? 0 : checked(duration.ok ? duration.value : undefined);
+export function durationMs(text: string | 0): number {
+  const duration = text === 0 ? undefined : parseDuration(text);
+  return duration === undefined ? 0 : validated(duration.ok ? duration.value : undefined);
 }
 
 function toIp(text: string): Ip {
-  return checked(parseIp(text));
+  return validated(parseIp(text));
 }
 
 export function toRange(text: string): IpRange {
   const range = parseRange(text);
-  return checked(range.ok ? range.value : undefined);
+  return validated(range.ok ? range.value : undefined);
 }
 
 /** Parses a prefix. A single IP becomes a /32 or /128. */
@@ -329,10 +329,10 @@ function toPrefix(text: string): Prefix {
   const ip = parseIp(text);
   if (ip !== undefined) return { network: ip, length: FAMILY_BITS[familyOf(ip)] };
   const prefix = parsePrefix(text);
-  return checked(prefix.ok ? prefix.value : undefined);
+  return validated(prefix.ok ? prefix.value : undefined);
 }
 
-function checked<Value>(value: Value | undefined): Value {
+function validated<Value>(value: Value | undefined): Value {
   assert(value !== undefined, 'the schema checked all values');
   return value;
 }

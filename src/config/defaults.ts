@@ -12,12 +12,12 @@ export const DEFAULT_POOL = 'default';
 export const DEFAULT_CHECK_TIMEOUT = '5s';
 
 /** The keyword in a pool's `addresses` that selects the host's own IPs. */
-export const HOST = 'host';
+export const HOST_KEYWORD = 'host';
 
 /** The `ipam` value of a pool that leases its VIPs by DHCP, unless an `[[ipam]]` has this name. */
 export const DHCP = 'dhcp';
 /** The default `max_leases`. It is low because a home router has few addresses, and other clients need some. */
-export const DEFAULT_LEASES = 16;
+export const DEFAULT_MAX_LEASES = 16;
 
 /** Defaults for the routes that lbd adds for routed VIPs: the main table, and lbd's protocol number. */
 export const DEFAULT_ROUTES = { table: 254, protocol: 108 };

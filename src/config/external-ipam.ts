@@ -1,53 +1,57 @@
 import { isLoopback } from '../lib/ip.ts';
 import { nearest } from '../lib/text/suggest.ts';
-import { isOfDhcp } from './config.ts';
+import { usesDhcp } from './config.ts';
 import { DHCP } from './defaults.ts';
-import { field, type Places, type PoolProblem } from './pools.ts';
+import { field, type KeyLocations, type PoolProblem } from './pools.ts';
 import { formatValue, quote } from './problem.ts';
 
-const ONLY_NETBOX = ['vrf', 'tenant', 'tags'] as const;
+const NETBOX_ONLY_KEYS = ['vrf', 'tenant', 'tags'] as const;
 
 /** Finds conflicts within and between the unvalidated `[[ipam]]` and `[[pool]]` tables. */
-export function registerProblems(registers: unknown, pools: unknown, places: Places): readonly PoolProblem[] {
-  const list: readonly unknown[] = Array.isArray(registers) ? registers : [];
-  const names = list.map((register) => field(register, 'name'));
+export function externalIpamProblems(
+  ipamTables: unknown,
+  pools: unknown,
+  locations: KeyLocations,
+): readonly PoolProblem[] {
+  const list: readonly unknown[] = Array.isArray(ipamTables) ? ipamTables : [];
+  const names = list.map((table) => field(table, 'name'));
   return [
-    ...list.flatMap((register, index) => [
-      ...repeatedName(names, index, places),
-      ...typeProblems(register, index),
+    ...list.flatMap((table, index) => [
+      ...duplicateName(names, index, locations),
+      ...typeProblems(table, index),
     ]),
     ...(Array.isArray(pools) ? pools : []).flatMap((pool: unknown, index) =>
-      isOfDhcp(field(pool, 'ipam'), names) ? dhcpProblems(pool, index) : otherProblems(pool, index, names),
+      usesDhcp(field(pool, 'ipam'), names) ? dhcpProblems(pool, index) : nonDhcpProblems(pool, index, names),
     ),
   ];
 }
 
-function repeatedName(
+function duplicateName(
   names: readonly unknown[],
   index: number,
-  { key, place }: Places,
+  { key, locationOf }: KeyLocations,
 ): readonly PoolProblem[] {
   const name = names[index];
   const first = names.indexOf(name);
   if (typeof name !== 'string' || first === index) return [];
   const path = ['ipam', first, 'name'];
-  const message = `expected a unique name, got ${quote(name)}, which is ${key(path)} on ${place(path)} too`;
+  const message = `expected a unique name, got ${quote(name)}, which is ${key(path)} on ${locationOf(path)} too`;
   return [{ severity: 'error', path: ['ipam', index, 'name'], message }];
 }
 
-function typeProblems(register: unknown, index: number): readonly PoolProblem[] {
-  const type = field(register, 'type');
-  const hasToken = field(register, 'token_file') !== undefined;
+function typeProblems(table: unknown, index: number): readonly PoolProblem[] {
+  const type = field(table, 'type');
+  const hasToken = field(table, 'token_file') !== undefined;
   if (type === 'netbox' && !hasToken) {
     const message = 'expected a file with the token for NetBox, got none';
     return [{ severity: 'error', path: ['ipam', index, 'token_file'], message }];
   }
-  const url = field(register, 'url');
-  const exposedTo = hasToken && typeof url === 'string' ? plainHost(url) : undefined;
-  const strange = ONLY_NETBOX.filter((key) => type === 'http' && field(register, key) !== undefined);
+  const url = field(table, 'url');
+  const exposedTo = hasToken && typeof url === 'string' ? unencryptedHostOf(url) : undefined;
+  const netboxKeys = NETBOX_ONLY_KEYS.filter((key) => type === 'http' && field(table, key) !== undefined);
   return [
-    ...(exposedTo === undefined ? [] : [exposed(index, exposedTo)]),
-    ...strange.map((key): PoolProblem => {
+    ...(exposedTo === undefined ? [] : [exposedTokenWarning(index, exposedTo)]),
+    ...netboxKeys.map((key): PoolProblem => {
       const message = 'expected this key only with type = "netbox", got type = "http"';
       return { severity: 'error', path: ['ipam', index, key], message };
     }),
@@ -55,12 +59,12 @@ function typeProblems(register: unknown, index: number): readonly PoolProblem[] 
 }
 
 /** Returns the URL's host if requests to it would cross the network unencrypted. */
-function plainHost(url: string): string | undefined {
+function unencryptedHostOf(url: string): string | undefined {
   const parsed = URL.parse(url);
   return parsed?.protocol === 'http:' && !isLoopback(parsed.hostname) ? parsed.hostname : undefined;
 }
 
-function exposed(index: number, host: string): PoolProblem {
+function exposedTokenWarning(index: number, host: string): PoolProblem {
   const message = `expected https, got http: anyone on the path between this host and ${host} can read the token in token_file`;
   return { severity: 'warning', path: ['ipam', index, 'url'], message };
 }
@@ -72,7 +76,7 @@ function dhcpProblems(pool: unknown, index: number): readonly PoolProblem[] {
   };
   const addresses = field(pool, 'addresses');
   const texts: readonly unknown[] = Array.isArray(addresses) ? addresses : [];
-  const kept = field(pool, 'keep_released');
+  const keepReleased = field(pool, 'keep_released');
   return [
     ...texts.flatMap((text, position) => {
       const isV6 = typeof text === 'string' && text.includes(':');
@@ -83,32 +87,32 @@ function dhcpProblems(pool: unknown, index: number): readonly PoolProblem[] {
     ...(field(pool, 'multi') === true
       ? [error('multi', 'expected false with ipam = "dhcp", which leases one VIP per Service, got true')]
       : []),
-    ...(kept === undefined || kept === 0
+    ...(keepReleased === undefined || keepReleased === 0
       ? []
       : [
           error(
             'keep_released',
-            `expected 0 with ipam = "dhcp", because the DHCP server controls released addresses, got ${formatValue(kept)}`,
+            `expected 0 with ipam = "dhcp", because the DHCP server controls released addresses, got ${formatValue(keepReleased)}`,
           ),
         ]),
   ];
 }
 
-function otherProblems(pool: unknown, index: number, names: readonly unknown[]): readonly PoolProblem[] {
+function nonDhcpProblems(pool: unknown, index: number, names: readonly unknown[]): readonly PoolProblem[] {
   const message = 'has no effect without ipam = "dhcp" in the same pool';
-  const unknown = unknownRegister(pool, index, names);
+  const nameProblems = unknownIpamName(pool, index, names);
   // An unknown `ipam` name may be a misspelt "dhcp", so do not also warn about `max_leases`.
-  if (unknown.length > 0 || field(pool, 'max_leases') === undefined) return unknown;
+  if (nameProblems.length > 0 || field(pool, 'max_leases') === undefined) return nameProblems;
   return [{ severity: 'warning', path: ['pool', index, 'max_leases'], message }];
 }
 
-function unknownRegister(pool: unknown, index: number, names: readonly unknown[]): readonly PoolProblem[] {
+function unknownIpamName(pool: unknown, index: number, names: readonly unknown[]): readonly PoolProblem[] {
   const name = field(pool, 'ipam');
   if (typeof name !== 'string' || names.includes(name)) return [];
-  const known = names.filter((each) => typeof each === 'string');
-  const listed = known.length === 0 ? '' : ` (${known.map(quote).join(', ')})`;
-  const near = nearest(name, [...known, DHCP]);
-  const hint = near === undefined ? '' : `; did you mean ${quote(near)}?`;
-  const message = `expected "dhcp" or the name of an [[ipam]]${listed}, got ${quote(name)}${hint}`;
+  const validNames = names.filter((each) => typeof each === 'string');
+  const nameList = validNames.length === 0 ? '' : ` (${validNames.map(quote).join(', ')})`;
+  const suggestion = nearest(name, [...validNames, DHCP]);
+  const hint = suggestion === undefined ? '' : `; did you mean ${quote(suggestion)}?`;
+  const message = `expected "dhcp" or the name of an [[ipam]]${nameList}, got ${quote(name)}${hint}`;
   return [{ severity: 'error', path: ['pool', index, 'ipam'], message }];
 }

@@ -9,21 +9,21 @@ import type { GossipConfig } from './types.ts';
 /** Finds errors and likely mistakes in `[gossip]` that involve more than one value. */
 
 /** The maximum length of a gossip member's name. Hosts without gossip may have longer names. */
-export const LONGEST_MEMBER_NAME = 63;
+export const MAX_MEMBER_NAME_LENGTH = 63;
 /** Allows for kernel and timer latency, so that an isolated owner removes its VIPs before a standby adds them. */
-const LEAST_MARGIN_MS = 40;
+const MIN_RELEASE_MARGIN_MS = 40;
 /** Time left in a probe interval for the TCP fallback, when UDP does not reach a member. */
-const LEAST_TCP_MS = 50;
+const MIN_TCP_PROBE_MS = 50;
 /** How late a heartbeat may be before a host starts probing whether it is isolated. */
-const LEAST_QUIET_MS = 10;
+const MIN_HEARTBEAT_SLACK_MS = 10;
 
 type GossipDocument = NonNullable<ConfigDocument['gossip']>;
 type Problem = { readonly path: KeyPath; readonly message: string };
-type KnobKey = keyof typeof KNOBS;
+type TimingKey = keyof typeof KNOBS;
 
 /** Finds conflicts in the unvalidated `[gossip]` table. The schema checks the types. */
-export function gossipProblems(written: unknown): readonly Problem[] {
-  const gossip = tableOf(written);
+export function gossipProblems(gossipTable: unknown): readonly Problem[] {
+  const gossip = tableOf(gossipTable);
   if (gossip === undefined) return [];
   const problems: Problem[] = [];
   if (gossip['insecure'] === true && gossip['key_file'] !== undefined) {
@@ -32,52 +32,57 @@ export function gossipProblems(written: unknown): readonly Problem[] {
   }
   const timing = tableOf(gossip['timing']) ?? {};
   const profile = profileIndex(gossip['profile']);
-  problems.push(...wrongOrders(timing, profile), ...tooSlowHeartbeat(timing, profile));
+  problems.push(...timerOrderErrors(timing, profile), ...tooSlowHeartbeat(timing, profile));
   return problems;
 }
 
 /** Checks each pair in `TIMER_ORDER` of which at least one timer is configured. The other may come from the profile. */
-function wrongOrders(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
-  return ORDERED.flatMap(([shorter, longer, marginMs, why, times = 1]) => {
-    const at = longer in timing ? longer : shorter;
-    if (!(at in timing)) return [];
-    const [shorterMs, longerMs] = [shorter, longer].map((key) => knobMs(timing, profile, key));
-    if (shorterMs === undefined || longerMs === undefined || times * shorterMs + marginMs <= longerMs)
+function timerOrderErrors(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
+  return TIMER_ORDER.flatMap(([shorter, longer, marginMs, reason, factor = 1]) => {
+    const blamedKey = longer in timing ? longer : shorter;
+    if (!(blamedKey in timing)) return [];
+    const [shorterMs, longerMs] = [shorter, longer].map((key) => timingMs(timing, profile, key));
+    if (shorterMs === undefined || longerMs === undefined || factor * shorterMs + marginMs <= longerMs)
       return [];
     const [bound, other] =
-      at === longer
+      blamedKey === longer
         ? [
-            `at least ${formatFineDuration(times * shorterMs + marginMs)}`,
+            `at least ${formatFineDuration(factor * shorterMs + marginMs)}`,
             `${shorter} = "${formatFineDuration(shorterMs)}"`,
           ]
         : [
-            `at most ${formatFineDuration(Math.floor((longerMs - marginMs) / times))}`,
+            `at most ${formatFineDuration(Math.floor((longerMs - marginMs) / factor))}`,
             `${longer} = "${formatFineDuration(longerMs)}"`,
           ];
-    const message = `expected ${bound} with ${other}, ${why}, got "${String(timing[at])}"`;
-    return [{ path: ['gossip', 'timing', at], message }];
+    const message = `expected ${bound} with ${other}, ${reason}, got "${String(timing[blamedKey])}"`;
+    return [{ path: ['gossip', 'timing', blamedKey], message }];
   });
 }
 
 /** A host starts isolation probes after `isolation` minus `inquiry` without packets. A slower heartbeat would trigger them constantly. */
 function tooSlowHeartbeat(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
   const keys = ['heartbeat', 'inquiry', 'isolation'] as const;
-  const at = keys.find((key) => key in timing);
-  const [heartbeatMs, inquiryMs, isolationMs] = keys.map((key) => knobMs(timing, profile, key));
-  if (at === undefined || heartbeatMs === undefined || inquiryMs === undefined || isolationMs === undefined)
+  const blamedKey = keys.find((key) => key in timing);
+  const [heartbeatMs, inquiryMs, isolationMs] = keys.map((key) => timingMs(timing, profile, key));
+  if (
+    blamedKey === undefined ||
+    heartbeatMs === undefined ||
+    inquiryMs === undefined ||
+    isolationMs === undefined
+  )
     return [];
-  if (heartbeatMs + LEAST_QUIET_MS + inquiryMs <= isolationMs) return [];
+  if (heartbeatMs + MIN_HEARTBEAT_SLACK_MS + inquiryMs <= isolationMs) return [];
   const values = keys.map((key, index) => {
     return `${key} = "${formatFineDuration([heartbeatMs, inquiryMs, isolationMs][index] ?? 0)}"`;
   });
-  const message = `expected heartbeat + inquiry to be at least ${LEAST_QUIET_MS}ms less than isolation, so that connected hosts do not keep probing for isolation, got ${values.join(', ')}`;
-  return [{ path: ['gossip', 'timing', at], message }];
+  const message = `expected heartbeat + inquiry to be at least ${MIN_HEARTBEAT_SLACK_MS}ms less than isolation, so that connected hosts do not keep probing for isolation, got ${values.join(', ')}`;
+  return [{ path: ['gossip', 'timing', blamedKey], message }];
 }
 
-function knobMs(
+function timingMs(
   timing: Readonly<Record<string, unknown>>,
   profile: number,
-  key: KnobKey,
+  key: TimingKey,
 ): number | undefined {
   return key in timing ? msOf(timing[key]) : KNOBS[key].values[profile];
 }
@@ -88,18 +93,18 @@ function profileIndex(profile: unknown): number {
 }
 
 /** Timer constraints: the shorter timer, the longer one, the minimum gap in ms, the reason, and a factor for the shorter (default 1). */
-const ORDERED: readonly (readonly [KnobKey, KnobKey, number, string, number?])[] = [
+const TIMER_ORDER: readonly (readonly [TimingKey, TimingKey, number, string, number?])[] = [
   [
     'isolation',
     'takeover_floor',
-    LEAST_MARGIN_MS,
+    MIN_RELEASE_MARGIN_MS,
     'so that an isolated owner releases its VIPs before the standby takes over',
   ],
   ['suspicion_min', 'suspicion_max', 0, 'because the timeout shrinks from suspicion_max to suspicion_min'],
   [
     'probe_timeout',
     'probe_interval',
-    LEAST_TCP_MS,
+    MIN_TCP_PROBE_MS,
     'so that indirect and TCP probes finish before the next probe starts',
     2,
   ],
@@ -107,32 +112,35 @@ const ORDERED: readonly (readonly [KnobKey, KnobKey, number, string, number?])[]
 ];
 
 /** Warns about gossip settings that are valid but probably mistakes. */
-export function gossipHazards(gossip: GossipDocument | undefined): readonly Problem[] {
+export function gossipWarnings(gossip: GossipDocument | undefined): readonly Problem[] {
   if (gossip === undefined) return [];
-  const hazards: Problem[] = [];
+  const warnings: Problem[] = [];
   if (gossip.insecure) {
     const message = `expected keys, got insecure = true: anyone who can reach port ${gossip.port} can take over every VIP`;
-    hazards.push({ path: ['gossip', 'insecure'], message });
+    warnings.push({ path: ['gossip', 'insecure'], message });
   }
   if (gossip.seeds.length === 0 && gossip.discover === 'none') {
     const message =
       'expected seeds or discover = "kubernetes", got neither: this host joins the cluster only if another host contacts it';
-    hazards.push({ path: ['gossip'], message });
+    warnings.push({ path: ['gossip'], message });
   }
   for (const [index, seed] of gossip.seeds.entries()) {
-    const endpoint = endpointMeant(seed, gossip.port);
+    const endpoint = suggestEndpoint(seed, gossip.port);
     if (endpoint === undefined) continue;
     const message = `expected an address or a name, got ${quote(seed)}, an address whose last part looks like a port; for port ${endpoint.port} write "[${endpoint.host}]:${endpoint.port}"`;
-    hazards.push({ path: ['gossip', 'seeds', index], message });
+    warnings.push({ path: ['gossip', 'seeds', index], message });
   }
-  return hazards;
+  return warnings;
 }
 
 /** Splits a seed such as `2001:db8::1:7946` into the IP and port that the user probably meant. */
-function endpointMeant(seed: string, port: number): { readonly host: Ip; readonly port: number } | undefined {
-  const last = [port, DEFAULT_GOSSIP_PORT].find((each) => addressBeforePort(seed, each) !== undefined);
-  const host = last === undefined ? undefined : addressBeforePort(seed, last);
-  return last === undefined || host === undefined ? undefined : { host, port: last };
+function suggestEndpoint(
+  seed: string,
+  port: number,
+): { readonly host: Ip; readonly port: number } | undefined {
+  const likelyPort = [port, DEFAULT_GOSSIP_PORT].find((each) => addressBeforePort(seed, each) !== undefined);
+  const host = likelyPort === undefined ? undefined : addressBeforePort(seed, likelyPort);
+  return likelyPort === undefined || host === undefined ? undefined : { host, port: likelyPort };
 }
 
 /** Returns a profile's defaults for `[gossip.timing]` by key, in TOML notation. */

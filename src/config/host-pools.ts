@@ -1,11 +1,11 @@
 import { isHostPart } from '../lib/host-part.ts';
 import { parseRange } from '../lib/ip.ts';
-import { HOST } from './defaults.ts';
-import { field, type Places, type PoolProblem } from './pools.ts';
+import { HOST_KEYWORD } from './defaults.ts';
+import { field, type KeyLocations, type PoolProblem } from './pools.ts';
 import { formatValue, quote } from './problem.ts';
 
 /** Pool keys that select, retain or announce VIPs. They make no sense for `addresses = ["host"]`, which uses the host's own IP. */
-const WITHOUT_EFFECT = [
+const KEYS_INVALID_IN_HOST_POOL = [
   'exclude',
   'avoid_buggy_ips',
   'keep_released',
@@ -20,17 +20,19 @@ const WITHOUT_EFFECT = [
 ] as const;
 
 /** Pool keys whose features look a pool up by its literal addresses, so they cannot follow a changing IPv6 prefix. */
-const NOT_WITH_HOST_PARTS = ['interfaces', 'ipam', 'spread'] as const;
+const KEYS_INVALID_WITH_HOST_PARTS = ['interfaces', 'ipam', 'spread'] as const;
 
 /** Finds errors in unvalidated pools whose ranges give only IPv6 host bits, such as `::1:0/112`. */
 export function hostPartProblems(pools: unknown): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   return pools.flatMap((pool: unknown, index) => {
-    const part = addressesOf(pool).find((text) => typeof text === 'string' && isHostPartRange(text));
-    const wrong =
-      part === undefined ? [] : NOT_WITH_HOST_PARTS.filter((key) => field(pool, key) !== undefined);
-    return wrong.map((key): PoolProblem => {
-      const message = `expected no ${key} in a pool with ${quote(String(part))}, whose prefix changes with the network`;
+    const hostPartRange = addressesOf(pool).find((text) => typeof text === 'string' && isHostPartRange(text));
+    const invalidKeys =
+      hostPartRange === undefined
+        ? []
+        : KEYS_INVALID_WITH_HOST_PARTS.filter((key) => field(pool, key) !== undefined);
+    return invalidKeys.map((key): PoolProblem => {
+      const message = `expected no ${key} in a pool with ${quote(String(hostPartRange))}, whose prefix changes with the network`;
       return { severity: 'error', path: ['pool', index, key], message };
     });
   });
@@ -42,9 +44,9 @@ function isHostPartRange(text: string): boolean {
 }
 
 /** Finds errors in unvalidated pools with `addresses = ["host"]`. */
-export function hostPoolProblems(pools: unknown, { key, place }: Places): readonly PoolProblem[] {
+export function hostPoolProblems(pools: unknown, { key, locationOf }: KeyLocations): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
-  const first = pools.findIndex(isHostPool);
+  const firstHostPool = pools.findIndex(isHostPool);
   return pools.flatMap((pool: unknown, index): readonly PoolProblem[] => {
     const error = (name: string, message: string): PoolProblem => {
       return { severity: 'error', path: ['pool', index, name], message };
@@ -55,20 +57,20 @@ export function hostPoolProblems(pools: unknown, { key, place }: Places): readon
         ? []
         : [{ ...error('cilium_lb_ipam', message), severity: 'warning' }];
     }
-    const others = addressesOf(pool).filter((each) => each !== HOST);
+    const otherRanges = addressesOf(pool).filter((each) => each !== HOST_KEYWORD);
     return [
-      ...(others.length === 0
+      ...(otherRanges.length === 0
         ? []
-        : [error('addresses', `expected "host" alone, got ${formatValue(others[0])} as well`)]),
-      ...(index === first
+        : [error('addresses', `expected "host" alone, got ${formatValue(otherRanges[0])} as well`)]),
+      ...(index === firstHostPool
         ? []
         : [
             error(
               'addresses',
-              `expected "host" in one pool, got it in ${key(['pool', first])} on ${place(['pool', first])} too`,
+              `expected "host" in one pool, got it in ${key(['pool', firstHostPool])} on ${locationOf(['pool', firstHostPool])} too`,
             ),
           ]),
-      ...WITHOUT_EFFECT.filter((name) => field(pool, name) !== undefined).map((name) =>
+      ...KEYS_INVALID_IN_HOST_POOL.filter((name) => field(pool, name) !== undefined).map((name) =>
         error(name, `expected no ${name} with addresses = ["host"], which uses the host's own address`),
       ),
     ];
@@ -76,7 +78,7 @@ export function hostPoolProblems(pools: unknown, { key, place }: Places): readon
 }
 
 function isHostPool(pool: unknown): boolean {
-  return addressesOf(pool).includes(HOST);
+  return addressesOf(pool).includes(HOST_KEYWORD);
 }
 
 function addressesOf(pool: unknown): readonly unknown[] {

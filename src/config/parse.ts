@@ -4,14 +4,14 @@ import { aggregateProblems } from './aggregates.ts';
 import { bgpErrors } from './bgp-problems.ts';
 import { type ConfigDefaults, toConfig } from './config.ts';
 import {
-  foreignKeys,
+  forbiddenKeys,
   hostSpecificKeys,
   identityOf,
   overriddenValues,
-  withoutForeignTables,
+  withoutForbiddenTables,
 } from './config-map.ts';
-import { registerProblems } from './external-ipam.ts';
-import { gossipProblems, LONGEST_MEMBER_NAME } from './gossip.ts';
+import { externalIpamProblems } from './external-ipam.ts';
+import { gossipProblems, MAX_MEMBER_NAME_LENGTH } from './gossip.ts';
 import { hostPartProblems, hostPoolProblems } from './host-pools.ts';
 import { ruleProblems } from './pool-rules.ts';
 import { field, isEmptyPool, poolProblems } from './pools.ts';
@@ -25,7 +25,7 @@ import { createLocator, type Locator } from './toml/locate.ts';
 import { type Layer, type MergedDocument, mergeLayers } from './toml/merge.ts';
 import { shippedPoolWarnings, withShippedPool } from './toml/shipped-pool.ts';
 import { parseToml, type TomlTable } from './toml/syntax.ts';
-import { commentedHeadersAbove, type KnownTables, type Surroundings } from './toml/unknown-keys.ts';
+import { commentedHeadersAbove, type KeyContext, type KnownTables } from './toml/unknown-keys.ts';
 import type { ConfigProblem, LoadedConfig } from './types.ts';
 import { configValues } from './values.ts';
 import { warningsOf } from './warnings/warnings.ts';
@@ -54,13 +54,16 @@ export function parseConfigFiles(
 ): Result<LoadedConfig, readonly ConfigProblem[]> {
   const syntaxProblems: ConfigProblem[] = [];
   const layers = texts.map((text) => toLayer(text, syntaxProblems));
-  const shared = texts[0]?.isConfigMap === true ? layers[0] : undefined;
-  const merged = mergeLayers(shared === undefined ? layers : [ofConfigMap(shared), ...layers.slice(1)]);
+  const configMapLayer = texts[0]?.isConfigMap === true ? layers[0] : undefined;
+  const merged = mergeLayers(
+    configMapLayer === undefined ? layers : [toConfigMapLayer(configMapLayer), ...layers.slice(1)],
+  );
   const report = createReport(merged, texts);
   for (const { file, text } of texts) report.problems.push(...shippedPoolWarnings(file, text));
-  if (shared !== undefined && syntaxProblems.length === 0) reportConfigMap(shared, merged, report);
+  if (configMapLayer !== undefined && syntaxProblems.length === 0)
+    reportConfigMap(configMapLayer, merged, report);
   const document = checkDocument(merged.document, report, defaults, {
-    hasConfigMap: shared !== undefined,
+    hasConfigMap: configMapLayer !== undefined,
     hasHostFile: texts.some(({ isConfigMap }) => !isConfigMap),
   });
   if (syntaxProblems.length > 0) {
@@ -70,12 +73,12 @@ export function parseConfigFiles(
   }
   const problems = sortProblems(report.problems, texts);
   if (document === undefined) return fail(problems);
-  const config = toConfig(document, defaults, isVirtualNamed(merged.document));
+  const config = toConfig(document, defaults, hasRoutedInterfaceKey(merged.document));
   return ok({ config, warnings: problems, values: () => configValues(document, config, merged) });
 }
 
-function toLayer({ file, text: written }: ConfigText, problems: ConfigProblem[]): Layer {
-  const text = withoutEmptyTables(withShippedPool(written));
+function toLayer({ file, text: rawText }: ConfigText, problems: ConfigProblem[]): Layer {
+  const text = withoutEmptyTables(withShippedPool(rawText));
   // Finding line numbers needs a second parse, so do it only when a message needs one.
   let locator: Locator | undefined;
   const locate: Locator = (path) => {
@@ -94,17 +97,17 @@ function isKnownTable(name: string): boolean {
   return configTables().some(({ path }) => path[0] === name);
 }
 
-function ofConfigMap(layer: Layer): Layer {
-  return { ...layer, document: withoutForeignTables(layer.document, isKnownTable), identityOf };
+function toConfigMapLayer(layer: Layer): Layer {
+  return { ...layer, document: withoutForbiddenTables(layer.document, isKnownTable), identityOf };
 }
 
-function reportConfigMap(shared: Layer, merged: MergedDocument, report: Report): void {
-  const { file, document, locate } = shared;
-  for (const { path, message } of foreignKeys(document, isKnownTable))
+function reportConfigMap(configMapLayer: Layer, merged: MergedDocument, report: Report): void {
+  const { file, document, locate } = configMapLayer;
+  for (const { path, message } of forbiddenKeys(document, isKnownTable))
     report.problems.push({ severity: 'error', file, line: locate(path), key: formatKey(path), message });
   for (const { path, message } of hostSpecificKeys(document))
     report.problems.push({ severity: 'warning', file, line: locate(path), key: formatKey(path), message });
-  for (const { path, line } of overriddenValues(ofConfigMap(shared), merged))
+  for (const { path, line } of overriddenValues(toConfigMapLayer(configMapLayer), merged))
     report.warn(
       path,
       `expected the value of ${file}:${line}, got a different one, which overrides it on this host`,
@@ -115,8 +118,8 @@ type Report = {
   readonly problems: ConfigProblem[];
   /** Formats a key path with the array index that it has in its own file. */
   readonly key: (path: KeyPath) => string;
-  readonly place: (path: KeyPath) => string;
-  readonly commentedAbove: Surroundings['commentedAbove'];
+  readonly locationOf: (path: KeyPath) => string;
+  readonly commentedAbove: KeyContext['commentedAbove'];
   error(path: KeyPath, message: string): void;
   warn(path: KeyPath, message: string): void;
 };
@@ -124,23 +127,23 @@ type Report = {
 function createReport({ originOf }: MergedDocument, texts: readonly ConfigText[]): Report {
   const problems: ConfigProblem[] = [];
   const lines = new Map<number, readonly string[]>();
-  const add = (severity: ConfigProblem['severity'], at: KeyPath, message: string): void => {
-    const { file, line, path } = originOf(at);
+  const add = (severity: ConfigProblem['severity'], keyPath: KeyPath, message: string): void => {
+    const { file, line, path } = originOf(keyPath);
     problems.push({ severity, file, line, key: formatKey(path), message });
   };
   return {
     problems,
     key: (path) => formatKey(originOf(path).path),
-    place: (path) => {
+    locationOf: (path) => {
       const { file, line } = originOf(path);
       return texts.length > 1 ? `${file}:${line}` : `line ${line}`;
     },
     commentedAbove: (path) => {
       const { layer, line } = originOf(path);
       if (line === undefined) return [];
-      const known = lines.get(layer) ?? texts[layer]?.text.split('\n') ?? [];
-      lines.set(layer, known);
-      return commentedHeadersAbove(known, line);
+      const fileLines = lines.get(layer) ?? texts[layer]?.text.split('\n') ?? [];
+      lines.set(layer, fileLines);
+      return commentedHeadersAbove(fileLines, line);
     },
     error: (path, message) => add('error', path, message),
     warn: (path, message) => add('warning', path, message),
@@ -154,18 +157,18 @@ function checkDocument(
   defaults: ConfigDefaults,
   { hasConfigMap, hasHostFile }: { readonly hasConfigMap: boolean; readonly hasHostFile: boolean },
 ): ConfigDocument | undefined {
-  const shape = configSchema().safeParse(document);
+  const parsed = configSchema().safeParse(document);
   const { commentedAbove } = report;
-  const malformed = shape.success
+  const schemaErrors = parsed.success
     ? []
-    : shapeProblems(shape.error.issues, document, { known: knownTables(), commentedAbove });
-  for (const { path, message } of malformed) report.error(path, message);
-  reportConflicts(document, withoutRepeats(report, malformed));
-  if (!shape.success) return undefined;
-  const { address, kubernetes, host } = shape.data;
+    : shapeProblems(parsed.error.issues, document, { knownTables: knownTables(), commentedAbove });
+  for (const { path, message } of schemaErrors) report.error(path, message);
+  reportConflicts(document, withoutDuplicates(report, schemaErrors));
+  if (!parsed.success) return undefined;
+  const { address, kubernetes, host } = parsed.data;
   // The pools may be in a ConfigMap that this host has not read yet.
   if (address.length === 0 && kubernetes.config_map === undefined) reportNoPool(document['pool'], report);
-  reportHostName(shape.data, report, defaults);
+  reportHostName(parsed.data, report, defaults);
   // Skip the warnings if there are errors, since most would only be consequences of those.
   if (report.problems.some((problem) => problem.severity === 'error')) return undefined;
   const isPartial = kubernetes.config_map !== undefined && !hasConfigMap;
@@ -176,17 +179,17 @@ function checkDocument(
     hasHostFile,
     written: document,
   };
-  for (const { path, message } of warningsOf(shape.data, context)) report.warn(path, message);
-  return shape.data;
+  for (const { path, message } of warningsOf(parsed.data, context)) report.warn(path, message);
+  return parsed.data;
 }
 
 /** Wraps a report to drop further problems about values that are already rejected, so that each mistake gets one message. */
-function withoutRepeats(report: Report, refused: readonly { readonly path: KeyPath }[]): Report {
-  const keys = new Set(refused.map(({ path }) => formatKey(path)));
-  const once = (add: Report['error']) => (path: KeyPath, message: string) => {
+function withoutDuplicates(report: Report, rejected: readonly { readonly path: KeyPath }[]): Report {
+  const keys = new Set(rejected.map(({ path }) => formatKey(path)));
+  const skipRejected = (add: Report['error']) => (path: KeyPath, message: string) => {
     if (!keys.has(formatKey(path))) add(path, message);
   };
-  return { ...report, error: once(report.error), warn: once(report.warn) };
+  return { ...report, error: skipRejected(report.error), warn: skipRejected(report.warn) };
 }
 
 /** Reports values that contradict each other. Takes the unvalidated document, so that all errors are reported together. */
@@ -198,7 +201,7 @@ function reportConflicts(document: TomlTable, report: Report): void {
     ruleProblems(pools),
     hostPoolProblems(pools, report),
     hostPartProblems(pools),
-    registerProblems(document['ipam'], pools, report),
+    externalIpamProblems(document['ipam'], pools, report),
     staticAddressProblems(document['address'], report),
   ];
   for (const problem of poolChecks.flat()) {
@@ -214,15 +217,15 @@ function reportConflicts(document: TomlTable, report: Report): void {
 function knownTables(): KnownTables {
   const tables = configTables();
   const keysOf = (parent: readonly string[]): readonly string[] => {
-    const inner = tables.filter(({ path }) => path.length === parent.length + 1 && isWithin(path, parent));
-    const own = tables.find(({ path }) => path.join('.') === parent.join('.'))?.keys ?? [];
-    return [...own, ...inner.map(({ path }) => path.at(-1) ?? '')];
+    const nested = tables.filter(({ path }) => path.length === parent.length + 1 && isWithin(path, parent));
+    const ownKeys = tables.find(({ path }) => path.join('.') === parent.join('.'))?.keys ?? [];
+    return [...ownKeys, ...nested.map(({ path }) => path.at(-1) ?? '')];
   };
-  const known = tables.map(({ path, isList, isOpen }) => {
+  const entries = tables.map(({ path, isList, isOpen }) => {
     const header = isList ? `[[${path.join('.')}]]` : `[${path.join('.')}]`;
     return [path.join('.'), { header, keys: keysOf(path), isOpen }] as const;
   });
-  return new Map([...known, ['', { header: '', keys: keysOf([]), isOpen: false }]]);
+  return new Map([...entries, ['', { header: '', keys: keysOf([]), isOpen: false }]]);
 }
 
 function isWithin(path: readonly string[], parent: readonly string[]): boolean {
@@ -250,7 +253,7 @@ function reportRepeatedInterfaces(document: TomlTable, report: Report): void {
 /** Reports an `[[interface]]` with two gateways of the same IP family. */
 function reportRepeatedGateways(tables: unknown, report: Report): void {
   if (!Array.isArray(tables)) return;
-  for (const [at, table] of tables.entries()) {
+  for (const [index, table] of tables.entries()) {
     const gateways = field(table, 'gateways');
     if (!Array.isArray(gateways)) continue;
     const seen = new Set<Family>();
@@ -258,7 +261,7 @@ function reportRepeatedGateways(tables: unknown, report: Report): void {
       const ip = typeof text === 'string' ? parseIp(text) : undefined;
       if (ip === undefined) continue;
       const message = `expected one gateway of each family, got ${quote(text)} as well`;
-      if (seen.has(familyOf(ip))) report.error(['interface', at, 'gateways', position], message);
+      if (seen.has(familyOf(ip))) report.error(['interface', index, 'gateways', position], message);
       seen.add(familyOf(ip));
     }
   }
@@ -266,17 +269,17 @@ function reportRepeatedGateways(tables: unknown, report: Report): void {
 
 /** Warns if no pool is configured. The empty `[[pool]]` of the packaged file does not count. */
 function reportNoPool(pools: unknown, report: Report): void {
-  const written = Array.isArray(pools) ? pools : [];
-  if (!written.every(isEmptyPool)) return;
+  const tables = Array.isArray(pools) ? pools : [];
+  if (!tables.every(isEmptyPool)) return;
   const [path, expected] =
-    written.length === 0 ? [[], 'at least one [[pool]]'] : [['pool', 0], 'addresses in this [[pool]]'];
+    tables.length === 0 ? [[], 'at least one [[pool]]'] : [['pool', 0], 'addresses in this [[pool]]'];
   report.warn(path, `expected ${expected}, got none: this host allocates no VIPs`);
 }
 
 function reportHostName(document: ConfigDocument, report: Report, defaults: ConfigDefaults): void {
   const name = document.host.name ?? defaults.hostName;
-  if (document.gossip !== undefined && name.length > LONGEST_MEMBER_NAME) {
-    const message = `expected at most ${LONGEST_MEMBER_NAME} characters with [gossip], got ${quote(name)}; set a shorter one here`;
+  if (document.gossip !== undefined && name.length > MAX_MEMBER_NAME_LENGTH) {
+    const message = `expected at most ${MAX_MEMBER_NAME_LENGTH} characters with [gossip], got ${quote(name)}; set a shorter one here`;
     report.error(['host', 'name'], message);
   }
   if (document.host.name !== undefined || HOST_NAME.test(defaults.hostName)) return;
@@ -284,6 +287,6 @@ function reportHostName(document: ConfigDocument, report: Report, defaults: Conf
   report.error(['host', 'name'], message);
 }
 
-function isVirtualNamed({ virtual }: TomlTable): boolean {
+function hasRoutedInterfaceKey({ virtual }: TomlTable): boolean {
   return typeof virtual === 'object' && virtual !== null && Object.hasOwn(virtual, 'interface');
 }

@@ -10,7 +10,7 @@ export function selectsNamespaces(pools: readonly PoolConfig[]): boolean {
 }
 
 /** True if `ip` is in the pool's ranges and not excluded. */
-export function includes({ ranges, rules }: PoolConfig, ip: Ip): boolean {
+export function poolContains({ ranges, rules }: PoolConfig, ip: Ip): boolean {
   const isIn = (range: IpRange) => rangeContains(range, ip);
   return ranges.some(isIn) && rules?.exclude?.some(isIn) !== true;
 }
@@ -19,23 +19,23 @@ export function includes({ ranges, rules }: PoolConfig, ip: Ip): boolean {
 export function ruleProblems(pools: unknown): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   return pools.flatMap((pool: unknown, index) => {
-    const loose = [...looseConfinement(pool, index), ...multiProblems(pool, index)];
+    const keyProblems = [...confineProblems(pool, index), ...multiProblems(pool, index)];
     const addresses = rangesOf(field(pool, 'addresses')).map(({ range }) => range);
-    if (addresses.length === 0) return loose;
-    const isOfPool = overlapFinder(addresses);
+    if (addresses.length === 0) return keyProblems;
+    const overlapsPool = overlapFinder(addresses);
     return [
-      ...loose,
-      ...uselessExclusions(pool, index, isOfPool),
-      ...strayReservations(pool, index, isOfPool),
+      ...keyProblems,
+      ...uselessExclusions(pool, index, overlapsPool),
+      ...reservationsOutsidePool(pool, index, overlapsPool),
     ];
   });
 }
 
 /** Rejects `confine` in a pool that is not restricted to certain namespaces. */
-function looseConfinement(pool: unknown, index: number): readonly PoolProblem[] {
+function confineProblems(pool: unknown, index: number): readonly PoolProblem[] {
   const namespaces = field(pool, 'namespaces');
-  const isForSome = Array.isArray(namespaces) ? namespaces.length > 0 : namespaces !== undefined;
-  if (field(pool, 'confine') !== true || isForSome || field(pool, 'namespace_selector') !== undefined)
+  const hasNamespaces = Array.isArray(namespaces) ? namespaces.length > 0 : namespaces !== undefined;
+  if (field(pool, 'confine') !== true || hasNamespaces || field(pool, 'namespace_selector') !== undefined)
     return [];
   const message = 'expected namespaces or namespace_selector in the same pool, got neither';
   return [{ severity: 'error', path: ['pool', index, 'confine'], message }];
@@ -60,34 +60,34 @@ function multiProblems(pool: unknown, index: number): readonly PoolProblem[] {
 function uselessExclusions(
   pool: unknown,
   index: number,
-  isOfPool: (range: IpRange) => boolean,
+  overlapsPool: (range: IpRange) => boolean,
 ): readonly PoolProblem[] {
   return rangesOf(field(pool, 'exclude')).flatMap(({ text, range, position }) => {
-    if (isOfPool(range)) return [];
+    if (overlapsPool(range)) return [];
     const message = `expected addresses of this pool, got ${quote(text)}, which is outside the pool and has no effect`;
     return [{ severity: 'warning', path: ['pool', index, 'exclude', position], message }];
   });
 }
 
-function strayReservations(
+function reservationsOutsidePool(
   pool: unknown,
   index: number,
-  isOfPool: (range: IpRange) => boolean,
+  overlapsPool: (range: IpRange) => boolean,
 ): readonly PoolProblem[] {
   const reserve = field(pool, 'reserve');
   if (typeof reserve !== 'object' || reserve === null) return [];
   return Object.entries(reserve).flatMap(([service, addresses]) =>
     rangesOf(addresses).flatMap(({ text, range, position }): readonly PoolProblem[] => {
-      if (range.first !== range.last || isOfPool(range)) return [];
+      if (range.first !== range.last || overlapsPool(range)) return [];
       const message = `expected an address of this pool, got ${quote(text)}`;
       return [{ severity: 'error', path: ['pool', index, 'reserve', service, position], message }];
     }),
   );
 }
 
-type WrittenRange = { readonly text: string; readonly range: IpRange; readonly position: number };
+type ParsedRange = { readonly text: string; readonly range: IpRange; readonly position: number };
 
-function rangesOf(list: unknown): readonly WrittenRange[] {
+function rangesOf(list: unknown): readonly ParsedRange[] {
   if (!Array.isArray(list)) return [];
   return list.flatMap((text: unknown, position) => {
     const range = typeof text === 'string' ? parseRange(text) : undefined;

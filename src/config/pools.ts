@@ -22,13 +22,13 @@ export type PoolProblem = {
 };
 
 /** Formats the key and the file position of a value, for messages that cite the other side of a conflict. */
-export type Places = {
+export type KeyLocations = {
   readonly key: (path: KeyPath) => string;
-  readonly place: (path: KeyPath) => string;
+  readonly locationOf: (path: KeyPath) => string;
 };
 
 /** A valid element of a pool's `addresses`. */
-type Entry = {
+type RangeEntry = {
   readonly path: KeyPath;
   readonly pool: number;
   readonly text: string;
@@ -39,20 +39,20 @@ type Entry = {
  * Finds duplicate pool names, overlapping ranges and unusable addresses, without enumerating a range. Takes unvalidated tables, so
  * that all errors are reported together, and skips values of the wrong type.
  */
-export function poolProblems(pools: unknown, places: Places): readonly PoolProblem[] {
+export function poolProblems(pools: unknown, locations: KeyLocations): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   const entries = pools.flatMap((pool, index) => entriesOf(pool, index));
-  const known = new Set(Object.keys(poolKeys()));
+  const validKeys = new Set(Object.keys(poolKeys()));
   return [
-    ...pools.flatMap((pool, index) => missingAddresses(pool, index, known)),
-    ...repeatedNames(pools, places),
-    ...overlaps(entries, pools, places),
+    ...pools.flatMap((pool, index) => missingAddresses(pool, index, validKeys)),
+    ...duplicateNames(pools, locations),
+    ...overlapErrors(entries, pools, locations),
     ...entries.flatMap(unusableAddresses),
     ...largePools(entries),
   ];
 }
 
-function entriesOf(pool: unknown, index: number): readonly Entry[] {
+function entriesOf(pool: unknown, index: number): readonly RangeEntry[] {
   const addresses = field(pool, 'addresses');
   if (!Array.isArray(addresses)) return [];
   return addresses.flatMap((text: unknown, position) => {
@@ -63,9 +63,13 @@ function entriesOf(pool: unknown, index: number): readonly Entry[] {
 }
 
 /** Reports a pool without addresses, unless it is empty (as in the packaged file) or has an unknown key, which may be a typo. */
-function missingAddresses(pool: unknown, index: number, known: ReadonlySet<string>): readonly PoolProblem[] {
+function missingAddresses(
+  pool: unknown,
+  index: number,
+  validKeys: ReadonlySet<string>,
+): readonly PoolProblem[] {
   if (typeof pool !== 'object' || pool === null || isEmptyPool(pool)) return [];
-  if (Object.hasOwn(pool, 'addresses') || !Object.keys(pool).every((key) => known.has(key))) return [];
+  if (Object.hasOwn(pool, 'addresses') || !Object.keys(pool).every((key) => validKeys.has(key))) return [];
   const message = 'expected addresses such as ["192.0.2.10-192.0.2.50"], got none';
   return [{ severity: 'error', path: ['pool', index, 'addresses'], message }];
 }
@@ -74,73 +78,83 @@ export function isEmptyPool(pool: unknown): boolean {
   return typeof pool === 'object' && pool !== null && Object.keys(pool).length === 0;
 }
 
-function repeatedNames(pools: readonly unknown[], { key, place }: Places): readonly PoolProblem[] {
-  const first = new Map<string, number>();
+function duplicateNames(
+  pools: readonly unknown[],
+  { key, locationOf }: KeyLocations,
+): readonly PoolProblem[] {
+  const firstIndexByName = new Map<string, number>();
   return pools.flatMap((pool, index) => {
     const name = nameOf(pool);
     if (name === undefined) return [];
-    const owner = first.get(name);
-    if (owner === undefined) {
-      first.set(name, index);
+    const firstIndex = firstIndexByName.get(name);
+    if (firstIndex === undefined) {
+      firstIndexByName.set(name, index);
       return [];
     }
-    const path = ['pool', owner, 'name'];
-    const message = `expected a unique name, got ${quote(name)}, which is ${key(path)} on ${place(path)} too`;
+    const path = ['pool', firstIndex, 'name'];
+    const message = `expected a unique name, got ${quote(name)}, which is ${key(path)} on ${locationOf(path)} too`;
     return [{ severity: 'error', path: ['pool', index, 'name'], message }];
   });
 }
 
 /** Compares each range with the preceding one that ends last. This gives one message per overlapping range, not one per pair. */
-function overlaps(
-  entries: readonly Entry[],
+function overlapErrors(
+  entries: readonly RangeEntry[],
   pools: readonly unknown[],
-  places: Places,
+  locations: KeyLocations,
 ): readonly PoolProblem[] {
   const problems: PoolProblem[] = [];
-  let reach: Entry | undefined;
+  let furthest: RangeEntry | undefined;
   for (const entry of entries.toSorted((left, right) => compareIps(left.range.first, right.range.first))) {
-    if (reach !== undefined && rangesOverlap(reach.range, entry.range)) {
-      problems.push(overlap(reach, entry, pools, places));
+    if (furthest !== undefined && rangesOverlap(furthest.range, entry.range)) {
+      problems.push(overlapError(furthest, entry, pools, locations));
     }
-    if (reach === undefined || compareIps(entry.range.last, reach.range.last) > 0) reach = entry;
+    if (furthest === undefined || compareIps(entry.range.last, furthest.range.last) > 0) furthest = entry;
   }
   return problems;
 }
 
-function overlap(left: Entry, right: Entry, pools: readonly unknown[], { key, place }: Places): PoolProblem {
+function overlapError(
+  left: RangeEntry,
+  right: RangeEntry,
+  pools: readonly unknown[],
+  { key, locationOf }: KeyLocations,
+): PoolProblem {
   const [earlier, later] = comparePaths(left, right) < 0 ? [left, right] : [right, left];
-  const shared = {
+  const sharedRange = {
     first: right.range.first,
     last: compareIps(left.range.last, right.range.last) < 0 ? left.range.last : right.range.last,
   };
-  const same = earlier.pool === later.pool;
-  const name = (entry: Entry): string => {
-    const known = nameOf(pools[entry.pool]);
-    return known === undefined ? key(['pool', entry.pool]) : `pool ${quote(known)}`;
+  const isSamePool = earlier.pool === later.pool;
+  const name = (entry: RangeEntry): string => {
+    const poolName = nameOf(pools[entry.pool]);
+    return poolName === undefined ? key(['pool', entry.pool]) : `pool ${quote(poolName)}`;
   };
-  const expected = same ? 'expected each address once' : 'expected addresses that are in no other pool';
-  const other = `${quote(earlier.text)} of ${same ? 'the same pool' : name(earlier)} on ${place(earlier.path)}`;
-  const message = `${expected}, got ${quote(later.text)} of ${name(later)}, which shares ${formatRange(shared)} with ${other}`;
+  const expected = isSamePool ? 'expected each address once' : 'expected addresses that are in no other pool';
+  const other = `${quote(earlier.text)} of ${isSamePool ? 'the same pool' : name(earlier)} on ${locationOf(earlier.path)}`;
+  const message = `${expected}, got ${quote(later.text)} of ${name(later)}, which shares ${formatRange(sharedRange)} with ${other}`;
   // Each address belongs to one pool, so a DHCP pool cannot list a whole subnet that contains another pool.
-  const dhcp = same ? undefined : [later, earlier].find(({ pool }) => field(pools[pool], 'ipam') === DHCP);
+  const dhcpEntry = isSamePool
+    ? undefined
+    : [later, earlier].find(({ pool }) => field(pools[pool], 'ipam') === DHCP);
   const remedy =
-    dhcp === undefined
+    dhcpEntry === undefined
       ? ''
-      : `; set the addresses of ${name(dhcp)} to the range that the DHCP server leases, and keep ${name(dhcp === later ? earlier : later)} outside that range or remove it`;
+      : `; set the addresses of ${name(dhcpEntry)} to the range that the DHCP server leases, and keep ${name(dhcpEntry === later ? earlier : later)} outside that range or remove it`;
   return { severity: 'error', path: later.path, message: `${message}${remedy}` };
 }
 
-function comparePaths(left: Entry, right: Entry): number {
+function comparePaths(left: RangeEntry, right: RangeEntry): number {
   return left.pool - right.pool || Number(left.path.at(-1)) - Number(right.path.at(-1));
 }
 
-function unusableAddresses(entry: Entry): readonly PoolProblem[] {
+function unusableAddresses(entry: RangeEntry): readonly PoolProblem[] {
   const { first, last } = entry.range;
   const [firstReason, lastReason] = [unusableReason(first), unusableReason(last)];
   if (firstReason === undefined && lastReason === undefined) return [];
-  const which = firstReason === undefined ? last : first;
-  const why = `${which} cannot be a VIP, ${firstReason ?? lastReason}`;
-  const message = `expected usable addresses, got ${quote(entry.text)}: ${why}`;
+  const unusableIp = firstReason === undefined ? last : first;
+  const explanation = `${unusableIp} cannot be a VIP, ${firstReason ?? lastReason}`;
+  const message = `expected usable addresses, got ${quote(entry.text)}: ${explanation}`;
   // 0.0.0.0 is kube-vip's notation for DHCP.
   if (last === '0.0.0.0')
     return [{ severity: 'error', path: entry.path, message: `${message}; ${USE_DHCP}` }];
@@ -149,7 +163,7 @@ function unusableAddresses(entry: Entry): readonly PoolProblem[] {
   return [{ severity: 'warning', path: entry.path, message: `${message}; such addresses are skipped` }];
 }
 
-function largePools(entries: readonly Entry[]): readonly PoolProblem[] {
+function largePools(entries: readonly RangeEntry[]): readonly PoolProblem[] {
   const sizes = new Map<number, bigint>();
   for (const { pool, range } of entries) {
     if (familyOf(range.first) === 'v4') sizes.set(pool, (sizes.get(pool) ?? 0n) + rangeSize(range));

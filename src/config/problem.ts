@@ -6,7 +6,7 @@ export type KeyPath = readonly (string | number)[];
 /** Limits the output for a file that is not an lbd configuration, which could produce one problem per line. */
 export const MAX_PROBLEMS = 100;
 
-const LONGEST_QUOTE = 80;
+const MAX_QUOTE_LENGTH = 80;
 
 /** Keys that name a file with a secret. Users sometimes paste the secret itself, so messages never quote these values. */
 export const SECRET_FILES: readonly string[] = ['key_file', 'kubeconfig', 'password_file', 'token_file'];
@@ -20,9 +20,9 @@ export const USE_DHCP =
 /** Formats a problem as `file:line: key: message`, like compilers and `grep -n`. Omits unknown parts. */
 export function formatProblem(problem: ConfigProblem): string {
   const column = problem.column === undefined ? '' : `:${problem.column}`;
-  const place = problem.line === undefined ? problem.file : `${problem.file}:${problem.line}${column}`;
+  const location = problem.line === undefined ? problem.file : `${problem.file}:${problem.line}${column}`;
   const severity = problem.severity === 'warning' ? 'warning: ' : '';
-  return `${place}: ${severity}${problem.key === '' ? '' : `${problem.key}: `}${problem.message}`;
+  return `${location}: ${severity}${problem.key === '' ? '' : `${problem.key}: `}${problem.message}`;
 }
 
 /** Formats a path as `pool[0].addresses[1]`. Quotes keys that TOML would quote. */
@@ -30,7 +30,7 @@ export function formatKey(path: KeyPath): string {
   let text = '';
   for (const part of path) {
     if (typeof part === 'number') text += `[${part}]`;
-    else text += `${text === '' ? '' : '.'}${/^[A-Za-z0-9_-]+$/.test(part) ? shorten(part) : quote(part)}`;
+    else text += `${text === '' ? '' : '.'}${/^[A-Za-z0-9_-]+$/.test(part) ? truncate(part) : quote(part)}`;
   }
   return text;
 }
@@ -47,7 +47,7 @@ export function formatValue(value: unknown): string {
 
 /** Quotes a string as JSON, escaped for a terminal. Truncates long strings. */
 export function quote(text: string): string {
-  return JSON.stringify(shorten(text)).replaceAll(
+  return JSON.stringify(truncate(text)).replaceAll(
     /[\u007f-\u00a0\u00ad\u2000-\u200f\u2028-\u202f\u205f-\u206f\u3000\ufeff]/g,
     (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
   );
@@ -66,17 +66,17 @@ export function sortProblems(
       (left.column ?? 0) - (right.column ?? 0) ||
       left.key.localeCompare(right.key, 'en', { numeric: true }),
   );
-  const rest = sorted.slice(MAX_PROBLEMS);
-  const [first] = rest;
+  const omitted = sorted.slice(MAX_PROBLEMS);
+  const [first] = omitted;
   if (first === undefined) return sorted;
-  const severity = rest.some((problem) => problem.severity === 'error') ? 'error' : 'warning';
-  const message = `${rest.length} more ${rest.length === 1 ? 'problem is' : 'problems are'} not shown`;
+  const severity = omitted.some((problem) => problem.severity === 'error') ? 'error' : 'warning';
+  const message = `${omitted.length} more ${omitted.length === 1 ? 'problem is' : 'problems are'} not shown`;
   return [
     ...sorted.slice(0, MAX_PROBLEMS),
     { severity, file: first.file, line: undefined, key: '', message },
   ];
 }
 
-function shorten(text: string): string {
-  return text.length <= LONGEST_QUOTE ? text : `${text.slice(0, LONGEST_QUOTE)}…`;
+function truncate(text: string): string {
+  return text.length <= MAX_QUOTE_LENGTH ? text : `${text.slice(0, MAX_QUOTE_LENGTH)}…`;
 }

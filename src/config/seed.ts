@@ -9,8 +9,8 @@ type Seed = { readonly host: string; readonly port: number };
 
 /** Parses `192.0.2.1`, `2001:db8::1`, `name`, `name:port`, `192.0.2.1:port` or `[2001:db8::1]:port`. Returns undefined otherwise. */
 export function parseSeed(text: string, defaultPort: number): Seed | undefined {
-  const plain = parseIp(text);
-  if (plain !== undefined) return { host: plain, port: defaultPort };
+  const plainIp = parseIp(text);
+  if (plainIp !== undefined) return { host: plainIp, port: defaultPort };
   const match = /^(?:\[([^\]]+)\]|([^:[\]]+))(?::(\d{1,5}))?$/.exec(text);
   if (match === null) return undefined;
   const [, bracketed, bare = '', digits] = match;

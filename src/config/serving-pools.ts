@@ -1,10 +1,10 @@
-import type { Config, PoolConfig, PoolSpan } from './types.ts';
+import type { Config, NamedRange, PoolConfig } from './types.ts';
 
 export type PoolsConfig = Pick<Config, 'pools' | 'formerRanges'>;
 
-type Known = { readonly formerRanges: readonly PoolSpan[]; readonly serving: readonly PoolConfig[] };
+type CacheEntry = { readonly formerRanges: readonly NamedRange[]; readonly serving: readonly PoolConfig[] };
 
-const known = new WeakMap<readonly PoolConfig[], Known>();
+const cache = new WeakMap<readonly PoolConfig[], CacheEntry>();
 
 /**
  * Returns the pools, extended by removed ranges that still contain VIPs (`ipam/former-ranges.ts`). Use the result to decide how to
@@ -12,14 +12,17 @@ const known = new WeakMap<readonly PoolConfig[], Known>();
  */
 export function servingPools({ pools, formerRanges }: PoolsConfig): readonly PoolConfig[] {
   if (formerRanges === undefined || formerRanges.length === 0) return pools;
-  const before = known.get(pools);
-  if (before?.formerRanges === formerRanges) return before.serving;
+  const cached = cache.get(pools);
+  if (cached?.formerRanges === formerRanges) return cached.serving;
   const byPool = Map.groupBy(formerRanges, ({ pool }) => pool);
   const serving = pools.map((pool) => {
-    const former = pool.rules?.isOfHost ? undefined : byPool.get(pool.name);
-    if (former === undefined) return pool;
-    return { ...pool, ranges: [...pool.ranges, ...former.map(({ first, last }) => ({ first, last }))] };
+    const removedRanges = pool.rules?.isOfHost ? undefined : byPool.get(pool.name);
+    if (removedRanges === undefined) return pool;
+    return {
+      ...pool,
+      ranges: [...pool.ranges, ...removedRanges.map(({ first, last }) => ({ first, last }))],
+    };
   });
-  known.set(pools, { formerRanges, serving });
+  cache.set(pools, { formerRanges, serving });
   return serving;
 }

@@ -1,9 +1,12 @@
 import { parseIp } from '../lib/ip.ts';
-import { field, type Places, type PoolProblem } from './pools.ts';
+import { field, type KeyLocations, type PoolProblem } from './pools.ts';
 import { quote } from './problem.ts';
 
 /** Finds missing and duplicate values in the unvalidated `[[address]]` tables. */
-export function staticAddressProblems(tables: unknown, { key, place }: Places): readonly PoolProblem[] {
+export function staticAddressProblems(
+  tables: unknown,
+  { key, locationOf }: KeyLocations,
+): readonly PoolProblem[] {
   const list: readonly unknown[] = Array.isArray(tables) ? tables : [];
   const seen = new Map<unknown, readonly (string | number)[]>();
   return list.flatMap((table, index) => {
@@ -19,15 +22,15 @@ export function staticAddressProblems(tables: unknown, { key, place }: Places): 
       problems.push({ severity: 'error', path: ['address', index, 'spread'], message });
     }
     for (const name of ['name', 'v4', 'v6']) {
-      const written = field(table, name);
-      if (typeof written !== 'string') continue;
-      const value = parseIp(written) ?? written;
+      const text = field(table, name);
+      if (typeof text !== 'string') continue;
+      const value = parseIp(text) ?? text;
       const path = ['address', index, name];
-      const first = seen.get(value);
-      if (first === undefined) seen.set(value, path);
+      const firstPath = seen.get(value);
+      if (firstPath === undefined) seen.set(value, path);
       else {
         const expected = name === 'name' ? 'name' : 'address';
-        const message = `expected a unique ${expected}, got ${quote(written)}, which is ${key(first)} on ${place(first)} too`;
+        const message = `expected a unique ${expected}, got ${quote(text)}, which is ${key(firstPath)} on ${locationOf(firstPath)} too`;
         problems.push({ severity: 'error', path, message });
       }
     }

@@ -2,22 +2,22 @@ import type { IpRange, Prefix } from '../lib/ip.ts';
 import type { toConfig } from './config.ts';
 
 /** One host's complete configuration, validated and with defaults filled in. `toConfig()` builds it. */
-export interface Config extends Fixed<ReturnType<typeof toConfig>> {
+export interface Config extends DeepReadonly<ReturnType<typeof toConfig>> {
   /** Ranges that were removed from a pool but still contain VIPs (`ipam/former-ranges.ts`). Only the daemon sets this. */
-  readonly formerRanges?: readonly PoolSpan[];
+  readonly formerRanges?: readonly NamedRange[];
 }
 
 /** An IP range with the name of its pool. */
-export type PoolSpan = IpRange & { readonly pool: string };
+export type NamedRange = IpRange & { readonly pool: string };
 
-type Fixed<Value> = Value extends string | number | boolean | undefined
+type DeepReadonly<Value> = Value extends string | number | boolean | undefined
   ? Value
-  : { readonly [Key in keyof Value]: Fixed<Value[Key]> };
+  : { readonly [Key in keyof Value]: DeepReadonly<Value[Key]> };
 
 export type HostConfig = Config['host'];
 export type KubernetesConfig = Config['kubernetes'];
-type PoolAsWritten = Config['pools'][number];
-export interface PoolConfig extends PoolAsWritten {
+type ConfiguredPool = Config['pools'][number];
+export interface PoolConfig extends ConfiguredPool {
   /** For ranges given as IPv6 host bits: the current network prefix. Set at run time by `ipam/host-parts.ts`. */
   readonly network?: Prefix;
 }
@@ -27,8 +27,8 @@ export type StaticAddressConfig = NonNullable<Config['addresses']>[number];
 /** The health check of a static VIP, which each host runs against itself. */
 export type CheckConfig = NonNullable<StaticAddressConfig['check']>;
 /** An `[[ipam]]` table: an external IPAM such as NetBox. */
-export type RegisterConfig = NonNullable<Config['registers']>[number];
-export type VirtualConfig = Config['virtual'];
+export type ExternalIpamConfig = NonNullable<Config['registers']>[number];
+export type RoutedConfig = Config['virtual'];
 export type GossipConfig = NonNullable<Config['gossip']>;
 export type SeedConfig = GossipConfig['seeds'][number];
 export type BgpConfig = NonNullable<Config['bgp']>;

@@ -22,24 +22,24 @@ export function configValues(
     });
   };
   const { host } = config;
-  const derived = new Map<string, unknown>([
+  const derivedDefaults = new Map<string, unknown>([
     ['host.name', host.name],
     ['host.node', host.node],
   ]);
   if (config.gossip !== undefined) {
     for (const [key, value] of profileTiming(config.gossip.profile))
-      derived.set(`gossip.timing.${key}`, value);
+      derivedDefaults.set(`gossip.timing.${key}`, value);
   }
   const addTable = (table: ConfigTable, path: KeyPath, content: unknown): void => {
     // Skip an optional table that is absent.
     if (typeof content !== 'object' || content === null) return;
     for (const key of table.isOpen ? Object.keys(content) : table.keys)
-      add([...path, key], field(content, key) ?? derived.get([...path, key].join('.')));
+      add([...path, key], field(content, key) ?? derivedDefaults.get([...path, key].join('.')));
     const depth = table.path.length;
-    for (const inner of tables.filter(({ path: other }) => other.length === depth + 1)) {
-      const name = inner.path[depth];
-      if (name === undefined || !table.path.every((key, index) => key === inner.path[index])) continue;
-      addContent(inner, [...path, name], field(content, name));
+    for (const nested of tables.filter(({ path: other }) => other.length === depth + 1)) {
+      const name = nested.path[depth];
+      if (name === undefined || !table.path.every((key, index) => key === nested.path[index])) continue;
+      addContent(nested, [...path, name], field(content, name));
     }
   };
   const addContent = (table: ConfigTable, path: KeyPath, content: unknown): void => {

@@ -1,4 +1,4 @@
-import type { PoolConfig, PoolSpan } from '../config/types.ts';
+import type { NamedRange, PoolConfig } from '../config/types.ts';
 import type { Service } from '../kube/types.ts';
 import { type Ip, overlapFinder, rangeContains } from '../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
@@ -43,7 +43,7 @@ export class FormerRanges {
   /** `saved`: the result of `saved()` in the previous run. */
   constructor(
     pools: readonly PoolConfig[],
-    saved: { readonly current: readonly PoolSpan[]; readonly former: readonly PoolSpan[] } | undefined,
+    saved: { readonly current: readonly NamedRange[]; readonly former: readonly NamedRange[] } | undefined,
   ) {
     this.#current = spansOf(saved?.current ?? []);
     this.#former = PoolSpans.of(saved?.former ?? []);
@@ -51,7 +51,7 @@ export class FormerRanges {
   }
 
   /** The same array while the ranges stay the same. */
-  get list(): readonly PoolSpan[] {
+  get list(): readonly NamedRange[] {
     return this.#former.list;
   }
 
@@ -60,7 +60,7 @@ export class FormerRanges {
   }
 
   /** The present or former range that contains the address. */
-  spanOf(ip: Ip): PoolSpan | undefined {
+  spanOf(ip: Ip): NamedRange | undefined {
     return this.#current.at(ip) ?? this.#former.at(ip);
   }
 
@@ -86,8 +86,8 @@ export class FormerRanges {
     const isFirstList = isListed && !this.#wasListed;
     const names = new Set(this.#pools.map(({ name }) => name));
     const doubted = new Map<Service, Instant>();
-    const newer: PoolSpan[] = [];
-    const missing: PoolSpan[] = [];
+    const newer: NamedRange[] = [];
+    const missing: NamedRange[] = [];
     for (const { ip, service } of outlived) {
       const known = this.#former.at(ip);
       if (known !== undefined && !isFirstList) continue;
@@ -122,18 +122,18 @@ export class FormerRanges {
 }
 
 /** The range of the VIP, as the status of its Service records it. */
-export function recordOf(service: Service, ip: Ip): PoolSpan | undefined {
+export function recordOf(service: Service, ip: Ip): NamedRange | undefined {
   return recordedSource(service).spans.find((span) => rangeContains(span, ip));
 }
 
 /** Thousands of Services record the same range. */
-function spansOf(recorded: readonly PoolSpan[]): PoolSpans {
+function spansOf(recorded: readonly NamedRange[]): PoolSpans {
   return PoolSpans.of([...new Map(recorded.map((span) => [JSON.stringify(span), span])).values()]);
 }
 
 /** The new names of renamed pools: the old name is gone, and exactly one new pool has some of its addresses. */
 function successorsOf(
-  before: readonly PoolSpan[],
+  before: readonly NamedRange[],
   pools: readonly PoolConfig[],
 ): ReadonlyMap<string, string> {
   const old = Map.groupBy(before, ({ pool }) => pool);

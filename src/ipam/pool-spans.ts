@@ -1,4 +1,4 @@
-import type { PoolConfig, PoolSpan } from '../config/types.ts';
+import type { NamedRange, PoolConfig } from '../config/types.ts';
 import { isHostPart } from '../lib/host-part.ts';
 import { familyOf, type Ip, ipFromNumber, ipToNumber } from '../lib/ip.ts';
 import { type NumberRange, rangeWith } from '../lib/number-ranges.ts';
@@ -11,8 +11,8 @@ type Numbered = NumberRange & { readonly pool: string };
 /** An immutable set of IP ranges, each with the name of a pool. Adjacent ranges of one pool are joined. */
 export class PoolSpans {
   /** Ascending and disjoint. */
-  readonly #numbered: readonly (Numbered & { readonly span: PoolSpan })[];
-  readonly list: readonly PoolSpan[];
+  readonly #numbered: readonly (Numbered & { readonly span: NamedRange })[];
+  readonly list: readonly NamedRange[];
 
   private constructor(numbered: readonly Numbered[]) {
     this.#numbered = numbered.map((each) => ({ ...each, span: toSpan(each) }));
@@ -20,7 +20,7 @@ export class PoolSpans {
   }
 
   /** Where spans overlap, the one that begins lower wins. */
-  static of(spans: readonly PoolSpan[]): PoolSpans {
+  static of(spans: readonly NamedRange[]): PoolSpans {
     const sorted = spans
       .map(({ pool, first, last }) => ({ pool, first: numberOf(first), last: numberOf(last) }))
       .sort((left, right) => Number(left.first - right.first));
@@ -45,7 +45,7 @@ export class PoolSpans {
   }
 
   /** The element of `list` that contains the address. */
-  at(ip: Ip): PoolSpan | undefined {
+  at(ip: Ip): NamedRange | undefined {
     if (this.list.length === 0) return undefined;
     return rangeWith(this.#numbered, numberOf(ip))?.span;
   }
@@ -78,7 +78,7 @@ function numberOf(ip: Ip): bigint {
   return ipToNumber(ip) + (familyOf(ip) === 'v6' ? V6_OFFSET : 0n);
 }
 
-function toSpan({ pool, first, last }: Numbered): PoolSpan {
+function toSpan({ pool, first, last }: Numbered): NamedRange {
   const ipOf = (value: bigint) =>
     value < V6_OFFSET ? ipFromNumber('v4', value) : ipFromNumber('v6', value - V6_OFFSET);
   return { pool, first: ipOf(first), last: ipOf(last) };

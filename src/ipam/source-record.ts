@@ -1,4 +1,4 @@
-import type { PoolSpan } from '../config/types.ts';
+import type { NamedRange } from '../config/types.ts';
 import { ALLOCATED, type Condition, type ConditionChanges, type Service } from '../kube/types.ts';
 import { formatRange, type Ip, parseIp, parseRange } from '../lib/ip.ts';
 
@@ -12,7 +12,7 @@ import { formatRange, type Ip, parseIp, parseRange } from '../lib/ip.ts';
  */
 export type SourceRecord = {
   /** The ranges that contain its VIPs. */
-  readonly spans: readonly PoolSpan[];
+  readonly spans: readonly NamedRange[];
   readonly lease?: RecordedLease | undefined;
 };
 
@@ -36,7 +36,7 @@ export function recordedSource(service: Pick<Service, 'conditions'> | undefined)
   return { spans: entries.flatMap(spanIn), lease: entries.flatMap(leaseIn)[0] };
 }
 
-function spanIn(entry: string): readonly PoolSpan[] {
+function spanIn(entry: string): readonly NamedRange[] {
   const [, pool, text = ''] = /^pool ([a-z0-9.-]+) (\S+)$/.exec(entry) ?? [];
   const range = parseRange(text);
   return pool !== undefined && range.ok ? [{ pool, ...range.value }] : [];

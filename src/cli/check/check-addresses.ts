@@ -42,8 +42,8 @@ export async function checkAddresses(
       if (!appliesTo(address.hosts, name)) return [note(`${address.name}: "hosts" excludes this host.`)];
       const { check } = address;
       return [
-        ...(host === undefined ? [] : address.ips.map((ip) => note(placeText(address, ip, host)))),
-        ...(check === undefined ? [] : await checkAnswer({ ...address, check }, identify, isOffline)),
+        ...(host === undefined ? [] : address.ips.map((ip) => note(describePlacement(address, ip, host)))),
+        ...(check === undefined ? [] : await runHealthCheck({ ...address, check }, identify, isOffline)),
       ];
     }),
   );
@@ -51,13 +51,13 @@ export async function checkAddresses(
   return { title: 'VIPs without a Service', remarks: remarks.flat() };
 }
 
-function placeText({ name }: StaticAddressConfig, ip: Ip, host: HostView): string {
+function describePlacement({ name }: StaticAddressConfig, ip: Ip, host: HostView): string {
   const selection = selectNic(ip, host);
   if (selection.kind === 'nic') return `${name}: ${ip} is a layer 2 VIP on ${selection.nic.name}.`;
   return `${name}: ${ip} is outside this host's subnets, so it is a routed VIP on every host and needs a route to them.`;
 }
 
-async function checkAnswer(
+async function runHealthCheck(
   address: StaticAddressConfig & { readonly check: CheckConfig },
   identify: Identify,
   isOffline: boolean,
@@ -65,20 +65,20 @@ async function checkAnswer(
   const { name, check, ips } = address;
   if (isOffline) return [unseen(`${name}: the health check ${check.text}.`)];
   const { answer, certificate } = await askOnce(check, identify);
-  const passes =
+  const outcome =
     answer.reason === undefined
       ? note(`${name}: the health check ${check.text} passes.`)
       : warning(
           `${name}: the health check ${check.text} fails: ${answer.reason}. This host is not eligible for the VIP.`,
         );
   // Skip the listener test after a failed check: an API server with --bind-address is unreachable at 127.0.0.1 too.
-  const deaf = answer.verdict === 'bad' ? [] : ips.filter((ip) => !isHeard(ip, check.port));
+  const unboundIps = answer.verdict === 'bad' ? [] : ips.filter((ip) => !isListeningOn(ip, check.port));
   return [
-    passes,
+    outcome,
     ...(answer.weakness === undefined
       ? []
       : [warning(`${name}: the health check cannot detect an unhealthy server: ${answer.weakness}.`)]),
-    ...deaf.map((ip) =>
+    ...unboundIps.map((ip) =>
       warning(
         `${name}: the server does not listen on ${ip}: bind it to all addresses (for an API server, remove --bind-address).`,
       ),
@@ -88,36 +88,38 @@ async function checkAnswer(
 }
 
 /** True if a TCP listener on `port` accepts connections to `ip`. Also true if the kernel lists no listener at all. */
-function isHeard(ip: Ip, port: number): boolean {
-  const listening = (['v4', 'v6'] as const).flatMap((family) =>
+function isListeningOn(ip: Ip, port: number): boolean {
+  const listenIps = (['v4', 'v6'] as const).flatMap((family) =>
     socketsOf({ protocol: 'tcp', family, port }).map(({ local }) => local.ip),
   );
-  const all = familyOf(ip) === 'v4' ? ['0.0.0.0', '::'] : ['::'];
-  return listening.length === 0 || listening.some((own) => own === ip || all.includes(own));
+  const wildcards = familyOf(ip) === 'v4' ? ['0.0.0.0', '::'] : ['::'];
+  return (
+    listenIps.length === 0 || listenIps.some((listenIp) => listenIp === ip || wildcards.includes(listenIp))
+  );
 }
 
 function certificateRemarks(
   { name, ips, check }: StaticAddressConfig & { readonly check: CheckConfig },
   certificate: ServerCertificate,
 ): readonly Remark[] {
-  const end = endText(certificate, Date.now());
-  const missing = lacking(certificate, ips);
-  const renewal =
+  const expiry = endText(certificate, Date.now());
+  const uncoveredIps = lacking(certificate, ips);
+  const remedy =
     'with kubeadm, add it to apiServer.certSANs and run "kubeadm init phase certs apiserver --config kubeadm.yaml" ' +
     '(see docs/control-plane.md)';
   return [
-    ...(missing.length === 0
+    ...(uncoveredIps.length === 0
       ? []
       : [
           warning(
-            `${name}: the certificate at ${check.text} is not valid for ${missing.join(' and ')}: ${renewal}.`,
+            `${name}: the certificate at ${check.text} is not valid for ${uncoveredIps.join(' and ')}: ${remedy}.`,
           ),
         ]),
-    ...(end === undefined
+    ...(expiry === undefined
       ? []
       : [
           warning(
-            `${name}: the certificate at ${check.text} ${end}: with kubeadm, run "kubeadm certs renew apiserver".`,
+            `${name}: the certificate at ${check.text} ${expiry}: with kubeadm, run "kubeadm certs renew apiserver".`,
           ),
         ]),
   ];

@@ -1,7 +1,7 @@
 import { readPassword } from '../../bgp/io/password.ts';
 import type { PeerTarget } from '../../bgp/peers.ts';
 import { type OwnLabels, ownLabels, selectsNode } from '../../bgp/selectors.ts';
-import type { LoadedFile } from '../../config/io/load.ts';
+import type { LoadedFiles } from '../../config/io/load.ts';
 import type { BgpConfig } from '../../config/types.ts';
 import type { Node } from '../../kube/types.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
@@ -14,7 +14,7 @@ import type { ObservedHost } from './observe-host.ts';
 
 /** Checks `[bgp]` against this host. `observed` is the host's state or an error text; `nodes` is undefined if not listed. */
 export function checkBgp(
-  loaded: LoadedFile,
+  loaded: LoadedFiles,
   observed: ObservedHost | string,
   nodes?: readonly Node[],
 ): Section {
@@ -30,34 +30,38 @@ export function checkBgp(
   if (typeof observed === 'string')
     return { title, remarks: [unseen(`the peers of this host: ${observed}.`), ...passwords] };
   const { links, neighbours, seen } = observed;
-  const indexOf = ({ nic }: PeerTarget) => links.find(({ name }) => name === nic)?.index;
+  const ifIndexOf = ({ nic }: PeerTarget) => links.find(({ name }) => name === nic)?.index;
   const remarks = describeBgp(bgp, {
     seen: { ...seen, labels },
     sourceOf: (target) => {
-      const chosen = sourceTowards(target.address, indexOf(target) ?? 0);
-      return chosen === undefined ? undefined : (target.source ?? chosen);
+      const routeSource = sourceTowards(target.address, ifIndexOf(target) ?? 0);
+      return routeSource === undefined ? undefined : (target.source ?? routeSource);
     },
     macOf: (target) => {
-      const known = neighbours.ok ? neighbours.value : [];
-      const isThere = (ifIndex: number) => target.nic === undefined || ifIndex === indexOf(target);
-      return known.find(({ ip, ifIndex, mac }) => ip === target.address && isThere(ifIndex) && mac)?.mac;
+      const entries = neighbours.ok ? neighbours.value : [];
+      const isPeerNic = (ifIndex: number) => target.nic === undefined || ifIndex === ifIndexOf(target);
+      return entries.find(({ ip, ifIndex, mac }) => ip === target.address && isPeerNic(ifIndex) && mac)?.mac;
     },
-    placeOf: (peer) => placeOf(loaded, peer),
+    locationOf: (peer) => locationOf(loaded, peer),
   });
-  const blind = neighbours.ok ? [] : [unseen(`whether routers share a gateway: ${neighbours.error}.`)];
-  return { title, remarks: [...remarks, ...blind, ...passwords] };
+  const uncheckedRemarks = neighbours.ok
+    ? []
+    : [unseen(`whether routers share a gateway: ${neighbours.error}.`)];
+  return { title, remarks: [...remarks, ...uncheckedRemarks, ...passwords] };
 }
 
 /** Returns the distinct password files of the peers that apply to this host. */
 function passwordFiles({ peers }: BgpConfig, hostName: string, labels: OwnLabels): readonly string[] {
-  const own = peers.filter(
+  const hostPeers = peers.filter(
     ({ hosts, nodeSelector }) => appliesTo(hosts, hostName) && selectsNode(nodeSelector, labels),
   );
-  return [...new Set(own.flatMap(({ passwordFile }) => (passwordFile === undefined ? [] : [passwordFile])))];
+  return [
+    ...new Set(hostPeers.flatMap(({ passwordFile }) => (passwordFile === undefined ? [] : [passwordFile]))),
+  ];
 }
 
 /** Returns `file:line` of a peer's first key, because a table itself has no recorded line. */
-function placeOf(loaded: LoadedFile, peer: number): string {
+function locationOf(loaded: LoadedFiles, peer: number): string {
   const value = loaded.values().find(({ path: [table, list, index], origin }) => {
     return table === 'bgp' && list === 'peer' && index === peer && origin !== undefined;
   });

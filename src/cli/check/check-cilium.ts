@@ -37,20 +37,20 @@ export function checkCilium(
     return { title: TITLE, remarks: [] };
   const { host } = observed;
   const nodeIps = (nodes ?? []).flatMap(({ internalIps }) => internalIps);
-  const own = nodeIps.filter((ip) => host.ownAddresses.has(ip));
-  const ofNics = interfacesInUse(host).flatMap((nic) => {
-    const nodeIpsOfNic = own.filter((ip) => host.ownAddresses.get(ip) === nic.name);
+  const ownIps = nodeIps.filter((ip) => host.ownAddresses.has(ip));
+  const nicRemarks = interfacesInUse(host).flatMap((nic) => {
+    const nodeIpsOfNic = ownIps.filter((ip) => host.ownAddresses.get(ip) === nic.name);
     // By default, Cilium's direct routing device is the one with the Node's IP.
-    const mayRoute = own.length === 0 || nodeIpsOfNic.length > 0;
+    const mayBeRoutingNic = ownIps.length === 0 || nodeIpsOfNic.length > 0;
     const vip = lowestV6Vip(config, observed, nic);
-    const isNamed = nodes === undefined || nodeIpsOfNic.some(isV6);
+    const hasV6NodeIp = nodes === undefined || nodeIpsOfNic.some(isV6);
     return [
-      ...(mayRoute ? v4Source(observed, nic) : []),
-      ...(mayRoute && vip !== undefined ? [v6Source(nic)] : []),
-      ...(vip === undefined || isNamed ? [] : v6NodeAddress(observed, nic, vip)),
+      ...(mayBeRoutingNic ? checkV4SnatSource(observed, nic) : []),
+      ...(mayBeRoutingNic && vip !== undefined ? [v6SnatWarning(nic)] : []),
+      ...(vip === undefined || hasV6NodeIp ? [] : checkV6NodeAddress(observed, nic, vip)),
     ];
   });
-  const general = [
+  const generalNotes = [
     note(
       "Layer 2 IPv4 VIPs get the prefix length of their subnet, so that Cilium keeps the node's IP as its SNAT source.",
     ),
@@ -58,18 +58,18 @@ export function checkCilium(
   ];
   return {
     title: TITLE,
-    remarks: [...general, ...ofNics, ...nodePorts(config, observed, nodeIps, readSettings())],
+    remarks: [...generalNotes, ...nicRemarks, ...checkNodePorts(config, observed, nodeIps, readSettings())],
   };
 }
 
-const ONLY_NODE_IPS =
+const NODE_IPS_ONLY_HINT =
   "CIDRs that contain the node IPs and no VIP, such as one /32 for each node, and restart Cilium's agents";
 
 /**
  * Warns about NodePorts that are open on VIPs. Cilium serves them before lbd's port filter sees the packet
  * (`getAddressesFromDevice()` in pkg/datapath/tables/node_address.go).
  */
-function nodePorts(
+function checkNodePorts(
   config: Config,
   observed: Observed,
   nodeIps: readonly Ip[],
@@ -77,29 +77,29 @@ function nodePorts(
 ): readonly Remark[] {
   if (settings?.servesNodePorts === false) return [];
   const isFiltered = config.servicePortsOnly === true;
-  const despite = isFiltered ? ', despite service_ports_only' : '';
+  const filterCaveat = isFiltered ? ', despite service_ports_only' : '';
   const dummy = observed.links.find((link) => isVirtualLink(link) && link.kind === 'dummy');
-  const listed = settings?.nodePortAddresses ?? [];
+  const nodePortCidrs = settings?.nodePortAddresses ?? [];
   const vips = vipRanges(config, observed, dummy !== undefined);
-  const open = listed.filter((prefix) => {
+  const exposedCidrs = nodePortCidrs.filter((prefix) => {
     const range = prefixRange(prefix);
     // A /32 or /128 of a node's IP is harmless, because lbd never allocates that IP as a VIP.
-    const isNode = nodeIps.includes(range.first) || observed.host.ownAddresses.has(range.first);
-    return !(isNode && range.first === range.last) && vips.some((vip) => rangesOverlap(vip, range));
+    const isNodeIp = nodeIps.includes(range.first) || observed.host.ownAddresses.has(range.first);
+    return !(isNodeIp && range.first === range.last) && vips.some((vip) => rangesOverlap(vip, range));
   });
-  if (open.length > 0) {
-    const text = `Cilium serves all NodePorts on the VIPs in ${open.map(formatPrefix).join(', ')}${despite}, because its nodePort.addresses includes them. Change that to ${ONLY_NODE_IPS}.`;
+  if (exposedCidrs.length > 0) {
+    const text = `Cilium serves all NodePorts on the VIPs in ${exposedCidrs.map(formatPrefix).join(', ')}${filterCaveat}, because its nodePort.addresses includes them. Change that to ${NODE_IPS_ONLY_HINT}.`;
     return [config.servicePortsOnly === false ? note(text) : warning(text)];
   }
   const remarks: Remark[] = [];
-  if (dummy !== undefined && listed.length === 0) {
-    const text = `Cilium may serve NodePorts at a routed VIP on ${dummy.name}${despite}. Set type = "bridge" in [virtual], or set its nodePort.addresses to ${ONLY_NODE_IPS}.`;
+  if (dummy !== undefined && nodePortCidrs.length === 0) {
+    const text = `Cilium may serve NodePorts at a routed VIP on ${dummy.name}${filterCaveat}. Set type = "bridge" in [virtual], or set its nodePort.addresses to ${NODE_IPS_ONLY_HINT}.`;
     remarks.push(isFiltered && settings !== undefined ? warning(text) : note(text));
   }
   if (settings === undefined)
     remarks.push(
       note(
-        `Cannot read ${CILIUM_SETTINGS_FILE}, which needs root. Make sure that Cilium's nodePort.addresses includes no VIP, or all NodePorts are open there${despite}.`,
+        `Cannot read ${CILIUM_SETTINGS_FILE}, which needs root. Make sure that Cilium's nodePort.addresses includes no VIP, or all NodePorts are open there${filterCaveat}.`,
       ),
     );
   return remarks;
@@ -118,11 +118,11 @@ function vipRanges(
     ...host.nics.map(({ ifIndex }) => ifIndex),
     ...(withRouted ? links.filter(isVirtualLink) : []).map(({ index }) => index),
   ];
-  const present = addresses.filter(
+  const currentVips = addresses.filter(
     (address) =>
       devices.includes(address.ifIndex) && !host.ownAddresses.has(address.ip) && !isAnchor(address),
   );
-  return [...configured.map(({ range }) => range), ...present.map(({ ip }) => ({ first: ip, last: ip }))];
+  return [...configured.map(({ range }) => range), ...currentVips.map(({ ip }) => ({ first: ip, last: ip }))];
 }
 
 function configuredRanges({ pools, addresses = [] }: Config): readonly IpRange[] {
@@ -133,7 +133,7 @@ function configuredRanges({ pools, addresses = [] }: Config): readonly IpRange[]
 }
 
 /** Warns if a NIC's first IPv4 address is lbd's. Older versions add their link-local anchor address even on Cilium nodes. */
-function v4Source({ host, addresses }: Observed, { ifIndex, name }: Nic): readonly Remark[] {
+function checkV4SnatSource({ host, addresses }: Observed, { ifIndex, name }: Nic): readonly Remark[] {
   const first = addresses.find((address) => address.ifIndex === ifIndex && !isV6(address.ip));
   if (first === undefined || host.ownAddresses.has(first.ip)) return [];
   return [
@@ -144,7 +144,7 @@ function v4Source({ host, addresses }: Observed, { ifIndex, name }: Nic): readon
   ];
 }
 
-function v6Source({ name }: Nic): Remark {
+function v6SnatWarning({ name }: Nic): Remark {
   return warning(
     `If cilium-agent starts while ${name} has an IPv6 VIP, it uses the VIP as its SNAT source, and IPv6 connections to backends on ` +
       "other nodes may time out. Set the pool's interfaces to a NIC without the Node's IP, or use routed IPv6 VIPs. Otherwise run " +
@@ -153,9 +153,9 @@ function v6Source({ name }: Nic): Remark {
 }
 
 /** Warns if a VIP is the NIC's lowest IPv6 address, which Cilium picks when the Node's IP is not on that NIC. */
-function v6NodeAddress(observed: Observed, nic: Nic, vip: Ip): readonly Remark[] {
-  const own = v6Of(observed, nic).filter(({ ip }) => observed.host.ownAddresses.has(ip));
-  const [lowest] = own.map(({ ip }) => ip).sort(compareIps);
+function checkV6NodeAddress(observed: Observed, nic: Nic, vip: Ip): readonly Remark[] {
+  const ownIps = v6AddressesOf(observed, nic).filter(({ ip }) => observed.host.ownAddresses.has(ip));
+  const [lowest] = ownIps.map(({ ip }) => ip).sort(compareIps);
   if (lowest === undefined || compareIps(lowest, vip) < 0) return [];
   return [
     warning(
@@ -172,12 +172,14 @@ function lowestV6Vip(config: Config, observed: Observed, nic: Nic): Ip | undefin
     .filter(({ first }) => isV6(first))
     .flatMap((range) => placeRange(range, host))
     .flatMap((part) => (part.kind === 'local' && part.nic.ifIndex === nic.ifIndex ? [part.range.first] : []));
-  const present = v6Of(observed, nic).flatMap(({ ip }) => (host.ownAddresses.has(ip) ? [] : [ip]));
-  return [...configured, ...present].sort(compareIps)[0];
+  const currentVips = v6AddressesOf(observed, nic).flatMap(({ ip }) =>
+    host.ownAddresses.has(ip) ? [] : [ip],
+  );
+  return [...configured, ...currentVips].sort(compareIps)[0];
 }
 
 /** Returns the NIC's IPv6 addresses within its subnets, which excludes link-local ones. */
-function v6Of({ addresses }: Observed, nic: Nic): readonly KernelAddress[] {
+function v6AddressesOf({ addresses }: Observed, nic: Nic): readonly KernelAddress[] {
   return addresses.filter(
     ({ ifIndex, ip }) =>
       ifIndex === nic.ifIndex && isV6(ip) && nic.subnets.some((subnet) => prefixContains(subnet, ip)),

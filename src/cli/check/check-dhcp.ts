@@ -15,8 +15,8 @@ export async function checkDhcp(
   host: HostView | undefined,
   isOffline: boolean,
 ): Promise<Section> {
-  const own = pools.filter(({ rules }) => rules?.maxLeases !== undefined);
-  const remarks = own.map(async ({ name, ranges }): Promise<Remark> => {
+  const dhcpPools = pools.filter(({ rules }) => rules?.maxLeases !== undefined);
+  const remarks = dhcpPools.map(async ({ name, ranges }): Promise<Remark> => {
     const nic = host && nicOfPool(ranges, host);
     if (host !== undefined && nic === undefined)
       return warning(
@@ -24,7 +24,7 @@ export async function checkDhcp(
       );
     if (isOffline || nic === undefined || missingCapabilities().length > 0)
       return unseen(`whether a DHCP server responds for pool "${name}".`);
-    const offer = await askForOffer(nic, hostName);
+    const offer = await requestOffer(nic, hostName);
     if (offer === undefined)
       return warning(
         `Pool "${name}": no DHCP server responds on ${nic.name}, so new Services would get no VIP from this pool.`,
@@ -39,7 +39,7 @@ export async function checkDhcp(
 }
 
 /** Resolves with the first offered IP, or undefined on a timeout. */
-function askForOffer(nic: Nic, hostName: string): Promise<Ip | undefined> {
+function requestOffer(nic: Nic, hostName: string): Promise<Ip | undefined> {
   const identity = leaseIdentity('lbctl check', hostName as ServiceKey);
   return new Promise((resolve) => {
     const client = new DhcpClient({

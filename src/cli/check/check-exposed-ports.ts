@@ -6,8 +6,8 @@ import { note, type Section, warning } from './check-report.ts';
 /** Finds host ports that are also reachable on Service VIPs, because their programs listen on the wildcard address. */
 
 const TITLE = 'Host ports on VIPs';
-const KEY = '[firewall] service_ports_only';
-const PROGRAMS: Readonly<Record<string, string>> = {
+const FILTER_KEY = '[firewall] service_ports_only';
+const WELL_KNOWN_PORTS: Readonly<Record<string, string>> = {
   '22/tcp': 'SSH',
   '2379/tcp': 'etcd',
   '6443/tcp': 'API server',
@@ -19,15 +19,17 @@ export function checkExposedPorts(
   { pools, servicePortsOnly }: Pick<Config, 'pools' | 'servicePortsOnly'>,
   sockets = socketsOf,
 ): Section {
-  const withVips = pools.filter(({ rules }) => rules?.isOfHost !== true);
-  if (withVips.length === 0 || servicePortsOnly === true) return { title: TITLE, remarks: [] };
-  const hasV4 = withVips.some(({ ranges }) => ranges.some(({ first }) => familyOf(first) === 'v4'));
+  const vipPools = pools.filter(({ rules }) => rules?.isOfHost !== true);
+  if (vipPools.length === 0 || servicePortsOnly === true) return { title: TITLE, remarks: [] };
+  const hasV4 = vipPools.some(({ ranges }) => ranges.some(({ first }) => familyOf(first) === 'v4'));
   const ports = openPorts(sockets, hasV4);
   if (ports.length === 0) return { title: TITLE, remarks: [] };
-  const names = ports.map((port) => (port in PROGRAMS ? `${port} (${PROGRAMS[port]})` : port));
+  const names = ports.map((port) =>
+    port in WELL_KNOWN_PORTS ? `${port} (${WELL_KNOWN_PORTS[port]})` : port,
+  );
   const text =
     `These host ports are also reachable on the VIPs of Services, unless a firewall blocks them: ${names.join(', ')}. ` +
-    `To close them there, set ${KEY} = true on all hosts. Older versions of lbd refuse that key.`;
+    `To close them there, set ${FILTER_KEY} = true on all hosts. Older versions of lbd refuse that key.`;
   return { title: TITLE, remarks: [servicePortsOnly === false ? note(text) : warning(text)] };
 }
 
@@ -38,10 +40,12 @@ function openPorts(sockets: typeof socketsOf, hasV4: boolean): readonly string[]
       sockets({ protocol, family, port: 'any' }),
     );
     // A UDP socket with a remote port belongs to a client.
-    const open = rows.filter(
+    const listeners = rows.filter(
       ({ local, remote }) => ['0.0.0.0', '::'].includes(local.ip) && remote.port === 0,
     );
-    const numbers = [...new Set(open.map(({ local }) => local.port))].sort((left, right) => left - right);
+    const numbers = [...new Set(listeners.map(({ local }) => local.port))].sort(
+      (left, right) => left - right,
+    );
     return numbers.map((port) => `${port}/${protocol}`);
   });
 }

@@ -1,4 +1,4 @@
-import type { Config, RegisterConfig } from '../../config/types.ts';
+import type { Config, ExternalIpamConfig } from '../../config/types.ts';
 import { markOf } from '../../ipam/external/mark.ts';
 import { connectRegister } from '../../ipam/io/connect-external-ipam.ts';
 import { readToken } from '../../ipam/io/external-http.ts';
@@ -9,18 +9,18 @@ import { error, note, type Remark, type Section, unseen, warning } from './check
 import { checkSecret, describeSecret } from './check-secret.ts';
 
 /** Tests read-only that each external IPAM is usable, since any host may become the allocator. `serviceGroup` is the daemon's GID. */
-export async function checkRegisters(
+export async function checkExternalIpams(
   { registers = [], pools }: Pick<Config, 'registers' | 'pools'>,
   isOffline: boolean,
   serviceGroup: number | undefined = groupId(SERVICE_GROUP),
 ): Promise<Section> {
   const remarks = await Promise.all(
-    registers.map(async (register): Promise<readonly Remark[]> => {
-      const { name, tokenFile } = register;
-      const own = pools.filter(({ rules }) => rules?.register === name);
-      if (own.length === 0)
+    registers.map(async (ipam): Promise<readonly Remark[]> => {
+      const { name, tokenFile } = ipam;
+      const ipamPools = pools.filter(({ rules }) => rules?.register === name);
+      if (ipamPools.length === 0)
         return [warning(`No pool has ipam = "${name}", so lbd does not use this external IPAM.`)];
-      const token =
+      const tokenRemarks =
         tokenFile === undefined
           ? []
           : [
@@ -28,24 +28,24 @@ export async function checkRegisters(
                 describeSecret(tokenFile, 'a token', readToken(tokenFile)),
               ),
             ];
-      if (token.some(({ severity }) => severity !== 'note')) return token;
-      if (isOffline) return [...token, unseen(`whether ${name} is reachable, because of --offline.`)];
-      return [...token, await tryOne(register, own)];
+      if (tokenRemarks.some(({ severity }) => severity !== 'note')) return tokenRemarks;
+      if (isOffline) return [...tokenRemarks, unseen(`whether ${name} is reachable, because of --offline.`)];
+      return [...tokenRemarks, await testConnection(ipam, ipamPools)];
     }),
   );
   return { title: 'External IPAM', remarks: remarks.flat() };
 }
 
-async function tryOne(register: RegisterConfig, pools: Config['pools']): Promise<Remark> {
-  const client = connectRegister(register, markOf(register.owner, ''));
+async function testConnection(ipam: ExternalIpamConfig, pools: Config['pools']): Promise<Remark> {
+  const client = connectRegister(ipam, markOf(ipam.owner, ''));
   try {
     const [{ records }, mayWrite] = await Promise.all([client.read(pools), client.mayWrite()]);
     if (mayWrite === false) {
-      const text = `${register.name} is reachable, but its token lacks the permission to add IP addresses`;
+      const text = `${ipam.name} is reachable, but its token lacks the permission to add IP addresses`;
       return error(`${text}. This host could not allocate VIPs from its pools.`);
     }
     return note(
-      `${register.name} is reachable and has ${plural(records.length, 'record')} in or near its pools.`,
+      `${ipam.name} is reachable and has ${plural(records.length, 'record')} in or near its pools.`,
     );
   } catch (thrown) {
     if (!(thrown instanceof LbdError)) throw thrown;

@@ -3,9 +3,9 @@ import { configMapTitle } from '../../config/config-map.ts';
 import { DEFAULT_CONFIG_FILE } from '../../config/defaults.ts';
 import {
   type ConfigMapText,
-  type LoadedFile,
+  type LoadedFiles,
+  type LoadedWithTexts,
   loadConfig,
-  type ReadFile,
   revisionOf,
   withConfigMap,
 } from '../../config/io/load.ts';
@@ -24,17 +24,17 @@ import { describeConfig } from './describe-config.ts';
  * and a summary. The exit status says whether lbd would accept the configuration.
  */
 export async function checkFile(file: string, proposed: string | undefined, io: CliIo): Promise<number> {
-  const loaded = await loadOrExplain(
+  const loaded = await loadAndReport(
     { file, proposed, command: 'lbctl config check' },
     io,
     async (config) => {
       const name = config.kubernetes.configMap;
       if (name === undefined) return undefined;
       const { savedFor } = await import('../../daemon/run/config-map/config-source.ts');
-      const saved = savedFor(config);
-      if (saved === undefined)
+      const savedConfigMap = savedFor(config);
+      if (savedConfigMap === undefined)
         io.err(`${configMapTitle(name)}: not checked: this host has no saved copy that this user can read\n`);
-      return saved;
+      return savedConfigMap;
     },
   );
   if (loaded === undefined) return EXIT_FAILURE;
@@ -55,54 +55,58 @@ export async function checkFile(file: string, proposed: string | undefined, io: 
  * `proposed` is a ConfigMap file, which can be checked even where lbd is not installed. Without it, `findConfigMap` supplies the
  * current ConfigMap. `command` is the user's command, for hints.
  */
-export async function loadOrExplain(
+export async function loadAndReport(
   {
     file,
     proposed,
     command,
   }: { readonly file: string; readonly proposed: string | undefined; readonly command: string },
   io: CliIo,
-  find: (config: Config) => Promise<ConfigMapText | undefined>,
-): Promise<LoadedFile | undefined> {
-  const isAlone = proposed !== undefined && file === DEFAULT_CONFIG_FILE && !existsSync(file);
-  const files = isAlone ? undefined : loadConfig(file);
+  findConfigMap: (config: Config) => Promise<ConfigMapText | undefined>,
+): Promise<LoadedFiles | undefined> {
+  const isConfigMapOnly = proposed !== undefined && file === DEFAULT_CONFIG_FILE && !existsSync(file);
+  const files = isConfigMapOnly ? undefined : loadConfig(file);
   if (files?.ok === false) {
     const { explainManifest } = await import('./proposed-config-map.ts');
-    return explain(file, fail(explainManifest(file, files.error, command)), io);
+    return reportResult(file, fail(explainManifest(file, files.error, command)), io);
   }
-  const own = isAlone ? '' : ` with ${file}`;
+  const fileSuffix = isConfigMapOnly ? '' : ` with ${file}`;
   if (proposed !== undefined) {
-    const { loadProposal } = await import('./proposed-config-map.ts');
-    const loaded = await loadProposal(proposed, files?.value, command);
+    const { loadProposedConfigMap } = await import('./proposed-config-map.ts');
+    const loaded = await loadProposedConfigMap(proposed, files?.value, command);
     const text = loaded.ok ? loaded.value.configMap : undefined;
-    return explain(text === undefined ? inputName(proposed) : `${titleOf(text)}${own}`, loaded, io);
+    return reportResult(
+      text === undefined ? inputName(proposed) : `${titleOf(text)}${fileSuffix}`,
+      loaded,
+      io,
+    );
   }
-  const text = files && (await find(files.value.config));
-  if (files === undefined || text === undefined) return files && explain(file, files, io);
-  return explain(`${titleOf(text)}${own}`, withConfigMap(files.value, text), io);
+  const text = files && (await findConfigMap(files.value.config));
+  if (files === undefined || text === undefined) return files && reportResult(file, files, io);
+  return reportResult(`${titleOf(text)}${fileSuffix}`, withConfigMap(files.value, text), io);
 }
 
 function titleOf(text: ConfigMapText): string {
   return `${configMapTitle(text.name)} (revision ${revisionOf(text)})`;
 }
 
-function explain(
-  what: string,
-  loaded: Result<ReadFile, readonly ConfigProblem[]>,
+function reportResult(
+  subject: string,
+  loaded: Result<LoadedWithTexts, readonly ConfigProblem[]>,
   io: CliIo,
-): ReadFile | undefined {
+): LoadedWithTexts | undefined {
   const problems = loaded.ok ? loaded.value.warnings : loaded.error;
   for (const problem of problems) io.err(`${formatProblem(problem)}\n`);
   if (!loaded.ok) {
-    io.err(`${what}: refused: ${countProblems(problems)}\n`);
+    io.err(`${subject}: refused: ${countProblems(problems)}\n`);
     return undefined;
   }
-  const counted = problems.length === 0 ? '' : `, ${countProblems(problems)}`;
+  const countSuffix = problems.length === 0 ? '' : `, ${countProblems(problems)}`;
   const { digest, files } = loaded.value;
   const [, ...dropIns] = files;
-  const parts = dropIns.length === 0 ? '' : ` with ${dropIns.join(', ')}`;
-  const shown = files.length === 0 ? '' : ` (digest ${digest})`;
-  io.out(`${what}${parts}: valid${counted}${shown}\n`);
+  const dropInSuffix = dropIns.length === 0 ? '' : ` with ${dropIns.join(', ')}`;
+  const digestSuffix = files.length === 0 ? '' : ` (digest ${digest})`;
+  io.out(`${subject}${dropInSuffix}: valid${countSuffix}${digestSuffix}\n`);
   return loaded.value;
 }
 

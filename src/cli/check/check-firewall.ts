@@ -9,16 +9,16 @@ import { incomingRules, type UfwRule } from './ufw-rules.ts';
 
 export type FirewallSources = {
   /** Runs a program and returns its output; undefined if it is missing or fails. */
-  readonly output: (program: string, args: readonly string[]) => string | undefined;
+  readonly runProgram: (program: string, args: readonly string[]) => string | undefined;
   /** Reads a file; undefined if it is unreadable. */
-  readonly text: (path: string) => string | undefined;
+  readonly readFile: (path: string) => string | undefined;
 };
 
 /** A NIC through which other hosts connect. */
 type Nic = { readonly name: string; readonly subnets: readonly Prefix[] };
 
 /** A port that other hosts must be able to reach. */
-type Port = {
+type RequiredPort = {
   readonly number: number;
   readonly protocols: readonly ('tcp' | 'udp')[];
   /** Known IPs of other hosts, which may be outside the NICs' subnets. */
@@ -36,14 +36,14 @@ type Port = {
 const DEFAULT_PORT = 7946;
 const TIMEOUT_MS = 3_000;
 /** A placeholder for when no NIC is known. */
-const SOME_NIC: Nic = { name: '', subnets: [] };
+const UNKNOWN_NIC: Nic = { name: '', subnets: [] };
 
-const SOURCES: FirewallSources = {
-  output: (program, args) => {
+const DEFAULT_SOURCES: FirewallSources = {
+  runProgram: (program, args) => {
     const { status, stdout } = spawnSync(program, args, { encoding: 'utf8', timeout: TIMEOUT_MS });
     return status === 0 ? stdout : undefined;
   },
-  text: (path) => {
+  readFile: (path) => {
     try {
       return readFileSync(path, 'utf8');
     } catch {
@@ -56,11 +56,11 @@ const SOURCES: FirewallSources = {
 export function checkFirewall(
   gossip: GossipConfig | undefined,
   nics: readonly Nic[],
-  sources: FirewallSources = SOURCES,
+  sources: FirewallSources = DEFAULT_SOURCES,
 ): Section {
   return {
     title: 'Firewall',
-    remarks: gossip === undefined ? [] : closed(gossipPort(gossip), nics, sources),
+    remarks: gossip === undefined ? [] : checkPort(gossipPort(gossip), nics, sources),
   };
 }
 
@@ -69,9 +69,9 @@ export function checkInvitePort(
   port: number,
   nic: Nic,
   minutes: number,
-  sources: FirewallSources = SOURCES,
+  sources: FirewallSources = DEFAULT_SOURCES,
 ): readonly Remark[] {
-  const opened: Port = {
+  const invitePort: RequiredPort = {
     number: port,
     protocols: ['tcp'],
     peers: [],
@@ -79,47 +79,51 @@ export function checkInvitePort(
     firewalld: (zone) => `firewall-cmd --zone=${zone} --add-port=${port}/tcp --timeout=${minutes}m`,
     ufw: `ufw allow ${port}/tcp (and afterwards: ufw delete allow ${port}/tcp)`,
   };
-  return closed(opened, [nic], sources);
+  return checkPort(invitePort, [nic], sources);
 }
 
-function gossipPort({ port, seeds }: GossipConfig): Port {
+function gossipPort({ port, seeds }: GossipConfig): RequiredPort {
   const isDefault = port === DEFAULT_PORT;
-  const what = isDefault ? '--add-service=lbd' : `--add-port=${port}/udp --add-port=${port}/tcp`;
+  const addFlags = isDefault ? '--add-service=lbd' : `--add-port=${port}/udp --add-port=${port}/tcp`;
   return {
     number: port,
     protocols: ['udp', 'tcp'],
     peers: seeds.flatMap(({ host }) => parseIp(host) ?? []),
     effect: 'other hosts cannot reach this one for gossip',
     ...(isDefault ? { service: 'lbd' } : {}),
-    firewalld: (zone) => `firewall-cmd --permanent --zone=${zone} ${what} && firewall-cmd --reload`,
+    firewalld: (zone) => `firewall-cmd --permanent --zone=${zone} ${addFlags} && firewall-cmd --reload`,
     ufw: `ufw allow ${port}`,
   };
 }
 
-function closed(port: Port, nics: readonly Nic[], sources: FirewallSources): readonly Remark[] {
+function checkPort(port: RequiredPort, nics: readonly Nic[], sources: FirewallSources): readonly Remark[] {
   const names = nics.map(({ name }) => name);
-  return [...firewalld(port, names, sources), ...ufw(port, nics.length > 0 ? nics : [SOME_NIC], sources)];
+  return [...firewalld(port, names, sources), ...ufw(port, nics.length > 0 ? nics : [UNKNOWN_NIC], sources)];
 }
 
-function firewalld(port: Port, nics: readonly string[], { output }: FirewallSources): readonly Remark[] {
-  const ask = (...args: readonly string[]): string | undefined => output('firewall-cmd', args)?.trim();
+function firewalld(
+  port: RequiredPort,
+  nics: readonly string[],
+  { runProgram }: FirewallSources,
+): readonly Remark[] {
+  const query = (...args: readonly string[]): string | undefined => runProgram('firewall-cmd', args)?.trim();
   const zoneOf = (nic: string): string | undefined =>
-    ask(`--get-zone-of-interface=${nic}`) ?? ask('--get-default-zone');
+    query(`--get-zone-of-interface=${nic}`) ?? query('--get-default-zone');
   const [first, ...others] = nics;
   if (first === undefined) return [];
   const zone = zoneOf(first);
   // Any user may query firewalld's state, but not its zones.
-  if (zone === undefined) return ask('--state') === 'running' ? [hidden('firewalld', port)] : [];
+  if (zone === undefined) return query('--state') === 'running' ? [uncheckedRemark('firewalld', port)] : [];
   const zones = new Set([zone, ...others.flatMap((nic) => zoneOf(nic) ?? [])]);
   return [...zones].flatMap((name) => {
-    const settings = ask(`--zone=${name}`, '--list-all');
-    if (settings === undefined) return [hidden('firewalld', port)];
-    return isOpen(settings, port) ? [] : [closedBy('firewalld', port, port.firewalld(name))];
+    const settings = query(`--zone=${name}`, '--list-all');
+    if (settings === undefined) return [uncheckedRemark('firewalld', port)];
+    return isOpen(settings, port) ? [] : [blockedWarning('firewalld', port, port.firewalld(name))];
   });
 }
 
 /** True if the `firewall-cmd --list-all` output in `zone` opens the port. Rich rules might open it, so they count as open. */
-function isOpen(zone: string, { number, protocols, service }: Port): boolean {
+function isOpen(zone: string, { number, protocols, service }: RequiredPort): boolean {
   const field = (name: string): string => new RegExp(`^ *${name}: *(.*)$`, 'm').exec(zone)?.[1] ?? '';
   const ranges = field('ports').split(' ');
   return (
@@ -128,38 +132,38 @@ function isOpen(zone: string, { number, protocols, service }: Port): boolean {
     (service !== undefined && field('services').split(' ').includes(service)) ||
     protocols.every((protocol) =>
       ranges.some((range) => {
-        const [ports = '', of] = range.split('/');
-        return of === protocol && isWithin(number, ports.split('-'));
+        const [ports = '', rangeProtocol] = range.split('/');
+        return rangeProtocol === protocol && isWithin(number, ports.split('-'));
       }),
     )
   );
 }
 
-function ufw(port: Port, nics: readonly Nic[], { text }: FirewallSources): readonly Remark[] {
-  if (!/^ENABLED=yes$/im.test(text('/etc/ufw/ufw.conf') ?? '')) return [];
-  if (/^DEFAULT_INPUT_POLICY="?ACCEPT/m.test(text('/etc/default/ufw') ?? '')) return [];
+function ufw(port: RequiredPort, nics: readonly Nic[], { readFile }: FirewallSources): readonly Remark[] {
+  if (!/^ENABLED=yes$/im.test(readFile('/etc/ufw/ufw.conf') ?? '')) return [];
+  if (/^DEFAULT_INPUT_POLICY="?ACCEPT/m.test(readFile('/etc/default/ufw') ?? '')) return [];
   for (const nic of nics) {
     const hasOnlyV6 =
       nic.subnets.length > 0 && nic.subnets.every(({ network }) => familyOf(network) === 'v6');
-    const file = text(hasOnlyV6 ? '/etc/ufw/user6.rules' : '/etc/ufw/user.rules');
-    if (file === undefined) return [hidden('ufw', port)];
-    const rules = incomingRules(file).filter((rule) => opens(rule, port, nic));
+    const file = readFile(hasOnlyV6 ? '/etc/ufw/user6.rules' : '/etc/ufw/user.rules');
+    if (file === undefined) return [uncheckedRemark('ufw', port)];
+    const rules = incomingRules(file).filter((rule) => ruleOpensPort(rule, port, nic));
     const isAllowed = port.protocols.every((wanted) =>
       rules.some(({ protocol }) => protocol === 'any' || protocol === wanted),
     );
-    if (!isAllowed) return [closedBy('ufw', port, port.ufw)];
+    if (!isAllowed) return [blockedWarning('ufw', port, port.ufw)];
   }
   return [];
 }
 
 /** True if a ufw rule opens the port. A rule for part of the subnet counts, since the other hosts' IPs may be unknown. */
-function opens(rule: UfwRule, { number, peers }: Port, { name, subnets }: Nic): boolean {
-  const isHere = (prefix: Prefix): boolean =>
+function ruleOpensPort(rule: UfwRule, { number, peers }: RequiredPort, { name, subnets }: Nic): boolean {
+  const overlapsNic = (prefix: Prefix): boolean =>
     prefix.length === 0 || subnets.some((subnet) => overlap(subnet, prefix));
   return (
     (rule.nic.endsWith('+') ? name.startsWith(rule.nic.slice(0, -1)) : name === rule.nic) &&
-    (isHere(rule.source) || peers.some((peer) => prefixContains(rule.source, peer))) &&
-    isHere(rule.destination) &&
+    (overlapsNic(rule.source) || peers.some((peer) => prefixContains(rule.source, peer))) &&
+    overlapsNic(rule.destination) &&
     rule.ports.some((each) => each === 'any' || isWithin(number, each.split(':')))
   );
 }
@@ -169,10 +173,10 @@ function isWithin(port: number, [first = '', last = first]: readonly string[]): 
   return Number(first) <= port && port <= Number(last);
 }
 
-function closedBy(firewall: string, { number, effect }: Port, command: string): Remark {
+function blockedWarning(firewall: string, { number, effect }: RequiredPort, command: string): Remark {
   return warning(`${firewall} blocks port ${number}, so ${effect}. To open it: ${command}`);
 }
 
-function hidden(firewall: string, { number }: Port): Remark {
+function uncheckedRemark(firewall: string, { number }: RequiredPort): Remark {
   return unseen(`whether ${firewall} blocks port ${number}: only root can read its rules`);
 }

@@ -35,9 +35,9 @@ const TITLE = 'hostPorts';
 const API_TIMEOUT_MS = 2_500;
 const SERVICES_TIMEOUT_MS = 30_000;
 /** The warning lists this many captured ports and counts the rest. */
-export const CAPTURES_SHOWN_MAX = 3;
+export const MAX_CAPTURES_SHOWN = 3;
 
-const NAMES = {
+const NAMES_BY_FAMILY = {
   v4: { iptables: 'iptables', nft: 'ip', conditions: 'conditionsV4' },
   v6: { iptables: 'ip6tables', nft: 'ip6', conditions: 'conditionsV6' },
 } as const;
@@ -74,26 +74,28 @@ export async function checkHostPorts(
   { run, services }: HostPortSources,
 ): Promise<Section> {
   const section = (...remarks: readonly Remark[]) => ({ title: TITLE, remarks });
-  const unknown = (reason: string) =>
+  const unchecked = (reason: string) =>
     section(unseen(`whether a hostPort captures a port of a VIP: ${reason}`));
   // The "host" pool has its own check for hostPorts.
-  const withVips = pools.filter(({ rules }) => rules?.isOfHost !== true);
-  if (withVips.length === 0) return section();
+  const vipPools = pools.filter(({ rules }) => rules?.isOfHost !== true);
+  if (vipPools.length === 0) return section();
   const portmaps = competingPortmaps(proxyMode, run);
-  if (!portmaps.ok) return unknown(portmaps.error);
+  if (!portmaps.ok) return unchecked(portmaps.error);
   if (portmaps.value.length === 0) return section();
-  const listed = await services();
-  if (!listed.ok) return unknown(listed.error);
+  const serviceList = await services();
+  if (!serviceList.ok) return unchecked(serviceList.error);
 
-  const ranges = withVips.flatMap((pool) => pool.ranges);
-  const ports = listed.value.flatMap((service) => portsOf(service, ranges, withVips.length === pools.length));
+  const ranges = vipPools.flatMap((pool) => pool.ranges);
+  const ports = serviceList.value.flatMap((service) =>
+    portsOf(service, ranges, vipPools.length === pools.length),
+  );
   return section(
     ...portmaps.value.flatMap((portmap) => {
       const captures = ports.flatMap((port) => {
         const pod = familyOf(port.ip) === portmap.family ? podFor(portmap.rules, port) : undefined;
         return pod === undefined ? [] : [{ ...port, pod }];
       });
-      return captures.length === 0 ? [] : [describe(portmap, captures)];
+      return captures.length === 0 ? [] : [describeCaptures(portmap, captures)];
     }),
   );
 }
@@ -111,10 +113,10 @@ function competingPortmaps(
   if (mode === undefined) return ok([]);
   if (mode === 'nftables' && listing?.ok === false)
     return fail(`only root can read the rules (${listing.error})`);
-  const found: Portmap[] = [];
+  const portmaps: Portmap[] = [];
   for (const family of ['v4', 'v6'] as const) {
-    const { iptables, nft } = NAMES[family];
-    const read = {
+    const { iptables, nft } = NAMES_BY_FAMILY[family];
+    const dumps = {
       // Omit "-t nat", which would make iptables-legacy create the table.
       iptables: mode === 'nftables' ? run(`${iptables}-save`, []) : undefined,
       nftables: tables.has(`table ${nft} cni_hostport`)
@@ -122,16 +124,16 @@ function competingPortmaps(
         : undefined,
     };
     const mayHaveRules = listing === undefined ? family === 'v4' : tables.has(`table ${nft} nat`);
-    if (mode === 'nftables' && read.iptables === undefined && mayHaveRules)
+    if (mode === 'nftables' && dumps.iptables === undefined && mayHaveRules)
       return fail(`${iptables}-save is not installed`);
     for (const backend of ['iptables', 'nftables'] as const) {
-      const text = read[backend] ?? ok('');
+      const text = dumps[backend] ?? ok('');
       if (!text.ok) return text;
       const rules = parsePortmapRules(backend, text.value);
-      if (rules !== undefined) found.push({ backend, family, rules });
+      if (rules !== undefined) portmaps.push({ backend, family, rules });
     }
   }
-  return ok(found);
+  return ok(portmaps);
 }
 
 /** Lists a Service's VIP and port pairs. With `hasOnlyVips` (no host pool), any IP that lbd assigned counts, even outside all pools. */
@@ -144,8 +146,8 @@ function portsOf(
   return service.ingress.flatMap(({ ip: text = '', ipMode }) => {
     const ip = parseIp(text);
     if (ip === undefined || ipMode === 'Proxy') return [];
-    const alone = hasOnlyVips && service.isIngressOwn ? { first: ip, last: ip } : undefined;
-    const range = ranges.find((each) => rangeContains(each, ip)) ?? alone;
+    const singleIpRange = hasOnlyVips && service.isIngressOwn ? { first: ip, last: ip } : undefined;
+    const range = ranges.find((each) => rangeContains(each, ip)) ?? singleIpRange;
     if (range === undefined) return [];
     return service.ports.map(({ protocol, port }) => ({
       service: service.key,
@@ -157,15 +159,15 @@ function portsOf(
   });
 }
 
-function describe({ backend, family }: Portmap, captures: readonly Capture[]): Remark {
-  const { iptables, nft, conditions } = NAMES[family];
+function describeCaptures({ backend, family }: Portmap, captures: readonly Capture[]): Remark {
+  const { iptables, nft, conditions } = NAMES_BY_FAMILY[family];
   const shown = captures
-    .slice(0, CAPTURES_SHOWN_MAX)
+    .slice(0, MAX_CAPTURES_SHOWN)
     .map(
       ({ service, ip, protocol, port, pod }) =>
         `${formatEndpoint(ip, port)}/${protocol} of ${service} (to pod ${pod})`,
     );
-  const more = captures.length > shown.length ? ` and ${captures.length - shown.length} more` : '';
+  const moreSuffix = captures.length > shown.length ? ` and ${captures.length - shown.length} more` : '';
   const ranges = [...new Set(captures.map(({ range }) => formatRange(range)))];
   const [exceptions, commands] =
     backend === 'iptables'
@@ -180,7 +182,7 @@ function describe({ backend, family }: Portmap, captures: readonly Capture[]): R
           ranges.map((range) => `nft insert rule ${nft} cni_hostport hostports ${nft} daddr ${range} return`),
         ];
   return warning(
-    `A hostPort on this host can capture ${shown.join(', ')}${more}, depending on whether it or kube-proxy started last. ` +
+    `A hostPort on this host can capture ${shown.join(', ')}${moreSuffix}, depending on whether it or kube-proxy started last. ` +
       `Remove the hostPort, or add "${conditions}": ${JSON.stringify(exceptions)} to portmap in the CNI configuration and recreate the pod. ` +
       `As a fix until the next boot, run: ${commands.join(' && ')}`,
   );

@@ -9,7 +9,7 @@ import { checkFirewall } from './check-firewall.ts';
 import { type Section, unseen } from './check-report.ts';
 import { checkSavedFirewall } from './check-saved-firewall.ts';
 import { describeNetwork, describePools, describeSysctls } from './describe-host.ts';
-import { describeVirtual } from './describe-routed.ts';
+import { describeRouted } from './describe-routed.ts';
 import { describeManagers } from './managers/describe-managers.ts';
 import { findManagers } from './managers/network-managers.ts';
 import type { ObservedHost } from './observe-host.ts';
@@ -26,37 +26,37 @@ export function checkHost(
     return [{ title: 'Network', remarks: [unseen(text)] }];
   }
   const { host, defaults, links, routes } = observed;
-  const plan = planSysctls(
+  const sysctlPlan = planSysctls(
     strictArpNics(host).map((nic) => nic.name),
-    readPlace,
+    readSysctl,
   );
-  const locked = new Map(plan.writes.flatMap((write) => obstacle(write)));
+  const locked = new Map(sysctlPlan.writes.flatMap((write) => readOnlyErrorOf(write)));
   return [
     describeNetwork(config, host, defaults, routes),
     describePools(config, host, speaksBgp),
-    describeVirtual(config, host, links, moduleState, isCalicoNode),
-    describeSysctls(config, host, plan, locked),
+    describeRouted(config, host, links, moduleState, isCalicoNode),
+    describeSysctls(config, host, sysctlPlan, locked),
     describeManagers(findManagers(interfacesInUse(host)), config.local.lifetimeMs),
     checkFirewall(config.gossip, interfacesInUse(host)),
     checkSavedFirewall(),
   ];
 }
 
-function readPlace(place: SysctlPlace): SysctlReading {
+function readSysctl(sysctl: SysctlPlace): SysctlReading {
   try {
-    return { kind: 'value', value: readSysctlNumber({ family: 'ipv4', ...place }) };
+    return { kind: 'value', value: readSysctlNumber({ family: 'ipv4', ...sysctl }) };
   } catch (error) {
     return { kind: 'error', text: errorText(error) };
   }
 }
 
 /** Returns a sysctl's name and error text if /proc/sys is read-only. Ignores EACCES, which affects this user but not the daemon. */
-function obstacle(place: SysctlPlace): readonly (readonly [string, string])[] {
+function readOnlyErrorOf(sysctl: SysctlPlace): readonly (readonly [string, string])[] {
   try {
-    accessSync(sysctlPath({ family: 'ipv4', interface: place.interface, key: place.key }), constants.W_OK);
+    accessSync(sysctlPath({ family: 'ipv4', interface: sysctl.interface, key: sysctl.key }), constants.W_OK);
     return [];
   } catch (error) {
     const isReadOnly = error instanceof Error && 'code' in error && error.code === 'EROFS';
-    return isReadOnly ? [[sysctlName(place), '/proc/sys is mounted read-only here']] : [];
+    return isReadOnly ? [[sysctlName(sysctl), '/proc/sys is mounted read-only here']] : [];
   }
 }

@@ -49,7 +49,7 @@ export function renderReport(sections: readonly Section[], paint: Paint = plainP
       paint('bold', title),
       ...remarks.map((remark) => renderRemark(remark, paint)),
     ]);
-  return [...blocks, [verdict(sections, paint)]].map((lines) => `${lines.join('\n')}\n`).join('\n');
+  return [...blocks, [summaryLine(sections, paint)]].map((lines) => `${lines.join('\n')}\n`).join('\n');
 }
 
 function renderRemark({ severity, text }: Remark, paint: Paint): string {
@@ -62,14 +62,14 @@ export function countRemarks(sections: readonly Section[], severity: Remark['sev
   return sections.flatMap(({ remarks }) => remarks).filter((remark) => remark.severity === severity).length;
 }
 
-function verdict(sections: readonly Section[], paint: Paint): string {
-  const [errors, warnings, hidden] = (['error', 'warning', 'unseen'] as const).map((severity) =>
+function summaryLine(sections: readonly Section[], paint: Paint): string {
+  const [errors, warnings, unchecked] = (['error', 'warning', 'unseen'] as const).map((severity) =>
     countRemarks(sections, severity),
   ) as [number, number, number];
-  const rest = [
+  const otherCounts = [
     ...(warnings > 0 ? [paint('yellow', plural(warnings, 'warning'))] : []),
-    ...(hidden > 0 ? [`${hidden} not checked`] : []),
+    ...(unchecked > 0 ? [`${unchecked} not checked`] : []),
   ];
-  if (errors > 0) return [paint('red', plural(errors, 'error')), ...rest].join(', ');
-  return [paint('green', 'no errors'), ...rest].join(', ');
+  if (errors > 0) return [paint('red', plural(errors, 'error')), ...otherCounts].join(', ');
+  return [paint('green', 'no errors'), ...otherCounts].join(', ');
 }

@@ -10,7 +10,7 @@ import { error, note, type Remark, unseen, warning } from './check-report.ts';
 export function checkSecret(file: string, serviceGroup: number | undefined, read: () => Remark): Remark {
   try {
     const remark = read();
-    if (serviceGroup !== undefined && isForRootOnly(file, serviceGroup)) return error(rootOnlyText(file));
+    if (serviceGroup !== undefined && isRootOnly(file, serviceGroup)) return error(rootOnlyText(file));
     return remark;
   } catch (thrown) {
     if (!(thrown instanceof LbdError)) throw thrown;
@@ -29,10 +29,10 @@ export function describeSecret(file: string, what: string, secret: string): Rema
 }
 
 /** True if only root can read the file, so that a check run as root succeeds where the daemon would fail. */
-export function isForRootOnly(file: string, serviceGroup: number): boolean {
+export function isRootOnly(file: string, serviceGroup: number): boolean {
   const { uid, gid, mode } = statSync(file);
-  const isForGroup = gid === serviceGroup && (mode & 0o040) !== 0;
-  return uid === 0 && !isForGroup && (mode & 0o004) === 0;
+  const isGroupReadable = gid === serviceGroup && (mode & 0o040) !== 0;
+  return uid === 0 && !isGroupReadable && (mode & 0o004) === 0;
 }
 
 export function rootOnlyText(file: string): string {

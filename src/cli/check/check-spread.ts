@@ -15,18 +15,18 @@ export type SpreadSources = {
   /** Queries the mode of this host's kube-proxy; undefined if it does not respond. */
   readonly kubeProxyMode: () => Promise<string | undefined>;
   /** True if IPv4 forwarding is enabled on the NIC. */
-  readonly forwards: (nic: string) => boolean;
+  readonly isForwarding: (nic: string) => boolean;
   /** Returns the output of `ethtool -k`; undefined if ethtool is not installed. */
-  readonly offloads: (nic: string) => string | undefined;
+  readonly readOffloads: (nic: string) => string | undefined;
 };
 
 const TITLE = 'Active-active and egress IP';
 const TIMEOUT_MS = 3_000;
 
-const SOURCES: SpreadSources = {
+const DEFAULT_SOURCES: SpreadSources = {
   kubeProxyMode: () => askProxyMode(KUBE_PROXY_METRICS),
-  forwards: (nic) => readSysctlNumber({ family: 'ipv4', interface: nic, key: 'forwarding' }) === 1,
-  offloads: (nic) => {
+  isForwarding: (nic) => readSysctlNumber({ family: 'ipv4', interface: nic, key: 'forwarding' }) === 1,
+  readOffloads: (nic) => {
     // ethtool is in sbin, which is not on every user's PATH.
     const env = { ...process.env, PATH: `${process.env['PATH'] ?? ''}:/usr/sbin:/sbin` };
     const { status, stdout } = spawnSync('ethtool', ['-k', nic], {
@@ -41,18 +41,18 @@ const SOURCES: SpreadSources = {
 export async function checkSpread(
   config: Config,
   observed: ObservedHost | string,
-  sources = SOURCES,
+  sources = DEFAULT_SOURCES,
 ): Promise<Section> {
-  if (typeof observed === 'string' || !passesOn(config)) return { title: TITLE, remarks: [] };
-  const isAsked = isSpread(config);
-  const proxy = isAsked
+  if (typeof observed === 'string' || !forwardsToHosts(config)) return { title: TITLE, remarks: [] };
+  const wantsSpread = isSpread(config);
+  const proxy = wantsSpread
     ? ebpfProxyOf(observed.links, (await sources.kubeProxyMode()) === undefined)
     : undefined;
   const remarks =
     proxy === undefined
       ? []
       : [warning(`Active-active is unavailable on this host: ${SPREAD_REFUSALS[proxy]}.`)];
-  return { title: TITLE, remarks: [...remarks, ...checkMerging(config, observed, sources).remarks] };
+  return { title: TITLE, remarks: [...remarks, ...checkLro(config, observed, sources).remarks] };
 }
 
 /**
@@ -60,23 +60,23 @@ export async function checkSpread(
  * is on, as on every node, but a host outside the cluster may have forwarding off. lbd does not disable LRO itself, because drivers
  * such as ixgbe and gve reset the NIC, which would drop the link while it has VIPs.
  */
-export function checkMerging(
+export function checkLro(
   config: Config,
   observed: ObservedHost | string,
-  { forwards, offloads }: Pick<SpreadSources, 'forwards' | 'offloads'> = SOURCES,
+  { isForwarding, readOffloads }: Pick<SpreadSources, 'isForwarding' | 'readOffloads'> = DEFAULT_SOURCES,
 ): Section {
-  if (typeof observed === 'string' || !passesOn(config)) return { title: TITLE, remarks: [] };
-  const nics = interfacesInUse(observed.host).filter(({ name }) => !forwards(name));
+  if (typeof observed === 'string' || !forwardsToHosts(config)) return { title: TITLE, remarks: [] };
+  const nics = interfacesInUse(observed.host).filter(({ name }) => !isForwarding(name));
   // LRO happens on the physical NIC below a bond or VLAN, which has the same MAC.
-  const below = observed.links.filter(
+  const physicalNics = observed.links.filter(
     ({ kind, mac }) => kind === undefined && nics.some((nic) => nic.mac === mac),
   );
-  const remarks = below.flatMap(({ name }): readonly Remark[] => {
-    const known = offloads(name);
+  const remarks = physicalNics.flatMap(({ name }): readonly Remark[] => {
+    const offloadText = readOffloads(name);
     const remedy = `ethtool -K ${name} lro off`;
-    if (known === undefined)
+    if (offloadText === undefined)
       return [unseen(`whether ${name} merges packets (LRO): install ethtool. To turn it off: ${remedy}`)];
-    if (!/^large-receive-offload: on/m.test(known)) return [];
+    if (!/^large-receive-offload: on/m.test(offloadText)) return [];
     const text = `${name} merges packets (LRO), which may be dropped when forwarded to other hosts`;
     return [warning(`${text}. To turn it off: ${remedy}`)];
   });
@@ -84,7 +84,7 @@ export function checkMerging(
 }
 
 /** True if this host forwards packets to other hosts, for active-active VIPs or egress IPs. */
-function passesOn(config: Config): boolean {
+function forwardsToHosts(config: Config): boolean {
   // Without `[gossip]`, validation already warns that these features are off.
   return config.gossip !== undefined && (config.egress !== undefined || isSpread(config));
 }

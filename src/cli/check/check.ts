@@ -26,8 +26,8 @@ import { checkBgp } from './check-bgp.ts';
 import { checkCilium } from './check-cilium.ts';
 import { checkDhcp } from './check-dhcp.ts';
 import { checkExposedPorts } from './check-exposed-ports.ts';
-import { checkRegisters } from './check-external-ipam.ts';
-import { loadOrExplain } from './check-file.ts';
+import { checkExternalIpams } from './check-external-ipam.ts';
+import { loadAndReport } from './check-file.ts';
 import { checkHost } from './check-host.ts';
 import { checkHostPool } from './check-host-pool.ts';
 import { checkHostPorts, hostPortSources } from './check-host-ports.ts';
@@ -36,7 +36,7 @@ import { countRemarks, renderReport, type Section, unseen } from './check-report
 import { checkService } from './check-service.ts';
 import { checkSpread } from './check-spread.ts';
 import { describeAccess, describeNodes } from './describe-access.ts';
-import { describeNeeds } from './describe-host.ts';
+import { describeProtectedAddresses } from './describe-host.ts';
 import { describeAggregates } from './describe-routed.ts';
 import { type ObservedHost, observeHost } from './observe-host.ts';
 
@@ -57,27 +57,29 @@ export async function check(
   options: { readonly offline: boolean; readonly services: boolean; readonly file?: string },
   io: CliIo,
 ): Promise<number> {
-  const given = { file, proposed: options.file, command: 'lbctl check' };
-  const loaded = await loadOrExplain(given, io, (own) => presentText(own, options.offline, io));
+  const request = { file, proposed: options.file, command: 'lbctl check' };
+  const loaded = await loadAndReport(request, io, (fileConfig) =>
+    currentConfigMap(fileConfig, options.offline, io),
+  );
   if (loaded === undefined) return EXIT_FAILURE;
-  const { config: written } = loaded;
-  const asking = checkAccess({
-    config: written.kubernetes,
-    node: written.host.node,
-    stateDirectory: written.state.directory,
-    selectsNamespaces: selectsNamespaces(written.pools),
-    hasEgress: written.egress !== undefined,
+  const { config: configured } = loaded;
+  const pendingAccess = checkAccess({
+    config: configured.kubernetes,
+    node: configured.host.node,
+    stateDirectory: configured.state.directory,
+    selectsNamespaces: selectsNamespaces(configured.pools),
+    hasEgress: configured.egress !== undefined,
     isOffline: options.offline,
     timeoutMs: API_TIMEOUT_MS,
     listForMs: options.services ? SERVICES_TIMEOUT_MS : undefined,
   });
-  const observed = await observeHost(written);
-  const config = typeof observed === 'string' ? written : withOwnAddresses(written, observed);
-  const access = await asking;
+  const observed = await observeHost(configured);
+  const config = typeof observed === 'string' ? configured : withOwnAddresses(configured, observed);
+  const access = await pendingAccess;
   const nodes = access.api?.kind === 'answers' ? access.api.nodes : undefined;
   const isCalicoNode = nodes?.some(({ hasCalico }) => hasCalico === true) === true;
   const ownIps = typeof observed === 'string' ? undefined : observed.host.ownAddresses;
-  const needs = await findNeeds({
+  const protectedIps = await findNeeds({
     config,
     server: 'server' in access.kubeconfig ? access.kubeconfig.server : undefined,
     proxyUrl: 'proxyUrl' in access.kubeconfig ? access.kubeconfig.proxyUrl : undefined,
@@ -87,13 +89,13 @@ export async function check(
     serverEndpoints: access.api?.kind === 'answers' ? access.api.serverEndpoints : undefined,
     isOffline: options.offline,
   });
-  const ofServices = listedServices(access).flatMap(({ ingress }) => ingress.map((each) => each.ip));
-  const served = new Set([...ofServices, ...(config.addresses ?? []).flatMap(({ ips }) => ips)]);
-  const ofHosts = (nodes ?? []).flatMap(({ name, internalIps, externalIps }) =>
+  const serviceVips = listedServices(access).flatMap(({ ingress }) => ingress.map((each) => each.ip));
+  const allVips = new Set([...serviceVips, ...(config.addresses ?? []).flatMap(({ ips }) => ips)]);
+  const nodeIps = (nodes ?? []).flatMap(({ name, internalIps, externalIps }) =>
     [...internalIps, ...externalIps].map((ip) => needOfHost(ip, name)),
   );
-  const outside = outsideAggregates([...needs.all, ...ofHosts], (ip) => served.has(ip));
-  const cluster = [
+  const protectedNonVips = outsideAggregates([...protectedIps.all, ...nodeIps], (ip) => allVips.has(ip));
+  const clusterSections = [
     describeAccess(config, access, ownIps, CERTIFICATE_NOTICE_MS),
     describeNodes(config, access),
   ];
@@ -108,16 +110,16 @@ export async function check(
     ),
     await checkSpread(config, observed),
     await checkAddresses(config, typeof observed === 'string' ? undefined : observed.host, options.offline),
-    describeNeeds(config, needs),
+    describeProtectedAddresses(config, protectedIps),
     checkHostPool(config, observed),
-    ...(typeof observed === 'string' ? [] : [describeAggregates(config, observed.host, outside)]),
+    ...(typeof observed === 'string' ? [] : [describeAggregates(config, observed.host, protectedNonVips)]),
     checkKeys(config.gossip),
     checkBgp(loaded, observed, nodes),
-    ...cluster,
+    ...clusterSections,
     checkService(loaded),
-    await checkRegisters(config, options.offline),
+    await checkExternalIpams(config, options.offline),
     await checkDhcp(config, typeof observed === 'string' ? undefined : observed.host, options.offline),
-    ...(options.services ? [await checkServices(config, access, observed, needs)] : []),
+    ...(options.services ? [await checkServices(config, access, observed, protectedIps)] : []),
   ];
   io.out(`\n${renderReport(sections, io.colour ? colourPaint : plainPaint)}`);
   return countRemarks(sections, 'error') > 0 ? EXIT_FAILURE : EXIT_OK;
@@ -127,31 +129,31 @@ export async function check(
 function withOwnAddresses(config: Config, { host, seen, network }: ObservedHost): Config {
   const pools = withNetwork(config.pools, network);
   const pool = hostPoolOf(pools);
-  const own = pool && hostPoolAddresses(pool, host, seen);
-  return { ...config, pools: own === undefined ? pools : withHostAddresses(pools, own) };
+  const hostIps = pool && hostPoolAddresses(pool, host, seen);
+  return { ...config, pools: hostIps === undefined ? pools : withHostAddresses(pools, hostIps) };
 }
 
 /** Fetches the ConfigMap. If that fails, falls back to this host's saved copy, as the daemon does at startup. */
-async function presentText(
+async function currentConfigMap(
   config: Config,
   isOffline: boolean,
   io: CliIo,
 ): Promise<ConfigMapText | undefined> {
   const name = config.kubernetes.configMap;
   if (name === undefined) return undefined;
-  const found = isOffline
+  const fetched = isOffline
     ? fail('--offline skips the API server')
     : await fetchConfigMap(config.kubernetes, config.state.directory, CONFIG_MAP_TIMEOUT_MS);
   const warn = (message: string) => io.err(`${configMapTitle(name)}: warning: ${message}\n`);
-  const { text, ignored = [] } = found.ok ? found.value : {};
+  const { text, ignored = [] } = fetched.ok ? fetched.value : {};
   if (text !== undefined) {
     for (const entry of ignored) warn(ignoredEntryText(entry));
     return { name, text };
   }
   const saved = savedFor(config);
-  const instead =
+  const fallbackText =
     saved === undefined ? 'checked without it' : `checked with the saved revision ${revisionOf(saved)}`;
-  warn(`${instead}: ${found.ok ? missingEntryText(ignored) : found.error}`);
+  warn(`${fallbackText}: ${fetched.ok ? missingEntryText(ignored) : fetched.error}`);
   return saved;
 }
 
@@ -165,7 +167,7 @@ async function checkServices(
   config: Config,
   { api }: AccessReport,
   observed: ObservedHost | string,
-  needs: NeededAddresses,
+  protectedIps: NeededAddresses,
 ): Promise<Section> {
   const { describeServices } = await import('./describe-services.ts');
   if (api?.kind !== 'answers' || api.cluster === undefined)
@@ -175,6 +177,6 @@ async function checkServices(
   const { lookups } = new FormerAddressFile(config.state.directory, SILENT_LOGGER);
   const host = typeof observed === 'string' ? undefined : observed.host;
   const links = typeof observed === 'string' ? [] : observed.links;
-  const view = { ...api.cluster.value, nodes: api.nodes ?? [], host, links, lookups, needs };
+  const view = { ...api.cluster.value, nodes: api.nodes ?? [], host, links, lookups, protectedIps };
   return describeServices(config, view);
 }

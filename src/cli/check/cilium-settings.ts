@@ -19,7 +19,7 @@ export type CiliumSettings = {
 /** Reads cilium-agent's settings. Returns undefined if the file is missing, unreadable or not a YAML mapping. */
 export function readCiliumSettings(file = CILIUM_SETTINGS_FILE): CiliumSettings | undefined {
   try {
-    return ciliumSettings(load(readFileSync(file, 'utf8'), { schema: CORE_SCHEMA }));
+    return parseCiliumSettings(load(readFileSync(file, 'utf8'), { schema: CORE_SCHEMA }));
   } catch {
     // The caller reports that it could not check Cilium's settings.
     return undefined;
@@ -27,7 +27,7 @@ export function readCiliumSettings(file = CILIUM_SETTINGS_FILE): CiliumSettings 
 }
 
 /** Accepts both value forms: Cilium writes ConfigMap values as strings, and flags and defaults with their types. */
-function ciliumSettings(raw: unknown): CiliumSettings | undefined {
+function parseCiliumSettings(raw: unknown): CiliumSettings | undefined {
   const settings = recordOf(raw);
   if (Object.keys(settings).length === 0) return undefined;
   const text = (key: string) => String(settings[key] ?? '').trim();

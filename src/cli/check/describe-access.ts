@@ -1,4 +1,4 @@
-import { includes } from '../../config/pool-rules.ts';
+import { poolContains } from '../../config/pool-rules.ts';
 import type { Config, KubernetesConfig } from '../../config/types.ts';
 import { hostPoolOf } from '../../daemon/plan/host-pool.ts';
 import { missingNodeText } from '../../daemon/state/hosts/own-node.ts';
@@ -13,7 +13,7 @@ import type { Ip } from '../../lib/ip.ts';
 import { formatAge } from '../render/text.ts';
 import { error, note, type Remark, type Section, unseen, warning } from './check-report.ts';
 
-const MAX_COVERED_SHOWN = 5;
+const MAX_NODE_IPS_SHOWN = 5;
 
 /**
  * Turns the results of the kubeconfig and API server checks into a report section. Pure. A client certificate gets a warning when
@@ -50,10 +50,10 @@ function capitalised(text: string): string {
 }
 
 function classText(served: ServedClasses): string {
-  const which = servedClasses(served).map((each) =>
+  const classTexts = servedClasses(served).map((each) =>
     each === undefined ? 'without a class' : `with class ${each}`,
   );
-  return `lbd serves LoadBalancer Services ${which.join(' or ')}.`;
+  return `lbd serves LoadBalancer Services ${classTexts.join(' or ')}.`;
 }
 
 function compatText(compat: Compat): string {
@@ -98,14 +98,14 @@ function describeServer(path: string, server: string): Remark {
 }
 
 function describeToken({ account, expiresInMs, renewsInMs }: TokenStatus): Remark {
-  const what = `The token of ServiceAccount ${account}`;
+  const subject = `The token of ServiceAccount ${account}`;
   if (expiresInMs <= 0) {
     return error(
-      `${what} expired ${formatAge(-expiresInMs)} ago: run "lbctl kubeconfig" to create a new one.`,
+      `${subject} expired ${formatAge(-expiresInMs)} ago: run "lbctl kubeconfig" to create a new one.`,
     );
   }
   const renewal = renewsInMs > 0 ? `in ${formatAge(renewsInMs)}` : 'at its next start';
-  return note(`${what} is valid for ${formatAge(expiresInMs)}; lbd renews it ${renewal}.`);
+  return note(`${subject} is valid for ${formatAge(expiresInMs)}; lbd renews it ${renewal}.`);
 }
 
 /** Describes a client certificate that is still valid. An expired one makes the kubeconfig unusable instead. */
@@ -121,30 +121,30 @@ export function describeNodes(config: Config, { api }: AccessReport): Section {
   const title = 'Nodes';
   if (api?.kind !== 'answers') return { title, remarks: [] };
   if (api.nodes === undefined) return { title, remarks: [unseen('whether a pool includes Node IPs.')] };
-  const ofHost = hostPoolOf(pools);
-  const others = pools.filter((pool) => pool !== ofHost);
-  const covered = others.flatMap((pool) =>
+  const hostPool = hostPoolOf(pools);
+  const vipPools = pools.filter((pool) => pool !== hostPool);
+  const nodeIpTexts = vipPools.flatMap((pool) =>
     (api.nodes ?? []).flatMap(({ name, internalIps, externalIps }) =>
       [...new Set([...internalIps, ...externalIps])]
-        .filter((ip) => includes(pool, ip))
+        .filter((ip) => poolContains(pool, ip))
         .map((ip) => `Pool "${pool.name}" includes ${ip}, an IP of Node ${name}: lbd does not allocate it.`),
     ),
   );
-  const rest = covered.length - MAX_COVERED_SHOWN;
-  const shown = covered.slice(0, MAX_COVERED_SHOWN).map(warning);
-  if (rest > 0) shown.push(warning(`The pools include ${rest} more Node IPs.`));
-  const other = api.nodes.find((node) => node.name !== host.node);
-  if (ofHost !== undefined && other !== undefined)
-    shown.push(
+  const omittedCount = nodeIpTexts.length - MAX_NODE_IPS_SHOWN;
+  const remarks = nodeIpTexts.slice(0, MAX_NODE_IPS_SHOWN).map(warning);
+  if (omittedCount > 0) remarks.push(warning(`The pools include ${omittedCount} more Node IPs.`));
+  const otherNode = api.nodes.find((node) => node.name !== host.node);
+  if (hostPool !== undefined && otherNode !== undefined)
+    remarks.push(
       warning(
-        `Pool "${ofHost.name}" is closed to new Services: a host's own IP cannot fail over, and the cluster has other Nodes, such as ${other.name}.`,
+        `Pool "${hostPool.name}" is closed to new Services: a host's own IP cannot fail over, and the cluster has other Nodes, such as ${otherNode.name}.`,
       ),
     );
   const isExcluded = api.nodes.some((node) => node.name === host.node && node.isExcluded);
   if (isExcluded && gossip !== undefined && gossip.excludeLabelledNodes !== false) {
     const label = `its Node ${host.node} has the label node.kubernetes.io/exclude-from-external-load-balancers, which kubeadm sets on control plane nodes`;
     const remedy = 'Remove the label, or set exclude_labelled_nodes = false in [gossip]';
-    shown.push(
+    remarks.push(
       gossip.excludeLabelledNodes === true
         ? warning(`This host owns no VIPs: ${label}. ${remedy}.`)
         : note(
@@ -155,15 +155,15 @@ export function describeNodes(config: Config, { api }: AccessReport): Section {
   const labels = new Map(api.nodes.map(({ name, labels = {} }) => [name, labels]));
   const unmatched = unmatchedSelectors(config, labels).map((text) => warning(capitalised(`${text}.`)));
   const matched = matchedSelectors(config, labels).map((text) => note(`${text}.`));
-  return { title, remarks: [...shown, ...matched, ...unmatched] };
+  return { title, remarks: [...remarks, ...matched, ...unmatched] };
 }
 
 function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly Remark[] {
   if (report.kind === 'failed') return [error(`Cannot use the API server: ${report.problem}.`)];
   const { version, tookMs, asked, missing } = report;
-  const who = version === undefined ? 'The API server' : `The API server (Kubernetes ${version})`;
-  const answers = note(`${who} responded in ${Math.max(1, Math.round(tookMs))} ms.`);
-  if (missing.length === 0) return [answers, note(`lbd has all ${asked} required permissions.`)];
+  const server = version === undefined ? 'The API server' : `The API server (Kubernetes ${version})`;
+  const responded = note(`${server} responded in ${Math.max(1, Math.round(tookMs))} ms.`);
+  if (missing.length === 0) return [responded, note(`lbd has all ${asked} required permissions.`)];
   const { basic = [], egress = [] } = Object.groupBy(missing, (permission) =>
     EGRESS_PERMISSIONS.includes(permission) ? 'egress' : 'basic',
   );
@@ -172,7 +172,7 @@ function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly 
       ? []
       : [...permissions.map((permission) => describeMissing(permission, kubernetes)), note(remedy)];
   return [
-    answers,
+    responded,
     ...describe(basic, 'To grant them, run "lbctl kubeconfig" or apply /usr/share/lbd/kubernetes/rbac.yaml.'),
     ...describe(egress, `To grant the egress IP permissions: ${GRANT_EGRESS}`),
   ];
@@ -180,13 +180,13 @@ function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly 
 
 function describeMissing(permission: Permission, { leaseNamespace, configMap }: KubernetesConfig): Remark {
   const { verb, resource, group, name, scope, reason, isRequired } = permission;
-  const where = {
+  const scopeText = {
     cluster: '',
     lease: ` in namespace ${leaseNamespace}`,
     self: ' in its own namespace',
     'config-map': ` ${configMap}`,
   }[scope];
-  const what = `${verb} ${resource}${group === '' ? '' : `.${group}`}${name === undefined ? '' : ` ${name}`}${where}`;
-  const say = isRequired ? error : warning;
-  return say(`Missing permission: ${what}. lbd needs it to ${reason}.`);
+  const subject = `${verb} ${resource}${group === '' ? '' : `.${group}`}${name === undefined ? '' : ` ${name}`}${scopeText}`;
+  const toRemark = isRequired ? error : warning;
+  return toRemark(`Missing permission: ${subject}. lbd needs it to ${reason}.`);
 }

@@ -10,20 +10,20 @@ import { error, note, type Remark, unseen, warning } from './check-report.ts';
 
 /** Lists this host's BGP peers, with errors and warnings that can be found only on the host. Pure. */
 
-export type BgpSurroundings = {
+export type BgpHostContext = {
   readonly seen: HostSeen;
   /** Returns this host's source IP for a session; undefined if there is no route to the peer. */
   readonly sourceOf: (target: PeerTarget) => Ip | undefined;
   /** Returns the peer's MAC from the kernel's neighbour table, if it has an entry. */
   readonly macOf: (target: PeerTarget) => Mac | undefined;
   /** Returns where the `[[bgp.peer]]` with this index is written, such as `/etc/lbd.toml:12`. */
-  readonly placeOf: (peer: number) => string;
+  readonly locationOf: (peer: number) => string;
 };
 
 type Session = { readonly target: PeerTarget; readonly source: Ip | undefined };
 
-export function describeBgp(bgp: BgpConfig, surroundings: BgpSurroundings): readonly Remark[] {
-  const { seen, sourceOf, macOf } = surroundings;
+export function describeBgp(bgp: BgpConfig, context: BgpHostContext): readonly Remark[] {
+  const { seen, sourceOf, macOf } = context;
   const { targets, problems, shadowed } = peersOf(bgp, seen, sourceOf);
   // Deduplicate: a gateway that was discovered in two ways has only one session.
   const sessions = [
@@ -33,20 +33,22 @@ export function describeBgp(bgp: BgpConfig, surroundings: BgpSurroundings): read
     ...sessions.map(describeSession),
     ...problems.map(({ name, problem }) => warning(`${name}: ${problem}.`)),
     ...shadowed.map(({ name, reason }) => warning(`${name} is not used on this node: ${reason}.`)),
-    ...ofOtherHosts(bgp, seen.name),
-    ...bySelectors(bgp, seen),
-    ...sessions.flatMap((session, index) => repeated(session, sessions.slice(0, index), bgp, surroundings)),
-    ...sessions.flatMap(({ target }) => sharedGateway(target, macOf(target))),
+    ...describeOtherHostsPeers(bgp, seen.name),
+    ...describeSelectors(bgp, seen),
+    ...sessions.flatMap((session, index) =>
+      duplicateSessionErrors(session, sessions.slice(0, index), bgp, context),
+    ),
+    ...sessions.flatMap(({ target }) => sharedGatewayWarnings(target, macOf(target))),
   ];
 }
 
 function describeSession({ target, source }: Session): Remark {
   const { name, address, nic, config } = target;
-  const where = nic === undefined ? address : `${address} on ${nic}`;
-  if (source === undefined) return warning(`${name}: this host has no route to ${where}.`);
+  const endpoint = nic === undefined ? address : `${address} on ${nic}`;
+  if (source === undefined) return warning(`${name}: this host has no route to ${endpoint}.`);
   const parts = [
     // A gateway's name already ends with its IP.
-    ...(name.endsWith(address) ? [] : [where]),
+    ...(name.endsWith(address) ? [] : [endpoint]),
     ...(config.port === 179 ? [] : [`port ${config.port}`]),
     config.asn === undefined ? 'any AS' : `AS ${config.asn}`,
     `from ${source}, AS ${config.localAsn}`,
@@ -55,18 +57,18 @@ function describeSession({ target, source }: Session): Remark {
 }
 
 /** Notes the effect of `node_selector` on peers and rules. No warning if none matches, since often only some nodes run BGP. */
-function bySelectors(bgp: BgpConfig, seen: HostSeen): readonly Remark[] {
+function describeSelectors(bgp: BgpConfig, seen: HostSeen): readonly Remark[] {
   const { peers, rules } = bgp;
   const { name: hostName, labels } = seen;
   if (labels === undefined) {
-    const isNeeded = [...peers, ...rules].some(
+    const hasSelectors = [...peers, ...rules].some(
       ({ hosts, nodeSelector }) => nodeSelector && appliesTo(hosts, hostName),
     );
-    return isNeeded
+    return hasSelectors
       ? [unseen('the peers and rules with a node_selector, because the Nodes were not listed.')]
       : [];
   }
-  const ofRules = rules.flatMap(({ hosts, nodeSelector }, index) => {
+  const ruleNotes = rules.flatMap(({ hosts, nodeSelector }, index) => {
     if (nodeSelector === undefined || !appliesTo(hosts, hostName)) return [];
     const verb = selectsNode(nodeSelector, labels) ? 'applies' : 'does not apply';
     return [
@@ -78,36 +80,38 @@ function bySelectors(bgp: BgpConfig, seen: HostSeen): readonly Remark[] {
   const excluded = excludedPeers(bgp, seen);
   return [
     ...excluded.map(({ name, reason }) => note(`${name} is not a peer of this host: ${reason}.`)),
-    ...ofRules,
+    ...ruleNotes,
   ];
 }
 
-function ofOtherHosts({ peers }: BgpConfig, hostName: string): readonly Remark[] {
-  const others = peers.filter(({ hosts }) => !appliesTo(hosts, hostName));
-  if (others.length === 0) return [];
-  if (others.length < peers.length)
+function describeOtherHostsPeers({ peers }: BgpConfig, hostName: string): readonly Remark[] {
+  const otherPeers = peers.filter(({ hosts }) => !appliesTo(hosts, hostName));
+  if (otherPeers.length === 0) return [];
+  if (otherPeers.length < peers.length)
     return [
-      note(`${plural(others.length, 'more peer')} ${others.length === 1 ? 'is' : 'are'} for other hosts.`),
+      note(
+        `${plural(otherPeers.length, 'more peer')} ${otherPeers.length === 1 ? 'is' : 'are'} for other hosts.`,
+      ),
     ];
   const lower = hostName.toLowerCase();
-  const isCase = others.some(({ hosts }) =>
+  const differsInCase = otherPeers.some(({ hosts }) =>
     matchesAny(
       hosts.map((host) => host.toLowerCase()),
       lower,
     ),
   );
-  const hint = isCase ? '; host names are case-sensitive' : '';
+  const hint = differsInCase ? '; host names are case-sensitive' : '';
   return [warning(`No [[bgp.peer]] applies to this host: its host.name is "${hostName}"${hint}.`)];
 }
 
 /** Reports two peers that resolve to the same session on this host. Validation finds only those with identical settings. */
-function repeated(
+function duplicateSessionErrors(
   { target, source }: Session,
-  before: readonly Session[],
+  earlierSessions: readonly Session[],
   { peers }: BgpConfig,
-  { placeOf }: BgpSurroundings,
+  { locationOf }: BgpHostContext,
 ): readonly Remark[] {
-  const other = before.find(
+  const other = earlierSessions.find(
     (session) =>
       session.source === source &&
       session.target.address === target.address &&
@@ -116,13 +120,13 @@ function repeated(
   );
   if (other === undefined || source === undefined) return [];
   const [first, second] = [other.target, target].map(
-    ({ name, config }) => `${name} on ${placeOf(peers.indexOf(config))}`,
+    ({ name, config }) => `${name} on ${locationOf(peers.indexOf(config))}`,
   );
   const problem = `${first} and ${second} are the same router, ${target.address}, which accepts only one session from ${source}`;
   return [error(`${problem}: remove one, or give it another source.`)];
 }
 
-function sharedGateway({ name, address }: PeerTarget, mac: Mac | undefined): readonly Remark[] {
+function sharedGatewayWarnings({ name, address }: PeerTarget, mac: Mac | undefined): readonly Remark[] {
   const protocol = mac === undefined ? undefined : sharingProtocol(mac);
   if (protocol === undefined) return [];
   const problem = `routers share ${address} by ${protocol} (${mac}), so only the active one would learn the routes`;

@@ -6,8 +6,8 @@ import type {
   KubernetesConfig,
   LoadedConfig,
   PoolConfig,
+  RoutedConfig,
   StaticAddressConfig,
-  VirtualConfig,
 } from '../../config/types.ts';
 import { servedClasses } from '../../lib/compat.ts';
 import { rangeSize } from '../../lib/ip.ts';
@@ -25,44 +25,44 @@ type Row = readonly [label: string, text: string];
 /** One table of the configuration. `index` is its position in a list such as `[[pool]]`. */
 type Table = { readonly name: string; readonly index: number; readonly values: readonly ConfigValue[] };
 
-type Summary = {
+type TableSummary = {
   /** The keys that `rows` already describes. */
-  readonly covers: readonly string[];
+  readonly coveredKeys: readonly string[];
   readonly rows: (config: Config, table: Table) => readonly Row[];
 };
 
-const SUMMARIES: Readonly<Record<string, Summary>> = {
-  host: { covers: ['name', 'node'], rows: ({ host }) => [['host', `${host.name}, Node ${host.node}`]] },
+const SUMMARIES: Readonly<Record<string, TableSummary>> = {
+  host: { coveredKeys: ['name', 'node'], rows: ({ host }) => [['host', `${host.name}, Node ${host.node}`]] },
   kubernetes: {
-    covers: ['kubeconfig', 'context', 'load_balancer_class', 'compat', 'lease_namespace', 'config_map'],
+    coveredKeys: ['kubeconfig', 'context', 'load_balancer_class', 'compat', 'lease_namespace', 'config_map'],
     rows: ({ kubernetes }) => kubernetesRows(kubernetes),
   },
   pool: {
-    covers: ['name', 'addresses', 'auto_assign', 'ipam'],
+    coveredKeys: ['name', 'addresses', 'auto_assign', 'ipam'],
     rows: (config, { values }) =>
       config.pools
         .filter(({ name }) => name === values.find(({ path }) => path.at(-1) === 'name')?.value)
         .map((pool) => [`pool ${pool.name}`, poolText(pool)]),
   },
   'pool.aggregate': {
-    covers: ['v4', 'v6'],
+    coveredKeys: ['v4', 'v6'],
     rows: (_, { values }) => {
       const lengths = values.flatMap(({ value }) => (value === undefined ? [] : [`/${value}`]));
       return rowIf(lengths.length > 0, '  aggregate', lengths.join(' and '));
     },
   },
   address: {
-    covers: ['name', 'v4', 'v6', 'check'],
+    coveredKeys: ['name', 'v4', 'v6', 'check'],
     rows: ({ addresses }, { index }) =>
       rowsOf(addresses?.[index], (vip) => [`VIP ${vip.name}`, vipText(vip)]),
   },
   ipam: {
-    covers: ['name', 'type', 'url'],
+    coveredKeys: ['name', 'type', 'url'],
     rows: ({ registers }, { index }) =>
       rowsOf(registers?.[index], ({ name, type, url }) => [`external IPAM ${name}`, `${type} at ${url}`]),
   },
   local: {
-    covers: ['interfaces', 'prefix', 'lifetime', 'keep_connections', 'verify_vips'],
+    coveredKeys: ['interfaces', 'prefix', 'lifetime', 'keep_connections', 'verify_vips'],
     rows: ({ local, gossip }) => [
       ['layer 2 VIPs', `on ${interfacesText(local.interfaces)}, ${prefixText(local.prefix)}`],
       ['lifetime', lifetimeText(local.lifetimeMs)],
@@ -75,7 +75,7 @@ const SUMMARIES: Readonly<Record<string, Summary>> = {
     ],
   },
   interface: {
-    covers: ['name', 'source_routing'],
+    coveredKeys: ['name', 'source_routing'],
     rows: ({ interfaces }, { index }) =>
       rowsOf(interfaces[index], (nic) => [
         `interface ${nic.name}`,
@@ -83,15 +83,15 @@ const SUMMARIES: Readonly<Record<string, Summary>> = {
       ]),
   },
   virtual: {
-    covers: ['interface', 'type', 'table', 'protocol'],
-    rows: ({ virtual }) => [['routed VIPs', virtualText(virtual)]],
+    coveredKeys: ['interface', 'type', 'table', 'protocol'],
+    rows: ({ virtual }) => [['routed VIPs', routedText(virtual)]],
   },
   egress: {
-    covers: ['enabled'],
+    coveredKeys: ['enabled'],
     rows: ({ egress }, table) => rowIf(isWritten(table), 'egress IP', onOff(egress !== undefined)),
   },
   dead_nodes: {
-    covers: ['enabled', 'reset_early'],
+    coveredKeys: ['enabled', 'reset_early'],
     rows: ({ gossip, ignoresDeadNodes = false, resetsEarly = false }, table) =>
       rowIf(
         gossip !== undefined || isWritten(table),
@@ -102,41 +102,44 @@ const SUMMARIES: Readonly<Record<string, Summary>> = {
       ),
   },
   firewall: {
-    covers: ['service_ports_only'],
+    coveredKeys: ['service_ports_only'],
     rows: ({ servicePortsOnly }) =>
-      rowsOf(servicePortsOnly, (only) => [
+      rowsOf(servicePortsOnly, (isFiltered) => [
         'firewall',
-        only ? 'VIPs accept only Service ports' : 'no port filter',
+        isFiltered ? 'VIPs accept only Service ports' : 'no port filter',
       ]),
   },
   arp: {
-    covers: ['enforce_sysctls'],
+    coveredKeys: ['enforce_sysctls'],
     rows: ({ arp }) => [['ARP sysctls', arp.enforceSysctls ? 'enforced' : 'only reported']],
   },
   gossip: {
-    covers: ['seeds', 'discover', 'port', 'label', 'key_file', 'insecure', 'profile'],
+    coveredKeys: ['seeds', 'discover', 'port', 'label', 'key_file', 'insecure', 'profile'],
     rows: ({ gossip }) => (gossip === undefined ? [] : gossipRows(gossip)),
   },
   bgp: {
-    covers: ['asn'],
+    coveredKeys: ['asn'],
     rows: ({ bgp }) =>
       rowsOf(bgp, ({ asn, peers, rules }) => [
         'BGP',
         `AS ${asn}, ${plural(peers.length, 'peer')}, ${plural(rules.length, 'rule')}`,
       ]),
   },
-  'bgp.peer': { covers: [], rows: (_, { index }) => [[`  peer ${index + 1}`, '']] },
+  'bgp.peer': { coveredKeys: [], rows: (_, { index }) => [[`  peer ${index + 1}`, '']] },
   'bgp.advertise': {
-    covers: [],
+    coveredKeys: [],
     rows: (_, table) => [[`  rule ${table.index + 1}`, isWritten(table) ? '' : 'all routes']],
   },
-  control: { covers: ['socket'], rows: ({ control }) => [['control socket', control.socket]] },
-  state: { covers: ['directory'], rows: ({ state }) => [['state directory', state.directory]] },
-  log: { covers: ['level'], rows: ({ log }) => [['log level', log.level]] },
+  control: { coveredKeys: ['socket'], rows: ({ control }) => [['control socket', control.socket]] },
+  state: { coveredKeys: ['directory'], rows: ({ state }) => [['state directory', state.directory]] },
+  log: { coveredKeys: ['level'], rows: ({ log }) => [['log level', log.level]] },
 };
 
 /** Display names for keys whose feature has a different name in the manual. */
-const FEATURES: Readonly<Record<string, string>> = { spread: 'active-active', status_page: 'status page' };
+const FEATURE_NAMES: Readonly<Record<string, string>> = {
+  spread: 'active-active',
+  status_page: 'status page',
+};
 /** A row lists this many keys, such as those of `[pool.reserve]`, and counts the rest. */
 const MAX_KEYS_SHOWN = 25;
 
@@ -149,10 +152,10 @@ export function describeConfig({ config, values }: Pick<LoadedConfig, 'config' |
 }
 
 function tablesOf(values: readonly ConfigValue[]): readonly Table[] {
-  return [...Map.groupBy(values, ({ path }) => path.slice(0, -1).join('.')).values()].map((own) => {
-    const path = own[0]?.path.slice(0, -1) ?? [];
+  return [...Map.groupBy(values, ({ path }) => path.slice(0, -1).join('.')).values()].map((tableValues) => {
+    const path = tableValues[0]?.path.slice(0, -1) ?? [];
     const name = path.filter((part) => typeof part === 'string').join('.');
-    return { name, index: path.findLast((part) => typeof part === 'number') ?? 0, values: own };
+    return { name, index: path.findLast((part) => typeof part === 'number') ?? 0, values: tableValues };
   });
 }
 
@@ -161,12 +164,15 @@ function describeTable(config: Config, table: Table): readonly Row[] {
   const rows = summary?.rows(config, table) ?? [];
   const settings = table.values.flatMap(({ path, value, origin }) => {
     const key = String(path.at(-1));
-    if (origin === undefined || value === undefined || summary?.covers.includes(key) === true) return [];
-    return [(value === true && FEATURES[key]) || `${key} = ${toToml(value)}`];
+    if (origin === undefined || value === undefined || summary?.coveredKeys.includes(key) === true) return [];
+    return [(value === true && FEATURE_NAMES[key]) || `${key} = ${toToml(value)}`];
   });
   if (settings.length === 0) return rows;
-  const rest = settings.length - MAX_KEYS_SHOWN;
-  const shown = [...settings.slice(0, MAX_KEYS_SHOWN), ...(rest > 0 ? [`and ${rest} more`] : [])];
+  const omittedCount = settings.length - MAX_KEYS_SHOWN;
+  const shown = [
+    ...settings.slice(0, MAX_KEYS_SHOWN),
+    ...(omittedCount > 0 ? [`and ${omittedCount} more`] : []),
+  ];
   // A nested table is indented under its parent.
   const [label, text] = rows[0] ?? [table.name.replace(/^.*\./, '  '), ''];
   return [[label, `${text}${text && '; '}${shown.join(', ')}`], ...rows.slice(1)];
@@ -193,9 +199,9 @@ function kubernetesRows(kubernetes: KubernetesConfig): readonly Row[] {
   const classes = servedClasses(kubernetes).map((each) =>
     each === undefined ? 'without loadBalancerClass' : `with loadBalancerClass ${each}`,
   );
-  const also = compat.length === 0 ? '' : `; also reads the annotations of ${compat.join(', ')}`;
+  const compatSuffix = compat.length === 0 ? '' : `; also reads the annotations of ${compat.join(', ')}`;
   return [
-    ['Services', `type LoadBalancer ${classes.join(' or ')}${also}`],
+    ['Services', `type LoadBalancer ${classes.join(' or ')}${compatSuffix}`],
     ['API server', `${kubeconfig}, ${context === undefined ? 'current context' : `context ${context}`}`],
     ...rowsOf(configMap, (name) => ['ConfigMap', name]),
     ['allocator', `the holder of the Lease ${leaseNamespace}/lbd-allocator`],
@@ -226,10 +232,11 @@ function vipText({ ips, check }: StaticAddressConfig): string {
   return `${ips.join(' and ')}, ${check === undefined ? 'no health check' : `health check ${check.text}`}`;
 }
 
-function virtualText({ interface: name, type, routes }: VirtualConfig): string {
+function routedText({ interface: name, type, routes }: RoutedConfig): string {
   const kind = type === 'auto' ? 'dummy, or bridge as a fallback' : type;
-  const by = routes === undefined ? '' : `, routes in table ${routes.table}, protocol ${routes.protocol}`;
-  return `on ${name} (${kind})${by}`;
+  const routeSuffix =
+    routes === undefined ? '' : `, routes in table ${routes.table}, protocol ${routes.protocol}`;
+  return `on ${name} (${kind})${routeSuffix}`;
 }
 
 function interfacesText(interfaces: readonly string[]): string {

@@ -1,5 +1,5 @@
 import { formatDuration } from '../../config/duration.ts';
-import { includes } from '../../config/pool-rules.ts';
+import { poolContains } from '../../config/pool-rules.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
 import { sourceRoutingSettings } from '../../daemon/controllers/network/source-routing-settings.ts';
 import { NeedsInPools } from '../../daemon/state/protected-addresses/pool-overlaps.ts';
@@ -33,7 +33,7 @@ const FAMILIES: readonly Family[] = ['v4', 'v6'];
 /** The report lists this many skipped addresses per pool, and counts the rest. */
 const MAX_BLOCKED_SHOWN = 5;
 /** Higher than the limit for skipped addresses, because each protected address in a pool needs a fix. */
-const MAX_NEEDED_SHOWN = 20;
+const MAX_PROTECTED_SHOWN = 20;
 
 /** Whether each IP family has a default route. That route selects the NIC if the configuration names none. */
 export type DefaultRoutes = Readonly<Record<Family, boolean>>;
@@ -45,42 +45,42 @@ export function describeNetwork(
   defaults: DefaultRoutes,
   routes: readonly KernelRoute[] = [],
 ): Section {
-  const known = host.nics.map((nic) => nic.name);
-  const lists = [
-    { place: '[local] interfaces', rules: config.local.interfaces },
+  const nicNames = host.nics.map((nic) => nic.name);
+  const nicLists = [
+    { setting: '[local] interfaces', rules: config.local.interfaces },
     ...config.pools.map(({ name, interfaces }) => ({
-      place: `the interfaces of pool "${name}"`,
+      setting: `the interfaces of pool "${name}"`,
       rules: interfaces ?? [],
     })),
   ];
-  const unmatched = lists.flatMap(({ place, rules }) =>
-    rules.filter((rule) => !matchesAny(rule, host.nics)).map((rule) => `"${rule}" in ${place}`),
+  const unmatched = nicLists.flatMap(({ setting, rules }) =>
+    rules.filter((rule) => !matchesAny(rule, host.nics)).map((rule) => `"${rule}" in ${setting}`),
   );
   return {
     title: 'Network',
     remarks: [
-      ...selectedNics(config, host, defaults, routes),
+      ...describeSelectedNics(config, host, defaults, routes),
       ...unmatched.map((rule) =>
-        warning(`${rule} matches no usable NIC; available: ${listed(known) || 'none'}.`),
+        warning(`${rule} matches no usable NIC; available: ${joinWithAnd(nicNames) || 'none'}.`),
       ),
-      ...sourceRouted(config, host, routes),
-      note(`${howAdded(config.local.prefix, host)}, and ${howLong(config.local.lifetimeMs)}`),
-      ...strangeListeners(config, host),
+      ...describeSourceRoutes(config, host, routes),
+      note(`${prefixText(config.local.prefix, host)}, and ${lifetimeText(config.local.lifetimeMs)}`),
+      ...checkListenAddresses(config, host),
     ],
   };
 }
 
 /** Reports listen addresses that this host does not have, as in a configuration copied from another host. */
-function strangeListeners({ metrics, gossip }: Config, { ownAddresses }: HostView): readonly Remark[] {
+function checkListenAddresses({ metrics, gossip }: Config, { ownAddresses }: HostView): readonly Remark[] {
   const remarks: Remark[] = [];
   const { listen } = metrics;
   if (listen !== undefined && !ownAddresses.has(listen.ip) && !isAnyOrLoopback(listen.ip))
     remarks.push(warning(`[metrics] listen uses ${listen.ip}, which is not an address of this host.`));
   const bind = gossip?.bind ?? [];
-  const own = [...ownAddresses.keys()].filter((ip) => !isAnyOrLoopback(ip));
-  if (bind.length === 0 || own.some((ip) => bind.some((prefix) => prefixContains(prefix, ip))))
+  const ownIps = [...ownAddresses.keys()].filter((ip) => !isAnyOrLoopback(ip));
+  if (bind.length === 0 || ownIps.some((ip) => bind.some((prefix) => prefixContains(prefix, ip))))
     return remarks;
-  const text = `lbd cannot start: this host has no address in ${listed(bind.map(formatPrefix))} ([gossip] bind).`;
+  const text = `lbd cannot start: this host has no address in ${joinWithAnd(bind.map(formatPrefix))} ([gossip] bind).`;
   return [...remarks, error(text)];
 }
 
@@ -88,12 +88,16 @@ function isAnyOrLoopback(ip: Ip): boolean {
   return ip === '::' || ip === '::1' || /^(?:0|127)\./.test(ip);
 }
 
-function sourceRouted(config: Config, host: HostView, routes: readonly KernelRoute[]): readonly Remark[] {
+function describeSourceRoutes(
+  config: Config,
+  host: HostView,
+  routes: readonly KernelRoute[],
+): readonly Remark[] {
   return sourceRouting(sourceRoutingSettings(config), host, routes).map((state) => {
     if (state.gateway === undefined) return warning(`${unknownGatewayText(state)}.`);
-    const from = listed(state.subnets.map(formatPrefix));
+    const sourceSubnets = joinWithAnd(state.subnets.map(formatPrefix));
     return note(
-      `Replies from ${from} are routed via ${state.gateway} on ${state.interface} (table ${state.table}).`,
+      `Replies from ${sourceSubnets} are routed via ${state.gateway} on ${state.interface} (table ${state.table}).`,
     );
   });
 }
@@ -103,7 +107,7 @@ function matchesAny(rule: string, nics: readonly Nic[]): boolean {
   return nics.some(({ name, subnets }) => matches({ names: [name], subnets }));
 }
 
-function selectedNics(
+function describeSelectedNics(
   config: Config,
   host: HostView,
   defaults: DefaultRoutes,
@@ -112,41 +116,42 @@ function selectedNics(
   if (host.nics.length === 0) {
     return [error('No NIC can carry layer 2 VIPs: this host has no Ethernet NIC with ARP.')];
   }
-  const isNamed = config.local.interfaces.length > 0;
+  const hasNicRules = config.local.interfaces.length > 0;
   return host.nics.flatMap((nic) => {
     const families = FAMILIES.filter((family) => host.selected[family].has(nic.ifIndex));
     const subnets = nic.subnets.filter((subnet) => families.includes(familyOf(subnet.network)));
     const [family] = families;
     if (family === undefined) return [];
     const hasDefault = families.some((each) => defaults[each]);
-    const hasMoved = families.some((each) => {
-      const now = withDefaultRoute(each, host.nics, routes);
-      return now.size > 0 && !now.has(nic.ifIndex);
+    const hasRouteMoved = families.some((each) => {
+      const defaultNics = withDefaultRoute(each, host.nics, routes);
+      return defaultNics.size > 0 && !defaultNics.has(nic.ifIndex);
     });
-    const byRoute = hasMoved ? 'had the default route first' : 'default route';
-    const why = isNamed
+    const routeReason = hasRouteMoved ? 'had the default route first' : 'default route';
+    const reason = hasNicRules
       ? 'selected by [local] interfaces'
       : hasDefault
-        ? byRoute
+        ? routeReason
         : 'this host has no default route';
     return [
       describeNic(
         nic,
         subnets,
         families.length === 1 ? `${FAMILY_NAMES[family]} layer 2 VIPs` : 'Layer 2 VIPs',
-        why,
+        reason,
       ),
     ];
   });
 }
 
-function describeNic(nic: Nic, subnets: Nic['subnets'], what: string, why: string): Remark {
-  if (subnets.length === 0) return warning(`${what} would use ${nic.name} (${why}), but it has no subnet.`);
-  const place = `${what} use ${nic.name} (${why}), in ${listed(subnets.map(formatPrefix))}`;
-  return nic.up ? note(`${place}.`) : warning(`${place}, but the NIC is down.`);
+function describeNic(nic: Nic, subnets: Nic['subnets'], vipKind: string, reason: string): Remark {
+  if (subnets.length === 0)
+    return warning(`${vipKind} would use ${nic.name} (${reason}), but it has no subnet.`);
+  const text = `${vipKind} use ${nic.name} (${reason}), in ${joinWithAnd(subnets.map(formatPrefix))}`;
+  return nic.up ? note(`${text}.`) : warning(`${text}, but the NIC is down.`);
 }
 
-function howAdded(prefix: Config['local']['prefix'], { isCiliumNode }: HostView): string {
+function prefixText(prefix: Config['local']['prefix'], { isCiliumNode }: HostView): string {
   if (prefix === 'host' && isCiliumNode === true)
     return 'They are added with the prefix length of their subnet (IPv4) or as /128';
   return prefix === 'host'
@@ -154,7 +159,7 @@ function howAdded(prefix: Config['local']['prefix'], { isCiliumNode }: HostView)
     : 'They are added with the prefix length of their subnet';
 }
 
-function howLong(lifetimeMs: number): string {
+function lifetimeText(lifetimeMs: number): string {
   if (lifetimeMs === 0) return 'never expire, even if lbd crashes.';
   return `expire ${formatDuration(lifetimeMs)} after lbd last renewed them.`;
 }
@@ -171,18 +176,21 @@ export function describePools(config: Config, host: HostView, speaksBgp = config
 }
 
 /** Warns about protected addresses in pools: IPs that the cluster or its hosts depend on. */
-export function describeNeeds({ pools }: Pick<Config, 'pools'>, needs: NeededAddresses): Section {
+export function describeProtectedAddresses(
+  { pools }: Pick<Config, 'pools'>,
+  protectedIps: NeededAddresses,
+): Section {
   const ledger = new Ledger(compilePools(pools), () => undefined);
   const usage = pools.map(({ name }) => ({ name, blocked: [] }));
-  const found = new NeedsInPools().named(usage, needs, ledger);
-  const remarks = found.flatMap(({ name, blocked }: Pick<PoolUsage, 'name' | 'blocked'>) => {
-    const shown = blocked.slice(0, MAX_NEEDED_SHOWN).map(({ reason }) => warning(`${name}: ${reason}.`));
-    const rest = blocked.length - shown.length;
-    return rest > 0
+  const poolUsages = new NeedsInPools().named(usage, protectedIps, ledger);
+  const remarks = poolUsages.flatMap(({ name, blocked }: Pick<PoolUsage, 'name' | 'blocked'>) => {
+    const shown = blocked.slice(0, MAX_PROTECTED_SHOWN).map(({ reason }) => warning(`${name}: ${reason}.`));
+    const omittedCount = blocked.length - shown.length;
+    return omittedCount > 0
       ? [
           ...shown,
           warning(
-            `${name}: ${rest} more ${rest === 1 ? 'address is' : 'addresses are'} used by the infrastructure.`,
+            `${name}: ${omittedCount} more ${omittedCount === 1 ? 'address is' : 'addresses are'} used by the infrastructure.`,
           ),
         ]
       : shown;
@@ -192,26 +200,28 @@ export function describeNeeds({ pools }: Pick<Config, 'pools'>, needs: NeededAdd
 }
 
 /** How clients reach routed VIPs. */
-const ROUTING = {
+const ROUTING_TEXTS = {
   bgp: 'advertised over BGP',
   external: 'with [virtual] external_routing',
   none: 'so it needs [bgp], or another way to route it and [virtual] external_routing = true',
 } as const;
-type Routing = keyof typeof ROUTING;
+type Routing = keyof typeof ROUTING_TEXTS;
 
 function describePool(pool: PoolConfig, host: HostView, routing: Routing): readonly Remark[] {
   const blocked = pool.ranges
     .flatMap((range) => blockedAddresses(range, host))
-    .filter(({ ip }) => includes(pool, ip));
+    .filter(({ ip }) => poolContains(pool, ip));
   const audience = describeAudience(pool.rules);
-  const asked = pool.autoAssign ? '' : ' Services must request this pool.';
-  const who = audience === undefined ? '' : ` The pool is only for ${audience}.`;
+  const requestNote = pool.autoAssign ? '' : ' Services must request this pool.';
+  const audienceNote = audience === undefined ? '' : ` The pool is only for ${audience}.`;
   if (pool.rules?.isOfHost) {
     const addresses = pool.ranges.map(({ first }) => first);
     return [
       addresses.length === 0
         ? warning(`${pool.name}: this host has no stable address on a selected NIC, so the pool is empty.`)
-        : note(`${pool.name}: Services share the host's own ${listed(addresses)}.${asked}${who}`),
+        : note(
+            `${pool.name}: Services share the host's own ${joinWithAnd(addresses)}.${requestNote}${audienceNote}`,
+          ),
     ];
   }
   const lacksNetwork = pool.ranges.length < pool.addresses.length;
@@ -221,30 +231,40 @@ function describePool(pool: PoolConfig, host: HostView, routing: Routing): reado
   const shown = blocked
     .slice(0, MAX_BLOCKED_SHOWN)
     .map(({ reason }) => note(`${pool.name}: skipped, because ${reason}.`));
-  const rest = blocked.length - shown.length;
+  const omittedCount = blocked.length - shown.length;
   return [
-    ...lines.map(({ severity, text }) => ({ severity, text: `${pool.name}: ${text}${asked}${who}` })),
+    ...lines.map(({ severity, text }) => ({
+      severity,
+      text: `${pool.name}: ${text}${requestNote}${audienceNote}`,
+    })),
     ...(lacksNetwork
       ? [warning(`${pool.name}: this host currently has no IPv6 prefix, so the pool has no IPv6 addresses.`)]
       : []),
     ...shown,
-    ...(rest > 0
-      ? [note(`${pool.name}: ${rest} more ${rest === 1 ? 'address is' : 'addresses are'} skipped.`)]
+    ...(omittedCount > 0
+      ? [
+          note(
+            `${pool.name}: ${omittedCount} more ${omittedCount === 1 ? 'address is' : 'addresses are'} skipped.`,
+          ),
+        ]
       : []),
   ];
 }
 
 function describeRange(text: string, parts: readonly RangePart[], routing: Routing): Remark {
-  const [only] = parts;
-  if (only !== undefined && parts.length === 1) {
-    const say = only.kind === 'local' || (only.kind === 'virtual' && routing !== 'none') ? note : warning;
-    return say(`${text} (${count(only)}) is ${fate(only, routing)}.`);
+  const [onlyPart] = parts;
+  if (onlyPart !== undefined && parts.length === 1) {
+    const toRemark =
+      onlyPart.kind === 'local' || (onlyPart.kind === 'virtual' && routing !== 'none') ? note : warning;
+    return toRemark(`${text} (${sizeText(onlyPart)}) is ${describeMode(onlyPart, routing)}.`);
   }
-  const pieces = parts.map((part) => `${formatRange(part.range)} (${count(part)}) is ${fate(part, routing)}`);
+  const pieces = parts.map(
+    (part) => `${formatRange(part.range)} (${sizeText(part)}) is ${describeMode(part, routing)}`,
+  );
   return warning(`${text} is split: ${pieces.join('; ')}.`);
 }
 
-function fate(part: RangePart, routing: Routing): string {
+function describeMode(part: RangePart, routing: Routing): string {
   switch (part.kind) {
     case 'local':
       return `layer 2, in ${formatPrefix(part.subnet)} on ${part.nic.name}${part.nic.up ? '' : ', which is down'}`;
@@ -253,13 +273,13 @@ function fate(part: RangePart, routing: Routing): string {
     case 'unusable':
       return `not served here: ${part.nic.name} has ${formatPrefix(part.subnet)}, but ${part.nic.why}`;
     case 'virtual':
-      return `routed: outside this host's subnets, ${ROUTING[routing]}`;
+      return `routed: outside this host's subnets, ${ROUTING_TEXTS[routing]}`;
     default:
       return part satisfies never;
   }
 }
 
-function count({ range }: RangePart): string {
+function sizeText({ range }: RangePart): string {
   const size = rangeSize(range);
   return `${formatCount(size)} ${size === 1n ? 'address' : 'addresses'}`;
 }
@@ -277,19 +297,23 @@ export function describeSysctls(
   const problems = plan.findings.flatMap((finding) =>
     finding.error === undefined ? [] : [error(`${finding.error}.`)],
   );
-  if (!config.arp.enforceSysctls) return { title, remarks: [...problems, ...leftAlone(plan)] };
-  const sets = [...writes].map(([name, { value }]) => {
-    const obstacle = locked.get(name);
-    if (obstacle !== undefined) return error(`lbd cannot set ${name} to ${value}: ${obstacle}.`);
-    const now = plan.findings.find((finding) => sysctlName(finding) === name)?.effective;
-    return note(`lbd will set ${name} to ${value}${now === undefined ? '' : ` (currently ${now})`}.`);
+  if (!config.arp.enforceSysctls) return { title, remarks: [...problems, ...describeUnenforced(plan)] };
+  const writeRemarks = [...writes].map(([name, { value }]) => {
+    const lockReason = locked.get(name);
+    if (lockReason !== undefined) return error(`lbd cannot set ${name} to ${value}: ${lockReason}.`);
+    const current = plan.findings.find((finding) => sysctlName(finding) === name)?.effective;
+    return note(`lbd will set ${name} to ${value}${current === undefined ? '' : ` (currently ${current})`}.`);
   });
-  const kept = plan.findings.filter((finding) => isAsExpected(finding) && !writes.has(sysctlName(finding)));
-  const keeps = kept.map((finding) => note(`${sysctlName(finding)} is ${finding.effective}, as required.`));
-  return { title, remarks: [...problems, ...sets, ...keeps] };
+  const alreadySet = plan.findings.filter(
+    (finding) => isAsExpected(finding) && !writes.has(sysctlName(finding)),
+  );
+  const alreadySetNotes = alreadySet.map((finding) =>
+    note(`${sysctlName(finding)} is ${finding.effective}, as required.`),
+  );
+  return { title, remarks: [...problems, ...writeRemarks, ...alreadySetNotes] };
 }
 
-function leftAlone(plan: SysctlPlan): readonly Remark[] {
+function describeUnenforced(plan: SysctlPlan): readonly Remark[] {
   return plan.findings
     .filter((finding) => finding.error === undefined)
     .map((finding) => {
@@ -302,7 +326,7 @@ function leftAlone(plan: SysctlPlan): readonly Remark[] {
     });
 }
 
-function listed(texts: readonly string[]): string {
+function joinWithAnd(texts: readonly string[]): string {
   if (texts.length < 2) return texts.join('');
   return `${texts.slice(0, -1).join(', ')} and ${texts.at(-1)}`;
 }

@@ -30,40 +30,40 @@ import type { ModuleState } from '../../sys/kernel-module.ts';
 import { error, note, type Remark, type Section, warning } from './check-report.ts';
 
 /** Reports which interface carries this host's routed VIPs. Empty if no pool is routed here. */
-export function describeVirtual(
+export function describeRouted(
   config: Config,
   host: HostView,
   links: Iterable<Link>,
-  module: (type: VirtualLinkType) => ModuleState,
+  moduleStateOf: (type: VirtualLinkType) => ModuleState,
   isCalicoNode = false,
 ): Section {
   const title = 'Routed VIPs';
-  const isNeeded = config.pools.some(({ ranges }) =>
+  const hasRoutedPool = config.pools.some(({ ranges }) =>
     ranges.some((range) => placeRange(range, host).some(({ kind }) => kind === 'virtual')),
   );
-  if (!isNeeded) return { title, remarks: [] };
+  if (!hasRoutedPool) return { title, remarks: [] };
   const { interface: configured, isNamed: isConfigured = false, type } = config.virtual;
-  const all = [...links];
-  const hasCalico = isCalicoNode || all.some(isCalicoLink);
+  const allLinks = [...links];
+  const hasCalico = isCalicoNode || allLinks.some(isCalicoLink);
   const name = chooseVirtualName({
     configured,
     isConfigured,
-    links: all,
+    links: allLinks,
     remembered: undefined,
     hasCalico,
   });
-  const link = all.find((each) => each.name === name);
+  const link = allLinks.find((each) => each.name === name);
   if (link !== undefined && !isVirtualLink(link))
     return { title, remarks: [error(`${strangerReason(link)}.`)] };
-  const remark = link === undefined ? describeNewLink(name, type, module) : describeLink(link, type);
+  const remark = link === undefined ? describeNewLink(name, type, moduleStateOf) : describeLink(link, type);
   const risk = hasCalico ? calicoWarning(name, isConfigured, false) : undefined;
   return { title, remarks: risk === undefined ? [remark] : [remark, warning(`${risk}.`)] };
 }
 
 function describeLink({ name, kind }: Link, type: Config['virtual']['type']): Remark {
   if (type === 'auto') {
-    const why = kind === 'bridge' ? `: ${WHY_BRIDGE}` : '';
-    return note(`They use ${name}, a ${kind} interface that lbd created${why}.`);
+    const reason = kind === 'bridge' ? `: ${WHY_BRIDGE}` : '';
+    return note(`They use ${name}, a ${kind} interface that lbd created${reason}.`);
   }
   if (type === kind) return note(`They use ${name}, a ${kind} interface that lbd created.`);
   return note(`They use ${name}, a ${kind} interface that lbd will replace with a ${type}.`);
@@ -72,65 +72,67 @@ function describeLink({ name, kind }: Link, type: Config['virtual']['type']): Re
 function describeNewLink(
   name: string,
   type: Config['virtual']['type'],
-  module: (type: VirtualLinkType) => ModuleState,
+  moduleStateOf: (type: VirtualLinkType) => ModuleState,
 ): Remark {
-  const wanted = type === 'auto' ? 'dummy' : type;
-  if (module(wanted) !== 'missing')
-    return note(`They use ${name}, a ${wanted} interface that lbd creates when needed.`);
-  const missing = `the kernel has no ${wanted} module`;
-  if (type !== 'auto') return error(`lbd cannot create ${name}: ${missing}; ${loadModule(wanted)}.`);
-  if (module('bridge') === 'missing') {
+  const linkType = type === 'auto' ? 'dummy' : type;
+  if (moduleStateOf(linkType) !== 'missing')
+    return note(`They use ${name}, a ${linkType} interface that lbd creates when needed.`);
+  const missingText = `the kernel has no ${linkType} module`;
+  if (type !== 'auto') return error(`lbd cannot create ${name}: ${missingText}; ${loadModule(linkType)}.`);
+  if (moduleStateOf('bridge') === 'missing') {
     return error(
       `lbd cannot create ${name}: the kernel has no dummy or bridge module; ${loadModule('dummy')}.`,
     );
   }
   return note(
-    `They use ${name}, a bridge without ports, because ${missing}. To use a dummy, ${loadModule(wanted)}.`,
+    `They use ${name}, a bridge without ports, because ${missingText}. To use a dummy, ${loadModule(linkType)}.`,
   );
 }
 
 /** The maximum number of aggregates listed for each kind of remark. */
-const AGGREGATES_SHOWN = 5;
+const MAX_AGGREGATES_SHOWN = 5;
 
 /** Reports aggregates that lbd cannot advertise as one route, and those that contain excluded addresses. */
 export function describeAggregates(
   config: Pick<Config, 'pools'>,
   host: HostView,
-  needed: readonly NeededAddress[],
+  protectedIps: readonly NeededAddress[],
 ): Section {
-  const places = new AddressClassifier();
-  places.setPools(config.pools);
-  places.update(host, [], 0 as Instant, needed);
+  const classifier = new AddressClassifier();
+  classifier.setPools(config.pools);
+  classifier.update(host, [], 0 as Instant, protectedIps);
   /** Reasons why an aggregate is split: it covers an address in use, or addresses outside all pools. */
-  const harmed = new Set<string>();
-  const wide = new Set<string>();
-  const excluding = new Set<string>();
-  const notable = [
+  const splitByAddressInUse = new Set<string>();
+  const splitByPoolGap = new Set<string>();
+  const withExclusions = new Set<string>();
+  const notableIps = [
     ...host.ownAddresses.keys(),
     ...host.gateways,
-    ...needed.map(({ prefix }) => prefix.network),
+    ...protectedIps.map(({ prefix }) => prefix.network),
   ];
   for (const pool of config.pools) {
-    for (const ip of samplesOf(pool, notable)) {
-      const place = places.of(ip);
-      if (place === undefined) continue;
-      const { route, fault, aggregate } = place;
-      if (fault !== undefined) (fault.endsWith(IN_NO_POOL) ? wide : harmed).add(fault);
+    for (const ip of samplesOf(pool, notableIps)) {
+      const placement = classifier.of(ip);
+      if (placement === undefined) continue;
+      const { route, fault, aggregate } = placement;
+      if (fault !== undefined) (fault.endsWith(IN_NO_POOL) ? splitByPoolGap : splitByAddressInUse).add(fault);
       else if (aggregate !== undefined && hasExcluded(route, config.pools))
-        excluding.add(`${formatPrefix(route)} of pool "${pool.name}"`);
+        withExclusions.add(`${formatPrefix(route)} of pool "${pool.name}"`);
     }
   }
-  const shown = (found: ReadonlySet<string>) => [...found].slice(0, AGGREGATES_SHOWN);
+  const firstFew = (texts: ReadonlySet<string>) => [...texts].slice(0, MAX_AGGREGATES_SHOWN);
   const remarks = [
-    ...shown(harmed).map((why) => warning(`${ONLY_PARTS} ${why}. A longer aggregate prefix may avoid that.`)),
-    ...shown(wide).map((why) => note(`${ONLY_PARTS} ${why}. ${HOW_WHOLE}`)),
-    ...(excluding.size === 0 ? [] : [note(excludedText(shown(excluding)))]),
+    ...firstFew(splitByAddressInUse).map((reason) =>
+      warning(`${SPLIT_INTRO} ${reason}. A longer aggregate prefix may avoid that.`),
+    ),
+    ...firstFew(splitByPoolGap).map((reason) => note(`${SPLIT_INTRO} ${reason}. ${ONE_ROUTE_HINT}`)),
+    ...(withExclusions.size === 0 ? [] : [note(excludedText(firstFew(withExclusions)))]),
   ];
   return { title: 'Aggregates', remarks };
 }
 
-const ONLY_PARTS = 'lbd advertises more specific routes, because';
-const HOW_WHOLE =
+const SPLIT_INTRO = 'lbd advertises more specific routes, because';
+const ONE_ROUTE_HINT =
   'To advertise one route, put the whole aggregate in "addresses", and the addresses that Services must not get in "exclude".';
 
 function excludedText(aggregates: readonly string[]): string {
@@ -141,24 +143,24 @@ function excludedText(aggregates: readonly string[]): string {
 }
 
 /** Picks one pool address from each aggregate worth checking: at both ends of each range, and around each notable IP. */
-function samplesOf({ ranges, aggregate }: PoolConfig, notable: readonly Ip[]): readonly Ip[] {
+function samplesOf({ ranges, aggregate }: PoolConfig, notableIps: readonly Ip[]): readonly Ip[] {
   return ranges.flatMap((range) => {
     const length = aggregate[familyOf(range.first)];
     if (length === undefined) return [];
-    const near = notable.flatMap((ip) => {
+    const nearNotable = notableIps.flatMap((ip) => {
       if (familyOf(ip) !== familyOf(range.first)) return [];
       const { first, last } = prefixRange(prefixOf(ip, length));
       if (!rangesOverlap({ first, last }, range)) return [];
       return [compareIps(first, range.first) > 0 ? first : range.first];
     });
-    return [...new Set([range.first, range.last, ...near])];
+    return [...new Set([range.first, range.last, ...nearNotable])];
   });
 }
 
 /** True if a pool excludes addresses inside the aggregate, other than special ones such as the broadcast address. */
 function hasExcluded(aggregate: Prefix, pools: readonly PoolConfig[]): boolean {
-  const whole = prefixRange(aggregate);
+  const aggregateRange = prefixRange(aggregate);
   const isSpecial = ({ first, last }: IpRange) => first === last && meaningIn(aggregate, first) !== undefined;
   const excluded = pools.flatMap(({ rules }) => rules?.exclude ?? []);
-  return excluded.some((range) => rangesOverlap(range, whole) && !isSpecial(range));
+  return excluded.some((range) => rangesOverlap(range, aggregateRange) && !isSpecial(range));
 }

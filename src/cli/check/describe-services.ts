@@ -30,7 +30,7 @@ export type ClusterView = ClusterReport & {
   readonly links?: readonly Link[];
   /** This host's record of the Services' former VIPs. */
   readonly lookups?: Pick<AllocationInput, 'former' | 'releaseOf' | 'wantsOtherPool'>;
-  readonly needs?: NeededAddresses;
+  readonly protectedIps?: NeededAddresses;
 };
 
 /** Reports what the configuration would do to the cluster's Services, by a dry run of the allocator. */
@@ -38,19 +38,19 @@ export function describeServices(config: Config, view: ClusterView): Section {
   const { loadBalancerClass, compat } = config.kubernetes;
   const services = view.services.flatMap(({ service }) => service ?? []);
   // Collect known VIPs, because kubelet may mistake one for a host IP and list it in the Node.
-  const known = services.flatMap(({ key, uid }) => {
+  const knownVips = services.flatMap(({ key, uid }) => {
     const former = view.lookups?.former?.of(key);
     return former?.uid === uid ? former.addresses : [];
   });
-  const hostOf = hostLookup(view.nodes, new Set(known));
+  const hostOf = hostLookup(view.nodes, new Set(knownVips));
   // The dry run sends no probes, so it detects no conflicting host and never changes the record of former VIPs.
   const provenance = new Provenance(
     () => ({ of: (key) => view.lookups?.former?.of(key), disown: () => {} }),
     () => false,
   );
   // The Services' statuses record the pool ranges that are currently in effect.
-  const recorded = services.flatMap((service) => recordedSource(service).spans);
-  const ranges = new FormerRanges(config.pools, { current: recorded, former: [] });
+  const recordedRanges = services.flatMap((service) => recordedSource(service).spans);
+  const ranges = new FormerRanges(config.pools, { current: recordedRanges, former: [] });
   const { allocations, leftAlone } = allocate({
     formerPoolOf: (ip) => ranges.spanOf(ip)?.pool,
     pools: config.pools,
@@ -58,35 +58,35 @@ export function describeServices(config: Config, view: ClusterView): Section {
     loadBalancerClass,
     compat,
     namespaces: view.namespaces,
-    verdict: (ip) => verdictOn(ip, hostOf, view.host),
+    verdict: (ip) => availabilityOf(ip, hostOf, view.host),
     hostOf,
     isOthers: (service, ip) => provenance.isOthers(service, ip),
-    ofHost: ownLookup(config.pools, view.links ?? []),
-    needOf: (...asked) => view.needs?.of(...asked),
+    ofHost: hostAddressLookup(config.pools, view.links ?? []),
+    needOf: (...args) => view.protectedIps?.of(...args),
     ...view.lookups,
     probeAheadCount: 0,
   });
   const byKey = new Map(services.map((service) => [service.key, service]));
-  const found = allocations.flatMap((allocation) => {
+  const outcomes = allocations.flatMap((allocation) => {
     const service = byKey.get(allocation.service);
     if (service === undefined) return undefined;
-    const isPlain = allocation.kind === 'settled' && allocation.unmet === undefined;
-    const ofPools =
+    const isUnchanged = allocation.kind === 'settled' && allocation.unmet === undefined;
+    const poolRemark =
       allocation.kind === 'settled'
         ? describePoolChange(service, allocation.addresses, ranges, config)
         : undefined;
     const remark = describeAllocation(allocation, service, view.host);
-    return ofPools === undefined ? remark : isPlain ? ofPools : [ofPools, remark];
+    return poolRemark === undefined ? remark : isUnchanged ? poolRemark : [poolRemark, remark];
   });
-  const kept = found.filter((remark) => remark === 'kept').length;
-  const notable = found.filter((remark) => remark !== undefined && remark !== 'kept');
+  const keptCount = outcomes.filter((remark) => remark === 'kept').length;
+  const allRemarks = outcomes.filter((remark) => remark !== undefined && remark !== 'kept');
   const remarks = [
-    ...(kept === 0 ? [] : [note(kept === 1 ? '1 keeps its VIP' : `${kept} keep their VIPs`)]),
-    ...limited(notable.filter(({ severity }) => severity === 'note')),
-    ...limited(notable.filter(({ severity }) => severity === 'warning')),
-    ...describeLeftAlone(leftAlone, config),
+    ...(keptCount === 0 ? [] : [note(keptCount === 1 ? '1 keeps its VIP' : `${keptCount} keep their VIPs`)]),
+    ...truncateRemarks(allRemarks.filter(({ severity }) => severity === 'note')),
+    ...truncateRemarks(allRemarks.filter(({ severity }) => severity === 'warning')),
+    ...describeIgnored(leftAlone, config),
     ...describeSpread(services, config, view.host),
-    ...limited(view.services.flatMap(describeFinalizers)),
+    ...truncateRemarks(view.services.flatMap(describeFinalizers)),
   ];
   return {
     title: 'Services',
@@ -95,31 +95,31 @@ export function describeServices(config: Config, view: ClusterView): Section {
 }
 
 /** Returns a lookup that says which Node has an IP, as a reason not to allocate it. `vips` are exempt. */
-function hostLookup(nodes: readonly Node[], ofServices: ReadonlySet<Ip>): (ip: Ip) => string | undefined {
+function hostLookup(nodes: readonly Node[], vips: ReadonlySet<Ip>): (ip: Ip) => string | undefined {
   const owners = new Map(
     nodes.flatMap(({ name, internalIps, externalIps }) =>
-      [...internalIps, ...externalIps].filter((ip) => !ofServices.has(ip)).map((ip) => [ip, name] as const),
+      [...internalIps, ...externalIps].filter((ip) => !vips.has(ip)).map((ip) => [ip, name] as const),
     ),
   );
   return (ip) => (owners.has(ip) ? `${ip} is an address of the Node ${owners.get(ip)}` : undefined);
 }
 
 /** Decides whether a Service may share the host's IP. The dry run does not check whether a program or pod already uses the port. */
-function ownLookup(pools: Config['pools'], links: readonly Link[]): HostAddressLookup {
-  const own = hostPoolOf(pools)?.ranges.map(({ first }) => first) ?? [];
+function hostAddressLookup(pools: Config['pools'], links: readonly Link[]): HostAddressLookup {
+  const hostIps = hostPoolOf(pools)?.ranges.map(({ first }) => first) ?? [];
   return {
-    isGiven: (service, ip) => own.includes(ip) || hasHostAddress(service),
+    isGiven: (service, ip) => hostIps.includes(ip) || hasHostAddress(service),
     judge: (service, ip) => {
       const port = service.ports.find(reservedPort);
-      const ofCilium = hasHostAddress(service) ? undefined : ciliumObjection(hostPoolOf(pools), links);
-      const reason = ofCilium ?? (port && portRefusal(port, ip, reservedPort(port) ?? ''));
+      const ciliumReason = hasHostAddress(service) ? undefined : ciliumObjection(hostPoolOf(pools), links);
+      const reason = ciliumReason ?? (port && portRefusal(port, ip, reservedPort(port) ?? ''));
       return reason === undefined ? { kind: 'usable' } : { kind: 'blocked', reason };
     },
   };
 }
 
 /** Decides whether an IP can be allocated. The dry run sends no ARP probe, so another machine may still be using it. */
-function verdictOn(
+function availabilityOf(
   ip: Ip,
   hostOf: (ip: Ip) => string | undefined,
   host: HostView | undefined,
@@ -136,32 +136,35 @@ function describeAllocation(
   host: HostView | undefined,
 ): Remark | 'kept' {
   const { key } = service;
-  const had = service.ingress.flatMap(({ ip }) => (ip === undefined ? [] : (parseIp(ip) ?? [])));
+  const currentVips = service.ingress.flatMap(({ ip }) => (ip === undefined ? [] : (parseIp(ip) ?? [])));
   switch (allocation.kind) {
     case 'release':
       return note(`${key} ${allocation.explain}`);
     case 'refused': {
-      const lost = had.filter((ip) => allocation.stale.includes(ip));
-      const effect = lost.length === 0 ? 'get no VIP' : `lose ${lost.join(', ')}`;
+      const lostVips = currentVips.filter((ip) => allocation.stale.includes(ip));
+      const effect = lostVips.length === 0 ? 'get no VIP' : `lose ${lostVips.join(', ')}`;
       return warning(`${key} would ${effect}: ${allocation.reason}`);
     }
     case 'settled': {
       const { unmet, foreign, addresses } = allocation;
-      const kept = `${key} keeps ${addresses.join(', ')}`;
-      if (unmet !== undefined) return warning(`${kept}, but: ${unmet.reason}`);
-      const homeless = addresses.filter((ip) => foreign.includes(ip));
-      if (homeless.length === 0) return 'kept';
-      const text = `${key} keeps ${homeless.join(', ')}, which is no longer in a pool`;
-      const isStranded = host !== undefined && homeless.some((ip) => !isLocal(ip, host));
-      return isStranded ? warning(`${text}: no NIC of this host is in its subnet`) : note(text);
+      const keepsText = `${key} keeps ${addresses.join(', ')}`;
+      if (unmet !== undefined) return warning(`${keepsText}, but: ${unmet.reason}`);
+      const outsidePools = addresses.filter((ip) => foreign.includes(ip));
+      if (outsidePools.length === 0) return 'kept';
+      const text = `${key} keeps ${outsidePools.join(', ')}, which is no longer in a pool`;
+      const isUnreachable = host !== undefined && outsidePools.some((ip) => !isLayer2(ip, host));
+      return isUnreachable ? warning(`${text}: no NIC of this host is in its subnet`) : note(text);
     }
     default: {
-      const lost = had.filter((ip) => !allocation.addresses.includes(ip));
-      if (lost.length > 0) return warning(`${key} would lose ${lost.join(', ')} (${allocation.explain})`);
+      const lostVips = currentVips.filter((ip) => !allocation.addresses.includes(ip));
+      if (lostVips.length > 0)
+        return warning(`${key} would lose ${lostVips.join(', ')} (${allocation.explain})`);
       const isLeasing = allocation.kind === 'probing' && allocation.lease !== undefined;
-      if (!isLeasing && allocation.addresses.every((ip) => had.includes(ip))) return 'kept';
-      const which = `a VIP from pool "${allocation.pool}"`;
-      return note(had.length === 0 ? `${key} would get ${which}` : `${key} would also get ${which}`);
+      if (!isLeasing && allocation.addresses.every((ip) => currentVips.includes(ip))) return 'kept';
+      const vipText = `a VIP from pool "${allocation.pool}"`;
+      return note(
+        currentVips.length === 0 ? `${key} would get ${vipText}` : `${key} would also get ${vipText}`,
+      );
     }
   }
 }
@@ -173,45 +176,47 @@ function describePoolChange(
   ranges: FormerRanges,
   { pools }: Config,
 ): Remark | undefined {
-  const named = (name: string | undefined) => pools.find((pool) => pool.name === name);
+  const poolNamed = (name: string | undefined) => pools.find((pool) => pool.name === name);
   const remarks = addresses.flatMap((ip) => {
-    const [before, now] = [recordOf(service, ip)?.pool, named(ranges.spanOf(ip)?.pool)];
-    const kept = `${service.key} keeps ${ip}`;
-    if (before === undefined) return [];
-    if (now === undefined)
+    const [oldPool, newPool] = [recordOf(service, ip)?.pool, poolNamed(ranges.spanOf(ip)?.pool)];
+    const keepsText = `${service.key} keeps ${ip}`;
+    if (oldPool === undefined) return [];
+    if (newPool === undefined)
       return warning(
-        `${kept}, but would lose the settings of pool "${before}", which is removed, and may become unreachable: keep the pool until "lbctl reassign" has renumbered its Services`,
+        `${keepsText}, but would lose the settings of pool "${oldPool}", which is removed, and may become unreachable: keep the pool until "lbctl reassign" has renumbered its Services`,
       );
-    if (now.name !== before && !ranges.isRenamed(before, now.name))
+    if (newPool.name !== oldPool && !ranges.isRenamed(oldPool, newPool.name))
       return warning(
-        `${kept}, but would lose the settings of pool "${before}": it is in pool "${now.name}" now`,
+        `${keepsText}, but would lose the settings of pool "${oldPool}": it is in pool "${newPool.name}" now`,
       );
-    if (now.ranges.some((range) => rangeContains(range, ip))) return [];
-    return note(`${kept}, which is no longer in pool "${now.name}", and is served with that pool's settings`);
+    if (newPool.ranges.some((range) => rangeContains(range, ip))) return [];
+    return note(
+      `${keepsText}, which is no longer in pool "${newPool.name}", and is served with that pool's settings`,
+    );
   });
   return remarks.find(({ severity }) => severity === 'warning') ?? remarks[0];
 }
 
-function isLocal(ip: Ip, host: HostView): boolean {
+function isLayer2(ip: Ip, host: HostView): boolean {
   return placeRange({ first: ip, last: ip }, host).every(({ kind }) => kind === 'local');
 }
 
 /** Reports the Services that lbd would ignore. Those meant for another load balancer are only counted. */
-function describeLeftAlone(all: readonly LeftAlone[], { kubernetes }: Config): readonly Remark[] {
-  const reasons = Map.groupBy(all.filter(isDeliberate), ({ service }) => {
+function describeIgnored(ignored: readonly LeftAlone[], { kubernetes }: Config): readonly Remark[] {
+  const reasons = Map.groupBy(ignored.filter(isDeliberate), ({ service }) => {
     const { loadBalancerClass: name } = service;
-    const ignoring = ignoringAnnotation(service, kubernetes);
-    return ignoring ?? (name === undefined ? 'no class' : `class ${name}`);
+    const annotation = ignoringAnnotation(service, kubernetes);
+    return annotation ?? (name === undefined ? 'no class' : `class ${name}`);
   });
   // `describeFinalizers()` reports the Services that are being deleted.
-  const leftovers = all.filter((left) => !isDeliberate(left) && left.cause !== 'deleting');
+  const unexpected = ignored.filter((entry) => !isDeliberate(entry) && entry.cause !== 'deleting');
   return [
-    ...limited(
-      leftovers.map((left) =>
-        warning(`${left.service.key} would be ignored: ${inOneLine(leftAloneWords(left, kubernetes))}`),
+    ...truncateRemarks(
+      unexpected.map((entry) =>
+        warning(`${entry.service.key} would be ignored: ${inOneLine(leftAloneWords(entry, kubernetes))}`),
       ),
     ),
-    ...limited(
+    ...truncateRemarks(
       [...reasons].map(([reason, { length }]) => note(`${length} with ${reason}, which lbd does not serve`)),
     ),
   ];
@@ -224,13 +229,13 @@ function describeSpread(
   host: HostView | undefined,
 ): readonly Remark[] {
   if (host === undefined) return [];
-  const uses = services.flatMap(({ key, ingress }) =>
+  const vipUses = services.flatMap(({ key, ingress }) =>
     ingress.flatMap(({ ip: text = '' }) => {
       const ip = parseIp(text);
-      return ip === undefined || !isLocal(ip, host) ? [] : [{ ip, key }];
+      return ip === undefined || !isLayer2(ip, host) ? [] : [{ ip, key }];
     }),
   );
-  const addresses = [...Map.groupBy(uses, ({ ip }) => ip)].map(([ip, users]) => ({
+  const addresses = [...Map.groupBy(vipUses, ({ ip }) => ip)].map(([ip, users]) => ({
     ip,
     kind: 'local' as const,
     services: users.map(({ key }) => key),
@@ -241,13 +246,18 @@ function describeSpread(
 
 function describeFinalizers({ key, service, foreignFinalizers }: ListedService): readonly Remark[] {
   const [namespace = '', name = ''] = key.split('/');
-  const words = finalizerWords({ namespace, name, deleting: service?.deleting === true, foreignFinalizers });
-  return words === undefined ? [] : [warning(`${key}: ${inOneLine(words)}`)];
+  const message = finalizerWords({
+    namespace,
+    name,
+    deleting: service?.deleting === true,
+    foreignFinalizers,
+  });
+  return message === undefined ? [] : [warning(`${key}: ${inOneLine(message)}`)];
 }
 
-function limited(remarks: readonly Remark[]): readonly Remark[] {
+function truncateRemarks(remarks: readonly Remark[]): readonly Remark[] {
   const [first] = remarks;
-  const rest = remarks.length - MAX_SHOWN;
-  if (first === undefined || rest <= 0) return remarks;
-  return [...remarks.slice(0, MAX_SHOWN), { ...first, text: `and ${rest} more like these` }];
+  const omittedCount = remarks.length - MAX_SHOWN;
+  if (first === undefined || omittedCount <= 0) return remarks;
+  return [...remarks.slice(0, MAX_SHOWN), { ...first, text: `and ${omittedCount} more like these` }];
 }

@@ -41,19 +41,19 @@ export async function observeHost(config: Config): Promise<ObservedHost | string
     const managedAddresses = new ManagedAddresses({ file, logger: SILENT_LOGGER });
     const isOurs = (address: KernelAddress) => managedAddresses.isOurs(address);
     const { links, addresses, routes } = await rtnetlink.start();
-    const facts = { links: [...links.values()], addresses: [...addresses.values()], routes };
+    const kernelState = { links: [...links.values()], addresses: [...addresses.values()], routes };
     const record = new SubnetRecord({ directory: config.state.directory, logger: SILENT_LOGGER });
     const { chosen = {} } = record.load(bootTimeMs());
     const hadCilium = isCiliumRecorded(config.state.directory);
-    const host = viewHost(facts, { ...nicRules(config), chosen, hadCilium }, isOurs);
+    const host = viewHost(kernelState, { ...nicRules(config), chosen, hadCilium }, isOurs);
     const hasDefault = (family: Family) =>
       routes.some((route) => route.family === family && route.destination.length === 0);
     const defaults = { v4: hasDefault('v4'), v6: hasDefault('v6') };
     const neighbours = config.bgp === undefined ? ok([]) : await readNeighbours();
-    const routers = routersOf(neighbours.ok ? neighbours.value : [], facts.links);
-    const seen = hostSeen({ name: config.host.name, facts, isOurs, routers });
-    const network = presentNetwork(host, facts.addresses);
-    return { ...facts, host, defaults, network, seen, neighbours };
+    const routers = routersOf(neighbours.ok ? neighbours.value : [], kernelState.links);
+    const seen = hostSeen({ name: config.host.name, facts: kernelState, isOurs, routers });
+    const network = presentNetwork(host, kernelState.addresses);
+    return { ...kernelState, host, defaults, network, seen, neighbours };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
     return errorText(error);

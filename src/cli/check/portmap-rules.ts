@@ -12,27 +12,30 @@ type Condition = (destination: Destination) => boolean;
 type Rule = {
   readonly conditions: readonly Condition[];
   /** True if the rule also matches on something other than the destination, such as the source IP. */
-  readonly hasOthers: boolean;
+  readonly hasOtherConditions: boolean;
   readonly jump: string | undefined;
   readonly stop: string | undefined;
   readonly pod: string | undefined;
 };
 
-export type PortmapRules = { readonly entry: string; readonly chains: ReadonlyMap<string, readonly Rule[]> };
+export type PortmapRules = {
+  readonly entryChain: string;
+  readonly chains: ReadonlyMap<string, readonly Rule[]>;
+};
 
 /** How `iptables-save` and `nft list` print the parts of a rule. */
 const SYNTAX = {
   iptables: {
-    entry: 'CNI-HOSTPORT-DNAT',
-    noise: /--comment (?:"(?:[^"\\]|\\.)*"|\S+)|(?<!\S)-m \S+/g,
+    entryChain: 'CNI-HOSTPORT-DNAT',
+    ignored: /--comment (?:"(?:[^"\\]|\\.)*"|\S+)|(?<!\S)-m \S+/g,
     ip: /(?<not>! )?(?<!\S)(?:-d|--dst-range|--match-set(?= \S+ dst)) (?<list>\S+)/g,
     port: /(?<not>! )?--dports? (?<list>\S+)/g,
     protocol: /(?<not>! )?(?<!\S)-p (?<list>\S+)/g,
     action: /(?<!\S)-j (?:(?<stop>RETURN|ACCEPT)|DNAT --to-destination (?<pod>\S+)|(?<jump>\S+))/,
   },
   nftables: {
-    entry: 'prerouting',
-    noise: /comment "[^"]*"|counter packets \d+ bytes \d+/g,
+    entryChain: 'prerouting',
+    ignored: /comment "[^"]*"|counter packets \d+ bytes \d+/g,
     ip: /\bip6? daddr (?<not>!= )?(?<list>\{[^}]*\}|\S+)/g,
     port: /\bdport (?<not>!= )?(?<list>\{[^}]*\}|\S+)/g,
     protocol: /\b(?<list>tcp|udp|sctp)\b/g,
@@ -57,28 +60,30 @@ export function parsePortmapRules(backend: Backend, listing: string): PortmapRul
     rules.push(parseRule(backend, text));
   }
   const hasPod = chains.values().some((rules) => rules.some(({ pod }) => pod !== undefined));
-  return hasPod ? { entry: SYNTAX[backend].entry, chains } : undefined;
+  return hasPod ? { entryChain: SYNTAX[backend].entryChain, chains } : undefined;
 }
 
 function parseRule(backend: Backend, text: string): Rule {
   const syntax = SYNTAX[backend];
-  let rest = text.replaceAll(syntax.noise, '');
-  const { jump, stop, pod } = syntax.action.exec(rest)?.groups ?? {};
-  rest = rest.replace(syntax.action, '');
+  let unparsed = text.replaceAll(syntax.ignored, '');
+  const { jump, stop, pod } = syntax.action.exec(unparsed)?.groups ?? {};
+  unparsed = unparsed.replace(syntax.action, '');
   const conditions: Condition[] = [];
   for (const field of ['ip', 'port', 'protocol'] as const) {
-    for (const { groups: { not, list = '' } = {} } of rest.matchAll(syntax[field])) {
-      const values = (list.match(/[^{}, ]+/g) ?? []).map(VALUES[field]);
+    for (const { groups: { not, list = '' } = {} } of unparsed.matchAll(syntax[field])) {
+      const values = (list.match(/[^{}, ]+/g) ?? []).map(CONDITION_PARSERS[field]);
       // The listing omits the members of a named set. An administrator restricted the rule with it, so assume no match.
       const isKnown = !values.includes(undefined);
-      conditions.push((to) => isKnown && values.some((is) => is?.(to)) === (not === undefined));
+      conditions.push(
+        (destination) => isKnown && values.some((matches) => matches?.(destination)) === (not === undefined),
+      );
     }
-    rest = rest.replaceAll(syntax[field], '');
+    unparsed = unparsed.replaceAll(syntax[field], '');
   }
-  return { conditions, hasOthers: rest.trim() !== '', jump, stop, pod };
+  return { conditions, hasOtherConditions: unparsed.trim() !== '', jump, stop, pod };
 }
 
-const VALUES: Readonly<Record<keyof Destination, (text: string) => Condition | undefined>> = {
+const CONDITION_PARSERS: Readonly<Record<keyof Destination, (text: string) => Condition | undefined>> = {
   ip: (text) => {
     const range = parseRange(text);
     return range.ok ? ({ ip }) => rangeContains(range.value, ip) : undefined;
@@ -94,20 +99,20 @@ const VALUES: Readonly<Record<keyof Destination, (text: string) => Condition | u
 };
 
 /** Returns the pod IP and port to which portmap redirects packets for this destination, for at least some clients. */
-export function podFor({ entry, chains }: PortmapRules, destination: Destination): string | undefined {
+export function podFor({ entryChain, chains }: PortmapRules, destination: Destination): string | undefined {
   const visited = new Set<string>();
   const walk = (chain: string): { readonly pod?: string } | undefined => {
     if (visited.has(chain)) return undefined;
     visited.add(chain);
-    for (const { conditions, hasOthers, jump, stop, pod } of chains.get(chain) ?? []) {
-      if (!conditions.every((holds) => holds(destination))) continue;
+    for (const { conditions, hasOtherConditions, jump, stop, pod } of chains.get(chain) ?? []) {
+      if (!conditions.every((matches) => matches(destination))) continue;
       if (pod !== undefined) return { pod };
       // An exception that covers only some clients does not stop the trace, because the other clients are still captured.
-      if (stop !== undefined && !hasOthers) return stop.toLowerCase() === 'accept' ? {} : undefined;
-      const verdict = jump === undefined ? undefined : walk(jump);
-      if (verdict !== undefined) return verdict;
+      if (stop !== undefined && !hasOtherConditions) return stop.toLowerCase() === 'accept' ? {} : undefined;
+      const result = jump === undefined ? undefined : walk(jump);
+      if (result !== undefined) return result;
     }
     return undefined;
   };
-  return walk(entry)?.pod;
+  return walk(entryChain)?.pod;
 }

@@ -1,6 +1,6 @@
 import { readFileSync, statSync } from 'node:fs';
 import { CONFIG_MAP_TABLES } from '../../config/config-map.ts';
-import { type ReadFile, withConfigMap } from '../../config/io/load.ts';
+import { type LoadedWithTexts, withConfigMap } from '../../config/io/load.ts';
 import { sortProblems } from '../../config/problem.ts';
 import { configTables } from '../../config/schema/tables.ts';
 import { createLocator } from '../../config/toml/locate.ts';
@@ -12,69 +12,69 @@ import { fail, ok, type Result } from '../../lib/result.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
 import { inputName, readInputText } from '../read-input.ts';
 import { isManifest, readManifest } from './config-map-manifest.ts';
-import type { YamlPlace } from './yaml-locations.ts';
+import type { YamlLocation } from './yaml-locations.ts';
 
 /** Implements `-f FILE` of the check commands: validates a ConfigMap before it is applied, with line numbers of that file. */
 
 /** A ConfigMap holds at most 1 MiB; its YAML is a little longer. */
 const MAX_BYTES = 4 << 20;
-const NO_FILES = { digest: '', files: [], texts: [] };
+const NO_HOST_FILES = { digest: '', files: [], texts: [] };
 
-type Loaded = Result<ReadFile, readonly ConfigProblem[]>;
+type LoadResult = Result<LoadedWithTexts, readonly ConfigProblem[]>;
 
 /**
  * Loads a YAML or JSON manifest, or a bare `lbd.toml`, merged with the `host` files if there are any. `command` is the user's
  * command, for hints. Rejects with `cli.bad-config-map` if the file is unreadable.
  */
-export async function loadProposal(
+export async function loadProposedConfigMap(
   path: string,
-  host: ReadFile | undefined,
+  host: LoadedWithTexts | undefined,
   command: string,
-): Promise<Loaded> {
+): Promise<LoadResult> {
   const text = await readInputText(path, MAX_BYTES, 'cli.bad-config-map');
   const file = inputName(path);
   const wanted = host?.config.kubernetes.configMap;
   if (!isManifest(text)) {
-    const mistaken = hostFileProblem(path, text, host, command);
-    if (mistaken !== undefined) return fail([mistaken]);
+    const wrongFileProblem = hostFileProblem(path, text, host, command);
+    if (wrongFileProblem !== undefined) return fail([wrongFileProblem]);
     const name = wanted ?? DEFAULT_CONFIG_MAP;
-    const loaded = withConfigMap(host ?? NO_FILES, { name, text, source: { file, linesBefore: 0 } });
-    return withProblems(loaded, (found) => [...found, ...unreadProblem(host, name)]);
+    const loaded = withConfigMap(host ?? NO_HOST_FILES, { name, text, source: { file, linesBefore: 0 } });
+    return withProblems(loaded, (loadProblems) => [...loadProblems, ...unusedConfigMapWarning(host, name)]);
   }
   const { entry, problems } = readManifest(text, file, wanted);
   if (entry === undefined) return fail(sortProblems(problems));
-  const { name, place } = entry;
-  const source = sourceOf(file, place);
-  const indent = place.block?.indent ?? 0;
-  const inFile = (problem: ConfigProblem): ConfigProblem =>
+  const { name, location } = entry;
+  const source = sourceOf(file, location);
+  const indent = location.block?.indent ?? 0;
+  const withFileColumn = (problem: ConfigProblem): ConfigProblem =>
     problem.file === file && problem.column !== undefined
       ? { ...problem, column: problem.column + indent }
       : problem;
-  const loaded = withConfigMap(host ?? NO_FILES, { name, text: entry.text, source });
-  return withProblems(loaded, (found) => [
+  const loaded = withConfigMap(host ?? NO_HOST_FILES, { name, text: entry.text, source });
+  return withProblems(loaded, (loadProblems) => [
     ...sortProblems(problems),
-    ...found.map(inFile),
-    ...unreadProblem(host, name),
+    ...loadProblems.map(withFileColumn),
+    ...unusedConfigMapWarning(host, name),
   ]);
 }
 
 /** Locates the TOML within the manifest. A quoted string has its own line numbers, so messages give both: `lbd.json:7: lbd.toml:3`. */
-function sourceOf(file: string, { line, block }: YamlPlace) {
+function sourceOf(file: string, { line, block }: YamlLocation) {
   return block === undefined
     ? { file: `${file}:${line}: ${CONFIG_KEY}`, linesBefore: 0 }
     : { file, linesBefore: block.linesBefore };
 }
 
 function withProblems(
-  loaded: Loaded,
-  change: (found: readonly ConfigProblem[]) => readonly ConfigProblem[],
-): Loaded {
-  const problems = change(loaded.ok ? loaded.value.warnings : loaded.error);
+  loaded: LoadResult,
+  transform: (loadProblems: readonly ConfigProblem[]) => readonly ConfigProblem[],
+): LoadResult {
+  const problems = transform(loaded.ok ? loaded.value.warnings : loaded.error);
   const isValid = loaded.ok && problems.every(({ severity }) => severity === 'warning');
   return isValid ? ok({ ...loaded.value, warnings: problems }) : fail(problems);
 }
 
-function unreadProblem(host: ReadFile | undefined, name: string): readonly ConfigProblem[] {
+function unusedConfigMapWarning(host: LoadedWithTexts | undefined, name: string): readonly ConfigProblem[] {
   const [file] = host?.files ?? [];
   if (file === undefined || host?.config.kubernetes.configMap !== undefined) return [];
   const message = `the ConfigMap has no effect on this host; set config_map = "${name}" in [kubernetes]`;
@@ -85,12 +85,12 @@ function unreadProblem(host: ReadFile | undefined, name: string): readonly Confi
 function hostFileProblem(
   path: string,
   text: string,
-  host: ReadFile | undefined,
+  host: LoadedWithTexts | undefined,
   command: string,
 ): ConfigProblem | undefined {
   const problem = { severity: 'error', file: inputName(path), line: undefined, key: '' } as const;
   const expected = "expected a ConfigMap after -f, got a host's configuration file";
-  if (path !== '-' && host?.files.some((own) => isSameFile(own, path)) === true)
+  if (path !== '-' && host?.files.some((hostFile) => isSameFile(hostFile, path)) === true)
     return { ...problem, message: `${expected}; to check it, run "${command} ${host.files[0]}"` };
   const parsed = parseToml(text);
   const table = Object.keys(parsed.ok ? parsed.value : {}).find(isHostTable);
@@ -118,8 +118,8 @@ export function explainManifest(
   command: string,
 ): readonly ConfigProblem[] {
   // Only syntax errors have a column, and they imply that the file is readable.
-  const isSyntax = problems.some((problem) => problem.file === file && problem.column !== undefined);
-  const text = isSyntax ? (decodeText(readFileSync(file)) ?? '') : '';
+  const hasSyntaxError = problems.some((problem) => problem.file === file && problem.column !== undefined);
+  const text = hasSyntaxError ? (decodeText(readFileSync(file)) ?? '') : '';
   if (!isManifest(text) || !text.includes('ConfigMap')) return problems;
   const message = `expected TOML, got a Kubernetes manifest; to check a ConfigMap, run "${command} -f ${file}"`;
   return [{ severity: 'error', file, line: undefined, key: '', message }];

@@ -3,9 +3,9 @@ import { errorText } from '../../lib/errors.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 
 /** On Debian, a non-root user's PATH lacks these directories. */
-const SBIN = '/usr/local/sbin:/usr/sbin:/sbin';
+const SBIN_PATH = '/usr/local/sbin:/usr/sbin:/sbin';
 const TIMEOUT_MS = 5_000;
-const OUTPUT_BYTES_MAX = 64 * 1024 * 1024;
+const MAX_OUTPUT_BYTES = 64 * 1024 * 1024;
 
 /** Runs a program and returns its output or an error text. Returns undefined if the program is not installed. */
 export type RunSystemProgram = (name: string, args: readonly string[]) => Result<string, string> | undefined;
@@ -15,8 +15,8 @@ export const runSystemProgram: RunSystemProgram = (name, args) => {
   const { status, signal, stdout, stderr, error } = spawnSync(name, args, {
     encoding: 'utf8',
     timeout: TIMEOUT_MS,
-    maxBuffer: OUTPUT_BYTES_MAX,
-    env: { ...process.env, PATH: PATH ? `${PATH}:${SBIN}` : SBIN, LC_ALL: 'C' },
+    maxBuffer: MAX_OUTPUT_BYTES,
+    env: { ...process.env, PATH: PATH ? `${PATH}:${SBIN_PATH}` : SBIN_PATH, LC_ALL: 'C' },
   });
   if (error !== undefined)
     return 'code' in error && error.code === 'ENOENT' ? undefined : fail(errorText(error));

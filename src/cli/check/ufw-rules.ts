@@ -19,21 +19,21 @@ export type UfwRule = {
   readonly nic: string;
 };
 
-const INCOMING =
+const INCOMING_RULE =
   /^### tuple ### (?:allow|limit)\S* (\S+) (\S+) (\S+) any (\S+)(?: \S+ \S+)? in(?:_(\S+))?(?: comment=\S*)?$/gm;
 
 /** Returns the rules that allow incoming packets from any source port. */
 export function incomingRules(text: string): readonly UfwRule[] {
-  return [...text.matchAll(INCOMING)].flatMap(
+  return [...text.matchAll(INCOMING_RULE)].flatMap(
     ([, protocol = '', ports = '', to = '', from = '', nic = '+']) => {
-      const [destination, source] = [prefixIn(to), prefixIn(from)];
+      const [destination, source] = [parseCidr(to), parseCidr(from)];
       return destination && source ? [{ protocol, ports: ports.split(','), destination, source, nic }] : [];
     },
   );
 }
 
 /** Parses an IP or a CIDR, ignoring host bits. */
-function prefixIn(text: string): Prefix | undefined {
+function parseCidr(text: string): Prefix | undefined {
   const [, address = '', length] = /^([^/]+)(?:\/(\d+))?$/.exec(text) ?? [];
   const ip = parseIp(address);
   return ip === undefined ? undefined : prefixOf(ip, Number(length ?? FAMILY_BITS[familyOf(ip)]));

@@ -1,13 +1,13 @@
 import { EVENT_ID, type Event, getScalarValue, parseEvents, SCALAR_STYLE, type ScalarEvent } from 'js-yaml';
-import { separated } from '../import/read.ts';
+import { separateJsonDocuments } from '../import/read.ts';
 
 /** Finds the line numbers of keys and values in YAML or JSON text, for error messages. */
 
-export type YamlPlace = {
+export type YamlLocation = {
   /** The 1-based line of the value's key, or the value's first line if it has no key. */
   readonly line: number;
   /** The members of a mapping by key, or the elements of a sequence by index. */
-  readonly inner: ReadonlyMap<string | number, YamlPlace>;
+  readonly children: ReadonlyMap<string | number, YamlLocation>;
   /** Set for a `|` block, whose lines map one to one to lines of the file. */
   readonly block?: { readonly linesBefore: number; readonly indent: number };
   /** Set for a scalar in which YAML replaced a line break with a space. */
@@ -15,49 +15,51 @@ export type YamlPlace = {
 };
 
 /** Returns the location tree of each YAML document. `parseDocuments()` must have accepted the text. */
-export function yamlPlaces(written: string): readonly YamlPlace[] {
-  const text = separated(written);
+export function yamlLocations(rawText: string): readonly YamlLocation[] {
+  const text = separateJsonDocuments(rawText);
   const events = parseEvents(text, {}).values();
   const lineAt = lineCounter(text);
   /** Returns the next node of the current collection or document, or undefined at its end. */
-  const next = (): Event | undefined => {
+  const nextNode = (): Event | undefined => {
     const { value } = events.next();
     return value?.type === EVENT_ID.POP ? undefined : value;
   };
-  const placeOf = (event: Event): YamlPlace => {
-    const inner = new Map<string | number, YamlPlace>();
+  const locationOf = (event: Event): YamlLocation => {
+    const children = new Map<string | number, YamlLocation>();
     const line = lineAt(startOf(event));
-    if (event.type === EVENT_ID.SCALAR) return { line, inner, ...layoutOf(event, text, line) };
-    if (event.type === EVENT_ID.ALIAS) return { line, inner };
-    for (let member = next(); member !== undefined; member = next()) {
-      const first = placeOf(member);
-      const value = event.type === EVENT_ID.MAPPING ? next() : undefined;
-      if (value === undefined) inner.set(inner.size, first);
-      else inner.set(keyOf(member, text), { ...placeOf(value), line: first.line });
+    if (event.type === EVENT_ID.SCALAR) return { line, children, ...layoutOf(event, text, line) };
+    if (event.type === EVENT_ID.ALIAS) return { line, children };
+    for (let member = nextNode(); member !== undefined; member = nextNode()) {
+      const firstLocation = locationOf(member);
+      const value = event.type === EVENT_ID.MAPPING ? nextNode() : undefined;
+      if (value === undefined) children.set(children.size, firstLocation);
+      else children.set(keyOf(member, text), { ...locationOf(value), line: firstLocation.line });
     }
-    return { line, inner };
+    return { line, children };
   };
-  const documents: YamlPlace[] = [];
-  for (let document = next(); document !== undefined; document = next()) {
-    const root = next();
+  const documents: YamlLocation[] = [];
+  for (let document = nextNode(); document !== undefined; document = nextNode()) {
+    const root = nextNode();
     if (root === undefined) continue;
-    const place = placeOf(root);
-    if (!isNull(root, text)) documents.push(place);
-    next();
+    const location = locationOf(root);
+    if (!isNull(root, text)) documents.push(location);
+    nextNode();
   }
   return documents;
 }
 
-function layoutOf(scalar: ScalarEvent, text: string, line: number): Pick<YamlPlace, 'block' | 'isFolded'> {
+function layoutOf(scalar: ScalarEvent, text: string, line: number): Pick<YamlLocation, 'block' | 'isFolded'> {
   if (scalar.style === SCALAR_STYLE.LITERAL_BLOCK)
     return { block: { linesBefore: line - 1, indent: scalar.indent } };
   const source = text.slice(scalar.valueStart, scalar.valueEnd);
   // kubectl wraps a long string at spaces, and writes its line breaks as escapes.
   if (scalar.style === SCALAR_STYLE.DOUBLE_QUOTED && source.includes('\\n')) return {};
-  return filledLines(source) > filledLines(getScalarValue(text, scalar)) ? { isFolded: true } : {};
+  return countNonBlankLines(source) > countNonBlankLines(getScalarValue(text, scalar))
+    ? { isFolded: true }
+    : {};
 }
 
-function filledLines(text: string): number {
+function countNonBlankLines(text: string): number {
   return text.split('\n').filter((line) => line.trim() !== '').length;
 }
 

@@ -137,21 +137,21 @@ async function history(
     };
   }
   try {
-    const entriesMax = sinceMs === undefined ? JOURNAL_LINES : JOURNAL_LINES_MAX;
-    const range = { fromMs, untilMs: beganMs, entriesMax };
-    const { events: journal, allSinceMs, cut } = await journalEvents(range, io);
+    const maxEntries = sinceMs === undefined ? JOURNAL_LINES : JOURNAL_LINES_MAX;
+    const range = { fromMs, untilMs: beganMs, maxEntries };
+    const { events: journal, completeSinceMs, cut } = await journalEvents(range, io);
     const found =
       subject === undefined
         ? journal
         : eventsAbout(await namesIn(journal, subject), journal, (event) => event);
     const events = [...joined(withoutSame(found, remembered, beganMs)), ...remembered];
-    const more = allSinceMs === undefined ? undefined : olderText(allSinceMs, sinceMs);
+    const more = completeSinceMs === undefined ? undefined : olderText(completeSinceMs, sinceMs);
     const older =
       cut === undefined
         ? more
         : `events are missing before ${timeText(beganMs)}: reading the journal was stopped ${cut}; try a shorter --since`;
     const source = document === undefined ? 'the journal' : "lbd's memory and the journal";
-    return { events, coversMs: allSinceMs ?? fromMs, source, document, problem, older };
+    return { events, coversMs: completeSinceMs ?? fromMs, source, document, problem, older };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
     if (asked instanceof LbdError) throw asked;

@@ -1,12 +1,12 @@
 import type { ForgetStatus } from '../../daemon/types.ts';
 import { parseIp } from '../../lib/ip.ts';
 import type { CliIo } from '../cli-io.ts';
-import { forget } from '../control-client.ts';
+import { requestForget } from '../control-client.ts';
 import { jsonText, printable } from '../render/text.ts';
 
 /** Implements `lbctl forget`. `subject` is the name or an IP of a removed host. */
 export async function forgetHost(socket: string, subject: string, json: boolean, io: CliIo): Promise<void> {
-  const status = await forget(
+  const status = await requestForget(
     socket,
     parseIp(subject) === undefined ? { host: subject } : { address: subject },
   );

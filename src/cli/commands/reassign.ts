@@ -1,7 +1,7 @@
 import type { ReassignDocument, ReassignedService } from '../../daemon/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
-import { reassign } from '../control-client.ts';
+import { requestReassign } from '../control-client.ts';
 import { type Cell, colourPaint, type Paint, plainPaint, renderTable } from '../render/table.ts';
 import { jsonText } from '../render/text.ts';
 
@@ -37,7 +37,7 @@ export async function reassignServices(
   if (pool !== undefined) query.set('pool', pool);
   const flags = { poolless, 'keep-old': keepOld, finish, 'dry-run': dryRun };
   for (const [name, isSet] of Object.entries(flags)) if (isSet) query.set(name, '');
-  const document = await reassign(socket, query);
+  const document = await requestReassign(socket, query);
   if (json) io.out(jsonText(document));
   else io.out(renderReassigned(document, io.colour ? colourPaint : plainPaint));
   const isDone = document.services.every(({ state }) => state !== 'waiting' && state !== 'refused');

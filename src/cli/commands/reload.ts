@@ -1,12 +1,12 @@
 import type { ReloadDocument } from '../../daemon/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
-import { fetchStatus, reload } from '../control-client.ts';
+import { fetchStatus, requestReload } from '../control-client.ts';
 import { jsonText, printable } from '../render/text.ts';
 
 /** Implements `lbctl reload`. The exit status is a failure if the daemon rejects the configuration or the gossip keys. */
 export async function reloadConfig(socket: string, json: boolean, io: CliIo): Promise<number> {
-  const document = await reload(socket).catch(async (error: unknown) => {
+  const document = await requestReload(socket).catch(async (error: unknown) => {
     throw error instanceof LbdError && error.code === 'control.unknown-path' ? await tooOld(socket) : error;
   });
   if (json) io.out(jsonText(document));

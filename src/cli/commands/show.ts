@@ -1,5 +1,5 @@
 import type { CliIo } from '../cli-io.ts';
-import { asStatusDocument, fetchStatus, type StatusAnswer } from '../control-client.ts';
+import { type AnyVersionStatus, asStatusDocument, fetchStatus } from '../control-client.ts';
 import { colourPaint, plainPaint } from '../render/table.ts';
 import { jsonText } from '../render/text.ts';
 
@@ -36,7 +36,10 @@ export async function showAddresses(
 }
 
 /** Fetches the status, filtered to the namespace if one is given. */
-export async function fetchStatusIn(socket: string, namespace: string | undefined): Promise<StatusAnswer> {
+export async function fetchStatusIn(
+  socket: string,
+  namespace: string | undefined,
+): Promise<AnyVersionStatus> {
   const answer = await fetchStatus(socket);
   if (namespace === undefined) return answer;
   return (await import('./namespace.ts')).statusIn(namespace, asStatusDocument(answer));

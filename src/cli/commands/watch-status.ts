@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { StatusDocument } from '../../daemon/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import type { CliIo, TerminalSize } from '../cli-io.ts';
-import { asStatusDocument, type StatusAnswer } from '../control-client.ts';
+import { type AnyVersionStatus, asStatusDocument } from '../control-client.ts';
 import { type Room, renderStatus } from '../render/render-status.ts';
 import { Screen } from '../render/screen.ts';
 import { colourPaint, type Paint, plainPaint, wrap } from '../render/table.ts';
@@ -13,7 +13,7 @@ export type WatchOptions = StatusOptions & { readonly everyMs: number };
 
 /** The result of one status request. `atMs` is wall-clock time. */
 type Poll =
-  | { readonly kind: 'answer'; readonly atMs: number; readonly answer: StatusAnswer }
+  | { readonly kind: 'answer'; readonly atMs: number; readonly answer: AnyVersionStatus }
   /** `sinceMs` is the time of the last response, or of the first request. */
   | { readonly kind: 'silence'; readonly atMs: number; readonly sinceMs: number; readonly error: LbdError };
 
@@ -71,7 +71,7 @@ function jsonLines(io: CliIo): (poll: Poll) => void {
 }
 
 /** Returns a key for change detection: the status text without durations. An unknown version always counts as changed. */
-function keyOf(answer: StatusAnswer): string {
+function keyOf(answer: AnyVersionStatus): string {
   try {
     return withoutTimes(renderStatus(asStatusDocument(answer), plainPaint, { verbose: true }));
   } catch (error) {

@@ -1,5 +1,5 @@
 import { accessSync, constants } from 'node:fs';
-import { filesDigestOf, type LoadedFile } from '../../config/io/load.ts';
+import { filesDigestOf, type LoadedFiles } from '../../config/io/load.ts';
 import { formatProblem } from '../../config/problem.ts';
 import type { ConfigListing, ConfigProblem } from '../../config/types.ts';
 import type { Problem } from '../../daemon/types.ts';
@@ -16,7 +16,7 @@ const MAX_PROBLEMS_SHOWN = 3;
  */
 export function diagnoseConfiguration(
   file: string,
-  loaded: Result<LoadedFile, readonly ConfigProblem[]>,
+  loaded: Result<LoadedFiles, readonly ConfigProblem[]>,
   running: ConfigListing | undefined,
   problems: readonly Problem[],
   hosts: number,
@@ -51,7 +51,7 @@ function isHidden(problems: readonly ConfigProblem[]): boolean {
 }
 
 /** Why lbd could not start with this file; undefined when it could. */
-export function configObstacle(loaded: Result<LoadedFile, readonly ConfigProblem[]>): Finding | undefined {
+export function configObstacle(loaded: Result<LoadedFiles, readonly ConfigProblem[]>): Finding | undefined {
   const errors =
     loaded.ok || isHidden(loaded.error) ? [] : loaded.error.filter(({ severity }) => severity === 'error');
   const [first] = errors;
@@ -83,7 +83,7 @@ function refusals(
   return [...shown, ...more, ...still];
 }
 
-function changes(loaded: LoadedFile, running: ConfigListing | undefined): readonly Finding[] {
+function changes(loaded: LoadedFiles, running: ConfigListing | undefined): readonly Finding[] {
   const warnings = loaded.warnings.map((problem) =>
     finding('warning', formatProblem({ ...problem, severity: 'error' })),
   );

@@ -11,10 +11,10 @@ import { askProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metri
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { COMMIT, VERSION } from '../../lib/version.ts';
 import { checkCilium } from '../check/check-cilium.ts';
-import { checkRegisters } from '../check/check-external-ipam.ts';
+import { checkExternalIpams } from '../check/check-external-ipam.ts';
 import { checkHost } from '../check/check-host.ts';
 import { checkHostPorts, hostPortSources } from '../check/check-host-ports.ts';
-import { checkMerging } from '../check/check-spread.ts';
+import { checkLro } from '../check/check-spread.ts';
 import { observeHost } from '../check/observe-host.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { asStatusDocument, fetchConfig, fetchStatus } from '../control-client.ts';
@@ -164,7 +164,7 @@ async function inspect(
     }),
     reachMembers(status?.election?.members ?? []),
     status === undefined ? [] : askWire(socket, addressesToAsk(status)),
-    checkRegisters(config, false),
+    checkExternalIpams(config, false),
     sources.kubeProxyMode(),
   ]);
   const nodes = access.api?.kind === 'answers' ? access.api.nodes : undefined;
@@ -174,7 +174,7 @@ async function inspect(
   const mayBeAdvertised = config.bgp !== undefined || hasRoutingDaemon(programs) || hasRoutedVips;
   const sections = [
     ...checkHost(config, observed, hasCalico, mayBeAdvertised),
-    checkMerging(config, observed),
+    checkLro(config, observed),
     await checkHostPorts(config, kubeProxy, hostPortSources(config, false)),
     checkCilium(config, observed, nodes),
   ];

@@ -1,7 +1,7 @@
 import type { StatusDocument, WireDocument } from '../../daemon/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
-import { fetchWire } from '../control-client.ts';
+import { fetchProbeReplies } from '../control-client.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 
@@ -29,9 +29,9 @@ export function askWire(socket: string, ips: readonly Ip[]): Promise<readonly As
 /** Asks again when nobody answered, because a frame may get lost. */
 async function askOne(socket: string, ip: Ip): Promise<Asked> {
   try {
-    const heard = await fetchWire(socket, ip);
+    const heard = await fetchProbeReplies(socket, ip);
     const isMissed = !heard.isHere && heard.owner !== undefined && heard.answers.length === 0;
-    return { ip, heard: isMissed ? await fetchWire(socket, ip) : heard };
+    return { ip, heard: isMissed ? await fetchProbeReplies(socket, ip) : heard };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
     return { ip, heard: errorText(error) };

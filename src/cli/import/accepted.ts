@@ -1,33 +1,33 @@
 import { parseConfig } from '../../config/parse.ts';
 import type { ConfigProblem } from '../../config/types.ts';
 import { WITHHOLD_REST } from './bgp-rules.ts';
-import type { Leftovers } from './leftovers.ts';
-import { disabled } from './serving.ts';
+import type { ImportWarnings } from './leftovers.ts';
+import { disablePool } from './serving.ts';
 import { renderTables } from './toml.ts';
 import type { Tables } from './types.ts';
 
 /** Copies of lbd's limits in `config/schema/schema.ts` and `config/io/load.ts`. */
 const MAX_POOLS = 1_000;
 const MAX_CONFIG_BYTES = 1 << 20;
-const LONGEST_TITLE = 'kube-vip';
+const WIDEST_PROJECT_TITLE = 'kube-vip';
 
 /** Runs the imported tables through lbd's own parser. Each rejected table is reported, and dropped or replaced by a safer one. */
-export function acceptedTables(tables: Tables, leftovers: Leftovers): Tables {
+export function acceptedTables(tables: Tables, warnings: ImportWarnings): Tables {
   for (const { origin } of tables.pool.slice(MAX_POOLS))
-    leftovers.add(origin, '', `left out, because lbd accepts at most ${MAX_POOLS} pools`);
+    warnings.add(origin, '', `left out, because lbd accepts at most ${MAX_POOLS} pools`);
   let current: Tables = { ...tables, pool: tables.pool.slice(0, MAX_POOLS) };
   // Repeat until the parser accepts the rest, because it reports only a limited number of problems at a time.
   for (;;) {
-    const text = renderTables(LONGEST_TITLE, current);
+    const text = renderTables(WIDEST_PROJECT_TITLE, current);
     if (Buffer.byteLength(text) > MAX_CONFIG_BYTES) {
-      current = smaller(current, leftovers);
+      current = shrinkTables(current, warnings);
       continue;
     }
     const parsed = parseConfig(text, 'import', { hostName: 'host' });
     const errors = parsed.ok ? [] : parsed.error.filter(({ severity }) => severity === 'error');
-    const next = withoutRefused(current, errors, leftovers);
+    const next = withoutRejected(current, errors, warnings);
     if (next === undefined) {
-      if (parsed.ok) noteWarnings(current, parsed.value.warnings, leftovers);
+      if (parsed.ok) reportConfigWarnings(current, parsed.value.warnings, warnings);
       return current;
     }
     current = next;
@@ -35,48 +35,52 @@ export function acceptedTables(tables: Tables, leftovers: Leftovers): Tables {
 }
 
 /** Passes on the parser's warnings, for example that an aggregate will be replaced by host routes. */
-function noteWarnings({ pool, bgp }: Tables, warnings: readonly ConfigProblem[], leftovers: Leftovers): void {
+function reportConfigWarnings(
+  { pool, bgp }: Tables,
+  configWarnings: readonly ConfigProblem[],
+  warnings: ImportWarnings,
+): void {
   const lists = { pool, 'bgp.peer': bgp?.peer, 'bgp.advertise': bgp?.advertise };
-  for (const { key, message } of warnings) {
-    const [, list, index, rest] = /^(pool|bgp\.peer|bgp\.advertise)\[(\d+)\]\.?(.*)/.exec(key) ?? [];
+  for (const { key, message } of configWarnings) {
+    const [, list, index, keyName] = /^(pool|bgp\.peer|bgp\.advertise)\[(\d+)\]\.?(.*)/.exec(key) ?? [];
     const table = lists[list as keyof typeof lists]?.[Number(index)];
     // Skip the warning that `prefer_nodes` needs `[gossip]`: that table is in the host's own file.
-    if (table !== undefined && rest !== 'prefer_nodes')
-      leftovers.add(table.origin, '', `lbd warns: ${rest || 'table'}: ${withoutLines(message)}`);
+    if (table !== undefined && keyName !== 'prefer_nodes')
+      warnings.add(table.origin, '', `lbd warns: ${keyName || 'table'}: ${stripLineNumbers(message)}`);
   }
 }
 
 /** Strips line numbers from a message, because they refer to an intermediate text that the user never sees. */
-function withoutLines(message: string): string {
+function stripLineNumbers(message: string): string {
   return message.replaceAll(/ on line \d+/g, '');
 }
 
 /** Shrinks an oversized configuration by dropping the BGP rules, or else the second half of the pools, or else the peers. */
-function smaller(tables: Tables, leftovers: Leftovers): Tables {
+function shrinkTables(tables: Tables, warnings: ImportWarnings): Tables {
   const { pool, bgp } = tables;
   const reason = `because lbd reads at most ${MAX_CONFIG_BYTES >> 20} MiB of configuration`;
   if (bgp?.advertise.some((rule) => rule !== WITHHOLD_REST)) {
-    leftovers.add('[[bgp.advertise]]', '', `all routes are withheld, ${reason}`);
+    warnings.add('[[bgp.advertise]]', '', `all routes are withheld, ${reason}`);
     return { ...tables, bgp: { ...bgp, advertise: [WITHHOLD_REST] } };
   }
-  const kept = pool.length >> 1;
-  const dropped = pool.length > 0 ? pool.slice(kept) : (bgp?.peer ?? []);
-  for (const { origin } of dropped) leftovers.add(origin, '', `left out, ${reason}`);
-  return pool.length > 0 ? { ...tables, pool: pool.slice(0, kept) } : { pool };
+  const keptCount = pool.length >> 1;
+  const dropped = pool.length > 0 ? pool.slice(keptCount) : (bgp?.peer ?? []);
+  for (const { origin } of dropped) warnings.add(origin, '', `left out, ${reason}`);
+  return pool.length > 0 ? { ...tables, pool: pool.slice(0, keptCount) } : { pool };
 }
 
 /** Removes the tables that have errors. Returns undefined if there are none; a missing pool is fine, as another file may have one. */
-function withoutRefused(
+function withoutRejected(
   { local, virtual, pool, bgp }: Tables,
   errors: readonly { readonly key: string; readonly message: string }[],
-  leftovers: Leftovers,
+  warnings: ImportWarnings,
 ): Tables | undefined {
   let isChanged = false;
   const isAccepted = (path: string, origin: string, consequence: string): boolean => {
     const error = errors.find(({ key }) => key === path || key.startsWith(`${path}.`));
     if (error === undefined) return true;
-    const message = withoutLines(error.message);
-    leftovers.add(
+    const message = stripLineNumbers(error.message);
+    warnings.add(
       origin,
       '',
       `${consequence}, because lbd refuses it: ${error.key.slice(path.length + 1) || 'table'}: ${message}`,
@@ -85,21 +89,23 @@ function withoutRefused(
     return false;
   };
   const pools = pool.filter(({ origin }, index) => isAccepted(`pool[${index}]`, origin, 'left out'));
-  const hasLocal = local === undefined || isAccepted('local', '[local]', 'left out');
-  const hasVirtual = virtual === undefined || isAccepted('virtual', '[virtual]', 'left out');
+  const isLocalValid = local === undefined || isAccepted('local', '[local]', 'left out');
+  const isVirtualValid = virtual === undefined || isAccepted('virtual', '[virtual]', 'left out');
   const peer =
     bgp?.peer.filter(({ origin }, index) => isAccepted(`bgp.peer[${index}]`, origin, 'left out')) ?? [];
-  const hasRules = bgp?.advertise.every(({ origin }, index) =>
+  const areRulesValid = bgp?.advertise.every(({ origin }, index) =>
     isAccepted(`bgp.advertise[${index}]`, origin, 'all routes are withheld'),
   );
   if (!isChanged) return undefined;
   return {
-    local: hasLocal ? local : undefined,
-    virtual: hasVirtual ? virtual : undefined,
-    pool: hasLocal ? pools : pools.map((table) => disabled(table, 'its interfaces are left out', leftovers)),
+    local: isLocalValid ? local : undefined,
+    virtual: isVirtualValid ? virtual : undefined,
+    pool: isLocalValid
+      ? pools
+      : pools.map((table) => disablePool(table, 'its interfaces are left out', warnings)),
     bgp:
       bgp && peer.length > 0
-        ? { ...bgp, peer, advertise: hasRules ? bgp.advertise : [WITHHOLD_REST] }
+        ? { ...bgp, peer, advertise: areRulesValid ? bgp.advertise : [WITHHOLD_REST] }
         : undefined,
   };
 }

@@ -16,14 +16,14 @@ import {
 } from '../../lib/ip.ts';
 import type { NumberRange } from '../../lib/number-ranges.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
-import type { Fields, Leftovers } from './leftovers.ts';
+import type { Fields, ImportWarnings } from './leftovers.ts';
 import type { Aggregate, PoolTable } from './types.ts';
 
 /** Converts the address ranges of imported pools to a form that lbd accepts. */
 
 /** Normalizes a CIDR, range or single IP. Clears the host bits of a CIDR such as 192.0.2.10/24, which only lbd would reject. */
-function entryOf(text: string): Result<string, string> {
-  const prefix = writtenPrefix(text);
+function normalizeEntry(text: string): Result<string, string> {
+  const prefix = parseCidr(text);
   const entry = prefix === undefined ? text : formatPrefix(prefixOf(prefix.ip, prefix.length));
   const range = parseRange(entry);
   if (!range.ok) return range;
@@ -32,7 +32,7 @@ function entryOf(text: string): Result<string, string> {
   return fail(`expected an address that can be a VIP; ${reason}`);
 }
 
-function writtenPrefix(text: string): { readonly ip: Ip; readonly length: number } | undefined {
+function parseCidr(text: string): { readonly ip: Ip; readonly length: number } | undefined {
   const [, address = '', digits = ''] = /^([^/]+)\/(\d{1,3})$/.exec(text) ?? [];
   const [ip, length] = [parseIp(address), Number(digits)];
   return ip !== undefined && length <= FAMILY_BITS[familyOf(ip)] ? { ip, length } : undefined;
@@ -40,11 +40,11 @@ function writtenPrefix(text: string): { readonly ip: Ip; readonly length: number
 
 /** Returns a warning for a CIDR with host bits set. Its author may have meant a single IP, or a range that starts there. */
 function hostBitsNote(text: string): string | undefined {
-  const written = writtenPrefix(text);
-  if (written === undefined) return undefined;
-  const prefix = prefixOf(written.ip, written.length);
-  if (prefix.network === written.ip) return undefined;
-  const range = formatRange({ first: written.ip, last: prefixRange(prefix).last });
+  const cidr = parseCidr(text);
+  if (cidr === undefined) return undefined;
+  const prefix = prefixOf(cidr.ip, cidr.length);
+  if (prefix.network === cidr.ip) return undefined;
+  const range = formatRange({ first: cidr.ip, last: prefixRange(prefix).last });
   return `${text} has host bits set, and is imported as all of ${formatPrefix(prefix)}; for fewer addresses, write a range such as ${range}`;
 }
 
@@ -57,17 +57,17 @@ export function distinctEntries(entries: readonly string[]): readonly string[] {
 /** Returns the valid address entries among `texts`, and warns about the others under `fields[key]`. */
 export function entriesOf(fields: Fields, key: string, texts: readonly string[]): readonly string[] {
   return texts.flatMap((text) => {
-    const entry = entryOf(text);
+    const entry = normalizeEntry(text);
     const note = entry.ok ? hostBitsNote(text) : undefined;
-    if (note !== undefined) fields.leave(key, note);
+    if (note !== undefined) fields.warn(key, note);
     if (entry.ok) return [entry.value];
-    fields.leave(key, text === '' ? 'expected addresses, got none' : `${text}: ${entry.error}`);
+    fields.warn(key, text === '' ? 'expected addresses, got none' : `${text}: ${entry.error}`);
     return [];
   });
 }
 
 /** Returns the first and last IP of a CIDR (its network and broadcast address). Empty for a range, a single IP or a /31. */
-export function endsOf(entry: string): readonly string[] {
+export function networkAndBroadcastOf(entry: string): readonly string[] {
   const [address = '', length] = entry.split('/');
   const ip = parseIp(address);
   if (ip === undefined || length === undefined || Number(length) >= FAMILY_BITS[familyOf(ip)] - 1) return [];
@@ -80,15 +80,18 @@ export function familiesOf(addresses: readonly string[]): readonly Family[] {
 }
 
 /** The shortest and longest prefix length that lbd accepts for an aggregate. A full-length prefix means host routes. */
-export const AGGREGATES: Readonly<Record<Family, readonly [number, number]>> = { v4: [8, 31], v6: [16, 127] };
+export const AGGREGATE_LENGTHS: Readonly<Record<Family, readonly [number, number]>> = {
+  v4: [8, 31],
+  v6: [16, 127],
+};
 
 /** Builds a pool's `aggregate` table from the prefix lengths that are valid and apply to the pool's IP families. */
 export function aggregateOf(addresses: readonly string[], lengths: Aggregate): Aggregate | undefined {
   const families = familiesOf(addresses);
   const [v4, v6] = (['v4', 'v6'] as const).map((family) => {
-    const [least, most] = AGGREGATES[family];
+    const [min, max] = AGGREGATE_LENGTHS[family];
     const length = lengths[family];
-    return families.includes(family) && length !== undefined && length >= least && length <= most
+    return families.includes(family) && length !== undefined && length >= min && length <= max
       ? length
       : undefined;
   });
@@ -99,20 +102,20 @@ export function aggregateOf(addresses: readonly string[], lengths: Aggregate): A
  * Removes overlaps and duplicate names between pools, which lbd rejects. Pools for named namespaces keep a shared address first, then
  * pools with selectors, then the rest.
  */
-export function separatePools(pools: readonly PoolTable[], leftovers: Leftovers): readonly PoolTable[] {
-  const taken = new AddressSet();
+export function separatePools(pools: readonly PoolTable[], warnings: ImportWarnings): readonly PoolTable[] {
+  const usedAddresses = new AddressSet();
   const names = new Set<string>();
   const separated = new Map<PoolTable, PoolTable>();
-  for (const pool of pools.toSorted((left, right) => rankOf(left) - rankOf(right))) {
+  for (const pool of pools.toSorted((left, right) => precedenceOf(left) - precedenceOf(right))) {
     if (names.has(pool.name)) {
-      leftovers.add(pool.origin, '', `left out, because another pool is also named "${pool.name}"`);
+      warnings.add(pool.origin, '', `left out, because another pool is also named "${pool.name}"`);
       continue;
     }
-    const once = distinctEntries(pool.addresses);
-    const addresses = once.flatMap((entry) => taken.add(entry));
-    if (addresses.join() !== once.join()) {
-      const rest = addresses.length === 0 ? 'and none remain' : 'which keeps them';
-      leftovers.add(pool.origin, '', `some of its addresses are in another pool, ${rest}`);
+    const distinct = distinctEntries(pool.addresses);
+    const addresses = distinct.flatMap((entry) => usedAddresses.add(entry));
+    if (addresses.join() !== distinct.join()) {
+      const outcome = addresses.length === 0 ? 'and none remain' : 'which keeps them';
+      warnings.add(pool.origin, '', `some of its addresses are in another pool, ${outcome}`);
     }
     if (addresses.length === 0) continue;
     names.add(pool.name);
@@ -121,7 +124,7 @@ export function separatePools(pools: readonly PoolTable[], leftovers: Leftovers)
   return pools.flatMap((pool) => separated.get(pool) ?? []);
 }
 
-function rankOf(pool: PoolTable): number {
+function precedenceOf(pool: PoolTable): number {
   if (pool.namespaces !== undefined) return 0;
   return (pool.namespace_selector ?? pool.service_selector) === undefined ? 2 : 1;
 }
@@ -141,27 +144,27 @@ class AddressSet {
     const to = firstIndex(ranges, (range) => range.first > last);
     const overlapping = ranges.slice(from, to);
     const [lowest = first, highest = last] = [overlapping[0]?.first, overlapping.at(-1)?.last];
-    const joined = { first: lowest < first ? lowest : first, last: highest > last ? highest : last };
-    ranges.splice(from, to - from, joined);
+    const merged = { first: lowest < first ? lowest : first, last: highest > last ? highest : last };
+    ranges.splice(from, to - from, merged);
     if (overlapping.length === 0) return [entry];
-    return gaps(first, last, overlapping).map((gap) => formatRange(toRange(family, gap)));
+    return gapsBetween(first, last, overlapping).map((gap) => formatRange(toRange(family, gap)));
   }
 }
 
 /** Binary search for the first range that satisfies a monotonic predicate. */
-function firstIndex(ranges: readonly NumberRange[], isFit: (range: NumberRange) => boolean): number {
+function firstIndex(ranges: readonly NumberRange[], predicate: (range: NumberRange) => boolean): number {
   let [low, high] = [0, ranges.length];
   while (low < high) {
     const middle = (low + high) >> 1;
     const range = ranges[middle];
-    if (range !== undefined && isFit(range)) high = middle;
+    if (range !== undefined && predicate(range)) high = middle;
     else low = middle + 1;
   }
   return low;
 }
 
 /** Returns the parts of `first` to `last` that the sorted `ranges` do not cover. */
-function gaps(first: bigint, last: bigint, ranges: readonly NumberRange[]): readonly NumberRange[] {
+function gapsBetween(first: bigint, last: bigint, ranges: readonly NumberRange[]): readonly NumberRange[] {
   const starts = [first, ...ranges.map((range) => range.last + 1n)];
   const ends = [...ranges.map((range) => range.first - 1n), last];
   return starts.flatMap((start, index) => {

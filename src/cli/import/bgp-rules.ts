@@ -1,4 +1,4 @@
-import type { Leftovers } from './leftovers.ts';
+import type { ImportWarnings } from './leftovers.ts';
 import { MAX_NAMES, nodeKeys } from './selector-fields.ts';
 import { covers, EVERYTHING, intersection, type Selection, selectionText } from './selectors.ts';
 import type { AdvertiseTable, Resource } from './types.ts';
@@ -28,7 +28,7 @@ export type Rule = Scope & {
 };
 
 /** All imported pools, peers and Nodes. */
-export type Universe = Pick<Scope, 'pools' | 'peers'> & {
+export type Inventory = Pick<Scope, 'pools' | 'peers'> & {
   /** The iBGP peers, which receive LOCAL_PREF. */
   readonly internalPeers: ReadonlySet<string>;
   readonly nodes: readonly Resource[];
@@ -40,37 +40,43 @@ const MAX_COMMUNITIES = 32;
 /** Rule slots reserved for withholding the routes of advertisements that exceed the limits. */
 const RESERVED_RULES = 10;
 /** Once this many advertisements have exceeded the limits, the rest are not tried. */
-const MAX_MISFITS = 20;
-const ORIGINS_SHOWN = 4;
+const MAX_OVERSIZED = 20;
+const MAX_ORIGINS_SHOWN = 4;
 
 export const WITHHOLD_REST: AdvertiseTable = { origin: 'Nothing else was advertised.', withhold: true };
 
 export function advertiseTables(
   rules: readonly Rule[],
-  universe: Universe,
-  leftovers: Leftovers,
+  inventory: Inventory,
+  warnings: ImportWarnings,
 ): readonly AdvertiseTable[] {
-  const rest: Rule = { ...universe, nodes: EVERYTHING, services: EVERYTHING, origins: [], communities: [] };
+  const catchAll: Rule = {
+    ...inventory,
+    nodes: EVERYTHING,
+    services: EVERYTHING,
+    origins: [],
+    communities: [],
+  };
   const withheld = rules.filter(({ isWithheld }) => isWithheld);
   const sizeOf = (list: readonly Rule[]): number =>
-    list.reduce((sum, { pools }) => sum + poolLists(pools, universe).length, 0);
-  let list: readonly Rule[] = [rest];
-  let misfits = 0;
+    list.reduce((sum, { pools }) => sum + poolLists(pools, inventory).length, 0);
+  let list: readonly Rule[] = [catchAll];
+  let oversizedCount = 0;
   for (const rule of rules.filter(({ isWithheld }) => !isWithheld)) {
-    const next = misfits < MAX_MISFITS ? added(list, rule) : undefined;
+    const next = oversizedCount < MAX_OVERSIZED ? addAdvertisement(list, rule) : undefined;
     if (next !== undefined && sizeOf(next) <= MAX_RULES - RESERVED_RULES) {
       list = next;
       continue;
     }
-    misfits++;
+    oversizedCount++;
     const text = `its overlaps with other advertisements need more rules or selectors than lbd accepts: ${consequenceFor(rule)}`;
-    for (const origin of rule.origins) leftovers.add(origin, '', text);
-    withheld.push(...withholding(rule));
+    for (const origin of rule.origins) warnings.add(origin, '', text);
+    withheld.push(...withholdingRulesFor(rule));
   }
-  list = withoutRedundant(list).map((rule) => withinCommunities(rule, leftovers));
-  const first =
-    sizeOf([...withheld, ...list]) <= MAX_RULES ? withheld : [enclosing(withheld, rest, leftovers)];
-  const tables = [...first, ...list].flatMap((rule) => tablesOf(rule, universe));
+  list = withoutRedundant(list).map((rule) => limitCommunities(rule, warnings));
+  const withholdRules =
+    sizeOf([...withheld, ...list]) <= MAX_RULES ? withheld : [mergeWithholding(withheld, catchAll, warnings)];
+  const tables = [...withholdRules, ...list].flatMap((rule) => tablesOf(rule, inventory));
   // The last rule matches everything. Drop it if it sets no attributes, since that is lbd's default.
   const { origin: _, ...last } = tables.at(-1) ?? WITHHOLD_REST;
   return Object.values(last).every((value) => value === undefined) ? tables.slice(0, -1) : tables;
@@ -80,7 +86,7 @@ export function advertiseTables(
  * Returns the rule that replaces a skipped advertisement. Its communities, such as no-export, may restrict routes that other
  * advertisements also match, so those routes must be withheld.
  */
-export function withholding(rule: Rule, mayRestrict = rule.communities.length > 0): readonly Rule[] {
+export function withholdingRulesFor(rule: Rule, mayRestrict = rule.communities.length > 0): readonly Rule[] {
   return mayRestrict ? [{ ...rule, isWithheld: true }] : [];
 }
 
@@ -111,7 +117,7 @@ function contains(outer: Scope, inner: Scope): boolean {
 }
 
 /** Adds an advertisement to a first-match rule list, by splitting each rule into the overlap and the remainder. */
-function added(list: readonly Rule[], advertisement: Rule): readonly Rule[] | undefined {
+function addAdvertisement(list: readonly Rule[], advertisement: Rule): readonly Rule[] | undefined {
   const next: Rule[] = [];
   for (const rule of list) {
     const overlap = overlapOf(rule, advertisement);
@@ -135,13 +141,13 @@ function mergedAttributes(left: Rule, right: Rule): Omit<Rule, keyof Scope> {
 }
 
 /** True for the final rule, which matches the routes that no advertisement selects. */
-function isRest({ origins }: Rule): boolean {
+function isCatchAll({ origins }: Rule): boolean {
   return origins.length === 0;
 }
 
 function hasSameEffect(left: Rule, right: Rule): boolean {
   return (
-    isRest(left) === isRest(right) &&
+    isCatchAll(left) === isCatchAll(right) &&
     left.localPref === right.localPref &&
     left.communities.length === right.communities.length &&
     left.communities.every((community) => right.communities.includes(community))
@@ -150,59 +156,65 @@ function hasSameEffect(left: Rule, right: Rule): boolean {
 
 /** Removes each rule whose routes would get the same attributes from a later rule. */
 function withoutRedundant(list: readonly Rule[]): readonly Rule[] {
-  const later: Rule[] = [];
+  const laterRules: Rule[] = [];
   for (const rule of list.toReversed()) {
-    const decisive = later.find((other) =>
+    const decidingRule = laterRules.find((other) =>
       hasSameEffect(other, rule) ? contains(other, rule) : overlapOf(other, rule) !== 'none',
     );
-    if (decisive === undefined || !hasSameEffect(decisive, rule)) later.unshift(rule);
+    if (decidingRule === undefined || !hasSameEffect(decidingRule, rule)) laterRules.unshift(rule);
   }
-  return later;
+  return laterRules;
 }
 
-function withinCommunities(rule: Rule, leftovers: Leftovers): Rule {
+function limitCommunities(rule: Rule, warnings: ImportWarnings): Rule {
   if (rule.communities.length <= MAX_COMMUNITIES) return rule;
   const text = `routes with more than ${MAX_COMMUNITIES} communities are withheld, because that is lbd's limit`;
-  for (const origin of rule.origins) leftovers.add(origin, '', text);
+  for (const origin of rule.origins) warnings.add(origin, '', text);
   return { ...rule, isWithheld: true };
 }
 
 /** Merges withholding rules into one that withholds at least the same routes. */
-function enclosing(rules: readonly Rule[], all: Rule, leftovers: Leftovers): Rule {
-  const [pools = all.pools, peers = all.peers] = (['pools', 'peers'] as const).map(
+function mergeWithholding(rules: readonly Rule[], catchAll: Rule, warnings: ImportWarnings): Rule {
+  const [pools = catchAll.pools, peers = catchAll.peers] = (['pools', 'peers'] as const).map(
     (key) => new Set(rules.flatMap((rule) => [...rule[key]])),
   );
   const origins = [...new Set(rules.flatMap((rule) => rule.origins))];
   const text = `lbd accepts at most ${MAX_RULES} rules, too few to withhold only its routes: whole pools are withheld`;
-  for (const origin of origins) leftovers.add(origin, '', text);
-  return { ...all, pools: pools.size > MAX_NAMES ? all.pools : pools, peers, origins, isWithheld: true };
+  for (const origin of origins) warnings.add(origin, '', text);
+  return {
+    ...catchAll,
+    pools: pools.size > MAX_NAMES ? catchAll.pools : pools,
+    peers,
+    origins,
+    isWithheld: true,
+  };
 }
 
 /** Splits pool names into `pools` lists that fit one rule each. Undefined stands for all pools. */
 function poolLists(
   pools: ReadonlySet<string>,
-  universe: Universe,
+  inventory: Inventory,
 ): readonly (readonly string[] | undefined)[] {
-  if (pools.isSupersetOf(universe.pools)) return [undefined];
+  if (pools.isSupersetOf(inventory.pools)) return [undefined];
   const names = [...pools];
   const length = Math.ceil(names.length / MAX_NAMES);
   return Array.from({ length }, (_, index) => names.slice(index * MAX_NAMES, (index + 1) * MAX_NAMES));
 }
 
-function tablesOf(rule: Rule, universe: Universe): readonly AdvertiseTable[] {
-  if (isRest(rule)) return [WITHHOLD_REST];
+function tablesOf(rule: Rule, inventory: Inventory): readonly AdvertiseTable[] {
+  if (isCatchAll(rule)) return [WITHHOLD_REST];
   const { origins, peers, communities, localPref } = rule;
-  const more = origins.length > ORIGINS_SHOWN ? [`${origins.length - ORIGINS_SHOWN} more`] : [];
+  const moreSuffix = origins.length > MAX_ORIGINS_SHOWN ? [`${origins.length - MAX_ORIGINS_SHOWN} more`] : [];
   const attributes = {
     communities: communities.length === 0 ? undefined : communities,
-    local_pref: peers.isDisjointFrom(universe.internalPeers) ? undefined : localPref,
+    local_pref: peers.isDisjointFrom(inventory.internalPeers) ? undefined : localPref,
   };
-  return poolLists(rule.pools, universe).map((pools) => ({
-    origin: [...origins.slice(0, ORIGINS_SHOWN), ...more].join(' + '),
+  return poolLists(rule.pools, inventory).map((pools) => ({
+    origin: [...origins.slice(0, MAX_ORIGINS_SHOWN), ...moreSuffix].join(' + '),
     pools,
-    peers: peers.isSupersetOf(universe.peers) ? undefined : [...peers],
+    peers: peers.isSupersetOf(inventory.peers) ? undefined : [...peers],
     family: rule.family,
-    ...nodeKeys(rule.nodes, universe.nodes),
+    ...nodeKeys(rule.nodes, inventory.nodes),
     service_selector: selectionText(rule.services),
     ...(rule.isWithheld ? { withhold: true as const } : attributes),
   }));

@@ -5,18 +5,18 @@ import type { Fields } from './leftovers.ts';
 
 /** Reads the BGP settings that all source projects share, within lbd's limits (`config/schema/bgp-schema.ts`). */
 
-export const LAST_ASN = 4_294_967_294;
-export const LAST_PORT = 65_535;
+export const MAX_ASN = 4_294_967_294;
+export const MAX_PORT = 65_535;
 export const MAX_U32 = 4_294_967_295;
-const SHORTEST_HOLD_MS = 3_000;
-const LONGEST_HOLD_MS = 65_535_000;
-const SHORTEST_BFD_MS = 50;
-const LONGEST_BFD_MS = 10_000;
-const LONGEST_PEER_NAME = 63;
+const MIN_HOLD_MS = 3_000;
+const MAX_HOLD_MS = 65_535_000;
+const MIN_BFD_MS = 50;
+const MAX_BFD_MS = 10_000;
+const MAX_PEER_NAME_LENGTH = 63;
 
 /** Warning texts that several importers share. */
-export const NEVER_LISTENS = 'lbd connects and never listens: the router must accept the connection';
-export const ONE_ROUTER_ID =
+export const NO_LISTEN_WARNING = 'lbd connects and never listens: the router must accept the connection';
+export const ROUTER_ID_WARNING =
   'lbd chooses one for each host; to set it, write "router_id" in the file of that host';
 
 /** Reads a BGP peer's IP, which may have a /32 or /128 suffix. Rejects link-local addresses. */
@@ -25,24 +25,25 @@ export function routerAddress(fields: Fields, key: string): string | undefined {
   if (text === undefined) return undefined;
   const ip = parseIp(text.replace(/\/(?:32|128)$/, ''));
   if (ip !== undefined && !/^fe[89ab]/.test(ip)) return ip;
-  fields.leave(key, `expected an address that is unique beyond its link, got ${text}; use "interface"`);
+  fields.warn(key, `expected an address that is unique beyond its link, got ${text}; use "interface"`);
   return undefined;
 }
 
 /** Derives a valid peer name that is not yet in `usedNames`, and adds it to that set. */
-export function peerName(text: string, taken: Set<string>): string {
-  const name = text.replaceAll(/[^-_.:A-Za-z0-9]/g, '-').slice(0, LONGEST_PEER_NAME) || 'peer';
-  let own = name;
-  for (let count = 2; taken.has(own); count++) own = `${name.slice(0, LONGEST_PEER_NAME - 6)}-${count}`;
-  taken.add(own);
-  return own;
+export function uniquePeerName(text: string, usedNames: Set<string>): string {
+  const name = text.replaceAll(/[^-_.:A-Za-z0-9]/g, '-').slice(0, MAX_PEER_NAME_LENGTH) || 'peer';
+  let uniqueName = name;
+  for (let count = 2; usedNames.has(uniqueName); count++)
+    uniqueName = `${name.slice(0, MAX_PEER_NAME_LENGTH - 6)}-${count}`;
+  usedNames.add(uniqueName);
+  return uniqueName;
 }
 
 /** Returns the path for a session's password file, since the import never prints passwords. The session stays down until it exists. */
 export function passwordFile(fields: Fields, key: string, peer: string): string | undefined {
   if (!fields.has(key)) return undefined;
   const file = `/etc/lbd/${peer.replaceAll(':', '-')}.password`;
-  fields.leave(key, `write the password to ${file}, for root and the group lbd (mode 0640)`);
+  fields.warn(key, `write the password to ${file}, for root and the group lbd (mode 0640)`);
   return file;
 }
 
@@ -50,18 +51,18 @@ export function passwordFile(fields: Fields, key: string, peer: string): string 
 export function holdTime(fields: Fields, key: string): string | undefined {
   const text = fields.text(key);
   const ms = text === undefined ? undefined : durationMs(text);
-  if (text === undefined || (ms !== undefined && ms >= SHORTEST_HOLD_MS && ms <= LONGEST_HOLD_MS)) {
+  if (text === undefined || (ms !== undefined && ms >= MIN_HOLD_MS && ms <= MAX_HOLD_MS)) {
     return ms === undefined ? undefined : formatFineDuration(Math.floor(ms / 1_000) * 1_000);
   }
-  fields.leave(key, 'expected 3 to 65535 seconds; in lbd 9s apply');
+  fields.warn(key, 'expected 3 to 65535 seconds; in lbd 9s apply');
   return undefined;
 }
 
 /** Clamps a BFD interval to lbd's limits and formats it as a `bfd` value. */
 export function bfdInterval(fields: Fields, key: string, ms: number): string {
-  const nearest = Math.min(Math.max(ms, SHORTEST_BFD_MS), LONGEST_BFD_MS);
-  if (nearest !== ms) fields.leave(key, `lbd takes 50ms to 10s, so ${formatFineDuration(nearest)} apply`);
-  return formatFineDuration(nearest);
+  const clampedMs = Math.min(Math.max(ms, MIN_BFD_MS), MAX_BFD_MS);
+  if (clampedMs !== ms) fields.warn(key, `lbd takes 50ms to 10s, so ${formatFineDuration(clampedMs)} apply`);
+  return formatFineDuration(clampedMs);
 }
 
 /** Parses `90`, `90s` or `1m30s` into milliseconds. */
@@ -75,7 +76,7 @@ export function communitiesOf(fields: Fields, key: string, texts: readonly strin
     const number = /^\d{1,10}$/.test(text) && Number(text) <= MAX_U32 ? Number(text) : undefined;
     const community = number ?? parseCommunity(text);
     if (community !== undefined) return [formatCommunity(community)];
-    fields.doubt(key, `expected a community such as 64512:100, got ${text}`);
+    fields.reject(key, `expected a community such as 64512:100, got ${text}`);
     return [];
   });
   return [...new Set(communities)];

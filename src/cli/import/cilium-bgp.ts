@@ -3,17 +3,17 @@ import { aggregateOf } from './addresses.ts';
 import {
   communitiesOf,
   holdTime,
-  LAST_ASN,
-  LAST_PORT,
+  MAX_ASN,
+  MAX_PORT,
   MAX_U32,
-  NEVER_LISTENS,
+  NO_LISTEN_WARNING,
   passwordFile,
-  peerName,
   routerAddress,
+  uniquePeerName,
 } from './bgp.ts';
-import { exclusiveNodes, labelsOnly, within } from './cilium-selectors.ts';
+import { exclusiveNodes, labelsOnly, simplifyFor } from './cilium-selectors.ts';
 import { interfaceName } from './interfaces.ts';
-import type { Fields, Leftovers } from './leftovers.ts';
+import type { Fields, ImportWarnings } from './leftovers.ts';
 import { type Advertisement, BOTH_FAMILIES, type Neighbour, type Routing, routingOf } from './routing.ts';
 import { selectorIn } from './selector-fields.ts';
 import { covers, EVERYTHING, matches, NOTHING, type Selection } from './selectors.ts';
@@ -29,42 +29,42 @@ import type { Aggregate, Labels, Resource } from './types.ts';
 type Advert = Omit<Advertisement, 'pools' | 'peers' | 'nodes'> & { readonly pools?: readonly string[] };
 
 /** An advertisement that a peer receives for one address family. */
-type Offer = { readonly advert: Advert; readonly family: Family };
+type FamilyAdvert = { readonly advert: Advert; readonly family: Family };
 
-type Router = { readonly neighbour: Neighbour; readonly offers: readonly Offer[] };
+type PeerWithAdverts = { readonly neighbour: Neighbour; readonly offers: readonly FamilyAdvert[] };
 
 /** A parsed CiliumBGPAdvertisement resource. */
 type AdvertObject = { readonly spec: Fields; readonly labels: Labels; readonly adverts: readonly Advert[] };
 
-const ONLY_SERVICES =
+const SERVICES_ONLY =
   'lbd advertises only VIPs of LoadBalancer Services; Cilium can keep advertising the rest';
 
 export function ciliumRouters(
   resources: readonly Resource[],
   pools: readonly SourcePool[],
-  leftovers: Leftovers,
+  warnings: ImportWarnings,
 ): Routing {
   const ofKind = (kind: string): readonly Resource[] =>
     resources.filter(({ type }) => type === `cilium.io/${kind}`);
   const objects = ofKind('CiliumBGPAdvertisement').map((resource): AdvertObject => {
-    const spec = leftovers.specOf(resource);
+    const spec = warnings.specOf(resource);
     return { spec, labels: resource.labels, adverts: spec.tables('advertisements').flatMap(advertOf) };
   });
   const peerConfigs = new Map(
-    ofKind('CiliumBGPPeerConfig').map((resource) => [resource.name, leftovers.specOf(resource)]),
+    ofKind('CiliumBGPPeerConfig').map((resource) => [resource.name, warnings.specOf(resource)]),
   );
-  const names = new Set<string>();
-  const routersOf = (kind: string, read: (spec: Fields, nodes: Selection) => readonly Router[]) => {
-    const specs = ofKind(kind).map((resource) => leftovers.specOf(resource));
+  const peerNames = new Set<string>();
+  const routersOf = (kind: string, read: (spec: Fields, nodes: Selection) => readonly PeerWithAdverts[]) => {
+    const specs = ofKind(kind).map((resource) => warnings.specOf(resource));
     const nodes = exclusiveNodes(specs);
     return specs.flatMap((spec, index) => read(spec, nodes[index] ?? NOTHING));
   };
   const routers = [
     ...routersOf('CiliumBGPClusterConfig', (spec, nodes) =>
-      clusterRouters(spec, nodes, names, peerConfigs, objects),
+      clusterRouters(spec, nodes, peerNames, peerConfigs, objects),
     ),
     ...routersOf('CiliumBGPPeeringPolicy', (spec, nodes) =>
-      policyRouters(spec, nodes, names, ofKind('CiliumLoadBalancerIPPool')),
+      policyRouters(spec, nodes, peerNames, ofKind('CiliumLoadBalancerIPPool')),
     ),
   ];
   const offers = Map.groupBy(
@@ -73,37 +73,39 @@ export function ciliumRouters(
   );
   for (const { spec, adverts } of objects)
     if (adverts.some((advert) => !offers.has(advert)))
-      spec.leaveOut('advertisements', 'left out, because no peer selects it');
+      spec.skip('advertisements', 'left out, because no peer selects it');
   for (const config of peerConfigs.values())
     if (!routers.some(({ neighbour }) => neighbour.sources.includes(config)))
-      config.leaveOut('families', 'left out, because no peer refers to it');
-  const advertisements = [...offers].flatMap(([advert, all]) => {
-    const byPeer = [...Map.groupBy(all, ({ peer }) => peer)];
-    const peers = new Map(byPeer.map(([peer, own]) => [peer, [...new Set(own.map(({ family }) => family))]]));
-    return pools.flatMap((pool) => forPool(advert, peers, pool, leftovers));
+      config.skip('families', 'left out, because no peer refers to it');
+  const advertisements = [...offers].flatMap(([advert, peerOffers]) => {
+    const byPeer = [...Map.groupBy(peerOffers, ({ peer }) => peer)];
+    const peers = new Map(
+      byPeer.map(([peer, offersOfPeer]) => [peer, [...new Set(offersOfPeer.map(({ family }) => family))]]),
+    );
+    return pools.flatMap((pool) => advertisementFor(advert, peers, pool, warnings));
   });
   return routingOf(
     routers.map(({ neighbour }) => neighbour),
     advertisements,
     pools.map(({ table }) => table),
     resources.filter(({ type }) => type === 'Node'),
-    leftovers,
+    warnings,
   );
 }
 
 /** Restricts an advertisement to one pool. lbd's rules match only Service labels, but the pool may imply the namespace condition. */
-function forPool(
+function advertisementFor(
   advert: Advert,
   peers: Advertisement['peers'],
   { table: { name, addresses }, audience = EVERYTHING }: SourcePool,
-  leftovers: Leftovers,
+  warnings: ImportWarnings,
 ): readonly Advertisement[] {
   if (advert.pools?.includes(name) === false) return [];
-  const selected = within(audience, advert.services);
+  const selected = simplifyFor(audience, advert.services);
   const services = labelsOnly(selected);
   const lengths = aggregateWithin(addresses, advert.lengths ?? {}) ?? {};
   if (JSON.stringify(aggregateOf(addresses, advert.lengths ?? {}) ?? {}) !== JSON.stringify(lengths))
-    leftovers.add(
+    warnings.add(
       advert.origin,
       '',
       `its aggregate is larger than pool "${name}", so lbd advertises each VIP instead`,
@@ -114,12 +116,12 @@ function forPool(
 
 /** Returns the pool's aggregate, unless it is larger than every range of the pool. */
 function aggregateWithin(addresses: readonly string[], lengths: Aggregate): Aggregate | undefined {
-  const isWithin = (entry: string): boolean => {
+  const fillsAggregate = (entry: string): boolean => {
     const range = parseRange(entry);
     const [length = 0, bits] = entry.includes(':') ? [lengths.v6, 128] : [lengths.v4, 32];
     return range.ok && rangeSize(range.value) >= 1n << BigInt(bits - length);
   };
-  return aggregateOf(addresses.filter(isWithin), lengths);
+  return aggregateOf(addresses.filter(fillsAggregate), lengths);
 }
 
 const FAMILIES: ReadonlyMap<string, Family> = new Map([
@@ -131,7 +133,7 @@ const FAMILIES: ReadonlyMap<string, Family> = new Map([
 function familyIn(fields: Fields): readonly Family[] {
   const family = FAMILIES.get(fields.text('afi') ?? '');
   if (fields.text('safi') === 'unicast' && family !== undefined) return [family];
-  fields.leaveOut('afi', 'left out, because lbd advertises only IPv4 and IPv6 unicast routes');
+  fields.skip('afi', 'left out, because lbd advertises only IPv4 and IPv6 unicast routes');
   return [];
 }
 
@@ -140,21 +142,21 @@ function familyIn(fields: Fields): readonly Family[] {
 function clusterRouters(
   spec: Fields,
   nodes: Selection,
-  names: Set<string>,
+  peerNames: Set<string>,
   peerConfigs: ReadonlyMap<string, Fields>,
   objects: readonly AdvertObject[],
-): readonly Router[] {
+): readonly PeerWithAdverts[] {
   return spec.tables('bgpInstances').flatMap((instance) => {
     instance.ignore('name');
-    if (instance.has('localPort')) instance.leave('localPort', NEVER_LISTENS);
-    const ownAsn = instance.number('localASN', 1, LAST_ASN);
-    return instance.tables('peers').flatMap((peer): readonly Router[] => {
+    if (instance.has('localPort')) instance.warn('localPort', NO_LISTEN_WARNING);
+    const ownAsn = instance.number('localASN', 1, MAX_ASN);
+    return instance.tables('peers').flatMap((peer): readonly PeerWithAdverts[] => {
       const reference = peer.table('peerConfigRef');
       reference.ignore('group', 'kind');
       const config = peerConfigs.get(reference.text('name') ?? '');
       if (config === undefined && reference.has('name'))
-        reference.leave('name', 'the CiliumBGPPeerConfig is not imported, so this peer gets no routes');
-      const name = peerName(peer.text('name') ?? '', names);
+        reference.warn('name', 'the CiliumBGPPeerConfig is not imported, so this peer gets no routes');
+      const name = uniquePeerName(peer.text('name') ?? '', peerNames);
       const address = routerAddress(peer, 'peerAddress');
       const discovery = peer.table('autoDiscovery');
       const nic =
@@ -164,7 +166,7 @@ function clusterRouters(
         discovery.text('mode') === 'DefaultGateway' && !peer.has('peerAddress') && nic === undefined;
       const gateway = FAMILIES.get(discovery.table('defaultGateway').text('addressFamily') ?? '');
       if (address === undefined && nic === undefined && !(isGateway && gateway !== undefined)) {
-        peer.leaveOut('peerAddress', 'without an address this peer is left out');
+        peer.skip('peerAddress', 'without an address this peer is left out');
         return [];
       }
       const neighbour = {
@@ -173,8 +175,8 @@ function clusterRouters(
         address,
         interface: address === undefined ? nic : undefined,
         gateway: isGateway ? gateway : undefined,
-        port: config?.table('transport').number('peerPort', 1, LAST_PORT),
-        asn: peer.number('peerASN', 1, LAST_ASN),
+        port: config?.table('transport').number('peerPort', 1, MAX_PORT),
+        asn: peer.number('peerASN', 1, MAX_ASN),
         ownAsn,
         password_file: config && passwordFile(config, 'authSecretRef', name),
         hold_time: config && holdTime(config.table('timers'), 'holdTimeSeconds'),
@@ -187,12 +189,12 @@ function clusterRouters(
 }
 
 /** Returns the advertisements that a CiliumBGPPeerConfig selects, and marks its irrelevant fields as read. */
-function offersOf(config: Fields, objects: readonly AdvertObject[]): readonly Offer[] {
+function offersOf(config: Fields, objects: readonly AdvertObject[]): readonly FamilyAdvert[] {
   config.ignore('ebgpMultihop');
   config.table('gracefulRestart').ignore('enabled', 'restartTimeSeconds');
   config.table('timers').ignore('keepAliveTimeSeconds');
-  config.table('timers').drop('connectRetryTimeSeconds');
-  config.table('transport').drop('localPort', 'sourceInterface');
+  config.table('timers').warnIfSet('connectRetryTimeSeconds');
+  config.table('transport').warnIfSet('localPort', 'sourceInterface');
   return config.tables('families').flatMap((fields) => {
     const selection = fields.isSet('advertisements') ? selectorIn(fields, 'advertisements') : NOTHING;
     const adverts = objects.flatMap(({ labels, adverts }) => (matches(selection, labels) ? adverts : []));
@@ -203,7 +205,7 @@ function offersOf(config: Fields, objects: readonly AdvertObject[]): readonly Of
 /** Parses one Cilium advertisement. Returns nothing unless it covers LoadBalancer IPs. */
 function advertOf(fields: Fields): readonly Advert[] {
   if (fields.text('advertisementType') !== 'Service') {
-    fields.leaveOut('advertisementType', ONLY_SERVICES);
+    fields.skip('advertisementType', SERVICES_ONLY);
     return [];
   }
   const service = fields.table('service');
@@ -213,12 +215,12 @@ function advertOf(fields: Fields): readonly Advert[] {
     v6: service.number('aggregationLengthIPv6', 0, 128),
   };
   if (!addresses.includes('LoadBalancerIP')) {
-    fields.leaveOut('service', ONLY_SERVICES);
+    fields.skip('service', SERVICES_ONLY);
     return [];
   }
-  if (addresses.some((kind) => kind !== 'LoadBalancerIP')) service.leave('addresses', ONLY_SERVICES);
+  if (addresses.some((kind) => kind !== 'LoadBalancerIP')) service.warn('addresses', SERVICES_ONLY);
   if (!fields.isSet('selector')) {
-    fields.leaveOut('selector', 'left out, because without a selector it matches no Service');
+    fields.skip('selector', 'left out, because without a selector it matches no Service');
     return [];
   }
   const attributes = fields.table('attributes');
@@ -230,7 +232,7 @@ function advertOf(fields: Fields): readonly Advert[] {
       communities: listedCommunities(attributes.table('communities')),
       localPref: attributes.number('localPreference', 0, MAX_U32),
       lengths,
-      hasCommunities: attributes.has('communities') || !attributes.isReadable(),
+      hasCommunities: attributes.has('communities') || !attributes.isFullyParsed(),
     },
   ];
 }
@@ -245,46 +247,46 @@ function listedCommunities(fields: Fields): readonly string[] {
 function policyRouters(
   spec: Fields,
   nodes: Selection,
-  names: Set<string>,
+  peerNames: Set<string>,
   pools: readonly Resource[],
-): readonly Router[] {
+): readonly PeerWithAdverts[] {
   return spec.tables('virtualRouters').flatMap((router) => {
     for (const key of ['exportPodCIDR', 'podIPPoolSelector'])
-      if (router.has(key)) router.leave(key, ONLY_SERVICES);
-    const ownAsn = router.number('localASN', 1, LAST_ASN);
+      if (router.has(key)) router.warn(key, SERVICES_ONLY);
+    const ownAsn = router.number('localASN', 1, MAX_ASN);
     const selected = selectorIn(router, 'serviceSelector');
     if (!router.has('serviceSelector'))
-      router.leave('serviceSelector', 'empty, so lbd advertises nothing to these routers');
+      router.warn('serviceSelector', 'empty, so lbd advertises nothing to these routers');
     const services = advertisesLoadBalancers(router) && router.has('serviceSelector') ? selected : NOTHING;
-    const plain: Advert = { origin: spec.resource, services, communities: [] };
-    return router.tables('neighbors').flatMap((fields): readonly Router[] => {
+    const baseAdvert: Advert = { origin: spec.resource, services, communities: [] };
+    return router.tables('neighbors').flatMap((fields): readonly PeerWithAdverts[] => {
       fields.ignore('eBGPMultihopTTL', 'keepAliveTimeSeconds');
-      fields.drop('connectRetryTimeSeconds');
+      fields.warnIfSet('connectRetryTimeSeconds');
       fields.table('gracefulRestart').ignore('enabled', 'restartTimeSeconds');
       const address = routerAddress(fields, 'peerAddress');
       if (address === undefined) {
-        fields.leaveOut('peerAddress', 'without an address this peer is left out');
+        fields.skip('peerAddress', 'without an address this peer is left out');
         return [];
       }
-      const name = peerName(address, names);
+      const name = uniquePeerName(address, peerNames);
       const neighbour = {
         origin: `${spec.resource}, neighbour ${name}`,
         name,
         address,
-        port: fields.number('peerPort', 1, LAST_PORT),
-        asn: fields.number('peerASN', 1, LAST_ASN),
+        port: fields.number('peerPort', 1, MAX_PORT),
+        asn: fields.number('peerASN', 1, MAX_ASN),
         ownAsn,
         password_file: passwordFile(fields, 'authSecretRef', name),
         hold_time: holdTime(fields, 'holdTimeSeconds'),
         nodes,
         sources: [fields],
       };
-      const listed = fields.tables('families');
-      const families = listed.length === 0 ? BOTH_FAMILIES : listed.flatMap(familyIn);
+      const familyTables = fields.tables('families');
+      const families = familyTables.length === 0 ? BOTH_FAMILIES : familyTables.flatMap(familyIn);
       const attributes = fields
         .tables('advertisedPathAttributes')
-        .flatMap((one) => withAttributes(one, plain, pools));
-      const offers = [plain, ...attributes].flatMap((advert) =>
+        .flatMap((entry) => withAttributes(entry, baseAdvert, pools));
+      const offers = [baseAdvert, ...attributes].flatMap((advert) =>
         families.map((family) => ({ advert, family })),
       );
       return [{ neighbour, offers }];
@@ -297,24 +299,21 @@ function advertisesLoadBalancers(router: Fields): boolean {
   const kinds = router.texts('serviceAdvertisements');
   const isIncluded = kinds.length === 0 || kinds.includes('LoadBalancerIP');
   if (!isIncluded)
-    router.leave(
-      'serviceAdvertisements',
-      'has no LoadBalancerIP, so lbd advertises nothing to these routers',
-    );
-  else if (kinds.length > 1) router.leave('serviceAdvertisements', ONLY_SERVICES);
+    router.warn('serviceAdvertisements', 'has no LoadBalancerIP, so lbd advertises nothing to these routers');
+  else if (kinds.length > 1) router.warn('serviceAdvertisements', SERVICES_ONLY);
   return isIncluded;
 }
 
 /** Converts one `advertisedPathAttributes` entry into a copy of `baseAdvert` with those attributes, for the pools it selects. */
-function withAttributes(fields: Fields, plain: Advert, pools: readonly Resource[]): readonly Advert[] {
+function withAttributes(fields: Fields, baseAdvert: Advert, pools: readonly Resource[]): readonly Advert[] {
   if (fields.text('selectorType') !== 'CiliumLoadBalancerIPPool') {
-    fields.leaveOut('selectorType', ONLY_SERVICES);
+    fields.skip('selectorType', SERVICES_ONLY);
     return [];
   }
   const selection = selectorIn(fields, 'selector');
   return [
     {
-      ...plain,
+      ...baseAdvert,
       pools: pools.filter(({ labels }) => matches(selection, labels)).map(({ name }) => name),
       communities: listedCommunities(fields.table('communities')),
       localPref: fields.number('localPreference', 0, MAX_U32),

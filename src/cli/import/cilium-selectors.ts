@@ -15,25 +15,32 @@ import {
 import type { PoolTable } from './types.ts';
 
 /** Pseudo-labels by which Cilium's Service selectors match the namespace and the name. */
-export const NAMESPACE = 'io.kubernetes.service.namespace';
-export const NAME = 'io.kubernetes.service.name';
+export const NAMESPACE_KEY = 'io.kubernetes.service.namespace';
+export const NAME_KEY = 'io.kubernetes.service.name';
 /** Kubernetes sets this label on every namespace to its name. */
 const NAMESPACE_LABEL = 'kubernetes.io/metadata.name';
 
 function isLabel({ key }: Requirement): boolean {
-  return key !== NAMESPACE && key !== NAME;
+  return key !== NAMESPACE_KEY && key !== NAME_KEY;
 }
 
 /** Requirements that are always true, because every Service has a namespace and a name. */
-const GIVEN: Selector = [NAMESPACE, NAME].map((key) => ({ key, operator: 'Exists', values: [] }));
+const ALWAYS_TRUE: Selector = [NAMESPACE_KEY, NAME_KEY].map((key) => ({
+  key,
+  operator: 'Exists',
+  values: [],
+}));
 
 /** Simplifies a selection for a pool's `audience`, by dropping the namespace and name requirements that the audience implies. */
-export function within(audience: Selection, selection: Selection): Selection {
-  const known = audience.map((selector) => [...selector.filter((each) => !isLabel(each)), ...GIVEN]);
-  const possible = selection.filter((selector) => intersection(known, [selector])?.length !== 0);
+export function simplifyFor(audience: Selection, selection: Selection): Selection {
+  const guaranteed = audience.map((selector) => [
+    ...selector.filter((each) => !isLabel(each)),
+    ...ALWAYS_TRUE,
+  ]);
+  const satisfiable = selection.filter((selector) => intersection(guaranteed, [selector])?.length !== 0);
   return union(
-    possible.map((selector) =>
-      selector.filter((each) => isLabel(each) || !known.every((one) => implies(one, each))),
+    satisfiable.map((selector) =>
+      selector.filter((each) => isLabel(each) || !guaranteed.every((one) => implies(one, each))),
     ),
   );
 }
@@ -51,16 +58,16 @@ type AudienceKeys = Pick<PoolTable, 'namespaces' | 'namespace_selector' | 'servi
  */
 export function audienceKeys(selection: Selection): {
   readonly keys: AudienceKeys;
-  readonly isWhole: boolean;
+  readonly isComplete: boolean;
 } {
-  const namespacesOf = (selector: Selector): Selector => selector.filter(({ key }) => key === NAMESPACE);
-  const rules = namespacesOf(selection[0] ?? []);
-  const usable = selection.filter((selector) => covers([namespacesOf(selector)], [rules]));
-  const listed = rules.find(({ operator }) => operator === 'In')?.values;
-  const namespaces = listed?.filter((name) =>
-    covers([rules], [[{ key: NAMESPACE, operator: 'In', values: [name] }]]),
+  const namespacesOf = (selector: Selector): Selector => selector.filter(({ key }) => key === NAMESPACE_KEY);
+  const namespaceRules = namespacesOf(selection[0] ?? []);
+  const usable = selection.filter((selector) => covers([namespacesOf(selector)], [namespaceRules]));
+  const listedNamespaces = namespaceRules.find(({ operator }) => operator === 'In')?.values;
+  const namespaces = listedNamespaces?.filter((name) =>
+    covers([namespaceRules], [[{ key: NAMESPACE_KEY, operator: 'In', values: [name] }]]),
   );
-  const byLabel = selectionText([rules.map((rule) => ({ ...rule, key: NAMESPACE_LABEL }))]);
+  const byLabel = selectionText([namespaceRules.map((rule) => ({ ...rule, key: NAMESPACE_LABEL }))]);
   const keys = {
     namespaces,
     namespace_selector: namespaces === undefined ? byLabel : undefined,
@@ -68,8 +75,8 @@ export function audienceKeys(selection: Selection): {
   };
   return {
     keys,
-    isWhole:
-      selection.every((selector) => covers([rules], [namespacesOf(selector)])) &&
+    isComplete:
+      selection.every((selector) => covers([namespaceRules], [namespacesOf(selector)])) &&
       usable.length === selection.length,
   };
 }
@@ -78,13 +85,13 @@ export function audienceKeys(selection: Selection): {
 export function exclusiveNodes(specs: readonly Fields[]): readonly Selection[] {
   const selections = specs.map((spec) => selectorIn(spec, 'nodeSelector'));
   return specs.map((spec, index) => {
-    const own = selections[index] ?? NOTHING;
-    const rest = difference(own, selections.toSpliced(index, 1).flat());
-    if (!covers(rest, own))
-      spec.leave(
+    const selected = selections[index] ?? NOTHING;
+    const exclusive = difference(selected, selections.toSpliced(index, 1).flat());
+    if (!covers(exclusive, selected))
+      spec.warn(
         'nodeSelector',
         'Cilium applies at most one such object to a node, so nodes that another one selects are excluded',
       );
-    return rest;
+    return exclusive;
   });
 }

@@ -1,9 +1,9 @@
 import { parseRange } from '../../lib/ip.ts';
-import { endsOf, entriesOf } from './addresses.ts';
+import { entriesOf, networkAndBroadcastOf } from './addresses.ts';
 import { ciliumRouters } from './cilium-bgp.ts';
-import { audienceKeys, NAME, NAMESPACE, within } from './cilium-selectors.ts';
+import { audienceKeys, NAME_KEY, NAMESPACE_KEY, simplifyFor } from './cilium-selectors.ts';
 import { interfacePatterns } from './interfaces.ts';
-import { type Fields, isMapping, type Leftovers, titleOf } from './leftovers.ts';
+import { type Fields, type ImportWarnings, isMapping, titleOf } from './leftovers.ts';
 import type { Project } from './project.ts';
 import { selectorIn } from './selector-fields.ts';
 import { MATCHES_NOTHING, matches, type Selection, type Selector } from './selectors.ts';
@@ -24,24 +24,24 @@ export const CILIUM: Project = {
   convert,
 };
 
-function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
+function convert(resources: readonly Resource[], warnings: ImportWarnings): Tables {
   const specsOf = (kind: string) =>
     resources
       .filter(({ type }) => type === `cilium.io/${kind}`)
-      .map((resource) => ({ resource, spec: leftovers.specOf(resource) }));
+      .map((resource) => ({ resource, spec: warnings.specOf(resource) }));
   const policies = specsOf('CiliumL2AnnouncementPolicy').flatMap(({ spec }) => announcementOf(spec));
   const pools = specsOf('CiliumLoadBalancerIPPool').flatMap(({ resource, spec }) =>
-    sourcePool(resource, spec, policies, leftovers),
+    sourcePool(resource, spec, policies, warnings),
   );
-  const routing = ciliumRouters(resources, pools, leftovers);
-  return { pool: pools.map((pool) => servedPool(pool, routing, resources, leftovers)), bgp: routing.bgp };
+  const routing = ciliumRouters(resources, pools, warnings);
+  return { pool: pools.map((pool) => servedPool(pool, routing, resources, warnings)), bgp: routing.bgp };
 }
 
 function sourcePool(
   resource: Resource,
   spec: Fields,
   policies: readonly Announcement[],
-  leftovers: Leftovers,
+  warnings: ImportWarnings,
 ): readonly SourcePool[] {
   const { name } = resource;
   // `blocks` was called `cidrs` until Cilium 1.14.
@@ -57,30 +57,31 @@ function sourcePool(
   });
   const addresses = [...prefixes, ...ranges];
   if (addresses.length === 0) {
-    spec.leaveOut('blocks', 'without addresses this pool is left out');
+    spec.skip('blocks', 'without addresses this pool is left out');
     return [];
   }
-  const exclude = givesEnds(resource, spec) ? [] : prefixes.flatMap(endsOf);
+  const exclude = allocatesFirstAndLast(resource, spec) ? [] : prefixes.flatMap(networkAndBroadcastOf);
   const isDisabled = spec.flag('disabled');
   if (isDisabled)
-    spec.leave(
+    spec.warn(
       'disabled',
       '"service_selector" matches no Service, so existing Services keep their VIPs and new ones get none',
     );
   const audience = selectorIn(spec, 'serviceSelector');
   const keysFor = (services: Selection): Partial<PoolTable> => {
-    const [only, another] = services;
-    const isForNames = services.flat().some(({ key }) => key === NAME);
-    const reserve = only && !another && !isDisabled ? reservationOf(only, addresses) : undefined;
-    const isForNobody = isDisabled || (isForNames && reserve === undefined);
-    const { keys, isWhole } = audienceKeys(services);
-    if (isForNames && reserve === undefined) {
+    const [firstSelector, secondSelector] = services;
+    const selectsByName = services.flat().some(({ key }) => key === NAME_KEY);
+    const reserve =
+      firstSelector && !secondSelector && !isDisabled ? reservationOf(firstSelector, addresses) : undefined;
+    const matchesNoService = isDisabled || (selectsByName && reserve === undefined);
+    const { keys, isComplete } = audienceKeys(services);
+    if (selectsByName && reserve === undefined) {
       const text =
         'an lbd pool cannot select Services by name, so "service_selector" matches none: list new ones in [pool.reserve]';
-      spec.leave('serviceSelector', text);
+      spec.warn('serviceSelector', text);
     }
-    if (!isWhole)
-      leftovers.add(
+    if (!isComplete)
+      warnings.add(
         spec.resource,
         '',
         'its L2 policies differ in their namespaces: only the namespaces of the first policy get VIPs',
@@ -88,7 +89,7 @@ function sourcePool(
     // By default, Cilium shares a VIP only between Services of the same namespace.
     return {
       ...keys,
-      ...(isForNobody && { service_selector: MATCHES_NOTHING }),
+      ...(matchesNoService && { service_selector: MATCHES_NOTHING }),
       share: 'namespace',
       reserve,
     };
@@ -105,49 +106,52 @@ function sourcePool(
       table,
       source: spec,
       audience,
-      announcements: policies.map((policy) => ({ ...policy, services: within(audience, policy.services) })),
-      narrowed: keysFor,
+      announcements: policies.map((policy) => ({
+        ...policy,
+        services: simplifyFor(audience, policy.services),
+      })),
+      restrictTo: keysFor,
       isAnnounced: ({ labels, namespace, name: service }, services) =>
-        matches(services, { ...labels, [NAMESPACE]: namespace, [NAME]: service }),
+        matches(services, { ...labels, [NAMESPACE_KEY]: namespace, [NAME_KEY]: service }),
     },
   ];
 }
 
 /** True if the first and last IP of each block are allocated, the default since Cilium 1.16. Only `/v2` pools reveal their version. */
-function givesEnds({ body }: Resource, spec: Fields): boolean {
+function allocatesFirstAndLast({ body }: Resource, spec: Fields): boolean {
   if (spec.has('allowFirstLastIPs')) return spec.flag('allowFirstLastIPs');
-  const isNew = isMapping(body) && String(body['apiVersion']).endsWith('/v2');
-  if (!isNew && !spec.has('cidrs')) {
+  const isV2 = isMapping(body) && String(body['apiVersion']).endsWith('/v2');
+  if (!isV2 && !spec.has('cidrs')) {
     const text =
       'not set: "exclude" lists the first and last IP of each block, which Cilium allocates only since 1.16';
-    spec.leave('allowFirstLastIPs', text);
+    spec.warn('allowFirstLastIPs', text);
   }
-  return isNew;
+  return isV2;
 }
 
 /** Converts a single-IP pool that selects one Service by name into a reservation for that Service. */
 function reservationOf(selector: Selector, addresses: readonly string[]): PoolTable['reserve'] {
-  const [namespace, name] = [NAMESPACE, NAME].map((key) => {
+  const [namespace, name] = [NAMESPACE_KEY, NAME_KEY].map((key) => {
     const rule = selector.find((one) => one.key === key && one.operator === 'In');
     return rule?.values.length === 1 ? rule.values[0] : undefined;
   });
-  const single = addresses.flatMap((entry) => {
+  const singleIps = addresses.flatMap((entry) => {
     const range = parseRange(entry);
     return range.ok && range.value.first === range.value.last ? [range.value.first] : [];
   });
-  const families = new Set(single.map((ip) => ip.includes(':')));
-  const isOneEach = single.length === addresses.length && families.size === single.length;
-  return namespace === undefined || name === undefined || !isOneEach || selector.length > 2
+  const families = new Set(singleIps.map((ip) => ip.includes(':')));
+  const isOneIpPerFamily = singleIps.length === addresses.length && families.size === singleIps.length;
+  return namespace === undefined || name === undefined || !isOneIpPerFamily || selector.length > 2
     ? undefined
-    : { [`${namespace}/${name}`]: single };
+    : { [`${namespace}/${name}`]: singleIps };
 }
 
 function announcementOf(spec: Fields): readonly Announcement[] {
   if (!spec.flag('loadBalancerIPs')) {
-    spec.leaveOut('loadBalancerIPs', 'left out, because this policy does not cover LoadBalancer IPs');
+    spec.skip('loadBalancerIPs', 'left out, because this policy does not cover LoadBalancer IPs');
     return [];
   }
-  if (spec.has('externalIPs')) spec.leave('externalIPs', 'lbd announces only VIPs of LoadBalancer Services');
+  if (spec.has('externalIPs')) spec.warn('externalIPs', 'lbd announces only VIPs of LoadBalancer Services');
   const expressions = spec.texts('interfaces');
   return [
     {

@@ -8,7 +8,7 @@ import { acceptedTables } from './accepted.ts';
 import { separatePools } from './addresses.ts';
 import { CILIUM } from './cilium.ts';
 import { KUBE_VIP } from './kube-vip.ts';
-import { type Leftover, Leftovers, titleOf } from './leftovers.ts';
+import { type ImportWarning, ImportWarnings, titleOf } from './leftovers.ts';
 import { METALLB } from './metallb.ts';
 import { OPENELB } from './openelb.ts';
 import type { Project } from './project.ts';
@@ -26,7 +26,7 @@ const PROJECTS: Readonly<Record<string, Project>> = {
 };
 
 /** Limits the warnings that are printed; the rest are counted. */
-const MAX_LEFTOVERS = 1_000;
+const MAX_WARNINGS = 1_000;
 
 /** `lbctl import`: prints TOML, or a ConfigMap, to standard output, and a warning for each unsupported field to standard error. */
 export async function importFiles(
@@ -37,77 +37,78 @@ export async function importFiles(
 ): Promise<void> {
   const project = PROJECTS[name];
   assert(project !== undefined, `${name} is a project that lbctl names`);
-  const leftovers = new Leftovers();
+  const warnings = new ImportWarnings();
   const resources: Resource[] = [];
   let bytesLeft = MAX_INPUT_BYTES;
   for (const file of files) {
     const bytes = await readResources(file, bytesLeft);
     bytesLeft -= bytes.length;
-    resources.push(...resourcesIn(documentsOf(bytes, inputName(file)), inputName(file), leftovers));
+    resources.push(...resourcesIn(documentsOf(bytes, inputName(file)), inputName(file), warnings));
   }
   if (resources.length > MAX_OBJECTS)
-    throw refusal(`expected at most ${MAX_OBJECTS} objects, got ${resources.length}`);
-  const last = new Set(lastOfEach(resources));
-  for (const resource of resources.filter((each) => !last.has(each)))
-    leftovers.add(
-      titleOf(resource),
-      '',
-      'appears more than once in the input; only the last one is imported',
-    );
-  const tables = convert(project, [...last], leftovers);
-  io.err(renderLeftovers(leftovers.all()));
+    throw importError(`expected at most ${MAX_OBJECTS} objects, got ${resources.length}`);
+  const latest = new Set(lastOfEach(resources));
+  for (const resource of resources.filter((each) => !latest.has(each)))
+    warnings.add(titleOf(resource), '', 'appears more than once in the input; only the last one is imported');
+  const tables = convert(project, [...latest], warnings);
+  io.err(renderWarnings(warnings.all()));
   if (tables.pool.length === 0 && tables.bgp === undefined) {
     const kinds = project.types.map((type) => type.replace(/^.*\//, '')).join(', ');
-    throw refusal(`expected a pool or a BGP peer in resources of ${project.title} (${kinds}), got none`);
+    throw importError(`expected a pool or a BGP peer in resources of ${project.title} (${kinds}), got none`);
   }
   io.out((asConfigMap ? renderConfigMap : renderTables)(project.title, tables));
 }
 
 /** Converts a project's resources to lbd's tables. Pure. */
-export function convert(project: Project, resources: readonly Resource[], leftovers: Leftovers): Tables {
-  const tables = project.convert(resources, leftovers);
-  const others = Map.groupBy(
-    resources.filter((resource) => resource.type !== 'Node' && !leftovers.wasRead(resource)),
+export function convert(project: Project, resources: readonly Resource[], warnings: ImportWarnings): Tables {
+  const tables = project.convert(resources, warnings);
+  const unreadByType = Map.groupBy(
+    resources.filter((resource) => resource.type !== 'Node' && !warnings.wasRead(resource)),
     ({ type }) => type,
   );
-  for (const [type, { length }] of others) {
-    leftovers.add(
+  for (const [type, { length }] of unreadByType) {
+    warnings.add(
       type,
       '',
       `${plural(length, 'object')} of this kind ${length === 1 ? 'is' : 'are'} not imported`,
     );
   }
-  return acceptedTables({ ...tables, pool: separatePools(tables.pool, leftovers) }, leftovers);
+  return acceptedTables({ ...tables, pool: separatePools(tables.pool, warnings) }, warnings);
 }
 
 /** Formats the warnings, one per line. */
-export function renderLeftovers(leftovers: readonly Leftover[]): string {
-  const lines = leftovers.slice(0, MAX_LEFTOVERS).map(({ resource, field, text }) => {
+export function renderWarnings(warnings: readonly ImportWarning[]): string {
+  const lines = warnings.slice(0, MAX_WARNINGS).map(({ resource, field, text }) => {
     return printable([resource, ...(field === '' ? [] : [field]), text].join(': '));
   });
-  const rest = leftovers.length - lines.length;
-  return [...lines, ...(rest > 0 ? [`${rest} more are not shown`] : [])].map((line) => `${line}\n`).join('');
+  const omittedCount = warnings.length - lines.length;
+  return [...lines, ...(omittedCount > 0 ? [`${omittedCount} more are not shown`] : [])]
+    .map((line) => `${line}\n`)
+    .join('');
 }
 
-async function readResources(file: string, mostBytes: number): Promise<Buffer> {
+async function readResources(file: string, maxBytes: number): Promise<Buffer> {
   let bytes: Buffer;
   try {
-    bytes = await readInput(file, mostBytes);
+    bytes = await readInput(file, maxBytes);
   } catch (error) {
-    throw refusal(`${inputName(file)}: expected a file of resources, got ${errorText(error)}`);
+    throw importError(`${inputName(file)}: expected a file of resources, got ${errorText(error)}`);
   }
-  if (bytes.length <= mostBytes) return bytes;
-  throw refusal(`${inputName(file)}: expected at most ${MAX_INPUT_BYTES >> 20} MiB in all files, got more`);
+  if (bytes.length <= maxBytes) return bytes;
+  throw importError(
+    `${inputName(file)}: expected at most ${MAX_INPUT_BYTES >> 20} MiB in all files, got more`,
+  );
 }
 
 function documentsOf(bytes: Buffer, name: string): readonly unknown[] {
   const text = decodeText(bytes);
-  if (text === undefined) throw refusal(`${name}: expected text in UTF-8 or UTF-16, got another encoding`);
+  if (text === undefined)
+    throw importError(`${name}: expected text in UTF-8 or UTF-16, got another encoding`);
   const documents = parseDocuments(text);
   if (documents.ok) return documents.value;
-  throw refusal(`${name}: ${documents.error}`);
+  throw importError(`${name}: ${documents.error}`);
 }
 
-function refusal(message: string): LbdError {
+function importError(message: string): LbdError {
   return new LbdError('cli.import-failed', message);
 }

@@ -5,9 +5,9 @@ import { type Atom, type Sequence, sequencesOf } from './name-expression.ts';
 /** Converts the interface names and regular expressions of other projects to lbd's glob patterns (`*` and `?`). */
 
 /** An interface name of at most 15 characters (IFNAMSIZ), with wildcards. */
-const PATTERN = /^[\w.@*?-]{1,15}$/;
+const GLOB_PATTERN = /^[\w.@*?-]{1,15}$/;
 /** A literal interface name: no wildcards, and no characters that delimit names in the output of `ip`. */
-const NAME = /^[^\s/:,;@*?]{1,15}$/;
+const INTERFACE_NAME = /^[^\s/:,;@*?]{1,15}$/;
 const MAX_NAME_LENGTH = 15;
 const DIGITS = [...'0123456789'];
 
@@ -18,77 +18,80 @@ type Patterns = { readonly patterns: readonly string[]; readonly isExact: boolea
 export function patternsOf(expression: string, isBrief = false): Patterns | undefined {
   // Treat a plain name such as eth0 as exact, although as a regular expression it also matches veth0.
   if (/^[\w-]{0,14}\d$/.test(expression)) return { patterns: [expression], isExact: true };
-  const parts = sequencesOf(expression)?.map((sequence) => converted(sequence, isBrief));
+  const parts = sequencesOf(expression)?.map((sequence) => sequenceToGlobs(sequence, isBrief));
   if (parts === undefined || !parts.every((part) => part !== undefined)) return undefined;
   const patterns = [...new Set(parts.flatMap((part) => part.patterns))];
   if (patterns.length > MAX_INTERFACES) return isBrief ? undefined : patternsOf(expression, true);
-  const isValid = patterns.length > 0 && patterns.every((pattern) => PATTERN.test(pattern));
+  const isValid = patterns.length > 0 && patterns.every((pattern) => GLOB_PATTERN.test(pattern));
   return isValid ? { patterns, isExact: parts.every((part) => part.isExact) } : undefined;
 }
 
-function converted(sequence: Sequence, isBrief: boolean): Patterns | undefined {
+function sequenceToGlobs(sequence: Sequence, isBrief: boolean): Patterns | undefined {
   const [start, end] = [
     sequence.findIndex((each) => each !== '^'),
     sequence.findLastIndex((each) => each !== '$'),
   ];
   const inner = sequence.slice(start < 0 ? sequence.length : start, end + 1);
   if (!inner.every((each) => typeof each === 'object')) return undefined;
-  const [before, after] = [sequence[0] === '^' ? '' : '*', sequence.at(-1) === '$' ? '' : '*'];
+  const [prefix, suffix] = [sequence[0] === '^' ? '' : '*', sequence.at(-1) === '$' ? '' : '*'];
   // Drop repeated atoms at an unanchored end, where `*` covers them anyway.
   const atoms = inner.slice(
-    before === ''
+    prefix === ''
       ? 0
       : Math.max(
           0,
           inner.findIndex(({ repeats }) => !repeats),
         ),
-    after === '' ? inner.length : inner.findLastIndex(({ repeats }) => !repeats) + 1,
+    suffix === '' ? inner.length : inner.findLastIndex(({ repeats }) => !repeats) + 1,
   );
-  const listed = atoms.map(({ characters, repeats }) =>
+  const exactChoices = atoms.map(({ characters, repeats }) =>
     characters === 'any' ? [repeats ? '*' : '?'] : characters,
   );
   const canBeExact = atoms.every(({ characters, repeats }) => !repeats || characters === 'any');
-  const isExact = canBeExact && (!atoms.some(isBroad) || (!isBrief && countOf(listed) <= MAX_INTERFACES));
-  const close = isExact
-    ? listed
-    : atoms.map((atom, index) => approximated(atom, after === '' && index === atoms.length - 1));
+  const isExact =
+    canBeExact &&
+    (!atoms.some(isWideClass) || (!isBrief && countCombinations(exactChoices) <= MAX_INTERFACES));
+  const bestChoices = isExact
+    ? exactChoices
+    : atoms.map((atom, index) => approximateAtom(atom, suffix === '' && index === atoms.length - 1));
   // Stop matching a third digit in a trailing number if that needs too many patterns.
-  const isShortened = countOf(close) > MAX_INTERFACES && close.at(-1)?.includes('0?') === true;
-  const choices = isShortened ? close.with(-1, ['', '?']) : close;
-  if (countOf(choices) > MAX_INTERFACES) return undefined;
+  const isShortened =
+    countCombinations(bestChoices) > MAX_INTERFACES && bestChoices.at(-1)?.includes('0?') === true;
+  const choices = isShortened ? bestChoices.with(-1, ['', '?']) : bestChoices;
+  if (countCombinations(choices) > MAX_INTERFACES) return undefined;
   const patterns = choices.reduce(
     (heads, tails) => heads.flatMap((head) => tails.map((tail) => head + tail)),
-    [before],
+    [prefix],
   );
-  return { patterns: patterns.flatMap((pattern) => fitted(pattern + after)), isExact };
+  return { patterns: patterns.flatMap((pattern) => fitToNameLength(pattern + suffix)), isExact };
 }
 
-function countOf(choices: readonly (readonly string[])[]): number {
+function countCombinations(choices: readonly (readonly string[])[]): number {
   return choices.reduce((count, { length }) => count * length, 1);
 }
 
 /** True for a wide class such as `[0-9]` or `[a-z]`. Narrow ones such as `[12]` or `[^0]` are meant to exclude some NICs. */
-function isBroad({ characters }: Atom): boolean {
+function isWideClass({ characters }: Atom): boolean {
   if (characters === 'any') return false;
   const has = (each: string) => characters.includes(each);
   return DIGITS.every(has) || (!DIGITS.some(has) && [...'abcdefghijklmnopqrstuvwxyz'].every(has));
 }
 
-function approximated(atom: Atom, endsName: boolean): readonly string[] {
+function approximateAtom(atom: Atom, endsName: boolean): readonly string[] {
   const { characters, repeats } = atom;
   if (characters === 'any') return [repeats ? '*' : '?'];
-  if (!repeats) return isBroad(atom) ? ['?'] : characters;
-  if (!isBroad(atom)) return ['', ...characters];
+  if (!repeats) return isWideClass(atom) ? ['?'] : characters;
+  if (!isWideClass(atom)) return ['', ...characters];
   // `^eth[0-9]+$` excludes VLANs such as eth0.2, which `*` would match. So match up to two more digits explicitly.
   const isNumber = endsName && characters.length === DIGITS.length;
   return isNumber ? ['', '?', ...DIGITS.map((digit) => `${digit}?`)] : ['*'];
 }
 
 /** Fits a pattern to the maximum name length. Returns nothing if it can match only longer names. */
-function fitted(pattern: string): readonly string[] {
-  const fixed = pattern.replaceAll('*', '');
-  if (fixed.length > MAX_NAME_LENGTH) return [];
-  return [fixed.length === MAX_NAME_LENGTH ? fixed : pattern.replaceAll(/\*+/g, '*')];
+function fitToNameLength(pattern: string): readonly string[] {
+  const literalPart = pattern.replaceAll('*', '');
+  if (literalPart.length > MAX_NAME_LENGTH) return [];
+  return [literalPart.length === MAX_NAME_LENGTH ? literalPart : pattern.replaceAll(/\*+/g, '*')];
 }
 
 /** Converts the regular expressions from `fields[key]` to globs, and warns if the result is inexact. */
@@ -97,22 +100,22 @@ export function interfacePatterns(
   key: string,
   expressions: readonly string[],
 ): readonly string[] {
-  const joined = (all: readonly (Patterns | undefined)[]) => [
-    ...new Set(all.flatMap((each) => each?.patterns ?? [])),
+  const uniquePatterns = (results: readonly (Patterns | undefined)[]) => [
+    ...new Set(results.flatMap((each) => each?.patterns ?? [])),
   ];
-  const full = expressions.map((expression) => patternsOf(expression));
-  const all =
-    joined(full).length <= MAX_INTERFACES
-      ? full
+  const exactResults = expressions.map((expression) => patternsOf(expression));
+  const results =
+    uniquePatterns(exactResults).length <= MAX_INTERFACES
+      ? exactResults
       : expressions.map((expression) => patternsOf(expression, true));
-  const patterns = joined(all);
-  if (patterns.length > MAX_INTERFACES || all.includes(undefined))
-    fields.leave(
+  const patterns = uniquePatterns(results);
+  if (patterns.length > MAX_INTERFACES || results.includes(undefined))
+    fields.warn(
       key,
       'matches more names than the patterns in "interfaces", which have only * and ?: add the missing ones',
     );
-  else if (!all.every((each) => each?.isExact))
-    fields.leave(
+  else if (!results.every((each) => each?.isExact))
+    fields.warn(
       key,
       'the patterns in "interfaces" have only * and ?, so they are an approximation: check that they select the right NICs',
     );
@@ -122,17 +125,17 @@ export function interfacePatterns(
 /** Reads and validates the interface name in `fields[key]`. */
 export function interfaceName(fields: Fields, key: string): string | undefined {
   const name = fields.text(key);
-  if (name === undefined || NAME.test(name)) return name;
-  fields.doubt(key, 'expected the name of a network interface, at most 15 characters');
+  if (name === undefined || INTERFACE_NAME.test(name)) return name;
+  fields.reject(key, 'expected the name of a network interface, at most 15 characters');
   return undefined;
 }
 
 /** Reads the distinct, valid interface names in `fields[key]`. Returns undefined if the field is absent. */
 export function interfaceNames(fields: Fields, key: string): readonly string[] | undefined {
   const names = [...new Set(fields.texts(key))];
-  const valid = names.filter((name) => NAME.test(name)).slice(0, MAX_INTERFACES);
+  const valid = names.filter((name) => INTERFACE_NAME.test(name)).slice(0, MAX_INTERFACES);
   if (valid.length < names.length)
-    fields.leave(
+    fields.warn(
       key,
       `expected up to ${MAX_INTERFACES} names of network interfaces, at most 15 characters each; the others are left out`,
     );

@@ -1,10 +1,10 @@
 import { unsupportedAnnotations } from '../../lib/compat.ts';
 import { parseRange } from '../../lib/ip.ts';
-import { distinctEntries, endsOf, entriesOf } from './addresses.ts';
+import { distinctEntries, entriesOf, networkAndBroadcastOf } from './addresses.ts';
 import { interfaceName } from './interfaces.ts';
-import { type Fields, isMapping, type Leftovers, NOT_UNDERSTOOD, titleOf } from './leftovers.ts';
+import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD, titleOf } from './leftovers.ts';
 import type { Project } from './project.ts';
-import { disabled } from './serving.ts';
+import { disablePool } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
 
 /** Imports the ConfigMap of kube-vip-cloud-provider, kube-vip's allocator. Services are read only to warn about annotations. */
@@ -17,24 +17,26 @@ export const KUBE_VIP: Project = {
 /** ConfigMap keys end with a namespace, or with this suffix for the default of all other namespaces. */
 const GLOBAL = 'global';
 /** kube-vip's notation for a pool that uses DHCP. */
-const DHCP = '0.0.0.0/32';
+const DHCP_CIDR = '0.0.0.0/32';
 const POOL_KEY = /^(cidr|range)-(.+)$/;
 
-function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
+function convert(resources: readonly Resource[], warnings: ImportWarnings): Tables {
   const pools = resources.flatMap((resource) => {
     const data = isMapping(resource.body) ? resource.body['data'] : undefined;
     const keys = isMapping(data) ? Object.keys(data) : [];
-    const isPools = resource.name === 'kubevip' || keys.some((key) => POOL_KEY.test(key));
-    if (resource.type !== 'ConfigMap' || !isPools) return [];
-    leftovers.markRead(resource);
-    const fields = leftovers.fieldsOf(data, titleOf(resource), 'data');
+    const hasPools = resource.name === 'kubevip' || keys.some((key) => POOL_KEY.test(key));
+    if (resource.type !== 'ConfigMap' || !hasPools) return [];
+    warnings.markRead(resource);
+    const fields = warnings.fieldsOf(data, titleOf(resource), 'data');
     const tables = poolTables(fields, keys);
-    return fields.isUnderstood() ? tables : tables.map((table) => disabled(table, NOT_UNDERSTOOD, leftovers));
+    return fields.isUnderstood()
+      ? tables
+      : tables.map((table) => disablePool(table, NOT_UNDERSTOOD, warnings));
   });
   for (const service of resources.filter(({ type }) => type === 'Service')) {
     const warning = unsupportedAnnotations(service.annotations);
     const name = service.namespace === '' ? service.name : `${service.namespace}/${service.name}`;
-    if (warning !== undefined) leftovers.add(`Service ${name}`, 'metadata.annotations', warning);
+    if (warning !== undefined) warnings.add(`Service ${name}`, 'metadata.annotations', warning);
   }
   return { pool: pools };
 }
@@ -42,7 +44,7 @@ function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
 function poolTables(data: Fields, keys: readonly string[]): readonly PoolTable[] {
   const names = new Set(keys.flatMap((key) => POOL_KEY.exec(key)?.[2] ?? []));
   const tables = [...names].flatMap((name) => poolTable(data, name));
-  data.drop('search-order');
+  data.warnIfSet('search-order');
   data.ignore('skip-end-ips-in-cidr');
   for (const key of keys) {
     const [, setting, name = ''] = /^(interface|allow-share)-(.+)$/.exec(key) ?? [];
@@ -53,24 +55,27 @@ function poolTables(data: Fields, keys: readonly string[]): readonly PoolTable[]
       !names.has(name) &&
       data.text(key) !== data.text(`interface-${GLOBAL}`)
     )
-      data.leave(
+      data.warn(
         key,
         'in lbd an interface belongs to a pool, and this namespace has none of its own: it gets no new VIPs',
       );
     if (setting === 'allow-share' && data.flag(key))
-      data.leave(key, 'in lbd, Services share a VIP when they have the same lbd.io/sharing-key');
+      data.warn(key, 'in lbd, Services share a VIP when they have the same lbd.io/sharing-key');
   }
   // Namespaces with their own range or interface must not use the global pool. If `confine` cannot say so, add a selector.
-  const special = keys.flatMap((key) => {
+  const ownPoolNamespaces = keys.flatMap((key) => {
     const [, setting, name = GLOBAL] = /^(cidr|range|interface)-([-a-z0-9]+)$/.exec(key) ?? [];
     const isSameInterface = setting === 'interface' && data.text(key) === data.text(`interface-${GLOBAL}`);
     return name === GLOBAL || isSameInterface || (setting === 'range' && data.has(`cidr-${GLOBAL}`))
       ? []
       : [name];
   });
-  if (special.every((name) => tables.some((table) => table.name === name && table.confine))) return tables;
-  const others = `kubernetes.io/metadata.name notin (${[...new Set(special)].join(',')})`;
-  return tables.map((table) => (table.name === GLOBAL ? { ...table, namespace_selector: others } : table));
+  if (ownPoolNamespaces.every((name) => tables.some((table) => table.name === name && table.confine)))
+    return tables;
+  const globalSelector = `kubernetes.io/metadata.name notin (${[...new Set(ownPoolNamespaces)].join(',')})`;
+  return tables.map((table) =>
+    table.name === GLOBAL ? { ...table, namespace_selector: globalSelector } : table,
+  );
 }
 
 /** Imports a namespace's pool or the global one. kube-vip uses the first of `cidr-NS`, `cidr-global`, `range-NS`, `range-global`. */
@@ -78,15 +83,15 @@ function poolTable(data: Fields, name: string): readonly PoolTable[] {
   const key = data.has(`cidr-${name}`) ? `cidr-${name}` : `range-${name}`;
   const isUnused = key.startsWith('range-') && data.has(`cidr-${GLOBAL}`);
   if (key.startsWith('cidr-') && data.has(`range-${name}`))
-    data.leave(`range-${name}`, `kube-vip did not allocate these addresses, because ${key} takes precedence`);
+    data.warn(`range-${name}`, `kube-vip did not allocate these addresses, because ${key} takes precedence`);
   if (isUnused)
-    data.leave(
+    data.warn(
       key,
       `kube-vip did not allocate these addresses, because cidr-${GLOBAL} takes precedence; neither does lbd`,
     );
   const text = data.text(key) ?? '';
-  if (text === DHCP) {
-    data.leave(
+  if (text === DHCP_CIDR) {
+    data.warn(
       key,
       'these addresses come from DHCP: add a [[pool]] with the subnet of the hosts and ipam = "dhcp"',
     );
@@ -104,8 +109,8 @@ function poolTable(data: Fields, name: string): readonly PoolTable[] {
     ),
   );
   if (addresses.length === 0) return [];
-  const ends = addresses.filter((entry) => !entry.includes(':')).flatMap(endsOf);
-  const exclude = data.flag('skip-end-ips-in-cidr') ? ends : [];
+  const edgeIps = addresses.filter((entry) => !entry.includes(':')).flatMap(networkAndBroadcastOf);
+  const exclude = data.flag('skip-end-ips-in-cidr') ? edgeIps : [];
   const isGlobal = name === GLOBAL;
   const nic = interfaceName(data, `interface-${name}`) ?? interfaceName(data, `interface-${GLOBAL}`);
   return [

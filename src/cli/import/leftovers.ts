@@ -2,7 +2,7 @@ import { parseIp } from '../../lib/ip.ts';
 import type { Labels, Resource } from './types.ts';
 
 /** A warning about a source field that lbd has no equivalent for, or whose equivalent behaves differently. */
-export type Leftover = {
+export type ImportWarning = {
   /** The resource's kind and name, as in `BGPPeer tor`. */
   readonly resource: string;
   /** The field's path in the resource; empty if the warning is about the whole resource. */
@@ -10,28 +10,28 @@ export type Leftover = {
   readonly text: string;
 };
 
-const NO_COUNTERPART = 'lbd has no equivalent';
-const UNKNOWN = 'lbctl import does not know this field';
+const NO_EQUIVALENT = 'lbd has no equivalent';
+const UNKNOWN_FIELD = 'lbctl import does not know this field';
 /** The reason that warnings give for an object whose `isUnderstood()` is false. */
 export const NOT_UNDERSTOOD = 'a field that is not imported may restrict it';
 
 /** Collects the warnings of an import. Every field that the conversion never reads also produces one. */
-export class Leftovers {
-  readonly #found = new Map<string, Leftover>();
+export class ImportWarnings {
+  readonly #warnings = new Map<string, ImportWarning>();
   readonly #fields: Fields[] = [];
-  readonly #resources = new Set<Resource>();
+  readonly #readResources = new Set<Resource>();
 
   /** Records a warning. Duplicates are reported once. */
   add(resource: string, field: string, text: string): void {
-    this.#found.set(JSON.stringify([resource, field, text]), { resource, field, text });
+    this.#warnings.set(JSON.stringify([resource, field, text]), { resource, field, text });
   }
 
   markRead(resource: Resource): void {
-    this.#resources.add(resource);
+    this.#readResources.add(resource);
   }
 
   wasRead(resource: Resource): boolean {
-    return this.#resources.has(resource);
+    return this.#readResources.has(resource);
   }
 
   /** Marks a resource as read and returns a reader for its `spec`. */
@@ -50,13 +50,13 @@ export class Leftovers {
   }
 
   /** Returns all warnings, grouped by resource. Call this once, after the conversion. */
-  all(): readonly Leftover[] {
+  all(): readonly ImportWarning[] {
     for (const fields of this.#fields) {
-      for (const field of fields.unread()) this.add(fields.resource, field, UNKNOWN);
+      for (const field of fields.unread()) this.add(fields.resource, field, UNKNOWN_FIELD);
     }
-    const found = Map.groupBy(this.#found.values(), ({ resource }) => resource);
-    const resources = new Set([...this.#fields.map(({ resource }) => resource), ...found.keys()]);
-    return [...resources].flatMap((resource) => found.get(resource) ?? []);
+    const byResource = Map.groupBy(this.#warnings.values(), ({ resource }) => resource);
+    const resources = new Set([...this.#fields.map(({ resource }) => resource), ...byResource.keys()]);
+    return [...resources].flatMap((resource) => byResource.get(resource) ?? []);
   }
 }
 
@@ -73,7 +73,7 @@ const asWritten: Spelling = (key) => key;
 type FieldLocation = {
   readonly resource: string;
   readonly path: string;
-  readonly leftovers: Leftovers;
+  readonly leftovers: ImportWarnings;
   readonly spelling: Spelling;
   readonly parent: Fields | undefined;
 };
@@ -84,23 +84,23 @@ type FieldLocation = {
  */
 export class Fields {
   readonly #values: Readonly<Record<string, unknown>>;
-  readonly #place: FieldLocation;
-  readonly #read = new Set<string>();
+  readonly #location: FieldLocation;
+  readonly #readKeys = new Set<string>();
   /** Cached readers of nested mappings, so that repeated access shares one record of the fields read. */
-  readonly #inner = new Map<string, Fields>();
-  #hasDoubt = false;
-  #isLeftOut = false;
+  readonly #children = new Map<string, Fields>();
+  #hasRejectedField = false;
+  #isSkipped = false;
 
-  constructor(value: unknown, place: FieldLocation) {
+  constructor(value: unknown, location: FieldLocation) {
     this.#values = isMapping(value) ? value : {};
-    this.#place = place;
+    this.#location = location;
     if (isMapping(value) || value === undefined) return;
-    this.#hasDoubt = true;
-    place.leftovers.add(place.resource, place.path, 'expected a mapping');
+    this.#hasRejectedField = true;
+    location.leftovers.add(location.resource, location.path, 'expected a mapping');
   }
 
   get resource(): string {
-    return this.#place.resource;
+    return this.#location.resource;
   }
 
   /** True if the field is present and not empty. */
@@ -119,39 +119,39 @@ export class Fields {
     const value = this.#get(key);
     if (isEmpty(value)) return undefined;
     if (typeof value !== 'object') return String(value).trim();
-    return this.#refuse(key, 'a string');
+    return this.#rejectType(key, 'a string');
   }
 
   /** True if the field is `true`, `yes` or `on`, as in Kubernetes. */
   flag(key: string): boolean {
-    return this.#truth(key) === true;
+    return this.#readBoolean(key) === true;
   }
 
   /** True if the field is explicitly false, not merely absent. */
   isOff(key: string): boolean {
-    return this.#truth(key) === false;
+    return this.#readBoolean(key) === false;
   }
 
   /** Reads an integer within inclusive bounds. */
-  number(key: string, least: number, most: number): number | undefined {
+  number(key: string, min: number, max: number): number | undefined {
     const text = this.text(key);
     if (text === undefined) return undefined;
     const value = /^\d{1,15}$/.test(text) ? Number(text) : Number.NaN;
-    return value >= least && value <= most ? value : this.#refuse(key, `a number from ${least} to ${most}`);
+    return value >= min && value <= max ? value : this.#rejectType(key, `a number from ${min} to ${max}`);
   }
 
   /** Reads an IP address without a prefix length or zone. */
   address(key: string): string | undefined {
     const text = this.text(key);
     if (text === undefined) return undefined;
-    return parseIp(text) ?? this.#refuse(key, 'an address');
+    return parseIp(text) ?? this.#rejectType(key, 'an address');
   }
 
   /** Reads a list of strings. */
   texts(key: string): readonly string[] {
     return this.#list(key).flatMap((value, index) => {
       if (typeof value !== 'object') return [String(value).trim()];
-      this.doubt(`${key}[${index}]`, 'expected a string');
+      this.reject(`${key}[${index}]`, 'expected a string');
       return [];
     });
   }
@@ -160,17 +160,17 @@ export class Fields {
   labels(key: string): Labels {
     const value = this.#get(key);
     const labels = labelsOf(value);
-    const isWhole = isMapping(value) && Object.keys(value).length === Object.keys(labels).length;
-    if (this.isSet(key) && !isWhole) this.#refuse(key, 'a mapping of names to strings');
+    const isComplete = isMapping(value) && Object.keys(value).length === Object.keys(labels).length;
+    if (this.isSet(key) && !isComplete) this.#rejectType(key, 'a mapping of names to strings');
     return labels;
   }
 
   table(key: string): Fields {
-    return this.#fieldsAt(this.#spelled(key), this.#get(key) ?? undefined);
+    return this.#fieldsAt(this.#spell(key), this.#get(key) ?? undefined);
   }
 
   tables(key: string): readonly Fields[] {
-    return this.#list(key).map((value, index) => this.#fieldsAt(`${this.#spelled(key)}[${index}]`, value));
+    return this.#list(key).map((value, index) => this.#fieldsAt(`${this.#spell(key)}[${index}]`, value));
   }
 
   /** Marks fields as read without a warning, because lbd needs no setting for them. */
@@ -179,99 +179,100 @@ export class Fields {
   }
 
   /** Warns about each of these unsupported fields that is set. Use it for fields that are safe to ignore. */
-  drop(...keys: readonly string[]): void {
-    for (const key of keys) if (this.has(key)) this.leave(key, NO_COUNTERPART);
+  warnIfSet(...keys: readonly string[]): void {
+    for (const key of keys) if (this.has(key)) this.warn(key, NO_EQUIVALENT);
   }
 
   /** Rejects each of these unsupported fields that is set. Use it where ignoring a field could expose more VIPs or routes. */
-  miss(...keys: readonly string[]): void {
-    for (const key of keys) if (this.has(key)) this.doubt(key, NO_COUNTERPART);
+  rejectIfSet(...keys: readonly string[]): void {
+    for (const key of keys) if (this.has(key)) this.reject(key, NO_EQUIVALENT);
   }
 
   /** Warns about a field and makes `isUnderstood()` false, because ignoring the field could expose more VIPs or routes. */
-  doubt(key: string, text: string): void {
-    this.leave(key, text);
-    this.#hasDoubt = true;
+  reject(key: string, text: string): void {
+    this.warn(key, text);
+    this.#hasRejectedField = true;
   }
 
   /** True if neither this mapping nor a nested one has an unknown or rejected field. Call it after reading all fields. */
-  isReadable(): boolean {
+  isFullyParsed(): boolean {
     return (
-      this.#isLeftOut || (this.#isSound() && [...this.#inner.values()].every((inner) => inner.isReadable()))
+      this.#isSkipped ||
+      (this.#hasOnlyKnownFields() && [...this.#children.values()].every((child) => child.isFullyParsed()))
     );
   }
 
   /** True if this mapping is fully parsed, and no enclosing mapping has an unknown or rejected field of its own. */
   isUnderstood(): boolean {
-    for (let outer = this.#place.parent; outer !== undefined; outer = outer.#place.parent)
-      if (!outer.#isSound()) return false;
-    return this.isReadable();
+    for (let outer = this.#location.parent; outer !== undefined; outer = outer.#location.parent)
+      if (!outer.#hasOnlyKnownFields()) return false;
+    return this.isFullyParsed();
   }
 
   /** Warns that a field is not imported, or that it behaves differently in lbd. */
-  leave(key: string, text: string): void {
+  warn(key: string, text: string): void {
     this.#get(key);
-    this.#place.leftovers.add(this.resource, this.#pathOf(this.#spelled(key)), text);
+    this.#location.leftovers.add(this.resource, this.#pathOf(this.#spell(key)), text);
   }
 
   /** Warns that the whole mapping is skipped, and suppresses warnings about its unread fields. */
-  leaveOut(key: string, text: string): void {
-    this.leave(key, text);
-    this.#isLeftOut = true;
+  skip(key: string, text: string): void {
+    this.warn(key, text);
+    this.#isSkipped = true;
   }
 
   /** Returns the paths of unread fields. Even `false` and `{}` count, because in an unknown field they could mean anything. */
   unread(): readonly string[] {
-    if (this.#isLeftOut) return [];
-    const left = Object.keys(this.#values).filter(
-      (key) => !this.#read.has(key) && this.#values[key] !== null,
+    if (this.#isSkipped) return [];
+    const unreadKeys = Object.keys(this.#values).filter(
+      (key) => !this.#readKeys.has(key) && this.#values[key] !== null,
     );
-    return left.map((key) => this.#pathOf(key));
+    return unreadKeys.map((key) => this.#pathOf(key));
   }
 
-  #isSound(): boolean {
-    return !this.#hasDoubt && this.unread().length === 0;
+  #hasOnlyKnownFields(): boolean {
+    return !this.#hasRejectedField && this.unread().length === 0;
   }
 
-  #truth(key: string): boolean | undefined {
+  #readBoolean(key: string): boolean | undefined {
     const value = this.#get(key) ?? '';
     const text = typeof value === 'object' ? undefined : String(value).trim();
     if (text === '') return undefined;
     if (/^(?:true|yes|on)$/i.test(text ?? '')) return true;
-    return /^(?:false|no|off)$/i.test(text ?? '') ? false : this.#refuse(key, 'true or false');
+    return /^(?:false|no|off)$/i.test(text ?? '') ? false : this.#rejectType(key, 'true or false');
   }
 
   #get(key: string): unknown {
-    const name = this.#spelled(key);
-    this.#read.add(name);
+    const name = this.#spell(key);
+    this.#readKeys.add(name);
     return Object.hasOwn(this.#values, name) ? this.#values[name] : undefined;
   }
 
-  #spelled(key: string): string {
-    return this.#place.spelling(key);
+  #spell(key: string): string {
+    return this.#location.spelling(key);
   }
 
   #list(key: string): readonly unknown[] {
     const value = this.#get(key);
     if (!this.isSet(key)) return [];
-    return Array.isArray(value) ? value : (this.#refuse(key, 'a list') ?? []);
+    return Array.isArray(value) ? value : (this.#rejectType(key, 'a list') ?? []);
   }
 
-  #refuse(key: string, expected: string): undefined {
-    this.doubt(key, `expected ${expected}`);
+  #rejectType(key: string, expected: string): undefined {
+    this.reject(key, `expected ${expected}`);
     return undefined;
   }
 
   #fieldsAt(name: string, value: unknown): Fields {
-    const { leftovers, spelling } = this.#place;
-    const known = this.#inner.get(name);
-    const fields = known ?? leftovers.fieldsOf(value, this.resource, this.#pathOf(name), spelling, this);
-    this.#inner.set(name, fields);
+    const { leftovers: warnings, spelling } = this.#location;
+    const cached = this.#children.get(name);
+    const fields = cached ?? warnings.fieldsOf(value, this.resource, this.#pathOf(name), spelling, this);
+    this.#children.set(name, fields);
     return fields;
   }
 
   #pathOf(name: string): string {
-    return this.#place.path === '' ? name : `${this.#place.path}.${name}`;
+    return this.#location.path === '' ? name : `${this.#location.path}.${name}`;
   }
 }
 

@@ -4,17 +4,17 @@ import {
   bfdInterval,
   communitiesOf,
   holdTime,
-  LAST_ASN,
-  LAST_PORT,
+  MAX_ASN,
+  MAX_PORT,
   MAX_U32,
-  ONE_ROUTER_ID,
   passwordFile,
-  peerName,
+  ROUTER_ID_WARNING,
   routerAddress,
+  uniquePeerName,
 } from './bgp.ts';
 import { MAX_RULES } from './bgp-rules.ts';
 import { interfaceName, interfaceNames } from './interfaces.ts';
-import { type Fields, isMapping, type Leftovers, titleOf } from './leftovers.ts';
+import { type Fields, type ImportWarnings, isMapping, titleOf } from './leftovers.ts';
 import type { Project } from './project.ts';
 import { parseDocuments } from './read.ts';
 import { type Advertisement, BOTH_FAMILIES, type Neighbour, routingOf } from './routing.ts';
@@ -43,7 +43,7 @@ export const METALLB: Project = {
 };
 
 /** A MetalLB resource, or an element of the legacy ConfigMap. */
-type Part = {
+type SourceObject = {
   readonly origin: string;
   readonly name: string;
   readonly labels: Labels;
@@ -53,111 +53,124 @@ type Part = {
 /** A BGP peer, with the name that advertisements use for it and the address families of its session. */
 type Peer = { readonly name: string; readonly families: readonly Family[]; readonly neighbour: Neighbour };
 
-type Layer2 = Announcement & { readonly pools: readonly string[]; readonly hasServiceSelectors: boolean };
+type L2Advertisement = Announcement & {
+  readonly pools: readonly string[];
+  readonly hasServiceSelectors: boolean;
+};
 
 /** The sort key of pools without a priority, which come last. */
 const LOWEST_PRIORITY = Number.MAX_SAFE_INTEGER;
 const DEFAULT_BFD_MS = 300;
-const USUAL_NAMESPACE = 'metallb-system';
+const DEFAULT_NAMESPACE = 'metallb-system';
 const SHARING_ANNOTATIONS = ['metallb.io/allow-shared-ip', 'metallb.universe.tf/allow-shared-ip'];
 
-function convert(input: readonly Resource[], leftovers: Leftovers): Tables {
-  const resources = inOwnNamespace(input, leftovers);
-  const partsOf = (kind: string): readonly Part[] =>
+function convert(input: readonly Resource[], warnings: ImportWarnings): Tables {
+  const resources = inOwnNamespace(input, warnings);
+  const objectsOf = (kind: string): readonly SourceObject[] =>
     resources
       .filter(({ type }) => type === `metallb.io/${kind}`)
       .map((resource) => {
         const { name, labels } = resource;
-        return { origin: titleOf(resource), name, labels, fields: leftovers.specOf(resource) };
+        return { origin: titleOf(resource), name, labels, fields: warnings.specOf(resource) };
       });
-  const old = resources.flatMap((resource) => oldConfig(resource, leftovers));
-  const oldPools = [...partsOf('AddressPool'), ...old.flatMap((config) => oldParts(config, 'addressPools'))];
-  const parts = [...partsOf('IPAddressPool'), ...oldPools];
-  const layer2 = [
-    ...partsOf('L2Advertisement').map((part) => announcementOf(part, poolsOf(part.fields, parts, NOTHING))),
-    ...oldPools.flatMap(oldAnnouncement),
+  const legacyConfigs = resources.flatMap((resource) => legacyConfigOf(resource, warnings));
+  const legacyPools = [
+    ...objectsOf('AddressPool'),
+    ...legacyConfigs.flatMap((config) => legacyObjects(config, 'addressPools')),
   ];
-  const pools = parts
+  const objects = [...objectsOf('IPAddressPool'), ...legacyPools];
+  const layer2 = [
+    ...objectsOf('L2Advertisement').map((object) =>
+      announcementOf(object, poolsOf(object.fields, objects, NOTHING)),
+    ),
+    ...legacyPools.flatMap(legacyAnnouncement),
+  ];
+  const pools = objects
     .map((pool) => ({ pool, priority: priorityOf(pool) }))
     .toSorted((left, right) => left.priority - right.priority)
     .flatMap(({ pool }) => sourcePool(pool, layer2));
   const profiles = bfdProfiles([
-    ...partsOf('BFDProfile'),
-    ...old.flatMap((config) => oldParts(config, 'bfdProfiles')),
+    ...objectsOf('BFDProfile'),
+    ...legacyConfigs.flatMap((config) => legacyObjects(config, 'bfdProfiles')),
   ]);
-  const names = new Set<string>();
-  const peers = [...partsOf('BGPPeer'), ...old.flatMap((config) => oldParts(config, 'peers'))].flatMap(
-    (part) => peerOf(part, profiles, names),
-  );
+  const peerNames = new Set<string>();
+  const peers = [
+    ...objectsOf('BGPPeer'),
+    ...legacyConfigs.flatMap((config) => legacyObjects(config, 'peers')),
+  ].flatMap((object) => peerOf(object, profiles, peerNames));
   const aliases = new Map([
-    ...partsOf('Community').flatMap(({ fields }) =>
+    ...objectsOf('Community').flatMap(({ fields }) =>
       fields.tables('communities').map((one) => [one.text('name') ?? '', one.text('value') ?? ''] as const),
     ),
-    ...old.flatMap((config) => Object.entries(config.labels('bgpCommunities'))),
+    ...legacyConfigs.flatMap((config) => Object.entries(config.labels('bgpCommunities'))),
   ]);
   const adverts = [
-    ...partsOf('BGPAdvertisement').map((part) => ({
-      ...part,
-      pools: poolsOf(part.fields, parts, EVERYTHING),
+    ...objectsOf('BGPAdvertisement').map((object) => ({
+      ...object,
+      pools: poolsOf(object.fields, objects, EVERYTHING),
     })),
-    ...oldPools.flatMap(oldAdverts),
-  ].map((part) => advertisementOf(part, aliases, peers));
+    ...legacyPools.flatMap(legacyAdverts),
+  ].map((object) => advertisementOf(object, aliases, peers));
   const tables = pools.map(({ table }) => table);
   const routing = routingOf(
     peers.map(({ neighbour }) => neighbour),
-    [...adverts, ...conflictsOf(adverts, tables, peers, leftovers)],
+    [...adverts, ...conflictsOf(adverts, tables, peers, warnings)],
     tables,
     resources.filter(({ type }) => type === 'Node'),
-    leftovers,
+    warnings,
   );
-  return { pool: pools.map((pool) => servedPool(pool, routing, resources, leftovers)), bgp: routing.bgp };
+  return { pool: pools.map((pool) => servedPool(pool, routing, resources, warnings)), bgp: routing.bgp };
 }
 
 /** Drops resources outside MetalLB's namespace, which it would not read. That namespace is inferred from the pools. */
-function inOwnNamespace(resources: readonly Resource[], leftovers: Leftovers): readonly Resource[] {
-  const placed = new Set(
+function inOwnNamespace(resources: readonly Resource[], warnings: ImportWarnings): readonly Resource[] {
+  const namespaced = new Set(
     resources.filter(({ type, namespace }) => type.startsWith('metallb.io/') && namespace !== ''),
   );
-  const homes = [...placed]
+  const poolNamespaces = [...namespaced]
     .filter(({ type }) => type.endsWith('AddressPool'))
     .map(({ namespace }) => namespace);
-  const home = homes.includes(USUAL_NAMESPACE) ? USUAL_NAMESPACE : homes[0];
+  const ownNamespace = poolNamespaces.includes(DEFAULT_NAMESPACE) ? DEFAULT_NAMESPACE : poolNamespaces[0];
   return resources.filter((resource) => {
-    if (home === undefined || !placed.has(resource) || resource.namespace === home) return true;
-    leftovers.markRead(resource);
-    const text = `left out, because it is in namespace "${resource.namespace}", and MetalLB reads only "${home}"`;
-    leftovers.add(titleOf(resource), '', text);
+    if (ownNamespace === undefined || !namespaced.has(resource) || resource.namespace === ownNamespace)
+      return true;
+    warnings.markRead(resource);
+    const text = `left out, because it is in namespace "${resource.namespace}", and MetalLB reads only "${ownNamespace}"`;
+    warnings.add(titleOf(resource), '', text);
     return false;
   });
 }
 
 // --- Pools ---
 
-function sourcePool({ fields, name, origin }: Part, layer2: readonly Layer2[]): readonly SourcePool[] {
+function sourcePool(
+  { fields, name, origin }: SourceObject,
+  layer2: readonly L2Advertisement[],
+): readonly SourcePool[] {
   const addresses = entriesOf(fields, 'addresses', fields.texts('addresses'));
-  if (!fields.has('addresses')) fields.leave('addresses', 'expected addresses, got none');
+  if (!fields.has('addresses')) fields.warn('addresses', 'expected addresses, got none');
   const allocation = fields.table('serviceAllocation');
   const namespaces = allocation.texts('namespaces');
   const namespaceSelection = selectorsIn(allocation, 'namespaceSelectors');
   const audience = selectorsIn(allocation, 'serviceSelectors');
   // Some MetalLB versions do not auto-assign from a pool whose `serviceAllocation` selects nothing.
-  const isForNobody =
+  const selectsNothing =
     fields.has('serviceAllocation') &&
     !['namespaces', 'namespaceSelectors', 'serviceSelectors'].some((key) => allocation.has(key));
-  if (isForNobody)
-    fields.leave(
+  if (selectsNothing)
+    fields.warn(
       'serviceAllocation',
       'selects nothing, so "auto_assign" is false; newer versions of MetalLB treat it as all Services',
     );
   const namespaceSelector = selectionText(namespaceSelection);
-  const isForAll = allocation.has('namespaceSelectors') && namespaceSelector === undefined;
+  const selectsAllNamespaces = allocation.has('namespaceSelectors') && namespaceSelector === undefined;
   const table = {
     origin,
     name,
     addresses,
     avoid_buggy_ips: (fields.flag('avoidBuggyIPs') && familiesOf(addresses).includes('v4')) || undefined,
-    auto_assign: fields.isOff('autoAssign') || isForNobody ? (false as const) : undefined,
-    namespaces: namespaces.length === 0 || isForAll ? undefined : namespaces,
+    auto_assign: fields.isOff('autoAssign') || selectsNothing ? (false as const) : undefined,
+    namespaces: namespaces.length === 0 || selectsAllNamespaces ? undefined : namespaces,
     namespace_selector: namespaceSelector,
     service_selector: selectionText(audience),
   };
@@ -172,42 +185,43 @@ function sourcePool({ fields, name, origin }: Part, layer2: readonly Layer2[]): 
 }
 
 /** Returns a pool's sort key: the lowest priority comes first, and 0 or none comes last. */
-function priorityOf({ fields }: Part): number {
+function priorityOf({ fields }: SourceObject): number {
   return fields.table('serviceAllocation').number('priority', 0, LOWEST_PRIORITY) || LOWEST_PRIORITY;
 }
 
 // --- Advertisements ---
 
 /** Returns the names of the pools that an L2Advertisement or BGPAdvertisement selects. */
-function poolsOf(fields: Fields, pools: readonly Part[], unreadable: Selection): readonly string[] {
-  const named = fields.texts('ipAddressPools');
+function poolsOf(fields: Fields, pools: readonly SourceObject[], fallback: Selection): readonly string[] {
+  const listedNames = fields.texts('ipAddressPools');
   const hasSelectors = fields.has('ipAddressPoolSelectors');
-  const selection = selectorsIn(fields, 'ipAddressPoolSelectors', unreadable);
+  const selection = selectorsIn(fields, 'ipAddressPoolSelectors', fallback);
   const selected = pools.filter(
     ({ name, labels }) =>
-      named.includes(name) || ((hasSelectors || named.length === 0) && matches(selection, labels)),
+      listedNames.includes(name) ||
+      ((hasSelectors || listedNames.length === 0) && matches(selection, labels)),
   );
-  reportMissing(fields, 'ipAddressPools', named, pools);
+  reportMissing(fields, 'ipAddressPools', listedNames, pools);
   if (hasSelectors && selected.length === 0)
-    fields.leave('ipAddressPoolSelectors', 'selects no pool that is imported');
+    fields.warn('ipAddressPoolSelectors', 'selects no pool that is imported');
   return selected.map(({ name }) => name);
 }
 
 function reportMissing(
   fields: Fields,
   key: string,
-  named: readonly string[],
-  known: readonly { readonly name: string }[],
+  listedNames: readonly string[],
+  imported: readonly { readonly name: string }[],
 ): void {
-  const missing = named.filter((wanted) => !known.some(({ name }) => name === wanted));
-  if (missing.length > 0) fields.leave(key, `refers to objects that are not imported: ${missing.join(', ')}`);
+  const missing = listedNames.filter((wanted) => !imported.some(({ name }) => name === wanted));
+  if (missing.length > 0) fields.warn(key, `refers to objects that are not imported: ${missing.join(', ')}`);
 }
 
-function announcementOf({ origin, fields }: Part, pools: readonly string[]): Layer2 {
+function announcementOf({ origin, fields }: SourceObject, pools: readonly string[]): L2Advertisement {
   fields.ignore('enableL2Lease');
   const hasServiceSelectors = fields.has('serviceSelectors');
   if (hasServiceSelectors)
-    fields.leave(
+    fields.warn(
       'serviceSelectors',
       'lbd also announces those of these Services that have allow-shared-ip, which MetalLB does not',
     );
@@ -221,43 +235,43 @@ function announcementOf({ origin, fields }: Part, pools: readonly string[]): Lay
     interfaces: interfaceNames(fields, 'interfaces'),
     preferences: fields.tables('preferredNodeSelectors').flatMap((preference) => {
       const [weight, nodes] = [preference.number('weight', 1, 100), selectorIn(preference, 'preference')];
-      if (!preference.has('weight')) preference.doubt('weight', 'expected a number from 1 to 100');
+      if (!preference.has('weight')) preference.reject('weight', 'expected a number from 1 to 100');
       return weight === undefined ? [] : [{ weight, nodes }];
     }),
   };
 }
 
-function oldAnnouncement({ origin, name, fields }: Part): readonly Layer2[] {
+function legacyAnnouncement({ origin, name, fields }: SourceObject): readonly L2Advertisement[] {
   if (fields.text('protocol') !== 'layer2') return [];
   const everywhere = { nodes: EVERYTHING, services: EVERYTHING, interfaces: undefined };
   return [{ origin, pools: [name], hasServiceSelectors: false, ...everywhere }];
 }
 
-type AdvertPart = Pick<Part, 'origin' | 'fields'> & { readonly pools: readonly string[] };
+type AdvertObject = Pick<SourceObject, 'origin' | 'fields'> & { readonly pools: readonly string[] };
 
 /** Returns the advertisements inside a legacy pool. A BGP pool without any gets one with default values. */
-function oldAdverts({ origin, name, fields }: Part): readonly AdvertPart[] {
+function legacyAdverts({ origin, name, fields }: SourceObject): readonly AdvertObject[] {
   if (fields.text('protocol') !== 'bgp') return [];
-  const written = fields.tables('bgpAdvertisements');
+  const listed = fields.tables('bgpAdvertisements');
   // `defaultAdvertisement` is not a real field, so this yields an empty mapping.
-  const adverts = written.length === 0 ? [fields.table('defaultAdvertisement')] : written;
+  const adverts = listed.length === 0 ? [fields.table('defaultAdvertisement')] : listed;
   return adverts.map((advert) => ({ origin, fields: advert, pools: [name] }));
 }
 
 function advertisementOf(
-  { origin, fields, pools }: AdvertPart,
+  { origin, fields, pools }: AdvertObject,
   aliases: ReadonlyMap<string, string>,
   peers: readonly Peer[],
 ): Advertisement {
-  const named = fields.texts('peers');
-  reportMissing(fields, 'peers', named, peers);
-  const chosen = peers.filter(({ name }) => named.length === 0 || named.includes(name));
+  const listedNames = fields.texts('peers');
+  reportMissing(fields, 'peers', listedNames, peers);
+  const selectedPeers = peers.filter(({ name }) => listedNames.length === 0 || listedNames.includes(name));
   const communities = fields.texts('communities').map((text) => aliases.get(text) ?? text);
   return {
     origin,
     source: fields,
     pools,
-    peers: new Map(chosen.map(({ neighbour, families }) => [neighbour.name, families])),
+    peers: new Map(selectedPeers.map(({ neighbour, families }) => [neighbour.name, families])),
     nodes: selectorsIn(fields, 'nodeSelectors', EVERYTHING),
     services: selectorsIn(fields, 'serviceSelectors', EVERYTHING),
     communities: communitiesOf(fields, 'communities', communities),
@@ -278,38 +292,43 @@ function conflictsOf(
   adverts: readonly Advertisement[],
   pools: readonly PoolTable[],
   peers: readonly Peer[],
-  leftovers: Leftovers,
+  warnings: ImportWarnings,
 ): readonly Advertisement[] {
   const families = new Map(pools.map(({ name, addresses }) => [name, familiesOf(addresses)]));
-  const everybody = new Map(peers.map(({ neighbour }) => [neighbour.name, BOTH_FAMILIES]));
+  const allPeers = new Map(peers.map(({ neighbour }) => [neighbour.name, BOTH_FAMILIES]));
   const conflicts: Advertisement[] = [];
   for (const [index, one] of adverts.entries()) {
     for (const other of adverts.slice(0, index).filter(({ localPref }) => localPref !== one.localPref)) {
-      const [named = [], others = []] = [one, other].map(({ source }) => source?.texts('peers'));
-      if (named.length > 0 && others.length > 0 && !named.some((name) => others.includes(name))) continue;
+      const [listedNames = [], otherNames = []] = [one, other].map(({ source }) => source?.texts('peers'));
+      if (
+        listedNames.length > 0 &&
+        otherNames.length > 0 &&
+        !listedNames.some((name) => otherNames.includes(name))
+      )
+        continue;
       const isSameLength = (family: Family): boolean => one.lengths?.[family] === other.lengths?.[family];
-      const shared = one.pools.filter(
+      const sharedPools = one.pools.filter(
         (name) => other.pools.includes(name) && families.get(name)?.some(isSameLength),
       );
       const nodes = intersection(one.nodes, other.nodes) ?? one.nodes;
       const services = intersection(one.services, other.services) ?? one.services;
-      if (shared.length === 0 || nodes.length === 0 || services.length === 0) continue;
+      if (sharedPools.length === 0 || nodes.length === 0 || services.length === 0) continue;
       const isWithheld = [one, other].some(({ source }) => source?.has('serviceSelectors'));
       const effect = isWithheld
         ? 'MetalLB does not advertise what both select, nor does lbd'
         : 'lbd sends the higher one';
-      leftovers.add(one.origin, '', `its localPref differs from that of ${other.origin}: ${effect}`);
+      warnings.add(one.origin, '', `its localPref differs from that of ${other.origin}: ${effect}`);
       if (!isWithheld) continue;
       const conflict = {
         origin: `${other.origin} conflicts with ${one.origin}`,
-        peers: everybody,
+        peers: allPeers,
         communities: [],
         isWithheld,
       };
-      if (conflicts.length < MAX_RULES) conflicts.push({ ...conflict, pools: shared, nodes, services });
+      if (conflicts.length < MAX_RULES) conflicts.push({ ...conflict, pools: sharedPools, nodes, services });
       else {
         const text = `more than ${MAX_RULES} pairs of advertisements differ in localPref, so all routes are withheld`;
-        leftovers.add(one.origin, '', text);
+        warnings.add(one.origin, '', text);
         return [{ ...conflict, pools: [...families.keys()], nodes: EVERYTHING, services: EVERYTHING }];
       }
     }
@@ -320,26 +339,26 @@ function conflictsOf(
 // --- Peers ---
 
 function peerOf(
-  { origin, name, fields }: Part,
+  { origin, name, fields }: SourceObject,
   profiles: ReadonlyMap<string, string>,
-  names: Set<string>,
+  peerNames: Set<string>,
 ): readonly Peer[] {
   fields.ignore('ebgpMultiHop', 'enableGracefulRestart', 'disableMP');
-  fields.drop('connectTime');
-  fields.miss('vrf');
-  const ownAsn = fields.number('myASN', 1, LAST_ASN);
-  const localAsn = fields.number('localASN', 1, LAST_ASN);
+  fields.warnIfSet('connectTime');
+  fields.rejectIfSet('vrf');
+  const ownAsn = fields.number('myASN', 1, MAX_ASN);
+  const localAsn = fields.number('localASN', 1, MAX_ASN);
   const address = routerAddress(fields, 'peerAddress');
   const nic = interfaceName(fields, 'interface');
-  const peer = peerName(name, names);
+  const peer = uniquePeerName(name, peerNames);
   const isInternal = fields.text('dynamicASN') === 'internal';
   const neighbour = {
     origin,
     name: peer,
     address,
     interface: address === undefined ? nic : undefined,
-    port: fields.number('peerPort', 1, LAST_PORT),
-    asn: fields.number('peerASN', 1, LAST_ASN) ?? (isInternal ? (localAsn ?? ownAsn) : undefined),
+    port: fields.number('peerPort', 1, MAX_PORT),
+    asn: fields.number('peerASN', 1, MAX_ASN) ?? (isInternal ? (localAsn ?? ownAsn) : undefined),
     ownAsn,
     local_asn: localAsn,
     source: fields.address('sourceAddress'),
@@ -349,13 +368,13 @@ function peerOf(
     nodes: selectorsIn(fields, 'nodeSelectors'),
     sources: [fields],
   };
-  if (fields.has('routerID')) fields.leave('routerID', ONE_ROUTER_ID);
+  if (fields.has('routerID')) fields.warn('routerID', ROUTER_ID_WARNING);
   if (fields.has('keepaliveTime') && !fields.has('holdTime'))
-    fields.leave('keepaliveTime', 'lbd sends three keepalives per "hold_time"');
+    fields.warn('keepaliveTime', 'lbd sends three keepalives per "hold_time"');
   const isDualStack = fields.flag('dualStackAddressFamily') || address === undefined;
   const families = isDualStack ? BOTH_FAMILIES : familiesOf([address]);
   if (address !== undefined || nic !== undefined) return [{ name, families, neighbour }];
-  fields.leaveOut('peerAddress', 'without an address or an interface this peer is left out');
+  fields.skip('peerAddress', 'without an address or an interface this peer is left out');
   return [];
 }
 
@@ -363,21 +382,21 @@ function bfdOf(fields: Fields, profiles: ReadonlyMap<string, string>): string | 
   const name = fields.text('bfdProfile');
   const interval = name === undefined ? undefined : profiles.get(name);
   if (name === undefined || interval !== undefined) return interval;
-  fields.leave('bfdProfile', `the BFDProfile is not imported, so ${DEFAULT_BFD_MS}ms apply`);
+  fields.warn('bfdProfile', `the BFDProfile is not imported, so ${DEFAULT_BFD_MS}ms apply`);
   return `${DEFAULT_BFD_MS}ms`;
 }
 
 /** Returns the BFD interval of each profile, by profile name. */
-function bfdProfiles(parts: readonly Part[]): ReadonlyMap<string, string> {
+function bfdProfiles(objects: readonly SourceObject[]): ReadonlyMap<string, string> {
   return new Map(
-    parts.map(({ name, fields }) => {
+    objects.map(({ name, fields }) => {
       const [receive = DEFAULT_BFD_MS, transmit = DEFAULT_BFD_MS] = [
         'receiveInterval',
         'transmitInterval',
       ].map((key) => fields.number(key, 10, 60_000));
-      fields.drop('echoInterval', 'echoMode', 'passiveMode', 'minimumTtl');
+      fields.warnIfSet('echoInterval', 'echoMode', 'passiveMode', 'minimumTtl');
       if (fields.has('detectMultiplier') && fields.text('detectMultiplier') !== '3')
-        fields.leave('detectMultiplier', 'in lbd a BFD session goes down after three missed packets');
+        fields.warn('detectMultiplier', 'in lbd a BFD session goes down after three missed packets');
       return [name, bfdInterval(fields, 'transmitInterval', Math.max(receive, transmit))];
     }),
   );
@@ -386,35 +405,35 @@ function bfdProfiles(parts: readonly Part[]): ReadonlyMap<string, string> {
 // --- The legacy ConfigMap ---
 
 /** Parses the legacy ConfigMap, which has the same fields as the resources in kebab-case. */
-function oldConfig(resource: Resource, leftovers: Leftovers): readonly Fields[] {
+function legacyConfigOf(resource: Resource, warnings: ImportWarnings): readonly Fields[] {
   const { type, name, body } = resource;
   const data = type === 'ConfigMap' && isMapping(body) ? body['data'] : undefined;
   const text = isMapping(data) ? data['config'] : undefined;
   if (typeof text !== 'string') return [];
-  leftovers.markRead(resource);
+  warnings.markRead(resource);
   const origin = `ConfigMap ${name}`;
   const parsed = parseDocuments(text);
-  if (parsed.ok) return parsed.value.map((config) => leftovers.fieldsOf(config, origin, '', kebabCase));
-  leftovers.add(origin, 'data.config', parsed.error);
+  if (parsed.ok) return parsed.value.map((config) => warnings.fieldsOf(config, origin, '', kebabCase));
+  warnings.add(origin, 'data.config', parsed.error);
   return [];
 }
 
-function oldParts(config: Fields, key: string): readonly Part[] {
+function legacyObjects(config: Fields, key: string): readonly SourceObject[] {
   return config.tables(key).map((fields, index) => {
-    const written = fields.text('name') ?? `peer${index + 1}`;
-    const name = written.toLowerCase().replaceAll(/[^a-z0-9.-]+/g, '-');
-    if (name !== written)
-      fields.leave('name', `"${name}" in lbd; update the Service annotations that refer to it`);
+    const rawName = fields.text('name') ?? `peer${index + 1}`;
+    const name = rawName.toLowerCase().replaceAll(/[^a-z0-9.-]+/g, '-');
+    if (name !== rawName)
+      fields.warn('name', `"${name}" in lbd; update the Service annotations that refer to it`);
     return { origin: `${config.resource}, ${name}`, name, labels: {}, fields };
   });
 }
 
-const ODD_SPELLINGS: Readonly<Record<string, string>> = {
+const IRREGULAR_SPELLINGS: Readonly<Record<string, string>> = {
   ebgpMultiHop: 'ebgp-multihop',
   localPref: 'localpref',
 };
 
 /** Converts `peerPort` to `peer-port`. */
 function kebabCase(key: string): string {
-  return ODD_SPELLINGS[key] ?? key.replaceAll(/([a-z0-9])([A-Z])/g, '$1-$2').toLowerCase();
+  return IRREGULAR_SPELLINGS[key] ?? key.replaceAll(/([a-z0-9])([A-Z])/g, '$1-$2').toLowerCase();
 }

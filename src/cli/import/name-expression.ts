@@ -27,74 +27,80 @@ const QUANTIFIER = /(?:[?*+]|\{(\d\d?)(,(\d\d?)?)?\})\??/y;
 export function sequencesOf(expression: string): readonly Sequence[] | undefined {
   if (expression.length > MAX_EXPRESSION_LENGTH) return undefined;
   const reader = new Reader(expression);
-  const sequences = alternatives(reader);
+  const sequences = parseAlternatives(reader);
   return reader.isAtEnd ? sequences : undefined;
 }
 
 class Reader {
   readonly #text: string;
-  #at = 0;
+  #offset = 0;
 
   constructor(text: string) {
     this.#text = text;
   }
 
   get isAtEnd(): boolean {
-    return this.#at === this.#text.length;
+    return this.#offset === this.#text.length;
   }
 
   /** Consumes `token` if it matches at the current position. It must have the sticky flag. */
-  take(token: RegExp): RegExpExecArray | undefined {
-    token.lastIndex = this.#at;
+  consume(token: RegExp): RegExpExecArray | undefined {
+    token.lastIndex = this.#offset;
     const match = token.exec(this.#text) ?? undefined;
-    this.#at += match?.[0].length ?? 0;
+    this.#offset += match?.[0].length ?? 0;
     return match;
   }
 }
 
-function alternatives(reader: Reader): readonly Sequence[] | undefined {
+function parseAlternatives(reader: Reader): readonly Sequence[] | undefined {
   const all: Sequence[] = [];
   do {
     let sequences: readonly Sequence[] | undefined = [[]];
-    while (sequences !== undefined && reader.take(/(?=[|)]|$)/y) === undefined)
-      sequences = product(sequences, quantified(term(reader), reader));
+    while (sequences !== undefined && reader.consume(/(?=[|)]|$)/y) === undefined)
+      sequences = concatAll(sequences, applyQuantifier(parseTerm(reader), reader));
     if (sequences === undefined) return undefined;
     all.push(...sequences);
-  } while (reader.take(/\|/y));
+  } while (reader.consume(/\|/y));
   return all;
 }
 
-function term(reader: Reader): readonly Sequence[] | undefined {
-  if (reader.take(/\^/y)) return [['^']];
-  if (reader.take(/\$/y)) return [['$']];
-  if (reader.take(/\((?:\?:)?/y)) {
-    const inner = alternatives(reader);
-    return reader.take(/\)/y) && inner;
+function parseTerm(reader: Reader): readonly Sequence[] | undefined {
+  if (reader.consume(/\^/y)) return [['^']];
+  if (reader.consume(/\$/y)) return [['$']];
+  if (reader.consume(/\((?:\?:)?/y)) {
+    const inner = parseAlternatives(reader);
+    return reader.consume(/\)/y) && inner;
   }
-  const text = reader.take(ATOM)?.[0];
+  const text = reader.consume(ATOM)?.[0];
   const characters = text === undefined ? undefined : charactersOf(text);
   return characters && [[{ characters, repeats: false }]];
 }
 
-function quantified(once: readonly Sequence[] | undefined, reader: Reader): readonly Sequence[] | undefined {
-  const match = reader.take(QUANTIFIER);
-  if (match === undefined || once === undefined) return once;
+function applyQuantifier(
+  operand: readonly Sequence[] | undefined,
+  reader: Reader,
+): readonly Sequence[] | undefined {
+  const match = reader.consume(QUANTIFIER);
+  if (match === undefined || operand === undefined) return operand;
   const [[sign], from, comma, to] = match;
-  const least = Number(from ?? (sign === '+' ? 1 : 0));
-  const most =
+  const min = Number(from ?? (sign === '+' ? 1 : 0));
+  const max =
     sign === '?' ? 1 : Number(to ?? (comma === undefined ? from : undefined) ?? Number.POSITIVE_INFINITY);
-  const times = (count: number) =>
-    Array.from({ length: count }).reduce<readonly Sequence[] | undefined>((all) => product(all, once), [[]]);
-  if (Number.isFinite(most)) {
-    const counts = Array.from({ length: most - least + 1 }, (_, more) => times(least + more));
-    return most >= least && counts.every((each) => each !== undefined) ? counts.flat() : undefined;
+  const repeat = (count: number) =>
+    Array.from({ length: count }).reduce<readonly Sequence[] | undefined>(
+      (all) => concatAll(all, operand),
+      [[]],
+    );
+  if (Number.isFinite(max)) {
+    const counts = Array.from({ length: max - min + 1 }, (_, extra) => repeat(min + extra));
+    return max >= min && counts.every((each) => each !== undefined) ? counts.flat() : undefined;
   }
-  const [atom, ...others] = once.flat();
+  const [atom, ...others] = operand.flat();
   if (typeof atom !== 'object' || others.length > 0) return undefined;
-  return product(times(least), [[{ ...atom, repeats: true }]]);
+  return concatAll(repeat(min), [[{ ...atom, repeats: true }]]);
 }
 
-function product(
+function concatAll(
   heads: readonly Sequence[] | undefined,
   tails: readonly Sequence[] | undefined,
 ): readonly Sequence[] | undefined {

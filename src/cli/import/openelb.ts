@@ -2,16 +2,16 @@ import type { Family } from '../../lib/ip.ts';
 import { entriesOf, familiesOf } from './addresses.ts';
 import {
   holdTime,
-  LAST_ASN,
-  LAST_PORT,
-  NEVER_LISTENS,
-  ONE_ROUTER_ID,
+  MAX_ASN,
+  MAX_PORT,
+  NO_LISTEN_WARNING,
   passwordFile,
-  peerName,
+  ROUTER_ID_WARNING,
   routerAddress,
+  uniquePeerName,
 } from './bgp.ts';
 import { interfaceName } from './interfaces.ts';
-import { type Fields, type Leftovers, titleOf } from './leftovers.ts';
+import { type Fields, type ImportWarnings, titleOf } from './leftovers.ts';
 import type { Project } from './project.ts';
 import { type Neighbour, routingOf } from './routing.ts';
 import { labelsIn, selectorIn } from './selector-fields.ts';
@@ -29,26 +29,26 @@ export const OPENELB: Project = {
 const DEFAULT_ANNOTATION = 'eip.openelb.kubesphere.io/is-default-eip';
 const LOWEST_PRIORITY = Number.MAX_SAFE_INTEGER;
 
-type Part = { readonly resource: Resource; readonly spec: Fields };
+type SourceObject = { readonly resource: Resource; readonly spec: Fields };
 
-function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
-  const partsOf = (kind: string): readonly Part[] =>
+function convert(resources: readonly Resource[], warnings: ImportWarnings): Tables {
+  const objectsOf = (kind: string): readonly SourceObject[] =>
     resources
       .filter(({ type }) => type === `network.kubesphere.io/${kind}`)
-      .map((resource) => ({ resource, spec: leftovers.specOf(resource) }));
-  const eips = partsOf('Eip')
+      .map((resource) => ({ resource, spec: warnings.specOf(resource) }));
+  const eips = objectsOf('Eip')
     .map((eip) => ({ ...eip, priority: priorityOf(eip) }))
     .toSorted((left, right) => left.priority - right.priority);
   const pools = eips.flatMap(sourcePool);
   const pool = pools.map(({ table }) => table);
   if (pool.length > 0 && pool.every((table) => table.auto_assign === false)) {
     const text = `no Eip has the annotation ${DEFAULT_ANNOTATION}: lbd allocates VIPs only to Services that request a pool`;
-    leftovers.add('Eip', '', text);
+    warnings.add('Eip', '', text);
   }
   const nodes = resources.filter(({ type }) => type === 'Node');
-  const [own] = partsOf('BgpConf').flatMap(configurationOf);
-  const names = new Set<string>();
-  const peers = partsOf('BgpPeer').flatMap((peer) => peerOf(peer, own, names));
+  const [bgpConf] = objectsOf('BgpConf').flatMap(configurationOf);
+  const peerNames = new Set<string>();
+  const peers = objectsOf('BgpPeer').flatMap((peer) => peerOf(peer, bgpConf, peerNames));
   const advertisement = {
     origin: 'Each Eip with protocol bgp',
     pools: pools
@@ -60,41 +60,41 @@ function convert(resources: readonly Resource[], leftovers: Leftovers): Tables {
     communities: [],
   };
   const neighbours = peers.map(({ neighbour }) => neighbour);
-  const routing = routingOf(neighbours, [advertisement], pool, nodes, leftovers);
-  return { pool: pools.map((each) => servedPool(each, routing, resources, leftovers)), bgp: routing.bgp };
+  const routing = routingOf(neighbours, [advertisement], pool, nodes, warnings);
+  return { pool: pools.map((each) => servedPool(each, routing, resources, warnings)), bgp: routing.bgp };
 }
 
 // --- Pools ---
 
 /** Returns an Eip's sort key: the lowest priority comes first. */
-function priorityOf({ spec }: Part): number {
+function priorityOf({ spec }: SourceObject): number {
   return spec.number('priority', 0, LOWEST_PRIORITY) ?? 0;
 }
 
-function sourcePool({ resource, spec }: Part): readonly SourcePool[] {
+function sourcePool({ resource, spec }: SourceObject): readonly SourcePool[] {
   const isDefault = resource.annotations[DEFAULT_ANNOTATION] === 'true';
   const namespaces = spec.texts('namespaces');
   const selector = labelsIn(spec, 'namespaceSelector');
-  const isBound = namespaces.length + selector.length > 0;
+  const isRestricted = namespaces.length + selector.length > 0;
   for (const key of ['namespaces', 'namespaceSelector'].filter((each) => spec.has(each))) {
     const text = isDefault
       ? 'left out, because this is the default Eip: Services of all other namespaces get its addresses, too'
       : 'in OpenELB, Services of other namespaces could request this Eip; in lbd they cannot';
-    spec.leave(key, text);
+    spec.warn(key, text);
   }
   const isDisabled = spec.flag('disable');
   if (isDisabled)
-    spec.leave(
+    spec.warn(
       'disable',
       '"service_selector" matches no Service, so existing Services keep their VIPs and new ones get none',
     );
-  spec.drop('usingKnownIPs');
+  spec.warnIfSet('usingKnownIPs');
   const protocol = spec.text('protocol') ?? 'bgp';
   const isLayer2 = protocol === 'layer2' || protocol === 'vip';
-  if (!isLayer2 && protocol !== 'bgp') spec.doubt('protocol', 'expected bgp, layer2 or vip');
+  if (!isLayer2 && protocol !== 'bgp') spec.reject('protocol', 'expected bgp, layer2 or vip');
   const isByRoute = spec.text('interface')?.startsWith('can_reach:') === true;
   if (isByRoute && isLayer2)
-    spec.doubt(
+    spec.reject(
       'interface',
       'lbd cannot choose an interface by a route: set "interfaces" to its name or subnet',
     );
@@ -106,7 +106,7 @@ function sourcePool({ resource, spec }: Part): readonly SourcePool[] {
     origin,
     name: resource.name,
     addresses,
-    auto_assign: (isDefault || isBound) && !isDisabled ? undefined : (false as const),
+    auto_assign: (isDefault || isRestricted) && !isDisabled ? undefined : (false as const),
     namespaces: isDefault || namespaces.length === 0 ? undefined : namespaces,
     namespace_selector: isDefault ? undefined : selectionText([selector]),
     service_selector: isDisabled ? MATCHES_NOTHING : undefined,
@@ -118,33 +118,33 @@ function sourcePool({ resource, spec }: Part): readonly SourcePool[] {
 
 // --- BGP peers ---
 
-type Configuration = { readonly spec: Fields; readonly asn: number | undefined };
+type BgpConf = { readonly spec: Fields; readonly asn: number | undefined };
 
-function configurationOf({ resource, spec }: Part): readonly Configuration[] {
+function configurationOf({ resource, spec }: SourceObject): readonly BgpConf[] {
   if (resource.name !== 'default') {
-    spec.leaveOut('as', 'left out, because OpenELB uses only the BgpConf named "default"');
+    spec.skip('as', 'left out, because OpenELB uses only the BgpConf named "default"');
     return [];
   }
   spec.ignore('families', 'useMultiplePaths', 'gracefulRestart');
-  spec.drop('asPerRack', 'listenAddresses');
-  spec.miss('policy');
-  if (spec.has('routerId')) spec.leave('routerId', ONE_ROUTER_ID);
-  if (spec.has('listenPort')) spec.leave('listenPort', NEVER_LISTENS);
-  return [{ spec, asn: spec.number('as', 1, LAST_ASN) }];
+  spec.warnIfSet('asPerRack', 'listenAddresses');
+  spec.rejectIfSet('policy');
+  if (spec.has('routerId')) spec.warn('routerId', ROUTER_ID_WARNING);
+  if (spec.has('listenPort')) spec.warn('listenPort', NO_LISTEN_WARNING);
+  return [{ spec, asn: spec.number('as', 1, MAX_ASN) }];
 }
 
 type Peer = { readonly neighbour: Neighbour; readonly families: readonly Family[] };
 
 function peerOf(
-  { resource, spec }: Part,
-  configuration: Configuration | undefined,
-  names: Set<string>,
+  { resource, spec }: SourceObject,
+  configuration: BgpConf | undefined,
+  peerNames: Set<string>,
 ): readonly Peer[] {
   spec.ignore('gracefulRestart');
   spec.table('ebgpMultihop').ignore('enabled', 'multihopTtl');
   const conf = spec.table('conf');
   conf.ignore('description');
-  conf.drop(
+  conf.warnIfSet(
     'peerType',
     'removePrivateAs',
     'routeFlapDamping',
@@ -152,35 +152,34 @@ function peerOf(
     'allowOwnAs',
     'replacePeerAs',
   );
-  conf.miss('peerGroup', 'neighborInterface', 'vrf', 'adminDown');
+  conf.rejectIfSet('peerGroup', 'neighborInterface', 'vrf', 'adminDown');
   const transport = spec.table('transport');
-  transport.drop('mtuDiscovery', 'remoteAddress', 'tcpMss');
+  transport.warnIfSet('mtuDiscovery', 'remoteAddress', 'tcpMss');
   const timers = spec.table('timers').table('config');
   timers.ignore('keepaliveInterval');
-  timers.drop('connectRetry', 'minimumAdvertisementInterval');
-  if (transport.has('passiveMode')) transport.leave('passiveMode', NEVER_LISTENS);
+  timers.warnIfSet('connectRetry', 'minimumAdvertisementInterval');
+  if (transport.has('passiveMode')) transport.warn('passiveMode', NO_LISTEN_WARNING);
   const address = routerAddress(conf, 'neighborAddress');
-  const name = peerName(resource.name, names);
-  const ownAsn = conf.number('localAs', 1, LAST_ASN) ?? configuration?.asn;
+  const name = uniquePeerName(resource.name, peerNames);
+  const ownAsn = conf.number('localAs', 1, MAX_ASN) ?? configuration?.asn;
   const neighbour = {
     origin: titleOf(resource),
     name,
     address,
-    port: transport.number('remotePort', 1, LAST_PORT),
-    asn: conf.number('peerAs', 1, LAST_ASN),
+    port: transport.number('remotePort', 1, MAX_PORT),
+    asn: conf.number('peerAs', 1, MAX_ASN),
     ownAsn,
     password_file: passwordFile(conf, 'authPassword', name),
     hold_time: holdTime(timers, 'holdTime'),
     nodes: selectorIn(spec, 'nodeSelector'),
     sources: configuration === undefined ? [spec] : [spec, configuration.spec],
   };
-  const listed = spec.tables('afiSafis');
-  const families = listed.flatMap(familyIn);
+  const afiSafis = spec.tables('afiSafis');
+  const families = afiSafis.flatMap(familyIn);
   if (ownAsn === undefined)
-    conf.leaveOut('localAs', 'import the BgpConf, too: without an ASN this peer is left out');
-  else if (address === undefined)
-    conf.leaveOut('neighborAddress', 'without an address this peer is left out');
-  else return [{ neighbour, families: listed.length === 0 ? familiesOf([address]) : families }];
+    conf.skip('localAs', 'import the BgpConf, too: without an ASN this peer is left out');
+  else if (address === undefined) conf.skip('neighborAddress', 'without an address this peer is left out');
+  else return [{ neighbour, families: afiSafis.length === 0 ? familiesOf([address]) : families }];
   return [];
 }
 
@@ -192,6 +191,6 @@ function familyIn(afiSafi: Fields): readonly Family[] {
   if (config.isOff('enabled')) return [];
   if (safi === 'SAFI_UNICAST' && (afi === 'AFI_IP' || afi === 'AFI_IP6'))
     return [afi === 'AFI_IP' ? 'v4' : 'v6'];
-  config.leave('family', 'left out, because lbd advertises only IPv4 and IPv6 unicast routes');
+  config.warn('family', 'left out, because lbd advertises only IPv4 and IPv6 unicast routes');
   return [];
 }

@@ -11,7 +11,7 @@ import {
 /** A weighted node preference. A node's score is the sum of the weights of all preferences that it matches. */
 export type Preference = { readonly weight: number; readonly nodes: Selection };
 
-type Entry = { readonly score: number; readonly selector: Selector };
+type ScoredSelector = { readonly score: number; readonly selector: Selector };
 
 export type Ranking = {
   /** The value of `prefer_nodes`. */
@@ -22,39 +22,39 @@ export type Ranking = {
 
 /** Converts weights to `prefer_nodes` for the `allowed` nodes. lbd ranks by first match, so list each combination by total weight. */
 export function rankingOf(preferences: readonly Preference[], allowed: Selection): Ranking {
-  const telling = preferences.filter(
+  const distinguishing = preferences.filter(
     ({ nodes }) => !covers(nodes, allowed) && intersection(nodes, allowed)?.length !== 0,
   );
-  const all = combinations(telling);
-  if (all !== undefined && all.length <= MOST_PREFERENCES) {
-    const hasTie = new Set(all.map(({ score }) => score)).size < all.length;
+  const combined = combinationsOf(distinguishing);
+  if (combined !== undefined && combined.length <= MOST_PREFERENCES) {
+    const hasTie = new Set(combined.map(({ score }) => score)).size < combined.length;
     const difference = hasTie ? 'where nodes have the same score, lbd prefers the earlier entry' : undefined;
-    return { selectors: all.map(({ selector }) => selectorText(selector)), difference };
+    return { selectors: combined.map(({ selector }) => selectorText(selector)), difference };
   }
-  const single = ranked(
-    telling.flatMap(({ weight, nodes }) => nodes.map((selector) => ({ score: weight, selector }))),
+  const byWeight = sortByScore(
+    distinguishing.flatMap(({ weight, nodes }) => nodes.map((selector) => ({ score: weight, selector }))),
   );
   return {
-    selectors: single.slice(0, MOST_PREFERENCES).map(({ selector }) => selectorText(selector)),
+    selectors: byWeight.slice(0, MOST_PREFERENCES).map(({ selector }) => selectorText(selector)),
     difference: `the sums of weights need more than ${MOST_PREFERENCES} entries, so only the highest weight of a node counts, among the ${MOST_PREFERENCES} highest`,
   };
 }
 
 /** Lists every combination of preferences with its total weight. Returns undefined if there are too many. */
-function combinations(preferences: readonly Preference[]): readonly Entry[] | undefined {
-  let entries: readonly Entry[] = [{ score: 0, selector: [] }];
+function combinationsOf(preferences: readonly Preference[]): readonly ScoredSelector[] | undefined {
+  let entries: readonly ScoredSelector[] = [{ score: 0, selector: [] }];
   for (const { weight, nodes } of preferences) {
     if (entries.length * (nodes.length + 1) > MAX_SELECTORS) return undefined;
-    const more = entries.flatMap(({ score, selector }) =>
+    const extended = entries.flatMap(({ score, selector }) =>
       (intersection([selector], nodes) ?? []).map((both) => ({ score: score + weight, selector: both })),
     );
-    entries = ranked([...entries, ...more]);
+    entries = sortByScore([...entries, ...extended]);
   }
   return entries.filter(({ selector }) => selector.length > 0);
 }
 
 /** Sorts entries by descending score, and drops those that an earlier entry shadows. */
-function ranked(entries: readonly Entry[]): readonly Entry[] {
+function sortByScore(entries: readonly ScoredSelector[]): readonly ScoredSelector[] {
   const sorted = entries.toSorted((left, right) => right.score - left.score);
   return sorted.filter(
     ({ selector }, index) =>

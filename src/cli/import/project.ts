@@ -1,4 +1,4 @@
-import type { Leftovers } from './leftovers.ts';
+import type { ImportWarnings } from './leftovers.ts';
 import type { Resource, Tables } from './types.ts';
 
 /** A load balancer whose configuration `lbctl import` can convert. */
@@ -7,5 +7,5 @@ export type Project = {
   /** The resource types that define its pools, BGP peers and interfaces. */
   readonly types: readonly string[];
   /** Converts the project's resources to lbd's tables, and records unsupported settings in `warnings`. */
-  readonly convert: (resources: readonly Resource[], leftovers: Leftovers) => Tables;
+  readonly convert: (resources: readonly Resource[], warnings: ImportWarnings) => Tables;
 };

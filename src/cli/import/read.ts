@@ -1,7 +1,7 @@
 import { CORE_SCHEMA, loadAll, mergeTag } from 'js-yaml';
 import { yamlProblem } from '../../kube/io/credentials/secret-yaml.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
-import { isMapping, type Leftovers, labelsOf } from './leftovers.ts';
+import { type ImportWarnings, isMapping, labelsOf } from './leftovers.ts';
 import type { Resource } from './types.ts';
 
 /** Reads Kubernetes manifests as kubectl does: YAML or JSON, multiple documents, and List objects. */
@@ -10,7 +10,7 @@ import type { Resource } from './types.ts';
 export const MAX_INPUT_BYTES = 16 << 20;
 /** YAML aliases such as `*name` can expand a small text into any number of values. */
 const MAX_VALUES = 2_000_000;
-const MAX_REFERENCES = 1_000;
+const MAX_ALIASES = 1_000;
 const MAX_DEPTH = 100;
 export const MAX_OBJECTS = 10_000;
 
@@ -19,9 +19,9 @@ const SCHEMA = CORE_SCHEMA.withTags(mergeTag);
 /** Parses all non-empty documents. The error gives the problem and its line, but quotes no input, which may be secret. */
 export function parseDocuments(text: string): Result<readonly unknown[], string> {
   let documents: readonly unknown[];
-  const options = { schema: SCHEMA, maxDepth: MAX_DEPTH, maxAliases: MAX_REFERENCES };
+  const options = { schema: SCHEMA, maxDepth: MAX_DEPTH, maxAliases: MAX_ALIASES };
   try {
-    documents = loadAll(separated(text), options).filter((document) => document !== null);
+    documents = loadAll(separateJsonDocuments(text), options).filter((document) => document !== null);
   } catch (error) {
     return fail(`${yamlProblem(error, text)}${hintFor(text)}`);
   }
@@ -30,27 +30,28 @@ export function parseDocuments(text: string): Result<readonly unknown[], string>
 }
 
 /** Inserts `---` between concatenated JSON documents, so that the YAML parser accepts them. */
-export function separated(text: string): string {
+export function separateJsonDocuments(text: string): string {
   return text.trimStart().startsWith('{') ? text.replaceAll(/\}(\s*\n)\s*\{/g, '}$1--- {') : text;
 }
 
 function hintFor(text: string): string {
   if (/\{\{.*\}\}/.test(text)) return '; is this a template? Use the output of "helm template"';
   if (/^\s*```/m.test(text)) return '; delete the lines with "```", which are not YAML';
-  const spaced = text.split('\n').findIndex((line) => /^ *(?:- +)?(?:[\w./-]+:)?\u00a0/.test(line));
-  if (spaced >= 0) return `; line ${spaced + 1} has a no-break space (U+00A0): replace it with a space`;
+  const noBreakLine = text.split('\n').findIndex((line) => /^ *(?:- +)?(?:[\w./-]+:)?\u00a0/.test(line));
+  if (noBreakLine >= 0)
+    return `; line ${noBreakLine + 1} has a no-break space (U+00A0): replace it with a space`;
   const [objects, separators] = [/^apiVersion:/gm, /^---/gm].map((line) => text.match(line)?.length ?? 0);
   return (objects ?? 0) > (separators ?? 0) + 1 ? '; separate documents by a line "---"' : '';
 }
 
 /** Counts nested values, stopping just above `max`. Exceeding the depth limit counts as too many values. */
-function countValues(value: unknown, most: number, depth: number): number {
+function countValues(value: unknown, max: number, depth: number): number {
   if (typeof value !== 'object' || value === null) return 1;
-  if (depth > MAX_DEPTH) return most + 1;
+  if (depth > MAX_DEPTH) return max + 1;
   let count = 1;
   for (const inner of Object.values(value)) {
-    if (count > most) break;
-    count += countValues(inner, most - count, depth + 1);
+    if (count > max) break;
+    count += countValues(inner, max - count, depth + 1);
   }
   return count;
 }
@@ -59,23 +60,23 @@ function countValues(value: unknown, most: number, depth: number): number {
 export function resourcesIn(
   documents: readonly unknown[],
   file: string,
-  leftovers: Leftovers,
+  warnings: ImportWarnings,
 ): readonly Resource[] {
   return documents.flatMap((document, index) => {
-    const found = objectsIn(document, {});
-    const resources = found.flatMap((object) => toResource(object) ?? []);
-    if (resources.length < found.length) {
+    const objects = objectsIn(document, {});
+    const resources = objects.flatMap((object) => toResource(object) ?? []);
+    if (resources.length < objects.length) {
       const text = 'expected Kubernetes objects, each with "kind" and "metadata.name"';
-      leftovers.add(file, `document ${index + 1}`, text);
+      warnings.add(file, `document ${index + 1}`, text);
     }
     return resources;
   });
 }
 
 /** The fields that items inherit from a typed list such as IPAddressPoolList. */
-type Inherited = { readonly apiVersion?: unknown; readonly kind?: string };
+type InheritedFields = { readonly apiVersion?: unknown; readonly kind?: string };
 
-function objectsIn(value: unknown, inherited: Inherited): readonly unknown[] {
+function objectsIn(value: unknown, inherited: InheritedFields): readonly unknown[] {
   if (!isMapping(value)) return [value];
   const { kind, apiVersion, items } = value;
   if (typeof kind !== 'string' || !kind.endsWith('List') || !Array.isArray(items)) {

@@ -15,33 +15,33 @@ import type { NodeKeys, Resource } from './types.ts';
 /** Reads label selectors. An invalid one is reported and replaced by `fallback`, which by default matches nothing, to be safe. */
 
 /** Reads the label selector in `fields[key]`. A missing selector matches everything. */
-export function selectorIn(fields: Fields, key: string, unreadable = NOTHING): Selection {
-  return selectorOf(fields.table(key), unreadable);
+export function selectorIn(fields: Fields, key: string, fallback = NOTHING): Selection {
+  return selectorOf(fields.table(key), fallback);
 }
 
 /** Reads the list of label selectors in `fields[key]`. An empty list matches everything. */
-export function selectorsIn(fields: Fields, key: string, unreadable = NOTHING): Selection {
+export function selectorsIn(fields: Fields, key: string, fallback = NOTHING): Selection {
   const tables = fields.tables(key);
-  if (tables.length === 0) return fields.has(key) ? unreadable : EVERYTHING;
-  const selections = tables.map((table) => selectorOf(table, unreadable));
+  if (tables.length === 0) return fields.has(key) ? fallback : EVERYTHING;
+  const selections = tables.map((table) => selectorOf(table, fallback));
   if (tables.length <= MAX_SELECTORS) return union(...selections);
-  fields.doubt(key, `expected at most ${MAX_SELECTORS} selectors, got ${tables.length}`);
-  return unreadable;
+  fields.reject(key, `expected at most ${MAX_SELECTORS} selectors, got ${tables.length}`);
+  return fallback;
 }
 
 /** Reads `fields[key]` as labels that must all match. */
 export function labelsIn(fields: Fields, key: string): Selector {
   return Object.entries(fields.labels(key)).flatMap(([name, value]) =>
-    checked(fields, key, { key: name, operator: 'In', values: [value] }),
+    validateRequirement(fields, key, { key: name, operator: 'In', values: [value] }),
   );
 }
 
-function selectorOf(fields: Fields, unreadable: Selection): Selection {
+function selectorOf(fields: Fields, fallback: Selection): Selection {
   const selector = [
     ...labelsIn(fields, 'matchLabels'),
     ...fields.tables('matchExpressions').flatMap(expressionOf),
   ];
-  return fields.isReadable() ? union([selector]) : unreadable;
+  return fields.isFullyParsed() ? union([selector]) : fallback;
 }
 
 /** Reads one `matchExpressions` entry by the rules of metav1.LabelSelectorAsSelector(). */
@@ -51,21 +51,21 @@ function expressionOf(fields: Fields): Selector {
   // Cilium's manual uses this idiom to select all Services. Importing it literally would replace aggregates with host routes.
   if (operator === 'NotIn' && values.join() === 'never-used-value') return [];
   if (operator === 'In' || operator === 'NotIn') {
-    if (values.length > 0) return checked(fields, 'key', { key, operator, values });
-    fields.doubt('values', `expected at least one value for ${operator}`);
+    if (values.length > 0) return validateRequirement(fields, 'key', { key, operator, values });
+    fields.reject('values', `expected at least one value for ${operator}`);
   } else if (operator === 'Exists' || operator === 'DoesNotExist') {
-    if (values.length === 0) return checked(fields, 'key', { key, operator, values });
-    fields.doubt('values', `expected no value for ${operator}`);
-  } else fields.doubt('operator', 'expected In, NotIn, Exists or DoesNotExist');
+    if (values.length === 0) return validateRequirement(fields, 'key', { key, operator, values });
+    fields.reject('values', `expected no value for ${operator}`);
+  } else fields.reject('operator', 'expected In, NotIn, Exists or DoesNotExist');
   return [];
 }
 
-function checked(fields: Fields, field: string, requirement: Requirement): Selector {
+function validateRequirement(fields: Fields, field: string, requirement: Requirement): Selector {
   const { key, values } = requirement;
   // Reject syntax characters first: a value such as "a,b" would parse, but with a different meaning.
   const isPlain = [key, ...values].every((text) => /^[-\w./]*$/.test(text));
   if (isPlain && parseLabelSelector(`${key} in (${values.join(',')})`).ok) return [requirement];
-  fields.doubt(field, 'expected a valid label with valid values');
+  fields.reject(field, 'expected a valid label with valid values');
   return [];
 }
 
@@ -75,19 +75,21 @@ export const MAX_NAMES = 100;
 
 /** Converts a node selection to `node_selector`, or to `hosts` if it only lists hostname labels that equal the Node names. */
 export function nodeKeys(selection: Selection, nodes: readonly Resource[]): NodeKeys {
-  const isNamed = selection.every(
+  const isByHostName = selection.every(
     ([only, ...more]) => only?.key === HOST_NAME_LABEL && only.operator === 'In' && more.length === 0,
   );
-  const hosts = isNamed ? [...new Set(selection.flat().flatMap(({ values }) => values))] : [];
-  const isSame =
+  const hosts = isByHostName ? [...new Set(selection.flat().flatMap(({ values }) => values))] : [];
+  const canUseHosts =
     hosts.length > 0 &&
     hosts.length <= MAX_NAMES &&
     !hosts.includes('') &&
     nodes.every(({ name, labels }) => (labels[HOST_NAME_LABEL] ?? name) === name);
-  return isSame ? { hosts } : { node_selector: selectionText(selection) };
+  return canUseHosts ? { hosts } : { node_selector: selectionText(selection) };
 }
 
 /** Returns the advice for re-enabling a table whose `node_selector` was set to match no node. */
-export function remedyFor(wanted: NodeKeys['node_selector']): string {
-  return wanted === undefined ? 'delete "node_selector"' : `set node_selector = ${JSON.stringify(wanted)}`;
+export function remedyFor(intended: NodeKeys['node_selector']): string {
+  return intended === undefined
+    ? 'delete "node_selector"'
+    : `set node_selector = ${JSON.stringify(intended)}`;
 }

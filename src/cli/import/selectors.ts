@@ -37,34 +37,42 @@ function allows({ operator, values }: Requirement, value: string | undefined): b
   return (value !== undefined) === (operator === 'Exists');
 }
 
-const sets = new WeakMap<readonly string[], ReadonlySet<string>>();
+const setCache = new WeakMap<readonly string[], ReadonlySet<string>>();
 
 /** Caches a list as a Set, because requirements are compared value by value and may have thousands of values. */
 function setOf(values: readonly string[]): ReadonlySet<string> {
-  const set = sets.get(values) ?? new Set(values);
-  sets.set(values, set);
+  const set = setCache.get(values) ?? new Set(values);
+  setCache.set(values, set);
   return set;
 }
 
 /** An invalid label value that stands for every value that no requirement lists. */
-const UNLISTED = ' ';
+const UNLISTED_VALUE = ' ';
 
 /** True if some value of the label `key`, or its absence, meets all of the selector's requirements for that label. */
-function isPossible(selector: Selector, key: string): boolean {
-  const own = selector.filter((each) => each.key === key);
-  const candidates = own.find(({ operator }) => operator === 'In')?.values ?? [undefined, UNLISTED];
-  return candidates.some((value) => own.every((each) => allows(each, value)));
+function isSatisfiable(selector: Selector, key: string): boolean {
+  const requirements = selector.filter((each) => each.key === key);
+  const candidates = requirements.find(({ operator }) => operator === 'In')?.values ?? [
+    undefined,
+    UNLISTED_VALUE,
+  ];
+  return candidates.some((value) => requirements.every((each) => allows(each, value)));
 }
 
-const OPPOSITES = { In: 'NotIn', NotIn: 'In', Exists: 'DoesNotExist', DoesNotExist: 'Exists' } as const;
+const NEGATED_OPERATORS = {
+  In: 'NotIn',
+  NotIn: 'In',
+  Exists: 'DoesNotExist',
+  DoesNotExist: 'Exists',
+} as const;
 
-function opposite(requirement: Requirement): Requirement {
-  return { ...requirement, operator: OPPOSITES[requirement.operator] };
+function negate(requirement: Requirement): Requirement {
+  return { ...requirement, operator: NEGATED_OPERATORS[requirement.operator] };
 }
 
 /** True if every label set that matches the selector also meets the requirement. */
 export function implies(selector: Selector, requirement: Requirement): boolean {
-  return !isPossible([...selector, opposite(requirement)], requirement.key);
+  return !isSatisfiable([...selector, negate(requirement)], requirement.key);
 }
 
 /** True if `outer` matches everything that `inner` does. Conservative: false if that takes several of `outer`'s selectors together. */
@@ -75,14 +83,14 @@ export function covers(outer: Selection, inner: Selection): boolean {
 
 /** Unites selections, dropping selectors that match nothing or are covered by another selection. */
 export function union(...selections: readonly Selection[]): Selection {
-  let kept = NOTHING;
+  let united = NOTHING;
   for (const selection of selections) {
     const added = selection.filter(
-      (selector) => selector.every(({ key }) => isPossible(selector, key)) && !covers(kept, [selector]),
+      (selector) => selector.every(({ key }) => isSatisfiable(selector, key)) && !covers(united, [selector]),
     );
-    kept = [...kept.filter((other) => !covers(added, [other])), ...added];
+    united = [...united.filter((other) => !covers(added, [other])), ...added];
   }
-  return kept;
+  return united;
 }
 
 /** Intersects two selections. Returns undefined if the result could exceed `MAX_SELECTORS`. */
@@ -104,8 +112,8 @@ export function intersection(left: Selection, right: Selection): Selection | und
 export function difference(left: Selection, right: Selection): Selection {
   return right.reduce<Selection>((rest, selector) => {
     if (intersection(rest, [selector])?.length === 0) return rest;
-    const outside = selector.map((each) => [opposite(each)]);
-    return intersection(rest, outside) ?? NOTHING;
+    const negated = selector.map((each) => [negate(each)]);
+    return intersection(rest, negated) ?? NOTHING;
   }, left);
 }
 

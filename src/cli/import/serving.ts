@@ -9,7 +9,7 @@ import {
   rangesOverlap,
 } from '../../lib/ip.ts';
 import { plural } from '../render/text.ts';
-import { type Fields, isMapping, type Leftovers, NOT_UNDERSTOOD } from './leftovers.ts';
+import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD } from './leftovers.ts';
 import { type Preference, rankingOf } from './preferences.ts';
 import type { Routing } from './routing.ts';
 import { remedyFor } from './selector-fields.ts';
@@ -34,7 +34,7 @@ import type { PoolTable, Resource } from './types.ts';
  */
 
 /** A layer 2 scope: each of these nodes may announce each of these Services on each of these interfaces. */
-type Reach = {
+type Layer2Scope = {
   readonly nodes: Selection;
   readonly services: Selection;
   /** Undefined means all interfaces. */
@@ -42,7 +42,7 @@ type Reach = {
 };
 
 /** A MetalLB L2Advertisement or its equivalent in another project. */
-export type Announcement = Reach & {
+export type Announcement = Layer2Scope & {
   readonly origin: string;
   readonly preferences?: readonly Preference[];
   /** The source mapping. If it is not understood, the announcement is skipped. */
@@ -57,69 +57,69 @@ export type SourcePool = {
   /** The Services that may get VIPs from the pool. Defaults to all. */
   readonly audience?: Selection;
   /** Returns the pool keys that restrict it to fewer Services. Defaults to setting `service_selector`. */
-  readonly narrowed?: (audience: Selection) => Partial<PoolTable>;
+  readonly restrictTo?: (audience: Selection) => Partial<PoolTable>;
   /** True if the source project would announce this Service under the selection `services`. Defaults to matching its labels. */
   readonly isAnnounced?: (service: Resource, services: Selection) => boolean;
 };
 
 /** The maximum number of announcements tried as the seed of a pool's combined scope. */
-const MAX_STARTS = 16;
-const SERVICES_SHOWN = 5;
+const MAX_SEEDS = 16;
+const MAX_SERVICES_SHOWN = 5;
 
 /** Applies announcements and BGP routing to an imported pool. Call it after all source fields have been read. */
 export function servedPool(
   pool: SourcePool,
   { routed }: Pick<Routing, 'routed'>,
   resources: readonly Resource[],
-  leftovers: Leftovers,
+  warnings: ImportWarnings,
 ): PoolTable {
   const { name, origin } = pool.table;
   const table = { ...pool.table, aggregate: routed.get(name) };
-  const announcements = effective(pool, leftovers);
-  const reach = reachOf(announcements, pool.audience ?? EVERYTHING);
-  const disable = (base: PoolTable, reason: string) => disabled(base, reason, leftovers);
-  if (reach === undefined) {
+  const announcements = effectiveAnnouncements(pool, warnings);
+  const scope = combinedScopeOf(announcements, pool.audience ?? EVERYTHING);
+  const disable = (base: PoolTable, reason: string) => disablePool(base, reason, warnings);
+  if (scope === undefined) {
     if (!pool.source.isUnderstood()) return disable(table, NOT_UNDERSTOOD);
     if (!routed.has(name)) return disable(table, 'no imported advertisement announces it');
-    const node = nodeBeside(table, resources);
+    const node = nodeInSubnetOf(table, resources);
     if (node === undefined) return table;
     return disable(
       table,
       `it is for BGP only, but seems to be in the subnet of Node ${node}, where lbd answers ARP and NDP`,
     );
   }
-  for (const each of announcements.filter((one) => !contains(reach, one))) {
+  for (const each of announcements.filter((one) => !contains(scope, one))) {
     const text = `only partly imported for pool "${name}": in lbd all Services of a pool have the same nodes and interfaces`;
-    leftovers.add(each.origin, '', text);
+    warnings.add(each.origin, '', text);
   }
   if (routed.has(name)) {
     const text = `it is announced at layer 2 and by BGP: lbd uses layer 2 in a subnet of the hosts and BGP elsewhere, both only on the nodes and for the Services of layer 2`;
-    leftovers.add(origin, '', text);
+    warnings.add(origin, '', text);
   }
-  const isNarrowed = !covers(reach.services, pool.audience ?? EVERYTHING);
+  const isNarrowed = !covers(scope.services, pool.audience ?? EVERYTHING);
   const served = {
     ...table,
     ...(isNarrowed &&
-      (pool.narrowed?.(reach.services) ?? { service_selector: selectionText(reach.services) })),
-    interfaces: reach.interfaces,
-    node_selector: selectionText(reach.nodes),
-    prefer_nodes: preferredNodes(table, announcements, reach, routed.has(name), leftovers),
+      (pool.restrictTo?.(scope.services) ?? { service_selector: selectionText(scope.services) })),
+    interfaces: scope.interfaces,
+    node_selector: selectionText(scope.nodes),
+    prefer_nodes: preferredNodes(table, announcements, scope, routed.has(name), warnings),
   };
   if (isNarrowed) {
     const text =
       'lbd announces every layer 2 VIP, so only Services that were announced get VIPs from this pool';
-    leftovers.add(origin, '', text);
+    warnings.add(origin, '', text);
   }
   if (!pool.source.isUnderstood()) return disable(served, NOT_UNDERSTOOD);
-  const risk = isNarrowed ? unannouncedHolders(pool, reach, resources, leftovers) : undefined;
+  const risk = isNarrowed ? exposureRiskOf(pool, scope, resources, warnings) : undefined;
   return risk === undefined ? served : disable(served, risk);
 }
 
 /** Sets a pool's `node_selector` to match no node, with a warning that says why and how to enable the pool. */
-export function disabled(table: PoolTable, reason: string, leftovers: Leftovers): PoolTable {
+export function disablePool(table: PoolTable, reason: string, warnings: ImportWarnings): PoolTable {
   const { node_selector: nodes } = table;
   if (nodes === MATCHES_NOTHING) return table;
-  leftovers.add(
+  warnings.add(
     table.origin,
     '',
     `no node serves this pool, because ${reason}. To serve it, ${remedyFor(nodes)}`,
@@ -128,20 +128,16 @@ export function disabled(table: PoolTable, reason: string, leftovers: Leftovers)
 }
 
 /** Returns the announcements that are understood and match something, restricted to the pool's Services. */
-function effective(
+function effectiveAnnouncements(
   { announcements, audience = EVERYTHING }: SourcePool,
-  leftovers: Leftovers,
+  warnings: ImportWarnings,
 ): readonly Announcement[] {
   return announcements.flatMap((each) => {
     const services = intersection(audience, each.services);
     if (each.source?.isUnderstood() === false)
-      leftovers.add(each.origin, '', `left out, because ${NOT_UNDERSTOOD}`);
+      warnings.add(each.origin, '', `left out, because ${NOT_UNDERSTOOD}`);
     else if (services === undefined)
-      leftovers.add(
-        each.origin,
-        '',
-        `left out for pools where it needs more than ${MAX_SELECTORS} selectors`,
-      );
+      warnings.add(each.origin, '', `left out for pools where it needs more than ${MAX_SELECTORS} selectors`);
     else if (services.length > 0 && each.nodes.length > 0 && each.interfaces?.length !== 0)
       return [{ ...each, services }];
     return [];
@@ -149,112 +145,122 @@ function effective(
 }
 
 /** Finds one scope within the union of the announcements. Prefers one that covers all the pool's Services, then the most announcements. */
-function reachOf(announcements: readonly Announcement[], audience: Selection): Reach | undefined {
-  const isWhole = ({ services }: Reach): number => Number(covers(services, audience));
-  const starts = announcements.toSorted((left, right) => isWhole(right) - isWhole(left)).slice(0, MAX_STARTS);
-  const found: { readonly reach: Reach; readonly size: number }[] = [];
-  for (const start of starts) {
-    if (found.some(({ reach }) => contains(reach, start))) continue;
+function combinedScopeOf(
+  announcements: readonly Announcement[],
+  audience: Selection,
+): Layer2Scope | undefined {
+  const coversAll = ({ services }: Layer2Scope): number => Number(covers(services, audience));
+  const seeds = announcements
+    .toSorted((left, right) => coversAll(right) - coversAll(left))
+    .slice(0, MAX_SEEDS);
+  const candidates: { readonly scope: Layer2Scope; readonly size: number }[] = [];
+  for (const seed of seeds) {
+    if (candidates.some(({ scope }) => contains(scope, seed))) continue;
     // Make two passes, because the first may widen the scope enough for the second to merge more.
-    const reach = [...announcements, ...announcements].reduce<Reach>(extended, start);
-    found.push({ reach, size: announcements.filter((each) => contains(reach, each)).length });
+    const scope = [...announcements, ...announcements].reduce<Layer2Scope>(widenScope, seed);
+    candidates.push({ scope, size: announcements.filter((each) => contains(scope, each)).length });
   }
-  return found.sort((left, right) => isWhole(right.reach) - isWhole(left.reach) || right.size - left.size)[0]
-    ?.reach;
+  return candidates.sort(
+    (left, right) => coversAll(right.scope) - coversAll(left.scope) || right.size - left.size,
+  )[0]?.scope;
 }
 
 /** Widens a scope: if `other` covers it in two of the three dimensions, the third becomes their union. */
-function extended(reach: Reach, other: Reach): Reach {
-  const [nodes, services, interfaces] = containment(other, reach);
+function widenScope(scope: Layer2Scope, other: Layer2Scope): Layer2Scope {
+  const [nodes, services, interfaces] = containment(other, scope);
   if (nodes && services && interfaces) return other;
-  const wider = (key: 'nodes' | 'services'): Reach => {
-    const both = union(reach[key], other[key]);
-    return both.length <= MAX_SELECTORS ? { ...reach, [key]: both } : reach;
+  const widen = (key: 'nodes' | 'services'): Layer2Scope => {
+    const united = union(scope[key], other[key]);
+    return united.length <= MAX_SELECTORS ? { ...scope, [key]: united } : scope;
   };
-  if (services && interfaces) return wider('nodes');
-  if (nodes && interfaces) return wider('services');
-  if (!nodes || !services) return reach;
-  const names = reach.interfaces &&
-    other.interfaces && [...new Set([...reach.interfaces, ...other.interfaces])];
-  return (names?.length ?? 0) <= MAX_INTERFACES ? { ...reach, interfaces: names } : reach;
+  if (services && interfaces) return widen('nodes');
+  if (nodes && interfaces) return widen('services');
+  if (!nodes || !services) return scope;
+  const names = scope.interfaces &&
+    other.interfaces && [...new Set([...scope.interfaces, ...other.interfaces])];
+  return (names?.length ?? 0) <= MAX_INTERFACES ? { ...scope, interfaces: names } : scope;
 }
 
 /** Returns whether `outer` covers `inner` in each dimension: nodes, Services and interfaces. */
-function containment(outer: Reach, inner: Reach): readonly [boolean, boolean, boolean] {
+function containment(outer: Layer2Scope, inner: Layer2Scope): readonly [boolean, boolean, boolean] {
   const { interfaces: names } = outer;
   const hasInterfaces =
     names === undefined || inner.interfaces?.every((name) => names.includes(name)) === true;
   return [covers(outer.nodes, inner.nodes), covers(outer.services, inner.services), hasInterfaces];
 }
 
-function contains(outer: Reach, inner: Reach): boolean {
+function contains(outer: Layer2Scope, inner: Layer2Scope): boolean {
   return !containment(outer, inner).includes(false);
 }
 
 function preferredNodes(
   { name, origin }: PoolTable,
   announcements: readonly Announcement[],
-  reach: Reach,
+  scope: Layer2Scope,
   isRouted: boolean,
-  leftovers: Leftovers,
+  warnings: ImportWarnings,
 ): readonly string[] | undefined {
   const preferences = announcements.flatMap(({ preferences = [], ...each }) => {
     if (preferences.length === 0) return [];
-    if (!isRouted && covers(each.services, reach.services)) {
+    if (!isRouted && covers(each.services, scope.services)) {
       // A preference applies only to the nodes of its own announcement.
-      const own = covers(each.nodes, reach.nodes) ? EVERYTHING : each.nodes;
-      return preferences.map(({ weight, nodes }) => ({ weight, nodes: intersection(own, nodes) ?? NOTHING }));
+      const ownNodes = covers(each.nodes, scope.nodes) ? EVERYTHING : each.nodes;
+      return preferences.map(({ weight, nodes }) => ({
+        weight,
+        nodes: intersection(ownNodes, nodes) ?? NOTHING,
+      }));
     }
     const reason = isRouted
       ? 'in lbd they would also keep the other nodes from advertising it by BGP'
       : 'they are for some of its Services: annotate these with lbd.io/prefer-nodes';
-    leftovers.add(each.origin, '', `its preferred nodes are left out for pool "${name}", because ${reason}`);
+    warnings.add(each.origin, '', `its preferred nodes are left out for pool "${name}", because ${reason}`);
     return [];
   });
-  const { selectors, difference } = rankingOf(preferences, reach.nodes);
+  const { selectors, difference } = rankingOf(preferences, scope.nodes);
   if (difference !== undefined)
-    leftovers.add(origin, '', `"prefer_nodes" differs from the weights: ${difference}`);
+    warnings.add(origin, '', `"prefer_nodes" differs from the weights: ${difference}`);
   return selectors.length === 0 ? undefined : selectors;
 }
 
 /** Returns a reason if lbd might announce a VIP that the source project did not, since Services keep their VIPs regardless of selectors. */
-function unannouncedHolders(
+function exposureRiskOf(
   { table, isAnnounced = ({ labels }, services) => matches(services, labels) }: SourcePool,
-  reach: Reach,
+  scope: Layer2Scope,
   resources: readonly Resource[],
-  leftovers: Leftovers,
+  warnings: ImportWarnings,
 ): string | undefined {
   const services = resources.filter(({ type }) => type === 'Service');
   if (services.length === 0)
     return 'other Services may have VIPs from it, which lbd would announce; add the Services to the input to check that';
-  for (const service of services) leftovers.markRead(service);
+  for (const service of services) warnings.markRead(service);
   const names = services
     .filter(({ body }) =>
-      ipsAt(body, ['status', 'loadBalancer', 'ingress'], 'ip').some((ip) => isIn(table, ip, ip)),
+      ipsAt(body, ['status', 'loadBalancer', 'ingress'], 'ip').some((ip) => overlapsPool(table, ip, ip)),
     )
-    .filter((service) => !isAnnounced(service, reach.services))
+    .filter((service) => !isAnnounced(service, scope.services))
     .map(({ namespace, name }) => `${namespace}/${name}`);
   if (names.length === 0) return undefined;
-  const shown = [...names.slice(0, SERVICES_SHOWN), ...(names.length > SERVICES_SHOWN ? ['…'] : [])].join(
-    ', ',
-  );
+  const shown = [
+    ...names.slice(0, MAX_SERVICES_SHOWN),
+    ...(names.length > MAX_SERVICES_SHOWN ? ['…'] : []),
+  ].join(', ');
   return `lbd would also announce ${plural(names.length, 'other Service')} with a VIP from it (${shown})`;
 }
 
 /** A Node does not list its subnet, so assume the usual prefix lengths. */
-const USUAL_SUBNET = { v4: 24, v6: 64 } as const;
+const ASSUMED_PREFIX_LENGTH = { v4: 24, v6: 64 } as const;
 
-function nodeBeside(table: PoolTable, resources: readonly Resource[]): string | undefined {
-  const isBeside = (ip: Ip): boolean => {
-    const { first, last } = prefixRange(prefixOf(ip, USUAL_SUBNET[familyOf(ip)]));
-    return isIn(table, first, last);
+function nodeInSubnetOf(table: PoolTable, resources: readonly Resource[]): string | undefined {
+  const sharesSubnet = (ip: Ip): boolean => {
+    const { first, last } = prefixRange(prefixOf(ip, ASSUMED_PREFIX_LENGTH[familyOf(ip)]));
+    return overlapsPool(table, first, last);
   };
   return resources.find(
-    ({ type, body }) => type === 'Node' && ipsAt(body, ['status', 'addresses'], 'address').some(isBeside),
+    ({ type, body }) => type === 'Node' && ipsAt(body, ['status', 'addresses'], 'address').some(sharesSubnet),
   )?.name;
 }
 
-function isIn({ addresses }: PoolTable, first: Ip, last: Ip): boolean {
+function overlapsPool({ addresses }: PoolTable, first: Ip, last: Ip): boolean {
   return addresses.some((entry) => {
     const range = parseRange(entry);
     return range.ok && rangesOverlap(range.value, { first, last });

@@ -1,7 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { normalize } from 'node:path';
 import { DEFAULT_CONFIG_FILE } from '../../config/defaults.ts';
-import { dropInDirectory, type LoadedFile } from '../../config/io/load.ts';
+import { dropInDirectory, type LoadedFiles } from '../../config/io/load.ts';
 import type { Config } from '../../config/types.ts';
 import { kubeconfigForAnother } from '../../kube/io/provision.ts';
 import { LbdError } from '../../lib/errors.ts';
@@ -32,7 +32,7 @@ const FILES_MAX = 500;
 const SECRETS = '/etc/lbd/';
 
 /** Collects this host's configuration and secrets, plus a new kubeconfig for the joining host. Throws `LbdError`. */
-export async function collectHandover({ config, files }: LoadedFile): Promise<Handover> {
+export async function collectHandover({ config, files }: LoadedFiles): Promise<Handover> {
   const secrets = secretsOf(config);
   const handover: Handover = {
     format: FORMAT,

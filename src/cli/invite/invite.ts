@@ -1,5 +1,5 @@
 import { DEFAULT_CONFIG_FILE, DEFAULT_INVITE_PORT } from '../../config/defaults.ts';
-import { type LoadedFile, loadConfig } from '../../config/io/load.ts';
+import { type LoadedFiles, loadConfig } from '../../config/io/load.ts';
 import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { ownAddress } from '../../iface/host/own-address.ts';
@@ -88,7 +88,7 @@ export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): 
 }
 
 /** Loads the configuration to share. Throws if it is invalid or lacks `[gossip]`. */
-function loadShared(): LoadedFile {
+function loadShared(): LoadedFiles {
   const loaded = loadConfig(DEFAULT_CONFIG_FILE);
   if (!loaded.ok) {
     throw new LbdError('invite.configuration', `${DEFAULT_CONFIG_FILE} has errors; see "lbctl check"`);

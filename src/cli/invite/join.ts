@@ -52,10 +52,10 @@ async function askHost(
     throw new LbdError('cli.bad-option', message);
   }
   for (let tries = 1; ; tries++) {
-    const typed = io.ask === undefined ? await readInput(CODE_LINE_BYTES_MAX) : await io.ask('Code: ');
+    const typed = io.prompt === undefined ? await readInput(CODE_LINE_BYTES_MAX) : await io.prompt('Code: ');
     if (typed === undefined)
       throw new LbdError('invite.no-code', 'expected a code, got none; nothing was changed');
-    const isLast = io.ask === undefined || tries === TRIES;
+    const isLast = io.prompt === undefined || tries === TRIES;
     const code = readCode(typed);
     try {
       if (code !== undefined) return await acceptInvitation({ ...seed, code, ownName }, take);
@@ -68,7 +68,7 @@ async function askHost(
 }
 
 async function readPiped(io: CliIo): Promise<string> {
-  if (io.ask === undefined) return readInput(TEXT_BYTES_MAX);
+  if (io.prompt === undefined) return readInput(TEXT_BYTES_MAX);
   const remedy = 'ssh HOST lbctl invite --print | lbctl setup --join -';
   throw new LbdError(
     'invite.terminal',

@@ -51,14 +51,14 @@ export class Questions {
       this.#io.out(`${printable(`${text}: ${proposal}`)}\n`);
       return accepted(question, proposal, flag);
     }
-    if (this.#takesProposals || this.#io.ask === undefined) {
+    if (this.#takesProposals || this.#io.prompt === undefined) {
       const why = this.#takesProposals ? 'it has no default' : 'there is no terminal to prompt on';
       const proposes = flag !== TAKE_PROPOSALS && proposal !== undefined;
       const or = proposes ? `, or ${TAKE_PROPOSALS} to accept the default (${proposal})` : '';
       const message = `expected an answer to "${text}", but ${why}; use ${flag}${or}`;
       throw new LbdError('setup.unanswered', message);
     }
-    return this.#converse(question, this.#io.ask);
+    return this.#converse(question, this.#io.prompt);
   }
 
   /** Asks for confirmation. Without a terminal, this requires `--yes`. */
@@ -72,7 +72,7 @@ export class Questions {
     });
   }
 
-  async #converse<Value>(question: Question<Value>, ask: NonNullable<CliIo['ask']>): Promise<Value> {
+  async #converse<Value>(question: Question<Value>, ask: NonNullable<CliIo['prompt']>): Promise<Value> {
     let { proposal } = question;
     for (let wrong = 0; wrong < WRONG_ANSWERS_MAX; wrong++) {
       const shown = proposal === undefined ? question.text : `${question.text} [${proposal}]`;

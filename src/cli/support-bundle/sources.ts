@@ -162,7 +162,7 @@ async function runCommand({ lbctl, env }: SourceHost, args: readonly string[]): 
     },
     env,
     colour: false,
-    isBeside: true,
+    isConcurrent: true,
   };
   const status = await lbctl(args, io);
   return { ...printed, status };

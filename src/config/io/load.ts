@@ -14,12 +14,12 @@ export const MAX_CONFIG_BYTES = 1 << 20;
 /** Far more drop-in files than anyone maintains by hand. */
 export const MAX_DROP_INS = 100;
 /** The maximum number of warnings about ignored files. */
-const MAX_UNREAD = 10;
+const MAX_IGNORED_FILE_WARNINGS = 10;
 /** Matches backups, temporary files, and files that an administrator disabled by renaming them. */
-const PUT_ASIDE =
+const BACKUP_FILE_NAME =
   /^[.#]|^readme|~$|\.(?:bak|old|orig|save|sw[a-p]|tmp|off|disabled|example|sample|(?:dpkg|ucf)-\w+|rpm\w+|\d+)$/i;
 
-export type LoadedFile = LoadedConfig & {
+export type LoadedFiles = LoadedConfig & {
   /** The first 12 hex digits of a SHA-256 over the main file, its drop-ins (names and contents) and the ConfigMap, if any. */
   readonly digest: string;
   /** The digest of the files alone. Set only when a ConfigMap is in use. */
@@ -31,7 +31,7 @@ export type LoadedFile = LoadedConfig & {
 };
 
 /** A loaded configuration that keeps the file contents, so that it can be parsed again with a ConfigMap. */
-export type ReadFile = LoadedFile & { readonly texts: readonly ConfigText[] };
+export type LoadedWithTexts = LoadedFiles & { readonly texts: readonly ConfigText[] };
 
 /** The TOML text of the ConfigMap `name` (`namespace/name`). */
 export type ConfigMapText = {
@@ -54,16 +54,16 @@ export function dropInDirectory(file: string): string {
 }
 
 /** Reads and validates a configuration file and its drop-ins. Never throws: every failure is returned as a problem. */
-export function loadConfig(file: string): Result<ReadFile, readonly ConfigProblem[]> {
+export function loadConfig(file: string): Result<LoadedWithTexts, readonly ConfigProblem[]> {
   const dropIns = listDropIns(dropInDirectory(file));
   const files = [file, ...(dropIns.ok ? dropIns.value : [])];
-  const read = files.map((name) => ({ file: name, content: readText(name) }));
-  const unread = read.flatMap(({ file: name, content }) =>
+  const results = files.map((name) => ({ file: name, content: readText(name) }));
+  const readErrors = results.flatMap(({ file: name, content }) =>
     content.ok ? [] : [fileProblem(name, content.error)],
   );
-  if (!dropIns.ok) unread.push(fileProblem(dropInDirectory(file), dropIns.error));
-  if (unread.length > 0) return fail(unread);
-  const contents = read.flatMap(({ file: name, content }) =>
+  if (!dropIns.ok) readErrors.push(fileProblem(dropInDirectory(file), dropIns.error));
+  if (readErrors.length > 0) return fail(readErrors);
+  const contents = results.flatMap(({ file: name, content }) =>
     content.ok ? [{ file: name, ...content.value }] : [],
   );
   const texts = contents.map(({ file: name, text }) => ({ file: name, text }));
@@ -72,35 +72,43 @@ export function loadConfig(file: string): Result<ReadFile, readonly ConfigProble
 
 /** Parses the files again with a ConfigMap as their base layer. */
 export function withConfigMap(
-  { digest, files, texts }: Pick<ReadFile, 'digest' | 'files' | 'texts'>,
+  { digest, files, texts }: Pick<LoadedWithTexts, 'digest' | 'files' | 'texts'>,
   configMap: ConfigMapText,
-): Result<ReadFile, readonly ConfigProblem[]> {
-  const whole = createHash('sha256').update(`${digest}\0${configMap.text}`).digest('hex').slice(0, 12);
-  return parseLoaded({ digest: whole, filesDigest: digest, files, texts, configMap });
+): Result<LoadedWithTexts, readonly ConfigProblem[]> {
+  const combinedDigest = createHash('sha256')
+    .update(`${digest}\0${configMap.text}`)
+    .digest('hex')
+    .slice(0, 12);
+  return parseLoaded({ digest: combinedDigest, filesDigest: digest, files, texts, configMap });
 }
 
 /** Returns the digest of the files alone, which a change to the ConfigMap does not affect. */
-export function filesDigestOf({ digest, filesDigest }: Pick<LoadedFile, 'digest' | 'filesDigest'>): string {
+export function filesDigestOf({ digest, filesDigest }: Pick<LoadedFiles, 'digest' | 'filesDigest'>): string {
   return filesDigest ?? digest;
 }
 
 function toConfigText({ name, text, source }: ConfigMapText): ConfigText {
-  const before = '\n'.repeat(source?.linesBefore ?? 0);
-  return { file: source?.file ?? configMapTitle(name), text: `${before}${text}`, isConfigMap: true };
+  const padding = '\n'.repeat(source?.linesBefore ?? 0);
+  return { file: source?.file ?? configMapTitle(name), text: `${padding}${text}`, isConfigMap: true };
 }
 
-function parseLoaded(read: Omit<ReadFile, keyof LoadedConfig>): Result<ReadFile, readonly ConfigProblem[]> {
-  const { texts, configMap } = read;
-  const first = configMap === undefined ? [] : [toConfigText(configMap)];
-  const parsed = parseConfigFiles([...first, ...texts], { hostName: hostname() });
+function parseLoaded(
+  sources: Omit<LoadedWithTexts, keyof LoadedConfig>,
+): Result<LoadedWithTexts, readonly ConfigProblem[]> {
+  const { texts, configMap } = sources;
+  const configMapTexts = configMap === undefined ? [] : [toConfigText(configMap)];
+  const parsed = parseConfigFiles([...configMapTexts, ...texts], { hostName: hostname() });
   if (!parsed.ok) return parsed;
-  const [main] = read.files;
-  const warnings = [...parsed.value.warnings, ...(main === undefined ? [] : unreadDropIns(main))];
-  return ok({ ...parsed.value, ...read, warnings });
+  const [mainFile] = sources.files;
+  const warnings = [
+    ...parsed.value.warnings,
+    ...(mainFile === undefined ? [] : ignoredDropInWarnings(mainFile)),
+  ];
+  return ok({ ...parsed.value, ...sources, warnings });
 }
 
 /** Warns about files that look like drop-ins but are not read because of their name or directory. */
-function unreadDropIns(file: string): readonly ConfigProblem[] {
+function ignoredDropInWarnings(file: string): readonly ConfigProblem[] {
   const directory = dropInDirectory(file);
   const misnamed = namesIn(directory).flatMap((name) => {
     if (isDropIn(name)) return [];
@@ -108,21 +116,21 @@ function unreadDropIns(file: string): readonly ConfigProblem[] {
       return [
         warning(join(directory, name), 'expected a file named *.toml, got a directory, which is not read'),
       ];
-    const meant = `${name.replace(/(.)(?:\.toml)?\.[a-z]*$/i, '$1')}.toml`;
-    const message = `expected a file named *.toml, got ${quote(name)}, which is not read; did you mean ${quote(meant)}?`;
+    const suggestion = `${name.replace(/(.)(?:\.toml)?\.[a-z]*$/i, '$1')}.toml`;
+    const message = `expected a file named *.toml, got ${quote(name)}, which is not read; did you mean ${quote(suggestion)}?`;
     return [warning(join(directory, name), message)];
   });
   const misplaced = [`${file}.d`, `${file.replace(/\.toml$/, '')}.conf.d`].flatMap((other) => {
     if (other === directory || namesIn(other).length === 0) return [];
     return [warning(other, `expected drop-ins in ${directory}, got files here, which are not read`)];
   });
-  return [...misnamed.slice(0, MAX_UNREAD), ...misplaced];
+  return [...misnamed.slice(0, MAX_IGNORED_FILE_WARNINGS), ...misplaced];
 }
 
 function namesIn(directory: string): readonly string[] {
   try {
     return readdirSync(directory)
-      .filter((name) => !PUT_ASIDE.test(name))
+      .filter((name) => !BACKUP_FILE_NAME.test(name))
       .sort();
   } catch {
     return [];
@@ -138,14 +146,14 @@ function isDropIn(name: string): boolean {
 }
 
 /** Builds the listing that `config show` prints. */
-export function listConfig(loaded: LoadedFile): ConfigListing {
+export function listConfig(loaded: LoadedFiles): ConfigListing {
   const { files, digest, configMap } = loaded;
-  const named = configMap && { name: configMap.name, revision: revisionOf(configMap) };
+  const configMapRevision = configMap && { name: configMap.name, revision: revisionOf(configMap) };
   return {
     version: 1,
     files,
     digest,
-    ...(named && { configMap: named, filesDigest: filesDigestOf(loaded) }),
+    ...(configMapRevision && { configMap: configMapRevision, filesDigest: filesDigestOf(loaded) }),
     values: loaded.values(),
     waiting: [],
   };
@@ -162,17 +170,17 @@ function listDropIns(directory: string): Result<readonly string[], string> {
     return fail(describeError(error));
   }
   // Sort by code unit, so that the order is the same on every host and in every locale.
-  const chosen = names.filter(isDropIn).sort();
-  if (chosen.length > MAX_DROP_INS) {
-    return fail(`expected at most ${MAX_DROP_INS} drop-ins, got ${chosen.length}`);
+  const dropIns = names.filter(isDropIn).sort();
+  if (dropIns.length > MAX_DROP_INS) {
+    return fail(`expected at most ${MAX_DROP_INS} drop-ins, got ${dropIns.length}`);
   }
-  return ok(chosen.map((name) => join(directory, name)));
+  return ok(dropIns.map((name) => join(directory, name)));
 }
 
-type Content = ConfigText & { readonly bytes: Uint8Array };
+type FileContent = ConfigText & { readonly bytes: Uint8Array };
 
-function digestOf([main, ...dropIns]: readonly Content[]): string {
-  const hash = createHash('sha256').update(main?.bytes ?? '');
+function digestOf([mainFile, ...dropIns]: readonly FileContent[]): string {
+  const hash = createHash('sha256').update(mainFile?.bytes ?? '');
   for (const { file, bytes } of dropIns) {
     hash.update(`\0${basename(file)}\0${bytes.length}\0`).update(bytes);
   }

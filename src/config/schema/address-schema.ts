@@ -1,6 +1,6 @@
 import * as z from 'zod/mini';
 import { familyOf, parseIp, unusableReason } from '../../lib/ip.ts';
-import { parseCheck } from '../check-url.ts';
+import { parseCheckUrl } from '../check-url.ts';
 import { DEFAULT_CHECK_TIMEOUT } from '../defaults.ts';
 import { DURATION_PATTERN, parseDuration } from '../duration.ts';
 import { checkText, DNS_SUBDOMAIN, patterns, text } from './schema-text.ts';
@@ -26,7 +26,7 @@ export function addressKeys() {
       .optional(
         z.string().check(
           checkText((value) => {
-            const check = parseCheck(value);
+            const check = parseCheckUrl(value);
             return check.ok ? undefined : check.error;
           }),
         ),

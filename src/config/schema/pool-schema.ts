@@ -1,7 +1,7 @@
 import * as z from 'zod/mini';
 import { parseRange } from '../../lib/ip.ts';
 import { MOST_PREFERENCES } from '../../lib/label-selector.ts';
-import { DEFAULT_LEASES, DEFAULT_POOL, HOST } from '../defaults.ts';
+import { DEFAULT_MAX_LEASES, DEFAULT_POOL, HOST_KEYWORD } from '../defaults.ts';
 import { DURATION_PATTERN, parseDuration } from '../duration.ts';
 import {
   checkText,
@@ -163,7 +163,7 @@ export function poolKeys() {
       .optional(wholeNumber(1, MOST_LEASES))
       .check(
         z.describe(
-          `With ipam = "dhcp": the maximum number of leases for this pool, 1 to 1000. Default: ${DEFAULT_LEASES}.`,
+          `With ipam = "dhcp": the maximum number of leases for this pool, 1 to 1000. Default: ${DEFAULT_MAX_LEASES}.`,
         ),
       ),
     cilium_lb_ipam: z
@@ -263,7 +263,7 @@ function aggregateKeys() {
 }
 
 function poolAddressProblem(value: string): string | undefined {
-  return value === HOST ? undefined : addressesProblem(value);
+  return value === HOST_KEYWORD ? undefined : addressesProblem(value);
 }
 
 function addressesProblem(value: string): string | undefined {

@@ -10,12 +10,12 @@ import {
   SECRET_FILES,
   USE_DHCP,
 } from '../problem.ts';
-import { correctionOf, expectedText, isAccepted, severalIn } from '../toml/correction.ts';
+import { correctionOf, expectedText, isAccepted, splitValues } from '../toml/correction.ts';
 import type { TomlTable } from '../toml/syntax.ts';
 import {
-  commentedHome,
+  commentedOutTableOf,
+  type KeyContext,
   type KnownTables,
-  type Surroundings,
   tableName,
   unknownKeys,
 } from '../toml/unknown-keys.ts';
@@ -26,7 +26,7 @@ export type ShapeProblem = { readonly path: KeyPath; readonly message: string };
 export function shapeProblems(
   issues: readonly core.$ZodIssue[],
   document: TomlTable,
-  surroundings: Omit<Surroundings, 'isTable'>,
+  surroundings: Omit<KeyContext, 'isTable'>,
 ): readonly ShapeProblem[] {
   const isTable = (path: KeyPath) => holdsTables(valueAt(document, path));
   const around = { ...surroundings, isTable };
@@ -45,7 +45,7 @@ export function shapeProblems(
     const value = valueAt(document, path);
     const shown = shownValue(issue, path, value);
     const plain = `${expectation(issue, path, value)}, got ${shown}`;
-    const message = withTableHint(path, value, plain, surroundings.known);
+    const message = withTableHint(path, value, plain, surroundings.knownTables);
     // Only this many problems are shown, and guesses take time.
     const isExplained =
       message !== plain || shown === NOT_SHOWN || namesSecret(path) || index >= MAX_PROBLEMS;
@@ -77,7 +77,7 @@ function correctionHint(issue: core.$ZodIssue, path: KeyPath, value: unknown, me
 }
 
 /** A hint about a mistake that is hard to see in a refused value. */
-function hintFor(path: KeyPath, value: unknown, surroundings: Surroundings): string {
+function hintFor(path: KeyPath, value: unknown, surroundings: KeyContext): string {
   const lookalike = typeof value === 'string' ? lookalikeIn(value) : undefined;
   if (lookalike !== undefined) return `; ${lookalike}`;
   const [key, table] = [path.at(-1), path.slice(0, -1)];
@@ -86,15 +86,15 @@ function hintFor(path: KeyPath, value: unknown, surroundings: Surroundings): str
   if (typeof value === 'string' && typeof key === 'number') return separatorHint(value, path);
   if (typeof key !== 'string' || table.length === 0) return '';
   const name = tableName(table);
-  const header = surroundings.known.get(name)?.header;
+  const header = surroundings.knownTables.get(name)?.header;
   if (value === undefined) {
     const commented = surroundings.commentedAbove(path).find((above) => above.table === name);
     return commented === undefined ? '' : `; line ${commented.line} with ${header} is still a comment`;
   }
-  const home = commentedHome(table, key, surroundings);
+  const home = commentedOutTableOf(table, key, surroundings);
   if (home !== undefined) return `; does it belong in ${home}?`;
   const several =
-    typeof value === 'string' && typeof table.at(-1) === 'number' ? severalIn(value, path) : undefined;
+    typeof value === 'string' && typeof table.at(-1) === 'number' ? splitValues(value, path) : undefined;
   // White space alone does not separate: a name may have been written with a space in it.
   const isForEach = several !== undefined && /[,;]/.test(String(value)) && !isAccepted(path, several);
   return isForEach ? `; write one ${header} for each` : '';
@@ -102,7 +102,7 @@ function hintFor(path: KeyPath, value: unknown, surroundings: Surroundings): str
 
 /** A hint for several values in one text that should be separate elements. `path`: of the text, if its list is checked. */
 export function separatorHint(value: string, path?: KeyPath): string {
-  const parts = severalIn(value, path);
+  const parts = splitValues(value, path);
   if (parts === undefined || (path !== undefined && !parts.every((part) => isAccepted(path, part))))
     return '';
   return `; write them as separate elements: [${parts.map(quote).join(', ')}]`;

@@ -2,11 +2,11 @@ import { safeParse } from 'zod/mini';
 import { meantSelector } from '../../lib/label-selector.ts';
 import { meantAddress } from '../../lib/text/meant-address.ts';
 import { nearest } from '../../lib/text/suggest.ts';
-import { meantCommunity } from '../community.ts';
-import { HOST } from '../defaults.ts';
+import { suggestCommunity } from '../community.ts';
+import { HOST_KEYWORD } from '../defaults.ts';
 import { formatValue, type KeyPath } from '../problem.ts';
 import { schemaAt } from '../schema/tables.ts';
-import { choiceMeant } from './other-names.ts';
+import { suggestChoice } from './other-names.ts';
 
 /**
  * Suggests a valid replacement for a rejected value, in TOML notation: `["eth0"]` for "eth0", `true` for "yes", `"30s"` for 30.
@@ -17,25 +17,25 @@ export function correctionOf(
   value: unknown,
   choices: readonly string[] = [],
 ): string | undefined {
-  const likely = isSelector(path) ? selectorsLike(value) : guesses(value, choices);
+  const genericGuesses = isSelector(path) ? guessSelectors(value) : guessValues(value, choices);
   const key = path.findLast((part) => typeof part === 'string') ?? '';
   const text = typeof value === 'object' || value === undefined ? undefined : String(value);
-  const special =
-    text === undefined || text.length > LONGEST_TEXT
+  const keyGuesses =
+    text === undefined || text.length > MAX_TEXT_LENGTH
       ? []
       : [
-          choiceMeant(text, choices),
+          suggestChoice(text, choices),
           Object.hasOwn(GUESS_BY_KEY, key) ? GUESS_BY_KEY[key]?.(text) : undefined,
         ];
-  const right = [...likely, ...special].find((guess) => isAccepted(path, guess));
-  if (right === undefined) return undefined;
-  return Array.isArray(right) ? `[${right.map(formatValue).join(', ')}]` : formatValue(right);
+  const correction = [...genericGuesses, ...keyGuesses].find((guess) => isAccepted(path, guess));
+  if (correction === undefined) return undefined;
+  return Array.isArray(correction) ? `[${correction.map(formatValue).join(', ')}]` : formatValue(correction);
 }
 
 /** Corrections that are specific to one key. */
 const GUESS_BY_KEY: Readonly<Record<string, (text: string) => string | undefined>> = {
-  communities: meantCommunity,
-  addresses: (text) => nearest(text, [HOST]),
+  communities: suggestCommunity,
+  addresses: (text) => nearest(text, [HOST_KEYWORD]),
   exclude_labelled_nodes: (text) => nearest(text, ['last']),
   // As in Go, ":7472" means all local IPs.
   listen: (text) =>
@@ -58,7 +58,7 @@ function isSelector(path: KeyPath): boolean {
 }
 
 /** Guesses the label selector that a value means, including a table such as `{ app = "web" }`. */
-function selectorsLike(value: unknown): readonly unknown[] {
+function guessSelectors(value: unknown): readonly unknown[] {
   if (typeof value === 'string') return [meantSelector(value)];
   if (typeof value === 'number') return [String(value)];
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return [];
@@ -74,20 +74,20 @@ export function isAccepted(path: KeyPath, value: unknown): boolean {
 }
 
 /** Returns candidate corrections, the most likely first. */
-function guesses(value: unknown, choices: readonly string[]): readonly unknown[] {
+function guessValues(value: unknown, choices: readonly string[]): readonly unknown[] {
   if (Array.isArray(value)) return value.length === 1 ? value : [];
-  if (typeof value === 'number') return [String(value), ...guesses(String(value), choices)];
-  if (typeof value !== 'string' || value === '' || value.length > LONGEST_TEXT) return [];
+  if (typeof value === 'number') return [String(value), ...guessValues(String(value), choices)];
+  if (typeof value !== 'string' || value === '' || value.length > MAX_TEXT_LENGTH) return [];
   const lower = value.toLowerCase();
-  const list = severalIn(value);
+  const list = splitValues(value);
   const number = /^(?:as|\/)?(\d{1,10})$/.exec(lower)?.[1];
   return [
     ...(list === undefined ? [] : [list]),
     [value],
     ...(number === undefined ? [] : [Number(number)]),
-    ...(Object.hasOwn(TRUTHS, lower) ? [TRUTHS[lower]] : []),
+    ...(Object.hasOwn(BOOLEAN_WORDS, lower) ? [BOOLEAN_WORDS[lower]] : []),
     lower,
-    ...durationsLike(lower),
+    ...guessDurations(lower),
     meantAddress(value),
     // Strip a prefix length or a port from an IP.
     value.replace(/\/(?:\d|[12]\d|3[0-2]|64|128)$|(?<=^[\d.]+):\d+$/, ''),
@@ -95,14 +95,14 @@ function guesses(value: unknown, choices: readonly string[]): readonly unknown[]
   ];
 }
 
-const LONGEST_TEXT = 200;
+const MAX_TEXT_LENGTH = 200;
 
-const TRUTHS: Readonly<Record<string, boolean>> = {
+const BOOLEAN_WORDS: Readonly<Record<string, boolean>> = {
   ...{ true: true, yes: true, on: true, 1: true },
   ...{ false: false, no: false, off: false, 0: false },
 };
 
-const UNITS: readonly (readonly [RegExp, string])[] = [
+const UNIT_SPELLINGS: readonly (readonly [RegExp, string])[] = [
   [/(?<=\d)(?:milliseconds?|msecs?|millis)/g, 'ms'],
   [/(?<=\d)(?:seconds?|secs?)/g, 's'],
   [/(?<=\d)(?:minutes?|mins?)/g, 'm'],
@@ -110,12 +110,17 @@ const UNITS: readonly (readonly [RegExp, string])[] = [
 ];
 
 /** Returns the durations that a string such as `5 sec`, `1d` or `300` could mean. */
-function durationsLike(lower: string): readonly string[] {
+function guessDurations(lower: string): readonly string[] {
   const days = /^(\d{1,2}) ?d(?:ays?)?$/.exec(lower)?.[1];
   if (days !== undefined) return [`${Number(days) * 24}h`];
   if (/^\d+$/.test(lower)) return [`${lower}ms`, `${lower}s`];
   if (!/^\d/.test(lower)) return [];
-  return [UNITS.reduce((text, [pattern, unit]) => text.replaceAll(pattern, unit), lower.replaceAll(' ', ''))];
+  return [
+    UNIT_SPELLINGS.reduce(
+      (text, [pattern, unit]) => text.replaceAll(pattern, unit),
+      lower.replaceAll(' ', ''),
+    ),
+  ];
 }
 
 /** For a value of the wrong type, such as 7472 for "127.0.0.1:7472", returns the schema's message about the expected string. */
@@ -127,15 +132,17 @@ export function expectedText(path: KeyPath, value: unknown): string | undefined 
 }
 
 /** Splits a string that seems to contain several values. Returns undefined for a single value. */
-export function severalIn(text: string, path: KeyPath = []): readonly string[] | undefined {
+export function splitValues(text: string, path: KeyPath = []): readonly string[] | undefined {
   if (isSelector(path)) return undefined;
   const parts = text.split(/[\s,;]+/).filter((part) => part !== '');
-  return parts.length < 2 || parts.length > MOST_PARTS || !parts.every(isName) ? undefined : parts;
+  return parts.length < 2 || parts.length > MAX_SPLIT_VALUES || !parts.every(isPlainValue)
+    ? undefined
+    : parts;
 }
 
-const MOST_PARTS = 8;
+const MAX_SPLIT_VALUES = 8;
 
 /** True if a word can be a value of its own, unlike the `-` or "to" in a range written with spaces. */
-function isName(part: string): boolean {
+function isPlainValue(part: string): boolean {
   return /^[\w.:*?/[\]-]+$/.test(part) && !/^-|-$|^to$/.test(part);
 }

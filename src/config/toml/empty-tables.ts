@@ -4,23 +4,23 @@
  */
 
 const HEADER = /^\s*\[\s*([\w.-]+)\s*\]\s*(?:#.*)?$/;
-const NOTHING = /^\s*(?:#.*)?$/;
+const BLANK_OR_COMMENT = /^\s*(?:#.*)?$/;
 
 /** Blanks the header of each empty table that is repeated later in the file. Line numbers are preserved. */
 export function withoutEmptyTables(text: string): string {
   const lines = text.split('\n');
-  const last = new Map<string, number>();
+  const lastLineByTable = new Map<string, number>();
   for (const [index, line] of lines.entries()) {
     const name = HEADER.exec(line)?.[1];
-    if (name !== undefined) last.set(name, index);
+    if (name !== undefined) lastLineByTable.set(name, index);
   }
   let isEmpty = true;
   for (let index = lines.length - 1; index >= 0; index--) {
     const line = lines[index] ?? '';
     const name = HEADER.exec(line)?.[1];
-    if (name !== undefined && isEmpty && last.get(name) !== index) lines[index] = '';
+    if (name !== undefined && isEmpty && lastLineByTable.get(name) !== index) lines[index] = '';
     if (/^\s*\[/.test(line)) isEmpty = true;
-    else if (!NOTHING.test(line)) isEmpty = false;
+    else if (!BLANK_OR_COMMENT.test(line)) isEmpty = false;
   }
   return lines.join('\n');
 }

@@ -9,13 +9,13 @@ export function createLocator(text: string): Locator {
   const root = buildTree(parser.parse(text) as readonly TomlNode[]);
   const lineOf = createLineIndex(text);
   return (path) => {
-    let place = root;
+    let position = root;
     for (const part of path) {
-      const next = typeof part === 'number' ? place.items[part] : place.keys.get(part);
+      const next = typeof part === 'number' ? position.items[part] : position.keys.get(part);
       if (next === undefined) break;
-      place = next;
+      position = next;
     }
-    return place.offset === undefined ? undefined : lineOf(place.offset);
+    return position.offset === undefined ? undefined : lineOf(position.offset);
   };
 }
 
@@ -35,15 +35,15 @@ export function stringValues(text: string): StringValue[] {
   } catch {
     return [];
   }
-  const below = ({ string, keys, items }: KeyPosition, path: KeyPath): readonly StringValue[] => {
+  const collectStrings = ({ string, keys, items }: KeyPosition, path: KeyPath): readonly StringValue[] => {
     if (string === undefined)
-      return [...keys, ...items.entries()].flatMap(([part, inner]) => below(inner, [...path, part]));
+      return [...keys, ...items.entries()].flatMap(([part, inner]) => collectStrings(inner, [...path, part]));
     const literal = /"""(?:\\.|[^\\])*?"{3,5}|'''.*?'{3,5}|"(?:\\.|[^"\\])*"|'[^']*'/sy;
     literal.lastIndex = string.offset;
     literal.test(text);
     return [{ path, value: string.value.trim(), start: string.offset, end: literal.lastIndex }];
   };
-  return below(buildTree(nodes), []).toSorted((left, right) => left.start - right.start);
+  return collectStrings(buildTree(nodes), []).toSorted((left, right) => left.start - right.start);
 }
 
 /** Converts an offset to a 1-based line and column. */
@@ -88,22 +88,22 @@ type KeyPosition = {
   string?: TomlString;
 };
 
-function place(offset: number | undefined): KeyPosition {
+function newPosition(offset: number | undefined): KeyPosition {
   return { offset, keys: new Map(), items: [] };
 }
 
 function buildTree(nodes: readonly TomlNode[]): KeyPosition {
-  const root = place(undefined);
+  const root = newPosition(undefined);
   let table = root;
   for (const node of nodes) {
     if (node.type === 'ObjectPath') table = descend(root, node.value, node.offset);
     if (node.type === 'ArrayPath') {
-      const array = child(
+      const array = childOf(
         descend(root, node.value.slice(0, -1), node.offset),
         node.value.at(-1) ?? '',
         node.offset,
       );
-      table = place(node.offset);
+      table = newPosition(node.offset);
       array.items.push(table);
     }
     if (node.type === 'Assign') assign(table, node.key, node.value, node.offset);
@@ -114,18 +114,18 @@ function buildTree(nodes: readonly TomlNode[]): KeyPosition {
 function assign(table: KeyPosition, key: string | readonly string[], value: TomlValue, offset: number): void {
   const path = typeof key === 'string' ? [key] : key;
   const parent = descend(table, path.slice(0, -1), offset);
-  const target = place(offset);
+  const target = newPosition(offset);
   parent.keys.set(path.at(-1) ?? '', target);
-  fill(target, value);
+  addValuePositions(target, value);
 }
 
-function fill(target: KeyPosition, value: TomlValue): void {
+function addValuePositions(target: KeyPosition, value: TomlValue): void {
   if (value.type === 'String') target.string = value;
   if (value.type === 'Array') {
     for (const element of value.value) {
-      const item = place(element.offset);
+      const item = newPosition(element.offset);
       target.items.push(item);
-      fill(item, element);
+      addValuePositions(item, element);
     }
   }
   if (value.type === 'InlineTable') {
@@ -139,28 +139,28 @@ function fill(target: KeyPosition, value: TomlValue): void {
 function descend(from: KeyPosition, path: readonly string[], offset: number): KeyPosition {
   let table = from;
   for (const key of path) {
-    const next = child(table, key, offset);
+    const next = childOf(table, key, offset);
     table = next.items.at(-1) ?? next;
   }
   return table;
 }
 
-function child(table: KeyPosition, key: string, offset: number): KeyPosition {
+function childOf(table: KeyPosition, key: string, offset: number): KeyPosition {
   const existing = table.keys.get(key);
   if (existing !== undefined) return existing;
-  const created = place(offset);
+  const created = newPosition(offset);
   table.keys.set(key, created);
   return created;
 }
 
 function createLineIndex(text: string): (offset: number) => number {
-  const starts = [0];
-  for (let at = text.indexOf('\n'); at >= 0; at = text.indexOf('\n', at + 1)) starts.push(at + 1);
+  const lineStarts = [0];
+  for (let at = text.indexOf('\n'); at >= 0; at = text.indexOf('\n', at + 1)) lineStarts.push(at + 1);
   return (offset) => {
-    let [low, high] = [0, starts.length - 1];
+    let [low, high] = [0, lineStarts.length - 1];
     while (low < high) {
       const middle = (low + high + 1) >> 1;
-      if ((starts[middle] ?? 0) <= offset) low = middle;
+      if ((lineStarts[middle] ?? 0) <= offset) low = middle;
       else high = middle - 1;
     }
     return low + 1;

@@ -34,26 +34,27 @@ export type Origin = {
 };
 
 /** Nested tables are merged down to this depth, far deeper than the schema goes. Deeper ones are replaced as a whole. */
-const MERGE_DEPTH = 8;
+const MAX_MERGE_DEPTH = 8;
 
 /** Merges the layers in order, without modifying them. `layers` must contain at least the main file. */
 export function mergeLayers(layers: readonly Layer[]): MergedDocument {
   const [first] = layers;
-  if (first === undefined) return { document: {}, originOf: () => NOWHERE };
+  if (first === undefined) return { document: {}, originOf: () => UNKNOWN_ORIGIN };
   let root: Merged = { value: first.document, source: { kind: 'whole', layer: 0, path: [] } };
   for (const [layer, { document }] of layers.entries()) {
-    if (layer > 0) root = mergeTable(root, document, { layer, path: [] }, { depth: MERGE_DEPTH, ...first });
+    if (layer > 0)
+      root = mergeTable(root, document, { layer, path: [] }, { depth: MAX_MERGE_DEPTH, ...first });
   }
   const { value, source } = root;
   return { document: value as TomlTable, originOf: (path) => originOf(path, source, layers) };
 }
 
-const NOWHERE: Origin = { layer: 0, file: '', line: undefined, path: [] };
+const UNKNOWN_ORIGIN: Origin = { layer: 0, file: '', line: undefined, path: [] };
 
-type Spot = { readonly layer: number; readonly path: KeyPath };
+type LayerPath = { readonly layer: number; readonly path: KeyPath };
 
 /** The origin of a value. Children are listed only for a value that was merged from several files. */
-type Source = Spot &
+type Source = LayerPath &
   (
     | { readonly kind: 'whole' }
     | { readonly kind: 'table'; readonly keys: ReadonlyMap<string, Source> }
@@ -62,18 +63,18 @@ type Source = Spot &
 
 type Merged = { readonly value: unknown; readonly source: Source };
 
-type Rules = Pick<Layer, 'identityOf'> & { readonly depth: number };
+type MergeOptions = Pick<Layer, 'identityOf'> & { readonly depth: number };
 
-function mergeTable(base: Merged, over: TomlTable, spot: Spot, rules: Rules): Merged {
+function mergeTable(base: Merged, overlay: TomlTable, location: LayerPath, options: MergeOptions): Merged {
   // Use no prototype, because a key may be named `__proto__`.
   const value: Record<string, unknown> = Object.assign(Object.create(null), base.value);
   const keys = new Map<string, Source>();
-  for (const key of Object.keys(value)) keys.set(key, child(base.source, key));
-  for (const [key, given] of Object.entries(over)) {
-    const there = keys.get(key);
-    const at = { layer: spot.layer, path: [...spot.path, key] };
-    const before: Merged | undefined = there && { value: value[key], source: there };
-    const merged = mergeValue(before, given, at, { ...rules, depth: rules.depth - 1 });
+  for (const key of Object.keys(value)) keys.set(key, childSourceOf(base.source, key));
+  for (const [key, incoming] of Object.entries(overlay)) {
+    const baseSource = keys.get(key);
+    const valueLocation = { layer: location.layer, path: [...location.path, key] };
+    const existing: Merged | undefined = baseSource && { value: value[key], source: baseSource };
+    const merged = mergeValue(existing, incoming, valueLocation, { ...options, depth: options.depth - 1 });
     value[key] = merged.value;
     keys.set(key, merged.source);
   }
@@ -81,57 +82,71 @@ function mergeTable(base: Merged, over: TomlTable, spot: Spot, rules: Rules): Me
   return { value, source: { kind: 'table', layer, path, keys } };
 }
 
-function mergeValue(before: Merged | undefined, given: unknown, at: Spot, rules: Rules): Merged {
-  if (before !== undefined && rules.depth > 0) {
-    if (isTable(before.value) && isTable(given)) return mergeTable(before, given, at, rules);
-    if (isArrayOfTables(before.value) && isArrayOfTables(given)) {
-      return append(before, before.value, given, at, rules);
+function mergeValue(
+  existing: Merged | undefined,
+  incoming: unknown,
+  valueLocation: LayerPath,
+  options: MergeOptions,
+): Merged {
+  if (existing !== undefined && options.depth > 0) {
+    if (isTable(existing.value) && isTable(incoming))
+      return mergeTable(existing, incoming, valueLocation, options);
+    if (isArrayOfTables(existing.value) && isArrayOfTables(incoming)) {
+      return append(existing, existing.value, incoming, valueLocation, options);
     }
   }
-  return { value: given, source: { kind: 'whole', ...at } };
+  return { value: incoming, source: { kind: 'whole', ...valueLocation } };
 }
 
 function append(
   { source }: Merged,
-  before: readonly TomlTable[],
-  given: readonly TomlTable[],
-  at: Spot,
-  { identityOf }: Rules,
+  existing: readonly TomlTable[],
+  incoming: readonly TomlTable[],
+  valueLocation: LayerPath,
+  { identityOf }: MergeOptions,
 ): Merged {
-  const known = before.map((_, index) => child(source, index));
+  const existingSources = existing.map((_, index) => childSourceOf(source, index));
   // `identityOf` is slow, so compare only elements whose names can be equal. A missing name may equal the default.
-  const names = new Set(given.map((value) => value['name']));
+  const names = new Set(incoming.map((value) => value['name']));
   const mayRepeat = ({ name }: TomlTable) => name === undefined || names.has(name) || names.has(undefined);
-  const candidates = before.filter((one, index) => known[index]?.layer === 0 && mayRepeat(one));
-  const repeatable = identityOf && new Set(candidates.map((one) => identityOf(at.path, one)));
-  const added = given.flatMap((value, index) => {
-    if (identityOf && candidates.length > 0 && repeatable?.has(identityOf(at.path, value))) return [];
-    const own: Source = { kind: 'whole', layer: at.layer, path: [...at.path, index] };
-    return [{ value, own }];
+  const candidates = existing.filter(
+    (table, index) => existingSources[index]?.layer === 0 && mayRepeat(table),
+  );
+  const existingIdentities =
+    identityOf && new Set(candidates.map((table) => identityOf(valueLocation.path, table)));
+  const added = incoming.flatMap((value, index) => {
+    if (identityOf && candidates.length > 0 && existingIdentities?.has(identityOf(valueLocation.path, value)))
+      return [];
+    const addedSource: Source = {
+      kind: 'whole',
+      layer: valueLocation.layer,
+      path: [...valueLocation.path, index],
+    };
+    return [{ value, addedSource }];
   });
   const { layer, path } = source;
-  const items = [...known, ...added.map(({ own }) => own)];
+  const items = [...existingSources, ...added.map(({ addedSource }) => addedSource)];
   return {
-    value: [...before, ...added.map(({ value }) => value)],
+    value: [...existing, ...added.map(({ value }) => value)],
     source: { kind: 'array', layer, path, items },
   };
 }
 
-function child(source: Source, part: string | number): Source {
-  const known =
+function childSourceOf(source: Source, part: string | number): Source {
+  const childSource =
     source.kind === 'table' && typeof part === 'string'
       ? source.keys.get(part)
       : source.kind === 'array' && typeof part === 'number'
         ? source.items[part]
         : undefined;
-  return known ?? { kind: 'whole', layer: source.layer, path: [...source.path, part] };
+  return childSource ?? { kind: 'whole', layer: source.layer, path: [...source.path, part] };
 }
 
 function originOf(path: KeyPath, root: Source, layers: readonly Layer[]): Origin {
   let source = root;
-  for (const part of path) source = child(source, part);
+  for (const part of path) source = childSourceOf(source, part);
   const layer = layers[source.layer];
-  if (layer === undefined) return NOWHERE;
+  if (layer === undefined) return UNKNOWN_ORIGIN;
   return {
     layer: source.layer,
     file: layer.file,

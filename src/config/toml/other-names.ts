@@ -3,115 +3,115 @@ import { fold } from '../../lib/text/suggest.ts';
 /** Maps table, key and value names from MetalLB, kube-vip and routers to lbd's equivalents, for "did you mean" hints. */
 
 /** Space-separated aliases, and the hint to print for them. Matching ignores case, `-` and `_`. */
-type Row = readonly [names: string, advice: string];
+type AliasRow = readonly [names: string, advice: string];
 
-const use = (what: string): string => `did you mean ${what}?`;
+const didYouMean = (suggestion: string): string => `did you mean ${suggestion}?`;
 
-const BY_SUBNET =
+const NO_MODE_HINT =
   'lbd has no mode setting: VIPs in a subnet of the hosts use layer 2, and all others are routed';
-const BY_TABLE = 'the table itself enables the feature; remove the table to disable it';
-const LOCAL_INTERFACES = 'set interfaces = ["eth0"] in [local] to choose the network interface';
-const SELECTED_HOSTS: Row = ['nodes node_names hostnames', use('"hosts" or "node_selector"')];
-const AGGREGATE: Row = [
+const NO_ENABLED_KEY_HINT = 'the table itself enables the feature; remove the table to disable it';
+const INTERFACES_HINT = 'set interfaces = ["eth0"] in [local] to choose the network interface';
+const HOST_ALIASES: AliasRow = ['nodes node_names hostnames', didYouMean('"hosts" or "node_selector"')];
+const AGGREGATE_ALIASES: AliasRow = [
   'aggregationLength aggregationLengthV6 aggregation',
   'set v4 or v6 in [pool.aggregate]',
 ];
 
 /** Key aliases by table name. The root table has the empty name. */
-const KEYS: Readonly<Record<string, readonly Row[]>> = {
+const KEY_ALIASES: Readonly<Record<string, readonly AliasRow[]>> = {
   '': [
     [
       'IPAddressPool IPAddressPools address_pool address_pools ip_pool ip_pools ServiceGroup',
-      use('[[pool]]'),
+      didYouMean('[[pool]]'),
     ],
-    ['L2Advertisement L2Advertisements layer2 l2', use('[local]')],
-    ['routed layer3 l3', use('[virtual]')],
-    ['BGPPeer BGPPeers peers neighbor neighbors neighbour neighbours', use('[[bgp.peer]]')],
-    ['BGPAdvertisement BGPAdvertisements advertisement advertisements', use('[[bgp.advertise]]')],
+    ['L2Advertisement L2Advertisements layer2 l2', didYouMean('[local]')],
+    ['routed layer3 l3', didYouMean('[virtual]')],
+    ['BGPPeer BGPPeers peers neighbor neighbors neighbour neighbours', didYouMean('[[bgp.peer]]')],
+    ['BGPAdvertisement BGPAdvertisements advertisement advertisements', didYouMean('[[bgp.advertise]]')],
     ['BFDProfile BFDProfiles bfd', 'set bfd = true in [[bgp.peer]]'],
-    ['vip vips control_plane', use('[[address]]')],
-    ['memberlist cluster ha', use('[gossip]')],
-    ['register registers netbox external_ipam', use('[[ipam]]')],
+    ['vip vips control_plane', didYouMean('[[address]]')],
+    ['memberlist cluster ha', didYouMean('[gossip]')],
+    ['register registers netbox external_ipam', didYouMean('[[ipam]]')],
     ['dhcp', 'set ipam = "dhcp" in a [[pool]]'],
-    ['k8s kube', use('[kubernetes]')],
-    ['prometheus monitoring', use('[metrics]')],
-    ['logging', use('[log]')],
+    ['k8s kube', didYouMean('[kubernetes]')],
+    ['prometheus monitoring', didYouMean('[metrics]')],
+    ['logging', didYouMean('[log]')],
   ],
   host: [
-    ['hostname', use('"name"')],
-    ['node_name vip_nodename', use('"node"')],
+    ['hostname', didYouMean('"name"')],
+    ['node_name vip_nodename', didYouMean('"node"')],
   ],
   kubernetes: [
-    ['class lb_class lb_class_name', use('"load_balancer_class"')],
-    ['namespace cp_namespace', use('"lease_namespace"')],
-    ['k8s_config_file', use('"kubeconfig"')],
+    ['class lb_class lb_class_name', didYouMean('"load_balancer_class"')],
+    ['namespace cp_namespace', didYouMean('"lease_namespace"')],
+    ['k8s_config_file', didYouMean('"kubeconfig"')],
   ],
   pool: [
-    ['cidr cidrs range ranges subnet subnets blocks ips cidr_global range_global', use('"addresses"')],
-    ['serviceAllocation', use('"namespaces", "namespace_selector" or "service_selector"')],
+    ['cidr cidrs range ranges subnet subnets blocks ips cidr_global range_global', didYouMean('"addresses"')],
+    ['serviceAllocation', didYouMean('"namespaces", "namespace_selector" or "service_selector"')],
     [
       'priority',
       'lbd has no priorities: it tries pools with namespaces or selectors first, then the others, each in file order',
     ],
-    ['protocol mode', BY_SUBNET],
-    ['dhcp', use('ipam = "dhcp"')],
-    ['register', use('"ipam"')],
-    ['hosts nodes', use('"node_selector"')],
-    ['vip_interface', use('"interfaces"')],
-    ['active_active', use('"spread"')],
-    AGGREGATE,
+    ['protocol mode', NO_MODE_HINT],
+    ['dhcp', didYouMean('ipam = "dhcp"')],
+    ['register', didYouMean('"ipam"')],
+    ['hosts nodes', didYouMean('"node_selector"')],
+    ['vip_interface', didYouMean('"interfaces"')],
+    ['active_active', didYouMean('"spread"')],
+    AGGREGATE_ALIASES,
   ],
   address: [
-    ['interface interfaces vip_interface', LOCAL_INTERFACES],
-    ['address addresses ip vip vip_address', use('"v4" or "v6"')],
-    ['ipv4', use('"v4"')],
-    ['ipv6', use('"v6"')],
+    ['interface interfaces vip_interface', INTERFACES_HINT],
+    ['address addresses ip vip vip_address', didYouMean('"v4" or "v6"')],
+    ['ipv4', didYouMean('"v4"')],
+    ['ipv6', didYouMean('"v6"')],
     ['health_check port', 'set a health check such as check = "https://:6443/readyz"'],
-    ['nodes node_selector', use('"hosts"')],
-    ['mode vip_arp', BY_SUBNET],
-    ['active_active lb_enable', use('"spread"')],
+    ['nodes node_selector', didYouMean('"hosts"')],
+    ['mode vip_arp', NO_MODE_HINT],
+    ['active_active lb_enable', didYouMean('"spread"')],
   ],
   ipam: [['token', 'put the token in a file, and set "token_file"']],
   local: [
-    ['vip_interface', use('"interfaces"')],
-    ['active_active', use('"spread"')],
+    ['vip_interface', didYouMean('"interfaces"')],
+    ['active_active', didYouMean('"spread"')],
     ['ipAddressPools pools nodeSelectors', 'set "interfaces" or "node_selector" in each [[pool]]'],
   ],
-  egress: [['egress_podcidr egress_servicecidr', use('"inside"')]],
+  egress: [['egress_podcidr egress_servicecidr', didYouMean('"inside"')]],
   gossip: [
-    ['peers members hosts nodes join', use('"seeds"')],
+    ['peers members hosts nodes join', didYouMean('"seeds"')],
     ['key secret secret_key', 'create a key with "lbctl keygen", and set "key_file"'],
-    ['name cluster cluster_name', use('"label"')],
-    ['bind_addr listen', use('"bind"')],
-    ['bind_port', use('"port"')],
-    ['priority', use('"weight"')],
-    ['enabled enable', BY_TABLE],
+    ['name cluster cluster_name', didYouMean('"label"')],
+    ['bind_addr listen', didYouMean('"bind"')],
+    ['bind_port', didYouMean('"port"')],
+    ['priority', didYouMean('"weight"')],
+    ['enabled enable', NO_ENABLED_KEY_HINT],
   ],
   bgp: [
-    ['myASN as local_as local_asn bgp_as', use('"asn"')],
-    ['bgp_routerid', use('"router_id"')],
-    ['neighbor neighbors neighbour neighbours bgp_peers', use('[[bgp.peer]]')],
-    ['advertisement advertisements', use('[[bgp.advertise]]')],
-    ['enabled enable bgp_enable', BY_TABLE],
+    ['myASN as local_as local_asn bgp_as', didYouMean('"asn"')],
+    ['bgp_routerid', didYouMean('"router_id"')],
+    ['neighbor neighbors neighbour neighbours bgp_peers', didYouMean('[[bgp.peer]]')],
+    ['advertisement advertisements', didYouMean('[[bgp.advertise]]')],
+    ['enabled enable bgp_enable', NO_ENABLED_KEY_HINT],
   ],
   'bgp.peer': [
-    ['peerAddress bgp_peeraddress ip neighbor', use('"address"')],
-    ['peerASN peer_as remote_as remote_asn bgp_peeras', use('"asn"')],
+    ['peerAddress bgp_peeraddress ip neighbor', didYouMean('"address"')],
+    ['peerASN peer_as remote_as remote_asn bgp_peeras', didYouMean('"asn"')],
     ['myASN', 'set "asn" in [bgp], or "local_asn" for this peer alone'],
-    ['peerPort', use('"port"')],
-    ['sourceAddress update_source bgp_sourceip', use('"source"')],
+    ['peerPort', didYouMean('"port"')],
+    ['sourceAddress update_source bgp_sourceip', didYouMean('"source"')],
     ['password passwordSecret bgp_peerpass', 'put the password in a file, and set "password_file"'],
-    ['bfdProfile', use('bfd = true')],
+    ['bfdProfile', didYouMean('bfd = true')],
     ['keepalive keepaliveTime', 'lbd derives the keepalive interval from "hold_time"'],
     ['ebgpMultiHop multihop', 'lbd needs no setting for a peer that is several hops away'],
-    SELECTED_HOSTS,
+    HOST_ALIASES,
   ],
   'bgp.advertise': [
-    ['ipAddressPools', use('"pools"')],
-    ['local_preference', use('"local_pref"')],
-    ['as_path_prepend', use('"prepend"')],
-    AGGREGATE,
-    SELECTED_HOSTS,
+    ['ipAddressPools', didYouMean('"pools"')],
+    ['local_preference', didYouMean('"local_pref"')],
+    ['as_path_prepend', didYouMean('"prepend"')],
+    AGGREGATE_ALIASES,
+    HOST_ALIASES,
   ],
   metrics: [
     [
@@ -119,17 +119,19 @@ const KEYS: Readonly<Record<string, readonly Row[]>> = {
       'set "listen" to an IP address and a port, such as "0.0.0.0:7472"',
     ],
   ],
-  log: [['log_level vip_loglevel', use('"level"')]],
+  log: [['log_level vip_loglevel', didYouMean('"level"')]],
 };
 
 /** Returns a hint for an unknown key, or undefined if the key is not a known alias. */
 export function adviceForKey(table: string, key: string): string | undefined {
-  const folded = fold(key);
-  return KEYS[table]?.find(([names]) => names.split(' ').some((name) => fold(name) === folded))?.[1];
+  const normalizedKey = fold(key);
+  return KEY_ALIASES[table]?.find(([names]) =>
+    names.split(' ').some((name) => fold(name) === normalizedKey),
+  )?.[1];
 }
 
 /** Space-separated aliases for enum values. */
-const VALUES: Readonly<Record<string, string>> = {
+const VALUE_ALIASES: Readonly<Record<string, string>> = {
   v4: 'ipv4 4 inet',
   v6: 'ipv6 6 inet6',
   warn: 'warning',
@@ -147,6 +149,6 @@ const VALUES: Readonly<Record<string, string>> = {
 };
 
 /** Returns the element of `choices` for which `text` is an alias. */
-export function choiceMeant(text: string, choices: readonly string[]): string | undefined {
-  return choices.find((choice) => VALUES[choice]?.split(' ').includes(fold(text)));
+export function suggestChoice(text: string, choices: readonly string[]): string | undefined {
+  return choices.find((choice) => VALUE_ALIASES[choice]?.split(' ').includes(fold(text)));
 }

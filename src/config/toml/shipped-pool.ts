@@ -9,21 +9,21 @@ const SHIPPED_HEADER = /^(# The addresses for Services\..*\r?\n)#(?=\[\[pool\]\]
 const KEY_OR_HEADER = /^[ \t]*(?:#?\[|[^\s#])/m;
 
 export function withShippedPool(text: string): string {
-  return headerLine(text) === undefined ? text : text.replace(SHIPPED_HEADER, '$1');
+  return commentedHeaderLine(text) === undefined ? text : text.replace(SHIPPED_HEADER, '$1');
 }
 
 export function shippedPoolWarnings(file: string, text: string): readonly ConfigProblem[] {
-  const line = headerLine(text);
+  const line = commentedHeaderLine(text);
   const message =
     'expected [[pool]] before its keys, got #[[pool]]: remove the "#", or older versions of lbd refuse this file';
   return line === undefined ? [] : [{ severity: 'warning', file, line, key: '', message }];
 }
 
 /** Returns the line of the packaged `[[pool]]` header if it is commented out but has keys below it. */
-function headerLine(text: string): number | undefined {
-  const found = SHIPPED_HEADER.exec(text);
-  if (found === null) return undefined;
-  const end = text.indexOf('\n', found.index + found[0].length);
+function commentedHeaderLine(text: string): number | undefined {
+  const match = SHIPPED_HEADER.exec(text);
+  if (match === null) return undefined;
+  const end = text.indexOf('\n', match.index + match[0].length);
   const next = KEY_OR_HEADER.exec(text.slice(end))?.[0] ?? '[';
   return next.endsWith('[') ? undefined : text.slice(0, end).split('\n').length;
 }

@@ -20,18 +20,18 @@ export type SyntaxProblem = {
  */
 export function parseToml(text: string): Result<TomlTable, SyntaxProblem> {
   try {
-    return ok(trimmed(parse(text, { useTemporal: true, temporal: DATES_AS_NULL })) as TomlTable);
+    return ok(trimStrings(parse(text, { useTemporal: true, temporal: DATES_AS_NULL })) as TomlTable);
   } catch (thrown) {
     return fail(describeFailure(text, thrown));
   }
 }
 
 /** Trims all strings, modifying tables and arrays in place. */
-function trimmed(value: unknown): unknown {
+function trimStrings(value: unknown): unknown {
   if (typeof value === 'string') return value.trim();
   if (typeof value !== 'object' || value === null) return value;
   const container = value as Record<string, unknown>;
-  for (const key of Object.keys(container)) container[key] = trimmed(container[key]);
+  for (const key of Object.keys(container)) container[key] = trimStrings(container[key]);
   return value;
 }
 
@@ -57,34 +57,36 @@ type Expectation = { readonly type: string; readonly text?: string };
 function describeFailure(text: string, thrown: unknown): SyntaxProblem {
   const error = thrown as TomlError;
   if (error.location === undefined || error.expected === undefined) {
-    return { line: error.line, column: error.column, message: describeRule(error, text) };
+    return { line: error.line, column: error.column, message: describeSemanticError(error, text) };
   }
   const { offset } = error.location.start;
   const expected = describeExpectations(error.expected, text, offset);
   // Look for typographic lookalikes in the whole line: the parser notices a wrong closing quote only at the end of the line.
-  const found = text.codePointAt(offset);
-  const read = text.slice(text.lastIndexOf('\n', offset - 1) + 1, offset);
-  const lookalike = lookalikeIn(`${found === undefined ? '' : String.fromCodePoint(found)}${read}`);
+  const codePoint = text.codePointAt(offset);
+  const linePrefix = text.slice(text.lastIndexOf('\n', offset - 1) + 1, offset);
+  const lookalike = lookalikeIn(
+    `${codePoint === undefined ? '' : String.fromCodePoint(codePoint)}${linePrefix}`,
+  );
   const hint = lookalike === undefined ? '' : `; ${lookalike.replace(/^it/, 'the line')}`;
   return {
     ...lineAndColumn(text, offset),
-    message: `expected ${expected}, got ${describeFound(text, offset)}${hint || valueHint(text.slice(offset, offset + 40), read)}`,
+    message: `expected ${expected}, got ${describeFound(text, offset)}${hint || valueHint(text.slice(offset, offset + 40), linePrefix)}`,
   };
 }
 
 /** Explains a semantic error, such as a duplicate key, without the toml package's advice for programmers. */
-function describeRule({ message, line }: TomlError, text: string): string {
+function describeSemanticError({ message, line }: TomlError, text: string): string {
   const redefined = /^Cannot redefine existing key '(.*)'\.$/s.exec(message);
-  const early = redefined === null ? undefined : tableBeforeItsList(text.split('\n'), line ?? 0);
-  if (early !== undefined) return early;
+  const orderError = redefined === null ? undefined : tableBeforeItsList(text.split('\n'), line ?? 0);
+  if (orderError !== undefined) return orderError;
   if (redefined?.[1] !== undefined) {
     const hint = repetitionHint(redefined[1], text.split('\n'), line ?? 0);
     return `expected each key and table once, got ${quote(redefined[1])} again${hint}`;
   }
   const integer = /^Integer (-?\d+) /.exec(message);
   if (integer !== null) {
-    const before = text.split('\n')[(line ?? 0) - 1] ?? '';
-    return `expected an integer of at most 15 digits, got ${quoteAfter(before, integer[1] ?? '')}`;
+    const linePrefix = text.split('\n')[(line ?? 0) - 1] ?? '';
+    return `expected an integer of at most 15 digits, got ${quoteUnlessSecret(linePrefix, integer[1] ?? '')}`;
   }
   return quote(message).slice(1, -1).replaceAll('\\"', '"').replace(/\.$/, '');
 }
@@ -95,36 +97,36 @@ function repetitionHint(name: string, lines: readonly string[], line: number): s
   if (tables.some(({ path, isList }) => isList && path.join('.') === name))
     return `; write each as [[${name}]]`;
   const key = name.slice(name.lastIndexOf('.') + 1);
-  for (const { table, line: commented } of commentedHeadersAbove(lines, line)) {
-    const home = tables.find(({ path, keys }) => path.join('.') === table && keys.includes(key));
-    if (home !== undefined)
-      return `; does it belong in ${home.isList ? `[[${table}]]` : `[${table}]`}, whose line ${commented} is still a comment?`;
+  for (const { table, line: commentLine } of commentedHeadersAbove(lines, line)) {
+    const homeTable = tables.find(({ path, keys }) => path.join('.') === table && keys.includes(key));
+    if (homeTable !== undefined)
+      return `; does it belong in ${homeTable.isList ? `[[${table}]]` : `[${table}]`}, whose line ${commentLine} is still a comment?`;
   }
   const isTable = /^\s*\[/.test(lines[line - 1] ?? '');
-  const what = isTable ? `\\[\\s*${RegExp.escape(name)}\\s*\\]` : `${RegExp.escape(key)}\\s*=`;
-  const pattern = new RegExp(`^\\s*${what}`);
-  const first = lines.slice(0, line - 1).findLastIndex((text) => pattern.test(text));
-  return first < 0 ? '' : `; the first is on line ${first + 1}`;
+  const lineStart = isTable ? `\\[\\s*${RegExp.escape(name)}\\s*\\]` : `${RegExp.escape(key)}\\s*=`;
+  const pattern = new RegExp(`^\\s*${lineStart}`);
+  const firstIndex = lines.slice(0, line - 1).findLastIndex((text) => pattern.test(text));
+  return firstIndex < 0 ? '' : `; the first is on line ${firstIndex + 1}`;
 }
 
 /** Returns a hint for values written in the style of other formats: unquoted strings, `True` or `yes`. */
-function valueHint(rest: string, before: string): string {
+function valueHint(rest: string, linePrefix: string): string {
   const word = /^(?:true|yes|on|false|no|off)\b/i.exec(rest)?.[0].toLowerCase();
-  if (word !== undefined && /[=[,]\s*$/.test(before))
+  if (word !== undefined && /[=[,]\s*$/.test(linePrefix))
     return `; write ${['true', 'yes', 'on'].includes(word) ? 'true' : 'false'}`;
   // A number followed by more characters is an unquoted string, such as an IP or `30s`.
-  if (/(?:^|[=[,])\s*\d+(?:\.\d+)?$/.test(before) && /^[.:/\w-]/.test(rest)) return '; text needs quotes';
-  return /(?:^|[[,])\s*$/.test(before) && /^[a-z*]/i.test(rest) ? '; text needs quotes' : '';
+  if (/(?:^|[=[,])\s*\d+(?:\.\d+)?$/.test(linePrefix) && /^[.:/\w-]/.test(rest)) return '; text needs quotes';
+  return /(?:^|[[,])\s*$/.test(linePrefix) && /^[a-z*]/i.test(rest) ? '; text needs quotes' : '';
 }
 
 /** Explains a `[pool.aggregate]` above the first `[[pool]]`, which the parser reports at the `[[pool]]` line. */
 function tableBeforeItsList(lines: readonly string[], line: number): string | undefined {
   const list = /^\s*\[\[\s*([\w-]+)\s*\]\]/.exec(lines[line - 1] ?? '')?.[1];
   if (list === undefined) return undefined;
-  const at = lines.findIndex((one) => /^\s*\[\s*([\w-]+)\s*\./.exec(one)?.[1] === list);
-  if (at < 0 || at >= line - 1) return undefined;
-  const table = (lines[at] ?? '').replace(/#.*/, '').trim();
-  return `expected ${quote(table).slice(1, -1)} after the [[${list}]] that it is for, got it before, on line ${at + 1}`;
+  const tableIndex = lines.findIndex((one) => /^\s*\[\s*([\w-]+)\s*\./.exec(one)?.[1] === list);
+  if (tableIndex < 0 || tableIndex >= line - 1) return undefined;
+  const table = (lines[tableIndex] ?? '').replace(/#.*/, '').trim();
+  return `expected ${quote(table).slice(1, -1)} after the [[${list}]] that it is for, got it before, on line ${tableIndex + 1}`;
 }
 
 function describeFound(text: string, offset: number): string {
@@ -132,8 +134,8 @@ function describeFound(text: string, offset: number): string {
   if (rest === '') return 'the end of the file';
   if (/^\r?\n/.test(rest)) return 'the end of the line';
   if (rest.startsWith('```')) return '"```", which is not TOML: delete that line';
-  const before = text.slice(text.lastIndexOf('\n', offset - 1) + 1, offset);
-  return quoteAfter(before, /^(?:[\w.-]+|.)/su.exec(rest)?.[0] ?? rest);
+  const linePrefix = text.slice(text.lastIndexOf('\n', offset - 1) + 1, offset);
+  return quoteUnlessSecret(linePrefix, /^(?:[\w.-]+|.)/su.exec(rest)?.[0] ?? rest);
 }
 
 /** Matches any key that may hold a secret, even one that lbd does not have: `password = …` is a likely mistake. */
@@ -141,8 +143,8 @@ const SECRET_KEY =
   /(?:pass|pwd|secret|token|key|encrypt|md5|auth|credential|kubeconfig)[\w-]*["']?(?:\s*[=:]|\s)/i;
 
 /** Quotes `found` for a message, unless the text before it on the line suggests a secret. */
-function quoteAfter(before: string, found: string): string {
-  return SECRET_KEY.test(before) ? NOT_SHOWN : quote(found);
+function quoteUnlessSecret(linePrefix: string, token: string): string {
+  return SECRET_KEY.test(linePrefix) ? NOT_SHOWN : quote(token);
 }
 
 /** Describes in plain English what the parser expected. The grammar only lists every character that could follow. */
@@ -152,8 +154,8 @@ function describeExpectations(expected: readonly Expectation[], text: string, of
     return literals.has(']') ? 'a value or "]"' : 'a value (text needs quotes)';
   }
   if (literals.has('=')) return '"=" and a value after the key';
-  const inText = literals.has('\\') || literals.has("'''") || (literals.size === 1 && literals.has("'"));
-  if (inText) return 'the closing quote of the text before';
+  const isInString = literals.has('\\') || literals.has("'''") || (literals.size === 1 && literals.has("'"));
+  if (isInString) return 'the closing quote of the text before';
   if (literals.has(']') && literals.has(',')) return '"," or "]" after an element of the array';
   if (literals.has('}')) return '"," or "}" in the inline table';
   if (literals.has(']')) return '"]" at the end of the table name';

@@ -19,8 +19,8 @@ type KnownTable = {
 /** A table header that is commented out. */
 export type CommentedHeader = { readonly table: string; readonly line: number };
 
-export type Surroundings = {
-  readonly known: KnownTables;
+export type KeyContext = {
+  readonly knownTables: KnownTables;
   /** Returns the commented-out headers between a key and its table's header, nearest first. */
   readonly commentedAbove: (path: KeyPath) => readonly CommentedHeader[];
   /** Whether the value at a path is a table or a list of tables. */
@@ -30,12 +30,8 @@ export type Surroundings = {
 type Problem = { readonly path: KeyPath; readonly message: string };
 
 /** Reports each unknown key. Keys that all belong in the same other table share one problem. */
-export function unknownKeys(
-  path: KeyPath,
-  keys: readonly string[],
-  surroundings: Surroundings,
-): readonly Problem[] {
-  const moved = new Map<string, string[]>();
+export function unknownKeys(path: KeyPath, keys: readonly string[], context: KeyContext): readonly Problem[] {
+  const keysByTable = new Map<string, string[]>();
   const problems: Problem[] = [];
   for (const [index, key] of keys.entries()) {
     // Searching for a similar key is slow, so skip it for problems that will not be shown.
@@ -44,23 +40,23 @@ export function unknownKeys(
       continue;
     }
     // A key below the commented-out header of its table is misplaced, so skip the other guesses.
-    const commented = commentedHome(path, key, surroundings);
-    const advice = commented === undefined ? adviceFor(path, key, keys, surroundings) : undefined;
+    const commentedTable = commentedOutTableOf(path, key, context);
+    const advice = commentedTable === undefined ? adviceFor(path, key, keys, context) : undefined;
     if (advice !== undefined) {
       problems.push({ path: [...path, key], message: `expected a known key, got ${quote(key)}; ${advice}` });
       continue;
     }
-    const home = commented ?? homeOf(path, key, keys, surroundings);
-    if (home === undefined) {
-      problems.push({ path: [...path, key], message: misspelt(path, key, surroundings) });
-    } else moved.set(home, [...(moved.get(home) ?? []), key]);
+    const homeTable = commentedTable ?? properTableOf(path, key, keys, context);
+    if (homeTable === undefined) {
+      problems.push({ path: [...path, key], message: describeMisspelling(path, key, context) });
+    } else keysByTable.set(homeTable, [...(keysByTable.get(homeTable) ?? []), key]);
   }
-  for (const [home, [first = '', ...more]] of moved) {
-    const names = [first, ...more].map(quote).join(' and ');
+  for (const [homeTable, [first = '', ...otherKeys]] of keysByTable) {
+    const names = [first, ...otherKeys].map(quote).join(' and ');
     const message =
-      more.length === 0
-        ? `expected a known key, got ${names}, which belongs in ${home}`
-        : `expected known keys, got ${names}, which belong in ${home}`;
+      otherKeys.length === 0
+        ? `expected a known key, got ${names}, which belongs in ${homeTable}`
+        : `expected known keys, got ${names}, which belong in ${homeTable}`;
     problems.push({ path: [...path, first], message });
   }
   return problems;
@@ -70,30 +66,31 @@ export function unknownKeys(
 function adviceFor(
   path: KeyPath,
   key: string,
-  all: readonly string[],
-  { known, isTable }: Surroundings,
+  allUnknown: readonly string[],
+  { knownTables, isTable }: KeyContext,
 ): string | undefined {
   if (path.length === 0 && !isTable([key])) return undefined;
-  const isMoved =
-    all.length > 1 && known.values().some(({ keys }) => all.every((each) => keys.includes(each)));
-  return isMoved ? undefined : adviceForKey(tableName(path), key);
+  const shareOneTable =
+    allUnknown.length > 1 &&
+    knownTables.values().some(({ keys }) => allUnknown.every((each) => keys.includes(each)));
+  return shareOneTable ? undefined : adviceForKey(tableName(path), key);
 }
 
 /** Returns the headers of the tables that accept the key, if it looks misplaced rather than misspelt. */
-function homeOf(
+function properTableOf(
   path: KeyPath,
   key: string,
-  all: readonly string[],
-  surroundings: Surroundings,
+  allUnknown: readonly string[],
+  context: KeyContext,
 ): string | undefined {
-  const { known, isTable } = surroundings;
-  const isTableOfRoot = path.length === 0 && isTable([key]);
-  const siblings = known.get(tableName(path))?.keys ?? [];
-  if (isTableOfRoot || (path.length > 0 && nearest(key, siblings) !== undefined)) return undefined;
-  const homes = [...known].filter(([name, { keys }]) => name !== '' && keys.includes(key));
+  const { knownTables, isTable } = context;
+  const isTopLevelTable = path.length === 0 && isTable([key]);
+  const siblings = knownTables.get(tableName(path))?.keys ?? [];
+  if (isTopLevelTable || (path.length > 0 && nearest(key, siblings) !== undefined)) return undefined;
+  const candidates = [...knownTables].filter(([name, { keys }]) => name !== '' && keys.includes(key));
   // Prefer tables that have all the unknown keys: only [[pool]] has both `name` and `addresses`.
-  const common = homes.filter(([, { keys }]) => all.every((each) => keys.includes(each)));
-  const headers = (common.length > 0 ? common : homes).map(([, { header }]) => header);
+  const withAllKeys = candidates.filter(([, { keys }]) => allUnknown.every((each) => keys.includes(each)));
+  const headers = (withAllKeys.length > 0 ? withAllKeys : candidates).map(([, { header }]) => header);
   const sorted = headers.toSorted((left, right) => Number(isList(left)) - Number(isList(right)));
   return sorted.length === 0 ? undefined : sorted.join(' or ');
 }
@@ -103,38 +100,39 @@ function isList(header: string): boolean {
 }
 
 /** Names the key's proper table if that table's header is commented out above the key. */
-export function commentedHome(
+export function commentedOutTableOf(
   path: KeyPath,
   key: string,
-  { known, commentedAbove }: Surroundings,
+  { knownTables, commentedAbove }: KeyContext,
 ): string | undefined {
   for (const { table, line } of commentedAbove([...path, key])) {
-    const home = known.get(table);
-    if (home?.keys.includes(key) || (home?.isOpen && key.includes('/')))
-      return `${home.header}, whose line ${line} is still a comment`;
+    const homeTable = knownTables.get(table);
+    if (homeTable?.keys.includes(key) || (homeTable?.isOpen && key.includes('/')))
+      return `${homeTable.header}, whose line ${line} is still a comment`;
   }
   return undefined;
 }
 
-function misspelt(path: KeyPath, key: string, { known, isTable }: Surroundings): string {
-  const siblings = known.get(tableName(path))?.keys ?? [];
+function describeMisspelling(path: KeyPath, key: string, { knownTables, isTable }: KeyContext): string {
+  const siblings = knownTables.get(tableName(path))?.keys ?? [];
   const isTableName = path.length === 0 && isTable([key]);
-  const got = `expected a known key, got ${quote(key)}`;
+  const message = `expected a known key, got ${quote(key)}`;
   if (path.length > 0 || isTableName) {
-    const near = nearest(key, siblings);
-    if (near !== undefined)
-      return `${got}; did you mean ${known.get(tableName([...path, near]))?.header ?? quote(near)}?`;
+    const suggestion = nearest(key, siblings);
+    if (suggestion !== undefined)
+      return `${message}; did you mean ${knownTables.get(tableName([...path, suggestion]))?.header ?? quote(suggestion)}?`;
     // The key may name a nested table without its parent, as in `[[peer]]`, or a table written as a key of another table.
-    const table = [...known].find(([name]) => name.slice(name.lastIndexOf('.') + 1) === key);
-    if (table !== undefined) return `${got}; did you mean ${table[1].header}?`;
+    const table = [...knownTables].find(([name]) => name.slice(name.lastIndexOf('.') + 1) === key);
+    if (table !== undefined) return `${message}; did you mean ${table[1].header}?`;
   } else {
-    for (const [name, { header, keys }] of known) {
-      const near = name === '' ? undefined : nearest(key, keys);
-      if (near !== undefined) return `${got}; did you mean ${quote(near)}, which belongs in ${header}?`;
+    for (const [name, { header, keys }] of knownTables) {
+      const suggestion = name === '' ? undefined : nearest(key, keys);
+      if (suggestion !== undefined)
+        return `${message}; did you mean ${quote(suggestion)}, which belongs in ${header}?`;
     }
   }
-  const what = path.length === 0 ? 'a known table' : 'a known key';
-  return `expected ${what} (${siblings.join(', ')}), got ${quote(key)}`;
+  const expectedKind = path.length === 0 ? 'a known table' : 'a known key';
+  return `expected ${expectedKind} (${siblings.join(', ')}), got ${quote(key)}`;
 }
 
 /** Returns the dotted table name of a path without list indexes, such as `bgp.peer`. */
@@ -143,16 +141,16 @@ export function tableName(path: KeyPath): string {
 }
 
 /** Exceeds the longest comment block in the packaged configuration file. */
-const LINES_SEARCHED = 200;
+const MAX_LINES_SEARCHED = 200;
 
 /** Returns the commented-out headers between a line (1-based) and the nearest real header above it. */
 export function commentedHeadersAbove(lines: readonly string[], line: number): readonly CommentedHeader[] {
-  const found: CommentedHeader[] = [];
-  for (let at = line - 1; at > 0 && at > line - LINES_SEARCHED; at--) {
+  const headers: CommentedHeader[] = [];
+  for (let at = line - 1; at > 0 && at > line - MAX_LINES_SEARCHED; at--) {
     const text = lines[at - 1] ?? '';
     if (/^\s*\[/.test(text)) break;
     const header = /^\s*#\s*\[{1,2}([\w.]{1,64})\]{1,2}\s*(?:#.*)?$/.exec(text);
-    if (header?.[1] !== undefined) found.push({ table: header[1], line: at });
+    if (header?.[1] !== undefined) headers.push({ table: header[1], line: at });
   }
-  return found;
+  return headers;
 }

@@ -1,7 +1,7 @@
 import { FAMILY_NAMES } from '../../lib/ip.ts';
 import { isPattern, nameMatcher } from '../../lib/text/glob.ts';
 import { peerName } from '../bgp-problems.ts';
-import { HOST } from '../defaults.ts';
+import { HOST_KEYWORD } from '../defaults.ts';
 import { type KeyPath, quote } from '../problem.ts';
 import type { BgpDocument } from '../schema/bgp-schema.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
@@ -46,7 +46,7 @@ function attributesOfWithheld({ bgp }: ConfigDocument): readonly Warning[] {
  * it for an advertisement that it cannot convert. So it counts only where it looks like a misplaced closing rule: the later rule
  * advertises, and the list does not end with a rule for all routes.
  */
-function shadowedRules({ bgp }: ConfigDocument, { place }: WarningContext): readonly Warning[] {
+function shadowedRules({ bgp }: ConfigDocument, { locationOf }: WarningContext): readonly Warning[] {
   const rules = bgp?.advertise ?? [];
   const last = rules.at(-1);
   const hasCatchAll = last !== undefined && !FILTERS.some((key) => isSet(last, key));
@@ -57,7 +57,7 @@ function shadowedRules({ bgp }: ConfigDocument, { place }: WarningContext): read
       .slice(0, index)
       .findIndex(({ withhold, covers }) => !(withhold && allowsOverride) && covers(rule));
     if (first < 0) return [];
-    const message = `has no effect, because the rule on ${place(at(first))} matches all its routes first; merge the two, or put the more specific rule first`;
+    const message = `has no effect, because the rule on ${locationOf(at(first))} matches all its routes first; merge the two, or put the more specific rule first`;
     return [{ path: at(index), message }];
   });
 }
@@ -109,7 +109,7 @@ function absentFamilies(
     if (family === undefined || names.length === 0) return [];
     const matches = nameMatcher(names);
     const texts = pools.flatMap(({ name, addresses = [] }) => (matches(name) ? addresses : []));
-    const isAbsent = texts.every((text) => text !== HOST && text.includes(':') !== (family === 'v6'));
+    const isAbsent = texts.every((text) => text !== HOST_KEYWORD && text.includes(':') !== (family === 'v6'));
     const message = `the rule matches no route, because its pools have no ${FAMILY_NAMES[family]} addresses`;
     return warnIf(texts.length > 0 && isAbsent, at(index, 'family'), message);
   });

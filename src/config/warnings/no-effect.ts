@@ -1,7 +1,7 @@
 import { type Ip, parseIp, parseRange, rangeContains, rangeSize } from '../../lib/ip.ts';
 import { matchesAny } from '../../lib/text/glob.ts';
-import { durationMs, isOfDhcp, toRange } from '../config.ts';
-import { DEFAULT_CHECK_TIMEOUT, HOST } from '../defaults.ts';
+import { durationMs, toRange, usesDhcp } from '../config.ts';
+import { DEFAULT_CHECK_TIMEOUT, HOST_KEYWORD } from '../defaults.ts';
 import { type KeyPath, quote } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 import { parseSeed } from '../seed.ts';
@@ -99,10 +99,10 @@ function poolKeysWithoutEffect({ pool: pools, ipam }: ConfigDocument): readonly 
   const ipams = ipam.map(({ name }) => name);
   return pools.flatMap((pool, index) => {
     // With ["host"], most of these keys are errors.
-    if (pool.addresses === undefined || pool.addresses.includes(HOST)) return [];
+    if (pool.addresses === undefined || pool.addresses.includes(HOST_KEYWORD)) return [];
     const { v4 = [], v6 = [] } = Object.groupBy(pool.addresses, (text) => (text.includes(':') ? 'v6' : 'v4'));
     const hasChoice = v4.length > 1 || v6.length > 1;
-    const isDhcp = isOfDhcp(pool.ipam, ipams);
+    const isDhcp = usesDhcp(pool.ipam, ipams);
     const isBalanced = pool.order === 'balanced';
     const several = 'several entries of the same address family in "addresses"';
     const at = (key: string): KeyPath => ['pool', index, key];
@@ -142,7 +142,7 @@ function unreachableLimit(
 /** No Service gets the VIP of an [[address]], not even one for which it is reserved. */
 function reservedStaticAddresses(
   { pool, address }: ConfigDocument,
-  { place }: WarningContext,
+  { locationOf }: WarningContext,
 ): readonly Warning[] {
   const tables = new Map<Ip | undefined, number>(
     address.flatMap(({ v4, v6 }, index) =>
@@ -155,7 +155,7 @@ function reservedStaticAddresses(
       texts.flatMap((text, position) => {
         const table = tables.get(parseIp(text));
         if (table === undefined) return [];
-        const message = `has no effect, because ${text} is the VIP of the [[address]] on ${place(['address', table])}`;
+        const message = `has no effect, because ${text} is the VIP of the [[address]] on ${locationOf(['address', table])}`;
         return [{ path: ['pool', index, 'reserve', service, position], message }];
       }),
     ),
@@ -176,7 +176,7 @@ function unusedIpams({ ipam, pool }: ConfigDocument, { isPartial }: WarningConte
 
 function unusedInterfaces(
   { interface: tables }: ConfigDocument,
-  { place }: WarningContext,
+  { locationOf }: WarningContext,
 ): readonly Warning[] {
   return tables.flatMap(({ name, source_routing }, index) => {
     if (!source_routing) return needs(true, ['interface', index], 'source_routing = true');
@@ -185,7 +185,7 @@ function unusedInterfaces(
       (other) => other.source_routing && (other.name === name || (isPlain && matchesAny([other.name], name))),
     );
     if (first >= index) return [];
-    const message = `has no effect, because the [[interface]] on ${place(['interface', first])} matches ${quote(name)} first`;
+    const message = `has no effect, because the [[interface]] on ${locationOf(['interface', first])} matches ${quote(name)} first`;
     return [{ path: ['interface', index], message }];
   });
 }

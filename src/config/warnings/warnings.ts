@@ -1,6 +1,6 @@
-import { bgpHazards } from '../bgp-problems.ts';
+import { bgpWarnings } from '../bgp-problems.ts';
 import { durationMs } from '../config.ts';
-import { gossipHazards } from '../gossip.ts';
+import { gossipWarnings } from '../gossip.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 import { BGP_RULE_CHECKS } from './bgp-rules.ts';
 import { NAME_CHECKS } from './names.ts';
@@ -17,8 +17,8 @@ export function warningsOf(document: ConfigDocument, context: WarningContext): r
 
 const CHECKS: readonly WarningCheck[] = [
   riskySettings,
-  ({ gossip }) => gossipHazards(gossip),
-  ({ bgp, pool }, context) => bgpHazards(bgp, pool, context),
+  ({ gossip }) => gossipWarnings(gossip),
+  ({ bgp, pool }, context) => bgpWarnings(bgp, pool, context),
   ...NO_EFFECT_CHECKS,
   ...NAME_CHECKS,
   ...BGP_RULE_CHECKS,

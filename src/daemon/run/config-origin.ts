@@ -1,5 +1,5 @@
 import { configMapTitle } from '../../config/config-map.ts';
-import { type LoadedFile, listConfig } from '../../config/io/load.ts';
+import { type LoadedFiles, listConfig } from '../../config/io/load.ts';
 import { formatProblem } from '../../config/problem.ts';
 import type { ConfigListing, ConfigProblem } from '../../config/types.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
@@ -15,7 +15,7 @@ export type ReadConfig = {
   readonly listing: () => ConfigListing;
 };
 
-export function readConfigOf(loaded: LoadedFile): ReadConfig {
+export function readConfigOf(loaded: LoadedFiles): ReadConfig {
   const { digest, warnings } = loaded;
   return { digest, warnings, listing: () => listConfig(loaded) };
 }

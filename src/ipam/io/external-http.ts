@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { Agent as HttpAgent } from 'node:http';
 import { Agent as HttpsAgent } from 'node:https';
-import type { RegisterConfig } from '../../config/types.ts';
+import type { ExternalIpamConfig } from '../../config/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { remembered } from '../../lib/memoize.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
@@ -39,14 +39,14 @@ export type Answer = { readonly status: number; readonly body: unknown; readonly
 export type Method = 'OPTIONS' | 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE';
 
 export class RegisterHttp {
-  readonly #config: RegisterConfig;
+  readonly #config: ExternalIpamConfig;
   readonly #scheme: (token: string) => string;
   readonly #agent: HttpAgent | HttpsAgent;
   readonly #filterOf = remembered(1, (token) => new SecretFilter([Buffer.from(token)]));
   #filter = new SecretFilter([]);
 
   /** `scheme` makes the header `Authorization` of the token. */
-  constructor(config: RegisterConfig, scheme: (token: string) => string) {
+  constructor(config: ExternalIpamConfig, scheme: (token: string) => string) {
     this.#config = config;
     this.#scheme = scheme;
     const options = { keepAlive: true, maxSockets: REQUESTS_AT_ONCE, timeout: IDLE_MS };

@@ -1,4 +1,4 @@
-import type { RegisterConfig } from '../../config/types.ts';
+import type { ExternalIpamConfig } from '../../config/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
@@ -21,11 +21,11 @@ const MOST_RECORDS = 200_000;
 const TAKEN = 'it is already in use';
 
 export class HttpRegister implements RegisterClient {
-  readonly #config: RegisterConfig;
+  readonly #config: ExternalIpamConfig;
   readonly #owner: string;
   readonly #http: RegisterHttp;
 
-  constructor(config: RegisterConfig, { owner, cluster }: Mark) {
+  constructor(config: ExternalIpamConfig, { owner, cluster }: Mark) {
     this.#config = config;
     this.#owner = `${owner}/${cluster}`;
     this.#http = new RegisterHttp(config, (token) => `Bearer ${token}`);

@@ -1,4 +1,4 @@
-import type { RegisterConfig } from '../../config/types.ts';
+import type { ExternalIpamConfig } from '../../config/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import {
   compareIps,
@@ -42,7 +42,7 @@ const PREFIXES_KEPT_MS = 10 * 60_000;
 type Fields = Readonly<Record<string, unknown>>;
 
 export class NetBox implements RegisterClient {
-  readonly #config: RegisterConfig;
+  readonly #config: ExternalIpamConfig;
   readonly #mark: Mark;
   readonly #http: RegisterHttp;
   /** The prefixes in NetBox around and in the pools; read when a record needs them. */
@@ -50,7 +50,7 @@ export class NetBox implements RegisterClient {
   #prefixesUntil: Instant = instant(0);
   #covers: readonly Prefix[] = [];
 
-  constructor(config: RegisterConfig, mark: Mark) {
+  constructor(config: ExternalIpamConfig, mark: Mark) {
     this.#config = config;
     this.#mark = mark;
     this.#http = new RegisterHttp(config, (token) =>

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { bgpErrors, bgpHazards } from '../../../src/config/bgp-problems.ts';
+import { bgpErrors, bgpWarnings } from '../../../src/config/bgp-problems.ts';
 import { formatCommunity, parseCommunity } from '../../../src/config/community.ts';
 import { toBgp } from '../../../src/config/config.ts';
 import { formatKey } from '../../../src/config/problem.ts';
 import { bgpSchema } from '../../../src/config/schema/bgp-schema.ts';
 import { parseToml } from '../../../src/config/toml/syntax.ts';
 
-const PLACES = { key: formatKey, place: formatKey, isPartial: false };
+const PLACES = { key: formatKey, locationOf: formatKey, isPartial: false };
 const POOLS = [{ name: 'public', addresses: ['203.0.113.0/25'], aggregate: { v4: 24 } }];
 
 /** The parsed table, or the problems of its values. */
@@ -31,7 +31,7 @@ function refusal(toml: string): string {
 
 function problems(toml: string, pools = POOLS): readonly string[] {
   const bgp = document(toml);
-  const found = [...bgpErrors(bgp, PLACES), ...bgpHazards(bgp, pools, PLACES)];
+  const found = [...bgpErrors(bgp, PLACES), ...bgpWarnings(bgp, pools, PLACES)];
   return found.map(({ path, message }) => `${formatKey(path)}: ${message}`);
 }
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseConfig } from '../../../src/config/parse.ts';
-import { includes } from '../../../src/config/pool-rules.ts';
+import { poolContains } from '../../../src/config/pool-rules.ts';
 import { formatProblem } from '../../../src/config/problem.ts';
 import type { PoolConfig } from '../../../src/config/types.ts';
 import { ip } from '../ipam/fixtures.ts';
@@ -159,7 +159,7 @@ test('parseConfig() warns about excluded addresses that are not in the pool', ()
 test('poolContains() is false for an address that the pool excludes or does not have', () => {
   const pool = poolOf('exclude = ["192.0.2.1"]');
   assert.deepEqual(
-    ['192.0.2.1', '192.0.2.2', '192.0.3.2', '2001:db8::1'].map((text) => includes(pool, ip(text))),
+    ['192.0.2.1', '192.0.2.2', '192.0.3.2', '2001:db8::1'].map((text) => poolContains(pool, ip(text))),
     [false, true, false, true],
   );
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { parseCheck } from '../../../src/config/check-url.ts';
+import { parseCheckUrl } from '../../../src/config/check-url.ts';
 import { parseConfig } from '../../../src/config/parse.ts';
 
 function parsed(text: string) {
@@ -87,7 +87,7 @@ describe('a health check URL', () => {
     [' tcp://:53 ', ['tcp', undefined, 53, '']],
   ] as const) {
     test(`can be ${JSON.stringify(text)}`, () => {
-      const check = parseCheck(text);
+      const check = parseCheckUrl(text);
       assert.ok(check.ok, JSON.stringify(check));
       const { scheme, host, port, path } = check.value;
       assert.deepEqual([scheme, host, port, path], expected);
@@ -104,7 +104,7 @@ describe('a health check URL', () => {
     ['https://user:secret@localhost/', /a URL without a host/],
   ] as const) {
     test(`cannot be ${JSON.stringify(text)}`, () => {
-      const check = parseCheck(text);
+      const check = parseCheckUrl(text);
       assert.match(check.ok ? '' : check.error, expected);
     });
   }

@@ -6,7 +6,7 @@ import { createServer as createHttpsServer } from 'node:https';
 import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
-import { parseCheck } from '../../../src/config/check-url.ts';
+import { parseCheckUrl } from '../../../src/config/check-url.ts';
 import type { CheckAnswer } from '../../../src/health-checks/check-state.ts';
 import { Prober, type ProberOptions } from '../../../src/health-checks/io/prober.ts';
 import { Credentials } from '../../../src/kube/io/credentials/credentials.ts';
@@ -45,7 +45,7 @@ const noCredentials = async () => fail('there is no kubeconfig');
 const WAITS = { timeout: TIMEOUT_MS };
 
 function probe(t: TestContext, url: string, options: Partial<ProberOptions> = {}): Answers {
-  const check = parseCheck(url);
+  const check = parseCheckUrl(url);
   assert.ok(check.ok);
   const answers = new Answers();
   const onAnswer = (answer: CheckAnswer) => answers.add(answer);
@@ -142,7 +142,7 @@ test('Prober tells of the certificate of each server that answers, once', async 
   };
   const server = createHttpsServer(pairOf('first'), (_request, response) => response.end('ok'));
   await once(server.listen(0, '127.0.0.1'), 'listening');
-  const check = parseCheck(`https://:${(server.address() as AddressInfo).port}/`);
+  const check = parseCheckUrl(`https://:${(server.address() as AddressInfo).port}/`);
   assert.ok(check.ok);
   const names: string[] = [];
   const answers = new Answers();

@@ -2,14 +2,14 @@ import { basename } from 'node:path';
 import { formatDuration } from '../../../config/duration.ts';
 import { note, type Remark, type Section, unseen, warning } from '../check-report.ts';
 import type { ManagedNic } from './network-managers.ts';
-import type { Keeps, NetworkSettings } from './networkd-file.ts';
+import type { KeptAddresses, NetworkSettings } from './networkd-file.ts';
 
 /** Warns about network managers that would remove VIPs, and says how to prevent that. Pure. */
 export function describeManagers(managed: readonly ManagedNic[], lifetimeMs: number): Section {
   return { title: 'Network manager', remarks: managed.flatMap((each) => describeManager(each, lifetimeMs)) };
 }
 
-const NETPLAN_FLUSHES = note(
+const NETPLAN_NOTE = note(
   '"netplan apply" removes all addresses from NICs that NetworkManager manages, even if nothing changed. Run "lbctl drain" first.',
 );
 
@@ -24,7 +24,7 @@ function describeManager(managed: ManagedNic, lifetimeMs: number): readonly Rema
           `${nic} is managed by NetworkManager. VIPs survive its restarts, reloads and lease renewals. ` +
             '"nmcli connection up" and "nmcli device reapply" remove them, and lbd restores them immediately.',
         ),
-        ...(managed.hasNetplan ? [NETPLAN_FLUSHES] : []),
+        ...(managed.hasNetplan ? [NETPLAN_NOTE] : []),
       ];
     case 'ifupdown':
       return [
@@ -54,31 +54,31 @@ function describeNetworkd(
   settings: NetworkSettings | string,
   lifetimeMs: number,
 ): readonly Remark[] {
-  const who = `${nic} is managed by systemd-networkd with ${file}`;
+  const managedText = `${nic} is managed by systemd-networkd with ${file}`;
   if (typeof settings === 'string') {
-    return [unseen(`whether ${who.replace(' is ', ', ')}, keeps VIPs: ${settings}.`)];
+    return [unseen(`whether ${managedText.replace(' is ', ', ')}, keeps VIPs: ${settings}.`)];
   }
-  const { keeps, saidBy, hasDhcp } = settings;
-  const needed = lifetimeMs > 0 ? 'dynamic' : 'static';
-  if (saidBy !== undefined && (keeps === needed || keeps === 'everything')) {
-    return [note(`${who}. It keeps VIPs, because of ${saidBy}.`)];
+  const { keeps, setting, hasDhcp } = settings;
+  const vipKind = lifetimeMs > 0 ? 'dynamic' : 'static';
+  if (setting !== undefined && (keeps === vipKind || keeps === 'everything')) {
+    return [note(`${managedText}. It keeps VIPs, because of ${setting}.`)];
   }
-  const value = valueFor(keeps, needed);
-  const leases = value !== 'static' && hasDhcp;
-  const netplan = basename(file).includes('netplan-') ? ', and at each "netplan apply"' : '';
+  const value = keepConfigurationValue(keeps, vipKind);
+  const keepsExpiredLease = value !== 'static' && hasDhcp;
+  const netplanSuffix = basename(file).includes('netplan-') ? ', and at each "netplan apply"' : '';
   return [
     warning(
-      `${who}, ${why(saidBy, keeps, lifetimeMs)}. It removes VIPs when it restarts or applies a ` +
-        `changed file${netplan}, and lbd must restore them each time.`,
+      `${managedText}, ${describeCause(setting, keeps, lifetimeMs)}. It removes VIPs when it restarts or applies a ` +
+        `changed file${netplanSuffix}, and lbd must restore them each time.`,
     ),
     note(`To prevent that: ${remedy(file, value)}`),
-    ...(leases
+    ...(keepsExpiredLease
       ? [note(`With that setting, ${nic} keeps its DHCP address even after the lease expires.`)]
       : []),
   ];
 }
 
-function why(saidBy: string | undefined, keeps: Keeps, lifetimeMs: number): string {
+function describeCause(saidBy: string | undefined, keeps: KeptAddresses, lifetimeMs: number): string {
   if (saidBy === undefined) return 'which has no KeepConfiguration=';
   if (keeps === 'static')
     return `whose ${saidBy} keeps only addresses without a lifetime, but VIPs have a lifetime of ${formatDuration(lifetimeMs)}`;
@@ -90,9 +90,9 @@ function why(saidBy: string | undefined, keeps: Keeps, lifetimeMs: number): stri
 /**
  * Returns the narrowest `KeepConfiguration=` value that keeps the VIPs and all that is kept now. `dynamic` needs systemd 257, so use `dhcp`.
  */
-function valueFor(keeps: Keeps, needed: 'static' | 'dynamic'): string {
+function keepConfigurationValue(keeps: KeptAddresses, vipKind: 'static' | 'dynamic'): string {
   if (keeps !== 'nothing') return 'yes';
-  return needed === 'dynamic' ? 'dhcp' : 'static';
+  return vipKind === 'dynamic' ? 'dhcp' : 'static';
 }
 
 /** Returns a command that writes a networkd drop-in. Tools such as netplan overwrite the main file, but not its drop-ins. */

@@ -84,7 +84,7 @@ function networkManagerOf(nic: string, ifIndex: number, root: string): readonly 
 
 /** ifup(8) writes the stanza of an active NIC to `ifstate.NIC`, and ifdown(8) empties that file. */
 function ifupdownOf(nic: string, root: string): readonly ManagedNic[] {
-  const state = readIfAny(join(root, `/run/network/ifstate.${nic}`));
+  const state = readOptionalFile(join(root, `/run/network/ifstate.${nic}`));
   return state === undefined || state.trim() === '' ? [] : [{ manager: 'ifupdown', nic }];
 }
 
@@ -102,7 +102,7 @@ function isActive(unit: string, root: string): boolean {
 
 /** Parses the `KEY=value` lines of a file. A missing file gives an empty map. */
 function readState(path: string): ReadonlyMap<string, string> {
-  const lines = (readIfAny(path) ?? '').split('\n');
+  const lines = (readOptionalFile(path) ?? '').split('\n');
   return new Map(
     lines.flatMap((line) => {
       const [, key = '', value = ''] = /^([^=#]+)=(.*)$/.exec(line) ?? [];
@@ -111,7 +111,7 @@ function readState(path: string): ReadonlyMap<string, string> {
   );
 }
 
-function readIfAny(path: string): string | undefined {
+function readOptionalFile(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8');
   } catch {

@@ -1,4 +1,4 @@
-import type { Config, PoolConfig, RegisterConfig } from '../../../config/types.ts';
+import type { Config, ExternalIpamConfig, PoolConfig } from '../../../config/types.ts';
 import { markOf } from '../../../ipam/external/mark.ts';
 import { wantedRecords } from '../../../ipam/external/wanted.ts';
 import { connectRegister } from '../../../ipam/io/connect-external-ipam.ts';
@@ -210,7 +210,7 @@ export class RegisterService implements Part, RegisterLookup {
     return isInPool(place) ? place.range.pool.rules?.register : undefined;
   }
 
-  #loopFor(config: RegisterConfig, leaseUid: string): RegisterLoop {
+  #loopFor(config: ExternalIpamConfig, leaseUid: string): RegisterLoop {
     const { cluster, allocations, verdict, onChange, logger, retryFirstMs } = this.#options;
     const { name } = config;
     return new RegisterLoop({

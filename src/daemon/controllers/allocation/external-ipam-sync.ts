@@ -1,4 +1,4 @@
-import type { RegisterConfig } from '../../../config/types.ts';
+import type { ExternalIpamConfig } from '../../../config/types.ts';
 import { RegisterView } from '../../../ipam/external/external-view.ts';
 import {
   type ReconcileInput,
@@ -47,7 +47,7 @@ const SERVICE_REFUSED_MS = EVERY_MS - 10_000;
 const ABOUT_ALL: readonly unknown[] = [401, 403, 429, 503];
 
 export type RegisterLoopOptions = {
-  readonly config: RegisterConfig;
+  readonly config: ExternalIpamConfig;
   readonly client: RegisterClient;
   readonly pools: () => readonly RegisteredPool[];
   readonly wanted: () => ReadonlyMap<Ip, WantedRecord>;

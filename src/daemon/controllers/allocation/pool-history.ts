@@ -1,5 +1,5 @@
 import * as z from 'zod/mini';
-import type { Config, PoolConfig, PoolSpan } from '../../../config/types.ts';
+import type { Config, NamedRange, PoolConfig } from '../../../config/types.ts';
 import { FormerRanges, type Observation, type Outlived } from '../../../ipam/former-ranges.ts';
 import { isInPool, locateNow, type Pools } from '../../../ipam/pools.ts';
 import type { Allocation } from '../../../ipam/types.ts';
@@ -53,11 +53,11 @@ export class PoolHistory {
     this.#onChange = onChange;
   }
 
-  get formerRanges(): readonly PoolSpan[] {
+  get formerRanges(): readonly NamedRange[] {
     return this.#ranges.list;
   }
 
-  spanOf(ip: Ip): PoolSpan | undefined {
+  spanOf(ip: Ip): NamedRange | undefined {
     return this.#ranges.spanOf(ip);
   }
 
@@ -88,7 +88,7 @@ export class PoolHistory {
   }
 }
 
-function spansIn(stored: unknown): readonly PoolSpan[] {
+function spansIn(stored: unknown): readonly NamedRange[] {
   return validItems(SPAN, MAX_SAVED_RANGES, stored).filter(
     ({ first, last }) => familyOf(first) === familyOf(last) && compareIps(first, last) <= 0,
   );

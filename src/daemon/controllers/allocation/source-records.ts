@@ -1,11 +1,11 @@
-import type { PoolSpan } from '../../../config/types.ts';
+import type { NamedRange } from '../../../config/types.ts';
 import { type RecordedLease, recordedSource, sourceText, withSource } from '../../../ipam/source-record.ts';
 import { LONGEST_MESSAGE } from '../../../kube/objects.ts';
 import type { ConditionChanges, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 
 export type SourceLookups = {
-  readonly spanOf: (ip: Ip) => PoolSpan | undefined;
+  readonly spanOf: (ip: Ip) => NamedRange | undefined;
   /** What a DHCP server has confirmed to this host. */
   readonly leaseOf: (service: ServiceKey) => RecordedLease | undefined;
   /** Another object whenever the results of `spanOf()` may differ. */

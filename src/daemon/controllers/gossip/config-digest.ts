@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import type { Config, PoolConfig, RegisterConfig } from '../../../config/types.ts';
+import type { Config, ExternalIpamConfig, PoolConfig } from '../../../config/types.ts';
 import { PROFILES } from '../../../election/settings.ts';
 import type { MemberMeta } from '../../../election/types.ts';
 import { divide, multiply } from '../../../lib/galois.ts';
@@ -179,7 +179,15 @@ function poolTitle(name: string): string {
   return `pool "${name}"`;
 }
 
-function sharedRegister({ name, type, url, owner, vrf, tenant, tags }: RegisterConfig): readonly unknown[] {
+function sharedRegister({
+  name,
+  type,
+  url,
+  owner,
+  vrf,
+  tenant,
+  tags,
+}: ExternalIpamConfig): readonly unknown[] {
   return [name, type, url, owner, vrf, tenant, tags];
 }
 

@@ -1,5 +1,5 @@
 import { configMapTitle } from '../../../config/config-map.ts';
-import { type LoadedFile, revisionOf } from '../../../config/io/load.ts';
+import { type LoadedFiles, revisionOf } from '../../../config/io/load.ts';
 import { formatProblem } from '../../../config/problem.ts';
 import type { ClusterIdentity } from '../../../kube/cluster-identity.ts';
 import type { AnyNote } from '../../../kube/events.ts';
@@ -33,7 +33,7 @@ export type ConfigMapServiceOptions = Omit<LockoutGuardOptions, 'cluster'> & {
   readonly stateDirectory: string;
   readonly hostName: string;
   /** Applies a new configuration to the running daemon. */
-  readonly take: (loaded: LoadedFile) => void;
+  readonly take: (loaded: LoadedFiles) => void;
   /** Calls `callback` every second, until the returned function is called. */
   readonly everySecond: (callback: () => void) => () => void;
   readonly logger: Logger;

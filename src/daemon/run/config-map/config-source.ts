@@ -1,9 +1,9 @@
 import { configMapTitle } from '../../../config/config-map.ts';
 import {
   type ConfigMapText,
-  type LoadedFile,
+  type LoadedFiles,
+  type LoadedWithTexts,
   loadConfig,
-  type ReadFile,
   revisionOf,
   withConfigMap,
 } from '../../../config/io/load.ts';
@@ -24,7 +24,7 @@ import { missingEntryText } from './entries.ts';
 /** How long the first start waits for the ConfigMap. Later starts use the saved text. */
 const FIRST_READ_MS = 3_000;
 
-type Loaded = Result<ReadFile, readonly ConfigProblem[]>;
+type Loaded = Result<LoadedWithTexts, readonly ConfigProblem[]>;
 
 export type Refusal = {
   /** Undefined if the ConfigMap has no `lbd.toml` entry. */
@@ -69,14 +69,14 @@ export class ConfigSource {
   /** The ConfigMap state that the previous run saved to disk. */
   readonly saved: SavedState;
   readonly #file: string;
-  #files: ReadFile;
-  #loaded: ReadFile;
+  #files: LoadedWithTexts;
+  #loaded: LoadedWithTexts;
   /** The configuration before the latest revision, cached so that `preview()` need not parse it again. */
-  #previous: ReadFile | undefined;
+  #previous: LoadedWithTexts | undefined;
   #refusal: Refusal | undefined;
 
   /** `files` is the parsed content of `file` and its drop-ins. */
-  constructor(file: string, files: ReadFile, saved: SavedState = {}) {
+  constructor(file: string, files: LoadedWithTexts, saved: SavedState = {}) {
     this.saved = saved;
     this.#file = file;
     this.#files = files;
@@ -85,7 +85,7 @@ export class ConfigSource {
   }
 
   /** The configuration in use. */
-  get loaded(): LoadedFile {
+  get loaded(): LoadedFiles {
     return this.#loaded;
   }
 
@@ -144,7 +144,7 @@ export class ConfigSource {
     return { severity: 'error', file, line: undefined, key: '', message: missingEntryText(ignored) };
   }
 
-  #join(files: ReadFile, text: string | undefined): Loaded {
+  #join(files: LoadedWithTexts, text: string | undefined): Loaded {
     if (this.configMap === undefined || text === undefined) return ok(files);
     return withConfigMap(files, { name: this.configMap, text });
   }

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { revisionOf } from '../../../config/io/load.ts';
-import type { StaticAddressConfig, VirtualConfig } from '../../../config/types.ts';
+import type { RoutedConfig, StaticAddressConfig } from '../../../config/types.ts';
 import type { ApiContact } from '../../../kube/io/cluster.ts';
 import type { SavedLockout } from '../../../kube/io/config-map-file.ts';
 import type { Ip } from '../../../lib/ip.ts';
@@ -50,7 +50,7 @@ export type TickOutcome = 'nothing' | 'changed' | 'rolled-back';
 export class LockoutGuard {
   readonly #options: LockoutGuardOptions;
   /** The `[virtual]` table from startup, because a change to it requires a restart. */
-  readonly #virtualInUse: VirtualConfig;
+  readonly #virtualInUse: RoutedConfig;
   /** The last good ConfigMap text. Undefined means this host's files alone. */
   #good: string | undefined;
   #trial: Trial | undefined;

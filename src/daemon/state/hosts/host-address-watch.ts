@@ -1,4 +1,4 @@
-import { includes } from '../../../config/pool-rules.ts';
+import { poolContains } from '../../../config/pool-rules.ts';
 import { servingPools } from '../../../config/serving-pools.ts';
 import type { Config, PoolConfig } from '../../../config/types.ts';
 import type { Election } from '../../../election/election.ts';
@@ -332,7 +332,7 @@ export class HostAddressService {
   #findCovered(pool: PoolConfig): readonly Blocked[] {
     const covered: Blocked[] = [];
     for (const owner of this.#addresses.all()) {
-      if (!includes(pool, owner.ip)) continue;
+      if (!poolContains(pool, owner.ip)) continue;
       covered.push({ ip: owner.ip, reason: describe(owner) });
       if (covered.length === NAMED_MAX) break;
     }

@@ -1,7 +1,7 @@
 import type {
   BgpPeerConfig,
+  ExternalIpamConfig,
   GossipConfig,
-  RegisterConfig,
   SeedConfig,
   StaticAddressConfig,
 } from '../../../config/types.ts';
@@ -17,7 +17,7 @@ export type NeededHost = Omit<NeededAddress, 'prefix'> & { readonly host: string
 export type TalkingConfig = {
   readonly addresses?: readonly Pick<StaticAddressConfig, 'name' | 'ips'>[];
   readonly bgp: { readonly peers: readonly Pick<BgpPeerConfig, 'address'>[] } | undefined;
-  readonly registers?: readonly Pick<RegisterConfig, 'name' | 'url'>[];
+  readonly registers?: readonly Pick<ExternalIpamConfig, 'name' | 'url'>[];
   readonly gossip:
     | (Pick<GossipConfig, 'reference'> & { readonly seeds: readonly Pick<SeedConfig, 'host'>[] })
     | undefined;

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { checkRegisters } from '../../../../src/cli/check/check-external-ipam.ts';
+import { checkExternalIpams } from '../../../../src/cli/check/check-external-ipam.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { NetBoxServer } from '../../../support/stand-ins/netbox.ts';
 import { temporaryDirectory } from '../support/fake-daemon.ts';
@@ -19,7 +19,7 @@ test('checkExternalIpams() reads each external IPAM and writes nothing', async (
     const text = `${register}[[pool]]\naddresses = ["192.0.2.0/29"]\n${pool}`;
     const parsed = parseConfig(text, 'f', { hostName: 'edge' });
     assert.ok(parsed.ok);
-    const { remarks } = await checkRegisters(parsed.value.config, isOffline, process.getgid?.());
+    const { remarks } = await checkExternalIpams(parsed.value.config, isOffline, process.getgid?.());
     return remarks.map(
       (each) => `${each.severity}: ${each.text.replaceAll(file, 'FILE').replace(url, 'URL')}`,
     );

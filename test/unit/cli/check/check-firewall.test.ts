@@ -30,8 +30,8 @@ function firewalld(zone: string): FirewallSources {
     '--zone=public --list-all': zone,
   };
   return {
-    output: (program, args) => (program === 'firewall-cmd' ? answers[args.join(' ')] : undefined),
-    text: () => undefined,
+    runProgram: (program, args) => (program === 'firewall-cmd' ? answers[args.join(' ')] : undefined),
+    readFile: () => undefined,
   };
 }
 
@@ -44,7 +44,7 @@ function ufw(...tuples: readonly string[]): FirewallSources {
       .map((tuple) => `### tuple ### ${tuple}\n-A ufw-user-input -j ACCEPT\n`)
       .join('\n'),
   };
-  return { output: () => undefined, text: (path) => files[path] };
+  return { runProgram: () => undefined, readFile: (path) => files[path] };
 }
 
 function told(sources: FirewallSources, port = 7946, nics = [ETH0]): readonly string[] {
@@ -115,10 +115,10 @@ describe('checkFirewall()', () => {
     const nics = [{ name: 'eth0', subnets: [{ network: '2001:db8::' as Ip, length: 64 }] }];
     const from = (source: string): FirewallSources => ({
       ...ufw(),
-      text: (path) =>
+      readFile: (path) =>
         path === '/etc/ufw/user6.rules'
           ? `### tuple ### allow any 7946 ::/0 any ${source} in\n`
-          : ufw().text(path),
+          : ufw().readFile(path),
     });
     assert.deepEqual(told(from('2001:db8::/64'), 7946, nics), []);
     assert.equal(told(from('2001:db8:42::/56'), 7946, nics).length, 1);
@@ -128,11 +128,12 @@ describe('checkFirewall()', () => {
     const text = (firewall: string) => `whether ${firewall} blocks port 7946: only root can read its rules`;
     const files = ufw();
     const isHidden = (path: string) => path === '/etc/ufw/user.rules';
-    assert.deepEqual(told({ ...files, text: (path) => (isHidden(path) ? undefined : files.text(path)) }), [
-      text('ufw'),
-    ]);
+    assert.deepEqual(
+      told({ ...files, readFile: (path) => (isHidden(path) ? undefined : files.readFile(path)) }),
+      [text('ufw')],
+    );
     const state = (_: string, args: readonly string[]) => (args[0] === '--state' ? 'running\n' : undefined);
-    assert.deepEqual(told({ output: state, text: () => undefined }), [text('firewalld')]);
+    assert.deepEqual(told({ runProgram: state, readFile: () => undefined }), [text('firewalld')]);
   });
 
   it('names the command that opens the port of lbctl invite for as long as it waits', () => {
@@ -152,7 +153,7 @@ describe('checkFirewall()', () => {
   });
 
   it('says nothing without a firewall, and without [gossip]', () => {
-    assert.deepEqual(told({ output: () => undefined, text: () => undefined }), []);
+    assert.deepEqual(told({ runProgram: () => undefined, readFile: () => undefined }), []);
     assert.deepEqual(checkFirewall(undefined, [ETH0], firewalld(ROCKY)).remarks, []);
   });
 });

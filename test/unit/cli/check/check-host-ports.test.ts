@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { CAPTURES_SHOWN_MAX, checkHostPorts } from '../../../../src/cli/check/check-host-ports.ts';
+import { checkHostPorts, MAX_CAPTURES_SHOWN } from '../../../../src/cli/check/check-host-ports.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import { fail, ok, type Result } from '../../../../src/lib/result.ts';
@@ -113,7 +113,7 @@ test('only a port that kube-proxy serves at one of lbd’s VIPs is reported', as
 });
 
 test('many Services make one warning, with one command for their range', async () => {
-  const many = Array.from({ length: CAPTURES_SHOWN_MAX + 2 }, (_, at) => service(`10.0.0.${200 + at}`));
+  const many = Array.from({ length: MAX_CAPTURES_SHOWN + 2 }, (_, at) => service(`10.0.0.${200 + at}`));
   assert.match(
     await check('nftables', iptables(), many),
     /^[^\n]* and 2 more, [^&\n]*10\.0\.0\.200-10\.0\.0\.250 -j RETURN$/,

@@ -6,8 +6,8 @@ import { dirname, join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import {
   checkSavedFirewall,
-  FILE_BYTES_MAX,
-  FILES_MAX,
+  MAX_FILE_BYTES,
+  MAX_FILES,
 } from '../../../../src/cli/check/check-saved-firewall.ts';
 import { ok } from '../../../../src/lib/result.ts';
 
@@ -85,9 +85,9 @@ test('includes are followed: absolute, relative, with wildcards and in a cycle, 
 });
 
 test('files beyond the limits are reported as not checked', (t) => {
-  const many = Array.from({ length: FILES_MAX }, (_, index) => [`d/${index}`, '']);
+  const many = Array.from({ length: MAX_FILES }, (_, index) => [`d/${index}`, '']);
   const { paths, lines } = etc(t, { 'nftables.conf': 'include "$/d/*"\n', ...Object.fromEntries(many) });
-  truncateSync(paths[1] ?? '', FILE_BYTES_MAX + 1);
+  truncateSync(paths[1] ?? '', MAX_FILE_BYTES + 1);
   assert.match(
     lines().join('\n'),
     /^unseen: whether \/d\/0 .* more than 64 MiB\nunseen: .* at most 256 files$/,

@@ -28,8 +28,8 @@ async function told(
   const observed = { links, host: HOST } as unknown as ObservedHost;
   const { remarks } = await checkSpread(parsed.value.config, observed, {
     kubeProxyMode: async () => undefined,
-    forwards: () => false,
-    offloads: () => MERGES,
+    isForwarding: () => false,
+    readOffloads: () => MERGES,
     ...sources,
   });
   return remarks.map(({ severity, text }) => `${severity}: ${text}`);
@@ -61,10 +61,13 @@ test('checkSpread() gives the command to disable LRO on a host without IP forwar
   assert.deepEqual(await told(TOML, links), [
     `warning: eth0 merges packets (LRO), which may be dropped when forwarded to other hosts. ${remedy}`,
   ]);
-  assert.deepEqual(await told(TOML, links, { offloads: () => undefined }), [
+  assert.deepEqual(await told(TOML, links, { readOffloads: () => undefined }), [
     `unseen: whether eth0 merges packets (LRO): install ethtool. ${remedy}`,
   ]);
-  assert.deepEqual(await told(TOML, links, { offloads: () => 'large-receive-offload: off [fixed]\n' }), []);
-  assert.deepEqual(await told(TOML, links, { forwards: () => true }), []);
+  assert.deepEqual(
+    await told(TOML, links, { readOffloads: () => 'large-receive-offload: off [fixed]\n' }),
+    [],
+  );
+  assert.deepEqual(await told(TOML, links, { isForwarding: () => true }), []);
   assert.deepEqual(await told(GOSSIP, links), []);
 });

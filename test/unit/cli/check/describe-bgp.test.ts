@@ -29,7 +29,7 @@ function said(peers: string, host: Partial<HostSeen> = {}, macs: typeof MACS = {
     sourceOf: ({ source, address }) =>
       source ?? (/^(?:10\.|fe80)/.test(address) ? ('10.0.0.12' as Ip) : undefined),
     macOf: ({ address }) => macs[address] as Mac | undefined,
-    placeOf: (peer) => `place ${peer}`,
+    locationOf: (peer) => `place ${peer}`,
   });
   return remarks.map(({ severity, text }) => `${severity}: ${text}`);
 }

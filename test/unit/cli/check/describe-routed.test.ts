@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { describeAggregates, describeVirtual } from '../../../../src/cli/check/describe-routed.ts';
+import { describeAggregates, describeRouted } from '../../../../src/cli/check/describe-routed.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { EMPTY_HOST } from '../../../../src/iface/host/nic-selection.ts';
 import { virtualMac } from '../../../../src/iface/routed/routed-link.ts';
@@ -19,7 +19,7 @@ function remark(text: string, modules: Modules = BOTH, links: readonly Link[] = 
   const parsed = parseConfig(text, 'f', { hostName: 'edge' });
   assert.ok(parsed.ok, JSON.stringify(parsed));
   const { config } = parsed.value;
-  const { remarks } = describeVirtual(config, EMPTY_HOST, links, (type) => modules[type]);
+  const { remarks } = describeRouted(config, EMPTY_HOST, links, (type) => modules[type]);
   assert.ok(remarks.length < 2);
   return remarks[0] && `${remarks[0].severity}: ${remarks[0].text}`;
 }
@@ -79,7 +79,7 @@ test('describeRouted() warns about Calico before the link exists', () => {
     [[cali], false],
     [[], true],
   ] as const) {
-    const { remarks } = describeVirtual(
+    const { remarks } = describeRouted(
       parsed.value.config,
       EMPTY_HOST,
       links,

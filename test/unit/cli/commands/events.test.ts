@@ -345,11 +345,11 @@ test('lbctl events trusts a journal that has files but no events of lbd', async 
 });
 
 test('reading events from the journal does not block other commands', async (context) => {
-  const io = { ...ioWith(context), isBeside: true };
+  const io = { ...ioWith(context), isConcurrent: true };
   let hasTurned = false;
   setImmediate(() => {
     hasTurned = true;
   });
-  await journalEvents({ fromMs: 0, untilMs: Date.now(), entriesMax: 10 }, io);
+  await journalEvents({ fromMs: 0, untilMs: Date.now(), maxEntries: 10 }, io);
   assert.ok(hasTurned);
 });

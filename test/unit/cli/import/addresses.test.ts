@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { separatePools } from '../../../../src/cli/import/addresses.ts';
-import { Leftovers } from '../../../../src/cli/import/leftovers.ts';
+import { ImportWarnings } from '../../../../src/cli/import/leftovers.ts';
 
 test('separatePools() leaves each address in one pool, first in those with rules', () => {
   const pool = (name: string, addresses: readonly string[], namespaces?: readonly string[]) => {
@@ -27,7 +27,7 @@ test('separatePools() leaves each address in one pool, first in those with rules
     ],
   ] as const;
   for (const [pools, expected, told] of cases) {
-    const leftovers = new Leftovers();
+    const leftovers = new ImportWarnings();
     const separated = separatePools(pools, leftovers);
     assert.deepEqual(
       separated.map(({ name, addresses }) => [name, ...addresses].join(' ')),

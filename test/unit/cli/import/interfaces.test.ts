@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { interfacePatterns, patternsOf } from '../../../../src/cli/import/interfaces.ts';
-import { Leftovers } from '../../../../src/cli/import/leftovers.ts';
+import { ImportWarnings } from '../../../../src/cli/import/leftovers.ts';
 import { interfaceProblem, MAX_INTERFACES } from '../../../../src/config/schema/schema-text.ts';
 import { matchesAny } from '../../../../src/lib/text/glob.ts';
 import { fc } from '../../fast-check.ts';
@@ -13,7 +13,7 @@ const NICS =
   );
 
 function converted(expressions: readonly string[]) {
-  const leftovers = new Leftovers();
+  const leftovers = new ImportWarnings();
   const fields = leftovers.fieldsOf({ interfaces: expressions }, 'policy', 'spec');
   const patterns = interfacePatterns(fields, 'interfaces', fields.texts('interfaces'));
   return { patterns, notes: leftovers.all().map(({ text }) => text) };

@@ -1,12 +1,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Leftovers } from '../../../../src/cli/import/leftovers.ts';
+import { ImportWarnings } from '../../../../src/cli/import/leftovers.ts';
 import { lastOfEach, parseDocuments, resourcesIn } from '../../../../src/cli/import/read.ts';
 
 function namesIn(text: string): readonly string[] {
   const documents = parseDocuments(text);
   assert.ok(documents.ok, documents.ok ? '' : documents.error);
-  return resourcesIn(documents.value, 'input', new Leftovers()).map(({ type, name }) => `${type} ${name}`);
+  return resourcesIn(documents.value, 'input', new ImportWarnings()).map(
+    ({ type, name }) => `${type} ${name}`,
+  );
 }
 
 test('parseDocuments() and resourcesIn() read the formats that kubectl prints and accepts', () => {
@@ -37,7 +39,7 @@ test('parseDocuments() and resourcesIn() read the formats that kubectl prints an
 });
 
 test('resourcesIn() reports documents that are not Kubernetes objects', () => {
-  const leftovers = new Leftovers();
+  const leftovers = new ImportWarnings();
   const documents = [
     { 'address-pools': [] },
     'text',

@@ -19,11 +19,11 @@ const ADDRESSES: Question<readonly string[]> = {
 function typing(lines: readonly string[]): TestIo & { readonly asked: readonly string[] } {
   const asked: string[] = [];
   const left = [...lines];
-  const ask = async (question: string) => {
+  const prompt = async (question: string) => {
     asked.push(question);
     return left.shift();
   };
-  return { ...testIo(), ask, asked };
+  return { ...testIo(), prompt, asked };
 }
 
 test('an empty answer selects the default, and white space is ignored', async () => {

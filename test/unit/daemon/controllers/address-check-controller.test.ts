@@ -4,7 +4,7 @@ import { createServer } from 'node:http';
 import { createServer as createSecureServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { test } from 'node:test';
-import { parseCheck } from '../../../../src/config/check-url.ts';
+import { parseCheckUrl } from '../../../../src/config/check-url.ts';
 import { CheckService } from '../../../../src/daemon/controllers/address-check-controller.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
@@ -16,7 +16,7 @@ test('a shorter timeout counts at once, also while the server hangs', async (t) 
   const server = createServer().listen(0, '127.0.0.1');
   t.after(() => server.close().closeAllConnections());
   await once(server, 'listening');
-  const check = parseCheck(`http://:${(server.address() as AddressInfo).port}/`);
+  const check = parseCheckUrl(`http://:${(server.address() as AddressInfo).port}/`);
   assert.ok(check.ok);
   const address = { name: 'dns', ips: ['10.0.0.1' as Ip], hosts: [], check: check.value, timeoutMs: 60_000 };
   const config = (timeoutMs: number) => ({
@@ -52,7 +52,7 @@ test('status warns of a certificate that clients of the address do not accept', 
   );
   t.after(() => server.close().closeAllConnections());
   await once(server.listen(0, '127.0.0.1'), 'listening');
-  const check = parseCheck(`https://:${(server.address() as AddressInfo).port}/`);
+  const check = parseCheckUrl(`https://:${(server.address() as AddressInfo).port}/`);
   assert.ok(check.ok);
   const ips = ['10.0.0.1', '10.0.0.2'] as Ip[];
   const address = { name: 'control-plane', ips, hosts: [], check: check.value, timeoutMs: 1_000 };
@@ -80,7 +80,7 @@ test('status and the log report a check that passes on a 401 alone, and its end'
   });
   t.after(() => server.close().closeAllConnections());
   await once(server.listen(0, '127.0.0.1'), 'listening');
-  const check = parseCheck(`http://:${(server.address() as AddressInfo).port}/`);
+  const check = parseCheckUrl(`http://:${(server.address() as AddressInfo).port}/`);
   assert.ok(check.ok);
   const address = { name: 'web', ips: ['10.0.0.1' as Ip], hosts: [], check: check.value, timeoutMs: 1_000 };
   const events: string[] = [];

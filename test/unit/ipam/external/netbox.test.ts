@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import type { RegisterConfig } from '../../../../src/config/types.ts';
+import type { ExternalIpamConfig } from '../../../../src/config/types.ts';
 import { coveringPrefixes } from '../../../../src/ipam/external/covering.ts';
 import { markOf } from '../../../../src/ipam/external/mark.ts';
 import type { WantedRecord } from '../../../../src/ipam/external/types.ts';
@@ -27,7 +27,7 @@ type Setup = { readonly server: NetBoxServer; readonly netbox: NetBox; readonly 
 function netboxTest(
   name: string,
   body: (setup: Setup) => Promise<void>,
-  config: Partial<RegisterConfig> = {},
+  config: Partial<ExternalIpamConfig> = {},
 ): void {
   test(name, async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'lbd-netbox-'));

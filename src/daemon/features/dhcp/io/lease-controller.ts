@@ -1,4 +1,4 @@
-import { includes } from '../../../../config/pool-rules.ts';
+import { poolContains } from '../../../../config/pool-rules.ts';
 import { type PoolsConfig, servingPools } from '../../../../config/serving-pools.ts';
 import type { Config } from '../../../../config/types.ts';
 import { type HostView, type Nic, selectNic } from '../../../../iface/host/nic-selection.ts';
@@ -243,7 +243,7 @@ export class LeaseService implements Part {
 
   #isUsable(ip: Ip, lease: PlannedLease): boolean {
     const own = this.#config.pools.find(({ name }) => name === lease.pool);
-    return own !== undefined && includes(own, ip) && !this.#isTaken(ip, lease);
+    return own !== undefined && poolContains(own, ip) && !this.#isTaken(ip, lease);
   }
 
   #isTaken(ip: Ip, lease: PlannedLease): boolean {

@@ -44,7 +44,7 @@ test('findManagers() finds nothing on a host without a network manager', (contex
 test('findManagers() finds the .network file that systemd-networkd applies, and its settings', (context) => {
   const root = rootWith(context, { '/run/systemd/netif/links/2': CONFIGURED, [FILE]: TEXT });
   assert.deepEqual(findManagers(NICS, root), [
-    { ...NETWORKD, settings: { keeps: 'nothing', saidBy: undefined, hasDhcp: false } },
+    { ...NETWORKD, settings: { keeps: 'nothing', setting: undefined, hasDhcp: false } },
   ]);
 });
 
@@ -59,9 +59,9 @@ test('findManagers() reads drop-ins in the order of their names, and prefers /et
     [`/etc/systemd/network/${dropIns}/99-not-a-conf.bak`]: '[Network]\nKeepConfiguration=yes\n',
     '/etc/systemd/network/20-other.network.d/x.conf': '[Network]\nKeepConfiguration=yes\n',
   });
-  const saidBy = `KeepConfiguration=dhcp (/etc/systemd/network/${dropIns}/10-keep.conf:2)`;
+  const setting = `KeepConfiguration=dhcp (/etc/systemd/network/${dropIns}/10-keep.conf:2)`;
   assert.deepEqual(findManagers(NICS, root), [
-    { ...NETWORKD, settings: { keeps: 'dynamic', saidBy, hasDhcp: false } },
+    { ...NETWORKD, settings: { keeps: 'dynamic', setting, hasDhcp: false } },
   ]);
 });
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { convert, renderLeftovers } from '../../../../../src/cli/import/import.ts';
-import { Leftovers } from '../../../../../src/cli/import/leftovers.ts';
+import { convert, renderWarnings } from '../../../../../src/cli/import/import.ts';
+import { ImportWarnings } from '../../../../../src/cli/import/leftovers.ts';
 import type { Project } from '../../../../../src/cli/import/project.ts';
 import { parseDocuments, resourcesIn } from '../../../../../src/cli/import/read.ts';
 import { renderTables } from '../../../../../src/cli/import/toml.ts';
@@ -105,13 +105,13 @@ export function imported(project: Project, input: string): Output {
 }
 
 export function convertDocuments(project: Project, documents: readonly unknown[]): Output {
-  const leftovers = new Leftovers();
+  const leftovers = new ImportWarnings();
   const tables = convert(project, resourcesIn(documents, 'input', leftovers), leftovers);
   return {
     toml: renderTables(project.title, tables)
       .replace(/^# From .*\n/, '')
       .trim(),
-    leftovers: renderLeftovers(leftovers.all()).trim(),
+    leftovers: renderWarnings(leftovers.all()).trim(),
   };
 }
 
