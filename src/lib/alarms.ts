@@ -2,13 +2,12 @@ import { type Instant, NEVER } from './time.ts';
 
 type Alarm<Key> = { readonly key: Key; readonly at: Instant; readonly order: number };
 
-/** With fewer outdated alarms than this, it is not worth removing them. */
+/** The heap is rebuilt only if it has at least this many replaced or cancelled alarms. */
 const OUTDATED_MINIMUM = 64;
 
 /**
- * Holds at most one instant for each key, and finds the earliest without a search. It is a binary heap, in which
- * replaced and cancelled alarms stay until they come up or outnumber the others. Equal instants come up in the
- * order in which they were set.
+ * A priority queue with at most one deadline per key. Replaced and cancelled alarms stay in the binary heap until they reach the top
+ * or outnumber the live alarms. Equal deadlines expire in the order in which they were set.
  */
 export class Alarms<Key> {
   readonly #current = new Map<Key, Alarm<Key>>();
@@ -23,7 +22,6 @@ export class Alarms<Key> {
     return this.#current.get(key)?.at ?? NEVER;
   }
 
-  /** The keys that have an alarm. */
   keys(): IteratorObject<Key> {
     return this.#current.keys();
   }
@@ -32,7 +30,7 @@ export class Alarms<Key> {
     return this.#current.has(key);
   }
 
-  /** Replaces the instant that was set for `key`; NEVER cancels it. */
+  /** Sets or replaces the deadline of `key`. `NEVER` cancels it. */
   set(key: Key, at: Instant): void {
     if (at === NEVER) return this.cancel(key);
     const alarm = { key, at, order: this.#order };
@@ -46,18 +44,18 @@ export class Alarms<Key> {
     this.#current.delete(key);
   }
 
-  /** When the next one is due; NEVER when none is set. */
+  /** The earliest deadline; `NEVER` if no alarm is set. */
   first(): Instant {
     return this.#top()?.at ?? NEVER;
   }
 
-  /** The next key that is due at `now`; it stays set. */
+  /** Returns the first key that is due at `now`, without removing its alarm. */
   peekDue(now: Instant): Key | undefined {
     const top = this.#top();
     return top !== undefined && top.at <= now ? top.key : undefined;
   }
 
-  /** Removes and returns all keys that are due at `now`, in their order. */
+  /** Removes and returns all keys that are due at `now`, earliest first. */
   takeDue(now: Instant): readonly Key[] {
     const due: Key[] = [];
     for (let top = this.#top(); top !== undefined && top.at <= now; top = this.#top()) {

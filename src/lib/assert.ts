@@ -1,4 +1,4 @@
-/** A broken invariant, which is a bug in lbd. Never catch it: the process ends, systemd restarts it, and lbd reconciles. */
+/** A broken invariant, which is a bug in lbd. Never catch it: the process exits, systemd restarts it, and lbd reconciles. */
 export class AssertionFailure extends Error {
   override readonly name = 'AssertionFailure';
 }
@@ -8,7 +8,7 @@ export function assert(condition: boolean, message: string): asserts condition {
   if (!condition) throw new AssertionFailure(message);
 }
 
-/** For the default of an exhaustive switch. Throws when a value does not match its type. */
+/** For the default case of an exhaustive switch. Throws if a value does not match its type at run time. */
 export function unreachable(value: never): never {
   throw new AssertionFailure(`unreachable value ${JSON.stringify(value)}`);
 }

@@ -1,11 +1,9 @@
 import { assert } from './assert.ts';
 
 /**
- * Reads a packet from the network or the kernel without ever leaving its bounds and without throwing.
- *
- * A read past the end returns zeros and sets `overrun`, which stays set: a decoder reads a whole structure and
- * checks `overrun` once, before it uses anything. Multi-byte reads are network order unless the name says `Host`
- * (netlink speaks host order; every platform lbd supports is little-endian, which `src/sys` asserts at start).
+ * A bounds-checked packet reader that never throws. A read past the end returns zeros and sets `overrun`, so a decoder can read a
+ * whole structure and check `overrun` once. Reads use network byte order, except the `…Host` methods for netlink, which are
+ * little-endian (`loadNative()` asserts that the host is).
  */
 export class ByteReader {
   readonly #view: DataView;
@@ -18,12 +16,12 @@ export class ByteReader {
     this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   }
 
-  /** True once any read went past the end; values read since then are zeros and must not be used. */
+  /** True once any read has passed the end of the packet. All later reads return zeros, which must not be used. */
   get overrun(): boolean {
     return this.#overrun;
   }
 
-  /** Where the next read starts, in bytes from the beginning. */
+  /** The byte offset of the next read. */
   get offset(): number {
     return this.#offset;
   }
@@ -84,7 +82,7 @@ export class ByteReader {
   }
 }
 
-/** Builds a packet; grows as needed. Values out of range are bugs and assert. */
+/** Builds a packet in a buffer that grows as needed. An out-of-range value is a bug and fails an assertion. */
 export class ByteWriter {
   #bytes: Uint8Array;
   #view: DataView;
@@ -154,7 +152,7 @@ export class ByteWriter {
     return this;
   }
 
-  /** Writes a u32 in host order over what already stands at `offset`: for lengths known only afterwards. */
+  /** Overwrites the u32 at `offset`, in host byte order. Used for length fields that are known only afterwards. */
   patchU32Host(offset: number, value: number): this {
     assertUnsigned(value, 0xffff_ffff, 'u32');
     this.#assertWritten(offset, 4);
@@ -185,7 +183,7 @@ export class ByteWriter {
     assert(offset >= 0 && offset + length <= this.#length, `patch outside of what was written: ${offset}`);
   }
 
-  /** May replace `#bytes` and `#view` by a larger buffer: call it before you read either. */
+  /** May replace `#bytes` and `#view` with a larger buffer, so call this before reading either field. */
   #reserve(count: number): number {
     const at = this.#length;
     if (at + count > this.#bytes.length) {

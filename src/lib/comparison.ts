@@ -1,7 +1,4 @@
-/**
- * How to compare each field of a type. A field that is new in the type does not compile until it is here, so that no change of
- * it is overlooked.
- */
+/** An equality function for each field of a type. A new field is a compile error until it has one, so no change is overlooked. */
 export type Comparison<Of> = {
   readonly [Field in keyof Of]-?: (left: Of[Field], right: Of[Field]) => boolean;
 };
@@ -15,7 +12,7 @@ export function isSame(left: unknown, right: unknown): boolean {
   return left === right;
 }
 
-/** Default: the elements have to be the same objects. */
+/** Compares two lists element by element, by default with `===`. */
 export function isSameList<Of>(
   left: readonly Of[],
   right: readonly Of[],

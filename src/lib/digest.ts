@@ -1,6 +1,6 @@
 import { hash } from 'node:crypto';
 
-/** 16 hex digits of SHA-256, for where somebody could choose a text that collides under a simpler hash. */
+/** The first 16 hex digits of SHA-256. Use it where an attacker could craft a collision for a simpler hash. */
 export function shortDigest(text: string): string {
   return hash('sha256', text).slice(0, 16);
 }

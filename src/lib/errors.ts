@@ -1,11 +1,11 @@
 /**
- * An operational failure: something outside lbd did not do what was asked (a file, a socket, the API server).
- * It ends as a log line, an Event or a CLI message. Bugs are assertions (`assert.ts`); bad remote input is a value.
+ * An operational failure of a file, a socket or the API server. It is reported as a log line, an Event or a CLI message. Bugs are
+ * assertions (`assert.ts`), and bad remote input is a return value.
  */
 export class LbdError extends Error {
-  /** Stable, for programs and tests: `config.unknown-key`, `netlink.request-failed`. */
+  /** A stable error code for programs and tests, such as `config.unknown-key`. */
   readonly code: string;
-  /** The facts of the message as fields of the structured log. */
+  /** The message's details, as fields for the structured log. */
   readonly fields: Readonly<Record<string, unknown>>;
 
   constructor(
@@ -20,10 +20,10 @@ export class LbdError extends Error {
   }
 }
 
-/** Further causes are left out: so long a chain is circular or adds no information. */
+/** The limit on nested `cause`s. A longer chain is circular or adds no information. */
 const CAUSES_MAX = 8;
 
-/** The text of whatever was thrown, causes included, on one line. */
+/** Formats any thrown value and its causes as one line. */
 export function errorText(thrown: unknown): string {
   return textOf(thrown, CAUSES_MAX).replace(/\s*[\r\n]\s*/g, ' ');
 }
@@ -36,7 +36,7 @@ function textOf(thrown: unknown, causesLeft: number): string {
   return message.includes(cause) ? message : `${message}: ${cause}`;
 }
 
-/** When a connection failed on each address of a host name, Node throws an AggregateError without a message. */
+/** Describes an error without a message, such as Node's AggregateError when connecting fails on every address of a host name. */
 function nameless(error: Error, causesLeft: number): string {
   if (!(error instanceof AggregateError) || causesLeft === 0) return error.name;
   const texts = error.errors.slice(0, CAUSES_MAX).map((each) => textOf(each, causesLeft - 1));

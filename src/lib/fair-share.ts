@@ -1,22 +1,22 @@
 /**
- * Shares a limit between tenants (safety rule 14). A tenant is a namespace. It may use whatever the others leave free, and with n tenants it
- * always gets 1/n of the limit, whatever they ask for. Pure.
+ * Divides a limit fairly between tenants, which are namespaces (safety rule 14). Each of n tenants is guaranteed 1/n of the limit,
+ * and may also use what the other tenants leave free.
  */
 
-/** Who accounts for what these Services use. Namespaces that share a VIP count as another tenant, so neither spends the other's share. */
+/** The tenant that is charged for these Services. Namespaces that share a VIP form a separate tenant, so neither uses the other's share. */
 export function tenantOf(keys: readonly string[]): string {
   const [only = ''] = keys;
   return keys.length <= 1 ? namespaceOf(only) : [...new Set(keys.map(namespaceOf))].sort().join();
 }
 
-/** Of a key `namespace/name`; empty for the name of an [[address]]. */
+/** The namespace in a `namespace/name` key; empty for the name of an `[[address]]`. */
 export function namespaceOf(key: string): string {
   return key.slice(0, Math.max(0, key.indexOf('/')));
 }
 
 /**
- * The order in which to admit or serve items: by how much their tenant has used with them, as in weighted fair queueing. Each tenant's items
- * keep their order, and so do ties. `costOf` is called once for each item, in the given order.
+ * Sorts items by their tenant's cumulative cost, as in weighted fair queueing. The sort is stable. `costOf` is called once per item,
+ * in input order.
  */
 export function fairOrder<Item>(
   items: Iterable<Item>,
@@ -34,7 +34,7 @@ export function fairOrder<Item>(
   return ranked.map(({ item }) => item);
 }
 
-/** The items for which `limit` has no room. Within a tenant, earlier items come first. */
+/** Returns the items that do not fit into `limit`. Within a tenant, earlier items have priority. */
 export function beyondLimit<Item>(
   items: readonly Item[],
   limit: number,
@@ -50,7 +50,7 @@ export function beyondLimit<Item>(
   return refused;
 }
 
-/** The same for a limit of distinct values, where items with the same key share one. */
+/** Like `itemsOverLimit()`, but limits the number of distinct keys: items with the same key count once. */
 export function beyondDistinct<Item>(
   items: readonly Item[],
   limit: number,
@@ -68,9 +68,9 @@ export function beyondDistinct<Item>(
   return new Set(keyed.flatMap(({ item, key }) => (admitted.has(key) ? [] : [item])));
 }
 
-/** A queue that serves tenants in turn, and each tenant's items in order. */
+/** A queue that serves tenants round-robin, and each tenant's items in FIFO order. */
 export class FairQueue<Item> {
-  /** The next tenant first. No list is empty. */
+  /** Each tenant's queued items, with the next tenant to serve first. No list is empty. */
   readonly #lists = new Map<string, Item[]>();
   #length = 0;
 
@@ -94,7 +94,7 @@ export class FairQueue<Item> {
     return this.#take(tenant, list);
   }
 
-  /** Makes room: removes the oldest item of the tenant that has the most. */
+  /** Removes the oldest item of the tenant with the longest queue. */
   evict(): Item | undefined {
     if (this.#length === 0) return undefined;
     const longest = this.#lists

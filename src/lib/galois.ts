@@ -1,6 +1,6 @@
-/** Numbers of GF(2^16), 0 to 65,535: addition is XOR. */
+/** Arithmetic in the Galois field GF(2^16). Elements are 0 to 65,535, and addition is XOR. */
 
-/** x^16 + x^12 + x^3 + x + 1, which is primitive. */
+/** The primitive polynomial x^16 + x^12 + x^3 + x + 1. */
 const POLYNOMIAL = 0x1_100b;
 
 export function multiply(left: number, right: number): number {

@@ -3,10 +3,7 @@ import { assert } from './assert.ts';
 import { fail, ok, type Result } from './result.ts';
 import { withPlainDashes } from './text/lookalikes.ts';
 
-/**
- * An address in its one canonical text: dotted decimal, or RFC 5952 for v6. Canonical text makes an address a map
- * key, a JSON value and a log field at once; arithmetic goes through `ipToNumber()`.
- */
+/** An IP address as canonical text (dotted decimal, or RFC 5952), so it can be a map key, a JSON value and a log field. */
 export type Ip = string & { readonly __brand: 'Ip' };
 
 export type Family = 'v4' | 'v6';
@@ -14,10 +11,9 @@ export type Family = 'v4' | 'v6';
 /** A subnet: `network` has no host bits set. */
 export type Prefix = { readonly network: Ip; readonly length: number };
 
-/** All addresses from `first` to `last`, both included, of one family; never enumerated. */
+/** An inclusive range of addresses of one family. It can be huge, so never enumerate it. */
 export type IpRange = { readonly first: Ip; readonly last: Ip };
 
-/** For people. */
 export const FAMILY_NAMES: Readonly<Record<Family, string>> = { v4: 'IPv4', v6: 'IPv6' };
 
 export const FAMILY_BITS: Readonly<Record<Family, number>> = { v4: 32, v6: 128 };
@@ -32,8 +28,8 @@ const DOT = 0x2e;
 const COLON = 0x3a;
 
 /**
- * The address that `text` names, or undefined. Takes no prefix length, zone, port or white space, and v4 only as four
- * decimal numbers without leading zeros (inet_aton would read those as octal, and lbd would announce a wrong address).
+ * Parses a bare IP address: no prefix length, zone, port or white space. Rejects leading zeros in IPv4, which inet_aton reads as
+ * octal, so lbd might announce an unintended address.
  */
 export function parseIp(text: string): Ip | undefined {
   if (!text.includes(':')) return DOTTED_DECIMAL.test(text) ? (text as Ip) : undefined;
@@ -46,7 +42,7 @@ export function familyOf(ip: Ip): Family {
   return ip.includes(':') ? 'v6' : 'v4';
 }
 
-/** The address as a number in network order: 32 or 128 bits. */
+/** The address as a 32-bit or 128-bit number. */
 export function ipToNumber(ip: Ip): bigint {
   return familyOf(ip) === 'v4' ? BigInt(v4ToNumber(ip)) : BigInt(`0x${v6ToBytes(ip).toHex()}`);
 }
@@ -58,26 +54,26 @@ export function ipFromNumber(family: Family, value: bigint): Ip {
   return v6FromBytes(Uint8Array.fromHex(value.toString(16).padStart(32, '0')));
 }
 
-/** 4 or 16 bytes in network order; without 128-bit arithmetic, because messages can have 10,000 addresses. */
+/** Returns 4 or 16 bytes in network order. Avoids slow BigInt arithmetic, because a message can have 10,000 addresses. */
 export function ipToBytes(ip: Ip): Uint8Array {
   const bytes = new Uint8Array(familyOf(ip) === 'v4' ? 4 : 16);
   writeIp(bytes, 0, ip);
   return bytes;
 }
 
-/** Writes the bytes of `ipToBytes()` into `bytes`, from `at` on. */
+/** Writes the IP in network order into `bytes`, starting at offset `at`. */
 export function writeIp(bytes: Uint8Array, at: number, ip: Ip): void {
   if (familyOf(ip) === 'v4') writeV4(bytes, at, ip);
   else bytes.set(v6ToBytes(ip), at);
 }
 
-/** Reads an address from 4 or 16 bytes; undefined for any other length. Without 128-bit arithmetic, too. */
+/** Reads an address from 4 or 16 bytes, without BigInt arithmetic; undefined for any other length. */
 export function ipFromBytes(bytes: Uint8Array): Ip | undefined {
   if (bytes.length === 4) return `${bytes[0]}.${bytes[1]}.${bytes[2]}.${bytes[3]}` as Ip;
   return bytes.length === 16 ? v6FromBytes(bytes) : undefined;
 }
 
-/** Ascending by number, v4 before v6: the order of lists that people read. */
+/** Sorts IPs in ascending numeric order, IPv4 before IPv6. */
 export function compareIps(left: Ip, right: Ip): number {
   const leftFamily = familyOf(left);
   if (leftFamily !== familyOf(right)) return leftFamily === 'v4' ? -1 : 1;
@@ -86,7 +82,7 @@ export function compareIps(left: Ip, right: Ip): number {
   return difference < 0n ? -1 : difference > 0n ? 1 : 0;
 }
 
-/** `a.b.c.d/n` or its v6 form; host bits are an error, because they mostly mean a typing mistake. */
+/** Parses an IPv4 or IPv6 prefix in CIDR notation. Host bits are an error, because they usually indicate a typo. */
 export function parsePrefix(text: string): Result<Prefix, string> {
   const slash = text.indexOf('/');
   const ip = parseIp(slash < 0 ? text : text.slice(0, slash));
@@ -101,14 +97,14 @@ export function parsePrefix(text: string): Result<Prefix, string> {
   return ok(prefix);
 }
 
-/** The subnet of the given length that holds `ip`. */
+/** The subnet of the given length that contains `ip`. */
 export function prefixOf(ip: Ip, length: number): Prefix {
   if (familyOf(ip) === 'v4') return { network: v4FromNumber(v4Network(ip, length)), length };
   const hostBits = BigInt(FAMILY_BITS.v6 - length);
   return { network: ipFromNumber('v6', (ipToNumber(ip) >> hostBits) << hostBits), length };
 }
 
-/** Without 128-bit arithmetic, because lbd matches thousands of addresses against subnets in one turn. */
+/** Avoids slow BigInt arithmetic, because lbd matches thousands of addresses against subnets in one event loop turn. */
 function v4Network(ip: Ip, length: number): number {
   return length === 0 ? 0 : (v4ToNumber(ip) & (-1 << (FAMILY_BITS.v4 - length))) >>> 0;
 }
@@ -129,7 +125,6 @@ export function prefixContains(prefix: Prefix, ip: Ip): boolean {
   return ipToNumber(ip) >> hostBits === ipToNumber(prefix.network) >> hostBits;
 }
 
-/** Whether they have an address in common. */
 export function overlap(left: Prefix, right: Prefix): boolean {
   return prefixContains(left, right.network) || prefixContains(right, left.network);
 }
@@ -147,7 +142,7 @@ export function broadcastOf(prefix: Prefix): Ip | undefined {
   return v4FromNumber((v4ToNumber(prefix.network) | (-1 >>> prefix.length)) >>> 0);
 }
 
-/** The fewest prefixes that have exactly the addresses of the range, ascending. */
+/** Converts a range into the shortest list of prefixes that covers exactly its addresses, in ascending order. */
 export function prefixesOf({ first, last }: IpRange): readonly Prefix[] {
   const family = familyOf(first);
   const end = ipToNumber(last);
@@ -172,7 +167,7 @@ export function meaningIn(prefix: Prefix, ip: Ip): string | undefined {
   return prefix.length < 31 ? 'network address' : undefined;
 }
 
-/** A prefix, `first-last`, or one address; the failure says what was expected. */
+/** Parses a prefix, a `first-last` range or a single address. The error says what was expected. */
 export function parseRange(given: string): Result<IpRange, string> {
   const text = withPlainDashes(given);
   const dash = text.indexOf('-');
@@ -213,10 +208,10 @@ export function rangesOverlap(left: IpRange, right: IpRange): boolean {
   return compareIps(left.first, right.last) <= 0 && compareIps(right.first, left.last) <= 0;
 }
 
-/** Finds whether a range has an address in common with one of `ranges`, in logarithmic time. */
+/** Returns a function that tests in logarithmic time whether a range overlaps any of `ranges`. */
 export function overlapFinder(ranges: readonly IpRange[]): (range: IpRange) => boolean {
   const sorted = ranges.toSorted((left, right) => compareIps(left.first, right.first));
-  /** For each range, the highest address of it and those before it. */
+  /** The running maximum of the sorted ranges' last addresses. */
   const reach: Ip[] = [];
   for (const { last } of sorted) {
     const before = reach.at(-1);
@@ -234,17 +229,17 @@ export function overlapFinder(ranges: readonly IpRange[]): (range: IpRange) => b
   };
 }
 
-/** How many addresses the range holds: exact, because a v6 range exceeds every float. */
+/** The number of addresses in the range, as a bigint because an IPv6 range exceeds a float's precision. */
 export function rangeSize(range: IpRange): bigint {
   return ipToNumber(range.last) - ipToNumber(range.first) + 1n;
 }
 
-/** Whether the host of a URL is this machine itself: `localhost`, `127.0.0.1` or `[::1]`. */
+/** Whether a URL's host name is a loopback address: `localhost`, `127.x.x.x` or `[::1]`. */
 export function isLoopback(hostname: string): boolean {
   return /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])$/i.test(hostname);
 }
 
-/** Why no Service may have this address on any network, or undefined when it is usable. */
+/** Why this address can never be a VIP, on any network; undefined if it is usable. */
 export function unusableReason(ip: Ip): string | undefined {
   const value = ipToNumber(ip);
   const rule = UNUSABLE[familyOf(ip)].find((candidate) => prefixHolds(candidate.prefix, value));
@@ -270,7 +265,7 @@ function unusable(text: string, reason: string): UnusableRule {
   };
 }
 
-/** IANA special-purpose registries (RFC 6890): addresses that are never unicast addresses reachable by neighbours. */
+/** Special-purpose ranges (RFC 6890) that never contain a unicast address that neighbours can reach. */
 const UNUSABLE: Readonly<Record<Family, readonly UnusableRule[]>> = {
   v4: [
     unusable('0.0.0.0/8', 'it means "this network" (RFC 1122 3.2.1.3)'),
@@ -316,7 +311,7 @@ function writeV4(bytes: Uint8Array, first: number, ip: Ip): void {
   bytes[at] = value;
 }
 
-/** Canonical text has hexadecimal groups only, and one gap at most. */
+/** Relies on canonical text: only hexadecimal groups, and at most one `::`. */
 function v6ToBytes(ip: Ip): Uint8Array {
   const bytes = new Uint8Array(16);
   let at = 0;
@@ -357,7 +352,7 @@ function v6FromBytes(bytes: Uint8Array): Ip {
   return `${joinHex(groups, 0, run.start)}::${joinHex(groups, run.start + run.length, 8)}` as Ip;
 }
 
-/** RFC 5952 4.2.3: the longest run of zero groups is shortened, the first of equals. */
+/** RFC 5952 4.2.3: `::` replaces the longest run of zero groups, or the first of several equal runs. */
 function longestZeroRun(groups: readonly number[]): { readonly start: number; readonly length: number } {
   let best = { start: 0, length: 0 };
   let start = 0;

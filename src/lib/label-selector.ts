@@ -5,31 +5,28 @@ export type Labels = Readonly<Record<string, string>>;
 
 export type LabelsByName = ReadonlyMap<string, Labels>;
 
-/** All requirements must fit. */
+/** A Kubernetes label selector. All of its requirements must match. */
 export type LabelSelector = readonly Requirement[];
 
 type Requirement = {
   readonly key: string;
-  /** The values that fit; undefined: any. */
+  /** The matching label values; undefined matches any value. */
   readonly values: readonly string[] | undefined;
-  /** False: labels fit that are absent or have another value. */
+  /** False negates the requirement: it matches if the label is absent or has another value. */
   readonly isWanted: boolean;
 };
 
-/** Names as in apimachinery's validation.IsQualifiedName() and IsValidLabelValue(). */
+/** Label syntax, as in apimachinery's validation.IsQualifiedName() and IsValidLabelValue(). */
 const KEY =
   /^(?:(?=.{1,253}\/)[a-z0-9](?:[-.a-z0-9]*[a-z0-9])?\/)?(?=[^/]{1,63}$)[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?$/;
 const VALUE = /^(?:(?=.{1,63}$)[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?)?$/;
 
-/** The most entries in a list of selectors that ranks nodes. */
+/** The maximum length of a list of selectors for preferred nodes. */
 export const MOST_PREFERENCES = 16;
 
 const EXPECTED = 'expected labels as for "kubectl get -l", such as "app=web" or "tier in (front,edge),!test"';
 
-/**
- * Reads a selector as `kubectl get -l` takes it: `key`, `!key`, `key=value`, `key!=value`, `key in (a,b)` and
- * `key notin (a,b)`, separated by commas. The failure says what was expected.
- */
+/** Parses the syntax of `kubectl get -l`: `key`, `!key`, `key=value`, `key!=value`, `key in (a,b)` and `key notin (a,b)`. */
 export function parseLabelSelector(text: string): Result<LabelSelector, string> {
   const requirements: Requirement[] = [];
   for (const part of requirementTexts(text)) {
@@ -54,7 +51,7 @@ function requirementTexts(text: string): readonly string[] {
   return [...parts, text.slice(from)];
 }
 
-/** For a text of the configuration, which the schema has checked. */
+/** Parses a selector from the configuration, which the schema has already validated. */
 export function checkedSelector(text: string): LabelSelector {
   const selector = parseLabelSelector(text);
   assert(selector.ok, 'the schema checked all selectors');
@@ -85,8 +82,8 @@ export function selects(selector: LabelSelector, labels: Labels): boolean {
 }
 
 /**
- * The selector that a refused text probably means: `app in web`, `app: web`, `app=web tier=front`. Undefined when there is no
- * guess. A guess fits no more labels than the text names.
+ * Suggests a correction for an invalid selector such as `app in web`, `app: web` or `app=web tier=front`; undefined if there is no
+ * safe guess. A suggestion never matches more labels than the text names.
  */
 export function meantSelector(text: string): string | undefined {
   const meant = text
@@ -100,16 +97,16 @@ export function meantSelector(text: string): string | undefined {
         .join(',')})`;
     })
     .replaceAll(/\s*(?:[,;]|&&|\band\b)\s*/gi, ',')
-    // White space between two requirements.
+    // White space between two requirements becomes a comma.
     .replaceAll(/(?<!\b(?:in|notin))\s+(?!(?:in|notin) \()/g, ',');
   const isUnclear = /(?:^|,)(?:in|notin|or)(?:,|$)/.test(meant);
   return meant !== text && !isUnclear && parseLabelSelector(meant).ok ? meant : undefined;
 }
 
-/** `in` or `notin` with its values, in any brackets or none. The key of the next requirement is no value. */
+/** Matches `in` or `notin` and its values, in any brackets or none. Stops before the key of the next requirement. */
 const SET = /\s+(in|notin)\s*[[({]?((?:[\s,;]*[-\w.]+(?![-\w./]|[=!]|\s+(?:not)?in\b))+)\s*[\])}]?/gi;
 
-/** Selectors of which one has to match, for messages: `"rack=7" or "rack=8"`. */
+/** Formats alternative selectors for messages: `"rack=7" or "rack=8"`. */
 export function anyOfText(selectors: readonly string[]): string {
   return selectors.map((text) => `"${text}"`).join(' or ');
 }

@@ -1,2 +1,2 @@
-/** The six bytes of a hardware address, `02:00:00:00:00:01`. */
+/** A MAC address as text: `02:00:00:00:00:01`. */
 export type Mac = string & { readonly __brand: 'Mac' };

@@ -1,4 +1,4 @@
-/** Computes the result for each text once. Remembers at least the last `size` texts, and at most twice as many. */
+/** Caches the results of `compute` for at least the last `size` arguments, and at most twice as many. */
 export function remembered<Result>(
   size: number,
   compute: (text: string) => Result,

@@ -1,4 +1,4 @@
-/** Typed notifications. `Topics` maps the name of each topic to its arguments. */
+/** A typed event emitter. `Topics` maps each topic's name to its listener arguments. */
 export class Notifier<Topics extends Record<string, readonly unknown[]>> {
   readonly #listeners: { [Topic in keyof Topics]?: readonly ((...details: Topics[Topic]) => void)[] } = {};
 
@@ -6,7 +6,7 @@ export class Notifier<Topics extends Record<string, readonly unknown[]>> {
     this.#listeners[topic] = [...(this.#listeners[topic] ?? []), listener];
   }
 
-  /** For a listener that only needs to know that one of the topics occurred. */
+  /** Subscribes one listener to several topics, without their arguments. */
   onAny(topics: readonly (keyof Topics)[], listener: () => void): void {
     for (const topic of topics) this.on(topic, () => listener());
   }
@@ -16,7 +16,7 @@ export class Notifier<Topics extends Record<string, readonly unknown[]>> {
     for (const listener of this.#listeners[topic] ?? []) listener(...details);
   }
 
-  /** `emit()` as a callback. */
+  /** Returns a callback that emits `topic`. */
   emitter<Topic extends keyof Topics>(topic: Topic): (...details: Topics[Topic]) => void {
     return (...details) => this.emit(topic, ...details);
   }

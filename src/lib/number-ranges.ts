@@ -1,7 +1,7 @@
-/** Addresses of one family as numbers, from the first to the last. */
+/** An inclusive range of IP addresses of one family, as numbers. */
 export type NumberRange = { readonly first: bigint; readonly last: bigint };
 
-/** The range that holds the value, in logarithmic time. `ranges` are ascending and do not overlap. */
+/** Finds the range that contains `value` by binary search. `ranges` must be sorted and must not overlap. */
 export function rangeWith<Range extends NumberRange>(
   ranges: readonly Range[],
   value: bigint,

@@ -1,5 +1,5 @@
 /** Kubernetes' default for --service-node-port-range. */
 export const NODE_PORTS = { first: 30_000, last: 32_767 };
 
-/** The ports that a host has for its pods which leave with the address of their Service. Blocks begin at multiples of it. */
+/** The size and alignment of the block of source ports that each host gets for SNAT to an egress IP. */
 export const BLOCK_PORTS = 1_024;

@@ -1,7 +1,7 @@
-/** A seeded source of numbers in [0, 1): the only randomness that a core may use. */
+/** A seeded source of numbers in [0, 1). Pure state machines may use no other randomness. */
 export type Random = () => number;
 
-/** Mulberry32: 32 bits of state, good enough for jitter and shuffles, the same sequence for the same seed everywhere. */
+/** Mulberry32, a deterministic generator with 32 bits of state. Good enough for jitter and shuffles. */
 export function seededRandom(seed: number): Random {
   let state = seed >>> 0;
   return () => {

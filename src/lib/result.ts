@@ -1,4 +1,4 @@
-/** Success or failure as a value, for input that may be wrong: a failure there is normal and throws nothing. */
+/** Success or failure as a value. Used where invalid input is normal and should not throw. */
 export type Result<Value, Failure> =
   | { readonly ok: true; readonly value: Value }
   | { readonly ok: false; readonly error: Failure };

@@ -1,17 +1,17 @@
-/** Long work that can pause at each `yield`, so that the event loop has a turn in between. */
+/** A long computation that can be suspended at each `yield` to let the event loop run. */
 export type Steps<Result> = Generator<void, Result>;
 
-/** So many items take a few milliseconds at most. */
+/** Small enough that a step takes a few milliseconds at most. */
 const IN_STEP = 500;
 
-/** Does all steps of `work` at once, and returns its result. */
+/** Runs all steps of `work` synchronously and returns the result. */
 export function resultOf<Result>(work: Iterator<unknown, Result>): Result {
   let step = work.next();
   while (step.done !== true) step = work.next();
   return step.value;
 }
 
-/** Calls `work` for each item, for some hundred in a step. With fewer items it never pauses. */
+/** Like `forEach()`, but yields after every `ITEMS_PER_STEP` items. */
 export function* eachInSteps<Item>(
   items: Iterable<Item>,
   work: (item: Item, index: number) => void,
@@ -29,7 +29,7 @@ export function* eachInSteps<Item>(
   while (step()) yield;
 }
 
-/** As `map()`, in steps. */
+/** Like `map()`, but yields after every `ITEMS_PER_STEP` items. */
 export function* mapInSteps<Item, Result>(
   items: Iterable<Item>,
   convert: (item: Item, index: number) => Result,

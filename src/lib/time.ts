@@ -1,10 +1,7 @@
-/**
- * A point on the host's monotonic clock that also counts suspension (CLOCK_BOOTTIME), in milliseconds with fractions.
- * Wall-clock time never decides anything in lbd; it only labels output.
- */
+/** A time in ms on CLOCK_BOOTTIME, which is monotonic and includes suspension. lbd's timers never depend on the wall clock. */
 export type Instant = number & { readonly __brand: 'Instant' };
 
-/** Later than every event: the deadline of a machine that has none. */
+/** The deadline that never expires. */
 export const NEVER = Number.POSITIVE_INFINITY as Instant;
 
 export function instant(ms: number): Instant {
@@ -15,10 +12,7 @@ export function after(from: Instant, ms: number): Instant {
   return (from + ms) as Instant;
 }
 
-/**
- * The earliest of up to eight instants; NEVER when there is none. Fixed parameters instead of a rest parameter, because
- * that would allocate an array for each call.
- */
+/** The earliest of up to eight instants, or `NEVER`. A rest parameter would allocate an array on each call. */
 export function earliest(
   first: Instant = NEVER,
   second: Instant = NEVER,
@@ -42,8 +36,8 @@ export function latest(first: Instant, second: Instant): Instant {
   return first > second ? first : second;
 }
 
-/** How long to wait after the `failures`-th failure in a row (from 1): `firstMs`, doubled each time, up to `lastMs`. */
+/** The delay after `failures` consecutive failures: `firstMs` after the first, then doubling up to `maxMs`. */
 export function doublingPauseMs(failures: number, firstMs: number, lastMs: number): number {
-  // The cap keeps the result finite; 2^30 times any pause is above `lastMs` anyway.
+  // Cap the exponent to keep the result finite. 2^30 times any delay exceeds the maximum anyway.
   return Math.min(lastMs, firstMs * 2 ** Math.min(failures - 1, 30));
 }

@@ -1,12 +1,9 @@
 import { after, type Instant, instant } from './time.ts';
 
-/**
- * Allows for rounding errors, which add up on a host that runs for years. Without it, a token could be missing at the
- * instant that readyAt() returned.
- */
+/** Tolerance for rounding errors, which add up over years. Without it, a token could be missing at the time that `readyAt()` returned. */
 const ROUNDING = 1e-4;
 
-/** A token bucket: `perSecond` tokens on average, at most `burst` at once. Mutable, owned by one machine. */
+/** A token bucket rate limiter: `perSecond` tokens on average, and at most `burst` at once. */
 export class TokenBucket {
   readonly #perSecond: number;
   readonly #burst: number;
@@ -19,7 +16,7 @@ export class TokenBucket {
     this.#tokens = burst;
   }
 
-  /** How many whole tokens there are at `now`. */
+  /** Refills the bucket and returns the number of whole tokens. */
   available(now: Instant): number {
     if (this.#filledAt !== undefined && now > this.#filledAt) {
       const earned = ((now - this.#filledAt) * this.#perSecond) / 1000;
@@ -29,14 +26,14 @@ export class TokenBucket {
     return Math.floor(this.#tokens + ROUNDING);
   }
 
-  /** Takes up to `count` tokens; returns how many were there. */
+  /** Takes up to `count` tokens and returns how many it took. */
   take(count: number, now: Instant): number {
     const granted = Math.min(count, this.available(now));
     this.#tokens = Math.max(0, this.#tokens - granted);
     return granted;
   }
 
-  /** Takes `count` tokens, or none when there are fewer. Returns whether it took them. */
+  /** Takes `count` tokens and returns true, or takes none if there are too few. */
   takeAll(count: number, now: Instant): boolean {
     return this.available(now) >= count && this.take(count, now) === count;
   }

@@ -1,15 +1,12 @@
 import { readFileSync } from 'node:fs';
 
-/** Bits of capability sets, from linux/capability.h: those that lbd needs. */
+/** The capabilities that lbd requires, with their bit numbers from linux/capability.h. */
 const NEEDED: readonly (readonly [name: string, bit: bigint])[] = [
   ['CAP_NET_ADMIN', 12n],
   ['CAP_NET_RAW', 13n],
 ];
 
-/**
- * The names of the capabilities that this process needs and does not have; none when /proc does not say. `status` is the
- * text of /proc/self/status (proc(5)).
- */
+/** The required capabilities that this process lacks; empty if unknown. `status` is the text of /proc/self/status (proc(5)). */
 export function missingCapabilities(status: string = readOwnStatus()): readonly string[] {
   const text = /^CapEff:\s*([0-9a-f]{1,16})$/m.exec(status)?.[1];
   if (text === undefined) return [];

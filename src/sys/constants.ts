@@ -1,7 +1,4 @@
-/**
- * Constants of the Linux socket interface under their kernel names, with the values they have on x86-64 and arm64
- * (test/unit/sys/constants.test.ts has the C compiler check each against the system's headers).
- */
+/** Linux socket constants for x86-64 and arm64. test/unit/sys/constants.test.ts checks each against the system's headers. */
 
 // sys/socket.h
 export const AF_UNIX = 1;
@@ -69,7 +66,7 @@ export const IP_TOS = 1;
 export const IP_TTL = 2;
 export const IP_RECVTTL = 12;
 export const IP_TRANSPARENT = 19;
-/** RFC 5082: packets with a lower TTL than this are dropped by the kernel. */
+/** RFC 5082: the kernel drops packets with a lower TTL than this option's value. */
 export const IP_MINTTL = 21;
 export const IPV6_UNICAST_HOPS = 16;
 export const IPV6_MULTICAST_IF = 17;

@@ -2,18 +2,14 @@ import { type Instant, NEVER } from '../lib/time.ts';
 import { bootTimeMs } from './clock.ts';
 import { pollWhileAwake } from './poll-every.ts';
 
-/** setTimeout takes at most 31 bits of milliseconds. For a later instant the timer fires early, and its owner sets it again. */
+/** setTimeout's limit. For a later deadline the timer fires early, and the caller sets it again. */
 const TIMER_MAX_MS = 0x7fff_ffff;
-/**
- * A timer fires up to 1 ms early by its own rounding; without this margin the owner would wake too early and set it again
- * at once.
- */
+/** Node's timers can fire up to 1 ms early. Without this margin, the caller would wake early and have to set the timer again. */
 const TIMER_ROUNDING_MS = 1;
 
 /**
- * Calls `onDue` at an instant of the boot-time clock, after libuv has read the sockets. So datagrams that were queued by then
- * have been handled, up to one batch (native/receive.c) per socket. The call may come too early, when the instant is weeks away or the event loop was
- * busy: the owner checks the clock and sets the timer again.
+ * Calls `onDue` at a CLOCK_BOOTTIME deadline, after libuv has read one batch of queued datagrams from each socket (native/receive.c).
+ * The call can come early if the deadline is weeks away or the event loop was busy, so `onDue` must check the clock.
  */
 export class DeadlineTimer {
   readonly #onDue: (firedAt: Instant) => void;
@@ -22,20 +18,17 @@ export class DeadlineTimer {
   #immediate: NodeJS.Immediate | undefined;
   #isClosed = false;
 
-  /** `firedAt`: the sockets were read after this instant. */
+  /** `onDue` receives `firedAt`, a time after which the sockets have been read. */
   constructor(onDue: (firedAt: Instant) => void) {
     this.#onDue = onDue;
   }
 
-  /** The instant that was last set. */
+  /** The deadline that was last set. */
   get at(): Instant {
     return this.#at;
   }
 
-  /**
-   * Replaces the instant set before; NEVER stops the timer. A call of `onDue` that is already due in this turn of the event
-   * loop still happens.
-   */
+  /** Replaces the deadline; `NEVER` stops the timer. A call of `onDue` that is already due in this event loop turn still happens. */
   set(at: Instant): void {
     if (this.#isClosed || (at === this.#at && this.#timer !== undefined)) return;
     this.#at = at;
@@ -46,10 +39,7 @@ export class DeadlineTimer {
     this.#timer = setTimeout(() => this.#fired(), pause + (pause > 0 ? TIMER_ROUNDING_MS : 0));
   }
 
-  /**
-   * `onDue` is not called any more. Work that still goes on may set the timer after that, which then does nothing: a timer would
-   * keep the process.
-   */
+  /** Stops the timer for good. Later calls of `set()` are ignored, because a timer would keep the process alive. */
   close(): void {
     this.#isClosed = true;
     clearTimeout(this.#timer);

@@ -1,17 +1,16 @@
-/** How long one turn of the event loop works before others have theirs. */
+/** Schedules long computations in separate event loop turns, so that they do not delay heartbeats. */
+
+/** How long a computation runs before it yields to the event loop. */
 const TURN_MS = 10;
-/** A turn in which timers and sockets took this much processor time is full. */
+/** An event loop turn counts as busy if timers and sockets used this much CPU time. */
 const FULL_TURN_MS = 15;
 
-/** Work that waits for a turn of its own, the next first. */
+/** Jobs that wait for their own event loop turn, in FIFO order. */
 const waiting: (() => void)[] = [];
-/** The processor time of the thread when the next work began to wait. Undefined when it has let a turn pass already. */
+/** The thread's CPU time when the next job began to wait; undefined once the job has skipped a busy turn. */
 let waitsFromMs: number | undefined;
 
-/**
- * Calls `work` in a turn of the event loop that has no other long work, soon: several pieces in one turn would delay heartbeats by
- * their sum.
- */
+/** Calls `work` soon, in an event loop turn without other long jobs. Several jobs in one turn would add up and delay heartbeats. */
 export function inOwnTurn(work: () => void): void {
   if (waiting.push(work) > 1) return;
   waitsFromMs = threadMs();
@@ -19,7 +18,7 @@ export function inOwnTurn(work: () => void): void {
 }
 
 function takeNext(): void {
-  // Let one full turn pass, but no more: the work must not starve.
+  // Skip at most one busy turn, so that the job does not starve.
   if (waitsFromMs !== undefined && threadMs() - waitsFromMs > FULL_TURN_MS) {
     waitsFromMs = undefined;
     setImmediate(takeNext);
@@ -36,15 +35,12 @@ function threadMs(): number {
   return (user + system) / 1_000;
 }
 
-/** Resolves in a turn of the event loop that has no other long work. */
+/** Resolves in an event loop turn that has no other long job. */
 export function ownTurn(): Promise<void> {
   return new Promise((resolve) => inOwnTurn(resolve));
 }
 
-/**
- * Does all steps of `work`, soon, in as many turns of the event loop as they take, so that heartbeats and renewals are never late.
- * `onTurn` is told how long each turn took. Resolves with what `work` returns, and rejects with what it throws.
- */
+/** Runs the steps of `work` in time slices and resolves with its result. `onSlice` receives the duration of each slice. */
 export function inTurns<Result>(
   work: Iterator<unknown, Result>,
   onTurn?: (tookMs: number) => void,

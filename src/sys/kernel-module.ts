@@ -5,19 +5,19 @@ import { join } from 'node:path';
 /** `present`: loaded or built in. `loadable`: the kernel loads it on demand. */
 export type ModuleState = 'present' | 'loadable' | 'missing';
 
-/** Whether the running kernel has the module. `root` is another root directory. */
+/** Whether the running kernel has the module. `root` overrides the root directory. */
 export function moduleState(name: string, root = '/'): ModuleState {
-  // A built-in module has a directory there, too, if it has parameters or a version.
+  // /sys/module also lists built-in modules if they have parameters or a version.
   if (exists(join(root, 'sys/module', name))) return 'present';
   const directory = join(root, 'lib/modules', release());
-  // kernel/drivers/net/dummy.ko.xz: kernel/…
+  // Matches lines such as `kernel/drivers/net/dummy.ko.xz: kernel/…`.
   const file = new RegExp(`^\\S*/${name}\\.ko(\\.\\w+)?(:|$)`, 'm');
   if (file.test(readOrNothing(join(directory, 'modules.builtin')))) return 'present';
   const isThere = file.test(readOrNothing(join(directory, 'modules.dep')));
   return isThere && !isBarred(name, root) ? 'loadable' : 'missing';
 }
 
-/** Whether a line in modprobe.d(5) prevents the kernel from loading the module. Hardening guides recommend such lines. */
+/** Whether modprobe.d(5) prevents the kernel from loading the module, as hardening guides recommend. */
 function isBarred(name: string, root: string): boolean {
   const line = new RegExp(
     `^\\s*(blacklist\\s+${name}|install\\s+${name}\\s+(/usr)?/bin/(false|true))\\s*$`,

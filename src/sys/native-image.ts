@@ -13,32 +13,29 @@ import {
 import { join } from 'node:path';
 import { errorText, LbdError } from '../lib/errors.ts';
 
-/** The oldest glibc that has all symbols of the addon. Packages demand it, and a test compares it with the addon. */
+/** The oldest glibc with all symbols that the addon uses. The packages depend on this version, and a test checks it. */
 export const OLDEST_GLIBC = '2.34';
 
 /** The shared object from the executable's assets, and how to load it. */
 export type AddonImage<Addon> = {
   readonly image: Uint8Array;
-  /** Hex, from an asset of its own. */
+  /** The image's expected hash in hex, from a separate asset. */
   readonly sha256: string;
-  /** Tried in this order. */
+  /** Directories to extract the image to, tried in order. */
   readonly directories: readonly string[];
   readonly load: (path: string) => Addon;
 };
 
-/**
- * Directories where the addon may be written while it is loaded, in order of preference: $LBD_NATIVE_DIR, the unit's
- * runtime directory from systemd, the usual places, and memory last.
- */
+/** The directories to which the addon may be extracted for loading, in order of preference. */
 export function extractionDirectories(environment: Readonly<Record<string, string | undefined>>): string[] {
   const candidates = [
     environment['LBD_NATIVE_DIR'],
-    // systemd gives a colon-separated list when the unit has several.
+    // systemd sets a colon-separated list if the unit has several runtime directories.
     environment['RUNTIME_DIRECTORY']?.split(':')[0],
     '/run/lbd',
     environment['STATE_DIRECTORY']?.split(':')[0],
     '/var/lib/lbd',
-    // For root, where /tmp and /dev/shm are mounted noexec: root does not use the directories of user lbd.
+    // A fallback for root when /tmp and /dev/shm are mounted noexec, because root does not trust the directories of user lbd.
     '/var/lib',
     environment['TMPDIR'],
     '/tmp',
@@ -49,10 +46,9 @@ export function extractionDirectories(environment: Readonly<Record<string, strin
 }
 
 /**
- * Loads a shared object that exists only in memory. dlopen(3) needs a file, so this function writes it to a private
- * directory, verifies, loads and removes it. If a directory does not work (read-only, full, absent, mounted noexec), it
- * tries the next one. Throws LbdError `native.corrupt` when the image has the wrong hash, `native.old-host` when the host's
- * glibc is too old, and `native.not-loadable` with the reason for each directory when none works.
+ * Loads a shared object from memory. dlopen(3) needs a file, so this writes the image to the first usable directory, then verifies,
+ * loads and removes it. Throws LbdError `native.corrupt` for a wrong hash, `native.old-host` if glibc is too old, and
+ * `native.not-loadable` if every directory is read-only, full, absent or mounted noexec.
  */
 export function loadFromImage<Addon>(options: AddonImage<Addon>): Addon {
   const actual = sha256(options.image);
@@ -81,7 +77,7 @@ export function loadFromImage<Addon>(options: AddonImage<Addon>): Addon {
 
 function loadIn<Addon>(parent: string, options: AddonImage<Addon>): Addon {
   requireTrusted(parent);
-  // mkdtemp(3) creates it with mode 0700, so no other user can replace the file in it.
+  // mkdtemp(3) uses mode 0700, so no other user can replace the file in the directory.
   const directory = mkdtempSync(join(parent, 'lbd-native-'));
   let descriptor: number | undefined;
   try {
@@ -89,7 +85,7 @@ function loadIn<Addon>(parent: string, options: AddonImage<Addon>): Addon {
     writeFileSync(file, options.image, { mode: 0o500, flag: 'wx' });
     descriptor = openSync(file, constants.O_RDONLY | constants.O_NOFOLLOW);
     verify(descriptor, options.sha256);
-    // Load through the descriptor: this is the file that was verified, even if its path now leads to another one.
+    // Load through the descriptor, which refers to the verified file even if the path has been replaced since.
     return options.load(`/proc/self/fd/${descriptor}`);
   } finally {
     if (descriptor !== undefined) closeSync(descriptor);
@@ -97,13 +93,10 @@ function loadIn<Addon>(parent: string, options: AddonImage<Addon>): Addon {
   }
 }
 
-/** The owner that root's files seem to have in a user namespace that does not map root (user_namespaces(7)). */
+/** The apparent owner of root's files in a user namespace that does not map root (user_namespaces(7)). */
 const OVERFLOW_UID = 65_534;
 
-/**
- * Throws when another user could replace files in the directory. Otherwise user lbd could make root write and delete
- * elsewhere.
- */
+/** Throws if another user could replace files in the directory. Otherwise user lbd could trick root into writing or deleting elsewhere. */
 function requireTrusted(directory: string): void {
   const { uid, mode } = statSync(directory);
   const trusted = [0, process.geteuid?.(), OVERFLOW_UID];
@@ -111,7 +104,7 @@ function requireTrusted(directory: string): void {
   if ((mode & 0o1002) === 0o0002) throw new Error('it is world-writable and has no sticky bit');
 }
 
-/** Throws unless the open file belongs to this user, nobody else can write to it, and its content is as expected. */
+/** Throws unless the open file belongs to this user, is not writable by others, and has the expected hash. */
 function verify(descriptor: number, expected: string): void {
   const status = fstatSync(descriptor);
   const user = process.geteuid?.();

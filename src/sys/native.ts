@@ -5,24 +5,21 @@ import { assert } from '../lib/assert.ts';
 import { errorText, LbdError } from '../lib/errors.ts';
 import { extractionDirectories, loadFromImage } from './native-image.ts';
 
-/** A socket of the addon. Opaque: only the addon's functions take it. */
+/** An opaque handle for a socket of the addon. */
 export type SocketHandle = { readonly __handle: 'lbd_sys socket' };
 
-/** A running pulse (`src/sys/sockets/pulse.ts`). Opaque, too. */
+/** An opaque handle for the native heartbeat sender (`sockets/pulse.ts`). */
 export type PulseHandle = { readonly __handle: 'lbd_sys pulse' };
 
-/** Running BFD sessions (`src/bgp/io/bfd-thread.ts`). Opaque, too. */
+/** An opaque handle for the native BFD thread (`src/bgp/io/bfd-thread.ts`). */
 export type BfdHandle = { readonly __handle: 'lbd_sys bfd' };
 
-/** First argument of the event function given to `startPolling` (enum event_kind in native/receive.c). */
+/** The first argument of `startPolling()`'s `onEvent` callback (enum event_kind in native/receive.c). */
 export const EVENT_DATAGRAMS = 0;
 export const EVENT_ERROR = 1;
 export const EVENT_WRITABLE = 2;
 
-/**
- * What the addon exports (native/module.c). All calls are synchronous and never block. A failed system call throws a
- * `SystemError`, an argument of a wrong type a TypeError.
- */
+/** The addon's exports (native/module.c). No call blocks. A failed system call throws a `SystemError`, and a bad argument a TypeError. */
 export type NativeAddon = {
   openSocket(domain: number, type: number, protocol: number): SocketHandle;
   close(handle: SocketHandle): void;
@@ -92,9 +89,9 @@ export type NativeAddon = {
   ): void;
   takeBfdNews(handle: BfdHandle): Uint8Array;
   stopBfd(handle: BfdHandle): void;
-  /** Locks one byte of the file. 1: this process has the lock now. 0: another process has it. */
+  /** Locks one byte of the file. Returns 1 on success, or 0 if another process holds the lock. */
   lockByte(fd: number, offset: number): number;
-  /** The pid of the other process that has the lock, 0 when that is in another PID namespace; -1 when none has it. */
+  /** Returns the pid of the process that holds the lock; 0 if it is in another PID namespace, and -1 if no other process holds it. */
   lockHolder(fd: number, offset: number): number;
   setAcl(path: string, acl: Uint8Array): void;
   bootTimeMs(): number;
@@ -144,13 +141,12 @@ const FUNCTION_NAMES: readonly (keyof NativeAddon)[] = [
 export const ADDON_ASSET = 'lbd_sys.node';
 export const ADDON_HASH_ASSET = 'lbd_sys.sha256';
 
-// A process never unloads a shared object, so this variable is global to the process.
+// The addon is global to the process, because a shared object is never unloaded.
 let loaded: NativeAddon | undefined;
 
 /**
- * Returns the addon and loads it on first use. The single executable loads it from its asset; otherwise it comes from
- * `path`, by default build/native/lbd_sys.node of the source tree. Later calls return the same addon. Throws LbdError
- * `native.not-built`, `native.not-loadable`, `native.old-host` or `native.corrupt`.
+ * Loads the addon on first use, from the single executable's asset or else from `path` (default: build/native/lbd_sys.node). Throws
+ * LbdError `native.not-built`, `native.not-loadable`, `native.old-host` or `native.corrupt`.
  */
 export function loadNative(path?: string): NativeAddon {
   loaded ??= load(path);
@@ -182,7 +178,7 @@ function load(path: string | undefined): NativeAddon {
   }
 }
 
-/** dlopen(3) with every symbol bound at once: a missing symbol fails here and not during a failover. */
+/** Binds all symbols at load time, so that a missing symbol fails here and not during a failover. */
 function openAddon(file: string): NativeAddon {
   const module: { exports: unknown } = { exports: {} };
   process.dlopen(module, file, os.constants.dlopen.RTLD_NOW);

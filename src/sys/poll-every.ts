@@ -1,26 +1,22 @@
 type Poll = { readonly everyS: number; readonly callback: () => void };
 
 const PERIOD_MS = 1_000;
-/** A wake-up for another reason does the polls that are due within this time. */
+/** When the process wakes for another reason, it also runs the polls that are due within this time. */
 const EARLY_MS = 100;
-/**
- * The polls' own timer fires this much later than their period. Another timer with the same period then fires first, and the
- * polls run in its wake-up.
- */
+/** Added to the poll timer's period, so that another timer with the same period fires first and the polls share its wake-up. */
 const LATE_MS = 10;
-/** Replaces `LATE_MS` after a poll in another timer's wake-up. That timer may have a longer period: routine probes have 1,055 ms. */
+/** Replaces `SLACK_MS` after the polls have shared another timer's wake-up. Its period may be longer: routine probes use 1,055 ms. */
 const LATER_MS = 70;
 
-/** Shared by the whole process, so that all entries use one timer. */
+/** Global to the process, so that all polls share one timer. */
 const polls = new Set<Poll>();
 let timer: NodeJS.Timeout | undefined;
 let rounds = 0;
 let polledAtMs = 0;
 
 /**
- * Calls `callback` about every `everyS` seconds until the returned function is called. Use it where exact times do not matter:
- * on an idle host a wake-up costs more than most of these calls, so they share one timer, and other wake-ups where they can.
- * The timer does not keep the process alive.
+ * Calls `callback` about every `intervalS` seconds, until the returned function is called. On an idle host a wake-up costs more than
+ * most callbacks, so all polls share one imprecise timer, which does not keep the process alive.
  */
 export function pollEvery(everyS: number, callback: () => void): () => void {
   const entry = { everyS, callback };
@@ -34,7 +30,7 @@ export function pollEvery(everyS: number, callback: () => void): () => void {
   };
 }
 
-/** Call it when JavaScript runs anyway: does the polls that are due soon, which saves a wake-up. */
+/** Runs the polls that are almost due, which saves a wake-up. Call it when JavaScript is running anyway. */
 export function pollWhileAwake(): void {
   if (timer !== undefined && performance.now() - polledAtMs >= PERIOD_MS - EARLY_MS) poll(LATER_MS);
 }

@@ -6,27 +6,26 @@ import { RawSocket } from './sockets/socket.ts';
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
-/** Messages kept while the service manager does not read. Overflow: the oldest is dropped, because the newest matters most. */
+/** The queue limit for when systemd does not read. On overflow the oldest message is dropped, because the newest matters most. */
 const PENDING_MESSAGES_MAX = 32;
 
 /**
- * Tells systemd how the service is doing, as sd_notify(3) does: a datagram to $NOTIFY_SOCKET. Without that variable every
- * method does nothing. No method throws after construction: the service must go on without its service manager, so failures
- * go to `onError`.
+ * Sends sd_notify(3) datagrams to $NOTIFY_SOCKET, or does nothing if that variable is unset. Methods report failures to `onError` and
+ * never throw, because lbd must keep running without its service manager.
  */
 export class ServiceNotifier {
   readonly #socket: RawSocket | undefined;
   readonly #onError: (error: unknown) => void;
   #pending: Uint8Array[] = [];
 
-  /** Throws LbdError `notify.unreachable` when $NOTIFY_SOCKET is set and cannot be connected to. */
+  /** Throws LbdError `notify.unreachable` if $NOTIFY_SOCKET is set but connecting to it fails. */
   constructor(environment: Environment, onError: (error: unknown) => void) {
     this.#onError = onError;
     const path = environment['NOTIFY_SOCKET'];
     this.#socket = path === undefined || path === '' ? undefined : openNotifySocket(path);
   }
 
-  /** Start-up is done; units ordered after this one may start. */
+  /** Reports that startup is complete, so that units ordered after lbd may start. */
   ready(): void {
     this.#notify('READY=1');
   }
@@ -40,20 +39,20 @@ export class ServiceNotifier {
     this.#notify('STOPPING=1');
   }
 
-  /** Type=notify-reload: tells systemd that lbd is reading its configuration again. Call `ready()` when that is done. */
+  /** Reports that lbd is reloading its configuration (Type=notify-reload). Call `ready()` afterwards. */
   reloading(): void {
     // hrtime is CLOCK_MONOTONIC, the clock systemd compares MONOTONIC_USEC with.
     this.#notify(`RELOADING=1\nMONOTONIC_USEC=${process.hrtime.bigint() / 1000n}`);
   }
 
-  /** Tells systemd's watchdog that lbd is alive. Call it every `watchdogIntervalMs()`. */
+  /** Resets systemd's watchdog. Call it every `watchdogIntervalMs()`. */
   watchdog(): void {
     this.#notify('WATCHDOG=1');
   }
 
   /**
-   * Gives the service manager a copy of `fd` to keep for the next start (sd_pid_notify_with_fds(3)). `name` has letters,
-   * digits and `-`. Returns whether the message was sent; it is never queued.
+   * Puts a copy of `fd` in systemd's file descriptor store for the next start. `name` may have letters, digits and `-`. Returns
+   * whether the message was sent; it is never queued.
    */
   keepDescriptor(name: string, fd: number): boolean {
     if (this.#socket === undefined || this.#pending.length > 0) return false;
@@ -64,7 +63,7 @@ export class ServiceNotifier {
     return outcome === 'sent';
   }
 
-  /** Tells the service manager to close the descriptors that it keeps under this name. */
+  /** Removes the descriptors with this name from systemd's file descriptor store. */
   dropDescriptor(name: string): void {
     this.#notify(`FDSTOREREMOVE=1\nFDNAME=${name}`);
   }
@@ -115,7 +114,7 @@ function openNotifySocket(path: string): RawSocket {
   }
   const socket = new RawSocket(AF_UNIX, SOCK_DGRAM);
   try {
-    // Connected, so that "writable" means that systemd's queue has room, not only our own buffer.
+    // Connect the socket, so that "writable" means that systemd's queue has room, and not only our send buffer.
     socket.connect(address);
     return socket;
   } catch (cause) {
@@ -126,14 +125,13 @@ function openNotifySocket(path: string): RawSocket {
   }
 }
 
-/** The first descriptor that a service manager hands over (sd_listen_fds(3)). */
+/** The first descriptor number that systemd passes (sd_listen_fds(3)). */
 const FIRST_DESCRIPTOR = 3;
 const DESCRIPTORS_MAX = 1_024;
 
 /**
- * Takes over the descriptors that this process was started with, by name. Child processes do not inherit them, and their
- * variables are removed from `environment`. Where several have the same name, the last one is returned and `close` is
- * called for the others.
+ * Returns the descriptors that systemd passed to this process, by name. Marks them close-on-exec and removes the LISTEN_* variables
+ * from `environment`. Of several descriptors with one name, returns the last and calls `close` for the others.
  */
 export function takeDescriptors(
   environment: Record<string, string | undefined>,
@@ -158,10 +156,7 @@ export function takeDescriptors(
   return found;
 }
 
-/**
- * How often `watchdog()` is due, in ms: half of $WATCHDOG_USEC, as sd_watchdog_enabled(3) recommends. Undefined when
- * the service manager does not ask for it, or asks another process ($WATCHDOG_PID).
- */
+/** Half of $WATCHDOG_USEC, as sd_watchdog_enabled(3) recommends; undefined if the watchdog is off or watches another process. */
 export function watchdogIntervalMs(environment: Environment, pid: number = process.pid): number | undefined {
   const timeoutUs = Number(environment['WATCHDOG_USEC']);
   const watchedPid = environment['WATCHDOG_PID'];

@@ -6,16 +6,13 @@ import { errorText, LbdError } from '../lib/errors.ts';
 export type InterfaceSysctl = {
   readonly family: 'ipv4' | 'ipv6';
   readonly interface: string;
-  /** `arp_ignore`, `arp_announce`, ... */
+  /** The sysctl's file name, such as `arp_ignore`. */
   readonly key: string;
 };
 
 const PROC_SYS = '/proc/sys';
 
-/**
- * The file of a sysctl. Uses the path, not the dotted name: in that, the dot of an interface such as `eth0.100` would be a
- * separator.
- */
+/** The sysctl's file. A dotted sysctl name would not work, because an interface name such as `eth0.100` can contain a dot. */
 export function sysctlPath(sysctl: InterfaceSysctl, root: string = PROC_SYS): string {
   for (const part of [sysctl.interface, sysctl.key]) {
     if (part === '' || part === '.' || part === '..' || part.includes('/') || part.includes('\0')) {
@@ -28,7 +25,7 @@ export function sysctlPath(sysctl: InterfaceSysctl, root: string = PROC_SYS): st
   return join(root, 'net', sysctl.family, 'conf', sysctl.interface, sysctl.key);
 }
 
-/** The value without its line end. Throws LbdError `sysctl.absent` (no such interface or key) or `sysctl.unreadable`. */
+/** Returns the trimmed value. Throws LbdError `sysctl.absent` (no such interface or key) or `sysctl.unreadable`. */
 export function readSysctl(sysctl: InterfaceSysctl, root?: string): string {
   const path = sysctlPath(sysctl, root);
   try {
@@ -38,30 +35,27 @@ export function readSysctl(sysctl: InterfaceSysctl, root?: string): string {
   }
 }
 
-/** As `readSysctl`, for values that are integers, as most are. Throws also LbdError `sysctl.not-a-number`. */
+/** Like `readSysctl()`, for an integer. Also throws LbdError `sysctl.not-a-number`. */
 export function readSysctlNumber(sysctl: InterfaceSysctl, root?: string): number {
   const text = readSysctl(sysctl, root);
   if (/^-?\d+$/.test(text)) return Number(text);
   throw new LbdError('sysctl.not-a-number', `${sysctlPath(sysctl, root)}: expected a number, got "${text}"`);
 }
 
-/** Whether the kernel refuses IPv6 addresses on the interface, or will once it exists. Never throws. */
+/** Whether IPv6 is disabled on the interface, or will be once the interface exists. Never throws. */
 export function isIpv6Disabled(name: string, root: string = PROC_SYS): boolean {
   for (const each of [name, 'default']) {
     try {
       return readSysctl({ family: 'ipv6', interface: each, key: 'disable_ipv6' }, root) !== '0';
     } catch {
-      // There is no such interface.
+      // The interface does not exist, so try the default.
     }
   }
-  // The kernel was booted with ipv6.disable=1, unless all sysctls are hidden.
+  // No IPv6 sysctls: the kernel was booted with ipv6.disable=1, unless all sysctls are hidden.
   return existsSync(join(root, 'net', 'ipv4'));
 }
 
-/**
- * Throws LbdError `sysctl.absent`, `sysctl.forbidden` (no privilege, or /proc/sys read-only as in a container) or
- * `sysctl.unwritable`.
- */
+/** Throws LbdError `sysctl.absent`, `sysctl.forbidden` (no permission, or read-only /proc/sys) or `sysctl.unwritable`. */
 export function writeSysctl(sysctl: InterfaceSysctl, value: string | number, root?: string): void {
   const path = sysctlPath(sysctl, root);
   try {

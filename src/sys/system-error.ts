@@ -1,19 +1,15 @@
-/**
- * The error that the native addon throws for a failed system call: `bind(AF_NETLINK, groups=0x11): EPERM: Operation not
- * permitted`.
- */
+/** What the addon throws for a failed system call, such as `bind(AF_NETLINK, groups=0x11): EPERM: Operation not permitted`. */
 export type SystemError = Error & {
-  /** The errno's name: `EPERM`. */
+  /** The errno's name, such as `EPERM`. */
   readonly code: string;
   /** Negative, as in Node's own errors. */
   readonly errno: number;
-  /** `bind`. */
   readonly syscall: string;
   /** The arguments of the call as text: `AF_NETLINK, groups=0x11`. */
   readonly args: string;
 };
 
-/** Whether `thrown` is a failed system call of the addon. With `code`, only that errno counts. */
+/** Whether `thrown` is a failed system call of the addon, optionally with the errno `code`. */
 export function isSystemError(thrown: unknown, code?: string): thrown is SystemError {
   return (
     thrown instanceof Error &&

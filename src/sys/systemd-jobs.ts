@@ -2,23 +2,22 @@ import { execFileSync } from 'node:child_process';
 import { errorText } from '../lib/errors.ts';
 
 /**
- * systemd answers within about 10 ms, or a second on a busy host. The timeout is longer because without an answer, lbd
- * would give up its addresses at a planned restart. It is finite so that a service manager that does not answer cannot
- * block a stop.
+ * systemd replies within about 10 ms, or 1 s on a busy host. The timeout is generous, because without a reply lbd would release its
+ * VIPs during a planned restart. It is finite so that a hung systemd cannot block a stop.
  */
 const ANSWER_TIMEOUT_MS = 5_000;
 /**
- * Under a unit without `KillMode=mixed`, such as that of an older package during a downgrade, systemd sends SIGTERM to each process
- * of the cgroup until it finds no new one (cg_kill() in src/basic/cgroup-util.c). That can hit systemctl as well.
+ * Without `KillMode=mixed`, as in an older package's unit during a downgrade, systemd sends SIGTERM to every new process in the
+ * cgroup (cg_kill() in src/basic/cgroup-util.c). That can kill systemctl too, so retry.
  */
 const ATTEMPTS = 5;
 
-/** What systemd is about to do with a unit: the types of its queued jobs (systemd's src/core/job.c), or why that is unknown. */
+/** The types of a unit's queued systemd jobs (src/core/job.c), such as `restart`, or why they are unknown. */
 export type QueuedJobs =
   | { readonly kind: 'known'; readonly types: readonly string[] }
   | { readonly kind: 'unknown'; readonly reason: string };
 
-/** Asks systemctl, which any user may, over the D-Bus system bus. Never throws. */
+/** Runs `systemctl list-jobs`, which needs the D-Bus system bus but no privileges. Never throws. */
 export function queuedJobs(unit: string, attempts = ATTEMPTS): QueuedJobs {
   try {
     const listing = execFileSync(
@@ -39,7 +38,7 @@ export function queuedJobs(unit: string, attempts = ATTEMPTS): QueuedJobs {
   }
 }
 
-/** The job types of a unit in the lines of `systemctl list-jobs`: number, unit, type, state. */
+/** Extracts a unit's job types from `systemctl list-jobs`, whose columns are number, unit, type and state. */
 export function parseJobs(listing: string, unit: string): readonly string[] {
   return listing.split('\n').flatMap((line) => {
     const [number, name, type] = line.trim().split(/\s+/);

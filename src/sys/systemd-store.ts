@@ -2,12 +2,12 @@ import { execFile } from 'node:child_process';
 
 const TIMEOUT_MS = 5_000;
 
-/** The file descriptor store of a unit. */
+/** How full a systemd unit's file descriptor store is. */
 export type StoreUsage = { readonly count: number; readonly max: number };
 
 /**
- * Asks systemctl for the store of the unit. systemd handles notifications before D-Bus requests, so the count includes everything that was
- * sent before. Undefined without an answer, and when the unit does not run this process. Never rejects.
+ * Queries systemctl. systemd handles notifications before D-Bus requests, so the count includes all descriptors sent earlier.
+ * Resolves with undefined if the query fails or this process is not the unit's main process.
  */
 export function askStoreUsage(unit: string): Promise<StoreUsage | undefined> {
   const args = ['show', '--property=MainPID,NFileDescriptorStore,FileDescriptorStoreMax', unit];
@@ -15,7 +15,7 @@ export function askStoreUsage(unit: string): Promise<StoreUsage | undefined> {
     execFile('systemctl', args, { timeout: TIMEOUT_MS, killSignal: 'SIGKILL' }, (error, stdout) =>
       resolve(error === null ? parseStoreUsage(stdout, process.pid) : undefined),
     );
-    // Some failures to start a process, such as ENOMEM, are thrown.
+    // execFile() throws some spawn failures, such as ENOMEM, instead of passing them to the callback.
   }).catch(() => undefined);
 }
 

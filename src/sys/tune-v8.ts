@@ -1,8 +1,8 @@
 import { setFlagsFromString } from 'node:v8';
 
 /**
- * Lets the daemon's old generation grow only by half at a time. That saves 15 MB with 1,000 Services, and takes no more CPU time.
- * Call it when the modules are loaded: after a change of flags, V8 refuses the code caches of lbd and of Node.
+ * Limits each growth of V8's old generation to 50 %, which saves 15 MB with 1,000 Services and costs no CPU time. Call it after all
+ * modules are loaded, because V8 rejects the code caches once a flag has changed.
  */
 export function tuneV8(): void {
   setFlagsFromString('--heap-growing-percent=50');

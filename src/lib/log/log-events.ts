@@ -1,9 +1,9 @@
 /**
- * Every event that lbd logs. The names and their fields are an interface: programs look for them, so they stay.
+ * Every event that lbd logs. Event names and fields are a stable interface. docs/reference/log-events.md is generated from this table.
  *
- * `text` is the event in one sentence (`log-sentence.ts`): `{field}` is a field of the log line, and a part in brackets is
- * there only when the line has all fields in it. `{field:VIP}` and `{field:entry:entries}` are counts with their nouns.
- * `remedy` is what an operator does about it. It is Markdown for docs/reference/log-events.md, which is generated from this table.
+ * `text` is a sentence template (`log-sentence.ts`). `{field}` inserts a field of the log line, and a part in brackets is omitted
+ * unless the line has all of its fields. `{field:VIP}` and `{field:entry:entries}` are counts with nouns. `remedy` is advice in
+ * Markdown.
  */
 
 import { MOVE_REASONS } from '../text/move-reasons.ts';
@@ -11,15 +11,15 @@ import { MOVE_REASONS } from '../text/move-reasons.ts';
 export type LogLevel = 'error' | 'warn' | 'info' | 'debug';
 
 export type LogEvent = {
-  /** Where an event has two, the quieter one is for what a member of the cluster does on purpose. */
+  /** `warn or info`: info if a cluster member caused the event on purpose, such as by a restart. */
   readonly level: LogLevel | 'warn or info';
   readonly text: string;
-  /** The text for each value of fields that have only a few. That of the empty value is for lines without the field. */
+  /** Display texts for the values of enumerated fields. The key `''` applies to lines without the field. */
   readonly words?: Readonly<Record<string, Readonly<Record<string, string>>>>;
   readonly remedy?: string;
-  /** The warnings that this event ends (`repeats.ts`). `X.recovered` ends `X.failed` without this. */
+  /** The warnings that this event resolves (see `repeats.ts`). `X.recovered` resolves `X.failed` implicitly. */
   readonly ends?: readonly string[];
-  /** A pause of this host can cause it. Then the line has the field `pausedMs`. */
+  /** A stall of this host can cause the event. After a stall, the log line gets the field `pausedMs`. */
   readonly mayFollowPause?: true;
 };
 
@@ -31,7 +31,7 @@ const FILE_LIMIT = 'check the open file limit (`LimitNOFILE`)';
 const FIND_MACHINE = 'find the machine with that MAC address and remove the IP from it';
 const STATE_DISK = 'check free space and permissions in `/var/lib/lbd`';
 const STATE_IGNORED = 'none: lbd recreates the file';
-/** The hosts that keep the addresses which the returned host had before. */
+/** A template suffix that names the hosts that keep the VIPs which a returning host used to own. */
 const STAYING = '[; {address} stays on {owners}][; {addresses} VIPs stay on {owners}]';
 const SEE_HOST =
   'run `systemctl status lbd` on that host; if gossip is rejected, compare `lbctl keys list` on both hosts';

@@ -1,22 +1,19 @@
 import type { LogSubjects } from './log-subjects.ts';
 
-/**
- * Joins log lines that differ only in the address into one event for people, with the addresses, Services and hosts of all of
- * them: a host that takes over a thousand addresses logs a thousand such lines.
- */
+/** Merges log lines that differ only in the VIP into one event for display. A failover of 1,000 VIPs logs 1,000 such lines. */
 
-/** Lines within this time of the first can be one event. */
+/** Only lines within this time of a group's first line can join the group. */
 const TOGETHER_MS = 1_000;
-/** An event gets at most this many addresses, so that looking through them stays cheap. */
+/** Limits the addresses in a group, so that searching them stays cheap. */
 export const GROUP_MAX = 100;
-/** Stands for the address in a pattern. No sentence has it: `sentenceOf()` removes control characters. */
+/** The placeholder for the address in a pattern. It cannot occur in a sentence, because `sentenceOf()` removes control characters. */
 const SLOT = '\0';
 
 export type EventGroup<Severity extends string = string> = {
   readonly event: string;
   readonly severity: Severity;
   readonly atMs: number;
-  /** The sentence, with `SLOT` in place of the address where it can become one with others. */
+  /** The event's sentence. If it has exactly one address, `ADDRESS_SLOT` replaces the address. */
   readonly pattern: string;
   readonly subjects: { addresses?: string[]; services?: string[]; members?: string[] };
 };
@@ -37,7 +34,7 @@ export function newGroup<Severity extends string>(
   return { event, severity, atMs, pattern, subjects };
 }
 
-/** Adds the subjects of `next` to `group` and returns true, if both are one event. */
+/** Merges `next` into `group` and returns true if they differ only in the address. */
 export function joins(group: EventGroup, next: EventGroup): boolean {
   const { addresses } = group.subjects;
   const ip = next.subjects.addresses?.[0];
@@ -62,7 +59,7 @@ function addNames({ subjects }: EventGroup, next: EventGroup, key: 'services' | 
   if (names.length > 0) subjects[key] = names;
 }
 
-/** The sentence, about the first address that is among `wanted`, and how many others there are. */
+/** Formats a group as the sentence for one address, preferably from `preferred`, plus a count of the other addresses. */
 export function textOf(
   { pattern, subjects: { addresses = [] } }: EventGroup,
   wanted: readonly string[] = [],

@@ -3,19 +3,19 @@ import { type EventName, LOG_EVENTS, type LogEvent } from './log-events.ts';
 
 type Fields = Readonly<Record<string, unknown>>;
 
-/** A piece of a sentence: text, or the first of these fields that the line has. */
+/** A piece of a sentence template: literal text, or a list of field names, of which the first present field is inserted. */
 type Piece = string | readonly string[];
 type Part = { readonly pieces: readonly Piece[]; readonly isOptional: boolean };
 
-/** A list longer than this ends with the count of the rest. */
+/** A longer list is truncated and ends with "and N more". */
 const LISTED_MAX = 10;
-/** Longer values are cut: a sentence is for reading, and the log line has all of it. */
+/** Longer values are truncated in the sentence. The log line's field has the full value. */
 const VALUE_MAX = 500;
 
 const NO_WORDS: NonNullable<LogEvent['words']> = {};
 const compiled = new Map<string, readonly Part[]>();
 
-/** The event as one sentence, from the fields of its log line. An unknown event, of another version of lbd, is its name. */
+/** Formats an event as one sentence from its log fields. For an unknown event, from another lbd version, returns the event name. */
 export function sentenceOf(event: string, fields: Fields): string {
   if (!isEventName(event)) return event;
   const { text, words = NO_WORDS }: LogEvent = LOG_EVENTS[event];
@@ -27,7 +27,7 @@ export function sentenceOf(event: string, fields: Fields): string {
   return parts.reduce((sentence, part) => sentence + partText(part, fields, words), '') + remarksOf(fields);
 }
 
-/** What the fields say that the logger adds to lines of any event. */
+/** A suffix for the fields that the logger may add to any event: the repeat count and the duration of a stall. */
 function remarksOf({ repeats, repeatsWithinMs, pausedMs }: Fields): string {
   const cause =
     typeof pausedMs === 'number' ? `; possible cause: this host was paused for ${pausedMs} ms` : '';
@@ -64,7 +64,7 @@ function partText(
   return isComplete || !isOptional ? text : '';
 }
 
-/** The first of these fields that the line has, or an empty text. */
+/** Formats the first of the named fields that the log line has; empty if it has none. */
 function firstValue(names: readonly string[], fields: Fields, words: NonNullable<LogEvent['words']>): string {
   for (const written of names) {
     const [name = '', one, many] = written.split(':');
@@ -76,7 +76,7 @@ function firstValue(names: readonly string[], fields: Fields, words: NonNullable
   return '';
 }
 
-/** `claim.ip` is the field `ip` of the field `claim`. */
+/** Looks up a field by a dotted path such as `claim.ip`. */
 function valueAt(fields: Fields, name: string): unknown {
   if (!name.includes('.')) return fields[name];
   let value: unknown = fields;
@@ -92,7 +92,7 @@ function valueText(value: unknown): string {
   if (Array.isArray(value)) return listText(value);
   if (typeof value === 'number') return String(Number(value.toFixed(Math.abs(value) < 10 ? 1 : 0)));
   const text = typeof value === 'object' ? objectText(value) : String(value);
-  // One event is one line, whatever another machine or program put into a field.
+  // Keep each event on one line, even if a field has control characters from another machine or program.
   const line = PLAIN.test(text) ? text : text.replaceAll(UNPRINTABLE, ' ');
   return line.length > VALUE_MAX ? `${line.slice(0, VALUE_MAX)}…` : line;
 }
@@ -102,7 +102,7 @@ function listText(values: readonly unknown[]): string {
   return values.length > LISTED_MAX ? `${shown} and ${values.length - LISTED_MAX} more` : shown;
 }
 
-/** `{ ip: '192.0.2.1', port: 7946 }` is `ip 192.0.2.1, port 7946`. */
+/** Formats `{ ip: '192.0.2.1', port: 7946 }` as `ip 192.0.2.1, port 7946`. */
 function objectText(value: object): string {
   return Object.entries(value)
     .slice(0, LISTED_MAX)

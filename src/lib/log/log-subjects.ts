@@ -1,9 +1,9 @@
-/** What an event is about, so that the story of an address, a Service or a host can be found. */
+/** The addresses, Services and hosts that a log event concerns, so that `lbctl events` can filter by them. */
 export type LogSubjects = {
   readonly addresses?: readonly string[];
-  /** As `namespace/name`. */
+  /** Service keys, as `namespace/name`. */
   readonly services?: readonly string[];
-  /** Names of hosts. */
+  /** Host names. */
   readonly members?: readonly string[];
 };
 
@@ -12,7 +12,7 @@ type Fields = Readonly<Record<string, unknown>>;
 const NO_FIELDS: Fields = {};
 const NO_TEXTS: readonly string[] = [];
 
-/** The subjects that a log line names in its fields. */
+/** Extracts the subjects from a log line's fields. */
 export function subjectsOf(event: string, fields: Fields): LogSubjects {
   const claim = isRecord(fields['claim']) ? fields['claim'] : NO_FIELDS;
   const addresses = [fields['ip'], claim['ip'], fields['addresses'], fields['before']].reduce(
@@ -20,7 +20,7 @@ export function subjectsOf(event: string, fields: Fields): LogSubjects {
     NO_TEXTS,
   );
   const services = [fields['service'], fields['services']].reduce(withTexts, NO_TEXTS);
-  // Elsewhere `name` is not the name of a host.
+  // Only in gossip events is the field `name` a host name.
   const name = event.startsWith('gossip.') ? fields['name'] : undefined;
   const by = event === 'address.still-served' ? fields['by'] : undefined;
   const members = [fields['member'], name, by, fields['node'], claim['owner']].reduce(withTexts, NO_TEXTS);
@@ -31,7 +31,7 @@ export function subjectsOf(event: string, fields: Fields): LogSubjects {
   return subjects;
 }
 
-/** Adds what `texts` does not have. Makes no list with room to grow: they are kept by the thousand. */
+/** Appends the strings in `value` that are not in `texts` yet. Avoids arrays with spare capacity, because thousands are retained. */
 function withTexts(texts: readonly string[], value: unknown): readonly string[] {
   if (typeof value === 'string') return texts.includes(value) ? texts : texts.concat(value);
   if (!Array.isArray(value) || value.length === 0) return texts;
@@ -42,7 +42,7 @@ function isRecord(value: unknown): value is Fields {
   return typeof value === 'object' && value !== null;
 }
 
-/** The events about any of these subjects. If they name a Service, those of other Services that have or had its VIP are left out. */
+/** Filters events by subject. If a subject is a Service, omits the events of other Services that have or had its VIP. */
 export function eventsAbout<Event>(
   subjects: readonly string[],
   events: readonly Event[],

@@ -3,10 +3,7 @@ import type { LogSubjects } from './log-subjects.ts';
 
 type LogFields = Readonly<Record<string, unknown>>;
 
-/**
- * The part of a pino logger that features use: an event has a name of `log-events.ts` as its message
- * and its facts as fields. `about` is for events whose fields do not name everything that they are about.
- */
+/** The subset of a pino logger that lbd uses. The message is an event name. `about` adds subjects that the fields do not name. */
 export type Logger = {
   debug(fields: LogFields, event: EventName, about?: LogSubjects): void;
   info(fields: LogFields, event: EventName, about?: LogSubjects): void;

@@ -4,19 +4,19 @@ import { sentenceOf } from './log-sentence.ts';
 import type { LogSubjects } from './log-subjects.ts';
 
 /**
- * Summarises warnings and errors that repeat. Two lines are the same if they differ only in numbers.
+ * Summarises warnings and errors that repeat. Two lines count as the same if they differ only in numbers.
  *
  *   (unknown) ──line──► written ──more than BURST lines──► counted: one summary for each window
  *       ▲                  │                                  │
  *       ├─ a quiet window ─┘                                  │
  *       └─ a quiet window, logged as `warning.ended` ─────────┘
  *
- * A summary is the last line with the fields `repeats` and `repeatsWithinMs`, so filters for the event still match. An event that
+ * A summary is the last line plus the fields `repeats` and `repeatsWithinMs`, so filters for the event still match. An event that
  * `ends` the warning resets it. Otherwise the log could say that a session is up while the next "down" is only counted.
  */
 export const BURST = 5;
 export const WINDOW_MS = 60_000;
-/** Overflow: further warnings are written each time. */
+/** The limit on tracked warnings. Further warnings are never summarised. */
 export const WARNINGS_MAX = 1_024;
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -29,10 +29,10 @@ export type LogLine = {
 };
 
 type Run = {
-  /** The last line. Its durations are the longest since the last summary. */
+  /** The latest log line, with each duration field at its maximum since the last summary. */
   line: LogLine;
   total: number;
-  /** Lines since the last summary that were not written. */
+  /** The number of lines suppressed since the last summary. */
   counted: number;
   windowSince: Instant;
   lastAt: Instant;
@@ -41,7 +41,7 @@ type Run = {
 export class Repeats {
   readonly #runs = new Map<string, Run>();
 
-  /** Returns the lines to write now. */
+  /** Records a log line and returns the lines to write now. */
   take(line: LogLine, now: Instant): readonly LogLine[] {
     if (line.level === 'debug') return [line];
     if (line.level === 'info') return [...this.#reset(line.event, now), line];
@@ -63,12 +63,12 @@ export class Repeats {
     return [line];
   }
 
-  /** When `advance()` is due. A later `take()` never makes it earlier, unless it was NEVER. */
+  /** When `advance()` must be called next. `record()` can only move this deadline earlier if it was `NEVER`. */
   deadline(): Instant {
     return this.#runs.values().reduce((first, run) => earliest(first, dueAt(run)), NEVER);
   }
 
-  /** Returns the summaries that are due, and the ends of warnings that were summarised. */
+  /** Returns the summaries that are due, and a `warning.ended` line for each summarised warning that has stopped. */
   advance(now: Instant): readonly LogLine[] {
     const lines: LogLine[] = [];
     for (const [key, run] of this.#runs) {
@@ -83,7 +83,7 @@ export class Repeats {
     return lines;
   }
 
-  /** Returns the summaries of all that is counted, before the process exits. */
+  /** Returns summaries of all suppressed lines. Call it before the process exits. */
   flush(now: Instant): readonly LogLine[] {
     return [...this.#runs.values()].filter(({ counted }) => counted > 0).map((run) => summarise(run, now));
   }
@@ -111,7 +111,7 @@ function endedBy(event: EventName): readonly string[] {
   return known?.ends ?? [];
 }
 
-/** Returns the summary, and begins the next window. */
+/** Returns the summary line and starts the next window. */
 function summarise(run: Run, now: Instant): LogLine {
   const { line, counted, windowSince } = run;
   run.counted = 0;
@@ -143,7 +143,7 @@ function withLongest(line: LogLine, before: Fields): LogLine {
   return { ...line, fields };
 }
 
-/** The values of the fields without the numbers. */
+/** Concatenates the non-numeric field values, which identify a repeating warning. */
 function textsOf(value: unknown, depth: number): string {
   if (typeof value === 'number') return '';
   if (typeof value !== 'object' || value === null) return String(value);

@@ -1,4 +1,4 @@
-/** A name with `*` for any characters and `?` for one, as a regular expression for the whole name. */
+/** Compiles a glob pattern (`*` for any characters, `?` for one) into an anchored regular expression. */
 export function patternToRegExp(pattern: string): RegExp {
   return new RegExp(`^${sourceOf(pattern)}$`);
 }
@@ -12,12 +12,12 @@ export function matchesAny(patterns: readonly string[], name: string): boolean {
   return patterns.some((pattern) => patternToRegExp(pattern).test(name));
 }
 
-/** For lists of the configuration in which an empty list means every name. */
+/** Like `matchesAny()`, but an empty list of patterns matches every name. */
 export function appliesTo(patterns: readonly string[], name: string): boolean {
   return patterns.length === 0 || matchesAny(patterns, name);
 }
 
-/** `matchesAny()` for many names: the patterns are compiled once, and names without a wildcard are looked up. */
+/** A faster `matchesAny()` for many names: compiles the patterns once, and keeps literal names in a set. */
 export function nameMatcher(patterns: readonly string[]): (name: string) => boolean {
   const names = new Set(patterns);
   const sources = patterns.filter(isPattern).map(sourceOf);

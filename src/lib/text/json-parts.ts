@@ -1,7 +1,6 @@
-/** Elements of a list that are converted at once. */
 const AT_ONCE = 100;
 
-/** The parts of `JSON.stringify(value)`: a document of thousands of addresses takes long as a whole. `value` is plain data. */
+/** Yields `JSON.stringify(value)` in chunks, so that thousands of VIPs do not block the event loop. `value` must be plain data. */
 export function* jsonParts(value: unknown): Generator<string> {
   if (Array.isArray(value) && value.length > AT_ONCE) {
     for (let at = 0; at < value.length; at += AT_ONCE)

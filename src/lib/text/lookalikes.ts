@@ -1,16 +1,13 @@
-/**
- * Characters that word processors, chats and web pages insert instead of those that a configuration needs. They look the
- * same or are invisible, so a message has to name them.
- */
+/** A Unicode character that word processors and web pages substitute for ASCII. It looks the same or is invisible, so errors name it. */
 
 type Lookalike = {
-  /** Its name in Unicode. */
+  /** The character's Unicode name. */
   readonly name: string;
-  /** The character to use instead; empty: delete the character. */
+  /** The ASCII character to use instead; empty if the lookalike should be deleted. */
   readonly meant: string;
 };
 
-/** Key: the character to use instead. Values: the code points that look like it, with their Unicode names. */
+/** Maps each ASCII character to the code points that look like it, with their Unicode names. */
 const TABLE: Readonly<Record<string, Readonly<Record<number, string>>>> = {
   '-': {
     8208: 'HYPHEN',
@@ -88,10 +85,7 @@ const LOOKALIKES: ReadonlyMap<number, Lookalike> = new Map(
   ),
 );
 
-/**
- * The characters of words that mix Greek or Cyrillic letters with Latin ones or digits. A word of one alphabet is no
- * mistake.
- */
+/** The characters of words that mix Greek or Cyrillic letters with Latin letters or digits. A word in one alphabet is not a typo. */
 function inMixedWords(text: string): ReadonlySet<string> {
   const words = text.match(/[\p{L}\d]+/gu) ?? [];
   return new Set(words.filter((word) => /[a-z\d]/i.test(word) && /[\u0370-\u04ff]/.test(word)).join(''));
@@ -99,12 +93,12 @@ function inMixedWords(text: string): ReadonlySet<string> {
 
 const DASHES = new RegExp(`[${String.fromCodePoint(...Object.keys(TABLE['-'] ?? {}).map(Number))}]`, 'g');
 
-/** Replaces every dash by `-`. For ranges, where a dash can mean nothing else. */
+/** Replaces every Unicode dash with `-`. Safe for address ranges, where a dash has no other meaning. */
 export function withPlainDashes(text: string): string {
   return text.replaceAll(DASHES, '-');
 }
 
-/** Says which characters of a text to correct: `it has U+2013 EN DASH in place of "-"`. Undefined when there are none. */
+/** Describes the first lookalike character in `text`, as in `it has U+2013 EN DASH in place of "-"`; undefined if there is none. */
 export function lookalikeIn(text: string): string | undefined {
   // Fast path: nearly every text is ASCII.
   if (!/[^\0-\x7f]/.test(text)) return undefined;

@@ -1,8 +1,8 @@
 import { FAMILY_BITS, familyOf, formatPrefix, type Ip, parseIp, parseRange, prefixOf } from '../ip.ts';
 
 /**
- * The address, prefix or range that a refused text probably means, in the form that lbd takes: `192.0.2.010` with leading
- * zeros, `192.0.2.10-50`, `192.0.2.0/255.255.255.0`, `[2001:db8::1]`. Only for questions to the user: the guess may be wrong.
+ * Suggests a correction for an invalid address, prefix or range, such as `192.0.2.010`, `192.0.2.10-50`, `192.0.2.0/255.255.255.0` or
+ * `[2001:db8::1]`. The guess may be wrong, so use it only for "did you mean" hints.
  */
 export function meantAddress(text: string): string | undefined {
   if (text.length > LONGEST_TEXT) return undefined;
@@ -23,10 +23,7 @@ export function meantAddress(text: string): string | undefined {
 
 const LONGEST_TEXT = 100;
 
-/**
- * The address in `2001:db8::1:179`, where somebody put a port behind an IPv6 address without brackets. That is a valid address,
- * but another one. Undefined for other texts.
- */
+/** Detects a port appended to an IPv6 address without brackets (`2001:db8::1:179`), and returns the address without the port. */
 export function addressBeforePort(text: string, port: number): Ip | undefined {
   const end = `:${port}`;
   const ip = text.endsWith(end) ? parseIp(text.slice(0, -end.length)) : undefined;
@@ -39,7 +36,7 @@ function meantV4(text: string): string {
       .replace(/^(\d+),(\d+),(\d+),(\d+)$/, '$1.$2.$3.$4')
       .replaceAll(/\b0+(?=\d)/g, '')
       .replace(/^((?:\d+\.){3})\*$/, (_, net: string) => `${net}0/24`)
-      // A port, or the prefix length of the subnet after a range.
+      // Strip a trailing port, or a prefix length after a range.
       .replace(/:\d+$/, '')
       .replace(/^(.*-.*)\/\d+$/, '$1')
       .replace(/^((?:\d+\.){3})(\d+)-(\d+)$/, '$1$2-$1$3')
@@ -47,7 +44,7 @@ function meantV4(text: string): string {
   );
 }
 
-/** `255.255.255.0` is 24; undefined for a text that is no netmask. */
+/** Converts a netmask such as `255.255.255.0` to its prefix length; undefined if the text is not a netmask. */
 function maskLength(text: string): number | undefined {
   const mask = parseIp(text);
   if (mask === undefined) return undefined;

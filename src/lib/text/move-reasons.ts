@@ -1,6 +1,6 @@
 /**
- * Why a layer 2 VIP moved. The keys are the values of `why` in the log, in JSON and in metrics, so they stay. The words follow the
- * name of the former owner. They are in the past tense, because Events and `lbctl explain` show them long after the move.
+ * Why a layer 2 VIP moved. The keys are released values of `why` in logs, JSON and metrics. Each text follows the previous owner's
+ * name, and is in the past tense because Events and `lbctl explain` show it long after the move.
  */
 export const MOVE_REASONS = {
   silent: 'was unreachable',
@@ -24,19 +24,19 @@ export const MOVE_REASONS = {
   'check-late': 'did not pass the health check in time',
   'not-preferred': 'was less preferred',
   rebalance: 'ranked lower in a rebalance',
-  // Only the former owner knows these.
+  // Only the previous owner knows the next four reasons.
   'kernel-refused': 'could not add the VIP: its kernel rejected it',
   unconfirmed: 'could not add the VIP again: no neighbour in the subnet confirmed its claim',
   requested: 'was asked for a hand-over',
   superseded: 'lost contact with the new owner, for example in a pause or a partition',
-  // What other hosts see of them.
+  // What other hosts report when only the previous owner knows the reason.
   released: 'released its claim; its own log has the cause',
   unknown: 'may have logged the cause; this host does not know it',
 } as const;
 
 export type MoveReason = keyof typeof MOVE_REASONS;
 
-/** `h1 was drained`. A later lbd may know more reasons than this lbctl. */
+/** Returns a text such as `h1 was drained`. An unknown reason, from a newer daemon, is returned as it is. */
 export function moveReasonText({ from, why }: { readonly from: string; readonly why: string }): string {
   return Object.hasOwn(MOVE_REASONS, why) ? `${from} ${MOVE_REASONS[why as MoveReason]}` : why;
 }

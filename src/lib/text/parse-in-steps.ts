@@ -1,10 +1,7 @@
-/** Characters that are parsed at once: some milliseconds. */
+/** Parsing this many characters takes a few milliseconds. */
 const AT_ONCE = 1_048_576;
 
-/**
- * `JSON.parse(text)` in steps, for a long list of objects. Parses anything else at once. Throws a SyntaxError for what is no JSON.
- * `atOnce` is for tests.
- */
+/** `JSON.parse()` that yields between chunks of a long array of objects. Parses anything else in one step. Throws a SyntaxError. */
 export function* parseInSteps(text: string, atOnce = AT_ONCE): Generator<undefined, unknown> {
   const start = /^\s*\[/.exec(text);
   if (text.length <= atOnce || start === null) return JSON.parse(text);
@@ -14,11 +11,11 @@ export function* parseInSteps(text: string, atOnce = AT_ONCE): Generator<undefin
   for (;;) {
     between.lastIndex = from + size;
     const found = between.exec(text);
-    // The end of the text closes the list.
+    // The last chunk includes the array's closing bracket.
     if (found === null) return [...lists, JSON.parse(`[${text.slice(from)}`)].flat();
     const list = parseList(text.slice(from, found.index + 1));
     if (list === undefined) {
-      // The text between the braces was within an object or a string.
+      // The `},{` was inside a nested object or a string, so try a longer chunk.
       size *= 2;
     } else {
       lists.push(list);

@@ -1,27 +1,24 @@
 import { printableJson } from './printable.ts';
 
 /**
- * Removes secrets from text that somebody else will read: the given ones, wherever they are, and what looks like one. When in
- * doubt it removes: a missing word costs a question, a secret costs a new key on every host.
- *
- * It is for the support bundle, and for what other machines and programs say before lbd logs or shows it: an answer may repeat
- * the request, with lbd's token.
+ * Redacts known secrets, and anything that looks like a secret, from support bundles and from the output of other machines and
+ * programs (an HTTP response may echo lbd's token). It errs towards redacting, because a leak means a new key on every host.
  */
 
-/** What stands in the place of a secret. */
+/** The placeholder for a redacted secret. */
 export const REMOVED = '(removed)';
 
-/** A shorter secret stays: it is part of so many words that the gaps would reveal it. */
+/** Shorter secrets are not redacted: they occur in so many words that the gaps would reveal them. */
 export const SHORTEST_BYTES = 4;
-/** A secret of ASCII characters that is shorter is removed only where it is a whole word: "lbd1" is part of many others. */
+/** A shorter ASCII secret is redacted only where it is a whole word, because a text like "lbd1" is part of many other words. */
 const SHORTEST_PART = 8;
 
-/** Enough for the longest private keys with the time and name that the journal puts before each of their lines. */
+/** Enough characters for the longest private key, including the journal's prefix on each line. */
 const LONGEST_PEM = 16_384;
 
 type Pattern = readonly [RegExp, string];
 
-/** Ends at the closing quote in JSON, so that the document stays valid, and before the next key, to stay fast. */
+/** Matches a PEM block. Stops at a closing quote, so that JSON stays valid, and before the next block, to stay fast. */
 const PEM: Pattern = [
   new RegExp(
     `-----BEGIN [^-"']{1,60}-----(?:(?:(?!-----BEGIN )[^"']){0,${LONGEST_PEM}}?-----END [^-"']{1,60}-----|(?:\\\\+[nr]|[A-Za-z0-9+/= ])*)`,
@@ -31,15 +28,15 @@ const PEM: Pattern = [
 ];
 
 const PATTERNS: readonly Pattern[] = [
-  // The last line of a key whose beginning is missing. `LONGEST_UNKNOWN` finds those before it.
+  // The last line of a PEM block whose beginning is missing. `MIN_OPAQUE_LENGTH` catches the earlier lines.
   [/(?<![A-Za-z0-9+/=])[A-Za-z0-9+/=]{1,76}(?=(?:\\+[nr])+-----END |\r?\n[^\n"']{0,200}-----END )/g, REMOVED],
   // A JSON Web Token (RFC 7519) begins with {" in base64.
   [/\beyJ[\w-]{8,}\.[\w-]{4,}(?:\.[\w-]*)*/g, REMOVED],
   [/\b(authorization\\*["']?\s*[:=]\s*\\*["']?)(?:[a-z]+\s+)?[^\s"'\\]+/gi, `$1${REMOVED}`],
   [/\b(bearer\s+)[^\s"'\\,;)]+/gi, `$1${REMOVED}`],
-  // The user as well: many services take a token for it.
+  // Credentials in a URL, including the user name, which many services use for a token.
   [/(?<=:\/\/)[^\s/"'<>\\]+@/g, `${REMOVED}@`],
-  // password=…, "token": "…", also within quoted JSON. Not the name of a file, as in password_file.
+  // password=… and "token": "…", also in escaped JSON. Does not match file settings such as password_file.
   [
     /((?:passw(?:or)?d|passphrase|secret|token|(?:api|access|private)[_-]?key)(?:\\*["'])?\s*[:=]\s*)(\\*["'])(?:(?!\2)[^\n])+/gi,
     `$1$2${REMOVED}`,
@@ -50,32 +47,32 @@ const PATTERNS: readonly Pattern[] = [
   ],
 ];
 
-/** Words that may be base64 or hexadecimal digits of something. */
+/** Words that may be base64 or hex data. */
 const ENCODED = /[A-Za-z0-9+/_-]{16,}={0,2}/g;
-/** A mixed word of this length is base64 of unknown content, such as one line of a key in PEM. It is removed. */
+/** A mixed-case word of this length is assumed to be base64, such as a line of a PEM key, and is redacted. */
 const LONGEST_UNKNOWN = 60;
 const LONG_WORD = new RegExp(`[A-Za-z0-9+/_-]{${LONGEST_UNKNOWN},}`, 'g');
-/** Finds in a decoded text the secrets that the patterns above would remove. */
+/** Detects secrets in text that was decoded from base64 or hex. */
 const DECODED = /-----BEGIN |eyJ[\w-]{8,}\.|bearer\s+\S|authorization\W|:\/\/[^\s/]+@|passw(?:or)?d\W/i;
 
 export type Filtered = {
   readonly text: string;
-  /** How many places were removed. */
+  /** The number of redactions. */
   readonly removed: number;
 };
 
-/** How much of a text `beginning()` looks at. */
+/** The number of characters that `excerpt()` scans. */
 const LONGEST_READ = 16_384;
 
 export class SecretFilter {
   readonly #patterns: readonly Pattern[];
-  /** At least the length of each way in which a secret may be written. */
+  /** An upper bound on the length of any encoding of a known secret. */
   readonly #longestForm: number;
 
-  /** `secrets`: of `SHORTEST_BYTES` or more; others are left out. */
+  /** Secrets shorter than `MIN_SECRET_BYTES` are ignored. */
   constructor(secrets: readonly Uint8Array[]) {
     const forms = new Set(secrets.filter(({ length }) => length >= SHORTEST_BYTES).flatMap(formsOf));
-    // The longest first: a shorter one within it would leave the rest.
+    // Match the longest form first. A shorter form inside it would leave the rest unredacted.
     const longestFirst = [...forms].sort((left, right) => right.length - left.length);
     this.#longestForm = longestFirst[0]?.length ?? 0;
     const known: readonly Pattern[] =
@@ -83,10 +80,10 @@ export class SecretFilter {
     this.#patterns = [PEM, ...known, ...PATTERNS];
   }
 
-  /** At most `length` characters of the text, for a message. */
+  /** Returns at most `length` characters from the start of the redacted text. */
   beginning(text: string, length: number): string {
     const { text: filtered } = this.apply(text.slice(0, LONGEST_READ));
-    // The part of a secret before the cut is not recognised.
+    // Truncation may have split a secret, which then is not recognised, so drop the tail too.
     const end = text.length > LONGEST_READ ? Math.max(0, filtered.length - this.#longestForm) : length;
     return filtered.slice(0, Math.min(end, length));
   }
@@ -110,16 +107,16 @@ export class SecretFilter {
   }
 }
 
-/** Each way in which the secret may be written, as a regular expression. */
+/** Regular expressions for each encoding in which the secret may appear. */
 function formsOf(secret: Uint8Array): readonly string[] {
   const bytes = Buffer.from(secret);
   const hex = bytes.toString('hex');
   const encoded = [hex, hex.toUpperCase(), ...[0, 1, 2].map((before) => base64Form(bytes, before))];
   const text = bytes.toString('utf8');
   if (!Buffer.from(text, 'utf8').equals(bytes)) return encoded;
-  // As it is, in JSON, in JSON within JSON, and in a URL.
+  // The secret may appear verbatim, in JSON, in JSON within JSON, or in a URL.
   const quoted = jsonForm(text);
-  // lbd and lbctl escape more than JSON asks for.
+  // lbd and lbctl escape more characters than JSON requires.
   const safe = printableJson(quoted);
   const url = encodeURIComponent(text.toWellFormed());
   const plain = [text, quoted, jsonForm(quoted), safe, jsonForm(safe), url].map((form) =>
@@ -134,8 +131,8 @@ function jsonForm(text: string): string {
 }
 
 /**
- * The secret as part of a longer text in base64, with `before` bytes before it, modulo three. A character at either end may
- * have bits of its neighbour as well: any one counts there.
+ * A pattern for the secret inside a longer base64 text, at byte `offset` modulo 3. The first and last character may include bits of
+ * neighbouring bytes, so any character matches there.
  */
 function base64Form(secret: Buffer, before: number): string {
   const text = Buffer.concat([Buffer.alloc(before), secret]).toString('base64');
@@ -149,14 +146,14 @@ function base64Form(secret: Buffer, before: number): string {
 function mayHideSecret(word: string): boolean {
   if (isUnknown(word)) return true;
   const encoding = /^[0-9a-f]+$/i.test(word) ? 'hex' : 'base64';
-  // The beginning may belong to another word, as in key/c2VjcmV0.
+  // Try each base64 alignment, because the word may have a prefix, as in key/c2VjcmV0.
   return [0, 1, 2, 3].some((offset) => {
     const text = Buffer.from(word.slice(offset), encoding).toString('latin1');
     return DECODED.test(text) || (text.match(LONG_WORD) ?? []).some(isUnknown);
   });
 }
 
-/** Names and paths are rarely so long, and then have few capitals. */
+/** Whether the word looks like base64. Names and paths are rarely this long, and have few capital letters. */
 function isUnknown(word: string): boolean {
   if (word.length < LONGEST_UNKNOWN) return false;
   return [/[A-Z]/g, /[a-z]/g].every((kind) => (word.match(kind) ?? []).length >= 8);

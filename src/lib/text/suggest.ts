@@ -1,4 +1,4 @@
-/** The candidate that `text` is most likely a misspelling of, or undefined when none is near enough to help. */
+/** Returns the candidate that `text` most likely misspells, or undefined if no candidate is close enough. */
 export function nearest(text: string, candidates: readonly string[]): string | undefined {
   if (text.length > LONGEST_SUGGESTED) return undefined;
   const wanted = fold(text);
@@ -6,7 +6,7 @@ export function nearest(text: string, candidates: readonly string[]): string | u
   for (const candidate of candidates) {
     const folded = fold(candidate);
     const allowed = Math.max(1, Math.floor(Math.max(wanted.length, folded.length) / 3));
-    // The distance is at least the difference of the lengths, which costs nothing to compare.
+    // A cheap shortcut: the edit distance is at least the difference in length.
     if (Math.abs(wanted.length - folded.length) > allowed) continue;
     const distance = editDistance(wanted, folded);
     if (distance <= allowed && (best === undefined || distance < best.distance))
@@ -17,12 +17,12 @@ export function nearest(text: string, candidates: readonly string[]): string | u
 
 const LONGEST_SUGGESTED = 64;
 
-/** `autoAssign`, `auto-assign` and `auto_assign` count as the same key. */
+/** Normalises a key, so that `autoAssign`, `auto-assign` and `auto_assign` are equal. */
 export function fold(text: string): string {
   return text.replaceAll(/[-_\s]/g, '').toLowerCase();
 }
 
-/** Damerau-Levenshtein, in its optimal string alignment form: insertions, deletions, substitutions, swaps of neighbours. */
+/** The Damerau-Levenshtein distance (optimal string alignment): insertions, deletions, substitutions and adjacent swaps. */
 export function editDistance(left: string, right: string): number {
   const width = right.length + 1;
   let [beforeLast, last, current] = [new Uint16Array(width), new Uint16Array(width), new Uint16Array(width)];

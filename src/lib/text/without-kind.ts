@@ -1,4 +1,4 @@
-/** `web` for `service/web`, as kubectl prints it; any other text unchanged. */
+/** Strips the kind prefix that kubectl prints: `service/web` becomes `web`. */
 export function withoutKind(name: string): string {
   return name.replace(/^(?:svc|services?)\//i, '');
 }

@@ -1,10 +1,7 @@
 import { mkdirSync } from 'node:fs';
 import { dirname } from 'node:path';
 
-/**
- * Makes a directory and its missing parents, as `mkdir -p` does. Does not use `mkdirSync(recursive)`, which never returns
- * when the kernel answers ENOENT below an existing directory, as in /proc. Throws the error of mkdir(2).
- */
+/** Like `mkdir -p`. Recursive `mkdirSync()` would hang if the kernel returns ENOENT below an existing directory, as in /proc. */
 export function makeDirectory(path: string, mode = 0o755): void {
   try {
     mkdirSync(path, { mode });

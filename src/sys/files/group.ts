@@ -7,7 +7,7 @@ export const SERVICE_GROUP = 'lbd';
 /** Members of this group can use lbctl without root. */
 export const OPERATORS_GROUP = 'lbctl';
 
-/** The id of a group of /etc/group; undefined when there is none of that name. */
+/** Looks up a group's ID in /etc/group; undefined if there is no such group. */
 export function groupId(name: string, file = '/etc/group'): number | undefined {
   try {
     const line = readFileSync(file, 'utf8')
@@ -30,10 +30,7 @@ const ACL_OTHER = 0x20;
 const NO_ID = 0xffff_ffff;
 const READ_AND_WRITE = 6;
 
-/**
- * Gives a file mode 0660 and lets a second group read and write it, in addition to the file's own group (acl(5)). Does not
- * follow a link. Throws `SystemError`, for example on a file system without ACLs.
- */
+/** Sets mode 0660 and an acl(5) entry that lets a second group read and write. Does not follow symlinks. Throws `SystemError`. */
 export function shareWithGroup(path: string, group: number): void {
   const entries = [
     [ACL_USER_OBJ, READ_AND_WRITE, NO_ID],

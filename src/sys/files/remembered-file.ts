@@ -5,13 +5,13 @@ import { StateFileWriter, type StateFileWriterOptions } from './state-file-write
 export type RememberedFileOptions<Value> = StateFileWriterOptions & {
   /** A larger file is ignored. */
   readonly bytesMax: number;
-  /** Converts the text of the file into the value. Throws for a file that lbd cannot use. */
+  /** Parses the file's text. Throws if the file is unusable. */
   readonly read: (text: string) => Value;
-  /** Logs that there is a file that lbd cannot use, and why. */
+  /** Called when the file exists but is unusable, to log the reason. */
   readonly onIgnored: (file: string, why: string) => void;
 };
 
-/** A file in the state directory, read once at the start and written as a whole soon after each change. */
+/** A file in the state directory that is read once at startup and rewritten soon after each change. */
 export class RememberedFile<Value> extends StateFileWriter {
   readonly #file: RememberedFileOptions<Value>;
 
@@ -20,7 +20,7 @@ export class RememberedFile<Value> extends StateFileWriter {
     this.#file = options;
   }
 
-  /** What the last run left; undefined when the file is absent or unusable. Never throws. */
+  /** Returns the value that the last run saved; undefined if the file is absent or unusable. Never throws. */
   load(): Value | undefined {
     const { path, bytesMax, read, onIgnored } = this.#file;
     try {

@@ -1,15 +1,12 @@
 import { open, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
-/** Encoding a text of megabytes as a whole would keep the event loop for long. */
+/** Text is encoded in chunks of this length, because encoding megabytes at once would block the event loop. */
 const PIECE_LENGTH = 256 * 1_024;
 
 export type FileOwner = { readonly uid: number; readonly gid: number };
 
-/**
- * Writes a new file beside the old one, syncs it, renames it and syncs the directory. After a power cut there is either the
- * old file or the new one, and no reader ever sees half of one. Rejects with the system's error.
- */
+/** Replaces a file atomically and durably: writes a temporary file, syncs it, renames it and syncs the directory. */
 export async function replaceFile(
   path: string,
   text: string,
@@ -18,7 +15,7 @@ export async function replaceFile(
 ): Promise<void> {
   const beside = `${path}.new`;
   try {
-    // Create a new file: one left from an earlier run would keep its mode and owner.
+    // Remove any temporary file from an earlier run, which would keep its mode and owner.
     await rm(beside, { force: true });
     const file = await open(beside, 'wx', mode);
     try {
@@ -41,7 +38,7 @@ export async function replaceFile(
 function* piecesOf(text: string): Generator<string> {
   for (let at = 0; at < text.length; ) {
     const end = at + PIECE_LENGTH;
-    // A character outside the Basic Multilingual Plane has two units: keep them together.
+    // Do not split a UTF-16 surrogate pair.
     const next = (text.codePointAt(end - 1) ?? 0) > 0xffff ? end + 1 : end;
     yield text.slice(at, next);
     at = next;

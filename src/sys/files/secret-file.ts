@@ -1,28 +1,25 @@
 import { closeSync, constants, fstatSync, openSync, readFileSync } from 'node:fs';
 import { LbdError } from '../../lib/errors.ts';
 
-/** Reads files that hold a secret, such as the keys of gossip. No message quotes their content. */
+/** Reads files that hold a secret, such as gossip keys. Error messages never quote the content. */
 
-/** Describes one kind of secret file for messages. */
+/** Describes a kind of secret file for error messages. */
 export type SecretKind = {
-  /** Code of the LbdError. */
+  /** The code of the `LbdError` to throw. */
   readonly code: string;
-  /** What the file contains: `keys`. */
+  /** A noun for the file's content, such as `keys`. */
   readonly content: string;
   readonly maxBytes: number;
-  /** What to do where there is no such file. */
+  /** Advice for the operator if the file does not exist. */
   readonly whenAbsent: string;
-  /** What to do where others could read it. */
+  /** Advice for the operator if other users can read the file. */
   readonly whenExposed: string;
 };
 
 /** Only the owner may write, and only the owner and the group may read. */
 const FORBIDDEN_MODE = 0o027;
 
-/**
- * Reads the whole file. Throws an LbdError that says what was expected; its field `errno` is `EACCES` when this user may
- * not read the file.
- */
+/** Throws an `LbdError` that says what was expected. Its field `errno` is `EACCES` if this user may not read the file. */
 export function readSecretFile(file: string, kind: SecretKind): Buffer {
   let descriptor: number | undefined;
   try {
@@ -60,7 +57,7 @@ export function readSecretFile(file: string, kind: SecretKind): Buffer {
   }
 }
 
-/** `message` must not quote the content. */
+/** `message` must not quote the secret. */
 export function badSecret(file: string, { code }: SecretKind, message: string, errno?: string): LbdError {
   const fields = errno === undefined ? { file } : { file, errno };
   return new LbdError(code, `${file}: ${message}`, { fields });

@@ -6,14 +6,14 @@ import type { Logger } from '../../lib/log/logger.ts';
 import { makeDirectory } from './directory.ts';
 import { replaceStateFile } from './state-file.ts';
 
-/** After writing a large file, pause this many times as long as the write took, to spare slow disks. */
+/** After writing a large file, wait this many times the write's duration before the next write, to spare slow disks. */
 const REST_FACTOR = 50;
-/** In characters. When a smaller file takes long, the disk was busy with something else, and a pause only keeps the file stale. */
+/** Smaller files get no cooldown: if their write is slow, the disk was busy with something else, and waiting only keeps them stale. */
 const LARGE_FILE = 64 * 1_024;
-/** Pause after a failed write, such as on a full disk. */
+/** The delay after a failed write, such as on a full disk. */
 const RETRY_MS = 30_000;
 
-/** `x` for the events `x.failed` and `x.recovered`. */
+/** The common prefix `x` of a pair of log events `x.failed` and `x.recovered`. */
 export type WriterEvent =
   Extract<EventName, `${string}.recovered`> extends infer Name
     ? Name extends `${infer Begin}.recovered`
@@ -25,14 +25,14 @@ export type StateFileWriterOptions = {
   readonly path: string;
   /** Returns the text to write. Called right before each write. */
   readonly text: () => string | Promise<string>;
-  /** The file is written this long after a change, together with later changes. With 0, the writer never pauses. */
+  /** The delay between a change and the write, which batches changes. 0 also disables the cooldown after large writes. */
   readonly delayMs: number;
   readonly logger: Logger;
-  /** The log events are this name with `.failed` and `.recovered` behind it. */
+  /** The prefix of the log events `….failed` and `….recovered`. */
   readonly event: WriterEvent;
 };
 
-/** Writes a state file soon after changes, always as a whole. */
+/** Rewrites a whole state file soon after each change. */
 export class StateFileWriter {
   readonly #options: StateFileWriterOptions;
   #timer: NodeJS.Timeout | undefined;
@@ -46,7 +46,7 @@ export class StateFileWriter {
     this.#options = options;
   }
 
-  /** Why the file is not up to date; undefined when it is. */
+  /** Why the last write failed; undefined if it succeeded. */
   get problem(): string | undefined {
     return this.#problem;
   }
@@ -63,7 +63,7 @@ export class StateFileWriter {
     this.#timer.unref();
   }
 
-  /** Writes pending changes and ends. Never rejects. */
+  /** Writes any pending changes and stops the timer. Never rejects. */
   async close(): Promise<void> {
     clearTimeout(this.#timer);
     this.#timer = undefined;

@@ -15,17 +15,13 @@ import { dirname } from 'node:path';
 import { type FileOwner, replaceFile } from './replace-file.ts';
 
 /**
- * The files in the state and runtime directories. User lbd owns these directories, and root reads and writes there too,
- * when it runs `lbd run` or `lbd cleanup`. User lbd must not be able to redirect or block root with a file there. So links
- * are never followed, and only regular files are read.
+ * Safe access to the state and runtime directories. User lbd owns them, but root uses them too, in `lbd run` and `lbd cleanup`. So
+ * that user lbd cannot redirect or block root, symlinks are never followed and only regular files are read.
  */
 
 const MODE = 0o640;
 
-/**
- * Reads the text of the file at `path`. Throws the system's error when that fails (`ENOENT` when there is no file). Throws
- * an error that says what was expected when it is not a regular file or is larger than `bytesMax`.
- */
+/** Throws the system's error (`ENOENT` if the file is absent), or an error if it is not a regular file or exceeds `maxBytes`. */
 export function readStateFile(path: string, bytesMax: number): string {
   const descriptor = openRegular(path, constants.O_RDONLY);
   try {
@@ -39,7 +35,6 @@ export function readStateFile(path: string, bytesMax: number): string {
   }
 }
 
-/** Whether the error means that there is no such file. */
 export function isAbsent(thrown: unknown): boolean {
   return thrown instanceof Error && 'code' in thrown && thrown.code === 'ENOENT';
 }
@@ -51,7 +46,7 @@ function openRegular(path: string, access: number): number {
     descriptor = openSync(path, access | constants.O_NOFOLLOW | constants.O_NONBLOCK);
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
-    // A link gives ELOOP, a socket ENXIO.
+    // Opening a symlink fails with ELOOP, and opening a socket with ENXIO.
     throw code === 'ELOOP' || code === 'ENXIO' ? notRegular(path) : error;
   }
   if (fstatSync(descriptor).isFile()) return descriptor;
@@ -63,15 +58,12 @@ function notRegular(path: string): Error {
   return new Error(`${path} is not a regular file: remove it`);
 }
 
-/** `replaceFile()` in the state directory. */
+/** `replaceFile()` with the mode and owner for the state directory. */
 export function replaceStateFile(path: string, text: string): Promise<void> {
   return replaceFile(path, text, MODE, ownerFor(path));
 }
 
-/**
- * As `replaceStateFile()`, for callers that cannot wait: it does not sync the disk. For data that is worthless after a
- * power cut. Throws the system's error.
- */
+/** A synchronous `replaceStateFile()` without fsync, for data that is worthless after a power failure. Throws the system's error. */
 export function replaceStateFileSync(path: string, text: string): void {
   const beside = `${path}.new`;
   try {
@@ -87,16 +79,13 @@ export function replaceStateFileSync(path: string, text: string): void {
     try {
       removeLeftOver(beside);
     } catch {
-      // The first error says more.
+      // Report the original error, which is more informative.
     }
     throw error;
   }
 }
 
-/**
- * Opens the file at `path` for reading and writing, and creates it if there is none. Only its owner and root can open it.
- * For locks. Throws the system's error, or an error that says what was expected when it is not a regular file.
- */
+/** Opens or creates a lock file that only its owner and root can open. Throws on failure, or if it is not a regular file. */
 export function openPrivateStateFile(path: string): number {
   try {
     return create(path, 0o600);
@@ -106,7 +95,7 @@ export function openPrivateStateFile(path: string): number {
   }
 }
 
-/** Throws `EEXIST` if anything is at `path`, even a dangling link or a file that user lbd put there a moment ago. */
+/** Throws `EEXIST` if anything is at `path`, even a dangling symlink or a file that user lbd has just put there. */
 function create(path: string, mode: number): number {
   const descriptor = openSync(path, 'wx+', mode);
   try {

@@ -3,14 +3,14 @@ import type { EventName } from '../../lib/log/log-events.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { RememberedFile } from './remembered-file.ts';
 
-/** Format number of every record. A file with another one is ignored. */
+/** The format version of all records. A file with another version is ignored. */
 const FORMAT = 1;
 const DELAY_MS = 1_000;
 
-/** The members of the JSON object in the file. */
+/** The top-level JSON object of a state file. */
 export type StateDocument = Readonly<Record<string, unknown>>;
 
-/** `nodes` for the event `state.nodes-ignored`. */
+/** The names that have a log event `state.NAME-ignored`, such as `nodes`. */
 type RecordName = EventName extends infer Name
   ? Name extends `state.${infer Record}-ignored`
     ? Record
@@ -19,26 +19,20 @@ type RecordName = EventName extends infer Name
 
 export type StateRecordOptions<Value> = {
   readonly directory: string;
-  /** `nodes` is the file `nodes.json`, and the log events are `state.nodes-ignored`, `state.nodes.failed` and `state.nodes.recovered`. */
+  /** `nodes` selects the file `nodes.json` and the log events `state.nodes-ignored`, `state.nodes.failed` and `state.nodes.recovered`. */
   readonly name: RecordName;
   /** A larger file is ignored. */
   readonly bytesMax: number;
-  /** Converts a document into the value; may throw. */
+  /** Converts the parsed JSON into the value. Throws if it is unusable. */
   readonly read: (document: StateDocument) => Value;
-  /**
-   * Returns the text to write: from `recordText()`, or any text that `readRecord()` can read. Called right before each
-   * write.
-   */
+  /** Returns the text to write, in the format of `recordText()`. Called right before each write. */
   readonly text: () => string;
-  /**
-   * Write each change at once; for small files that rarely change. Default: write after a second, together with later
-   * changes.
-   */
+  /** Write each change immediately, for small files that rarely change. By default, changes are batched for a second. */
   readonly isWrittenAtOnce?: boolean;
   readonly logger: Logger;
 };
 
-/** Keeps data of one part of lbd across restarts: one JSON object in a file of the state directory. */
+/** Persists one component's state across restarts, as a JSON object in a file of the state directory. */
 export class StateRecord<Value> extends RememberedFile<Value> {
   constructor({ directory, name, bytesMax, read, text, isWrittenAtOnce, logger }: StateRecordOptions<Value>) {
     super({
@@ -58,7 +52,7 @@ export function recordText(document: StateDocument): string {
   return `${JSON.stringify({ format: FORMAT, ...document })}\n`;
 }
 
-/** Throws when the text is not a record of this format. */
+/** Parses the output of `recordText()`. Throws if the text is not a JSON object with the current format version. */
 export function readRecord(text: string): StateDocument {
   const document: unknown = JSON.parse(text);
   if (typeof document !== 'object' || document === null) throw new Error('expected a JSON object');

@@ -2,30 +2,29 @@ import { after, earliest, type Instant, instant } from '../../lib/time.ts';
 import { bootId } from '../boot-id.ts';
 
 /**
- * Times in state files. An `Instant` ends with the boot, so files have the time of day, which counts on while the host is off.
- * But the time of day jumps: a host without a battery for its clock starts in 1970, or at its last shutdown, until it hears the
- * time. So a file also says how its times relate to the clock of its boot:
+ * Converts timestamps for state files. An `Instant` is valid for only one boot, so files store wall-clock time. But the wall clock
+ * can jump: a host without an RTC battery starts in 1970, or at its last shutdown, until NTP sets the time. So a file also stores the
+ * offset between the two clocks. A timestamp is read as follows; `now` makes its age 0, because expiring late is safer than expiring
+ * early.
  *
- *   the same boot        exact, whatever the time of day did since
- *   another boot         by the time of day, and `now` for a time from before the clock was set
- *   a time in the future `now`
- *
- * `now` makes an age 0: lbd rather remembers for too long than too short.
+ *   from the same boot   exactly, whatever the wall clock did since
+ *   from another boot    by the wall clock, or as `now` if it was written before the clock was set
+ *   in the future        as `now`
  */
 
-/** No lbd wrote a file before this time: 2023-01-01. */
+/** 2023-01-01. An earlier timestamp means that the wall clock had not been set. */
 const CLOCK_SET_MS = 1_672_531_200_000;
-/** Less than this is the clock's own correction. */
+/** A smaller change of the wall clock's offset is normal drift correction, not a jump. */
 const JUMP_MS = 10_000;
 
-/** The member `clock` of a state file. */
+/** The field `clock` of a state file. `boot` is the boot ID, and `zeroAt` the wall-clock time in ms at which CLOCK_BOOTTIME was 0. */
 export type StoredClock = {
-  readonly boot: string /** The time of day at the instant 0. */;
+  readonly boot: string;
   readonly zeroAt: number;
 };
 
 export type StoredTimesOptions = {
-  /** The time of day in ms. */
+  /** Returns the wall-clock time in ms. */
   readonly wallClock?: () => number;
   readonly boot?: string;
 };
@@ -33,7 +32,7 @@ export type StoredTimesOptions = {
 export class StoredTimes {
   readonly #wallClock: () => number;
   readonly #boot: string;
-  /** The time of day at the instant 0 in the last text. */
+  /** The `zeroAt` of the last file that was written. */
   #zeroAt: number | undefined;
 
   constructor({ wallClock = Date.now, boot = bootId() }: StoredTimesOptions = {}) {
@@ -41,14 +40,14 @@ export class StoredTimes {
     this.#boot = boot;
   }
 
-  /** For one text: the member `clock`, and the function for its times. */
+  /** Returns the `clock` field for one write of a file, and a function that converts the file's timestamps to wall-clock time. */
   writer(now: Instant): { readonly clock: StoredClock; readonly wallOf: (at: Instant) => number } {
     const zeroAt = Math.round(this.#wallClock() - now);
     this.#zeroAt = zeroAt;
     return { clock: { boot: this.#boot, zeroAt }, wallOf: (at) => Math.round(at + zeroAt) };
   }
 
-  /** Converts the times of a text that has this member `clock`; older files have none. */
+  /** Returns a function that converts a file's timestamps, given its `clock` field. Files of older versions have no such field. */
   reader(clock: unknown, now: Instant): (wall: number) => Instant {
     const { boot, zeroAt } = (clock ?? {}) as Readonly<Record<string, unknown>>;
     if (boot === this.#boot && boot !== '' && typeof zeroAt === 'number')
@@ -57,7 +56,7 @@ export class StoredTimes {
     return (wall) => (wall < CLOCK_SET_MS ? now : earliest(after(now, wall - wallNow), now));
   }
 
-  /** Whether the time of day jumped since the last text: write it anew, because the next boot will need the right time. */
+  /** Whether the wall clock has jumped since the last write. If so, rewrite the file, because the next boot needs correct timestamps. */
   hasJumped(now: Instant): boolean {
     return this.#zeroAt !== undefined && Math.abs(this.#wallClock() - now - this.#zeroAt) > JUMP_MS;
   }

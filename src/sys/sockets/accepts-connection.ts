@@ -17,7 +17,7 @@ import { RawSocket } from './socket.ts';
 /** Shorter than TCP's first retransmission, so each attempt is one SYN. */
 const TIMEOUT_MS = 900;
 
-/** Opens a TCP connection and closes it at once. A raw socket, because `node:net` cannot set the TTL of the SYN. */
+/** Tests a TCP port by connecting and closing at once. Uses `RawSocket`, because `node:net` cannot set the TTL of the SYN. */
 export async function acceptsConnection(ip: Ip, port: number, ttl?: number): Promise<boolean> {
   const isV4 = familyOf(ip) === 'v4';
   const { promise, resolve, reject } = Promise.withResolvers<boolean>();

@@ -2,12 +2,12 @@ import { createSocket } from 'node:dgram';
 import { connect } from 'node:net';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 
-/** The host answers itself at once. */
+/** A short timeout is enough, because a host replies to itself immediately. */
 const WITHIN_MS = 300;
 
 /**
- * Whether something answers at a port of this host's own address, also behind rules that pass packets on to a pod. A connection by TCP is
- * closed at once. By UDP, the host tells of a closed port, and silence means that something took the empty packet.
+ * Whether a port on one of this host's IPs is open, also through rules that forward it to a pod. A UDP port counts as open if an
+ * empty datagram causes no ICMP error.
  */
 export async function answersAt(ip: Ip, protocol: 'TCP' | 'UDP', port: number): Promise<boolean> {
   return protocol === 'TCP' ? (await connected(ip, port)) === 'accepted' : takesUdp(ip, port);
@@ -26,7 +26,7 @@ async function takesUdp(host: Ip, port: number): Promise<boolean> {
   return isTaken;
 }
 
-/** Connects and closes the connection at once. Undefined without an answer: the host is not there, or a firewall drops packets. */
+/** Connects and closes at once. Resolves with undefined if there is no reply: the host is down, or a firewall drops the packets. */
 export function connected(host: string, port: number): Promise<'accepted' | 'refused' | undefined> {
   return new Promise((resolve) => {
     const socket = connect({ host, port });

@@ -3,7 +3,7 @@ import { ByteWriter } from '../../lib/bytes.ts';
 /** Classic BPF for SO_ATTACH_FILTER (struct sock_filter, linux/filter.h; the kernel's filter.rst). */
 export type Instruction = readonly [
   code: number,
-  /** How many instructions to skip when the comparison holds, and when not. */
+  /** How many instructions to skip if the comparison is true, and if it is false. */
   jumpTrue: number,
   jumpFalse: number,
   operand: number,
@@ -15,17 +15,17 @@ export const LOAD_WORD = 0x20;
 export const LOAD_HALF = 0x28;
 /** BPF_LD | BPF_B | BPF_ABS */
 export const LOAD_BYTE = 0x30;
-/** BPF_LDX | BPF_B | BPF_MSH: the length of the IPv4 header at this offset, as the index of `LOAD_HALF_INDEXED`. */
+/** BPF_LDX | BPF_B | BPF_MSH: loads the length of the IPv4 header at this offset into the index register. */
 export const INDEX_IP_HEADER = 0xb1;
-/** BPF_LD | BPF_H | BPF_IND: two bytes at the offset plus the index. */
+/** BPF_LD | BPF_H | BPF_IND: two bytes at the offset plus the index register. */
 export const LOAD_HALF_INDEXED = 0x48;
 /** BPF_LD | BPF_W | BPF_LEN: the length of the packet. */
 export const LOAD_LENGTH = 0x80;
-/** BPF_MISC | BPF_TAX: the loaded value becomes the index. */
+/** BPF_MISC | BPF_TAX: copies the accumulator to the index register. */
 export const TO_INDEX = 0x07;
 /** BPF_JMP | BPF_JEQ | BPF_K */
 export const JUMP_EQUAL = 0x15;
-/** BPF_JMP | BPF_JEQ | BPF_X: whether the loaded value equals the index. */
+/** BPF_JMP | BPF_JEQ | BPF_X: whether the accumulator equals the index register. */
 export const JUMP_EQUAL_INDEX = 0x1d;
 /** BPF_JMP | BPF_JGE | BPF_K */
 export const JUMP_AT_LEAST = 0x35;
@@ -35,10 +35,10 @@ export const JUMP_SET = 0x45;
 export const RETURN = 0x06;
 export const KEEP_ALL = 0xffff_ffff;
 export const DROP = 0;
-/** SKF_AD_OFF + SKF_AD_PKTTYPE as an address: loads the frame's packet type, one of PACKET_*. */
+/** SKF_AD_OFF + SKF_AD_PKTTYPE: a load from this offset returns the frame's packet type, one of PACKET_*. */
 export const PACKET_TYPE = 0xffff_f000 + 4;
 
-/** The program as `RawSocket.attachFilter()` takes it. */
+/** Encodes a program for `RawSocket.attachFilter()`. */
 export function assemble(program: readonly Instruction[]): Uint8Array {
   const writer = new ByteWriter(program.length * 8);
   for (const [code, jumpTrue, jumpFalse, operand] of program) {

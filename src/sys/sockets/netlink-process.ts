@@ -2,20 +2,19 @@ import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { join } from 'node:path';
 
 /**
- * Finds the process that has a netlink port, from /proc. The first netlink socket of a process has the process's pid as its
- * port (netlink_autobind in net/netlink/af_netlink.c, in the process's own pid namespace). libnl puts the pid into the
- * lower 22 bits. Other ports say nothing about the process. A short-lived program such as `ip` has mostly ended by the time
- * of the search.
+ * Finds the process behind a netlink port ID, from /proc. A process's first netlink socket gets the pid as its port ID
+ * (netlink_autobind in net/netlink/af_netlink.c, in the process's pid namespace), and libnl puts the pid in the lower 22 bits. Other
+ * port IDs reveal nothing. A short-lived program such as `ip` has usually exited before the lookup.
  */
 
 const PID_MASK = 0x3f_ffff;
 const NETLINK_ROUTE = '0';
 
-/** `NetworkManager (pid 812)`, `pid 4711, which has ended`; undefined for port 0, which names no process. */
+/** Returns a description such as `NetworkManager (pid 812)` or `pid 4711, which has exited`; undefined for port 0, the kernel. */
 export function netlinkProcess(portId: number, proc = '/proc'): string | undefined {
   if (portId === 0) return undefined;
   const inode = socketOf(portId, proc);
-  // Port numbers that the kernel chose itself (netlink_autobind) are negative as an int.
+  // Port IDs that the kernel picked itself (netlink_autobind) are negative as an int32.
   const pid = portId >>> 31 === 1 ? undefined : portId & PID_MASK;
   if (pid === undefined || pid === 0) return `netlink port ${portId}`;
   if (inode === undefined) return pid === portId ? `pid ${pid}, which has exited` : `netlink port ${portId}`;
@@ -34,7 +33,7 @@ function socketOf(portId: number, proc: string): string | undefined {
   return undefined;
 }
 
-/** Whether the process has this socket open. True also when this user may not see the process's files. */
+/** Whether the process has the socket open. Also true if this user may not list the process's descriptors. */
 function mayHave(pid: number, inode: string, proc: string): boolean {
   const directory = join(proc, String(pid), 'fd');
   try {

@@ -2,56 +2,53 @@ import type { Instant } from '../../lib/time.ts';
 import { loadNative, type NativeAddon, type PulseHandle } from '../native.ts';
 import type { RawSocket } from './socket.ts';
 
-/** The same values as in native/pulse.c. */
+/** These values must match native/pulse.c. */
 export const PULSE_BYTES = 20;
 export const PULSE_KEY_BYTES = 16;
 export const PULSE_PEERS_LIMIT = 128;
 
-/** Length of the array that `readPulse` fills: numbers about the pulse itself, then numbers for each peer. */
+/** The layout of the array that `readPulse()` fills: a summary, then a row for each peer. */
 const SUMMARY_DOUBLES = 5;
 const PEER_DOUBLES = 3;
 
 export type PulseOptions = {
-  /** The first bytes of each packet. */
+  /** The first bytes of each pulse packet. */
   readonly header: Uint8Array;
-  /** Signs the packets of this process. Peers get this key through gossip. */
+  /** Authenticates this process's pulse packets. Peers receive the key through gossip. */
   readonly key: Uint8Array;
   readonly everyMs: number;
-  /** A peer is silent when no pulse of it came for this long. */
+  /** A peer counts as silent after this long without a pulse packet. */
   readonly silentMs: number;
-  /** If a beat is later than this, this process did not run for a while. */
+  /** If the send timer fires more than this late, the process counts as having stalled. */
   readonly lateMs: number;
-  /**
-   * Called when this process did not run for a while, when a peer fell silent, or when a silent peer is heard again.
-   * `read()` tells which.
-   */
+  /** Called after this process has stalled, or when a peer becomes silent or recovers. Call `read()` for the details. */
   readonly onNews: () => void;
   readonly onThrow: (thrown: unknown) => void;
 };
 
 export type PulsePeer = {
-  /** Sends to the peer and receives its pulses. Needs SO_TIMESTAMPNS. */
+  /** The socket for pulse packets to and from the peer. It needs SO_TIMESTAMPNS. */
   readonly socket: RawSocket;
-  /** sockaddr bytes. */
+  /** The peer's address, as sockaddr bytes. */
   readonly address: Uint8Array;
-  /** Up to 2^24, the same on both sides. A pulse that somebody forwards from another subnet does not count. */
+  /** A subnet ID of up to 2^24, equal on both hosts. It prevents a packet that is relayed from another subnet from being accepted. */
   readonly subnet: number;
-  /** The peer's key. Undefined: send pulses to this peer, but do not listen for its own yet. */
+  /** The peer's key. While it is undefined, packets are sent to the peer but not accepted from it. */
   readonly key: Uint8Array | undefined;
 };
 
-/** What is known of one peer, by its index in `setPeers()`. */
+/** The liveness state of one peer. */
 export type PulseReading = {
-  /** Undefined: no pulse came since this process began to listen for it. */
+  /** When the peer's last pulse packet arrived; undefined if none has arrived yet. */
   readonly heardAt: Instant | undefined;
-  /** The longest time without a pulse since the last `read()`, in ms. */
+  /** The longest gap between the peer's pulse packets since the last `read()`. */
   readonly gapMs: number;
   readonly isSilent: boolean;
 };
 
 /**
- * Sends a small signed packet, the pulse, to each peer every `everyMs`, and listens for theirs. Native code does this on
- * the event loop: no JavaScript runs while nothing changes, and the pulse stops when the event loop hangs.
+ * Exchanges pulse packets (small, authenticated heartbeats) with each peer. Native code does this on the event loop, so no JavaScript
+ * runs while nothing changes, and the packets stop if the event loop hangs.
  */
 export class Pulse {
   readonly #native: NativeAddon;
@@ -67,7 +64,7 @@ export class Pulse {
     this.#handle = native.startPulse(own, everyMs, silentMs, lateMs, onNews, onThrow);
   }
 
-  /** Replaces the peers. For peers that stay, what was heard of them is kept. At most PULSE_PEERS_LIMIT. */
+  /** Replaces the list of peers, of at most `MAX_PULSE_PEERS`. Peers that remain keep their state. */
   setPeers(peers: readonly PulsePeer[]): void {
     if (this.#handle === undefined) return;
     this.#native.setPulsePeers(
@@ -77,20 +74,17 @@ export class Pulse {
     this.#count = peers.length;
   }
 
-  /**
-   * Reads the sockets and updates the values of the getters and of `peer()`. If this process did not run for a while,
-   * `dueAt` shows it and `onNews` is not called for it.
-   */
+  /** Reads the sockets and refreshes the getters and `peer()`. If the process has stalled, `dueAt` shows that instead of `onChange`. */
   read(): void {
     if (this.#handle !== undefined) this.#native.readPulse(this.#handle, this.#numbers);
   }
 
-  /** When the next beat is due; in the past when this process did not run for a while. */
+  /** When the next packets are due to be sent. In the past if this process has stalled. */
   get dueAt(): Instant {
     return this.#number(0) as Instant;
   }
 
-  /** `late`: authentic pulses that were delayed on the way, or whose sender does not receive this process's pulses. */
+  /** `late` counts authentic packets that were delayed in transit, or whose sender does not receive this host's packets. */
   get counters(): Readonly<Record<'sent' | 'received' | 'refused' | 'late', number>> {
     const [sent, received, refused, late] = [
       this.#number(1),
@@ -112,10 +106,7 @@ export class Pulse {
     };
   }
 
-  /**
-   * Sends and reports nothing from now on. A second call does nothing. All other methods can still be called and do
-   * nothing.
-   */
+  /** Stops sending and reporting. Afterwards all methods, including this one, do nothing. */
   stop(): void {
     if (this.#handle !== undefined) this.#native.stopPulse(this.#handle);
     this.#handle = undefined;

@@ -7,7 +7,7 @@ const UNIX_PATH_MAX = 108;
 /** sll_addr of struct sockaddr_ll (linux/if_packet.h), in bytes. */
 const LINK_LAYER_ADDRESS_MAX = 8;
 
-/** struct sockaddr_nl (netlink(7)). To the kernel: pid 0, groups 0. `groups` is the legacy mask of the first 32. */
+/** struct sockaddr_nl (netlink(7)). The defaults address the kernel. `groups` is the legacy bit mask of the first 32 groups. */
 export function sockaddrNetlink(pid = 0, groups = 0): Uint8Array {
   return new ByteWriter(12).u16Host(AF_NETLINK).u16(0).u32Host(pid).u32Host(groups).finish();
 }
@@ -23,10 +23,7 @@ export function parseSockaddrNetlink(
   return reader.overrun || family !== AF_NETLINK ? undefined : parsed;
 }
 
-/**
- * struct sockaddr_ll (packet(7)). `protocol` is an ETH_P_* number in host order, as written in if_ether.h.
- * For bind: interface index and protocol. For a SOCK_DGRAM send: also the destination's hardware address.
- */
+/** struct sockaddr_ll (packet(7)). `protocol` is an ETH_P_* number in host order. Only a SOCK_DGRAM send needs the `destination` MAC. */
 export function sockaddrPacket(
   ifIndex: number,
   protocol: number,
@@ -51,9 +48,9 @@ export function sockaddrPacket(
 /** The sender of a packet(7) datagram. */
 export type PacketSender = {
   readonly ifIndex: number;
-  /** ETH_P_*, host order. */
+  /** An ETH_P_* number, in host byte order. */
   readonly protocol: number;
-  /** ARPHRD_*. */
+  /** An ARPHRD_* number. */
   readonly hardwareType: number;
   /** PACKET_HOST, PACKET_BROADCAST, PACKET_OUTGOING, ... */
   readonly packetType: number;
@@ -73,7 +70,7 @@ export function parseSockaddrPacket(bytes: Uint8Array): PacketSender | undefined
   return { ifIndex, protocol, hardwareType, packetType, hardwareAddress };
 }
 
-/** struct sockaddr_in (ip(7)); `address` are 4 bytes in network order. */
+/** struct sockaddr_in (ip(7)). `address` has 4 bytes in network order. */
 export function sockaddrInet(address: Uint8Array, port: number): Uint8Array {
   assert(address.length === 4, `IPv4 address of ${address.length} bytes`);
   return new ByteWriter(16).u16Host(AF_INET).u16(port).bytes(address).zeros(8).finish();

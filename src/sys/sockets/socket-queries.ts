@@ -11,16 +11,14 @@ import {
   type SocketRow,
 } from './socket-table.ts';
 
-/** The sockets of this host. Empty when the kernel does not tell. */
+/** Lists this host's sockets that match the query. Empty if the kernel rejects the query. */
 export function socketsOf(query: SocketQuery): readonly SocketRow[] {
   return ask([encodeSocketQuery(query)]);
 }
 
 /**
- * Ends this host's TCP connections with these addresses of its own, and returns how many there were. Call it while the host has the
- * addresses: later the kernel can send no resets from them. Does nothing on a kernel without CONFIG_INET_DIAG_DESTROY.
- *
- * The kernel goes through all its sockets once for each family, which takes 10 ms for 100,000 of them.
+ * Resets the TCP connections on these local IPs and returns their number. Call it before removing the IPs, or the kernel cannot send
+ * the resets. Needs CONFIG_INET_DIAG_DESTROY. The kernel scans all sockets once per family, which takes 10 ms for 100,000.
  */
 export function endConnections(local: readonly Ip[]): number {
   const v4 = local.filter((ip) => familyOf(ip) === 'v4');
@@ -43,7 +41,7 @@ function ask(requests: readonly Uint8Array[]): readonly SocketRow[] {
         throw thrown;
       },
     });
-    // The kernel answers within the calls that send and read, so all answers are there at once.
+    // The kernel produces its replies within the send and receive calls, so there is no need to wait.
     for (const request of requests)
       if (socket.send(request, sockaddrNetlink()) === 'sent') socket.deliverNow();
   } catch (error) {

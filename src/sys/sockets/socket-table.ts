@@ -2,27 +2,24 @@ import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
 import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../../lib/ip.ts';
 import { AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP } from '../constants.ts';
 
-/**
- * Asks the kernel which sockets this host has and who uses them (sock_diag(7)). The kernel picks them: a host may have 100,000,
- * which take more than a second to read from /proc/net/tcp. Pure.
- */
+/** The sock_diag(7) codec, which lists sockets. The kernel filters them: reading 100,000 from /proc/net/tcp would take over a second. */
 
 export type SocketQuery =
-  /** TCP connections to one of these addresses, of sockets of the family. */
+  /** TCP connections to any of these remote addresses. */
   | { readonly protocol: 'tcp'; readonly remote: readonly Ip[]; readonly family: Family }
-  /** TCP connections that this host has with one of these addresses of its own. IPv6 sockets also take IPv4. */
+  /** TCP connections on any of these local IPs. IPv6 sockets can also have IPv4 connections. */
   | { readonly protocol: 'tcp'; readonly local: readonly Ip[]; readonly family: Family }
-  /** TCP sockets that listen on this port, or UDP sockets with this local port. `any`: on all ports. */
+  /** Listening TCP sockets, or UDP sockets, with this local port. */
   | { readonly protocol: 'tcp' | 'udp'; readonly family: Family; readonly port: number | 'any' };
 
 export type SocketRow = {
   readonly local: { readonly ip: Ip; readonly port: number };
   readonly remote: { readonly ip: Ip; readonly port: number };
-  /** The index of the NIC that the socket is bound to, as with link-local addresses; 0: none. */
+  /** The index of the NIC that the socket is bound to, as for link-local addresses; 0 if unbound. */
   readonly ifIndex: number;
   readonly uid: number;
   readonly inode: number;
-  /** What names the socket to the kernel: its family and struct inet_diag_sockid. */
+  /** Identifies the socket to the kernel: its family and struct inet_diag_sockid. */
   readonly key: { readonly family: number; readonly id: Uint8Array };
 };
 
@@ -49,7 +46,7 @@ const ADDRESS_BYTES = 16;
 const ID_BYTES = 2 + 2 + 2 * ADDRESS_BYTES + 4 + 8;
 const ALL_STATES = 0xffff_ffff;
 
-/** The request. `decodeSockets()` reads the answers. */
+/** Encodes a dump request. `decodeSockets()` decodes the replies. */
 export function encodeSocketQuery(query: SocketQuery): Uint8Array {
   const isTcp = query.protocol === 'tcp';
   const port = 'port' in query && query.port !== 'any' ? query.port : 0;
@@ -72,7 +69,7 @@ function filterOf(query: SocketQuery): Uint8Array {
   return new Uint8Array(0);
 }
 
-/** Ends the TCP connection, as `ss -K` does: both ends get a reset. The kernel answers each with an error number. */
+/** Encodes a request to reset a TCP connection at both ends, as `ss -K` does. The kernel replies with an errno. */
 export function encodeSocketEnd({ key: { family, id } }: Pick<SocketRow, 'key'>): Uint8Array {
   const filter = new Uint8Array(0);
   return message(SOCK_DESTROY, NLM_F_REQUEST | NLM_F_ACK, {
@@ -84,7 +81,7 @@ export function encodeSocketEnd({ key: { family, id } }: Pick<SocketRow, 'key'>)
   });
 }
 
-/** struct inet_diag_req_v2 and an attribute behind it. */
+/** struct inet_diag_req_v2, followed by a filter attribute. */
 type Request = {
   readonly family: number;
   readonly protocol: number;
@@ -110,7 +107,7 @@ function message(type: number, flags: number, { family, protocol, states, id, fi
   return out;
 }
 
-/** The attribute with a program for the kernel: accept a socket if that end of it has one of the addresses, whatever the port. */
+/** Builds a bytecode filter that accepts a socket if its source or destination (by `code`) is any of `ips`, on any port. */
 function anyOf(code: number, ips: readonly Ip[]): Uint8Array {
   const conditions = ips.map((ip) => condition(code, ip));
   let left = conditions.reduce((sum, { length }) => sum + length + JUMP_BYTES, -JUMP_BYTES);
@@ -118,14 +115,14 @@ function anyOf(code: number, ips: readonly Ip[]): Uint8Array {
   for (const each of conditions) {
     out.bytes(each);
     left -= each.length;
-    // To the end of the program, which accepts.
+    // After a match, jump to the end of the program, which accepts the socket.
     if (left > 0) out.u8(INET_DIAG_BC_JMP).u8(JUMP_BYTES).u16Host(left);
     left -= JUMP_BYTES;
   }
   return out.finish();
 }
 
-/** If it is true, go on behind it. If not, skip the jump there, or the end of the program: beyond that, the kernel refuses the socket. */
+/** One address test. A match continues with the next instruction. A mismatch skips that jump, or passes the program's end, which rejects. */
 function condition(code: number, ip: Ip): Uint8Array {
   const address = ipToBytes(ip);
   const length = CONDITION_BYTES + address.length;
@@ -141,23 +138,23 @@ function condition(code: number, ip: Ip): Uint8Array {
     .finish();
 }
 
-/** Reads one datagram of the kernel's answer. */
+/** Decodes one datagram of the kernel's reply. */
 export function decodeSockets(datagram: Uint8Array): readonly SocketRow[] {
   const rows: SocketRow[] = [];
   for (let at = 0; at + HEADER_BYTES <= datagram.length; ) {
     const header = new ByteReader(datagram.subarray(at));
     const length = header.u32Host();
     const type = header.u16Host();
-    // The end of the answer, or an error.
+    // NLMSG_DONE or NLMSG_ERROR ends the dump.
     if (type !== SOCK_DIAG_BY_FAMILY || length < HEADER_BYTES) break;
     rows.push(...decodeRow(datagram.subarray(at + HEADER_BYTES, at + length)));
-    // Messages begin at multiples of 4.
+    // Netlink messages are aligned to 4 bytes.
     at += (length + 3) & ~3;
   }
   return rows;
 }
 
-/** struct inet_diag_msg; nothing if it is cut. */
+/** Decodes struct inet_diag_msg. Returns no row if it is truncated. */
 function decodeRow(bytes: Uint8Array): readonly SocketRow[] {
   const reader = new ByteReader(bytes);
   const family = reader.u8();
@@ -168,7 +165,7 @@ function decodeRow(bytes: Uint8Array): readonly SocketRow[] {
     ipFromBytes(address.subarray(0, size)),
   );
   const ifIndex = reader.u32Host();
-  // A cookie, a timer, and two queues.
+  // Skip the cookie, the timer's expiry and the two queue lengths.
   reader.skip(8 + 4 + 4 + 4);
   const [uid, inode] = [reader.u32Host(), reader.u32Host()];
   if (reader.overrun || local === undefined || remote === undefined) return [];

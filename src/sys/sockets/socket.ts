@@ -12,10 +12,7 @@ import {
 } from '../native.ts';
 import { isSystemError, type SystemError } from '../system-error.ts';
 
-/**
- * One received datagram. Up to 64 of them share one ArrayBuffer. Copy bytes that you keep for long: each view keeps the
- * whole buffer alive.
- */
+/** A received datagram. Up to 64 share one ArrayBuffer, so copy any bytes that you retain: each view keeps the whole buffer alive. */
 export type Datagram = {
   readonly bytes: Uint8Array;
   /** The sender's sockaddr, for `parseSockaddr...`; empty from an unnamed unix socket. */
@@ -26,31 +23,28 @@ export type Datagram = {
   readonly fullLength: number;
   /** msg_flags of recvmsg(2). */
   readonly flags: number;
-  /** When the kernel received it, CLOCK_REALTIME ms; only with SO_TIMESTAMPNS. */
+  /** When the kernel received the datagram, in ms of CLOCK_REALTIME; only with SO_TIMESTAMPNS. */
   readonly timestampMs: number | undefined;
   /** IPV6_HOPLIMIT or IP_TTL of the packet; only with IPV6_RECVHOPLIMIT or IP_RECVTTL. */
   readonly hopLimit: number | undefined;
-  /** When it was read, by the clock of `bootTimeMs()`. */
+  /** When lbd read the datagram from the socket. */
   readonly receivedAt: Instant;
 };
 
 /** Callbacks of a polled socket. Each of them may close the socket. */
 export type SocketListener = {
   onDatagrams?(datagrams: readonly Datagram[]): void;
-  /**
-   * A receive failed: ENOBUFS (netlink lost notifications: resynchronise), ENETDOWN (the link of a packet socket went
-   * down). Receiving goes on unless `stopped` is true. Then the descriptor is broken: open a new socket.
-   */
+  /** A receive failed, such as with ENOBUFS (netlink lost notifications) or ENETDOWN. If `stopped` is true, open a new socket. */
   onError?(error: SystemError & { readonly stopped: boolean }): void;
   /** Called once after each `watchWritable()`. */
   onWritable?(): void;
-  /** Called when another function of this listener threw. If `onThrow` throws, too, that is an uncaughtException. */
+  /** Called when another callback of this listener throws. If `onThrow` throws too, that is an uncaughtException. */
   onThrow(thrown: unknown): void;
 };
 
 /**
- * `blocked`: the socket is full for now (EAGAIN); send again after `onWritable`. An error: the kernel refused the datagram.
- * That is no exception, because others cause it at any time: a firewall drops it (EPERM), or the route is gone.
+ * `blocked` means EAGAIN: send again after `onWritable`. Errors are returned, not thrown, because they are routine: a firewall drops
+ * the datagram (EPERM), or there is no route.
  */
 export type SendOutcome = 'sent' | 'blocked' | SystemError;
 
@@ -59,21 +53,18 @@ export type SendBeforeOutcome = SendOutcome | 'expired';
 
 export type OutgoingDatagram = { readonly bytes: Uint8Array; readonly address?: Uint8Array | undefined };
 
-/** Enough for every datagram that can exist: netlink sends at most 32 KiB at once, an IP packet has at most 64. */
+/** Enough for any datagram: netlink sends at most 32 KiB at once, and an IP packet has at most 64 KiB. */
 const DEFAULT_DATAGRAM_BYTES = 65_536;
 
-/**
- * Batches of 64 datagrams that one `deliverNow()` reads. The rest waits, so that other work of the event loop gets its
- * turn.
- */
+/** How many batches of 64 datagrams one `deliverNow()` reads, so that a flood cannot block the event loop. */
 const BATCHES_AT_ONCE = 1_024;
 
 /** Doubles per datagram in a batch, in the order of struct row in native/receive.c. */
 const ROW_DOUBLES = 9;
 
 /**
- * A non-blocking datagram or raw socket. Those methods that send return a failure. Every other one throws `SystemError` when
- * the system call behind it fails, and EBADF after `close()`. Addresses are sockaddr bytes from `sockaddr.ts`.
+ * A non-blocking datagram or raw socket, with addresses from `sockaddr.ts`. The send methods return their errors. All other methods
+ * throw a `SystemError`, with EBADF after `close()`.
  */
 export class RawSocket {
   readonly #native: NativeAddon;
@@ -89,10 +80,7 @@ export class RawSocket {
     this.#native.bind(this.#handle, address);
   }
 
-  /**
-   * `pending`: the connection of a stream socket is being made. `onWritable` is called when the attempt has ended; SO_ERROR
-   * has the result.
-   */
+  /** Returns `pending` while a stream socket is connecting. `onWritable` is called when the attempt ends, and SO_ERROR has the result. */
   connect(address: Uint8Array): 'connected' | 'pending' {
     return this.#native.connect(this.#handle, address) === 0 ? 'connected' : 'pending';
   }
@@ -107,7 +95,7 @@ export class RawSocket {
     this.#native.setsockopt(this.#handle, level, option, optionBytes(value));
   }
 
-  /** getsockopt(2) with room for `length` bytes; returns as many as the kernel gave. */
+  /** getsockopt(2) with a buffer of `length` bytes. Returns the bytes that the kernel wrote. */
   option(level: number, option: number, length: number): Uint8Array {
     return this.#native.getsockopt(this.#handle, level, option, length);
   }
@@ -123,11 +111,7 @@ export class RawSocket {
     this.#native.attachFilter(this.#handle, program);
   }
 
-  /**
-   * SO_ATTACH_REUSEPORT_CBPF: distributes datagrams among the sockets that share this one's port and address
-   * (SO_REUSEPORT). The program reads the payload and returns the index of the receiving socket, in the order of their
-   * binding.
-   */
+  /** SO_ATTACH_REUSEPORT_CBPF: the program reads a datagram's payload and returns the index of the receiving socket, in bind order. */
   attachReuseportFilter(program: Uint8Array): void {
     this.#native.attachReuseportFilter(this.#handle, program);
   }
@@ -142,10 +126,7 @@ export class RawSocket {
     return outcomeOf(() => this.#native.sendDescriptor(this.#handle, bytes, fd));
   }
 
-  /**
-   * As `send()`, but sends nothing once `deadline` (CLOCK_BOOTTIME, see `bootTimeMs`) has passed. Native code reads the
-   * clock right before the system call, so a blocked event loop cannot make the datagram late.
-   */
+  /** Like `send()`, but not after `deadline`. Native code checks the clock right before the system call, so a stall cannot make it late. */
   sendBefore(bytes: Uint8Array, address: Uint8Array | undefined, deadline: Instant): SendBeforeOutcome {
     let isExpired = false;
     const outcome = outcomeOf(() => {
@@ -156,10 +137,7 @@ export class RawSocket {
     return isExpired ? 'expired' : outcome;
   }
 
-  /**
-   * Sends the datagrams in order with sendmmsg(2) and stops at the first failure. `failure` is that error's errno name;
-   * undefined when all were sent. At most 65,536 datagrams.
-   */
+  /** Sends up to 65,536 datagrams in order with sendmmsg(2). Stops at the first error and returns its errno name as `failure`. */
   sendMany(datagrams: readonly OutgoingDatagram[]): {
     readonly sent: number;
     readonly failure: string | undefined;
@@ -173,10 +151,7 @@ export class RawSocket {
     }
   }
 
-  /**
-   * Delivers arriving datagrams, and keeps the process running until `stopPolling()` or `close()`. With `maxDatagramBytes:
-   * 0` it reads nothing and only calls `onWritable`. Stream sockets need that value.
-   */
+  /** Starts delivering datagrams, and keeps the process alive. Stream sockets need `maxDatagramBytes: 0`, which reports only writability. */
   startPolling(
     listener: SocketListener,
     options: { readonly maxDatagramBytes?: number | undefined } = {},
@@ -203,23 +178,19 @@ export class RawSocket {
     );
   }
 
-  /** Harmless when not polling. */
+  /** Does nothing if the socket is not being polled. */
   stopPolling(): void {
     this.#native.stopPolling(this.#handle);
   }
 
   /**
-   * Requests one call of `onWritable`. Needs `startPolling()`. On an unconnected unix socket this says nothing about the
-   * receiver's queue.
+   * Requests one call of `onWritable`, after `startPolling()`. An unconnected unix socket is writable even if the receiver's queue is full.
    */
   watchWritable(): void {
     this.#native.watchWritable(this.#handle);
   }
 
-  /**
-   * Delivers the datagrams that have arrived by now, without waiting for the event loop. For callers that know that
-   * something was sent to this socket. Does nothing when not polling.
-   */
+  /** Delivers the queued datagrams now, without waiting for the event loop. Does nothing if the socket is not being polled. */
   deliverNow(batches = BATCHES_AT_ONCE): void {
     for (let batch = 0; batch < batches && this.#native.deliverNow(this.#handle); batch++);
   }
@@ -229,18 +200,18 @@ export class RawSocket {
     return this.#handle;
   }
 
-  /** Returns the descriptor, which the caller (or a `net.Socket` made from it) has to close. This object counts as closed. */
+  /** Transfers ownership of the descriptor to the caller, who must close it. This object then counts as closed. */
   release(): number {
     return this.#native.release(this.#handle);
   }
 
-  /** Harmless when closed. */
+  /** Does nothing if the socket is already closed. */
   close(): void {
     this.#native.close(this.#handle);
   }
 }
 
-/** `send` returns a negative number when the socket is full. */
+/** `send` must return a negative number if the socket's buffer is full. */
 function outcomeOf(send: () => number): SendOutcome {
   try {
     return send() < 0 ? 'blocked' : 'sent';
@@ -250,7 +221,7 @@ function outcomeOf(send: () => number): SendOutcome {
   }
 }
 
-/** An ETH_P_* number as socket(2) of AF_PACKET wants it: network order in a host-order int. */
+/** htons(): socket(2) expects the ETH_P_* number of an AF_PACKET socket in network byte order. */
 export function ethernetProtocol(protocol: number): number {
   return ((protocol & 0xff) << 8) | (protocol >> 8);
 }
@@ -275,7 +246,7 @@ function optionBytes(value: number | Uint8Array): Uint8Array {
 }
 
 function readBatch(payload: ArrayBuffer): Datagram[] {
-  // The table ends where the bytes of the first datagram begin.
+  // The batch starts with a table of rows, which ends at the offset of the first datagram's bytes.
   const tableBytes = cell(new Float64Array(payload, 0, 1), 0);
   const table = new Float64Array(payload, 0, tableBytes / Float64Array.BYTES_PER_ELEMENT);
   const datagrams: Datagram[] = [];

@@ -6,10 +6,7 @@ import { RawSocket } from './socket.ts';
 /** Any port works, because nothing is sent. */
 const DISCARD_PORT = 9;
 
-/**
- * The host's own address that the kernel would use as the source of packets to `ip`; undefined without a route. `scopeId`
- * is the index of the NIC, for link-local addresses and groups.
- */
+/** The source IP that the kernel would use towards `ip`; undefined without a route. `scopeId` is the NIC's index for link-local scope. */
 export function sourceTowards(ip: Ip, scopeId: number): Ip | undefined {
   const isV4 = familyOf(ip) === 'v4';
   let socket: RawSocket | undefined;
