@@ -10,61 +10,55 @@ import {
 } from './update.ts';
 
 /**
- * Compares the routes that one peer should have with those that it was told. It keeps no queue of changes: a route that
- * changes ten times while the peer does not read is sent once. `next()` continues the comparison until one UPDATE is full, so
- * that the first one leaves while most routes are still to be compared. Any change begins the comparison anew.
- *
- *   announcements go first, so that a new route exists before the one that it replaces is withdrawn;
- *   a route for which the peer has no room (`maxPrefixes`) waits until others were withdrawn;
- *   End-of-RIB follows the routes that were wanted when the session came up (RFC 4724).
+ * The Adj-RIB-Out of one peer: diffs the desired routes against the advertised routes. There is no queue of changes, so a route that
+ * changes ten times while the peer is not reading is sent once. The diff is lazy: `next()` advances it until one UPDATE is full, and
+ * any change restarts it. Announcements go first, so that a new route exists before the route that it replaces is withdrawn. Routes
+ * beyond `maxPrefixes` wait for withdrawals. End-of-RIB follows the initial routes of a session (RFC 4724).
  */
 export class AdjRibOut {
   /**
-   * What the peer has, by the text of the prefix. A host may have 100,000 routes, so there is no object for each. To remove all,
-   * set a new map: V8 keeps a map after `clear()` in the old generation, where adding routes takes twice as long.
+   * The advertised routes by prefix. There can be 100,000, so they share their values. Replace the map instead of calling `clear()`:
+   * V8 would keep it in the old generation, where inserts take twice as long.
    */
   #advertised = new Map<string, Common>();
   readonly #counts: Record<Family, number> = { v4: 0, v6: 0 };
-  /** The text of each attributes object. Plans reuse these objects. */
+  /** Caches the JSON of attribute objects, which callers reuse. */
   readonly #texts = new WeakMap<RouteAttributes, string>();
-  /** For each attributes object, what its routes share in this session with the current next hops. */
+  /** Caches the `RouteGroup` for each attribute object. Valid for the current session and next hops. */
   #commons: Record<Family, WeakMap<RouteAttributes, Common>> = { v4: new WeakMap(), v6: new WeakMap() };
   #plan: Plan = { routes: new Map(), attributesOf: () => undefined };
   #link: Link | undefined;
   #endsOfRib: readonly Family[] = [];
   #updates = this.#compare();
-  /** The most routes of each family that the peer accepts. */
+  /** The maximum number of routes per address family that the peer accepts. */
   maxPrefixes: number;
 
   constructor(maxPrefixes = Number.POSITIVE_INFINITY) {
     this.maxPrefixes = maxPrefixes;
   }
 
-  /** How many routes of each family the peer has now. */
+  /** The number of advertised routes per address family. */
   get counts(): Readonly<Record<Family, number>> {
     return this.#counts;
   }
 
-  /** Whether the peer has the route, by the text of its prefix. */
+  /** Whether the route is advertised to the peer. `key` is its formatted prefix. */
   has(key: string): boolean {
     return this.#advertised.has(key);
   }
 
-  /** The attributes with which the peer has the route; undefined when it does not have it. */
+  /** The attributes with which the route is advertised; undefined if it is not. */
   attributesOf(key: string): RouteAttributes | undefined {
     return this.#advertised.get(key)?.attributes;
   }
 
-  /** The routes that the peer has now, for the next lbd. */
+  /** The advertised routes, to be saved across a restart. */
   *routes(): Iterable<Route> {
     this.#restart();
     for (const [key, { attributes }] of this.#advertised) yield { prefix: prefixOfKey(key), attributes };
   }
 
-  /**
-   * Sets all routes that the peer should have, by the text of the prefix: those for which `attributesOf` returns attributes.
-   * Neither may change until the next call.
-   */
+  /** Sets the desired routes: the entries of `routes` for which `attributesOf` returns attributes. Neither may change until the next call. */
   want<Wanted extends { readonly prefix: Prefix }>(
     routes: ReadonlyMap<string, Wanted>,
     attributesOf: (route: Wanted, key: string) => RouteAttributes | undefined,
@@ -73,17 +67,14 @@ export class AdjRibOut {
     this.#restart();
   }
 
-  /** A new session: announce all routes and then End-of-RIB. Until then the peer keeps the routes of the previous session. */
+  /** Starts a new session, in which all routes are sent, followed by End-of-RIB. Until then the peer keeps the previous session's routes. */
   begin(link: Link): void {
     this.end();
     this.#setLink(link);
     this.#endsOfRib = link.session.families;
   }
 
-  /**
-   * Continues a session in which the peer already got `routes` and End-of-RIB. If `routes` is empty, the previous lbd may not have
-   * sent End-of-RIB yet. So this one sends it; a second End-of-RIB does no harm.
-   */
+  /** Resumes a session after a restart of lbd. If `routes` is empty, End-of-RIB may not have been sent, so it is sent again. */
   resume(link: Link, routes: readonly Route[]): void {
     if (routes.length === 0) return this.begin(link);
     this.end();
@@ -96,27 +87,26 @@ export class AdjRibOut {
     }
   }
 
-  /** The next hops of this host in the session; undefined without a session. */
   get nextHops(): NextHops | undefined {
     return this.#link?.nextHops;
   }
 
-  /** The host's own addresses changed: announce routes with another next hop again. */
+  /** Re-advertises the routes whose next hop has changed. */
   setNextHops(nextHops: NextHops): void {
     if (this.#link === undefined) return;
     const { v4, v6 } = this.#link.nextHops;
     if (nextHops.v4 !== v4 || nextHops.v6 !== v6) this.#setLink({ ...this.#link, nextHops });
   }
 
-  /** The peer asked for all routes of the family again (RFC 2918). */
+  /** Re-advertises all routes of the family, for a ROUTE-REFRESH (RFC 2918). */
   repeat(family: Family): void {
     this.#restart();
-    // The routes stay in `#advertised`, so that lbd can withdraw them later. The empty text makes lbd announce them again.
+    // Keep the routes in `#advertised`, so that they can still be withdrawn. The empty fingerprint makes the diff announce them again.
     for (const [key, common] of this.#advertised)
       if (common.family === family) this.#advertised.set(key, { ...common, text: '' });
   }
 
-  /** The session is over. */
+  /** Forgets all advertised routes when the session ends. */
   end(): void {
     this.#setLink(undefined);
     this.#advertised = new Map();
@@ -124,7 +114,7 @@ export class AdjRibOut {
     this.#endsOfRib = [];
   }
 
-  /** The next UPDATE, as full as possible; undefined when the peer is up to date. From now on it counts as sent. */
+  /** Returns the next UPDATE, as full as possible, and counts it as sent; undefined if the peer is up to date. */
   next(): Uint8Array | undefined {
     return this.#updates.next().value ?? undefined;
   }
@@ -145,7 +135,7 @@ export class AdjRibOut {
     }
   }
 
-  /** Counts in `kept` the wanted routes that the peer has afterwards. Returns whether it has no room for others. */
+  /** Counts in `keptCounts` the desired routes that the peer has afterwards. Returns true if some routes must wait for `maxPrefixes`. */
   *#announce(session: Session, kept: Record<Family, number>): Generator<Uint8Array, boolean> {
     const drafts = new Map<string, Draft>();
     const room = { v4: this.maxPrefixes - this.#counts.v4, v6: this.maxPrefixes - this.#counts.v6 };
@@ -199,7 +189,7 @@ export class AdjRibOut {
           if (destinations.isFull) yield encodeWithdrawal(family, destinations.take());
         }
       } finally {
-        // Also when another comparison replaces this one.
+        // This also runs when the generator is abandoned for a new diff.
         this.#forget(family, withdrawn);
       }
       if (!destinations.isEmpty) yield encodeWithdrawal(family, destinations.take());
@@ -209,12 +199,12 @@ export class AdjRibOut {
 
   #forget(family: Family, keys: readonly string[]): void {
     this.#counts[family] -= keys.length;
-    // To delete 100,000 routes one by one takes as long as to withdraw them.
+    // Deleting 100,000 keys one by one would take as long as encoding their withdrawals.
     if (keys.length === this.#advertised.size) this.#advertised = new Map();
     else for (const key of keys) this.#advertised.delete(key);
   }
 
-  /** Begins the comparison anew. `return()` has the previous one forget the routes that it has withdrawn. */
+  /** Restarts the diff. `return()` runs the old generator's `finally`, which forgets the routes that it has already withdrawn. */
   #restart(): void {
     this.#updates.return();
     this.#updates = this.#compare();
@@ -226,13 +216,13 @@ export class AdjRibOut {
     this.#restart();
   }
 
-  /** Undefined when the peer should not have the route. */
+  /** Returns undefined if the route should not be advertised to the peer. */
   #wantedOf(route: { readonly prefix: Prefix } | undefined, key: string, family: Family): Common | undefined {
     const attributes = route && this.#plan.attributesOf(route, key);
     return attributes && this.#commonOf(family, attributes);
   }
 
-  /** Undefined when the peer does not take routes of this family, or this host has no next hop for them. */
+  /** Returns undefined if the peer does not accept this address family, or this host has no next hop for it. */
   #commonOf(family: Family, attributes: RouteAttributes): Common | undefined {
     const known = this.#commons[family].get(attributes);
     if (known !== undefined) return known;
@@ -246,17 +236,16 @@ export class AdjRibOut {
   }
 }
 
-/** The session, and this host's next hops in it. */
 export type Link = { readonly session: Session; readonly nextHops: NextHops };
 
-/** The routes that a peer should have: those for which `attributesOf` returns attributes, by the text of the prefix. */
+/** The desired routes, by prefix: the entries of `routes` for which `attributesOf` returns attributes. */
 type Plan = {
   readonly routes: ReadonlyMap<string, { readonly prefix: Prefix }>;
-  /** A method, so that it may take the type of `routes` alone. */
+  /** Declared as a method, so that implementations may take a narrower route type. */
   attributesOf(route: { readonly prefix: Prefix }, key: string): RouteAttributes | undefined;
 };
 
-/** What the routes of one UPDATE share. Equal if `text` is equal. */
+/** What all routes in one UPDATE share. Two groups are equal if their fingerprints are. */
 type Common = Announcement & { readonly text: string };
 
 const FAMILIES = ['v4', 'v6'] as const;
@@ -267,13 +256,13 @@ function prefixOfKey(key: string): Prefix {
   return { network: key.slice(0, slash) as Ip, length: Number(key.slice(slash + 1)) };
 }
 
-/** An announcement that takes more routes. */
+/** An UPDATE under construction, to which routes can still be added. */
 class Draft {
   readonly common: Common;
   readonly #encoder: AnnouncementEncoder;
   readonly #destinations: Destinations;
   keys: string[] = [];
-  /** Number of routes that the peer does not have yet. */
+  /** The number of routes in this UPDATE that are new to the peer. */
   added = 0;
 
   constructor(common: Common, session: Session) {
@@ -296,7 +285,7 @@ class Draft {
     this.#destinations.add(prefix);
   }
 
-  /** Encodes the UPDATE and begins another. */
+  /** Encodes the UPDATE and resets the draft. */
   finish(): Uint8Array {
     this.keys = [];
     this.added = 0;

@@ -19,10 +19,7 @@ import {
 } from './constants.ts';
 import type { RouteAttributes, Session } from './types.ts';
 
-/**
- * Encodes path attributes (RFC 4271 4.3, 5). One table lists them in the order of their type codes, each with the function
- * that writes its value. update.ts encodes the two attributes that also hold destinations (RFC 4760).
- */
+/** Encodes BGP path attributes (RFC 4271 4.3, 5), in type code order. update.ts encodes MP_REACH_NLRI and MP_UNREACH_NLRI. */
 
 type Context = {
   readonly attributes: RouteAttributes;
@@ -34,13 +31,13 @@ type Context = {
 type AttributeRule = {
   readonly code: number;
   readonly flags: number;
-  /** Writes the value. An attribute without a value is left out, unless `isMandatory`. */
+  /** Writes the attribute's value. If it writes nothing, the attribute is omitted unless `isMandatory`. */
   readonly write: (out: ByteWriter, context: Context) => void;
   readonly isMandatory?: true;
 };
 
 const DEFAULT_LOCAL_PREF = 100;
-/** Two-octet AS specific, transitive, link bandwidth (RFC 10005). */
+/** The extended community type for link bandwidth: two-octet AS specific, transitive (RFC 10005). */
 const LINK_BANDWIDTH = 0x0004;
 const LONGEST_SHORT_VALUE = 255;
 
@@ -53,7 +50,7 @@ const ATTRIBUTES: readonly AttributeRule[] = [
   {
     code: AS_PATH,
     flags: FLAG_TRANSITIVE,
-    // Present even when it is empty, as within an AS.
+    // AS_PATH is sent even when it is empty, as in iBGP.
     isMandatory: true,
     write: (out, { attributes, session }) => {
       const path = pathOf(attributes, session);
@@ -103,7 +100,7 @@ const ATTRIBUTES: readonly AttributeRule[] = [
     },
   },
   {
-    // For a peer that knows only two-byte ASNs: the path with four-byte ASNs (RFC 6793 4.2.2).
+    // Carries four-byte ASNs to a peer that supports only two-byte ASNs (RFC 6793 4.2.2).
     code: AS4_PATH,
     flags: FLAG_OPTIONAL | FLAG_TRANSITIVE,
     write: (out, { attributes, session }) => {
@@ -122,7 +119,7 @@ const ATTRIBUTES: readonly AttributeRule[] = [
   },
 ];
 
-/** Encodes all attributes of a route for a peer, without destinations. */
+/** Encodes a route's path attributes for one peer, without the NLRI. */
 export function encodeAttributes(context: Context): Uint8Array {
   const out = new ByteWriter();
   for (const { code, flags, write, isMandatory } of ATTRIBUTES) {

@@ -14,12 +14,12 @@ const FINAL = 0x10;
 const AUTHENTICATION = 0x04;
 const MULTIPOINT = 0x01;
 
-/** In the order of their codes. */
+/** Session states, indexed by their wire value. */
 const STATES = ['admin-down', 'down', 'init', 'up'] as const;
 export type BfdStatus = (typeof STATES)[number];
 
 export type BfdPacket = {
-  /** Why the sender's session went down last (RFC 5880 4.1). */
+  /** Why the sender's session last went down (RFC 5880 4.1). */
   readonly diagnostic: number;
   readonly status: BfdStatus;
   readonly isPoll: boolean;
@@ -60,7 +60,7 @@ export type BfdRefusal =
   | 'authentication'
   | 'discriminator';
 
-/** Decodes a packet, or returns the rule of RFC 5880 6.8.6 that it breaks: then drop it. Never throws. */
+/** Decodes a packet, or returns the check of RFC 5880 6.8.6 that it fails. Never throws. */
 export function decodeBfd(bytes: Uint8Array): Result<BfdPacket, BfdRefusal> {
   const reader = new ByteReader(bytes);
   const first = reader.u8();

@@ -2,9 +2,8 @@ import { unreachable } from '../lib/assert.ts';
 import { type BfdPacket, type BfdStatus, encodeBfd } from './bfd-codec.ts';
 
 /**
- * A BFD session (RFC 5880 6.8) in asynchronous mode. This machine decides which packet to send, how often, and how long the
- * peer may be silent. The driver's thread (ADR 12) repeats the packet and watches the time. It reports only silence, and
- * packets that differ from the last one.
+ * A BFD session (RFC 5880 6.8) in asynchronous mode. This state machine decides which packet to send, how often, and the detection
+ * time. A native thread (ADR 12) repeats the packet, and reports only timeouts and received packets that differ from the last.
  *
  *            ┌──── peer is Down ────► init ──── peer is Init or Up ────┐
  *   down ────┤                                                          ├──► up
@@ -13,10 +12,10 @@ import { type BfdPacket, type BfdStatus, encodeBfd } from './bfd-codec.ts';
  */
 
 export const DETECT_MULTIPLIER = 3;
-/** The shortest interval between packets while a session is not up (RFC 5880 6.8.3). */
+/** The minimum packet interval while a session is not up (RFC 5880 6.8.3). */
 const SLOW_MS = 1_000;
 
-/** Diagnostics that lbd sends (RFC 5880 4.1). */
+/** The diagnostic codes that lbd sends (RFC 5880 4.1). */
 const CONTROL_DETECTION_TIME_EXPIRED = 1;
 const NEIGHBOR_SIGNALED_SESSION_DOWN = 3;
 
@@ -26,11 +25,11 @@ export type BfdState = {
   /** The interval between packets in each direction once the session is up. */
   readonly intervalMs: number;
   readonly diagnostic: number;
-  /** The last packet of the peer; undefined before the first, and after silence. */
+  /** The peer's last packet; undefined before the first packet and after a timeout. */
   readonly peer: BfdPacket | undefined;
   /**
-   * The last interval that this side asked for and the peer confirmed. While a Poll Sequence negotiates another one, lbd
-   * sends at the shorter interval and expects packets at the longer one.
+   * The last interval that the peer confirmed. During a Poll Sequence, lbd sends at the shorter of the old and new intervals, and
+   * expects packets at the longer.
    */
   readonly agreedMs: number;
   readonly isPolling: boolean;
@@ -38,33 +37,33 @@ export type BfdState = {
 
 export type BfdEvent =
   | { readonly kind: 'received'; readonly packet: BfdPacket }
-  /** No packet came for the detection time. */
+  /** No packet arrived within the detection time. */
   | { readonly kind: 'silence' }
-  /** The interval changes: slower before a restart, or to a newly configured value. */
+  /** The desired interval changed, because of a reload or an imminent restart. */
   | { readonly kind: 'interval'; readonly intervalMs: number };
 
 export type BfdEffect =
-  /** Send this once, now: it answers a poll. */
+  /** Send this reply to a poll once, immediately. */
   | { readonly kind: 'answer'; readonly bytes: Uint8Array }
   | { readonly kind: 'up' }
-  /** `isDeliberate`: the peer's administrator switched BFD off, so the path may still work (RFC 5882 3.2). */
+  /** `isDeliberate`: the peer signalled AdminDown, so the path may still work (RFC 5882 3.2). */
   | { readonly kind: 'down'; readonly isDeliberate: boolean; readonly reason: string };
 
 export type BfdStep = { readonly state: BfdState; readonly effects: readonly BfdEffect[] };
 
-/** What the thread does until it gets another routine. */
+/** The native thread's instructions for one session. */
 export type BfdRoutine = {
   /**
-   * Sent at once, then every `everyMs`, less a random part of up to a quarter (RFC 5880 6.8.7). Infinite for a peer that
-   * asks for no periodic packets: it gets only what is new.
+   * The packet to send now and then at each interval, minus up to 25 % jitter (RFC 5880 6.8.7). The interval is infinite if the peer
+   * requests no periodic packets, so that it gets only changes.
    */
   readonly bytes: Uint8Array;
   readonly everyMs: number;
-  /** How long the peer may be silent; undefined while lbd expects no packets. */
+  /** The detection time; undefined while no packets are expected. */
   readonly detectMs: number | undefined;
 };
 
-/** `discriminator` is unique among the sessions of this host, and not 0. */
+/** `discriminator` must be non-zero and unique among this host's sessions. */
 export function initialBfd(discriminator: number, intervalMs: number): BfdState {
   return {
     status: 'down',
@@ -121,7 +120,7 @@ function wantedIntervalMs({ status, intervalMs }: BfdState): number {
   return status === 'up' ? intervalMs : Math.max(intervalMs, SLOW_MS);
 }
 
-/** Starts a Poll Sequence if the wanted interval is not the agreed one (RFC 5880 6.5). */
+/** Starts a Poll Sequence if the desired interval differs from the agreed interval (RFC 5880 6.5). */
 function polled(state: BfdState): BfdState {
   return { ...state, isPolling: state.status === 'up' && state.agreedMs !== wantedIntervalMs(state) };
 }
@@ -153,7 +152,7 @@ function onReceived(before: BfdState, packet: BfdPacket): BfdStep {
   return { state, effects };
 }
 
-/** RFC 5880 6.8.6. */
+/** The state transitions of RFC 5880 6.8.6. */
 function nextStatus(own: BfdState['status'], peer: BfdStatus): BfdState['status'] {
   if (peer === 'admin-down') return 'down';
   if (own === 'down') return peer === 'down' ? 'init' : peer === 'init' ? 'up' : 'down';

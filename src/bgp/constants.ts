@@ -1,4 +1,4 @@
-/** Numbers of BGP-4 under the names of their RFCs and of IANA's registry. */
+/** BGP-4 protocol constants, named as in their RFCs and IANA's registry. */
 
 /** RFC 4271 4.1. */
 export const MARKER_BYTES = 16;
@@ -25,7 +25,7 @@ export const CAPABILITY_GRACEFUL_RESTART = 64; // RFC 4724
 export const CAPABILITY_FOUR_BYTE_ASN = 65; // RFC 6793
 export const CAPABILITY_HOST_NAME = 73; // draft-walton-bgp-hostname-capability
 
-/** RFC 4724 3: the first nibble of the capability, and the flag of each family. */
+/** Graceful restart (RFC 4724 3): the Restart State flag, and the Forwarding State flag of each address family. */
 export const RESTART_STATE = 0x8;
 export const FORWARDING_STATE = 0x80;
 /** The Restart Time field has twelve bits. */
@@ -36,7 +36,7 @@ export const AFI_IPV4 = 1;
 export const AFI_IPV6 = 2;
 export const SAFI_UNICAST = 1;
 
-/** The two-byte ASN that replaces a four-byte one (RFC 6793). */
+/** The two-byte placeholder for a four-byte ASN (RFC 6793). */
 export const AS_TRANS = 23_456;
 
 /** Flags of path attributes (RFC 4271 4.3). */
@@ -60,7 +60,7 @@ export const LARGE_COMMUNITIES = 32; // RFC 8092
 export const ORIGIN_IGP = 0;
 export const AS_SEQUENCE = 2;
 
-/** RFC 8326. */
+/** The well-known community of RFC 8326. */
 export const GRACEFUL_SHUTDOWN = 0xffff_0000;
 
 /** NOTIFICATION error codes (RFC 4271 4.5). */
@@ -107,5 +107,5 @@ export const BFD_DOWN = 10;
 /** ROUTE-REFRESH Message Error subcodes (RFC 7313). */
 export const INVALID_REFRESH_LENGTH = 1;
 
-/** RFC 9003: octets of the shutdown communication. */
+/** The maximum length of a shutdown communication (RFC 9003). */
 export const MAX_SHUTDOWN_TEXT_BYTES = 255;

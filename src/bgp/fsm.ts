@@ -31,14 +31,13 @@ import type { Asn, BgpError, PeerSetting, Session } from './types.ts';
 import { updateProblem } from './update.ts';
 
 /**
- * The session with one peer (RFC 4271 8). lbd connects and never listens, so there is no Active state and no connection
- * collision.
+ * The BGP state machine for one peer (RFC 4271 8). lbd never listens, so there is no Active state and no connection collision.
  *
  *   idle ──due──► connect ──connected──► open-sent ──OPEN──► open-confirm ──KEEPALIVE──► established
  *    ▲               │                       │                    │                          │
  *    └───────────────┴── fault, NOTIFICATION, timer, closed, stopped ───────────────────────┘
  *
- * Each step returns what the driver must do, in order. The driver owns the connection and reports its events.
+ * Each step returns effects for `PeerSession` to execute in order. `PeerSession` owns the connection and reports its events.
  */
 
 const CONNECT_MS = 5_000;
@@ -46,52 +45,46 @@ const CONNECT_MS = 5_000;
 const OPEN_MS = 60_000;
 const FIRST_RETRY_MS = 1_000;
 const LAST_RETRY_MS = 10_000;
-/** How long after the restart time lbd still tries each second: the router may have noticed the end later than lbd. */
+/** lbd keeps retrying every second for this long after the graceful restart time, because the router's timer may have started later. */
 const KEPT_SLACK_MS = 3_000;
 /**
- * The pause after a router ended the session because of too many prefixes. It doubles each time: with each attempt the router
- * takes all routes of this host and drops them again, and clients' traffic moves with them.
+ * The backoff after a router closes the session for too many prefixes. It doubles, because on each attempt the router installs and
+ * drops this host's routes again, which moves client traffic.
  */
 const FIRST_PREFIX_PAUSE_MS = 10_000;
 const LAST_PREFIX_PAUSE_MS = 60_000;
-/** The random part of the pause, so that peers that failed together do not all return at the same moment. */
+/** The random share of the retry delay, so that sessions that failed together do not all reconnect at once. */
 const RETRY_JITTER = 0.25;
 /** RFC 4271 10: a keepalive timer of 75 to 100 % of a third of the hold time. */
 const KEEPALIVE_JITTER = 0.25;
-/**
- * If a timer fires later than this, this process was paused. Messages of the peer may then wait in the socket: read them
- * before the peer counts as silent.
- */
+/** If the hold timer fires later than this, lbd has stalled. The peer's messages may be waiting in the socket, so read them first. */
 const LATE_MS = 100;
-/** RFC 9687: after this many hold times, end the session with a peer that reads nothing. */
+/** RFC 9687: close the session if the peer reads nothing for this many hold times. */
 const SEND_HOLD_TIMES = 2;
 
 export type SessionSettings = {
   readonly own: OwnOpen;
-  /** Undefined: any. */
+  /** The ASN that the peer must have; undefined accepts any. */
   readonly peerAsn: Asn | undefined;
   readonly hasPassword?: boolean;
 };
 
-/** Why the last session or attempt ended, as text. */
+/** Why the last session or connection attempt ended. */
 export type SessionEnd = {
   readonly at: Instant;
   readonly reason: string;
-  /** `reason` begins with it. */
+  /** The underlying cause, if known. `reason` begins with its text. */
   readonly cause: SessionCause | undefined;
   /**
-   * Until when the router may keep the routes of the last session (RFC 4724). Meanwhile some take no new one, such as FRR 10
-   * with `bgp listen range`, and then drop the routes.
+   * Until when the router may retain the last session's routes (RFC 4724). Some routers, such as FRR 10 with `bgp listen range`,
+   * reject a new session until then, and then drop the routes.
    */
   readonly keptUntil: Instant;
-  /** The last pause because of too many prefixes; 0 once a session has ended for another reason. */
+  /** The last backoff for too many prefixes; 0 once a session has ended for another reason. */
   readonly prefixPauseMs: number;
 };
 
-/**
- * What a message of the peer says about the failure. It is kept until a session is up, because many routers close later
- * connections without a reason.
- */
+/** A failure's cause, from a peer's message. It is kept until a session is up, because many routers close later connections silently. */
 export type SessionCause = { readonly text: string; readonly setting: PeerSetting | undefined };
 
 type Common = {
@@ -112,16 +105,16 @@ export type SessionState = Common &
 type Alive = {
   readonly peer: PeerOpen;
   readonly session: Session;
-  /** When the peer has been silent for too long. */
+  /** When the hold timer expires. */
   readonly holdUntil: Instant;
   readonly keepaliveAt: Instant;
-  /** When lbd ends the session with a peer that reads nothing; NEVER while the peer reads. */
+  /** When the send hold timer expires; `NEVER` while the peer is reading. */
   readonly sendUntil: Instant;
 };
 
 export type SessionEvent =
   | { readonly kind: 'started' }
-  /** Sends `error` first; undefined: breaks the connection without a message. */
+  /** Sends `error` as a NOTIFICATION before closing. Without `error`, just drops the connection. */
   | { readonly kind: 'stopped'; readonly error: BgpError | undefined }
   | { readonly kind: 'connected' }
   /** The connection failed or was closed, by the peer or the system. */
@@ -129,10 +122,10 @@ export type SessionEvent =
   | { readonly kind: 'received'; readonly message: RawMessage }
   /** The received bytes are not a BGP message. */
   | { readonly kind: 'malformed'; readonly error: BgpError }
-  /** The NIC towards the peer works again. */
+  /** The NIC towards the peer is up again. */
   | { readonly kind: 'link-up' }
   | { readonly kind: 'bfd-down' }
-  /** The connection accepts no more data for now, or accepts it again. */
+  /** The connection's send buffer is full (`blocked`), or has drained (`unblocked`). */
   | { readonly kind: 'blocked' }
   | { readonly kind: 'unblocked' }
   | { readonly kind: 'time-passed' };
@@ -140,11 +133,11 @@ export type SessionEvent =
 export type SessionEffect =
   | { readonly kind: 'connect' }
   | { readonly kind: 'send'; readonly bytes: Uint8Array }
-  /** Close after sending the data before, as far as the connection accepts it soon. */
+  /** Close the connection after briefly trying to flush the queued data. */
   | { readonly kind: 'close' }
   | { readonly kind: 'up'; readonly session: Session; readonly peer: PeerOpen }
   | { readonly kind: 'down'; readonly reason: string }
-  /** The peer wants all routes of the family again (RFC 2918). */
+  /** The peer sent a ROUTE-REFRESH for this address family (RFC 2918). */
   | { readonly kind: 'refresh'; readonly family: Family };
 
 export type SessionStep = { readonly state: SessionState; readonly effects: readonly SessionEffect[] };
@@ -155,7 +148,7 @@ export function initialSession(now: Instant): SessionState {
   return { status: 'idle', retryAt: NEVER, since: now, failures: 0, lastEnd: undefined };
 }
 
-/** An established session that the previous lbd began. This one also took over its connection. */
+/** The state of an established session whose connection was inherited across a restart of lbd. */
 export function adoptedSession(
   peer: PeerOpen,
   own: OwnOpen,
@@ -168,7 +161,7 @@ export function adoptedSession(
   return { status: 'established', ...alive, since, failures: 0, lastEnd: undefined };
 }
 
-/** When `time-passed` is due. */
+/** When the `time-passed` event is next due. */
 export function sessionDeadline(state: SessionState): Instant {
   switch (state.status) {
     case 'idle':
@@ -214,7 +207,7 @@ export function stepSession(state: SessionState, event: SessionEvent, moment: Mo
   }
 }
 
-/** Routers accept a connection from an unknown address, and close it without a message. */
+/** Adds a hint to the reason: routers accept a connection from an unconfigured address, then close it without a message. */
 function whyClosed(state: SessionState, reason: string, moment: Moment): string {
   if (state.status !== 'open-sent' || state.lastEnd?.cause !== undefined) return reason;
   const mayKeepRoutes = moment.now < keptUntil(state, moment);
@@ -222,7 +215,7 @@ function whyClosed(state: SessionState, reason: string, moment: Moment): string 
   return `${reason}: the router may not have this host configured as a neighbour${other}`;
 }
 
-/** See `SessionEnd`. The first attempt may follow the session of an lbd that was killed. */
+/** When the router drops the routes that it retains for graceful restart. Even the first attempt may follow a killed lbd's session. */
 function keptUntil({ status, since, lastEnd }: SessionState, { now, settings: { own } }: Moment): Instant {
   const keptMs = Math.min(own.restartTimeMs, MAX_RESTART_TIME_S * 1_000) + KEPT_SLACK_MS;
   return status === 'established' ? after(now, keptMs) : (lastEnd?.keptUntil ?? after(since, keptMs));
@@ -258,7 +251,7 @@ function onConnected(state: SessionState, { now, settings }: Moment): SessionSte
 
 function onLinkUp(state: SessionState, moment: Moment): SessionStep {
   if (state.status === 'idle' && state.retryAt !== NEVER) return connect(state, moment);
-  // If the connection broke while the NIC was down, this KEEPALIVE shows it now instead of after the hold time.
+  // If the connection broke while the NIC was down, this KEEPALIVE reveals that now instead of after the hold time.
   if (state.status === 'established') return keepalive(state, moment);
   return { state, effects: [] };
 }
@@ -297,7 +290,7 @@ function onNotification(state: SessionState, { body }: RawMessage, moment: Momen
   const { code, subcode, detail, setting } = decodeNotification(body);
   const text = `the peer closed the session: ${detail}`;
   const isFull = code === CEASE && subcode === MAXIMUM_PREFIXES;
-  // These say only that the router takes no session now.
+  // These subcodes only say that the router accepts no session now, so they do not replace a known cause.
   const isVague = code === CEASE && (subcode === CONNECTION_REJECTED || subcode === CONNECTION_COLLISION);
   return end(state, text, moment, {
     cause: isVague ? undefined : { text, setting },
@@ -305,7 +298,7 @@ function onNotification(state: SessionState, { body }: RawMessage, moment: Momen
   });
 }
 
-/** Begins anew after a session that lasted longer than the longest pause: that one had room for the routes. */
+/** Doubles the backoff, or resets it if the session outlasted the maximum backoff, which shows that the routes fitted. */
 function nextPrefixPauseMs({ since, lastEnd }: SessionState, { now }: Moment): number {
   const beforeMs = now - since > LAST_PREFIX_PAUSE_MS ? 0 : (lastEnd?.prefixPauseMs ?? 0);
   return Math.min(LAST_PREFIX_PAUSE_MS, Math.max(FIRST_PREFIX_PAUSE_MS, 2 * beforeMs));
@@ -325,7 +318,7 @@ function onOpen(state: SessionState, message: RawMessage, moment: Moment): Sessi
 
 function onRefresh(state: SessionState, { body }: RawMessage, moment: Moment): SessionStep {
   const [afiHigh = 0, afiLow = 0, subtype, safi] = body;
-  // A request may have filters behind these (RFC 5291), which lbd does not support: the router gets all routes.
+  // Outbound route filters may follow these fields (RFC 5291). lbd ignores them and sends all routes.
   const isMarker = subtype === BEGIN_OF_REFRESH || subtype === END_OF_REFRESH;
   if (body.length < 4 || (isMarker && body.length > 4)) {
     const detail = `sent a ROUTE-REFRESH with ${body.length} bytes instead of 4`;
@@ -339,7 +332,7 @@ function onRefresh(state: SessionState, { body }: RawMessage, moment: Moment): S
   return { state, effects: [{ kind: 'refresh', family }] };
 }
 
-/** RFC 7313 3: subtypes of ROUTE-REFRESH that mark the begin and the end of the answer to one. */
+/** RFC 7313 3: the ROUTE-REFRESH subtypes that mark the beginning and end of a re-advertisement. */
 const BEGIN_OF_REFRESH = 1;
 const END_OF_REFRESH = 2;
 
@@ -383,7 +376,7 @@ function onTime(state: SessionState, moment: Moment): SessionStep {
   return keepalive(state, moment);
 }
 
-/** With another password, or without one, the kernels of both sides drop the packets of the other silently. */
+/** A TCP MD5 password mismatch also looks like a timeout, because both kernels drop the packets silently. */
 function noAnswer({ hasPassword }: SessionSettings): string {
   const hint = hasPassword ? 'have a different password for this host, or none' : 'expect a password';
   return `no response within ${CONNECT_MS / 1_000} s: the router may be down, or ${hint}`;
@@ -411,7 +404,7 @@ function withSendHold(state: SessionState, kind: 'blocked' | 'unblocked', { now 
   return { ...state, sendUntil: earliest(state.sendUntil, after(now, holdMs)) };
 }
 
-/** Ends the session and tells the peer why. */
+/** Sends a NOTIFICATION and ends the session. */
 function refuse(state: SessionState, error: BgpError, moment: Moment): SessionStep {
   const { code, detail, setting } = error;
   const ended = end(state, detail, moment, {
@@ -425,7 +418,7 @@ function refuse(state: SessionState, error: BgpError, moment: Moment): SessionSt
   };
 }
 
-/** Errors that lbd found in a message of the peer. */
+/** The error codes for an invalid message from the peer. */
 const WRONG_MESSAGES: ReadonlySet<number> = new Set([
   MESSAGE_HEADER_ERROR,
   OPEN_MESSAGE_ERROR,
@@ -433,9 +426,9 @@ const WRONG_MESSAGES: ReadonlySet<number> = new Set([
 ]);
 
 type Findings = {
-  /** Undefined: the one that is known already, if any. */
+  /** Undefined keeps the previously known cause, if any. */
   readonly cause: SessionCause | undefined;
-  /** The pause because of too many prefixes. */
+  /** Set if the peer closed the session for too many prefixes. */
   readonly prefixPauseMs?: number | undefined;
 };
 
@@ -450,7 +443,7 @@ function end(
   const cause = found ?? (wasUp ? undefined : state.lastEnd?.cause);
   const reason = cause === undefined || cause.text === why ? why : `${cause.text}; since then: ${why}`;
   const kept = keptUntil(state, moment);
-  // Pauses grow only when no router can be waiting for the end of the restart time.
+  // Back off only after the router's graceful restart timer must have expired.
   const failures = now < kept ? 0 : state.failures + 1;
   const retryMs = Math.min(LAST_RETRY_MS, FIRST_RETRY_MS * 2 ** Math.min(failures, 10));
   const prefixPauseMs = newPrefixPauseMs ?? (wasUp ? 0 : (state.lastEnd?.prefixPauseMs ?? 0));

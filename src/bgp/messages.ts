@@ -17,14 +17,11 @@ import {
 } from './constants.ts';
 import type { BgpError } from './types.ts';
 
-/**
- * The framing of BGP (RFC 4271 4.1, 6.1): a marker of sixteen 0xff, the length of the whole message, its type.
- * `MessageStream` splits the data of a connection into messages. open.ts, update.ts and notification.ts read the bodies.
- */
+/** BGP message framing (RFC 4271 4.1, 6.1): a marker, the length and the type. open.ts, update.ts and notification.ts decode the bodies. */
 
 export type MessageType = 'open' | 'update' | 'notification' | 'keepalive' | 'route-refresh';
 
-/** `body` is a view of the receive buffer: copy what you keep. */
+/** `body` is a view of the receive buffer, so copy it before retaining it. */
 export type RawMessage = { readonly type: MessageType; readonly body: Uint8Array };
 
 type TypeRule = {
@@ -34,7 +31,7 @@ type TypeRule = {
   readonly maxBytes: number;
 };
 
-/** Message lengths with the header (RFC 4271 6.1). The length of ROUTE-REFRESH is checked with its body (RFC 7313 5). */
+/** Valid message lengths, including the header (RFC 4271 6.1). ROUTE-REFRESH is checked further when it is decoded (RFC 7313 5). */
 const TYPES: readonly TypeRule[] = [
   { type: 'open', code: OPEN, minBytes: 29, maxBytes: MAX_MESSAGE_BYTES },
   { type: 'update', code: UPDATE, minBytes: 23, maxBytes: MAX_MESSAGE_BYTES },
@@ -66,19 +63,18 @@ const MARKER = new Uint8Array(MARKER_BYTES).fill(0xff);
 
 export const KEEPALIVE_MESSAGE: Uint8Array = finishMessage(startMessage('keepalive', HEADER_BYTES));
 
-/** Splits a stream of bytes into messages. Keeps at most one unfinished message, so memory is bounded whatever the peer sends. */
+/** Splits a byte stream into BGP messages. Buffers at most one incomplete message, so memory is bounded whatever the peer sends. */
 export class MessageStream {
   readonly #partial = new Uint8Array(MAX_MESSAGE_BYTES);
   #length = 0;
 
-  /** The bytes of an incomplete message. Another stream can continue with them. */
+  /** The buffered bytes of an incomplete message, with which a new stream can resume after a restart. */
   get unfinished(): Uint8Array {
     return this.#partial.slice(0, this.#length);
   }
 
   /**
-   * Calls `onMessage` for each complete message, in order. When it returns false, drops the rest. Returns the first framing
-   * error; do not use the stream after one.
+   * Calls `onMessage` for each complete message until it returns false. Returns the first framing error, after which the stream is unusable.
    */
   push(bytes: Uint8Array, onMessage: (message: RawMessage) => boolean): BgpError | undefined {
     let at = 0;

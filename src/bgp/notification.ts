@@ -18,9 +18,9 @@ import {
 import { finishMessage, startMessage } from './messages.ts';
 import type { BgpError, PeerSetting } from './types.ts';
 
-/** NOTIFICATION: why a side ends the session (RFC 4271 4.5, RFC 4486, RFC 9003), with texts for the codes. */
+/** The codec for NOTIFICATION, which says why a BGP session is closed (RFC 4271 4.5, RFC 4486, RFC 9003). */
 
-/** Decodes the body of a received NOTIFICATION. The framing has checked that it has both codes. */
+/** Decodes the body of a NOTIFICATION. `MessageStream` has checked that it includes the code and subcode. */
 export function decodeNotification(body: Uint8Array): BgpError {
   const reader = new ByteReader(body);
   const error = { code: reader.u8(), subcode: reader.u8(), data: reader.bytes(reader.remaining).slice() };
@@ -33,13 +33,13 @@ function settingOf({ code, subcode }: Omit<BgpError, 'detail'>): PeerSetting | u
   return subcode === UNACCEPTABLE_HOLD_TIME ? 'hold_time' : undefined;
 }
 
-/** Cuts data that does not fit, such as a copy of a long message. */
+/** Truncates data that does not fit, such as a copy of a long message. */
 export function encodeNotification({ code, subcode, data }: Omit<BgpError, 'detail'>): Uint8Array {
   const fitting = data.subarray(0, MAX_MESSAGE_BYTES - HEADER_BYTES - 2);
   return finishMessage(startMessage('notification').u8(code).u8(subcode).bytes(fitting));
 }
 
-/** A Cease with a text for the peer's log, cut to the limit of RFC 9003. */
+/** Builds a Cease error. For a shutdown or reset, `text` is sent for the peer's log, truncated to the limit of RFC 9003. */
 export function cease(subcode: number, text: string): BgpError {
   const hasText = subcode === ADMINISTRATIVE_SHUTDOWN || subcode === ADMINISTRATIVE_RESET;
   const bytes = hasText ? utf8Within(text, MAX_SHUTDOWN_TEXT_BYTES) : undefined;
@@ -47,7 +47,7 @@ export function cease(subcode: number, text: string): BgpError {
   return { code: CEASE, subcode, data, detail: text };
 }
 
-/** The codes of a NOTIFICATION as text. Unknown codes appear as numbers. */
+/** Describes a NOTIFICATION's code and subcode. Unknown codes appear as numbers. */
 export function notificationText({ code, subcode, data }: Omit<BgpError, 'detail'>): string {
   const reader = new ByteReader(data);
   if (code === CEASE && subcode === MAXIMUM_PREFIXES && data.length >= 7) {
@@ -67,7 +67,7 @@ export function notificationText({ code, subcode, data }: Omit<BgpError, 'detail
   return said === undefined ? text : `${text}, ${JSON.stringify(said)}`;
 }
 
-/** Operators may type one into the text. */
+/** Redacts the peer's shutdown message, into which an operator may have typed a secret. */
 const ANY_SECRET = new SecretFilter([]);
 
 function shutdownText(subcode: number, data: Uint8Array): string | undefined {
@@ -77,7 +77,7 @@ function shutdownText(subcode: number, data: Uint8Array): string | undefined {
   return ANY_SECRET.apply(new TextDecoder().decode(data.subarray(1, 1 + length))).text;
 }
 
-/** Cuts the text after a whole character. */
+/** Encodes the text as UTF-8, truncated at a character boundary. */
 function utf8Within(text: string, maxBytes: number): Uint8Array {
   const bytes = new Uint8Array(maxBytes);
   return bytes.subarray(0, new TextEncoder().encodeInto(text, bytes).written);

@@ -29,19 +29,19 @@ import {
 import { finishMessage, startMessage } from './messages.ts';
 import type { Asn, BgpError, PeerSetting, Session } from './types.ts';
 
-/** OPEN (RFC 4271 4.2, 6.2) and its capabilities (RFC 5492). */
+/** The codec for the BGP OPEN message (RFC 4271 4.2, 6.2) and its capabilities (RFC 5492). */
 
-/** What this host announces about itself to one peer. */
+/** The contents of the OPEN that this host sends to one peer. */
 export type OwnOpen = {
   readonly asn: Asn;
   readonly routerId: Ip;
   readonly holdTimeMs: number;
-  /** How long the peer may keep the routes when the connection breaks (RFC 4724). */
+  /** How long the peer may retain the routes after the connection breaks (graceful restart, RFC 4724). */
   readonly restartTimeMs: number;
   readonly hostName: string;
-  /** lbd has restarted. */
+  /** The Restart State flag: lbd has restarted since the previous session. */
   readonly hasRestarted: boolean;
-  /** The addresses stayed in the kernel since the previous session. */
+  /** The Forwarding State flag: the VIPs have stayed in the kernel since the previous session. */
   readonly keptForwarding: boolean;
 };
 
@@ -113,7 +113,7 @@ function encodeCapabilities(own: OwnOpen): Uint8Array {
   return out.finish();
 }
 
-/** The values to check a peer's OPEN against. `peerAsn` undefined: any. */
+/** What a peer's OPEN is validated against. An undefined `peerAsn` accepts any ASN. */
 export type Expected = { readonly own: OwnOpen; readonly peerAsn: Asn | undefined };
 
 /** Decodes the body of a peer's OPEN, or returns the error to send. Never throws. */
@@ -134,7 +134,7 @@ export function decodeOpen(body: Uint8Array, expected: Expected): Result<PeerOpe
   return problem ?? ok({ asn, routerId, holdTimeMs: holdTimeS * 1_000, ...abilities });
 }
 
-/** The parameters on which both sides agreed. */
+/** Computes the negotiated session parameters from both OPEN messages. */
 export function agreedSession(own: OwnOpen, peer: PeerOpen): Session {
   return {
     localAsn: own.asn,
@@ -171,7 +171,7 @@ type Capability = { readonly code: number; readonly value: Uint8Array };
 
 /** Reads the capabilities of all parameters. Lengths have one byte, or two in the extended form (RFC 9072). */
 function readParameters(bytes: Uint8Array): Result<readonly Capability[], BgpError> {
-  // RFC 9072 2: the type of the first parameter decides, whatever the length field before it says.
+  // RFC 9072 2: the first parameter's type signals the extended form, whatever the length field before it says.
   const isExtended = bytes.length >= 4 && bytes[0] !== 0 && bytes[1] === PARAMETER_EXTENDED_LENGTH;
   const reader = new ByteReader(bytes);
   if (isExtended) reader.skip(2);
@@ -189,7 +189,7 @@ function readParameters(bytes: Uint8Array): Result<readonly Capability[], BgpErr
   return isWhole ? ok(found) : refuse(UNSPECIFIC, 'sends optional parameters with invalid lengths');
 }
 
-/** Returns false if a capability goes beyond the end of the parameter. */
+/** Returns false if a capability overruns its parameter. */
 function readCapabilities(bytes: Uint8Array, found: Capability[]): boolean {
   const reader = new ByteReader(bytes);
   while (reader.remaining > 0 && !reader.overrun) {
@@ -201,7 +201,7 @@ function readCapabilities(bytes: Uint8Array, found: Capability[]): boolean {
 
 type Abilities = Omit<PeerOpen, 'asn' | 'routerId' | 'holdTimeMs'> & { readonly asn: number | undefined };
 
-/** Unknown capabilities, and known ones with a wrong length, count as absent (RFC 5492 4). */
+/** Capabilities that are unknown or have a wrong length count as absent (RFC 5492 4). */
 function abilitiesOf(capabilities: readonly Capability[]): Abilities {
   const families = new Set<Family>();
   let isMultiprotocol = false;
@@ -228,7 +228,7 @@ function abilitiesOf(capabilities: readonly Capability[]): Abilities {
       }
     }
   }
-  // RFC 4760 8: a peer that names no address family takes IPv4 unicast.
+  // RFC 4760 8: a peer without the multiprotocol capability supports IPv4 unicast.
   if (!isMultiprotocol) families.add('v4');
   return {
     families: (['v4', 'v6'] as const).filter((family) => families.has(family)),

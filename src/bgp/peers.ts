@@ -3,47 +3,47 @@ import { familyOf, formatPrefix, type Ip, type Prefix, prefixContains } from '..
 import { appliesTo, patternToRegExp } from '../lib/text/glob.ts';
 import { type OwnLabels, selectorText, selectsNode } from './selectors.ts';
 
-/** Finds the routers with which this host has BGP sessions, from the shared configuration and the state of this host. */
+/** Resolves the `[[bgp.peer]]` entries of the shared configuration into the sessions that this host should have. */
 
-/** The state of the host that decides which peers it has. */
+/** The host's state that determines its BGP peers. */
 export type HostSeen = {
   readonly name: string;
   readonly labels?: OwnLabels;
-  /** The next hops of the default routes with the lowest metric: the IPv4 ones, or the IPv6 ones if there are none. */
+  /** The next hops of the default routes with the lowest metric: IPv4 if there are any, otherwise IPv6. */
   readonly gateways: readonly Gateway[];
-  /** The IPv6 ones, also beside IPv4 ones. */
+  /** The IPv6 default gateways, even if the host also has IPv4 gateways. */
   readonly ipv6Gateways?: readonly Gateway[];
-  /** NICs that are in use, by name. */
+  /** The names of the NICs that are in use. */
   readonly nics: readonly string[];
-  /** The host's own addresses; none of a Service, and no temporary one. */
+  /** The host's own IPs, without VIPs and temporary addresses. */
   readonly addresses: readonly OwnAddress[];
   readonly subnets: readonly Prefix[];
   /** The IPv4 address of the NIC with the default route. */
   readonly primary: Ip | undefined;
-  /** The router at the other end of a NIC, by the NIC's name, for NICs where lbd hears router advertisements. */
+  /** The router on each NIC, by NIC name, as discovered from router advertisements. */
   readonly routers: ReadonlyMap<string, Ip>;
 };
 
 export type Gateway = { readonly ip: Ip; readonly nic: string };
 export type OwnAddress = { readonly ip: Ip; readonly nic: string };
 
-/** One session that this host should have. */
+/** One BGP session that this host should have. */
 export type PeerTarget = {
-  /** Identifies the session: another key means a new session. */
+  /** Identifies the session. A different key means a new session. */
   readonly key: string;
-  /** For messages and metrics. */
+  /** A unique name for messages and metrics. */
   readonly name: string;
-  /** For rules, which apply to each router behind one configured name. */
+  /** The name that `[[bgp.advertise]]` rules match. All routers of one `[[bgp.peer]]` with a `name` share it. */
   readonly ruleName: string;
   readonly config: BgpPeerConfig;
   readonly address: Ip;
-  /** Set when the address alone does not identify the link. */
+  /** Set if the address is link-local, and so does not identify the link. */
   readonly nic: string | undefined;
-  /** Undefined: the kernel chooses. */
+  /** The session's source IP; undefined lets the kernel choose. */
   readonly source: Ip | undefined;
 };
 
-/** Whether both sessions are with one router. Two routers may have the same link-local address on two NICs. */
+/** Whether both sessions go to the same router. Routers on different NICs may have the same link-local address. */
 export function isSameRouter(
   left: Pick<PeerTarget, 'address' | 'nic'>,
   right: Pick<PeerTarget, 'address' | 'nic'>,
@@ -51,21 +51,20 @@ export function isSameRouter(
   return left.address === right.address && (!isLinkLocal(left.address) || left.nic === right.nic);
 }
 
-/** A peer that the configuration lists, and why this host cannot have a session with it. */
+/** A configured peer, and why this host cannot start a session with it. */
 export type PeerProblem = { readonly name: string; readonly problem: string };
 
 export type Peers = { readonly targets: readonly PeerTarget[]; readonly problems: readonly PeerProblem[] };
 
-/** A `[[bgp.peer]]` that is not for this host because of a `node_selector`, and why. */
+/** A `[[bgp.peer]]` that does not apply to this host because of a `node_selector`, and why. */
 export type ExcludedPeer = { readonly name: string; readonly reason: string };
 
 /** The source address of a session; undefined when it is not known. */
 type SourceOf = (target: PeerTarget) => Ip | undefined;
 
 /**
- * The gateways to use, from the previous ones and those that the host has now. If the default route disappears for a moment,
- * keep the sessions, because the router may still work. Do not switch from IPv4 to IPv6 gateways meanwhile: `Speaker` does
- * so after the hold time, by forgetting the previous ones.
+ * Keeps the previous gateways while the default route is missing, because the router may still work. That includes a switch from IPv4
+ * to IPv6 gateways, which `GatewayPeers` allows only after the hold time.
  */
 export function followedGateways(before: readonly Gateway[], now: readonly Gateway[]): readonly Gateway[] {
   const hadIpv4 = before.some(({ ip }) => familyOf(ip) === 'v4');
@@ -74,8 +73,8 @@ export function followedGateways(before: readonly Gateway[], now: readonly Gatew
 }
 
 /**
- * The sessions that this host should have. `host.gateways` must come from `followedGateways()`. If selectors give a node the same
- * session twice, the first peer applies, and the other one is in `shadowed`.
+ * The sessions that this host should have. `host.gateways` must come from `stickyGateways()`. If selectors yield the same session
+ * twice, the first peer wins and the second is listed in `shadowed`.
  */
 export function peersOf(
   { peers }: BgpConfig,
@@ -99,7 +98,7 @@ export function peersOf(
   return { targets, problems, shadowed };
 }
 
-/** The sessions that this host would have with other labels, or may have once it knows its labels. */
+/** The sessions of the peers whose `node_selector` does not match, or cannot be checked until the labels are known. */
 export function unselectedSessions({ peers }: BgpConfig, host: HostSeen): readonly PeerTarget[] {
   const others = peers.filter(({ nodeSelector }) => selectsNode(nodeSelector, host.labels) !== true);
   return sessionsOf(others, host).targets;
@@ -118,7 +117,7 @@ export function excludedPeers({ peers }: BgpConfig, { name, labels }: HostSeen):
   });
 }
 
-/** Whether the router would take both for one session, so that they would close each other. */
+/** Whether the router would treat both as one session, so that they would close each other. */
 export function isSameSession(left: PeerTarget, right: PeerTarget, ownAddress: SourceOf): boolean {
   return (
     isSameRouter(left, right) &&
@@ -127,7 +126,7 @@ export function isSameSession(left: PeerTarget, right: PeerTarget, ownAddress: S
   );
 }
 
-/** Peers with different selectors may have one name. Metrics need a name for each session. */
+/** Makes the session's name unique, as metrics require. Peers with different selectors may share a configured name. */
 export function withOwnName(target: PeerTarget, others: readonly PeerTarget[]): PeerTarget {
   const { name, address, nic, source, config } = target;
   const twins = others.filter((other) => other.name === name);
@@ -151,7 +150,7 @@ function sessionsOf(peers: readonly BgpPeerConfig[], host: HostSeen): Peers {
         continue;
       }
       const name = config.name ?? nic ?? address;
-      // Several routers behind one configured name: messages need a name for each.
+      // If one configured name covers several routers, each needs its own name in messages.
       const shown = found.length > 1 && config.name !== undefined ? `${config.name} ${nic ?? address}` : name;
       if (source === null) {
         problems.push({
@@ -168,9 +167,8 @@ function sessionsOf(peers: readonly BgpPeerConfig[], host: HostSeen): Peers {
 }
 
 /**
- * The NICs, out of `nics`, over which this host has sessions with link-local addresses. There lbd looks for the router and
- * also sends router advertisements, because FRR accepts a session only from a neighbour that it has heard. The gateways matter
- * for peers without an address.
+ * The NICs on which this host has link-local (unnumbered) sessions. On these NICs lbd discovers the router, and sends router
+ * advertisements because FRR accepts a session only from a neighbour that has sent one. The gateways serve peers without an address.
  */
 export function unnumberedNics(
   { peers }: BgpConfig,
@@ -221,13 +219,13 @@ function nameOf({ name, address, interface: nic }: BgpPeerConfig): string {
   return name ?? address ?? nic ?? 'the default gateway';
 }
 
-/** Undefined: the kernel chooses. Null: the host has no address in `source`. */
+/** The host's IP within the configured `source` prefix: null if it has none, and undefined if `source` is unset. */
 function sourceOf({ source }: BgpPeerConfig, { addresses }: HostSeen): Ip | undefined | null {
   if (source === undefined) return undefined;
   return addresses.find(({ ip }) => prefixContains(source, ip))?.ip ?? null;
 }
 
-/** Whether the peer is the router behind the default route, whichever that is. */
+/** Whether the peer has neither `address` nor `interface`, and so follows the default gateway. */
 export function isGateway({ address, interface: nic }: BgpPeerConfig): boolean {
   return address === undefined && nic === undefined;
 }

@@ -8,20 +8,20 @@ import type { Gateway } from './peers.ts';
 import type { Asn, LargeCommunity, Route, RouteAttributes } from './types.ts';
 
 /**
- * The content of bgp.json, for the next lbd. With it, the next lbd continues the sessions of this one. If their connections
- * broke, it first announces the routes that routers had. The file is valid for one boot, and systemd removes it at a stop
- * that is not a restart.
+ * The format of bgp.json, with which the next lbd process resumes the BGP sessions, or first re-announces the same routes if their
+ * connections broke. The file is valid for one boot, and systemd removes it on a stop that is not a restart.
  */
 
 export type PeerRestartState = {
-  /** Identifies the session: another key means a new session. */
+  /** The session key. A different key means a new session. */
   readonly key: string;
   readonly own: OwnOpen;
   readonly peer: PeerOpen;
   /** Milliseconds since the session came up, at the time of writing. */
   readonly upMs: number;
-  /** The received beginning of an incomplete message. */
+  /** The bytes received so far of an incomplete message. */
   readonly unfinished: Uint8Array;
+  /** The routes that were advertised to the peer. The name is part of the file format. */
   readonly told: readonly Route[];
 };
 
@@ -34,18 +34,18 @@ export type BfdSessionRestartState = {
 export type RestartState = {
   readonly peers: readonly PeerRestartState[];
   readonly bfd: readonly BfdSessionRestartState[];
-  /** The router at the other end of each NIC with an unnumbered session, by the NIC's name. */
+  /** The discovered router on each NIC with an unnumbered session, by NIC name. */
   readonly routers: ReadonlyMap<string, Ip>;
-  /** Peers that were gateways of this host before another one replaced them. */
+  /** Peers that were this host's default gateway until another router replaced them. */
   readonly formerGateways: readonly Gateway[];
-  /** The previous record was damaged, and lbd has sent no routes since. So routers may have routes that `peers` lacks. */
+  /** The previous file was corrupt and no routes have been sent since, so routers may have routes that `peers` does not list. */
   readonly isIncomplete?: boolean | undefined;
 };
 
 export const NO_RESTART_STATE: RestartState = { peers: [], bfd: [], routers: new Map(), formerGateways: [] };
 
 const FORMAT = 1;
-/** Writes attributes once for all routes that share them, and a list of routes once for all peers that have the same. */
+/** Serialises the state. Equal attributes and equal route lists are stored once and referenced by index. */
 export function formatRestartState({
   peers,
   bfd,
@@ -78,7 +78,7 @@ export function formatRestartState({
   return `${JSON.stringify(document)}\n`;
 }
 
-/** Reads a text of `formatRestartState()`. Returns nothing for any other text. Never throws. */
+/** The inverse of `formatRestartState()`. Returns an empty state for any other text. Never throws. */
 export function parseRestartState(written: string): RestartState {
   try {
     const { attributes, ...document } = DOCUMENT.parse(JSON.parse(written));
@@ -93,7 +93,7 @@ export function parseRestartState(written: string): RestartState {
       isIncomplete: document.isIncomplete,
     };
   } catch {
-    // The file is damaged or has another format: routers get all routes anew.
+    // The file is corrupt or has another format, so all routes are sent afresh.
     return NO_RESTART_STATE;
   }
 }
@@ -101,10 +101,10 @@ export function parseRestartState(written: string): RestartState {
 class Index<Item extends WeakKey> {
   readonly items: Item[] = [];
   readonly #places = new Map<string, number>();
-  /** Finds objects that were added before without making their text again, which is slow. */
+  /** A cache by object identity, which avoids the slow `JSON.stringify()` for objects that were added before. */
   readonly #known = new WeakMap<WeakKey, number>();
 
-  /** The index of `item` in `items`. Equal items share one. */
+  /** Returns the index of `item` in `items`, and appends it unless an equal item exists. */
   add(item: Item): number {
     const place = this.#known.get(item) ?? this.#placeOf(item);
     this.#known.set(item, place);
@@ -139,7 +139,7 @@ const ATTRIBUTES = z.object({
   bandwidth: orUndefined(AMOUNT),
 });
 
-/** All but `told`. */
+/** A `PeerRestartState` without its routes, which are stored separately. */
 const PEER = z.object({
   key: z.string(),
   own: z.object({
@@ -200,7 +200,7 @@ const DOCUMENT = z.object({
   isIncomplete: z.optional(z.boolean()),
 });
 
-/** One conversion for the whole route: with one for each element, 10,000 routes take much longer to read. */
+/** Converts a whole route in one step. A conversion per element would make 10,000 routes much slower to read. */
 function routeWith(all: readonly RouteAttributes[]): z.ZodMiniType<Route> {
   return converted(z.tuple([z.string(), z.number()], z.unknown()), ([text, place]) => {
     const [prefix, attributes] = [parsePrefix(text), all[place]];

@@ -1,23 +1,23 @@
 import { DETECT_MULTIPLIER } from './bfd.ts';
 
-/** How long routers keep the routes of this host after lbd has disappeared (ADR 13). Pure. */
+/** Computes how long routers keep this host's routes after lbd has disappeared (ADR 13). */
 
-/** The BFD interval during a restart of lbd. A router then waits three seconds before it reports a failure. */
+/** The BFD interval during a restart of lbd, which gives a detection time of 3 s. */
 export const RESTART_BFD_MS = 1_000;
 
-/** In ms. `silence`: lbd hangs, or the host is unreachable. */
+/** How long routes survive each kind of outage, in ms. `silence` means that lbd hangs or the host is unreachable. */
 export type Retention = { readonly restart: number; readonly crash: number; readonly silence: number };
 
 export type RetainingSession = {
-  /** The negotiated one. */
+  /** The negotiated hold time. */
   readonly holdTimeMs: number;
-  /** What lbd asked for; undefined when the router does not support graceful restart. */
+  /** The restart time that lbd requested; undefined if the router does not support graceful restart. */
   readonly restartTimeMs: number | undefined;
-  /** Undefined unless BFD is up. */
+  /** The BFD interval; undefined unless BFD is up. */
   readonly bfdMs: number | undefined;
 };
 
-/** By the router that drops them first. Without sessions it is unlimited: another program advertises, whether lbd runs or not. */
+/** The minimum over all sessions. It is infinite without sessions, because another program then advertises, whether or not lbd runs. */
 export function retentionOf(sessions: readonly RetainingSession[]): Retention {
   const least = (of: (session: RetainingSession) => number, bfdLeastMs = 0) =>
     Math.min(

@@ -2,71 +2,69 @@ import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix } from '../li
 import type { Labels } from '../lib/label-selector.ts';
 
 /**
- * Lists every route that this host may announce, and why it does or does not. BGP, `lbctl`, explanations and metrics all read
- * this list; none of them decides again. Pure.
+ * Lists every route that this host may advertise, and why it does or does not. BGP, `lbctl` and metrics all use this one list.
  *
- * lbd announces a route while the host has an address under it that it should have, and some host has an endpoint for that
- * address. So it announces the route after the kernel has the first address, and withdraws it before lbd removes the last
- * one. What lbd does not know changes nothing.
+ * A route is advertised while it covers a VIP that is in the kernel, belongs on this host, and has an endpoint somewhere. So it is
+ * advertised after its first VIP is added, and withdrawn before its last VIP is removed. Unknown inputs change nothing.
  */
 
-/** What the rules need to know of an aggregate. */
+/** The properties of an aggregate route that the export rules need. */
 export type Aggregate = {
-  /** All pools with addresses in it. */
+  /** All pools that have addresses in the aggregate. */
   readonly pools: readonly string[];
-  /** Some peer gets host routes in its place, so these are listed as well. */
+  /** Some peer gets host routes instead of the aggregate, so the host routes are listed too. */
   readonly hasParts: boolean;
 };
 
-/** An address of a Service, with the facts that matter to routers. */
+/** A VIP, with the state that determines its BGP route. */
 export type RoutedAddress = {
   readonly ip: Ip;
   readonly services: readonly string[];
-  /** An aggregate of its pool, or the address alone. */
+  /** The prefix to advertise: an aggregate of the VIP's pool, or its host route. */
   readonly route: Prefix;
-  /** Undefined when the route is the address alone. */
+  /** Undefined for a host route. */
   readonly aggregate?: Aggregate | undefined;
-  /** The labels of each Service that counts for `service_selector`: none for an [[address]]. Undefined when lbd does not know. */
+  /** The labels of each Service, for `service_selector`. Empty for an `[[address]]`, and undefined if unknown. */
   readonly labels?: readonly Labels[] | undefined;
   readonly pool: string | undefined;
-  /** One host owns it, in a subnet that routers reach anyway. */
+  /** True for a layer 2 VIP, which has one owner and is in a subnet that routers reach anyway. */
   readonly isLocal: boolean;
-  /** Why this host should not have it; undefined when it should, or when lbd does not know. */
+  /** Why the VIP does not belong on this host; undefined if it does, or if that is unknown. */
   readonly absence: string | undefined;
-  /** The kernel of this host has it. */
+  /** Whether the VIP is in this host's kernel. */
   readonly isHeld: boolean;
   /** Ready endpoints on this host, for Services with externalTrafficPolicy Local; undefined for others. */
   readonly endpointsHere: number | undefined;
   /** Whether any host has a usable endpoint; undefined when lbd does not know. */
   readonly hasEndpoints: boolean | undefined;
-  /** Its rank when a router has no room for all routes, lowest first. In ms since 1970: see `RoutedAddresses`. */
+  /** In ms since 1970. If a router cannot accept all routes, the oldest VIPs have priority. */
   readonly createdAt: number;
 };
 
 export type AdvertisableRoute = {
   readonly prefix: Prefix;
-  /** The pool of the first address under the route. */
+  /** The pool of the route's first VIP. */
   readonly pool: string | undefined;
   readonly isLocal: boolean;
   /** Set for an aggregate, and for a host route that replaces it for some peers. */
   readonly aggregate?: Aggregate | undefined;
-  /** It is such a host route. */
+  /** True for a host route that replaces an aggregate for some peers. */
   readonly isPart?: boolean;
-  /** `labels` of its first address. No `service_selector` applies to an aggregate. */
+  /** The Service labels of the route's first VIP. `service_selector` never applies to an aggregate. */
   readonly labels?: readonly Labels[] | undefined;
-  /** The Services of all addresses under the route, without duplicates. */
+  /** The Services of all VIPs that the route covers, without duplicates. */
   readonly services: readonly string[];
-  /** `endpointsHere` of its address; undefined for a route with several addresses. */
+  /** The number of ready endpoints on this host; undefined if the route covers several VIPs. */
   readonly endpoints: number | undefined;
-  /** The lowest `createdAt` of the addresses under the route. */
+  /** The earliest `createdAt` of the VIPs that the route covers. */
   readonly createdAt: number;
-  /** Why lbd announces it to no router; undefined when it does. */
+  /** Why the route is not advertised to any router; undefined if it may be advertised. */
   readonly obstacle: string | undefined;
-  /** A remark, such as that the route is an aggregate. */
+  /** A remark for status output, such as that the route is an aggregate. */
   readonly note: string | undefined;
 };
 
-/** The routes by the text of their prefix, in the order of the addresses. */
+/** Returns the routes by formatted prefix, in the order of their VIPs. */
 export function advertisableRoutes(
   addresses: Iterable<RoutedAddress>,
 ): ReadonlyMap<string, AdvertisableRoute> {
@@ -89,7 +87,7 @@ export function advertisableRoutes(
   return routes;
 }
 
-/** The texts of the address's routes: its host route, its aggregate, or both in this order. */
+/** The formatted prefixes of a VIP's routes: its host route, its aggregate, or both in that order. */
 export function routeKeys(address: RoutedAddress): readonly string[] {
   return aloneOf(address).keys;
 }
@@ -97,7 +95,7 @@ export function routeKeys(address: RoutedAddress): readonly string[] {
 type Keyed = { readonly key: string; readonly route: AdvertisableRoute };
 type Alone = Keyed & { readonly part: Keyed | undefined; readonly keys: readonly string[] };
 
-/** The route of each address as if it were the only one under it. There are thousands, and few change at a time. */
+/** Caches each VIP's route as if it covered no other VIP. There are thousands of VIPs, and few change at a time. */
 const known = new WeakMap<RoutedAddress, Alone>();
 
 function aloneOf(address: RoutedAddress): Alone {
@@ -139,7 +137,7 @@ function toRoute(first: RoutedAddress, group: readonly RoutedAddress[]): Adverti
   };
 }
 
-/** Whether routers should send traffic for the address to this host. */
+/** Whether routers should send the VIP's traffic to this host. */
 export function isAdvertisable(address: RoutedAddress): boolean {
   return obstacleOf(address) === undefined;
 }

@@ -6,16 +6,13 @@ import { matches, type OwnLabels, selectorText, selectsNode, splitsAggregate } f
 import type { LargeCommunity, RouteAttributes } from './types.ts';
 
 /**
- * The rules of [[bgp.advertise]]. For each route and peer, the first matching rule applies. Without a matching rule, the peer
- * gets the route of a virtual address and not that of a local one.
- *
- * Of Services that share a VIP, each has its own first rule. The VIP is withheld if one of them is; otherwise the earliest of
- * these rules applies.
+ * Evaluates `[[bgp.advertise]]`. For each route and peer, the first matching rule applies. By default, routed VIPs are advertised and
+ * layer 2 VIPs are not. If Services share a VIP, any of their first rules can withhold it; otherwise the earliest applies.
  */
 
-/** The properties of a route that rules use. */
+/** The properties of a route that the export rules match on. */
 export type Subject = Pick<AdvertisableRoute, 'prefix' | 'aggregate' | 'isPart' | 'labels'> & {
-  /** If pools share an aggregate, the pool of the first address. */
+  /** If several pools share an aggregate, this is the pool of its first VIP. */
   readonly pool: string | undefined;
   readonly isLocal: boolean;
   /** Ready endpoints on this host; undefined unless all Services of the route have externalTrafficPolicy Local. */
@@ -24,19 +21,19 @@ export type Subject = Pick<AdvertisableRoute, 'prefix' | 'aggregate' | 'isPart' 
 
 export type ExportDecision =
   | { readonly kind: 'advertise'; readonly attributes: RouteAttributes }
-  /** `rule`: the index of the rule in [[bgp.advertise]]. Undefined: no rule allows this local address. */
+  /** `rule` is the index in `[[bgp.advertise]]`; undefined for a layer 2 VIP that no rule allows. */
   | { readonly kind: 'withhold'; readonly rule: number | undefined }
-  /** An aggregate, in place of which the peer gets host routes because of the `service_selector` of `rule`. */
+  /** The peer gets host routes instead of this aggregate, because `rule` has a `service_selector`. */
   | { readonly kind: 'split'; readonly rule: number }
-  /** A host route that only other peers need: this one gets the aggregate. */
+  /** The peer gets the aggregate instead of this host route, which only other peers need. */
   | { readonly kind: 'covered' }
-  /** lbd lacks the labels to decide. The peer keeps the route if it has it. */
+  /** The labels needed for the decision are unknown. The peer keeps the route if it already has it. */
   | { readonly kind: 'unknown' };
 
-/** A selector that explains a decision. `text`: `node_selector "rack=7"`. */
+/** A selector that explains a decision. `text` looks like `node_selector "rack=7"`. */
 export type SelectorResult = { readonly rule: number; readonly text: string; readonly isMatch: boolean };
 
-/** Bytes per second for each ready endpoint. FRR loses paths with a bandwidth of only a few bytes. */
+/** The link bandwidth per ready endpoint, in bytes per second. FRR loses paths with a bandwidth of only a few bytes. */
 const BANDWIDTH_OF_ENDPOINT = 1_000_000;
 
 const NO_ATTRIBUTES: RouteAttributes = {
@@ -53,11 +50,11 @@ const WITHHELD: ExportDecision = { kind: 'withhold', rule: undefined };
 const COVERED: ExportDecision = { kind: 'covered' };
 export const UNKNOWN: ExportDecision = { kind: 'unknown' };
 
-/** The rules of this host for one peer. Returns the same object for the same attributes, because `AdjRibOut` compares objects. */
+/** This host's export rules for one peer. Equal attributes are returned as the same object, because `AdjRibOut` caches by identity. */
 export class PeerRules {
   readonly #from: readonly BgpRuleConfig[];
   readonly #labels: OwnLabels;
-  /** All rules for the peer, also those of other hosts. */
+  /** All rules for the peer, including rules for other hosts. */
   readonly #rules: readonly Prepared[];
   readonly #byBandwidth = new Map<Prepared, Map<number, RouteAttributes>>();
   /** Whether a rule for the peer has a `node_selector`. */
@@ -74,7 +71,7 @@ export class PeerRules {
     this.dependsOnNode = this.#rules.some(({ rule }) => rule.nodeSelector !== undefined);
   }
 
-  /** Whether this was made from the same objects, so that attributes stay the same objects. */
+  /** Whether this instance was built from the same objects. Reusing it keeps the identity of its attribute objects stable. */
   isOf(rules: readonly BgpRuleConfig[], labels: OwnLabels): boolean {
     return this.#from === rules && this.#labels === labels;
   }
@@ -108,7 +105,7 @@ export class PeerRules {
     );
   }
 
-  /** The selectors of the rule that applies. If it has none, the selector that kept the first earlier rule from applying. */
+  /** The selectors of the rule that applies or, if it has none, the first selector that made an earlier rule not match. */
   selectorOf(subject: Subject): SelectorResult | undefined {
     const found = this.#decisive(subject);
     if (found === 'unknown' || this.#otherForm(subject) !== undefined) return undefined;
@@ -130,13 +127,13 @@ export class PeerRules {
     return undefined;
   }
 
-  /** A peer gets either an aggregate or the host routes under it. Undefined when the route has the form for this peer. */
+  /** A peer gets either an aggregate or its host routes. Returns the decision for the form that it does not get, otherwise undefined. */
   #otherForm({ aggregate, isPart }: Subject): ExportDecision | undefined {
     if (aggregate === undefined) return undefined;
     const splitter = this.#rules.find(({ rule }) => splitsAggregate(rule, aggregate.pools));
     if (splitter === undefined) return isPart ? COVERED : undefined;
     if (isPart) return undefined;
-    // A reload brings new rules before the host routes that they need.
+    // After a reload, the new rules arrive before the host routes that they need.
     return aggregate.hasParts ? { kind: 'split', rule: splitter.index } : UNKNOWN;
   }
 
@@ -175,7 +172,7 @@ export class PeerRules {
 type Prepared = {
   readonly rule: BgpRuleConfig;
   readonly index: number;
-  /** By `hosts` and `node_selector`; undefined while the labels of the node are unknown. */
+  /** Whether `hosts` and `node_selector` match this host; undefined while the Node's labels are unknown. */
   readonly isForHost: boolean | undefined;
   readonly attributes: RouteAttributes;
 };
@@ -185,7 +182,7 @@ function isForRoute({ local, pools, family }: BgpRuleConfig, { isLocal, pool, pr
   return (!isLocal || local) && (pools.length === 0 || appliesTo(pools, pool ?? ''));
 }
 
-/** Undefined while the Services are unknown. An [[address]] matches no selector. */
+/** Returns undefined while the Services' labels are unknown. An `[[address]]` matches no selector. */
 function selectsService({ serviceSelector }: BgpRuleConfig, labels: Subject['labels']): boolean | undefined {
   return serviceSelector === undefined || labels?.some((each) => matches(serviceSelector, each));
 }

@@ -9,19 +9,19 @@ import {
 } from '../lib/label-selector.ts';
 import { appliesTo } from '../lib/text/glob.ts';
 
-/** The label selectors of [[bgp.peer]] and [[bgp.advertise]]. Pure. */
+/** Evaluates the label selectors of `[[bgp.peer]]` and `[[bgp.advertise]]`. */
 
-/** The labels of this host's Node. Undefined: lbd has not listed the Nodes yet, in this run or an earlier one. */
+/** The labels of this host's Node; undefined if lbd has never listed the Nodes, in this run or an earlier run. */
 export type OwnLabels = Labels | 'not-a-node' | undefined;
 
-/** Selectors as the configuration has them, of which one has to match. */
+/** Alternative selectors from the configuration. At least one must match. */
 type Selectors = readonly string[];
 
 export function ownLabels(all: LabelsByName | undefined, node: string): OwnLabels {
   return all && (all.get(node) ?? 'not-a-node');
 }
 
-/** Whether a `node_selector` allows this host; undefined while that is unknown. A host that is not a node matches no selector. */
+/** Whether a `node_selector` matches this host; undefined while the labels are unknown. A host that is not a node never matches. */
 export function selectsNode(selectors: Selectors | undefined, labels: OwnLabels): boolean | undefined {
   if (selectors === undefined) return true;
   return labels === undefined ? undefined : labels !== 'not-a-node' && matches(selectors, labels);
@@ -29,7 +29,7 @@ export function selectsNode(selectors: Selectors | undefined, labels: OwnLabels)
 
 const matchers = new WeakMap<Selectors, (labels: Labels) => boolean>();
 
-/** Keeps each result, because every peer asks again for thousands of Services after each change. */
+/** Results are cached, because thousands of Services are matched again for every peer after each change. */
 export function matches(selectors: Selectors, labels: Labels): boolean {
   const matcher = matchers.get(selectors) ?? matcherOf(selectors);
   return matcher(labels);
@@ -47,7 +47,7 @@ function matcherOf(selectors: Selectors): (labels: Labels) => boolean {
   return matcher;
 }
 
-/** `node_selector "rack=7" or "rack=8"`. */
+/** Formats a setting for messages: `node_selector "rack=7" or "rack=8"`. */
 export function selectorText(key: 'node_selector' | 'service_selector', selectors: Selectors = []): string {
   return `${key} ${anyOfText(selectors)}`;
 }
@@ -62,9 +62,9 @@ export function poolsUnder(
 }
 
 /**
- * Whether the rule's peers get host routes in place of an aggregate over these pools. Only the configuration decides this. If the
- * labels of Services did, one tenant could turn the aggregate of all others into more routes than a router accepts (safety rule 14).
- * If those of nodes did, the host routes of some nodes would take all traffic from the aggregates of the others.
+ * Whether the rule's peers get host routes instead of an aggregate of these pools. This must depend only on the configuration. If it
+ * depended on Service labels, one tenant could split a shared aggregate into more routes than a router accepts (safety rule 14). If
+ * it depended on Node labels, some nodes' host routes would draw all traffic from the other nodes' aggregates.
  */
 export function splitsAggregate(
   rule: Pick<BgpRuleConfig, 'serviceSelector' | 'pools'>,

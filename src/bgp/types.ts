@@ -5,22 +5,22 @@ export type Asn = number & { readonly __brand: 'Asn' };
 
 export type LargeCommunity = readonly [asn: number, first: number, second: number];
 
-/** The attributes that a rule sets for one peer, beyond those of every route. Equal attributes share an UPDATE. */
+/** The path attributes that an export rule can set. Routes with equal attributes share an UPDATE. */
 export type RouteAttributes = {
   readonly communities: readonly number[];
   readonly largeCommunities: readonly LargeCommunity[];
   readonly med: number | undefined;
-  /** For iBGP only; there, 100 when not set. */
+  /** Only for iBGP, where it defaults to 100. */
   readonly localPref: number | undefined;
-  /** How often to repeat the own ASN in the path, beyond the first time. */
+  /** How many extra times to put the local ASN in the AS_PATH. */
   readonly prepend: number;
-  /** Link bandwidth in bytes a second (RFC 10005). */
+  /** Link bandwidth in bytes per second (RFC 10005). */
   readonly bandwidth: number | undefined;
 };
 
 export type Route = { readonly prefix: Prefix; readonly attributes: RouteAttributes };
 
-/** The parameters on which both sides of a session agreed. Every UPDATE depends on them. */
+/** The negotiated parameters of a BGP session, which determine how UPDATEs are encoded. */
 export type Session = {
   readonly localAsn: Asn;
   readonly peerAsn: Asn;
@@ -33,29 +33,29 @@ export type Session = {
   readonly holdTimeMs: number;
 };
 
-/** Which peers get a route when this host has its VIP. `some`: not all of the configuration. `isUp`: it can send the route to one now. */
+/** How many of the configured peers would get a route if this host had its VIP. `isUp`: the route can be sent to one of them now. */
 export type PeerReach = {
   readonly peers: 'all' | 'some' | 'none';
   readonly isUp: boolean;
-  /** With `none`: the rules allow the route, but no session can carry its address family. */
+  /** Set with `none` if the rules allow the route, but no session can carry its address family. */
   readonly isBlocked?: true;
 };
 
-/** Why no peer has a route that the rules allow, although the sessions are up. `isOverLimit`: because of `max_prefixes`. */
+/** Why no peer has a route although the rules allow it and the sessions are up. `isOverLimit`: the cause is `max_prefixes`. */
 export type Unsent = { readonly reason: string; readonly isOverLimit: boolean };
 
-/** This host's next hop for each family. lbd does not announce routes of a family without one. */
+/** This host's next hop for each address family. Routes of a family without a next hop are not advertised. */
 export type NextHops = Readonly<Record<Family, Ip | undefined>>;
 
-/** An error that ends a session: the NOTIFICATION to send, with its RFC codes, and a text. */
+/** An error that ends a BGP session: the fields of the NOTIFICATION, and a description. */
 export type BgpError = {
   readonly code: number;
   readonly subcode: number;
   readonly data: Uint8Array;
-  /** For operators: what lbd expected and what it got. */
+  /** A description for operators: what lbd expected and what it got. */
   readonly detail: string;
   readonly setting?: PeerSetting | undefined;
 };
 
-/** The key of `[[bgp.peer]]` that an error is about. */
+/** The `[[bgp.peer]]` key that probably caused an error. */
 export type PeerSetting = 'asn' | 'local_asn' | 'hold_time';

@@ -17,18 +17,18 @@ import { finishMessage, startMessage } from './messages.ts';
 import type { BgpError, RouteAttributes, Session } from './types.ts';
 
 /**
- * UPDATE (RFC 4271 4.3, RFC 4760): holds as many destinations with the same attributes as fit. IPv4 routes with an IPv4 next
- * hop are at the end of the message, all others in MP_REACH_NLRI, which is the first attribute (RFC 7606 5.1).
+ * Encodes UPDATE messages (RFC 4271 4.3, RFC 4760). IPv4 routes with an IPv4 next hop go in the trailing NLRI field. All other routes
+ * go in MP_REACH_NLRI, which is the first attribute (RFC 7606 5.1).
  */
 
 const AFIS: Readonly<Record<Family, number>> = { v4: AFI_IPV4, v6: AFI_IPV6 };
-/** Both length fields of an UPDATE. */
+/** The size of an UPDATE's two length fields. */
 const LENGTHS_BYTES = 4;
 /** Flags, type and extended length of an attribute. */
 const ATTRIBUTE_HEADER_BYTES = 4;
 const ZERO = '0'.charCodeAt(0);
 
-/** Destinations of one family in wire format: for each, the prefix length in bits and then as many bytes as it needs. */
+/** The NLRI of one address family in wire format: for each prefix, its length in bits and then its significant bytes. */
 export class Destinations {
   readonly #bytes: Uint8Array;
   readonly #longestBytes: number;
@@ -42,12 +42,12 @@ export class Destinations {
   /** Do not call this when `isFull`. */
   add({ network, length }: Prefix): void {
     this.#bytes[this.#length] = length;
-    // Write the whole address. The next destination overwrites the bytes that do not belong to the prefix.
+    // Write the whole address. The next prefix overwrites the bytes that are not significant.
     writeIp(this.#bytes, this.#length + 1, network);
     this.#length += 1 + ((length + 7) >> 3);
   }
 
-  /** The same for the text of an IPv4 prefix, as `formatPrefix()` writes it. It makes no objects: there may be 100,000 routes. */
+  /** A fast `add()` for a formatted IPv4 prefix. It allocates nothing, because there may be 100,000 routes. */
   addV4(text: string): void {
     let at = this.#length + 1;
     let value = 0;
@@ -68,12 +68,12 @@ export class Destinations {
     return this.#length === 0;
   }
 
-  /** Whether there is no room for another address with all its bits. */
+  /** Whether another host route would not fit. */
   get isFull(): boolean {
     return this.#length + this.#longestBytes > this.#bytes.length;
   }
 
-  /** Removes all destinations. Use the returned bytes before you add the next destination. */
+  /** Returns the encoded prefixes and empties the buffer. The result is valid only until the next `add()`. */
   take(): Uint8Array {
     const taken = this.#bytes.subarray(0, this.#length);
     this.#length = 0;
@@ -81,19 +81,19 @@ export class Destinations {
   }
 }
 
-/** The parts that all destinations of one message share. */
+/** What all prefixes in one UPDATE share. */
 export type Announcement = {
   readonly family: Family;
   readonly nextHop: Ip;
   readonly attributes: RouteAttributes;
 };
 
-/** Makes the UPDATEs of one announcement. Encodes everything except the destinations only once. */
+/** Encodes UPDATEs that share their attributes and next hop, which are encoded only once. */
 export class AnnouncementEncoder {
-  /** The room for destinations in one UPDATE. */
+  /** The space for NLRI in one UPDATE. */
   readonly roomBytes: number;
   readonly #attributes: Uint8Array;
-  /** The beginning of MP_REACH_NLRI; undefined for IPv4 routes with an IPv4 next hop. */
+  /** The start of MP_REACH_NLRI, before its prefixes; undefined for IPv4 routes with an IPv4 next hop. */
   readonly #reach: Uint8Array | undefined;
 
   constructor({ family, nextHop, attributes }: Announcement, session: Session) {
@@ -104,7 +104,7 @@ export class AnnouncementEncoder {
     this.roomBytes = MAX_MESSAGE_BYTES - HEADER_BYTES - LENGTHS_BYTES - this.#attributes.length - reachBytes;
   }
 
-  /** `destinations`: the bytes of `Destinations`, at most `roomBytes`. */
+  /** `destinations` is the result of `Destinations.take()`, of at most `roomBytes`. */
   encode(destinations: Uint8Array): Uint8Array {
     const out = startMessage('update', MAX_MESSAGE_BYTES).u16(0);
     if (this.#reach === undefined) {
@@ -132,11 +132,11 @@ function reachOf(family: Family, nextHop: Ip): Uint8Array {
     .finish();
 }
 
-/** The room for destinations in an UPDATE with withdrawals; the same for both families. */
+/** The space for prefixes in a withdrawing UPDATE, for either address family. */
 export const WITHDRAWAL_ROOM_BYTES =
   MAX_MESSAGE_BYTES - HEADER_BYTES - LENGTHS_BYTES - ATTRIBUTE_HEADER_BYTES - 3;
 
-/** An UPDATE that withdraws destinations of one family. */
+/** Encodes an UPDATE that withdraws prefixes of one address family. */
 export function encodeWithdrawal(family: Family, destinations: Uint8Array): Uint8Array {
   const out = startMessage('update', MAX_MESSAGE_BYTES);
   if (family === 'v4') return finishMessage(out.u16(destinations.length).bytes(destinations).u16(0));
@@ -152,8 +152,8 @@ export function encodeEndOfRib(family: Family): Uint8Array {
 }
 
 /**
- * Checks the lengths in a received UPDATE: if they are wrong, lbd cannot trust any later message (RFC 7606 3b). lbd accepts
- * no routes, so it skips the rest, and an error in a route does not end the session.
+ * Checks only the length fields of a received UPDATE, because an error there makes later messages untrustworthy (RFC 7606 3b). lbd
+ * accepts no routes, so it skips the contents, and a malformed route does not end the session.
  */
 export function updateProblem(body: Uint8Array): BgpError | undefined {
   const reader = new ByteReader(body);

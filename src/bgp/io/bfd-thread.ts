@@ -23,31 +23,27 @@ import { BFD_BYTES, BFD_MULTIHOP_PORT, BFD_SINGLE_HOP_PORT, decodeBfd } from '..
 import type { BfdSessionRestartState } from '../restart-state.ts';
 import { udpPortHolder } from './other-programs.ts';
 
-/**
- * The BFD sessions of this host. The native thread repeats the last packet of each session and watches for silence. This
- * class gives it the packets, and passes its reports to `bfd.ts`.
- */
+/** Connects the BFD state machine (`bfd.ts`) to the native thread, which repeats each session's packet and detects timeouts. */
 
-/** RFC 5881 4: source ports of BFD, one for each session. */
+/** RFC 5881 4: each BFD session has its own source port from this range. */
 const FIRST_SOURCE_PORT = 49_152;
 const LAST_SOURCE_PORT = 65_535;
-/** Internetwork control, for routing protocols. */
+/** The DSCP class for routing protocols (internetwork control). */
 const DSCP_CS6 = 0xc0;
 const MAX_TTL = 255;
-/** How long to wait before lbd tries again what failed, such as a port that another program has. */
+/** The delay before retrying after a failure, such as a port that another program is using. */
 const RETRY_MS = 10_000;
-/** The first byte of each row of `takeBfdNews()`. The packet follows. */
+/** Values of the first byte of each row from `takeBfdEvents()`. The received packet follows that byte. */
 const PACKET_CAME = 1;
 const SILENCE = 2;
 
 export type BfdTarget = {
-  /** Identifies the session. */
   readonly key: string;
   readonly ip: Ip;
   /** The index of the NIC, for link-local addresses; 0 otherwise. */
   readonly scopeId: number;
   readonly source: Ip;
-  /** Whether the peer is in a subnet of this host (RFC 5881); others are reached over routers (RFC 5883). */
+  /** True for single-hop BFD (RFC 5881), where the peer is in a subnet of this host; false for multihop (RFC 5883). */
   readonly isNeighbour: boolean;
   readonly intervalMs: number;
 };
@@ -57,7 +53,7 @@ export type BfdChange =
   | { readonly kind: 'down'; readonly isDeliberate: boolean; readonly reason: string };
 
 export type BfdSessionsOptions = {
-  /** Draws discriminators and source ports. */
+  /** Used to pick discriminators and source ports. */
   readonly random: () => number;
   readonly onChange: (key: string, change: BfdChange) => void;
   readonly onThrow: (thrown: unknown) => void;
@@ -68,7 +64,7 @@ type Entry = {
   readonly socket: RawSocket;
   readonly port: number;
   state: BfdState;
-  /** Why the last answer to the peer did not leave; undefined when it did. */
+  /** Why the last reply to a poll could not be sent; undefined if it was sent. */
   unsent: string | undefined;
 };
 
@@ -79,9 +75,9 @@ export class BfdSessions {
   readonly #problems = new Map<string, string>();
   #handle: BfdHandle | undefined;
   #targets: readonly BfdTarget[] = [];
-  /** The sessions that the thread has, in its order. */
+  /** The keys of the native thread's sessions, in the thread's order. */
   #given: readonly string[] = [];
-  /** Why the thread does not have the latest sessions. */
+  /** Why the last attempt to pass the sessions to the native thread failed. */
   #threadProblem: string | undefined;
   #waiting: (() => void)[] = [];
   #retry: NodeJS.Timeout | undefined;
@@ -91,8 +87,7 @@ export class BfdSessions {
   }
 
   /**
-   * Replaces the list of sessions. A session continues while its key, addresses and kind stay the same. `restartState` has the
-   * sessions of the previous lbd.
+   * Replaces the list of sessions. A session survives if its key, addresses and hop mode are unchanged, or is resumed from `restartState`.
    */
   set(targets: readonly BfdTarget[], restartState: readonly BfdSessionRestartState[] = []): void {
     this.#targets = targets;
@@ -123,7 +118,7 @@ export class BfdSessions {
     return this.#entries.get(key)?.state;
   }
 
-  /** Why a session cannot run, by key. */
+  /** Why the session with this key cannot run; undefined if it can. */
   problem(key: string): string | undefined {
     return this.#problems.get(key) ?? this.#threadProblem ?? this.#entries.get(key)?.unsent;
   }
@@ -132,7 +127,7 @@ export class BfdSessions {
     return [...this.#entries.values()].map(({ target, port, state }) => ({ key: target.key, port, state }));
   }
 
-  /** Negotiates another interval with every peer: before a restart a slow one, which leaves time for it. */
+  /** Negotiates a new interval with every peer. A slow interval gives lbd time to restart. */
   setInterval(intervalMs: number): void {
     for (const key of this.#entries.keys()) this.#step(key, { kind: 'interval', intervalMs });
     this.#update();
@@ -143,7 +138,7 @@ export class BfdSessions {
     return [...this.#entries.values()].every(({ state }) => !state.isPolling);
   }
 
-  /** Resolves at the next report about any peer, or after `limitMs`. */
+  /** Resolves at the native thread's next report, or after `timeoutMs`. */
   changed(limitMs: number): Promise<void> {
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, limitMs);
@@ -154,7 +149,7 @@ export class BfdSessions {
     });
   }
 
-  /** Stops sending without telling the peers, as after a kill. They notice it unless another lbd continues the sessions. */
+  /** Stops sending without notifying the peers. They time out unless the next lbd process resumes the sessions. */
   close(): void {
     clearTimeout(this.#retry);
     if (this.#handle !== undefined) loadNative().stopBfd(this.#handle);
@@ -181,7 +176,7 @@ export class BfdSessions {
     }
   }
 
-  /** Binds ports only while a session needs them, because a routing daemon on this host may want them. */
+  /** Binds the BFD ports only while a session needs them, because a routing daemon on this host may want them. */
   #listen(targets: readonly BfdTarget[]): void {
     const needed = new Map(targets.map((target) => [receiverKey(target), target]));
     for (const [key, socket] of this.#receivers) {
@@ -203,7 +198,7 @@ export class BfdSessions {
     }
   }
 
-  /** The other program may end, or this process may have descriptors again. */
+  /** The program that holds the port may exit, or file descriptors may become available again. */
   #retryLater(): void {
     this.#retry ??= setTimeout(() => {
       this.#retry = undefined;
@@ -211,7 +206,7 @@ export class BfdSessions {
     }, RETRY_MS).unref();
   }
 
-  /** Gives the thread the sessions. If this process has no descriptor for it (EMFILE), the thread goes on with those it has. */
+  /** Passes the sessions to the native thread. If that fails, as with EMFILE, the thread keeps its current sessions. */
   #update(): void {
     this.#threadProblem = undefined;
     try {
@@ -273,7 +268,7 @@ export class BfdSessions {
   }
 }
 
-/** Returns why the answer did not leave. The peer asks again until it gets one. */
+/** Sends the reply to a poll, and returns an error text on failure. The peer repeats its poll until it gets a reply. */
 function answer({ target, socket }: Entry, bytes: Uint8Array): string | undefined {
   const outcome = socket.send(bytes, sockaddrOf(target.ip, portOf(target), target.scopeId));
   return typeof outcome === 'string' ? undefined : `cannot reply to the router: ${errorText(outcome)}`;
@@ -327,7 +322,7 @@ function openSender(
 
 const SOURCE_PORT_TRIES = 64;
 
-/** Does not set SO_REUSEADDR: the socket would then take the packets of a routing daemon that listens on the same port. */
+/** Does not set SO_REUSEADDR, with which the socket would steal packets from a routing daemon on the same port. */
 function openReceiver(family: Family, port: number): RawSocket {
   const socket = new RawSocket(family === 'v4' ? AF_INET : AF_INET6, SOCK_DGRAM);
   try {

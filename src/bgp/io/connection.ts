@@ -27,7 +27,7 @@ import { sockaddrInet, sockaddrInet6 } from '../../sys/sockets/sockaddr.ts';
 import { RawSocket, setSocketOptionOnFd } from '../../sys/sockets/socket.ts';
 import { isSystemError } from '../../sys/system-error.ts';
 
-/** A TCP connection to a router. lbd always opens it and never listens. */
+/** A TCP connection to a BGP router. lbd always connects and never listens. */
 
 export type ConnectionTarget = {
   readonly ip: Ip;
@@ -35,7 +35,7 @@ export type ConnectionTarget = {
   /** The index of the NIC, for link-local addresses; 0 otherwise. */
   readonly scopeId: number;
   readonly source: Ip | undefined;
-  /** TCP MD5 (RFC 2385); empty: none. */
+  /** The TCP MD5 key (RFC 2385); empty for none. */
   readonly password: Uint8Array;
   /** Whether to drop packets from more than one hop away (RFC 5082). */
   readonly ttlSecurity: boolean;
@@ -44,21 +44,18 @@ export type ConnectionTarget = {
 export type ConnectionListener = {
   onConnected(): void;
   onData(bytes: Uint8Array): void;
-  /** The connection accepts data again, after `send()` returned false. */
+  /** The send buffer has drained after `send()` returned false. */
   onDrained(): void;
-  /** Called once, and not after `close()`. `reason`: in words, such as `connection refused`. */
+  /** Called at most once, and never after `close()`. `reason` is a text such as `connection refused`. */
   onClosed(reason: string): void;
 };
 
-/** Internetwork control, for routing protocols (RFC 4271 appendix E). */
+/** The DSCP class for routing protocols (RFC 4271 appendix E). */
 const DSCP_CS6 = 0xc0;
 const MAX_TTL = 255;
-/** How long a closed connection may still send earlier data. */
+/** How long a closing connection may take to flush its queued data. */
 const LAST_WORDS_MS = 1_000;
-/**
- * How much data the kernel accepts beyond what the peer has room for. By default it accepts megabytes: a peer that reads
- * nothing would seem to read, and would later get outdated routes.
- */
+/** Limits the unsent data in the kernel. With the default of megabytes, a stuck peer would go unnoticed and later get outdated routes. */
 const MAX_UNSENT_BYTES = 65_536;
 
 export class Connection {
@@ -72,7 +69,7 @@ export class Connection {
     this.#listener = listener;
   }
 
-  /** Starts to connect. Reports an immediate failure in the same way as a later one. */
+  /** Starts to connect. Even an immediate failure is reported asynchronously, through `onClosed`. */
   static open(target: ConnectionTarget, listener: ConnectionListener): Connection {
     const connection = new Connection(listener);
     const family = familyOf(target.ip);
@@ -94,22 +91,19 @@ export class Connection {
     return connection;
   }
 
-  /** Continues a connection that another process opened. */
+  /** Wraps a connection that was inherited from another process. */
   static adopt(fd: number, listener: ConnectionListener): Connection {
     const connection = new Connection(listener);
     connection.#take(fd);
     return connection;
   }
 
-  /** Sends the bytes. Returns whether the connection accepts more now. */
+  /** Queues the bytes. Returns false if the send buffer is full. */
   send(bytes: Uint8Array): boolean {
     return this.#socket?.write(bytes, (error) => error && this.#readRest()) ?? false;
   }
 
-  /**
-   * Sends earlier data and closes. Gives up after `LAST_WORDS_MS`, because a peer that reads nothing would keep the
-   * connection open for ever.
-   */
+  /** Flushes and closes. Resets the connection after `LINGER_MS`, because a peer that reads nothing would keep it open for ever. */
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
@@ -121,7 +115,7 @@ export class Connection {
     socket.destroySoon();
   }
 
-  /** Resolves when the kernel has accepted all data, or after `limitMs`. */
+  /** Resolves when the kernel has accepted all data, or after `timeoutMs`. */
   async flushed(limitMs: number): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>();
     const timer = setTimeout(resolve, limitMs);
@@ -130,19 +124,19 @@ export class Connection {
     clearTimeout(timer);
   }
 
-  /** The local address; undefined before the connection is up. */
+  /** The connection's source IP; undefined until it is connected. */
   get ownAddress(): Ip | undefined {
     return parseIp(this.#socket?.localAddress?.replace(/%.*$/, '') ?? '');
   }
 
   /** The inode of the socket; undefined before the connection is up. */
   get inode(): number | undefined {
-    // Once the socket is destroyed, its descriptor may already be that of another file.
+    // After the socket is destroyed, its descriptor number may have been reused.
     const isOpen = !this.#isClosed && this.#socket?.destroyed === false;
     return isOpen && this.#fd !== undefined ? fstatSync(this.#fd).ino : undefined;
   }
 
-  /** The descriptor, for another process that continues the connection; undefined until the kernel has accepted all data. */
+  /** The descriptor to pass to the next lbd process; undefined until the kernel has accepted all queued data. */
   get fd(): number | undefined {
     return this.#isClosed || this.#socket?.writableLength !== 0 ? undefined : this.#fd;
   }
@@ -154,7 +148,7 @@ export class Connection {
     this.#socket?.destroy();
   }
 
-  /** Changes or removes the password of this connection while it stays open. If the kernel refuses a password, it ends. */
+  /** Changes or removes the TCP MD5 key of the open connection. Closes the connection if the kernel rejects the new key. */
   setPassword(target: ConnectionTarget): void {
     if (this.#isClosed) return;
     const signature = md5Signature(target);
@@ -163,7 +157,7 @@ export class Connection {
       else setSocketOptionOnFd(this.#fd, IPPROTO_TCP, TCP_MD5SIG, signature);
     } catch (error) {
       if (!isSystemError(error)) throw error;
-      // There was no password to remove (ENOENT), or this kernel knows none (ENOPROTOOPT).
+      // Ignore a failed removal: there was no key (ENOENT), or the kernel lacks TCP MD5 (ENOPROTOOPT).
       if (target.password.length > 0) queueMicrotask(() => this.#ended(errorText(error)));
     }
   }
@@ -195,8 +189,8 @@ export class Connection {
   }
 
   /**
-   * Reads what has arrived before the connection failed. A router that closes with unread data resets the connection right after
-   * its NOTIFICATION. If a write notices that first, Node.js closes the socket without reading, and the reason would be lost.
+   * Reads the data that arrived before a write failed. A router that closes with unread data sends a reset right after its
+   * NOTIFICATION. If a write sees the reset first, Node.js closes the socket without reading, and the reason would be lost.
    */
   #readRest(): void {
     const chunk = new Uint8Array(MAX_UNSENT_BYTES);
@@ -207,7 +201,7 @@ export class Connection {
         return 0;
       }
     };
-    // Once the socket is destroyed, its descriptor may already be that of another file.
+    // After the socket is destroyed, its descriptor number may have been reused.
     while (!this.#isClosed && this.#fd !== undefined && this.#socket?.destroyed === false) {
       const size = read(this.#fd);
       if (size === 0) return;

@@ -43,7 +43,7 @@ export class GatewayPeers {
 
   /**
    * Returns the gateways to peer with. An IPv6 gateway replaces an IPv4 gateway only after the hold time: when a NIC or DHCP client
-   * restarts, the IPv4 default route returns later than the IPv6 route. A session without its local address lasts no longer either.
+   * restarts, the IPv4 default route returns later than the IPv6 route. A session without its source IP lasts no longer either.
    */
   select({ peers }: BgpConfig, current: readonly Gateway[]): readonly Gateway[] {
     this.#gateways = followedGateways(this.#gateways, current);

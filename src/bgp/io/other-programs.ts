@@ -4,9 +4,8 @@ import { socketsOf } from '../../sys/sockets/socket-queries.ts';
 import type { SocketRow } from '../../sys/sockets/socket-table.ts';
 import type { SessionEnd } from '../fsm.ts';
 
-/** Finds other programs on this host, such as BIRD or FRR, that have a session or a port that lbd needs. */
+/** Finds other programs on this host, such as BIRD or FRR, whose BGP session or BFD port conflicts with lbd's. */
 
-/** IANA: BGP. */
 const BGP_PORT = 179;
 
 export type SessionEnds = {
@@ -14,18 +13,18 @@ export type SessionEnds = {
   readonly router: Ip;
   /** The index of the NIC, for link-local addresses; 0 otherwise. */
   readonly scopeId: number;
-  /** The socket of lbd's own connection. */
+  /** The inode of lbd's own socket, which is not a conflict. */
   readonly ownInode: number | undefined;
 };
 
 /**
- * Looks for other programs that have a BGP session with a router from the same address as lbd. It looks once for each failed
- * attempt, however often somebody asks, and for all routers together, because the kernel goes through all its sockets each time.
+ * Finds programs that have a BGP session with the same router and source IP as lbd. Each query makes the kernel scan all sockets, so
+ * there is one query for all routers, and its result is cached for each failed attempt.
  */
 export class OtherSpeakers {
   readonly #found = new WeakMap<SessionEnd, string | undefined>();
 
-  /** For each failed attempt, what to do about the other program. Those without one are left out. */
+  /** Returns advice for each failed attempt that another program's session explains. */
   since(failures: ReadonlyMap<SessionEnd, SessionEnds>): ReadonlyMap<SessionEnd, string> {
     const isNew = ([failure]: readonly [SessionEnd, SessionEnds]) => !this.#found.has(failure);
     const unknown = [...failures].filter(isNew);
@@ -57,7 +56,7 @@ function otherSpeaker(
   );
 }
 
-/** Says which user has a UDP port that lbd cannot bind. */
+/** Describes which user holds a UDP port that lbd cannot bind. */
 export function udpPortHolder(port: number): string {
   const [found] = (['v4', 'v6'] as const).flatMap((family) => socketsOf({ protocol: 'udp', family, port }));
   return `${found === undefined ? 'another program' : userOf(found)} is using UDP port ${port}`;

@@ -2,7 +2,7 @@ import { decodeText } from '../../lib/text/decode-text.ts';
 import { TCP_MD5SIG_MAXKEYLEN } from '../../sys/constants.ts';
 import { badSecret, readSecretFile, type SecretKind } from '../../sys/files/secret-file.ts';
 
-/** The password of a session (TCP MD5, RFC 2385): one line of a file that others cannot read. */
+/** Reads a session's TCP MD5 password (RFC 2385) from a one-line secret file. */
 
 const PASSWORD: SecretKind = {
   code: 'bgp.bad-password',
@@ -13,10 +13,7 @@ const PASSWORD: SecretKind = {
   whenExposed: 'change the password if others could have read it',
 };
 
-/**
- * Reads the password and removes white space around it. Throws an LbdError `bgp.bad-password` that says what was expected.
- * Its field `errno` is `EACCES` if this user may not read the file.
- */
+/** Returns the trimmed password. Throws LbdError `bgp.bad-password`, with `errno` `EACCES` if this user may not read the file. */
 export function readPassword(file: string): Uint8Array {
   const password = decodeText(readSecretFile(file, PASSWORD))?.trim();
   const problem = problemOf(password);
@@ -27,7 +24,7 @@ export function readPassword(file: string): Uint8Array {
 function problemOf(password: string | undefined): string | undefined {
   if (password === '') return 'expected a password, got an empty file';
   if (password?.includes('\n')) return 'expected one password, got several lines';
-  // Hosts and routers may encode other characters differently. The session would then fail without any error message.
+  // Hosts and routers may encode non-ASCII characters differently, and the session would then fail without an error message.
   if (password === undefined || !/^[\x20-\x7e]+$/.test(password))
     return 'expected a password of ASCII characters, got non-ASCII characters';
   if (password.length > TCP_MD5SIG_MAXKEYLEN)

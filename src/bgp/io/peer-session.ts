@@ -21,44 +21,41 @@ import type { PeerRestartState } from '../restart-state.ts';
 import type { BgpError, NextHops, RouteAttributes, Session } from '../types.ts';
 import { Connection, type ConnectionListener, type ConnectionTarget } from './connection.ts';
 
-/**
- * One peer: runs the session machine with a real connection and clock, and sends the UPDATEs of `AdjRibOut` whenever the
- * connection accepts them. A slow peer does not delay the others.
- */
+/** Drives one peer's BGP state machine, and sends UPDATEs as fast as its connection accepts them. A slow peer delays no other peer. */
 
-/** Make UPDATEs for at most this long, then let other work of the event loop run. */
+/** How long to generate UPDATEs before yielding to the event loop. */
 const SLICE_MS = 10;
 
 export type PeerSessionOptions = {
-  /** For the log. */
+  /** The peer's name in the log. */
   readonly name: string;
   readonly settings: SessionSettings;
   readonly target: ConnectionTarget;
   readonly maxPrefixes: number | undefined;
-  /** This host's next hops for the session, as they are now. `own` is the local address of the connection. */
+  /** Returns this host's current next hops for the session. `localIp` is the connection's source IP. */
   readonly nextHops: (session: Session, own: Ip | undefined) => NextHops;
-  /** Whether this host lacks the address for now, as when its NIC is down. Until it is back, next hops stay as they are. */
+  /** Whether the host currently lacks this IP, as when its NIC is down. The next hops stay unchanged until the IP returns. */
   readonly isAway: (own: Ip) => boolean;
   readonly logger: Logger;
   readonly random: Random;
-  /** The state of the session changed. */
+  /** Called when the session goes up or down. */
   readonly onChange: () => void;
-  /** lbd has sent the peer everything that it should know now. */
+  /** Called when all pending UPDATEs have been sent to the peer. */
   readonly onAdvertised: () => void;
-  /** The session of the previous lbd, and the descriptor of its connection. */
+  /** The session's state and connection from before a restart of lbd. */
   readonly inherited?: { readonly fd: number; readonly restartState: PeerRestartState } | undefined;
 };
 
-/** A NIC that goes down loses its IPv6 addresses, and gets them back seconds after it is up. Routes stay for this long. */
+/** How long routes keep a next hop that the host has lost. A NIC that flaps regains its IPv6 addresses only seconds after it is up. */
 const ADDRESS_MISSING_MS = 10_000;
-/** How long the last messages may take to leave before a hand-over. */
+/** How long to wait for queued messages to be sent before the connection is passed to the next lbd process. */
 const RELEASE_MS = 100;
 
 export class PeerSession {
   readonly #options: PeerSessionOptions;
   readonly #adjRibOut: AdjRibOut;
   readonly #timer = new DeadlineTimer(() => this.#step({ kind: 'time-passed' }));
-  /** Ends the wait for next hops that the host has lost. */
+  /** Ends the grace period for a lost next hop. */
   readonly #missingTimer = new DeadlineTimer(() => this.#giveUpMissing());
   #settings: SessionSettings;
   #state: SessionState = initialSession(bootTimeMs());
@@ -67,9 +64,9 @@ export class PeerSession {
   #target: ConnectionTarget;
   #name: string;
   #pumping: NodeJS.Immediate | undefined;
-  /** Families of which the peer wants all routes again. */
+  /** Address families with a pending ROUTE-REFRESH. */
   readonly #refreshes = new Set<Family>();
-  /** Whether lbd knows the routes that the peer should have. Until then it announces and withdraws nothing. */
+  /** Whether the desired routes have been set. Until then, nothing is announced or withdrawn. */
   #hasPlan = false;
   /** Whether lbd sent an UPDATE since the last call of `onAdvertised`. */
   #hasNews = false;
@@ -93,23 +90,22 @@ export class PeerSession {
     this.#connection = Connection.adopt(fd, this.#listener());
     const { session } = state;
     this.#adjRibOut.resume({ session, nextHops: nextHops(session, this.ownAddress) }, told);
-    // The password may have changed since the previous lbd read it.
+    // The password may have changed during the restart.
     this.#connection.setPassword(this.#target);
     this.#receive(unfinished);
     this.#timer.set(sessionDeadline(this.#state));
   }
 
-  /** How many sessions came up. */
+  /** How many times the session has been established. */
   get count(): number {
     return this.#count;
   }
 
-  /** The inode of the connection's socket; undefined without a connection. */
   get inode(): number | undefined {
     return this.#connection?.inode;
   }
 
-  /** The local address of the connection; undefined without one. */
+  /** The connection's source IP; undefined while there is no connection. */
   get ownAddress(): Ip | undefined {
     return this.#connection?.ownAddress;
   }
@@ -122,7 +118,7 @@ export class PeerSession {
     return this.#adjRibOut;
   }
 
-  /** Whether the peer has the route from this session, or may have it: one that does not read may have missed a withdrawal. */
+  /** Whether the peer may have the route. A peer that is not reading may have missed a withdrawal, so it may have any route. */
   mayHave(prefix: string): boolean {
     const isBlocked = this.#state.status === 'established' && this.#state.sendUntil !== NEVER;
     return isBlocked || this.#adjRibOut.has(prefix);
@@ -135,7 +131,7 @@ export class PeerSession {
     return this.#adjRibOut.nextHops?.[family] !== undefined;
   }
 
-  /** Why the peer does not get routes of the family, or not all of them. */
+  /** Explains why the peer lacks some or all routes of the address family. */
   obstacleTo(family: Family): string {
     const name = family === 'v4' ? 'IPv4' : 'IPv6';
     if (this.#state.status !== 'established') return 'it is not connected';
@@ -152,7 +148,7 @@ export class PeerSession {
     this.#step({ kind: 'started' });
   }
 
-  /** With `error`, tells the peer why. Without it, breaks the connection as if lbd had died. */
+  /** Sends `error` as a NOTIFICATION and closes. Without `error`, drops the connection as if lbd had crashed. */
   stop(error: BgpError | undefined): void {
     this.#step({ kind: 'stopped', error });
     this.#timer.close();
@@ -160,7 +156,7 @@ export class PeerSession {
     clearImmediate(this.#pumping);
   }
 
-  /** The state with which another lbd can continue this session; undefined when no session is up. */
+  /** The state that the next lbd process needs to resume this session; undefined unless it is established. */
   restartState(key: string): PeerRestartState | undefined {
     const state = this.#state;
     if (state.status !== 'established') return undefined;
@@ -175,15 +171,14 @@ export class PeerSession {
   }
 
   /**
-   * Ends this side of the session without a message to the peer, so that another lbd can continue it. Sends a last KEEPALIVE,
-   * then calls `keep` with the descriptor of the connection and the state of the session. Does not call `keep` if the peer
-   * does not read or no session is up.
+   * Detaches from the session so that the next lbd process can resume it. Sends a last KEEPALIVE, then calls `keep` with the
+   * connection and the state, unless the session is down or the peer is not reading.
    */
   async handOver(key: string, keep: (fd: number, restartState: PeerRestartState) => void): Promise<void> {
     clearImmediate(this.#pumping);
     if (this.#state.status === 'established') this.#connection?.send(KEEPALIVE_MESSAGE);
     await this.#connection?.flushed(RELEASE_MS);
-    // Do not wait from here on: what the peer sends now must stay in the socket for the next lbd.
+    // No `await` from here on: anything that the peer sends now must stay in the socket for the next process.
     const fd = this.#connection?.fd;
     const restartState = this.restartState(key);
     if (fd !== undefined && restartState !== undefined) keep(fd, restartState);
@@ -192,7 +187,7 @@ export class PeerSession {
     this.#missingTimer.close();
   }
 
-  /** Sets the routes that the peer should have, as `AdjRibOut.want()` does. */
+  /** Sets the routes that the peer should have. See `AdjRibOut.setDesired()`. */
   want<Wanted extends { readonly prefix: Prefix }>(
     routes: ReadonlyMap<string, Wanted>,
     attributesOf: (route: Wanted, key: string) => RouteAttributes | undefined,
@@ -202,10 +197,7 @@ export class PeerSession {
     this.#pump();
   }
 
-  /**
-   * Applies changes that need no new session: the name, the password (also on the open connection), and how many routes the
-   * peer takes. With another number of these, a peer that refused too many may accept the session now.
-   */
+  /** Applies the settings that need no new session. A new `maxPrefixes` also reconnects an idle session, which the peer may now accept. */
   reconfigure(name: string, target: ConnectionTarget, maxPrefixes = Number.POSITIVE_INFINITY): void {
     this.#name = name;
     const isSamePassword = Buffer.compare(target.password, this.#target.password) === 0;
@@ -271,7 +263,7 @@ export class PeerSession {
         this.#count += 1;
         const nextHops = this.#options.nextHops(effect.session, this.ownAddress);
         this.#adjRibOut.begin({ session: effect.session, nextHops });
-        // For the next session, if this one breaks: lbd has not restarted since.
+        // If this session breaks, the next OPEN must not claim that lbd has restarted.
         this.#settings = {
           ...this.#settings,
           own: { ...this.#settings.own, hasRestarted: false, keptForwarding: true },
@@ -293,7 +285,7 @@ export class PeerSession {
     }
   }
 
-  /** Ignores calls of a connection that was replaced. */
+  /** The returned listener ignores events once its connection has been replaced. */
   #listener(): ConnectionListener {
     const stream = this.#stream;
     const ifCurrent = (act: () => void) => {
@@ -320,7 +312,7 @@ export class PeerSession {
     if (error !== undefined) this.#step({ kind: 'malformed', error });
   }
 
-  /** Sends UPDATEs until the peer is up to date, the connection accepts no more, or the time slice ends. */
+  /** Sends UPDATEs until the peer is up to date, the send buffer is full, or the time slice ends. */
   #pump(): void {
     if (this.#state.status !== 'established' || this.#state.sendUntil !== NEVER) return;
     if (this.#pumping !== undefined || !this.#hasPlan) return;
@@ -343,7 +335,7 @@ export class PeerSession {
     });
   }
 
-  /** Begins to repeat routes when the peer is up to date: thousands of requests in the meantime cost no more than one. */
+  /** Serves ROUTE-REFRESH requests only once the peer is up to date, so that thousands of requests cost no more than one. */
   #nextUpdate(): Uint8Array | undefined {
     const update = this.#adjRibOut.next();
     if (update !== undefined || this.#refreshes.size === 0) return update;

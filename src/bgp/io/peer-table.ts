@@ -60,7 +60,7 @@ export class PeerTable {
     return selectsNode(config.nodeSelector, this.host?.labels);
   }
 
-  /** Whether the host currently lacks this local address, for example because its NIC is down. */
+  /** Whether the host currently lacks this IP of its own, for example because the NIC is down. */
   isMissing(localIp: Ip): boolean {
     return !isLinkLocal(localIp) && this.host?.addresses.some(({ ip }) => ip === localIp) !== true;
   }

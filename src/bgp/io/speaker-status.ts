@@ -14,21 +14,21 @@ import type { BfdSessions } from './bfd-thread.ts';
 import { OtherSpeakers, type SessionEnds } from './other-programs.ts';
 import { isEstablished, type Peer, type PeerTable } from './peer-table.ts';
 
-/** The state of a peer, for status. */
+/** A snapshot of one BGP peer, for status output. */
 export type PeerView = {
   readonly name: string;
-  /** Its `[[bgp.peer]]`, by position; undefined when that is gone. */
+  /** The index of the peer's `[[bgp.peer]]` entry; undefined if a reload has removed the entry. */
   readonly position: number | undefined;
   readonly address: Ip;
-  /** The ASN that the peer must have; undefined: any. */
+  /** The ASN that the peer must have; undefined accepts any. */
   readonly asn: number | undefined;
   readonly state: SessionState;
-  /** How many sessions came up. One that was continued from the previous lbd does not count. */
+  /** How many times the session has been established, not counting a session resumed after a restart. */
   readonly sessions: number;
   readonly advertised: Readonly<Record<Family, number>>;
   readonly bfd:
     | {
-        /** `off`: the peer has switched it off. */
+        /** `off`: the peer has disabled BFD (AdminDown). */
         readonly state: 'down' | 'init' | 'up' | 'off';
         readonly intervalMs: number;
         readonly problem: string | undefined;
@@ -36,19 +36,19 @@ export type PeerView = {
     | undefined;
   /** Why the peer does not get all routes that the rules allow. */
   readonly shortages: readonly string[];
-  /** What prevents a connection, in addition to the error of the last attempt. */
+  /** Describes another program on this host whose BGP session with the peer prevents lbd's. */
   readonly obstacle: string | undefined;
 };
 
-/** Whether a peer has a route of this host, and why or why not. */
+/** Whether a route is advertised to one peer, and why or why not. */
 export type RouteExport = {
   readonly peer: string;
-  /** The peer has the route from this host, by the messages that lbd sent. */
+  /** Whether lbd has sent the route to the peer and not withdrawn it. */
   readonly isAdvertised: boolean;
-  /** The result of the rules. */
+  /** The result of the `[[bgp.advertise]]` rules. */
   readonly verdict: ExportDecision;
   readonly selector?: SelectorResult | undefined;
-  /** Why the peer does not have it although the rules allow it: `it takes no IPv6 routes`. */
+  /** Why the route is not advertised although the rules allow it, such as `it does not accept IPv6 routes`. */
   readonly obstacle: string | undefined;
 };
 
@@ -73,13 +73,13 @@ export class SpeakerStatus {
     return this.#table.peers.values().some(({ session }) => session.mayHave(prefix));
   }
 
-  /** Whether there are peers, and no session is established. */
+  /** Whether peers are configured but no session is established. */
   get isUnconnected(): boolean {
     if (this.#table.peers.size === 0) return this.#table.problems.length > 0;
     return this.#table.peers.values().every(({ session }) => session.state.status !== 'established');
   }
 
-  /** Which peers would get this route. A peer whose labels are unknown counts while it has routes. */
+  /** Which peers would receive this route. While the Node's labels are unknown, a peer counts if it currently has routes. */
   reachOf(subject: Subject): PeerReach {
     const family = familyOf(subject.prefix.network);
     const allowed = this.#table.list().flatMap(({ target, rules, session, endsAt }) => {
@@ -102,7 +102,7 @@ export class SpeakerStatus {
     return { peers, isUp: accepting.some(({ isUp }) => isUp) };
   }
 
-  /** `keys`: the routes that contain one VIP. Undefined if a peer has one of them or may still get it, or if no peer should. */
+  /** Why none of a VIP's routes (`keys`) is advertised. Undefined if a peer has one or may still get one, or if the rules allow none. */
   whyUnsent(keys: readonly string[]): Unsent | undefined {
     let unsent: Unsent | undefined;
     for (const key of keys) {
@@ -134,7 +134,7 @@ export class SpeakerStatus {
     return retentionOf(sessions);
   }
 
-  /** A text that changes whenever `reachOf()` or `retention()` may, except by a reload. */
+  /** A fingerprint that changes whenever the result of `reachOf()` or `retention()` may have changed, except by a reload. */
   summary(): string {
     const peers = Array.from(this.#table.peers, ([key, { target, session, endsAt }]) => [
       key,
@@ -151,7 +151,7 @@ export class SpeakerStatus {
     return Array.from(this.#table.peers.values(), ({ target }) => target.address);
   }
 
-  /** When a router was last heard, by BGP or BFD. */
+  /** When a BGP or BFD packet last arrived from any router. */
   heardAt(): Instant {
     const times = this.#table.list().flatMap(({ target, session: { state } }) => {
       if (state.status !== 'established') return [];
@@ -188,17 +188,17 @@ export class SpeakerStatus {
     });
   }
 
-  /** Whether the session with that router over that NIC is up. */
+  /** Whether the session with `router` on `nic` is established. */
   hasSession(nic: string, router: Ip): boolean {
     return this.#table.peers.values().some(({ target, session }) => {
       return target.nic === nic && target.address === router && session.state.status === 'established';
     });
   }
 
-  /** For each peer, whether it has the route, and why or why not. */
+  /** For each peer, whether the route is advertised to it, and why or why not. */
   routeExports(route: AdvertisableRoute): readonly RouteExport[] {
     const key = formatPrefix(route.prefix);
-    // `excluded()` explains the peers whose sessions are about to end.
+    // Skip the peers whose sessions are about to close. `Speaker.excluded()` reports them.
     const staying = this.#table.list().filter(({ endsAt }) => endsAt === undefined);
     return staying.map((peer) => {
       const { target, rules, session } = peer;
@@ -210,7 +210,7 @@ export class SpeakerStatus {
     });
   }
 
-  /** For the last end of each session that is down, the program that has the session instead. */
+  /** For each session that is down, describes any other program on this host that has a session with the same router. */
   #conflictingSpeakers(): ReadonlyMap<SessionEnd, string> {
     const ends = new Map<SessionEnd, SessionEnds>();
     for (const { target, session, scopeId } of this.#table.peers.values()) {
@@ -223,7 +223,7 @@ export class SpeakerStatus {
     return this.#otherSpeakers.since(ends);
   }
 
-  /** Whether any session with the router carries routes of the family: there may be one session for each family. */
+  /** Whether any session with the router carries the address family. There may be one session per family. */
   #routerCarries({ routerId, asn }: PeerOpen, family: Family): boolean {
     return this.#table.peers.values().some(({ session }) => {
       const { state } = session;

@@ -41,17 +41,17 @@ export type SpeakerOptions = {
   readonly hostName: string;
   /** The index of the NIC with this name; 0 when there is none. */
   readonly ifIndexOf: (nic: string) => number;
-  /** Throws when the file cannot be read, or others can read it. */
+  /** Throws if the file is unreadable, or readable by other users. */
   readonly readPassword: (file: string) => Uint8Array;
   readonly logger: Logger;
   readonly random: () => number;
-  /** The state of a session changed, or whether its peer is a former gateway. */
+  /** Called when a BGP or BFD session changes state, or a peer becomes or ceases to be a former gateway. */
   readonly onChange: () => void;
-  /** A peer was sent new routes or withdrawals. */
+  /** Called after announcements or withdrawals have been sent to a peer. */
   readonly onAdvertised: () => void;
-  /** The addresses of Services that the kernel of this host has. */
+  /** Returns the VIPs that are currently in this host's kernel. */
   readonly held: () => ReadonlySet<Ip>;
-  /** The state that the previous lbd left, and the descriptors of its connections by `connectionName()`. */
+  /** The state from before a restart of lbd. `descriptors` has the inherited connections, by `connectionName()`. */
   readonly restartState: RestartState;
   readonly descriptors: ReadonlyMap<string, number>;
 };
@@ -68,9 +68,9 @@ export class Speaker {
   readonly #gateways: GatewayPeers;
   readonly #advertiser: Advertiser;
   readonly #bfd: PeerBfd;
-  /** Ends sessions with peers that no longer select this node. */
+  /** Closes the sessions with peers whose `node_selector` no longer matches this node. */
   readonly #endTimer = new DeadlineTimer(() => this.#updateAgain());
-  /** Passwords by file, as read for this configuration. After a failure, `update()` tries again. */
+  /** Passwords by file name, cached until the next reload. `update()` retries a failed read. */
   readonly #passwords = new Map<string, Uint8Array>();
   #excluded: readonly ExcludedPeer[] = [];
   #routerId: Ip | undefined;
@@ -91,7 +91,7 @@ export class Speaker {
     this.status = new SpeakerStatus(this.#table, this.#advertiser, this.#bfd.sessions);
   }
 
-  /** Sets the peers of this host. Call this again when the configuration or the host changed. */
+  /** Reconciles the sessions. Call it whenever the configuration or the host's state changes. */
   update(config: BgpConfig, host: HostSeen): void {
     const seen = { ...host, gateways: this.#gateways.select(config, host.gateways) };
     const { targets, problems, shadowed } = peersOf(config, seen, (target) => this.#table.sourceOf(target));
@@ -111,7 +111,7 @@ export class Speaker {
     const peers = this.#table.list();
     this.#endTimer.set(peers.reduce((next, { endsAt = NEVER }) => earliest(next, endsAt), NEVER));
     const excluded = excludedPeers(config, seen);
-    // A session that the previous lbd had shows which of the peers is this node's.
+    // While the labels are unknown, peers with selectors are reported as problems, unless a resumed session shows which peer applies.
     const isWaiting =
       host.labels === undefined && peers.every(({ target }) => this.#table.isSelected(target));
     const waiting = new Map(isWaiting ? excluded.map(({ name, reason }) => [name, reason]) : []);
@@ -129,8 +129,7 @@ export class Speaker {
   #stopUnwanted(wanted: ReadonlyMap<string, PeerTarget>): void {
     for (const [key, { target, session }] of this.#table.peers) {
       if (wanted.has(key)) continue;
-      // If another session with the same router replaces this one, send no NOTIFICATION: then the router keeps the routes
-      // until the new session has announced them.
+      // If a new session with the same router replaces this one, send no NOTIFICATION, so that the router retains the routes meanwhile.
       const isReplaced = [...wanted].some(
         ([otherKey, other]) => isSameRouter(other, target) && !this.#table.peers.has(otherKey),
       );
@@ -162,9 +161,9 @@ export class Speaker {
     const inheritedRoutes = known?.inheritedRoutes ?? this.#inherited.unclaimed.get(key)?.told ?? [];
     const scopeId = this.#table.scopeOf(target.nic) || (known?.scopeId ?? 0);
     const connection = this.#connectionOf(target);
-    // Without a readable password, a session continues with the one that it has, and no new session starts.
+    // If the password is unreadable, an existing session keeps its old password, and no new session starts.
     const problem = connection.ok ? undefined : { name: target.name, problem: connection.error };
-    // The kernel binds a connection to the index of the NIC. If the NIC returned with another index, the connection is dead.
+    // The kernel binds a link-local connection to the NIC's index. If the NIC was recreated with a new index, the connection is dead.
     let session = known?.scopeId === scopeId ? known.session : undefined;
     if (session === undefined) known?.session.stop(undefined);
     if (connection.ok) {
@@ -176,7 +175,7 @@ export class Speaker {
       return problem;
     }
     const bfd = known?.bfd;
-    // A former gateway of the previous lbd has the hold time to answer this one.
+    // After a restart, a former gateway gets one hold time to re-establish its session.
     const upAt = lastEstablishedAt(session, known?.upAt) ?? (isFormer ? bootTimeMs() : undefined);
     const isEnding = this.#table.isSelected(target) === false;
     const endsAt = isEnding ? (known?.endsAt ?? after(bootTimeMs(), LEAVING_MS)) : undefined;
@@ -187,10 +186,7 @@ export class Speaker {
     return problem;
   }
 
-  /**
-   * Adds to `wanted` the sessions of this lbd or the previous one whose `node_selector` does not match: until routers had time to
-   * prefer other nodes, or for as long as the labels are unknown.
-   */
+  /** Keeps existing sessions whose `node_selector` does not match, while the labels are unknown or routers move to other nodes. */
   #keepUnselected(unselected: readonly PeerTarget[], wanted: Map<string, PeerTarget>): void {
     for (const first of unselected) {
       const key = this.#sessionKey(first);
@@ -198,7 +194,7 @@ export class Speaker {
       const isKept =
         known === undefined ? this.#inherited.unclaimed.has(key) : bootTimeMs() < (known.endsAt ?? NEVER);
       if (!isKept) continue;
-      // Several peers may describe this session. It keeps the settings that it has.
+      // Several `[[bgp.peer]]` entries may describe this session. Prefer the entry that it already uses.
       const target =
         unselected.find((each) => each.key === first.key && each.config === known?.target.config) ?? first;
       const others = [...wanted.values()];
@@ -211,7 +207,7 @@ export class Speaker {
       this.update(this.#table.config, this.#table.host);
   }
 
-  /** Whether this host still has the peer, and only a NIC is down or an address is away. That ends no session. */
+  /** Whether the peer is only missing from `targets` because a NIC is down or the source IP is gone. Its session is then kept. */
   #isOnlyAway(target: PeerTarget, targets: readonly PeerTarget[]): boolean {
     const { config, nic, source } = target;
     const isConfigured = this.#table.isConfigured(config);
@@ -221,15 +217,14 @@ export class Speaker {
     return isConfigured && !hasOther && mayBeBack && !isUnwanted;
   }
 
-  /** Whether the session and one of `others` would close each other. */
+  /** Whether the router would confuse the session with one of `others`, so that they would close each other. */
   #clashes(target: PeerTarget, others: readonly PeerTarget[]): boolean {
     return others.some((other) => isSameSession(other, target, (each) => this.#table.sourceOf(each)));
   }
 
   /**
-   * Sets all routes that routers may get. Until the first call, and while `isEarly` is set, routers keep the routes of the
-   * previous lbd whose addresses are still on this host. `isLeaving` asks routers to prefer other hosts before the routes are
-   * withdrawn (RFC 8326).
+   * Sets the routes to advertise. Until the first call, and while `isEarly`, routers keep the routes from before the restart whose
+   * VIPs are still on this host. `isLeaving` makes routers prefer other hosts before the withdrawal (RFC 8326).
    */
   advertise(
     routes: ReadonlyMap<string, AdvertisableRoute>,
@@ -238,7 +233,7 @@ export class Speaker {
     this.#advertiser.setRoutes(routes, isLeaving, isEarly);
   }
 
-  /** The NICs of link-local sessions that can outlive their reason: with former gateways, and with peers that have a selector. */
+  /** NICs whose link-local sessions may outlast the configuration that selects them: former gateways, and peers with a `node_selector`. */
   formerNics(): readonly string[] {
     return this.#table
       .list()
@@ -253,7 +248,7 @@ export class Speaker {
     return { routers: this.#table.host?.routers ?? new Map(), formerGateways };
   }
 
-  /** Call this when NICs work again. */
+  /** Call this when a NIC comes back up. */
   linkUp(): void {
     for (const { session } of this.#table.peers.values()) session.linkUp();
   }
@@ -270,17 +265,14 @@ export class Speaker {
     return this.#table.config?.routerId ?? this.#ownRouterId();
   }
 
-  /** The state with which another lbd can continue. */
+  /** The state that the next lbd process needs to resume the sessions. */
   restartState(): RestartState {
     const known = this.#routersKnown();
     const peers = [...this.#table.peers].flatMap(([key, { session }]) => session.restartState(key) ?? []);
     return { peers, bfd: this.#bfd.sessions.restartState(), ...known };
   }
 
-  /**
-   * Ends this side of all sessions without a message to the routers, so that the next lbd can continue them. Calls `keep`
-   * with the descriptor of each connection and a name for it. Returns the state that the next lbd needs.
-   */
+  /** Detaches from all sessions so that the next lbd process can resume them. Passes each connection to `keep`, and returns the state. */
   async handOver(keep: (name: string, fd: number) => void): Promise<RestartState> {
     this.#closeTimers();
     const known = this.#routersKnown();
@@ -300,7 +292,7 @@ export class Speaker {
     return { peers, bfd, ...known };
   }
 
-  /** Ends every session. Tells the routers why, unless `error` is undefined. */
+  /** Closes every session, with a NOTIFICATION unless `error` is undefined. */
   stop(error: BgpError | undefined): void {
     this.#closeTimers();
     for (const { session } of this.#table.peers.values()) session.stop(error);
@@ -324,7 +316,7 @@ export class Speaker {
       settings: {
         own: {
           ...this.#openOf(target),
-          // A router that restarts does not wait for the routes of a peer that has restarted as well (RFC 4724 4.1).
+          // RFC 4724 4.1: a restarting router does not wait for the routes of a peer that has also restarted.
           hasRestarted: inherited !== undefined && fd === undefined,
           keptForwarding: fd !== undefined || this.#options.held().size > 0,
         },
@@ -347,7 +339,7 @@ export class Speaker {
     return session;
   }
 
-  /** Contains every value that needs a new session when it changes, such as those of the OPEN. */
+  /** Joins every value whose change requires a new session, such as the fields of the OPEN. */
   #sessionKey(target: PeerTarget): string {
     const { asn, routerId, holdTimeMs } = this.#openOf(target);
     return [target.key, asn, routerId, holdTimeMs, target.config.asn ?? '', target.config.ttlSecurity].join(
@@ -365,14 +357,14 @@ export class Speaker {
     };
   }
 
-  /** The router ID stays the same while lbd runs and over restarts, because another one would end every session. */
+  /** The default router ID. It stays the same across restarts, because a change would reset every session. */
   #ownRouterId(): Ip {
     const before = this.#options.restartState.peers[0]?.own.routerId;
     this.#routerId ??= before ?? this.#table.host?.primary ?? routerIdFromName(this.#options.hostName);
     return this.#routerId;
   }
 
-  /** Fails with a text when lbd cannot read the password. */
+  /** Fails with an error text if the password is unreadable. */
   #connectionOf({ address, nic, source, config }: PeerTarget): Result<ConnectionTarget, string> {
     const { passwordFile, port, ttlSecurity } = config;
     const target = { ip: address, port, scopeId: this.#table.scopeOf(nic), source, ttlSecurity };
@@ -388,9 +380,8 @@ export class Speaker {
   }
 
   /**
-   * The next hop is the local address of the session. For the other family, it is the host's address on the same NIC. Over a
-   * link-local session the router may have no IPv4 address on that link, and then could not reach the host's. So IPv4 routes
-   * also get the link-local next hop, if the peer supports it (RFC 8950).
+   * The next hop is the session's source IP, and for the other family the host's address on the same NIC. On a link-local session the
+   * router may have no IPv4 address on the link, so IPv4 routes use the link-local next hop if the peer supports it (RFC 8950).
    */
   #nextHops(target: PeerTarget, session: Session, own: Ip | undefined): NextHops {
     const addresses = this.#table.host?.addresses ?? [];
@@ -407,7 +398,7 @@ export class Speaker {
   }
 }
 
-/** The router ID of a host without IPv4. Any number that no other host of the AS has will do (RFC 6286). */
+/** The router ID for a host without IPv4. Any number that is unique within the AS will do (RFC 6286). */
 function routerIdFromName(hostName: string): Ip {
   const number = createHash('sha256').update(hostName).digest().readUInt32BE(0);
   return ipFromNumber('v4', BigInt(number || 1));
