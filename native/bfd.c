@@ -13,12 +13,9 @@
 #include <unistd.h>
 
 /*
- * The periodic part of BFD (RFC 5880). It runs in its own thread, so that a busy event loop does not make sessions fail.
- * The thread sends the last packet of each session again at its interval, and compares received packets with the one
- * before. It calls JavaScript when a packet differs, has the poll bit, or does not come in time.
- *
- * The thread stops sending when the event loop has not run for SPEECHLESS_MS, so that neighbours notice a process that
- * hangs. The thread makes no decisions. Of a packet it reads only the discriminators and the poll bit.
+ * The periodic part of BFD (RFC 5880), in its own thread so that a busy event loop does not make sessions fail. The thread resends
+ * each session's packet at its interval, and calls JavaScript when a received packet differs from the previous one, has the poll bit,
+ * or is overdue. It stops sending once the event loop has hung for MAX_LOOP_STALL_MS, so that routers notice a hung process.
  */
 
 #define PACKET_BYTES 24
@@ -26,27 +23,27 @@
 #define RECEIVERS_LIMIT 8
 #define SPEECHLESS_MS 3000
 #define TURN_MS 500
-/* RFC 5880 6.8.7: intervals are shortened at random by up to this share. */
+/* RFC 5880 6.8.7: each interval is shortened randomly by up to this fraction. */
 #define JITTER 0.25
 #define POLL_BIT 0x20
-/* Packets read from one socket before the next socket gets its turn. */
+/* The limit on packets that are read from one socket before the next socket is served. */
 #define READS_LIMIT 256
 
-/* News of a session that JavaScript has not fetched yet. A later one replaces it. */
+/* A session's event that JavaScript has not fetched yet. A later event replaces it. */
 enum news { NO_NEWS, PACKET_CAME, SILENCE };
 
 struct session {
-  uint32_t discriminator; /* ours, in network order */
-  int fd;                 /* for sending; a duplicate that this struct owns */
+  uint32_t discriminator; /* the local discriminator, in network order */
+  int fd;                 /* the sending socket; a duplicate that this struct owns */
   struct sockaddr_storage address;
   socklen_t address_length;
   unsigned char packet[PACKET_BYTES];
-  double every_ms;  /* infinite while the peer wants only new packets */
+  double every_ms;  /* infinite if the peer wants no periodic packets */
   double detect_ms; /* infinite while no packet is expected */
   int least_ttl;
-  double ready_ms, due_ms; /* earliest and latest time of the next packet */
+  double ready_ms, due_ms; /* earliest and latest time to send the next packet */
   double heard_ms;
-  unsigned char last[PACKET_BYTES]; /* the last packet from the peer; zeros: none */
+  unsigned char last[PACKET_BYTES]; /* the peer's last packet; all zeros if none */
   enum news news;
 };
 
@@ -55,7 +52,7 @@ struct bfd {
   struct bfd *previous, *next;
   struct listener listener;
   uv_async_t async;
-  uv_timer_t turn; /* shows that the event loop runs */
+  uv_timer_t turn; /* proves that the event loop is running */
   int open_handles;
   bool closing;
   pthread_t thread;
@@ -68,13 +65,13 @@ struct bfd {
   bool ending;
   struct session sessions[SESSIONS_LIMIT];
   uint32_t count;
-  int receivers[RECEIVERS_LIMIT]; /* duplicates that this struct owns */
+  int receivers[RECEIVERS_LIMIT]; /* duplicated descriptors that this struct owns */
   uint32_t receivers_count;
 };
 
 static const napi_type_tag BFD_TAG = {0x6c62642d62666400ULL, 0x9d41f7c2a86e5b13ULL};
 
-/* ---- the thread */
+/* ---- the BFD thread */
 
 /* Two routers may have the same link-local address on two interfaces. */
 static bool same_address(const struct sockaddr_storage *left, const struct sockaddr_storage *right) {
@@ -87,7 +84,7 @@ static bool same_address(const struct sockaddr_storage *left, const struct socka
   return !IN6_IS_ADDR_LINKLOCAL(&one->sin6_addr) || one->sin6_scope_id == other->sin6_scope_id;
 }
 
-/* Finds the session by the discriminator in the packet, or by the peer's address while that is zero (RFC 5880 6.3). */
+/* Finds the session by the packet's Your Discriminator, or by the peer's address while that is zero (RFC 5880 6.3). */
 static struct session *session_of(struct bfd *bfd, const unsigned char *packet, const struct sockaddr_storage *sender) {
   uint32_t named;
   memcpy(&named, packet + 8, sizeof named);
@@ -113,7 +110,7 @@ static int ttl_of(struct msghdr *message) {
 static bool read_receiver(struct bfd *bfd, int fd, int limit) {
   bool has_news = false;
   for (int count = 0; count < limit; count++) {
-    unsigned char packet[PACKET_BYTES + 1]; /* one byte more, to notice and refuse longer packets, as with authentication */
+    unsigned char packet[PACKET_BYTES + 1]; /* the extra byte detects longer packets, such as authenticated ones */
     struct sockaddr_storage sender = {0};
     _Alignas(struct cmsghdr) char control[CMSG_SPACE(sizeof(int)) * 2];
     struct iovec vector = {.iov_base = packet, .iov_len = sizeof packet};
@@ -150,7 +147,7 @@ static bool has_silent(const struct bfd *bfd, double now_ms) {
   return false;
 }
 
-/* When one packet is due, also sends those whose interval allows it: fewer wake-ups. */
+/* When any packet is due, also sends all others whose minimum interval has passed, to save wake-ups. */
 static void send_packets(struct bfd *bfd, double now_ms) {
   bool is_due = false;
   for (uint32_t at = 0; at < bfd->count; at++) is_due |= now_ms >= bfd->sessions[at].due_ms;
@@ -169,7 +166,7 @@ static void send_packets(struct bfd *bfd, double now_ms) {
   }
 }
 
-/* Notes peers that have fallen silent. Returns whether to call JavaScript. */
+/* Marks the sessions whose detection time has expired. Returns whether to call JavaScript. */
 static bool find_silence(struct bfd *bfd, double now_ms) {
   bool has_news = false;
   for (uint32_t at = 0; at < bfd->count; at++) {
@@ -183,7 +180,7 @@ static bool find_silence(struct bfd *bfd, double now_ms) {
   return has_news;
 }
 
-/* When the thread must wake up, even if no packet comes. */
+/* When the thread must wake up next, even if no packet arrives. */
 static double next_of(const struct bfd *bfd) {
   double next_ms = INFINITY;
   for (uint32_t at = 0; at < bfd->count; at++) {
@@ -215,8 +212,8 @@ static void *run_thread(void *data) {
       return NULL;
     }
     /*
-     * One packet a turn: ppoll() returns at once while there are more. Before a peer counts as silent, read all: after this
-     * process was paused, waiting packets show that the peer was not.
+     * Normally read one packet per iteration; ppoll() returns at once while there are more. Before declaring a timeout, drain the
+     * sockets: if this process stalled, the queued packets show that the peer is alive.
      */
     const double now_ms = clock_ms(CLOCK_BOOTTIME);
     const bool reads_all = has_silent(bfd, now_ms);
@@ -296,9 +293,9 @@ void stop_bfd(struct bfd *bfd) {
   uv_close((uv_handle_t *)&bfd->turn, on_bfd_closed);
 }
 
-/* ---- from JavaScript */
+/* ---- functions called from JavaScript */
 
-/* Blocks all signals in the new thread, so that the event loop's thread gets them. */
+/* Blocks all signals in the new thread, so that the event loop's thread receives them. */
 static int start_thread(struct bfd *bfd) {
   sigset_t all, before;
   sigfillset(&all);
@@ -308,7 +305,7 @@ static int start_thread(struct bfd *bfd) {
   return number;
 }
 
-/* startBfd(onNews, onThrow): handle */
+/* startBfd(onEvent, onThrow): handle */
 napi_value start_bfd(napi_env env, napi_callback_info info) {
   struct call call;
   napi_value handle = NULL;
@@ -406,7 +403,7 @@ static bool read_session(napi_env env, napi_value element, struct session *sessi
   return session->fd >= 0;
 }
 
-/* Keeps what was received in a session that continues. If its packet has changed, it is sent at once. */
+/* Carries over the receive state of an existing session. If its packet has changed, the packet is sent at once. */
 static void keep_session(const struct bfd *bfd, struct session *session) {
   for (uint32_t at = 0; at < bfd->count; at++) {
     const struct session *known = &bfd->sessions[at];
@@ -421,10 +418,7 @@ static void keep_session(const struct bfd *bfd, struct session *session) {
   }
 }
 
-/*
- * setBfdSessions(handle, receivers, sessions): replaces the sockets to listen on and the sessions, each { packet, address,
- * everyMs, detectMs, leastTtl, socket }.
- */
+/* setBfdSessions(handle, receivers, sessions): replaces the receiving sockets and the sessions (see `NativeAddon` in src/sys/native.ts). */
 napi_value set_bfd_sessions(napi_env env, napi_callback_info info) {
   struct call call;
   napi_value element;
@@ -467,10 +461,7 @@ napi_value set_bfd_sessions(napi_env env, napi_callback_info info) {
   return NULL;
 }
 
-/*
- * takeBfdNews(handle): a Uint8Array with 25 bytes for each session, in their order. First byte: 0 nothing new, 1 new
- * packet, 2 silence. Then the last packet. Each piece of news is returned once.
- */
+/* takeBfdEvents(handle): returns and clears the events, as 25 bytes per session: the enum session_event, then the peer's last packet. */
 napi_value take_bfd_news(napi_env env, napi_callback_info info) {
   struct call call;
   unsigned char news[SESSIONS_LIMIT * (PACKET_BYTES + 1)];
@@ -491,7 +482,7 @@ napi_value take_bfd_news(napi_env env, napi_callback_info info) {
   return bytes_value(env, news, count * (PACKET_BYTES + 1));
 }
 
-/* stopBfd(handle): ends the thread and waits for it, which takes only a moment */
+/* stopBfd(handle): stops the thread and joins it, which takes only a moment */
 napi_value stop_bfd_handle(napi_env env, napi_callback_info info) {
   struct call call;
   if (!read_call(env, info, &call)) return NULL;

@@ -173,7 +173,7 @@ napi_value bytes_value(napi_env env, const void *bytes, size_t length) {
   return array;
 }
 
-/* ---- back into JavaScript */
+/* ---- callbacks into JavaScript */
 
 bool keep_listener(napi_env env, struct listener *listener, napi_value receiver, napi_value on_event,
                    napi_value on_throw) {
@@ -198,7 +198,7 @@ void forget_wrapped(napi_env env, const struct listener *listener) {
   napi_close_handle_scope(env, scope);
 }
 
-/* Takes the exception that the last call into JavaScript left; false when there is none, as when a worker is being ended. */
+/* Takes the pending JavaScript exception. Returns false if there is none, as when a worker is being terminated. */
 static bool take_exception(napi_env env, napi_value *exception) {
   bool pending = false;
   return napi_is_exception_pending(env, &pending) == napi_ok && pending &&

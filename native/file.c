@@ -7,12 +7,9 @@
 #include <sys/xattr.h>
 #include <unistd.h>
 
-/*
- * ---- locks on a byte of a file, fcntl(2). They belong to the process and end with it, or when it closes any descriptor
- * of the file.
- */
+/* ---- fcntl(2) byte locks. A process loses them when it exits, or closes any descriptor of the file. */
 
-/* 2^53 - 1: JavaScript can represent every integer up to here exactly. */
+/* 2^53 - 1, JavaScript's Number.MAX_SAFE_INTEGER. */
 #define LAST_OFFSET 9007199254740991.0
 
 static bool read_lock(napi_env env, napi_callback_info info, int *fd, struct flock *lock) {
@@ -34,7 +31,7 @@ static napi_value throw_fcntl(napi_env env, const char *command, int fd) {
   return throw_system(env, "fcntl", &arguments, number);
 }
 
-/* lockByte(fd, offset): tries to lock the byte; 1 when this process has the lock now, 0 when another one has it */
+/* lockByte(fd, offset): tries to lock the byte; 1 on success, 0 if another process holds the lock */
 napi_value lock_byte(napi_env env, napi_callback_info info) {
   int fd;
   struct flock lock;
@@ -44,10 +41,7 @@ napi_value lock_byte(napi_env env, napi_callback_info info) {
   return throw_fcntl(env, "F_SETLK", fd);
 }
 
-/*
- * lockHolder(fd, offset): the pid of the other process that has the lock, 0 when that is in another PID namespace; -1 when
- * none has it
- */
+/* lockHolder(fd, offset): the pid of the process that holds the lock; 0 if it is in another PID namespace, -1 if there is none */
 napi_value lock_holder(napi_env env, napi_callback_info info) {
   int fd;
   struct flock lock;
@@ -56,9 +50,9 @@ napi_value lock_holder(napi_env env, napi_callback_info info) {
   return number_value(env, lock.l_type == F_UNLCK ? -1 : lock.l_pid);
 }
 
-/* ---- access */
+/* ---- access control lists */
 
-/* setAcl(path, acl): sets the access control list of a file, as in linux/posix_acl_xattr.h. Does not follow a link. */
+/* setAcl(path, acl): sets a file's ACL, encoded as in linux/posix_acl_xattr.h. Does not follow symlinks. */
 napi_value set_acl(napi_env env, napi_callback_info info) {
   struct call call;
   char path[PATH_MAX];

@@ -1,26 +1,23 @@
 /*
- * lbd_sys: the Linux sockets that Node does not offer (netlink, packet, raw ICMPv6, unix datagrams), file locks and ACLs,
- * as plain system calls with uv_poll. Except for the pulse and BFD, it knows no message formats and makes no decisions: it
- * takes and returns bytes, and src/sys gives them types. Node-API only, so one build serves every Node.
+ * lbd_sys: a Node-API addon for what Node lacks: netlink, packet, raw ICMPv6 and unix datagram sockets, file locks and ACLs. Except
+ * for heartbeats and BFD, it only passes bytes to and from system calls, and src/sys gives them types. One build serves every Node.
  *
- *   text.c     arguments of a failed call as text, for error messages
- *   call.c     arguments in, errors out, calls back into JavaScript
- *   socket.c   opening, naming, options, and the lifetime of a socket
- *   send.c     send, sendBefore, sendMany, and a descriptor to another process
- *   receive.c  polling and receiving
- *   pulse.c    heartbeats to and from peers, without waking JavaScript
- *   bfd.c      the periodic packets of BFD, in their own thread
- *   file.c     locks on files, and who may use them
- *   instance.c the clock, and the end of an environment once its last handle is closed
- *   module.c   the list of functions, set-up and end of an environment
+ *   text.c     formats the arguments of a failed system call for error messages
+ *   call.c     reads arguments, throws errors, and calls back into JavaScript
+ *   socket.c   opens, binds, connects, configures and closes sockets
+ *   send.c     sends datagrams and descriptors
+ *   receive.c  polls sockets with uv_poll and receives datagrams
+ *   pulse.c    exchanges heartbeats with peers, without waking JavaScript
+ *   bfd.c      sends and monitors periodic BFD packets in a separate thread
+ *   file.c     file locks and ACLs
+ *   instance.c the clock, and the teardown of a Node environment
+ *   module.c   the exported functions and module initialisation
  *
- * Rules that hold everywhere here:
- *  - every call is synchronous and every descriptor non-blocking and close-on-exec;
- *  - every argument is type-checked (TypeError) before any system call, every napi_status is checked;
- *  - EINTR is retried, EAGAIN is a result, any other errno is a thrown Error { code: 'EPERM', errno: -1, syscall: 'bind',
- *    args: 'AF_NETLINK, groups=0x11' };
- *  - JavaScript may do anything inside a callback, also close the socket: after each call into it, `closing` is checked
- *    before the socket is touched again.
+ * Rules for all files:
+ *  - every call is synchronous, and every descriptor is non-blocking and close-on-exec;
+ *  - every argument is type-checked (TypeError) before any system call, and every napi_status is checked;
+ *  - EINTR is retried, EAGAIN is a result, and any other errno throws an Error { code, errno, syscall, args };
+ *  - a JavaScript callback may close the socket, so check `closing` after each callback before touching the socket again.
  */
 #ifndef LBD_SYS_H
 #define LBD_SYS_H
@@ -39,7 +36,7 @@
 #include <sys/socket.h>
 #include <time.h>
 
-/* Bytes of one batch of datagrams, which is also the size of the largest datagram that can be received. */
+/* The size of the receive buffer for one batch of datagrams, which also limits the size of a single datagram. */
 #define ARENA_BYTES (256 * 1024)
 #define MAX_ARGUMENTS 6
 
@@ -67,17 +64,17 @@ struct lbd_socket {
 
 /* The JavaScript functions that a libuv handle calls. All references are strong. */
 struct listener {
-  napi_ref receiver; /* `this` of the calls: keeps the object from being collected */
+  napi_ref receiver; /* `this` for the callbacks; keeps the object from being collected */
   napi_ref on_event, on_throw;
 };
 
-/* A poll handle exists after stopPolling until libuv has closed it (on_poller_closed). */
+/* Polls one socket. It outlives stopPolling() until libuv has closed its handle (on_poller_closed). */
 struct poller {
   uv_poll_t poll;
   struct instance *instance;
   struct lbd_socket *socket;
   struct listener listener;
-  size_t max_datagram_bytes; /* 0: never reads */
+  size_t max_datagram_bytes; /* 0: only reports writability */
   int active_events;
   bool wants_writable;
   bool closing;
@@ -85,7 +82,7 @@ struct poller {
   uint32_t idle_wakes;
 };
 
-/* ---- text.c: appends text, cut to the free space */
+/* ---- text.c: appends to a fixed-size buffer, and truncates on overflow */
 
 struct text {
   char data[320];
@@ -95,9 +92,9 @@ struct text {
 __attribute__((format(printf, 2, 3))) void append(struct text *text, const char *format, ...);
 void append_domain(struct text *text, int domain);
 void append_type(struct text *text, int type);
-/* ", groups=0x11": the part of a socket address that error messages need. */
+/* Appends the part of a socket address that error messages need, such as ", groups=0x11". */
 void append_address(struct text *text, const struct sockaddr_storage *storage, socklen_t length);
-/* "SOL_SOCKET, SO_RCVBUF", or numbers for an option without a known name. */
+/* Appends "SOL_SOCKET, SO_RCVBUF", or the numbers of an option without a known name. */
 void append_option(struct text *text, int level, int name);
 
 /* ---- call.c: functions that return bool or a pointer leave an exception pending when they fail */
@@ -108,12 +105,12 @@ struct call {
   napi_value arguments[MAX_ARGUMENTS];
 };
 
-/* For failures of Node-API itself, which happen when the environment ends. */
+/* Checks the status of a Node-API call, and throws on failure. Such calls fail during the environment's teardown. */
 bool napi_succeeded(napi_env env, napi_status status);
-/* Both return NULL, for `return throw_...`. */
+/* Both functions return NULL, so that callers can write `return throw_...`. */
 napi_value throw_type(napi_env env, const char *text);
 napi_value throw_system(napi_env env, const char *syscall, const struct text *arguments, int number);
-/* The Error for a failed system call; NULL when the environment cannot make one any more. */
+/* Creates the Error for a failed system call; NULL if the environment is being torn down. */
 napi_value system_error(napi_env env, const char *syscall, const char *arguments, int number, const char *detail);
 
 bool read_call(napi_env env, napi_callback_info info, struct call *call);
@@ -121,13 +118,13 @@ bool read_integer(const struct call *call, size_t index, const char *name, doubl
 bool read_int(const struct call *call, size_t index, const char *name, int *value);
 bool read_function(const struct call *call, size_t index, const char *name);
 bool is_nullish(const struct call *call, size_t index);
-/* The bytes of a Uint8Array in place: valid until JavaScript runs again. */
+/* Returns a pointer into a Uint8Array, which is valid until JavaScript runs again. */
 bool read_bytes(const struct call *call, size_t index, const char *name, uint8_t **bytes, size_t *length);
 bool read_bytes_of(napi_env env, napi_value value, const char *name, uint8_t **bytes, size_t *length);
 bool read_address_of(napi_env env, napi_value value, struct sockaddr_storage *address, socklen_t *length);
-/* The pointer wrapped in an object with that tag. Throws a TypeError with the text `expected` for any other value. */
+/* Unwraps the pointer from an object with this type tag. Throws a TypeError with the text `expected` for any other value. */
 void *read_tagged(napi_env env, napi_value value, const napi_type_tag *tag, const char *expected);
-/* The socket behind a handle, closed or not. */
+/* Returns the socket behind a handle, even if it is closed. */
 struct lbd_socket *read_handle_of(napi_env env, napi_value value);
 struct lbd_socket *read_handle(const struct call *call, size_t index);
 /* As read_handle, but throws EBADF for a closed socket. */
@@ -139,7 +136,7 @@ bool keep_listener(napi_env env, struct listener *listener, napi_value receiver,
 void drop_listener(napi_env env, const struct listener *listener);
 /* Removes the wrapped pointer, so that later calls with the handle find nothing. */
 void forget_wrapped(napi_env env, const struct listener *listener);
-/* Calls on_event. If that throws, it passes the exception to on_throw. If on_throw throws, that is an uncaughtException. */
+/* Calls on_event, and passes any exception to on_throw. If on_throw throws too, that is an uncaughtException. */
 void emit(napi_env env, const struct listener *listener, size_t count, const napi_value *arguments);
 
 napi_value number_value(napi_env env, double number);
@@ -173,7 +170,7 @@ napi_value close_on_exec(napi_env env, napi_callback_info info);
 
 /* ---- receive.c */
 
-/* Stops polling; does nothing when not polling. */
+/* Does nothing if the socket is not being polled. */
 void stop_poller(struct lbd_socket *socket);
 
 napi_value start_polling(napi_env env, napi_callback_info info);

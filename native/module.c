@@ -19,7 +19,7 @@ static napi_value real_time_ms(napi_env env, napi_callback_info info) {
   return number_value(env, clock_ms(CLOCK_REALTIME));
 }
 
-/* Unmaps the constant pages of the program. It reads those that it needs again from the page cache; the others were for its start. */
+/* Drops the executable's read-only pages, most of which only startup needed. Pages still in use are faulted in from the page cache. */
 static int forget_constants(struct dl_phdr_info *object, size_t size, void *data) {
   (void)size;
   (void)data;
@@ -31,11 +31,11 @@ static int forget_constants(struct dl_phdr_info *object, size_t size, void *data
     const uintptr_t first = start & ~(page - 1);
     madvise((void *)first, start + segment->p_memsz - first, MADV_DONTNEED);
   }
-  /* The first object is the program itself. */
+  /* Stop after the first object, which is the executable itself. */
   return 1;
 }
 
-/* trimMemory(): returns the pages that malloc keeps for future use to the system, and those of the program that are not in use */
+/* trimMemory(): returns malloc's free pages and the executable's unused pages to the system */
 static napi_value trim_memory(napi_env env, napi_callback_info info) {
   (void)env;
   (void)info;

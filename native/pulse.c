@@ -7,26 +7,24 @@
 #include <string.h>
 
 /*
- * The pulse: a small datagram that a process sends to each peer every `every_ms`, to show that it runs. It listens for the
- * pulses of its peers, too. JavaScript is called only when this process did not run for a while, a peer fell silent, or a
- * silent peer is heard again. All of this runs on the event loop, so the pulse stops when the loop hangs.
+ * The pulse: a small heartbeat datagram that is exchanged with each peer every `every_ms`. One round of sending is a beat. JavaScript
+ * is called only after this process has stalled, or when a peer becomes silent or recovers. All of this runs on the event loop, so
+ * the pulse stops if the loop hangs.
  *
- *    0      1            4          12
- *   ┌──────┬────────────┬──────────┬────────────────────────────────────────────────────┐
- *   │ kind │ label hash │ number   │ SipHash-2-4 of what is before, under the sender's key │
- *   └──────┴────────────┴──────────┴────────────────────────────────────────────────────┘
+ *    0      1            4          12                                     20
+ *   ┌──────┬────────────┬──────────┬──────────────────────────────────────┐
+ *   │ kind │ label hash │ number   │ SipHash-2-4 under the sender's key   │
+ *   └──────┴────────────┴──────────┴──────────────────────────────────────┘
  *
- * Protection against replayed and delayed pulses: a sender's numbers grow, each counts only once, and each process has a
- * new key. The number has two parts: the sender's own beat, and the last beat that it received from this receiver. A
- * delayed pulse answers a beat that is too old, and is ignored. No clocks are compared. Each process starts counting its
- * beats at a different number, and the number of the subnet is added to the answered beat. So a pulse is not valid for
- * another host or on another subnet.
+ * Replay protection: numbers only grow, each is accepted once, and each process has a new key. Delay protection, without comparing
+ * clocks: the number holds the sender's beat counter and acknowledges the receiver's last beat, so a delayed packet has a stale
+ * acknowledgement and is ignored. Each process starts its counter at a different value, and the subnet's ID is added to the
+ * acknowledgement, so a packet is not valid for another host or subnet.
  *
- *   63        62..25   24          23..0
- *   ANSWERS   beat     HAS_HEARD   low bits of the receiver's beat, and the subnet's number
+ *   63          62..25   24        23..0
+ *   ACK_FORMAT  beat     HAS_ACK   low bits of the receiver's beat, plus the subnet's ID
  *
- * Older versions of lbd read these eight bytes as one growing number. Their own numbers never have the bit ANSWERS, and are
- * accepted without an answered beat.
+ * Older lbd versions read these eight bytes as one counter. Their numbers lack ACK_FORMAT, and need no acknowledgement.
  */
 
 #define HEADER_BYTES 4
@@ -37,18 +35,15 @@
 #define BEAT_SHIFT 25
 #define HAS_HEARD (1ULL << 24)
 #define HEARD_MASK (HAS_HEARD - 1)
-/* Enough for the sixteen subnets of a host with six neighbours in each. */
+/* Enough for a host with sixteen subnets and six neighbours in each. */
 #define PEERS_LIMIT 128
-/* Datagrams per system call. Each peer sends one between two beats. */
+/* Datagrams per system call. Each peer sends one datagram per beat. */
 #define BATCH 16
-/*
- * More batches than peers ever send. Further datagrams wait for the next beat, or are dropped because the socket's buffer
- * is small.
- */
+/* More batches than peers ever send. Further datagrams wait for the next beat, or overflow the socket's small buffer. */
 #define BATCHES_LIMIT 64
-/* Tolerance for timestamps: the kernel sets them a moment before the datagram can be read. */
+/* Tolerance for kernel timestamps, which are set a moment before the datagram can be read. */
 #define STAMP_SLACK_MS 5
-/* A libuv timer counts whole milliseconds, so it may fire this much early. Do the work then: another wake-up would cost more. */
+/* A libuv timer counts whole milliseconds, so it may fire this much early. Send anyway, because another wake-up would cost more. */
 #define TIMER_ROUNDING_MS 1
 
 struct peer {
@@ -56,13 +51,13 @@ struct peer {
   struct sockaddr_storage address;
   socklen_t address_length;
   uint64_t key[2];
-  uint64_t subnet; /* number of the subnet */
+  uint64_t subnet; /* the subnet's ID */
   bool has_key;    /* false until JavaScript knows the peer's key */
-  uint64_t number;    /* of its last pulse; 0: none yet */
-  uint64_t from_beat; /* our own beat when we began to listen for this peer */
-  double since_ms; /* when we began to listen for this peer; CLOCK_BOOTTIME */
-  double heard_ms; /* its last pulse; NaN: none since then */
-  double gap_ms;   /* longest time without a pulse since the last readPulse */
+  uint64_t number;    /* from the peer's last packet; 0 if none yet */
+  uint64_t from_beat; /* our beat counter when we began to monitor this peer */
+  double since_ms; /* when we began to monitor this peer; CLOCK_BOOTTIME */
+  double heard_ms; /* when the peer's last packet arrived; NaN if none has */
+  double gap_ms;   /* longest gap between the peer's packets since the last readPulse */
   bool silent;
 };
 
@@ -75,11 +70,11 @@ struct pulse {
   unsigned char header[HEADER_BYTES];
   uint64_t key[2];
   uint64_t beat;
-  uint64_t answer_beats; /* a pulse counts if we sent at most this many beats since the one it answers */
+  uint64_t answer_beats; /* a packet is accepted if its acknowledgement is at most this many beats old */
   double every_ms, silent_ms, late_ms;
-  double due_ms;      /* the next beat */
+  double due_ms;      /* when the next beat is due */
   double listened_ms; /* when the sockets were last read */
-  double awake_ms;    /* end of our last pause; we could not hear peers during it, so that silence does not count */
+  double awake_ms;    /* end of our last stall; a peer's silence before this time does not count */
   double sent, received, refused, late;
   uint32_t count;
   struct peer peers[PEERS_LIMIT];
@@ -132,7 +127,7 @@ static void read_key(uint64_t key[2], const uint8_t *bytes) {
   key[1] = le64toh(key[1]);
 }
 
-/* ---- out and in */
+/* ---- sending and receiving */
 
 static uint64_t beat_of(uint64_t number) { return (number & ANSWERS) != 0 ? (number & ~ANSWERS) >> BEAT_SHIFT : number; }
 
@@ -145,7 +140,7 @@ static void write_packet(const struct pulse *pulse, const struct peer *peer, uns
   memcpy(packet + SIGNED_BYTES, &signature, sizeof signature);
 }
 
-/* Sends one datagram to each peer, from that peer's socket. A datagram that the kernel refuses is lost, as if on the network. */
+/* Sends one datagram to each peer. A datagram that the kernel rejects counts as lost on the network. */
 static void beat(struct pulse *pulse) {
   unsigned char packets[BATCH][PULSE_BYTES];
   struct iovec vectors[BATCH];
@@ -173,8 +168,8 @@ static void beat(struct pulse *pulse) {
 }
 
 /*
- * Whether a pulse is recent: it answers one of our last beats. A peer that has received none yet gets the same time, counted
- * from when we began to listen for it. Beats that this process missed during a pause do not count: there was nothing to answer.
+ * Whether a packet acknowledges one of our recent beats. A peer that has not received any yet gets the same allowance from when we
+ * began to monitor it. Beats that we missed during a stall do not count, because the peer had nothing to acknowledge.
  */
 static bool is_fresh(const struct pulse *pulse, const struct peer *peer, uint64_t number) {
   if ((number & ANSWERS) == 0) return true;
@@ -182,10 +177,7 @@ static bool is_fresh(const struct pulse *pulse, const struct peer *peer, uint64_
   return ((pulse->beat - answered) & HEARD_MASK) <= pulse->answer_beats;
 }
 
-/*
- * The time of arrival on our clock, from the kernel's timestamp if that is usable. It is not after a pause of this process,
- * or if somebody set the wall clock, which the timestamp is from. Then it is the present time.
- */
+/* The packet's arrival time on CLOCK_BOOTTIME, from the kernel's wall-clock timestamp. After a stall or a clock step, returns now. */
 static double arrival_ms(const struct pulse *pulse, struct msghdr *message, double now_ms) {
   const double since_ms = now_ms - pulse->listened_ms;
   double stamp_ms = NAN;
@@ -210,21 +202,21 @@ static struct peer *sender_of(struct pulse *pulse, const struct lbd_socket *sock
   return NULL;
 }
 
-/* Handles one datagram; true when a silent peer is heard again. */
+/* Handles one datagram. Returns true if a silent peer has recovered. */
 static bool hear(struct pulse *pulse, const struct lbd_socket *socket, struct msghdr *message, size_t length,
                  double now_ms) {
   const unsigned char *packet = message->msg_iov->iov_base;
   struct peer *peer = sender_of(pulse, socket, message);
   uint64_t number, signature;
   pulse->received++;
-  /* Neighbours learn of each other at different times. Pulses that come before the peer's key do not count as refused. */
+  /* Neighbours learn of each other at different times, so packets that arrive before the peer's key do not count as rejected. */
   if (peer == NULL || !peer->has_key) return false;
   if (length == PULSE_BYTES && memcmp(packet, pulse->header, HEADER_BYTES) == 0) {
     memcpy(&number, packet + HEADER_BYTES, sizeof number);
     memcpy(&signature, packet + SIGNED_BYTES, sizeof signature);
     number = be64toh(number);
     if (number > peer->number && le64toh(signature) == sign(peer->key, packet)) {
-      /* Store the number even if the pulse is too old to count: our next pulse answers it, so that the peer accepts ours. */
+      /* Store the number even if the packet is stale: our next packet must acknowledge it, so that the peer accepts ours. */
       peer->number = number;
       if (!is_fresh(pulse, peer, number)) {
         pulse->late++;
@@ -242,9 +234,9 @@ static bool hear(struct pulse *pulse, const struct lbd_socket *socket, struct ms
   return false;
 }
 
-/* Reads all waiting datagrams of one socket. */
+/* Reads all queued datagrams of one socket. Returns true if a silent peer has recovered. */
 static bool listen_on(struct pulse *pulse, const struct lbd_socket *socket, double now_ms) {
-  unsigned char packets[BATCH][PULSE_BYTES + 1]; /* one byte more, to notice longer datagrams */
+  unsigned char packets[BATCH][PULSE_BYTES + 1]; /* the extra byte detects longer datagrams */
   struct sockaddr_storage senders[BATCH];
   struct iovec vectors[BATCH];
   struct mmsghdr messages[BATCH];
@@ -283,18 +275,18 @@ static bool listen_everywhere(struct pulse *pulse, double now_ms) {
   return news;
 }
 
-/* ---- time */
+/* ---- timers */
 
-/* Whether the beat is so late that this process must have been paused. */
+/* Whether the next beat is so overdue that this process must have stalled. */
 static bool is_late(const struct pulse *pulse, double now_ms) { return now_ms - pulse->due_ms > pulse->late_ms; }
 
-/* Ends a pause: JavaScript has been told of it, so the process counts as running from now on. */
+/* Records the end of a stall, once JavaScript has been notified of it. */
 static void wake_up(struct pulse *pulse, double now_ms) {
   if (!is_late(pulse, now_ms)) return;
   pulse->due_ms = pulse->awake_ms = now_ms;
 }
 
-/* When a peer counts as silent if no pulse comes; infinite when it is silent already. */
+/* When the peer will count as silent unless a packet arrives; infinite if it is already silent or has no key. */
 static double silent_from_ms(const struct pulse *pulse, const struct peer *peer) {
   if (peer->silent || !peer->has_key) return INFINITY;
   const double heard_ms = isnan(peer->heard_ms) ? peer->since_ms : peer->heard_ms;
@@ -332,7 +324,7 @@ static void tell(const struct pulse *pulse) {
 static void on_timer(uv_timer_t *timer) {
   struct pulse *pulse = timer->data;
   double now_ms = clock_ms(CLOCK_BOOTTIME);
-  /* After a pause of this process, JavaScript has to know that before any pulse is sent or received. */
+  /* After a stall, notify JavaScript before any packet is sent or received. */
   if (is_late(pulse, now_ms)) {
     tell(pulse);
     if (pulse->closing) return;
@@ -349,7 +341,7 @@ static void on_timer(uv_timer_t *timer) {
   if (!pulse->closing) schedule(pulse);
 }
 
-/* ---- from JavaScript */
+/* ---- functions called from JavaScript */
 
 static void on_pulse_closed(uv_handle_t *handle) {
   struct pulse *pulse = handle->data;
@@ -374,7 +366,7 @@ void stop_pulse(struct pulse *pulse) {
   uv_close((uv_handle_t *)&pulse->timer, on_pulse_closed);
 }
 
-/* startPulse(own, everyMs, silentMs, lateMs, onNews, onThrow): handle. `own` is the header of a packet, then the key. */
+/* startPulse(own, everyMs, silentMs, lateMs, onChange, onThrow): handle. `own` is the packet header followed by the key. */
 napi_value start_pulse(napi_env env, napi_callback_info info) {
   struct call call;
   uint8_t *own = NULL;
@@ -399,7 +391,7 @@ napi_value start_pulse(napi_env env, napi_callback_info info) {
   pulse->every_ms = every_ms;
   pulse->silent_ms = silent_ms;
   pulse->late_ms = late_ms;
-  /* A peer counts as silent after `silent_ms`. Pulses that answer a beat older than that do not count either. */
+  /* A peer counts as silent after `silent_ms`, so reject acknowledgements that are older than that. */
   pulse->answer_beats = 1 + (uint64_t)ceil(silent_ms / every_ms);
   pulse->listened_ms = clock_ms(CLOCK_BOOTTIME);
   pulse->due_ms = pulse->listened_ms + every_ms;
@@ -464,7 +456,7 @@ static bool read_peer(napi_env env, napi_value element, napi_value sockets, uint
   return true;
 }
 
-/* Keeps what was heard of a peer that stays: the same process, address and socket. */
+/* Carries over the state of an existing peer with the same key, address and socket. */
 static void keep_heard(const struct pulse *pulse, struct peer *peer) {
   for (uint32_t at = 0; at < pulse->count; at++) {
     const struct peer *known = &pulse->peers[at];
@@ -482,10 +474,7 @@ static void keep_heard(const struct pulse *pulse, struct peer *peer) {
   }
 }
 
-/*
- * setPulsePeers(handle, peers): replaces the peers, each { socket, address, subnet, key | undefined }. Peers get the pulse;
- * those with a key are also listened for.
- */
+/* setPulsePeers(handle, peers): replaces the peers, each { socket, address, subnet, key }. Only peers with a key are monitored. */
 napi_value set_pulse_peers(napi_env env, napi_callback_info info) {
   struct call call;
   struct peer peers[PEERS_LIMIT];
@@ -514,10 +503,9 @@ napi_value set_pulse_peers(napi_env env, napi_callback_info info) {
 }
 
 /*
- * readPulse(handle, out): reads the sockets and fills a Float64Array: when the next beat is due; the number of datagrams
- * sent, received, refused and late; then for each peer when it was last heard (NaN: never), the longest time without a
- * pulse since the last call, and 1 when it is silent. If the next beat is overdue, this process was paused; the caller sees
- * that here, and onNews is not called for it.
+ * readPulse(handle, out): reads the sockets and fills a Float64Array with the time of the next beat; the counts of sent, received,
+ * rejected and stale datagrams; and for each peer its last arrival time (NaN: never), its longest gap since the last call, and 1 if
+ * it is silent. An overdue beat shows the caller that this process has stalled, so onChange is not called for that stall.
  */
 napi_value read_pulse(napi_env env, napi_callback_info info) {
   struct call call;
@@ -553,7 +541,7 @@ napi_value read_pulse(napi_env env, napi_callback_info info) {
   return NULL;
 }
 
-/* stopPulse(handle): may be called inside onNews */
+/* stopPulse(handle): may be called inside onChange */
 napi_value stop_pulse_handle(napi_env env, napi_callback_info info) {
   struct call call;
   if (!read_call(env, info, &call)) return NULL;

@@ -7,11 +7,11 @@
 #include <string.h>
 #include <unistd.h>
 
-/* Datagrams per wake-up. The limit gives other work of the event loop its turn. */
+/* The limit on datagrams per wake-up, so that the event loop's other work can run. */
 #define BATCH_DATAGRAMS 64
-/* The same for long datagrams: this much of a netlink dump is about 1,000 routes. */
+/* The limit on bytes per wake-up. This much of a netlink dump is about 1,000 routes. */
 #define BATCH_BYTES (64 * 1024)
-/* After this many wake-ups without data in one second, the descriptor counts as broken. Otherwise the loop would spin. */
+/* After this many wake-ups without data in one second, the descriptor counts as broken. Otherwise the event loop would spin. */
 #define IDLE_WAKES_LIMIT 1000
 #define IDLE_WINDOW_MS 1000
 #define CONTROL_BYTES 512
@@ -19,20 +19,17 @@
 /* First argument of the event callback; src/sys/native.ts has the same numbers. */
 enum event_kind { EVENT_DATAGRAMS = 0, EVENT_ERROR = 1, EVENT_WRITABLE = 2 };
 
-/*
- * One datagram of a batch, as src/sys/sockets/socket.ts reads it. The rows are at the start of the ArrayBuffer. They end where the
- * bytes of the first datagram begin.
- */
+/* Describes one datagram of a batch for src/sys/sockets/socket.ts. A batch is an ArrayBuffer with all rows, followed by the data. */
 struct row {
-  double offset;        /* of the bytes, from the start of the ArrayBuffer */
+  double offset;        /* of the datagram's bytes, from the start of the ArrayBuffer */
   double length;        /* bytes delivered */
   double full_length;   /* bytes of the whole datagram; more than `length` when truncated */
   double sender_offset; /* of the sender's sockaddr */
   double sender_length;
   double flags;        /* msg_flags: MSG_TRUNC, MSG_CTRUNC, ... */
-  double timestamp_ms; /* SO_TIMESTAMPNS, CLOCK_REALTIME; NaN without */
-  double hop_limit;    /* IPV6_HOPLIMIT or IP_TTL; NaN without */
-  double received_ms;  /* when it was read, CLOCK_BOOTTIME */
+  double timestamp_ms; /* SO_TIMESTAMPNS, CLOCK_REALTIME; NaN if absent */
+  double hop_limit;    /* IPV6_HOPLIMIT or IP_TTL; NaN if absent */
+  double received_ms;  /* when the datagram was read, CLOCK_BOOTTIME */
 };
 
 /* ---- from the kernel to JavaScript */
@@ -115,7 +112,7 @@ static int receive_datagram(const struct poller *poller, struct row *row, size_t
   struct sockaddr_storage sender;
   struct iovec vector = {.iov_base = bytes, .iov_len = poller->max_datagram_bytes};
   struct msghdr message;
-  /* Only AF_UNIX passes descriptors; AF_PACKET refuses flags that it does not know (packet_recvmsg, af_packet.c). */
+  /* Only AF_UNIX passes descriptors, and AF_PACKET rejects unknown flags (packet_recvmsg, af_packet.c). */
   const int cloexec = poller->socket->domain == AF_UNIX ? MSG_CMSG_CLOEXEC : 0;
   ssize_t received;
   do {
@@ -157,7 +154,7 @@ static bool has_room(const struct poller *poller, uint32_t count, size_t used) {
   return count < BATCH_DATAGRAMS && used < BATCH_BYTES && used + worst <= ARENA_BYTES;
 }
 
-/* Receives at most one batch. Returns the number of datagrams; *more: whether more may be waiting. */
+/* Receives at most one batch and returns the number of datagrams. Sets *more if further datagrams may be queued. */
 static uint32_t receive(struct poller *poller, bool poll_failed, bool *more) {
   struct row rows[BATCH_DATAGRAMS];
   uint32_t count = 0;
@@ -184,11 +181,11 @@ static uint32_t receive(struct poller *poller, bool poll_failed, bool *more) {
   return count;
 }
 
-/* ---- from libuv */
+/* ---- callbacks from libuv */
 
 static void on_poll(uv_poll_t *poll, int status, int events);
 
-/* Tells libuv which events to watch now. Returns 0 or a negative errno. */
+/* Updates the events that libuv polls for. Returns 0 or a negative errno. */
 static int update_poll(struct poller *poller) {
   const bool reads = poller->max_datagram_bytes > 0;
   const int events = (reads ? UV_READABLE : 0) | (poller->wants_writable ? UV_WRITABLE : 0);
@@ -236,7 +233,7 @@ static void on_poll(uv_poll_t *poll, int status, int events) {
   napi_close_handle_scope(env, scope);
 }
 
-/* ---- from JavaScript */
+/* ---- functions called from JavaScript */
 
 static void on_poller_closed(uv_handle_t *handle) {
   struct poller *poller = handle->data;
@@ -247,7 +244,7 @@ static void on_poller_closed(uv_handle_t *handle) {
   release_instance(instance);
 }
 
-/* The poller itself lives until on_poller_closed. */
+/* The poller itself is freed later, in on_poller_closed. */
 void stop_poller(struct lbd_socket *socket) {
   struct poller *poller = socket->poller;
   if (poller == NULL) return;
@@ -335,10 +332,7 @@ napi_value watch_writable(napi_env env, napi_callback_info info) {
   return result < 0 ? throw_poll(env, socket, -result) : NULL;
 }
 
-/*
- * deliverNow(handle): passes at most one batch of waiting datagrams to onEvent, without waiting for the event loop; true
- * when there may be more
- */
+/* deliverNow(handle): passes one batch of queued datagrams to onEvent immediately; returns true if more may be queued */
 napi_value deliver_now(napi_env env, napi_callback_info info) {
   struct call call;
   napi_value result;

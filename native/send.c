@@ -101,7 +101,7 @@ napi_value send_descriptor(napi_env env, napi_callback_info info) {
   return throw_system(env, "sendmsg", &arguments, error);
 }
 
-/* closeOnExec(fd): for a descriptor that this process was started with */
+/* closeOnExec(fd): sets FD_CLOEXEC on a descriptor that this process inherited */
 napi_value close_on_exec(napi_env env, napi_callback_info info) {
   struct call call;
   double fd = 0;
@@ -113,7 +113,7 @@ napi_value close_on_exec(napi_env env, napi_callback_info info) {
   return throw_system(env, "fcntl", &arguments, number);
 }
 
-/* Copies of the datagrams of sendMany: reading one from JavaScript may run a getter that frees the bytes of the one before. */
+/* Copies of sendMany's datagrams. Reading a datagram from JavaScript may run a getter that frees the previous datagram's bytes. */
 struct outgoing {
   uint32_t count;
   size_t used, capacity;
@@ -171,7 +171,7 @@ static bool append_outgoing(struct outgoing *outgoing, napi_env env, napi_value 
   return true;
 }
 
-/* Returns how many were sent; `number` is the errno of the first one that failed. */
+/* Returns how many datagrams were sent, and sets *number to the errno of the first failure. */
 static uint32_t send_outgoing(int fd, const struct outgoing *outgoing, int *number) {
   uint32_t sent = 0;
   *number = 0;
@@ -192,7 +192,7 @@ static uint32_t send_outgoing(int fd, const struct outgoing *outgoing, int *numb
         messages[at].msg_hdr.msg_namelen = outgoing->items[item].address_length;
       }
     }
-    /* A result below `chunk` has no errno. The next call starts at the refused datagram and returns its errno. */
+    /* A partial send sets no errno. The next call starts at the failed datagram and returns its errno. */
     const int result = sendmmsg(fd, messages, chunk, MSG_NOSIGNAL | MSG_DONTWAIT);
     if (result >= 0) {
       sent += (uint32_t)result;
@@ -231,7 +231,7 @@ napi_value send_many(napi_env env, napi_callback_info info) {
     napi_close_handle_scope(env, scope);
     if (!appended) goto done;
   }
-  /* Read again: a getter among the datagrams may have closed the socket. */
+  /* Look up the socket again, because a getter among the datagrams may have closed it. */
   struct lbd_socket *socket = read_open_handle(&call, 0, "sendmmsg");
   if (socket == NULL) goto done;
   const uint32_t sent = send_outgoing(socket->fd, &outgoing, &number);

@@ -159,7 +159,7 @@ napi_value getsockname_handle(napi_env env, napi_callback_info info) {
 
 /* ---- options */
 
-/* Reads the descriptor for a call about options: from a handle, or (by_number) from a number, for Node's own sockets. */
+/* Reads the descriptor for a socket option call: from a handle or, with by_number, from the fd of one of Node's own sockets. */
 static bool read_option_target(const struct call *call, bool by_number, const char *syscall, struct text *arguments,
                                int *fd) {
   if (by_number) {
@@ -206,7 +206,7 @@ static napi_value get_option(napi_env env, napi_callback_info info, bool by_numb
       !read_integer(&call, 3, "length", 1, OPTION_BYTES_LIMIT, &limit)) {
     return NULL;
   }
-  /* For SO_GET_FILTER the kernel counts the buffer in instructions of 8 bytes, not in bytes: it would overrun it. */
+  /* For SO_GET_FILTER the kernel measures the buffer in 8-byte instructions instead of bytes, and would overrun it. */
   if (level == SOL_SOCKET && name == SO_GET_FILTER) return throw_type(env, "option: SO_GET_FILTER is not supported");
   uint8_t *bytes = calloc(1, (size_t)limit);
   socklen_t length = (socklen_t)limit;
@@ -259,10 +259,7 @@ napi_value attach_filter(napi_env env, napi_callback_info info) {
   return attach(env, info, SO_ATTACH_FILTER, "SO_ATTACH_FILTER");
 }
 
-/*
- * attachReuseportFilter(handle, program): the same, for a program that returns the index of the receiving socket in the
- * SO_REUSEPORT group
- */
+/* attachReuseportFilter(handle, program): a classic BPF program that selects the receiving socket of a SO_REUSEPORT group */
 napi_value attach_reuseport_filter(napi_env env, napi_callback_info info) {
   return attach(env, info, SO_ATTACH_REUSEPORT_CBPF, "SO_ATTACH_REUSEPORT_CBPF");
 }

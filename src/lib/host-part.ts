@@ -14,7 +14,7 @@ export function hostPartOf(ip: Ip): Ip {
   return ipFromNumber('v6', BigInt.asUintN(HOST_BITS, ipToNumber(ip)));
 }
 
-/** Whether the IP is a unique local address (ULA), in `fc00::/7` (RFC 4193). */
+/** Whether the IP is an IPv6 ULA, in `fc00::/7` (RFC 4193). */
 export function isUniqueLocal(ip: Ip): boolean {
   return familyOf(ip) === 'v6' && ipToNumber(ip) >> 121n === 0xfcn >> 1n;
 }

@@ -6,28 +6,25 @@ import type { Random } from '../../lib/prng.ts';
 import { doublingPauseMs } from '../../lib/time.ts';
 import type { Endpoint } from '../types.ts';
 
-/** How long until a name is resolved again: REFRESH_MS; after failures FIRST_RETRY_MS, doubled each time up to LAST_RETRY_MS. */
+/** The interval between DNS lookups of a seed. After a failure, exponential backoff applies instead. */
 const REFRESH_MS = 60_000;
 const FIRST_RETRY_MS = 1_000;
 const LAST_RETRY_MS = 30_000;
-/** The share by which these pauses vary, so that a thousand hosts do not ask at once. */
+/** The random variation of the lookup delays, so that a thousand hosts do not query at once. */
 const JITTER = 0.2;
-/** As many as a headless Service of the largest cluster has. */
+/** Enough for a headless Service with an endpoint on every host of the largest cluster. */
 const MAX_ADDRESSES_PER_NAME = 1_024;
 
-/** An address or a name, and the port there. */
+/** A gossip seed: an IP address or DNS name, and a port. */
 export type Seed = { readonly host: string; readonly port: number };
 
 export type SeedResolverOptions = {
   readonly seeds: readonly Seed[];
   readonly random: Random;
   readonly logger: Logger;
-  /**
-   * Called with all known endpoints, at the start and whenever they change. A name that does not resolve
-   * keeps its last addresses.
-   */
+  /** Called with all endpoints, at startup and after each change. A name that fails to resolve keeps its last addresses. */
   readonly onEndpoints: (endpoints: readonly Endpoint[]) => void;
-  /** Every address of a name; default: the system's resolver, /etc/hosts included. */
+  /** Returns all addresses of a name. The default is the system's resolver, which includes /etc/hosts. */
   readonly resolve?: (name: string) => Promise<readonly string[]>;
 };
 
@@ -38,7 +35,7 @@ type Name = {
   timer: NodeJS.Timeout | undefined;
 };
 
-/** Turns the seeds of the configuration into endpoints, and resolves those that are names again and again. */
+/** Turns the configured gossip seeds into endpoints, and periodically resolves those that are DNS names. */
 export class SeedResolver {
   readonly #options: SeedResolverOptions;
   readonly #fixed: readonly Endpoint[];
@@ -77,7 +74,7 @@ export class SeedResolver {
       name.addresses = found.slice(0, MAX_ADDRESSES_PER_NAME).sort();
     } catch (error) {
       name.failures++;
-      // Log only the first of several failures in a row.
+      // Log only the first of consecutive failures.
       if (name.failures === 1) {
         logger.warn({ seed: name.seed.host, error: errorText(error) }, 'gossip.seed.unresolved');
       }

@@ -7,7 +7,7 @@ import { readRecord, recordText } from '../../sys/files/state-record.ts';
 import type { MemberName, PersistentState } from '../types.ts';
 import { MAX_NAME_BYTES } from '../wire/codec-fields.ts';
 
-/** Enough for as many claims and members as there can be, in text. */
+/** Enough for the maximum number of claims and members. */
 const MAX_FILE_BYTES = 16 * 1024 * 1024;
 const MAX_PEERS = 4_096;
 const MAX_CLAIMS = 65_536;
@@ -15,12 +15,12 @@ const DELAY_MS = 500;
 
 export type StateFileOptions = {
   readonly directory: string;
-  /** The state to write, read at the time of writing. */
+  /** Returns the state to save. Called right before each write. */
   readonly state: () => PersistentState;
   readonly logger: Logger;
 };
 
-/** What the election remembers across restarts: `gossip.json` in the state directory. */
+/** `gossip.json` in the state directory, which persists the election's state across restarts. */
 export function gossipStateFile({
   directory,
   state,
@@ -38,7 +38,7 @@ export function gossipStateFile({
   });
 }
 
-/** One line of JSON; addresses and claims as short lists, because there can be ten thousands of them. */
+/** Serialises the state as one line of JSON. Peers and claims are tuples, because there can be tens of thousands. */
 export function stateText({ incarnation, memberCount, peers, claims }: PersistentState): string {
   return recordText({
     incarnation,
@@ -48,7 +48,7 @@ export function stateText({ incarnation, memberCount, peers, claims }: Persisten
   });
 }
 
-/** Throws when the text is no state at all. Leaves out invalid entries of its lists. */
+/** Throws if the text is not a gossip state file. Skips invalid peers and claims. */
 export function parseState(text: string): PersistentState {
   const { incarnation, memberCount, peers, claims } = readRecord(text);
   if (!z.validate(COUNT, incarnation)) throw new Error(`expected an incarnation, got ${String(incarnation)}`);
@@ -66,6 +66,6 @@ export function parseState(text: string): PersistentState {
 
 const COUNT = z.int().check(z.gte(0));
 const NAME = z.string().check(z.regex(new RegExp(`^[!-~]{1,${MAX_NAME_BYTES}}$`)));
-// A later version may add elements to these lists.
+// The tuples accept extra elements, which a later version may add.
 const PEER = z.tuple([address, z.int().check(z.gte(1), z.lte(65_535))], z.unknown());
 const CLAIM = z.tuple([address, z.nullable(NAME), z.int().check(z.gte(1))], z.unknown());

@@ -1,4 +1,4 @@
-/** A Unicode character that word processors and web pages substitute for ASCII. It looks the same or is invisible, so errors name it. */
+/** A Unicode character that office software and web pages substitute for ASCII. It looks the same or is invisible, so errors name it. */
 
 type Lookalike = {
   /** The character's Unicode name. */

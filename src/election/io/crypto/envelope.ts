@@ -11,17 +11,15 @@ import { halfSipHash } from './half-siphash.ts';
 import type { GossipKey } from './key-ring.ts';
 
 /**
- * The format of packets (docs/adr/0006-gossip-security.md): a header in the clear, then the rest, encrypted by
- * AES-256-GCM, then its tag.
+ * The gossip packet format (ADR 6): a cleartext header, the payload encrypted with AES-256-GCM, and the authentication tag.
  *
  *    0      1            4              12         16        20
  *   ┌──────┬────────────┬──────────────┬──────────┬─────────┐
  *   │ kind │ label hash │ session      │ number   │ check   │
  *   └──────┴────────────┴──────────────┴──────────┴─────────┘
  *
- * Session and number are the nonce. The check is two short hashes under the key, one of the header and one of the whole
- * packet. It lets a host refuse cheaply what was sent without a key, even a member's packet that somebody has changed.
- * Without keys (`insecure`) the check is zero and there is no tag; all else is the same.
+ * The session ID and packet number form the nonce. The check field is two short keyed hashes, of the header and of the whole packet,
+ * so forged or altered packets are rejected without decryption. Without keys (`insecure`), the check is zero and there is no tag.
  */
 
 export const HEADER_BYTES = 20;
@@ -32,13 +30,13 @@ const NUMBER_AT = 12;
 const CHECK_AT = 16;
 const NONCE_BYTES = 12;
 
-/** High half of the first byte: version and whether the rest is sealed. */
+/** The high nibble of the first byte: the format version, and whether the payload is encrypted. */
 const SEALED = 0x10;
 const PLAIN = 0x20;
 
-/** A `pulse` has a header and a signature of its own (native/pulse.c). */
+/** A `pulse` packet is a heartbeat with its own header and signature (native/pulse.c). */
 export type PacketKind = 'data' | 'challenge' | 'echo' | 'stream' | 'pulse';
-/** In the low half of the first byte; append only. 4 was a kind that no release sent. */
+/** Packet kinds, indexed by the low nibble of the first byte. Append only. Value 4 was never sent by a release. */
 const KINDS: readonly (PacketKind | undefined)[] = [
   'data',
   'challenge',
@@ -48,29 +46,29 @@ const KINDS: readonly (PacketKind | undefined)[] = [
   'pulse',
 ];
 
-/** Why this host refuses a packet. */
+/** Why a received gossip packet is rejected. The values appear in logs and metrics. */
 export type Refusal =
-  /** Too short or too long for any packet. */
+  /** The packet is too short or too long. */
   | 'size'
-  /** Another version, or nothing of lbd at all. */
+  /** The packet has another format version, or is not from lbd. */
   | 'version'
-  /** Sealed although this host has no key, or plain although it has. */
+  /** The packet is encrypted but this host has no key, or the reverse. */
   | 'sealing'
-  /** From another cluster. */
+  /** The packet is from a cluster with another label. */
   | 'label'
-  /** Sealed with a key that this host does not have, or forged. */
+  /** The packet was encrypted with a key that this host does not have, or is forged. */
   | 'key'
-  /** The header is authentic, the rest is not. */
+  /** The header is authentic, but the payload is not. */
   | 'forged'
-  /** Sent by this host itself. */
+  /** This host sent the packet itself. */
   | 'own'
   | 'replayed'
-  /** An echo of no challenge that this host waits for. */
+  /** The packet answers a challenge that this host is not waiting for. */
   | 'unasked'
-  /** More challenges than members ever need. */
+  /** Challenges arrive faster than the rate limit allows. */
   | 'flood';
 
-/** The keys that are derived from one gossip key and the label: another label gives other keys. */
+/** The subkeys that are derived from one gossip key and the cluster label. */
 type DerivedKey = { readonly cipher: KeyObject; readonly check: readonly [number, number] };
 
 export type Header = { readonly kind: PacketKind; readonly number: number };
@@ -81,7 +79,7 @@ export class Envelope {
   #keys: readonly DerivedKey[];
   readonly #sealed: boolean;
 
-  /** `keys` undefined: nothing is sealed. */
+  /** Without `keys`, packets are neither encrypted nor authenticated. */
   constructor(label: string, keys: readonly GossipKey[] | undefined) {
     this.#label = label;
     this.#labelHash = createHash('sha256').update(label).digest().readUIntBE(0, 3);
@@ -89,7 +87,7 @@ export class Envelope {
     this.#keys = (keys ?? []).map((key) => derive(key, label));
   }
 
-  /** From now on the first of these seals and each of them opens. */
+  /** Replaces the keys. The first key encrypts, and any key may decrypt. */
   setKeys(keys: readonly GossipKey[]): void {
     assert(this.#sealed && keys.length > 0, 'keys are for those who seal');
     this.#keys = keys.map((key) => derive(key, this.#label));
@@ -99,12 +97,11 @@ export class Envelope {
     return this.#sealed ? TAG_BYTES : 0;
   }
 
-  /** The first byte of every packet of that kind. */
   firstByte(kind: PacketKind): number {
     return (this.#sealed ? SEALED : PLAIN) | KINDS.indexOf(kind);
   }
 
-  /** The first four bytes of every packet of that kind: the kind, and the cluster's label. */
+  /** The first four bytes of every packet of this kind: the kind and the hash of the cluster label. */
   beginning(kind: PacketKind): Buffer {
     const bytes = Buffer.allocUnsafe(SESSION_AT);
     bytes[0] = this.firstByte(kind);
@@ -112,14 +109,14 @@ export class Envelope {
     return bytes;
   }
 
-  /** Writes the header of a packet at the start of `out`, but for its check. */
+  /** Writes a packet header at the start of `out`, except for the check field. */
   writeHeader(out: Buffer, kind: PacketKind, session: Buffer, number: number): void {
     this.beginning(kind).copy(out);
     session.copy(out, SESSION_AT);
     out.writeUInt32BE(number, NUMBER_AT);
   }
 
-  /** Writes the check. Do this last, because it covers all the rest of the packet. */
+  /** Writes the check field. Call this last, because the check covers the rest of the packet. */
   writeCheck(packet: Buffer): void {
     const [first] = this.#keys;
     const view = viewOf(packet);
@@ -127,7 +124,7 @@ export class Envelope {
     view.setUint32(CHECK_AT, check);
   }
 
-  /** Reads the header at the start of `packet`, without any decryption. Returns why if the packet is none of this cluster. */
+  /** Validates and parses a packet's header without decrypting. Returns the reason if the packet is not from this cluster. */
   readHeader(packet: Buffer): Header | Refusal {
     if (packet.length < HEADER_BYTES) return 'size';
     const first = packet[0] ?? 0;
@@ -144,7 +141,7 @@ export class Envelope {
     return isKnown ? { kind, number: packet.readUInt32BE(NUMBER_AT) } : 'key';
   }
 
-  /** The index of the key that sealed a packet with such a header; undefined when the packet was changed since. */
+  /** The index of the key that matches the packet's check field; undefined if the packet was altered. */
   keyOf(packet: Buffer): number | undefined {
     if (!this.#sealed) return 0;
     const check = packet.readUInt32BE(CHECK_AT);
@@ -156,7 +153,7 @@ export class Envelope {
     return key < 0 ? undefined : key;
   }
 
-  /** Ciphertext and tag of `plain` under the first key. */
+  /** Encrypts `plain` with the first key, and returns the ciphertext and the tag. */
   encrypt(nonce: Buffer, bound: Buffer, plain: readonly Uint8Array[]): readonly Uint8Array[] {
     const [first] = this.#keys;
     if (first === undefined) return plain;
@@ -168,9 +165,9 @@ export class Envelope {
     return parts;
   }
 
-  /** The inverse of `encrypt()`, with the key at that index; undefined when the packet is not authentic. */
+  /** Decrypts with the key at index `key`; undefined if the packet is not authentic. */
   decrypt(key: number, nonce: Buffer, bound: Buffer, sealed: Buffer): Buffer | undefined {
-    // Make a copy, as decryption does: packets that wait must not keep the buffer in which they came.
+    // Copy the payload, as decryption would, so that a queued packet does not keep the receive buffer alive.
     if (!this.#sealed) return Buffer.from(sealed);
     const derived = this.#keys[key];
     if (derived === undefined || sealed.length < TAG_BYTES) return undefined;
@@ -181,18 +178,17 @@ export class Envelope {
     return isAuthentic(decipher) ? plain : undefined;
   }
 
-  /** How many keys to try where nothing says which one is right; at least one. */
+  /** The number of keys to try when the right key is unknown; at least 1. */
   get keyCount(): number {
     return Math.max(1, this.#keys.length);
   }
 }
 
-/** What the tag of a packet covers beside the encrypted bytes: the header without the check, which is written last. */
+/** The additional authenticated data of a packet: its header without the check field, which is written last. */
 export function boundOf(header: Buffer): Buffer {
   return header.subarray(0, CHECK_AT);
 }
 
-/** The nonce of a packet is in its header. */
 export function nonceOf(header: Buffer): Buffer {
   return header.subarray(SESSION_AT, SESSION_AT + NONCE_BYTES);
 }
@@ -214,7 +210,7 @@ function derive({ secret }: GossipKey, label: string): DerivedKey {
   };
 }
 
-/** Half of a hash of the header, then half of a hash of the rest, whose key depends on the header's hash. */
+/** The check field: 16 bits of the header's hash, then 16 bits of a payload hash that is keyed with the header's hash. */
 function checkOf(packet: DataView, header: number, [k0, k1]: DerivedKey['check']): number {
   const rest = halfSipHash(k0 ^ header, k1, packet, HEADER_BYTES, packet.byteLength);
   return ((header & 0xffff_0000) | (rest >>> 16)) >>> 0;
@@ -229,7 +225,7 @@ function viewOf(packet: Buffer): DataView {
 }
 
 function isAuthentic(decipher: { final(): unknown }): boolean {
-  // Do not take the stack of this error: nobody reads it, and it costs as much as the decryption.
+  // Skip the stack trace for a failed authentication. It is never read, and costs as much as the decryption.
   const limit = Error.stackTraceLimit;
   Error.stackTraceLimit = 0;
   try {

@@ -1,9 +1,6 @@
-/**
- * HalfSipHash-2-4 with a result of 32 bits (J.-P. Aumasson and D. J. Bernstein, "SipHash: a fast short-input PRF"). It is
- * enough to refuse senders without a key cheaply, and not enough to authenticate anybody.
- */
+/** HalfSipHash-2-4 with a 32-bit result (Aumasson and Bernstein, "SipHash: a fast short-input PRF"). A cheap filter, not authentication. */
 
-/** The hash of `bytes` from `from` up to `to`, under a key of two words; unsigned. */
+/** Hashes `bytes` from offset `from` up to `to` with the key `k0`, `k1`. The result is unsigned. */
 export function halfSipHash(k0: number, k1: number, bytes: DataView, from: number, to: number): number {
   let v0 = k0;
   let v1 = k1;
@@ -43,7 +40,7 @@ export function halfSipHash(k0: number, k1: number, bytes: DataView, from: numbe
   return (v1 ^ v3) >>> 0;
 }
 
-/** The bytes that are left, with the length of all bytes (modulo 256) in the highest byte. */
+/** The final word: the remaining bytes, with the total length modulo 256 in the highest byte. */
 function lastWord(bytes: DataView, from: number, wholeTo: number, to: number): number {
   let word = ((to - from) & 0xff) << 24;
   for (let at = wholeTo; at < to; at++) word |= bytes.getUint8(at) << ((at - wholeTo) * 8);

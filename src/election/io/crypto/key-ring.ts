@@ -3,10 +3,7 @@ import { fail, ok, type Result } from '../../../lib/result.ts';
 import { decodeText } from '../../../lib/text/decode-text.ts';
 import { badSecret, readSecretFile, type SecretKind } from '../../../sys/files/secret-file.ts';
 
-/**
- * The file of keys that the members of a cluster share: one key a line, 32 bytes in base64. The first key seals, and
- * every key opens. White space and what follows a `#` do not count.
- */
+/** The gossip key file has one 32-byte key per line in base64, and `#` comments. The first key encrypts, and any key may decrypt. */
 
 export type GossipKey = {
   /** The first eight hex digits of the SHA-256 of the key, which identify it without revealing it. */
@@ -15,7 +12,7 @@ export type GossipKey = {
 };
 
 export const KEY_BYTES = 32;
-/** A rotation needs two keys. In a file with more than these, somebody forgot to remove old ones. */
+/** A key rotation needs only two keys. More than this many means that old keys were never removed. */
 export const MAX_KEYS = 8;
 
 function kindOf(file: string): SecretKind {
@@ -40,14 +37,14 @@ export function keyText(key: GossipKey): string {
   return key.secret.toString('base64');
 }
 
-/** The keys of a file in their order, or which line is wrong and why. The text never reveals a key. */
+/** Parses a key file, or says which line is invalid and why. The error never reveals a key. */
 export function parseKeys(text: string): Result<readonly GossipKey[], string> {
   const keys: GossipKey[] = [];
   for (const [index, line] of text.split('\n').entries()) {
     const content = line.replace(/#.*/, '').trim();
     if (content === '') continue;
     const secret = Buffer.from(content, 'base64');
-    // Node skips characters that are not base64. So compare: the key must be exactly what was written.
+    // Node skips invalid base64 characters, so re-encode the key and compare it with the line.
     if (secret.length !== KEY_BYTES || secret.toString('base64') !== content) {
       return fail(
         `line ${index + 1}: expected a key of ${KEY_BYTES} bytes in base64, got ${content.length} characters that are not a valid key`,
@@ -64,22 +61,19 @@ export function parseKeys(text: string): Result<readonly GossipKey[], string> {
   return ok(keys);
 }
 
-/**
- * Reads and checks the file of keys. Throws an LbdError `gossip.bad-keys` that says what was expected; its field `errno` is
- * `EACCES` where this user may not read the file.
- */
+/** Reads and validates the key file. Throws LbdError `gossip.bad-keys`, with `errno` `EACCES` if this user may not read the file. */
 export function loadKeys(file: string): readonly GossipKey[] {
   const parsed = parseKeys(readKeyFile(file));
   if (!parsed.ok) throw badSecret(file, kindOf(file), parsed.error);
   return parsed.value;
 }
 
-/** In an encoding that `decodeText()` does not know, such as Latin-1, only comments are damaged: keys are ASCII. */
+/** Falls back to UTF-8 for an unknown encoding such as Latin-1. That damages only comments, because keys are ASCII. */
 export function keyFileText(bytes: Buffer): string {
   return decodeText(bytes) ?? bytes.toString('utf8');
 }
 
-/** The text of a file of keys, unchecked. Throws as `loadKeys()` does. */
+/** Returns the key file's text without validating the keys. Throws like `loadKeys()`. */
 export function readKeyFile(file: string): string {
   return keyFileText(readSecretFile(file, kindOf(file)));
 }

@@ -11,14 +11,12 @@ import {
 } from './envelope.ts';
 
 /**
- * Sealed messages over a TCP connection. Each side first sends a header with a session of its own for this connection.
- * All that follows is bound to both sessions. So nothing recorded from another connection fits, and a valid record shows
- * that the other side is there now.
- * A record is its length (4 bytes), then sealed: a byte that says whether the message goes on in the next record, and a
- * part of the message. Records are numbered from 1.
+ * Encrypted messages over TCP. Each side first sends a preamble with a fresh session ID. Every record authenticates both IDs, so it
+ * cannot be replayed on another connection, and a valid record proves that the peer is live. A record is a 4-byte length, then
+ * encrypted: a flag for whether the message continues in the next record, and a part of the message. Records are numbered from 1.
  */
 
-/** The most that an unauthenticated peer can make this host buffer. */
+/** Limits how much an unauthenticated peer can make this host buffer. */
 export const MAX_RECORD_BYTES = 65_536;
 const LENGTH_BYTES = 4;
 const LAST = 0;
@@ -35,7 +33,7 @@ export class SealedStream {
   #key = 0;
   #input: Buffer[] = [];
   #inputBytes = 0;
-  /** The length of the record that is coming in, once it is known. */
+  /** The length of the record being received, once its length field has arrived. */
   #recordBytes: number | undefined;
   #parts: Buffer[] = [];
   #partBytes = 0;
@@ -44,7 +42,7 @@ export class SealedStream {
     this.#envelope = envelope;
   }
 
-  /** The header that has to be sent first. */
+  /** The header that each side must send first. */
   preamble(): Buffer {
     const header = Buffer.alloc(HEADER_BYTES);
     this.#envelope.writeHeader(header, 'stream', this.#session, 0);
@@ -52,17 +50,17 @@ export class SealedStream {
     return header;
   }
 
-  /** Whether the peer's preamble has come: before that, nothing can be sealed for this connection. */
+  /** Whether the peer's preamble has arrived. No message can be encrypted before that. */
   get isOpen(): boolean {
     return this.#peerSession !== undefined;
   }
 
-  /** Whether the peer seals with the same key as this host, which proves that it has that key. */
+  /** Whether the peer encrypts with this host's first key, which proves that the peer has that key. */
   get sharesKey(): boolean {
     return this.isOpen && this.#key === 0;
   }
 
-  /** The records for a message; only once the stream is open. */
+  /** Encrypts a message into records. The stream must be open. */
   seal(message: Uint8Array): Buffer {
     assert(this.#peerSession !== undefined, 'a record before the preamble of the peer');
     const bound = boundTo(this.#session, this.#peerSession);
@@ -83,7 +81,7 @@ export class SealedStream {
     return Buffer.concat(out);
   }
 
-  /** Takes received data. Returns the messages that are complete, or why to close the connection. Never throws. */
+  /** Consumes received data. Returns the completed messages, or the reason to close the connection. Never throws. */
   push(data: Buffer): readonly Uint8Array[] | StreamFailure {
     this.#input.push(data);
     this.#inputBytes += data.length;
@@ -118,7 +116,7 @@ export class SealedStream {
     return undefined;
   }
 
-  /** The next record; undefined until all of it has come. */
+  /** The next record; undefined until all of it has arrived. */
   #nextRecord(): Buffer | StreamFailure | undefined {
     if (this.#recordBytes === undefined) {
       if (this.#inputBytes < LENGTH_BYTES) return undefined;
@@ -148,7 +146,7 @@ export class SealedStream {
     return message;
   }
 
-  /** Tries the key of the last record first, then the others: the peer may have changed its key meanwhile. */
+  /** Tries the previous record's key first, then the other keys, because the peer may have rotated its key. */
   #decrypt(record: Buffer, peerSession: Buffer): Buffer | undefined {
     const nonce = nonceFor(peerSession, ++this.#received);
     const bound = boundTo(peerSession, this.#session);

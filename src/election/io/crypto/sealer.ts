@@ -14,35 +14,31 @@ import {
 import { Sessions } from './sessions.ts';
 
 /**
- * Seals and opens datagrams. The sealed part begins with the sender's time since its session began (4 bytes, ms). The
- * message follows. A challenge has eight random bytes instead, and the session that is to prove itself; its echo has the
- * same random bytes. `Sessions` decides which authentic packets are new.
+ * Encrypts (seals) and decrypts (opens) gossip datagrams. The payload is the sender's session time (4 bytes, ms) and the message. A
+ * challenge instead has 8 random bytes and the challenged session's ID, and its echo returns the random bytes. See `Sessions`.
  */
 
 const TIME_BYTES = 4;
-/** How many bytes a packet has beside its message. */
+/** The bytes that a packet adds to its message. */
 export const PACKET_OVERHEAD_BYTES = HEADER_BYTES + TIME_BYTES + TAG_BYTES;
 /** The longest payload that fits into one UDP datagram. */
 const MAX_PACKET_BYTES = 65_507;
 const ECHO_BYTES = 8;
-/** A session ends before its packet numbers or its time field overflow. */
+/** A new session starts before the packet number or the time field overflows. */
 const LAST_NUMBER = 0xffff_fff0;
 const LONGEST_SESSION_MS = 2 ** 31;
-/** Limit of echoes, enough for all members to start at once. */
+/** The rate limit for replies to challenges. It allows all members to start at once. */
 const ECHOES_PER_SECOND = 2_000;
-/**
- * How many challenges are remembered, to refuse a replayed one before it is decrypted: twice as many as members
- * send in a second at most.
- */
+/** Challenges are cached to reject replays before decryption. This is twice as many as all members can send in a second. */
 const CHALLENGES_REMEMBERED = 4_096;
 
 export type Opened<Context> =
   | { readonly kind: 'fresh'; readonly body: Uint8Array }
-  /** The packet waits until its sender proves its session. `answer` asks the sender to do so. */
+  /** The packet is queued until its sender proves that its session is live. `reply` is the challenge to send. */
   | { readonly kind: 'held'; readonly answer: Uint8Array | undefined }
-  /** The sender wants proof: send it the answer. */
+  /** The sender has challenged this host. `reply` is the echo to send. */
   | { readonly kind: 'challenged'; readonly answer: Uint8Array }
-  /** The sender has proven its session: `held` are its packets that waited, in their order. */
+  /** The sender has proven its session. `queued` has its queued packets, in order. */
   | { readonly kind: 'proven'; readonly held: readonly Held<Context>[] }
   | { readonly kind: 'refused'; readonly why: Refusal };
 
@@ -69,12 +65,12 @@ export class Sealer<Context> {
   #sessionId = idOf(this.#session, 0);
   #sessionStartMs: number;
   #number = 0;
-  /** Authentic challenges that have come, by session and number. */
+  /** Recently received authentic challenges, by session ID and packet number. */
   readonly #challenges = new RecentSet<string>(CHALLENGES_REMEMBERED);
   #echoesSinceMs = 0;
   #echoes = 0;
 
-  /** `nowMs` is a clock that never goes back. */
+  /** `nowMs` must be a monotonic clock. */
   constructor(envelope: Envelope, nowMs: () => number) {
     this.#envelope = envelope;
     this.#nowMs = nowMs;
@@ -85,17 +81,17 @@ export class Sealer<Context> {
     return this.#sessions.size;
   }
 
-  /** Authentic packets that came too late to mean anything. */
+  /** The number of authentic packets that were dropped as too old. */
   get lateCount(): number {
     return this.#sessions.lateCount;
   }
 
-  /** The packet for a message. */
+  /** Encrypts a message into a packet. */
   seal(body: Uint8Array): Uint8Array {
     return this.#seal('data', body);
   }
 
-  /** Opens a packet. If its message has to wait, `context` comes back with the message later. Never throws. */
+  /** Decrypts a packet. If its message must be queued, `context` is returned with the message later. Never throws. */
   open(packet: Buffer, context: Context): Opened<Context> {
     if (packet.length > MAX_PACKET_BYTES) return REFUSED.size;
     const header = this.#envelope.readHeader(packet);
@@ -121,11 +117,10 @@ export class Sealer<Context> {
     return held === undefined ? REFUSED.unasked : { kind: 'proven', held };
   }
 
-  /** Why to refuse a packet before decryption, so that replayed packets cost next to nothing; undefined: decrypt it. */
+  /** Rejects replays before decryption, so that they cost almost nothing. Returns undefined if the packet should be decrypted. */
   #refusedUnread(kind: PacketKind, id: string, number: number): Refusal | undefined {
     if (kind === 'challenge') {
-      // A session that lives for days sends more challenges than this host remembers. So refuse numbers that
-      // have left the window, too.
+      // A long-lived session sends more challenges than the cache holds, so also reject numbers that have left the replay window.
       const isKnown = this.#challenges.has(challengeKey(id, number)) || this.#sessions.isOutdated(id, number);
       return isKnown ? 'replayed' : undefined;
     }
@@ -149,7 +144,7 @@ export class Sealer<Context> {
     }
   }
 
-  /** Answers a challenge once, and only if it names this session. So a replayed challenge gets no second echo. */
+  /** Echoes a challenge if it names this host's current session. Records the challenge, so that a replay gets no second echo. */
   #answer(key: string, body: Buffer): Opened<Context> {
     if (body.length !== ECHO_BYTES + SESSION_BYTES) return REFUSED.size;
     this.#challenges.add(key);

@@ -1,53 +1,49 @@
 /**
- * Decides which authentic packets are new: neither replayed nor delayed by somebody on the path.
+ * Replay and delay protection for authentic gossip packets.
  *
- * Each process seals its packets in a session of its own, which is a random number, and numbers them. This host holds the first
- * packets of an unknown session until that session has proven that it is live, by sending back a random number (the challenge):
+ * Each process has a random session ID and numbers its packets. The first packets of an unknown session are queued until the sender
+ * proves that it is live, by echoing a random challenge:
  *
- *   unknown ──packet──► held, challenged ──its echo──► proven ──late packet──► held, challenged
+ *   unknown ──packet──► queued, challenged ──echo──► proven ──late packet──► queued, challenged
  *
- * In a proven session each packet number counts once, within a window. Each packet also has the sender's time since the
- * session began. The echo was sent after its challenge, which bounds the difference between both clocks, and so the age
- * of each packet. If a packet may be older than LATE_MS, somebody has delayed it, or one of the hosts was paused. Then
- * the session has to prove itself again, which measures the difference anew. It also does so every PROOF_MS, because
- * clocks drift.
- * No clock is ever compared with another host's. It is always safe to forget a session: that costs a round trip.
+ * A proven session may use each packet number once, within a window. Each packet also carries the sender's time since the session
+ * began. The echo was sent after the challenge, which bounds the offset between the two clocks, and so each packet's age. A packet
+ * that may be older than `MAX_PACKET_AGE_MS` was delayed, or a host stalled, so the session is challenged again to re-measure the
+ * offset. That also happens after `PROOF_VALID_MS`, because clocks drift. The hosts' clocks need not be synchronised, and forgetting
+ * a session is always safe: it costs one round trip.
  */
 
 export const REPLAY_WINDOW = 1_024;
-/** A packet that may be older than this says nothing about now. */
+/** A packet that may be older than this is not evidence of the sender's current state. */
 export const LATE_MS = 500;
-/**
- * How long a proof counts. In this time clocks that differ by 800 ppm drift apart by less than LATE_MS. Sessions with
- * worse clocks prove themselves more often.
- */
+/** In this time, clocks that differ by 800 ppm drift by less than `MAX_PACKET_AGE_MS`. Worse clocks are challenged more often. */
 export const PROOF_MS = 600_000;
-/** An echo that takes longer proves nothing, because all packets would be late. This host then sends a new challenge. */
+/** A slower echo is useless, because all of the session's packets would count as too old. A new challenge is sent instead. */
 const CHALLENGE_VALID_MS = LATE_MS;
 const CHALLENGE_PAUSE_MS = 50;
-/** One for each member that there can be. */
+/** One session for each member of the largest cluster. */
 export const MAX_PROVEN = 4_096;
 export const MAX_UNPROVEN = 1_024;
-/** Limits of packets that wait for a proof: for one session, which drops its oldest, and for all, where the new one is dropped. */
+/** Limits on packets that await a proof. The per-session limit drops the oldest packet, and the global limit the newest. */
 export const MAX_HELD_PER_SESSION = 8;
 export const MAX_HELD = 2_048;
 
 export type Arrival =
   | { readonly kind: 'fresh' | 'replayed' }
-  /** Held until the session proves itself. Send it the challenge; undefined when one was just sent. */
+  /** The packet is queued until its session is proven. `challenge` must be sent, and is undefined if one was sent recently. */
   | { readonly kind: 'held'; readonly challenge: Uint8Array | undefined };
 
 type Session<Item> = {
   proven: boolean;
   heardAtMs: number;
-  /** The highest packet number, and a bit for each of the REPLAY_WINDOW numbers up to it. */
+  /** The highest packet number received. `window` has a bit for each of the last `REPLAY_WINDOW` numbers. */
   highest: number;
   readonly window: Uint32Array;
   provenAtMs: number;
-  /** The least difference that this host's clock and the sender's can have. It shows how old a packet can be at most. */
+  /** A lower bound on this host's clock minus the sender's session time. It gives an upper bound on a packet's age. */
   differenceMs: number;
   challenge: Uint8Array | undefined;
-  /** The challenge that it answered last. It may have been sent more than once, and each copy gets an echo. */
+  /** The last challenge that the sender echoed. It may have been sent several times, and each copy gets an echo. */
   answered: Uint8Array | undefined;
   challengedAtMs: number;
   challengeSentAtMs: number;
@@ -64,7 +60,7 @@ export class Sessions<Item> {
   #held = 0;
   #lateCount = 0;
 
-  /** `randomBytes` gives a number that nobody can guess. */
+  /** `randomBytes` must be unpredictable. */
   constructor(randomBytes: () => Uint8Array) {
     this.#randomBytes = randomBytes;
   }
@@ -73,30 +69,30 @@ export class Sessions<Item> {
     return { proven: this.#proven.size, unproven: this.#unproven.size, held: this.#held };
   }
 
-  /** Packets that were held and turned out to be late, or had no room. */
+  /** The number of queued packets that were dropped as too old or on overflow. */
   get lateCount(): number {
     return this.#lateCount;
   }
 
-  /** Whether a packet of that number has come already. Ask this before decrypting the packet. */
+  /** Whether this packet number has already been received. Check this before decrypting. */
   isReplay(id: string, number: number): boolean {
     const session = this.#find(id);
     return session !== undefined && isSeen(session, number);
   }
 
-  /** Whether the number has left the window, so that this host no longer knows whether such a packet has come. */
+  /** Whether the packet number has left the replay window, so that a replay can no longer be detected. */
   isOutdated(id: string, number: number): boolean {
     const session = this.#find(id);
     return session !== undefined && number <= session.highest - REPLAY_WINDOW;
   }
 
-  /** Whether this host waits for an echo of the session, or may get another copy of its last one. */
+  /** Whether an echo from the session is expected: for a pending challenge, or as a duplicate of the last echo. */
   isChallenged(id: string): boolean {
     const session = this.#find(id);
     return session?.challenge !== undefined || session?.answered !== undefined;
   }
 
-  /** Takes an authentic packet. Its number counts as used from now on. */
+  /** Records an authentic packet, and marks its number as used. */
   arrive(id: string, number: number, sentAtMs: number, item: Item, nowMs: number): Arrival {
     const session = this.#find(id) ?? this.#add(id, number);
     if (isSeen(session, number)) return REPLAYED;
@@ -109,10 +105,7 @@ export class Sessions<Item> {
     return { kind: 'held', challenge: this.#challenge(session, nowMs) };
   }
 
-  /**
-   * The session sent back `echo`. Returns the held packets that are not late, in their order; undefined
-   * when the echo proves nothing.
-   */
+  /** Handles an echo. Returns the queued packets that are still recent, in order; undefined if the echo is invalid. */
   prove(id: string, number: number, sentAtMs: number, echo: Uint8Array, nowMs: number): Item[] | undefined {
     const session = this.#find(id);
     if (session === undefined || isSeen(session, number)) return undefined;
@@ -141,7 +134,7 @@ export class Sessions<Item> {
       proven: false,
       heardAtMs: 0,
       highest: number - 1,
-      // Count all earlier numbers as used: this host may have known the session before, and forgotten it.
+      // Mark all earlier numbers as used, because this host may have seen the session before and evicted it.
       window: new Uint32Array(REPLAY_WINDOW / 32).fill(0xffff_ffff),
       provenAtMs: 0,
       differenceMs: Number.POSITIVE_INFINITY,
@@ -202,7 +195,7 @@ export class Sessions<Item> {
     this.#held++;
   }
 
-  /** Repeats the same challenge while it is valid, so that a slow echo to an earlier copy counts. */
+  /** Repeats the same challenge while it is valid, so that a slow echo of an earlier copy still counts. */
   #challenge(session: Session<Item>, nowMs: number): Uint8Array | undefined {
     if (session.challenge === undefined || nowMs - session.challengedAtMs > CHALLENGE_VALID_MS) {
       session.challenge = this.#randomBytes();
@@ -222,10 +215,10 @@ export class Sessions<Item> {
   }
 }
 
-/** How old the packet can be at most, in ms. */
+/** An upper bound on the packet's age. */
 function oldestMs<Item>(session: Session<Item>, sentAtMs: number, nowMs: number): number {
   const differenceMs = nowMs - sentAtMs;
-  // A smaller difference than the least one means that the clocks have drifted.
+  // An offset below the lower bound means that the clocks have drifted, so lower the bound.
   session.differenceMs = Math.min(session.differenceMs, differenceMs);
   return differenceMs - session.differenceMs;
 }
@@ -244,7 +237,7 @@ function isSeen<Item>(session: Session<Item>, number: number): boolean {
 function mark<Item>(session: Session<Item>, number: number): void {
   const { window } = session;
   if (number > session.highest) {
-    // The numbers in between enter the window in place of those that leave it. No packet of theirs has come yet.
+    // Slide the window. The skipped packet numbers have not been received yet, so clear their bits.
     if (number - session.highest >= REPLAY_WINDOW) window.fill(0);
     else for (let next = session.highest + 1; next < number; next++) clear(window, next);
     session.highest = number;

@@ -4,26 +4,23 @@ import { MAX_STATE_BYTES } from '../../wire/message.ts';
 import type { Envelope } from '../crypto/envelope.ts';
 import { SealedStream, type StreamFailure } from '../crypto/sealed-stream.ts';
 
-/** How much a peer may leave unread before this host ends the connection: one whole state and some messages. */
+/** The connection is closed if the peer leaves more than this unread: one full state and a few messages. */
 const MAX_UNREAD_BYTES = MAX_STATE_BYTES + 65_536;
-/** Messages that wait for the peer's preamble. */
+/** The limit on messages that are queued until the peer's preamble arrives. */
 const MAX_WAITING = 16;
 
-/**
- * How a connection ended. `fin`: closed by the peer. `rst`: refused or reset. `timeout`: anything that says nothing
- * about the peer's process.
- */
+/** How a connection ended: the peer closed it (`fin`), it was refused or reset (`rst`), or anything else (`timeout`). */
 export type LinkEnd = 'fin' | 'rst' | 'timeout';
 
 export type LinkEvents = {
-  /** Both preambles are there: the peer's process runs. */
+  /** The peer's preamble has arrived, so its process is running. */
   readonly onOpen: () => void;
   readonly onBytes: (message: Uint8Array) => void;
-  /** Called once, but not when this side closed the connection. `failure` is what went wrong, if anything did. */
+  /** Called once, unless `close()` was called. `failure` describes the error, if there was one. */
   readonly onEnd: (how: LinkEnd, failure: string | undefined) => void;
 };
 
-/** One TCP connection that carries sealed messages, from either side. */
+/** One gossip TCP connection, inbound or outbound, that carries encrypted messages. */
 export class Link {
   readonly id: number;
   readonly remoteIp: Ip;
@@ -56,25 +53,22 @@ export class Link {
     socket.on('close', () => this.#finish());
   }
 
-  /** Why this host refuses what the peer sends; undefined when it does not. */
+  /** Why this host rejected the peer's data; undefined if it has not. */
   get refusal(): StreamFailure | undefined {
     return this.#refusal;
   }
 
-  /** The peer has the key that this host seals with. */
+  /** Whether the peer has the key that this host encrypts with. */
   get sharesKey(): boolean {
     return this.#stream.sharesKey;
   }
 
-  /** This host's address of the connection, once there is one. */
+  /** This host's IP on the connection; undefined until it is connected. */
   get localIp(): Ip | undefined {
     return this.#socket.localAddress as Ip | undefined;
   }
 
-  /**
-   * Sends a message, at once or when the peer's preamble has come. Returns false when the peer reads too slowly, or
-   * the connection has ended.
-   */
+  /** Sends a message, or queues it until the peer's preamble arrives. Returns false if the peer is too slow or the connection has ended. */
   send(message: Uint8Array): boolean {
     if (this.#isDone) return false;
     if (!this.#stream.isOpen) {
@@ -90,28 +84,28 @@ export class Link {
     return true;
   }
 
-  /** Ends the connection as `timeout` unless this is called again within `ms`; undefined stops the timer. */
+  /** Sets a timeout that ends the connection, replacing any earlier timeout. Undefined cancels it. */
   expectWithin(ms: number | undefined, what: string): void {
     clearTimeout(this.#timer);
     if (ms !== undefined) this.#timer = setTimeout(() => this.#fail(`no ${what} in ${ms} ms`), ms);
   }
 
-  /** Turns on TCP keep-alive, by which the kernel notices at some time that the peer's host is gone. */
+  /** Enables TCP keep-alive, so that the kernel eventually notices a dead peer. */
   keepAlive(afterMs: number): void {
     this.#socket.setKeepAlive(true, afterMs);
   }
 
-  /** Closes the connection after sending what is queued. No event follows. */
+  /** Flushes and closes the connection, without calling `onEnd`. */
   close(): void {
     if (this.#isDone) return;
     this.#isDone = true;
     clearTimeout(this.#timer);
-    // A connection attempt to a host that is not there would stay until the kernel gives up.
+    // A connection attempt to a dead host would otherwise linger until the kernel times out.
     if (this.#socket.connecting) this.#socket.destroy();
     else this.#socket.destroySoon();
   }
 
-  /** Ends the connection because of what the peer sent. `onEnd` follows. */
+  /** Closes the connection because the peer sent something invalid. `onEnd` is called afterwards. */
   refuse(failure: string): void {
     this.#fail(failure);
   }

@@ -11,36 +11,33 @@ import { Link, type LinkEnd } from './link.ts';
 import { Listeners } from './listeners.ts';
 import type { SourceFilter } from './source-filter.ts';
 
-/** Limits of accepted connections, in all and for one address: two watchers on each segment, and all hosts that join at once. */
+/** Limits on inbound connections, in total and per IP. They allow two watch connections per subnet, and all hosts joining at once. */
 const MAX_ACCEPTED = 1_024;
 const MAX_ACCEPTED_PER_IP = 32;
 const MAX_EXCHANGES = 32;
-/**
- * How long a connection has until the peer's preamble comes; on the accepting side, until the first message,
- * which only a member can seal.
- */
+/** The timeout for the peer's preamble or, on an inbound connection, for its first authenticated message. */
 const OPEN_MS = 2_000;
-/** How long any connection may last that is not a watch connection. */
+/** The maximum lifetime of any connection except a watch connection. */
 const EXCHANGE_MS = 10_000;
-/** TCP keep-alive, which ends the connections of watchers whose host has died. */
+/** The TCP keep-alive delay, which cleans up inbound watch connections from dead hosts. */
 const KEEP_ALIVE_MS = 60_000;
 const BACKLOG = 256;
 
 export type LinksOptions = {
   readonly port: number;
-  /** Empty: every address of the host. */
+  /** The IPs to listen on; empty for all. */
   readonly bind: readonly Ip[];
   readonly envelope: Envelope;
   readonly filter: SourceFilter;
   readonly logger: Logger;
   readonly nowMs: () => Instant;
-  /** The first messages of a push/pull and of a watch connection. */
+  /** `state` returns the first message of a push/pull, and `hello` the first message of a watch connection. */
   readonly state: () => State;
   readonly hello: () => Hello;
   readonly onMessage: (message: Message, link: Link) => void;
-  /** This host refused a connection or what came over it, and ended it. */
+  /** Called when this host has rejected and closed a connection. */
   readonly onRefused: (why: StreamFailure | 'source', from: Ip) => void;
-  /** Whether the other side refused this host's key, after each connection that this host made. */
+  /** Called for each outbound connection, with whether the peer rejected this host's key. */
   readonly onKeyJudged: (by: Ip, isRefused: boolean) => void;
   readonly onWatchOpened: (peer: MemberName, segment: SegmentKey) => void;
   readonly onWatchClosed: (peer: MemberName, segment: SegmentKey, how: LinkEnd) => void;
@@ -53,18 +50,18 @@ type Watch = {
   isOpened: boolean;
 };
 
-/** Everything over TCP: push/pulls, watch connections, and the connections that other hosts make to this one. */
+/** Gossip over TCP: push/pull state exchanges, watch connections (idle connections whose close reveals a neighbour's exit), and listening. */
 export class Links {
   readonly #options: LinksOptions;
   readonly #listeners: Listeners<Server>;
-  /** Source addresses for connections that belong to no segment. */
+  /** Source IPs for connections that are not tied to a subnet. */
   #addresses: readonly Ip[];
   readonly #links = new Map<number, Link>();
   readonly #accepted = new Set<Link>();
   readonly #acceptedPerIp = new Map<string, number>();
-  /** Accepted connections on which no message has come yet, oldest first. A preamble proves nothing: anybody can repeat one. */
+  /** Inbound connections without an authenticated message yet, oldest first. A preamble proves nothing, because it can be replayed. */
   readonly #unproven = new Set<Link>();
-  /** Connections to this host that said hello, by watcher and local address. */
+  /** Inbound watch connections, by the peer's name and the local IP. */
   readonly #watchers = new Map<string, Link>();
   readonly #exchanges = new Map<string, Link>();
   readonly #watches = new Map<string, Watch>();
@@ -92,20 +89,20 @@ export class Links {
     return { ...this.#counters, open: this.#links.size };
   }
 
-  /** Rejects with an LbdError when the port cannot be bound. Skips an address family that the host does not have. */
+  /** Rejects with an `LbdError` if the port cannot be bound. Skips an address family that the host does not have. */
   start(): Promise<void> {
     const { bind } = this.#options;
     return bind.length === 0 ? this.#listeners.startEverywhere() : this.#listeners.start(bind);
   }
 
-  /** Sets the addresses to listen on, unless this host listens on every address anyway. */
+  /** Sets the IPs to listen on. Does nothing if this host listens on all addresses. */
   setAddresses(addresses: readonly Ip[]): void {
     if (this.#options.bind.length === 0) return;
     this.#addresses = addresses;
     this.#listeners.set(new Set(addresses));
   }
 
-  /** Starts a push/pull: sends this host's state to a member, whose answer comes as a message. One at a time for each member. */
+  /** Starts a push/pull: sends this host's state to a member, which replies with its own. At most one runs per member. */
   exchange(to: Endpoint): void {
     const key = `${to.ip} ${to.port}`;
     if (this.#exchanges.has(key)) return;
@@ -134,7 +131,7 @@ export class Links {
     link.close();
   }
 
-  /** Keeps a connection to a neighbour, from the given address. `onWatchOpened` and `onWatchClosed` report what becomes of it. */
+  /** Opens a watch connection to a neighbour from the IP `from`. `onWatchOpened` and `onWatchClosed` report its state. */
   openWatch(peer: MemberName, segment: SegmentKey, to: Endpoint, from: Ip | undefined): void {
     const key = watchKey(peer, segment);
     this.closeWatch(peer, segment);
@@ -169,14 +166,14 @@ export class Links {
     watch.link.close();
   }
 
-  /** Sends over an open watch connection; without one, the message is dropped. */
+  /** Sends a message over the peer's watch connection, or drops it if that is not open. */
   sendToWatched(peer: MemberName, segment: SegmentKey, message: Message): void {
     const watch = this.#watches.get(watchKey(peer, segment));
     const sent = watch?.isOpened === true && watch.link.send(encodeMessage(message));
     if (!sent) this.#counters.undelivered++;
   }
 
-  /** Answers on the connection of a message; if that has ended, the answer is dropped. */
+  /** Replies on the connection on which a message arrived, or drops the reply if that connection has ended. */
   reply(connection: number, message: Message): void {
     const sent = this.#links.get(connection)?.send(encodeMessage(message)) ?? false;
     if (!sent) this.#counters.undelivered++;
@@ -205,7 +202,7 @@ export class Links {
     const family = familyOf(to.ip);
     let isOpen = false;
     let isAnswered = false;
-    // Connect from the address that other hosts know and allow.
+    // Connect from an IP that the other hosts know and allow.
     const local = [from, ...this.#addresses].find((ip) => ip !== undefined && familyOf(ip) === family);
     const socket = connect({
       host: to.ip,
@@ -224,10 +221,9 @@ export class Links {
       },
       onEnd: (how, failure) => {
         logger.debug({ to: to.ip, how, failure }, 'gossip.connection.ended');
-        // A host that cannot read this one's preamble sends its own, then closes. Nobody else knows a key of this host.
-        // It does so at once. A later close may be its own timeout, because one of the two hosts stalled.
+        // A host that lacks our key sends its preamble and closes at once. A later close may be its timeout, because a host stalled.
         const isPrompt = nowMs() - startedAt < OPEN_MS / 2;
-        // A peer that stops right after its preamble looks the same, so rule out those whose preamble has this host's key.
+        // A peer that exits right after its preamble looks the same, so exclude peers whose preamble uses our key.
         if (!isAnswered) onKeyJudged(to.ip, isOpen && how !== 'timeout' && isPrompt && !link.sharesKey);
         events.onEnd(how);
       },
@@ -280,10 +276,7 @@ export class Links {
     link.expectWithin(OPEN_MS, 'message');
   }
 
-  /**
-   * Whether to accept a connection. When there is no room, this closes the oldest connection without a message, so that
-   * only members can fill the places.
-   */
+  /** Whether to accept a connection. At the limit, evicts the oldest unauthenticated connection, so that only members can fill the slots. */
   #admits(remoteIp: Ip): boolean {
     if (!this.#options.filter.allows(remoteIp)) {
       this.#options.onRefused('source', remoteIp);
@@ -306,7 +299,7 @@ export class Links {
     else this.#acceptedPerIp.delete(link.remoteIp);
   }
 
-  /** Answers a watcher with this host's name. Of two connections of one watcher, only the newer one is kept. */
+  /** Replies to a watch connection's hello with this host's name, and closes any older watch connection from the same peer. */
   #welcome(message: Hello, link: Link): string {
     const watcher = `${message.from} ${link.localIp ?? ''}`;
     const older = this.#watchers.get(watcher);

@@ -2,10 +2,10 @@ import { errorText, LbdError } from '../../../lib/errors.ts';
 import { formatEndpoint, type Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 
-/** Errors by which the host does not have an address family, or cannot use it. */
+/** The errors which mean that the host lacks an address family or cannot use it. */
 const NO_FAMILY: ReadonlySet<unknown> = new Set(['EAFNOSUPPORT', 'EADDRNOTAVAIL']);
 
-/** Pause before a retry: an address that is not there yet, or is still being checked for duplicates, can soon be bound. */
+/** The delay before retrying a bind. An address that is missing or still tentative can usually be bound soon. */
 const RETRY_MS = 200;
 
 export const EVERY_ADDRESS: readonly Ip[] = ['0.0.0.0' as Ip, '::' as Ip];
@@ -14,10 +14,10 @@ export type ListenersOptions<Socket> = {
   readonly protocol: 'UDP' | 'TCP';
   readonly port: number;
   readonly logger: Logger;
-  /** Rejects with the system's error when that address cannot be bound. */
+  /** Opens a socket on the IP. Rejects with the system's error if the bind fails. */
   readonly open: (ip: Ip) => Promise<Socket>;
   readonly close: (socket: Socket) => void;
-  /** A socket was opened, which `get()` returns from now on. */
+  /** Called when a new socket is available from `get()`. */
   readonly onOpened?: () => void;
 };
 
@@ -25,11 +25,11 @@ type Slot<Socket> = {
   readonly ip: Ip;
   socket: Socket | undefined;
   retry: NodeJS.Timeout | undefined;
-  /** The last failure that was logged, so that a retry logs nothing new. */
+  /** The last error that was logged, so that retries do not repeat it. */
   failure: string | undefined;
 };
 
-/** Keeps a socket of one port for each wanted address. Addresses that cannot be bound are retried until they can. */
+/** Keeps a socket bound to one port on each of a set of IPs, and retries failed binds until they succeed. */
 export class Listeners<Socket> {
   readonly #options: ListenersOptions<Socket>;
   readonly #slots = new Map<Ip, Slot<Socket>>();
@@ -42,15 +42,11 @@ export class Listeners<Socket> {
     return this.#slots.get(ip)?.socket;
   }
 
-  /** The sockets that are open now. */
   *open(): Iterable<readonly [Ip, Socket]> {
     for (const { ip, socket } of this.#slots.values()) if (socket !== undefined) yield [ip, socket];
   }
 
-  /**
-   * Listens on the given addresses, and retries those that are not there yet. Rejects with an LbdError when
-   * the port cannot be bound.
-   */
+  /** Listens on the given IPs, and retries those that the host does not have yet. Rejects with an `LbdError` on any other bind error. */
   async start(addresses: Iterable<Ip>): Promise<void> {
     for (const ip of addresses) {
       const slot = this.#add(ip);
@@ -64,10 +60,7 @@ export class Listeners<Socket> {
     }
   }
 
-  /**
-   * Listens on every address of the host. Skips an address family that the host does not have; rejects when
-   * another process has the port.
-   */
+  /** Listens on the wildcard addresses. Skips an address family that the host lacks, and rejects if the port is in use. */
   async startEverywhere(): Promise<void> {
     let failure: unknown;
     for (const ip of EVERY_ADDRESS) {
@@ -83,7 +76,7 @@ export class Listeners<Socket> {
     if (this.#slots.size === 0) throw failure;
   }
 
-  /** Sets the addresses to listen on. The wildcard sockets stay, if there are any. */
+  /** Sets the IPs to listen on. Any wildcard sockets stay open. */
   set(addresses: ReadonlySet<Ip>): void {
     for (const [ip, slot] of this.#slots) {
       if (addresses.has(ip) || EVERY_ADDRESS.includes(ip)) continue;
@@ -93,7 +86,7 @@ export class Listeners<Socket> {
     for (const ip of addresses) if (!this.#slots.has(ip)) this.#open(this.#add(ip));
   }
 
-  /** A socket failed for good: a new one is opened in its place. */
+  /** Replaces a socket that has failed permanently. */
   failed(ip: Ip, thrown: unknown): void {
     const slot = this.#slots.get(ip);
     if (slot === undefined) return;
@@ -143,7 +136,7 @@ export class Listeners<Socket> {
     slot.retry = setTimeout(() => this.#open(slot), RETRY_MS);
   }
 
-  /** The error for the operator, which names the program that most likely has the port. */
+  /** Builds the bind error for the operator, with a hint at the program that most likely holds the port. */
   #failure(ip: Ip, cause: unknown): LbdError {
     const { protocol, port } = this.#options;
     const where = `${protocol} ${formatEndpoint(ip, port)}`;

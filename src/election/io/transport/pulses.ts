@@ -9,33 +9,33 @@ import type { PulseTiming } from '../../failure-detector/watch-timing.ts';
 import type { PulseHeard } from '../../failure-detector/watch-types.ts';
 import type { Endpoint, PulseKey, SegmentKey } from '../../types.ts';
 
-/** A new key for the pulse of this process, which keeps it until it ends. */
+/** Generates the key that signs this process's pulse packets for as long as it runs. */
 export function newPulseKey(): PulseKey {
   return randomBytes(PULSE_KEY_BYTES).toString('hex') as PulseKey;
 }
 
 export type PulsesOptions = PulseTiming & {
   readonly key: PulseKey;
-  /** The first bytes of each packet. */
+  /** The first bytes of each pulse packet. */
   readonly header: Uint8Array;
-  /** This host's own address on a segment. */
+  /** Returns this host's IP in a subnet. */
   readonly addressIn: (segment: SegmentKey) => Ip | undefined;
   readonly socketOf: (ip: Ip) => RawSocket | undefined;
   readonly addressOf: (to: Endpoint) => Uint8Array;
-  /** `take()` has news that cannot wait. */
+  /** Called when `poll()` has an urgent change to report. */
   readonly onNews: () => void;
 };
 
 type Listened = Pick<PulseHeard, 'name' | 'segment'> & { heardAt: Instant | undefined; isLost: boolean };
 
-/** Sends the pulse of this process on all segments, and reports those of its neighbours to the election. */
+/** Exchanges pulse packets (native heartbeats) with the neighbours in every subnet, and reports their liveness to the election. */
 export class Pulses {
   readonly #options: PulsesOptions;
   readonly #pulse: Pulse;
   #neighbours: ReadonlyMap<SegmentKey, readonly PulseNeighbour[]> = new Map();
-  /** In the order of the peers of `#pulse`. */
+  /** The monitored neighbours, in the order of the peers of `#pulse`. */
   #listened: readonly Listened[] = [];
-  /** Neighbours whose pulses this host listened for until the socket was closed. */
+  /** Neighbours that can no longer be monitored because their socket was closed. The next `poll()` reports them as lost. */
   #unheard: readonly Listened[] = [];
   #reportedDueAt: Instant | undefined;
   #isClosed = false;
@@ -62,10 +62,7 @@ export class Pulses {
     this.refresh();
   }
 
-  /**
-   * Sockets or addresses changed. A neighbour without a key has no pulse of its own and would not understand
-   * this one, so it gets none.
-   */
+  /** Rebuilds the peer list after sockets or addresses changed. Skips neighbours without a pulse key, which do not support pulse packets. */
   refresh(): void {
     const { addressIn, socketOf, addressOf } = this.#options;
     const peers: PulsePeer[] = [];
@@ -86,7 +83,7 @@ export class Pulses {
       (one) => this.#isNeighbour(one) && !listened.some((other) => isSame(one, other)),
     );
     this.#listened = listened;
-    // Not at once: the caller may be in the middle of a step.
+    // Defer the callback, because the caller may be in the middle of a state machine step.
     if (this.#unheard.length > 0) setImmediate(() => this.#isClosed || this.#options.onNews());
   }
 
@@ -95,9 +92,8 @@ export class Pulses {
   }
 
   /**
-   * Returns what was heard since the last call, and when this process's own next beat is or was due. Undefined when
-   * neither is new and this process is running. Compare `dueAt` with `readAt` to see whether the beat was late: a beat
-   * that was late then is not reported again.
+   * Returns the neighbours' changes since the last call, and when this host's next packets are due; undefined if nothing changed. A
+   * `dueAt` well before `readAt` means that this process stalled. Each stall is reported only once.
    */
   take():
     | { readonly readAt: Instant; readonly dueAt: Instant; readonly heard: readonly PulseHeard[] }
@@ -124,7 +120,7 @@ export class Pulses {
     return { readAt, dueAt, heard };
   }
 
-  /** As of the last `take()`. */
+  /** The packet counters as of the last `poll()`. */
   get counters(): Pulse['counters'] {
     return this.#pulse.counters;
   }
@@ -135,7 +131,7 @@ export class Pulses {
   }
 }
 
-/** The number of a segment in pulses. It is part of the protocol: all neighbours must compute the same. */
+/** A subnet's 24-bit ID in pulse packets. It is part of the protocol, so all neighbours must compute the same value. */
 function numberOf(segment: SegmentKey): number {
   return createHash('sha256').update(segment).digest().readUIntBE(0, 3);
 }

@@ -1,10 +1,10 @@
 import { BlockList } from 'node:net';
 import { familyOf, type Prefix } from '../../../lib/ip.ts';
 
-/** Limit of remembered source addresses: as many as there can be members. Somebody who sends from more only fills this memory. */
+/** The size of the result cache: one entry per member of the largest cluster. More senders only cause it to be cleared. */
 const MAX_REMEMBERED = 4_096;
 
-/** Decides which source addresses may talk to this host. An empty list allows everybody who has the key. */
+/** Filters gossip by source IP. An empty allow list accepts every sender that has the key. */
 export class SourceFilter {
   readonly #list: BlockList | undefined;
   readonly #known = new Map<string, boolean>();
@@ -15,7 +15,7 @@ export class SourceFilter {
     for (const { network, length } of allow) this.#list.addSubnet(network, length, familyName(network));
   }
 
-  /** `address` as a socket gives it, without a zone. */
+  /** `address` must not have a zone suffix. */
   allows(address: string): boolean {
     if (this.#list === undefined) return true;
     const known = this.#known.get(address);

@@ -19,58 +19,58 @@ import { Pulses, type PulsesOptions } from './pulses.ts';
 import { SourceFilter } from './source-filter.ts';
 import { type PacketSource, UdpSockets } from './udp-sockets.ts';
 
-/** Refused packets are logged at most once per reason in this time; the counters have them all. */
+/** Rejected packets are logged at most once per reason in this time. The counters include all of them. */
 const REFUSALS_LOGGED_EVERY_MS = 60_000;
-/** Limit of remembered senders for each reason; the one that was refused longest ago is forgotten. */
+/** The limit on senders that are recorded for each reject reason. The least recently rejected sender is evicted. */
 const MAX_REFUSED_SENDERS = 64;
-/** Limit of remembered hosts that refuse this host's key: as many as there can be members. */
+/** The limit on recorded hosts that reject this host's key, equal to the maximum number of members. */
 const MAX_REFUSING = 4_096;
 
 export type TransportOptions = {
   readonly port: number;
-  /** Addresses to listen on at first. Empty: this host always listens on every address. */
+  /** The IPs to listen on initially. If empty, this host always listens on all addresses. */
   readonly bind: readonly Ip[];
   readonly label: string;
-  /** Undefined: nothing is sealed, because the configuration says `insecure = true`. */
+  /** Undefined with `insecure = true`, which disables encryption. */
   readonly keys: readonly GossipKey[] | undefined;
-  /** Source addresses to accept; empty: all. */
+  /** The source prefixes to accept; empty accepts all. */
   readonly allow: readonly Prefix[];
   readonly logger: Logger;
-  /** This host's state at the start of a push/pull; it asks for a reply. */
+  /** Returns this host's state, as the request of a push/pull. */
   readonly state: () => State;
   readonly hello: () => Hello;
-  /** All addresses of the member that has this one. */
+  /** Returns all IPs of the member that has this IP. */
   readonly addressesWith?: (ip: Ip) => readonly Ip[];
   readonly onMessage: (message: Message, arrival: Arrival, at: Instant) => void;
-  /** Undefined: this process has none. */
+  /** The settings for pulse packets (native heartbeats); undefined disables them. */
   readonly pulse?: PulseOptions | undefined;
-  /** The peer answered on a watch connection, under its own name. */
+  /** Called when the peer has replied on a watch connection with the expected name. */
   readonly onWatchOpened: (peer: MemberName, segment: SegmentKey) => void;
-  /** A watch connection ended or could not be made. Not called after `watch-close`. */
+  /** Called when a watch connection ends or fails to open, but not after a `watch-close` effect. */
   readonly onWatchClosed: (peer: MemberName, segment: SegmentKey, how: LinkEnd) => void;
-  /** A clock that never goes back; default: the boot-time clock. */
+  /** A monotonic clock; `bootTimeMs()` by default. */
   readonly nowMs?: () => Instant;
 };
 
 export type PulseOptions = PulseTiming & Pick<PulsesOptions, 'key' | 'onNews'>;
 
-/** How a message came. */
+/** Where and how a gossip message arrived. */
 export type Arrival = {
-  /** Over TCP, the port is this host's own gossip port, because nobody listens on the peer's source port. */
+  /** The sender. For TCP, the port is this host's gossip port, because the peer does not listen on its source port. */
   readonly from: Endpoint;
-  /** The segment of this host's address that it came to. */
+  /** The subnet of the local IP on which the message arrived. */
   readonly segment: SegmentKey | undefined;
-  /** For a reply over TCP. */
+  /** The ID of the TCP connection, for a reply; undefined for UDP. */
   readonly connection: number | undefined;
 };
 
-/** The effects of the election that go over the network. */
+/** The election's effects that use the network. */
 export type NetworkEffect = Extract<
   Effect,
   { readonly kind: 'send' | 'pulse' | 'exchange' | 'reply' | 'watch-open' | 'watch-close' | 'watch-send' }
 >;
 
-/** Where an authentic packet came from, while it waits for its session's proof. */
+/** Where an authentic packet came from. It is kept with the packet while that is queued for its session's proof. */
 type Origin = {
   readonly ip: Ip;
   readonly port: number;
@@ -78,7 +78,7 @@ type Origin = {
   readonly at: Instant;
 };
 
-/** All that is between the election and the network: sockets, sealing, source addresses, limits. It takes and returns messages. */
+/** Sends and receives the election's messages: handles the sockets, encryption, source filtering and limits. */
 export class Transport {
   readonly #options: TransportOptions;
   readonly #envelope: Envelope;
@@ -91,9 +91,9 @@ export class Transport {
   #addresses: ReadonlyMap<SegmentKey, Ip> = new Map();
   #segmentOf: ReadonlyMap<Ip, SegmentKey> = new Map();
   readonly #refused = new Map<string, number>();
-  /** When each sender was refused last, by reason. */
+  /** When each sender was last rejected, by reason. */
   readonly #refusals = new Map<string, Map<string, number>>();
-  /** Hosts that refused this host's key when it connected to them last. */
+  /** Hosts that rejected this host's key on its last connection to them. */
   readonly #refusing = new Set<Ip>();
   readonly #refusalLoggedAtMs = new Map<string, number>();
   #sent = 0;
@@ -136,7 +136,7 @@ export class Transport {
     });
   }
 
-  /** Rejects with an LbdError when the port cannot be bound. */
+  /** Rejects with an `LbdError` if the port cannot be bound. */
   async start(): Promise<void> {
     try {
       await this.#udp.start();
@@ -147,10 +147,7 @@ export class Transport {
     }
   }
 
-  /**
-   * Sets this host's own addresses in its segments: packets for a segment leave from there. `listenOn` are the addresses
-   * to listen on, including those. Without `bind`, this host listens on every address anyway.
-   */
+  /** Sets this host's source IP in each subnet. `listenOn` lists all IPs to listen on, and matters only if `bind` is set. */
   setSegments(segments: readonly Segment[], listenOn?: readonly Ip[]): void {
     const own = segments.map(({ ip }) => ip);
     const wanted = listenOn ?? [...this.#options.bind, ...own];
@@ -161,12 +158,12 @@ export class Transport {
     this.#pulses?.refresh();
   }
 
-  /** From now on the first key seals and each of them opens; connections stay. */
+  /** Replaces the keys without closing connections. The first key encrypts, and any key may decrypt. */
   setKeys(keys: readonly GossipKey[]): void {
     this.#envelope.setKeys(keys);
   }
 
-  /** News of pulses since the last call, if there is any. */
+  /** Returns the changes in the neighbours' pulse packets since the last call, if any. */
   takePulses(): ReturnType<Pulses['take']> {
     return this.#pulses?.take();
   }
@@ -194,7 +191,7 @@ export class Transport {
     }
   }
 
-  /** The senders that this host refused within the last `withinMs`, and why. */
+  /** The senders that this host rejected within the last `withinMs`, with the reasons. */
   refusals(withinMs: number): readonly RefusedLately[] {
     const sinceMs = this.#nowMs() - withinMs;
     return [...this.#refusals].flatMap(([why, senders]) =>
@@ -202,12 +199,12 @@ export class Transport {
     );
   }
 
-  /** The hosts that refused this host's key when it connected to them last. */
+  /** The hosts that rejected this host's key on its last connection to them. */
   get refusing(): ReadonlySet<Ip> {
     return this.#refusing;
   }
 
-  /** Totals since the start, for metrics; `refused` by reason, packets and connections together. */
+  /** Totals since startup, for metrics. `refused` counts packets and connections together, by reason. */
   counters(): TransportCounters {
     const { send, overflow } = this.#udp.failures;
     const pulses = this.#pulses?.counters ?? { sent: 0, received: 0, refused: 0, late: 0 };
@@ -229,7 +226,7 @@ export class Transport {
     };
   }
 
-  /** Ends all connections after sending what is queued. No event follows. */
+  /** Flushes and closes all connections. No callback is called afterwards. */
   close(): void {
     this.#pulses?.close();
     this.#udp.close();
@@ -250,8 +247,8 @@ export class Transport {
   #receive(packet: Buffer, { address, port, localIp, at }: PacketSource): void {
     this.#received++;
     this.#receivedBytes += packet.length;
-    // No message can carry the zone of a link-local address. That is no problem to report: a member sends from one while its link
-    // has just come up and its global address is still tentative.
+    // Drop packets from link-local sources, whose zone no message can carry. Do not log them: a member sends from such an address
+    // while its global address is still tentative.
     if (address.includes('%')) return void this.#count('source');
     if (!this.#filter.allows(address)) return this.#refuse('source', address);
     const origin = { ip: address as Ip, port, localIp, at };
@@ -266,7 +263,7 @@ export class Transport {
         if (opened.answer !== undefined) this.#sendPacket(opened.answer, origin, localIp);
         return;
       case 'proven':
-        // Packets that were held until the proof count as received now.
+        // Packets that were queued until the proof count as received now.
         for (const { body, context } of opened.held) this.#deliver(body, { ...context, at });
     }
   }
@@ -274,7 +271,7 @@ export class Transport {
   #deliver(body: Uint8Array, { ip, port, localIp, at }: Origin): void {
     const decoded = decodeMessage(body);
     if (!decoded.ok) return this.#refuse(`malformed-${decoded.error.code}`, ip);
-    // The packet was sealed with a known key: end the warning about this sender, also for addresses from which it rarely sends.
+    // The sender now has a valid key, so clear its key warning, including for its other IPs, from which it rarely sends.
     const refused = this.#refusals.get('key');
     if (refused?.delete(ip))
       for (const other of this.#options.addressesWith?.(ip) ?? []) refused.delete(other);
@@ -297,7 +294,7 @@ export class Transport {
 
   #refuse(why: StreamFailure | 'source' | `malformed-${string}`, address: string): void {
     const count = this.#count(why);
-    // Only count these: most are duplicates, or come in floods. An echo is unasked when an outage or a pause has delayed it.
+    // Do not log these reasons. Most are duplicates or floods, and an echo is `unasked` after an outage or a stall delayed it.
     if (why === 'replayed' || why === 'own' || why === 'unasked') return;
     const nowMs = this.#nowMs();
     this.#rememberRefusal(why, address, nowMs);
@@ -318,7 +315,7 @@ export class Transport {
   #rememberRefusal(why: string, address: string, nowMs: number): void {
     const senders = this.#refusals.get(why) ?? new Map<string, number>();
     this.#refusals.set(why, senders);
-    // Set it anew, so that the oldest is the first.
+    // Re-insert the sender, so that the map stays ordered from oldest to newest.
     senders.delete(address);
     senders.set(address, nowMs);
     const [oldest] = senders.keys();
@@ -326,19 +323,19 @@ export class Transport {
   }
 }
 
-/** A packet or connection that this host refused. `from` is an address. */
+/** A recently rejected packet or connection. `from` is the sender's IP. */
 export type RefusedLately = { readonly why: string; readonly from: string };
 
 export type TransportCounters = {
   readonly sent: number;
   readonly sentBytes: number;
-  /** Packets that a path may have to fragment. */
+  /** Packets that were large enough to risk IP fragmentation. */
   readonly oversized: number;
   readonly received: number;
   readonly receivedBytes: number;
   readonly sendFailures: number;
   readonly sendOverflows: number;
-  /** Authentic packets that came too late to mean anything. */
+  /** Authentic packets that were dropped as too old. */
   readonly late: number;
   readonly refused: Readonly<Record<string, number>>;
   readonly sessions: { readonly proven: number; readonly unproven: number; readonly held: number };

@@ -21,20 +21,20 @@ import { isSystemError } from '../../../sys/system-error.ts';
 import type { Endpoint } from '../../types.ts';
 import { EVERY_ADDRESS, Listeners } from './listeners.ts';
 
-/** Enough for half a second in which a thousand members all send at once. The kernel cuts it at net.core.rmem_max. */
+/** Enough for half a second of traffic from a thousand members. The kernel caps it at net.core.rmem_max. */
 const RECEIVE_BUFFER_BYTES = 1 << 20;
-/** Enough for a beat or two of as many neighbours as there can be: older pulses are not worth reading. */
+/** Enough for one or two pulse packets from each possible neighbour. Older pulse packets are not worth reading. */
 const PULSE_BUFFER_BYTES = 1 << 17;
-/** Enough for one message to each of a thousand members. The kernel cuts it at net.core.wmem_max. */
+/** Enough for one message to each of a thousand members. The kernel caps it at net.core.wmem_max. */
 const SEND_BUFFER_BYTES = 1 << 20;
-/** Limit of addresses that are remembered in both notations, text and sockaddr. */
+/** The size of the caches that convert between IP text and sockaddr bytes. */
 const MAX_REMEMBERED = 2_048;
 /**
- * A filter that keeps every datagram. Without a filter, the kernel verifies the checksum of a datagram only when it is
- * read. Then wrong checksums wake this process for nothing, and lbd takes a socket that does so all the time for broken.
+ * An accept-all filter, which makes the kernel verify UDP checksums on arrival instead of on read. Otherwise bad checksums cause
+ * wake-ups without data, and too many of those make lbd treat the socket as broken.
  */
 const VERIFY_CHECKSUMS = assemble([[RETURN, 0, 0, KEEP_ALL]]);
-/** Offsets in struct sockaddr_in and sockaddr_in6: the port, the address, and the interface of a link-local address. */
+/** Offsets of the port, the address and the scope ID in struct sockaddr_in and sockaddr_in6. */
 const PORT_AT = 2;
 const V4_AT = 4;
 const V6_AT = 8;
@@ -42,17 +42,14 @@ const SCOPE_AT = 24;
 
 export type UdpOptions = {
   readonly port: number;
-  /** The first byte of each pulse. Pulses come to sockets of their own. */
+  /** The first byte of a pulse packet (native heartbeat), by which the kernel steers it to a separate socket. */
   readonly pulseByte: number;
-  /** Empty: every address of the host. */
+  /** The IPs to listen on; empty for all. */
   readonly bind: readonly Ip[];
   readonly logger: Logger;
-  /**
-   * `address` is canonical, except that a link-local one has a zone. `localIp` is undefined when the socket is bound to
-   * no address. The packet is valid until the call returns.
-   */
+  /** `packet` is valid only during the call. A link-local `address` has a zone suffix, and `localIp` is undefined on a wildcard socket. */
   readonly onPacket: (packet: Buffer, from: PacketSource) => void;
-  /** `pulseSocket()` may return another socket from now on. */
+  /** Called when `pulseSocket()` may return a different socket. */
   readonly onSocketsChanged: () => void;
 };
 
@@ -63,20 +60,17 @@ export type PacketSource = {
   readonly at: Instant;
 };
 
-/** The sockets of one address, which share its port. The kernel gives pulses to `pulse`, if there is one. */
+/** The two sockets that share the port on one IP. The kernel steers pulse packets to `pulse`, if it exists. */
 type Pair = { readonly main: RawSocket; readonly pulse: RawSocket | undefined };
 
 /**
- * The UDP sockets of one port: those of the configuration, and one for each address in a segment, so that a packet for a
- * segment leaves from the address there. SO_REUSEPORT lets them share the port. Unlike SO_REUSEADDR, it does not let
- * processes of other users share it too.
- *
- * This does not use Node's own datagram sockets, where each packet costs twice as much processor time.
+ * The gossip UDP sockets: the configured ones, and one per subnet so that packets leave from this host's IP in that subnet. They
+ * share the port with SO_REUSEPORT, which unlike SO_REUSEADDR excludes other users. `node:dgram` would cost twice the CPU time.
  */
 export class UdpSockets {
   readonly #options: UdpOptions;
   readonly #listeners: Listeners<Pair>;
-  /** Source address of packets that name none, or one that has no socket yet. */
+  /** The source IP for packets that specify none, or whose source IP has no socket yet. */
   #fallback: Readonly<Record<'v4' | 'v6', Ip | undefined>>;
   readonly #destinations = new Map<Ip, { readonly port: number; readonly bytes: Uint8Array }>();
   readonly #sources = new Map<string | number, string>();
@@ -101,19 +95,19 @@ export class UdpSockets {
     return { send: this.#sendFailures, overflow: this.#overflows };
   }
 
-  /** Rejects with an LbdError when the port cannot be bound. Skips an address family that the host does not have. */
+  /** Rejects with an `LbdError` if the port cannot be bound. Skips an address family that the host does not have. */
   start(): Promise<void> {
     const { bind } = this.#options;
     return bind.length === 0 ? this.#listeners.startEverywhere() : this.#listeners.start(bind);
   }
 
-  /** Sets the addresses that have a socket of their own. */
+  /** Sets the IPs that get their own socket. */
   setAddresses(addresses: readonly Ip[]): void {
     if (this.#options.bind.length > 0) this.#fallback = firstOfEach(addresses);
     this.#listeners.set(new Set(addresses));
   }
 
-  /** Sends from the given address of this host, or from any while that has no socket. Failures are only counted, like losses. */
+  /** Sends from the IP `from`, or from the fallback IP while `from` has no socket. Failures are only counted, like packet loss. */
   send(packet: Uint8Array, to: Endpoint, from: Ip | undefined): void {
     const family = familyOf(to.ip);
     const fallback = this.#fallback[family];
@@ -124,15 +118,12 @@ export class UdpSockets {
       return;
     }
     const outcome = pair.main.send(packet, this.addressOf(to));
-    // When the send buffer is full, the packet is dropped, as the network would do.
+    // If the send buffer is full, drop the packet, as the network would.
     if (outcome === 'blocked') this.#overflows++;
     else if (outcome !== 'sent') this.#sendFailures++;
   }
 
-  /**
-   * The socket that sends this host's pulse from that address and receives the pulses of others there;
-   * undefined where there is none.
-   */
+  /** The socket for sending and receiving pulse packets on this IP; undefined if there is none. */
   pulseSocket(ip: Ip): RawSocket | undefined {
     return this.#listeners.get(ip)?.pulse;
   }
@@ -177,9 +168,8 @@ export class UdpSockets {
   }
 
   /**
-   * Binds the pulse socket of an address. Do this after the main socket is bound: the kernel numbers them in this order,
-   * and the filter sends pulses to number 1. Returns undefined on a kernel without such filters, and for the wildcard
-   * addresses: pulses go to an address in a segment.
+   * Call this after binding the main socket: the filter steers pulse packets to the second socket in bind order. Returns undefined if
+   * the kernel lacks such filters, and for wildcard addresses, because pulse packets always go to an IP in a shared subnet.
    */
   #bindPulse(ip: Ip): RawSocket | undefined {
     if (EVERY_ADDRESS.includes(ip)) return undefined;
@@ -198,7 +188,7 @@ export class UdpSockets {
   }
 
   #receive(ip: Ip, { bytes, sender, receivedAt: at }: Datagram): void {
-    // A pulse comes here while its own socket is not there yet, or if this kernel has none.
+    // Pulse packets arrive here while their own socket is missing or unsupported. Drop them.
     if (bytes[0] === this.#options.pulseByte) return;
     this.#options.onPacket(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length), {
       address: this.#source(sender),
@@ -208,7 +198,7 @@ export class UdpSockets {
     });
   }
 
-  /** The sender's address as text. It is remembered, because writing it takes longer than all else for a packet. */
+  /** Formats the sender's IP, with a cache, because formatting would be the most expensive part of receiving a packet. */
   #source(sender: Uint8Array): string {
     const key = sender.length > SCOPE_AT ? v6Key(sender) : v4Key(sender);
     const known = this.#sources.get(key);
@@ -219,7 +209,7 @@ export class UdpSockets {
     return source;
   }
 
-  /** The sockaddr of an endpoint. */
+  /** The cached sockaddr of an endpoint. */
   addressOf(to: Endpoint): Uint8Array {
     const known = this.#destinations.get(to.ip);
     if (known !== undefined && known.port === to.port) return known.bytes;
@@ -235,7 +225,7 @@ function closePair({ main, pulse }: Pair): void {
   pulse?.close();
 }
 
-/** A filter for two sockets on one port: the second gets the datagrams that begin with `pulseByte`. */
+/** A SO_REUSEPORT filter that steers datagrams that begin with `pulseByte` to the second socket. */
 function pulsesToSecond(pulseByte: number): Uint8Array {
   return assemble([
     [LOAD_BYTE, 0, 0, 0],
