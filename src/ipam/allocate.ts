@@ -27,23 +27,22 @@ import type {
 } from './types.ts';
 
 /**
- * Decides which Service has which addresses. It starts from scratch on each change and reads only the Services and their
- * status, so a restart, another allocator or a second run gives the same result. `former` is used only for Services whose
- * status has no address that they can keep, and for conflicts that the statuses do not decide.
+ * Assigns VIPs to Services. Pure: each run starts from the Services and their statuses, so a restart, another allocator or a second
+ * run gives the same result. `former` matters only if a status has no VIP to keep, or cannot decide a conflict.
  *
- * 1. Addresses in a Service's status are kept (claimant.ts, service-request.ts), except those of hosts. If two Services that cannot
- *    share have the same address, the one that changed loses it (conflicts.ts).
- * 2. A Service whose status another controller emptied keeps its former addresses (decide.ts).
- * 3. Services that still need an address choose one (choose.ts), in the order of `byPrecedence` (decide.ts).
- *    They take former addresses, shared addresses (sharing.ts) or the lowest free ones (free-addresses.ts). Only here the rules of
- *    pools count (pool-access.ts, quotas.ts): no rule takes an address from a Service. Only an operator does (renumber.ts).
+ * 1. Each Service becomes a `Claimant` (claimant.ts), whose `Demand` says which VIPs it keeps and which it lacks (demand.ts).
+ * 2. The `Ledger` records the VIPs that are in statuses. In a conflict, the Service that changed loses the VIP (conflicts.ts).
+ * 3. A Service whose status another controller emptied gets its former VIPs back (`restoreFormerVips()`).
+ * 4. Services that lack a VIP get one, ordered by `byPrecedence()` (decide.ts, choose.ts): the requested address, else a former
+ *    VIP, a shared VIP (sharing.ts) or the lowest free address (free-addresses.ts). Pool rules (pool-access.ts, quotas.ts) apply
+ *    only to this step. They never take a VIP away; only an operator does (renumber.ts).
  *
- * Two rules for the caller:
+ * A new Service's allocation is thus `probing` until its address is known to be unused, then `assign`, which the caller writes to the
+ * status, then `settled`. The caller must follow two rules:
  *
- * - While a status write is under way, pass the Service with the new addresses first in its ingress, followed by those that
- *   the API server still has. Otherwise another Service may get the new address, or the old one before the API server has
- *   confirmed its removal.
- * - Pass the same `pools`, `namespaces` and Service objects while their content is the same: results are cached per object.
+ * - During a status write, pass the Service with the new VIPs first in its ingress, followed by those that the API server still
+ *   has. Otherwise another Service may get the new VIP, or the old one before the API server has confirmed its removal.
+ * - Pass the same `pools`, `namespaces` and Service objects while they are unchanged, because results are cached per object.
  */
 export function allocate(input: AllocationInput): AllocationResult {
   const { outlook, ...allocated } = resultOf(allocateInSteps(input));
@@ -51,8 +50,8 @@ export function allocate(input: AllocationInput): AllocationResult {
 }
 
 /**
- * The same in steps: thousands of Services without an address take long. Between two steps, functions of `input` may change their
- * answers: the result is then as if an address had been looked at a moment earlier or later.
+ * `allocate()` as a generator, because thousands of new Services would block the event loop. The callbacks in `input` may change
+ * their results between steps, which is equivalent to checking an address a moment earlier or later.
  */
 export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
   const pools = compilePools(input.pools);
@@ -87,7 +86,7 @@ export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
   let known: Outlook | undefined;
   const outlook = (): Outlook =>
     (known ??= {
-      // Keep this first: its search finds the blocked and kept addresses that `usage` and `validForMs` need.
+      // Compute this first: its search finds the blocked and restricted addresses that `usage` and `validForMs` count.
       probeAhead: addressesToProbe(pools, freeAddresses, unprobed, input.probeAheadCount),
       usage: usageOf(pools, ledger, freeAddresses),
       validForMs: kept.endsInMs,
@@ -168,10 +167,7 @@ function buildSupply(
   };
 }
 
-/**
- * Reads the Services ahead of `allocate()`, which keeps the event loop for long after a start or a reload otherwise. Returns
- * whether it has read all. Once `isTimeUp()`, call it again in another turn.
- */
+/** Fills the cache of claimants, so that `allocate()` does not block after a start or reload. Call it until it returns true. */
 export function prepareAllocation(input: Services, isTimeUp: () => boolean): boolean {
   const { loadBalancerClass, compat, namespaces } = input;
   const setting = { pools: compilePools(input.pools), served: { loadBalancerClass, compat }, namespaces };
@@ -192,7 +188,7 @@ function withoutThoseOfOthers(
   });
 }
 
-/** Whether one of the Services has the uid. Reads the list at the first question, of which there are few. */
+/** Returns a test for whether a Service with a given UID exists. It builds its set lazily, because few runs need it. */
 function uidFinder(owners: readonly Claimant[]): (uid: string) => boolean {
   let uids: ReadonlySet<string> | undefined;
   return (uid) => {
@@ -201,10 +197,7 @@ function uidFinder(owners: readonly Claimant[]): (uid: string) => boolean {
   };
 }
 
-/**
- * The addresses that each Service has, before any of `pending` chooses one. Those that lbd does not handle count, too: an annotation
- * can turn a Service into one of them.
- */
+/** Lists each Service's VIPs for the quotas. Unmanaged Services count too, because a tenant can make one with an annotation. */
 function* holdingsOf(claimants: readonly Claimant[], pending: readonly Pending[]): Iterable<Holding> {
   const undecided = new Set(pending.map(({ claimant }) => claimant));
   for (const claimant of claimants)
@@ -214,93 +207,73 @@ function* holdingsOf(claimants: readonly Claimant[], pending: readonly Pending[]
 
 const NOTHING_FORMER: FormerLookup = { of: () => undefined };
 
-/** The Services, and what decides what they ask for. */
+/** The Services, and the configuration that is needed to interpret their requests. */
 type Services = ServedClasses & {
   readonly pools: readonly PoolConfig[];
-  /** In any order, each Service once. */
+  /** In any order, without duplicates. */
   readonly services: Iterable<Service>;
-  /** The labels of all namespaces, if a pool needs them. Undefined: they are not known yet. */
+  /** The labels of all namespaces. Undefined until they are known, or if no pool has a `namespace_selector`. */
   readonly namespaces?: NamespaceLabels | undefined;
 };
 
 export type AllocationInput = Services & {
-  /** Called only for addresses that no Service has. Must not change its answer for an address during one step. */
+  /** Returns the probe result for an address that no Service has. It must be stable within one step. */
   readonly verdict: (ip: Ip) => AddressAvailability;
-  /** The former addresses of Services, for those whose status is empty or was overwritten. */
+  /** The last known VIPs of each Service, used if its status was emptied or overwritten. */
   readonly former?: FormerLookup;
-  /**
-   * Whether the Service names other pools than it did when it got its addresses. If not, the pools changed: it keeps the
-   * addresses although they are in other pools now. Default: it does.
-   */
+  /** False if the Service requests the same pools as when it got its VIPs, which it then keeps in any pool. Default: true. */
   readonly wantsOtherPool?: (service: Service) => boolean;
-  /** The pool that had an address which is in none now. Its quota and its rules for sharing still apply. */
+  /** Returns the former pool of a VIP that is now outside all pools. That pool's quota and sharing rules still apply. */
   readonly formerPoolOf?: (ip: Ip) => string | undefined;
-  /** Tells who released an address, for `keep_released`. `exists` tells whether lbd handles a Service with this uid. */
+  /** Returns which Services released an address and when, for `keep_released`. `exists` looks up a managed Service by UID. */
   readonly releaseOf?: (ip: Ip, exists: (uid: string) => boolean) => Release | undefined;
-  /** Services that an operator gives other addresses. Undefined: none. */
+  /** The Services whose VIPs an operator is replacing. */
   readonly renumberings?: Renumberings | undefined;
-  /** What outside registers say. `verdict` has to be `unknown` until an address is recorded. */
+  /** The records of external IPAM and the DHCP leases. `availabilityOf` must return `unknown` until an address is recorded. */
   readonly register?: RegisterLookup | undefined;
-  /** Who lives on an address. Called only for free ones; a Service that has one keeps it. */
+  /** Finds protected addresses, such as the API server's. Called only for free addresses: a Service keeps a VIP that it has. */
   readonly needOf?: NeedLookup;
-  /**
-   * Tells which host an address belongs to; undefined when it is no host's. No Service keeps the address of a host,
-   * whatever its status says. `verdict` has to block these addresses, too.
-   */
+  /** Describes the host that owns an IP, if any. No Service may keep a host's IP, and `availabilityOf` must block it too. */
   readonly hostOf?: (ip: Ip) => string | undefined;
-  /** The addresses of a pool with `addresses = ["host"]`, the exception from `hostOf`. Undefined: there are none. */
+  /** Host IPs that a pool with `addresses = ["host"]` assigns to Services. They are exempt from `hostOf`. */
   readonly ofHost?: HostAddressLookup | undefined;
-  /**
-   * Whether another controller gave the Service an address that is in its status and in no pool. lbd leaves those alone (left-alone.ts).
-   * Without an address: whether another controller wrote the status. Undefined: lbd gave all.
-   */
+  /** Whether another controller wrote this IP, which is outside all pools, to the status; without `ip`, the whole status. Default: no. */
   readonly isOthers?: ((service: Service, ip?: Ip) => boolean) | undefined;
-  /**
-   * Why the Service does not keep an address that it got a moment ago: a machine answered for it before any host had it. Undefined
-   * otherwise, and for all addresses that a Service has for longer.
-   */
+  /** Returns why a just-assigned VIP must be replaced: another machine replied to a probe for it before any host served it. */
   readonly foundTaken?: (service: Service, ip: Ip) => string | undefined;
-  /**
-   * For a host that does not allocate: after so many choices, Services without an address only wait. The host chooses only to probe
-   * what the allocator will choose. Default: it chooses for all.
-   */
+  /** Limits the Services that get a new VIP in one run. For hosts that are not the allocator, which choose only to probe ahead. */
   readonly mostChoices?: number;
-  /** Free addresses to be probed ahead, per pool and family. */
+  /** How many free addresses to probe in advance, per pool and family. */
   readonly probeAheadCount: number;
 };
 
 export type AllocationResult = Omit<Allocated, 'outlook'> & Outlook;
 
 export type Allocated = {
-  /** First those that needed no choice, in input order; then the others, in the order in which they chose. */
+  /** First the unchanged Services in input order, then the others in the order in which they were decided. */
   readonly allocations: readonly Allocation[];
-  /** Each LoadBalancer Service is either here or in `allocations`. */
+  /** The LoadBalancer Services that have no entry in `allocations`. */
   readonly leftAlone: readonly LeftAlone[];
-  /** Tells who has which address after this run. */
+  /** Which Service has which VIP after this run. */
   readonly ledger: ReadonlyLedger;
-  /** Computed at the first call, so that the statuses of new Services need not wait for it. */
+  /** Computed lazily, so that it does not delay the status writes of new Services. */
   readonly outlook: () => Outlook;
 };
 
-/** What is left of the pools. */
+/** The usage of the pools, and the free addresses to probe next. */
 export type Outlook = {
-  /** In configuration order. */
+  /** One entry per pool, in configuration order. */
   readonly usage: readonly PoolUsage[];
-  /**
-   * The addresses to probe on the network, most urgent first, each once, at most `PROBE_AHEAD_LIMIT`. They are: addresses
-   * chosen but not probed yet, addresses that future Services would get, and blocked addresses, to notice when they become
-   * free.
-   */
+  /** Addresses to probe, most urgent first: chosen but unprobed ones, the next free ones, then blocked ones that may be free by now. */
   readonly probeAhead: readonly Candidate[];
-  /** When this time is over, the result may differ although nothing changes: a kept address gets free. Else infinity. */
+  /** Time until the next `keep_released` period expires, which can change the result. Infinity if there is none. */
   readonly validForMs: number;
 };
 
-/** Services in one step, first of all, then of those that need a decision. */
 const READ_AT_ONCE = 256;
 const DECIDED_AT_ONCE = 64;
 
-/** Overflow: the least urgent addresses are left out. They are probed when a Service needs them. */
+/** Beyond this limit, the least urgent addresses are probed only when a Service needs them. */
 export const PROBE_AHEAD_LIMIT = 4_096;
 
 function addressesToProbe(

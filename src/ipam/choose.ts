@@ -1,3 +1,5 @@
+/** Chooses new VIPs for one Service: the requested or reserved address, else a former VIP, a shared VIP or the lowest free address. */
+
 import { MOST_ADDRESSES } from '../lib/annotation-parsers.ts';
 import { FAMILY_NAMES, type Family, type Ip } from '../lib/ip.ts';
 import type { Claimant } from './claimant.ts';
@@ -26,7 +28,7 @@ import type { AddressAvailability, HostAddressLookup, NeededLease, NeedLookup, R
 
 export type PossiblePlan = Extract<Plan, { kind: 'possible' }>;
 
-/** An address for a Service that does not have it yet, and why it is this one. */
+/** A VIP chosen for a Service, with the reason for `lbctl explain`. */
 export type Pick = {
   readonly place: PoolPlace;
   readonly isUnprobed: boolean;
@@ -34,46 +36,43 @@ export type Pick = {
 };
 
 export type Choice =
-  /** `unmet`: why it does not get every address that it should have. */
+  /** `unmet` says why a Service with `multi` gets fewer VIPs than its pool has entries. */
   | { readonly kind: 'chosen'; readonly picks: readonly Pick[]; readonly unmet: Refusal | undefined }
-  /** A DHCP server chooses the address. */
+  /** The Service must wait for a DHCP server to choose its address. */
   | { readonly kind: 'leasing'; readonly pool: Pool; readonly lease: NeededLease }
   | { readonly kind: 'refused'; readonly refusal: Refusal };
 
 type Leasing = Extract<Choice, { kind: 'leasing' }>;
 
-/** Where addresses come from, during one run. */
+/** The sources of new VIPs and the limits on them, shared by all Services in one allocation run. */
 export type Supply = {
   readonly ledger: Ledger;
   readonly freeAddresses: FreeAddresses;
   readonly former: FormerLookup;
   readonly quotas: Quotas;
   readonly kept: KeptAddresses;
-  /** Addresses that an operator replaces: no Service gets one of them, not even a shared one. */
+  /** VIPs that an operator is replacing. No Service may get or share them. */
   readonly leaving: ReadonlySet<Ip>;
   readonly needOf: NeedLookup;
-  /** The Services that wait for a lease of each pool. At most `max_leases`. */
+  /** The Services that wait for a DHCP lease, by pool. At most `max_leases` each. */
   readonly leasing: Map<Pool, readonly Claimant[]>;
   readonly ofHost: HostAddressLookup | undefined;
 };
 
-/** What one Service needs, and where it comes from. */
+/** The state of choosing VIPs for one Service. */
 type Need = Supply & {
   readonly claimant: Claimant;
   readonly plan: PossiblePlan;
-  /** Addresses that it gives up for the new ones. */
+  /** Current VIPs that the Service releases in exchange for the new ones. */
   readonly givenUp: readonly PoolPosition[];
-  /** The addresses chosen for it so far. */
+  /** The VIPs chosen for the Service so far. */
   readonly picks: readonly Pick[];
 };
 
-/** `missing`: the entries of the pool without an address for a Service that should have one of each. */
+/** The VIPs chosen so far, and for `multi` the pool entries that had no free address. */
 type Filled = { readonly picks: readonly Pick[]; readonly missing: readonly Section[] };
 
-/**
- * Chooses the addresses that `plan` lacks and takes them in the ledger: either all that the plan needs, or none. `current`
- * are those in the status that the Service may keep.
- */
+/** Chooses the VIPs that `demand` lacks and records them in the ledger: all required ones or none. */
 export function choose(
   claimant: Claimant,
   current: readonly PoolPosition[],
@@ -100,10 +99,7 @@ export function choose(
   return { kind: 'chosen', picks, unmet: first && refusalOf(first, { ...need, picks }) };
 }
 
-/**
- * Why the Service cannot have the address: somebody has it, or a rule of its pool forbids it. Rules do not apply to an address
- * that is reserved for the Service.
- */
+/** Returns why the Service cannot have the address: it is in use, or a pool rule forbids it. Reserved addresses bypass the rules. */
 function objectionTo(place: PoolPlace, need: Need): Refusal | undefined {
   const { claimant, ledger, kept, quotas, leaving, givenUp, picks } = need;
   const { pool } = place.range;
@@ -129,19 +125,19 @@ function hostVerdict({ ip }: PoolPlace, { claimant, ofHost }: Need): AddressAvai
   return ofHost?.judge(claimant.service, ip) ?? { kind: 'unknown' };
 }
 
-/** The refusal if the host needs its own address for itself, or a port of it. */
+/** Refuses a host's IP if the host itself needs that IP or one of the Service's ports. */
 function hostObjection(place: PoolPlace, need: Need): Refusal | undefined {
   const verdict = hostVerdict(place, need);
   return verdict.kind === 'blocked' ? { code: 'address-taken', reason: verdict.reason } : undefined;
 }
 
-/** The refusal if the pool's register has recorded the address for somebody else. */
+/** Refuses an address that the pool's external IPAM has recorded for another user. */
 function recordedElsewhere(place: PoolPlace, { claimant, ledger, kept }: Need): Refusal | undefined {
   const reason = ledger.has(place) ? undefined : kept.recorded(place, claimant.service.key);
   return reason === undefined ? undefined : { code: 'address-taken', reason };
 }
 
-/** The refusal if the cluster or a host lives on the free address, unless this Service is what they need there. */
+/** Refuses a free address that the cluster or a host depends on, unless this Service is that dependency. */
 function neededElsewhere(place: PoolPlace, { claimant, ledger, former, needOf }: Need): Refusal | undefined {
   if (ledger.has(place)) return undefined;
   const { ip, range } = place;
@@ -155,7 +151,7 @@ function neededElsewhere(place: PoolPlace, { claimant, ledger, former, needOf }:
   return needed && { code: 'address-taken', reason: describeNeed(ip, needed) };
 }
 
-/** The refusal if the address would be one lease too many. The server may have granted it before another Service took the last one. */
+/** Refuses a leased address that exceeds `max_leases`. The server may have granted it before another Service used the last lease. */
 function beyondLeases(place: PoolPlace, need: Need): Refusal | undefined {
   const { pool } = place.range;
   if (!isDhcp(pool) || need.ledger.has(place)) return undefined;
@@ -183,7 +179,7 @@ function pickExact({ place, source }: ExactAddress, need: Need): Pick | Refusal 
   return 'place' in pick ? pick : { code: 'address-taken', reason: `${requested}: ${pick.reason}` };
 }
 
-/** Returns why the address is blocked if another machine or this host has it. */
+/** Picks the address, unless a probe found that another machine or this host uses it. */
 function pickUnlessBlocked(place: PoolPlace, why: string, need: Need): Pick | Blocked {
   const { ledger, freeAddresses } = need;
   if (isOfHost(place.range.pool)) return pickOfHost(place, why, need);
@@ -200,8 +196,8 @@ function pickOfHost(place: PoolPlace, why: string, need: Need): Pick {
 type Blocked = Extract<AddressAvailability, { kind: 'blocked' }>;
 
 /**
- * Takes all missing families from one pool: the first pool with a free address of each missing family that it has. If there
- * is none and the plan needs `any`, the first pool with at least one free address.
+ * Picks all missing families from a single pool: the first that has a free address in each missing family that it offers. Failing
+ * that, PreferDualStack accepts the first pool with any free address.
  */
 function fill(need: Need): Filled | Leasing | undefined {
   const { plan, claimant, picks } = need;
@@ -229,7 +225,7 @@ function fill(need: Need): Filled | Leasing | undefined {
   return best ?? (plan.keep.length + picks.length > 0 ? nothing : undefined);
 }
 
-/** Whether the Service should wait for the lease of `other`. Never for one of another namespace, which could wait for ever (safety rule 14). */
+/** Whether to wait for the DHCP lease of `other` and share it. Never across namespaces: a tenant could stall it (safety rule 14). */
 function willShare({ service, sharingKey, ports }: Claimant, other: Claimant): boolean {
   return (
     sharingKey !== undefined &&
@@ -239,7 +235,7 @@ function willShare({ service, sharingKey, ports }: Claimant, other: Claimant): b
   );
 }
 
-/** Adds an address of each section to the picks. */
+/** Picks one VIP from each section: a former VIP, else a shared VIP, else the lowest free address. */
 function pickEach(sections: readonly Section[], former: readonly Pick[], need: Need): Filled {
   const picks = [...need.picks];
   const missing: Section[] = [];
@@ -256,7 +252,7 @@ function pickEach(sections: readonly Section[], former: readonly Pick[], need: N
   return { picks, missing };
 }
 
-/** Tries first the pools of the Service's former addresses, then pools with an address that it can share, then the others. */
+/** Orders the candidate pools: first those of the Service's former VIPs, then those with a VIP that it can share, then the rest. */
 function sourcesFor(former: readonly Pick[], need: Need): readonly Pool[] {
   const { plan, claimant } = need;
   if (plan.sources.length < 2) return plan.sources;
@@ -271,7 +267,7 @@ function sourcesFor(former: readonly Pick[], need: Need): readonly Pool[] {
   return [...new Set([...had, ...plan.sources.filter(canJoin), ...plan.sources])];
 }
 
-/** The addresses recorded for the Service in a register, then its former ones, if they are free and in a pool that it may use. */
+/** Returns the Service's addresses from external IPAM or DHCP, then its former VIPs, if they are free and in a candidate pool. */
 function formerPicks(need: Need): readonly Pick[] {
   const { claimant, plan, former, kept } = need;
   const { key } = claimant.service;
@@ -288,13 +284,13 @@ function formerPicks(need: Need): readonly Pick[] {
   });
 }
 
-/** The address of the pool that the Service had before. */
+/** Returns the Service's former VIP in this pool. */
 function formerIn(pool: Pool, { claimant, former }: Need): Ip | undefined {
   const had = former.of(claimant.service.key)?.addresses;
   return had?.find((ip) => locate(claimant.pools, ip).range?.pool === pool);
 }
 
-/** Whether the Service can have the address as far as DHCP is concerned: it is of another pool, in use, or its own lease. */
+/** Whether the address needs no new DHCP lease: its pool has no DHCP, a Service has it, or it is leased to this Service. */
 function isLeased(place: PoolPlace, { claimant, ledger, kept }: Need): boolean {
   return (
     !isDhcp(place.range.pool) ||
@@ -303,7 +299,7 @@ function isLeased(place: PoolPlace, { claimant, ledger, kept }: Need): boolean {
   );
 }
 
-/** Why the Service cannot get a lease of the pool; undefined when it can. */
+/** Returns why the Service cannot get a DHCP lease from the pool, or undefined if it can. */
 function leaseRefusal(pool: Pool, need: Need): Refusal | undefined {
   const { claimant, kept, quotas, givenUp } = need;
   const [given] = kept.recordedFor(claimant.service.key);
@@ -347,7 +343,7 @@ function lowest(section: Section, need: Need): Pick | undefined {
   return { ...candidate, why: `lowest free address of ${describeSection(section)}` };
 }
 
-/** Why there is no address of the section for the Service. */
+/** Explains why a Service with `multi` gets no VIP from this section. */
 function refusalOf(section: Section, need: Need): Refusal {
   const free = need.freeAddresses.lowest(section);
   const objection = free && objectionTo(free.place, need);

@@ -30,66 +30,60 @@ import {
 import { ignoredPool, type Plan, planFor, requestsWith } from './service-request.ts';
 import type { Allocation, Grant, Refusal } from './types.ts';
 
-/**
- * A Service with all that depends only on the Service and the pools. It is computed once per Service object, so that a run
- * over 10,000 settled Services only looks for conflicts.
- */
+/** A Service as the allocator sees it. Cached per Service object, so that a run over 10,000 unchanged Services only finds conflicts. */
 export type Claimant = ServiceRequests & {
   readonly service: Service;
-  /**
-   * `owner`: lbd handles this Service. `stranger`: it does not, but the status has addresses of our pools. `bystander`:
-   * neither.
-   */
+  /** `managed`: lbd serves the Service. `unmanaged`: lbd does not, but its status has a VIP from lbd's pools. `irrelevant`: neither. */
   readonly role: 'managed' | 'unmanaged' | 'irrelevant';
-  /** Usable addresses in the Service's status, whether or not another Service has them too. */
+  /** The valid VIPs in the Service's status, including any that conflict with another Service. */
   readonly current: readonly PoolPosition[];
-  /** The other entries of the status: texts that are no address, unusable addresses, and those beyond MOST_ADDRESSES. */
+  /** Status entries that cannot be VIPs: malformed or unusable addresses, and those beyond `MAX_SERVICE_VIPS`. */
   readonly invalidEntries: readonly string[];
   readonly hostnames: readonly string[];
-  /** Whether some of `current` are in no pool, or the status has only host names. */
+  /** True if the status has an IP outside all pools, or only host names. */
   readonly hasHomeless: boolean;
   readonly families: FamilyRequest;
-  /** Whether it asks for an address of each entry of its pool; undefined: as the pool says. */
+  /** The value of `lbd.io/multi`. Undefined: the pool's setting applies. */
   readonly multi: boolean | undefined;
-  /** See `keepingItsPools()`. */
+  /** The Service keeps its VIPs even if they are now in pools that it does not request. */
   readonly keepsAnyPool?: true;
   readonly renumbering?: Renumbering;
   readonly sharingKey: string | undefined;
-  /** Such as `TCP/80`. */
+  /** The Service's ports, such as `TCP/80`. */
   readonly ports: readonly string[];
-  /** See `sharedByName()`. */
+  /** VIPs that the Service shares without a sharing key, because it requests them in the way of kube-vip or OpenELB. */
   readonly sharedByName: readonly Ip[];
-  /** Its ports or its sharing key changed, and its status does not record that yet (grant.ts). */
+  /** The Service's ports or sharing key changed, and its `Allocated` condition does not record that yet (grant.ts). */
   readonly hasOutdatedGrant: boolean;
-  /** A warning about a Service that gets what it asks for. */
+  /** A warning about ignored annotations. It does not block the allocation. */
   readonly remark: Refusal | undefined;
-  /** What to change about `current`, unless another Service has a better claim to an address. */
+  /** Which VIPs to keep and to add, unless another Service has a better claim. */
   readonly plan: Plan;
-  /** The decision, if it can change only through a conflict with another Service. */
+  /** Set if the Service needs no new VIP. Only a conflict with another Service can overrule this allocation. */
   readonly decided: Allocation | undefined;
   readonly pools: Pools;
   readonly served: ServedClasses;
-  /** The labels of its namespace; undefined while they are not known. */
+  /** The labels of the Service's namespace. Undefined until they are known. */
   readonly namespaceLabels: Labels | undefined;
 };
 
-/** An operator wants other addresses for a Service. */
+/** A request to replace the VIPs of a Service. */
 export type Renumbering = {
-  /** What the Service gives up for new addresses. */
+  /** The VIPs to replace. */
   readonly old: ReadonlySet<Ip>;
-  /** The old addresses stay in its status, after the new ones. */
+  /** The old VIPs stay in the status, after the new ones. */
   readonly keepsOld: boolean;
-  /** The new address, if that is known. The Service may have it already, behind the old ones. */
+  /** The new VIP, if known, which must come first in the status. It may already be there, after the old ones. */
   readonly first?: Ip;
-  /** Why, if not by `lbctl reassign`. */
+  /** The reason for messages. Default: `lbctl reassign`. */
   readonly why?: string;
 };
 
-/** What the plan of a Service depends on besides the Service. Results are cached while its parts are the same objects. */
+/** The inputs of a claimant other than its Service. Claimants are cached while these are the same objects. */
 export type Setting = {
   readonly pools: Pools;
   readonly served: ServedClasses;
-  /** Undefined until they are known, and while no pool needs them. */
+  /** The labels of all namespaces. Undefined until they are known, or if no pool needs them. */
   readonly namespaces: NamespaceLabels | undefined;
 };
 
@@ -97,18 +91,14 @@ const claimants = new WeakMap<Service, Claimant>();
 const lists = new WeakMap<Pools, { readonly claimants: Claimant[]; setting: Setting }>();
 
 /**
- * Returns the Services that matter to allocation, as claimants. It first compares each Service with the one at the same
- * place of the last list: a snapshot mostly keeps its order, and 10,000 look-ups in a WeakMap cost more than the rest of
- * the run. The result is valid until the next call.
+ * Converts Services to claimants. The result is valid until the next call. Each Service is first compared with the entry at the same
+ * index of the previous list: the order rarely changes, and 10,000 WeakMap lookups cost more than the rest of the run.
  */
 export function claimantsOf(services: Iterable<Service>, setting: Setting): readonly Claimant[] {
   return readClaimants(services, setting, () => false).claimants;
 }
 
-/**
- * Reads Services ahead of `claimantsOf()`, which then takes a moment: reading 10,000 new ones takes a third of a second.
- * Returns whether all are read. When `isTimeUp()`, call it again later: it goes on where it was.
- */
+/** Fills the cache for `claimantsOf()`; 10,000 new Services take 0.3 s. Returns false if time ran out. The next call resumes. */
 export function readAhead(services: Iterable<Service>, setting: Setting, isTimeUp: () => boolean): boolean {
   return readClaimants(services, setting, isTimeUp).isComplete;
 }
@@ -133,7 +123,7 @@ function readClaimants(
     }
     length += 1;
   }
-  // What follows may be of another setting.
+  // Drop the remaining entries, which may have been computed with an older configuration.
   list.length = length;
   last.setting = setting;
   lists.set(setting.pools, last);
@@ -144,7 +134,7 @@ function isSameServed(left: ServedClasses, right: ServedClasses): boolean {
   return left.loadBalancerClass === right.loadBalancerClass && left.compat === right.compat;
 }
 
-/** Remembered per Service object, until the pools, the classes or the labels of its namespace change. */
+/** Cached per Service object, until the pools, the served classes or the namespace's labels change. */
 function claimantOf(service: Service, setting: Setting): Claimant {
   const { pools, served, namespaces } = setting;
   const namespaceLabels = namespaces?.get(service.namespace);
@@ -169,7 +159,7 @@ function readClaimant(
     service,
     namespaceLabels,
     families: requestedFamilies(service),
-    // What others' Services ask for is not lbd's business, and comparing their annotations takes time.
+    // Skip the requests of unmanaged Services: they do not matter, and the spelling check is slow.
     ...(ours ? requestsOf(service, compat, pools, status.current) : NO_REQUESTS),
   };
   const current = ours ? status.current : status.current.filter(isInPool);
@@ -215,8 +205,8 @@ function requestsOf(
 }
 
 /**
- * A Service that names `::1:7` asks for the address with this host part in the present network. It keeps the one that it has with a former
- * prefix, as long as that is in its status. Like `PrefixPool`, it takes no unique local address beside a global one.
+ * Expands a requested IPv6 host part, such as `::1:7`, with the current network prefix. A VIP with a former prefix stays requested
+ * while it is in the status. Like `PrefixPool`, this adds no unique local address next to a global one.
  */
 function withoutHostParts(
   request: AddressRequest,
@@ -248,14 +238,11 @@ const NO_REQUESTS: ReturnType<typeof requestsOf> = {
 
 const keepers = new WeakMap<Claimant, Claimant>();
 
-/**
- * The Service with a plan that keeps its addresses although they are in pools that it does not name: when it got them, they
- * were in a pool that it names. Cached as well.
- */
+/** Returns a cached variant of the claimant that keeps its VIPs although a configuration change moved them to other pools. */
 export function keepingItsPools(claimant: Claimant): Claimant {
   const known = keepers.get(claimant);
   if (known !== undefined) return known;
-  // So far, it has none to keep: the plan is the same.
+  // Without VIPs to keep, the demand does not change.
   if (claimant.current.length === 0) {
     const waiting = { ...claimant, keepsAnyPool: true } as const;
     keepers.set(claimant, waiting);
@@ -269,7 +256,7 @@ export function keepingItsPools(claimant: Claimant): Claimant {
   return result;
 }
 
-/** A load balancer outside of the cluster may write its host name alone. */
+/** Whether the status has only host names, as an external load balancer may write them. */
 export function hasOnlyNames({
   current,
   invalidEntries,
@@ -278,7 +265,7 @@ export function hasOnlyNames({
   return hostnames.length > 0 && current.length + invalidEntries.length === 0;
 }
 
-/** The Service with only `current` of the addresses in its status. lbd does not serve the others. */
+/** Restricts the claimant to the VIPs in `current`. The other IPs in its status are treated like foreign host names. */
 export function withOnly(claimant: Claimant, current: readonly PoolPosition[]): Claimant {
   const texts = claimant.current.filter((place) => !current.includes(place)).map(({ ip }) => ip);
   const { decided: _, ...rest } = claimant;
@@ -287,7 +274,7 @@ export function withOnly(claimant: Claimant, current: readonly PoolPosition[]): 
   return { ...draft, decided: current.length === 0 ? undefined : decideAlone(draft) };
 }
 
-/** Whether the Service names neither one of the addresses nor its pool, but other pools. */
+/** Whether the Service requests pools, but has a VIP from another pool that it does not request explicitly. */
 function isElsewhere(requests: ServiceRequests, current: readonly PoolPosition[]): boolean {
   const { wantedPools, request } = requestsWith(current, requests);
   if (wantedPools === undefined) return false;
@@ -351,7 +338,7 @@ function releaseOf(claimant: Pick<Claimant, 'service' | 'current'>): Allocation 
   };
 }
 
-/** The allocation of a Service that keeps `current`, which is every address in its status. */
+/** Builds the allocation for a Service whose status needs no change. */
 export function settle(
   claimant: Pick<Claimant, 'service' | 'hostnames' | 'sharingKey' | 'sharedByName'> & ServiceRequests,
   current: readonly PoolPosition[],
@@ -377,7 +364,7 @@ export function settle(
   };
 }
 
-/** What an allocation records for a Service that has `places`. */
+/** Returns the `grant` field of an allocation: the ports and sharing key to record if other Services may share `vips`. */
 export function grantFor(
   claimant: Pick<Claimant, 'service' | 'sharingKey' | 'sharedByName'>,
   places: readonly PoolPosition[],
@@ -391,7 +378,7 @@ export function grantFor(
   return grant === undefined ? {} : { grant };
 }
 
-/** Orders Services by age. When two want the same free address, the older one gets it. Two Services never compare as equal. */
+/** Sorts the oldest Service first, so that it wins a free address that two Services request. This is a total order. */
 export function byAge(left: Claimant, right: Claimant): number {
   const a = left.service;
   const b = right.service;

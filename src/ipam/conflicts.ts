@@ -5,14 +5,14 @@ import type { FormerLookup } from './former-addresses.ts';
 import { grantedPorts, recordedGrant, termsFor, termsOf } from './grant.ts';
 
 /**
- * Orders Services that have the same VIP in their status and cannot all share it, best claim first. The Service that changed comes
- * last, so that no edit takes a VIP from another Service (safety rule 14). The first of these that differs decides:
+ * Ranks Services whose statuses have the same VIP and that cannot all share it, best claim first. The Service that changed ranks
+ * last, so that no edit takes a VIP from another Service (safety rule 14). The criteria against a Service, in order:
  *
- * 1. It has a port that was granted to another Service, and not to itself (grant.ts).
- * 2. It has another sharing key than was granted, or no condition says that lbd gave it a VIP.
- * 3. What this host remembers, which no writer of a status can forge: see `strangeness()`.
- * 4. Its grant is outdated. That decides where the lists of ports are too long for the first rule.
- * 5. Age.
+ * 1. It has a port that was granted to another Service and not to itself (grant.ts).
+ * 2. Its sharing key differs from the granted one, or no condition says that lbd assigned it a VIP.
+ * 3. It differs from this host's own history, which a status writer cannot forge: see `historyRank()`.
+ * 4. Its grant is outdated. This decides if the port lists are too long for criterion 1.
+ * 5. It is newer.
  */
 export function byClaim(ip: Ip, claimants: readonly Claimant[], former: FormerLookup): readonly Claimant[] {
   const taking = takingPorts(claimants);
@@ -33,7 +33,7 @@ export function byClaim(ip: Ip, claimants: readonly Claimant[], former: FormerLo
   return ranked.map(({ claimant }) => claimant);
 }
 
-/** The Services with a port to which another one has a better right. */
+/** Returns the Services that use a port to which another Service has a stronger grant. */
 function takingPorts(claimants: readonly Claimant[]): ReadonlySet<Claimant> {
   const users = new Map<string, number>();
   for (const { ports } of claimants) for (const name of ports) users.set(name, (users.get(name) ?? 0) + 1);
@@ -55,12 +55,12 @@ function takingPorts(claimants: readonly Claimant[]): ReadonlySet<Claimant> {
   return new Set(claimants.filter((claimant) => rights.get(claimant)?.entries().some(isOutranked)));
 }
 
-/** The answers of `grantedPorts()`, weakest first. */
+/** The results of `grantedPorts()`, weakest first: not granted, unknown, granted. */
 const RIGHTS = [false, undefined, true];
 
 /**
- * Whether the outdated grant of `holder` would still count against a Service that joins it. That one has to wait for the new grant:
- * otherwise the holder could undo its change, and both would look unchanged.
+ * Whether `joining` must wait until `holder`'s outdated grant is rewritten, because that grant conflicts with it. Otherwise the
+ * holder could undo its change, and both Services would look unchanged.
  */
 export function isInTheWay(holder: Claimant, joining: Claimant, isOfHost: boolean): boolean {
   const isGranted = grantedPorts(recordedGrant(holder.service));
@@ -74,7 +74,7 @@ function hasOtherTerms(claimant: Claimant): boolean {
   return termsOf(recordedGrant(service)) !== termsFor(claimant, addresses);
 }
 
-/** 0: this host last saw the Service with the VIP, as it is now. 1: never with any. 2: with other ports or another key. 3: with another VIP. */
+/** How this host last saw the Service. 0: with this VIP, unchanged. 1: never. 2: with other ports or another key. 3: another VIP. */
 function strangeness(ip: Ip, claimant: Claimant, former: FormerLookup): number {
   const had = former.of(claimant.service.key);
   if (had?.uid !== claimant.service.uid) return 1;

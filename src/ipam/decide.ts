@@ -12,20 +12,20 @@ import { isInPool, isOfHost, locate, type PoolPosition, type Pools } from './poo
 import { type Plan, planFor } from './service-request.ts';
 import type { Allocation, OfHosts, Refusal } from './types.ts';
 
-/** A Service whose status needs a change, or that is in a conflict. */
+/** A Service that needs a decision, because its status must change or conflicts with another Service's. */
 export type Pending = {
   readonly claimant: Claimant;
-  /** Addresses in its status that it may keep. */
+  /** The VIPs in the Service's status that it did not lose in a conflict. */
   readonly current: readonly PoolPosition[];
   readonly lost: ReadonlyMap<Ip, Refusal>;
   readonly plan: Plan;
-  /** Services that lbd does not handle and that have an address of this one in their status. */
+  /** Unmanaged Services whose status has one of this Service's VIPs. */
   readonly strangers: ReadonlyMap<Ip, Claimant>;
-  /** Another controller overwrote the status; `current` has the addresses from before. */
+  /** Another controller overwrote the status, and `current` has the VIPs from before that. */
   readonly isRestored?: true;
 };
 
-/** Collects what has to be decided about `claimant`. `dispute` has its conflicts with other Services. */
+/** Removes the VIPs that the Service lost in `dispute`, and recomputes its demand. */
 export function pendingOf(claimant: Claimant, dispute: Dispute | undefined, pools: Pools): Pending {
   const { lost, strangers } = dispute ?? UNDISPUTED;
   if (lost.size === 0) {
@@ -38,9 +38,8 @@ export function pendingOf(claimant: Claimant, dispute: Dispute | undefined, pool
 const UNDISPUTED: Dispute = { lost: new Map(), strangers: new Map() };
 
 /**
- * Gives Services back the addresses that they had before another controller emptied or overwrote their status. From then
- * on, these addresses count as if they were in the status. Call this after every status has been claimed, so that an
- * address in any status takes precedence, and before Services choose, so that no other Service gets these addresses.
+ * Gives Services back the VIPs that another controller removed from their status. Call this after all statuses are claimed, so that a
+ * VIP in any status takes precedence, and before new VIPs are chosen, so that no other Service gets them.
  */
 export function restore(
   pending: readonly Pending[],
@@ -51,11 +50,11 @@ export function restore(
   return pending.map((each) => {
     const { claimant } = each;
     const { key, uid, deleting } = claimant.service;
-    // lbd itself emptied the status of a Service that it refused: do not give the addresses back.
+    // If lbd refused the Service, lbd itself emptied the status, so do not restore the VIPs.
     const isOver = deleting || isRefused(claimant.service);
     const had = each.current.length > 0 || isOver ? undefined : former.of(key);
     if (had === undefined || had.uid !== uid) return each;
-    // Judged as if the status still had them: the Service may have got a port of the host since.
+    // Check the VIPs as if the status still had them: since then, the Service may have added a port that the host uses.
     const ingress = had.addresses.map((ip) => ({ ip, hostname: undefined, ipMode: undefined }));
     const asBefore = { ...claimant, service: { ...claimant.service, ingress } };
     const current = had.addresses
@@ -68,8 +67,8 @@ export function restore(
 }
 
 /**
- * Services that follow the host to its new address choose first, so that they keep their ports. Those that name an address are
- * next, so that no Service content with any address takes it, then those whose address is replaced. The others follow by age.
+ * The order in which Services choose VIPs. First are those that follow the host to a new IP, so that they keep their ports. Next are
+ * requests for specific addresses, so that no other Service takes these, then renumbered Services, then the rest by age.
  */
 export function byPrecedence(left: Pending, right: Pending): number {
   return (
@@ -92,14 +91,11 @@ function namesAddress(pending: Pending): boolean {
   return pending.plan.kind === 'possible' && pending.plan.exact.length > 0;
 }
 
-/**
- * Decides about one Service and takes its new addresses in the ledger. Undefined for a Service that is being deleted and
- * has no address.
- */
+/** Decides one Service's allocation and records new VIPs in the ledger. Undefined if the Service is being deleted and has no VIP. */
 export function decide(pending: Pending, supply: Supply, outlived: OutlivedSharing): Allocation | undefined {
   const { claimant, current, plan } = pending;
   if (claimant.service.deleting) {
-    // A finalizer can keep the Service for ever, and kube-proxy serves what its status says.
+    // Resolve conflicts even now: a finalizer can keep the Service forever, and kube-proxy serves the IPs in its status.
     const taken = pending.lost.values().find(({ code }) => code === 'address-taken');
     if (taken !== undefined) return refuse(pending, taken);
     const unmet = conflictAmong(pending, current);
@@ -110,7 +106,7 @@ export function decide(pending: Pending, supply: Supply, outlived: OutlivedShari
   if (plan.kind === 'impossible') return refuse(pending, plan.refusal);
   const choice = choose(claimant, current, plan, supply);
   if (choice.kind === 'refused') return refuse(pending, choice.refusal);
-  // The status says again at once what the Service has. Another address may take long, as when its register is away.
+  // Restore the status first. A new VIP may take long, for example while external IPAM is unreachable.
   const isWaiting = choice.kind === 'leasing' || choice.picks.some(({ isUnprobed }) => isUnprobed);
   if (isWaiting && pending.isRestored) return keep(pending, current, undefined);
   if (choice.kind === 'leasing') return awaitLease(pending, plan.keep, choice);
@@ -125,14 +121,14 @@ function share(pending: Pending, places: readonly PoolPosition[], { ledger, quot
   return awaitGrant(pending, picks, ledger) ?? give(pending, [], { picks, unmet: undefined }, ledger);
 }
 
-/** Only a Service without an address waits for the grant of another one, so that no two wait for each other. */
+/** Delays joining a shared VIP until its holder's grant is current. Only Services without a VIP wait, which prevents deadlock. */
 function awaitGrant(pending: Pending, picks: readonly Pick[], ledger: Ledger): Allocation | undefined {
   if (!hasNothing(pending)) return undefined;
   const [other] = picks.flatMap(({ place }) => ledger.awaited(place.ip, pending.claimant) ?? []);
   return other && postponed(pending, `waiting for the status of ${other.service.key} to record its change`);
 }
 
-/** Whether the Service has no address, neither one that it keeps nor one to remove from its status. */
+/** Whether the Service has no VIP to keep and no status entry to remove. */
 export function hasNothing({ claimant, current }: Pending): boolean {
   return (
     current.length + claimant.current.length + claimant.invalidEntries.length === 0 &&
@@ -140,13 +136,13 @@ export function hasNothing({ claimant, current }: Pending): boolean {
   );
 }
 
-/** The Service gets its addresses later; `explain` says what it waits for. */
+/** Builds the allocation for a Service that must wait before it can choose a VIP. `explain` says what it waits for. */
 export function postponed({ claimant }: Pending, explain: string): Allocation {
   const nothing = { addresses: [], current: [], unprobed: [], pool: undefined };
   return { kind: 'probing', service: claimant.service.key, ...nothing, explain };
 }
 
-/** A warning about the addresses that the Service keeps. */
+/** Returns a warning if an unmanaged Service also has one of the kept VIPs, or else the annotation warning. */
 function conflictAmong(pending: Pending, kept: readonly PoolPosition[]): Refusal | undefined {
   for (const { ip } of kept) {
     const stranger = pending.strangers.get(ip);
@@ -155,12 +151,11 @@ function conflictAmong(pending: Pending, kept: readonly PoolPosition[]): Refusal
   return pending.claimant.remark;
 }
 
-/** The Service cannot get what it asks for. It keeps the addresses that it has, if any. */
+/** Builds the allocation for a request that cannot be met. The Service keeps any VIPs that it has. */
 function refuse(pending: Pending, refusal: Refusal): Allocation {
   const { claimant, current } = pending;
   if (current.length > 0) return keep(pending, current, refusal);
-  // Another controller may serve this Service through the address of a host: keep that in the status until lbd has a better
-  // one.
+  // Leave a host's IP in the status until lbd has a VIP to replace it: another controller may serve the Service through it.
   const lost = claimant.current.filter(({ ip }) => pending.lost.get(ip)?.code !== 'address-of-host');
   const stale = [...lost.map((each) => each.ip), ...claimant.invalidEntries];
   return {
@@ -179,7 +174,7 @@ function ofHosts({ lost }: Pending): { readonly ofHosts?: OfHosts } {
   return reasons.length === 0 ? {} : { ofHosts: reasons };
 }
 
-/** The Service keeps `kept` only. The status is written only when it has other entries. */
+/** Builds the allocation for a Service that gets no new VIP. The status is written only if it differs from `kept`. */
 function keep(pending: Pending, kept: readonly PoolPosition[], refusal: Refusal | undefined): Allocation {
   const { claimant } = pending;
   const unmet = refusal ?? conflictAmong(pending, kept);
@@ -191,24 +186,25 @@ function keep(pending: Pending, kept: readonly PoolPosition[], refusal: Refusal 
     kind: 'assign',
     service: claimant.service.key,
     addresses,
-    // Addresses that leave the status are still served: the Service has them until the status write succeeded.
+    // VIPs that are being removed are served until the status write succeeds.
     current: pending.current.map((each) => each.ip),
     pool: kept.find(isInPool)?.range.pool.name,
     unmet,
     ...grantFor(claimant, kept),
-    // A controller that writes addresses of hosts there is reported by an Event of its own.
+    // If another controller overwrote the status with host IPs, a separate Event reports that.
     ...(pending.isRestored ? { isRestored: true } : ofHosts(pending)),
     explain: [explainKept(pending, kept), ...leaving].join('; '),
   };
 }
 
-/** Whether the address that should be the first of its family is in the status already, behind an old one. */
+/** Whether the new VIP of a renumbering is already in the status, but after an old VIP of the same family. */
 function movesToFront({ renumbering, current }: Claimant, kept: readonly PoolPosition[]): boolean {
   const first = renumbering?.first;
   if (first === undefined) return false;
   return ofFamily(kept, familyOf(first))[0] === first && ofFamily(current, familyOf(first))[0] !== first;
 }
 
+/** Builds the allocation for newly chosen VIPs: `probing` while any is unprobed, then `assign`. */
 function give(
   pending: Pending,
   kept: readonly PoolPosition[],
@@ -217,9 +213,9 @@ function give(
 ): Allocation {
   const { claimant } = pending;
   const places = picks.map((pick) => pick.place);
-  // Clients take the first address. While the old ones stay, that should be a new one.
+  // Clients use the first VIP in the status, so list the new ones before the old.
   const chosen = claimant.renumbering?.keepsOld ? [...places, ...kept] : [...kept, ...places];
-  // It may keep an address that it names of a family that it does not ask for.
+  // Include both families: the Service may keep a requested VIP whose family is not in `spec.ipFamilies`.
   const families = new Set<Family>([...claimant.families.families, 'v4', 'v6']);
   const addresses = [...families].flatMap((family) => ofFamily(chosen, family));
   const unprobed = picks.filter((pick) => pick.isUnprobed).map((pick) => pick.place.ip);
@@ -244,7 +240,7 @@ function give(
   };
 }
 
-/** Whether another namespace had the address before this Service got it. */
+/** Whether a Service in another namespace had the shared VIP first. */
 function joins(
   claimant: Claimant,
   place: PoolPosition,
@@ -253,13 +249,13 @@ function joins(
 ): boolean {
   if (kept.includes(place)) return hasJoined(claimant.service);
   const others = ledger.holders(place).filter((holder) => holder !== claimant);
-  // Those that get it in this run have no record yet.
+  // Prefer holders whose status has the VIP. Those that get it in this run have no recorded grant yet.
   const earlier = others.filter(({ current }) => current.some(({ ip }) => ip === place.ip));
   const [first] = decidingServices((earlier.length > 0 ? earlier : others).map(({ service }) => service));
   return first !== undefined && first.namespace !== claimant.service.namespace;
 }
 
-/** A VIP that has outlived its range is in no pool. */
+/** A chosen VIP. A shared VIP may be outside all pools, if its range was removed. */
 type Pick = Omit<PoolPick, 'place'> & { readonly place: PoolPosition };
 type Given = { readonly picks: readonly Pick[]; readonly unmet: Refusal | undefined };
 
@@ -306,7 +302,7 @@ function explainKept({ isRestored }: Pending, kept: readonly PoolPosition[]): st
   return isRestored ? `${text}, which its status listed until another controller changed it` : text;
 }
 
-/** Why entries of the status that are not in `kept` are removed. */
+/** Explains why each status entry that is not in `kept` is removed. */
 function explainLeaving({ claimant, lost }: Pending, kept: readonly PoolPosition[]): string[] {
   const leaving: string[] = [];
   for (const each of claimant.current) {

@@ -17,56 +17,55 @@ import { requestedPools } from './requests.ts';
 import type { Allocation, Grant, RegisterLookup } from './types.ts';
 
 /**
- * The last addresses of each Service. `allocate()` needs them for `keep_released`, and when a status has none:
+ * Remembers the last VIPs of each Service. `allocate()` needs them for `keep_released`, and when a status has no VIP:
  *
- * - Another controller emptied or overwrote the status. The Service has the same UID, so the addresses still belong to it.
- * - The Service was deleted and created again, or comes from a backup. It gets its addresses back if they are free.
+ * - Another controller emptied or overwrote the status. The Service has the same UID, so it still owns the VIPs.
+ * - The Service was recreated or restored from a backup. It gets its VIPs back if they are free.
  *
- * Only the last Service that had an address is recorded with it, or all Services that share it.
+ * Each VIP is recorded only for the last Service that had it, or for all Services that share it.
  */
 
-/** Services remembered. Overflow: in the namespace with most of them, the one whose addresses changed longest ago is forgotten. */
+/** Beyond this limit, the namespace with the most entries loses the entry whose VIPs changed longest ago. */
 export const FORMER_LIMIT = 10_000;
-/** Changed allocations in one step of `learnInSteps()`. */
 const TAKEN_AT_ONCE = 1_000;
 
 export type Former = {
   readonly service: ServiceKey;
-  /** UID of the Service that still owns the addresses. Undefined after it was deleted or released them. */
+  /** The UID of the Service while it owns the VIPs. Undefined after it was deleted or released them. */
   readonly uid: string | undefined;
   readonly addresses: readonly Ip[];
-  /** The pools that the Service named when it got them, separated by commas; undefined when that is not known. */
+  /** The pools that the Service requested when it got the VIPs, separated by commas. Undefined if unknown. */
   readonly pools?: string | undefined;
-  /** When it released them; undefined while it owns them, and when that is not known. */
+  /** When the Service released the VIPs. Undefined while it owns them, or if unknown. */
   readonly releasedAt?: Instant | undefined;
-  /** What it was granted when this process last saw it with them. Not saved. */
+  /** The Service's granted ports and sharing key when this process last saw it with the VIPs. Not saved to disk. */
   readonly grant?: Grant | undefined;
 };
 
-/** The Services that had an address last, and how long ago the last of them released it. */
+/** The last Services that had an address, and the time since the last of them released it. */
 export type Release = { readonly services: readonly ServiceKey[]; readonly agoMs: number };
 
 export type FormerLookup = Pick<FormerAddresses, 'of'> & Partial<Pick<FormerAddresses, 'addressesIn'>>;
 
 type Entry = Former & {
-  /** The allocation this entry comes from; it stays the same object while nothing about the Service changes. */
+  /** The allocation from which this entry was learned. It stays the same object while the Service is unchanged. */
   readonly allocation: Allocation | undefined;
 };
 
 export class FormerAddresses {
   /** Oldest first. */
   readonly #entries = new Map<ServiceKey, Entry>();
-  /** The keys of `#entries` by namespace, in the same order. */
+  /** The keys of `#entries` by namespace, oldest first. */
   readonly #byNamespace = new Map<string, Set<ServiceKey>>();
   readonly #holders = new Map<Ip, readonly ServiceKey[]>();
-  /** The allocations of the last `learn()`. */
+  /** The allocations that were passed to the last `learn()`. */
   #seen: readonly Allocation[] = [];
   #generation = 0;
   #now = instant(0);
-  /** `learn()` was not called yet. */
+  /** True until `learn()` is called. */
   #isFirst = true;
 
-  /** `remembered`: the result of `all()` in an earlier run. */
+  /** `saved` is the result of `all()` before the last restart. */
   constructor(remembered: readonly Former[] = []) {
     for (const former of remembered.slice(-FORMER_LIMIT)) this.#put({ ...former, allocation: undefined });
     this.#generation = 0;
@@ -81,33 +80,30 @@ export class FormerAddresses {
     return this.#entries.get(service);
   }
 
-  /** The addresses that Services of the namespace have or had last. */
+  /** Returns the current or last VIPs of all Services in the namespace. */
   addressesIn(namespace: string): readonly Ip[] {
     const keys = [...(this.#byNamespace.get(namespace) ?? [])];
     return keys.flatMap((key) => this.#entries.get(key)?.addresses ?? []);
   }
 
-  /** Whether the address belongs to this Service, even if its status does not have it now. */
+  /** Whether the Service owns the VIP, even if its status lacks it now. */
   isOwn({ key, uid }: Service, ip: Ip): boolean {
     const entry = this.#entries.get(key);
     return entry?.uid === uid && entry.addresses.includes(ip);
   }
 
-  /** The address was recorded for the Service, but another controller gave it. */
+  /** Forgets an IP that was recorded for the Service, but that another controller assigned. */
   disown(service: ServiceKey, ip: Ip): void {
     this.#lose(service, [ip]);
   }
 
-  /** Whether the Service names other pools than it did when it got its addresses. False when that is not known. */
+  /** Whether the Service requests other pools than when it got its VIPs. False if unknown. */
   wantsOtherPool(service: Service): boolean {
     const entry = this.#entries.get(service.key);
     return entry?.uid === service.uid && entry.pools !== undefined && entry.pools !== poolsOf(service);
   }
 
-  /**
-   * Undefined when the address was not released, or when the time is not known. `exists` tells by uid whether a Service is
-   * still there: one that was deleted since the last `learn()` releases its addresses now.
-   */
+  /** Undefined if the VIP was not released at a known time. A Service deleted since the last `learn()` counts as releasing it now. */
   releaseOf(ip: Ip, now: Instant, exists: (uid: string) => boolean): Release | undefined {
     const entries = (this.#holders.get(ip) ?? []).flatMap((key) => this.#entries.get(key) ?? []);
     const times = entries.flatMap(({ uid, releasedAt }) => {
@@ -117,15 +113,14 @@ export class FormerAddresses {
     return { services: entries.map(({ service }) => service), agoMs: now - Math.max(...times) };
   }
 
-  /** Oldest first. */
+  /** Returns all entries, oldest first. */
   all(): Iterable<Former> {
     return this.#entries.values();
   }
 
   /**
-   * Records what Services have now. `services` are those known from the API server: an address whose status write is still
-   * under way is in no status yet and is not recorded. Allocations that are the same objects as in the last call cost
-   * almost nothing. `now` is when Services released what they do not have any more.
+   * Records the Services' current VIPs, and marks the VIPs that they no longer have as released at `now`. A VIP is recorded only once
+   * the API server has it in the status. Allocations that are the same objects as in the last call cost almost nothing.
    */
   learn(
     allocations: readonly Allocation[],
@@ -135,7 +130,7 @@ export class FormerAddresses {
     resultOf(this.learnInSteps(allocations, services, now));
   }
 
-  /** The same in steps. Without the last ones, the next call learns the rest. */
+  /** `learn()` as a generator. If it is abandoned, the next call learns the rest. */
   *learnInSteps(
     allocations: readonly Allocation[],
     services: ReadonlyMap<ServiceKey, Service>,
@@ -165,7 +160,7 @@ export class FormerAddresses {
     for (const old of [...passed, ...seen.slice(next)]) if (!taken.has(old)) this.#end(old);
   }
 
-  /** Releases the addresses of Services that were deleted while lbd was stopped. */
+  /** Releases the VIPs of Services that were deleted while lbd was stopped. */
   #endMissing(services: ReadonlyMap<ServiceKey, Service>): void {
     for (const { service, uid } of this.#entries.values()) {
       const known = services.get(service);
@@ -176,7 +171,7 @@ export class FormerAddresses {
 
   #take(allocation: Allocation, services: ReadonlyMap<ServiceKey, Service>): void {
     const last = this.#entries.get(allocation.service);
-    // Thousands may wait for an address that never had one.
+    // Return early for refused Services that never had a VIP, of which there may be thousands.
     if (last?.allocation === allocation || (last === undefined && allocation.kind === 'refused')) return;
     if (allocation.kind === 'release') return this.#end(last?.allocation);
     const service = services.get(allocation.service);
@@ -204,10 +199,7 @@ export class FormerAddresses {
     this.#put({ service: key, uid, addresses, allocation, pools, grant });
   }
 
-  /**
-   * `old` is no longer among the allocations. If there is no newer one for the Service, the Service no longer owns its
-   * addresses.
-   */
+  /** Handles an allocation that has disappeared. Unless a newer one replaced it, the Service releases its VIPs. */
   #end(old: Allocation | undefined): void {
     const known = old === undefined ? undefined : this.#entries.get(old.service);
     if (known === undefined || known.allocation !== old) return;
@@ -222,7 +214,7 @@ export class FormerAddresses {
     this.#generation += 1;
   }
 
-  /** The Service loses these addresses to other Services. */
+  /** Forgets VIPs that the Service lost to other Services or controllers. */
   #lose(service: ServiceKey, addresses: readonly string[]): void {
     const lost = this.#entries.get(service)?.addresses.filter((ip) => addresses.includes(ip)) ?? [];
     for (const ip of lost) this.#remove(service, ip);
@@ -267,7 +259,7 @@ export class FormerAddresses {
   }
 }
 
-/** Why Services in general do not get the free address, by the rules of its pool; undefined when they do. */
+/** Returns why the pool would not assign this free address to a new Service, or undefined if it would. */
 export function obstacleInPool(
   config: readonly PoolConfig[],
   ip: Ip,
@@ -285,15 +277,12 @@ export function obstacleInPool(
 
 type Remembered = { readonly pools: Pools; readonly former: FormerLookup | undefined };
 
-/**
- * Free addresses that only some Services get: released ones, for as long as `keep_released` of their pool says, and those that
- * an outside register has.
- */
+/** Free addresses that only certain Services may get: those within `keep_released`, and those recorded in external IPAM. */
 export class KeptAddresses {
   readonly #releaseOf: (ip: Ip) => Release | undefined;
   readonly #register: RegisterLookup | undefined;
   readonly #remembered: Remembered;
-  /** The results of `#keptFor()`, by pool, family and namespace. */
+  /** Caches `#keptFor()` by pool, family and namespace. */
   readonly #withinQuota = new Map<string, ReadonlySet<Ip>>();
   #endsInMs = Number.POSITIVE_INFINITY;
 
@@ -307,27 +296,27 @@ export class KeptAddresses {
     this.#register = register;
   }
 
-  /** Why the pool's register does not allow the address; undefined when it does. `service` as for `reason()`. */
+  /** Returns why the pool's external IPAM forbids the address for `service`, if it does. Without `service`: for any new Service. */
   recorded({ ip, range: { pool } }: PoolPlace, service: ServiceKey | undefined): string | undefined {
     return pool.rules?.register === undefined ? undefined : this.#register?.objection(ip, service);
   }
 
-  /** Whether the pool's register allows the address to no new Service. */
+  /** Whether the pool's external IPAM forbids the address for any new Service. */
   isRecorded({ ip, range: { pool } }: PoolPlace): boolean {
     return pool.rules?.register !== undefined && this.#register?.isTaken(ip) === true;
   }
 
-  /** The addresses that a register has for the Service. */
+  /** Returns the addresses that are recorded for the Service in external IPAM, or leased to it by DHCP. */
   recordedFor(service: ServiceKey): readonly Ip[] {
     return this.#register?.recordedFor(service) ?? [];
   }
 
-  /** How long until the first of the kept addresses that a search skipped becomes free; infinity if it skipped none. */
+  /** Time until `keep_released` expires for the first address that a search skipped. Infinity if none was skipped. */
   get endsInMs(): number {
     return this.#endsInMs;
   }
 
-  /** Why `service` does not get the free address; undefined when it does. Without `service`: any that did not have it. */
+  /** Returns why `keep_released` withholds the address from `service`, if it does. Without `service`: from any new Service. */
   reason(place: PoolPlace, service: ServiceKey | undefined): string | undefined {
     const { ip } = place;
     const { pool } = place.range;
@@ -342,8 +331,8 @@ export class KeptAddresses {
   }
 
   /**
-   * The addresses of the pool and family of `place` that the namespace released last, at most `max_per_namespace`. Otherwise it could
-   * use up the pool by creating and deleting Services. Undefined: there is no limit.
+   * Returns the namespace's most recently released addresses in the pool and family of `vip`, at most `max_per_namespace`, so that it
+   * cannot exhaust the pool by creating and deleting Services. Undefined if there is no limit.
    */
   #keptFor(namespace: string, { range: { pool, family } }: PoolPlace): ReadonlySet<Ip> | undefined {
     const { pools, former } = this.#remembered;
@@ -364,13 +353,13 @@ export class KeptAddresses {
   }
 }
 
-/** The addresses that belong to the Service now, whatever it will get. */
+/** Returns the VIPs that the Service owns now, without those that it is about to get. */
 function rightfulOf(allocation: Exclude<Allocation, { kind: 'release' }>): readonly Ip[] {
   if (allocation.kind === 'refused') return [];
   return allocation.kind === 'settled' ? allocation.addresses : allocation.current;
 }
 
-/** Only annotations of lbd: those of other projects never move an address. */
+/** Reads only `lbd.io/pool`, because other projects' annotations never replace a VIP. */
 function poolsOf(service: Service): string {
   return requestedPools(service)?.names.join() ?? '';
 }

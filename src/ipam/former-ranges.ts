@@ -6,27 +6,27 @@ import { PoolSpans } from './pool-spans.ts';
 import { recordedSource } from './source-record.ts';
 
 /**
- * Ranges that were removed from a pool and still contain VIPs. Those VIPs keep the pool's settings, but no Service gets a new one there.
- * A range that another pool covers belongs to that pool. That of a deleted pool has no effect until a pool has the name again.
+ * Tracks ranges that were removed from a pool but still contain VIPs. Those VIPs keep the pool's settings, but no new VIP is assigned
+ * there. A range that another pool now covers belongs to that pool. A deleted pool's range has no effect until the name returns.
  *
- * A host learns former ranges from its own earlier configurations, and from the allocator's record in each status (`source-record.ts`).
- * Whoever may write a status can forge that record, to have any IP routed and advertised. The allocator removes a record that it does
- * not know at once. So hosts believe only those that were there when they started, or that the allocator has left alone for a while.
+ * A host learns former ranges from its earlier configurations, and from the allocator's record in each status (`source-record.ts`).
+ * Any status writer could forge that record to get an IP routed and advertised, but the allocator removes unknown records at once. So
+ * a host trusts only records that existed when it started, or that the allocator has left in place for a while.
  */
 
-/** Overflow: the VIPs of the highest ranges lose their pool's settings. */
+/** Beyond this limit, the VIPs in the highest ranges lose their pool's settings. */
 export const MAX_FORMER_RANGES = 1_024;
-/** Far longer than the allocator needs to correct a status. */
+/** How long a record must stay in a status before hosts trust it. Far longer than the allocator needs to remove a forged one. */
 export const TRUST_AFTER_MS = 10_000;
 
-/** A VIP that lbd serves, and that is in no pool. */
+/** A VIP that lbd serves although it is outside all pools. */
 export type Outlived = { readonly ip: Ip; readonly service: Service };
 
 export type Observation = {
   readonly outlived: readonly Outlived[];
-  /** The Services are from the API server. Otherwise they are from the cache, which may lack some. */
+  /** The Services come from the API server, not from the cache file, which may lack some. */
   readonly isListed: boolean;
-  /** Another host is the allocator, and this host would see its corrections. */
+  /** Another host is the allocator, and this host would see it remove a forged record. */
   readonly seesAllocator: boolean;
   readonly now: Instant;
 };
@@ -35,12 +35,12 @@ export class FormerRanges {
   #pools: readonly PoolConfig[] = [];
   #current = PoolSpans.of([]);
   #former = PoolSpans.of([]);
-  /** Since when each version of a Service has had a record that this host does not believe yet. Bounded by the Services. */
+  /** When each Service version was first seen with a range record that is not trusted yet. Bounded by the Services. */
   #doubted: ReadonlyMap<Service, Instant> = new Map();
   #wasListed = false;
   #successors: ReadonlyMap<string, string> = new Map();
 
-  /** `saved`: the result of `saved()` in the previous run. */
+  /** `saved` is the result of `saved()` before the last restart. */
   constructor(
     pools: readonly PoolConfig[],
     saved: { readonly current: readonly NamedRange[]; readonly former: readonly NamedRange[] } | undefined,
@@ -50,7 +50,7 @@ export class FormerRanges {
     this.setPools(pools);
   }
 
-  /** The same array while the ranges stay the same. */
+  /** The former ranges. The array keeps its identity while they are unchanged. */
   get list(): readonly NamedRange[] {
     return this.#former.list;
   }
@@ -59,17 +59,17 @@ export class FormerRanges {
     return { current: this.#current.list, former: this.#former.list };
   }
 
-  /** The present or former range that contains the address. */
+  /** Returns the current or former range that contains the address. */
   spanOf(ip: Ip): NamedRange | undefined {
     return this.#current.at(ip) ?? this.#former.at(ip);
   }
 
-  /** Whether the last change of the pools renamed one in this way. */
+  /** Whether the last configuration change renamed pool `from` to `to`. */
   isRenamed(from: string, to: string): boolean {
     return this.#successors.get(from) === to;
   }
 
-  /** All that the pools lose counts as former, until `observe()` finds it unused. */
+  /** Applies a new configuration. All removed ranges count as former until `observe()` finds them unused. */
   setPools(pools: readonly PoolConfig[]): void {
     const current = PoolSpans.ofPools(pools);
     const successors = successorsOf(this.#current.list, pools);
@@ -94,7 +94,7 @@ export class FormerRanges {
       const recorded = recordOf(service, ip);
       if (recorded === undefined || recorded.pool === known?.pool) continue;
       const since = this.#doubted.get(service) ?? now;
-      // This host may have missed configurations while it was down.
+      // At the first list, the record overrides saved ranges: this host may have missed configurations while it was down.
       if (isFirstList && names.has(recorded.pool)) newer.push(recorded);
       else if (!this.#wasListed || (seesAllocator && now >= after(since, TRUST_AFTER_MS)))
         missing.push(recorded);
@@ -110,7 +110,7 @@ export class FormerRanges {
     this.#set(isListed ? PoolSpans.of(all.list.filter((span) => used.has(span))) : all);
   }
 
-  /** When to call `observe()` again although nothing changed. */
+  /** Returns when the next record becomes trusted, so that `observe()` must run again. */
   deadline(): Instant {
     return this.#doubted.values().reduce((at, since) => earliest(at, after(since, TRUST_AFTER_MS)), NEVER);
   }
@@ -121,17 +121,17 @@ export class FormerRanges {
   }
 }
 
-/** The range of the VIP, as the status of its Service records it. */
+/** Returns the range of the VIP, as recorded in its Service's status. */
 export function recordOf(service: Service, ip: Ip): NamedRange | undefined {
   return recordedSource(service).spans.find((span) => rangeContains(span, ip));
 }
 
-/** Thousands of Services record the same range. */
+/** Removes duplicates first, because thousands of Services record the same range. */
 function spansOf(recorded: readonly NamedRange[]): PoolSpans {
   return PoolSpans.of([...new Map(recorded.map((span) => [JSON.stringify(span), span])).values()]);
 }
 
-/** The new names of renamed pools: the old name is gone, and exactly one new pool has some of its addresses. */
+/** Maps old to new names. A pool counts as renamed if its name is gone and exactly one new pool overlaps its addresses. */
 function successorsOf(
   before: readonly NamedRange[],
   pools: readonly PoolConfig[],

@@ -13,20 +13,19 @@ import {
 } from './pools.ts';
 import type { AddressAvailability, NeededAddress, NeedLookup } from './types.ts';
 
-/** An address that a Service could get now. `isUnprobed`: probe it on the network first. */
+/** An address that a Service could get now, after a probe on the network if `isUnprobed`. */
 export type Candidate = { readonly place: PoolPlace; readonly isUnprobed: boolean };
 
-/** Blocked addresses skipped in one pool and family. Overflow: the search ends, and the refusal says so. */
+/** A search in one pool and family gives up after skipping this many addresses that are in use on the network. */
 export const BLOCKED_TRIES = 4_096;
-/** Blocked addresses listed per pool. Overflow: further ones are skipped but not listed. */
+/** Per pool. Further blocked addresses are skipped, but not shown in the status. */
 export const BLOCKED_LISTED = 64;
 
 type Blocked = { readonly ip: Ip; readonly reason: string };
 
 /**
- * Finds the lowest free address of each pool and family, or of an entry of a pool. Addresses are only taken during a run, never
- * freed, so each search continues where the last one ended. Its cost depends on the used and blocked addresses below the
- * result, not on the size of the pool.
+ * Finds the lowest free address in a pool section. A run never frees addresses, so each search resumes where the last one stopped.
+ * The cost depends on the used and blocked addresses below the result, not on the size of the pool.
  */
 export class FreeAddresses {
   readonly #ledger: Ledger;
@@ -50,17 +49,17 @@ export class FreeAddresses {
     this.#needOf = needOf;
   }
 
-  /** The address that the next Service gets from the section. Undefined when a DHCP server chooses it. */
+  /** Returns the address that the next Service gets from the section. Undefined if the section is full or uses DHCP. */
   lowest(section: Section): Candidate | undefined {
     const [first] = section;
     if (first === undefined || isDhcp(first.pool)) return undefined;
-    // All its Services share it.
+    // All Services of a host pool share the host's IP, so it is never used up.
     if (isOfHost(first.pool)) return { place: memberAt(first, 0), isUnprobed: false };
     const search = this.#search(isBalanced(section) ? this.#leastUsed(section) : section);
     return search.next(search.position);
   }
 
-  /** The next `count` addresses that future Services would get. */
+  /** Returns the next `count` addresses that new Services would get, without using them up. */
   ahead(section: Section, count: number): Ip[] {
     const [first] = section;
     if (first === undefined || isDhcp(first.pool) || isOfHost(first.pool)) return [];
@@ -84,7 +83,7 @@ export class FreeAddresses {
     return found;
   }
 
-  /** The entry of which the smallest part is used, among those with a free address. */
+  /** Returns the pool entry with the lowest utilisation that still has a free address. */
   #leastUsed(section: Section): Section {
     let least: { readonly entry: Section; readonly part: number } | undefined;
     for (const entry of entriesOf(section)) {
@@ -96,12 +95,12 @@ export class FreeAddresses {
     return least?.entry ?? section;
   }
 
-  /** Addresses reserved for Services that do not have them yet. */
+  /** Returns the addresses that are reserved for Services and not yet assigned. */
   reserved(pool: Pool): Ip[] {
     return pool.reserved.filter((place) => !this.#ledger.has(place)).map(({ ip }) => ip);
   }
 
-  /** Whether the free address is kept for the Service that had it last, or recorded in an outside register. */
+  /** Whether `keep_released` or an external IPAM record withholds the free address. Counts the address if so. */
   isKept(place: PoolPlace): boolean {
     const isRecorded = this.#kept.isRecorded(place);
     if (!isRecorded && this.#kept.reason(place, undefined) === undefined) return false;
@@ -113,17 +112,17 @@ export class FreeAddresses {
     return true;
   }
 
-  /** How many addresses the searches skipped because an outside register has them. Counted like `keptCount()`. */
+  /** How many addresses the searches skipped because external IPAM has a record of them. */
   recordedCount(pool: Pool): number {
     return this.#skippedAsRecorded.get(pool)?.size ?? 0;
   }
 
-  /** How many kept addresses the searches skipped. These are all of the pool, if it has no other free address. */
+  /** How many addresses the searches skipped for `keep_released`. The count is complete only if the pool is exhausted. */
   keptCount(pool: Pool): number {
     return this.#skippedAsKept.get(pool)?.size ?? 0;
   }
 
-  /** The offset of the last address that is needed together with this one; undefined when nobody needs it. */
+  /** If the address is protected, returns the last offset of the protected prefix, so that a search can skip all of it. */
   neededUpTo({ ip, range }: PoolPlace): number | undefined {
     const needed = this.#needOf(ip);
     if (needed === undefined) return undefined;
@@ -131,7 +130,7 @@ export class FreeAddresses {
     return lastOffsetIn(range, needed.prefix);
   }
 
-  /** Whether an address is usable, and why not: a rule, a probe's result or this host. */
+  /** Checks that the address is valid and unused on the network, and lists it as blocked otherwise. */
   judge({ ip, range, unusable }: Member): AddressAvailability {
     const verdict: AddressAvailability =
       unusable === undefined ? this.#verdict(ip) : { kind: 'blocked', reason: unusable };
@@ -139,18 +138,18 @@ export class FreeAddresses {
     return verdict;
   }
 
-  /** Skipped addresses, in the order in which the searches met them. */
+  /** Returns the blocked addresses, in the order in which the searches skipped them. */
   blocked(pool: Pool): readonly Blocked[] {
     return [...(this.#blocked.get(pool) ?? [])].map(([ip, reason]) => ({ ip, reason }));
   }
 
-  /** The first skipped address of the pool, as an example for a message. */
+  /** Returns the first blocked address of the pool, as an example for a message. */
   firstBlocked(pool: Pool): Blocked | undefined {
     const first = this.#blocked.get(pool)?.entries().next();
     return first === undefined || first.done ? undefined : { ip: first.value[0], reason: first.value[1] };
   }
 
-  /** Whether a search ended because too many addresses in a row of the pool were blocked. */
+  /** Whether a search in the pool stopped at `MAX_BLOCKED_SKIPS`. */
   gaveUp(pool: Pool): boolean {
     return this.#searches
       .entries()
@@ -172,7 +171,7 @@ export class FreeAddresses {
   }
 }
 
-/** `192.0.2.1 is a name server in /etc/resolv.conf`, or `10.96.0.7 is in 10.96.0.0/12, the range of clusterIPs`. */
+/** Describes a protected address, for example `10.96.0.7 is in 10.96.0.0/12, the range of clusterIPs`. */
 export function describeNeed(ip: Ip, { prefix, why }: NeededAddress): string {
   const isAlone = prefix.length === FAMILY_BITS[familyOf(prefix.network)];
   return isAlone ? `${ip} is ${why}` : `${ip} is in ${formatPrefix(prefix)}, ${why}`;
@@ -204,7 +203,7 @@ class Search {
     this.#judge = judge;
   }
 
-  /** Moves `position` up to the first usable free address and returns it. */
+  /** Advances `cursor` to the next usable free address and returns that address. */
   next(position: Position): Candidate | undefined {
     for (; position.range < this.#ranges.length; position.range += 1, position.offset = 0) {
       const range = this.#ranges[position.range];

@@ -4,19 +4,18 @@ import type { Ip } from '../lib/ip.ts';
 import type { Grant } from './types.ts';
 
 /**
- * The ports and the sharing key with which a Service has a VIP that others may share. The allocator records them in the message of
- * `lbd.io/Allocated`, so that every host can tell later which Service changed (`conflicts.ts`, ADR 2):
+ * A grant is the ports and sharing key that a Service had when lbd let it use a shareable VIP. The allocator records it in the
+ * message of `lbd.io/Allocated`, so that in a later conflict every host can tell which Service changed (`conflicts.ts`, ADR 2):
  *
  *   The Service has 192.0.2.1 [ports TCP/80,443,8000-8010 UDP/53; sharing key dns]
  *
- * `(joined)` after the ports says that another namespace had the VIP first (`deciding-services.ts`).
- *
- * Not a condition of its own: an older lbd would leave that stale, whereas it overwrites this message.
+ * `(joined)` after the ports means that another namespace had the VIP first (`deciding-services.ts`). The grant is not a separate
+ * condition, because an older lbd would leave that stale, whereas it overwrites this message.
  */
 
-/** Characters of the list of ports. Overflow: the list ends with `MORE` and a hash of all ports, which shows a change but not which. */
+/** A longer port list is truncated, and ends with a hash of all ports, which reveals a change but not which port changed. */
 export const LONGEST_PORT_LIST = 512;
-/** Characters of the encoded sharing key. Overflow: a change of the rest is not noticed. */
+/** The encoded sharing key is truncated to this length, so a change beyond it goes unnoticed. */
 const LONGEST_KEY = 128;
 const MORE = '...';
 const JOINED = ' (joined)';
@@ -27,7 +26,7 @@ type Sharer = {
   readonly sharedByName: readonly Ip[];
 };
 
-/** The grant for a Service with these addresses; undefined when no other Service can share them. */
+/** Returns the grant for a Service with these VIPs, or undefined if no other Service can share them. */
 export function grantOf(
   sharer: Sharer,
   addresses: readonly Ip[],
@@ -39,20 +38,20 @@ export function grantOf(
   return `ports ${portList(sharer.service.ports)}${isJoined && !isOfHost ? JOINED : ''}${terms}` as Grant;
 }
 
-/** The part of a grant that says with whom the Service shares. Empty: it has not asked to share. */
+/** Returns the part of a grant after the ports: the sharing key and the VIPs shared without one. Empty if the Service does not share. */
 export function termsFor({ sharingKey, sharedByName }: Sharer, addresses: readonly Ip[]): string {
   const named = sharedByName.filter((ip) => addresses.includes(ip));
-  // Encoded, so that the key has no bracket or semicolon.
+  // URL-encode the key, so that it contains no bracket or semicolon.
   const key = sharingKey && encodeURIComponent(sharingKey.toWellFormed()).slice(0, LONGEST_KEY);
   return `${key ? `; sharing key ${key}` : ''}${named.length > 0 ? `; shares ${named.join(' ')}` : ''}`;
 }
 
-/** The same part of a recorded grant. */
+/** Extracts the sharing terms, which follow the ports, from a recorded grant. */
 export function termsOf(grant: Grant | undefined): string {
   return /;.*/.exec(grant ?? '')?.[0] ?? '';
 }
 
-/** The beginning of the message of `lbd.io/Allocated`. */
+/** Formats the start of the message of `lbd.io/Allocated`. */
 export function allocatedMessage(addresses: readonly Ip[], grant: Grant | undefined): string {
   return `The Service has ${addresses.join(', ')}${grant === undefined ? '' : ` [${grant}]`}`;
 }
@@ -70,7 +69,7 @@ export function hasJoined(service: Pick<Service, 'conditions'>): boolean {
   return recordedGrant(service)?.includes(`${JOINED};`) === true;
 }
 
-/** Tells whether the grant has a port. Undefined: it does not say, because there is no grant or its list is cut off. */
+/** Returns a test for whether the grant includes a port. The test returns undefined if the grant is missing or truncated. */
 export function grantedPorts(grant: Grant | undefined): (port: ServicePort) => boolean | undefined {
   if (grant === undefined) return () => undefined;
   const [list = ''] = grant.split(';');

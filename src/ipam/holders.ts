@@ -3,12 +3,11 @@ import type { Claimant } from './claimant.ts';
 import { isInPool, type PoolPlace, type PoolPosition, type Pools, type Range } from './pools.ts';
 
 /**
- * Maps addresses to Services, fast enough to be rebuilt on each change. The low addresses of each range, which allocation
- * uses first, are slots of an array; the others are in a map. An array grows only while enough of its slots are in use, so
- * memory is proportional to the addresses in use, not to the size of a pool.
+ * Maps VIPs to Services, fast enough to rebuild in each run. The low addresses of each range, which are assigned first, are slots in
+ * an array, and the rest are in a map. An array grows only while it is dense, so memory follows usage, not pool size.
  */
 export class Holders {
-  /** Slot 0 means nobody, n the claimant n - 1. */
+  /** A slot holds an index into this list plus 1, or 0 if the address is free. */
   readonly #claimants: Claimant[] = [];
   readonly #slots: Int32Array[];
   readonly #used: number[];
@@ -25,12 +24,12 @@ export class Holders {
     return this.#elsewhere.size === 0 ? undefined : this.#elsewhere.get(place.ip);
   }
 
-  /** Everybody who has an address; some more than once. */
+  /** Returns every Service that has a VIP, possibly more than once. */
   claimants(): Iterable<Claimant> {
     return [...this.#claimants, ...this.#elsewhere.values()];
   }
 
-  /** Gives the address to `claimant`, whoever had it. */
+  /** Assigns the address to `claimant`, replacing any previous holder. */
   set(place: PoolPosition, claimant: Claimant): void {
     const slots = isInPool(place) ? this.#slotsReaching(place) : undefined;
     if (!isInPool(place) || slots === undefined) {
@@ -42,7 +41,7 @@ export class Holders {
     if (this.#elsewhere.size > 0) this.#elsewhere.delete(place.ip);
   }
 
-  /** The first offset from `from` up that may be free. Skips taken slots; does not look into the map. */
+  /** Returns the first offset at or after `from` whose slot is free. The overflow map may still have that address. */
   nextFree(range: Range, from: number): number {
     const slots = this.#slots[range.index] ?? NO_SLOTS;
     let offset = from;

@@ -7,13 +7,13 @@ import type { Ledger } from './ledger.ts';
 import { isInPool, locateNow } from './pools.ts';
 import type { Holding } from './quotas.ts';
 
-/** Pools with host parts, which stand for the addresses with the prefix that the network has at the time. Pure. */
+/** Whether a pool has host parts: IPv6 interface identifiers such as `::1:7`, which get the network's current prefix. */
 
 export function hasHostParts({ ranges }: Pick<PoolConfig, 'ranges'>): boolean {
   return ranges.some(({ last }) => isHostPart(last));
 }
 
-/** The pools with the addresses that their host parts stand for; without a network, they have none of these. */
+/** Completes the pools' host parts with the prefix `network`. Without a prefix, those ranges are dropped. */
 export function withNetwork(
   pools: readonly PoolConfig[],
   network: Prefix | undefined,
@@ -36,14 +36,14 @@ export function withNetwork(
 }
 
 /**
- * Reserves the host parts of Services whose addresses still have another prefix, and returns them for the quotas. Otherwise a new Service
- * could get the same host part, and one of the two would lose its address when both follow the next prefix (safety rule 6).
+ * Reserves the host parts of Services whose VIPs still have a former prefix, and returns them for the quotas. Otherwise a new Service
+ * could get the same host part, and one of the two would lose its VIP at the next prefix change (safety rule 6).
  */
 export function reserveHostParts(owners: readonly Claimant[], ledger: Ledger): readonly Holding[] {
   if (ledger.pools.list.every(({ network }) => network === undefined)) return [];
   return owners.flatMap((claimant) => {
     const { service, hasHomeless } = claimant;
-    // While the first write of its status is under way, no condition says where the address came from.
+    // Until the first status write completes, no condition says whether the VIP is a host part, so assume that it is.
     const isOfPool = service.conditions?.[ALLOCATED]?.status === 'True' && !hasHostPart(service);
     if (!hasHomeless || isOfPool) return [];
     const places = claimant.current

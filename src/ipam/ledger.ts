@@ -20,41 +20,38 @@ import { ShareableAddresses, SharedAddress } from './sharing.ts';
 import type { HostAddressLookup, Refusal } from './types.ts';
 
 /**
- * Which Service has which address during one run of `allocate()`. First every Service claims the addresses in its status,
- * then `resolve()` settles conflicting claims, then new addresses are taken. No address is freed within a run: one that is
- * removed from a status is free in the next run, after the API server has confirmed the removal.
+ * Records which Service has which VIP during one run of `allocate()`. First each Service claims the VIPs in its status, then
+ * `resolve()` decides conflicts, then new VIPs are assigned. A run frees no address: a VIP that is removed from a status becomes free
+ * in a later run, after the API server has confirmed the removal.
  */
 export class Ledger {
   readonly pools: Pools;
-  /** The only or first Service with the address; a stranger only where no Service of ours has it. */
+  /** The first or only Service on each VIP. An unmanaged Service appears only if no managed Service has the VIP. */
   readonly #holders: Holders;
-  /** For addresses with several claims, all claimants; after `resolve()`, the Services that share the address. */
+  /** All claimants of each VIP that has several. After `resolve()`, only the Services that share it. */
   readonly #contested = new Map<Ip, Claimant[]>();
   readonly #strangers = new Map<Ip, Claimant>();
-  /** By `portAt()`: the ports of strangers on the address of a host. The other ports there stay free. */
+  /** Ports that unmanaged Services use on a host's IP, keyed by `portKey()`. The IP's other ports stay free. */
   readonly #strangePorts = new Map<string, Claimant>();
-  /** The Services with `hasOutdatedGrant`, by their addresses. */
+  /** The Services with `hasOutdatedGrant`, by VIP. */
   readonly #outdated = new Map<Ip, Claimant[]>();
   readonly #shared = new Map<Ip, SharedAddress>();
-  /** By `groupOf()`. Few runs need `shareable`, so it gets the addresses in `offered` when a Service asks for them. */
+  /** VIPs with a sharing key, by `groupOf()`. They wait in `unindexed` until a Service needs the `shareable` index, which is rare. */
   readonly #byKey = new Map<string, { readonly offered: PoolPlace[]; shareable?: ShareableAddresses }>();
-  /** Addresses chosen in this run that have not been probed yet. */
+  /** Addresses that were chosen in this run and have not been probed yet. */
   readonly #unprobed = new Set<Ip>();
-  /** See `promise()`. */
+  /** Addresses that `promise()` set aside, with the Services that will get them. */
   readonly #promised = new Map<Ip, Set<Claimant>>();
-  /** For each pool, how many of its addresses are in use, and how many of these it keeps back from other Services. */
+  /** For each pool and family, the number of VIPs in use, and how many of them the pool's rules would otherwise withhold. */
   readonly #used: Readonly<Record<Family, { all: number; withheld: number }>>[];
-  /** For each range, how many are in use. */
+  /** The number of VIPs in use, by `Range.index`. */
   readonly #inRange: number[];
   readonly #disputes: Disputes = new Map();
   readonly #hostOf: (ip: Ip) => string | undefined;
   readonly #foundTaken: FoundTaken;
   readonly #isOfHost: HostAddressLookup['isGiven'];
 
-  /**
-   * `hostOf` tells which host an address belongs to; undefined when it is no host's. `foundTaken`: see `AllocationInput`.
-   * `isOfHost`: the Service may have the address all the same.
-   */
+  /** `hostOf` and `lateConflictOf` are those of `AllocationInput`. `isHostVip` says whether a Service may use a host's IP. */
   constructor(
     pools: Pools,
     hostOf: (ip: Ip) => string | undefined,
@@ -70,7 +67,7 @@ export class Ledger {
     this.#inRange = pools.ranges.map(() => 0);
   }
 
-  /** Claims the addresses in the status of a Service that lbd handles. */
+  /** Claims the VIPs in the status of a managed Service. */
   claim(claimant: Claimant): void {
     if (claimant.hasOutdatedGrant) this.#noteOutdated(claimant);
     for (const place of claimant.current) {
@@ -90,14 +87,14 @@ export class Ledger {
     }
   }
 
-  /** The Service whose change must be recorded before `joining` gets the address; undefined when there is none. */
+  /** Returns the holder whose outdated grant must be rewritten before `joining` can share the VIP, if any. */
   awaited(ip: Ip, joining: Claimant): Claimant | undefined {
     return this.#outdated
       .get(ip)
       ?.find((holder) => isInTheWay(holder, joining, this.#isOfHost(joining.service, ip)));
   }
 
-  /** A host or another machine has the address, so that no Service can have it. */
+  /** Refuses an address that belongs to a host, or that another machine turned out to use. */
   #hasOther(ip: Ip, { service }: Claimant): Refusal | undefined {
     const host = this.#hostOf(ip);
     if (host !== undefined && !this.#isOfHost(service, ip)) return { code: 'address-of-host', reason: host };
@@ -105,7 +102,7 @@ export class Ledger {
     return reason === undefined ? undefined : { code: 'address-taken', reason };
   }
 
-  /** Claims the addresses in the status of a Service that lbd does not handle, so that no other Service gets them. */
+  /** Claims the IPs in the status of an unmanaged Service, so that no other Service gets them. */
   claimStranger(claimant: Claimant): void {
     if (claimant.hasOutdatedGrant) this.#noteOutdated(claimant);
     for (const { ip } of claimant.current) {
@@ -119,8 +116,8 @@ export class Ledger {
   }
 
   /**
-   * Settles conflicting claims: of Services that cannot share an address, the one that changed loses it. A Service that lbd
-   * does not handle never takes an address from one that lbd does (safety rule 6), but the conflict is reported.
+   * Decides conflicting claims: if Services cannot share a VIP, the one that changed loses it. An unmanaged Service never takes a VIP
+   * from a managed one (safety rule 6), but the conflict is reported.
    */
   resolve(former: FormerLookup): Disputes {
     const disputes = this.#disputes;
@@ -159,10 +156,7 @@ export class Ledger {
     return disputes;
   }
 
-  /**
-   * Holds an address that is in no status yet for a Service that will get it, so that only Services that may share it get it as well.
-   * Returns false when another Service has it already. Call this after `resolve()`.
-   */
+  /** Sets an address aside for a Service that will get it later. Returns false if another Service has it. Call after `resolve()`. */
   promise(place: PoolPlace, claimant: Claimant): boolean {
     const promised = this.#promised.get(place.ip);
     if (promised === undefined && this.has(place)) return false;
@@ -176,25 +170,24 @@ export class Ledger {
     return this.#promised.has(ip);
   }
 
-  /** Whether a Service has the address. */
+  /** Whether any Service has the address. */
   has(place: PoolPosition): boolean {
     return this.#holders.get(place) !== undefined;
   }
 
-  /** All Services that have the address. */
   holders(place: PoolPosition): readonly Claimant[] {
     const holder = this.#holders.get(place);
     return this.#contested.get(place.ip) ?? (holder === undefined ? [] : [holder]);
   }
 
-  /** The addresses of the pool that Services had in their status before this run and still have. */
+  /** Yields the pool's VIPs that were in a status before this run and are still in use. */
   *currentIn(pool: Pool): Iterable<PoolPlace> {
     for (const { current } of this.#holders.claimants())
       for (const place of current)
         if (isInPool(place) && place.range.pool === pool && this.has(place)) yield place;
   }
 
-  /** Why `claimant` cannot have the address: a host or another Service has it. Undefined when it can. */
+  /** Returns why `claimant` cannot have the address: a host has it, or a Service with which it cannot share. */
   objection(place: PoolPosition, claimant: Claimant): Refusal | undefined {
     const { ip } = place;
     const other = this.#hasOther(ip, claimant);
@@ -229,7 +222,7 @@ export class Ledger {
     return { code: 'address-conflict', reason };
   }
 
-  /** Gives the address to `claimant`. The caller has checked that `objection()` returns undefined. */
+  /** Assigns the address to `claimant`. The caller must have checked `refusalFor()`. */
   take(place: PoolPosition, claimant: Claimant, isUnprobed: boolean): void {
     const { ip } = place;
     const first = this.#holders.get(place);
@@ -245,12 +238,11 @@ export class Ledger {
     if (isUnprobed) this.#unprobed.add(ip);
   }
 
-  /** Whether `ip` was chosen in this run and has not been probed yet. */
   isUnprobed(ip: Ip): boolean {
     return this.#unprobed.has(ip);
   }
 
-  /** The lowest addresses of Services with the same sharing key that have none of its ports, lowest first. */
+  /** Returns the VIPs with the claimant's sharing key on which all its ports are free, lowest first. */
   shareable(claimant: Claimant): readonly PoolPlace[] {
     const { sharingKey, service } = claimant;
     if (sharingKey === undefined) return [];
@@ -267,18 +259,17 @@ export class Ledger {
     return known.shareable.freeFor(claimant);
   }
 
-  /** The first offset from `from` up that may be free; `has()` tells whether it is. */
+  /** Returns the first offset at or after `from` that may be free. Confirm it with `has()`. */
   nextFree(range: Range, from: number): number {
     return this.#holders.nextFree(range, from);
   }
 
-  /** How many addresses of the pool and family are in use, and how many free ones its rules keep back. */
   count(pool: Pool, family: Family): AddressCount {
     const { all: used = 0, withheld = 0 } = this.#used[pool.index]?.[family] ?? {};
     return { used, withheld: pool.withheld[family] - BigInt(withheld) };
   }
 
-  /** The part of the section that is in use, 0 to 1. */
+  /** Returns the fraction of the section that is in use, from 0 to 1. */
   usedPart(section: Section): number {
     const used = section.reduce((sum, { index }) => sum + (this.#inRange[index] ?? 0), 0);
     return used / section.reduce((sum, { count }) => sum + count, 0);
@@ -289,7 +280,7 @@ export class Ledger {
     return this.count(pool, 'v4').used + this.count(pool, 'v6').used;
   }
 
-  /** How many free addresses of the pool its rules keep back. */
+  /** How many free addresses the pool's rules withhold. */
   withheld(pool: Pool): bigint {
     return this.count(pool, 'v4').withheld + this.count(pool, 'v6').withheld;
   }
@@ -324,7 +315,7 @@ export class Ledger {
     else others.push(claimant);
   }
 
-  /** The first of the Services, and each one that can share the address with those before it. */
+  /** Returns the first claimant, and each later one that can share the VIP with those already accepted. */
   #compatible(ip: Ip, claimants: readonly Claimant[]): ReadonlySet<Claimant> {
     const first = assertedFirst(claimants);
     const winners = new Set([first]);
@@ -357,16 +348,16 @@ type FoundTaken = (service: Service, ip: Ip) => string | undefined;
 
 export type ReadonlyLedger = Pick<Ledger, 'pools' | 'has' | 'holders' | 'count' | 'currentIn'>;
 
-/** Of one pool and family: addresses that Services have, and free ones that the rules of the pool keep back. */
+/** For one pool and family: the VIPs in use, and the free addresses that the pool's rules withhold. */
 export type AddressCount = { readonly used: number; readonly withheld: bigint };
 
-/** The results of conflicting claims, for each Service concerned. */
+/** The outcome of VIP conflicts for each affected Service. */
 export type Disputes = Map<Claimant, Dispute>;
 
 export type Dispute = {
-  /** Addresses in the Service's status that belong to a host, to another machine or to another Service. */
+  /** IPs in the Service's status that belong to a host, another machine or another Service. */
   readonly lost: Map<Ip, Refusal>;
-  /** Addresses of this Service that are also in the status of a Service that lbd does not handle. */
+  /** VIPs of this Service that are also in the status of an unmanaged Service. */
   readonly strangers: Map<Ip, Claimant>;
 };
 
@@ -375,8 +366,8 @@ function portAt(ip: Ip, port: string): string {
 }
 
 /**
- * The Services that may join `holder` on its address by their sharing key. Only the lowest addresses of a group are tried, so those
- * that a Service may not join must not count for it.
+ * Returns the key of the group of Services that may join `holder`'s VIP. It includes the namespace if the pool restricts sharing,
+ * because a Service tries only the lowest VIPs of a group, and VIPs that it may not join must not fill that list.
  */
 function groupOf({ range }: PoolPosition, holder: Claimant | undefined): string | undefined {
   const share = range?.pool.rules?.share;
@@ -388,7 +379,7 @@ function groupName(namespace: string, sharingKey: string): string {
   return `${namespace}/${sharingKey}`;
 }
 
-/** Whoever knows a key can join the VIP, so it is not shown in another namespace. */
+/** Reveals the holder's sharing key only within its namespace, because the key is enough to join the VIP. */
 function keyHint(holder: Claimant, { sharingKey, service }: Claimant): string {
   if (sharingKey === undefined) return '';
   return holder.service.namespace === service.namespace
@@ -416,7 +407,7 @@ function placeOf(claimant: Claimant, ip: Ip): PoolPosition {
   return place;
 }
 
-/** `192.0.2.1 is in the status of …`, for a Service that lbd does not handle. */
+/** Explains that an IP is in the status of an unmanaged Service, and why lbd does not manage it. */
 export function describeStranger(ip: Ip, stranger: Claimant): string {
   const { key, type, loadBalancerClass } = stranger.service;
   const ignoring = ignoringAnnotation(stranger.service, stranger.served);

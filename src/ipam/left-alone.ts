@@ -7,20 +7,20 @@ import type { LeftAlone } from './types.ts';
 
 /** Decides which LoadBalancer Services lbd leaves to other load balancers, and why. */
 
-/** ServiceLB of k3s in metadata.managedFields. It writes only addresses of Nodes, some of which may have been deleted since. */
+/** The name of k3s ServiceLB in metadata.managedFields. It writes only node IPs, though their Nodes may have been deleted since. */
 const SERVICE_LB_MANAGER = 'k3s';
 
 export type Origins = {
-  /** See `AllocationInput`. */
+  /** Whether another controller wrote this IP to the status; without `ip`, the whole status. */
   readonly isOthers: (service: Service, ip?: Ip) => boolean;
   readonly isOfHost: (ip: Ip) => boolean;
-  /** The addresses that lbd gave this Service, whatever its status says now. */
+  /** The VIPs that lbd assigned to this Service, regardless of its current status. */
   readonly former: readonly Ip[];
 };
 
 /**
- * The Service without the addresses that another controller gave it, which lbd does not serve. Undefined when it has no other
- * address and had none from lbd: then lbd leaves it alone. A status with only the nodes' addresses is replaced instead.
+ * Removes the IPs that another controller assigned from the claimant. Returns undefined, so that lbd ignores the Service, if it has
+ * no other VIP and never had one from lbd. A status with only node IPs is replaced instead.
  */
 export function withoutOthers(
   claimant: Claimant,
@@ -33,13 +33,13 @@ export function withoutOthers(
   const own = claimant.current.filter((place) => !others.includes(place));
   const wasOverwritten = former.some((ip) => !others.some((place) => place.ip === ip));
   if (own.length > 0 || wasOverwritten) return withOnly(claimant, own);
-  // The ledger takes these from the Service, and names their hosts.
+  // Keep host IPs in the claimant, so that the ledger rejects them with a message that names the host.
   const ofHosts = others.filter(({ ip }) => isOfHost(ip));
   const isOfNodes = ofHosts.length === others.length && claimant.hostnames.length === 0;
   return isOfNodes || service.ingressManager === SERVICE_LB_MANAGER ? withOnly(claimant, ofHosts) : undefined;
 }
 
-/** Why a LoadBalancer Service has no allocation. */
+/** Describes why lbd ignores a LoadBalancer Service. */
 export function leftAlone(claimant: Claimant): LeftAlone {
   return {
     service: claimant.service,

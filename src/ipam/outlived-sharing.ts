@@ -7,13 +7,13 @@ import { isMulti } from './service-request.ts';
 import { SHAREABLE_TRIED, sharingRule } from './sharing.ts';
 
 /**
- * Lets a new Service share VIPs that have outlived their range, under the rules of their pool. Otherwise the UDP half of a DNS server
- * would get another VIP than its TCP half when it is recreated. No Service gets a free address of such a range.
+ * Lets a new Service share VIPs whose range was removed from their pool, under that pool's rules. Otherwise a DNS server's recreated
+ * UDP Service would get a different VIP from its TCP Service. Free addresses in a removed range are never assigned.
  */
 export class OutlivedSharing {
   readonly #owners: readonly Claimant[];
   readonly #formerPoolOf: (ip: Ip) => Pool | undefined;
-  /** The Services with such VIPs, by `groupsOf()`, oldest first. Few runs need them. */
+  /** The Services with VIPs outside all pools, by `groupsOf()`, oldest first. Built lazily. */
   #groups: Map<string, Claimant[]> | undefined;
 
   constructor(owners: readonly Claimant[], formerPoolOf: (ip: Ip) => Pool | undefined) {
@@ -21,13 +21,13 @@ export class OutlivedSharing {
     this.#formerPoolOf = formerPoolOf;
   }
 
-  /** The VIPs that a Service without any can share, all from one other Service; undefined when there are none. */
+  /** Returns VIPs that a Service without a VIP can share, all from one other Service. Undefined if there are none. */
   placesFor(joining: Claimant, supply: Supply): readonly PoolPosition[] | undefined {
     const { request, pools, service } = joining;
     if (request.kind === 'invalid') return undefined;
     const groups = groupsOf(joining);
     if (groups.length === 0) return undefined;
-    // As in a pool's range, what is reserved for the Service or what it had before comes first.
+    // As in normal allocation, a reserved or former VIP takes precedence over sharing.
     const had = supply.former.of(service.key)?.addresses ?? [];
     const hasOwn =
       pools.reserved.has(service.key) || (had.length > 0 && had.every((ip) => isInPool(locate(pools, ip))));
@@ -56,7 +56,7 @@ export class OutlivedSharing {
     return range?.pool ?? this.#formerPoolOf(ip);
   }
 
-  /** Undefined when the holder lacks an address or a family that the Service needs. */
+  /** Returns the holder's VIPs that `joining` would share, or undefined if a required address or family is missing. */
   #wanted(joining: Claimant, { current }: Claimant): readonly PoolPosition[] | undefined {
     const { request, families } = joining;
     const named = request.kind === 'exact' ? request.addresses : [];
@@ -94,7 +94,7 @@ export class OutlivedSharing {
   }
 }
 
-/** Services in one group may share. That of the namespace comes first, so that another tenant cannot fill the group. */
+/** Returns the keys of the groups within which Services may share. The namespace's group is first: other tenants cannot fill it. */
 function groupsOf({ sharingKey, sharedByName, service }: Claimant): readonly string[] {
   const keyed = sharingKey === undefined ? [] : [`${service.namespace}/${sharingKey}`, `/${sharingKey}`];
   return [...keyed, ...sharedByName];

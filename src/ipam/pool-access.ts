@@ -10,18 +10,18 @@ import {
 import { isPattern, nameMatcher } from '../lib/text/glob.ts';
 import type { Refusal } from './types.ts';
 
-/** Decides which Services may get addresses of a pool. */
+/** Decides which Services may use a pool. */
 
-/** The Services that a pool is for, by its rules. Undefined parts apply to all. */
+/** The namespaces and Services to which a pool is restricted. An undefined field means no restriction. */
 export type Audience = {
-  /** Undefined: the pool has neither `namespaces` nor `namespace_selector`. */
+  /** Undefined if the pool has neither `namespaces` nor `namespace_selector`. */
   readonly namespaces:
     | { readonly isNamed: (namespace: string) => boolean; readonly selectors: readonly LabelSelector[] }
     | undefined;
   readonly serviceSelectors: readonly LabelSelector[] | undefined;
 };
 
-/** Undefined for a pool that is for all Services. */
+/** Returns undefined for an unrestricted pool. */
 export function audienceOf(rules: PoolRules | undefined): Audience | undefined {
   const { namespaces, namespaceSelector, serviceSelector } = rules ?? {};
   if (namespaces === undefined && namespaceSelector === undefined && serviceSelector === undefined)
@@ -35,21 +35,20 @@ export function audienceOf(rules: PoolRules | undefined): Audience | undefined {
   };
 }
 
-/** What this file reads of a pool. */
 type PoolRead = {
   readonly name: string;
   readonly rules: PoolRules | undefined;
   readonly audience: Audience | undefined;
 };
 
-/** What the rules of pools go by. */
+/** A Service, with the namespace labels that pool restrictions match against. */
 export type Applicant = {
   readonly service: Service;
-  /** Undefined until lbd knows the namespace of the Service. */
+  /** Undefined until lbd has received the Service's Namespace. */
   readonly namespaceLabels: Labels | undefined;
 };
 
-/** Why the Service may not get addresses of the pool; undefined when it may. */
+/** Returns why the Service may not use the pool, or undefined if it may. */
 export function audienceRefusal(
   pool: PoolRead,
   applicant: Applicant,
@@ -79,7 +78,7 @@ export function audienceRefusal(
 
 const NO_LABELS: Labels = {};
 
-/** `all`: the pool does not distinguish namespaces. */
+/** Returns `all` if the pool has no namespace restriction, and `unknown` while the namespace's labels are missing. */
 function isForNamespace(
   { audience }: PoolRead,
   { service, namespaceLabels }: Applicant,
@@ -103,7 +102,7 @@ function unknownLabels(pool: PoolRead, namespace: string): Refusal {
 
 const NAMES_SHOWN = 8;
 
-/** The namespaces and Services that a pool is for, in words; undefined: all. */
+/** Describes a pool's restriction to namespaces and Services. Undefined if it has none. */
 export function describeAudience(rules: PoolRules | undefined): string | undefined {
   const parts = [describeNamespaces(rules), describeServices(rules)].filter((part) => part !== undefined);
   return parts.length === 0 ? undefined : parts.join(', limited to ');

@@ -3,12 +3,12 @@ import { isHostPart } from '../lib/host-part.ts';
 import { familyOf, type Ip, ipFromNumber, ipToNumber } from '../lib/ip.ts';
 import { type NumberRange, rangeWith } from '../lib/number-ranges.ts';
 
-/** Both families are on one number line. The gap keeps the last IPv4 address from touching the first IPv6 address. */
+/** Maps both families onto one number line. The gap keeps the last IPv4 address from being adjacent to the first IPv6 address. */
 const V6_OFFSET = 1n << 33n;
 
 type Numbered = NumberRange & { readonly pool: string };
 
-/** An immutable set of IP ranges, each with the name of a pool. Adjacent ranges of one pool are joined. */
+/** An immutable set of IP ranges, each labelled with a pool name. Adjacent ranges of one pool are merged. */
 export class PoolSpans {
   /** Ascending and disjoint. */
   readonly #numbered: readonly (Numbered & { readonly span: NamedRange })[];
@@ -19,7 +19,7 @@ export class PoolSpans {
     this.list = this.#numbered.map(({ span }) => span);
   }
 
-  /** Where spans overlap, the one that begins lower wins. */
+  /** Where spans overlap, the one that starts lower wins. */
   static of(spans: readonly NamedRange[]): PoolSpans {
     const sorted = spans
       .map(({ pool, first, last }) => ({ pool, first: numberOf(first), last: numberOf(last) }))
@@ -35,7 +35,7 @@ export class PoolSpans {
     return new PoolSpans(joined);
   }
 
-  /** Without host parts, whose addresses change with the prefix of the network. */
+  /** Omits IPv6 host parts, whose addresses change with the network's prefix. */
   static ofPools(pools: readonly PoolConfig[]): PoolSpans {
     return PoolSpans.of(
       pools.flatMap(({ name, ranges }) =>
@@ -44,7 +44,7 @@ export class PoolSpans {
     );
   }
 
-  /** The element of `list` that contains the address. */
+  /** Returns the span that contains the address. */
   at(ip: Ip): NamedRange | undefined {
     if (this.list.length === 0) return undefined;
     return rangeWith(this.#numbered, numberOf(ip))?.span;
@@ -56,7 +56,7 @@ export class PoolSpans {
     let at = 0;
     for (const span of this.#numbered) {
       let { first } = span;
-      // The last hole may reach into this span.
+      // Step back by one, because the previous hole may extend into this span.
       for (at = Math.max(0, at - 1); at < holes.length; at++) {
         const hole = holes[at];
         if (hole === undefined || hole.first > span.last) break;
@@ -68,7 +68,7 @@ export class PoolSpans {
     return new PoolSpans(left);
   }
 
-  /** These spans, and those of `other` in the gaps. */
+  /** Returns the union of both sets. Where they overlap, this set wins. */
   over(other: PoolSpans): PoolSpans {
     return PoolSpans.of([...this.list, ...other.without(this).list]);
   }

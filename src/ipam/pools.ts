@@ -15,18 +15,18 @@ import {
 import { rangeWith } from '../lib/number-ranges.ts';
 import { type Audience, audienceOf } from './pool-access.ts';
 
-/** The pools of a configuration in the form that allocation reads: ranges sorted, sizes counted, addresses not enumerated. */
+/** The configured pools, compiled for allocation: ranges are sorted and sizes counted, but addresses are not enumerated. */
 export type Pools = {
   /** In configuration order. */
   readonly list: readonly Pool[];
   readonly byName: ReadonlyMap<string, Pool>;
-  /** Those for Services that name no pool: first the pools for certain Services, then the pools for all. */
+  /** The pools for Services that request none: first those restricted to some namespaces or Services, then the unrestricted ones. */
   readonly unasked: readonly Pool[];
-  /** Those with `confine`. */
+  /** The pools with `confine = true`. Their namespaces cannot use unrestricted pools. */
   readonly confining: readonly Pool[];
-  /** The addresses that `reserve` has for each Service, in configuration order. */
+  /** The addresses in `reserve`, by Service key, in configuration order. */
   readonly reserved: ReadonlyMap<string, readonly PoolPlace[]>;
-  /** All ranges of all pools, v4 before v6, ascending; `Range.index` is the index in this list. */
+  /** The ranges of all pools, IPv4 first, ascending. `Range.index` refers to this list. */
   readonly ranges: readonly Range[];
   readonly byFamily: Readonly<Record<Family, readonly Range[]>>;
 };
@@ -35,70 +35,68 @@ export type Pool = {
   readonly index: number;
   readonly name: string;
   readonly autoAssign: boolean;
-  /** As written, for messages. */
+  /** The pool's `addresses` as configured, for messages. */
   readonly addresses: readonly string[];
-  /** Without those that `exclude` covers, ascending. */
+  /** The assignable ranges in ascending order, without those in `exclude`. */
   readonly ranges: Readonly<Record<Family, Section>>;
-  /** The same for each entry of `addresses`, in configuration order. */
+  /** The assignable ranges, grouped by entry of `addresses`, in configuration order. */
   readonly entries: Readonly<Record<Family, readonly Section[]>>;
-  /** Including addresses that the pool does not give. */
+  /** The number of addresses, including excluded and reserved ones. */
   readonly sizes: Readonly<Record<Family, bigint>>;
   /** The addresses in `reserve`, ascending. */
   readonly reserved: readonly PoolPlace[];
-  /** The Services that `reserve` has each address for. */
+  /** The keys of the Services for which each address is reserved. */
   readonly reservedFor: ReadonlyMap<Ip, readonly string[]>;
-  /** How many addresses the pool keeps back from Services in general, see `withheldReason()`. */
+  /** How many addresses are excluded, reserved, or skipped by `avoid_buggy_ips`. */
   readonly withheld: Readonly<Record<Family, bigint>>;
   readonly rules: PoolRules | undefined;
-  /** The prefix of its host parts; undefined when it has none, or the host has no network now. */
+  /** The IPv6 prefix that completes the pool's host parts. Undefined without host parts, or while the host has no such prefix. */
   readonly network: Prefix | undefined;
-  /** The Services that it is for; undefined: all. */
+  /** Which Services may use the pool. Undefined: all. */
   readonly audience: Audience | undefined;
 };
 
-/** Where a Service gets one address from: all ranges of a pool and family, or those of one entry of its `addresses`. */
+/** The ranges from which a Service gets one VIP: those of a whole pool in one family, or those of one entry of its `addresses`. */
 export type Section = readonly Range[];
 
-/** Addresses of one entry of a pool, of which either all or none are excluded. */
+/** Consecutive addresses within one entry of a pool. Either all of them are excluded, or none. */
 export type Range = {
   readonly index: number;
   readonly pool: Pool;
-  /** The index in `addresses` of the pool. */
+  /** The index into the pool's `addresses`. */
   readonly entry: number;
   readonly isExcluded: boolean;
   readonly family: Family;
   readonly first: bigint;
   readonly last: bigint;
-  /** The size of the range, but at most 2^53 - 1, so that every offset is an exact number. */
+  /** The size of the range, capped at 2^53 - 1 so that every offset is an exact number. */
   readonly count: number;
   readonly members: Map<number, Member>;
 };
 
 /**
- * An address and its place in the pools. `range` is undefined when no pool has the address (any more). `offset` counts from
- * the first address of the range, and is `count` for addresses beyond that. A flat object, because a run reads 10,000 of
- * them.
+ * An address with its position in the pools; `range` is undefined outside all pools. `offset` counts from the start of the range, and
+ * is capped at its `count`. The object is flat because a run reads 10,000 of them.
  */
 export type PoolPosition = {
   readonly ip: Ip;
   readonly range: Range | undefined;
   readonly offset: number;
-  /** The pool keeps it back from Services in general, see `withheldReason()`. */
+  /** The address is excluded, reserved, or skipped by `avoid_buggy_ips`. */
   readonly isWithheld: boolean;
 };
 
-/** An address that is in a pool. */
 export type PoolPlace = PoolPosition & { readonly range: Range };
 
-/** An address of a pool. `unusable` says why no network can use it; undefined when it is usable. */
+/** A pool address. `unusable` says why it cannot be a VIP on any network, if so. */
 export type Member = PoolPlace & { readonly unusable: string | undefined };
 
-/** Address texts cached per range: each plan reads those that a register has for others. Overflow: the cache is emptied. */
+/** Per range. Each run visits all addresses that external IPAM has recorded for others. A full cache is cleared. */
 const MEMBERS_CACHED = 16_384;
 
 const compiled = new WeakMap<readonly PoolConfig[], Pools>();
 
-/** The result is cached per array, so the same configuration is compiled only once. */
+/** Cached per array, so that each configuration is compiled once. */
 export function compilePools(config: readonly PoolConfig[]): Pools {
   const known = compiled.get(config);
   if (known !== undefined) return known;
@@ -140,7 +138,7 @@ export function compilePools(config: readonly PoolConfig[]): Pools {
   return pools;
 }
 
-/** Enters the reserved addresses into their pools. Returns those of each Service. */
+/** Adds the addresses in `reserve` to their pools, and returns them by Service. */
 function reserve(list: readonly GrowingPool[], byFamily: Pools['byFamily']): Pools['reserved'] {
   const reserved = new Map<string, PoolPlace[]>();
   for (const pool of list) {
@@ -189,7 +187,7 @@ function poolWithoutRanges(config: PoolConfig, index: number): GrowingPool {
 
 type RangeDraft = Omit<Range, 'index' | 'members'>;
 
-/** `ofHost`: the host's own addresses, if a pool is for them. They are in no other pool. */
+/** Splits a pool's ranges at exclusions. `hostPoolRanges`, the IPs of a pool with `addresses = ["host"]`, belong to no other pool. */
 function draftRanges(config: PoolConfig, pool: Pool | undefined, ofHost: readonly IpRange[]): RangeDraft[] {
   assert(pool !== undefined, 'a range belongs to a pool');
   const excluded = byFamily(config.rules?.exclude ?? []);
@@ -205,23 +203,20 @@ function draftRanges(config: PoolConfig, pool: Pool | undefined, ofHost: readonl
   });
 }
 
-/** `ranges` are in ascending order. */
+/** `ranges` must be in ascending order. */
 function byFamily(ranges: readonly IpRange[]): Readonly<Record<Family, readonly Span[]>> {
   const of = (family: Family) => ranges.filter((each) => familyOf(each.first) === family).map(toSpan);
   return { v4: of('v4'), v6: of('v6') };
 }
 
-/** The numbers from `first` to `last`. */
+/** An inclusive range of addresses as numbers. */
 type Span = { readonly first: bigint; readonly last: bigint };
 
 function toSpan({ first, last }: IpRange): Span {
   return { first: ipToNumber(first), last: ipToNumber(last) };
 }
 
-/**
- * Cuts a range where excluded addresses begin and end, so that a search skips any number of them in one step. `excluded` is
- * in ascending order.
- */
+/** Splits a range at the boundaries of `excluded` (ascending), so that a search skips an excluded range in one step. */
 function cut(whole: Span, excluded: readonly Span[]): (Span & Pick<Range, 'isExcluded'>)[] {
   const pieces: (Span & Pick<Range, 'isExcluded'>)[] = [];
   let from = whole.first;
@@ -239,7 +234,7 @@ function cut(whole: Span, excluded: readonly Span[]): (Span & Pick<Range, 'isExc
   return pieces;
 }
 
-/** How many addresses of the range `avoid_buggy_ips` applies to. */
+/** Counts the addresses in the range that `avoid_buggy_ips` skips: those that end in .0 or .255. */
 function buggyIn({ pool, family, first, last }: Range): bigint {
   if (pool.rules?.avoidBuggyIps !== true || family === 'v6') return 0n;
   const endingIn0 = (last >> 8n) - ((first - 1n) >> 8n);
@@ -256,7 +251,7 @@ function reachable(size: bigint): number {
   return size > BigInt(Number.MAX_SAFE_INTEGER) ? Number.MAX_SAFE_INTEGER : Number(size);
 }
 
-/** Finds the place of `ip` in the pools. */
+/** Finds the pool range that contains `ip`. */
 export function locate(pools: Pick<Pools, 'byFamily'>, ip: Ip): PoolPosition {
   const value = ipToNumber(ip);
   const range = rangeWith(pools.byFamily[familyOf(ip)], value);
@@ -264,7 +259,7 @@ export function locate(pools: Pick<Pools, 'byFamily'>, ip: Ip): PoolPosition {
   return { ip, range, offset: offsetIn(range, value), isWithheld: isWithheld(range, ip) };
 }
 
-/** Like `locate()`. An address with a former prefix of the network is where that with the present one is. */
+/** Like `locate()`, but an IPv6 address with a former network prefix is translated to the current prefix. */
 export function locateNow(pools: Pick<Pools, 'byFamily' | 'list'>, ip: Ip): PoolPosition {
   const place = locate(pools, ip);
   const network = isInPool(place) || familyOf(ip) === 'v4' ? undefined : networkOfPools(pools);
@@ -272,12 +267,12 @@ export function locateNow(pools: Pick<Pools, 'byFamily' | 'list'>, ip: Ip): Pool
   return now?.range?.pool.network === undefined ? place : now;
 }
 
-/** The network of the host parts in the pools. */
+/** Returns the IPv6 prefix that currently completes the pools' host parts. */
 export function networkOfPools({ list }: Pick<Pools, 'list'>): Prefix | undefined {
   return list.find(({ network }) => network !== undefined)?.network;
 }
 
-/** The offset of the last address that the range and the prefix have in common. They have one. */
+/** Returns the offset of the last address that is in both the range and the prefix, which must overlap. */
 export function lastOffsetIn(range: Range, prefix: Prefix): number {
   const last = ipToNumber(prefixRange(prefix).last);
   return offsetIn(range, last < range.last ? last : range.last);
@@ -288,7 +283,7 @@ function offsetIn(range: Range, value: bigint): number {
   return offset < BigInt(range.count) ? Number(offset) : range.count;
 }
 
-/** The address at `offset` (below `range.count`). Cached, because formatting a v6 address takes microseconds. */
+/** Returns the address at `offset`, which must be below `range.count`. Cached, because formatting IPv6 takes microseconds. */
 export function memberAt(range: Range, offset: number): Member {
   const known = range.members.get(offset);
   if (known !== undefined) return known;
@@ -303,10 +298,7 @@ function isWithheld(range: Range, ip: Ip): boolean {
   return range.pool.rules !== undefined && withheldReason({ ip, range }, undefined) !== undefined;
 }
 
-/**
- * Why the pool does not give this address to `service`; undefined when it does. A Service that has the address keeps it.
- * Without `service`: to a Service for which nothing is reserved.
- */
+/** Returns why the pool does not assign this address to `service`, if so. Without `service`: to a Service with no reservation. */
 export function withheldReason(
   { ip, range }: Pick<PoolPlace, 'ip' | 'range'>,
   service: string | undefined,
@@ -325,7 +317,6 @@ export function withheldReason(
   return `pool "${name}" skips addresses that end in .0 or .255 (avoid_buggy_ips)`;
 }
 
-/** Whether the address belongs to the section. */
 export function isIn({ range }: PoolPlace, section: Section): boolean {
   const [first] = section;
   if (first === undefined || range.pool !== first.pool || range.family !== first.family) return false;
@@ -337,7 +328,7 @@ export function isDhcp({ rules }: Pool): boolean {
   return rules?.maxLeases !== undefined;
 }
 
-/** Whether Services get the host's own addresses from the pool. */
+/** Whether the pool has `addresses = ["host"]`, so that Services share the host's own IPs. */
 export function isOfHost({ rules }: Pool): boolean {
   return rules?.isOfHost === true;
 }
@@ -346,7 +337,7 @@ export function isInPool(place: PoolPosition): place is PoolPlace {
   return place.range !== undefined;
 }
 
-/** Ascending by number, v4 before v6. */
+/** Sorts by address, IPv4 first. */
 export function comparePlaces(left: PoolPlace, right: PoolPlace): number {
   return left.range.index - right.range.index || left.offset - right.offset;
 }
@@ -358,7 +349,7 @@ export function describePool(pool: Pool): string {
   return `pool "${pool.name}" (${listed}, ${size} ${size === 1n ? 'address' : 'addresses'})`;
 }
 
-/** `pool "web"`, or `192.0.2.0/28 of pool "web"` for one entry. */
+/** Returns `pool "web"` for a whole pool, or `192.0.2.0/28 of pool "web"` for one entry. */
 export function describeSection(section: Section): string {
   const [first] = section;
   if (first === undefined) return 'no pool';

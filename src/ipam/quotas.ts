@@ -3,32 +3,26 @@ import type { Claimant } from './claimant.ts';
 import type { Pool, PoolPlace, PoolPosition, Range } from './pools.ts';
 import type { Refusal } from './types.ts';
 
-/** A Service with the addresses that it has. */
+/** A Service with its current VIPs. */
 export type Holding = { readonly claimant: Claimant; readonly current: readonly PoolPosition[] };
 
-/**
- * Keeps `max_per_namespace`: how many addresses the Services of each namespace have of a pool. An address that several of them
- * share counts once, and so does a DHCP lease that a Service waits for. Counts only when a Service needs an address of such a pool.
- */
+/** Enforces `max_per_namespace`. A shared VIP counts once, and a pending DHCP lease counts too. VIPs are counted lazily. */
 export class Quotas {
   readonly #holdings: () => Iterable<Holding>;
   readonly #formerPoolOf: (ip: Ip) => Pool | undefined;
-  /** For each pool, family and namespace, how many Services have each address. */
+  /** For each pool, family and namespace: the number of Services on each VIP. */
   #counted: Map<string, Map<Ip, number>> | undefined;
 
-  /** For each pool and namespace, how many Services wait for a lease. */
+  /** For each pool and namespace: the number of Services that wait for a DHCP lease. */
   readonly #leasing = new Map<string, number>();
 
-  /** `holdings`: all Services with an address, before any of them chooses a new one. */
+  /** `holdings` lists all Services with their VIPs, before any new VIP is chosen. */
   constructor(holdings: () => Iterable<Holding>, formerPoolOf: (ip: Ip) => Pool | undefined) {
     this.#formerPoolOf = formerPoolOf;
     this.#holdings = holdings;
   }
 
-  /**
-   * Why the quota does not allow the Service `place`; undefined when it does. `leaving`: addresses that the Service gives up
-   * for it. `picks`: other addresses that it gets now.
-   */
+  /** Refuses a VIP that would exceed the quota. The Service releases `leaving` in exchange, and also gets `picks`. */
   objection(
     { ip, range: { pool, family } }: { readonly ip: Ip; readonly range: Pick<Range, 'pool' | 'family'> },
     claimant: Claimant,
@@ -40,7 +34,7 @@ export class Quotas {
     return this.#oneMore(pool, family, claimant, leaving, picks);
   }
 
-  /** The same for an address that a DHCP server has yet to choose. */
+  /** Refuses a new DHCP lease that would exceed the quota. */
   leaseObjection(pool: Pool, claimant: Claimant, leaving: readonly PoolPosition[]): Refusal | undefined {
     return this.#oneMore(pool, 'v4', claimant, leaving, []);
   }
@@ -72,7 +66,7 @@ export class Quotas {
     return { code: 'quota-reached', reason };
   }
 
-  /** The Service gets `picks` and gives up `leaving`. */
+  /** Updates the counts for a Service that gets `picks` and releases `leaving`. */
   exchange(leaving: readonly PoolPosition[], picks: readonly PoolPosition[], claimant: Claimant): void {
     for (const place of leaving) this.#change(place, claimant, -1);
     for (const place of picks) this.#change(place, claimant, 1);

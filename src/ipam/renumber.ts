@@ -4,26 +4,25 @@ import type { Claimant, Renumbering } from './claimant.ts';
 import { isInPool, type PoolPosition } from './pools.ts';
 import { isMulti, type Plan, planFor } from './service-request.ts';
 
-/** Renumbering on purpose: Services get other addresses because an operator asked for it. Nothing else takes one from them. */
+/** Replaces the VIPs of Services at an operator's request (`lbctl reassign`). lbd never does that on its own. */
 
-/** Empty most of the time. */
 export type Renumberings = ReadonlyMap<ServiceKey, Renumbering>;
 
-/** Which addresses an operator wants to replace: those of one pool, or those in no pool. Undefined: all. */
+/** Selects the VIPs to replace: those in one pool, or those outside all pools. Undefined: all. */
 export type OldAddresses =
   | { readonly kind: 'pool'; readonly name: string }
   | { readonly kind: 'poolless' }
   | undefined;
 
-/** What `lbctl reassign` does to one Service: the addresses to replace, and those that it keeps, with the reason. */
+/** The effect of `lbctl reassign` on one Service: the VIPs to replace, and those that stay, with the reason. */
 export type Replaceable = {
   readonly old: readonly Ip[];
   readonly kept: readonly { readonly ip: Ip; readonly reason: string }[];
 };
 
 /**
- * The addresses of the Service that can be replaced. Those that it names or that a pool reserves for it cannot: it would get
- * them again. `isEnd`: only old addresses that an earlier renumbering kept beside the new ones.
+ * Finds the VIPs that can be replaced. Requested or reserved VIPs cannot, because the Service would get them again. With
+ * `isFinishing`, selects only the old VIPs that an earlier renumbering kept next to the new ones.
  */
 export function replaceable(claimant: Claimant, wanted: OldAddresses, isEnd: boolean): Replaceable {
   const chosen = claimant.current.filter(
@@ -48,7 +47,7 @@ function reasonToKeep({ ip, range }: PoolPosition, { request, service }: Claiman
   return isReserved ? `pool "${range.pool.name}" reserves it for this Service` : undefined;
 }
 
-/** New addresses come first in a status. So the current one is the first of its family; with `multi`, the first of its entry. */
+/** New VIPs come first in a status, so the newest is the first of its family, or with `multi` the first of its pool entry. */
 function isCurrent(place: PoolPosition, claimant: Claimant): boolean {
   const family = claimant.current.filter(({ ip }) => familyOf(ip) === familyOf(place.ip));
   const [first] = family;
@@ -59,7 +58,7 @@ function isCurrent(place: PoolPosition, claimant: Claimant): boolean {
   return place === family.find((each) => each.range?.pool === range.pool && each.range.entry === range.entry);
 }
 
-/** The Service with a plan that replaces its old addresses. The same in each run until its status has the new ones. */
+/** Returns the claimant with a demand that replaces its old VIPs. The result is stable until the status has the new ones. */
 export function renumbered(claimant: Claimant, renumbering: Renumbering): Claimant {
   const { decided: _, ...draft } = claimant;
   const staying = claimant.current.filter(({ ip }) => !renumbering.old.has(ip));

@@ -1,3 +1,5 @@
+/** Reads what a Service requests from its annotations and spec: addresses, pools and IP families. */
+
 import type { IpFamily, Service } from '../kube/types.ts';
 import { MOST_ADDRESSES } from '../lib/annotation-parsers.ts';
 import {
@@ -12,7 +14,7 @@ import { COMPAT_PROJECTS, type Compat, DIALECTS, unsupportedAnnotations } from '
 import { type Family, familyOf, type Ip } from '../lib/ip.ts';
 import type { Refusal } from './types.ts';
 
-/** The addresses that a Service asks for by name, and where it does so. */
+/** The specific addresses that a Service requests. `source` is the annotation or field that has them. */
 export type AddressRequest =
   | { readonly kind: 'none' }
   | {
@@ -23,24 +25,23 @@ export type AddressRequest =
     }
   | { readonly kind: 'invalid'; readonly refusal: Refusal; readonly isInitial?: true };
 
-/** The pools that a Service names, and where it does so. */
+/** The pools that a Service requests. `source` is the annotation that has them. */
 export type PoolRequest = {
   readonly source: string;
-  /** In the order in which the Service names them. */
+  /** In order of preference. */
   readonly names: readonly string[];
   readonly isInitial?: true;
 };
 
 const NOTHING_ASKED: AddressRequest = { kind: 'none' };
 
-/** What a Service asks for. `isInitial` marks what counts only while it has no address, and so never moves one. */
+/** A request marked `isInitial` applies only while the Service has no VIP, so it never replaces one. */
 export type ServiceRequests = {
   readonly request: AddressRequest;
-  /** Undefined: it names none. */
   readonly wantedPools: PoolRequest | undefined;
 };
 
-/** What counts for a Service that has addresses already. */
+/** Drops the requests that apply only to a Service without a VIP. */
 export function lastingRequests({ request, wantedPools }: ServiceRequests): ServiceRequests {
   return {
     request: request.kind !== 'none' && request.isInitial ? NOTHING_ASKED : request,
@@ -48,19 +49,18 @@ export function lastingRequests({ request, wantedPools }: ServiceRequests): Serv
   };
 }
 
-/** The families that a Service asks for, in order of preference. */
+/** The IP families that a Service requests, in order of preference. */
 export type FamilyRequest = {
   readonly families: readonly Family[];
-  /** `all`: the Service gets addresses of all families or none. `any`: it gets those that are available. */
+  /** `all`: the Service gets a VIP of every family, or no VIP. `any`: it gets the families that are available. */
   readonly need: 'all' | 'any';
 };
 
 const ADDRESS_FIELD = 'spec.loadBalancerIP';
 
 /**
- * The value of `lbd.io/addresses`, that of an annotation of `compat`, `spec.loadBalancerIP`, or else the addresses of pools in
- * `spec.externalIPs`. A misspelt annotation makes the request invalid: lbd cannot know what the user wants, and an address given
- * now might have to change later. `isOfPool` tells whether a pool gives the address to Services.
+ * Reads the first of: `lbd.io/addresses`, an alias from `compat`, `spec.loadBalancerIP`, and pool addresses in `spec.externalIPs`. A
+ * misspelt annotation makes the request invalid, because a VIP assigned now might have to change once it is corrected.
  */
 export function requestedAddresses(
   service: Service,
@@ -73,7 +73,7 @@ export function requestedAddresses(
   const requested = requestedAddressText(service, compat);
   if (requested === undefined) return externalIpRequest(service, isOfPool);
   const { source, text, isAlias } = requested;
-  // `dhcpRequest()` has the pools for it.
+  // `dhcpRequest()` turns this into a request for the DHCP pools.
   if (isForDhcp(requested, compat)) return NOTHING_ASKED;
   const parsed = ANNOTATIONS.addresses.parse(text);
   const initial = isAlias && { isInitial: isAlias };
@@ -88,14 +88,14 @@ function requestedAddressText(service: Service, compat: Compat): AnnotationText 
   return findAnnotation(service, ANNOTATIONS.addresses, compat) ?? inSpec;
 }
 
-/** How Services ask kube-vip for an address from DHCP. */
+/** In kube-vip, a Service requests this address to get a VIP from DHCP. */
 const DHCP_OF_KUBE_VIP = '0.0.0.0';
 
 function isForDhcp({ text }: AnnotationText, compat: Compat): boolean {
   return compat.includes('kube-vip') && text === DHCP_OF_KUBE_VIP;
 }
 
-/** The pools of a Service that asks for an address from DHCP: `dhcpPools`, or none where there are none. */
+/** Translates kube-vip's request for a DHCP address into a request for the DHCP pools, of which there may be none. */
 export function dhcpRequest(
   service: Service,
   compat: Compat,
@@ -106,7 +106,7 @@ export function dhcpRequest(
   return { source: `${requested.source}: ${requested.text}`, names: dhcpPools(), isInitial: true };
 }
 
-/** Gateway controllers write the addresses that a Gateway asks for there. Others may be those of nodes, which lbd does not give. */
+/** Gateway controllers put a Gateway's requested addresses in `spec.externalIPs`. IPs outside the pools may be node IPs: skip them. */
 function externalIpRequest(service: Service, isOfPool: (ip: Ip) => boolean): AddressRequest {
   if (service.externalIps === undefined) return NOTHING_ASKED;
   const { families } = requestedFamilies(service);
@@ -117,7 +117,7 @@ function externalIpRequest(service: Service, isOfPool: (ip: Ip) => boolean): Add
     : { kind: 'exact', source: 'spec.externalIPs', addresses, isInitial: true };
 }
 
-/** The addresses that the Service shares, without a key, with others that name them in the same way. */
+/** Returns the requested VIPs that need no sharing key: kube-vip and OpenELB share a VIP among all Services that request it. */
 export function sharedByName(request: AddressRequest, compat: Compat = []): readonly Ip[] {
   if (request.kind !== 'exact') return NO_ADDRESSES;
   const isShared = compat.some(
@@ -168,8 +168,8 @@ function ignoredAddressAlias(service: Service, compat: Compat): string | undefin
 }
 
 /**
- * `spec.ipFamilies` under `spec.ipFamilyPolicy`. The API server lists only families that the cluster has, so a Service with
- * PreferDualStack in a single-stack cluster asks for one family. A Service without `ipFamilies` asks for IPv4.
+ * Applies `spec.ipFamilyPolicy` to `spec.ipFamilies` (default: IPv4). The API server lists only the cluster's families, so
+ * PreferDualStack in a single-stack cluster requests one family.
  */
 export function requestedFamilies(service: Service): FamilyRequest {
   const families: Family[] = [];

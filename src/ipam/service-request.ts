@@ -18,27 +18,27 @@ import {
 import { type FamilyRequest, lastingRequests, type PoolRequest, type ServiceRequests } from './requests.ts';
 import type { Refusal, RefusalCode } from './types.ts';
 
-/** What one Service needs, decided without looking at other Services or at the network. */
+/** Which VIPs a Service keeps and which it lacks. It depends only on the Service and the pools. */
 export type Plan =
   | { readonly kind: 'impossible'; readonly refusal: Refusal }
   | {
       readonly kind: 'possible';
-      /** Current addresses that stay. The others are removed from the status. */
+      /** Current VIPs that stay. The others are removed from the status. */
       readonly keep: readonly PoolPosition[];
-      /** Single addresses that it should get, each in a pool and usable. */
+      /** Specific addresses to assign: requested by the Service, or reserved for it. */
       readonly exact: readonly ExactAddress[];
-      /** Families that get an address of one of `sources`. */
+      /** Families for which any address from `candidatePools` will do. */
       readonly fill: readonly Family[];
-      /** Entries of its pool of which it gets an address besides those that it has (`multi`), if they have a free one. */
+      /** For `multi`: the entries of the Service's pool from which it has no VIP yet. */
       readonly more: readonly Section[];
-      /** In the order in which they are tried. */
+      /** The pools to try, in order. */
       readonly sources: readonly Pool[];
       readonly need: 'all' | 'any';
     };
 
 export type ExactAddress = {
   readonly place: PoolPlace;
-  /** Where the Service asks for the address; undefined: a pool reserves it for the Service. */
+  /** The annotation or field that requests the address. Undefined if a pool reserves it for the Service. */
   readonly source: string | undefined;
 };
 
@@ -46,20 +46,19 @@ export type Asked = Applicant &
   ServiceRequests & {
     readonly families: FamilyRequest;
     readonly multi: boolean | undefined;
-    /** It keeps addresses of pools that it does not name. */
+    /** The Service keeps its VIPs even if they are now in pools that it does not request. */
     readonly keepsAnyPool?: true;
   };
 
-/** The wishes that apply to a Service whose addresses are `current`. */
+/** Returns the requests in effect: those marked `isInitial` apply only while the Service has no VIP. */
 export function requestsWith(current: readonly PoolPosition[], requests: ServiceRequests): ServiceRequests {
   return current.length === 0 ? requests : lastingRequests(requests);
 }
 
 /**
- * The plan for a Service that asks for `asked` and may keep `current`. This function enforces safety rule 6: a Service
- * loses an address only when it asks for another one, for another pool, or for another family. An address that is in no
- * pool is never dropped because the Service names a pool: then the configuration changed, not the Service. With `keepsAnyPool`,
- * neither is one that is in another pool by now.
+ * Compares a Service's requests with its `current` VIPs. Enforces safety rule 6: a Service loses a VIP only by requesting another
+ * address, pool or family. A VIP outside all pools stays even if the Service requests a pool, because the configuration changed, not
+ * the Service. With `keepsAnyPool`, so does a VIP that is now in another pool.
  */
 export function planFor(asked: Asked, current: readonly PoolPosition[], pools: Pools): Plan {
   const { request, wantedPools } = requestsWith(current, asked);
@@ -97,7 +96,7 @@ export function planFor(asked: Asked, current: readonly PoolPosition[], pools: P
   return withSources({ keep, exact, fill, more, need: asked.families.need }, named, asked, pools);
 }
 
-/** The addresses of this family that the first of its pools reserves for the Service. */
+/** Returns the addresses that are reserved for the Service, from the first of its pools that has any in this family. */
 function reservedAddresses(
   service: string,
   family: Family,
@@ -110,7 +109,7 @@ function reservedAddresses(
   return places.filter(({ range }) => range.pool === pool);
 }
 
-/** The entries of its pool of which a Service with `multi` has no address yet. None if its addresses are reserved for it. */
+/** For `multi`: returns the entries of the Service's pool from which it has no VIP. None if the pool reserves VIPs for it. */
 function missingEntries(
   kept: readonly PoolPosition[],
   family: Family,
@@ -126,7 +125,7 @@ function missingEntries(
   return pool.entries[family].filter((entry) => !places.some((place) => isIn(place, entry)));
 }
 
-/** Whether the Service gets an address of each entry of the pool. */
+/** Whether the Service gets one VIP from each entry of the pool's `addresses`. */
 export function isMulti({ rules }: Pool, { multi }: Pick<Asked, 'multi'>): boolean {
   return multi ?? rules?.multi === true;
 }
@@ -181,10 +180,7 @@ function judgeRequest(
 
 type Draft = Omit<Extract<Plan, { kind: 'possible' }>, 'kind' | 'sources'>;
 
-/**
- * Adds the pools to take the missing families from. If the Service has an address in a pool already, only that pool, so
- * that each Service uses one pool.
- */
+/** Adds the pools that may supply the missing families. A Service with a VIP is limited to that VIP's pool. */
 function withSources(draft: Draft, named: readonly Pool[] | undefined, asked: Asked, pools: Pools): Plan {
   const { keep, exact, fill, need } = draft;
   if (fill.length === 0) return { kind: 'possible', ...draft, sources: [] };
@@ -192,7 +188,7 @@ function withSources(draft: Draft, named: readonly Pool[] | undefined, asked: As
   const own = home === undefined ? named : [home];
   const fixed = keep.length + exact.length > 0;
   if (fixed && need === 'any') {
-    // The Service has an address already. Add the other family only if the same pool has it.
+    // The Service already has a VIP. Add the other family only if the same pool has it.
     const sources = (own ?? []).filter(
       (pool) => fill.some((family) => pool.ranges[family].length > 0) && !audienceRefusal(pool, asked, pools),
     );
@@ -224,7 +220,7 @@ function joined(refusals: readonly (Refusal | undefined)[]): string {
 
 const REFUSALS_SHOWN = 4;
 
-/** The pool of an address that the Service has or gets; if it names pools, one of them. */
+/** Returns the pool of the VIPs that the Service keeps or requests, skipping pools that its annotation does not list. */
 function homeOf(
   keep: readonly PoolPosition[],
   exact: readonly ExactAddress[],
@@ -248,7 +244,7 @@ function unknownPools({ source, names }: PoolRequest, pools: Pools): string {
   return `${source} names ${unknown.map(quote).join(' and ')}, ${what}${hint}; ${knownPools(pools)}`;
 }
 
-/** A warning for a Service that names pools, of which some do not exist. */
+/** Returns a warning if some of the requested pools do not exist. */
 export function ignoredPool(wanted: PoolRequest | undefined, pools: Pools): string | undefined {
   if (wanted === undefined || wanted.names.every((name) => pools.byName.has(name))) return undefined;
   return unknownPools(wanted, pools);
@@ -290,7 +286,7 @@ function namesOf(families: readonly Family[], separator: string): string {
   return families.map((family) => FAMILY_NAMES[family]).join(separator);
 }
 
-/** The names, bounded. */
+/** Lists the pools' names for a message, at most `MAX_LISTED_POOLS`. */
 function poolNames(pools: readonly Pool[]): string {
   const names = pools.slice(0, POOLS_NAMED).map((pool) => `"${pool.name}"`);
   if (pools.length > POOLS_NAMED) names.push(`${pools.length - POOLS_NAMED} more`);

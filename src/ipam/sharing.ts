@@ -2,7 +2,7 @@ import type { Ip } from '../lib/ip.ts';
 import type { Claimant } from './claimant.ts';
 import { comparePlaces, type Pool, type PoolPlace } from './pools.ts';
 
-/** Why the pool does not let the Service share an address with these holders; undefined when it does. */
+/** Returns why the pool's `share` setting forbids `joining` to share a VIP with `holders`, if it does. */
 export function sharingRule(pool: Pool, joining: Claimant, holders: readonly Claimant[]): string | undefined {
   const share = pool.rules?.share;
   if (share === undefined || holders.length === 0) return undefined;
@@ -13,13 +13,13 @@ export function sharingRule(pool: Pool, joining: Claimant, holders: readonly Cla
 }
 
 /**
- * The Services that share one address. All of them ask for that (safety rule 6): they have the same sharing key, or each names
- * this address in a way that shares it (`sharedByName()`). Or it is the host's own, which is for all. Their ports differ.
+ * The Services that share one VIP, on distinct ports. All must opt in (safety rule 6), by the same sharing key or by requesting the
+ * VIP as in kube-vip or OpenELB (`sharedWithoutKey()`). A host's own IP is open to all Services.
  */
 export class SharedAddress {
   readonly #ip: Ip;
   readonly #holders = new Map<string, Claimant>();
-  /** Undefined once a Service with another key, or without one, has joined. */
+  /** The holders' common sharing key. Undefined once a Service with another key, or none, has joined. */
   #key: string | undefined;
   #isNamedByAll: boolean;
   readonly #isForAll: boolean;
@@ -43,12 +43,12 @@ export class SharedAddress {
     for (const port of claimant.ports) this.#holders.set(port, claimant);
   }
 
-  /** Those that Services have on this address. */
+  /** The ports in use on this VIP. */
   get ports(): Iterable<string> {
     return this.#holders.keys();
   }
 
-  /** The first port of `claimant` that another Service already has on this address. */
+  /** Returns the first port of `claimant` that another Service already uses on this VIP. */
   clash(claimant: Claimant): { readonly port: string; readonly holder: Claimant } | undefined {
     for (const port of claimant.ports) {
       const holder = this.#holders.get(port);
@@ -58,23 +58,23 @@ export class SharedAddress {
   }
 }
 
-/** Addresses of its sharing key that a Service tries to join, from the lowest. Overflow: it gets an address for itself. */
+/** A Service tries to join only the lowest VIPs with its sharing key. If none fits, it gets a VIP of its own. */
 export const SHAREABLE_TRIED = 64;
 
 type Shareable = { readonly place: PoolPlace; readonly shared: SharedAddress; readonly bit: bigint };
 
 /**
- * The lowest addresses of one sharing key, and which ports are in use on them. For each port it has one number with a bit for each
- * address, so that a Service with many ports finds those where all are free without a look at each.
+ * Indexes the lowest VIPs of one sharing key by port. Each port has a bit mask of the VIPs on which it is in use, so that a Service
+ * with many ports finds a VIP where all are free without checking each VIP.
  */
 export class ShareableAddresses {
-  /** Lowest first. */
+  /** Sorted by address. */
   readonly #list: Shareable[] = [];
   readonly #used = new Map<string, bigint>();
-  /** The bits of all addresses. */
+  /** The bit mask of all listed VIPs. */
   #all = 0n;
 
-  /** Services may join those on this address. `sharedAt` is called when it is one of the lowest. */
+  /** Adds a VIP to the index if it is among the lowest. Only then is `sharedAt` called. */
   offer(place: PoolPlace, sharedAt: (place: PoolPlace) => SharedAddress): void {
     const before = this.#list.findLastIndex((each) => comparePlaces(each.place, place) < 0);
     if (before === SHAREABLE_TRIED - 1) return;
@@ -89,13 +89,13 @@ export class ShareableAddresses {
     this.#use(shared.ports, bit);
   }
 
-  /** `claimant` has joined the others on this address. */
+  /** Records the ports of a Service that joined the VIP. */
   joined(ip: Ip, claimant: Claimant): void {
     const found = this.#list.find(({ place }) => place.ip === ip);
     if (found !== undefined) this.#use(claimant.ports, found.bit);
   }
 
-  /** Those on which nobody has a port of the Service. */
+  /** Returns the VIPs on which all ports of the Service are free. */
   freeFor({ ports }: Claimant): readonly PoolPlace[] {
     let free = this.#all;
     for (const port of ports) free &= ~(this.#used.get(port) ?? 0n);

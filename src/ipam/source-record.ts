@@ -3,34 +3,32 @@ import { ALLOCATED, type Condition, type ConditionChanges, type Service } from '
 import { formatRange, type Ip, parseIp, parseRange } from '../lib/ip.ts';
 
 /**
- * Where the VIPs of a Service came from. The allocator records that in the message of `lbd.io/Allocated`, after the grant (`grant.ts`),
- * for hosts that did not see the allocation:
+ * The origin of a Service's VIPs. For hosts that did not see the allocation, the allocator records it in the message of
+ * `lbd.io/Allocated`, not in an annotation, which a tenant could write (safety rule 14):
  *
  *   The Service has 192.0.2.1; source: pool lan 192.0.2.1-192.0.2.9, lease of 192.0.2.1 by 192.0.2.254 for 3600 s.
- *
- * Not an annotation, which a tenant could write (safety rule 14).
  */
 export type SourceRecord = {
-  /** The ranges that contain its VIPs. */
+  /** The pool ranges that contain the Service's VIPs. */
   readonly spans: readonly NamedRange[];
   readonly lease?: RecordedLease | undefined;
 };
 
-/** Has the duration of a DHCP lease instead of its end, so that a renewal needs no write. Infinity: it does not end. */
+/** A DHCP lease with its duration (possibly infinite) instead of its expiry, so that a renewal needs no status write. */
 export type RecordedLease = { readonly ip: Ip; readonly server: Ip; readonly leaseMs: number };
 
-/** Leaves room for the rest of the message. Overflow: the last ranges are left out. */
+/** Leaves room for the rest of the message. Ranges that do not fit are omitted. */
 const MAX_RECORD_LENGTH = 400;
 
-/** The addresses and the grant, then the record. Tenants can influence only the text after these. */
+/** Captures the VIPs with their grant, then the source record. Tenants can influence only the text after these. */
 const MESSAGE = /^(The Service has [^;[]+(?:\[[^\]]*\])?)(?:; source: ([^;]*)\.(?=;|$))?/;
 
-/** The text of the record, to compare it; undefined when there is none. */
+/** Extracts the unparsed source record from an `Allocated` condition. */
 export function sourceIn(allocated: Condition | undefined): string | undefined {
   return allocated?.status === 'True' ? MESSAGE.exec(allocated.message)?.[2] : undefined;
 }
 
-/** Skips entries that it cannot read. */
+/** Parses the source record in a Service's status. Skips malformed entries. */
 export function recordedSource(service: Pick<Service, 'conditions'> | undefined): SourceRecord {
   const entries = sourceIn(service?.conditions?.[ALLOCATED])?.split(', ') ?? [];
   return { spans: entries.flatMap(spanIn), lease: entries.flatMap(leaseIn)[0] };
@@ -62,7 +60,7 @@ function leaseText({ ip, server, leaseMs }: RecordedLease): string {
   return `lease of ${ip} by ${server}${duration}`;
 }
 
-/** Adds the result of `sourceText()` to conditions that say that the Service has VIPs. */
+/** Inserts the result of `sourceText()` into the `Allocated` condition, if that is `True`. */
 export function withSource(conditions: ConditionChanges, text: string, maxLength: number): ConditionChanges {
   const allocated = conditions[ALLOCATED];
   if (text === '' || allocated?.status !== 'True') return conditions;

@@ -1,12 +1,11 @@
 import type { Service, ServiceKey } from '../kube/types.ts';
 import type { Ip, Prefix } from '../lib/ip.ts';
 
-/** lbd's decision about one Service's addresses. `explain` says why, in one line, for `lbctl explain`. */
+/** The allocator's decision for one Service. `explain` is a one-line reason for `lbctl explain`. */
 export type Allocation =
   /**
-   * The status is right: nothing to do. `foreign` has entries that come from no pool of ours: addresses whose pool was
-   * removed (also in `addresses`; they stay) and host names from other controllers. `unmet` is set when the Service asks
-   * for something that it cannot have; it keeps its addresses meanwhile.
+   * The status needs no change. `foreign` lists its entries outside all pools: VIPs whose pool was removed, which stay in
+   * `addresses`, and other controllers' host names. `unmet` is a request that cannot be met; the Service keeps its VIPs.
    */
   | {
       readonly kind: 'settled';
@@ -14,50 +13,50 @@ export type Allocation =
       readonly addresses: readonly Ip[];
       readonly foreign: readonly string[];
       readonly unmet: Refusal | undefined;
-      /** The Service names other pools than that of an address. */
+      /** A VIP is in a pool that the Service does not request. */
       readonly isElsewhere?: true;
       readonly grant?: Grant;
       readonly explain: string;
     }
-  /** Write `addresses` to the status. Until that is done, the Service has `current`. */
+  /** Write `addresses` to the status. Until the write succeeds, the Service's VIPs are `current`. */
   | {
       readonly kind: 'assign';
       readonly service: ServiceKey;
       readonly addresses: readonly Ip[];
       readonly current: readonly Ip[];
-      /** Undefined when the addresses are in no pool any more, and the write only removes other entries. */
+      /** Undefined if the VIPs are outside all pools, and the write only removes other entries. */
       readonly pool: string | undefined;
       readonly unmet: Refusal | undefined;
-      /** The status had `addresses` until another controller emptied or overwrote it. */
+      /** The write restores VIPs that another controller removed from the status. */
       readonly isRestored?: true;
       readonly grant?: Grant;
       readonly ofHosts?: OfHosts;
       readonly explain: string;
     }
-  /** Addresses are chosen, but those in `unprobed` have to be probed first. `current` as for `assign`. */
+  /**
+   * The Service waits, despite the name not only for probes: for an ARP or NDP probe and an external IPAM record of the chosen
+   * addresses in `unprobed`, for a DHCP `lease`, or for what `explain` says. Meanwhile its VIPs are `current`.
+   */
   | {
       readonly kind: 'probing';
       readonly service: ServiceKey;
       readonly addresses: readonly Ip[];
       readonly current: readonly Ip[];
       readonly unprobed: readonly Ip[];
-      /** A DHCP server has to give the Service an address first. */
+      /** The DHCP lease that the Service waits for. */
       readonly lease?: NeededLease;
       readonly pool: string | undefined;
       readonly ofHosts?: OfHosts;
       readonly explain: string;
     }
-  /** Empty the status: lbd no longer handles this Service. */
+  /** Empty the status, because lbd no longer manages this Service. */
   | {
       readonly kind: 'release';
       readonly service: ServiceKey;
       readonly addresses: readonly Ip[];
       readonly explain: string;
     }
-  /**
-   * No address can be given; `reason` is for people, `code` for Events and tests. `stale` has entries that are in the
-   * status all the same (unusable ones, or addresses of other Services); if there are any, empty the status.
-   */
+  /** The Service gets no VIP. If `stale` lists status entries (unusable, or other Services' VIPs), empty the status. */
   | {
       readonly kind: 'refused';
       readonly service: ServiceKey;
@@ -67,134 +66,122 @@ export type Allocation =
       readonly ofHosts?: OfHosts;
     };
 
-/** A LoadBalancer Service without an `Allocation`: lbd neither serves it nor changes its addresses. */
+/** A LoadBalancer Service that lbd ignores: it neither serves the Service nor changes its status. */
 export type LeftAlone = {
   readonly service: Service;
   readonly cause:
     | 'class'
-    /** An annotation leaves it to another load balancer. */
+    /** An annotation such as `kube-vip.io/ignore` leaves the Service to another load balancer. */
     | 'annotation'
-    /** Another controller wrote addresses that are in no pool. */
+    /** Another controller wrote IPs outside all pools to the status. */
     | 'foreign-address'
-    /** Another controller wrote only host names. */
+    /** Another controller wrote only host names to the status. */
     | 'host-name'
-    /** It is being deleted and has no VIP. */
+    /** The Service is being deleted and has no VIP. */
     | 'deleting';
-  /** Its status has an address of lbd's pools, which no other Service gets. */
+  /** The status has an address from lbd's pools, which lbd therefore assigns to no other Service. */
   readonly hasPoolAddress: boolean;
 };
 
-/** The ports and the sharing key with which a Service has a VIP that others may share, as `grant.ts` writes them. */
+/** The ports and sharing key that a Service had when lbd let it use a shareable VIP, in the text format of `grant.ts`. */
 export type Grant = string & { readonly __brand: 'Grant' };
 
 export type NeededLease = {
-  /** The address that the Service names or had before. */
+  /** The address to request from the DHCP server: the one that the Service requests or had before. */
   readonly ip: Ip | undefined;
-  /** No other one will do. */
+  /** The Service accepts no address other than `ip`. */
   readonly isExact: boolean;
-  /** It needs no lease of its own: it will share the address that this Service waits for. */
+  /** The Service needs no lease itself, because it will share the VIP that this other Service waits for. */
   readonly sharedWith?: ServiceKey;
 };
 
-/** For each address in the status that belongs to a host, a sentence that says so. Absent when there is none. */
+/** One message for each IP in the status that belongs to a host. */
 export type OfHosts = readonly string[];
 
 export type Refusal = { readonly code: RefusalCode; readonly reason: string };
 
 export type RefusalCode =
   | 'pool-exhausted'
-  /** No pool is configured, or none gives addresses to Services that do not name it. */
+  /** No pool is configured, or the Service requests none and every pool has `auto_assign = false`. */
   | 'no-pool'
   | 'unknown-pool'
-  /** Another Service or another machine on the network has the address. */
+  /** Another Service or another machine on the network uses the address. */
   | 'address-taken'
   | 'address-not-in-pool'
-  /** The pool has the address, but its rules keep it back. */
+  /** The address is in a pool, but is excluded, reserved or otherwise withheld by the pool's rules. */
   | 'address-withheld'
-  /** The rules of the pools give this Service no address. */
+  /** The pools' namespace or Service restrictions exclude this Service. */
   | 'pool-not-permitted'
-  /** A pool may be for the namespace of the Service, whose labels are not known yet. */
+  /** A pool has a `namespace_selector`, and the labels of the Service's namespace are not known yet. */
   | 'namespace-unknown'
-  /** The Services of its namespace have as many addresses of the pool as they may. */
+  /** The Service's namespace has reached the pool's `max_per_namespace`. */
   | 'quota-reached'
-  /** Not a unicast address that neighbours can reach. */
+  /** The address is not a unicast address that neighbours can reach. */
   | 'address-unusable'
-  /** The address in the status belongs to a host. */
+  /** The IP in the status belongs to a host. */
   | 'address-of-host'
-  /** The requested value is not a list of addresses. */
+  /** The requested value is not a list of IP addresses. */
   | 'address-invalid'
-  /** An annotation's name is nearly one that lbd knows. The Service gets no address before that is corrected. */
+  /** An annotation's name looks like a typo of a known one. The Service gets no VIP until it is corrected. */
   | 'annotation-misspelt'
-  /** An annotation under lbd's prefix is unknown. The Service gets its address all the same. */
+  /** An annotation is unknown, unsupported or invalid. The Service still gets its VIP. */
   | 'annotation-ignored'
-  /** Two Services have or want the address, with equal ports or from two controllers. */
+  /** Two Services have or request the same VIP, and their ports overlap or their controllers differ. */
   | 'address-conflict'
   | 'family-unavailable';
 
-/** What this host knows about an address from probes and its own state. */
+/** Whether an address is unused on the network, according to this host's probes and its own addresses. */
 export type AddressAvailability =
-  /** Probed recently without an answer; or not a local address here, so that there is no network to probe. */
+  /** A recent probe got no reply, or the address would be a routed VIP and needs no probe. */
   | { readonly kind: 'usable' }
-  /** Not probed yet, or too long ago. Probe it before use. */
+  /** There is no recent probe. Probe the address before assigning it. */
   | { readonly kind: 'unknown' }
-  /** Another machine or this host has it; `reason` says which. */
+  /** Another machine or this host uses the address. */
   | { readonly kind: 'blocked'; readonly reason: string };
 
-/** What the outside register of a pool says about addresses that no Service has. */
+/** Looks up addresses that no Service has in a pool's external IPAM or DHCP leases. */
 export type RegisterLookup = {
-  /**
-   * Why `service` does not get the address; undefined when the register has nothing against it. Without `service`: why
-   * Services in general do not.
-   */
+  /** Returns why external IPAM forbids the address for `service`, if it does. Without `service`: for any new Service. */
   readonly objection: (ip: Ip, service: ServiceKey | undefined) => string | undefined;
-  /** Whether there is an objection for Services in general. Thousands of addresses may have one, and its text takes time. */
+  /** Whether `refusalFor(ip, undefined)` returns a reason, without the cost of formatting it for thousands of addresses. */
   readonly isTaken: (ip: Ip) => boolean;
-  /** The addresses that lbd recorded for the Service, or that a DHCP server gave it. */
+  /** Returns the addresses that are recorded for the Service in external IPAM, or leased to it by DHCP. */
   readonly recordedFor: (service: ServiceKey) => readonly Ip[];
 };
 
-/** The addresses of a pool with `addresses = ["host"]`, which hosts have as their own. */
+/** Checks host IPs that Services share through a pool with `addresses = ["host"]`. */
 export type HostAddressLookup = {
-  /** Whether the address may be in the status of the Service although a host has it. Such Services share it. */
+  /** Whether the host's IP is a legitimate VIP of this Service. */
   readonly isGiven: (service: Service, ip: Ip) => boolean;
-  /** Whether the Service can get it; `unknown` while lbd finds that out. */
+  /** Whether the Service may get the host's IP as its VIP. `unknown` while the check is running. */
   readonly judge: (service: Service, ip: Ip) => AddressAvailability;
 };
 
-/**
- * Addresses that the cluster or a host lives on, such as that of the API server. While they are free, no Service gets one of
- * them. A Service that has one keeps it.
- */
+/** Addresses that the cluster or a host depends on, such as the API server's. lbd does not assign them, but leaves existing VIPs. */
 export type NeededAddress = {
   readonly prefix: Prefix;
-  /** What it is, for people: `the API server of this host's kubeconfig`. */
+  /** A description for messages, such as `the API server of this host's kubeconfig`. */
   readonly why: string;
-  /**
-   * What is needed may run behind a Service. That Service gets the address if it had it before, or if a pool reserves it for
-   * the Service.
-   */
+  /** The protected server may itself run behind a Service. A Service may get the address if it had it before, or it is reserved for it. */
   readonly mayBeService?: true;
-  /** Only these Services may get the address: they ask for it where others see it, in `spec.externalIPs`. */
+  /** Only these Services may get the address, because they publish it in `spec.externalIPs`. */
   readonly askedBy?: readonly ServiceKey[];
-  /** Every host forwards packets for it, so that an aggregate may hold it. */
+  /** Every host forwards packets for the address, so an advertised aggregate route may cover it. */
   readonly isForwarded?: true;
 };
 
-/** Who needs the address; undefined when nobody does. `isExempt` leaves out needs that do not count. */
+/** Returns the protection that covers an IP, if any. Entries for which `isExempt` returns true are skipped. */
 export type NeedLookup = (ip: Ip, isExempt?: (need: NeededAddress) => boolean) => NeededAddress | undefined;
 
 export type PoolUsage = {
   readonly name: string;
   readonly addresses: readonly string[];
   readonly family: 'v4' | 'v6' | 'dual';
-  /** Decimal text, because the size of a v6 pool exceeds the exact range of a float. */
+  /** The number of addresses as decimal text, because an IPv6 pool's size exceeds the exact range of a float. */
   readonly size: string;
   readonly allocated: number;
-  /** Free addresses that rules of the pool keep back, as decimal text. Absent when there are none. */
+  /** The number of free addresses that the pool's rules withhold, as decimal text. Absent if zero. */
   readonly withheld?: string;
-  /**
-   * Addresses skipped because another machine or this host has them, or because the cluster lives on them. `count`: the entry
-   * stands for so many addresses of a range, of which `ip` is the first. Absent: one.
-   */
+  /** Addresses that were skipped as in use on the network or protected. With `count`, an entry is a range that starts at `ip`. */
   readonly blocked: readonly { readonly ip: Ip; readonly reason: string; readonly count?: number }[];
 };

@@ -1,8 +1,8 @@
-/** The annotations and classes of Services for other load balancers, for `compat` in `[kubernetes]`. */
+/** The load balancers whose annotations and classes lbd can honour, with `compat` in `[kubernetes]`. */
 
 export const COMPAT_PROJECTS = ['metallb', 'purelb', 'openelb', 'kube-vip', 'cilium'] as const;
 
-/** In the order in which their annotations count. */
+/** The configured projects, in order of precedence. */
 export type Compat = readonly (typeof COMPAT_PROJECTS)[number][];
 
 /** How a project differs from lbd, apart from its names for lbd's annotations, which are in `annotations.ts`. */
@@ -11,13 +11,13 @@ type Dialect = {
   readonly sharesRequestedVips?: true;
   /** Values of `spec.loadBalancerClass` that the project serves. */
   readonly classes?: readonly string[];
-  /** `true` leaves the Service to another load balancer. */
+  /** An annotation that leaves the Service to another load balancer if it is `true`. */
   readonly ignore?: string;
-  /** Keeps a Service from being deleted until the project's controller removes it. */
+  /** The finalizer that the project adds to Services. It blocks their deletion once the project's controller is gone. */
   readonly finalizer?: string;
 };
 
-/** The host name of a Service, with external-dns's current and former default prefix. lbd records the first valid one in external IPAM. */
+/** The current and the former host name annotation of external-dns. lbd records the first valid name in external IPAM. */
 export const HOST_NAME_ANNOTATIONS = [
   'external-dns.kubernetes.io/hostname',
   'external-dns.alpha.kubernetes.io/hostname',
@@ -40,10 +40,7 @@ const EGRESS_FOR_ALL = 'the egress IP applies to all traffic, except to the netw
 const NIC_OF_POOL = 'use a pool with "interfaces"';
 const OWN_DHCP_IDENTITY = 'lbd derives its own MAC and host name for DHCP, which "lbctl explain" shows';
 
-/**
- * Annotations of kube-vip that change what a Service's traffic does, and that lbd does not implement, with what applies instead. Not
- * those that only hold kube-vip's state or tune its internals.
- */
+/** kube-vip annotations that affect traffic and that lbd does not implement, with advice. Omits kube-vip's state and tuning. */
 const UNSUPPORTED_ANNOTATIONS: Readonly<Record<string, string>> = {
   'kube-vip.io/egress-allowed-networks': EGRESS_FOR_ALL,
   'kube-vip.io/egress-denied-networks': EGRESS_FOR_ALL,
@@ -64,7 +61,7 @@ const UNSUPPORTED_ANNOTATIONS: Readonly<Record<string, string>> = {
     'a Service without ready endpoints is not advertised over BGP',
 };
 
-/** A warning that names all such annotations of a Service; undefined when it has none. */
+/** Returns one warning that names all unsupported kube-vip annotations of a Service, if it has any. */
 export function unsupportedAnnotations(annotations: Readonly<Record<string, string>>): string | undefined {
   const set = Object.entries(annotations).filter(
     ([name, value]) => Object.hasOwn(UNSUPPORTED_ANNOTATIONS, name) && !/^\s*(false)?\s*$/i.test(value),
@@ -81,20 +78,20 @@ export const FOREIGN_ANNOTATIONS: readonly string[] = [
   ...Object.keys(UNSUPPORTED_ANNOTATIONS),
 ];
 
-/** Cloud controllers and ServiceLB of k3s set the same one as kube-vip. Older versions of ServiceLB had their own. */
+/** Finalizers of other load balancers. Cloud controllers and k3s ServiceLB use kube-vip's; older ServiceLB versions had their own. */
 export const FOREIGN_FINALIZERS: readonly string[] = [
   ...Object.values(DIALECTS).flatMap(({ finalizer }) => finalizer ?? []),
   'svccontroller.k3s.cattle.io/daemonset',
 ];
 
-/** The settings that decide which Services are lbd's. */
+/** The settings that decide which Services lbd serves. */
 export type ServedClasses = {
-  /** Undefined: Services without a class. */
+  /** Undefined: lbd serves Services without a class. */
   readonly loadBalancerClass: string | undefined;
   readonly compat?: Compat | undefined;
 };
 
-/** The values of `spec.loadBalancerClass` that lbd serves; undefined stands for none. */
+/** Returns the values of `spec.loadBalancerClass` that lbd serves. Undefined stands for Services without a class. */
 export function servedClasses({
   loadBalancerClass,
   compat = [],
@@ -102,13 +99,13 @@ export function servedClasses({
   return [loadBalancerClass, ...compat.flatMap((project) => DIALECTS[project].classes ?? [])];
 }
 
-/** What of a Service decides whether lbd serves it. */
+/** The fields of a Service that decide whether lbd serves it. */
 type Served = {
   readonly loadBalancerClass: string | undefined;
   readonly annotations: Readonly<Record<string, string>>;
 };
 
-/** Whether lbd serves the Service. All of lbd uses this one function to decide that. */
+/** The only place that decides whether lbd serves a Service. */
 export function isServed(service: Served, served: ServedClasses): boolean {
   return isServedClass(service, served) && ignoringAnnotation(service, served) === undefined;
 }
@@ -117,7 +114,7 @@ export function isServedClass({ loadBalancerClass }: Served, served: ServedClass
   return loadBalancerClass === served.loadBalancerClass || servedClasses(served).includes(loadBalancerClass);
 }
 
-/** The annotation that leaves the Service to another load balancer. */
+/** Returns the name of the annotation that leaves the Service to another load balancer, if one is set. */
 export function ignoringAnnotation(
   { annotations }: Pick<Served, 'annotations'>,
   { compat = [] }: ServedClasses,

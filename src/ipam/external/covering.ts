@@ -10,8 +10,8 @@ import {
 } from '../../lib/ip.ts';
 
 /**
- * One or two prefixes that have all addresses of the range, and at most three times as many others. One alone could be far
- * larger: that of 10.127.255.255-10.128.0.0 is 10.0.0.0/8.
+ * Returns one or two prefixes that cover the range and are at most four times its size. A single prefix could be far larger:
+ * 10.127.255.255-10.128.0.0 needs 10.0.0.0/8.
  */
 export function coveringPrefixes({ first, last }: IpRange): readonly Prefix[] {
   const family = familyOf(first);

@@ -4,18 +4,18 @@ import type { PoolUsage, RegisterLookup } from '../types.ts';
 import type { RegisterContent, RegisterRecord } from './types.ts';
 
 export type RegisterViewOptions = {
-  /** The name of the register, for messages. */
+  /** The name of the external IPAM, for messages. */
   readonly name: string;
   readonly content: RegisterContent;
-  /** Why the register refused a record of the address lately. */
+  /** Returns why the external IPAM recently refused to record the address, if it did. */
   readonly refusalOf: (ip: Ip) => string | undefined;
   readonly exists: (service: ServiceKey) => boolean;
 };
 
-/** What a register said when lbd read it last, as allocation needs it. */
+/** The last snapshot of an external IPAM's records, indexed for allocation. */
 export class RegisterView implements RegisterLookup {
   readonly #options: RegisterViewOptions;
-  /** The record that has each address. */
+  /** The winning record of each address: the one with the lowest id. */
   readonly #byIp = new Map<Ip, RegisterRecord>();
   readonly #byService = new Map<ServiceKey, Ip[]>();
   readonly #taken: Taken[] = [];
@@ -24,7 +24,7 @@ export class RegisterView implements RegisterLookup {
     this.#options = options;
   }
 
-  /** Reads the records in steps: there may be 200,000. */
+  /** Builds the view in steps, because there may be 200,000 records. */
   static *of(options: RegisterViewOptions): Generator<undefined, RegisterView> {
     const view = new RegisterView(options);
     for (const record of options.content.records) {
@@ -53,7 +53,7 @@ export class RegisterView implements RegisterLookup {
       if (record.service === service) return undefined;
       if (exists(record.service)) return `${name} has recorded it for ${record.service}`;
     }
-    // There is no record, or its Service is gone and lbd will write the next one into it.
+    // There is no record, or its Service was deleted and lbd can reuse it.
     const refusal = refusalOf(ip);
     return refusal && `${name} refuses a record of it: ${refusal}`;
   }
@@ -69,25 +69,25 @@ export class RegisterView implements RegisterLookup {
     return this.#byService.get(service) ?? [];
   }
 
-  /** The addresses that others have. */
+  /** The addresses whose records lbd does not own. */
   get taken(): PoolUsage['blocked'] {
     return this.#taken;
   }
 
-  /** Whether lbd still has to record the address for `service`. False when the record is somebody else's. */
+  /** Whether lbd has yet to record the address for `service`. False if the address has a record that lbd does not own. */
   lacks(ip: Ip, service: ServiceKey): boolean {
     const record = this.#byIp.get(ip);
     return record === undefined || (record.service !== undefined && record.service !== service);
   }
 
-  /** Whether the register has the address for a Service that exists. No other Service can choose it. */
+  /** Whether the address is recorded for an existing Service, so that no other Service can get it. */
   isRecorded(ip: Ip): boolean {
     const service = this.#byIp.get(ip)?.service;
     return service !== undefined && this.#options.exists(service);
   }
 }
 
-/** Makes the reason only for those who read it: the register may have thousands of addresses for others. */
+/** An address whose record lbd does not own. Formats `reason` lazily, because there may be thousands. */
 class Taken {
   readonly ip: Ip;
   readonly #view: RegisterView;

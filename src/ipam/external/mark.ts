@@ -1,9 +1,9 @@
 import type { ServiceKey } from '../../kube/types.ts';
 
-/** Tells our records from all others. */
+/** The ownership tag that distinguishes this cluster's records from all others in external IPAM. */
 export type Mark = {
   readonly owner: string;
-  /** Eight digits of the uid of the allocator's Lease: a second cluster with a copied configuration has others. */
+  /** The first eight characters of the allocator Lease's UID. They differ in a second cluster with a copied configuration. */
   readonly cluster: string;
 };
 
@@ -11,12 +11,12 @@ export function markOf(owner: string, leaseUid: string): Mark {
   return { owner, cluster: leaseUid.slice(0, 8) };
 }
 
-/** `lbd edge-1 3f2a91c0 shop/web`, or without the Service what all marks of a cluster begin with. */
+/** Formats the tag, such as `lbd edge-1 3f2a91c0 shop/web`. Without `service`, returns the cluster's common prefix. */
 export function markText({ owner, cluster }: Mark, service: ServiceKey | '' = ''): string {
   return `lbd ${owner} ${cluster} ${service}`;
 }
 
-/** The Service in the text; undefined when it is not our mark. */
+/** Parses the Service key from a tag. Undefined if the text is not this cluster's tag. */
 export function markedService(mark: Mark, text: string): ServiceKey | undefined {
   const start = markText(mark);
   const service = text.startsWith(start) ? text.slice(start.length) : '';

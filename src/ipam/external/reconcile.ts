@@ -5,31 +5,30 @@ import { after, type Instant } from '../../lib/time.ts';
 import type { RegisterContent, RegisterRecord, WantedRecord } from './types.ts';
 
 /**
- * Compares the records in a register with the wanted ones, and returns what to make, rename and remove. It always compares all
- * of them, so it also repairs what a crash left half done. It never changes records without our mark.
- * There may be 200,000 records, so it works in steps.
+ * Computes which external IPAM records to create, update and delete. It compares all records, so it also repairs work that a crash
+ * interrupted. It never changes records without this cluster's tag. It yields often, because there may be 200,000 records.
  */
 
-/** How long lbd keeps a record of its own that is no longer wanted. `keep_released` of the pool overrides it. */
+/** How long lbd keeps a record that it no longer needs. The pool's `keep_released` overrides this. */
 export const LEFTOVER_MS = 10 * 60_000;
 
 export type ReconcileInput = {
   readonly wanted: ReadonlyMap<Ip, WantedRecord>;
   readonly records: readonly RegisterRecord[];
-  /** Since when records are left over: `leftSince` of the last result. */
+  /** When each record became unused: `unusedSince` from the previous result. */
   readonly leftSince: ReadonlyMap<string, Instant>;
   readonly now: Instant;
-  /** False while the list of Services is doubted. */
+  /** False while the list of Services may be incomplete. */
   readonly mayRemove: boolean;
-  /** Whether the register refused this record lately. */
+  /** Whether the external IPAM recently refused to write this record. */
   readonly isRefused: (wanted: WantedRecord) => boolean;
-  /** Whether the register refused lately to delete this record. */
+  /** Whether the external IPAM recently refused to delete this record. */
   readonly isKept: (record: RegisterRecord) => boolean;
-  /** `keep_released` of the pool of an address. */
+  /** Returns `keep_released` of the address's pool. */
   readonly keepMs: (ip: Ip) => number | undefined;
-  /** `max_per_namespace` of the pool of an address, and a name for that pool and family. */
+  /** Returns `max_per_namespace` of the address's pool, with a name that identifies the pool and family. */
   readonly quotaOf?: ((ip: Ip) => { readonly name: string; readonly most: number } | undefined) | undefined;
-  /** Whether lbd gives the Service addresses. */
+  /** Whether the Service exists and lbd manages it. */
   readonly exists: (service: ServiceKey) => boolean;
 };
 
@@ -76,7 +75,7 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, Register
         if (isOver) remove.push(record);
         else if (input.exists(record.service)) left.push({ record, service: record.service, since });
       } else if (record !== first) {
-        // Somebody was faster, or an answer got lost and lbd made the record twice. The lowest id has the address.
+        // A duplicate record: another client was faster, or lbd retried after a lost response. The lowest id wins.
         if (mayRemove && !input.isKept(record)) remove.push(record);
       } else if (isWritable(request) && differs(record, request) && !isReturning(record, request))
         rename.push({ record, wanted: request });
@@ -88,8 +87,8 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, Register
 type Leftover = { readonly record: RegisterRecord; readonly service: ServiceKey; readonly since: Instant };
 
 /**
- * A leftover record of a Service that exists keeps its address from all others. So a namespace keeps only its newest ones, as many as
- * its quota: otherwise one Service could use up the pool by asking for one address after the other.
+ * Returns the unused records that exceed their namespace's quota, keeping the newest. An existing Service's unused record blocks its
+ * address, so the Service could otherwise exhaust the pool by requesting one address after another.
  */
 function* beyondQuota(left: Leftover[], { quotaOf }: ReconcileInput): Generator<undefined, RegisterRecord[]> {
   const counts = new Map<string, number>();
@@ -107,8 +106,8 @@ function* beyondQuota(left: Leftover[], { quotaOf }: ReconcileInput): Generator<
 }
 
 /**
- * Waiting Services with a record of an address that `wanted` gives to another waiting Service. `wanted` is older than that
- * record: the next allocation gives the address to the Service in the record, and the other one gets another address.
+ * Finds waiting Services that have a record of an address which `wanted` gives to another waiting Service. `wanted` predates that
+ * record, so the next allocation gives the address to the recorded Service.
  */
 function* returningServices({
   wanted,
@@ -127,10 +126,7 @@ function* returningServices({
   return returning;
 }
 
-/**
- * The content without the records that `changes` rename or remove. While these are being written, allocation must not rely on
- * them, even if their Service comes back.
- */
+/** Omits the records that are being updated or deleted. Allocation must not rely on them, even if their Service returns. */
 export function withoutChanged(
   content: RegisterContent,
   { rename, remove }: RegisterChanges,

@@ -1,63 +1,63 @@
 import type { ServiceKey } from '../../kube/types.ts';
 import type { Ip, IpRange } from '../../lib/ip.ts';
 
-/** One record of a register: an address that somebody has. */
+/** One IP address record in an external IPAM. */
 export type RegisterRecord = {
   readonly ip: Ip;
-  /** Of several records of one address, the one with the lowest id has it. */
+  /** If an address has several records, the one with the lowest id wins. */
   readonly id: number;
-  /** The Service in our mark; undefined: the record is somebody else's, and lbd never changes it. */
+  /** The Service in lbd's ownership tag. Undefined if lbd does not own the record, and so never changes it. */
   readonly service: ServiceKey | undefined;
-  /** What the register says about the address, for people. */
+  /** The record's description, for messages. */
   readonly text: string;
-  /** Empty: none. */
+  /** The record's DNS name, or an empty string. */
   readonly hostName: string;
 };
 
 export type RegisterContent = {
   readonly records: readonly RegisterRecord[];
-  /** Ranges that are taken as a whole, in ascending order. */
+  /** Ranges that the external IPAM marks as fully used, in ascending order. */
   readonly populated: readonly IpRange[];
 };
 
 export const NO_CONTENT: RegisterContent = { records: [], populated: [] };
 
-/** A record that the register should have. */
+/** A record that the external IPAM should have. */
 export type WantedRecord = {
   readonly ip: Ip;
   readonly service: ServiceKey;
-  /** Undefined: the Service names none, and lbd leaves the name in the record as it is. */
+  /** Undefined if the Service has no host name annotation. lbd then leaves the record's name unchanged. */
   readonly hostName: string | undefined;
-  /** The pool of the address; undefined: none of this register. Then lbd makes no record, and keeps the one there is. */
+  /** Undefined if the address is in no pool of this external IPAM. lbd then keeps an existing record, but creates none. */
   readonly pool: string | undefined;
-  /** A Service has the address in its status. Then somebody else's record counts as that of the Service. */
+  /** The address is in a Service's status. A record that lbd does not own is then accepted as that Service's. */
   readonly isInUse: boolean;
-  /** It is clear that the Service gets the address. */
+  /** The Service is certain to get the address, so the record may be written. */
   readonly isReady: boolean;
 };
 
-/** A record that the register refused to make. `reason` is for people. */
+/** A record that the external IPAM refused to create. */
 export type RefusedRecord = {
   readonly ip: Ip;
   readonly service: ServiceKey;
   readonly reason: string;
-  /** The Service may have a record of another address. False: the register would refuse that one, too. */
+  /** True if only this address is the problem. False if the Service's record would be refused for any address. */
   readonly isAboutAddress: boolean;
 };
 
-/** The part of a pool that lbd needs to query a register. */
+/** The fields of a pool that are needed to query external IPAM. */
 export type RegisteredPool = { readonly name: string; readonly ranges: readonly IpRange[] };
 
-/** A client of one register. Each method throws an LbdError `register.…` when the request fails. */
+/** A client for one external IPAM. If a request fails, the method throws an LbdError with a `register.*` code. */
 export interface RegisterClient {
   read(pools: readonly RegisteredPool[]): Promise<RegisterContent>;
-  /** Makes records, and returns those that the register does not take. */
+  /** Creates records, and returns those that were refused. */
   make(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]>;
-  /** Writes another Service into a record of ours. Returns why the register refuses that; undefined: it did not. */
+  /** Updates the Service and host name in one of lbd's records. Returns the reason if that is refused. */
   rename(record: RegisterRecord, wanted: WantedRecord): Promise<string | undefined>;
-  /** Deletes a record, if it still has our mark. Returns why the register refuses that; undefined: it did not. */
+  /** Deletes a record if it still has lbd's ownership tag. Returns the reason if that is refused. */
   remove(record: RegisterRecord): Promise<string | undefined>;
-  /** Whether the token allows lbd to make records; undefined when the register does not tell without a try. */
+  /** Whether the token may create records. Undefined if the API cannot report that in advance. */
   mayWrite(): Promise<boolean | undefined>;
   close(): void;
 }

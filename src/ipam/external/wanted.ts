@@ -11,17 +11,14 @@ export type WantedInput = {
   readonly pools: readonly PoolConfig[];
   readonly allocations: readonly Allocation[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
-  /** Whether nobody on the network has the address, and it is no host's. */
+  /** Whether probes found the address unused on the network, and no host has it. */
   readonly isFree: (ip: Ip) => boolean;
 };
 
-/** What NetBox takes as a name in DNS. */
+/** The DNS names that NetBox accepts. */
 const HOST_NAME = /^(?=.{1,253}$)(?:[0-9a-z_-]+|\*)(?:\.[0-9a-z_-]+)*$/;
 
-/**
- * The records that a register should have, by address: of addresses in use, with the oldest Service that has each; of
- * addresses that Services are about to get; and of reserved ones.
- */
+/** Returns the records that an external IPAM should have: VIPs in use (under their oldest Service), pending VIPs and reservations. */
 export function wantedRecords(input: WantedInput): ReadonlyMap<Ip, WantedRecord> {
   const { allocations, services, pools, register } = input;
   const wanted = new Map<Ip, WantedRecord>();
@@ -48,7 +45,7 @@ export function wantedRecords(input: WantedInput): ReadonlyMap<Ip, WantedRecord>
     for (const ip of allocation.unprobed)
       if (!wanted.has(ip)) want(ip, allocation.service, { isInUse: false, isReady: input.isFree(ip) });
   }
-  // Of several Services with one reserved address, the record is for one that still needs it.
+  // If several Services have the same reserved address, record it for one that still lacks a VIP.
   const lacking = new Set(allocations.filter(({ kind }) => kind === 'refused').map(({ service }) => service));
   const reserved = pools
     .flatMap(({ rules }) => (rules?.register === register ? Object.entries(rules.reserve ?? {}) : []))
@@ -59,7 +56,7 @@ export function wantedRecords(input: WantedInput): ReadonlyMap<Ip, WantedRecord>
   return wanted;
 }
 
-/** What the Service has in its status, or gets there with a write that may be under way. */
+/** Returns the VIPs in the Service's status, including those of a write that may be in progress. */
 function hadBy(allocation: Allocation): readonly Ip[] {
   switch (allocation.kind) {
     case 'settled':

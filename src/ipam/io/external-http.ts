@@ -16,13 +16,13 @@ import {
 } from '../../sys/http-request.ts';
 import { inTurns } from '../../sys/in-turns.ts';
 
-/** JSON requests to a register. No message contains the token, even if the register's answer does. */
+/** Sends JSON requests to an external IPAM. Error messages never contain the token, even if the response does. */
 
-/** 1,000 records of NetBox are about 1 MB. */
+/** 1,000 NetBox records are about 1 MB. */
 const LIMITS = { maxBytes: 16 * 1_024 * 1_024, timeoutMs: 10_000 };
-/** So 1,000 addresses are recorded within some seconds, although a register takes 50 ms for each. */
+/** Records 1,000 addresses within seconds, even if each request takes 50 ms. */
 export const REQUESTS_AT_ONCE = 16;
-/** Closes an idle connection before a web server does. */
+/** Short enough that lbd closes an idle connection before the web server does. */
 const IDLE_MS = 4_000;
 const LONGEST_DETAIL = 300;
 
@@ -45,7 +45,7 @@ export class RegisterHttp {
   readonly #filterOf = remembered(1, (token) => new SecretFilter([Buffer.from(token)]));
   #filter = new SecretFilter([]);
 
-  /** `scheme` makes the header `Authorization` of the token. */
+  /** `scheme` formats the `Authorization` header for a token. */
   constructor(config: ExternalIpamConfig, scheme: (token: string) => string) {
     this.#config = config;
     this.#scheme = scheme;
@@ -53,7 +53,7 @@ export class RegisterHttp {
     this.#agent = config.url.startsWith('https:') ? new HttpsAgent(options) : new HttpAgent(options);
   }
 
-  /** Resolves with an answer of 2xx or one of `expected`. Rejects with an LbdError `register.…` otherwise. */
+  /** Resolves if the HTTP status is 2xx or in `expected`. Otherwise rejects with an LbdError that has a `register.*` code. */
   async request(
     method: Method,
     path: string,
@@ -96,7 +96,7 @@ export class RegisterHttp {
     throw failed(`${method} ${path.split('?')[0]} returned ${status}${meaning}: ${detail}`, status);
   }
 
-  /** What the register says, without lbd's token, and short enough for an Event. */
+  /** Removes the token from response text, and truncates the text to fit an Event. */
   quote(text: string): string {
     return this.#filter.beginning(text, LONGEST_DETAIL);
   }
@@ -106,7 +106,7 @@ export class RegisterHttp {
   }
 }
 
-/** Reads the token. Throws an LbdError `register.bad-token` that says what was expected. */
+/** Throws an LbdError `register.bad-token` if the file does not contain a valid token. */
 export function readToken(file: string): string {
   const token = decodeText(readSecretFile(file, TOKEN))?.trim();
   if (token === '') throw badSecret(file, TOKEN, 'expected a token, got an empty file');
@@ -123,7 +123,7 @@ async function parseJson(text: string): Promise<unknown> {
   }
 }
 
-/** Runs `work` for each item, a few at once, and returns the results in order. After a failure it starts no more. */
+/** Runs `work` for each item with limited concurrency, and returns the results in order. Starts no more work after a failure. */
 export async function inParallel<Item, Result>(
   items: readonly Item[],
   work: (item: Item) => Promise<Result>,

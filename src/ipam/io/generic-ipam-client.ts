@@ -14,10 +14,10 @@ import type {
 } from '../external/types.ts';
 import { inParallel, RegisterHttp } from './external-http.ts';
 
-/** Any register with the small interface that docs/reference/ipam-api.md describes. */
+/** A client for any external IPAM that implements the small HTTP API in docs/reference/ipam-api.md. */
 
 const MOST_RECORDS = 200_000;
-/** What an answer of 409 without a text means. */
+/** The reason to report for a 409 response without a body. */
 const TAKEN = 'it is already in use';
 
 export class HttpRegister implements RegisterClient {
@@ -53,7 +53,7 @@ export class HttpRegister implements RegisterClient {
     return refused?.reason;
   }
 
-  /** Sends our name, so that the register can refuse if the address belongs to somebody else by now. */
+  /** Sends lbd's owner name, so that the server can refuse if the address has another owner by now. */
   async remove({ ip }: RegisterRecord): Promise<string | undefined> {
     const path = `/addresses/${encodeURIComponent(ip)}?owner=${encodeURIComponent(this.#owner)}`;
     const { status, detail } = await this.#http.request('DELETE', path, undefined, [404, 409]);
@@ -69,8 +69,8 @@ export class HttpRegister implements RegisterClient {
   }
 
   *#recordsOf(entries: readonly unknown[]): Generator<undefined, readonly RegisterRecord[]> {
-    // A server that ignores `pool` lists each address once for every pool. Keep one, or lbd would delete the other as a
-    // duplicate. If one of them is not ours, somebody else has the address.
+    // A server that ignores `pool` lists each address once per pool. Keep one record, or lbd would delete the others as duplicates.
+    // Prefer a record that lbd does not own.
     const records = new Map<Ip, RegisterRecord>();
     for (const entry of entries) {
       const record = this.#record(entry);
@@ -89,7 +89,7 @@ export class HttpRegister implements RegisterClient {
       'PUT',
       `/addresses/${encodeURIComponent(ip)}`,
       body,
-      // A Service chooses its host name, and must not stop the records of others by that (safety rule 14).
+      // A tenant chooses the host name, so an invalid one must not fail the records of other Services (safety rule 14).
       hostName === undefined ? [409] : [400, 409, 422],
     );
     if (status < 400) return [];
@@ -98,7 +98,7 @@ export class HttpRegister implements RegisterClient {
     return [{ ip, service, reason, isAboutAddress }];
   }
 
-  /** Throws when it cannot read an address: to leave it out would mean that it is free. */
+  /** Throws on an invalid address, because skipping the record would make the address look free. */
   #record(raw: unknown): RegisterRecord {
     const fields = typeof raw === 'object' && raw !== null ? (raw as Readonly<Record<string, unknown>>) : {};
     const textOf = (key: string) => (typeof fields[key] === 'string' ? fields[key] : '');
@@ -115,7 +115,7 @@ export class HttpRegister implements RegisterClient {
       ip,
       id: 0,
       service: isOurs ? (service as ServiceKey) : undefined,
-      // Only when somebody reads it: a register may have 200,000 records.
+      // Computed lazily, because there may be 200,000 records.
       get text() {
         return quote() || 'somebody';
       },

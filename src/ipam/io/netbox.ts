@@ -28,14 +28,14 @@ import type {
 } from '../external/types.ts';
 import { inParallel, RegisterHttp } from './external-http.ts';
 
-/** NetBox 3.4 to 4.7, by its REST API. */
+/** A client for the REST API of NetBox 3.4 to 4.7. */
 
 const ADDRESSES = '/api/ipam/ip-addresses/';
-/** As many as NetBox gives unless it is configured otherwise. It may give fewer. */
+/** NetBox's default maximum page size. A server may return fewer records. */
 const PAGE = 1_000;
 const MOST_PAGES = 500;
 const MOST_RECORDS = 200_000;
-/** Records in one request. */
+/** The number of records that one POST request creates. */
 const BATCH = 100;
 const PREFIXES_KEPT_MS = 10 * 60_000;
 
@@ -45,7 +45,7 @@ export class NetBox implements RegisterClient {
   readonly #config: ExternalIpamConfig;
   readonly #mark: Mark;
   readonly #http: RegisterHttp;
-  /** The prefixes in NetBox around and in the pools; read when a record needs them. */
+  /** The NetBox prefixes that overlap the pools. Fetched when a new record needs its prefix length. */
   #prefixes: Promise<ReadonlySet<string>> | undefined;
   #prefixesUntil: Instant = instant(0);
   #covers: readonly Prefix[] = [];
@@ -65,7 +65,7 @@ export class NetBox implements RegisterClient {
     this.#covers = covers;
     const queries = [
       ...covers.map((prefix) => ({ parent: formatPrefix(prefix) })),
-      // Finds our records that are in no pool any more.
+      // Also find lbd's records that are now outside all pools.
       { description__isw: markText(this.#mark) },
     ];
     const [ranges, lists] = await Promise.all([
@@ -109,7 +109,7 @@ export class NetBox implements RegisterClient {
     return (await this.#isOurs(record)) ? this.#change('DELETE', record) : undefined;
   }
 
-  /** NetBox lists the method POST only for tokens that may use it (netbox/api/metadata.py). */
+  /** NetBox lists the POST method only for tokens that may use it (netbox/api/metadata.py). */
   async mayWrite(): Promise<boolean | undefined> {
     const { body } = await this.#http.request('OPTIONS', ADDRESSES);
     const { renders, actions } = fieldsOf(body);
@@ -121,8 +121,8 @@ export class NetBox implements RegisterClient {
   }
 
   /**
-   * NetBox validates the whole record at each change, and it has rules for deletions. So it may refuse one record for what
-   * others wrote into it, or for a rule that is newer than the record.
+   * Returns the reason if NetBox refuses the change. It validates the whole record and has deletion rules, so it may refuse because
+   * of fields that others wrote, or a rule that is newer than the record.
    */
   async #change(
     method: 'PATCH' | 'DELETE',
@@ -134,7 +134,7 @@ export class NetBox implements RegisterClient {
     return status < 400 || status === 404 ? undefined : this.#http.quote(errorsText(body));
   }
 
-  /** NetBox takes all records of a list or none. After a refusal, sends those again with which nothing is wrong. */
+  /** NetBox creates all records of a batch or none. After a refusal, this sends the valid ones again. */
   async #post(
     records: readonly WantedRecord[],
     prefixes: ReadonlySet<string>,
@@ -143,7 +143,7 @@ export class NetBox implements RegisterClient {
     return refusal === undefined ? [] : this.#afterRefusal(refusal, records, prefixes);
   }
 
-  /** Sends all in one request. Resolves with the body of the answer when NetBox refuses them. */
+  /** Sends all records in one request. Resolves with the response body if NetBox refuses them. */
   async #send(records: readonly WantedRecord[], prefixes: ReadonlySet<string>): Promise<unknown> {
     if (records.length === 0) return undefined;
     const sent = records.map((record) => this.#body(record, prefixes));
@@ -172,7 +172,7 @@ export class NetBox implements RegisterClient {
     });
     const reasons = new Set(refused.map(({ reason, isAboutAddress }) => (isAboutAddress ? '' : reason)));
     const [reason] = reasons;
-    // Services choose their host names, and must not stop the records of others by that (safety rule 14).
+    // Tenants choose host names, so invalid ones must not fail the records of other Services (safety rule 14).
     const isOfNames = errors.values().some((found) => 'dns_name' in fieldsOf(found));
     if (refused.length > 1 && refused.length === records.length && reasons.size === 1 && reason && !isOfNames)
       throw this.#error(`it refuses every record: ${reason}`);
@@ -180,10 +180,7 @@ export class NetBox implements RegisterClient {
     return [...refused, ...(await this.#post(others, prefixes))];
   }
 
-  /**
-   * For a refusal that does not say which records it is about. Fails when it is about all: NetBox refuses both halves and a single record
-   * for the same reason.
-   */
+  /** Bisects a batch whose refusal names no record. Throws if both halves and a single record are refused for the same reason. */
   async #postHalves(
     reason: string,
     records: readonly WantedRecord[],
@@ -223,7 +220,7 @@ export class NetBox implements RegisterClient {
     };
   }
 
-  /** Reads the record again: somebody may have changed it. */
+  /** Reads the record again, because another user may have changed it. */
   async #isOurs({ id }: RegisterRecord): Promise<boolean> {
     const { status, body } = await this.#http.request('GET', `${ADDRESSES}${id}/`, undefined, [404]);
     return status !== 404 && markedService(this.#mark, textOf(fieldsOf(body), 'description')) !== undefined;
@@ -241,7 +238,7 @@ export class NetBox implements RegisterClient {
     return new Set(prefixes);
   }
 
-  /** All pages. Their `next` is not followed: it may name a host that only the server knows. */
+  /** Fetches all pages by offset. The `next` URL may name a host that only the server can resolve. */
   async #list(path: string, query: Readonly<Record<string, string>>): Promise<readonly Fields[]> {
     const { vrf } = this.#config;
     const found: Fields[] = [];
@@ -265,7 +262,7 @@ export class NetBox implements RegisterClient {
     throw this.#error(`${path} has more than ${MOST_RECORDS} records or ${MOST_PAGES} pages`);
   }
 
-  /** Each record once, although several lists may have it. */
+  /** Removes duplicates, because several queries may return the same record. */
   *#recordsOf(found: readonly Fields[]): Generator<undefined, readonly RegisterRecord[]> {
     const records = new Map<number, RegisterRecord>();
     for (const fields of found) {
@@ -287,7 +284,7 @@ export class NetBox implements RegisterClient {
       ip,
       id,
       service: markedService(this.#mark, description),
-      // Only when somebody reads it: a register may have 200,000 records.
+      // Computed lazily, because there may be 200,000 records.
       get text() {
         return quote() || `record ${id}`;
       },
@@ -302,7 +299,7 @@ export class NetBox implements RegisterClient {
 }
 
 /**
- * What is wrong with which record of a list, by its position there. Empty: the answer does not say.
+ * Maps the indexes of a refused batch to their errors. Empty if the response names no record.
  *
  *   NetBox 4.7            {"detail": "1 of 3 …", "errors": [{"index": 1, "errors": {"address": ["Duplicate …"]}}]}
  *   before                [{}, {"address": ["Duplicate …"]}, {}]
@@ -338,8 +335,8 @@ function errorsText(errors: unknown): string {
 }
 
 /**
- * Before NetBox 4.3, ranges have no `mark_populated`, and NetBox offers no address of any range. A range around all of a
- * pool is the exception: it describes the pool.
+ * Returns the range if it is fully used. Before NetBox 4.3 there is no `mark_populated`, and every range counts as used, except one
+ * that encloses a whole pool and so describes that pool.
  */
 function populatedRange(fields: Fields, pools: readonly RegisteredPool[]): readonly IpRange[] {
   const [first, last] = ['start_address', 'end_address'].map((key): Ip | undefined =>
