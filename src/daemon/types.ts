@@ -677,6 +677,8 @@ export type BgpExportStatus = {
   readonly attributes: readonly string[];
   /** The selector of a rule that explains the decision: `matches node_selector "edge" (/etc/lbd.toml:12)`. */
   readonly selector?: string;
+  /** The location of the rule that withholds the route from this peer: `/etc/lbd.toml:31`. */
+  readonly withheldBy?: string;
   /** Why this peer does not get the route although others do; undefined when it does. */
   readonly reason: string | undefined;
 };
@@ -689,4 +691,22 @@ export type Problem = {
   readonly code?: string;
   /** What to type; absent where the text only counts further problems. */
   readonly remedy?: string;
+  /** What the problem is about. Absent if it concerns the whole host, and in the status of an older lbd. */
+  readonly subjects?: Subjects;
+  /** Set on the last entry of a truncated list: the number of problems of this kind that are not listed. */
+  readonly omitted?: number;
+};
+
+/** The names of the objects that a problem is about, by kind. The main subject comes first. */
+export type Subjects = {
+  readonly [Kind in
+    | 'host'
+    | 'nic'
+    | 'subnet'
+    | 'address'
+    | 'service'
+    | 'pool'
+    | 'peer'
+    | 'server'
+    | 'name']?: string;
 };

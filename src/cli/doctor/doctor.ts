@@ -190,9 +190,7 @@ async function inspect(
   return [
     diagnosis,
     diagnoseApiServer(config, access, seen?.host.ownAddresses, cutOff),
-    fromDaemon('Members', ({ election }) =>
-      diagnoseMembers(election, statusFindings(problems, 'Hosts'), reached),
-    ),
+    fromDaemon('Members', ({ election }) => diagnoseMembers(election, problems, reached)),
     diagnoseOthers(programs, seen?.links ?? [], kubeProxy),
     fromDaemon('Wire', () => diagnoseWire(asked)),
     ...(routers === undefined ? [] : [routers]),

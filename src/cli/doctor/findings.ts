@@ -31,9 +31,11 @@ export function finding(severity: Remark['severity'], text: string, remedy?: str
 
 /** What `lbctl status` says about a topic, with its severity. */
 export function statusFindings(problems: readonly Problem[], topic: Topic): readonly Finding[] {
-  return problems
-    .filter(({ code }) => topicOf(code) === topic)
-    .map(({ severity, text, remedy }) => finding(severity, text, remedy));
+  return problems.filter(({ code }) => topicOf(code) === topic).map(toFinding);
+}
+
+export function toFinding({ severity, text, remedy }: Problem): Finding {
+  return finding(severity, text, remedy);
 }
 
 /** Undefined for a problem of another version of lbd. */

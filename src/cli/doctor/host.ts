@@ -1,13 +1,13 @@
 import type { Config } from '../../config/types.ts';
-import { nicProblem } from '../../daemon/messages/nic-problems.ts';
+import { missingAddressText, nicProblem } from '../../daemon/messages/nic-problems.ts';
 import type { ProblemCode } from '../../daemon/messages/problem-codes.ts';
-import type { StatusDocument } from '../../daemon/types.ts';
+import type { Problem, StatusDocument } from '../../daemon/types.ts';
 import { interfacesInUse, type Nic, v4Subnets } from '../../iface/host/nic-selection.ts';
 import { servesPool } from '../../iface/host/range-placement.ts';
 import { familyOf, formatPrefix, type Ip, prefixContains } from '../../lib/ip.ts';
 import type { Section } from '../check/check-report.ts';
 import type { ObservedHost } from '../check/observe-host.ts';
-import { type Diagnosis, type Finding, finding, findingsOf } from './findings.ts';
+import { type Diagnosis, type Finding, finding, findingsOf, toFinding } from './findings.ts';
 
 /** The links of this host and room for the state of lbd. Pure. */
 
@@ -43,24 +43,27 @@ export function diagnoseHost(
   if (typeof observed === 'string')
     return build([finding('unseen', `cannot inspect the NICs of this host: ${observed}`), ...full]);
   const { host, links, defaults } = observed;
-  // lbd knows which address and which route there was.
-  const known = (code: ProblemCode) =>
-    (status?.problems ?? []).flatMap((problem) =>
-      problem.code === code ? [finding(problem.severity, problem.text, problem.remedy)] : [],
-    );
-  const without = known('nic-without-address');
-  const lostRoutes = known('default-route-lost');
+  // Only the daemon remembers which address or route the host has lost.
+  const reported = (...codes: readonly ProblemCode[]) =>
+    (status?.problems ?? []).filter(({ code }) => codes.includes(code as ProblemCode));
+  const withoutAddress = reported('nic-without-address');
+  const lostRoutes = reported('default-route-lost').map(toFinding);
   const hasRoute = defaults.v4 || defaults.v6 || lostRoutes.length > 0;
-  // lbd knows which NICs this host needs. While it does not answer, doctor goes by the pools.
-  const isMissed = (nic: Nic) =>
-    status === undefined ? isNeeded(nic, config, links, hasRoute) : isReportedDown(nic, status);
-  const down = host.nics.filter((nic) => !nic.up && isMissed(nic));
-  const own = [...down.map((nic) => unusable(nic, links, status)), ...without];
+  const reportedDown = reported('nic-down', 'nic-without-carrier');
+  // The daemon knows which NICs this host needs. If it does not respond, or is too old to name them, go by the pools.
+  const unnamed = reportedDown.filter(({ subjects }) => subjects === undefined);
+  const isRequired = (nic: Nic) =>
+    status === undefined || unnamed.length > 0
+      ? isNeeded(nic, config, links, hasRoute)
+      : reportedDown.some(({ subjects }) => subjects?.nic === nic.name);
+  const down = host.nics.filter((nic) => !nic.up && isRequired(nic));
+  const downFindings = down.map((nic) => unusable(nic, links, status));
+  const otherDown = unnamed.filter(({ remedy }) => !downFindings.some((each) => each.remedy === remedy));
+  const own = [...downFindings, ...[...otherDown, ...withoutAddress].map(toFinding)];
   const bare = own.length === 0 ? addressless(config, host.nics) : undefined;
   const troubles = bare === undefined ? own : [bare];
   if (troubles.length > 0) {
-    const [lost] = down;
-    const cause = lost === undefined ? troubles[0]?.text.replace(/:.*/, '') : `${lost.name} is down`;
+    const cause = shortCause(down[0], withoutAddress[0]) ?? troubles[0]?.text;
     const hasWay = hasRoute && host.nics.some((nic) => nic.up && v4Subnets(nic).length > 0);
     // Leave out what only follows from a NIC that is down or has no address.
     return build([...troubles, ...lostRoutes, ...full], '', hasWay ? undefined : cause);
@@ -71,10 +74,11 @@ export function diagnoseHost(
   return build([...lostRoutes, ...full, ...findingsOf(sections)], names.join('; '));
 }
 
-/** Such a problem begins with the name of its NIC. */
-function isReportedDown({ name }: Nic, { problems }: StatusDocument): boolean {
-  const codes: readonly (string | undefined)[] = ['nic-down', 'nic-without-carrier'];
-  return problems.some(({ code, text }) => codes.includes(code) && text.startsWith(`${name} `));
+/** Names the first unusable NIC in a few words, for the sections that doctor skips. */
+function shortCause(downNic: Nic | undefined, addressProblem: Problem | undefined): string | undefined {
+  if (downNic !== undefined) return `${downNic.name} is down`;
+  const { nic, address } = addressProblem?.subjects ?? {};
+  return nic === undefined ? undefined : missingAddressText(nic, address);
 }
 
 /**

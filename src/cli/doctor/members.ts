@@ -1,6 +1,6 @@
-import type { ElectionStatus, MemberStatus } from '../../daemon/types.ts';
+import type { ElectionStatus, MemberStatus, Problem } from '../../daemon/types.ts';
 import { plural } from '../render/text.ts';
-import { type Diagnosis, type Finding, finding, mostUrgentFirst } from './findings.ts';
+import { type Diagnosis, type Finding, finding, mostUrgentFirst, statusFindings } from './findings.ts';
 
 /** The other hosts: what status says of them, and whether they can be reached in every way that gossip needs. Pure. */
 
@@ -16,15 +16,14 @@ export type Reach = {
   readonly packets: 'whole' | 'lost' | 'local' | 'unknown';
 };
 
-/** `reported`: what status says. */
 export function diagnoseMembers(
   election: ElectionStatus | undefined,
-  reported: readonly Finding[],
+  problems: readonly Problem[],
   reached: readonly Reach[],
 ): Diagnosis {
   const title = 'Members';
   if (election === undefined)
-    return { title, summary: 'none: this host has no [gossip]', findings: reported };
+    return { title, summary: 'none: this host has no [gossip]', findings: statusFindings(problems, 'Hosts') };
   const { members } = election;
   const others = members.filter(({ isSelf, state }) => !isSelf && state !== 'left');
   const measured = reached.flatMap((reach) => {
@@ -32,15 +31,21 @@ export function diagnoseMembers(
     return member === undefined ? [] : reachFindings(member, reach);
   });
   // Status takes a member with a blocked port for dead.
-  const blocked = reached.filter(isBlocked).map(({ name }) => `${name} is dead`);
-  const unrefuted = reported.filter(({ text }) => !blocked.some((words) => text.startsWith(words)));
+  const blocked = new Set<string | undefined>(reached.filter(isBlocked).map(({ name }) => name));
+  const unrefuted = problems.filter(
+    ({ code, subjects }) => code !== 'member-dead' || !blocked.has(subjects?.host),
+  );
   const count = plural(others.length, 'other host');
   const which = reached.length < others.length ? `${reached.length} of them probed and` : 'all';
   const summary = others.length === 0 ? 'no other host' : `${count}, ${which} reachable over UDP and TCP`;
   return {
     title,
     summary,
-    findings: mostUrgentFirst([...measured, ...unrefuted, ...apart(members, others)]),
+    findings: mostUrgentFirst([
+      ...measured,
+      ...statusFindings(unrefuted, 'Hosts'),
+      ...apart(members, others),
+    ]),
   };
 }
 

@@ -95,19 +95,12 @@ function routeRow(route: BgpRouteStatus): readonly Cell[] {
 
 /** Why some peers do not get the route, and the selectors that decided. Each reason once. */
 function reasonsOf({ peers }: BgpRouteStatus): readonly string[] {
-  const byReason = new Map<string, string[]>();
-  for (const { name, told, reason } of peers) {
-    if (told || reason === undefined) continue;
-    const names = byReason.get(reason);
-    if (names === undefined) byReason.set(reason, [name]);
-    else names.push(name);
-  }
+  const excluded = peers.filter(({ told, reason }) => !told && reason !== undefined);
   const selectors = new Set(peers.flatMap(({ selector }) => selector ?? []));
-  const reasons = [...byReason].map(([reason, names]) => {
-    const [, rule] = /^withheld: (.*)$/.exec(reason) ?? [];
-    return rule === undefined
-      ? `not to ${names.join(', ')}: ${reason}`
-      : `withheld from ${names.join(', ')}: ${rule}`;
+  const reasons = [...Map.groupBy(excluded, ({ reason }) => reason)].map(([reason, group]) => {
+    const names = group.map(({ name }) => name).join(', ');
+    const rule = group[0]?.withheldBy;
+    return rule === undefined ? `not to ${names}: ${reason}` : `withheld from ${names}: ${rule}`;
   });
   const more = reasons.length - REASONS_NAMED;
   return [

@@ -8,9 +8,10 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import { listed } from '../messages/problem.ts';
+import { problem, problemList } from '../messages/problem.ts';
 import type { WantedForServices } from '../plan/eligible-nodes.ts';
 import { limitUnready } from '../plan/unready-limit.ts';
+import type { Problem } from '../types.ts';
 
 const LOOPBACK = '127.0.0.1' as Ip;
 const LONGEST_TIMER_MS = 60_000;
@@ -29,7 +30,6 @@ export type HealthCheckOptions = {
 
 /** Checks by the Services' healthCheckNodePort whether this host's kube-proxy is ready for the addresses of this host. */
 export class HealthCheckService {
-  readonly problemCode = 'kube-proxy';
   readonly #options: HealthCheckOptions;
   readonly #checks = new HealthChecks(bootTimeMs());
   #known: ReadonlySet<ServiceKey> = new Set();
@@ -76,8 +76,10 @@ export class HealthCheckService {
   }
 
   /** For status: the Services for which kube-proxy is not ready here, and its answers. */
-  problems(): readonly string[] {
-    return listed([...this.#checks.refused()].map(([service, reason]) => refusalText(service, reason)));
+  codedProblems(): readonly Problem[] {
+    return problemList([...this.#checks.refused()], ([service, reason]) =>
+      problem('kube-proxy', refusalText(service, reason), { service }),
+    );
   }
 
   /** How many Services are checked, by the last result. */

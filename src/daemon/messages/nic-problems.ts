@@ -12,8 +12,7 @@ export function nicProblem(trouble: NicTrouble, link: Pick<Link, 'flags'> | unde
   const where = subnets.length === 0 ? 'on it' : `in ${subnets.map(formatPrefix).join(' and ')}`;
   const consequence = `this host cannot serve VIPs ${where}`;
   if (kind === 'no-address') {
-    const what = lost === undefined ? 'has no IP address' : `lost its IP address ${lost}`;
-    const text = `${nic} ${what}: ${consequence}`;
+    const text = `${missingAddressText(nic, lost)}: ${consequence}`;
     return problem('nic-without-address', text, { nic, address: lost ?? '' });
   }
   const isRaised = ((link?.flags ?? 0) & IFF_UP) !== 0;
@@ -22,8 +21,12 @@ export function nicProblem(trouble: NicTrouble, link: Pick<Link, 'flags'> | unde
     : problem('nic-down', `${nic} is down: ${consequence}`, { nic });
 }
 
+export function missingAddressText(nic: string, lostAddress: string | undefined): string {
+  return lostAddress === undefined ? `${nic} has no IP address` : `${nic} lost its IP address ${lostAddress}`;
+}
+
 export function lostRouteProblem({ gateway }: LostRoute, link: Pick<Link, 'name'> | undefined): Problem {
   const nic = link?.name ?? '';
   const text = `${nic} lost its default route via ${gateway}: this host cannot reply to clients behind that router`;
-  return problem('default-route-lost', text, { gateway, nic });
+  return problem('default-route-lost', text, { nic, gateway });
 }

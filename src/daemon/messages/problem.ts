@@ -1,25 +1,26 @@
-import type { Problem } from '../types.ts';
+import type { Problem, Subjects } from '../types.ts';
 import { PROBLEM_KINDS, type ProblemCode } from './problem-codes.ts';
 
-/** The names in braces in a text: `nic` in `ip link set {nic} up`. */
-type Names<Text extends string> = Text extends `${string}{${infer Name}}${infer Rest}`
-  ? Name | Names<Rest>
+/** The placeholders of a template: `nic` in `ip link set {nic} up`. */
+type Placeholders<Text extends string> = Text extends `${string}{${infer Name}}${infer Rest}`
+  ? Name | Placeholders<Rest>
   : never;
-type RemedyNames<Code extends ProblemCode> = Names<(typeof PROBLEM_KINDS)[Code]['remedy']>;
-type RemedyValues<Code extends ProblemCode> = [RemedyNames<Code>] extends [never]
-  ? readonly []
-  : readonly [Readonly<Record<RemedyNames<Code>, string>>];
+type RemedyPlaceholders<Code extends ProblemCode> = Placeholders<(typeof PROBLEM_KINDS)[Code]['remedy']>;
+type SubjectsArgument<Code extends ProblemCode> = [RemedyPlaceholders<Code>] extends [never]
+  ? readonly [Subjects?]
+  : readonly [Subjects & Readonly<Record<RemedyPlaceholders<Code>, string>>];
 
-/** A problem of the kind `code`. `values` are what the remedy of that kind names in braces. */
+/** Builds a problem. The subjects, main subject first, also fill the placeholders in the remedy. Empty names are dropped. */
 export function problem<Code extends ProblemCode>(
   code: Code,
   text: string,
-  ...values: RemedyValues<Code>
+  ...[names]: SubjectsArgument<Code>
 ): Problem {
   const { severity, remedy } = PROBLEM_KINDS[code];
-  const known: Readonly<Record<string, string>> = values[0] ?? {};
-  const command = remedy.replaceAll(/\{(\w+)\}/g, (_, name: string) => shellWord(name, known[name]));
-  return { severity, text, code, remedy: command };
+  const entries = Object.entries<string>(names ?? {}).filter(([, name]) => name !== '');
+  const subjects = Object.fromEntries(entries);
+  const command = remedy.replaceAll(/\{(\w+)\}/g, (_, kind: string) => shellWord(kind, subjects[kind]));
+  return { severity, text, code, remedy: command, ...(entries.length > 0 && { subjects }) };
 }
 
 /**
@@ -50,8 +51,9 @@ export function problemList<Item>(
   const shown = items.slice(0, LISTED_MAX).map((item) => problemOf(item));
   const last = shown.at(-1);
   if (items.length <= LISTED_MAX || last === undefined) return shown;
-  const { remedy: _ofOne, ...kind } = last;
-  return [...shown, { ...kind, text: moreText(items.length - LISTED_MAX) }];
+  const { remedy: _remedy, subjects: _subjects, ...kind } = last;
+  const omitted = items.length - LISTED_MAX;
+  return [...shown, { ...kind, text: moreText(omitted), omitted }];
 }
 
 /** The same for problems that are there already, because there are few of them. */
@@ -61,9 +63,4 @@ export function listAll(problems: readonly Problem[]): readonly Problem[] {
 
 function moreText(count: number): string {
   return `… and ${count} more of the same kind`;
-}
-
-/** Whether it stands for the problems that a list leaves out. */
-export function isOverflow({ text }: Problem): boolean {
-  return text.startsWith('… and ');
 }

@@ -41,10 +41,12 @@ export function reasonsOf(
   return { reasons: Object.fromEntries(entries) };
 }
 
+export const REASON_SEPARATOR = '; ';
+
 /** Each text once; undefined when there is none. */
 export function joined(texts: readonly (string | undefined)[]): string | undefined {
   const said = texts.filter((text) => text !== undefined && text !== '');
-  return said.length < 2 ? said[0] : [...new Set(said)].join('; ');
+  return said.length < 2 ? said[0] : [...new Set(said)].join(REASON_SEPARATOR);
 }
 
 /** Hosts other than the allocator report a Service that still waits for its VIP as `allocated`, without addresses. */

@@ -1,6 +1,5 @@
 import type { Logger } from '../../lib/log/logger.ts';
 import { after, doublingPauseMs, type Instant, NEVER } from '../../lib/time.ts';
-import { isOverflow } from '../messages/problem.ts';
 import { PROBLEM_KINDS } from '../messages/problem-codes.ts';
 import type { Problem } from '../types.ts';
 
@@ -12,6 +11,7 @@ const OPEN_MAX = 1_000;
 
 type OpenProblem = {
   readonly problem: Problem;
+  readonly key: string;
   readonly since: Instant;
   /**
    * True if the problem persisted or followed a warning. Others are transients of a start or failover that a reader happened to see,
@@ -33,7 +33,7 @@ export type ProblemLogOptions = {
  */
 export class ProblemLog {
   readonly #options: ProblemLogOptions;
-  #open = new Map<string, OpenProblem>();
+  #open: OpenProblem[] = [];
   #isChecking = false;
   #unchangedChecks = 0;
   #timer: NodeJS.Timeout | undefined;
@@ -54,33 +54,37 @@ export class ProblemLog {
   seen(problems: readonly Problem[]): void {
     if (this.#isClosed) return;
     const now = this.#options.now();
-    const before = this.#open;
-    const begun = new Set<string>();
-    this.#open = new Map();
-    for (const problem of problems.filter((each) => !isOverflow(each))) {
+    const current = problems.filter(({ omitted }) => omitted === undefined);
+    const unmatched = new Set(this.#open);
+    // Several problems can have the same key, so first match those whose text is unchanged.
+    const unchanged = current.map((problem) => takeMatch(unmatched, keyOf(problem), problem.text));
+    const newSubjects = new Set<string>();
+    this.#open = current.map((problem, index) => {
       const key = keyOf(problem);
-      const { since = now, isNotable = false } = before.get(key) ?? {};
-      if (!before.has(key)) begun.add(subjectOf(problem));
-      this.#open.set(key, {
+      const previous = unchanged[index] ?? takeMatch(unmatched, key);
+      if (previous === undefined) newSubjects.add(subjectOf(problem));
+      const { since = now, isNotable = false } = previous ?? {};
+      return {
         problem,
+        key,
         since,
         isNotable: isNotable || this.#isChecking || now - since >= CHECK_FIRST_MS,
-      });
-    }
+      };
+    });
     this.#isChecking = false;
-    if (begun.size > 0) this.#unchangedChecks = 0;
-    // The status lists only the first problems of each code, so a missing problem may just be truncated.
-    const cut = new Set(problems.filter(isOverflow).map(({ code }) => code));
-    for (const [key, known] of before) {
-      const { problem, since, isNotable } = known;
-      // A problem has not ended if a new one replaces it, as when a silent member is declared dead.
-      if (this.#open.has(key) || !isNotable || begun.has(subjectOf(problem))) continue;
+    if (newSubjects.size > 0) this.#unchangedChecks = 0;
+    // Status lists only the first problems of a kind, so a missing problem may be among the omitted ones.
+    const truncatedCodes = new Set(problems.flatMap(({ code, omitted }) => (omitted ? [code] : [])));
+    for (const open of unmatched) {
+      const { problem, since, isNotable } = open;
+      // A member that was silent and is dead now still has a problem.
+      if (!isNotable || newSubjects.has(subjectOf(problem))) continue;
       const { code, text } = problem;
-      if (!cut.has(code))
+      if (!truncatedCodes.has(code))
         this.#options.logger.info({ code, text, forMs: Math.round(now - since) }, 'problem.ended');
-      else if (this.#open.size < OPEN_MAX) this.#open.set(key, known);
+      else if (this.#open.length < OPEN_MAX) this.#open.push(open);
     }
-    if (this.#open.size > 0) this.#schedule();
+    if (this.#open.length > 0) this.#schedule();
   }
 
   close(): void {
@@ -103,13 +107,22 @@ export class ProblemLog {
   }
 }
 
+/** Removes and returns the first problem with this key and, if given, this text. */
+function takeMatch(problems: Set<OpenProblem>, key: string, text?: string): OpenProblem | undefined {
+  const match = problems
+    .values()
+    .find((open) => open.key === key && (text === undefined || open.problem.text === text));
+  if (match !== undefined) problems.delete(match);
+  return match;
+}
+
 /** The key omits the text, which changes while a problem lasts: it has durations, counts and the latest error. */
 function keyOf(problem: Problem): string {
   return `${problem.code} ${problem.remedy} ${subjectOf(problem)}`;
 }
 
-/** The topic of the problem, and the name or address with which its text begins. */
-function subjectOf({ code = '', text }: Problem): string {
+/** The problem's topic and main subject, or its code if it has no subject. */
+function subjectOf({ code = '', subjects = {} }: Problem): string {
   const kinds: Readonly<Record<string, { readonly topic: string }>> = PROBLEM_KINDS;
-  return `${kinds[code]?.topic} ${text.split(' ', 1)[0]}`;
+  return `${kinds[code]?.topic} ${Object.values(subjects)[0] ?? code}`;
 }

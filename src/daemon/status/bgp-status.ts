@@ -38,7 +38,7 @@ function endText({ state: { lastEnd }, position }: PeerView, placeOf?: PlaceOfSe
   const { cause, reason } = lastEnd ?? {};
   if (cause?.setting === undefined || position === undefined) return reason;
   const place = placeOf?.(position, cause.setting);
-  return place === undefined ? reason : `${cause.text} (${place})${reason?.slice(cause.text.length)}`;
+  return place === undefined ? reason : reason?.replace(cause.text, (text) => `${text} (${place})`);
 }
 
 /** The status of a peer with which this host cannot have a session, such as one without a known address. */
@@ -78,7 +78,8 @@ function exportStatus(
 ): BgpExportStatus {
   const attributes = verdict.kind === 'advertise' ? attributeTexts(verdict.attributes) : [];
   const reason = whyNot(verdict, placeOf) ?? obstacle;
-  const status = { name: peer, told: isAdvertised, attributes, reason };
+  const withheldBy = verdict.kind === 'withhold' && verdict.rule !== undefined && placeOf(verdict.rule);
+  const status = { name: peer, told: isAdvertised, attributes, reason, ...(withheldBy && { withheldBy }) };
   if (selector === undefined) return status;
   const { isMatch, text, rule } = selector;
   return { ...status, selector: `${isMatch ? 'matches' : 'does not match'} ${text} (${placeOf(rule)})` };
@@ -130,17 +131,20 @@ export const START_MS = 2_000;
 /** Problems for an operator to look at. `uptimeMs` is the uptime of lbd. */
 export function bgpProblems(peers: readonly BgpPeerStatus[], uptimeMs: number): readonly Problem[] {
   const hasSession = peers.some(({ state }) => state === 'established');
-  const sessions = peers.flatMap(({ name, address, state, reason }) => {
-    const who = address === undefined || address === name ? name : `${name} (${address})`;
+  const sessions = peers.flatMap(({ name: peer, address, state, reason }) => {
+    const who = address === undefined || address === peer ? peer : `${peer} (${address})`;
     if (state === 'established')
-      return reason === undefined ? [] : [problem('bgp-routes', `BGP: ${who}: ${reason}`)];
+      return reason === undefined ? [] : [problem('bgp-routes', `BGP: ${who}: ${reason}`, { peer })];
     const why = reason ?? 'no answer yet';
-    if (uptimeMs >= PATIENCE_MS) return [problem('bgp-session', `BGP: ${who} is not connected: ${why}`)];
+    if (uptimeMs >= PATIENCE_MS)
+      return [problem('bgp-session', `BGP: ${who} is not connected: ${why}`, { peer })];
     if (hasSession || uptimeMs < START_MS) return [];
-    return [problem('bgp-starting', `BGP: no session is up yet: ${who}: ${why}`)];
+    return [problem('bgp-starting', `BGP: no session is up yet: ${who}: ${why}`, { peer })];
   });
-  const unwatched = peers.flatMap(({ name, bfd }) =>
-    bfd?.problem === undefined ? [] : [problem('bfd-off', `BFD: ${name} is not monitored: ${bfd.problem}`)],
+  const unwatched = peers.flatMap(({ name: peer, bfd }) =>
+    bfd?.problem === undefined
+      ? []
+      : [problem('bfd-off', `BFD: ${peer} is not monitored: ${bfd.problem}`, { peer })],
   );
   return [...listAll(sessions), ...listAll(unwatched)];
 }

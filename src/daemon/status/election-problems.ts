@@ -48,7 +48,7 @@ const OF_MISSING_ANSWERS: ReadonlySet<Problem['code']> = new Set([
 /** Names the pause in their place. One that has another cause comes back when the pause is no longer recent. */
 function withPauseAsCause(
   problems: readonly Problem[],
-  { pausedMs, segments }: ElectionStatus,
+  { name, pausedMs, segments }: ElectionStatus,
 ): readonly Problem[] {
   const others = problems.filter(({ code }) => !OF_MISSING_ANSWERS.has(code));
   if (pausedMs === undefined || others.length === problems.length) return problems;
@@ -57,7 +57,7 @@ function withPauseAsCause(
     .map(({ subnet }) => subnet);
   const end = closed.length === 0 ? '' : `; it releases its VIPs on ${closed.join(', ')}`;
   const text = `this host was paused for ${pausedMs} ms recently, and is missing replies from other hosts${end}`;
-  return [problem('host-paused', text), ...others];
+  return [problem('host-paused', text, { host: name }), ...others];
 }
 
 function gossipProblems(sources: ElectionProblemSources, election: ElectionStatus): readonly Problem[] {
@@ -79,11 +79,11 @@ function gossipProblems(sources: ElectionProblemSources, election: ElectionStatu
     ),
     ...problemList(
       segments.filter(({ isolated, neverHeard }) => !isolated && neverHeard),
-      unheard,
+      (segment) => unheard(segment, election.name),
     ),
     ...problemList(
       segments.filter(({ isolated, neverHeard, confirmed }) => !isolated && !neverHeard && !confirmed),
-      doubt,
+      (segment) => doubt(segment, election.name),
     ),
     ...problemList(election.absent ?? [], absentSubnet),
     ...listAll(members.flatMap(memberProblem)),
@@ -123,7 +123,7 @@ function missingGossip({ hostName, allocator, addresses }: ElectionProblemSource
   const { holder, self } = allocator;
   if (self || holder === undefined || holder === hostName) return [];
   const text = `${holder} also runs lbd for this cluster, and this host has no [gossip]: both announce the same VIPs; configure [gossip] on every host`;
-  return [problem('gossip-missing', text)];
+  return [problem('gossip-missing', text, { host: holder })];
 }
 
 function unknownAllocator(
@@ -142,11 +142,11 @@ function nameConflict(election: ElectionStatus): readonly Problem[] {
   const { nameConflict: endpoints, conflictingName: name = election.name } = election;
   if (endpoints === undefined) return [];
   const text = `several hosts have the name ${name}: ${endpoints.join(', ')}; give each its own host.name`;
-  return [problem('name-conflict', text)];
+  return [problem('name-conflict', text, { name })];
 }
 
 function isolation(segment: SegmentStatus): Problem {
-  return problem('isolated', isolationText(segment));
+  return problem('isolated', isolationText(segment), { subnet: segment.subnet });
 }
 
 function isolationText({ subnet, mayRenew, neverHeard }: SegmentStatus): string {
@@ -156,14 +156,14 @@ function isolationText({ subnet, mayRenew, neverHeard }: SegmentStatus): string 
   return `isolated on ${subnet}: this host has not reached another host or a reference address there since lbd started; ${end}; check that the [gossip] port is open there for UDP and TCP, and that every host has the same VLAN`;
 }
 
-function unheard({ subnet }: SegmentStatus): Problem {
+function unheard({ subnet }: SegmentStatus, host: string): Problem {
   const text = `this host has not reached another host on ${subnet} yet: it announces no VIP there until another host or a reference address responds`;
-  return problem('subnet-unheard', text);
+  return problem('subnet-unheard', text, { host, subnet });
 }
 
-function doubt({ subnet }: SegmentStatus): Problem {
+function doubt({ subnet }: SegmentStatus, host: string): Problem {
   const text = `this host just started, or was paused or isolated: waiting until a neighbour on ${subnet} confirms which VIPs it owns`;
-  return problem('host-paused', text);
+  return problem('host-paused', text, { host, subnet });
 }
 
 function absentSubnet({ subnet, ip, why }: AbsentSubnet): Problem {
@@ -171,7 +171,7 @@ function absentSubnet({ subnet, ip, why }: AbsentSubnet): Problem {
     why === 'bind'
       ? `[gossip] bind does not include ${ip}, the address of this host there, so other hosts cannot monitor it`
       : `a host can announce VIPs in at most ${MAX_SEGMENTS} subnets, and this one exceeds the limit: list fewer NICs in [local] interfaces`;
-  return problem('subnet-not-served', `this host announces no VIPs in ${subnet}: ${reason}`);
+  return problem('subnet-not-served', `this host announces no VIPs in ${subnet}: ${reason}`, { subnet });
 }
 
 function memberProblem(member: MemberStatus): readonly Problem[] {
@@ -182,21 +182,24 @@ function memberProblem(member: MemberStatus): readonly Problem[] {
   const silence = silenceWords(member.silence);
   const reason = silence === undefined ? '' : `: ${silence}`;
   if (state === 'dead') return [problem('member-dead', `${name} is dead${reason}`, { host: name })];
-  if (state === 'suspect') return [problem('member-suspected', `${name} is suspected${reason}`)];
+  if (state === 'suspect')
+    return [problem('member-suspected', `${name} is suspected${reason}`, { host: name })];
   if (silence !== undefined)
     return [problem('member-silent', `${name} is not serving its VIPs${reason}`, { host: name })];
   if (!udpLost) return [];
   const text = `${name} is reachable over TCP only: UDP port ${endpoint.port} is blocked between it and this host`;
-  return [problem('udp-blocked', text)];
+  return [problem('udp-blocked', text, { host: name })];
 }
 
 function refusal({ why: reason, from, member = from }: RefusedSender): readonly Problem[] {
   const words = REFUSAL_WORDS[reason];
-  return words === undefined ? [] : [problem('sender-refused', `lbd ignores ${member}: it ${words}`)];
+  return words === undefined
+    ? []
+    : [problem('sender-refused', `lbd ignores ${member}: it ${words}`, { host: member })];
 }
 
 function keyRefusal({ from, member = from }: RefusedSender): Problem {
-  return problem('key-refused', `${member} refuses this host's key: ${COMPARE_KEYS}`);
+  return problem('key-refused', `${member} refuses this host's key: ${COMPARE_KEYS}`, { host: member });
 }
 
 function slowness({ healthScore, segments, refusedBy }: ElectionStatus): readonly Problem[] {

@@ -1,7 +1,7 @@
 import type { AddressStatus } from '../../iface/types.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
-import type { ProblemCode } from '../messages/problem-codes.ts';
+import { PROBLEM_KINDS, type ProblemCode } from '../messages/problem-codes.ts';
 import { reasonOf, stateOf } from '../messages/service-reason.ts';
 import { silenceWords } from '../messages/silent-vip-messages.ts';
 import type { EventMemory, LatestEvent } from '../state/event-memory.ts';
@@ -263,28 +263,33 @@ function urgencyOf({ services }: Entry): number {
   return services.some(({ reason }) => reason !== undefined) ? 1 : 0;
 }
 
-/** Problems of a pool or a Service that name an address as well. */
-const ADDRESS_CODES: ReadonlySet<string> = new Set<ProblemCode>(['pool-skips', 'service-refused']);
-
+/**
+ * The page groups problems that differ only in the subject that their remedy inspects, as in `lbctl explain {address}`. The
+ * cause is the text with that subject masked.
+ */
 function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
   const rows: PageProblem[] = [];
   for (const each of problems) {
-    const { text, code = '', remedy = '' } = each;
+    const { text, code, omitted } = each;
     const last = rows.at(-1);
-    const rest = /^… and (\d+ more)/.exec(text)?.[1];
-    // The remedy ends with the name, as in `lbctl explain 192.0.2.10`.
-    const name = remedy.slice(remedy.lastIndexOf(' ') + 1);
-    const [address] = ADDRESS_CODES.has(code)
-      ? text.split(/:? /).filter((word) => parseIp(word) !== undefined)
-      : [];
-    const names = [name, address ?? ''].filter((word) => word !== '' && text.includes(word));
-    const found = names.length > 0 ? { subject: names.join(' ') } : {};
-    const cause = `${code} ${cut(names.reduce((masked, word) => masked.replaceAll(word, '…'), text))}`;
-    const isRest = rest !== undefined && last !== undefined && last.code === each.code;
-    const grouping = isRest ? { cause: last.cause, subject: rest } : { cause, ...found };
+    const names = groupedSubjects(each).filter((name) => text.includes(name));
+    const cause = `${code ?? ''} ${cut(names.reduce((masked, name) => masked.replaceAll(name, '…'), text))}`;
+    const grouping =
+      omitted !== undefined && last !== undefined && last.code === code
+        ? { cause: last.cause, subject: `${omitted} more` }
+        : { cause, ...(names.length > 0 && { subject: names.join(' ') }) };
     rows.push({ ...each, text: cut(text), ...grouping });
   }
   return rows;
+}
+
+function groupedSubjects({ code, text, subjects = {} }: Problem): readonly string[] {
+  const remedy = PROBLEM_KINDS[code as ProblemCode]?.remedy ?? '';
+  const inspected = Object.entries(subjects).find(([kind]) => remedy.endsWith(`{${kind}}`))?.[1];
+  // A refusal may come from the allocator's condition on the Service, which is plain text. Mask any address in it.
+  const refusedIp = code === 'service-refused' ? text.split(/:? /).find((word) => parseIp(word)) : undefined;
+  const address = code === 'pool-skips' ? subjects.address : refusedIp;
+  return [inspected, address].filter((name) => name !== undefined);
 }
 
 /** What a filter looks at: all that the row shows, and the Services that it has no room for. */

@@ -46,7 +46,7 @@ function silentHosts({ swim }: Election, { silent, nics }: ReachabilityFacts): r
   return problemList(shown, ({ ip, ifIndex, member, effect = 'this host forwards no connections to it' }) => {
     const nic = nics.find((each) => each.ifIndex === ifIndex)?.name;
     const text = `${member?.name ?? 'a node'} does not answer probes for ${ip} on ${nic}: ${effect}`;
-    return problem('host-unreachable', text, { address: ip });
+    return problem('host-unreachable', text, { host: member?.name ?? '', address: ip, nic: nic ?? '' });
   });
 }
 
@@ -60,7 +60,7 @@ function unconfirmedVips({ ownership }: Election, { reports }: ReachabilityFacts
     const ip = vips.find((each) => ownership.silentVips.get(each) === undefined);
     if (ip === undefined) return [];
     const text = `${owner} does not answer this host's probes for ${ip}, but no second witness confirms that: the VIP stays there`;
-    return problem('host-unreachable', text, { address: ip });
+    return problem('host-unreachable', text, { host: owner, address: ip });
   });
 }
 

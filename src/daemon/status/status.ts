@@ -213,7 +213,7 @@ export function findProblems(sources: ProblemSources): readonly Problem[] {
 
 function kubernetesProblems(sources: ProblemSources): readonly Problem[] {
   const { kubernetes, node } = sources;
-  const { fromCache, reflectors, token, certificate, allocator } = kubernetes;
+  const { server = '', fromCache, reflectors, token, certificate, allocator } = kubernetes;
   const kind = kubernetes.reachable ? 'api-refuses' : 'api-unreachable';
   // While the API server does not answer, every request fails: only the cause is an error.
   const isAway = !kubernetes.reachable && kubernetes.error !== undefined;
@@ -221,7 +221,7 @@ function kubernetesProblems(sources: ProblemSources): readonly Problem[] {
   const errors = apiErrors(kubernetes);
   const waits = sources.awaitsList === true && errors.length === 0 && !fromCache;
   return [
-    ...errors.map((error) => problem(kind, `Kubernetes API: ${error}`)),
+    ...errors.map((error) => problem(kind, `Kubernetes API: ${error}`, { server })),
     ...(fromCache ? [problem('services-cached', CACHED)] : []),
     ...(waits ? [problem('services-unknown', NOT_LISTED)] : []),
     ...reflectors.flatMap(missingObjects),
@@ -229,13 +229,13 @@ function kubernetesProblems(sources: ProblemSources): readonly Problem[] {
     ...(certificate?.isLate === true ? [certificateProblem(certificate)] : []),
     ...(leaseError === undefined ? [] : [problem('lease-failed', `allocator: ${leaseError}`)]),
     ...problemList(isAway ? [] : sources.unwritten, ({ service, error }) =>
-      problem('status-unwritten', `the status of ${service} is not written yet: ${error}`),
+      problem('status-unwritten', `the status of ${service} is not written yet: ${error}`, { service }),
     ),
     ...kubernetes.unwritten.map((text) => problem('unwritten-elsewhere', text)),
     ...(node === undefined ? [] : [problem('node-problem', node)]),
     ...problemList(sources.overwritten, (service) => {
       const text = `another controller writes the status of ${service}. ${OTHER_CONTROLLER_REMEDY}`;
-      return problem('status-overwritten', text);
+      return problem('status-overwritten', text, { service });
     }),
   ];
 }
@@ -243,7 +243,7 @@ function kubernetesProblems(sources: ProblemSources): readonly Problem[] {
 function missingObjects({ doubt, resource }: Kubernetes['reflectors'][number]): readonly Problem[] {
   if (doubt === undefined) return [];
   const text = `${doubt.missing} of ${doubt.known} ${resource} disappeared at once: lbd keeps them until a second list confirms it`;
-  return [problem('objects-missing', text)];
+  return [problem('objects-missing', text, { name: resource })];
 }
 
 const NOT_LISTED = 'lbd is waiting for the API server to list the Services and Nodes';
@@ -285,7 +285,7 @@ function serviceProblems(sources: ProblemSources): readonly Problem[] {
       problem('service-refused', `${name} has no VIP: ${reason}`, { service: name }),
     ),
     ...problemList(unservedServices.filter(isNews), ({ ip, key, reason }) =>
-      problem('service-unserved', `${ip} does not serve ${key}: ${reason}`, { service: key }),
+      problem('service-unserved', `${ip} does not serve ${key}: ${reason}`, { address: ip, service: key }),
     ),
     ...SILENCE_WORDS.flatMap(([code, wordsFor]) =>
       problemList(
@@ -295,7 +295,7 @@ function serviceProblems(sources: ProblemSources): readonly Problem[] {
     ),
     ...pools.flatMap(({ name, blocked }) =>
       problemList(blocked, ({ ip, reason }) =>
-        problem('pool-skips', `pool "${name}" skips ${ip}: ${reason}`, { pool: name }),
+        problem('pool-skips', `pool "${name}" skips ${ip}: ${reason}`, { pool: name, address: ip }),
       ),
     ),
   ];
@@ -340,9 +340,16 @@ function certificateProblem({ expiresInMs }: CertificateStatus): Problem {
 /** A token that cannot be renewed is a warning, one that nears its end an error. */
 function tokenProblems({ account, expiresInMs, isLate, error }: TokenStatus): readonly Problem[] {
   const what = `the token of the ServiceAccount ${account}`;
+  const subjects = { name: account };
   if (expiresInMs <= 0)
-    return [problem('token-expired', `${what} has expired: create a new kubeconfig with "lbctl kubeconfig"`)];
+    return [
+      problem(
+        'token-expired',
+        `${what} has expired: create a new kubeconfig with "lbctl kubeconfig"`,
+        subjects,
+      ),
+    ];
   if (error === undefined) return [];
   const text = `${what} expires in ${leftText(expiresInMs)} and cannot be renewed: ${error}`;
-  return [problem(isLate ? 'token-expiring' : 'token-not-renewed', text)];
+  return [problem(isLate ? 'token-expiring' : 'token-not-renewed', text, subjects)];
 }

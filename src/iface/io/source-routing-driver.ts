@@ -19,7 +19,7 @@ import {
 } from '../source-routing.ts';
 import type { KernelRoute } from '../types.ts';
 import type { FreeAddressDriver } from './netfilter/free-address-driver.ts';
-import { describe, SourceRoutingKernel } from './source-routing-kernel.ts';
+import { describe, describeTarget, SourceRoutingKernel } from './source-routing-kernel.ts';
 
 export type SourceRoutingDriverOptions = {
   readonly settings: () => readonly SourceRoutingSettings[];
@@ -266,7 +266,7 @@ export async function removeSourceRouting(): Promise<SourceRoutingCleanup> {
       const failed = await kernel.apply(request);
       if (failed !== undefined) failures.push(failed);
       else if (isForAggregate(request)) bypasses += 1;
-      else removed.push(describe(request).replace(/^delete /, ''));
+      else removed.push(describeTarget(request));
     }
     return { removed, bypasses, failures };
   } finally {

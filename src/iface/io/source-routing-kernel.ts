@@ -142,12 +142,16 @@ function asOwn(route: KernelRoute): readonly SourceRoute[] {
 
 /** Describes a request for the operator, in the words of `ip`. */
 export function describe(request: SourceRequest): string {
-  const verb = request.kind.split('-')[0];
+  return `${request.kind.split('-')[0]} ${describeTarget(request)}`;
+}
+
+/** Describes the route or rule that a request adds or deletes. */
+export function describeTarget(request: SourceRequest): string {
   if ('route' in request) {
     const { destination, gateway, table } = request.route;
     const isDefault = destination === undefined || destination.length === 0;
     const what = isDefault ? 'the default route' : `the route to ${formatPrefix(destination)}`;
-    return `${verb} ${what}${gateway === undefined ? '' : ` via ${gateway}`} in table ${table}`;
+    return `${what}${gateway === undefined ? '' : ` via ${gateway}`} in table ${table}`;
   }
   const { from, to, incoming, isBlackhole, table, suppressPrefixLength } = request.rule;
   const words = [
@@ -157,5 +161,5 @@ export function describe(request: SourceRequest): string {
     isBlackhole === true ? 'blackhole' : `lookup ${table}`,
     ...(suppressPrefixLength === undefined ? [] : [`suppress_prefixlength ${suppressPrefixLength}`]),
   ];
-  return `${verb} the rule ${words.join(' ')}`;
+  return `the rule ${words.join(' ')}`;
 }

@@ -56,7 +56,7 @@ function describeNetworkd(
 ): readonly Remark[] {
   const managedText = `${nic} is managed by systemd-networkd with ${file}`;
   if (typeof settings === 'string') {
-    return [unseen(`whether ${managedText.replace(' is ', ', ')}, keeps VIPs: ${settings}.`)];
+    return [unseen(`whether ${nic}, managed by systemd-networkd with ${file}, keeps VIPs: ${settings}.`)];
   }
   const { keeps, setting, hasDhcp } = settings;
   const vipKind = lifetimeMs > 0 ? 'dynamic' : 'static';

@@ -21,7 +21,7 @@ export type Leases = {
   renumberings(): Renumberings;
   /** Why the Service has no lease yet. */
   obstacleOf(service: ServiceKey): string | undefined;
-  problems(): readonly string[];
+  codedProblems(): readonly unknown[];
 };
 
 export type RegisterServiceOptions = {
@@ -159,7 +159,7 @@ export class RegisterService implements Part, RegisterLookup {
   waiting(): readonly EventNote[] {
     const hasProblems = this.problems().length > 0;
     // Most plans end here: to look at thousands of allocations takes long.
-    if (!hasProblems && (this.#options.leases?.problems().length ?? 0) === 0) return [];
+    if (!hasProblems && (this.#options.leases?.codedProblems().length ?? 0) === 0) return [];
     const services = this.#options.cluster.services();
     return this.#options.allocations().flatMap((allocation): readonly EventNote[] => {
       if (allocation.kind !== 'probing' || (allocation.lease === undefined && !hasProblems)) return [];

@@ -198,13 +198,13 @@ export function spreadProblems(
     }),
     ...problemList(addressesByHost(spreadAddresses, 'blocked'), ([host, addresses]) => {
       const text = `${host} gets no share of the traffic of ${some(addresses)}: the network drops its replies to clients`;
-      return problem('spread-blocked', text, { address: addresses[0] ?? '' });
+      return problem('spread-blocked', text, { host, address: addresses[0] ?? '' });
     }),
     ...problemList(
       addressesByHost(spreadAddresses, 'untried').filter(([host]) => unanswered.has(host)),
       ([host, addresses]) => {
         const text = `${host} gets no share of the traffic of ${some(addresses)}: no third machine in the subnet responds to its test connection`;
-        return problem('spread-blocked', text, { address: addresses[0] ?? '' });
+        return problem('spread-blocked', text, { host, address: addresses[0] ?? '' });
       },
     ),
     // Usually all hosts have the same network plugin, so they are one problem.

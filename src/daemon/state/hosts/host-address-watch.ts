@@ -214,13 +214,13 @@ export class HostAddressService {
       const user = allocations.find((each) => 'addresses' in each && each.addresses.includes(address.ip));
       const whose = `the VIP of ${user?.service ?? 'a Service'}`;
       const text = `Node ${address.node} lists ${address.ip} as its own address, but it is ${whose}: ${this.#remedy(address)}`;
-      return problem('node-lists-address', text);
+      return problem('node-lists-address', text, { address: address.ip, host: address.node });
     });
     const given = allocations.flatMap((each) =>
       ('ofHosts' in each ? (each.ofHosts ?? []) : []).map((reason) => ({ service: each.service, reason })),
     );
     const kept = problemList(given, ({ service, reason }) =>
-      problem('address-of-host', `${service} cannot keep the VIP in its status: ${reason}`),
+      problem('address-of-host', `${service} cannot keep the VIP in its status: ${reason}`, { service }),
     );
     return [...mistaken, ...kept, ...(this.#addresses.isFull ? [FULL] : [])];
   }

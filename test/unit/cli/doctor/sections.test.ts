@@ -4,12 +4,7 @@ import { error, note, warning } from '../../../../src/cli/check/check-report.ts'
 import type { ObservedHost } from '../../../../src/cli/check/observe-host.ts';
 import { diagnoseApiServer } from '../../../../src/cli/doctor/api-server.ts';
 import { diagnoseConfiguration } from '../../../../src/cli/doctor/configuration.ts';
-import {
-  type Diagnosis,
-  type Finding,
-  finding,
-  renderDiagnoses,
-} from '../../../../src/cli/doctor/findings.ts';
+import { type Diagnosis, finding, renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
 import { diagnoseHost } from '../../../../src/cli/doctor/host.ts';
 import { diagnoseMembers } from '../../../../src/cli/doctor/members.ts';
 import { diagnoseOthers, hasRoutingDaemon, portObstacle } from '../../../../src/cli/doctor/others.ts';
@@ -20,6 +15,7 @@ import { plainPaint } from '../../../../src/cli/render/table.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Config } from '../../../../src/config/types.ts';
 import { problem } from '../../../../src/daemon/messages/problem.ts';
+import type { Problem } from '../../../../src/daemon/types.ts';
 import { EMPTY_HOST, type Nic } from '../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
 import type { AccessReport } from '../../../../src/kube/io/credentials/access-check.ts';
@@ -246,6 +242,19 @@ test('diagnoseHost() names a NIC that is down or without an address, and nothing
   assert.equal(said(told.diagnosis), 'ERROR Host eth0 has lost 10.0.0.1');
 });
 
+test('diagnoseHost() finds the NIC of a problem in its subjects, and loses no problem of an older daemon', () => {
+  const diagnose = (one: Nic, ...problems: Problem[]) =>
+    diagnoseHost(config(POOL), observed(one, false), [], undefined, statusDocument({ problems }));
+  const downNic = nic(['10.0.0.0/24'], false);
+  const isDown = problem('nic-down', 'in any words', { nic: 'eth0' });
+  assert.equal(diagnose(downNic, isDown).cutOff, 'eth0 is down');
+  const lost = problem('nic-without-address', 'in: any words', { nic: 'eth0', address: 'fd00::1/64' });
+  assert.equal(diagnose(nic([]), lost).cutOff, 'eth0 lost its IP address fd00::1/64');
+  const { subjects: _, ...ofOlderDaemon } = isDown;
+  assert.deepEqual(diagnose(downNic, ofOlderDaemon), diagnose(downNic, isDown));
+  assert.match(said(diagnose(nic([], false), ofOlderDaemon).diagnosis), /^ERROR Host in any words/);
+});
+
 test('diagnoseHost() names a default route that lbd misses, which cuts no neighbour off', () => {
   const text = 'eth0 lost its default route via 10.0.0.1';
   const status = statusDocument({ problems: [{ severity: 'error', code: 'default-route-lost', text }] });
@@ -317,7 +326,7 @@ test('diagnoseMembers() has what status says, and what separates two hosts', () 
   const other = member('edge-2');
   const self = member('edge-1', { isSelf: true });
   const reach = { name: 'edge-2', tcp: undefined, packets: 'whole' } as const;
-  const diagnosed = (reached: Parameters<typeof diagnoseMembers>[2], seen = other, told: Finding[] = []) =>
+  const diagnosed = (reached: Parameters<typeof diagnoseMembers>[2], seen = other, told: Problem[] = []) =>
     said(diagnoseMembers(electionStatus({ members: [self, seen] }), told, reached));
   assert.equal(diagnosed([reach]), 'ok Members 1 other host, all reachable over UDP and TCP');
   assert.match(diagnosed([]), /^ok Members 1 other host, 0 of them probed and reachable/);
@@ -332,14 +341,16 @@ test('diagnoseMembers() has what status says, and what separates two hosts', () 
   assert.match(diagnosed([{ ...reach, packets: 'local' }]), /the MTU towards edge-2 is too small/);
   assert.match(diagnosed([{ ...reach, packets: 'unknown' }]), /^ok /);
   const dead = member('edge-2', { state: 'dead', silence: undefined });
-  const told = [finding('warning', 'edge-2 is dead', 'ssh edge-2 systemctl status lbd')];
-  const asTold = 'WARNING Members edge-2 is dead\n ssh edge-2 systemctl status lbd';
+  const told = [problem('member-dead', 'lost edge-2', { host: 'edge-2' })];
+  const asTold = 'WARNING Members lost edge-2\n ssh edge-2 systemctl status lbd';
   assert.equal(diagnosed([reach], dead, told), asTold);
   assert.equal(diagnosed([{ ...reach, tcp: 'connect ECONNREFUSED 192.0.2.2:7946' }], dead, told), asTold);
   assert.equal(
     diagnosed([{ ...reach, tcp: 'no answer within 1.5 s' }], dead, told),
     `ERROR Members port 7946 of edge-2 is blocked: the host answers ping, but not on that port (no answer within 1.5 s)\n nft list ruleset`,
   );
+  const ofOlderDaemon = told.map(({ subjects: _, ...rest }) => rest);
+  assert.match(diagnosed([{ ...reach, tcp: 'timeout' }], dead, ofOlderDaemon), /is blocked.*lost edge-2/s);
   const apart = member('edge-2', { segments: ['198.51.100.0/24'] });
   assert.match(diagnosed([reach], apart), /no other host has a NIC in 192\.0\.2\.0\/24/);
   assert.match(said(diagnoseMembers(undefined, [], [])), /^ok Members none/);

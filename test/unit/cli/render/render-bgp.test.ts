@@ -40,7 +40,8 @@ const withheld = {
   name: 'core',
   told: false,
   attributes: [],
-  reason: 'withheld: /etc/lbd.toml:31',
+  reason: 'in any words',
+  withheldBy: '/etc/lbd.toml:31',
 };
 const [toTor] = route('').peers;
 const DOCUMENT: BgpDocument = {

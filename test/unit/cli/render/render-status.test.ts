@@ -471,8 +471,12 @@ test('renderStatus() prints no problem twice', () => {
     problems: [
       { severity: 'error', text: `Kubernetes API: ${refused}` },
       { severity: 'error', text: `routed VIPs: ${link}` },
-      { severity: 'warning', text: `a/web has no VIP: ${full}` },
-      { severity: 'warning', text: `pool "p" skips 192.0.2.1: ${printer}` },
+      { severity: 'warning', text: `a/web has no VIP: ${full}`, subjects: { service: 'a/web' } },
+      {
+        severity: 'warning',
+        text: `pool "p" skips 192.0.2.1: ${printer}`,
+        subjects: { address: '192.0.2.1' },
+      },
     ],
   });
   const text = renderStatus(document, plainPaint);
@@ -486,10 +490,14 @@ test('renderStatus() keeps the reason of a Service, or the part of it, that no p
     ({ name, addresses: [], state: 'refused', reason }) as const;
   const document = statusDocument({
     services: [refused('a/web', 'full'), refused('a/web-2', 'full; and more')],
-    problems: [{ severity: 'warning', text: 'a/web-2 has no VIP: full' }],
+    problems: [
+      { severity: 'warning', text: 'unlike a/web (a/web-2): full', subjects: { service: 'a/web-2' } },
+    ],
   });
   const reasons = lines(document).flatMap((line) => /refused +- +(.*)/.exec(line)?.[1] ?? []);
   assert.deepEqual(reasons, ['full', 'see warning above; and more']);
+  const ofOlderDaemon = { ...document, problems: document.problems.map(({ subjects: _, ...rest }) => rest) };
+  assert.match(lines(ofOlderDaemon).join('\n'), /^a\/web-2 .* full; and more$/m);
 });
 
 test('a Service that waits for the allocator is pending, not allocated', () => {

@@ -92,11 +92,12 @@ test('the reason names the status when the answer is not 200, and the error when
   bench.status = 503;
   bench.unready(['n1']);
   const answered = `healthCheckNodePort 127.0.0.1:${bench.port} returned 503`;
-  assert.deepEqual([bench.checks.problems(), bench.checks.counts().unknown], [[], 1], 'not known yet');
+  assert.deepEqual([bench.checks.codedProblems(), bench.checks.counts().unknown], [[], 1], 'not known yet');
   await waitFor(() => bench.unready(['n1'])?.includes(answered), { describe: answered });
-  assert.deepEqual(bench.checks.problems(), [
-    `kube-proxy on this host is not ready for default/web: its ${answered}`,
-  ]);
+  assert.deepEqual(
+    bench.checks.codedProblems().map(({ text }) => text),
+    [`kube-proxy on this host is not ready for default/web: its ${answered}`],
+  );
   assert.deepEqual(bench.checks.counts(), { unknown: 0, ready: 0, unready: 1 });
   const { port } = bench;
   bench.close();

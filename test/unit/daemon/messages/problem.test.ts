@@ -10,6 +10,7 @@ test('problem() gives a problem the severity and the remedy of its kind', () => 
       text: 'default/web has no address: full',
       code: 'service-refused',
       remedy: 'lbctl explain default/web',
+      subjects: { service: 'default/web' },
     },
   );
 });
@@ -27,6 +28,11 @@ test('problemList() makes ten problems and counts the others, however many there
     return problem('address-unowned', 'x', { address: '192.0.2.1' });
   });
   assert.deepEqual([made, problems.length], [10, 11]);
-  const last = { severity: 'error', code: 'address-unowned', text: '… and 49990 more of the same kind' };
+  const last = {
+    severity: 'error',
+    code: 'address-unowned',
+    text: '… and 49990 more of the same kind',
+    omitted: 49_990,
+  };
   assert.deepEqual(problems.at(-1), last);
 });

@@ -65,11 +65,29 @@ test('a problem that a long list no longer shows has not ended', (t) => {
 test('no end is logged for a problem of a moment, nor for one that another one about the same host replaces', (t) => {
   const { host, log, pass } = setUp(t);
   log.seen([dead('h3')]);
-  host.problems = [problem('member-suspected', 'h2 is suspected')];
+  host.problems = [problem('member-suspected', 'h2 is suspected', { host: 'h2' })];
   pass(CHECK_FIRST_MS);
   host.problems = [dead('h2')];
   pass(CHECK_LAST_MS);
   assert.deepEqual(host.ended, []);
   log.seen([]);
   assert.deepEqual(host.ended, ['h2 is dead']);
+});
+
+test('the wording of problems does not decide which of them have ended', (t) => {
+  const { host, log, pass } = setUp(t);
+  const warning = (text: string) => problem('config-warning', text);
+  const others = Array.from({ length: 11 }, (_, index) => dead(`h${index}`));
+  host.problems = [
+    problem('member-suspected', 'we suspect a', { host: 'a' }),
+    warning('x 1'),
+    warning('x 2'),
+  ];
+  log.warned();
+  pass(CHECK_FIRST_MS);
+  host.problems = [problem('member-dead', 'lost a', { host: 'a' }), warning('x 2')];
+  pass(CHECK_LAST_MS);
+  const reworded = listAll(others).map((each) => ({ ...each, text: 'reworded' }));
+  log.seen([...reworded, warning('y 3')]);
+  assert.deepEqual(host.ended, ['x 1']);
 });

@@ -134,6 +134,14 @@ test('problems that differ only in their subject have one cause', () => {
   assert.equal(rows[1]?.text, '192.0.2.2 has no owner: all hosts are drained');
 });
 
+test('the page counts omitted problems whatever their text is', () => {
+  const unowned = problemList(Array.from({ length: 12 }), () =>
+    problem('address-unowned', '', { address: '192.0.2.1' }),
+  );
+  const { rows } = page({ problems: unowned.map((each) => ({ ...each, text: 'reworded' })) }).problems;
+  assert.equal(rows.at(-1)?.subject, '2 more');
+});
+
 test('a virtual address is unserved only if none of its Services is announced', () => {
   const addresses = [held('192.0.2.10', { kind: 'virtual' })];
   const lost = service('a/lost', { state: 'allocated' });
@@ -146,7 +154,7 @@ test('one machine that has several addresses is one cause for pools, and one for
   const problems = ['192.0.2.1', '192.0.2.2'].flatMap((address, index) => {
     const [why, name] = [`02:00:00:00:00:07 answers for ${address} on eth0`, `a/web-${index}`];
     return [
-      problem('pool-skips', `pool "lan" skips ${address}: ${why}`, { pool: 'lan' }),
+      problem('pool-skips', `pool "lan" skips ${address}: ${why}`, { pool: 'lan', address }),
       problem('service-refused', `${name} has no address: ${why}`, { service: name }),
     ];
   });

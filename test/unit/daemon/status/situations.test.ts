@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { otherProblems } from '../../../../src/cli/doctor/doctor.ts';
-import { renderDiagnoses, statusFindings } from '../../../../src/cli/doctor/findings.ts';
+import { renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
 import { diagnoseMembers } from '../../../../src/cli/doctor/members.ts';
 import { diagnoseOwner } from '../../../../src/cli/doctor/path.ts';
 import { renderExplanation } from '../../../../src/cli/render/render-explain.ts';
@@ -388,7 +388,7 @@ const INTRODUCTION = /^(?:no host announces [\d.]+|[\d.]+ (?:has no owner|is not
 
 /** Doctor has the problems of status, with their severity. */
 function doctorsLines({ status }: Told): readonly string[] {
-  const members = diagnoseMembers(status.election, statusFindings(status.problems, 'Hosts'), []);
+  const members = diagnoseMembers(status.election, status.problems, []);
   const lines = renderDiagnoses([members, ...otherProblems(status.problems)], plainPaint).split('\n');
   return lines.flatMap((line) => /^(ERROR|WARNING) +\w+ +(.*)/.exec(line)?.slice(1).join(' ') ?? []);
 }

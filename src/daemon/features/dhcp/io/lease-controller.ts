@@ -14,8 +14,8 @@ import type { Logger } from '../../../../lib/log/logger.ts';
 import type { Random } from '../../../../lib/prng.ts';
 import { bootTimeMs } from '../../../../sys/clock.ts';
 import type { Part } from '../../../controllers/part.ts';
-import { listed } from '../../../messages/problem.ts';
-import type { ServiceLease } from '../../../types.ts';
+import { listAll, problem } from '../../../messages/problem.ts';
+import type { Problem, ServiceLease } from '../../../types.ts';
 import type { DhcpIdentity } from '../dhcp-codec.ts';
 import { isLost, type Lease } from '../lease.ts';
 import { isTaken, type LeasePlan, type PlannedLease, planLeases, renumberingFor } from '../leases.ts';
@@ -43,7 +43,6 @@ type Kept = PlannedLease & Pick<WantedLease, 'identity'> & { readonly nic: Nic |
  * owner also renews its lease, which works without the API server.
  */
 export class LeaseService implements Part {
-  readonly problemCode = 'dhcp';
   readonly #options: LeaseServiceOptions;
   readonly #client: DhcpClient;
   #config: PoolsConfig;
@@ -181,19 +180,18 @@ export class LeaseService implements Part {
     };
   }
 
-  problems(): readonly string[] {
+  codedProblems(): readonly Problem[] {
     const troubles = [...this.#kept.values()].flatMap((kept) => {
       const trouble = this.#troubleOf(kept);
-      const { ip, hasIt } = kept.request;
-      return trouble === undefined
-        ? []
-        : [`${kept.service} ${hasIt ? `keeps ${ip}` : 'is waiting for a VIP'}: ${trouble}`];
+      const { service, request } = kept;
+      const state = request.hasIt ? `keeps ${request.ip}` : 'is waiting for a VIP';
+      return trouble === undefined ? [] : [problem('dhcp', `${service} ${state}: ${trouble}`, { service })];
     });
-    const beyond = (this.#plan?.beyond ?? []).map(
-      ({ service, pool, request }) =>
-        `${service} has no lease for ${request.ip}: max_leases of pool "${pool}" is too low`,
-    );
-    return listed([...troubles, ...beyond]);
+    const beyond = (this.#plan?.beyond ?? []).map(({ service, pool, request }) => {
+      const text = `${service} has no lease for ${request.ip}: max_leases of pool "${pool}" is too low`;
+      return problem('dhcp', text, { service, pool });
+    });
+    return listAll([...troubles, ...beyond]);
   }
 
   close(): void {
