@@ -4,7 +4,7 @@ import { DeadNodes } from './io/dead-nodes.ts';
 import { RedirectDriver } from './io/redirect-driver.ts';
 import { deadNodeMetrics } from './status.ts';
 
-/** `[dead_nodes]`: connections to a VIP avoid the pods of a dead node before Kubernetes marks it not ready. */
+/** `[dead_nodes]`: steers connections to a VIP away from the pods of a dead node, before Kubernetes marks the Node NotReady. */
 export function deadNodesFeature(core: Core): Feature {
   const { changes, election } = core;
   const kubeProxy = new KubeProxyMetrics(KUBE_PROXY_METRICS);

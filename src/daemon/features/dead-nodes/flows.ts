@@ -16,7 +16,7 @@ import { type Ip, ipToBytes } from '../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 import type { Redirect } from './redirects.ts';
 
-/** The conntrack entries that still lead to pods on dead nodes. */
+/** Selects the conntrack entries that still point to pods on dead nodes. */
 
 const TCP_HEADER_BYTES = 20;
 
@@ -29,8 +29,8 @@ export type Flow = Pick<Redirect, 'vip' | 'protocol' | 'port'> & {
 };
 
 /**
- * Which flows to a node are deleted. `unanswered`: TCP connections that the pod never accepted; the client repeats its SYN, and reaches
- * another pod. `udp`: UDP flows as well, which never time out while the client sends. `all`: established TCP connections too.
+ * Which flows to a dead node are deleted. `unanswered`: TCP connections that the pod never accepted, whose retransmitted SYN then
+ * reaches another pod. `udp`: also UDP flows, which never expire while the client sends. `all`: also established TCP connections.
  */
 export type Sweep = 'unanswered' | 'udp' | 'all';
 
@@ -62,8 +62,8 @@ export function flowOf(message: NetfilterMessage): Flow | undefined {
 }
 
 /**
- * Makes a client that only waits send a packet. lbd cannot reset it directly, because conntrack does not export sequence numbers. But
- * TCP answers an unexpected SYN with an ACK (RFC 5961 4.2), which a living pod then resets. With both flags, it creates no conntrack entry.
+ * Builds a SYN-ACK that makes an idle client send a challenge ACK (RFC 5961 4.2), which a live pod then resets. lbd cannot send the
+ * reset itself, because conntrack does not export sequence numbers. Unlike a SYN, a SYN-ACK creates no conntrack entry.
  */
 export function promptSegment({ vip, port, client, clientPort }: Flow): Uint8Array {
   const segment = (checksum: number) =>

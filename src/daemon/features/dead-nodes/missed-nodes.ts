@@ -6,16 +6,16 @@ import type { Node, NodeName } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 
 export type MissedNode = {
-  /** One address for each NIC of this host that shares a subnet with the node. Pod traffic may use any of them. */
+  /** The node's IPs to probe, one for each local NIC that shares a subnet with it. Pod traffic may use any of them. */
   readonly stations: readonly Station[];
   readonly isBooting: boolean;
-  /** Undefined when it was deleted. */
+  /** Undefined if the Node was deleted. */
   readonly node: Pick<Node, 'ready' | 'isOutOfService' | 'bootId' | 'internalIps'> | undefined;
 };
 
 /**
- * The nodes whose lbd is silent or has exited, and those of `dead` that are still booting. Pod traffic usually goes to a node's InternalIP,
- * so a node is left out if this host cannot probe that address.
+ * The nodes whose lbd is silent or has exited, and the `dead` nodes that are still booting. Pod traffic usually goes to a node's
+ * InternalIP, so a node is omitted if this host cannot probe that address.
  */
 export function missedNodes(
   swim: Pick<Election['swim'], 'members' | 'silence'>,
@@ -25,7 +25,7 @@ export function missedNodes(
 ): Map<NodeName, MissedNode> {
   const missed = new Map<NodeName, MissedNode>();
   const running: NodeName[] = [];
-  // Bridges that are private to a host have the same address on all of them.
+  // Skip this host's own IPs: a host-local bridge has the same IP on every host.
   const nicOf = (ip: Ip) =>
     host.ownAddresses.has(ip) ? undefined : longestMatch(ip, host.nics)?.nic.ifIndex;
   for (const member of swim.members().values()) {
@@ -46,7 +46,7 @@ export function missedNodes(
     );
     if (stations.length > 0) missed.set(name, { stations, isBooting, node });
   }
-  // After a change of its host name, a node is a member twice.
+  // A renamed host is a member twice, and the running member counts.
   for (const name of running) missed.delete(name);
   return missed;
 }

@@ -7,33 +7,32 @@ import type { Sweep } from './flows.ts';
 import type { MissedNode } from './missed-nodes.ts';
 
 /**
- * Decides which of the nodes that gossip misses are dead, and how far lbd may go (safety rule 15). Pure.
+ * Decides which nodes without gossip are dead, and how disruptive lbd's reaction may be (safety rule 15).
  *
- *   no path replies, and one has a witness      new connections avoid its pods, which is undone at once if it returns
- *   that has lasted for FREEZE_MS               UDP flows move
- *   its Node stops being ready, or it reboots   TCP connections are reset
+ *   no path replies, and on one a third machine does   new connections avoid its pods; undone at once if it returns
+ *   that has lasted for FREEZE_MS                      UDP flows move to other pods
+ *   its Node becomes NotReady, or it reboots           TCP connections are reset
  *
- * A Node that was not ready before may only lack its kubelet, so its silence must last for NODE_GRACE_MS.
- *
- * A node normally leaves this table when gossip hears it again. If only its kernel is back, it has probably booted: its pods are gone,
- * and Kubernetes may not know that yet. So it stays dead for BOOT_WITHIN_MS.
+ * A Node that was already NotReady may only lack its kubelet, so its silence must last for NODE_GRACE_MS.
+ * A node normally recovers when its gossip resumes. If only its kernel replies again, it has probably rebooted and lost its pods,
+ * which Kubernetes may not know yet. It then stays dead for BOOT_GRACE_MS.
  */
 
 export const BOOT_WITHIN_MS = 60_000;
-/** The default `node-monitor-grace-period` of Kubernetes: the silence after which a ready Node becomes not ready. */
+/** Kubernetes' default `node-monitor-grace-period`: the silence after which a Ready Node becomes NotReady. */
 export const NODE_GRACE_MS = 50_000;
 const PROBE_EVERY_MS = 1_000;
 
 type Dead = {
-  /** The node when it fell silent. */
+  /** The node's state at the moment when it stopped replying. */
   readonly before: MissedNode;
   sweep: Sweep;
-  /** Since when its kernel has replied again. */
+  /** When the node's kernel began to reply to probes again. */
   backAt?: Instant | undefined;
 };
 
 export class NodeStates {
-  /** Bounded by the members. */
+  /** Bounded by the number of members. */
   readonly #dead = new Map<NodeName, Dead>();
 
   get dead(): ReadonlySet<NodeName> {
@@ -44,7 +43,7 @@ export class NodeStates {
     return this.#dead.get(node)?.sweep;
   }
 
-  /** `resetsEarly`: `[dead_nodes] reset_early`. */
+  /** `resetsEarly` is the setting `[dead_nodes] reset_early`. */
   update(
     missed: ReadonlyMap<NodeName, MissedNode>,
     stateOf: (ip: Ip) => PathState,

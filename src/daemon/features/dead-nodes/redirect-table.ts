@@ -34,25 +34,24 @@ import { type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.t
 import { chainKey, type Redirect, targetCount } from './redirects.ts';
 
 /**
- * `table ip lbd-dead-nodes`, and `ip6`. It exists only while a dead node has ready pods. Its NAT chains come just before
- * those of kube-proxy, and do what these would do, with the living pods only (ADR 20). A packet that they do not match goes on to
- * kube-proxy.
+ * The tables `ip lbd-dead-nodes` and `ip6 lbd-dead-nodes`, which exist only while a dead node has ready pods. Their NAT chains run
+ * just before kube-proxy's and do the same, but with live pods only (ADR 20). Packets that they do not match go on to kube-proxy.
  */
 
 const TABLE = 'lbd-dead-nodes';
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 
-/** NF_INET_PRE_ROUTING, _LOCAL_OUT and _POST_ROUTING, around NF_IP_PRI_NAT_DST and _SRC. The first chain that translates a connection wins. */
+/** NF_INET_PRE_ROUTING, _LOCAL_OUT and _POST_ROUTING, next to NF_IP_PRI_NAT_DST and _SRC. The first chain to apply NAT wins. */
 const HOOKS = {
   prerouting: { number: 0, priority: -101, type: 'nat' },
   output: { number: 3, priority: -101, type: 'nat' },
   postrouting: { number: 4, priority: 101, type: 'nat' },
 } as const;
 
-/** kube-proxy's default `masqueradeBit`. It masquerades packets with this mark, and lets them pass a FORWARD chain that drops by default. */
+/** kube-proxy's default `masqueradeBit`. kube-proxy masquerades marked packets, and accepts them in a default-drop FORWARD chain. */
 const MASQUERADE_MARK = 0x4000;
 
-/** Replaces the tables. A family without redirects gets none. */
+/** Replaces both tables. The table of a family without redirects is removed. */
 export function* replaceTables(redirects: readonly Redirect[]): Iterable<NetfilterRequest> {
   for (const family of ['v4', 'v6'] as const) {
     const own = redirects.filter(({ vip }) => familyOf(vip) === family);
@@ -69,7 +68,7 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
   yield table.set('ports', { id: 2, key: port, keyBytes: bytes + 8, value: 'verdict' });
   const value = { type: [type, TYPE.port], bytes: bytes + 4 };
   yield table.set('pods', { id: 3, key: [...port, TYPE.mark], keyBytes: bytes + 12, value });
-  // nftables cannot compare two fields of a packet, so this set has each VIP twice.
+  // nftables cannot compare two fields of a packet, so "source equals destination" is a lookup in a set of (VIP, VIP) pairs.
   yield table.set('own-source', { id: 4, key: [type, type], keyBytes: 2 * bytes });
 
   const chains = new Map<string, string>();
@@ -128,7 +127,7 @@ function* podElements(redirect: Redirect): Generator<SetElement, undefined> {
       };
 }
 
-/** Each part of a key fills whole registers of 32 bits. */
+/** The set key for a VIP, protocol and port. Each part is padded to whole 32-bit registers. */
 function keyOf({ vip, protocol, port }: Redirect): Uint8Array {
   return Uint8Array.of(...ipToBytes(vip), protocol, 0, 0, 0, ...portBytes(port));
 }
@@ -137,7 +136,7 @@ function portBytes(port: number): readonly number[] {
   return [port >> 8, port & 0xff, 0, 0];
 }
 
-/** Puts `keyOf()` of the packet into NFT_REG_1 and the registers behind it. */
+/** Loads the packet's key, laid out as in `keyOf()`, into NFT_REG_1 and the following registers. */
 function portKey(family: Family): readonly Attribute[] {
   return [
     payload(destination(family), NFT_REG_1),

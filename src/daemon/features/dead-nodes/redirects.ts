@@ -5,36 +5,36 @@ import { familyOf, formatPrefix, type Ip, type Prefix, parseIp, prefixContains }
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 
-/** Decides for which ports of which VIPs lbd chooses the pod instead of kube-proxy, and among which pods. */
+/** Decides for which VIPs and ports lbd chooses the pod instead of kube-proxy, and from which pods. */
 
-/** Limits of the table. Namespaces share them fairly. Overflow: the largest Services of a namespace stay with kube-proxy. */
+/** Table limits, shared fairly among namespaces. On overflow, a namespace's largest Services are left to kube-proxy. */
 export const TARGETS_MAX = 32_768;
 export const RULES_MAX = 256;
-/** The same for combinations of VIP, port and pod on dead nodes, whose flows lbd looks for. */
+/** Limit on the (VIP, port, dead pod) combinations whose flows lbd searches for. Overflow is handled as for `MAX_TARGETS`. */
 export const DEAD_MAX = 32_768;
 
 const PROTOCOLS: Readonly<Record<string, number>> = { TCP: IPPROTO_TCP, UDP: IPPROTO_UDP };
 
 type Pod = { readonly ip: Ip; readonly node: NodeName };
 
-/** One port of a VIP that has ready pods both on dead nodes and elsewhere. */
+/** One port of a VIP that has ready pods on both dead and live nodes. */
 export type Redirect = {
   readonly vip: Ip;
   readonly protocol: number;
   readonly port: number;
-  /** Other clients stay with kube-proxy, which drops them. Undefined: all clients. */
+  /** The allowed source ranges, or undefined for all clients. Other clients are left to kube-proxy, which drops them. */
   readonly sources: readonly Prefix[] | undefined;
-  /** kube-proxy also allows the VIP itself as a source if it allows the node: the VIP's owner connects from that address. */
+  /** If kube-proxy allows the node's IP as a source, it also allows the VIP, from which the VIP's owner connects. */
   readonly allowsVip?: true;
-  /** By EndpointSlice, because a named port can have another number in each. */
+  /** The live pods, grouped by EndpointSlice, because a named port can have a different number in each. */
   readonly targets: readonly { readonly ips: readonly Ip[]; readonly port: number }[];
   readonly dead: readonly (readonly Pod[])[];
 };
 
-/** What becomes of a Service with ready pods on these dead nodes. */
+/** The result for a Service that has ready pods on the dead `nodes`. */
 export type Outcome = {
   readonly nodes: readonly NodeName[];
-  /** Absent: new connections avoid these pods. */
+  /** Why the dead pods cannot be avoided. Absent if new connections avoid them. */
   readonly obstacle?: 'no-other-pods' | 'too-large';
 };
 
@@ -52,20 +52,20 @@ export type Candidate = {
 };
 
 export type ClusterView = {
-  /** The VIPs of the plan. Any other address in the status of a Service is not lbd's business. */
+  /** The VIPs in the plan. Any other address in a Service's status is not managed by lbd. */
   readonly addresses: readonly { readonly ip: Ip; readonly services: readonly string[] }[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly slices: Iterable<EndpointSlice>;
 };
 
-/** Why lbd never chooses pods for this Service. */
+/** Why lbd never chooses pods for this Service, or undefined if it may. */
 export function exemptionOf(service: Service): 'local' | 'affinity' | 'other-proxy' | undefined {
   if (service.externalTrafficPolicy === 'Local') return 'local';
   if (service.isSticky) return 'affinity';
   return isIgnoredByKubeProxy(service.labels) ? 'other-proxy' : undefined;
 }
 
-/** The Services with ready pods on the `missed` nodes, and those of the nodes that have such pods. */
+/** Finds the Services with ready pods on the `missed` nodes, and which of those nodes have such pods. */
 export function* findCandidates(
   { addresses, services, slices }: ClusterView,
   missed: ReadonlySet<NodeName>,
@@ -94,18 +94,18 @@ export function* findCandidates(
   return { candidates: [...candidates], nodes };
 }
 
-/** What the redirects of one Service need of each limit. */
+/** How much of each table limit the redirects of one Service use. */
 type Demand = {
   readonly service: Service;
   readonly nodes: readonly NodeName[];
   readonly redirects: readonly Redirect[];
   readonly targets: number;
   readonly dead: number;
-  /** The number of rules in each chain. Other Services may have the same chains. */
+  /** The number of rules per chain key. Other Services may share these chains. */
   readonly chains: ReadonlyMap<string, number>;
 };
 
-/** `nodeIps`: the addresses of this host's Node. kube-proxy uses the first of each family. */
+/** `nodeIps` are the addresses of this host's Node. kube-proxy uses the first of each family. */
 export function* planRedirects(
   candidates: readonly Candidate[],
   deadNodes: ReadonlySet<NodeName>,
@@ -138,7 +138,7 @@ export function* planRedirects(
     Object.assign(used, { targets, dead, rules });
     for (const chain of demand.chains.keys()) chains.add(chain);
     for (const redirect of redirects) {
-      // Services on one VIP may name the same port. The kernel refuses the whole table for a key with two values.
+      // Services that share a VIP may list the same port, and the kernel rejects the whole table for a duplicate key.
       const key = `${redirect.vip} ${redirect.protocol} ${redirect.port}`;
       if (!taken.has(key)) accepted.push(redirect);
       taken.add(key);
@@ -162,7 +162,7 @@ function* demandOf(
   return { service, nodes, redirects, targets, dead, chains };
 }
 
-/** Within a namespace, the smallest first. A namespace pays once for each chain. */
+/** Interleaves namespaces fairly, each with its smallest Services first. A namespace is charged once per chain. */
 function inFairOrder(demands: readonly Demand[]): readonly Demand[] {
   const none = new Set<string>();
   const sized = demands.map((demand) => ({ demand, size: shareOf(demand, none) }));
@@ -181,7 +181,7 @@ function inFairOrder(demands: readonly Demand[]): readonly Demand[] {
   );
 }
 
-/** The largest fraction of any limit that the Service needs, if the `present` chains exist already. */
+/** The largest fraction of any limit that the Service needs, not counting chains that already exist. */
 function shareOf(demand: Demand, present: ReadonlySet<string>): number {
   return Math.max(
     demand.targets / TARGETS_MAX,
@@ -198,7 +198,7 @@ export function targetCount({ targets }: Redirect): number {
   return targets.reduce((sum, { ips }) => sum + ips.length, 0);
 }
 
-/** Redirects with the same key share their rules. */
+/** Redirects with the same key share one chain. */
 export function chainKey(redirect: Redirect): string {
   const { vip, sources } = redirect;
   if (sources !== undefined && !sourceTexts.has(sources))
@@ -206,7 +206,7 @@ export function chainKey(redirect: Redirect): string {
   return `${familyOf(vip)} ${targetCount(redirect)} ${redirect.allowsVip} ${sources && sourceTexts.get(sources)}`;
 }
 
-/** All ports of a VIP have the same list, which may be long. */
+/** Caches formatted source ranges, because all ports of a VIP share one list, which may be long. */
 const sourceTexts = new WeakMap<readonly Prefix[], string>();
 
 function* redirectsOf(
@@ -235,7 +235,7 @@ function* redirectsOf(
   }
   const redirects: Redirect[] = [];
   for (const vip of vips) {
-    // kube-proxy has no rules for a VIP in the mode Proxy.
+    // kube-proxy has no rules for a VIP with `ipMode: Proxy`.
     if (!service.ingress.some(({ ip = '', ipMode }) => parseIp(ip) === vip && ipMode !== 'Proxy')) continue;
     const family = familyOf(vip);
     const clients = clientsOf(service, vip, nodeIps);

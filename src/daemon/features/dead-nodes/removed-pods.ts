@@ -3,18 +3,18 @@ import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import type { Candidate } from './redirects.ts';
 
 /**
- * Remembers the pods of dead nodes after Kubernetes has removed them from the endpoints. kube-proxy sends connections to them until it
- * has synced, and connections to them may still have to be reset. Pure.
+ * Remembers the pods of dead nodes after Kubernetes removes them from their EndpointSlices. kube-proxy keeps using them until it has
+ * synced, and their connections may still need a reset.
  */
 
-/** `slice`: with only that pod. `removedAtMs`: a time of day, as in kube-proxy's metrics. */
+/** `slice` is a copy with only this pod. `removedAtMs` is wall-clock time, as in kube-proxy's metrics. */
 type Entry = { readonly node: NodeName; readonly slice: EndpointSlice; removedAtMs?: number };
 
 export class RemovedPods {
-  /** One for each slice and pod on a dead node: Kubernetes removes pods, and updates slices, one by one. */
+  /** One entry per slice and dead pod, because Kubernetes removes pods and updates slices one at a time. */
   readonly #entries = new Map<string, Entry>();
 
-  /** The nodes that have such pods. */
+  /** The nodes that have remembered pods. */
   get nodes(): ReadonlySet<NodeName> {
     return new Set(this.#entries.values().map(({ node }) => node));
   }
@@ -23,7 +23,7 @@ export class RemovedPods {
     return this.#entries.values().every(({ removedAtMs }) => removedAtMs === undefined);
   }
 
-  /** Returns slices with the removed pods. `isApplied`: whether kube-proxy has applied a removal of that time. */
+  /** Returns slices with the removed pods. `isApplied`: whether kube-proxy has applied a removal made at the given time. */
   *update(
     candidates: readonly Candidate[],
     dead: ReadonlySet<NodeName>,

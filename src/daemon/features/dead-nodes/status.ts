@@ -5,7 +5,7 @@ import { type Metric, metric } from '../../status/metrics-text.ts';
 import { EBPF_PROXIES } from '../common/ebpf-proxies.ts';
 import { exemptionOf, type Outcome } from './redirects.ts';
 
-/** Why this host leaves all Services to kube-proxy. */
+/** Why this host cannot avoid dead pods at all, and leaves every Service to kube-proxy. */
 export type HostObstacle = 'disabled' | 'ipvs' | EbpfProxy | 'outdated' | 'refused';
 
 const REASONS = {
@@ -26,7 +26,7 @@ export function explainDeadNodes(
   outcome: Outcome | undefined,
 ): ServiceDetails {
   const exemption = exemptionOf(service);
-  // With the policy Local, no node sends connections to pods on another one.
+  // With `externalTrafficPolicy: Local`, no node sends connections to another node's pods.
   if (exemption === 'local') return {};
   const obstacle = host ?? exemption ?? outcome?.obstacle;
   const nodes = outcome?.nodes ?? [];

@@ -1,25 +1,25 @@
 /**
- * Decides whether lbd may choose pods while its watches fail. If the API server is unreachable for everybody, kube-proxy has the same
- * Services and endpoints as lbd. If only lbd has lost it, its pods and source ranges may be outdated.
+ * Decides whether lbd may choose pods while its watches fail. If the API server is down for all clients, kube-proxy's cache is as old
+ * as lbd's. If only lbd has lost the connection, its pods and source ranges may be stale.
  */
 
-/** lbd and kube-proxy get one change within this time. */
+/** lbd and kube-proxy receive the same change within this time of each other. */
 const SAME_CHANGE_MS = 2_000;
-/** How long lbd trusts its copy when it cannot ask kube-proxy. */
+/** How long lbd trusts its cache when it cannot compare it with kube-proxy's metrics. */
 export const UNVERIFIED_MS = 300_000;
 
-/** kube-proxy's default `syncPeriod`. Its metrics do not show which changes a sync included, so lbd allows it this long. */
+/** kube-proxy's default `syncPeriod`. Its metrics do not show which changes a sync included, so lbd waits this long. */
 export const PROXY_SYNC_MS = 30_000;
 
-/** Whether kube-proxy has applied a change that lbd saw at `changedAtMs`. Its own watch may lag, if it went through the dead node. */
+/** Whether kube-proxy has applied a change that lbd saw at `changedAtMs`. Its watch may lag if it went through the dead node. */
 export function isApplied(changedAtMs: number, proxyChangedAtMs: number | undefined, nowMs: number): boolean {
   const isLagging = proxyChangedAtMs !== undefined && proxyChangedAtMs < changedAtMs - SAME_CHANGE_MS;
   return nowMs - changedAtMs >= (isLagging ? UNVERIFIED_MS : PROXY_SYNC_MS);
 }
 
 /**
- * All are times of day. `currentAtMs`: when the watches last worked. `proxyChangedAtMs`: when kube-proxy last learned of a change,
- * undefined if it does not say.
+ * Whether lbd's cache is stale. All times are wall-clock. `currentAtMs`: when the watches were last healthy. `proxyChangedAtMs`: when
+ * kube-proxy last saw a change, if known.
  */
 export function isOutdated(
   currentAtMs: number,

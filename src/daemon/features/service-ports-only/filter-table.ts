@@ -28,18 +28,17 @@ import { type Family, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import type { VipPorts } from './vip-ports.ts';
 
 /**
- * The table that drops packets to a VIP which are not for one of its Services: `lbd-ports` in `nft list ruleset`, for each family.
+ * The nftables table `lbd-ports`, one per family, which drops packets to a VIP that are not for one of its Services.
  *
- *   prerouting  `vips`: before DNAT, where a packet still has the VIP and the port that the client asked for. So NodePorts and hostPorts,
- *               which answer at every local address, are closed too
- *   input       `many-ports`, the VIPs without a list of ports: after DNAT and IPVS have taken the packets of Services. What is left is
- *               for a program of the host. Beside kube-proxy, the same goes for `service-ports`: if it has no rule for a listed port, the
- *               list is outdated or kube-proxy is late
+ *   prerouting  `vips`: filtered before DNAT, while a packet still has the VIP and the original port. This also closes NodePorts
+ *               and hostPorts, which listen on every IP of the host
+ *   input       `many-ports`, the VIPs without a port list: filtered after DNAT and IPVS have taken the Service traffic, so what
+ *               remains is for a host process. With kube-proxy, `service-ports` is checked here too: if kube-proxy has no rule
+ *               for a listed port, the list is stale or kube-proxy is late
  *
- * A port that is missing from an outdated list stays closed. kube-proxy sends a NodePort through the same chains as a port of the VIP, so
- * nothing after DNAT tells them apart, and the API server does not publish its NodePort range.
- *
- * `accept` only ends the chain of this table. The host's firewall and kube-proxy still see the packet, and decide as they would without it.
+ * A port that is missing from a stale list stays closed. kube-proxy sends a NodePort through the same chains as a VIP's port, so they
+ * look alike after DNAT, and the API server does not publish its NodePort range.
+ * `accept` only ends this table's chain. The host's firewall and kube-proxy still see the packet and decide as usual.
  */
 
 export type FilterEntry = { readonly ip: Ip; readonly ports: VipPorts };
@@ -55,8 +54,9 @@ const FILTER_CHAIN = 'to-vip';
 const UNPROXIED_CHAIN = 'not-proxied';
 
 /**
- * NF_INET_PRE_ROUTING, between NF_IP_PRI_MANGLE and NF_IP_PRI_NAT_DST. By then lbd's other tables have forwarded what belongs to another
- * host: kept connections, `spread`, and the replies to egress connections and to trials. On that host, such a reply is established traffic.
+ * NF_INET_PRE_ROUTING, between NF_IP_PRI_MANGLE and NF_IP_PRI_NAT_DST. lbd's other tables have already forwarded what belongs to
+ * another host: older connections, `spread`, and replies to egress and test connections. On that host, such a reply is established
+ * traffic.
  */
 const BEFORE_DNAT = { number: 0, priority: -130 };
 /** NF_INET_LOCAL_IN. IPVS takes its packets at NF_IP_PRI_NAT_SRC - 1, which is 99 (net/netfilter/ipvs/ip_vs_core.c). */
@@ -66,10 +66,7 @@ const AFTER_IPVS = { number: 1, priority: 110 };
 const ESTABLISHED_OR_RELATED = 2 | 4;
 const DESTINATION_PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
 
-/**
- * Replaces the table of this family by one without elements, or creates it. Without kube-proxy, a program of the host may be what serves a
- * listed port.
- */
+/** Creates this family's table with empty sets, replacing any old one. Without kube-proxy, a host process may serve a listed port. */
 export function replaceFilterTable(family: Family, hasKubeProxy: boolean): readonly NetfilterRequest[] {
   const table = TABLES[family];
   const { type, bytes, icmp } = FAMILIES[family];
@@ -77,7 +74,7 @@ export function replaceFilterTable(family: Family, hasKubeProxy: boolean): reado
   const filter = (set: string) => [
     address,
     lookup(set, NFT_REG_1, undefined),
-    // Traffic that the host only routes or bridges is left alone: the address may be in use by another machine.
+    // Do not filter traffic that the host only routes or bridges, because another machine may be using the address.
     ...isToThisHost(true),
     verdict(NFT_GOTO, FILTER_CHAIN),
   ];
@@ -102,7 +99,10 @@ export function replaceFilterTable(family: Family, hasKubeProxy: boolean): reado
   ];
 }
 
-/** Only tracked packets are dropped: Cilium passes those for its Envoy proxy to the host untracked, with the VIP as their destination. */
+/**
+ * Drops new connections to a listed port that kube-proxy did not take. Untracked packets pass: Cilium delivers those for its Envoy
+ * proxy to the host with the VIP as their destination.
+ */
 function dropUnproxied(family: Family): readonly NetfilterRequest[] {
   const table = TABLES[family];
   const rule = (comment: string, expressions: readonly Attribute[]) =>
@@ -114,7 +114,7 @@ function dropUnproxied(family: Family): readonly NetfilterRequest[] {
       ...toListedPort(family),
       verdict(NFT_GOTO, UNPROXIED_CHAIN),
     ]),
-    // IPVS leaves it to the host to reset the connections of a former owner.
+    // IPVS relies on the host's TCP stack to reset connections that began on a previous owner.
     rule('gets a reset', [...isNoFirstPacket(), verdict(NF_ACCEPT)]),
     rule('from this host', [...byLoopback(NFT_META_IIF), verdict(NF_ACCEPT)]),
     rule('service_ports_only', [counter(), verdict(NF_DROP)]),
@@ -134,7 +134,7 @@ export function removeFilterTable(family: Family): readonly NetfilterRequest[] {
   return TABLES[family].remove();
 }
 
-/** A VIP whose ports change is in both lists. The kernel applies a batch at once, so no packet misses its port. */
+/** A VIP whose ports change is in both `removed` and `added`. The batch is atomic, so no packet is dropped in between. */
 export function* changeFilter(
   family: Family,
   removed: readonly FilterEntry[],
@@ -156,7 +156,7 @@ export function* changeFilter(
   }
 }
 
-/** How many elements of sets a VIP takes. */
+/** The number of set elements that a VIP with these ports needs. */
 export function elementCount(ports: VipPorts): number {
   return ports === 'unlisted' ? 1 : 1 + ports.length;
 }

@@ -7,24 +7,24 @@ import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.t
 import type { StaticAddresses } from '../../plan/static-addresses.ts';
 import type { PlannedAddress } from '../../plan/vip-plan.ts';
 
-/** Decides which VIPs are filtered, and which ports each accepts. Pure. */
+/** Decides which VIPs are filtered, and which ports each accepts. */
 
-/** Limit of listed ports for each VIP. Overflow: the VIP is filtered after kube-proxy, which needs no list (`filter-table.ts`). */
+/** Maximum number of listed ports per VIP. A VIP with more is filtered after kube-proxy, which needs no list (`filter-table.ts`). */
 export const PORTS_MAX = 256;
 
 export type Port = { readonly protocol: number; readonly port: number };
 
-/** Without duplicates. Equal ports stay the same object from one plan to the next. */
+/** A VIP's distinct ports. An unchanged list keeps its identity from one plan to the next. */
 export type VipPorts = readonly Port[] | 'unlisted';
 
 export type FilteredVip = { readonly users: readonly Service[]; readonly ports: VipPorts };
 
 export type FilterInput = {
-  /** They never include the addresses of the "host" pool. */
+  /** The planned VIPs, which never include addresses of the "host" pool. */
   readonly addresses: readonly Pick<PlannedAddress, 'ip' | 'services'>[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly statics: StaticAddresses;
-  /** The previous result. */
+  /** The result of the previous call. */
   readonly before: ReadonlyMap<Ip, FilteredVip>;
 };
 
@@ -34,14 +34,14 @@ const PROTOCOLS: Readonly<Record<string, number>> = {
   SCTP: IPPROTO_SCTP,
 };
 
-/** All VIPs of Services, also those of other hosts, so that the filter is in place before a failover. */
+/** Covers the VIPs of all Services, including those on other hosts, so that the filter is in place before a failover. */
 export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, FilteredVip>> {
   const filtered = new Map<Ip, FilteredVip>();
   yield* eachInSteps(input.addresses, ({ ip, services: keys }) => {
     if (input.statics.has(ip)) return;
     const users = keys.flatMap((key) => input.services.get(key as ServiceKey) ?? []);
     const before = input.before.get(ip);
-    // Without users, the Service was just deleted, or is not in the cache of a start without the API server. Do not guess its ports.
+    // No Services: it was just deleted, or lbd started without the API server and has not cached it. Keep the old ports.
     const isSame = users.length === 0 || (before !== undefined && isSameList(users, before.users));
     const vip = isSame ? before : { users, ports: unchanged(portsOf(users), before?.ports) };
     if (vip !== undefined) filtered.set(ip, vip);
@@ -50,7 +50,7 @@ export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, Filtere
 }
 
 function portsOf(users: readonly Service[]): VipPorts {
-  // Without kube-proxy's rule, a listed port would reach the host's program. After kube-proxy, only another proxy's DNAT passes.
+  // Without a kube-proxy rule, a listed port would reach a host process. Filtering after DNAT passes only the other proxy's traffic.
   if (users.some(({ labels }) => isIgnoredByKubeProxy(labels))) return 'unlisted';
   if (users.reduce((sum, { ports }) => sum + ports.length, 0) > PORTS_MAX) return 'unlisted';
   const found = new Map<number, Port>();

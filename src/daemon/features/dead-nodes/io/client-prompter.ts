@@ -13,12 +13,12 @@ import { sockaddrInet, sockaddrInet6 } from '../../../../sys/sockets/sockaddr.ts
 import { RawSocket } from '../../../../sys/sockets/socket.ts';
 import { type Flow, promptSegment } from '../flows.ts';
 
-/** Sends TCP segments from one VIP, which this host need not have. */
+/** Sends raw TCP segments to idle clients, with a VIP as the source. This host need not own the VIP. */
 export class ClientPrompter {
   readonly #socket: RawSocket;
   readonly #address: (ip: Ip) => Uint8Array;
 
-  /** Throws `SystemError`. */
+  /** Throws `SystemError` if the raw socket cannot be set up. */
   constructor(vip: Ip) {
     const isV4 = familyOf(vip) === 'v4';
     this.#address = (ip) => (isV4 ? sockaddrInet : sockaddrInet6)(ipToBytes(ip), 0);
@@ -32,7 +32,7 @@ export class ClientPrompter {
     }
   }
 
-  /** If the segment is lost, the client is reset at its own next packet. */
+  /** Never retransmitted. If the segment is lost, the connection is reset at the client's next packet. */
   prompt(flow: Flow): void {
     this.#socket.send(promptSegment(flow), this.#address(flow.client));
   }

@@ -18,7 +18,7 @@ import { explainDeadNodes, type Figures, type HostObstacle } from '../status.ts'
 import { isApplied, isOutdated } from '../view-age.ts';
 import type { RedirectDriver } from './redirect-driver.ts';
 
-/** How often lbd checks its watches, and tries again after the kernel refused. */
+/** Interval for checking the API watches, and for retrying rules that the kernel rejected. */
 const CHECK_EVERY_S = 5;
 
 export type DeadNodesOptions = Pick<
@@ -37,14 +37,14 @@ export type DeadNodesOptions = Pick<
   | 'watches'
 > & {
   readonly driver: Pick<RedirectDriver, 'replace' | 'deleteFlows'>;
-  /** The time of day at which kube-proxy last learned of a change; undefined if it does not say. */
+  /** Resolves with the wall-clock time at which kube-proxy last saw a change, or undefined if its metrics are unavailable. */
   readonly askProxy: () => Promise<number | undefined>;
 };
 
-/** `swept`: which flows to the node have been deleted. */
+/** `swept`: which class of flows to the node has already been deleted from conntrack. */
 type Avoided = { swept?: Sweep };
 
-/** Keeps connections away from the pods of dead nodes: probes the nodes, writes the rules, and then clears conntrack. */
+/** Keeps connections away from the pods of dead nodes: probes the nodes, programs DNAT rules, then deletes conntrack entries. */
 export class DeadNodes implements Part {
   readonly problemCode = 'dead-nodes';
   readonly #options: DeadNodesOptions;
@@ -54,22 +54,22 @@ export class DeadNodes implements Part {
     () => this.#follow(),
     (reason) => this.#failed(reason),
   );
-  /** A large conntrack table takes seconds to read, and the rules must not wait for that. */
+  /** A separate queue, because dumping a large conntrack table takes seconds and must not delay the rules. */
   readonly #sweeping = new KernelWork(
     () => this.#sweep(),
     (reason) => this.#options.logger.warn({ reason }, 'dead-nodes.not-reset'),
   );
   #stopChecking: () => void = () => {};
   #addresses: AddressPlan['addresses'] = [];
-  /** The nodes that lbd probes. */
+  /** The nodes whose gossip has stopped and that lbd therefore probes. */
   #missed: ReadonlyMap<NodeName, MissedNode> = new Map();
-  /** What the kernel has. */
+  /** The redirects that are programmed in the kernel. */
   #plan = NO_REDIRECTS;
-  /** The nodes whose pods it avoids. */
+  /** The dead nodes whose pods the current rules avoid. */
   readonly #avoided = new Map<NodeName, Avoided>();
   #refusal: string | undefined;
   #mayRetry = false;
-  /** The time of day at which the watches last worked; undefined before their first lists. */
+  /** The wall-clock time at which the watches were last healthy. Undefined before their first lists. */
   #currentAtMs: number | undefined;
   #isOutdated = false;
   #flows = 0;
@@ -97,12 +97,12 @@ export class DeadNodes implements Part {
     this.schedule();
   }
 
-  /** Members, Services or endpoints may have changed. */
+  /** Call it when members, Services or endpoints may have changed. */
   schedule(): void {
     this.#work.schedule();
   }
 
-  /** The same without a pause: connections fail until the rules exist. */
+  /** Syncs without the rate limit, because connections fail until the rules exist. */
   scheduleNow(): void {
     this.#work.scheduleNow();
   }
@@ -141,7 +141,7 @@ export class DeadNodes implements Part {
     await this.#options.driver.replace([]);
   }
 
-  /** Only a node has routes to pods, and only gossip notices that another one died. */
+  /** The feature needs a Node, for routes to pods, and gossip, to notice that another node has died. */
   get #isInCluster(): boolean {
     const { election, nodes, currentConfig } = this.#options;
     return election() !== undefined && nodes()?.has(currentConfig().host.node as NodeName) === true;
@@ -190,7 +190,7 @@ export class DeadNodes implements Part {
     return isOutdated(this.#currentAtMs, await this.#options.askProxy(), Date.now());
   }
 
-  /** Also updates which nodes are probed: those that gossip misses, if they have pods that matter. */
+  /** Finds the Services with pods on nodes whose gossip has stopped. Also starts and stops the probes of those nodes. */
   async #findCandidates(): Promise<readonly Candidate[]> {
     const { election, host, nodes, services, endpointSlices, reachability, currentConfig, now } =
       this.#options;
@@ -241,7 +241,7 @@ export class DeadNodes implements Part {
       if (sweep !== undefined && sweep !== state.swept) sweeps.set(node, { state, sweep });
     }
     if (sweeps.size === 0) return;
-    // A node may return while conntrack is read.
+    // A node may recover during the conntrack dump.
     const sweepOf = (node: NodeName) => (this.#avoided.has(node) ? sweeps.get(node)?.sweep : undefined);
     const flows = await driver.deleteFlows(isSweptBy(this.#plan.redirects, sweepOf));
     for (const { state, sweep } of sweeps.values()) state.swept = sweep;

@@ -8,15 +8,15 @@ import { replaceTables } from '../redirect-table.ts';
 import type { Redirect } from '../redirects.ts';
 import { ClientPrompter } from './client-prompter.ts';
 
-/** Limit of flows in memory. Overflow: lbd reads conntrack again. */
+/** Maximum number of flows held in memory. If there are more, lbd dumps conntrack again. */
 const FLOWS_MAX = 16_384;
 
-/** The kernel's side: the tables, and conntrack. */
+/** Programs the redirect tables, and deletes conntrack entries. */
 export class RedirectDriver {
-  /** systemd does not keep this socket, so the rules end with the process. Pods that nobody updates must get no traffic. */
+  /** systemd does not keep this socket, so the rules vanish with the process. Otherwise a stale list of pods would get traffic. */
   readonly #socket = new TableSocket({ descriptor: undefined, keep: () => {}, drop: () => {} });
 
-  /** Resolves with the reason when the kernel refuses; then no rules are left. One call at a time. */
+  /** Replaces all rules. If the kernel rejects them, removes the tables and resolves with the reason. Calls must not overlap. */
   async replace(redirects: readonly Redirect[]): Promise<string | undefined> {
     const failure = redirects.length === 0 ? undefined : await this.#socket.change(replaceTables(redirects));
     if (redirects.length === 0 || failure !== undefined) await this.#socket.remove(replaceTables([]));

@@ -11,16 +11,16 @@ import {
 import type { VipPorts } from '../vip-ports.ts';
 
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
-/** A batch ends with the VIP that reaches this number of elements, so that it fits into the socket's buffer. */
+/** A batch is closed after the VIP that reaches this many elements, so that it fits the socket's send buffer. */
 export const BATCH_ELEMENTS = 50_000;
 
 type Filters = ReadonlyMap<Ip, { readonly ports: VipPorts }>;
 type Batch = { readonly removed: FilterEntry[]; readonly added: FilterEntry[] };
 
-/** Keeps the tables `lbd-ports` as wanted. */
+/** Programs the `lbd-ports` tables. */
 export class FilterDriver {
   readonly #socket: TableSocket;
-  /** What the kernel has. A family is missing while that is unknown: at the start, and after a refusal. */
+  /** The filters in the kernel. A family is absent while its state is unknown: at startup, and after a rejected change. */
   readonly #present = new Map<Family, Filters>();
   #hasKubeProxy = false;
   #isInherited: boolean;
@@ -30,12 +30,12 @@ export class FilterDriver {
     this.#socket = new TableSocket(store);
   }
 
-  /** Whether the kernel still has the rules of the previous lbd. */
+  /** Whether the kernel still has the rules of the previous lbd process. */
   get isInherited(): boolean {
     return this.#isInherited;
   }
 
-  /** Changes the VIPs whose `ports` are another object than before. Resolves with the reason when the kernel refuses. One call at a time. */
+  /** Updates the VIPs whose `ports` changed identity. Resolves with the reason if the kernel rejects them. Calls must not overlap. */
   async update(wanted: Filters, hasKubeProxy = false): Promise<string | undefined> {
     this.#isInherited = false;
     if (hasKubeProxy !== this.#hasKubeProxy) this.#present.clear();
@@ -61,7 +61,7 @@ export class FilterDriver {
     await this.#socket.remove(FAMILIES.flatMap(removeFilterTable));
   }
 
-  /** The tables stay as long as the service manager has the socket. */
+  /** The tables stay in the kernel as long as systemd keeps the socket. */
   async close(): Promise<void> {
     this.#present.clear();
     await this.#socket.close();
@@ -83,7 +83,7 @@ export class FilterDriver {
   }
 }
 
-/** All changes of one VIP are in the same batch. */
+/** Splits the difference into batches, keeping all changes of one VIP in the same batch. */
 function* batchesOf(present: Filters, wanted: Filters): Iterable<Batch> {
   let batch: Batch = { removed: [], added: [] };
   let elements = 0;

@@ -15,9 +15,9 @@ import { KernelWork } from '../../common/io/kernel-work.ts';
 import { type FilteredVip, filteredVips } from '../vip-ports.ts';
 import type { FilterDriver } from './filter-driver.ts';
 
-/** After a refusal by the kernel. */
+/** Delay before retrying rules that the kernel rejected. */
 const RETRY_MS = 5_000;
-/** A start is not reported as stale while the first list may still arrive. */
+/** At startup, wait this long for the first list of Services before reporting the filter as stale. */
 export const FIRST_LIST_MS = 5_000;
 const CHECK_EVERY_S = 1;
 
@@ -34,7 +34,7 @@ export type PortFilterOptions = {
   readonly now: () => Instant;
 };
 
-/** Keeps the kernel's filter equal to the plan and the configuration, and reports when it cannot. */
+/** Keeps the kernel's port filter in sync with the plan and the configuration, and reports failures. */
 export class PortFilter implements Part {
   readonly #options: PortFilterOptions;
   readonly #work = new KernelWork(
@@ -109,7 +109,7 @@ export class PortFilter implements Part {
       this.#refusal = undefined;
       return driver.remove();
     }
-    // The rules of the previous lbd stay until the first list: the cache may lack Services whose VIPs this host has.
+    // Keep the previous process's rules until the first list arrives: the cache may lack Services whose VIPs this host has.
     if (this.#addresses === undefined || (driver.isInherited && this.#watch?.synced === false)) return;
     this.#filtered = await inTurns(
       filteredVips({
