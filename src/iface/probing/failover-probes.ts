@@ -399,6 +399,7 @@ export class TakeOvers {
     host.nextAt = nextHostPoll(group, now);
   }
 
+  /** Ends the wait of all VIPs in the group. Each is either free for the standby to add, or must be probed individually. */
   #letGo(group: Group, now: Instant, round: Round): void {
     const standForAll = !endedEarly(group, now);
     const { since: askedAt = now } = group.phase.status === 'asking' ? group.phase : {};

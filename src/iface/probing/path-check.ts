@@ -4,6 +4,9 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
 /**
  * The reachability state of one address for `reachability.ts`: when the next probe is due, where it goes, and what the replies prove.
  * A witness is another machine on the same NIC, whose reply shows that this host's own link works.
+ *
+ * The first probe is unicast and the next ones are broadcast, to find a changed MAC. A switch with ARP suppression (RFC 9161) answers
+ * broadcasts even for a host that is off, so a broadcast's reply with the known MAC counts only after a unicast probe confirms it.
  */
 
 export type PathState = {

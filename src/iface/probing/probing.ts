@@ -81,7 +81,7 @@ export function probeBudget(): TokenBucket {
 /** A probe result is valid only for the NIC that the probes were sent on. */
 type Known = WireEvidence & { readonly ifIndex: IfIndex };
 
-/** Which probes of a series bypass the switch port's rate limit. With `first`, the other two are skipped if the limit is reached. */
+/** Which probes of a series bypass the switch port's rate limit. At the limit, `first` skips the other two, and `none` delays all three. */
 export type Urgency = 'all' | 'first' | 'none';
 
 type Question = {

@@ -18,6 +18,7 @@ import { PathCheck, type PathState, REPLY_WITHIN_MS, UNKNOWN } from './path-chec
  *
  * Probes are ordinary ARP requests and neighbour solicitations, which switches treat like those of clients. They continue while the
  * answer is `no`, and a `no` expires when the witnesses stop replying. `path-check.ts` has the rules for one address.
+ * A failover has its own probes (`failover-probes.ts`), because it polls every 5 to 15 ms and must see other standbys' probes.
  */
 
 /** During this first part of an outage, watchers are notified of every unanswered probe. */
