@@ -1,5 +1,5 @@
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-import { IFF_UP } from '../netlink/netlink-constants.ts';
+import { IFF_LOWER_UP, IFF_UP } from '../netlink/netlink-constants.ts';
 import type { IfIndex, Link } from '../types.ts';
 
 /**
@@ -16,8 +16,6 @@ export const FLAPPING_TRANSITIONS = 5;
 export const FLAPPING_WITHIN_MS = 1_000;
 /** A third of the time in which the addresses must be right after the last transition. */
 export const STEADY_AFTER_MS = 30;
-
-const IFF_LOWER_UP = 0x10000;
 
 /** Administratively up and with carrier. */
 export function isLinkUp({ flags }: Pick<Link, 'flags'>): boolean {

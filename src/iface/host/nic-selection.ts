@@ -11,6 +11,7 @@ import {
   rangeContains,
 } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
+import { IFF_LOOPBACK, IFF_NOARP, IFF_POINTOPOINT } from '../netlink/netlink-constants.ts';
 import { isVirtualLink } from '../routed/routed-link.ts';
 import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type Link } from '../types.ts';
 import { hasCilium } from './ebpf-proxy.ts';
@@ -32,9 +33,6 @@ import { isSourceLink } from './source-link.ts';
  * addresses or its routes change, but not when lbd itself adds or renews addresses.
  */
 
-const IFF_LOOPBACK = 0x8;
-const IFF_POINTOPOINT = 0x10;
-const IFF_NOARP = 0x80;
 const ARPHRD_ETHER = 1;
 
 /** A NIC that may carry local addresses, with the subnets of the host's own addresses on it. */

@@ -1,8 +1,6 @@
 import { FAMILY_BITS } from '../../lib/ip.ts';
-import { RT_SCOPE_LINK } from '../netlink/netlink-constants.ts';
+import { IFF_NOARP, RT_SCOPE_LINK } from '../netlink/netlink-constants.ts';
 import type { KernelAddress, Link } from '../types.ts';
-
-const IFF_NOARP = 0x80;
 
 export const KUBE_ROUTER_LINK = 'kube-dummy-if';
 

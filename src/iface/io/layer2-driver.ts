@@ -208,7 +208,7 @@ export class LocalDriver {
 
   /** The status of Services that lists these free addresses is being written: asks for them once more. */
   given(ips: readonly Ip[]): void {
-    this.#dispatch({ kind: 'given', ips });
+    this.#dispatch({ kind: 'allocated', ips });
   }
 
   /** Whether another machine has the address, which this host may take or has just given to a Service. */

@@ -35,16 +35,16 @@ const SPARE_FRAMES_PER_S = 4;
  *   repeat       the rest of a series
  *   reminder     clients most likely have the right MAC already
  */
-type Lane = 'first' | 'correction' | 'fresh' | 'second' | 'repeat' | 'spare';
+type Lane = 'first' | 'correction' | 'newVip' | 'second' | 'repeat' | 'reminder';
 
 /** Each lane's class for the port's rate limit. Undefined means urgent: the frame never waits. */
 const NEEDS: Readonly<Record<Lane, FrameNeed | undefined>> = {
   first: undefined,
   correction: undefined,
-  fresh: 'wanted',
-  second: 'wanted',
+  newVip: 'newVip',
+  second: 'newVip',
   repeat: 'repeat',
-  spare: 'reminder',
+  reminder: 'reminder',
 };
 
 type Schedule = {
@@ -71,7 +71,7 @@ export function frameCount({ ip, form }: Pick<Announcement, 'ip' | 'form'>): num
 }
 
 /** Ordered by priority, most urgent first. */
-const LANES = ['first', 'correction', 'fresh', 'second', 'repeat', 'spare'] as const;
+const LANES = ['first', 'correction', 'newVip', 'second', 'repeat', 'reminder'] as const;
 /** Gratuitous ARP is sent in two forms: first a request, then a reply. */
 const FORMS = ['first', 'second'] as const;
 /** If the NIC fails to send a frame, lbd announces the VIP again after this delay, unless a series is in progress. */
@@ -83,10 +83,10 @@ export class Announcing {
   readonly #lanes: Readonly<Record<Lane, Alarms<Ip>>> = {
     first: new Alarms(),
     correction: new Alarms(),
-    fresh: new Alarms(),
+    newVip: new Alarms(),
     second: new Alarms(),
     repeat: new Alarms(),
-    spare: new Alarms(),
+    reminder: new Alarms(),
   };
   /** One token bucket per rate, so that one kind of announcement cannot delay another. */
   readonly #budgets = {
@@ -114,7 +114,7 @@ export class Announcing {
 
   /** Starts a series of announcements for a VIP with no recent owner. It is not urgent, because no client has a stale MAC. */
   startFresh(ip: Ip, ifIndex: IfIndex, at: Instant): void {
-    this.#schedule(ip, { ifIndex, next: 0, at, lane: 'fresh', rate: 'first', isSecondForm: false });
+    this.#schedule(ip, { ifIndex, next: 0, at, lane: 'newVip', rate: 'first', isSecondForm: false });
   }
 
   /** Announces `ip` once, at `at`, unless a series is in progress. */
@@ -124,13 +124,13 @@ export class Announcing {
 
   /** Announces `ip` once at low priority, for clients that missed an earlier frame. */
   remind(ip: Ip, ifIndex: IfIndex, now: Instant): void {
-    this.#once(ip, ifIndex, now, 'spare');
+    this.#once(ip, ifIndex, now, 'reminder');
   }
 
-  #once(ip: Ip, ifIndex: IfIndex, at: Instant, lane: 'correction' | 'spare'): void {
+  #once(ip: Ip, ifIndex: IfIndex, at: Instant, lane: 'correction' | 'reminder'): void {
     if (this.#isSeries(ip)) return;
     const next = ANNOUNCE_AT_MS[familyOf(ip)].length - 1;
-    const rate = lane === 'spare' ? 'repeat' : lane;
+    const rate = lane === 'reminder' ? 'repeat' : lane;
     this.#schedule(ip, { ifIndex, next, at, lane, rate, isSecondForm: false });
   }
 
@@ -145,7 +145,7 @@ export class Announcing {
   quiet(ip: Ip): void {
     const schedule = this.#schedules.get(ip);
     if (schedule === undefined || !this.#isSeries(ip)) return;
-    if (schedule.lane === 'first' || schedule.lane === 'fresh') return;
+    if (schedule.lane === 'first' || schedule.lane === 'newVip') return;
     this.#unschedule(ip);
     this.#later(ip, schedule, schedule.at);
   }
@@ -241,8 +241,8 @@ export class Announcing {
 
   /** The frame's class for the port's rate limit, or undefined if it bypasses the limit. */
   #needOf(ip: Ip, { lane, ifIndex }: Schedule, now: Instant): FrameNeed | undefined {
-    if (lane === 'spare' && this.#intervalMs > 0) {
-      const neededPerS = (FORMS.length * this.#lanes.spare.size * 1_000) / this.#intervalMs;
+    if (lane === 'reminder' && this.#intervalMs > 0) {
+      const neededPerS = (FORMS.length * this.#lanes.reminder.size * 1_000) / this.#intervalMs;
       if (neededPerS > SPARE_FRAMES_PER_S) return undefined;
     }
     return this.#pace.isOpen(ifIndex, ip, now) ? undefined : NEEDS[lane];
@@ -266,7 +266,7 @@ export class Announcing {
   #later(ip: Ip, { ifIndex }: Pick<Schedule, 'ifIndex'>, now: Instant): void {
     if (this.#intervalMs === 0) return;
     const at = after(now, this.#intervalMs);
-    const lane = 'spare';
+    const lane = 'reminder';
     this.#schedule(ip, { ifIndex, next: undefined, at, lane, rate: 'repeat', isSecondForm: false });
   }
 
@@ -302,5 +302,5 @@ export class Announcing {
 
 /** The lane of the second ARP form. Repeats and reminders keep their lane, so that both forms are sent together. */
 function laneOfSecond({ lane }: Schedule): Lane {
-  return lane === 'repeat' || lane === 'spare' ? lane : 'second';
+  return lane === 'repeat' || lane === 'reminder' ? lane : 'second';
 }

@@ -54,7 +54,7 @@ export type Event =
   /** Other members have released these VIPs. lbd probes again those that a member had answered for. */
   | { readonly kind: 'released'; readonly ips: readonly Ip[] }
   /** The allocator is writing these addresses to Service statuses, because their probes got no reply. */
-  | { readonly kind: 'given'; readonly ips: readonly Ip[] }
+  | { readonly kind: 'allocated'; readonly ips: readonly Ip[] }
   /** Allows or forbids adding and renewing VIPs on a NIC or subnet. */
   | ({ readonly kind: 'renewals'; readonly allowed: boolean } & Scope)
   /** An ARP or NDP frame claimed an address. `member` is set if the sender is a cluster member, so the election resolves any conflict. */
@@ -86,7 +86,7 @@ export type HostEvent = Extract<
       | 'announcements-unsent'
       | 'programmed'
       | 'settings-changed'
-      | 'given'
+      | 'allocated'
       | 'stopped';
   }
 >;

@@ -229,7 +229,7 @@ export class LocalAddresses {
         return this.#held.announce(event.ips, now);
       case 'released':
         return this.#onReleased(event.ips, now);
-      case 'given':
+      case 'allocated':
         return this.#onGiven(event.ips, now);
       case 'renewals':
         return this.#onRenewals(event, now);

@@ -155,6 +155,10 @@ export const RTNH_F_ONLINK = 4;
 export const RTM_F_CLONED = 0x200;
 
 export const IFF_UP = 0x1;
+export const IFF_LOOPBACK = 0x8;
+export const IFF_POINTOPOINT = 0x10;
+export const IFF_NOARP = 0x80;
+export const IFF_LOWER_UP = 0x10000;
 
 const ERRNO_NAMES: Readonly<Record<number, string>> = {
   1: 'EPERM',

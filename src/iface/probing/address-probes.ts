@@ -70,7 +70,7 @@ type Entitled = {
 /** `probing`: no result yet. `answered`: another machine has the address, and lbd probes again at `retryAt`. */
 export type ProbeOutcome =
   | { readonly kind: 'free' }
-  | { readonly kind: 'asked' }
+  | { readonly kind: 'probing' }
   | Extract<WireEvidence, { kind: 'answered' }>;
 
 export type QuestionRound = {
@@ -83,7 +83,7 @@ export type QuestionRound = {
 };
 
 const FREE: ProbeOutcome = { kind: 'free' };
-const ASKED: ProbeOutcome = { kind: 'asked' };
+const ASKED: ProbeOutcome = { kind: 'probing' };
 
 export class AddressProbes {
   readonly probing: Probing;
@@ -268,9 +268,9 @@ export class AddressProbes {
     if (entitled !== undefined && isStillServed(entitled, mac)) return this.#rejoin(ip, entitled, now);
     const isLeftOver = hasEnded && this.#hadAnotherSince(ip, mac);
     const who = this.#takeOvers.heard(claim, ifIndex, now, isLeftOver);
-    if (who === 'predecessor' || isLeftOver) return false;
+    if (who === 'previous-owner' || isLeftOver) return false;
     const retryMs = this.#conflictPauseMs(ip, who === 'other' || this.probing.isAsking(ip));
-    if (who === 'nobody') return this.probing.heard(ip, mac, now, retryMs);
+    if (who === 'irrelevant') return this.probing.heard(ip, mac, now, retryMs);
     this.probing.answered(ip, ifIndex, mac, now, retryMs);
     return true;
   }
@@ -309,7 +309,7 @@ export class AddressProbes {
     const takeOvers = this.#takeOvers.advance(now);
     for (const { ip, how } of takeOvers.concluded) {
       const entitled = this.#entitled.get(ip);
-      if (entitled !== undefined && how === 'alone') {
+      if (entitled !== undefined && how === 'unverified') {
         entitled.isAlone = true;
         entitled.askAgainAt = undefined;
       }

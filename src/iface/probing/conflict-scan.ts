@@ -95,8 +95,8 @@ export class HeldRounds {
     for (const ip of ips.values().take(ips.size)) {
       if (round.sent >= framesPerStep(round)) break;
       const may = mayAsk(ip, ifIndex);
-      if (may === true && !this.#pace.take('round', ifIndex, ip, now)) {
-        round.notBefore = this.#pace.readyAt('round', ifIndex, ip);
+      if (may === true && !this.#pace.take('scan', ifIndex, ip, now)) {
+        round.notBefore = this.#pace.readyAt('scan', ifIndex, ip);
         return asked;
       }
       ips.delete(ip);

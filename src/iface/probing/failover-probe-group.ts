@@ -45,7 +45,7 @@ const FABRIC_MS = 1_000;
 
 export type Phase =
   | {
-      readonly status: 'asking';
+      readonly status: 'probing';
       readonly probes: number;
       readonly intervalMs: number;
       /** When the first probe was sent. A reply to any frame sent since then proves that this host has connectivity. */
@@ -58,11 +58,11 @@ export type Phase =
       nextAt: Instant;
     }
   /** `sentAt` is when the outstanding poll for `sample` was sent, if there is one. */
-  | { readonly status: 'served'; sample: Ip; sentAt: Instant | undefined; nextAt: Instant }
+  | { readonly status: 'polling'; sample: Ip; sentAt: Instant | undefined; nextAt: Instant }
   | { readonly status: 'yielding'; readonly until: Instant };
 
-export type Asking = Extract<Phase, { status: 'asking' }>;
-export type Served = Extract<Phase, { status: 'served' }>;
+export type Asking = Extract<Phase, { status: 'probing' }>;
+export type Served = Extract<Phase, { status: 'polling' }>;
 
 export type Group = {
   readonly key: string;
@@ -90,7 +90,16 @@ export type Group = {
 
 export function asking(from: Instant, since?: Instant): Asking {
   const [probes, intervalMs] = [TAKE_OVER_PROBES, TAKE_OVER_PROBE_INTERVAL_MS];
-  return { status: 'asking', probes, intervalMs, since, isProven: false, unproven: 0, sent: 0, nextAt: from };
+  return {
+    status: 'probing',
+    probes,
+    intervalMs,
+    since,
+    isProven: false,
+    unproven: 0,
+    sent: 0,
+    nextAt: from,
+  };
 }
 
 /**
@@ -162,7 +171,7 @@ export function floorOf({ missedAt, answeredAt, predecessor: { notBefore, floorM
 export function answeredForItself(group: Group, now: Instant): void {
   group.answeredAt = now;
   const { phase, missedAt } = group;
-  const isWaiting = phase.status === 'asking' && phase.sent === 0 && phase.nextAt > now;
+  const isWaiting = phase.status === 'probing' && phase.sent === 0 && phase.nextAt > now;
   if (isWaiting && missedAt !== undefined) group.phase = asking(now);
 }
 
@@ -180,7 +189,7 @@ export function nextHostPoll(group: Group, now: Instant): Instant {
 
 /** Whether the VIPs answer while the previous owner's node IP does not, which means that a switch is answering by proxy. */
 export function isFabric({ phase, host }: Group): boolean {
-  return phase.status === 'served' && host.misses >= HOST_MISSES;
+  return phase.status === 'polling' && host.misses >= HOST_MISSES;
 }
 
 /** When lbd starts to ignore a switch's proxy replies. `NEVER` for permanent VIPs, which the previous owner may still hold. */

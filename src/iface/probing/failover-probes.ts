@@ -79,7 +79,7 @@ export type StillServed = {
 export type TakeOverRound = {
   readonly frames: readonly ProbeFrame[];
   /** VIPs that stopped waiting. `free`: lbd may add the VIP. `unverified`: lbd must first probe it individually. */
-  readonly concluded: readonly { readonly ip: Ip; readonly how: 'free' | 'alone' }[];
+  readonly concluded: readonly { readonly ip: Ip; readonly how: 'free' | 'unverified' }[];
   /** One entry for each group whose previous owner was just found to be still answering. */
   readonly served: readonly StillServed[];
 };
@@ -104,7 +104,7 @@ export type Hearing = {
   readonly memberOf?: ((mac: Mac) => WireMember | undefined) | undefined;
 };
 
-type Round = { readonly frames: ProbeFrame[]; readonly concluded: { ip: Ip; how: 'free' | 'alone' }[] };
+type Round = { readonly frames: ProbeFrame[]; readonly concluded: { ip: Ip; how: 'free' | 'unverified' }[] };
 
 export class TakeOvers {
   readonly #groups = new Map<string, Group>();
@@ -138,7 +138,7 @@ export class TakeOvers {
     this.#groupOf.delete(ip);
     group.waiting.delete(ip);
     if (group.ended?.ip === ip) group.ended = undefined;
-    const isPolled = group.phase.status === 'served' && group.phase.sample === ip;
+    const isPolled = group.phase.status === 'polling' && group.phase.sample === ip;
     if (group.waiting.size === 0) this.#groups.delete(group.key);
     else if (group.samples.delete(ip) || isPolled) this.#replaceSample(group);
   }
@@ -173,7 +173,7 @@ export class TakeOvers {
     ifIndex: IfIndex,
     now: Instant,
     isLeftOver = false,
-  ): 'predecessor' | 'other' | 'nobody' {
+  ): 'previous-owner' | 'other' | 'irrelevant' {
     for (const group of this.#groups.values()) {
       const { predecessor, host } = group;
       if (predecessor.ip !== ip || predecessor.mac !== mac || group.ifIndex !== ifIndex) continue;
@@ -182,13 +182,13 @@ export class TakeOvers {
       host.misses = 0;
     }
     const group = this.#groupOf.get(ip);
-    if (group?.ifIndex !== ifIndex) return 'nobody';
+    if (group?.ifIndex !== ifIndex) return 'irrelevant';
     if (group.predecessor.mac === mac) {
       if (isReply) group.answeredAt = now;
       this.#answered(group, ip, now);
-      return 'predecessor';
+      return 'previous-owner';
     }
-    if (isLeftOver) return 'nobody';
+    if (isLeftOver) return 'irrelevant';
     group.mixed = true;
     this.leave(ip);
     return 'other';
@@ -219,10 +219,10 @@ export class TakeOvers {
       for (const group of this.#groups.values()) if (group.predecessor.ip === ip) group.host.isAsked = false;
     }
     for (const { phase } of concerned) {
-      if (phase.status === 'asking') {
+      if (phase.status === 'probing') {
         phase.sent = Math.max(0, phase.sent - 1);
         phase.nextAt = after(now, phase.intervalMs);
-      } else if (phase.status === 'served') {
+      } else if (phase.status === 'polling') {
         phase.sentAt = undefined;
         phase.nextAt = after(now, ANSWER_WITHIN_MS);
       }
@@ -254,7 +254,7 @@ export class TakeOvers {
     if (group.phase.status === 'yielding' && group.phase.until <= now) group.phase = asking(now);
     const { phase } = group;
     if (phase.status === 'yielding' || phase.nextAt > now) return;
-    if (phase.status === 'served') return this.#poll(group, phase, now, round);
+    if (phase.status === 'polling') return this.#poll(group, phase, now, round);
     if (phase.sent < phase.probes) return this.#ask(group, phase, now, round);
     if (now > after(phase.nextAt, CHECKED_LATE_MS)) {
       group.phase = asking(now);
@@ -379,10 +379,10 @@ export class TakeOvers {
       const { name: by, mac } = predecessor;
       this.#served.push({ ip, ifIndex, by, mac, addresses: group.waiting.size });
     }
-    if (phase.status !== 'served') {
+    if (phase.status !== 'polling') {
       host.isAsked = false;
       host.nextAt = now;
-      group.phase = { status: 'served', sample: ip, sentAt: undefined, nextAt: nextPoll(group, now) };
+      group.phase = { status: 'polling', sample: ip, sentAt: undefined, nextAt: nextPoll(group, now) };
     } else if (phase.sentAt !== undefined) {
       phase.nextAt = nextPoll(group, phase.sentAt);
       phase.sentAt = undefined;
@@ -393,7 +393,7 @@ export class TakeOvers {
     if (!this.#budget.takeAll(1, now)) return;
     const { host, ifIndex, phase, predecessor } = group;
     // A silent node IP indicates a switch's proxy replies only while the VIPs still answer.
-    if (host.isAsked && phase.status === 'served') host.misses += 1;
+    if (host.isAsked && phase.status === 'polling') host.misses += 1;
     host.isAsked = true;
     round.frames.push({ ifIndex, ip: predecessor.ip, to: predecessor.mac });
     host.nextAt = nextHostPoll(group, now);
@@ -402,14 +402,14 @@ export class TakeOvers {
   /** Ends the wait of all VIPs in the group. Each is either free for the standby to add, or must be probed individually. */
   #letGo(group: Group, now: Instant, round: Round): void {
     const standForAll = !endedEarly(group, now);
-    const { since: askedAt = now } = group.phase.status === 'asking' ? group.phase : {};
+    const { since: askedAt = now } = group.phase.status === 'probing' ? group.phase : {};
     for (const [ip, joinedAt] of group.waiting) {
       this.#groupOf.delete(ip);
       // The probes do not cover a VIP that joined after the first probe: another standby may have acquired it in the meantime.
       const isAsked = joinedAt <= askedAt && (standForAll || group.samples.has(ip));
       const isFree = !group.mixed && isAsked;
       if (isFree) this.#free.set(ip, now);
-      round.concluded.push({ ip, how: isFree ? 'free' : 'alone' });
+      round.concluded.push({ ip, how: isFree ? 'free' : 'unverified' });
     }
     // VIPs that join later start a new group and are probed again, because another standby may have acquired them.
     this.#groups.delete(group.key);
@@ -453,19 +453,19 @@ export class TakeOvers {
 
   #addSample(group: Group, ip: Ip, now: Instant): void {
     group.samples.add(ip);
-    if (group.phase.status === 'asking' && group.phase.sent > 0) group.phase = asking(now);
+    if (group.phase.status === 'probing' && group.phase.sent > 0) group.phase = asking(now);
   }
 
   /** Replaces a sample that left the group, and restarts the probe series if it has begun. */
   #replaceSample(group: Group): void {
     const { phase } = group;
-    if (phase.status === 'served' && !group.waiting.has(phase.sample)) {
+    if (phase.status === 'polling' && !group.waiting.has(phase.sample)) {
       for (const ip of group.samples) phase.sample = ip;
       phase.sentAt = undefined;
     }
     const before = group.samples.size;
     this.#sample(group, SAMPLES);
-    if (group.samples.size > before && phase.status === 'asking' && phase.sent > 0)
+    if (group.samples.size > before && phase.status === 'probing' && phase.sent > 0)
       group.phase = asking(instant(0));
   }
 

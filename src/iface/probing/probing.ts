@@ -265,7 +265,7 @@ export class Probing {
     }
     const frames: ProbeFrame[] = [];
     for (const [ip, { ifIndex, at }] of this.#unconfirmed) {
-      if (now < at || !this.#pace.take('check', ifIndex, ip, now)) continue;
+      if (now < at || !this.#pace.take('confirm', ifIndex, ip, now)) continue;
       this.#unconfirmed.delete(ip);
       this.#confirmed.set(ip, now);
       frames.push({ ifIndex, ip });
@@ -356,8 +356,8 @@ export class Probing {
         continue;
       }
       const { ifIndex } = question;
-      if (question.urgency === 'none' && !this.#pace.take('spare', ifIndex, ip, now)) {
-        this.#due.set(ip, this.#pace.readyAt('spare', ifIndex, ip));
+      if (question.urgency === 'none' && !this.#pace.take('background', ifIndex, ip, now)) {
+        this.#due.set(ip, this.#pace.readyAt('background', ifIndex, ip));
         continue;
       }
       if (this.#budget.take(1, now) === 0) break;
@@ -380,7 +380,7 @@ export class Probing {
   #leaves(ip: Ip, { ifIndex, urgency, hasProbed }: Question, now: Instant): boolean {
     if (urgency === 'none') return true;
     if (urgency === 'first' && hasProbed && !this.#pace.isOpen(ifIndex, ip, now))
-      return !this.#pace.isReserved(ifIndex, ip, now) && this.#pace.take('wanted', ifIndex, ip, now);
+      return !this.#pace.isReserved(ifIndex, ip, now) && this.#pace.take('newVip', ifIndex, ip, now);
     this.#pace.sent(ifIndex, ip, now);
     return true;
   }
@@ -388,7 +388,7 @@ export class Probing {
   deadline(): Instant {
     let confirmAt: Instant = NEVER;
     for (const [ip, { ifIndex, at }] of this.#unconfirmed)
-      confirmAt = earliest(confirmAt, latest(at, this.#pace.readyAt('check', ifIndex, ip)));
+      confirmAt = earliest(confirmAt, latest(at, this.#pace.readyAt('confirm', ifIndex, ip)));
     return earliest(this.#ends.first(), latest(this.#due.first(), this.#budget.readyAt(1)), confirmAt);
   }
 

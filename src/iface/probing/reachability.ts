@@ -192,7 +192,7 @@ export class Reachability {
   /** Takes one frame from the rate limit, or postpones the probe and returns false. */
   #takeRoom({ target: { ip, isUrgent }, check }: Watched, ifIndex: IfIndex, now: Instant): boolean {
     const { pace } = this.#options;
-    const need = check.isDecisive ? 'check' : 'verify';
+    const need = check.isDecisive ? 'confirm' : 'verify';
     if (pace.take(need, ifIndex, ip, now)) return true;
     if (isUrgent && check.isDecisive && this.#urgent.takeAll(1, now)) {
       pace.sent(ifIndex, ip, now);

@@ -27,19 +27,19 @@ const ROOM = 12;
 /** The maximum number of other frames in the first second of a burst of new Services. */
 const BESIDE_BATCH = 4;
 
-export type FrameNeed = 'check' | 'wanted' | 'round' | 'verify' | 'repeat' | 'spare' | 'reminder';
+export type FrameNeed = 'confirm' | 'newVip' | 'scan' | 'verify' | 'repeat' | 'background' | 'reminder';
 
 /** A frame may be sent while the last second had fewer than `all` frames in total, and fewer than `own` frames of its class. */
 const SHARES: Readonly<Record<FrameNeed, { readonly all: number; readonly own: number }>> = {
-  check: { all: ROOM, own: ROOM },
-  wanted: { all: ROOM, own: ROOM },
-  round: { all: 9, own: 5 },
+  confirm: { all: ROOM, own: ROOM },
+  newVip: { all: ROOM, own: ROOM },
+  scan: { all: 9, own: 5 },
   verify: { all: 10, own: 4 },
   repeat: { all: 8, own: 8 },
-  spare: { all: 7, own: 5 },
+  background: { all: 7, own: 5 },
   reminder: { all: 5, own: 5 },
 };
-/** Prevents starvation: after this wait, a class may send one frame if the total is below `STARVED_TOTAL_LIMIT`. */
+/** Prevents starvation: after this wait, a class may send one frame if the total is below `MAX_FRAMES_WHEN_STARVED`. */
 const LONGEST_WAIT_MS = 1_000;
 const BELOW_AFTER_WAIT = 8;
 
@@ -72,7 +72,7 @@ export class FramePace {
     const isFree = now < lane.openUntil && now >= lane.needs[need].below(SHARES[need].own);
     if (!isFree && this.readyAt(need, ifIndex, ip) > now) return false;
     lane.all.add(now);
-    if (need !== 'check') lane.paced.add(now);
+    if (need !== 'confirm') lane.paced.add(now);
     lane.needs[need].add(now);
     return true;
   }
@@ -80,9 +80,9 @@ export class FramePace {
   /** The time by which `take()` will allow a frame of this class, if no other frame is sent first. */
   readyAt(need: FrameNeed, ifIndex: IfIndex, ip: Ip): Instant {
     const lane = this.#lane(ifIndex, ip);
-    if (need === 'check') return lane.all.below(ROOM);
+    if (need === 'confirm') return lane.all.below(ROOM);
     // A single new Service is not a burst, so its own probes and announcement are not held back.
-    const reservedUntil = need === 'wanted' ? lane.reservedUntil : after(lane.batch.from, WINDOW_MS);
+    const reservedUntil = need === 'newVip' ? lane.reservedUntil : after(lane.batch.from, WINDOW_MS);
     return latest(shareFreeAt(lane, need), earliest(reservedUntil, lane.paced.below(BESIDE_BATCH)));
   }
 
@@ -117,12 +117,12 @@ export class FramePace {
     const known = this.#lanes.get(key);
     if (known !== undefined) return known;
     const needs = {
-      check: new Recent(),
-      wanted: new Recent(),
-      round: new Recent(),
+      confirm: new Recent(),
+      newVip: new Recent(),
+      scan: new Recent(),
       verify: new Recent(),
       repeat: new Recent(),
-      spare: new Recent(),
+      background: new Recent(),
       reminder: new Recent(),
     };
     const lane = {
@@ -143,7 +143,7 @@ export class FramePace {
 function shareFreeAt({ all, needs }: Lane, need: FrameNeed): Instant {
   const share = SHARES[need];
   const roomAt = all.below(share.all);
-  if (need === 'wanted') return roomAt;
+  if (need === 'newVip') return roomAt;
   const waitedUntil = latest(after(needs[need].last, LONGEST_WAIT_MS), all.below(BELOW_AFTER_WAIT));
   return latest(needs[need].below(share.own), earliest(roomAt, waitedUntil));
 }

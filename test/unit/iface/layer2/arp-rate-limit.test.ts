@@ -134,7 +134,7 @@ test('a restart with hundreds of addresses announces each of them, below the lim
 function giveAtOnce(host: FakeHost, count: number, ahead: readonly Candidate[]): readonly Ip[] {
   const ips = POOL.slice(0, count);
   for (const ip of ips) assert.equal(wireVerdict(host.machine, ip, host.now).kind, 'usable');
-  host.deliver({ kind: 'given', ips });
+  host.deliver({ kind: 'allocated', ips });
   host.advance(5).planCandidates(
     ips.map((ip) => ({ ip, services: [] })),
     ahead.slice(count),
@@ -351,7 +351,7 @@ test('the allocator finds the machine that came since the last probe, also when 
   const host = idleHost();
   const [taken, free] = POOL as [Ip, Ip];
   host.neighbours.set(taken, NEIGHBOUR);
-  host.deliver({ kind: 'given', ips: [taken, free] });
+  host.deliver({ kind: 'allocated', ips: [taken, free] });
   host.advance(5);
   assert.deepEqual([host.machine.isTakenByOther(taken), host.machine.isTakenByOther(free)], [true, false]);
 });
@@ -374,7 +374,7 @@ test('a batch of named addresses does not delay the probe for an address that a 
   nameInTurn(host, NAMED.slice(0, 4), 0);
   const [ip] = POOL as [Ip];
   const before = probesFor(host.advance(20), ip);
-  host.deliver({ kind: 'given', ips: [ip] });
+  host.deliver({ kind: 'allocated', ips: [ip] });
   assert.equal(probesFor(host, ip), before + 1);
 });
 
@@ -396,7 +396,7 @@ for (const order of [
   test(`the allocator finds a new address taken when it hears the ${order.join(', then the ')}`, () => {
     const host = idleHost();
     const [ip] = POOL as [Ip];
-    host.deliver({ kind: 'given', ips: [ip] });
+    host.deliver({ kind: 'allocated', ips: [ip] });
     host.planCandidates([], candidates(1));
     for (const who of order) {
       const before = host.evidenceChanges;

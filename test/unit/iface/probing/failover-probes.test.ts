@@ -269,7 +269,7 @@ test('silent samples free only themselves before the last lifetime of their owne
     .serves(...ips)
     .run(500);
   bench.silence(...ips).run(500);
-  const counts = ['free', 'alone'].map((how) => bench.concluded.filter((one) => one.how === how).length);
+  const counts = ['free', 'unverified'].map((how) => bench.concluded.filter((one) => one.how === how).length);
   assert.deepEqual(counts, [SAMPLES, 2]);
 });
 
@@ -280,7 +280,7 @@ test('addresses of an ended lbd are probed one by one until the last lifetime en
   bench.join(...ips).run(500);
   assert.deepEqual(
     bench.concluded.map(({ how }) => how),
-    ips.map((_, index) => (index < SAMPLES ? 'free' : 'alone')),
+    ips.map((_, index) => (index < SAMPLES ? 'free' : 'unverified')),
   );
 });
 
@@ -317,7 +317,7 @@ test('each address is probed by itself when the kernel removes some and keeps th
       bench.run(runMs).silence(...HUNDREDS.filter((_, index) => !stays(index)));
       bench.run(120);
       assert.equal(bench.concluded.length, 300);
-      assert.ok(bench.concluded.every(({ how }) => how === 'alone'));
+      assert.ok(bench.concluded.every(({ how }) => how === 'unverified'));
     }
   }
 });
@@ -393,7 +393,7 @@ test('silent samples do not free an address that another host claimed a moment a
   note(elsewhere, STRANGER, ETH1, -100);
   bench.join(...ips).run(500);
   assert.deepEqual(
-    bench.concluded.filter(({ how }) => how === 'alone').map(({ ip }) => ip),
+    bench.concluded.filter(({ how }) => how === 'unverified').map(({ ip }) => ip),
     [taken],
   );
   assert.equal(bench.concluded.length, ips.length);
@@ -479,7 +479,10 @@ test('an address is free only after silence for the whole floor when its host fa
 test('each address is probed by itself when only one of two falls silent long before the lifetime ends', () => {
   const bench = new Bench().serves(X, Y).join(X, Y).run(1_000);
   bench.silence(X).run(300);
-  assert.deepEqual(bench.concluded.map(({ ip, how }) => `${ip} ${how}`).sort(), [`${X} alone`, `${Y} alone`]);
+  assert.deepEqual(bench.concluded.map(({ ip, how }) => `${ip} ${how}`).sort(), [
+    `${X} unverified`,
+    `${Y} unverified`,
+  ]);
 });
 
 test('a host that hears its predecessor but is not heard does not take over some of its addresses', () => {
@@ -581,7 +584,7 @@ test('an address that a third MAC answers for leaves the group, and the others a
   const bench = new Bench().join(X, Y);
   assert.equal(bench.takeOvers.heard({ ip: X, mac: STRANGER, kind: 'has' }, ETH0, bench.now), 'other');
   bench.run(1_000);
-  assert.deepEqual(bench.concluded, [{ at: 50, ip: Y, how: 'alone' }]);
+  assert.deepEqual(bench.concluded, [{ at: 50, ip: Y, how: 'unverified' }]);
   assert.equal(bench.takeOvers.isFree(Y, bench.now), false);
 });
 
@@ -594,7 +597,7 @@ test('samples that other hosts answer for are replaced until the predecessor is 
     bench.concluded.map(({ ip }) => ip),
     ips.slice(10),
   );
-  assert.ok(bench.concluded.every(({ how, at }) => how === 'alone' && at < 200));
+  assert.ok(bench.concluded.every(({ how, at }) => how === 'unverified' && at < 200));
 });
 
 test('this host yields to another one that probes for the address with a lower MAC, and not to one with a higher MAC', () => {
@@ -678,7 +681,7 @@ test('an address that joins while the samples are probed is probed by itself, as
   bench.run(20).join(Y).run(100);
   assert.deepEqual(
     bench.concluded.map(({ ip, how }) => `${ip} ${how}`),
-    [...asked.map((ip) => `${ip} free`), `${Y} alone`],
+    [...asked.map((ip) => `${ip} free`), `${Y} unverified`],
   );
 });
 
@@ -707,7 +710,7 @@ test('join() with another predecessor moves the address to that group', () => {
 
 test('a claim on another NIC is ignored', () => {
   const { takeOvers, now } = new Bench().join(X);
-  assert.equal(takeOvers.heard({ ip: X, mac: OLD, kind: 'has' }, ETH1, now), 'nobody');
+  assert.equal(takeOvers.heard({ ip: X, mac: OLD, kind: 'has' }, ETH1, now), 'irrelevant');
   assert.equal(takeOvers.isInterestedIn(X, ETH1), false);
   assert.equal(takeOvers.isInterestedIn(X, ETH0), true);
   assert.equal(takeOvers.isInterestedIn(PREDECESSOR.ip, ETH0), true);
