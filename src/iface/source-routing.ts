@@ -5,21 +5,21 @@ import { RT_TABLE_MAIN } from './netlink/netlink-constants.ts';
 import { type IfIndex, type KernelRoute, type KernelRule, LBD_PROTOCOL } from './types.ts';
 
 /**
- * Makes answers from addresses on a NIC leave by that NIC, and not by the host's default route. Each such NIC gets a table
- * with its own default route, and two rules for each of its subnets:
+ * Source routing makes replies from a NIC's addresses leave through that NIC instead of the host's default route. Each such NIC gets
+ * a table with its own default route, and two rules per subnet:
  *
- *   10800: from SUBNET lookup main suppress_prefixlength 0      every route of main but the default route
- *   10801: from SUBNET lookup TABLE                             the default route of the NIC
+ *   10800: from SUBNET lookup main suppress_prefixlength 0      every route in main except the default route
+ *   10801: from SUBNET lookup TABLE                             the NIC's default route
  *
- * So traffic to pods, to neighbours and over other known routes goes as before. The kernel's check of sources (rp_filter)
- * follows the same rules. Pure. lbd recognises its rules and routes by protocol, priority and table.
+ * Traffic to pods, neighbours and other specific routes is unaffected. Reverse path filtering (rp_filter) follows the same rules. lbd
+ * recognises its rules and routes by protocol, priority and table.
  */
 
-/** The table of a NIC is this plus its index: far from the numbers that people and programs choose. */
+/** A NIC's routing table is this number plus its index, far from the numbers that operators and programs choose. */
 export const FIRST_TABLE = 108_000_000;
-/** No host counts its interface indexes up to this, so the range stays lbd's alone. */
+/** The size of lbd's range of routing tables. No host has an interface index this high. */
 const TABLES = 10_000_000;
-/** Before the rules of `ip rule` (32766 and 32767), and after those that other programs put first. */
+/** Before the kernel's default rules (32766 and 32767), and after the rules that other programs put first. */
 export const MAIN_FIRST_PRIORITY = 10_800;
 export const TABLE_PRIORITY = 10_801;
 
@@ -29,11 +29,11 @@ export type SourceRoute = {
   readonly table: number;
   readonly ifIndex: IfIndex;
   readonly gateway: Ip | undefined;
-  /** Absent: the default route of the gateway's family. */
+  /** If absent, this is the default route of the gateway's family. */
   readonly destination?: Prefix;
-  /** The source address of packets that take this route; absent: none. */
+  /** The route's preferred source address (`src`), if any. */
   readonly source?: Ip;
-  /** Absent: the kernel's default. */
+  /** If absent, the kernel's default metric applies. */
   readonly metric?: number;
 };
 
@@ -43,19 +43,19 @@ export type SourceRoutes = {
 };
 
 export type SourceRoutingSettings = {
-  /** A name with `*` and `?`, or a prefix. */
+  /** Selects NICs: a name with `*` and `?` wildcards, or a CIDR prefix. */
   readonly name: string;
-  /** One for each family. Where there is none, lbd takes the gateway of the NIC's own default route. */
+  /** At most one per family. Defaults to the gateway of the NIC's own default route. */
   readonly gateways: readonly Ip[];
 };
 
-/** The state of one NIC and family, for status. */
+/** The source routing state of one NIC and address family, for status. */
 export type SourceRoutingStatus = {
   readonly interface: string;
   readonly family: Family;
   readonly subnets: readonly Prefix[];
   readonly table: number;
-  /** Undefined: no gateway is known, and answers follow the host's routes. */
+  /** Undefined if no gateway is known, in which case replies follow the host's routes. */
   readonly gateway: Ip | undefined;
 };
 
@@ -83,7 +83,7 @@ export function sourceRouting(
   });
 }
 
-/** The gateway of the route with the lowest metric. Of equal ones it takes the first as text, so that it is always the same. */
+/** The gateway of the NIC's lowest-metric default route. Ties are broken by text order, so that the result is stable. */
 function defaultGateway(nic: Nic, family: Family, routes: readonly KernelRoute[]): Ip | undefined {
   const [best] = routes
     .filter((route) => route.family === family && route.ifIndex === nic.ifIndex)
@@ -96,7 +96,7 @@ function text({ gateway }: KernelRoute): string {
   return gateway ?? '';
 }
 
-/** The rules and routes that these states need; none where no gateway is known. */
+/** The desired rules and routes for source routing. A NIC without a known gateway gets none. */
 export function wantedSourceRoutes(states: readonly SourceRoutingStatus[]): SourceRoutes {
   const known = states.flatMap((state) =>
     state.gateway === undefined ? [] : [{ ...state, gateway: state.gateway }],
@@ -120,10 +120,7 @@ export type SourceRequest =
   | { readonly kind: 'add-rule' | 'delete-rule'; readonly rule: SourceRule }
   | { readonly kind: 'replace-source-route' | 'delete-source-route'; readonly route: SourceRoute };
 
-/**
- * The requests that lead from `present` to `wanted`. lbd adds routes before the rules that lead to them, and
- * removes them after.
- */
+/** The requests that turn `present` into `wanted`. Routes are added before the rules that use them, and removed after those rules. */
 export function sourceRequests(wanted: SourceRoutes, present: SourceRoutes): readonly SourceRequest[] {
   const isIn = <Value>(list: readonly Value[], key: (value: Value) => string) => {
     const keys = new Set(list.map(key));
@@ -156,7 +153,7 @@ function routeKey(route: SourceRoute): string {
   return `${placeKey(route)} ${route.ifIndex} ${route.gateway} ${route.source}`;
 }
 
-/** Identifies a route in the kernel, which has one for each destination and metric. */
+/** Identifies a route as the kernel does: by table, destination and metric. */
 function placeKey(route: SourceRoute): string {
   const { table, destination, metric } = route;
   return `${table} ${destination === undefined ? routeFamily(route) : formatPrefix(destination)} ${metric}`;
@@ -168,12 +165,12 @@ export function routeFamily({ destination, gateway }: Pick<SourceRoute, 'destina
 
 const V4_ANY = '0.0.0.0' as Ip;
 
-/** Whether lbd put that route there. */
+/** Whether this is one of lbd's default routes for source routing. */
 export function isOwnSourceRoute({ table, protocol, destination }: KernelRoute): boolean {
   return isOwnTable(table) && protocol === LBD_PROTOCOL && destination.length === 0;
 }
 
-/** Whether lbd put that rule there. */
+/** Whether this is one of lbd's source routing rules. */
 export function isOwnRule(rule: KernelRule): boolean {
   const { priority, protocol, to, table, suppressPrefixLength } = rule;
   if (protocol !== LBD_PROTOCOL || to !== undefined) return false;
@@ -181,7 +178,7 @@ export function isOwnRule(rule: KernelRule): boolean {
   return priority === MAIN_FIRST_PRIORITY && table === RT_TABLE_MAIN && suppressPrefixLength === 0;
 }
 
-/** A message for the operator. */
+/** The warning for a NIC that has source routing enabled but no known gateway. */
 export function unknownGatewayText({ interface: name, subnets }: SourceRoutingStatus): string {
   return (
     `source routing: no gateway is known on ${name} for ${subnets.map(formatPrefix).join(' and ')}, so replies ` +

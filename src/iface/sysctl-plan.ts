@@ -1,42 +1,41 @@
 /**
- * Decides what the ARP sysctls of the NICs with local addresses should be, and which files to write.
+ * Decides which ARP sysctls to write for the NICs that carry layer 2 VIPs.
  *
- * Only the host that has an address may answer ARP for it. So no other host may answer for addresses on its other devices,
- * e.g. kube-ipvs0 (arp_ignore), and no host may send requests with such an address as sender (arp_announce). The kernel
- * takes the greater of `conf.all` and `conf.<nic>` (IN_DEV_MAXCONF, include/linux/inetdevice.h), although a greater number
- * is not always stricter (arp_ignore() in net/ipv4/arp.c):
+ * Only a VIP's owner may answer ARP for it. So a host must not answer for addresses on its other devices, such as kube-ipvs0
+ * (arp_ignore), or use them as the sender of its requests (arp_announce). The kernel uses the greater of `conf.all` and `conf.<nic>`
+ * (IN_DEV_MAXCONF, include/linux/inetdevice.h), although a greater number is not always stricter (arp_ignore() in net/ipv4/arp.c):
  *
  *   arp_ignore    0 answers for every address of the host         → 1
  *                 1 only for addresses of the NIC itself            kept
  *                 2 as 1, and only to neighbours of its subnet      kept
  *                 3 hides host-scope addresses only               → 1
- *                 8 answers for nothing                             error: somebody set it on purpose
+ *                 8 answers for nothing                             error, because it was set on purpose
  *                 4 to 7 and above 8: no meaning, as 0            → 1
  *   arp_announce  0, 1 any source address                         → 2
  *                 2 the best one for the target                     kept
  *                 above 2: as 0                                   → 2
  *
- * If `conf.all` makes every NIC wrong, whatever the NIC's own value is, lbd has to correct `conf.all`.
+ * If `conf.all` is so high that no per-NIC value can give the right result, lbd corrects `conf.all`.
  */
 
 export type ArpKey = 'arp_ignore' | 'arp_announce';
 
 export const ARP_KEYS: readonly ArpKey[] = ['arp_ignore', 'arp_announce'];
 
-/** The `interface` of the values that hold for every NIC. */
+/** The pseudo-interface whose sysctls apply to every NIC. */
 export const ALL_INTERFACES = 'all';
 
-/** One file of /proc/sys/net/ipv4/conf. */
+/** Identifies one file under /proc/sys/net/ipv4/conf. */
 export type SysctlPlace = { readonly interface: string; readonly key: ArpKey };
 
-/** What a file holds, or why it could not be read. */
+/** A sysctl's value, or the error from reading it. */
 export type SysctlReading =
   | { readonly kind: 'value'; readonly value: number }
   | { readonly kind: 'error'; readonly text: string };
 
 export type SysctlWrite = SysctlPlace & { readonly value: number };
 
-/** The state of one NIC before the writes of the same plan. */
+/** The state of one NIC's sysctl before the planned writes. */
 export type SysctlFinding = SysctlPlace & {
   readonly expected: string;
   /** The value in effect; undefined when it could not be read. */
@@ -60,28 +59,27 @@ const RULES: Readonly<Record<ArpKey, Rule>> = {
   arp_announce: { expected: '2', wanted: 2, accepts: (effective) => effective === 2 },
 };
 
-/** What lbd writes where the value in effect is not accepted. */
+/** The value that lbd writes if a sysctl's effective value is not acceptable. */
 export const WANTED: Readonly<Record<ArpKey, number>> = {
   arp_ignore: RULES.arp_ignore.wanted,
   arp_announce: RULES.arp_announce.wanted,
 };
 
-/** Whether lbd leaves the value in effect as it is. */
+/** Whether the sysctl's effective value is acceptable, so lbd leaves it unchanged. */
 export function isAsExpected(finding: SysctlFinding): boolean {
   return finding.effective !== undefined && RULES[finding.key].accepts(finding.effective);
 }
 
-/** arp_ignore: do not reply for any local address. */
+/** The arp_ignore value that disables all ARP replies. */
 const ARP_IGNORE_EVERYTHING = 8;
 
-/** `net.ipv4.conf.eth0.arp_ignore`, with the dot of a NIC's name as sysctl(8) writes it: `eth0/100`. */
+/** For example `net.ipv4.conf.eth0.arp_ignore`. As in sysctl(8), a dot in the NIC's name becomes a slash: `eth0/100`. */
 export function sysctlName(place: SysctlPlace): string {
   return `net.ipv4.conf.${place.interface.replaceAll('.', '/')}.${place.key}`;
 }
 
 /**
- * Compares the present values with the wanted ones, for NICs by name. `read` returns what each file holds now. A NIC that
- * cannot be read, because it has just gone, gets an error and no write.
+ * Compares the named NICs' ARP sysctls with the desired values. A NIC that cannot be read, because it was just removed, gets only an error.
  */
 export function planSysctls(
   interfaces: readonly string[],
@@ -105,10 +103,7 @@ export function planSysctls(
   return { findings, writes };
 }
 
-/**
- * Whether `conf.all` makes the NIC wrong whatever its own value is. lbd does not change an 8, which somebody
- * set on purpose.
- */
+/** Whether this `conf.all` value overrides every per-NIC value with a wrong one. lbd leaves arp_ignore = 8 alone, as it is deliberate. */
 function isHarmfulForAll(key: ArpKey, value: number): boolean {
   return value > 2 && !silences(key, value);
 }
@@ -138,7 +133,7 @@ function judge(place: SysctlPlace, all: SysctlReading, own: SysctlReading): Judg
   }
   const finding = { ...place, expected, effective, error: undefined };
   if (rule.accepts(effective)) return { finding };
-  // Once `all` is right, the NIC's own value may be right as it is.
+  // Correcting `conf.all` may be enough, without a write to the NIC's own value.
   const allAfter = isHarmfulForAll(place.key, all.value) ? rule.wanted : all.value;
   if (rule.accepts(Math.max(allAfter, own.value))) return { finding };
   return { finding, value: rule.wanted };

@@ -1,9 +1,9 @@
 import { ARP_KEYS, type SysctlPlace, type SysctlReading, type SysctlWrite, WANTED } from './sysctl-plan.ts';
 
 /**
- * Plans the writes that set a host's sysctls back to what they were before lbd. `before` is the record that lbd kept:
- * values by the names of `sysctlName()`. It restores only what is still as lbd left it: another value is somebody's later
- * decision. The record is untrusted text, because the user who restores may have more rights than the one who wrote it.
+ * Returns the writes that restore the sysctl values from before lbd, which `originals` has by `sysctlName()`. A value that has
+ * changed since lbd set it is left alone. `originals` is untrusted, because the restoring user may be more privileged than its
+ * author.
  */
 export function planRestore(
   before: ReadonlyMap<string, string>,

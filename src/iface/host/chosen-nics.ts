@@ -4,26 +4,25 @@ import type { IfIndex, KernelRoute } from '../types.ts';
 import { EVERY_NIC, type NicChoice } from './nic-rules.ts';
 import { familiesOf, type HostView, withDefaultRoute } from './nic-selection.ts';
 
-/** A host that has had addresses but no default route for this long is meant to be without one. */
+/** A host that has addresses but no default route for this long is assumed to have none by design. */
 const NO_ROUTE_MS = 30_000;
-/** During a boot, the default route of each NIC comes when its DHCP server has answered. The best may come last. */
+/** During boot, each NIC's default route appears when its DHCP server responds, so the best route may arrive this much later. */
 const BETTER_ROUTE_MS = 60_000;
 const NAMES_MAX = 64;
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
 /**
- * Remembers which NICs the default route selected first. A default route that moves to another NIC, or that comes later,
- * must take no address away: clients use the addresses of Services, whatever the host's own way out is. Only for a minute after
- * the first default route, a better one adds its NIC.
+ * Remembers which NICs the default route first selected for layer 2 VIPs. A default route that moves or appears later must not take
+ * VIPs away, because clients still use them. Only in the first minute does a better default route add its NIC.
  */
 export class ChosenNics {
   readonly #choice = new Map<Family, readonly string[]>();
-  /** Since when the host has had addresses of the family, but no default route. */
+  /** When the host was first seen with addresses of the family but no default route. */
   readonly #withoutRoute = new Map<Family, Instant>();
-  /** When the first default route selected, and the lowest metric since then. */
+  /** When the first default route appeared, and the lowest metric seen since. */
   readonly #first = new Map<Family, { readonly at: Instant; readonly metric: number }>();
 
-  /** Takes the choice of an earlier run. Call this before the first `learn()`. */
+  /** Restores the selection saved by an earlier run. Call before the first `update()`. */
   restore(choice: NicChoice): void {
     for (const family of FAMILIES) {
       const names = choice[family] ?? [];
@@ -38,10 +37,7 @@ export class ChosenNics {
     return Object.fromEntries(this.#choice);
   }
 
-  /**
-   * Takes the present state, in which the default route may select a NIC for the first time. Returns whether NICs are chosen now
-   * that are not selected in this state.
-   */
+  /** Updates the selection from the current default routes. Returns true if it added NICs that the given `HostView` does not select yet. */
   learn({ nics, selected }: HostView, routes: readonly KernelRoute[], now: Instant): boolean {
     let isMore = false;
     for (const family of FAMILIES) {
@@ -57,7 +53,7 @@ export class ChosenNics {
       const names = nics.flatMap(({ ifIndex, name, formerName = name }) =>
         selected[family].has(ifIndex) || added.has(ifIndex) ? [formerName] : [],
       );
-      // The newest last, so that names of NICs that are gone for good go first.
+      // Keep the newest names last, so that the names of long-gone NICs are evicted first.
       if (known.includes(EVERY_NIC) || names.every((name) => known.includes(name))) continue;
       this.#choice.set(family, [...new Set([...known, ...names])].slice(-NAMES_MAX));
       isMore ||= added.size > 0;
@@ -65,11 +61,11 @@ export class ChosenNics {
     return isMore;
   }
 
-  /** Whether the best default route is better than the first one was, or as good, and came soon after it. */
+  /** Whether a default route with this metric is at least as good as the best so far, and appeared soon after the first. */
   #isBetter(family: Family, metric: number, now: Instant): boolean {
     const first = this.#first.get(family);
     if (first === undefined) {
-      // A choice of an earlier run stays.
+      // A selection restored from an earlier run is final.
       if (!this.#choice.has(family)) this.#first.set(family, { at: now, metric });
       return false;
     }

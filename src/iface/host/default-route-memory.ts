@@ -3,10 +3,10 @@ import { after, type Instant } from '../../lib/time.ts';
 import type { IfIndex, KernelRoute, Link } from '../types.ts';
 import { isLinkUp } from './link-damping.ts';
 
-/** Network managers restore a default route within this time, also over DHCP. */
+/** Network managers restore a default route within this time, even if they need DHCP. */
 const RESTORED_WITHIN_MS = 10_000;
 
-/** A default route that is gone, although its NIC is up. */
+/** A default route that is missing although its NIC is up. */
 export type LostRoute = {
   readonly family: Family;
   readonly ifIndex: IfIndex;
@@ -15,20 +15,17 @@ export type LostRoute = {
 };
 
 type Seen = {
-  /** The last default routes over a gateway that this host had, in the order of the kernel: the best one first. */
+  /** The host's last known default routes via a gateway, best first. */
   readonly routes: readonly Omit<LostRoute, 'since'>[];
-  /** Undefined while there is any default route, or none of `routes` has a NIC that is up. */
+  /** Undefined while the host has a default route, or while none of the NICs in `routes` is up. */
   readonly lost: LostRoute | undefined;
 };
 
-/**
- * Remembers the default routes of this host. The kernel drops them when their NIC goes down, and does not restore them when
- * it is up again. Bounded by the routes of the host.
- */
+/** Detects lost default routes. The kernel drops a route when its NIC goes down, and does not restore it when the NIC comes back up. */
 export class DefaultRouteMemory {
   readonly #seen = new Map<Family, Seen>();
 
-  /** Takes the present state. Call it whenever links or routes changed. */
+  /** Call whenever links or routes have changed. */
   learn(
     all: readonly Pick<KernelRoute, 'family' | 'destination' | 'gateway' | 'ifIndex'>[],
     links: ReadonlyMap<IfIndex, Pick<Link, 'flags'>>,
@@ -53,12 +50,11 @@ export class DefaultRouteMemory {
     }
   }
 
-  /** Forgets the former routes. */
   forget(): void {
     this.#seen.clear();
   }
 
-  /** The best route of each family that has no default route for too long. */
+  /** For each family that has lacked a default route for too long, the best route that it used to have. */
   lost(now: Instant): readonly LostRoute[] {
     return [...this.#seen.values()].flatMap(({ lost }) =>
       lost !== undefined && now >= after(lost.since, RESTORED_WITHIN_MS) ? [lost] : [],

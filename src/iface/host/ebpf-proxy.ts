@@ -1,14 +1,14 @@
 import type { EbpfProxy } from '../../election/types.ts';
 import type { Link } from '../types.ts';
 
-/** Felix makes this pair of links for its eBPF dataplane only, and removes it when that is turned off. */
+/** Calico's Felix creates this pair of links only while its eBPF dataplane is enabled. */
 const CALICO_LINKS: ReadonlySet<string> = new Set(['bpfin.cali', 'bpfout.cali']);
-/** Cilium makes it in any mode. */
+/** Cilium creates this link in every mode. */
 const CILIUM_LINK = 'cilium_host';
 
 /**
- * The network plugin that serves Services on this host by eBPF, if there is one. No user but root may ask Cilium for its mode. So where its
- * link is, it counts as a replacement of kube-proxy if there is none. Pure.
+ * The CNI that implements Services with eBPF on this host, if any. Only root can query Cilium's mode, so lbd assumes that Cilium
+ * replaces kube-proxy if its link exists and kube-proxy is absent.
  */
 export function ebpfProxyOf(
   links: Iterable<Pick<Link, 'name'>>,
@@ -22,7 +22,7 @@ export function ebpfProxyOf(
   return found;
 }
 
-/** Whether Cilium is the network plugin, in place of kube-proxy or beside it. */
+/** Whether Cilium is the CNI, with or without kube-proxy. */
 export function hasCilium(links: Iterable<Pick<Link, 'name'>>): boolean {
   return Iterator.from(links).some(({ name }) => name === CILIUM_LINK);
 }

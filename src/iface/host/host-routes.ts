@@ -1,21 +1,19 @@
 /**
- * The /128 routes that the kernel makes over lbd's own link, one for each IPv6 address that stands alone; it makes none for
- * IPv4. There may be thousands, so lbd follows the notifications instead of reading all routes again. The kernel reports a
- * new route before its address, and a removed route after its address (inet6_addr_add and ipv6_del_addr in
- * net/ipv6/addrconf.c). Where it is told not to report removals (skip_notify_on_dev_down), the addresses went as well.
- *
- * Bounded by what the kernel has.
+ * Tracks the /128 routes that the kernel creates on lbd's dummy link, one per /128 VIP; IPv4 has none. There may be thousands, so lbd
+ * applies notifications instead of dumping all routes again. The kernel reports a new route before its address, and a removed route
+ * after its address (inet6_addr_add and ipv6_del_addr in net/ipv6/addrconf.c). Where skip_notify_on_dev_down suppresses a removal's
+ * notification, the address is removed too.
  */
 export class HostRoutes<Key> {
   #known = new Set<Key>();
-  /** Notifications since the dump began. Each may be older or newer than the dump. */
+  /** Notifications received since the dump began. Each may be older or newer than the dump's contents. */
   #notifications: Map<Key, boolean> | undefined;
 
   get all(): ReadonlySet<Key> {
     return this.#known;
   }
 
-  /** Takes a notification. Returns whether it changes anything. */
+  /** Applies a route notification. Returns whether anything changed. */
   notified(key: Key, isThere: boolean): boolean {
     this.#notifications?.set(key, isThere);
     if (this.#known.has(key) === isThere) return false;
@@ -24,12 +22,12 @@ export class HostRoutes<Key> {
     return true;
   }
 
-  /** A dump of the routes begins. */
+  /** Starts recording notifications, to be merged with the route dump that follows. */
   beginDump(): void {
     this.#notifications = new Map();
   }
 
-  /** Takes the dump. Notifications since it began count more. Returns whether the result differs from what was known. */
+  /** Replaces the routes with a dump. Notifications received during the dump take precedence. Returns whether anything changed. */
   replace(keys: Iterable<Key>): boolean {
     const read = new Set(keys);
     for (const [key, isThere] of this.#notifications ?? []) {

@@ -12,13 +12,13 @@ import type { IfIndex, KernelAddress, KernelRoute } from '../types.ts';
 
 export const LINK_LOCAL: Prefix = { network: 'fe80::' as Ip, length: 10 };
 
-/** The subnets of each link of the host, from the host's own addresses and from router advertisements. */
+/** Collects the subnets of each link, from the host's own addresses and from router advertisements. */
 export class HostSubnets {
   readonly #subnets = new Map<IfIndex, Map<string, Prefix>>();
-  /** The IPv4 subnets in which an own address is the primary one, by link and subnet. */
+  /** The IPv4 subnets in which one of the host's own addresses is primary, keyed by link and subnet. */
   readonly #led = new Set<string>();
 
-  /** An address of the host itself. */
+  /** Adds the subnet of one of the host's own addresses. */
   addOwn(address: KernelAddress): void {
     const { ifIndex, ip, prefixLength, flags } = address;
     if (prefixLength >= FAMILY_BITS[familyOf(ip)] || prefixContains(LINK_LOCAL, ip)) return;
@@ -27,21 +27,21 @@ export class HostSubnets {
     if ((flags & IFA_F_SECONDARY) === 0) this.#led.add(`${ifIndex} ${formatPrefix(subnet)}`);
   }
 
-  /** An address from DHCPv6 is a /128. Its subnet is known only from the on-link route of a router advertisement. */
+  /** Adds the subnet of an on-link IPv6 route. A DHCPv6 address is a /128, so only the router advertisement's route shows its subnet. */
   addRoute({ ifIndex, family, destination, gateway }: KernelRoute): void {
     if (family !== 'v6' || ifIndex === undefined || gateway !== undefined) return;
     const isSubnet = destination.length > 0 && destination.length < FAMILY_BITS.v6;
     if (isSubnet && !prefixContains(LINK_LOCAL, destination.network)) this.#add(ifIndex, destination);
   }
 
-  /** Always in the same order: the kernel's own order changes when an address goes and comes back. */
+  /** The subnets of a link, sorted, because the kernel's order changes when an address is removed and added again. */
   of(ifIndex: IfIndex): readonly Prefix[] {
     return [...(this.#subnets.get(ifIndex) ?? [])]
       .sort(([left], [right]) => (left < right ? -1 : 1))
       .map(([, subnet]) => subnet);
   }
 
-  /** The IPv4 subnets in which the host's own address is secondary to another program's. IPv6 has no secondary addresses. */
+  /** The IPv4 subnets in which the host's own address is secondary to an address that is not the host's. IPv6 has no secondaries. */
   displaced(ifIndex: IfIndex): readonly Prefix[] {
     return this.of(ifIndex).filter(
       (subnet) => familyOf(subnet.network) === 'v4' && !this.#led.has(`${ifIndex} ${formatPrefix(subnet)}`),

@@ -3,32 +3,29 @@ import { IFF_LOWER_UP, IFF_UP } from '../netlink/netlink-constants.ts';
 import type { IfIndex, Link } from '../types.ts';
 
 /**
- * Damps links that flap. The first transitions of a link, up or down, count at once, because a take-over may depend on them.
- * While the link goes on flapping, a transition counts only when it has lasted. Otherwise lbd would change thousands of
- * addresses and have to undo it at the next transition.
+ * Damps flapping links. A link's first transitions, up or down, take effect at once, because a failover may depend on them. While it
+ * keeps flapping, a transition takes effect only once it lasts. Otherwise lbd would repeatedly remove and add thousands of VIPs.
  *
  *   steady ──the fifth transition within a second──► flapping ──30 ms without a transition──► steady
- *
- * Bounded by the links of the host. Mutable, owned by the driver of local addresses.
  */
 
 export const FLAPPING_TRANSITIONS = 5;
 export const FLAPPING_WITHIN_MS = 1_000;
-/** A third of the time in which the addresses must be right after the last transition. */
+/** A third of the time within which VIPs must be correct again after a link's last transition. */
 export const STEADY_AFTER_MS = 30;
 
-/** Administratively up and with carrier. */
+/** Whether the link is administratively up and has a carrier. */
 export function isLinkUp({ flags }: Pick<Link, 'flags'>): boolean {
   return (flags & IFF_UP) !== 0 && (flags & IFF_LOWER_UP) !== 0;
 }
 
 type LinkHistory = {
   isUp: boolean;
-  /** Whether the rest of lbd takes the link for up. */
+  /** The damped link state, which the rest of lbd sees. */
   believedUp: boolean;
-  /** The last transition at which it was still believed to be up. */
+  /** The time of the last transition before which the damped state was up. */
   upUntil: Instant;
-  /** Times of the last transitions, at most FLAPPING_TRANSITIONS. */
+  /** The times of the last `FLAPPING_TRANSITIONS` transitions. */
   changedAt: readonly Instant[];
   isFlapping: boolean;
 };
@@ -37,8 +34,8 @@ export class LinkDamping {
   readonly #links = new Map<IfIndex, LinkHistory>();
 
   /**
-   * The link went up or down `transitions` times and is now as given. Returns whether it is steady and up as before: then
-   * nothing else shows that it was down.
+   * Records that a link went up or down `transitions` times. Returns true if it bounced: it is up as before, so nothing else shows
+   * the outage.
    */
   changed(link: Link, transitions: number, now: Instant): boolean {
     const isUp = isLinkUp(link);
@@ -49,8 +46,7 @@ export class LinkDamping {
     const since = changedAt.length < FLAPPING_TRANSITIONS ? undefined : changedAt[0];
     const isFlapping = since !== undefined && now < after(since, FLAPPING_WITHIN_MS);
     const upUntil = believedUp ? now : (known?.upUntil ?? (Number.NEGATIVE_INFINITY as Instant));
-    // While it flaps, a link that was up lately counts as up, even if the transition before this one counted.
-    // So its addresses stay.
+    // While a link flaps, it counts as up if it was up recently, even if the previous transition took effect. So it keeps its VIPs.
     const wasUp = now < after(upUntil, FLAPPING_WITHIN_MS);
     const damped = isFlapping && (known?.isFlapping === true ? believedUp : wasUp);
     this.#links.set(link.index, {
@@ -63,10 +59,7 @@ export class LinkDamping {
     return !isFlapping && isUp && believedUp;
   }
 
-  /**
-   * Ends the flapping of links that have been steady for a while. Returns those that are up and were believed
-   * to be up all the time.
-   */
+  /** Ends the damping of links that have become steady. Returns those that bounced: they are up, and were reported as up throughout. */
   takeSteady(now: Instant): readonly IfIndex[] {
     const bounced: IfIndex[] = [];
     for (const [ifIndex, link] of this.#links) {
@@ -83,14 +76,14 @@ export class LinkDamping {
     return false;
   }
 
-  /** When `takeSteady()` next returns something, if no link goes up or down until then. */
+  /** When the next flapping link becomes steady, unless it changes state again. */
   deadline(): Instant {
     let first: Instant = NEVER;
     for (const link of this.#links.values()) if (link.isFlapping) first = earliest(first, steadyAt(link));
     return first;
   }
 
-  /** The links as the rest of lbd should see them. Forgets links that are gone. */
+  /** Returns the links with their damped state, and forgets links that no longer exist. */
   believed(links: ReadonlyMap<IfIndex, Link>): Iterable<Link> {
     for (const ifIndex of this.#links.keys()) if (!links.has(ifIndex)) this.#links.delete(ifIndex);
     if (this.#links.size === 0) return links.values();

@@ -18,9 +18,9 @@ import {
 } from '../netlink/netlink-constants.ts';
 import type { IfIndex, KernelRoute } from '../types.ts';
 
-/** Routes of people, network managers, DHCP and router advertisements. Routing daemons know their routers themselves. */
+/** Route protocols of manual configuration, network managers, DHCP and router advertisements, as opposed to routing daemons. */
 const SET_UP: ReadonlySet<number> = new Set([RTPROT_BOOT, RTPROT_STATIC, RTPROT_RA, RTPROT_DHCP]);
-/** Static routes in the configuration of FRR (zebra/rt_netlink.h there). */
+/** Static routes configured in FRR (zebra/rt_netlink.h in FRR). */
 const RTPROT_ZSTATIC = 196;
 const OF_DAEMONS: ReadonlySet<number> = new Set([
   RTPROT_ZEBRA,
@@ -35,15 +35,15 @@ const OF_DAEMONS: ReadonlySet<number> = new Set([
   RTPROT_ZSTATIC,
 ]);
 
-/** For how many routes to remember the router. Further ones are left out until the next dump. */
+/** The maximum number of configured routes whose gateway is tracked. Further routes are ignored until the next dump. */
 export const NEXT_HOPS_MAX = 256;
-/** Calico has BIRD make routes to all other nodes. */
+/** High because Calico makes BIRD install a route to every other node. */
 export const DAEMON_NEXT_HOPS_MAX = 4_096;
 
-/** A machine to which a routing daemon sends packets: a router, or another node. */
+/** The next hop of a routing daemon's route: a router or another node. */
 export type NextHop = { readonly gateway: Ip; readonly ifIndex: IfIndex };
 
-/** The next hops of routes. One whose route was replaced, or is of a routing daemon, counts until the next dump. */
+/** Tracks the gateways of the host's routes. The gateway of a replaced route, or of a routing daemon's route, stays until the next dump. */
 export class NextHops {
   readonly #byRoute = new Map<string, Ip>();
   #ofDaemons = new Map<string, NextHop>();
@@ -52,17 +52,17 @@ export class NextHops {
     return this.#byRoute.size + this.#ofDaemons.size;
   }
 
-  /** The routers that the host was set up to use, also for single networks. */
+  /** The gateways of the host's configured routes, including non-default routes. */
   get all(): ReadonlySet<Ip> {
     return new Set(this.#byRoute.values());
   }
 
-  /** Those of routing daemons. */
+  /** The next hops of routes that routing daemons installed. */
   get ofDaemons(): readonly NextHop[] {
     return [...this.#ofDaemons.values()];
   }
 
-  /** Takes a dump of all routes. Returns whether those of routing daemons changed. */
+  /** Replaces all next hops from a route dump. Returns whether the routing daemons' next hops changed. */
   replace(routes: readonly KernelRoute[]): boolean {
     const before = this.#ofDaemons;
     this.#byRoute.clear();
@@ -71,7 +71,7 @@ export class NextHops {
     return before.size !== this.#ofDaemons.size || before.keys().some((key) => !this.#ofDaemons.has(key));
   }
 
-  /** Returns whether a routing daemon uses a new one. */
+  /** Applies a route notification. Returns true if a routing daemon uses a new next hop. */
   notified(route: KernelRoute, isThere: boolean): boolean {
     const { destination, gateway, ifIndex, metric, protocol, table, type } = route;
     if (gateway === undefined || table !== RT_TABLE_MAIN || type !== RTN_UNICAST) return false;

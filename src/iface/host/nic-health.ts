@@ -2,22 +2,22 @@ import { type Family, familyOf, formatPrefix, type Ip, type Prefix, prefixContai
 import type { IfIndex } from '../types.ts';
 import type { HostView, Nic } from './nic-selection.ts';
 
-/** Something wrong with a NIC that carries local addresses, or carried some. */
+/** A fault of a NIC that carries layer 2 VIPs, or used to. */
 export type NicTrouble = {
-  /** `down`: administratively, or without carrier. `no-address`: it is up, and the host's own address is gone. */
+  /** `down`: the NIC is administratively down or has no carrier. `no-address`: it is up, but the host's own address is missing. */
   readonly kind: 'down' | 'no-address';
   readonly ifIndex: IfIndex;
   readonly name: string;
-  /** What this host cannot serve because of it; empty when the NIC had no address since lbd started. */
+  /** The subnets that this host cannot serve as a result. Empty if the NIC has had no address since lbd started. */
   readonly subnets: readonly Prefix[];
-  /** The own address that is gone, with its prefix length, if lbd saw it. */
+  /** The host's missing address with its prefix length, if lbd has seen it. */
   readonly lost?: string;
 };
 
 type Seen = {
-  /** Whether this host needs it. `before`: it did in an earlier run, and the NIC has not worked since. */
+  /** Whether this host needs the NIC. `before`: it did in an earlier run, and the NIC has not worked since. */
   readonly need: 'yes' | 'no' | 'before';
-  /** What it had when it last had an address of that family. */
+  /** The NIC's last known subnets and host address, by family. */
   readonly had: Partial<Readonly<Record<Family, Had>>>;
 };
 
@@ -25,23 +25,17 @@ type Had = { readonly subnets: readonly Prefix[]; readonly own: string | undefin
 
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
-/**
- * Remembers which NICs this host needs, because a NIC that fails looks like one that was never used: its addresses and the
- * default route go with it. Bounded by the NICs of the host.
- */
+/** Remembers which NICs this host needs, because a failed NIC loses its addresses and default route, and then looks like an unused one. */
 export class NicHealth {
   readonly #usedBefore: ReadonlySet<string>;
   #seen: ReadonlyMap<IfIndex, Seen> = new Map();
 
-  /** `usedBefore`: names of the NICs that carried addresses in an earlier run. */
+  /** `usedBefore` has the names of the NICs that carried VIPs in an earlier run. */
   constructor(usedBefore: ReadonlySet<string>) {
     this.#usedBefore = usedBefore;
   }
 
-  /**
-   * Takes the present state. Call it whenever the host changed. `isNeeded` tells whether this host needs a NIC with an address;
-   * undefined: as before.
-   */
+  /** Call whenever the host's network changes. `isNeeded` is called for NICs with an address; undefined keeps the previous value. */
   learn(host: HostView, isNeeded: (nic: Nic) => boolean | undefined): void {
     this.#seen = new Map(
       host.nics.map((nic) => {
@@ -51,12 +45,11 @@ export class NicHealth {
     );
   }
 
-  /** Forgets what was needed. */
   forget(): void {
     this.#seen = new Map();
   }
 
-  /** What is wrong with the NICs of the host that `learn()` took last. */
+  /** The faults of the needed NICs. `host` must be the view last passed to `update()`. */
   troubles(host: HostView): readonly NicTrouble[] {
     const needOf = ({ ifIndex }: Nic) => this.#seen.get(ifIndex)?.need ?? 'no';
     const needed = host.nics.filter((nic) => needOf(nic) === 'yes');
@@ -71,11 +64,11 @@ export class NicHealth {
     for (const family of FAMILIES) {
       const subnets = subnetsOf(nic, family);
       if (subnets.length === 0) continue;
-      // The kernel reports that an IPv6 address is gone before it reports the same of the route to its subnet.
+      // The kernel reports the removal of an IPv6 address before the removal of its subnet route.
       const own = ownIn(subnets, nic.name, ownAddresses) ?? had[family]?.own;
       had[family] = { subnets, own };
     }
-    // A NIC that has lost the addresses of one family may look as if nothing needed it.
+    // A NIC that has lost the addresses of one family may wrongly look unneeded.
     const isWhole = FAMILIES.every(
       (family) => had[family] === undefined || subnetsOf(nic, family).length > 0,
     );
@@ -90,7 +83,7 @@ export class NicHealth {
     const lost = FAMILIES.flatMap((family) => {
       const before = had[family];
       if (before === undefined || subnetsOf(nic, family).length > 0) return [];
-      // Somebody moved the address to another NIC, which serves the subnet now.
+      // Not a fault if the address was moved to another NIC, which now serves the subnet.
       return before.subnets.every((subnet) => isElsewhere(subnet, host)) ? [] : [before];
     });
     const isUnknown = Object.keys(had).length === 0;
@@ -122,7 +115,7 @@ function isElsewhere(subnet: Prefix, { nics }: HostView): boolean {
   return nics.some((nic) => nic.up && nic.subnets.some((other) => formatPrefix(other) === text));
 }
 
-/** The host's own address on that NIC in one of the subnets: `10.0.0.11/24`. */
+/** The host's own address on the named NIC in one of the subnets, such as `10.0.0.11/24`. */
 function ownIn(
   subnets: readonly Prefix[],
   name: string,

@@ -1,10 +1,7 @@
 import type { IfIndex } from '../types.ts';
 import { type HostView, interfacesInUse } from './nic-selection.ts';
 
-/**
- * Remembers the names under which NICs that carry addresses were selected. A NIC that is renamed while lbd runs stays
- * selected by its old name, because its addresses are in use. Bounded by the NICs of the host.
- */
+/** Remembers the name under which each NIC in use was selected, so that a NIC that is renamed while lbd runs keeps its VIPs. */
 export class NicNames {
   #names: ReadonlyMap<IfIndex, string> = new Map();
 
@@ -12,7 +9,7 @@ export class NicNames {
     return this.#names;
   }
 
-  /** Forgets the names of NICs that are gone: another NIC may get the same index. */
+  /** Records newly selected NICs, and forgets removed ones, because another NIC may reuse the index. */
   learn(host: HostView): void {
     const inUse = interfacesInUse(host).filter(({ up }) => up);
     const present = host.nics.flatMap(({ ifIndex }) => {
@@ -22,7 +19,7 @@ export class NicNames {
     this.#names = new Map(present);
   }
 
-  /** The configuration was read again, and refers to the present names. */
+  /** Call after a configuration reload, because the new configuration refers to the current names. */
   forget(): void {
     this.#names = new Map();
   }

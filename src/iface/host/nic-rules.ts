@@ -1,25 +1,25 @@
 import { type Family, type IpRange, type Prefix, parsePrefix, prefixContains } from '../../lib/ip.ts';
 import { patternToRegExp } from '../../lib/text/glob.ts';
 
-/** The rules of the configuration for which NICs may carry addresses. */
+/** The configured rules that select which NICs may carry layer 2 VIPs. */
 
-/** A name with `*` and `?`, or a CIDR prefix, which selects the NICs that have a subnet in it. */
+/** A NIC name with `*` and `?` wildcards, or a CIDR prefix, which selects the NICs with a subnet inside it. */
 export type NicRule = string;
 
 export type NicRules = {
-  /** Empty: the NICs in `chosen`, or those with the default route. */
+  /** `[local] interfaces`. If empty, lbd uses the NICs in `chosen`, or else those with the default route. */
   readonly interfaces: readonly NicRule[];
   readonly chosen?: NicChoice;
-  /** Cilium's link was on this host earlier. After a boot it is missing until the agent starts. */
+  /** True if Cilium's link was seen on this host earlier. After a boot, the link is missing until Cilium's agent starts. */
   readonly hadCilium?: boolean;
-  /** Used instead of `interfaces` for the addresses of a pool. */
+  /** Per-pool rules, which override `interfaces` for the pool's VIPs. */
   readonly pools?: readonly PoolNicRules[];
 };
 
-/** The names of the NICs that the default route selected when lbd first saw one, for each family. */
+/** For each family, the names of the NICs that had the default route when lbd first saw one. */
 export type NicChoice = Readonly<Partial<Record<Family, readonly string[]>>>;
 
-/** Stands in a `NicChoice` for all NICs of a host that had no default route. */
+/** In a `NicChoice`, selects all NICs, because the host had no default route. */
 export const EVERY_NIC = '*';
 
 export type PoolNicRules = {
@@ -28,10 +28,10 @@ export type PoolNicRules = {
   readonly interfaces: readonly NicRule[];
 };
 
-/** The facts about a NIC that a rule checks. */
+/** The properties of a NIC that rules match against. */
 export type Candidate = { readonly names: readonly string[]; readonly subnets: readonly Prefix[] };
 
-/** Whether one of `rules` selects a NIC. */
+/** Returns a predicate for the NICs that any of the `rules` selects. */
 export function nicMatcher(rules: readonly NicRule[]): (nic: Candidate) => boolean {
   const matchers = rules.map(matcherOf);
   return (nic) => matchers.some((matches) => matches(nic));

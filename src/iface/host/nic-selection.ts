@@ -29,45 +29,42 @@ import { isProxyAddress } from './proxy-links.ts';
 import { isSourceLink } from './source-link.ts';
 
 /**
- * Selects the NIC for an address: the one whose own subnet holds it. Pure. lbd computes this when links, the host's own
- * addresses or its routes change, but not when lbd itself adds or renews addresses.
+ * Selects the NIC for a layer 2 VIP: the one whose subnet contains it. lbd recomputes the `HostView` when links, routes or the host's
+ * own addresses change, but not when it adds or renews VIPs.
  */
 
 const ARPHRD_ETHER = 1;
 
-/** A NIC that may carry local addresses, with the subnets of the host's own addresses on it. */
+/** A NIC that may carry layer 2 VIPs, with the subnets of the host's own addresses on it. */
 export type Nic = {
   readonly ifIndex: IfIndex;
   readonly name: string;
-  /** The name under which it was selected before it was renamed. What is configured for that name applies to this NIC. */
+  /** The NIC's name before it was renamed. Configuration for that name still applies. */
   readonly formerName?: string;
   readonly mac: Mac;
-  /** Administratively up and with carrier. */
+  /** True if the NIC is administratively up and has a carrier. */
   readonly up: boolean;
   readonly subnets: readonly Prefix[];
-  /**
-   * The IPv4 subnets in which the host's own address is not the primary one of the kernel, because another program's
-   * address came first. The host's own address then has no route.
-   */
+  /** The IPv4 subnets in which the host's own address is secondary, and so has no route, because another address was added first. */
   readonly displaced?: readonly Prefix[];
 };
 
-/** All facts that decide where addresses go. Equal `signature` means equal decisions. */
+/** The host's network state that decides which NIC each VIP goes on. Views with the same `signature` give the same decisions. */
 export type HostView = {
   readonly nics: readonly Nic[];
-  /** Selected for a family: by configuration, or because it had that family's default route first. */
+  /** The NICs that may carry VIPs, by family: those that are configured, or else those that first had the default route. */
   readonly selected: Selected;
-  /** Whether `[local] interfaces` selects them. */
+  /** Whether `[local] interfaces` is set. */
   readonly isConfigured?: boolean;
-  /** Used instead of `selected` for the addresses of pools that name their interfaces. */
+  /** Overrides `selected` for the VIPs of pools that configure their own interfaces. */
   readonly pools?: readonly PoolSelection[];
-  /** Links with subnets that never carry addresses, and why; for messages. */
+  /** Links that have subnets but cannot carry VIPs, with the reason for messages. */
   readonly unusable?: readonly UnusableLink[];
-  /** The host's own addresses (not lbd's) and where they are. */
+  /** The host's own addresses (not lbd's), each with the name of its link. */
   readonly ownAddresses: ReadonlyMap<Ip, string>;
   readonly gateways: ReadonlySet<Ip>;
   readonly macs: ReadonlySet<Mac>;
-  /** Cilium is this host's CNI, whether its agent runs or not. IPv4 VIPs then get no anchor (ADR 11). */
+  /** True if Cilium is this host's CNI, even while its agent is down. IPv4 VIPs then get no link-local anchor address (ADR 11). */
   readonly isCiliumNode?: boolean;
   readonly signature: string;
 };
@@ -83,20 +80,17 @@ export type PoolSelection = {
 export type UnusableLink = {
   readonly name: string;
   readonly subnets: readonly Prefix[];
-  /** `it is a member of br0` */
+  /** Why the link cannot carry VIPs, such as `it is a member of br0`. */
   readonly why: string;
-  /**
-   * It is a member of a bridge, a bond or a VRF. Clients ask for addresses in its subnets by ARP, so these
-   * are never virtual.
-   */
+  /** True if the link belongs to a bridge, bond or VRF. Clients resolve addresses in its subnets by ARP, so those are never routed VIPs. */
   readonly isMember: boolean;
 };
 
 export type NicSelection =
   | { readonly kind: 'nic'; readonly nic: Nic; readonly subnet: Prefix }
-  /** This host cannot hold it: no selected NIC has the subnet, or the one that has it is down. */
+  /** This host cannot hold the VIP: no selected NIC has its subnet, or that NIC is down. */
   | { readonly kind: 'none'; readonly reason: string }
-  /** No Service may have it: the address belongs to this host, to its gateway or to the subnet itself. */
+  /** No Service may use the address: it is this host's, a gateway's, or reserved in its subnet. */
   | { readonly kind: 'blocked'; readonly reason: string };
 
 export type HostFacts = {
@@ -115,9 +109,9 @@ export const EMPTY_HOST: HostView = {
 };
 
 /**
- * Reduces the kernel's state to the facts that decide where addresses go. `isOurs` tells lbd's addresses from the host's
- * own. Without rules, lbd selects the NICs of `rules.chosen`. Before there is a choice, it selects the NIC with the default
- * route, or all NICs where the host has none. `formerNames` select a NIC as its present name does.
+ * Builds the `HostView` from the kernel's state. `isOurs` distinguishes lbd's addresses from the host's own. Without configured
+ * rules, it selects the NICs in `rules.chosen`, or else those with the default route, or else all. `formerNames` match like current
+ * names.
  */
 export function viewHost(
   facts: HostFacts,
@@ -214,7 +208,7 @@ function signatureOf(selected: Selected): readonly (readonly IfIndex[])[] {
   return [[...selected.v4].sort(byIndex), [...selected.v6].sort(byIndex)];
 }
 
-/** Why a link carries no addresses: it is not Ethernet with ARP, or a member of another one, which carries them. */
+/** Why a link cannot carry layer 2 VIPs, if so: it is not Ethernet with ARP, or it belongs to a bridge, bond or VRF. */
 function unusableReason(link: Link, links: ReadonlyMap<IfIndex, Link>): string | undefined {
   if (link.master !== undefined) {
     const master = links.get(link.master);
@@ -227,7 +221,7 @@ function unusableReason(link: Link, links: ReadonlyMap<IfIndex, Link>): string |
   return link.type !== ARPHRD_ETHER || (link.flags & IFF_LOOPBACK) !== 0 ? 'it is not Ethernet' : undefined;
 }
 
-/** A NIC as rules see it. */
+/** The names and subnets that interface rules match against. */
 export function candidateOf({ name, formerName, subnets }: Nic): Candidate {
   return { names: formerName === undefined ? [name] : [name, formerName], subnets };
 }
@@ -250,8 +244,8 @@ function selectedBy(
 }
 
 /**
- * The NICs that the default route selected first, whatever routes there are now. When none of those has a subnet any more, as
- * when the address of `eth0` moved to a bridge, the present default route selects.
+ * The NICs that first had the default route. If none of them still has a subnet, for example because `eth0` joined a bridge, the NICs
+ * with the current default route.
  */
 function selectedByRoute(
   family: Family,
@@ -269,22 +263,21 @@ function selectedByRoute(
   return present.size > 0 ? present : new Set(nics.map(({ ifIndex }) => ifIndex));
 }
 
-/** The families in which the NIC has a subnet. */
 export function familiesOf({ subnets }: Pick<Nic, 'subnets'>): ReadonlySet<Family> {
   return new Set(subnets.map(({ network }) => familyOf(network)));
 }
 
-/** The NICs with the default route of the lowest metric; empty when no NIC has one. */
+/** The NICs with the lowest-metric default route; empty if no NIC has a default route. */
 export function withDefaultRoute(
   family: Family,
   nics: readonly Nic[],
   routes: readonly KernelRoute[],
 ): ReadonlySet<IfIndex> {
   const defaults = routes
-    // A default route into a tunnel says nothing about the segment that this host is on.
+    // A default route through a tunnel says nothing about this host's layer 2 segment.
     .filter((route) => route.family === family && route.destination.length === 0 && isOnNic(route, nics))
     .sort((left, right) => left.metric - right.metric);
-  // Equal metrics are a multipath default route: each of its NICs counts.
+  // Equal metrics form a multipath default route, so all of their NICs count.
   return new Set(
     defaults.flatMap((route) =>
       route.metric === defaults[0]?.metric && route.ifIndex !== undefined ? [route.ifIndex] : [],
@@ -296,7 +289,7 @@ function isOnNic(route: KernelRoute, nics: readonly Nic[]): boolean {
   return nics.some((nic) => nic.ifIndex === route.ifIndex);
 }
 
-/** The subnets whose addresses are never virtual on this host, whether it can serve them or not. */
+/** This host's layer 2 subnets, whether or not it can serve them. Their addresses are never routed VIPs. */
 export function localSubnets(host: HostView): readonly Prefix[] {
   return [...host.nics, ...memberLinks(host)].flatMap(({ subnets }) => subnets);
 }
@@ -305,7 +298,7 @@ export function memberLinks({ unusable = [] }: HostView): readonly UnusableLink[
   return unusable.filter(({ isMember }) => isMember);
 }
 
-/** Where `ip` belongs on this host, or why it belongs nowhere. The longest matching subnet wins, on an up NIC if two have it. */
+/** The NIC for `ip`, or the reason why there is none. The longest matching subnet wins, and a NIC that is up wins a tie. */
 export function selectNic(ip: Ip, host: HostView): NicSelection {
   const holder = host.ownAddresses.get(ip);
   if (holder !== undefined) {
@@ -324,10 +317,7 @@ export function selectNic(ip: Ip, host: HostView): NicSelection {
   return { kind: 'nic', ...match };
 }
 
-/**
- * The NIC for an address that is held. The address stays where it is unless `selectNic()` chose a better NIC. When two NICs
- * have the same subnet, one that comes back takes no addresses from the one that works.
- */
+/** Keeps a held VIP on its NIC unless `chosen` is a longer match, so a recovering NIC in the same subnet takes no VIPs from a working one. */
 export function stayOnNic(ip: Ip, host: HostView, ifIndex: IfIndex, chosen: NicSelection): NicSelection {
   if (chosen.kind !== 'nic' || chosen.nic.ifIndex === ifIndex) return chosen;
   const present = host.nics.filter((nic) => nic.ifIndex === ifIndex && nic.up);
@@ -335,12 +325,11 @@ export function stayOnNic(ip: Ip, host: HostView, ifIndex: IfIndex, chosen: NicS
   return match?.subnet.length === chosen.subnet.length ? { kind: 'nic', ...match } : chosen;
 }
 
-/** The selected NIC; undefined when none was selected. */
 export function nicOf(selection: NicSelection): IfIndex | undefined {
   return selection.kind === 'nic' ? selection.nic.ifIndex : undefined;
 }
 
-/** The NICs that are selected for `ip`. */
+/** The NICs that may carry `ip`, according to its pool's rules or the host's. */
 export function allowedFor(ip: Ip, host: HostView): Selected {
   return poolOf(ip, host)?.selected ?? host.selected;
 }
@@ -349,7 +338,7 @@ function poolOf(ip: Ip, { pools }: HostView): PoolSelection | undefined {
   return pools?.find(({ ranges }) => ranges.some((range) => rangeContains(range, ip)));
 }
 
-/** What to configure so that `ip` may go on the NIC. What has no configuration yet needs the present NICs in it as well. */
+/** Advice on how to allow `ip` on this NIC. A new `interfaces` list must also include the NICs that are selected now. */
 export function howToSelect({ name }: Nic, ip: Ip, host: HostView): string {
   const pool = poolOf(ip, host);
   if (pool !== undefined) return `add "${name}" to the interfaces of the pool "${pool.name}"`;
@@ -361,7 +350,7 @@ export function howToSelect({ name }: Nic, ip: Ip, host: HostView): string {
 
 type SubnetMatch = { readonly nic: Nic; readonly subnet: Prefix };
 
-/** The NIC and subnet that hold `ip`; `allowed` limits the NICs. */
+/** The NIC with the longest subnet that contains `ip`, optionally only among the `allowed` NICs. */
 export function longestMatch(
   ip: Ip,
   nics: readonly Nic[],
@@ -401,21 +390,17 @@ function missingReason(ip: Ip, host: HostView): string {
   return `no NIC of this host has a subnet that contains ${ip} (${where})`;
 }
 
-/** NICs that carry addresses or may have to. lbd has to listen on them. */
+/** The NICs that carry VIPs or may have to. lbd listens for ARP and NDP on them. */
 export function interfacesInUse(host: HostView): readonly Nic[] {
   return host.nics.filter((nic) => isInUse(nic, 'v4', host) || isInUse(nic, 'v6', host));
 }
 
-/** A NIC is in use for a family only if it is selected for it and has a subnet of it. */
 function isInUse({ ifIndex, subnets }: Nic, family: Family, { selected, pools = [] }: HostView): boolean {
   if (!subnets.some(({ network }) => familyOf(network) === family)) return false;
   return selected[family].has(ifIndex) || pools.some((pool) => pool.selected[family].has(ifIndex));
 }
 
-/**
- * NICs that must not answer ARP for addresses on other devices of the host: those in use for IPv4, and all that share a
- * subnet with one of them. A shared subnet means that both are on the same segment.
- */
+/** The NICs that must not answer ARP for addresses on the host's other devices: those in use for IPv4, and any NIC in the same subnet. */
 export function strictArpNics(host: HostView): readonly Nic[] {
   const inUse = host.nics.filter((nic) => isInUse(nic, 'v4', host));
   const shared = inUse.flatMap(v4Subnets);
@@ -432,7 +417,7 @@ export function isNicUp(host: HostView, ifIndex: IfIndex): boolean {
   return host.nics.some((nic) => nic.ifIndex === ifIndex && nic.up);
 }
 
-/** Whether lbd put this address there, by the kernel's own tag. */
+/** Whether lbd added this address, according to its IFA_PROTO tag. */
 export function hasLbdTag(address: KernelAddress): boolean {
   return address.protocol === LBD_PROTOCOL;
 }

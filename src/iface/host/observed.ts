@@ -19,18 +19,13 @@ import { type NextHop, NextHops } from './next-hops.ts';
 import { isProxyLink } from './proxy-links.ts';
 
 /**
- * The kernel's state, as its messages report it. Links and addresses follow each notification. Routes do not, except those
- * in `host-routes.ts`: the kernel drops IPv4 routes without a notification when a link goes down or a source address goes
- * (fib_sync_down_dev, fib_sync_down_addr in net/ipv4/fib_semantics.c). Whatever may have changed routes only sets
- * `routesStale`, and a new dump then replaces them.
- *
- * The state is mutable and owned by the instance, because hosts hold 10,000 addresses. Bounded by what the kernel has.
+ * A mirror of the kernel's links, addresses and routes. Links and addresses are updated from notifications. Routes are not, except
+ * those in `host-routes.ts`, because the kernel drops IPv4 routes silently when a link goes down or a source address is removed
+ * (fib_sync_down_dev, fib_sync_down_addr in net/ipv4/fib_semantics.c). A possible route change only sets `routesStale`, which
+ * triggers a new dump. The state is mutable, because a host may hold 10,000 addresses.
  */
 
-/**
- * `2 192.0.2.10/24`, `2 192.0.2.10 peer 192.0.2.1/32`: one NIC may have an address more than once, with different prefix
- * lengths or peers.
- */
+/** For example `2 192.0.2.10/24`. A NIC can have the same IP several times, with different prefix lengths or peers. */
 export type AddressKey = string & { readonly __brand: 'AddressKey' };
 
 export function addressKey({
@@ -43,10 +38,10 @@ export function addressKey({
   return `${ifIndex} ${place}/${prefixLength}` as AddressKey;
 }
 
-/** What a message is about: an address, a link, or all routes together. */
+/** What a netlink notification is about: one address, one link, or the routes as a whole. */
 export type Subject = AddressKey | `link ${number}` | 'routes';
 
-/** What may have changed with that message. When a link goes, its addresses and routes go as well. */
+/** What a notification may have changed. Removing a link also removes its addresses and routes. */
 export function subjectsOf(message: NetlinkMessage): readonly Subject[] {
   if (message.kind === 'link') return [linkSubject(message.link), 'routes'];
   if (message.kind === 'address') return [addressKey(message.address), 'routes'];
@@ -60,48 +55,41 @@ export function linkSubject({ index }: Pick<Link, 'index'>): Subject {
 export type Observed = {
   readonly links: ReadonlyMap<IfIndex, Link>;
   readonly addresses: ReadonlyMap<AddressKey, KernelAddress>;
-  /** How many of the addresses are IPv6. */
+  /** The number of IPv6 addresses in `addresses`. */
   readonly v6Count: number;
-  /**
-   * The main table's unicast routes that are default routes or have no gateway; one entry for each next hop. Routes over
-   * lbd's own link are left out: there may be thousands, and they say nothing about the host.
-   */
+  /** The main table's default and on-link unicast routes, one entry per next hop. Excludes the many routes on lbd's dummy link. */
   readonly routes: readonly KernelRoute[];
-  /** The routers that the host was set up to use, also for single networks. */
+  /** The gateways of the host's configured routes, including non-default routes. */
   readonly nextHops?: ReadonlySet<Ip>;
-  /** The machines to which routing daemons send packets: routers and other nodes. */
+  /** The next hops of routing daemons' routes: routers and other nodes. */
   readonly daemonNextHops?: readonly NextHop[];
-  /** The main table's unicast routes to all of an aggregate (`followAggregates()`), without those over lbd's own link. */
+  /** The main table's unicast routes that cover a whole aggregate (`trackAggregates()`), except those on lbd's dummy link. */
   readonly aroundAggregates?: readonly KernelRoute[];
-  /** The routes that lbd itself makes over its own link. */
+  /** The routes that lbd itself creates on its dummy link. */
   readonly ownRoutes: readonly KernelRoute[];
-  /**
-   * The prefix routes that the kernel makes over lbd's own link for the addresses there, without the host routes. Undefined
-   * while they may have changed since they were last read.
-   */
+  /** The prefix routes that the kernel creates for VIPs on lbd's dummy link, except host routes. Undefined while they may be stale. */
   readonly connectedRoutes: readonly KernelRoute[] | undefined;
-  /** The IPv6 addresses on lbd's own link for which the kernel has a host route. The address itself may be missing. */
+  /** The IPv6 VIPs on lbd's dummy link for which the kernel has a /128 route. The address itself may be missing. */
   readonly hostRoutes: ReadonlySet<AddressKey>;
 };
 
-/** What changed since the last call. Of several changes of one thing, only the last counts. */
+/** A batch of kernel changes. If an object changed several times, only its last state is included. */
 export type ObservedChanges = {
   readonly links: { readonly present: readonly Link[]; readonly gone: readonly Link[] };
-  /** How often each link went up or down, even if it is now as it was before. */
+  /** How often each link went up or down, even if it ended in its previous state. */
   readonly linkTransitions?: ReadonlyMap<IfIndex, number>;
-  /** `present` holds new and altered ones, and those that another program renewed. */
+  /** `present` has the addresses that were added or changed, or renewed by another program. */
   readonly addresses: { readonly present: readonly KernelAddress[]; readonly gone: readonly KernelAddress[] };
   readonly routesChanged: boolean;
-  /** Another program deleted one of lbd's routes in the local table. */
+  /** Set if another program deleted one of lbd's routes from the local table. */
   readonly hasLostLocalRoute?: true;
   /**
-   * The netlink ports of the programs that asked for changes of links, addresses and routes over lbd's own link, without
-   * lbd itself. For some changes the kernel names no port.
+   * The netlink port of the other program behind each change to a link, an address, or routes on lbd's dummy link, if the kernel reports it.
    */
   readonly askedBy?: ReadonlyMap<Subject, number>;
 };
 
-/** A complete dump, which replaces what was known. */
+/** A complete dump of the kernel's state, which replaces the cached state. */
 export type KernelDump = {
   readonly links: readonly Link[];
   readonly addresses: readonly KernelAddress[];
@@ -116,33 +104,30 @@ export class ObservedState implements Observed {
   #routes: readonly KernelRoute[] = [];
   #ownRoutes: readonly KernelRoute[] = [];
   #aroundAggregates: readonly KernelRoute[] = [];
-  /** The destinations of such routes, as text. */
+  /** All prefixes that cover a whole aggregate, as text. */
   #around: ReadonlySet<string> = new Set();
   #connectedRoutes: readonly KernelRoute[] = [];
   #connectedPrefixes: ReadonlySet<string> = new Set();
   readonly #hostRoutes = new HostRoutes<AddressKey>();
   readonly #nextHops = new NextHops();
-  /** Nothing has happened since the last dump that may have changed routes over lbd's own link. */
+  /** True if the routes on lbd's dummy link cannot have changed since the last dump. */
   #routesCurrent = true;
-  /** Of the last dump; undefined: the next one differs in any case. */
+  /** A fingerprint of the last route dump. Undefined forces the next dump to count as a change. */
   #routesSignature: string | undefined = '';
   #routesStale = false;
-  /** Like `#routesStale`, but only for routes over lbd's own link: other routes of the host may change all the time. */
+  /** Like `#routesStale`, but only for routes on lbd's dummy link, because the host's other routes may change constantly. */
   #ownRoutesStale = false;
   #hasLostRoute = false;
   #hasLostLocalRoute = false;
   #routesChanged = false;
-  /** What changed since `takeChanges()`, with its last value. */
+  /** The links that changed since `takeChanges()`, each with its last value. */
   #touchedLinks = new Map<IfIndex, Link>();
   #touchedAddresses = new Map<AddressKey, KernelAddress>();
   #askedBy = new Map<Subject, number>();
   #linkTransitions = new Map<IfIndex, number>();
   readonly #isOwnPort: (portId: number) => boolean;
 
-  /**
-   * `ownRoutes`: the table and protocol of the routes that lbd makes; undefined when it makes none. `isOwnPort`: whether
-   * that netlink port is lbd's own.
-   */
+  /** `ownRoutes` is the table and protocol of the routes that lbd creates, if any. `isOwnPort` recognises lbd's own netlink ports. */
   constructor(ownRoutes?: RouteFilter, isOwnPort: (portId: number) => boolean = () => false) {
     this.#ownRouteFilter = ownRoutes;
     this.#isOwnPort = isOwnPort;
@@ -188,33 +173,33 @@ export class ObservedState implements Observed {
     return this.#hostRoutes.all;
   }
 
-  /** Replaces the aggregates for `aroundAggregates`. Returns whether a new dump of the routes is necessary. */
+  /** Sets the aggregates for `coveringRoutes`. Returns whether the routes must be dumped again. */
   followAggregates(aggregates: Iterable<Prefix>): boolean {
     const around = prefixesAround(aggregates);
     if (around.size === this.#around.size && around.isSubsetOf(this.#around)) return false;
     this.#around = around;
-    // The same routes can now mean something else.
+    // Even an identical dump may now give a different result.
     this.#routesSignature = undefined;
     return true;
   }
 
-  /** True after anything that may have changed routes, until `beginRouteDump()`. */
+  /** True if routes may have changed since the last `beginRouteDump()`. */
   get routesStale(): boolean {
     return this.#routesStale;
   }
 
-  /** True after a route over lbd's own link went, until `beginRouteDump()`. lbd should restore it soon. */
+  /** True if a route on lbd's dummy link was deleted since the last `beginRouteDump()`, so lbd should restore it soon. */
   get hasLostRoute(): boolean {
     return this.#hasLostRoute;
   }
 
-  /** A dump of the routes begins. What happens from now on makes them stale again. */
+  /** Call when a route dump starts. Any later change makes the routes stale again. */
   beginRouteDump(): void {
     this.#routesAreRead();
     this.#hostRoutes.beginDump();
   }
 
-  /** Takes one message; answers to requests (`ack`, `done`, `overrun`) say nothing about the state. */
+  /** Applies one netlink message. Ignores `ack`, `done` and `overrun`, which carry no state. */
   apply(message: NetlinkMessage): void {
     if (message.kind === 'link') {
       this.#noteAsker(linkSubject(message.link), message.portId);
@@ -230,16 +215,13 @@ export class ObservedState implements Observed {
     }
   }
 
-  /** Adds addresses that the kernel has and has not reported yet. Returns whether there are any. */
+  /** Adds addresses that the kernel has accepted but not yet sent a notification for. Returns whether there were any. */
   assume(addresses: readonly KernelAddress[]): boolean {
     for (const address of addresses) this.#setAddress(address);
     return addresses.length > 0;
   }
 
-  /**
-   * A renewal by lbd itself is no change to report: lbd knows it from the kernel's answer. A host with many addresses gets
-   * many of these notifications.
-   */
+  /** Applies an address notification. lbd's own renewals are not reported as changes, because they are frequent and already acknowledged. */
   #hearAddress(key: AddressKey, reported: KernelAddress, portId: number): void {
     const known = this.#addresses.get(key);
     const address = asKnownAddress(reported, known);
@@ -253,7 +235,7 @@ export class ObservedState implements Observed {
     if (this.#nextHops.notified(route, isThere)) this.#routesChanged = true;
     if (this.#isHostRoute(route)) {
       const key = hostRouteKey(route);
-      // A route that goes together with its address is not a change of its own.
+      // A route that is removed together with its address is not a separate change.
       const isNews = this.#hostRoutes.notified(key, isThere) && this.#addresses.has(key);
       if (!isNews) return;
       this.#routesChanged = true;
@@ -264,7 +246,7 @@ export class ObservedState implements Observed {
     if (this.#isOverOwnLink(route)) this.#noteAsker('routes', portId);
   }
 
-  /** The kernel reports only those that a program deletes, which is rare. */
+  /** Handles the deletion of a route from the local table. The kernel reports only deletions that a program requested, which are rare. */
   #loseLocalRoute({ ifIndex, destination, protocol }: KernelRoute, portId: number): void {
     if (protocol === LBD_PROTOCOL) {
       if (this.#isOwnPort(portId)) return;
@@ -272,7 +254,7 @@ export class ObservedState implements Observed {
       this.#routesChanged = true;
       return;
     }
-    // kube-router deletes all other routes to an IPv6 VIP at each sync. Its own local route does the same job.
+    // kube-router deletes all other routes to an IPv6 VIP at each sync. That is harmless, because it has its own local route for the VIP.
     const place = { ip: destination.network, prefixLength: destination.length };
     const proxyLinks = this.#links.values().filter(isProxyLink);
     if (proxyLinks.some(({ index }) => this.#addresses.has(addressKey({ ifIndex: index, ...place })))) return;
@@ -290,8 +272,8 @@ export class ObservedState implements Observed {
   }
 
   /**
-   * Replaces what was known by a complete dump, and returns what differs. Every finite lifetime counts as different, unless
-   * `lifetimesRun`: then it may have got shorter, as it does with time.
+   * Replaces the state with a full dump, and returns what differs. Any lifetime change counts, except a shorter one if
+   * `allowCountdown` is set.
    */
   replaceAll(dump: KernelDump, lifetimesRun = false): ReadonlySet<Subject> {
     const differing = new Set<Subject>();
@@ -310,12 +292,11 @@ export class ObservedState implements Observed {
     }
     for (const dumped of dump.addresses) {
       const known = this.#addresses.get(addressKey(dumped));
-      // A dump does not tell what happened in between. An address without the tag is lbd's only if it was
-      // there all the time.
+      // An address that lost lbd's tag is still lbd's only if it was never removed, which its creation time shows.
       const isSame = known?.addedCs !== undefined && known.addedCs === dumped.addedCs;
       const address = isSame ? asKnownAddress(dumped, known) : dumped;
       if (known !== undefined && sameAddress(known, address, lifetimesRun)) continue;
-      // The kernel announces an address that it has configured itself only after duplicate address detection (addrconf_dad_completed).
+      // The kernel reports an autoconfigured address only after duplicate address detection (addrconf_dad_completed).
       if ((address.flags & IFA_F_TENTATIVE) === 0) differing.add(addressKey(address));
       this.#setAddress(address);
     }
@@ -325,8 +306,7 @@ export class ObservedState implements Observed {
   }
 
   /**
-   * Tells of each route of a dump whether `replaceRoutes()` has a use for it. Routers may have a million routes, nearly all
-   * by a gateway that other routes use, too.
+   * Returns a filter for the routes that `replaceRoutes()` needs. A router may have a million routes, nearly all via the same few gateways.
    */
   routeDumpFilter(): (route: KernelRoute) => boolean {
     const nextHops = new NextHops();
@@ -339,10 +319,10 @@ export class ObservedState implements Observed {
     };
   }
 
-  /** Returns whether they differ from what was known. */
+  /** Replaces the routes with a dump. Returns whether they differ from the cached ones. */
   replaceRoutes(routes: readonly KernelRoute[]): boolean {
     if (this.#nextHops.replace(routes)) this.#routesChanged = true;
-    // Callers that wait for the routes have to look again, even if nothing differs from the last dump.
+    // Notify callers that are waiting for current routes, even if the dump is unchanged.
     if (!this.#routesCurrent && !this.#ownRoutesStale) this.#routesChanged = true;
     this.#routesCurrent = !this.#ownRoutesStale;
     const hosts = routes.filter((route) => this.#isHostRoute(route)).map(hostRouteKey);
@@ -364,7 +344,6 @@ export class ObservedState implements Observed {
     return true;
   }
 
-  /** The changes since the last call, or undefined when there are none. */
   takeChanges(): ObservedChanges | undefined {
     const routesChanged = this.#routesChanged;
     if (this.#touchedLinks.size === 0 && this.#touchedAddresses.size === 0 && !routesChanged)
@@ -375,7 +354,7 @@ export class ObservedState implements Observed {
     const askedBy = this.#askedBy;
     this.#touchedAddresses = new Map();
     this.#askedBy = new Map();
-    // lbd reports who changed routes together with the change, after it has read the routes.
+    // Keep the author of a route change until the routes have been dumped and the change itself is reported.
     const routesBy = routesChanged ? undefined : askedBy.get('routes');
     if (routesBy !== undefined) this.#askedBy.set('routes', routesBy);
     this.#routesChanged = false;
@@ -411,14 +390,14 @@ export class ObservedState implements Observed {
     return saysOfHost(route) && this.#isOverOwnLink(route);
   }
 
-  /** The host route that the kernel makes for an IPv6 address that stands alone on lbd's link. */
+  /** Whether this is the route that the kernel creates for a /128 VIP on lbd's dummy link. */
   #isHostRoute(route: KernelRoute): boolean {
     const { family, destination, protocol } = route;
     if (family !== 'v6' || protocol !== RTPROT_KERNEL || destination.length !== FAMILY_BITS.v6) return false;
     return saysOfHost(route) && this.#isOverOwnLink(route);
   }
 
-  /** `ofOwn`: routes over lbd's own link may differ as well. */
+  /** Marks the routes as stale. `includesOwn` extends this to the routes on lbd's dummy link. */
   #routesMayDiffer(ofOwn: boolean): void {
     this.#routesStale = true;
     if (!ofOwn) return;
@@ -444,7 +423,7 @@ export class ObservedState implements Observed {
     return link !== undefined && isVirtualLink(link);
   }
 
-  /** Returns whether anything changed. */
+  /** Stores a link, and returns whether it changed. */
   #setLink(reported: Link): boolean {
     const known = this.#links.get(reported.index);
     const link = asKnownLink(reported, known);
@@ -475,10 +454,7 @@ export class ObservedState implements Observed {
     if (!this.#ownRoutesStale && this.#bringsRoute(address)) this.#routesMayDiffer(true);
   }
 
-  /**
-   * Whether the kernel makes a new route for this address of lbd's link. It reports the address first, and
-   * the route after it.
-   */
+  /** Whether the kernel will create a new prefix route for this address on lbd's dummy link. It reports the route after the address. */
   #bringsRoute({ ifIndex, ip, prefixLength, flags }: KernelAddress): boolean {
     if (prefixLength === FAMILY_BITS[familyOf(ip)] || !this.#isOverOwnLink({ ifIndex })) return false;
     if ((flags & IFA_F_NOPREFIXROUTE) !== 0 || (familyOf(ip) === 'v4' && (flags & IFA_F_SECONDARY) !== 0))
@@ -487,9 +463,8 @@ export class ObservedState implements Observed {
   }
 
   /**
-   * Whether the address may be the source of an aggregate's route. The kernel removes that route with the address and
-   * reports nothing (fib_sync_down_addr in net/ipv4/fib_semantics.c). lbd's other addresses are no route's source,
-   * and there may be thousands.
+   * Whether the address may be the source of an aggregate's route, which the kernel then removes silently with the address
+   * (fib_sync_down_addr in net/ipv4/fib_semantics.c). lbd's thousands of other addresses are never a route's source.
    */
   #mayBeSource({ ifIndex, ip, prefixLength }: KernelAddress): boolean {
     return familyOf(ip) === 'v4' && prefixLength < FAMILY_BITS.v4 && this.#isOverOwnLink({ ifIndex });
@@ -505,30 +480,26 @@ export class ObservedState implements Observed {
   }
 }
 
-/**
- * When a program changes the MAC of lbd's link (`ip link set address`), it is still lbd's link, and lbd restores the MAC. A
- * link that another program made has another index.
- */
+/** Keeps recognising lbd's dummy link after another program changes its MAC, so lbd can restore it. A recreated link has a new index. */
 function asKnownLink(link: Link, known: Link | undefined): Link {
   if (known === undefined || !isVirtualLink(known) || isVirtualLink(link)) return link;
   return link.kind === known.kind ? { ...link, mac: known.mac, hasLostMark: true } : link;
 }
 
 /**
- * When a program changes an address without naming a tag, the kernel removes the tag (`ip addr change`; inet_rtm_newaddr in
- * net/ipv4/devinet.c, inet6_addr_modify in net/ipv6/addrconf.c). It is still the same address, and lbd repairs it. If
- * another program adds its own address there, the kernel has reported the old one as gone before.
+ * Keeps recognising lbd's address after `ip addr change` clears its tag (inet_rtm_newaddr in net/ipv4/devinet.c, inet6_addr_modify in
+ * net/ipv6/addrconf.c), so lbd can repair it. If another program replaces the address, the kernel first reports a removal.
  */
 function asKnownAddress(address: KernelAddress, known: KernelAddress | undefined): KernelAddress {
   if (known?.protocol !== LBD_PROTOCOL || (address.protocol ?? LBD_PROTOCOL) !== LBD_PROTOCOL) return address;
-  // A renewal does not restore the route.
+  // Renewing an address does not restore its lost local route.
   const reported = known.hasLostRoute === true ? { ...address, hasLostRoute: true as const } : address;
   return reported.protocol === undefined
     ? { ...reported, protocol: LBD_PROTOCOL, hasLostTag: true }
     : reported;
 }
 
-/** Splits the touched items into those that exist now, with their present value, and those that are gone. */
+/** Splits the changed items into those that still exist, with their current value, and those that were removed. */
 function partition<Key, Value>(
   touched: ReadonlyMap<Key, Value>,
   current: ReadonlyMap<Key, Value>,
@@ -547,7 +518,7 @@ function hostRouteKey({ ifIndex, destination }: KernelRoute): AddressKey {
   return `${ifIndex} ${destination.network}/${destination.length}` as AddressKey;
 }
 
-/** Whether it may be a default route, or that of a subnet. */
+/** Whether the route is a default or on-link unicast route in the main table. */
 function saysOfHost(route: KernelRoute): boolean {
   return isUnicastOfMain(route) && (route.destination.length === 0 || route.gateway === undefined);
 }

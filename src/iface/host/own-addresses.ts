@@ -5,13 +5,13 @@ import { ownAddress } from './own-address.ts';
 
 export type OwnAddress = {
   readonly ip: Ip;
-  /** The MAC of the NIC that has it. */
+  /** The MAC of the NIC that has the address. */
   readonly mac: Mac;
-  /** The host uses it as its source in a subnet. */
+  /** True if the host uses this address as its source in the subnet. */
   readonly isMain: boolean;
 };
 
-/** The host's own addresses on its NICs, without those that mean nothing to other hosts. */
+/** The host's own addresses on its NICs, except those that other hosts cannot use, such as link-local ones. */
 export function ownAddresses(host: HostView): readonly OwnAddress[] {
   const nics = new Map(host.nics.map((nic) => [nic.name, nic]));
   return [...host.ownAddresses].flatMap(([ip, name]) => {

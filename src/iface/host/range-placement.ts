@@ -24,37 +24,37 @@ import {
   type UnusableLink,
 } from './nic-selection.ts';
 
-/** A part of an address range, and the NIC of this host where it belongs. lbd finds it without looking at each address. */
+/** A part of an address range, with the NIC on this host that it belongs to. Computed without iterating over the addresses. */
 export type RangePart =
-  /** The subnet of a selected NIC holds it. */
+  /** The range is in a subnet of a selected NIC. */
   | { readonly kind: 'local'; readonly range: IpRange; readonly nic: Nic; readonly subnet: Prefix }
-  /** A NIC has the subnet, but the configuration does not select it. */
+  /** The range is in a subnet of a NIC that the configuration does not select. */
   | {
       readonly kind: 'unselected';
       readonly range: IpRange;
       readonly nic: Nic;
       readonly subnet: Prefix;
-      /** What to configure: `add "eth1" to [local] interfaces`. */
+      /** Configuration advice, such as `add "eth1" to [local] interfaces`. */
       readonly advice: string;
     }
-  /** A link has the subnet, but cannot carry addresses. */
+  /** The range is in a subnet of a link that cannot carry VIPs. */
   | {
       readonly kind: 'unusable';
       readonly range: IpRange;
       readonly nic: UnusableLink;
       readonly subnet: Prefix;
     }
-  /** In no subnet of this host. */
+  /** The range is outside all of this host's subnets, so its VIPs are routed. */
   | { readonly kind: 'virtual'; readonly range: IpRange };
 
-/** A NIC that is up in a subnet with addresses of these ranges. */
+/** The first selected NIC that is up and whose subnet overlaps these ranges. */
 export function nicOfPool(ranges: readonly IpRange[], host: HostView): Nic | undefined {
   for (const part of ranges.flatMap((range) => placeRange(range, host)))
     if (part.kind === 'local' && part.nic.up) return part.nic;
   return undefined;
 }
 
-/** Whether some address of `range` is in no subnet of this host. */
+/** Whether any address in `range` is outside all of this host's subnets. */
 export function hasVirtualPart(range: IpRange, host: HostView): boolean {
   return placeRange(range, host).some(({ kind }) => kind === 'virtual');
 }
@@ -68,7 +68,7 @@ export function servesPool(
   return pools.some(({ ranges }) => ranges.some((range) => own.some((each) => rangesOverlap(range, each))));
 }
 
-/** The parts of `range` in ascending order. Neighbours that belong in the same place are joined. */
+/** Splits `range` by the NIC that each part belongs to, in ascending order. Adjacent parts with the same placement are merged. */
 export function placeRange(range: IpRange, host: HostView): readonly RangePart[] {
   const parts: RangePart[] = [];
   for (const part of cut(range, host)) {
@@ -81,7 +81,7 @@ export function placeRange(range: IpRange, host: HostView): readonly RangePart[]
   return parts;
 }
 
-/** The addresses of `range` that no Service gets, because they are the host's, a gateway's or a subnet's own. */
+/** The addresses in `range` that no Service may get, because they are the host's, a gateway's, or reserved in their subnet. */
 export function blockedAddresses(
   range: IpRange,
   host: HostView,
@@ -98,7 +98,7 @@ export function blockedAddresses(
   });
 }
 
-/** Cuts the range wherever a subnet begins or ends, so that each part belongs in one place. */
+/** Splits the range at every subnet boundary, so that each part has a single placement. */
 function cut(range: IpRange, host: HostView): readonly IpRange[] {
   const family = familyOf(range.first);
   const [first, last] = [ipToNumber(range.first), ipToNumber(range.last)];

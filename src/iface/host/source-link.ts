@@ -1,11 +1,11 @@
 import type { Mac } from '../../lib/mac.ts';
 import type { Link } from '../types.ts';
 
-/** The link for the routes of `programming/source-routes.ts`. */
+/** The link that carries the routes which set the source IP for the host's connections to its own VIPs (`programming/source-routes.ts`). */
 export const SOURCE_LINK = 'lbd-source';
-/** Locally administered, "lbsrc" in ASCII. lbd recognises the link by it. */
+/** The MAC by which lbd recognises the `lbd-source` link: locally administered, then "lbsrc" in ASCII. */
 export const SOURCE_LINK_MAC = '02:6c:62:73:72:63' as Mac;
-/** A bridge first: Cilium takes the addresses of every dummy for the node's own. */
+/** A bridge is preferred, because Cilium treats the addresses of every dummy link as the node's own. */
 export const SOURCE_LINK_TYPES = ['bridge', 'dummy'] as const;
 
 export function isSourceLink({ mac, kind }: Pick<Link, 'mac' | 'kind'>): boolean {

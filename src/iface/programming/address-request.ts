@@ -10,7 +10,7 @@ import {
 import { type AddressRequest, type KernelAddress, LBD_PROTOCOL } from '../types.ts';
 import { hasLostAnchor, peerOf } from './anchor.ts';
 
-/** Identifies a local address in `Observed.addresses`. */
+/** The key of a layer 2 VIP in `Observed.addresses`. */
 export function kernelKey(program: Program): AddressKey {
   const { ifIndex, ip, prefixLength } = program;
   return addressKey({ ifIndex, ip, prefixLength, peer: peerOf(program) });
@@ -19,15 +19,13 @@ export function kernelKey(program: Program): AddressKey {
 const KINDS = { add: 'add', renew: 'replace', remove: 'delete' } as const;
 
 /**
- * The rtnetlink request for a local address. It has no prefix route, because the subnet's route belongs to the host's own
- * address.
+ * The rtnetlink request for a layer 2 VIP. It has no prefix route, because the subnet's route belongs to the host's own address.
  *
- * IPv6: no kernel DAD, which takes over a second and silently drops an address with a finite lifetime; lbd has probed
- * already. The preferred lifetime is 0, so that the host never uses a Service's address as a source (RFC 6724 5, rule 3).
+ * IPv6: kernel DAD is off, because it takes over a second and silently drops an address with a finite lifetime, and lbd has already
+ * probed. The preferred lifetime is 0, so that the host never uses a VIP as a source (RFC 6724 5, rule 3).
  *
- * IPv4: the address is no source because it is secondary (`anchor.ts`). The scope `host` ensures that even when it takes
- * the place of the anchor. With the subnet's prefix length it is secondary to the host's own address and needs that one's
- * scope (EINVAL).
+ * IPv4: the VIP is secondary (`anchor.ts`), so it is never a source. Scope `host` keeps that true even if the VIP is promoted. With
+ * the subnet's prefix length, the VIP is secondary to the host's own address and must have the same scope (or EINVAL).
  */
 export function toAddressRequest(program: Program): AddressRequest {
   const { ip, ifIndex, prefixLength } = program;
@@ -50,16 +48,13 @@ export function toAddressRequest(program: Program): AddressRequest {
   };
 }
 
-/**
- * Whether another program changed what `toAddressRequest()` set, apart from the lifetime. IPv4 flags cannot change after
- * the add.
- */
+/** Whether another program changed a VIP's properties other than its lifetime. IPv4 flags cannot change after the address is added. */
 export function isAltered({ ip, flags, preferredSeconds, hasLostTag }: KernelAddress): boolean {
   if (hasLostTag === true) return true;
   return familyOf(ip) === 'v6' && (preferredSeconds !== 0 || (flags & IFA_F_NOPREFIXROUTE) === 0);
 }
 
-/** Whether only removing the address and adding it anew repairs it. */
+/** Whether the VIP can only be repaired by removing it and adding it again. */
 export function mustBeReadded(address: KernelAddress): boolean {
   return address.hasLostRoute === true || hasLostAnchor(address);
 }

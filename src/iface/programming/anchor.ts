@@ -4,57 +4,50 @@ import { IFA_F_NOPREFIXROUTE, IFA_F_SECONDARY, RT_SCOPE_HOST } from '../netlink/
 import { type AddressRequest, type IfIndex, type KernelAddress, LBD_PROTOCOL } from '../types.ts';
 
 /**
- * Keeps the host's own IPv4 address before those of Services in the kernel's list, because kubelet, k3s, flannel and Calico
- * take the first global unicast address of a NIC for the host's own. The kernel always lists secondary addresses last, and
- * never uses one as a source (__inet_insert_ifa and inet_select_addr in net/ipv4/devinet.c). An address is secondary when
- * the NIC has another one with the same scope, prefix length and peer:
+ * Keeps the host's own IPv4 address ahead of the VIPs in the kernel's list, because kubelet, k3s, flannel and Calico use a NIC's
+ * first global unicast address as the node IP. The kernel lists secondary addresses last, and never uses one as a source
+ * (__inet_insert_ifa and inet_select_addr in net/ipv4/devinet.c). An address is secondary if the NIC has another with the same scope,
+ * prefix length and peer. So each NIC with VIPs gets an anchor: a link-local address, which those programs skip.
  *
- *   169.254.255.108/32 scope host                        the anchor: one on each NIC; they skip it, as it is link-local
- *   10.77.0.12/24 scope global                           the host's own
- *   10.77.0.200 peer 169.254.255.108/32 scope host secondary
+ *   169.254.255.108/32 scope host                               the anchor
+ *   10.77.0.12/24 scope global                                  the host's own address
+ *   10.77.0.200 peer 169.254.255.108/32 scope host secondary    a VIP
  *
- * `source-routes.ts` keeps the anchor from becoming the source of the host's own connections.
- * Cilium does take the anchor, so its hosts have none. docs/adr/0011-the-hosts-own-address-stays-first.md has the alternatives.
+ * `source-routes.ts` keeps the anchor from becoming the source of the host's own connections. Cilium does not skip the anchor, so its
+ * hosts have none. ADR 11 discusses the alternatives.
  */
 
-/** From the part of 169.254.0.0/16 that no host chooses for itself (RFC 3927 2.1). */
+/** From the part of 169.254.0.0/16 that hosts never assign to themselves (RFC 3927 2.1). */
 export const ANCHOR = '169.254.255.108' as Ip;
 
-/**
- * The anchor lasts this many lifetimes of the addresses beside it. If it expired before them, the first of them would take
- * its place.
- */
+/** The anchor's lifetime, as a multiple of its VIPs' lifetime. If it expired first, the kernel would promote a VIP to primary. */
 const ANCHOR_LIFETIMES = 2;
 
 type AddressWithPrefix = Pick<KernelAddress, 'ip' | 'prefixLength'>;
 
-/**
- * The peer that lbd gives to a local address. An address with the subnet's prefix length needs none: it is secondary to the
- * host's own.
- */
+/** The peer address of a layer 2 VIP. With the subnet's prefix length it needs none, because it is secondary to the host's own address. */
 export function peerOf({ ip, prefixLength }: AddressWithPrefix): Ip | undefined {
   return isAlone({ ip, prefixLength }) ? ANCHOR : undefined;
 }
 
-/** Whether an address has the form that lbd gives to local addresses. The anchor and the addresses of older versions do not. */
+/** Whether an address has the peer that lbd gives to layer 2 VIPs. The anchor itself and the VIPs of lbd 0.1.0 do not. */
 export function isBesideAnchor(address: KernelAddress): boolean {
   return address.peer === peerOf(address);
 }
 
-/** Whether one of lbd's addresses is the anchor. */
 export function isAnchor({ ip }: KernelAddress): boolean {
   return ip === ANCHOR;
 }
 
 /**
- * Whether another program removed the anchor. The kernel then put the first address beside it in its place
- * (`promote_secondaries`). lbd adds each of them anew: they go behind the new anchor, and the last one makes room for it.
+ * Whether the kernel promoted this VIP to primary because another program removed the anchor (`promote_secondaries`). lbd re-adds
+ * each promoted VIP in turn, until the new anchor is primary.
  */
 export function hasLostAnchor(address: KernelAddress): boolean {
   return isAlone(address) && (address.flags & IFA_F_SECONDARY) === 0;
 }
 
-/** The anchors to add or renew before `programs` are sent. */
+/** The requests that add or renew the anchors needed by `operations`. Send them first. */
 export function anchorsFor(programs: readonly Program[]): readonly AddressRequest[] {
   const lifetimesMs = new Map<IfIndex, number>();
   for (const program of programs) {
@@ -67,10 +60,7 @@ export function anchorsFor(programs: readonly Program[]): readonly AddressReques
   );
 }
 
-/**
- * Removes the anchors that have no address beside them after the removals in `programs`. `addresses`: all that the kernel
- * has.
- */
+/** The requests that remove anchors left without VIPs after `operations`. `addresses` is the kernel's full list. */
 export function idleAnchors(
   programs: readonly Program[],
   addresses: Iterable<KernelAddress>,
@@ -86,19 +76,19 @@ export function idleAnchors(
   return [...idle].map((ifIndex) => toRemoval({ ifIndex, ip: ANCHOR, prefixLength: FAMILY_BITS.v4 }));
 }
 
-/** Send the requests of `movesToAnchor()` within this time after reading the addresses. */
+/** The requests of `migrateToAnchor()` must be sent within this time after the addresses were read. */
 export const MOVE_WITHIN_S = 1;
 
 /**
- * Adds the addresses of lbd 0.1.0, which are /32 without a peer, anew beside the anchor. None lasts longer than before, and
- * one that is about to expire is left alone. Remove the old ones only after that, so that the host goes on answering.
+ * Migrates the VIPs of lbd 0.1.0 (/32 without a peer) by adding each again with the anchor as its peer. No lifetime is extended, and
+ * a VIP that is about to expire is skipped. Remove the old addresses only afterwards, so that the host keeps answering.
  */
 export function movesToAnchor(addresses: readonly KernelAddress[]): readonly AddressRequest[] {
   const anchors = new Map<IfIndex, AddressRequest>();
   const moves = addresses.flatMap((address): AddressRequest[] => {
     if (!isAlone(address) || isAnchor(address) || isBesideAnchor(address)) return [];
     const { ifIndex, ip, prefixLength, validSeconds } = address;
-    // The kernel rounds up the time left.
+    // The kernel rounds the remaining lifetime up.
     const left = validSeconds - 1 - MOVE_WITHIN_S;
     if (left < 1) return [];
     anchors.set(ifIndex, anchorOn(ifIndex, ANCHOR_LIFETIMES * validSeconds));
@@ -120,7 +110,7 @@ export function movesToAnchor(addresses: readonly KernelAddress[]): readonly Add
   return [...anchors.values(), ...moves];
 }
 
-/** Removes an address as the kernel has it, whichever version of lbd added it. */
+/** The request that removes an address in the form that the kernel has it, whichever version of lbd added it. */
 export function toRemoval({
   ifIndex,
   ip,

@@ -4,15 +4,15 @@ import type { Target } from '../layer2/layer2-types.ts';
 
 export type Adopted = Target & {
   readonly ip: Ip;
-  /** When the kernel removes it; NEVER when it is permanent. */
+  /** When the kernel removes the address; `NEVER` if it is permanent. */
   readonly validUntil: Instant;
-  /** Another program changed more than its lifetime. */
+  /** True if another program changed a property other than the lifetime. */
   readonly isAltered?: boolean;
-  /** Only removing and adding it anew repairs it. */
+  /** True if the address can only be repaired by removing it and adding it again. */
   readonly mustBeReadded?: boolean;
 };
 
-/** The addresses with lbd's tag that the kernel has now. Most are in one place, but lbd may find any number. */
+/** The kernel's addresses with lbd's tag, by IP. An IP usually appears once, but may have several NICs or prefix lengths. */
 export class KernelAddresses {
   readonly #places = new Map<Ip, readonly Adopted[]>();
 
@@ -33,7 +33,7 @@ export class KernelAddresses {
     this.#places.set(address.ip, [...others, address]);
   }
 
-  /** Returns whether it was there. */
+  /** Returns whether the address existed. */
   delete(ip: Ip, target: Target): boolean {
     const places = this.ofIp(ip);
     const others = places.filter((place) => !samePlace(place, target));

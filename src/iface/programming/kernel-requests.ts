@@ -10,19 +10,19 @@ import { retryAfterRefusal } from './kernel-backoff.ts';
 type Refused = {
   readonly address: Adopted;
   readonly attempts: number;
-  /** NEVER while lbd asks for the removal again. */
+  /** When to retry the removal; `NEVER` while a retry is in flight. */
   at: Instant;
 };
 
 /**
- * Knows lbd's addresses in the kernel, and collects the requests of one step. Each request that may create an address has a
- * deadline (safety rule 2): after a freeze, another host may own the address, so lbd has to probe first.
+ * Tracks the layer 2 VIPs in the kernel, and collects the requests for one event. A request that can create an address has a deadline
+ * (safety rule 2), because another host may acquire the VIP while this process is stalled.
  */
 export class KernelRequests {
   readonly #present = new KernelAddresses();
-  /** Removals that no notification has confirmed yet; bounded by the addresses that were there. */
+  /** Removals that no notification has confirmed yet. Bounded by the addresses that were in the kernel. */
   readonly #leaving = new Map<AddressKey, Adopted>();
-  /** Removals that the kernel refused; bounded likewise. */
+  /** Removals that the kernel rejected. Bounded by the addresses that were in the kernel. */
   readonly #refused = new Map<AddressKey, Refused>();
   #removals: Program[] = [];
   #creations: Program[] = [];
@@ -44,22 +44,19 @@ export class KernelRequests {
     return this.#present.all();
   }
 
-  /** The kernel has answered an addition. It ran after all removals that lbd had asked for, so the address is there. */
+  /** Records a successful add. The kernel ran it after all earlier removals, so the address exists. */
   appeared(address: Adopted): void {
     this.#leaving.delete(placeKey(address.ip, address));
     this.#refused.delete(placeKey(address.ip, address));
     this.#present.set(address);
   }
 
-  /** The kernel has answered a renewal. A removal that lbd asked for may follow it, so a pending removal counts more. */
+  /** Records a successful renewal, unless a removal is pending, which the kernel may run afterwards. */
   renewed(address: Adopted): void {
     if (!this.#isLeaving(address)) this.#present.set(address);
   }
 
-  /**
-   * A notification says that the address is there. It may be older than a removal that lbd asked for, so a pending removal
-   * counts more.
-   */
+  /** Records an address notification, unless a removal is pending, which may be newer than the notification. */
   noticed(address: KernelAddress, now: Instant): void {
     const { ip, ifIndex, prefixLength, validSeconds } = address;
     if (this.#isLeaving(address)) return;
@@ -78,14 +75,14 @@ export class KernelRequests {
     return this.#leaving.size > 0 && this.#leaving.has(placeKey(address.ip, address));
   }
 
-  /** The kernel says that the address is gone. */
+  /** Records that the kernel no longer has the address. */
   vanished(ip: Ip, target: Target): void {
     this.#leaving.delete(placeKey(ip, target));
     this.#refused.delete(placeKey(ip, target));
     this.#present.delete(ip, target);
   }
 
-  /** The kernel refused a removal. lbd asks again, with longer and longer pauses. */
+  /** Schedules a retry, with exponential backoff, of a removal that the kernel rejected. */
   kept(ip: Ip, target: Target, now: Instant): void {
     const key = placeKey(ip, target);
     const address = this.#leaving.get(key);
@@ -96,7 +93,7 @@ export class KernelRequests {
     this.#refused.set(key, { address, attempts, at });
   }
 
-  /** Returns the addresses whose removal to ask for again now. They count as present again. */
+  /** Returns the addresses whose removal is due for a retry, and marks them as present again. */
   takeKept(now: Instant): readonly Adopted[] {
     const due = [...this.#refused.values()].filter(({ at }) => at <= now);
     for (const refused of due) {
@@ -106,21 +103,21 @@ export class KernelRequests {
     return due.map(({ address }) => address);
   }
 
-  /** When `takeKept()` next returns something. */
+  /** When the next rejected removal is due for a retry. */
   get keptUntil(): Instant {
     let first: Instant = NEVER;
     for (const { at } of this.#refused.values()) first = earliest(first, at);
     return first;
   }
 
-  /** `add` fails when the address exists, `renew` does not. Neither is sent after `deadline`. */
+  /** Queues an `add`, which fails if the address exists, or a `renew`, which does not. Neither is sent after `deadline`. */
   create(op: 'add' | 'renew', ip: Ip, target: Target, lifetimeMs: number, deadline: Instant): void {
     const { ifIndex, prefixLength } = target;
     this.#creations.push({ op, ip, ifIndex, prefixLength, lifetimeMs });
     this.#deadline = earliest(this.#deadline, deadline);
   }
 
-  /** Asks for the removal, if the kernel has the address. */
+  /** Queues the removal of the address, if the kernel has it. */
   remove(ip: Ip, target: Target): void {
     const address = this.#present.get(ip, target);
     if (address === undefined) return;
@@ -134,7 +131,7 @@ export class KernelRequests {
     for (const place of this.#present.ofIp(ip)) this.remove(ip, place);
   }
 
-  /** The requests of this step. Removals first: an address that moves must not be in two places. */
+  /** Returns the queued requests. Removals come first, so that a moving VIP is never on two NICs. */
   take(): readonly Effect[] {
     const batches: Effect[] = [];
     if (this.#removals.length > 0) {

@@ -2,18 +2,17 @@ import { familyOf } from '../../lib/ip.ts';
 import { earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { Program } from '../layer2/layer2-types.ts';
 
-/** Requests that go to the kernel in one batch. A removal waits for one batch at most: 13 ms on a NIC with 10,000 addresses. */
+/** The maximum size of a batch of kernel requests. A removal waits for at most one batch: 13 ms on a NIC with 10,000 addresses. */
 const BATCH_REQUESTS = 64;
-/** Each takes the kernel 0.4 ms for every thousand IPv6 addresses of the host, and there may be 10,000. */
+/** Smaller, because each IPv6 renewal takes the kernel 0.4 ms per thousand IPv6 addresses on the host, and there may be 10,000. */
 const BATCH_V6_RENEWALS = 16;
 
-/** The driver does not send a batch after its deadline. */
+/** Kernel requests that are sent together, but not after `deadline`. */
 export type Batch = { readonly requests: Program[]; deadline: Instant | undefined };
 
 /**
- * Orders the kernel requests for local addresses. Removals go before additions, because an address must not be in two
- * places. Both go before renewals, because thousands of those take the kernel seconds. Bounded by the addresses, as each
- * has at most a few pending requests.
+ * Prioritises the kernel requests for layer 2 VIPs. Removals go first, so that a VIP is never on two NICs. Renewals go last, because
+ * thousands of them take seconds. Bounded by the VIPs, each of which has at most a few pending requests.
  */
 export class ProgramQueue {
   readonly #removals: Program[] = [];
@@ -31,7 +30,7 @@ export class ProgramQueue {
     }
   }
 
-  /** The next batch; undefined when nothing is left. */
+  /** Returns the next batch, or undefined if the queue is empty. */
   take(): Batch | undefined {
     if (this.#removals.length > 0) return { requests: this.#removals.splice(0), deadline: undefined };
     return this.#additions.shift() ?? this.#renewals.shift();
@@ -39,8 +38,8 @@ export class ProgramQueue {
 }
 
 /**
- * Returns the last of `batches` if it has room and has a deadline exactly when this request has one, else a new batch. The
- * earliest deadline counts for the whole batch.
+ * Returns the last batch if it has room, or else a new one. Requests with and without a deadline are not mixed, and the earliest
+ * deadline applies.
  */
 function batchFor(batches: Batch[], deadline: Instant | undefined, limit: number): Program[] {
   const last = batches.at(-1);

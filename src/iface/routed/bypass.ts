@@ -14,56 +14,52 @@ import type { SourceRoute, SourceRoutes, SourceRoutingStatus, SourceRule } from 
 import { type IfIndex, type KernelRoute, type KernelRule, LBD_PROTOCOL } from '../types.ts';
 
 /**
- * Keeps the host's way to other machines in an aggregate. The route of an aggregate leads to lbd's link, where packets end.
- * Routing daemons need that route, but it would also take the host's own packets and those of its pods. So these rules for
- * each aggregate come before it:
+ * Keeps other machines inside an aggregate reachable from this host. Routing daemons need the aggregate's route to lbd's dummy link,
+ * but that route would also swallow the packets of the host and its pods. So each aggregate gets rules that bypass it:
  *
- *   10790: to AGGREGATE lookup main suppress_prefixlength LENGTH    more specific routes, as to a subnet of a NIC
+ *   10790: to AGGREGATE lookup main suppress_prefixlength LENGTH    more specific routes, such as a NIC's subnet
  *   10792: from SUBNET to AGGREGATE lookup TABLE                    for a NIC with source routing: its default route
- *   10793: to AGGREGATE lookup 118000000                            the less specific routes of main, such as the default
+ *   10793: to AGGREGATE lookup 118000000                            copies of main's less specific routes, such as the default
  *
- * Packets from routers for free addresses would follow these rules, too, and go back. `free-address-table.ts` drops them.
- *
- * Addresses of Services are in the table `local`, which the kernel looks up first. Without the second rule, the rules of
- * source routing would find the aggregate in main. When no rule finds a route, the kernel takes the one of the aggregate.
- *
- * Pure. lbd recognises these rules and routes by protocol, priority and table.
+ * VIPs are in the `local` table, which the kernel checks first. Without rule 10792, the source routing rules would find the aggregate
+ * in main. If no rule finds a route, the aggregate's route applies. Packets from routers to unallocated addresses would loop back
+ * through these rules, so `free-address-table.ts` drops them. lbd recognises its rules and routes by protocol, priority and table.
  */
 
-/** Follows those of source routing. */
+/** The routing table for bypass routes. Its number is just above the range used for source routing. */
 export const BYPASS_TABLE = 118_000_000;
 
 const SPECIFIC_PRIORITY = 10_790;
 const BY_SOURCE_PRIORITY = 10_792;
 const REST_PRIORITY = 10_793;
 
-/** Limit of aggregates with rules, for each host. The kernel compares each packet with every rule. */
+/** The maximum number of aggregates with bypass rules per host, because the kernel checks every packet against every rule. */
 export const BYPASSES_MAX = 64;
 
 export type BypassInput = {
   readonly aggregates: readonly Prefix[];
-  /** The routes of the table main that lead to all of an aggregate, without those over lbd's link. */
+  /** The main table's routes that cover a whole aggregate, except those on lbd's dummy link. */
   readonly routes: readonly KernelRoute[];
-  /** The names of the NICs with a router behind them. */
+  /** The names of the NICs that lead to a router. */
   readonly routerNics: readonly string[];
-  /** The name of lbd's link. */
+  /** The name of lbd's dummy link. */
   readonly link: string;
   readonly sourceRouting: readonly SourceRoutingStatus[];
 };
 
-/** One or more aggregates that form one prefix. */
+/** One or more aggregates, merged into one prefix. */
 type Block = {
   readonly to: Prefix;
-  /** The greatest prefix length of an aggregate in it. */
+  /** The longest prefix length among the merged aggregates. */
   readonly length: number;
 };
 
 export type Bypass = SourceRoutes & {
-  /** Absent: none. */
+  /** The nftables drops for unallocated addresses in the aggregates, if any. */
   readonly drops?: FreeAddressDrops;
 };
 
-/** What these aggregates need in the kernel. */
+/** The rules, routes and drops that the aggregates need in the kernel. */
 export function wantedBypass({ aggregates, routes, routerNics, link, sourceRouting }: BypassInput): Bypass {
   const blocks = blocksOf(aggregates).slice(0, BYPASSES_MAX);
   if (blocks.length === 0) return { rules: [], routes: [] };
@@ -74,7 +70,7 @@ export function wantedBypass({ aggregates, routes, routerNics, link, sourceRouti
   };
 }
 
-/** Those beyond the limit, which have no rules. Neighbours count as one. */
+/** The aggregates that get no rules because they exceed `MAX_BYPASSES`. Adjacent aggregates count as one. */
 export function unbypassed(aggregates: readonly Prefix[]): readonly Prefix[] {
   return blocksOf(aggregates)
     .slice(BYPASSES_MAX)
@@ -101,7 +97,7 @@ function anyOf(ip: Ip): Prefix {
   return prefixOf(ip, 0);
 }
 
-/** The kernel has one route for each destination and metric. Of several next hops, the copy has the first as text. */
+/** Copies routes for the bypass table, one per destination and metric. Of several next hops, the first in text order is kept. */
 function copiesOf(routes: readonly KernelRoute[]): readonly SourceRoute[] {
   const copies = new Map<string, SourceRoute>();
   const textOf = ({ gateway, ifIndex }: Pick<SourceRoute, 'gateway' | 'ifIndex'>) => `${gateway} ${ifIndex}`;
@@ -116,7 +112,7 @@ function copiesOf(routes: readonly KernelRoute[]): readonly SourceRoute[] {
   return [...copies.values()];
 }
 
-/** Joins neighbours of the same length, and leaves out aggregates that are inside another. */
+/** Merges adjacent aggregates of the same length, and drops those that are inside another. */
 function blocksOf(aggregates: readonly Prefix[]): readonly Block[] {
   const sorted = aggregates
     .filter(({ network, length }) => length < FAMILY_BITS[familyOf(network)])
@@ -139,7 +135,7 @@ function blocksOf(aggregates: readonly Prefix[]): readonly Block[] {
   return blocks;
 }
 
-/** Joins the last two blocks for as long as they are the halves of one prefix. */
+/** Repeatedly merges the last two blocks while they are the two halves of one prefix. */
 function joinLast(blocks: Block[]): void {
   for (;;) {
     const [left, right] = blocks.slice(-2);
@@ -151,13 +147,13 @@ function joinLast(blocks: Block[]): void {
   }
 }
 
-/** The texts of all prefixes that hold all of one of these, themselves included. */
+/** All prefixes that cover one of the aggregates, including the aggregates themselves, as text. */
 export function prefixesAround(aggregates: Iterable<Prefix>): ReadonlySet<string> {
   const texts = new Set<string>();
   for (const { network, length } of aggregates) {
     for (let shorter = length; shorter >= 0; shorter--) {
       const text = formatPrefix(prefixOf(network, shorter));
-      // The rest is there already.
+      // All shorter prefixes have already been added.
       if (texts.has(text)) break;
       texts.add(text);
     }
@@ -165,13 +161,13 @@ export function prefixesAround(aggregates: Iterable<Prefix>): ReadonlySet<string
   return texts;
 }
 
-/** Whether lbd put that rule there for an aggregate. */
+/** Whether this is one of lbd's bypass rules for an aggregate. */
 export function isBypassRule({ priority, protocol, to }: KernelRule): boolean {
   if (protocol !== LBD_PROTOCOL || to === undefined) return false;
   return priority >= SPECIFIC_PRIORITY && priority <= REST_PRIORITY;
 }
 
-/** Whether lbd put that route there for an aggregate. */
+/** Whether this is one of lbd's bypass routes for an aggregate. */
 export function isBypassRoute({ table, protocol }: KernelRoute): boolean {
   return table === BYPASS_TABLE && protocol === LBD_PROTOCOL;
 }

@@ -2,35 +2,34 @@ import { FAMILY_BITS, familyOf, formatPrefix, type Ip, ipToNumber, type Prefix }
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 /**
- * Knows which addresses are local to some host, so that no host serves them as virtual ones: those in a subnet of this
- * host's NICs or, with gossip, of a member's. A subnet counts long after it is gone (LINGER_MS). When a NIC fails or is set
- * up anew, or a member dies, its addresses must not become virtual: they would only look served.
+ * How long a vanished subnet still counts as layer 2. `KnownSubnets` tracks the subnets of this host's NICs and of gossip members.
+ * When a NIC fails or is reconfigured, or a member dies, the subnet's VIPs must not become routed, because they would only appear to
+ * be served.
  */
-
 export const LINGER_MS = 3_600_000;
-/** Limit of remembered subnets. On overflow, the one that went first is forgotten. */
+/** The maximum number of vanished subnets to remember. The one that vanished first is evicted. */
 export const SUBNETS_MAX = 1_000;
 
 type Subnet = {
   readonly subnet: Prefix;
   readonly contains: (ip: Ip) => boolean;
-  /** When it went; undefined while a host has it. */
+  /** When the subnet vanished; undefined while any host has it. */
   goneAt: Instant | undefined;
 };
 
-/** A subnet that some host has, or had. */
+/** A subnet that a host has, or used to have. */
 export type RememberedSubnet = {
   readonly subnet: Prefix;
-  /** When it went; undefined while a host has it. */
+  /** When the subnet vanished; undefined while any host has it. */
   readonly goneAt: Instant | undefined;
 };
 
 export class KnownSubnets {
-  /** By prefix as text. Subnets that went earlier come first. At most SUBNETS_MAX besides those that hosts have. */
+  /** Keyed by prefix text, with vanished subnets in the order that they vanished. At most `MAX_SUBNETS` plus those in use. */
   readonly #subnets = new Map<string, Subnet>();
   #generation = 0;
 
-  /** Takes all the subnets that hosts have now. */
+  /** Sets the subnets that hosts currently have. */
   update(subnets: Iterable<Prefix>, now: Instant): void {
     const missing = new Set(this.#subnets.keys());
     for (const subnet of subnets) {
@@ -46,7 +45,7 @@ export class KnownSubnets {
     this.#forget(missing, now);
   }
 
-  /** Takes the subnets of an earlier run, before the first `update()`. Those that a host had then count as gone since `now`. */
+  /** Restores the subnets saved by an earlier run; call before the first `update()`. Those in use at the time count as vanished at `now`. */
   restore(remembered: readonly RememberedSubnet[], now: Instant): void {
     const gone = remembered.map(({ subnet, goneAt }) => ({ subnet, goneAt: earliest(goneAt ?? now, now) }));
     gone.sort((left, right) => left.goneAt - right.goneAt);
@@ -77,7 +76,7 @@ export class KnownSubnets {
     }
   }
 
-  /** Changes whenever `isLocal()` may answer otherwise than before. */
+  /** A counter that changes whenever the results of `isLayer2()` may have changed. */
   get generation(): number {
     return this.#generation;
   }
@@ -86,7 +85,7 @@ export class KnownSubnets {
     return this.#subnets.values().some(({ contains }) => contains(ip));
   }
 
-  /** When to call `update()` again because a subnet that is gone stops counting. */
+  /** When the next vanished subnet expires, so `update()` must be called again. */
   deadline(): Instant {
     let at = NEVER;
     for (const { goneAt } of this.#subnets.values())

@@ -2,25 +2,22 @@ import type { Link } from '../types.ts';
 import { isVirtualLink } from './routed-link.ts';
 
 /**
- * The name of lbd's link beside Calico. Unless it is configured, calico-node takes the node's own address from the first
- * link whose name is not among its exceptions (`first-found`), and the same address on every node ends pod networking.
- * Names that begin with "dummy" are among them (DEFAULT_INTERFACES_TO_EXCLUDE in node/pkg/lifecycle/startup/autodetection).
+ * The dummy link's name on hosts with Calico. By default (`first-found`), calico-node takes the node IP from the first link that is
+ * not excluded, and the same VIP on every node breaks pod networking. Names that start with "dummy" are excluded
+ * (DEFAULT_INTERFACES_TO_EXCLUDE in node/pkg/lifecycle/startup/autodetection).
  */
 export const NAME_BESIDE_CALICO = 'dummy-lb0';
 
 const EXCEPTION_OF_CALICO = /^dummy/;
-/**
- * Links of pods (`cali12d4a061371`), of VXLAN and WireGuard (`vxlan-v6.calico`, `wireguard.cali`) and of
- * eBPF (`bpfin.cali`).
- */
+/** Calico's links for pods (`cali12d4a061371`), VXLAN and WireGuard (`vxlan-v6.calico`, `wireguard.cali`), and eBPF (`bpfin.cali`). */
 const CALICO_LINK = /^cali[0-9a-f]{11}$|\.cali(co)?$/;
 
 export type VirtualNameFacts = {
-  /** The name in the configuration, or its default. */
+  /** The value of `[virtual] interface`, or its default. */
   readonly configured: string;
   readonly isConfigured: boolean;
   readonly links: Iterable<Pick<Link, 'name' | 'kind' | 'mac'>>;
-  /** The name of lbd's link in an earlier run or before a boot. */
+  /** The dummy link's name as saved by an earlier run, possibly before a reboot. */
   readonly remembered: string | undefined;
   readonly hasCalico: boolean;
 };
@@ -29,7 +26,7 @@ export function isCalicoLink({ name }: Pick<Link, 'name'>): boolean {
   return CALICO_LINK.test(name);
 }
 
-/** Chooses the name of lbd's link. A name that routing daemons may know already stays, also after a reboot. */
+/** Chooses the name of lbd's dummy link. An earlier name is kept, even across reboots, because routing daemons may refer to it. */
 export function chooseVirtualName(facts: VirtualNameFacts): string {
   const { configured, isConfigured, links, remembered, hasCalico } = facts;
   if (isConfigured) return configured;
@@ -39,7 +36,7 @@ export function chooseVirtualName(facts: VirtualNameFacts): string {
   return known ?? (hasCalico ? NAME_BESIDE_CALICO : configured);
 }
 
-/** A warning for the operator of a host with Calico; none once the configuration names a link that is in use or harmless. */
+/** A warning about the link's name on a host with Calico. Undefined if a name is configured, and is either harmless or already in use. */
 export function calicoWarning(name: string, isConfigured: boolean, isInUse: boolean): string | undefined {
   const method = 'IP_AUTODETECTION_METHOD=kubernetes-internal-ip in calico-node';
   if (!EXCEPTION_OF_CALICO.test(name)) {

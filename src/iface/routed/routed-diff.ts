@@ -34,53 +34,50 @@ import { isVirtualLink, strangerReason, type VirtualLinkType, virtualMac } from 
 import type { DesiredVirtual, VirtualSettings } from './routed-types.ts';
 
 /**
- * Plans the virtual addresses of one host: returns the requests that bring the kernel to the wanted state. It is pure: the
- * same state of the kernel gives the same requests, and none when all is as it should be.
+ * Computes the kernel requests that bring a host's routed VIPs to the desired state. Returns none if the kernel already matches.
  *
- * Addresses are permanent, because virtual addresses do no harm when they outlive the daemon (safety rule 10). Each has the
- * prefix length of its route, so that the kernel makes one connected route for all addresses of an aggregate and removes it
- * with the last; another program may remove it earlier. With routes of lbd's own, addresses are /32 and /128 without a
- * route, and lbd makes the routes.
+ * Routed VIPs are permanent, because they do no harm if they outlive the daemon (safety rule 10). Each has its route's prefix length,
+ * so the kernel creates one connected route per aggregate and removes it with the last VIP; another program may remove it earlier. If
+ * lbd is configured to create the routes itself, VIPs are /32 or /128 without a prefix route.
  *
- * For IPv4, the first address of an aggregate is the primary one and the others are secondary. When the primary one is
- * removed, the kernel makes another one primary, at a cost that grows with their number (85 µs each, Linux 6.18). So lbd
- * removes secondary ones first.
+ * For IPv4, an aggregate's first VIP is primary and the others are secondary. Removing the primary makes the kernel promote another,
+ * which costs 85 µs per secondary (Linux 6.18). So lbd removes secondaries first.
  */
 
-/** The metric of a prefix's route (net/ipv6/addrconf.c, include/uapi/linux/ipv6_route.h). */
+/** The metric of an IPv6 prefix route (net/ipv6/addrconf.c, include/uapi/linux/ipv6_route.h). */
 const IP6_RT_PRIO_ADDRCONF = 256;
 
 export type VirtualInput = {
   readonly settings: VirtualSettings;
-  /** The kind of link to make when there is none. */
+  /** The link type to create if the link is missing. */
   readonly type: VirtualLinkType;
   readonly desired: ReadonlyMap<Ip, DesiredVirtual>;
-  /** Whether to remove those of lbd's addresses that are not in `desired`. */
+  /** True if `desired` lists all routed VIPs, so lbd's other addresses on the link can be removed. */
   readonly isComplete: boolean;
-  /** Whether lbd removes an address that is not in `desired`, even when the list is incomplete: it is local to some host, or of no Service. */
+  /** Whether to remove an unlisted address even while `desired` is incomplete, because it is a layer 2 VIP or belongs to no Service. */
   readonly isUnwanted: (ip: Ip) => boolean;
   readonly observed: Observed;
   readonly isOurs: (address: KernelAddress) => boolean;
-  /** Whether this kernel keeps IFA_PROTO. */
+  /** Whether this kernel supports the IFA_PROTO tag on addresses. */
   readonly kernelTags: boolean;
 };
 
 export type LinkState =
-  /** lbd's own, and as it is configured. */
+  /** The link is lbd's, and matches the configuration. */
   | { readonly kind: 'ready'; readonly link: Link }
   | { readonly kind: 'missing' }
-  /** lbd's own, but made for another configuration. */
+  /** The link is lbd's, but was created for a different configuration. */
   | { readonly kind: 'outdated'; readonly link: Link }
-  /** Not made by lbd, or lbd's own but impossible to remove. */
+  /** The link was not created by lbd, or is outdated and cannot be removed. */
   | { readonly kind: 'obstructed'; readonly reason: string };
 
 export type VirtualPlan = {
   readonly link: LinkState;
-  /** In this order, a route is there only while its addresses work. */
+  /** Ordered so that a route exists only while its VIPs work. */
   readonly requests: readonly KernelRequest[];
-  /** Addresses that are in the kernel, perhaps with another prefix length than they should have. */
+  /** The VIPs that are in the kernel, possibly with the wrong prefix length. */
   readonly present: ReadonlySet<Ip>;
-  /** If lbd makes the routes itself: those that are wanted and there, as text. */
+  /** The desired routes that exist, as text. Empty unless lbd creates the routes itself. */
   readonly routes: ReadonlySet<string>;
 };
 
@@ -101,7 +98,7 @@ export function planVirtual(input: VirtualInput): VirtualPlan {
   return { link, requests, present: new Set(), routes: new Set() };
 }
 
-/** Removes all that lbd made: the link, or only lbd's addresses if another program uses the link. */
+/** The requests that remove lbd's dummy link, or only lbd's addresses if another program also uses the link. */
 export function planRemoval(
   input: Omit<VirtualInput, 'desired' | 'isComplete' | 'isUnwanted'>,
 ): readonly KernelRequest[] {
@@ -127,7 +124,7 @@ function findLink(input: VirtualInput): LinkState {
   return { kind: 'obstructed', reason };
 }
 
-/** What another program put on lbd's link, which lbd then cannot remove. */
+/** Describes an address or port that another program added to lbd's dummy link, which prevents the link's removal. */
 export function occupantOf(
   link: Pick<Link, 'index'>,
   { observed, isOurs }: Pick<VirtualInput, 'observed' | 'isOurs'>,
@@ -143,20 +140,20 @@ export function occupantOf(
 
 type RoutePlan = { readonly requests: readonly RouteRequest[]; readonly present: ReadonlySet<string> };
 
-/** An address with the route that the kernel makes for it, by its present prefix length. */
+/** A VIP with the route that the kernel creates for its current prefix length. */
 type Routed = Pick<DesiredVirtual, 'ip' | 'route'>;
 
 type Changes = {
   readonly removals: KernelAddress[];
-  /** Present, but with another prefix length than wanted. */
+  /** VIPs that are in the kernel with the wrong prefix length. */
   readonly moves: KernelAddress[];
   readonly alterations: AddressRequest[];
   readonly present: Set<Ip>;
-  /** Those of lbd's addresses that are not in the list, which may be incomplete. */
+  /** lbd's addresses that are not in the desired list, but stay because the list may be incomplete. */
   readonly kept: Ip[];
-  /** By prefix: an address that stays and for which the kernel made the prefix route. */
+  /** For each prefix, a remaining VIP for which the kernel created the prefix route. */
   readonly connected: Map<string, Routed>;
-  /** IPv6 addresses that stand alone and have lost the host route that the kernel made. */
+  /** /128 VIPs whose kernel-created host route is missing. */
   readonly unrouted: Routed[];
 };
 
@@ -226,7 +223,7 @@ function compare(link: Link, input: VirtualInput): Changes {
       changes.present.add(address.ip);
       noteRoute(changes, key, address, input);
     } else if (wanted.standing !== 'here') {
-      // Until it is known that the address belongs here, it stays as it is, even under another aggregate.
+      // Until lbd knows that this host should serve the VIP, leave it as it is, even under a different aggregate.
       if (!isOurs) continue;
       changes.present.add(address.ip);
       noteRoute(changes, key, address, input);
@@ -234,7 +231,7 @@ function compare(link: Link, input: VirtualInput): Changes {
     } else if (!isMisplaced) changes.alterations.push(...alteration(address, wanted, settings));
     else if (isOurs) misplaced.push(address);
   }
-  // An IPv4 address that moves to another prefix length can be there with both.
+  // While an IPv4 VIP changes its prefix length, the kernel may have it with both lengths.
   for (const address of misplaced) {
     const isMoved = changes.present.has(address.ip);
     (isMoved ? changes.removals : changes.moves).push(address);
@@ -242,7 +239,7 @@ function compare(link: Link, input: VirtualInput): Changes {
   return changes;
 }
 
-/** Notes the route that the kernel makes for an address, which depends on the present prefix length, not on the wanted one. */
+/** Records the route that the kernel creates for an address. It depends on the current prefix length, not the desired one. */
 function noteRoute(
   changes: Changes,
   key: AddressKey,
@@ -255,12 +252,12 @@ function noteRoute(
   else if (bringsHostRoute(address) && !observed.hostRoutes.has(key)) changes.unrouted.push(routed());
 }
 
-/** Whether lbd leaves an address that is on the link there. */
+/** Whether a VIP that is already on the dummy link may stay there. */
 export function mayStay({ standing }: DesiredVirtual): boolean {
   return standing === 'here' || standing === 'unknown' || standing === 'kept';
 }
 
-/** Whether everything but the prefix length is as lbd sets it. */
+/** Whether all properties of the address, except its prefix length, are as lbd sets them. */
 function isAsMeant(address: KernelAddress, { settings, kernelTags }: VirtualInput): boolean {
   const v6 = familyOf(address.ip) === 'v6';
   if (address.validSeconds !== Number.POSITIVE_INFINITY || address.hasLostRoute === true) return false;
@@ -274,10 +271,7 @@ function hasOwnRoute({ flags }: KernelAddress): boolean {
   return (flags & IFA_F_NOPREFIXROUTE) === 0;
 }
 
-/**
- * Puts an altered address right. The kernel cannot change the scope and flags of an IPv4 address, so lbd
- * adds that one anew.
- */
+/** The requests that repair an altered address. The kernel cannot change an IPv4 address's scope or flags, so lbd re-adds it. */
 function alteration(
   address: KernelAddress,
   wanted: DesiredVirtual,
@@ -294,8 +288,8 @@ function alteration(
 }
 
 /**
- * Adds an address anew if another program changed its scope, even when lbd otherwise leaves the address as it is. With that
- * scope, no other address of its subnet could be added beside it (EINVAL of __inet_insert_ifa in net/ipv4/devinet.c).
+ * Re-adds an address whose scope was changed or whose local route was deleted, even if lbd would otherwise leave it alone. With the
+ * wrong scope, no other address in its subnet can be added (EINVAL from __inet_insert_ifa in net/ipv4/devinet.c).
  */
 function rescoping(
   address: KernelAddress,
@@ -307,7 +301,7 @@ function rescoping(
   return isRight && hasLostRoute !== true ? [] : anew(address, wanted, settings);
 }
 
-/** Removes the address and adds it again with its present prefix length. */
+/** The requests that remove an address and add it again with its current prefix length. */
 function anew(
   address: KernelAddress,
   wanted: DesiredVirtual,
@@ -317,7 +311,7 @@ function anew(
   return [deletionOf(address), { ...addressRequest('add', ifIndex, wanted, settings), prefixLength }];
 }
 
-/** Changes the prefix length. IPv4 can have an address with both lengths, so that it is never absent; IPv6 cannot. */
+/** The requests that change a VIP's prefix length. IPv4 allows both lengths at once, so there is no gap; IPv6 does not. */
 function moveOf(address: KernelAddress, input: VirtualInput): readonly AddressRequest[] {
   const wanted = input.desired.get(address.ip);
   if (wanted === undefined) return [];
@@ -334,13 +328,13 @@ function isPrimary({ ip, prefixLength, flags }: KernelAddress): boolean {
   return familyOf(ip) === 'v4' && prefixLength < FAMILY_BITS.v4 && (flags & IFA_F_SECONDARY) === 0;
 }
 
-/** Whether the kernel made a prefix route for this address. Other addresses may share that route. */
+/** Whether the kernel created a prefix route for this address. Other addresses may share the route. */
 function bringsRoute(address: KernelAddress): boolean {
   if (familyOf(address.ip) === 'v4') return isPrimary(address) && hasOwnRoute(address);
   return address.prefixLength < FAMILY_BITS.v6 && hasOwnRoute(address);
 }
 
-/** Whether the kernel made a host route for this address, as it does for IPv6. */
+/** Whether the kernel created a host route for this address, which it does only for IPv6. */
 function bringsHostRoute(address: KernelAddress): boolean {
   const { ip, prefixLength } = address;
   return familyOf(ip) === 'v6' && prefixLength === FAMILY_BITS.v6 && hasOwnRoute(address);
@@ -350,15 +344,14 @@ function secondaryFirst(left: KernelAddress, right: KernelAddress): number {
   return Number(isPrimary(left)) - Number(isPrimary(right));
 }
 
-/** The prefix length that an address gets in the kernel. */
+/** The prefix length with which a routed VIP is added to the kernel. */
 export function prefixLengthOf({ ip, route }: DesiredVirtual, settings: VirtualSettings): number {
   return settings.routes === undefined ? route.length : FAMILY_BITS[familyOf(ip)];
 }
 
 /**
- * IPv4 addresses get the scope `link`, so that a host without an address of its own does not use them as a
- * source (inet_select_addr in net/ipv4/devinet.c). IPv6 addresses get a preferred lifetime of 0 for the same
- * reason, and no kernel DAD.
+ * The request that adds a routed VIP. IPv4 gets scope `link`, so that a host without its own address never uses it as a source
+ * (inet_select_addr in net/ipv4/devinet.c). IPv6 gets a preferred lifetime of 0 for the same reason, and no kernel DAD.
  */
 function addressRequest(
   kind: 'add' | 'replace',
@@ -381,9 +374,9 @@ function addressRequest(
 }
 
 /**
- * Restores routes that the kernel made with an address and that are gone although the address is there. lbd makes them
- * exactly as the kernel does. The kernel then removes them with the last address of their prefix, which it finds by
- * protocol, scope and source (fib_del_ifaddr in net/ipv4/fib_frontend.c, cleanup_prefix_route in net/ipv6/addrconf.c).
+ * Restores missing kernel-created routes of VIPs that are present. They must match the kernel's own in protocol, scope and source, so
+ * that it removes them with their last address (fib_del_ifaddr in net/ipv4/fib_frontend.c, cleanup_prefix_route in
+ * net/ipv6/addrconf.c).
  */
 function missingConnected(
   link: Link,
@@ -407,7 +400,7 @@ function missingConnected(
   }));
 }
 
-/** Plans the routes that lbd makes itself, one for all addresses that share it. */
+/** The requests for the routes of routed VIPs. VIPs in the same aggregate share one route. */
 function planRoutes(link: Link, input: VirtualInput, changes: Changes): RoutePlan {
   const { settings, desired, observed } = input;
   if (settings.routes === undefined)

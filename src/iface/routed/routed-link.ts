@@ -4,24 +4,20 @@ import type { RouteFilter } from '../netlink/netlink-requests.ts';
 import type { KernelRoute, Link } from '../types.ts';
 
 /**
- * The link of virtual addresses, `kube-lb0`. lbd recognises it by its MAC, which is part of the request that creates the
- * link, so that the link is marked from its first moment. lbd needs no record of its own: `lbd cleanup` finds the link even
- * when the daemon and its configuration are gone. If another program changes the MAC, a running lbd still knows the link and
- * restores the MAC.
+ * The MAC prefix that identifies `kube-lb0`, the dummy link for routed VIPs. The MAC is set when the link is created, so `lbd
+ * cleanup` finds the link without any saved state or configuration. If another program changes the MAC, a running lbd restores it.
  *
- *   02:6c:62:64:PP:TT   locally administered, "lbd" in ASCII, PP the protocol and TT the table (its bytes, XORed) of the
- *                       routes that lbd makes over it; 00:00 when lbd makes none
+ *   02:6c:62:64:PP:TT   locally administered, "lbd" in ASCII, then the protocol (PP) and the table (TT, its bytes XORed) of
+ *                       the routes that lbd creates on the link; 00:00 if lbd creates none
  *
- * No frame ever carries this MAC, so all hosts can have the same. It contains the routes so that lbd finds those of a
- * former configuration: lbd makes a link that names other routes anew, and the old routes go with it.
+ * No frame carries this MAC, so all hosts can share it. If the route settings change, lbd recreates the link, which removes the old routes.
  */
-
 const MARK = '02:6c:62:64';
 
-/** Kinds of link that it can be. Every kernel of a Kubernetes host has bridges; lbd makes one without ports. */
+/** The link types that can hold routed VIPs. The fallback is a bridge without ports, which every Kubernetes host's kernel supports. */
 export type VirtualLinkType = 'dummy' | 'bridge';
 
-/** The MAC of lbd's link. */
+/** The MAC that identifies lbd's dummy link and encodes its route settings. */
 export function virtualMac(routes: RouteFilter | undefined): Mac {
   const { protocol, table } = routes ?? { protocol: 0, table: 0 };
   const folded = (table ^ (table >>> 8) ^ (table >>> 16) ^ (table >>> 24)) & 0xff;
@@ -32,32 +28,32 @@ function hex(byte: number): string {
   return byte.toString(16).padStart(2, '0');
 }
 
-/** What the operator can do when the kernel lacks that kind of link. */
+/** Advice for the operator when the kernel does not support the link type. */
 export function loadModule(type: VirtualLinkType): string {
   return `run "modprobe ${type}" (and add "${type}" to /etc/modules-load.d/ for the next boot)`;
 }
 
-/** Why `type = "auto"` made a bridge and not a dummy. */
+/** Explains why `type = "auto"` created a bridge instead of a dummy link. */
 export const WHY_BRIDGE = `the kernel had no dummy device when lbd created it; to use one, ${loadModule('dummy')}, then stop and start lbd`;
 
-/** Why lbd cannot use a link that has the configured name but that lbd did not make. */
+/** The error message for a link that has the configured name but was not created by lbd. */
 export function strangerReason({ name, kind }: Pick<Link, 'name' | 'kind'>): string {
   const what = kind === undefined ? 'an interface' : `a ${kind}`;
   return `${name} is ${what} that lbd did not create: remove it, or set a different name in [virtual] interface`;
 }
 
-/** Whether lbd made this link. */
+/** Whether this is the dummy link (or bridge) that lbd created for routed VIPs. */
 export function isVirtualLink(link: Link): boolean {
   return (link.kind === 'dummy' || link.kind === 'bridge') && link.mac?.startsWith(`${MARK}:`) === true;
 }
 
-/** The protocol of the routes that lbd made over its link; undefined when it made none. */
+/** The protocol of the routes that lbd created on its dummy link; undefined if it created none. */
 export function routeProtocolOf({ mac }: Pick<Link, 'mac'>): number | undefined {
   const protocol = Number.parseInt(mac?.split(':')[4] ?? '', 16);
   return protocol > 0 ? protocol : undefined;
 }
 
-/** Whether lbd made this route over its link, as far as protocol and table tell. */
+/** Whether lbd created this route on its dummy link, judging by the route's protocol and table. */
 export function hasMade(link: Link, { ifIndex, table, protocol }: KernelRoute): boolean {
   return ifIndex === link.index && isVirtualLink(link) && link.mac === virtualMac({ table, protocol });
 }

@@ -2,73 +2,72 @@ import type { Ip, Prefix } from '../../lib/ip.ts';
 import type { RouteFilter } from '../netlink/netlink-requests.ts';
 import type { VirtualLinkType } from './routed-link.ts';
 
-/** Types of virtual addresses. The logic is in `routed-diff.ts` and `routed-vips.ts`. */
+/** Types for routed VIPs. The logic is in `routed-diff.ts` and `routed-vips.ts`. */
 
 export type VirtualSettings = {
   readonly interface: string;
-  /** `auto`: a dummy, or a bridge where the kernel has none. */
+  /** `auto` means a dummy link, or a bridge if the kernel has no dummy support. */
   readonly type: 'auto' | VirtualLinkType;
-  /** The routes that lbd makes itself; undefined: the kernel makes one for each address's prefix. */
+  /** The table and protocol of the routes that lbd creates. If undefined, the kernel creates a route for each VIP's prefix. */
   readonly routes: RouteFilter | undefined;
 };
 
-/** A virtual address of some Service, and what this host does with it. */
+/** A routed VIP, and whether this host should serve it. */
 export type DesiredVirtual = {
   readonly ip: Ip;
-  /** The Services that use it, for messages: `namespace/name`. */
+  /** The Services that use the VIP, as `namespace/name`, for messages. */
   readonly services: readonly string[];
-  /** The route to announce to routers: the pool's aggregate that holds the address, or the address alone. */
+  /** The route to advertise: the pool's aggregate that contains the VIP, or the VIP's host route. */
   readonly route: Prefix;
   /**
-   * `here`: this host serves it. `unknown`: lbd cannot tell now whether this host may serve it, and leaves it
-   * as it is. `elsewhere`: this host does not serve it. `nowhere`: no host does. `kept`: lbd leaves it where
-   * it is, and adds it nowhere.
+   * Which hosts serve the VIP: this one (`here`), only others (`elsewhere`), or none (`nowhere`). With `unknown` (eligibility cannot
+   * be determined now) and `kept`, lbd neither adds nor removes the VIP.
    */
   readonly standing: 'here' | 'unknown' | 'elsewhere' | 'nowhere' | 'kept';
-  /** Why it is not here, or not under the pool's aggregate. */
+  /** Why this host does not serve the VIP, or does not use the pool's aggregate for it. */
   readonly reason: string | undefined;
-  /** Whether other hosts serve it, for texts; absent while it is `unknown`, or `kept` for a reason that they have, too. */
+  /** Whether other hosts serve the VIP, for messages. Absent if it is `unknown`, or `kept` for a reason that applies to them too. */
   readonly others?: 'serve' | 'none' | 'unknown';
-  /** Why no traffic reaches the hosts that serve it, for texts; absent if it reaches one. */
+  /** For messages: why no traffic reaches any host that serves the VIP. Absent if traffic reaches one. */
   readonly outage?: string | undefined;
-  /** It is `elsewhere` only because this host is drained. */
+  /** Set if this host would serve the VIP if it were not drained. */
   readonly isDrained?: true;
-  /** It is `here` only until other hosts have taken over. */
+  /** Set if this host serves the VIP only until other hosts have taken over. */
   readonly isLeaving?: true;
 };
 
-/** What happened, for the log. */
+/** An event about routed VIPs, for the log. */
 export type VirtualReport =
   | { readonly kind: 'link-made'; readonly type: VirtualLinkType; readonly reason: string | undefined }
-  /** There is no link, and lbd cannot make one now. */
+  /** The dummy link is missing, and lbd cannot create it. */
   | { readonly kind: 'link-failed'; readonly reason: string }
   | { readonly kind: 'programmed'; readonly added: number; readonly removed: number }
-  /** lbd repaired what another program had removed or changed. */
+  /** lbd restored something that another program had removed or changed. */
   | {
       readonly kind: 'repaired';
-      /** The link itself was gone or down, or had another MAC. */
+      /** True if the dummy link itself was missing, down, or had a different MAC. */
       readonly link: boolean;
       readonly addresses: number;
       readonly routes: number;
-      /** One of the addresses. */
+      /** One of the repaired addresses. */
       readonly example: Ip | undefined;
-      /** One of the routes: `203.0.113.0/24`. */
+      /** One of the repaired routes, such as `203.0.113.0/24`. */
       readonly route: string | undefined;
     }
-  /** The first failure of its kind. */
+  /** A kernel request failed. Failed retries are not reported. */
   | { readonly kind: 'failed'; readonly reason: string };
 
-/** The link of virtual addresses, as status shows it. */
+/** The status of the dummy link for routed VIPs. */
 export type VirtualLinkStatus = {
   readonly interface: string;
-  /** Its kind; undefined while there is no link. */
+  /** Undefined while the link does not exist. */
   readonly type: VirtualLinkType | undefined;
   readonly addresses: number;
   readonly repairs: number;
-  /** Why there is no link although one is needed; undefined otherwise. */
+  /** The error that prevents lbd from creating the link, if the link is needed. */
   readonly obstacle: string | undefined;
-  /** Something worth knowing that is no obstacle. */
+  /** A remark for the operator that is not an error. */
   readonly note: string | undefined;
-  /** Something that may harm others on this host. */
+  /** A warning that the link may harm other software on this host. */
   readonly warning?: string;
 };

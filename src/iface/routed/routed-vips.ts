@@ -16,15 +16,11 @@ import { isVirtualLink, loadModule, type VirtualLinkType, WHY_BRIDGE } from './r
 import type { DesiredVirtual, VirtualLinkStatus, VirtualReport, VirtualSettings } from './routed-types.ts';
 
 /**
- * The virtual addresses of one host over time: what was wanted last, what the kernel refused and when to ask again, and
- * what other programs removed. `planVirtual()` decides what to do at a moment; this class remembers what that function
- * cannot see in the kernel. It has no clock and no I/O. Bounded by the addresses that are wanted.
+ * Holds the state for a host's routed VIPs that `routed-diff.ts` cannot read from the kernel: the desired VIPs, the backoff for
+ * rejected requests, and what other programs have removed. It has no clock and no I/O, and is bounded by the desired VIPs.
  */
 
-/**
- * lbd sends the same request at most this often in REPEATS_MS, even if the kernel grants it: another program may remove
- * an address again and again.
- */
+/** Limits how often an identical request succeeds per `REPEAT_WINDOW_MS`, because another program may keep removing an address. */
 const REPEATS_MAX = 3;
 const REPEATS_MS = 1_000;
 
@@ -35,32 +31,32 @@ export type VirtualOutcome =
   | { readonly ok: false; readonly request: KernelRequest; readonly errno: string; readonly message: string };
 
 export type VirtualAddressesOptions = Pick<VirtualInput, 'settings' | 'isOurs' | 'kernelTags'> & {
-  /** False while routers may still send traffic for the address to this host. */
+  /** Returns false while routers may still send traffic for the VIP to this host. */
   readonly mayRemove?: ((ip: Ip) => boolean) | undefined;
 };
 
 export class VirtualAddresses {
   #options: VirtualAddressesOptions;
-  /** Undefined until it is known what is wanted. Until then lbd changes nothing. */
+  /** Undefined until the desired VIPs are known. Until then, lbd changes nothing. */
   #desired: ReadonlyMap<Ip, DesiredVirtual> | undefined;
   #isComplete = false;
   #isUnwanted: VirtualInput['isUnwanted'] = () => false;
   #isStopped = false;
-  /** What the kernel refused, by `keyOf()` of the request. */
+  /** The requests that the kernel rejected, by `keyOf()`. */
   readonly #failures = new Map<string, Failure>();
-  /** Since when the kernel has had each address. */
+  /** When each VIP was first seen in the kernel. */
   readonly #since = new Map<Ip, Instant>();
-  /** How often each request was granted, and since when. `#sweep()` removes what is older than REPEATS_MS. */
+  /** How often each request has succeeded in its current window. `#sweep()` removes expired windows. */
   readonly #done = new Map<string, { readonly since: Instant; count: number }>();
   #sweptAt = 0 as Instant;
   #repairs = 0;
-  /** Repairs of each address that is wanted. */
+  /** The number of repairs of each desired VIP. */
   readonly #repairsOf = new Map<Ip, number>();
-  /** At the last look the link was there, up and lbd's own. */
+  /** True if the dummy link existed, was up and was lbd's at the last reconciliation. */
   #hadLink = false;
-  /** If lbd makes the routes itself: those that were there when they were last read, or that the kernel has granted since. */
+  /** The routes created by lbd that were in the last dump, or that the kernel has accepted since. */
   #hadRoutes = new Set<string>();
-  /** The routes that were missing at the last look. */
+  /** The routes that were missing at the last reconciliation. */
   #lackedRoutes: ReadonlySet<string> = new Set();
   #type: VirtualLinkType;
   #obstacle: string | undefined;
@@ -73,10 +69,7 @@ export class VirtualAddresses {
     this.#type = type === 'auto' ? 'dummy' : type;
   }
 
-  /**
-   * Replaces the list of what is wanted. While the list is incomplete, an address that is not in it stays, unless it
-   * `isUnwanted`. Returns whether anything changed.
-   */
+  /** Sets the desired VIPs, and returns whether they changed. While the list is incomplete, an unlisted address stays unless `isUnwanted`. */
   want(
     desired: readonly DesiredVirtual[],
     isComplete: boolean,
@@ -96,7 +89,7 @@ export class VirtualAddresses {
     return true;
   }
 
-  /** The name that lbd's link gets from now on. */
+  /** Sets the name for lbd's dummy link. */
   set interface(name: string) {
     const { settings } = this.#options;
     if (settings.interface !== name)
@@ -107,7 +100,7 @@ export class VirtualAddresses {
     return this.#options.settings.interface;
   }
 
-  /** The daemon stops for good: remove all that lbd made. */
+  /** Makes `requests()` remove everything that lbd created, because the daemon is stopping, not restarting. */
   stop(): void {
     this.#isStopped = true;
   }
@@ -116,7 +109,7 @@ export class VirtualAddresses {
     return this.#isStopped;
   }
 
-  /** The requests to send to the kernel now; none when all is as it should be or has to wait. */
+  /** The requests to send to the kernel now. Empty if the kernel is up to date, or if all requests are in backoff. */
   requests(observed: Observed, now: Instant): readonly KernelRequest[] {
     if (this.#isStopped) return planRemoval({ ...this.#options, type: this.#type, observed });
     const plan = this.#plan(observed);
@@ -131,7 +124,7 @@ export class VirtualAddresses {
     const areRoutesKnown = observed.connectedRoutes !== undefined;
     return plan.requests.filter((request) => {
       if (request.kind === 'delete' && this.#hasToStay(request.ip)) return false;
-      // The kernel granted this route, but lbd has not read the routes since.
+      // The kernel has accepted this route, but lbd has not dumped the routes since.
       if (!areRoutesKnown && request.kind === 'add-route' && this.#hasRoute(request)) return false;
       return this.#isDue(keyOf(request), now);
     });
@@ -153,7 +146,7 @@ export class VirtualAddresses {
     else this.#hadRoutes.delete(route);
   }
 
-  /** Takes the kernel's answers to the requests. */
+  /** Records the kernel's responses to the requests. */
   answered(outcomes: readonly VirtualOutcome[], now: Instant): void {
     let added = 0;
     let removed = 0;
@@ -170,14 +163,14 @@ export class VirtualAddresses {
     if (added + removed > 0) this.#reports.push({ kind: 'programmed', added, removed });
   }
 
-  /** When to call `requests()` again even if nothing happens. */
+  /** When to call `requests()` again, even if nothing changes. */
   deadline(): Instant {
     let at = this.#nextRepeatAt;
     for (const { retryAt } of this.#failures.values()) at = earliest(at, retryAt);
     return at;
   }
 
-  /** What happened since the last call. */
+  /** Returns the log events since the last call. */
   takeReports(): readonly VirtualReport[] {
     const reports = this.#reports;
     this.#reports = [];
@@ -190,7 +183,7 @@ export class VirtualAddresses {
     return [...this.#desired.values()].map((wanted) => this.#status(wanted, plan, now));
   }
 
-  /** Whether another link has the name of lbd's, or the kernel refuses to make it. */
+  /** Whether the dummy link cannot be created, because another link has its name or the kernel rejects it. */
   get lacksLink(): boolean {
     return this.#obstacle !== undefined;
   }
@@ -254,12 +247,12 @@ export class VirtualAddresses {
     for (const [key, { since }] of this.#done) if (now >= after(since, REPEATS_MS)) this.#done.delete(key);
   }
 
-  /** Notes which addresses the kernel has, and counts what is wanted and has gone as repairs. */
+  /** Records which VIPs the kernel has, and counts desired objects that have disappeared as repairs. */
   #noticeChanges(plan: VirtualPlan, areRoutesKnown: boolean, now: Instant): void {
     const obstacle = plan.link.kind === 'obstructed' ? plan.link.reason : undefined;
     if (obstacle !== undefined && obstacle !== this.#obstacle)
       this.#reports.push({ kind: 'link-failed', reason: obstacle });
-    // The kernel's refusal to make the link counts for as long as lbd tries.
+    // Keep the kernel's error about creating the link for as long as lbd retries.
     if (plan.link.kind !== 'missing' || !plan.requests.some(({ kind }) => kind === 'create-link'))
       this.#obstacle = obstacle;
     const missing: Ip[] = [];
@@ -270,7 +263,7 @@ export class VirtualAddresses {
     }
     const hasLostLink = this.#noticeLink(plan);
     const lostRoutes = this.#noticeRoutes(plan, areRoutesKnown);
-    // lbd repairs nothing on a link that is somebody else's by now.
+    // lbd repairs nothing on a link that now belongs to another program.
     if (obstacle !== undefined) return;
     for (const ip of missing) this.#repairsOf.set(ip, (this.#repairsOf.get(ip) ?? 0) + 1);
     const repairs = missing.length + lostRoutes.length + (hasLostLink ? 1 : 0);
@@ -286,7 +279,7 @@ export class VirtualAddresses {
     });
   }
 
-  /** Whether the link has to be made, raised or marked, and was in order at the last look. */
+  /** Whether the link was intact at the last reconciliation, and must now be created, brought up or given its MAC back. */
   #noticeLink({ link, requests }: VirtualPlan): boolean {
     const hadLink = this.#hadLink;
     const isToBeMade = requests.some(makesLink);
@@ -298,9 +291,8 @@ export class VirtualAddresses {
   }
 
   /**
-   * Returns the routes that another program removed since the last look. The kernel makes its routes together with the
-   * address, so each one that is newly missing counts. Of lbd's own routes, those count that were there before, once the
-   * routes have been read again.
+   * Returns the routes that another program removed since the last reconciliation. Every newly missing kernel-created route counts,
+   * because it came with its address. A route that lbd creates counts only if it existed before and is missing from a fresh dump.
    */
   #noticeRoutes({ requests, routes }: VirtualPlan, areKnown: boolean): readonly string[] {
     const isOwn = this.#options.settings.routes !== undefined;
@@ -323,13 +315,12 @@ export class VirtualAddresses {
   }
 
   #failed({ request, errno, message }: Extract<VirtualOutcome, { ok: false }>, now: Instant): void {
-    // What should be gone is gone, or its link went, and the notification of that will follow. It counts as done, so that
-    // lbd does not repeat the request for ever if that notification never comes.
+    // The object or its link is already gone, and a notification will follow. Count a success, so that retries are limited if none arrives.
     const isGone =
       (request.kind === 'delete' && errno === 'EADDRNOTAVAIL') ||
       (request.kind === 'delete-route' && errno === 'ESRCH') ||
       errno === 'ENODEV' ||
-      // A kernel without that family has nothing to configure.
+      // There is nothing to configure if the kernel lacks the address family.
       (request.kind === 'configure-link' && errno === 'EAFNOSUPPORT');
     if (isGone) return this.#count(keyOf(request), now);
     const isTypeMissing = request.kind === 'create-link' && errno === 'EOPNOTSUPP';
@@ -349,7 +340,7 @@ export class VirtualAddresses {
       if (attempts === 1) this.#reports.push({ kind: 'link-failed', reason });
       return;
     }
-    // EEXIST: the kernel may have answered an earlier addition before it sent the notification of it.
+    // A first EEXIST is not reported, because the kernel may acknowledge an earlier add before it sends the notification.
     if (attempts === (errno === 'EEXIST' ? 2 : 1)) this.#reports.push({ kind: 'failed', reason });
   }
 
@@ -399,15 +390,12 @@ function isSameRequest(wanted: DesiredVirtual, before: DesiredVirtual | undefine
   return now.length === then.length && now.network === then.network;
 }
 
-/** Also for a bridge that another lbd made: the reason holds as long as the link exists. */
+/** Explains the fallback to a bridge. Also applies to a bridge created by an earlier lbd process. */
 function whyBridge({ type }: VirtualSettings): string | undefined {
   return type === 'auto' ? WHY_BRIDGE : undefined;
 }
 
-/**
- * Identifies a request, so that its failure is found again. The link is part of it: what a link that is being removed
- * refused or granted is no reason to wait on the next one.
- */
+/** Identifies a request for backoff. The key includes the link's index, so that a recreated link starts without backoff. */
 function keyOf(request: KernelRequest): string {
   if (isAddressRequest(request)) return addressKey(request);
   if (isRouteRequest(request))
