@@ -6,14 +6,14 @@ import { FAMILIES, source } from '../../../iface/netfilter/passing-rules.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
 
 /**
- * The part of `lbd-egress` by which a pod skips a block of ports. The kernel picks a block from one list for all pods, and goes to its chain
- * `via-BLOCK`. There the map `detours-BLOCK` sends some pods to the SNAT of another block.
+ * The rules of `lbd-egress` that let a pod skip a port block. The kernel picks a block from one list for all pods, and jumps to the
+ * chain `via-BLOCK`. There, the map `detours-BLOCK` diverts some pods to another block's SNAT chain.
  */
 
-/** New connections of the pod for which the kernel picks `block` get a port of `to`. Both are blocks of this host. */
+/** When the kernel picks `block` for a new connection of `pod`, it uses a port of `toBlock` instead. This host owns both. */
 export type Detour = { readonly pod: Ip; readonly block: number; readonly to: number };
 
-/** Above those of the table's other sets. */
+/** Above the IDs of the table's other sets. */
 const FIRST_SET_ID = 100;
 
 export function viaChain(block: number): string {
@@ -24,7 +24,7 @@ export function detourMap(block: number): string {
   return `detours-${block}`;
 }
 
-/** `snatChain`: the chain that gives a connection a port of the block. */
+/** `snatChain` names the chain that applies SNAT with a source port from the given block. */
 export function* detourChains(
   table: NftTable,
   family: Family,

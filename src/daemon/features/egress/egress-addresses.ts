@@ -8,14 +8,11 @@ import type { EgressService } from './egress-pods.ts';
 import type { EgressRefusal } from './messages.ts';
 import { abridged } from './namespaces.ts';
 
-/**
- * Remembers the addresses of Services whose pods leave with them, or did a while ago: their connections go on. Knows for each whether the way by
- * its owner has been tried. Pure.
- */
+/** Tracks the VIPs that are egress IPs, or were recently and may still have connections, and whether each has a tested return path. */
 
 /**
- * Limit of addresses of which an owner tells that another machine has them. Overflow: it names the namespaces with most of them, whose pods
- * leave with none of its addresses. With more namespaces than that, and on hosts with an older lbd, no pods do.
+ * Maximum number of conflicted egress IPs that an owner gossips. Beyond it, the owner names the namespaces with the most, whose pods
+ * then use none of its VIPs. With too many namespaces, and on hosts with an older lbd, no pod uses its VIPs.
  */
 const TAKEN_MAX = 4;
 const MANY_TAKEN = 'many taken';
@@ -23,7 +20,7 @@ const BY_NAMESPACE = 'taken by namespace';
 
 type Used = Pick<PlannedAddress, 'ip' | 'services'>;
 
-/** What the owner of these addresses tells the other hosts, because another machine has them. */
+/** The gossip texts with which an owner reports that another machine is using these VIPs. */
 export function takenTexts(addresses: readonly Used[]): readonly string[] {
   const short = abridged(addresses, ({ services }) => services[0], TAKEN_MAX);
   if (short === undefined) return [MANY_TAKEN];
@@ -40,7 +37,7 @@ function takenText(ipOrNamespace: string): string {
   return `taken ${ipOrNamespace}`;
 }
 
-/** The addresses with which the pods of each namespace leave, in the same order on all hosts: that of its oldest Service. */
+/** The egress IPs of each namespace. All hosts order the groups alike, by each namespace's oldest Service. */
 export function addressGroups(asking: readonly EgressService[]): readonly (readonly Ip[])[] {
   const groups = Map.groupBy(asking, ({ key }) => namespaceOf(key));
   return [...groups.values()].map(addressesOf).filter(({ length }) => length > 0);
@@ -52,8 +49,8 @@ function addressesOf(services: readonly EgressService[]): readonly Ip[] {
 }
 
 /**
- * Those of the addresses that no Service has any more, or only Services of other namespaces, which could take the answers to earlier
- * connections by adding their ports. `served`: the Services that had each; none where lbd does not know them.
+ * The egress IPs that no Service has any more, or only Services of another namespace, which could capture replies to old connections
+ * by adding their ports. `served` lists the Services that had each VIP, and is empty where they are unknown.
  */
 export function lostAddresses(served: EgressAddresses['served'], planned: readonly Used[]): ReadonlySet<Ip> {
   const lost = new Set(served.keys());
@@ -64,16 +61,16 @@ export function lostAddresses(served: EgressAddresses['served'], planned: readon
   return lost;
 }
 
-/** An address has lost its owner: its pods go on as before while another host takes it, and this host tries the way by that one. */
+/** After its owner is lost, pods keep using an egress IP for this long, while it fails over and the new return path is tested. */
 export const TRIAL_MS = 3_000;
 
 export class EgressAddresses {
   readonly #keptMs: number;
   readonly #known = new Map<Ip, { readonly address: PlannedAddress; readonly until: Instant }>();
-  /** Until when pods leave with an address: NEVER while the way by its owner works, a moment longer when the owner is new. */
+  /** Until when pods may use each VIP: `NEVER` while its return path works, else the end of a short grace period. */
   readonly #untriedUntil = new Map<Ip, Instant>();
 
-  /** `keptMs`: how long connections may go on after the Service does not ask any more. */
+  /** `retentionMs`: how long connections may continue after a Service stops requesting egress. */
   constructor(keptMs: number) {
     this.#keptMs = keptMs;
   }
@@ -86,7 +83,7 @@ export class EgressAddresses {
     return this.#known.keys();
   }
 
-  /** Those that Services have now, with these Services. */
+  /** The tracked VIPs that Services still have, with those Services. */
   get served(): ReadonlyMap<Ip, PlannedAddress['services']> {
     return new Map(this.all.flatMap(({ ip, services }) => (services.length === 0 ? [] : [[ip, services]])));
   }
@@ -99,14 +96,14 @@ export class EgressAddresses {
     return this.#known.get(ip)?.address;
   }
 
-  /** Returns the addresses with which pods are to leave now, in the same order on all hosts. `planned`: all addresses of Services. */
+  /** Updates the tracked VIPs from `planned`, the VIPs of all Services. Returns the current egress IPs, sorted. */
   remember(
     planned: readonly PlannedAddress[],
     asking: readonly EgressService[],
     now: Instant,
   ): readonly Ip[] {
     const keys = new Set<string>(asking.map(({ key }) => key));
-    // Not only the first ones: connections may have an address that was the first before lbd started.
+    // Track all VIPs of a Service: connections may use one that was its first VIP before lbd started.
     const used = new Set(planned.filter(({ services }) => services.some((key) => keys.has(key))));
     for (const address of used) this.#known.set(address.ip, { address, until: after(now, this.#keptMs) });
     for (const [ip, { address, until }] of this.#known) {
@@ -114,7 +111,7 @@ export class EgressAddresses {
         this.#known.delete(ip);
         this.#untriedUntil.delete(ip);
       } else if (!used.has(address)) {
-        // Another Service may have it now.
+        // Another Service may have the VIP now.
         const other = planned.find((each) => each.ip === ip) ?? { ...address, services: [] };
         this.#known.set(ip, { address: other, until });
       }
@@ -122,14 +119,14 @@ export class EgressAddresses {
     return addressesOf(asking);
   }
 
-  /** After a restart, pods go on with these addresses for so long without a trial. */
+  /** After a restart, lets pods keep using these VIPs until `until` without a connectivity test. */
   goOn(ips: Iterable<Ip>, until: Instant): void {
     for (const ip of ips) this.#untriedUntil.set(ip, until);
   }
 
   /**
-   * Why pods cannot leave with this address: the network may drop packets with the address of another host. `owner`: the other host that has it;
-   * undefined: this one has it. `way`: what the trials in the subnet of the address have shown for that owner.
+   * Why pods may not use this VIP yet: the network may drop packets whose source is another host's VIP. `owner` is undefined if this
+   * host owns it. `pathState` is the test result for that owner in the VIP's subnet.
    */
   wayRefusal(
     { ip, kind }: Pick<PlannedAddress, 'ip' | 'kind'>,
@@ -137,7 +134,7 @@ export class EgressAddresses {
     way: WayState,
     now: Instant,
   ): EgressRefusal | undefined {
-    // Hosts answer from routed addresses anyway.
+    // Any host may send from a routed VIP, so it needs no test.
     if (kind === 'virtual' || owner === undefined || way === 'works') {
       this.#untriedUntil.set(ip, NEVER);
       return undefined;
@@ -146,18 +143,18 @@ export class EgressAddresses {
     return this.#goesOn(ip, now) ? undefined : { why: 'untried', hosts: [owner] };
   }
 
-  /** The same for an address that no host has: nobody would pass answers on. */
+  /** Why pods may not use a VIP without an owner: no host would forward the replies. */
   unownedRefusal(ip: Ip, now: Instant): EgressRefusal | undefined {
     return this.#goesOn(ip, now) ? undefined : { why: 'no-owner' };
   }
 
-  /** Whether pods still leave with an address whose way worked a moment ago. */
+  /** Whether the VIP is in its grace period. Starts the period if the return path worked until now. */
   #goesOn(ip: Ip, now: Instant): boolean {
     if (this.#untriedUntil.get(ip) === NEVER) this.#untriedUntil.set(ip, after(now, TRIAL_MS));
     return (this.#untriedUntil.get(ip) ?? now) > now;
   }
 
-  /** When the next trial should be over. */
+  /** When the next grace period ends. */
   deadline(now: Instant): Instant {
     const trials = [...this.#untriedUntil.values()].filter((until) => until > now);
     return trials.reduce((first, until) => earliest(first, until), NEVER);

@@ -16,28 +16,28 @@ import type { LeavingConnection } from './leaving-connections.ts';
 import type { EgressRefusal } from './messages.ts';
 import type { BlocksView, PortBlocks } from './port-blocks.ts';
 
-/** Decides which pods on this host leave with the address of their Service, and why others do not. Pure. */
+/** Decides which pods on this host use their Service's VIP as egress IP, and why others do not. */
 
-/** So many ports at the end of a block are for trials, one after the other. */
+/** Connectivity tests rotate through this many ports at the end of a block. */
 const TRIAL_PORTS = 8;
-/** A block with so many connections to one server gets no more while another one has fewer. The kernel hardly finds its free ports. */
+/** A block with this many connections to one server is skipped if another has fewer: the kernel rarely finds its free ports. */
 const NEARLY_FULL = (BLOCK_PORTS * 15) / 16;
-/** A host avoids the blocks with ports of a namespace only up to this number, so that it has a choice left for other namespaces. */
+/** A host avoids at most this many blocks because of one namespace's Service ports, so that other namespaces keep a choice. */
 export const AVOIDED_MAX = 8;
 
 export type EgressFacts = {
   readonly places: ReadonlyMap<Ip, EgressPlace>;
-  /** What serves Services on this host by eBPF, and passes by lbd's rules. */
+  /** The eBPF replacement for kube-proxy on this host, if any. It bypasses lbd's rules. */
   readonly proxy: EbpfProxy | undefined;
   readonly blocks: Pick<PortBlocks, 'kept' | 'isAgreed' | 'missing'>;
-  /** Whether pods leave with the address because they did before lbd started: the other hosts have not said yet that they know the block. */
+  /** Whether pods used this VIP before lbd restarted, and so may continue before other hosts have acknowledged the block. */
   readonly isContinuing: (ip: Ip) => boolean;
   readonly leftOut: EgressRules['leftOut'];
-  /** Why answers to the address are not known to arrive. */
+  /** Why replies to the VIP are not known to reach this host, or undefined if they are. */
   readonly wayRefusal: (address: PlannedAddress) => EgressRefusal | undefined;
 };
 
-/** What `PortBlocks` has to know. `answers`: whether a host of which gossip hears nothing is still there. */
+/** Builds the input of `PortBlocks`. `isReachable`: whether a host without gossip still answers probes. */
 export function blocksView(
   self: MemberName,
   neighbours: readonly EgressNeighbour[],
@@ -67,13 +67,13 @@ export function blocksView(
 }
 
 export type EgressDecision = {
-  /** The address with which each pod leaves. */
+  /** The egress IP of each pod. */
   readonly pods: ReadonlyMap<Ip, Ip>;
-  /** The blocks of ports among which the kernel picks. */
+  /** The port blocks from which the kernel picks for new connections. */
   readonly from: readonly number[];
-  /** Those of them that can be used with each address of pods here. */
+  /** The usable port blocks for each egress IP of local pods. */
   readonly blocks: ReadonlyMap<Ip, readonly number[]>;
-  /** Why pods of a Service leave with another address. */
+  /** Why the pods of a Service do not use its VIP as their egress IP. */
   readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
 };
 
@@ -82,7 +82,7 @@ export function decideEgress({ pods: found, refused: before }: EgressPods, all: 
   const refused = new Map(before);
   const refusals = new Map<Ip, EgressRefusal | undefined>();
   const ips = new Set(found.values().map(({ address }) => address.ip));
-  // Thousands of Services may have their pods elsewhere.
+  // Filter early: thousands of Services may have no pods on this host.
   const facts = { ...all, leftOut: all.leftOut.filter(({ ip }) => ips.has(ip)) };
   const { kept } = facts.blocks;
   const usableWith = (ip: Ip) => kept.filter((block) => blockRefusal(ip, block, facts) === undefined);
@@ -100,10 +100,7 @@ export function decideEgress({ pods: found, refused: before }: EgressPods, all: 
   return { pods, from: kept.filter(isKnown), blocks, refused };
 }
 
-/**
- * Gives each pod other blocks in place of those that its address cannot use or has nearly filled. So the ports and connections of one Service
- * take no block from the pods of another.
- */
+/** Diverts each pod from blocks that its VIP cannot use or has nearly filled, so that one Service costs no other Service a block. */
 export function detoursOf(
   { pods, from, blocks }: Omit<EgressDecision, 'refused'>,
   use: PortUse['addresses'],
@@ -126,7 +123,7 @@ function blockRefusal(
   return leftOut.some((each) => each.ip === ip && each.block === block) ? { why: 'service-port' } : undefined;
 }
 
-/** Those of the blocks that have ports for more connections to any server. */
+/** The blocks that are not nearly full for any server, or all blocks if none qualifies. */
 function roomyBlocks(blocks: readonly number[], use: AddressUse | undefined): readonly number[] {
   const roomy = blocks.filter((block) => (use?.blocks.get(block) ?? 0) < NEARLY_FULL);
   return roomy.length > 0 ? roomy : blocks;
@@ -146,7 +143,7 @@ function refusalOf(
   return blockRefusal(ip, block, facts) ?? wayRefusal(address);
 }
 
-/** Each pod with the NICs by which it leaves with the address. */
+/** Pairs each pod with every NIC on which it uses its egress IP. */
 export function leavingPods(
   pods: EgressDecision['pods'],
   places: ReadonlyMap<Ip, EgressPlace>,
@@ -157,8 +154,8 @@ export function leavingPods(
 }
 
 /**
- * Whether a connection of a pod may keep another address than that with which the pod leaves now. `served`: the addresses that Services have,
- * such as an earlier first one. `networks`: those of the cluster.
+ * Whether a pod's connection may keep a source IP other than the pod's current egress IP. `served`: all VIPs of Services, such as a
+ * former first VIP. `networks`: the cluster's networks.
  */
 export function hasOtherAddress(
   { pod, address, server }: Pick<LeavingConnection, 'pod' | 'address' | 'server'>,
@@ -169,18 +166,18 @@ export function hasOtherAddress(
   { nics, ownAddresses }: Pick<HostView, 'nics' | 'ownAddresses'>,
 ): boolean {
   if (served.has(address) || networks.some((network) => prefixContains(network, server))) return true;
-  // On other NICs, pods leave with the address of the node there.
+  // On NICs that are not exits of the VIP, pods rightly use the node's IP.
   const exits = places.get(pods.get(pod) as Ip)?.exits ?? [];
   const own = ownAddresses.get(address);
   return own !== undefined && !nics.some(({ ifIndex, name }) => name === own && exits.includes(ifIndex));
 }
 
-/** Each namespace has its own trials, because a tenant can make those with its address fail. `way`: see `wayKey()`. */
+/** Each namespace is tested separately, because a tenant can make the tests of its own VIP fail. `path` is a `pathKey()`. */
 function trialKey(way: string, { services }: Pick<PlannedAddress, 'services'>): string {
   return `${way} ${namespaceOf(services[0] ?? '')}`;
 }
 
-/** A trial that works shows it for all addresses of the owner. `tried`: the keys of the present trials. */
+/** One passing test verifies the path for all VIPs of the owner. `testKeys` are the keys of the current tests. */
 export function wayState(
   way: string,
   address: Pick<PlannedAddress, 'services'>,
@@ -191,7 +188,7 @@ export function wayState(
   return works ? 'works' : stateOf(trialKey(way, address));
 }
 
-/** The other owners of addresses with which pods here are to leave, by `trialKey()`, each with what a trial needs. */
+/** The connectivity tests to run, by `testKey()`: one for each other host that owns an egress IP of local pods. */
 export function ownersToTry(
   { pods }: EgressPods,
   { places, blocks, leftOut }: Pick<EgressFacts, 'places' | 'blocks' | 'leftOut'>,

@@ -19,29 +19,29 @@ import type { EgressRules } from './egress-table.ts';
 import type { EgressRefusal, EgressWhy } from './messages.ts';
 import { egressTag } from './tags.ts';
 
-/** Where answers to pods arrive, and by which way they reach this host. Pure. */
+/** Works out on which NICs replies to an egress IP arrive, and how they reach the pod's host. */
 
-/** Another host with lbd. */
+/** Another host that runs or ran lbd. */
 export type EgressNeighbour = {
   readonly name: MemberName;
-  /** Its lbd runs, so it may have addresses. */
+  /** Whether its lbd is running, so that it may own VIPs. */
   readonly runs: boolean;
-  /** What it says of egress; undefined: it takes no part. */
+  /** What the host advertises about egress. Undefined if it has egress disabled. */
   readonly tag: ReturnType<typeof egressTag>;
-  /** Where it takes connections of gossip. */
+  /** The host's TCP port for gossip. */
   readonly port: number;
-  /** Its addresses in the subnets of this host. */
+  /** The host's IPs in subnets that it shares with this host, each with the local NIC. */
   readonly ways: readonly { readonly ifIndex: IfIndex; readonly ip: Ip }[];
 };
 
 export type EgressPlace = {
-  /** Where answers to the address arrive. */
+  /** The NICs on which replies to the VIP arrive. */
   readonly nics: readonly IfIndex[];
-  /** By which pods here leave with the address: machines behind other NICs may have no way back to it. */
+  /** The NICs on which pods use the VIP as their source. Machines behind other NICs may have no route back to it. */
   readonly exits: readonly IfIndex[];
-  /** Why pods here cannot leave with the address. */
+  /** Why local pods cannot use the VIP at all. */
   readonly refusal: EgressRefusal | undefined;
-  /** Why only some connections have the address. */
+  /** Why only some connections use the VIP. */
   readonly limit: EgressRefusal | undefined;
 };
 
@@ -68,8 +68,8 @@ export function egressNeighbours(
 }
 
 /**
- * Adds the hosts of blocks that gossip does not know, as when the only other lbd has restarted: connections of their pods go on. `earlier`: to
- * which hosts an earlier lbd had the kernel pass answers on.
+ * Adds block owners that gossip does not know, as when the only other lbd has restarted, so that their pods' connections survive.
+ * `earlier` lists the hosts to which the previous process's rules forwarded replies.
  */
 export function withEarlierHosts(
   neighbours: readonly EgressNeighbour[],
@@ -86,7 +86,7 @@ export function withEarlierHosts(
   return others.length === 0 ? neighbours : [...neighbours, ...others];
 }
 
-/** `routes`: those of the main table. */
+/** `routes` are those of the main routing table. */
 export function egressPlace(
   { ip, kind }: Pick<PlannedAddress, 'ip' | 'kind'>,
   neighbours: readonly EgressNeighbour[],
@@ -98,13 +98,13 @@ export function egressPlace(
     const isOfFamily = (way: { readonly ip: Ip }): boolean => familyOf(way.ip) === familyOf(ip);
     const nics = new Set(neighbours.flatMap(({ ways }) => ways.filter(isOfFamily).map((way) => way.ifIndex)));
     const far = running.filter(({ ways }) => !ways.some(isOfFamily));
-    // Answers arrive by any router, also by that of a default route with a higher metric.
+    // Replies may arrive through any router, including that of a default route with a higher metric.
     const uplinks = defaultRoutes(familyOf(ip), routes).map(({ ifIndex }) => ifIndex);
     const apart = running.filter(({ ways }) =>
       uplinks.some((uplink) => !ways.some((way) => isOfFamily(way) && way.ifIndex === uplink)),
     );
     const refusal = refusalBy('no-common-subnet', far) ?? refusalBy('other-uplink', apart);
-    // Without a default route, each network may have its own. The links of pods have none.
+    // Without a default route, any NIC with a subnet may be an exit. Pod links have no subnet.
     const withSubnet = host.nics.filter(({ subnets }) => subnets.length > 0);
     const exits = uplinks.length > 0 ? uplinks : withSubnet.map(({ ifIndex }) => ifIndex);
     return {
@@ -124,7 +124,7 @@ export function egressPlace(
   return { nics, exits: nics, refusal: notEnabled(hosts), limit };
 }
 
-/** The links of the default route. Several with the lowest metric share the connections. */
+/** The NICs of the default routes with the lowest metric, which share outbound connections. */
 function leavingNics(family: Family, routes: readonly KernelRoute[]): readonly (IfIndex | undefined)[] {
   const defaults = defaultRoutes(family, routes);
   const lowest = Math.min(...defaults.map(({ metric }) => metric));
@@ -142,12 +142,12 @@ function notEnabled(hosts: readonly EgressNeighbour[]): EgressRefusal | undefine
   );
 }
 
-/** Undefined without such hosts. */
+/** Returns undefined if `hosts` is empty. */
 function refusalBy(why: EgressWhy, hosts: readonly EgressNeighbour[]): EgressRefusal | undefined {
   return hosts.length === 0 ? undefined : { why, hosts: hosts.map(({ name }) => name).sort() };
 }
 
-/** The host of each block of another one, for each NIC. */
+/** The next hop for each port block of another host, per NIC and family. */
 export function hostsOfBlocks(
   owners: ReadonlyMap<number, MemberName>,
   neighbours: readonly EgressNeighbour[],
@@ -164,7 +164,7 @@ export function hostsOfBlocks(
   });
 }
 
-/** The blocks that contain a port of a Service, for each of these addresses. */
+/** For each of these VIPs, the port blocks that contain a port of its Services. */
 export function blocksOfServices(
   addresses: readonly Pick<PlannedAddress, 'ip' | 'services'>[],
   services: ReadonlyMap<ServiceKey, Service>,
@@ -176,7 +176,7 @@ export function blocksOfServices(
   });
 }
 
-/** Link-local and multicast addresses. A link-local one is that of a machine on the link, such as a DNS cache on the node. */
+/** Link-local and multicast ranges never get the egress IP. A link-local address may be a node-local DNS cache, for example. */
 const NEVER_OUTSIDE: readonly Prefix[] = ['169.254.0.0/16', '224.0.0.0/4', 'fe80::/10', 'ff00::/8'].flatMap(
   (text) => {
     const prefix = parsePrefix(text);
@@ -185,21 +185,22 @@ const NEVER_OUTSIDE: readonly Prefix[] = ['169.254.0.0/16', '224.0.0.0/4', 'fe80
 );
 
 export type ClusterFacts = {
-  /** All addresses of Services. */
+  /** The VIPs of all Services. */
   readonly planned: readonly Pick<PlannedAddress, 'ip'>[];
-  /** Undefined until lbd knows them. */
+  /** Undefined until the Nodes have been listed. */
   readonly nodes: Iterable<Pick<Node, 'internalIps' | 'externalIps' | 'podNetworks'>> | undefined;
   readonly neighbours: readonly Pick<EgressNeighbour, 'ways'>[];
   readonly ownIps: Iterable<Ip>;
-  /** `[egress] inside`. */
+  /** The networks in `[egress] inside`. */
   readonly inside: readonly Prefix[];
-  /** The networks as an earlier lbd knew them. They count until this one knows the Nodes. */
+  /** The networks in the previous process's rules, used until the Nodes have been listed. */
   readonly earlier: readonly Prefix[];
 };
 
 /**
- * The networks of the cluster, ascending, without overlaps: those of pods, and the addresses of nodes, hosts and Services. Not `externalIPs`,
- * by which any tenant could name the server of another one. What kube-proxy serves there has a pod as its destination by then.
+ * The cluster's networks, sorted and merged: pod networks, and the IPs of nodes, hosts and Services. `externalIPs` are excluded,
+ * because a tenant could list another tenant's server there. Traffic that kube-proxy serves on them already has a pod as its
+ * destination.
  */
 export function clusterNetworks(facts: ClusterFacts): readonly Prefix[] {
   const { planned, neighbours, ownIps, inside, earlier } = facts;

@@ -14,18 +14,18 @@ import type { EgressNeighbour } from './egress-plan.ts';
 import type { EgressRefusal, EgressWhy } from './messages.ts';
 
 /**
- * Finds the pods on this host that leave the cluster with the address of their Service. Pure.
+ * Finds the pods on this host that should use their Service's VIP as egress IP.
  *
- * A pod counts from its start to its end, ready or not: one that needs the network to become ready would never be. EndpointSlices say which
- * pods a Service has, but a tenant can forge them. So the Pod with that IP has to be in the Service's namespace.
+ * A pod counts whether it is ready or not, because it may need the network to become ready. EndpointSlices list a Service's pods, but
+ * a tenant can forge them, so the Pod with that IP must be in the Service's namespace.
  */
 
 /** A Service with `lbd.io/egress`. */
 export type EgressService = {
   readonly key: ServiceKey;
-  /** Its first address of each family. */
+  /** The Service's first VIP of each family. */
   readonly addresses: ReadonlyMap<Family, PlannedAddress>;
-  /** Somebody other than Kubernetes names its endpoints, who could name any machine. */
+  /** Without a selector, a user writes the endpoints and could list any machine. */
   readonly lacksSelector: boolean;
 };
 
@@ -37,24 +37,24 @@ export type EgressPods = {
 };
 
 export type PodFacts = {
-  /** What serves Services on this host by eBPF, and passes by lbd's rules. */
+  /** The eBPF replacement for kube-proxy on this host, if any. It bypasses lbd's rules. */
   readonly proxy: EbpfProxy | undefined;
   readonly hasCilium: boolean;
-  /** Whether this host itself has the address, as for a pod with `hostNetwork`. */
+  /** Whether the IP is this host's own, as for a pod with `hostNetwork`. */
   readonly isOfHost: (ip: Ip) => boolean;
-  /** Whether this host sends packets to the address over a link for pods. */
+  /** Whether this host routes the IP directly to a pod link. */
   readonly isRoutedHere: (ip: Ip) => boolean;
-  /** Whether the address belongs to the cluster, as far as lbd knows its networks. */
+  /** Whether the IP is in the cluster's networks. True while those are unknown. */
   readonly isInside: (ip: Ip) => boolean;
 };
 
 export type PodProofs = {
   readonly pods: NodePods;
-  /** The address with which the kernel has each pod leave. After a restart, these are the proofs of the previous lbd. */
+  /** Each pod's egress IP in the kernel's rules. After a restart, these are the pods that the previous process verified. */
   readonly leaving: ReadonlyMap<Ip, Ip>;
 };
 
-/** `networks`: those of the cluster, as far as lbd knows them. */
+/** `networks` are the cluster's networks, or empty while unknown. */
 export function podFacts(
   { routes, links }: Pick<Observed, 'routes' | 'links'>,
   { ownAddresses }: Pick<HostView, 'ownAddresses'>,
@@ -80,7 +80,7 @@ export function podFacts(
   };
 }
 
-/** Until lbd knows the endpoints, those pods count that the kernel has. `leaving`: the address of each. */
+/** The pods in the kernel's rules, used until the endpoints are known. `podVips` has each pod's egress IP. */
 export function podsOfKernel(
   leaving: ReadonlyMap<Ip, Ip>,
   planned: readonly PlannedAddress[],
@@ -93,7 +93,7 @@ export function podsOfKernel(
   return new Map(pods);
 }
 
-/** Whether pods of the Service leave the cluster with its address, as far as the configuration says. */
+/** Whether the Service requests an egress IP and the configuration allows it. */
 export function isForEgress(
   service: Service | undefined,
   {
@@ -116,7 +116,7 @@ export function allowedNamespaces(egress: Config['egress']): (namespace: string)
   return egress?.namespaces === undefined ? () => true : nameMatcher(egress.namespaces);
 }
 
-/** Whether a Service has only addresses of the host itself (`addresses = ["host"]`). Pods leave with these anyway. */
+/** Whether all of a Service's IPs are the host's own (`addresses = ["host"]`). Pods use these as their source anyway. */
 export function hasHostAddress(
   { ingress }: Pick<Service, 'ingress'>,
   ownAddresses: HostView['ownAddresses'],
@@ -124,7 +124,7 @@ export function hasHostAddress(
   return ingress.length > 0 && ingress.every(({ ip }) => ownAddresses.has(ip as Ip));
 }
 
-/** The oldest first: of several Services with one pod, it counts. */
+/** The Services that request egress, oldest first. If several select the same pod, the oldest wins. */
 export function egressServices(
   addresses: readonly PlannedAddress[],
   services: ReadonlyMap<ServiceKey, Service>,
@@ -174,7 +174,7 @@ export function egressPods(
         const older = pods.get(ip);
         if (refusal !== undefined) refused.set(key, { why: refusal });
         else if (addresses.size === 0) refused.set(key, { why: 'no-address' });
-        // A Service with an address of one family leaves the other family alone.
+        // A single-stack Service does not affect its pods' IPs of the other family.
         else if (address !== undefined && older === undefined) pods.set(ip, { service: key, address });
         else if (address !== undefined && older?.address.ip !== address.ip)
           refused.set(key, { why: 'older-service' });
@@ -183,14 +183,14 @@ export function egressPods(
   return { pods, refused };
 }
 
-/** Why the pod may be that of another namespace. */
+/** Why the pod is not verified to be in the Service's namespace, or undefined if it is. */
 function doubtOf(
   ip: Ip,
   service: ServiceKey,
   address: PlannedAddress | undefined,
   { pods, leaving }: PodProofs,
 ): EgressWhy | undefined {
-  // An upgrade does not bring the permission, and must not stop egress. Status warns.
+  // An upgrade does not grant the permission to list Pods, and must not break egress. The status shows a warning.
   if (pods === 'forbidden') return undefined;
   if (pods !== 'unknown') return pods.get(ip) === namespaceOf(service) ? undefined : 'foreign-pod';
   return address === undefined || leaving.get(ip) === address.ip ? undefined : 'pods-unknown';
@@ -198,7 +198,7 @@ function doubtOf(
 
 function refusalOf(ip: Ip, facts: PodFacts): EgressWhy | undefined {
   if (facts.proxy !== undefined) return facts.proxy;
-  // Cilium routes the pods of all nodes alike, by a gateway on its own link, and its eBPF programs decide where packets go.
+  // Cilium routes pods of all nodes alike, through a gateway on its own link, and its eBPF programs decide where packets go.
   if (!facts.isRoutedHere(ip)) return facts.hasCilium ? 'cilium-routes' : 'not-routed';
   return facts.isInside(ip) ? undefined : 'unknown-range';
 }

@@ -81,56 +81,56 @@ import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import { type Detour, detourChains, detourElements, detourMap, viaChain } from './detour-rules.ts';
 
 /**
- * The table by which pods leave the cluster with the address of their Service: `table ip lbd-egress`, and `ip6 lbd-egress`.
+ * The nftables tables `ip lbd-egress` and `ip6 lbd-egress`, which give pods their Service's VIP as source IP.
  *
- *   out      on the pod's node: SNAT to the Service's address, with a port of a block that only this host has, on NICs by which answers
- *            find back. The masquerading of network plugins comes later and finds the connection done
- *   back     on every host: passes answers on to the host that has the block of their port. After reassembly, before conntrack
- *   stray    on the pod's node: drops answers to connections that are gone, or two hosts would pass them to each other
+ *   out      on the pod's node: SNAT to the VIP, with a source port from a block that only this host owns, on NICs that have
+ *            a return path. The CNI's masquerading runs later and finds the connection already translated
+ *   back     on every host: forwards replies to the host that owns their port's block. After reassembly, before conntrack
+ *   stray    on the pod's node: drops replies to closed connections, which two hosts would otherwise forward to each other
  *
- * Change the elements, and the table only for other blocks: the first packet of a connection decides for all others.
+ * Updates change only elements, unless this host's blocks change. NAT is decided on a connection's first packet, so no gap is allowed.
  */
 
 export type EgressRules = {
-  /** The blocks of this host. */
+  /** The port blocks that this host owns. */
   readonly own: readonly number[];
-  /** Those of them from which new connections leave. */
+  /** The owned blocks that new connections may use. */
   readonly from: readonly number[];
-  /** Pods that skip some of these. */
+  /** The pods that must skip some of the active blocks. */
   readonly detours?: readonly Detour[];
-  /** The networks of the cluster. They do not overlap. */
+  /** The cluster's networks, which get no SNAT. They must not overlap. */
   readonly inside: readonly Prefix[];
-  /** The addresses with which pods of any host leave, each with the NICs on which answers come. */
+  /** The egress IPs of all hosts, each with the NICs on which replies arrive. */
   readonly addresses: readonly { readonly ip: Ip; readonly ifIndex: IfIndex }[];
-  /** The hosts of the other blocks, for each NIC. */
+  /** The next hop for each port block of another host, per NIC. */
   readonly hosts: readonly { readonly block: number; readonly ifIndex: IfIndex; readonly host: Ip }[];
-  /** Blocks with a port of a Service, which has the packets to it at this address. */
+  /** Blocks that a VIP cannot use for egress, because they contain a port of its Service. */
   readonly leftOut: readonly { readonly ip: Ip; readonly block: number }[];
 };
 
-/** `ifIndex`: only connections that leave by this NIC have the address. */
+/** A pod and its egress IP, which applies only to connections that leave through `ifIndex`. */
 export type LeavingPod = { readonly pod: Ip; readonly address: Ip; readonly ifIndex: IfIndex };
 
-/** The first port of a block is the port without these bits. */
+/** Masks a port down to the first port of its block. */
 const BLOCK_MASK = Uint8Array.of((0x10000 - BLOCK_PORTS) >> 8, 0);
 const NOTHING = new Uint8Array(2);
-/** Each connection takes one of so many slots, and each block has almost as many of them as the others. A power of two. */
+/** Each connection falls into one of this many slots, which are divided almost evenly among the blocks. A power of two. */
 const SLOTS = 32;
 
 const TABLES = {
   v4: new NftTable(FAMILIES.v4.family, 'lbd-egress'),
   v6: new NftTable(FAMILIES.v6.family, 'lbd-egress'),
 };
-/** NF_INET_POST_ROUTING; shortly before NF_IP_PRI_NAT_SRC. */
+/** NF_INET_POST_ROUTING, just before NF_IP_PRI_NAT_SRC. */
 const LEAVING = { number: 4, priority: 95, type: 'nat' } as const;
 /** NF_INET_PRE_ROUTING and NF_IP_PRI_RAW. */
 const BEFORE_CONNTRACK = { number: 0, priority: -300 };
-/** Shortly before NF_IP_PRI_MANGLE, where lbd passes on packets of connections that it does not know (`passing-rules.ts`). */
+/** Just before NF_IP_PRI_MANGLE, where lbd forwards packets that have no conntrack entry (`passing-rules.ts`). */
 const AFTER_CONNTRACK = { number: 0, priority: -151 };
 
 const PROTOCOLS = [IPPROTO_TCP, IPPROTO_UDP];
 const ICMP_BYTES = 8;
-/** Where the port is from which the packet came that an ICMP error quotes. */
+/** The offset of the source port in the packet that an ICMP error quotes. */
 const QUOTED_PORT_AT = { v4: ICMP_BYTES + 20, v6: ICMP_BYTES + 40 } as const;
 
 export function* replaceEgressTable(
@@ -161,14 +161,14 @@ export function* replaceEgressTable(
   yield* strayRules(family);
 }
 
-/** Replaces all elements but the pods. The kernel makes all changes at once, so no connection misses them. */
+/** Replaces all elements except the pods. The batch is atomic, so no connection sees empty sets. */
 export function* changeEgressRules(family: Family, rules: EgressRules): Iterable<NetfilterRequest> {
   for (const set of ['inside', 'addresses', 'hosts', 'left-out', 'own', 'from', ...rules.own.map(detourMap)])
     yield TABLES[family].empty(set);
   yield* elementsOf(family, rules);
 }
 
-/** Sets how long the kernel goes on for these pods. Others leave with the address of the node from now on. */
+/** Replaces the pods and restarts their timeout. Pods that are not listed use the node's IP from now on. */
 export function* renewPods(
   family: Family,
   pods: readonly LeavingPod[],
@@ -178,12 +178,12 @@ export function* renewPods(
   yield* podElements(family, pods, timeoutMs);
 }
 
-/** Asks for the pods that the kernel knows. */
+/** Requests a dump of the `pods` map. */
 export function dumpPods(family: Family): NetfilterRequest {
   return TABLES[family].dumpElements('pods');
 }
 
-/** The pods in a part of the answer. */
+/** Decodes the pods in one message of the dump. */
 export function podsIn(message: NetfilterMessage): readonly LeavingPod[] {
   return elementsOfDump(message).flatMap((dumped) => {
     const [pod, address] = [addressOnNicOf(dumped), ipFromBytes(dumped.value)];
@@ -191,15 +191,15 @@ export function podsIn(message: NetfilterMessage): readonly LeavingPod[] {
   });
 }
 
-/** Asks to which hosts the kernel passes answers on. */
+/** Requests a dump of the `hosts` map, the next hops for replies. */
 export function dumpHosts(family: Family): NetfilterRequest {
   return TABLES[family].dumpElements('hosts');
 }
 
-/** The hosts in a part of the answer. */
+/** Decodes the next hops in one message of the dump. */
 export function hostsIn(message: NetfilterMessage): EgressRules['hosts'] {
   return elementsOfDump(message).flatMap(({ key, value, isLegacy }) => {
-    // Legacy tables have the first port of the block, and then the plain index.
+    // In tables of older versions, the key is the block's first port followed by the plain interface index.
     const block = (key[isLegacy ? 0 : 4] ?? 0) << 8;
     const ifIndex = isLegacy ? (new ByteReader(key.subarray(4)).u32Host() as IfIndex) : nicFromBytes(key);
     const host = ipFromBytes(value);
@@ -207,15 +207,15 @@ export function hostsIn(message: NetfilterMessage): EgressRules['hosts'] {
   });
 }
 
-/** Asks for the networks of the cluster that the kernel knows. */
+/** Requests a dump of the `inside` set, the cluster's networks. */
 export function dumpInside(family: Family): NetfilterRequest {
   return TABLES[family].dumpElements('inside');
 }
 
-/** The first address of an interval, or the first one behind it. */
+/** The first address of an interval, or with `isEnd` the first address after it. */
 export type Bound = { readonly ip: Ip; readonly isEnd: boolean };
 
-/** The ends of networks in a part of the answer. */
+/** Decodes the interval bounds in one message of the dump. */
 export function boundsIn(message: NetfilterMessage): readonly Bound[] {
   return elementsOfDump(message).flatMap(({ key, element }) => {
     const ip = ipFromBytes(key);
@@ -229,7 +229,7 @@ export function networksBetween(family: Family, bounds: readonly Bound[]): reado
   return ascending.flatMap(({ ip: first, isEnd }, index) => {
     if (isEnd) return [];
     const end = ascending[index + 1]?.ip;
-    // An interval up to the last address of all has no end.
+    // An interval that extends to the highest address has no end element.
     const behind = end === undefined ? 1n << BigInt(8 * FAMILIES[family].bytes) : ipToNumber(end);
     return prefixesOf({ first, last: ipFromNumber(family, behind - 1n) });
   });
@@ -299,7 +299,7 @@ function chainOf(block: number): string {
   return `from-${block}`;
 }
 
-/** An interval ends before the next element, so neighbours are joined. `prefixes` are ascending. */
+/** Encodes sorted `prefixes` as interval elements. Adjacent ones are merged, because an end and a start cannot share a key. */
 function intervalsOf(prefixes: readonly Prefix[]): readonly SetElement[] {
   const elements: SetElement[] = [];
   let end: bigint | undefined;
@@ -309,7 +309,7 @@ function intervalsOf(prefixes: readonly Prefix[]): readonly SetElement[] {
     if (end !== ipToNumber(first)) elements.push({ key: ipToBytes(first) });
     else elements.pop();
     end = ipToNumber(last) + 1n;
-    // An interval up to the last address of all has no end.
+    // An interval that extends to the highest address has no end element.
     if (end < 1n << BigInt(8 * FAMILIES[family].bytes))
       elements.push({ key: ipToBytes(ipFromNumber(family, end)), isEnd: true });
   }
@@ -326,9 +326,9 @@ function* outRules(family: Family, blocks: readonly number[]): Iterable<Netfilte
   ]);
   const randomSlot = [meta(NFT_META_PRANDOM, NFT_REG_1), bitwise(NFT_REG_1, u32Host(SLOTS - 1), u32Host(0))];
   for (const [protocol, slot] of [
-    // The first packet finds no free port when the block is full. TCP repeats it, with another slot.
+    // If a block is full, the SYN finds no free port. Its retransmission gets another random slot.
     [IPPROTO_TCP, [...randomSlot, ...asMark(NFT_REG_1)]],
-    // All servers see a socket with the same port, which STUN needs (RFC 4787, 4.1).
+    // Choose by source port, so that all servers see a UDP socket at the same port, as STUN needs (RFC 4787, 4.1).
     [IPPROTO_UDP, byteAsMark(SOURCE_PORT_END, NFT_REG_1, SLOTS - 1)],
   ] as const)
     yield table.rule('out', undefined, [...ofProtocol(protocol), ...slot, jumpBy('from', NFT_REG_1)]);
@@ -354,7 +354,7 @@ function* backRules(family: Family): Iterable<NetfilterRequest> {
   for (const { port, expressions } of answersTo(family))
     for (const { ttlAbove, change } of [
       { ttlAbove: PASSED_TTL_MAX, change: setTtl(family, PASSED_TTL_MAX) },
-      // A host without lbd sends late answers back. The kernel lowers the TTL for the copy, so they end soon.
+      // A host without lbd routes late replies back. The kernel decrements the TTL of each copy, so the loop ends soon.
       { ttlAbove: 1, change: [] },
     ])
       yield table.rule('answers', undefined, [
@@ -392,7 +392,7 @@ function isToAddress(family: Family): readonly Attribute[] {
   return [...destinationAndNic(family), lookup('addresses', NFT_REG_1, undefined)];
 }
 
-/** Packets to a port of a Service are for the Service. */
+/** Exempts the blocks that contain a Service port: such packets are for the Service, not replies. */
 function leftOutRules(family: Family, chain: string): readonly NetfilterRequest[] {
   return PROTOCOLS.map((protocol) =>
     TABLES[family].rule(chain, 'a Service has a port of this block', [
@@ -408,7 +408,7 @@ function leftOutRules(family: Family, chain: string): readonly NetfilterRequest[
 const PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
 const SOURCE_PORT_END = { ...PORT, offset: 1, length: 1 };
 
-/** Answers to connections, and errors such as "fragmentation needed", each with where it has the port of the connection here. */
+/** Matchers for replies and for ICMP errors such as "fragmentation needed", each with the location of the local port. */
 function answersTo(family: Family) {
   const { icmp } = FAMILIES[family];
   return [
@@ -427,14 +427,14 @@ function answersTo(family: Family) {
 /** Destination unreachable and time exceeded; for IPv6 packet too big as well (RFC 792, RFC 4443). */
 const ERROR_TYPES = { v4: [3, 11], v6: [1, 2, 3] } as const;
 
-/** Puts the first port of the block to which a port belongs into the register. */
+/** Loads the first port of the block that contains `port` into the register. */
 function blockOf(port: typeof PORT, register: number): readonly Attribute[] {
   return [payload(port, register), bitwise(register, BLOCK_MASK, NOTHING)];
 }
 
 /**
- * The sets `hosts` and `own` have the high byte of a port. nft gives a whole port different types in a TCP header and in an ICMP error, and
- * would refuse one of the rules.
+ * The keys of a block in the sets `hosts` and `own`: the high bytes of its ports. nft types a whole port differently in a TCP header
+ * and in an ICMP error, and would reject one of the rules.
  */
 function highBytesOf(block: number): readonly number[] {
   return Array.from({ length: BLOCK_PORTS >> 8 }, (_, index) => (block >> 8) + index);

@@ -1,4 +1,4 @@
-/** Why pods of a Service leave with another address than that of the Service. `{hosts}`: the hosts that are the reason. */
+/** Why a Service's pods do not use its egress IP. `{hosts}` is replaced by the hosts that cause it. */
 const REASONS = {
   'no-gossip': 'this host has no [gossip], which hosts need to agree on source ports',
   'no-address': 'the Service has no VIP yet',

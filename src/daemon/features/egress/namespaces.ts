@@ -1,13 +1,10 @@
 import { namespaceOf } from '../../../lib/fair-share.ts';
 
-/** Keeps the namespaces apart where egress Services share a limit (safety rule 14). Pure. */
+/** Isolates namespaces from each other where egress Services share a limit (safety rule 14). */
 
 export type Abridged<Item> = { readonly items: readonly Item[]; readonly namespaces: readonly string[] };
 
-/**
- * Fits a list into `most` entries: the namespaces with the most items get one entry for all of theirs. Undefined when there are too many
- * namespaces even for that.
- */
+/** Fits a list into `maxEntries` by collapsing the largest namespaces to one entry each. Undefined if there are too many namespaces. */
 export function abridged<Item>(
   items: readonly Item[],
   serviceOf: (item: Item) => string | undefined,

@@ -7,50 +7,48 @@ import { after, type Instant } from '../../../lib/time.ts';
 import type { PortUse } from './io/leaving-connections.ts';
 
 /**
- * Decides which blocks of ports this host has for its pods that leave with the address of a Service, and when it may use each. Pure: the
- * election carries the claims, and the kernel of each host passes answers on to the host that has their port.
+ * Decides which blocks of source ports this host owns for egress, and when it may use each. The election carries the claims, and
+ * every host's kernel forwards replies to the owner of their port.
  *
- *   free ──pods need it──► claimed ──all hosts know it──► in use ──other hosts need it──► closed
- *    ▲                        │                             │                               │
- *    ├──another host has it───┴─────────────────────────────┤                               │
- *    │                                     no pod and no connection for 10 min        no connection
- *    └──2 min── given up ◄──────────────────────────────────┴───────────────────────────────┘
+ *   free ──pods need it──► claimed ──all hosts acknowledge──► in use ──other hosts need it──► closed
+ *    ▲                        │                                │                               │
+ *    ├──another host won it───┴────────────────────────────────┤                               │
+ *    │                                        no pod and no connection for 10 min        no connection
+ *    └──2 min── released ◄─────────────────────────────────────┴───────────────────────────────┘
  *
- * Hosts have to know the block and the address. One that joins later learns of both before it gets the address.
- *
- * A host takes one block at once, and its share of the others when no host has come for a moment. If Services have ports in all its blocks,
- * it takes another one at once, and closes one of them when all hosts know the new one. Any tenant chooses its ports, so these never change
- * the share of a host, and cost the others at most one block for each host and half of the spare ones.
+ * Hosts must acknowledge both the block and the VIP. A host that joins later learns both before it can own the VIP.
+ * A host claims one block at once, and the rest of its share once the set of hosts is stable. If all its blocks contain Service
+ * ports, it claims another at once, and closes one when the new one is acknowledged. Tenants choose those ports, so they never change
+ * a host's share, and cost other tenants at most one block per host and half of the spare blocks.
  */
 
-/** A block rests for so long after it was given up: servers may still send to connections that its last host had. */
+/** A released block stays unused for this long, because servers may still send to its previous owner's connections. */
 export const REST_MS = 120_000;
-/** Pods that restart find the blocks of their host again. */
+/** Keep unused blocks for this long, so that restarting pods find them again. */
 const KEEP_MS = 600_000;
-/** The blocks of a host that is gone for so long are shared out. A network that was cut in two may heal by then. */
+/** Reassign a host's port blocks after it has been down this long. The delay lets a partition heal first. */
 const ABSENT_MS = 3_600_000;
-/** Hosts that start together have their first blocks by then. */
+/** Claim a full share only after the set of hosts has been stable this long, so that hosts starting together each get a block. */
 const SETTLED_MS = 10_000;
-/** Limit of blocks for a host. */
 export const OWN_MAX = 8;
-/** So many blocks stay free for hosts that come: connections may keep those of the others for long. */
+/** This many blocks stay free for new hosts, because open connections can keep other hosts from releasing theirs. */
 export const SPARE = 12;
 
 export type BlocksView = {
   readonly claims: Pick<Claims, 'get' | 'since'>;
-  /** The addresses with which pods of any host are to leave, in the same order on all hosts. */
+  /** The egress IPs of the whole cluster, in the same order on all hosts. */
   readonly addresses: readonly Ip[];
-  /** The same for each namespace: see `addressGroups()`. */
+  /** The egress IPs grouped by namespace: see `addressGroups()`. */
   readonly groups?: readonly (readonly Ip[])[];
-  /** The other living hosts that take part, and whether the kernel of each knows what is in this text. */
+  /** The other live hosts with egress enabled, each with a test of whether it has acknowledged a given text. */
   readonly hosts: ReadonlyMap<MemberName, (text: string) => boolean>;
-  /** Whether nothing is heard of the host any more, neither by gossip nor on the wire. */
+  /** Whether the host neither gossips nor answers probes. */
   readonly isGone: (owner: MemberName) => boolean;
-  /** Whether pods here need a block. */
+  /** Whether local pods need a port block. */
   readonly isWanted: boolean;
-  /** The blocks that pods here cannot use, because a Service with their address has a port there. */
+  /** The blocks that local pods cannot use, because a Service on their VIP has a port there. */
   readonly leftOut: ReadonlySet<number>;
-  /** The connections that use the blocks of this host. `countedAt`: undefined until lbd has counted them. */
+  /** The connections on this host's blocks. `countedAt` is undefined before the first count. */
   readonly use: Pick<PortUse, 'total' | 'blocks'> & { readonly countedAt: Instant | undefined };
 };
 
@@ -58,9 +56,9 @@ export type BlockOrder = { readonly command: 'claim' | 'release'; readonly block
 
 type OwnBlock = {
   readonly claim: Claim;
-  /** For each address, the hosts that do not know it together with the claim; none: this host may use both. */
+  /** For each VIP, the hosts that have not acknowledged it together with this claim. If empty, the pair is usable. */
   readonly missing: Map<Ip, ReadonlySet<MemberName>>;
-  /** Since when no new connection gets its ports. */
+  /** When the block was closed to new connections. Undefined while it is open. */
   closedAt: Instant | undefined;
 };
 
@@ -68,19 +66,19 @@ export class PortBlocks {
   readonly #self: MemberName;
   readonly #own = new Map<number, OwnBlock>();
   #wantedAt: Instant | undefined;
-  /** The hosts that share the blocks, and since when. */
+  /** The hosts among which the blocks are shared. */
   #participants: ReadonlySet<MemberName> = new Set();
   #participantsSince: Instant | undefined;
-  /** Since when the hosts that have blocks are gone. */
+  /** When each unreachable block owner was first seen to be gone. */
   readonly #goneSince = new Map<MemberName, Instant>();
-  /** The hosts that have blocks and are there, with or without lbd. */
+  /** The block owners that are reachable, whether or not their lbd is running. */
   #present: ReadonlySet<MemberName> = new Set();
 
   constructor(self: MemberName) {
     this.#self = self;
   }
 
-  /** What is to do now. Look again when the claims have changed. */
+  /** Returns the blocks to claim or release now. Call it again when the claims change. */
   update(view: BlocksView, now: Instant): readonly BlockOrder[] {
     this.#noteOwn(view);
     this.#noteHosts(view, now);
@@ -94,27 +92,27 @@ export class PortBlocks {
     return isWanted && surplus < 0 ? ordersTo('claim', this.#choose(-surplus, view, now)) : [];
   }
 
-  /** The blocks of this host, whether it may use them yet or not. */
+  /** All blocks that this host owns, whether or not it may use them yet. */
   get own(): readonly number[] {
     return [...this.#own.keys()];
   }
 
-  /** Those that it does not give back. */
+  /** The owned blocks that are not closed for release. */
   get kept(): readonly number[] {
     return [...this.#own].flatMap(([block, { closedAt }]) => (closedAt === undefined ? [block] : []));
   }
 
-  /** Whether all hosts pass answers from this address and block on. */
+  /** Whether all hosts forward the replies for this VIP and block. */
   isAgreed(ip: Ip, block: number): boolean {
     return this.#own.get(block)?.missing.get(ip)?.size === 0;
   }
 
-  /** Hosts that do not know the address and the block yet. */
+  /** The hosts that have not yet acknowledged the VIP and the block. */
   missing(ip: Ip, block: number): readonly MemberName[] {
     return [...(this.#own.get(block)?.missing.get(ip) ?? [])].sort();
   }
 
-  /** Whether the host has a block and is there, with or without lbd. */
+  /** Whether the host owns a block and is reachable, whether or not its lbd is running. */
   isKeptFor(owner: MemberName): boolean {
     return this.#present.has(owner);
   }
@@ -128,7 +126,7 @@ export class PortBlocks {
     }
   }
 
-  /** The share of this host. One more while as many are left out, until it has a block that all its pods can use. */
+  /** This host's share. One more while Service ports exclude that many blocks, until it has a block that all its pods can use. */
   #wantedCount({ leftOut }: BlocksView): number {
     const share = shareOf(this.#participants.size);
     const others = [...this.#own].filter(([block]) => !leftOut.has(block));
@@ -136,10 +134,7 @@ export class PortBlocks {
     return Math.min(OWN_MAX, this.#own.size - others.length >= share ? share + 1 : share);
   }
 
-  /**
-   * Closes so many blocks and opens the others: first those that are left out, then those with the fewest connections. Returns the closed ones
-   * without connections.
-   */
+  /** Closes `count` blocks, excluded ones first and then the least used, and reopens the rest. Returns the closed blocks that are idle. */
   #close(
     count: number,
     { use: { blocks, countedAt }, leftOut }: BlocksView,
@@ -156,7 +151,7 @@ export class PortBlocks {
     for (const [index, [, block]] of order.entries())
       block.closedAt = index < count ? (block.closedAt ?? now) : undefined;
     return order.flatMap(([block, { closedAt = countedAt }]) =>
-      // Before it was closed, a connection may have begun after the count.
+      // Only a count made after closing proves that the block is idle.
       closedAt < countedAt && connections(block) === 0 ? [block] : [],
     );
   }
@@ -165,7 +160,7 @@ export class PortBlocks {
     const own = [...this.#own.values()];
     for (const { missing } of own)
       for (const ip of missing.keys()) if (!addresses.includes(ip)) missing.delete(ip);
-    // A host that has known both once still does.
+    // An acknowledgement is never revoked.
     const pending = addresses.filter((ip) => own.some(({ missing }) => missing.get(ip)?.size !== 0));
     if (pending.length === 0) return;
     const [blocks, textsOf] = [blocksText(claims), addressTexts(addresses, groups)];
@@ -194,10 +189,7 @@ export class PortBlocks {
     return after(this.#goneSince.get(name) ?? now, ms) <= now;
   }
 
-  /**
-   * Free blocks, then those of hosts that are gone. Hosts that start together try different ones first. None: no block is left, or they still
-   * rest.
-   */
+  /** Picks blocks to claim: free ones, then those of dead hosts. Each host has its own order, so that simultaneous claims rarely collide. */
   #choose(count: number, { claims, leftOut }: BlocksView, now: Instant): readonly number[] {
     const isFirst = this.#own.size === 0;
     const lacksUsable = this.own.every((block) => leftOut.has(block));
@@ -216,13 +208,13 @@ export class PortBlocks {
     };
     const order = PORT_BLOCKS.toSorted(
       (left, right) =>
-        // Servers mostly have the lower ports.
+        // Prefer high ports, because Services mostly use low ones.
         Number(right >= CLIENT_PORTS) - Number(left >= CLIENT_PORTS) ||
         draw(hashText(String(right)), self) - draw(hashText(String(left)), self),
     );
     const blocks = [...order.filter(isFree), ...order.filter(isLeft)];
     const usable = blocks.filter((block) => !leftOut.has(block));
-    // Pods of other Services can use a block that is left out.
+    // An excluded block is still useful to the pods of other Services.
     const preferred = [...usable, ...blocks.filter((block) => leftOut.has(block))];
     if (isFirst || (lacksUsable && usable.length > 0 && blocks.length > SPARE / 2))
       return preferred.slice(0, 1);
@@ -231,7 +223,7 @@ export class PortBlocks {
   }
 }
 
-/** How many blocks each of so many hosts should have. */
+/** The number of blocks per host when `hosts` hosts share them. */
 export function shareOf(hosts: number): number {
   return Math.min(OWN_MAX, Math.max(1, Math.floor((PORT_BLOCKS.length - SPARE) / Math.max(1, hosts))));
 }
@@ -240,10 +232,10 @@ function ordersTo(command: BlockOrder['command'], blocks: Iterable<number>): rea
   return Array.from(blocks, (block) => ({ command, block }));
 }
 
-/** From here on, Linux makes connections (net.ipv4.ip_local_port_range). */
+/** The start of Linux's ephemeral port range (net.ipv4.ip_local_port_range). */
 const CLIENT_PORTS = 32_768;
 
-/** The host of each block. */
+/** The owner of each claimed port block. */
 export function blockOwners(claims: Pick<Claims, 'get'>): ReadonlyMap<number, MemberName> {
   const owners = new Map<number, MemberName>();
   for (const block of PORT_BLOCKS) {
@@ -253,17 +245,17 @@ export function blockOwners(claims: Pick<Claims, 'get'>): ReadonlyMap<number, Me
   return owners;
 }
 
-/** Limit of addresses that hosts compare one by one, as gossip has little room. Overflow: they compare all addresses together. */
+/** Maximum number of VIPs that hosts acknowledge one by one, because gossip has little room. More are acknowledged as one list. */
 const COMPARED_MAX = 4;
 /**
- * Beside all addresses together, hosts compare those of so many namespaces. They never agree on all while one namespace keeps changing its
- * Services. Overflow: the namespaces with the newest Services depend on that.
+ * Hosts also acknowledge separate lists for this many namespaces, because they never agree on the full list while one namespace keeps
+ * changing its Services. The namespaces with the newest Services depend on the full list.
  */
 const GROUPS_MAX = 8;
 
 /**
- * What a host has to know for passing answers on, by which hosts compare it: the blocks, and each address. A host that cannot reach the API
- * server may know other addresses than the rest. That concerns only pods with these addresses.
+ * The texts with which a host acknowledges the block owners and each VIP. A host without the API server may know different VIPs,
+ * which then affects only the pods that use those.
  */
 export function knownTexts(
   claims: Pick<Claims, 'get'>,
@@ -274,7 +266,7 @@ export function knownTexts(
   return [blocksText(claims), ...(addresses.length > COMPARED_MAX ? lists : addresses)];
 }
 
-/** The texts of which each shows that a host knows an address. */
+/** Returns, for a VIP, the texts of which any one proves that a host has acknowledged it. */
 export function addressTexts(
   addresses: readonly Ip[],
   groups: BlocksView['groups'] = [],

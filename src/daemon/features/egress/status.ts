@@ -11,38 +11,37 @@ import { type EgressRefusal, egressReason } from './messages.ts';
 import { addressTexts, type BlocksView } from './port-blocks.ts';
 import { egressTag } from './tags.ts';
 
-/** Says whose pods leave the cluster with the address of their Service, and why others do not. Pure. */
+/** Reports which Services' pods use their egress IP, and why others do not. */
 
 export type EgressFacts = {
   readonly compat: Compat;
   readonly slices: Iterable<EndpointSlice>;
-  /** The living hosts, this one among them. */
+  /** The live members, including this host. */
   readonly members: Iterable<{ readonly name: string; readonly meta: Pick<MemberMeta, 'node' | 'unready'> }>;
-  /** This host, and why pods here leave with another address. `isEnabled`: it has `[egress] enabled = true`. */
+  /** This host's egress state. `isEnabled`: it has `[egress] enabled = true`. */
   readonly here: {
     readonly node: string;
     readonly isEnabled: boolean;
     readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
-    /** What its kernel knows, as `knownTexts()`. */
+    /** What this host has programmed, as returned by `ackTexts()`. */
     readonly known: readonly string[];
   };
-  /** The addresses with which pods of any host leave. */
+  /** The egress IPs of the whole cluster. */
   readonly addresses: readonly Ip[];
   readonly groups?: BlocksView['groups'];
   /** Whether Services of a namespace may use egress. Default: all may. */
   readonly isAllowed?: (namespace: string) => boolean;
-  /** This host's own. */
   readonly ownAddresses: HostView['ownAddresses'];
 };
 
-/** For each Service that asks for it: the nodes with its pods. Undefined for others. */
+/** Returns a function that lists the egress state of each node with pods of a Service. Undefined for a Service without egress. */
 export function egressOf(facts: EgressFacts): (service: Service) => ServiceEgress | undefined {
   const { compat, slices, members, here, addresses } = facts;
-  // Most clusters have no such Service, and there may be thousands of others.
+  // Computed lazily: most clusters have no egress Service, but may have thousands of others.
   let counts: ReadonlyMap<ServiceKey, ReadonlyMap<string, number>> | undefined;
   const hosts = new Map(Iterator.from(members).map((member) => [member.meta.node, member]));
   const textsOf = addressTexts(addresses, facts.groups);
-  /** A host refuses no Service before it has decided about it. It tells of both together. */
+  /** A host gossips its refusals together with its acknowledgements, so "not refused" counts only once it has acknowledged the VIP. */
   const hasDecided = ({ ingress }: Service, knows: (text: string) => boolean): boolean => {
     const own = addresses.filter((address) => ingress.some(({ ip }) => ip === address));
     return own.length > 0 && own.every((ip) => textsOf(ip).some(knows));
@@ -77,7 +76,7 @@ export function egressOf(facts: EgressFacts): (service: Service) => ServiceEgres
   };
 }
 
-/** Why pods on a node leave with another address; empty: they do not. */
+/** Why the pods on a node do not use the egress IP. Empty if they do. */
 type NodeReason = Pick<ServiceEgress['nodes'][number], 'reason' | 'isUnknown'>;
 
 const UNDECIDED: NodeReason = { reason: 'its lbd has not set up egress yet' };
@@ -96,7 +95,7 @@ function podCounts(slices: Iterable<EndpointSlice>): ReadonlyMap<ServiceKey, Rea
   return counts;
 }
 
-/** The condition `lbd.io/Egress`; null: the Service needs none. */
+/** The condition `lbd.io/Egress`, or null if the Service needs none. */
 export function egressCondition(service: Service, egress: ServiceEgress | undefined): Condition | null {
   if (egress === undefined || egress.nodes.length === 0) return null;
   const others = egress.nodes.filter(({ reason }) => reason !== undefined);
@@ -125,7 +124,7 @@ export function egressCondition(service: Service, egress: ServiceEgress | undefi
       };
 }
 
-/** What `lbctl status` says of this host. */
+/** This host's egress problems, for `lbctl status`. */
 export function egressProblems({
   refused,
   fewPorts,
@@ -150,7 +149,7 @@ export function egressProblems({
   ];
 }
 
-/** The ports of a host towards one server are almost used up. */
+/** A Service whose pods have almost used up this host's source ports to one server. */
 export type FewPorts = { readonly service: ServiceKey; readonly possible: number } & Pick<
   AddressUse,
   'most' | 'server'

@@ -6,26 +6,23 @@ import { abridged } from './namespaces.ts';
 
 /** What hosts advertise to each other about egress IPs, as tags in gossip. The texts are released: their hashes are on the wire. */
 
-/** What a host says of pods that leave with the address of their Service. */
+/** What a host advertises about its egress state. */
 export type EgressState = {
-  /** The blocks of ports and the addresses whose answers its kernel passes on, as texts. Hosts compare each. */
+  /** Texts that acknowledge the port blocks and VIPs whose replies the host's kernel forwards. */
   readonly known: readonly string[];
-  /** Services, by `namespace/name`, with pods there that leave with another address. */
+  /** The Services, as `namespace/name`, whose pods on the host do not use their egress IP. */
   readonly refused: readonly string[];
-  /** Whether any pods there leave with the address of their Service. */
+  /** Whether any pod on the host uses an egress IP. */
   readonly hasLeaving: boolean;
 };
 
-/**
- * A host names at most this many refused Services. With more, it names the namespaces that have most of them, or else says whether these are
- * all. `lbctl explain` there names them.
- */
+/** A host names at most this many refused Services. Beyond that it names the namespaces with the most, or only says "all" or "some". */
 const MAX_REFUSED = 16;
 
 const EGRESS = hashText('egress');
 const ALL_REFUSED = hashText('egress not for many');
 const SOME_REFUSED = hashText('egress not for some');
-/** Beside SOME_REFUSED, which is all that older versions read: the other tags are complete. */
+/** Sent with `SOME_REFUSED`, which is all that older versions read. It means that the Service and namespace tags are complete. */
 const BY_NAMESPACE = hashText('egress not for some by namespace');
 const knownTag = (text: string): number => hashText(`egress knows ${text}`);
 const refusedTag = (service: string): number => hashText(`egress not for ${service}`);
@@ -54,9 +51,9 @@ function byNamespace(refused: readonly string[]): readonly number[] | undefined 
 /** What a member advertises about egress IPs; undefined if it has egress off. */
 export function egressTag(meta: Pick<MemberMeta, 'unready'>):
   | {
-      /** Whether its kernel forwards the replies that this text names. */
+      /** Whether the member has acknowledged this text, which names port blocks or VIPs whose replies it forwards. */
       readonly knows: (text: string) => boolean;
-      /** Whether the Service has pods there that use another source IP; undefined if the member has too many such Services to name them. */
+      /** Whether the member's pods of the Service do not use the egress IP. Undefined if it has too many such Services to name. */
       readonly refuses: (service: string) => boolean | undefined;
     }
   | undefined {

@@ -23,24 +23,24 @@ const FAMILIES: readonly Family[] = ['v4', 'v6'];
 export type EarlierEgress = Pick<EgressRules, 'inside' | 'hosts'> & { readonly pods: readonly LeavingPod[] };
 
 /**
- * Has pods leave with the address of their Service. Pods have a timeout, so that no other pod gets the Service's address together with that
- * of an earlier one when lbd hangs: the tables stay for as long as their socket.
+ * Programs the egress tables. They last as long as their socket, so each pod's entry has a timeout: if lbd hangs, a new pod that
+ * reuses the IP must not inherit the egress IP.
  */
 export class EgressDriver {
   readonly #socket: TableSocket;
-  /** What the tables of this process have, as text; undefined: there are none, or nobody knows. */
+  /** A fingerprint of the rules that this process programmed. Undefined if there are none or their state is unknown. */
   #present: { readonly own: string; readonly rules: string } | undefined;
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
   }
 
-  /** The kernel still has the rules of an earlier process. */
+  /** Whether the kernel still has the rules of an earlier process. */
   get hasEarlierRules(): boolean {
     return this.#socket.hasEarlierTables;
   }
 
-  /** What an earlier process left in the kernel. */
+  /** Reads the elements that an earlier process left in the kernel. */
   async earlier(): Promise<EarlierEgress> {
     const [pods, inside, hosts]: [LeavingPod[], Prefix[], EgressRules['hosts'][number][]] = [[], [], []];
     for (const family of FAMILIES) {
@@ -53,7 +53,7 @@ export class EgressDriver {
     return { pods, inside, hosts };
   }
 
-  /** Resolves with the reason when the kernel refuses. One call at a time. */
+  /** Resolves with the reason if the kernel rejects the change. Calls must not overlap. */
   async update(
     rules: EgressRules,
     pods: readonly LeavingPod[],
@@ -77,7 +77,7 @@ export class EgressDriver {
     await this.#socket.remove(removeEgressTables());
   }
 
-  /** The tables stay as long as the service manager has the socket. */
+  /** The tables stay in the kernel as long as systemd keeps the socket. */
   async close(): Promise<void> {
     this.#present = undefined;
     await this.#socket.close();

@@ -74,16 +74,16 @@ import type { EgressState } from '../tags.ts';
 import type { EarlierEgress, EgressDriver } from './egress-driver.ts';
 import type { countLeaving, endLeaving, endMisaddressed, PortUse } from './leaving-connections.ts';
 
-/** How long pods go on leaving with the address of their Service when lbd hangs. */
+/** Kernel timeout of a pod's entry: how long pods keep their egress IP if lbd hangs. */
 const TIMEOUT_MS = 30_000;
-/** So many times within the timeout, lbd renews the pods, or tries again after a failure. */
+/** How many times per timeout lbd renews the pod entries, or retries after a failure. */
 const RENEWALS = 3;
-/** How often a host that starts looks whether it knows the others. */
+/** At startup, how often to check whether the election's hold-down has ended. */
 const RECHECK_MS = 200;
-/** After a restart, pods go on as before for so long, until the other hosts have said that they know the ports of this one. */
+/** After a restart, pods keep their egress IP for this long while other hosts acknowledge this host's port blocks. */
 const CONTINUE_MS = 30_000;
 const COUNT_EVERY_S = 10;
-/** Warn when connections to one server have so many of the ports. */
+/** Warn when the connections to one server use this fraction of the available ports. */
 const MANY = 3 / 4;
 
 const NO_USE: PortUse = { total: 0, most: 0, blocks: new Map(), addresses: new Map() };
@@ -91,23 +91,23 @@ const NO_BLOCKS = { from: [], blocks: new Map() };
 
 export type EgressOptions = {
   readonly config: Config;
-  /** Undefined until the host gossips. */
+  /** Undefined until gossip has started. */
   readonly election: () => Election | undefined;
   readonly host: () => HostView;
   readonly observed: () => Pick<Observed, 'routes' | 'links'>;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   readonly endpointSlices: () => ReadonlyMap<string, EndpointSlice>;
-  /** Undefined until lbd knows them. */
+  /** Undefined until the Nodes have been listed. */
   readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
   readonly endpointsSynced: () => boolean;
-  /** The Pods of this node. They are watched while the last call said that they are needed. */
+  /** Returns this node's Pods. They are watched only while the last call passed `isNeeded`. */
   readonly pods: (isNeeded: boolean) => NodePods;
-  /** What serves Services on this host by eBPF. */
+  /** The eBPF replacement for kube-proxy on this host, if any. */
   readonly proxy: () => EbpfProxy | undefined;
   readonly kept: Pick<Peers, 'useAlso' | 'answers'>;
-  /** Has the election claim or release a block of ports. */
+  /** Asks the election to claim or release a port block. */
   readonly order: (order: BlockOrder) => void;
-  /** Call it when `advertised` changed. */
+  /** Called when `advertised` changes, to gossip the new state. */
   readonly announce: () => void;
   readonly tryConnection: TrialsOptions['run'];
   readonly driver: Pick<EgressDriver, 'hasEarlierRules' | 'earlier' | 'update' | 'remove' | 'close'>;
@@ -119,7 +119,7 @@ export type EgressOptions = {
   readonly now: () => Instant;
 };
 
-/** Has pods leave the cluster with the address of their Service: tells the kernel what `PortBlocks` and the pure parts decide. */
+/** The egress controller: gives pods their Service's VIP as source IP, by applying what `PortBlocks` and `decideEgress()` decide. */
 export class Egress implements Part {
   readonly #options: EgressOptions;
   readonly #blocks: PortBlocks;
@@ -132,33 +132,33 @@ export class Egress implements Part {
   #stopCounting: () => void = () => {};
   #config: Config;
   #plan: AddressPlan | undefined;
-  /** What the kernel has: the address of each pod. After a start, that of an earlier lbd. */
+  /** Each pod's egress IP as programmed in the kernel. At startup, as the previous process left it. */
   #leaving: ReadonlyMap<Ip, Ip> = new Map();
-  /** The addresses that Services had when the kernel last took the rules. */
+  /** The egress IPs that Services had when the rules were last programmed. */
   #served: EgressAddresses['served'] = new Map();
-  /** By which NICs pods leave with each address, as `exitText()`. */
+  /** The programmed pairs of egress IP and outgoing NIC, as `exitText()`. */
   #exits: ReadonlySet<string> = new Set();
-  /** When the kernel last took the pods. It forgets them after TIMEOUT_MS. */
+  /** When the pod entries were last renewed. The kernel expires them after `POD_TIMEOUT_MS`. */
   #renewedAt: Instant = NEVER;
   #continuesUntil: Instant = NEVER;
   readonly #addresses = new EgressAddresses(KEPT_MS);
   #refused: ReadonlyMap<ServiceKey, EgressRefusal> = new Map();
-  /** The rules of an earlier lbd. */
+  /** The elements that the previous lbd process left in the kernel. */
   #earlier: EarlierEgress = { pods: [], inside: [], hosts: [] };
-  /** The networks of the cluster; undefined: look again. */
+  /** The cluster's networks, cached. Undefined if they must be recomputed. */
   #networks: readonly Prefix[] | undefined;
-  /** This lbd or an earlier one may have left rules or a block of ports. They go when `[egress]` is off. */
+  /** True while this or an earlier process may have left rules or port blocks, to be removed if `[egress]` is disabled. */
   #needsEnd = true;
-  /** The addresses with which pods of any host leave. */
+  /** The egress IPs of the whole cluster, as last programmed. */
   #present: Pick<BlocksView, 'addresses' | 'groups'> = { addresses: [] };
   #nodePods: NodePods = 'unknown';
-  /** This lbd has written rules. */
+  /** Whether this process has programmed rules. */
   #hasRules = false;
-  /** What the kernel knows, as texts. */
+  /** Texts that describe the programmed blocks and VIPs. Hosts compare their hashes through gossip. */
   #known: readonly string[] = [];
   #lastAdvertised = '';
   #use: PortUse & { readonly countedAt?: Instant } = NO_USE;
-  /** From which blocks pods leave. */
+  /** The port blocks that pods currently use. */
   #decided: Pick<EgressDecision, 'from' | 'blocks'> = NO_BLOCKS;
   #fewPorts: readonly FewPorts[] = [];
   #problem: string | undefined;
@@ -175,30 +175,27 @@ export class Egress implements Part {
     });
   }
 
-  /** What this host tells the others; undefined unless the configuration asks for egress. */
+  /** What this host gossips about egress. Undefined if egress is disabled. */
   get advertised(): EgressState | undefined {
     if (this.#config.egress === undefined) return undefined;
-    // All hosts know by themselves which Services have no selector.
+    // Every host can see for itself that a Service has no selector.
     const refused = [...this.#refused].flatMap(([service, { why }]) =>
       why === 'no-selector' ? [] : [service],
     );
     return { known: this.#known, refused: refused.sort(), hasLeaving: this.podCount > 0 };
   }
 
-  /** Why pods on this host leave with another address than that of their Service. */
+  /** Why the local pods of a Service do not use its egress IP. */
   get refused(): ReadonlyMap<ServiceKey, EgressRefusal> {
     return this.#refused;
   }
 
-  /**
-   * Whether this host has to know that one, also when gossip has not heard of it for long: connections of pods there go on without lbd, and
-   * their answers may come here.
-   */
+  /** Whether gossip must remember a silent host: its pods' connections continue without lbd, and their replies may arrive here. */
   needs(host: MemberName): boolean {
     return this.#config.egress !== undefined && this.#addresses.size > 0 && this.#blocks.isKeptFor(host);
   }
 
-  /** How many pods on this host leave with the address of their Service. */
+  /** The number of local pods that use an egress IP. */
   get podCount(): number {
     return this.#problem === undefined ? this.#leaving.size : 0;
   }
@@ -207,7 +204,7 @@ export class Egress implements Part {
     return this.#use;
   }
 
-  /** How many ports new connections can have: so many to one port of one server are possible. */
+  /** The number of source ports for new connections, which is the connection limit per destination IP and port. */
   get portCount(): number {
     return this.#decided.from.length * BLOCK_PORTS;
   }
@@ -216,7 +213,7 @@ export class Egress implements Part {
     return this.#fewPorts;
   }
 
-  /** Whether the VIP is an egress IP, and this host has booted and not written its first rules yet. It would reset the connections of all pods. */
+  /** Whether this host lacks its first rules since boot for an egress IP. Owning the VIP would then reset all its pods' connections. */
   lacksRules(ip: Ip): boolean {
     const { driver, services } = this.#options;
     if (
@@ -242,7 +239,7 @@ export class Egress implements Part {
     return this.#config.host.name as MemberName;
   }
 
-  /** Tells how the pods of a Service leave the cluster, on all nodes. */
+  /** Returns a function that reports, per node, whether a Service's pods use its egress IP. */
   explain(): ReturnType<typeof egressOf> {
     const { egress, host, kubernetes } = this.#config;
     const election = this.#options.election();
@@ -257,7 +254,7 @@ export class Egress implements Part {
     });
   }
 
-  /** Goes on with the rules of the previous lbd, or removes them when `[egress]` is off now. */
+  /** Adopts the rules of the previous lbd process, or removes them if `[egress]` is now disabled. */
   async start(): Promise<void> {
     const { driver, now } = this.#options;
     this.#earlier = await driver.earlier().catch(() => this.#earlier);
@@ -286,7 +283,7 @@ export class Egress implements Part {
     if (routesChanged || links.present.length > 0 || links.gone.length > 0) this.schedule();
   }
 
-  /** Members, claims, endpoints or the host itself may have changed. */
+  /** Call it when members, claims, endpoints or this host's NICs may have changed. */
   schedule(): void {
     if (this.#config.egress !== undefined || this.#needsEnd) this.#work.schedule();
   }
@@ -322,10 +319,10 @@ export class Egress implements Part {
       return;
     }
     const election = electionOf();
-    // The rules of the previous lbd stay until this one knows as much.
+    // Keep the previous process's rules until gossip has started.
     if (election === undefined) return;
     if (!election.ownership.inspect().settling.isSettled) {
-      // After a boot there are none, and this host may get an address as soon as the election has settled.
+      // After a boot there are no rules, and this host may acquire a VIP as soon as the hold-down ends.
       if (!driver.hasEarlierRules && this.#known.length === 0)
         await this.#passOnAnswers(election, plan, asking);
       return this.#timer.set(after(now(), RECHECK_MS));
@@ -334,7 +331,7 @@ export class Egress implements Part {
     await this.#carryOut(election, plan, asking);
   }
 
-  /** Has the kernel pass on answers to the pods of other hosts. Pods here still leave with the address of the node. */
+  /** Programs only the forwarding of replies to other hosts' pods. Local pods still use the node's IP. */
   async #passOnAnswers(
     election: Election,
     plan: AddressPlan,
@@ -381,7 +378,7 @@ export class Egress implements Part {
     const neighbours = this.#neighbours(election);
     const addresses = this.#addresses.remember(plan.addresses, asking, now());
     const present = { addresses, groups: addressGroups(asking) };
-    // There may be such Services that lbd does not know yet. The rules of the previous lbd stay.
+    // There may be egress Services that are not listed yet, so keep the previous process's rules.
     if (this.#addresses.size === 0 && !plan.isComplete) return;
     if (this.#networks === undefined && this.#addresses.size > 0)
       this.#networks = this.#clusterNetworks(plan, neighbours);
@@ -429,11 +426,11 @@ export class Egress implements Part {
     const detours = detoursOf(decision, this.#use.addresses);
     const rules = { own: this.#blocks.own, from, detours, inside: networks, ...answerRules };
     const leaving = leavingPods(pods, places);
-    // The entries of the previous lbd may have expired since the start.
+    // The previous process's entries may have expired since startup.
     if (this.#renewedAt === NEVER && leaving.length > 0)
       this.#exits = new Set((await driver.earlier().catch(() => undefined))?.pods.map(exitText));
     const renewedAt = now();
-    // Without such a Service there is nothing that the kernel has to know.
+    // Without an egress IP, no table is needed.
     const failure =
       this.#addresses.size === 0 ? await driver.remove() : await driver.update(rules, leaving, TIMEOUT_MS);
     if (failure !== undefined) {
@@ -446,7 +443,7 @@ export class Egress implements Part {
     this.#known = known;
     this.#refused = refused;
     this.#decided = decision;
-    // The kernel had forgotten the pods, so they may have connections with the address of the node.
+    // If the kernel expired the pod entries, pods may have opened connections with the node's IP.
     const areForgotten = after(this.#renewedAt, TIMEOUT_MS) <= renewedAt;
     this.#renewedAt = renewedAt;
     const isNew = (entry: LeavingPod): boolean =>
@@ -455,24 +452,24 @@ export class Egress implements Part {
     this.#leaving = pods;
     this.#exits = new Set(leaving.map(exitText));
     this.#advertise();
-    // A host also looks whether connections still use its blocks.
+    // A host that owns blocks also wakes up to check whether they are still in use.
     const isDue = pods.size > 0 || this.#blocks.own.length > 0 || taken.size > 0;
     const renewal = isDue ? after(now(), TIMEOUT_MS / RENEWALS) : NEVER;
     this.#timer.set(earliest(renewal, this.#addresses.deadline(now())));
     if (plan.isComplete) await this.#endLost(plan);
     if (added.size === 0) return;
-    // Connections with the address of any Service go on, even if it stopped asking for egress before lbd started.
+    // Spare connections from any Service's VIP, even if the Service stopped requesting egress before lbd started.
     const served = new Set(plan.addresses.map(({ ip }) => ip));
-    // Connections that began before the kernel knew the pod, or the NIC by which they leave, have the address of the node for ever.
+    // Connections that began before the pod's entry for their NIC existed would keep the node's IP forever, so reset them.
     const ended = await this.#options.endMisaddressed(added, (connection) =>
       hasOtherAddress(connection, added, places, served, networks, host()),
     );
     if (ended > 0) this.#options.logger.info({ connections: ended }, 'egress.connections-ended');
   }
 
-  /** Ends the connections with an address that their namespace has lost. They would send from it for ever, and get no answers. */
+  /** Resets the connections from a VIP that their namespace no longer has. They would keep using it and get no replies. */
   async #endLost({ addresses }: AddressPlan): Promise<void> {
-    // lbd forgets the address of a Service that has stopped asking, but its connections go on.
+    // A VIP whose Service merely stopped requesting egress is not lost, so its connections continue.
     const lost = lostAddresses(this.#served, addresses);
     this.#served = this.#addresses.served;
     const { own } = this.#blocks;
@@ -487,7 +484,7 @@ export class Egress implements Part {
     return wayState(wayKey(selection.subnet, owner), address, tried, (key) => this.#trials.stateOf(key));
   }
 
-  /** While lbd does not know the endpoints, those pods count that the kernel has. */
+  /** The local pods that should use an egress IP. Until the endpoints are listed, those in the kernel's rules. */
   #pods(
     plan: AddressPlan,
     asking: readonly EgressService[],
@@ -534,7 +531,7 @@ export class Egress implements Part {
     for (const next of this.#blocks.update({ claims, ...present, ...view, use }, now())) order(next);
   }
 
-  /** Tells other hosts what has changed. */
+  /** Gossips this host's egress state if it has changed. */
   #advertise(): void {
     const advertised = JSON.stringify(this.advertised);
     if (advertised === this.#lastAdvertised) return;
@@ -547,12 +544,12 @@ export class Egress implements Part {
     this.#advertise();
   }
 
-  /** Looks how many connections use the ports of this host. */
+  /** Counts the connections on this host's port blocks, and warns if ports are running out. */
   async #count(): Promise<void> {
     if (this.#config.egress === undefined) return this.schedule();
     const { own } = this.#blocks;
     const { services, countLeaving, now } = this.#options;
-    // While the kernel refuses new rules, pods may still leave from blocks that this host wants to give up.
+    // While the kernel rejects updates, pods may still use blocks that this host wants to release, so a count could mislead.
     if (own.length === 0 || this.#problem !== undefined) return;
     const countedAt = now();
     const use = await countLeaving(this.#addresses.ips, new Set(own));
@@ -589,7 +586,7 @@ export class Egress implements Part {
     this.#needsEnd = await this.#keepsBlock();
   }
 
-  /** Gives up the blocks of this host that no connection uses. Resolves with whether this host may still have one. */
+  /** Releases this host's idle port blocks. Resolves with true if this host may still own one. */
   async #keepsBlock(): Promise<boolean> {
     const { election: electionOf, order, countLeaving } = this.#options;
     if (this.#config.gossip === undefined) return false;
@@ -597,7 +594,7 @@ export class Egress implements Part {
     if (election === undefined || !election.ownership.inspect().settling.isSettled) return true;
     const owners = blockOwners(election.ownership.claims());
     const own = [...owners].flatMap(([block, owner]) => (owner === this.#self ? [block] : []));
-    // Connections may have an address that lbd does not know yet.
+    // Until the plan is complete, connections may use a VIP that lbd does not know.
     if (own.length === 0 || this.#plan?.isComplete !== true) return own.length > 0;
     const addresses = new Set([...this.#addresses.ips, ...this.#plan.addresses.map(({ ip }) => ip)]);
     const use = await countLeaving(addresses, new Set(own));
@@ -612,7 +609,7 @@ export class Egress implements Part {
   }
 }
 
-/** Whether no host has the address. That of an owner that is gone counts as owned while there is an heir. */
+/** Whether no host has the VIP. A dead owner's VIP counts as owned while it has a standby. */
 function isUnowned({ ip, kind, standing }: PlannedAddress, { ownership }: Election): boolean {
   if (kind === 'virtual') return standing === 'nowhere';
   if (ownership.claims().get(ip)?.owner === undefined) return true;

@@ -5,12 +5,12 @@ import { familyOf, type Ip } from '../../../../lib/ip.ts';
 import { BLOCK_PORTS } from '../../../../lib/port-ranges.ts';
 import { type LeavingConnection, leavingConnection } from '../leaving-connections.ts';
 
-/** Limit of connections of one pod or address that are ended at a time. Overflow: the others go on with the address that they have. */
+/** Maximum number of connections reset at once per pod or VIP. The rest keep their source IP. */
 const ENDED_MAX = 65_536;
 
 /**
- * Forgets the connections from these pods that servers see with another address than they should: they began before lbd knew the pod. TCP is
- * reset once, UDP goes on with the right address. Resolves with their number. `isRight`: those that leave with another address for good.
+ * Deletes the conntrack entries of these pods that have the wrong source IP because they predate the pod's rule. TCP is reset, and
+ * UDP continues with the right IP. `isExempt` selects connections to keep. Resolves with the number deleted.
  */
 export async function endMisaddressed(
   pods: ReadonlyMap<Ip, Ip>,
@@ -28,11 +28,11 @@ export async function endMisaddressed(
   });
 }
 
-/** Forgets the connections that leave with these addresses and a port of these blocks. Resolves with their number. */
+/** Deletes the conntrack entries that use these VIPs and port blocks as their source. Resolves with their number. */
 export async function endLeaving(addresses: Iterable<Ip>, blocks: ReadonlySet<number>): Promise<number> {
   return withSocket(async (ask) => {
     let count = 0;
-    // Without SNAT, it is a connection of the host itself.
+    // An entry without SNAT is a connection of the host itself.
     for (const address of addresses)
       count += await end(
         ask,
@@ -60,31 +60,28 @@ function blockOf({ port }: LeavingConnection): number {
   return port - (port % BLOCK_PORTS);
 }
 
-/** Ports run out for each address, server and port of that server by themselves. */
+/** Port usage of one egress IP. Ports run out separately for each destination IP and port. */
 export type AddressUse = {
-  /** The most connections to one port of one server, and that server. */
+  /** The highest number of connections to one destination IP and port. `server` is that IP. */
   readonly most: number;
   readonly server: string;
-  /** The same number for each block. */
+  /** The highest number of connections to one destination, per port block. */
   readonly blocks: ReadonlyMap<number, number>;
 };
 
 export type PortUse = {
   readonly total: number;
-  /** The highest of all addresses. */
+  /** The highest number of connections to one destination, over all egress IPs. */
   readonly most: number;
-  /** Those blocks of ports and those addresses that have connections. */
+  /** Only the blocks and egress IPs that have connections. */
   readonly blocks: ReadonlyMap<number, { readonly total: number }>;
   readonly addresses: ReadonlyMap<Ip, AddressUse>;
 };
 
-/** By server, its port and protocol: the connections of each block. */
+/** Connection counts by destination (IP, port and protocol), then by port block. */
 type Servers = ReadonlyMap<string, ReadonlyMap<number, number>>;
 
-/**
- * How many connections leave with the ports of these blocks. Towards one port of one server, no two of them can have the same port. Undefined
- * when the kernel does not tell of all.
- */
+/** Counts the egress connections on these port blocks, per destination. Undefined if a conntrack dump fails. */
 export async function countLeaving(
   addresses: Iterable<Ip>,
   blocks: ReadonlySet<number>,
@@ -108,7 +105,7 @@ export async function countLeaving(
   });
 }
 
-/** `servers`: how many connections of each block each port of a server has, for each address. */
+/** Summarises connection counts that are keyed by egress IP, destination and port block. */
 export function portUseOf(servers: ReadonlyMap<Ip, Servers>): PortUse {
   const blocks = new Map<number, { readonly total: number }>();
   const addresses = new Map<Ip, AddressUse>();
