@@ -19,18 +19,18 @@
  */
 
 #define PACKET_BYTES 24
-#define SESSIONS_LIMIT 128
-#define RECEIVERS_LIMIT 8
-#define SPEECHLESS_MS 3000
-#define TURN_MS 500
+#define MAX_SESSIONS 128
+#define MAX_RECEIVERS 8
+#define MAX_LOOP_STALL_MS 3000
+#define LOOP_TICK_MS 500
 /* RFC 5880 6.8.7: each interval is shortened randomly by up to this fraction. */
 #define JITTER 0.25
 #define POLL_BIT 0x20
 /* The limit on packets that are read from one socket before the next socket is served. */
-#define READS_LIMIT 256
+#define MAX_READS 256
 
 /* A session's event that JavaScript has not fetched yet. A later event replaces it. */
-enum news { NO_NEWS, PACKET_CAME, SILENCE };
+enum session_event { NO_EVENT, PACKET_RECEIVED, TIMED_OUT };
 
 struct session {
   uint32_t discriminator; /* the local discriminator, in network order */
@@ -40,11 +40,11 @@ struct session {
   unsigned char packet[PACKET_BYTES];
   double every_ms;  /* infinite if the peer wants no periodic packets */
   double detect_ms; /* infinite while no packet is expected */
-  int least_ttl;
+  int min_ttl;
   double ready_ms, due_ms; /* earliest and latest time to send the next packet */
-  double heard_ms;
-  unsigned char last[PACKET_BYTES]; /* the peer's last packet; all zeros if none */
-  enum news news;
+  double received_ms;
+  unsigned char last_received[PACKET_BYTES]; /* the peer's last packet; all zeros if none */
+  enum session_event event;
 };
 
 struct bfd {
@@ -52,7 +52,7 @@ struct bfd {
   struct bfd *previous, *next;
   struct listener listener;
   uv_async_t async;
-  uv_timer_t turn; /* proves that the event loop is running */
+  uv_timer_t loop_timer; /* proves that the event loop is running */
   int open_handles;
   bool closing;
   pthread_t thread;
@@ -61,11 +61,11 @@ struct bfd {
   unsigned int seed;
 
   pthread_mutex_t lock; /* protects all fields below */
-  double turned_ms;
+  double loop_alive_ms;
   bool ending;
-  struct session sessions[SESSIONS_LIMIT];
+  struct session sessions[MAX_SESSIONS];
   uint32_t count;
-  int receivers[RECEIVERS_LIMIT]; /* duplicated descriptors that this struct owns */
+  int receivers[MAX_RECEIVERS]; /* duplicated descriptors that this struct owns */
   uint32_t receivers_count;
 };
 
@@ -86,12 +86,12 @@ static bool same_address(const struct sockaddr_storage *left, const struct socka
 
 /* Finds the session by the packet's Your Discriminator, or by the peer's address while that is zero (RFC 5880 6.3). */
 static struct session *session_of(struct bfd *bfd, const unsigned char *packet, const struct sockaddr_storage *sender) {
-  uint32_t named;
-  memcpy(&named, packet + 8, sizeof named);
+  uint32_t your_discriminator;
+  memcpy(&your_discriminator, packet + 8, sizeof your_discriminator);
   for (uint32_t at = 0; at < bfd->count; at++) {
     struct session *session = &bfd->sessions[at];
     if (!same_address(&session->address, sender)) continue;
-    if (named == 0 || named == session->discriminator) return session;
+    if (your_discriminator == 0 || your_discriminator == session->discriminator) return session;
   }
   return NULL;
 }
@@ -108,7 +108,7 @@ static int ttl_of(struct msghdr *message) {
 
 /* Reads at most `limit` packets. Returns whether to call JavaScript. */
 static bool read_receiver(struct bfd *bfd, int fd, int limit) {
-  bool has_news = false;
+  bool has_event = false;
   for (int count = 0; count < limit; count++) {
     unsigned char packet[PACKET_BYTES + 1]; /* the extra byte detects longer packets, such as authenticated ones */
     struct sockaddr_storage sender = {0};
@@ -123,21 +123,21 @@ static bool read_receiver(struct bfd *bfd, int fd, int limit) {
         .msg_controllen = sizeof control,
     };
     const ssize_t length = recvmsg(fd, &message, MSG_DONTWAIT);
-    if (length < 0) return has_news;
+    if (length < 0) return has_event;
     if (length != PACKET_BYTES) continue;
     struct session *session = session_of(bfd, packet, &sender);
-    if (session == NULL || ttl_of(&message) < session->least_ttl) continue;
-    session->heard_ms = clock_ms(CLOCK_BOOTTIME);
-    if ((packet[1] & POLL_BIT) == 0 && memcmp(packet, session->last, PACKET_BYTES) == 0) continue;
-    memcpy(session->last, packet, PACKET_BYTES);
-    session->news = PACKET_CAME;
-    has_news = true;
+    if (session == NULL || ttl_of(&message) < session->min_ttl) continue;
+    session->received_ms = clock_ms(CLOCK_BOOTTIME);
+    if ((packet[1] & POLL_BIT) == 0 && memcmp(packet, session->last_received, PACKET_BYTES) == 0) continue;
+    memcpy(session->last_received, packet, PACKET_BYTES);
+    session->event = PACKET_RECEIVED;
+    has_event = true;
   }
-  return has_news;
+  return has_event;
 }
 
 static bool is_silent(const struct session *session, double now_ms) {
-  return now_ms >= session->heard_ms + session->detect_ms;
+  return now_ms >= session->received_ms + session->detect_ms;
 }
 
 static bool has_silent(const struct bfd *bfd, double now_ms) {
@@ -152,47 +152,47 @@ static void send_packets(struct bfd *bfd, double now_ms) {
   bool is_due = false;
   for (uint32_t at = 0; at < bfd->count; at++) is_due |= now_ms >= bfd->sessions[at].due_ms;
   if (!is_due) return;
-  const bool is_speechless = now_ms - bfd->turned_ms > SPEECHLESS_MS;
+  const bool is_loop_hung = now_ms - bfd->loop_alive_ms > MAX_LOOP_STALL_MS;
   for (uint32_t at = 0; at < bfd->count; at++) {
     struct session *session = &bfd->sessions[at];
     if (now_ms < session->ready_ms) continue;
-    if (!is_speechless) {
+    if (!is_loop_hung) {
       (void)sendto(session->fd, session->packet, PACKET_BYTES, MSG_DONTWAIT | MSG_NOSIGNAL,
                    (const struct sockaddr *)&session->address, session->address_length);
     }
-    const double chance = (double)rand_r(&bfd->seed) / RAND_MAX;
+    const double random_fraction = (double)rand_r(&bfd->seed) / RAND_MAX;
     session->ready_ms = now_ms + session->every_ms * (1 - JITTER);
-    session->due_ms = now_ms + session->every_ms * (1 - JITTER * chance);
+    session->due_ms = now_ms + session->every_ms * (1 - JITTER * random_fraction);
   }
 }
 
 /* Marks the sessions whose detection time has expired. Returns whether to call JavaScript. */
-static bool find_silence(struct bfd *bfd, double now_ms) {
-  bool has_news = false;
+static bool mark_timeouts(struct bfd *bfd, double now_ms) {
+  bool has_event = false;
   for (uint32_t at = 0; at < bfd->count; at++) {
     struct session *session = &bfd->sessions[at];
     if (!is_silent(session, now_ms)) continue;
-    memset(session->last, 0, PACKET_BYTES);
+    memset(session->last_received, 0, PACKET_BYTES);
     session->detect_ms = INFINITY;
-    session->news = SILENCE;
-    has_news = true;
+    session->event = TIMED_OUT;
+    has_event = true;
   }
-  return has_news;
+  return has_event;
 }
 
 /* When the thread must wake up next, even if no packet arrives. */
-static double next_of(const struct bfd *bfd) {
+static double next_wake_ms(const struct bfd *bfd) {
   double next_ms = INFINITY;
   for (uint32_t at = 0; at < bfd->count; at++) {
     const struct session *session = &bfd->sessions[at];
-    next_ms = fmin(next_ms, fmin(session->due_ms, session->heard_ms + session->detect_ms));
+    next_ms = fmin(next_ms, fmin(session->due_ms, session->received_ms + session->detect_ms));
   }
   return next_ms;
 }
 
 static void *run_thread(void *data) {
   struct bfd *bfd = data;
-  struct pollfd polled[RECEIVERS_LIMIT + 1] = {{.fd = bfd->wake_fd, .events = POLLIN}};
+  struct pollfd polled[MAX_RECEIVERS + 1] = {{.fd = bfd->wake_fd, .events = POLLIN}};
   double next_ms = 0;
   for (;;) {
     pthread_mutex_lock(&bfd->lock);
@@ -201,9 +201,9 @@ static void *run_thread(void *data) {
       polled[at + 1] = (struct pollfd){.fd = bfd->receivers[at], .events = POLLIN};
     }
     pthread_mutex_unlock(&bfd->lock);
-    const double pause_ms = fmax(0, fmin(next_ms - clock_ms(CLOCK_BOOTTIME), 60000));
-    const struct timespec pause = {.tv_sec = (time_t)(pause_ms / 1000), .tv_nsec = (long)(fmod(pause_ms, 1000) * 1e6)};
-    (void)ppoll(polled, count + 1, &pause, NULL);
+    const double timeout_ms = fmax(0, fmin(next_ms - clock_ms(CLOCK_BOOTTIME), 60000));
+    const struct timespec timeout = {.tv_sec = (time_t)(timeout_ms / 1000), .tv_nsec = (long)(fmod(timeout_ms, 1000) * 1e6)};
+    (void)ppoll(polled, count + 1, &timeout, NULL);
     uint64_t wakes;
     if (polled[0].revents != 0) (void)!read(bfd->wake_fd, &wakes, sizeof wakes);
     pthread_mutex_lock(&bfd->lock);
@@ -217,16 +217,16 @@ static void *run_thread(void *data) {
      */
     const double now_ms = clock_ms(CLOCK_BOOTTIME);
     const bool reads_all = has_silent(bfd, now_ms);
-    bool has_news = false;
+    bool has_event = false;
     for (uint32_t at = 0; at < bfd->receivers_count; at++) {
-      if (reads_all) has_news |= read_receiver(bfd, bfd->receivers[at], READS_LIMIT);
-      else if (at < count && polled[at + 1].revents != 0) has_news |= read_receiver(bfd, bfd->receivers[at], 1);
+      if (reads_all) has_event |= read_receiver(bfd, bfd->receivers[at], MAX_READS);
+      else if (at < count && polled[at + 1].revents != 0) has_event |= read_receiver(bfd, bfd->receivers[at], 1);
     }
-    has_news |= find_silence(bfd, now_ms);
+    has_event |= mark_timeouts(bfd, now_ms);
     send_packets(bfd, now_ms);
-    next_ms = next_of(bfd);
+    next_ms = next_wake_ms(bfd);
     pthread_mutex_unlock(&bfd->lock);
-    if (has_news) uv_async_send(&bfd->async);
+    if (has_event) uv_async_send(&bfd->async);
   }
 }
 
@@ -246,10 +246,10 @@ static void on_async(uv_async_t *async) {
   napi_close_handle_scope(env, scope);
 }
 
-static void on_turn(uv_timer_t *timer) {
+static void on_loop_tick(uv_timer_t *timer) {
   struct bfd *bfd = timer->data;
   pthread_mutex_lock(&bfd->lock);
-  bfd->turned_ms = clock_ms(CLOCK_BOOTTIME);
+  bfd->loop_alive_ms = clock_ms(CLOCK_BOOTTIME);
   pthread_mutex_unlock(&bfd->lock);
 }
 
@@ -290,18 +290,18 @@ void stop_bfd(struct bfd *bfd) {
   instance->closing_handles++;
   bfd->open_handles = 2;
   uv_close((uv_handle_t *)&bfd->async, on_bfd_closed);
-  uv_close((uv_handle_t *)&bfd->turn, on_bfd_closed);
+  uv_close((uv_handle_t *)&bfd->loop_timer, on_bfd_closed);
 }
 
 /* ---- functions called from JavaScript */
 
 /* Blocks all signals in the new thread, so that the event loop's thread receives them. */
 static int start_thread(struct bfd *bfd) {
-  sigset_t all, before;
+  sigset_t all, old_mask;
   sigfillset(&all);
-  pthread_sigmask(SIG_SETMASK, &all, &before);
+  pthread_sigmask(SIG_SETMASK, &all, &old_mask);
   const int number = pthread_create(&bfd->thread, NULL, run_thread, bfd);
-  pthread_sigmask(SIG_SETMASK, &before, NULL);
+  pthread_sigmask(SIG_SETMASK, &old_mask, NULL);
   return number;
 }
 
@@ -309,7 +309,7 @@ static int start_thread(struct bfd *bfd) {
 napi_value start_bfd(napi_env env, napi_callback_info info) {
   struct call call;
   napi_value handle = NULL;
-  if (!read_call(env, info, &call) || !read_function(&call, 0, "onNews") || !read_function(&call, 1, "onThrow")) {
+  if (!read_call(env, info, &call) || !read_function(&call, 0, "onEvent") || !read_function(&call, 1, "onThrow")) {
     return NULL;
   }
   if (call.instance->tearing_down) return throw_type(env, "startBfd: the environment is ending");
@@ -320,15 +320,15 @@ napi_value start_bfd(napi_env env, napi_callback_info info) {
   bfd->next = call.instance->bfds;
   if (bfd->next != NULL) bfd->next->previous = bfd;
   call.instance->bfds = bfd;
-  bfd->turned_ms = clock_ms(CLOCK_BOOTTIME);
-  bfd->seed = (unsigned int)bfd->turned_ms ^ (unsigned int)getpid();
+  bfd->loop_alive_ms = clock_ms(CLOCK_BOOTTIME);
+  bfd->seed = (unsigned int)bfd->loop_alive_ms ^ (unsigned int)getpid();
   pthread_mutex_init(&bfd->lock, NULL);
   uv_async_init(call.instance->loop, &bfd->async, on_async);
-  uv_timer_init(call.instance->loop, &bfd->turn);
-  bfd->async.data = bfd->turn.data = bfd;
+  uv_timer_init(call.instance->loop, &bfd->loop_timer);
+  bfd->async.data = bfd->loop_timer.data = bfd;
   /* BFD does not keep the event loop alive. */
   uv_unref((uv_handle_t *)&bfd->async);
-  uv_unref((uv_handle_t *)&bfd->turn);
+  uv_unref((uv_handle_t *)&bfd->loop_timer);
   bfd->wake_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
   const int number = bfd->wake_fd < 0 ? errno : start_thread(bfd);
   bfd->has_thread = number == 0;
@@ -344,7 +344,7 @@ napi_value start_bfd(napi_env env, napi_callback_info info) {
     stop_bfd(bfd);
     return NULL;
   }
-  uv_timer_start(&bfd->turn, on_turn, 0, TURN_MS);
+  uv_timer_start(&bfd->loop_timer, on_loop_tick, 0, LOOP_TICK_MS);
   return handle;
 }
 
@@ -376,7 +376,7 @@ static bool read_session(napi_env env, napi_value element, struct session *sessi
   size_t length = 0;
   double ttl = 0;
   const double now_ms = clock_ms(CLOCK_BOOTTIME);
-  *session = (struct session){.fd = -1, .ready_ms = now_ms, .due_ms = now_ms, .heard_ms = now_ms};
+  *session = (struct session){.fd = -1, .ready_ms = now_ms, .due_ms = now_ms, .received_ms = now_ms};
   if (!napi_succeeded(env, napi_get_named_property(env, element, "packet", &value)) ||
       !read_bytes_of(env, value, "packet", &packet, &length)) {
     return false;
@@ -390,7 +390,7 @@ static bool read_session(napi_env env, napi_value element, struct session *sessi
   if (!napi_succeeded(env, napi_get_named_property(env, element, "address", &value)) ||
       !read_address_of(env, value, &session->address, &session->address_length) ||
       !read_number(env, element, "everyMs", &session->every_ms) ||
-      !read_number(env, element, "detectMs", &session->detect_ms) || !read_number(env, element, "leastTtl", &ttl) ||
+      !read_number(env, element, "detectMs", &session->detect_ms) || !read_number(env, element, "minTtl", &ttl) ||
       !napi_succeeded(env, napi_get_named_property(env, element, "socket", &value))) {
     return false;
   }
@@ -398,7 +398,7 @@ static bool read_session(napi_env env, napi_value element, struct session *sessi
     throw_type(env, "everyMs, detectMs: expected at least 1");
     return false;
   }
-  session->least_ttl = (int)ttl;
+  session->min_ttl = (int)ttl;
   session->fd = duplicate(env, value);
   return session->fd >= 0;
 }
@@ -406,14 +406,14 @@ static bool read_session(napi_env env, napi_value element, struct session *sessi
 /* Carries over the receive state of an existing session. If its packet has changed, the packet is sent at once. */
 static void keep_session(const struct bfd *bfd, struct session *session) {
   for (uint32_t at = 0; at < bfd->count; at++) {
-    const struct session *known = &bfd->sessions[at];
-    if (known->discriminator != session->discriminator) continue;
-    session->heard_ms = known->heard_ms;
-    memcpy(session->last, known->last, PACKET_BYTES);
-    session->news = known->news;
-    if (memcmp(known->packet, session->packet, PACKET_BYTES) == 0) {
-      session->due_ms = fmin(known->due_ms, session->due_ms + session->every_ms);
-      session->ready_ms = fmin(known->ready_ms, session->due_ms);
+    const struct session *existing = &bfd->sessions[at];
+    if (existing->discriminator != session->discriminator) continue;
+    session->received_ms = existing->received_ms;
+    memcpy(session->last_received, existing->last_received, PACKET_BYTES);
+    session->event = existing->event;
+    if (memcmp(existing->packet, session->packet, PACKET_BYTES) == 0) {
+      session->due_ms = fmin(existing->due_ms, session->due_ms + session->every_ms);
+      session->ready_ms = fmin(existing->ready_ms, session->due_ms);
     }
   }
 }
@@ -423,15 +423,15 @@ napi_value set_bfd_sessions(napi_env env, napi_callback_info info) {
   struct call call;
   napi_value element;
   uint32_t receivers_count = 0, count = 0, read_receivers = 0, read_sessions = 0;
-  int receivers[RECEIVERS_LIMIT];
+  int receivers[MAX_RECEIVERS];
   if (!read_call(env, info, &call)) return NULL;
   struct bfd *bfd = read_bfd_handle(&call);
   if (bfd == NULL || !napi_succeeded(env, napi_get_array_length(env, call.arguments[1], &receivers_count)) ||
       !napi_succeeded(env, napi_get_array_length(env, call.arguments[2], &count))) {
     return NULL;
   }
-  if (receivers_count > RECEIVERS_LIMIT) return throw_type(env, "receivers: expected at most 8");
-  if (count > SESSIONS_LIMIT) return throw_type(env, "sessions: expected at most 128");
+  if (receivers_count > MAX_RECEIVERS) return throw_type(env, "receivers: expected at most 8");
+  if (count > MAX_SESSIONS) return throw_type(env, "sessions: expected at most 128");
   struct session *sessions = calloc(count + 1, sizeof *sessions);
   if (sessions == NULL) return throw_type(env, "setBfdSessions: out of memory");
   bool is_read = true;
@@ -462,24 +462,24 @@ napi_value set_bfd_sessions(napi_env env, napi_callback_info info) {
 }
 
 /* takeBfdEvents(handle): returns and clears the events, as 25 bytes per session: the enum session_event, then the peer's last packet. */
-napi_value take_bfd_news(napi_env env, napi_callback_info info) {
+napi_value take_bfd_events(napi_env env, napi_callback_info info) {
   struct call call;
-  unsigned char news[SESSIONS_LIMIT * (PACKET_BYTES + 1)];
+  unsigned char events[MAX_SESSIONS * (PACKET_BYTES + 1)];
   if (!read_call(env, info, &call)) return NULL;
   struct bfd *bfd = read_bfd_handle(&call);
   if (bfd == NULL) return NULL;
-  if (bfd->closing) return bytes_value(env, news, 0);
+  if (bfd->closing) return bytes_value(env, events, 0);
   pthread_mutex_lock(&bfd->lock);
   const uint32_t count = bfd->count;
   for (uint32_t at = 0; at < count; at++) {
     struct session *session = &bfd->sessions[at];
-    unsigned char *row = &news[at * (PACKET_BYTES + 1)];
-    row[0] = (unsigned char)session->news;
-    memcpy(row + 1, session->last, PACKET_BYTES);
-    session->news = NO_NEWS;
+    unsigned char *row = &events[at * (PACKET_BYTES + 1)];
+    row[0] = (unsigned char)session->event;
+    memcpy(row + 1, session->last_received, PACKET_BYTES);
+    session->event = NO_EVENT;
   }
   pthread_mutex_unlock(&bfd->lock);
-  return bytes_value(env, news, count * (PACKET_BYTES + 1));
+  return bytes_value(env, events, count * (PACKET_BYTES + 1));
 }
 
 /* stopBfd(handle): stops the thread and joins it, which takes only a moment */

@@ -57,16 +57,16 @@ bool read_call(napi_env env, napi_callback_info info, struct call *call) {
   return napi_succeeded(env, napi_get_cb_info(env, info, &count, call->arguments, NULL, (void **)&call->instance));
 }
 
-bool read_integer(const struct call *call, size_t index, const char *name, double least, double most,
+bool read_integer(const struct call *call, size_t index, const char *name, double min, double max,
                          double *value) {
   napi_valuetype type;
   if (!napi_succeeded(call->env, napi_typeof(call->env, call->arguments[index], &type))) return false;
   if (type == napi_number && napi_get_value_double(call->env, call->arguments[index], value) == napi_ok &&
-      *value >= least && *value <= most && *value == floor(*value)) {
+      *value >= min && *value <= max && *value == floor(*value)) {
     return true;
   }
   struct text text = {.length = 0};
-  append(&text, "%s: expected an integer in %.0f..%.0f", name, least, most);
+  append(&text, "%s: expected an integer in %.0f..%.0f", name, min, max);
   throw_type(call->env, text.data);
   return false;
 }

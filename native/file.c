@@ -10,13 +10,13 @@
 /* ---- fcntl(2) byte locks. A process loses them when it exits, or closes any descriptor of the file. */
 
 /* 2^53 - 1, JavaScript's Number.MAX_SAFE_INTEGER. */
-#define LAST_OFFSET 9007199254740991.0
+#define MAX_OFFSET 9007199254740991.0
 
 static bool read_lock(napi_env env, napi_callback_info info, int *fd, struct flock *lock) {
   struct call call;
   double descriptor = 0, offset = 0;
   if (!read_call(env, info, &call) || !read_integer(&call, 0, "fd", 0, INT32_MAX, &descriptor) ||
-      !read_integer(&call, 1, "offset", 0, LAST_OFFSET, &offset)) {
+      !read_integer(&call, 1, "offset", 0, MAX_OFFSET, &offset)) {
     return false;
   }
   *fd = (int)descriptor;

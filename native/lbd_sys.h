@@ -114,7 +114,7 @@ napi_value throw_system(napi_env env, const char *syscall, const struct text *ar
 napi_value system_error(napi_env env, const char *syscall, const char *arguments, int number, const char *detail);
 
 bool read_call(napi_env env, napi_callback_info info, struct call *call);
-bool read_integer(const struct call *call, size_t index, const char *name, double least, double most, double *value);
+bool read_integer(const struct call *call, size_t index, const char *name, double min, double max, double *value);
 bool read_int(const struct call *call, size_t index, const char *name, int *value);
 bool read_function(const struct call *call, size_t index, const char *name);
 bool is_nullish(const struct call *call, size_t index);
@@ -195,7 +195,7 @@ void stop_bfd(struct bfd *bfd);
 
 napi_value start_bfd(napi_env env, napi_callback_info info);
 napi_value set_bfd_sessions(napi_env env, napi_callback_info info);
-napi_value take_bfd_news(napi_env env, napi_callback_info info);
+napi_value take_bfd_events(napi_env env, napi_callback_info info);
 napi_value stop_bfd_handle(napi_env env, napi_callback_info info);
 
 /* ---- file.c */

@@ -20,7 +20,7 @@ static napi_value real_time_ms(napi_env env, napi_callback_info info) {
 }
 
 /* Drops the executable's read-only pages, most of which only startup needed. Pages still in use are faulted in from the page cache. */
-static int forget_constants(struct dl_phdr_info *object, size_t size, void *data) {
+static int drop_read_only_pages(struct dl_phdr_info *object, size_t size, void *data) {
   (void)size;
   (void)data;
   const uintptr_t page = (uintptr_t)sysconf(_SC_PAGESIZE);
@@ -40,7 +40,7 @@ static napi_value trim_memory(napi_env env, napi_callback_info info) {
   (void)env;
   (void)info;
   malloc_trim(0);
-  dl_iterate_phdr(forget_constants, NULL);
+  dl_iterate_phdr(drop_read_only_pages, NULL);
   return NULL;
 }
 
@@ -93,7 +93,7 @@ static const struct {
     {"stopPulse", stop_pulse_handle},
     {"startBfd", start_bfd},
     {"setBfdSessions", set_bfd_sessions},
-    {"takeBfdNews", take_bfd_news},
+    {"takeBfdEvents", take_bfd_events},
     {"stopBfd", stop_bfd_handle},
     {"lockByte", lock_byte},
     {"lockHolder", lock_holder},

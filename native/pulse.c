@@ -31,18 +31,18 @@
 #define KEY_BYTES 16
 #define SIGNED_BYTES 12
 #define PULSE_BYTES 20
-#define ANSWERS (1ULL << 63)
+#define ACK_FORMAT (1ULL << 63)
 #define BEAT_SHIFT 25
-#define HAS_HEARD (1ULL << 24)
-#define HEARD_MASK (HAS_HEARD - 1)
+#define HAS_ACK (1ULL << 24)
+#define ACK_MASK (HAS_ACK - 1)
 /* Enough for a host with sixteen subnets and six neighbours in each. */
-#define PEERS_LIMIT 128
+#define MAX_PEERS 128
 /* Datagrams per system call. Each peer sends one datagram per beat. */
 #define BATCH 16
 /* More batches than peers ever send. Further datagrams wait for the next beat, or overflow the socket's small buffer. */
-#define BATCHES_LIMIT 64
+#define MAX_BATCHES 64
 /* Tolerance for kernel timestamps, which are set a moment before the datagram can be read. */
-#define STAMP_SLACK_MS 5
+#define TIMESTAMP_SLACK_MS 5
 /* A libuv timer counts whole milliseconds, so it may fire this much early. Send anyway, because another wake-up would cost more. */
 #define TIMER_ROUNDING_MS 1
 
@@ -56,7 +56,7 @@ struct peer {
   uint64_t number;    /* from the peer's last packet; 0 if none yet */
   uint64_t from_beat; /* our beat counter when we began to monitor this peer */
   double since_ms; /* when we began to monitor this peer; CLOCK_BOOTTIME */
-  double heard_ms; /* when the peer's last packet arrived; NaN if none has */
+  double last_seen_ms; /* when the peer's last packet arrived; NaN if none has */
   double gap_ms;   /* longest gap between the peer's packets since the last readPulse */
   bool silent;
 };
@@ -70,14 +70,14 @@ struct pulse {
   unsigned char header[HEADER_BYTES];
   uint64_t key[2];
   uint64_t beat;
-  uint64_t answer_beats; /* a packet is accepted if its acknowledgement is at most this many beats old */
+  uint64_t max_ack_age; /* a packet is accepted if its acknowledgement is at most this many beats old */
   double every_ms, silent_ms, late_ms;
   double due_ms;      /* when the next beat is due */
-  double listened_ms; /* when the sockets were last read */
-  double awake_ms;    /* end of our last stall; a peer's silence before this time does not count */
+  double last_read_ms; /* when the sockets were last read */
+  double stall_end_ms;    /* end of our last stall; a peer's silence before this time does not count */
   double sent, received, refused, late;
   uint32_t count;
-  struct peer peers[PEERS_LIMIT];
+  struct peer peers[MAX_PEERS];
   bool closing;
 };
 
@@ -129,11 +129,11 @@ static void read_key(uint64_t key[2], const uint8_t *bytes) {
 
 /* ---- sending and receiving */
 
-static uint64_t beat_of(uint64_t number) { return (number & ANSWERS) != 0 ? (number & ~ANSWERS) >> BEAT_SHIFT : number; }
+static uint64_t beat_of(uint64_t number) { return (number & ACK_FORMAT) != 0 ? (number & ~ACK_FORMAT) >> BEAT_SHIFT : number; }
 
 static void write_packet(const struct pulse *pulse, const struct peer *peer, unsigned char *packet) {
-  const uint64_t heard = peer->number == 0 ? 0 : HAS_HEARD | ((beat_of(peer->number) + peer->subnet) & HEARD_MASK);
-  const uint64_t number = htobe64(ANSWERS | pulse->beat << BEAT_SHIFT | heard);
+  const uint64_t ack = peer->number == 0 ? 0 : HAS_ACK | ((beat_of(peer->number) + peer->subnet) & ACK_MASK);
+  const uint64_t number = htobe64(ACK_FORMAT | pulse->beat << BEAT_SHIFT | ack);
   memcpy(packet, pulse->header, HEADER_BYTES);
   memcpy(packet + HEADER_BYTES, &number, sizeof number);
   const uint64_t signature = htole64(sign(pulse->key, packet));
@@ -141,7 +141,7 @@ static void write_packet(const struct pulse *pulse, const struct peer *peer, uns
 }
 
 /* Sends one datagram to each peer. A datagram that the kernel rejects counts as lost on the network. */
-static void beat(struct pulse *pulse) {
+static void send_beat(struct pulse *pulse) {
   unsigned char packets[BATCH][PULSE_BYTES];
   struct iovec vectors[BATCH];
   struct mmsghdr messages[BATCH];
@@ -172,20 +172,20 @@ static void beat(struct pulse *pulse) {
  * began to monitor it. Beats that we missed during a stall do not count, because the peer had nothing to acknowledge.
  */
 static bool is_fresh(const struct pulse *pulse, const struct peer *peer, uint64_t number) {
-  if ((number & ANSWERS) == 0) return true;
-  const uint64_t answered = (number & HAS_HEARD) != 0 ? number - peer->subnet : peer->from_beat;
-  return ((pulse->beat - answered) & HEARD_MASK) <= pulse->answer_beats;
+  if ((number & ACK_FORMAT) == 0) return true;
+  const uint64_t acked_beat = (number & HAS_ACK) != 0 ? number - peer->subnet : peer->from_beat;
+  return ((pulse->beat - acked_beat) & ACK_MASK) <= pulse->max_ack_age;
 }
 
 /* The packet's arrival time on CLOCK_BOOTTIME, from the kernel's wall-clock timestamp. After a stall or a clock step, returns now. */
 static double arrival_ms(const struct pulse *pulse, struct msghdr *message, double now_ms) {
-  const double since_ms = now_ms - pulse->listened_ms;
+  const double since_ms = now_ms - pulse->last_read_ms;
   double stamp_ms = NAN;
   for (struct cmsghdr *control = CMSG_FIRSTHDR(message); control != NULL; control = CMSG_NXTHDR(message, control)) {
     read_timestamp(control, &stamp_ms);
   }
   const double age_ms = clock_ms(CLOCK_REALTIME) - stamp_ms;
-  if (since_ms > pulse->every_ms + pulse->late_ms || !(age_ms >= 0 && age_ms <= since_ms + STAMP_SLACK_MS)) {
+  if (since_ms > pulse->every_ms + pulse->late_ms || !(age_ms >= 0 && age_ms <= since_ms + TIMESTAMP_SLACK_MS)) {
     return now_ms;
   }
   return now_ms - fmin(age_ms, since_ms);
@@ -203,7 +203,7 @@ static struct peer *sender_of(struct pulse *pulse, const struct lbd_socket *sock
 }
 
 /* Handles one datagram. Returns true if a silent peer has recovered. */
-static bool hear(struct pulse *pulse, const struct lbd_socket *socket, struct msghdr *message, size_t length,
+static bool handle_datagram(struct pulse *pulse, const struct lbd_socket *socket, struct msghdr *message, size_t length,
                  double now_ms) {
   const unsigned char *packet = message->msg_iov->iov_base;
   struct peer *peer = sender_of(pulse, socket, message);
@@ -223,11 +223,11 @@ static bool hear(struct pulse *pulse, const struct lbd_socket *socket, struct ms
         return false;
       }
       const double at_ms = arrival_ms(pulse, message, now_ms);
-      const bool again = peer->silent;
-      if (at_ms - peer->heard_ms > peer->gap_ms) peer->gap_ms = at_ms - peer->heard_ms;
-      peer->heard_ms = at_ms;
+      const bool has_recovered = peer->silent;
+      if (at_ms - peer->last_seen_ms > peer->gap_ms) peer->gap_ms = at_ms - peer->last_seen_ms;
+      peer->last_seen_ms = at_ms;
       peer->silent = false;
-      return again;
+      return has_recovered;
     }
   }
   pulse->refused++;
@@ -235,14 +235,14 @@ static bool hear(struct pulse *pulse, const struct lbd_socket *socket, struct ms
 }
 
 /* Reads all queued datagrams of one socket. Returns true if a silent peer has recovered. */
-static bool listen_on(struct pulse *pulse, const struct lbd_socket *socket, double now_ms) {
+static bool read_socket(struct pulse *pulse, const struct lbd_socket *socket, double now_ms) {
   unsigned char packets[BATCH][PULSE_BYTES + 1]; /* the extra byte detects longer datagrams */
   struct sockaddr_storage senders[BATCH];
   struct iovec vectors[BATCH];
   struct mmsghdr messages[BATCH];
   _Alignas(struct cmsghdr) char controls[BATCH][CMSG_SPACE(sizeof(struct timespec))];
-  bool news = false;
-  for (int batch = 0; batch < BATCHES_LIMIT; batch++) {
+  bool has_change = false;
+  for (int batch = 0; batch < MAX_BATCHES; batch++) {
     for (int at = 0; at < BATCH; at++) {
       vectors[at] = (struct iovec){.iov_base = packets[at], .iov_len = sizeof packets[at]};
       messages[at].msg_hdr = (struct msghdr){
@@ -256,23 +256,23 @@ static bool listen_on(struct pulse *pulse, const struct lbd_socket *socket, doub
     }
     const int count = recvmmsg(socket->fd, messages, BATCH, MSG_DONTWAIT, NULL);
     for (int at = 0; at < count; at++) {
-      news |= hear(pulse, socket, &messages[at].msg_hdr, messages[at].msg_len, now_ms);
+      has_change |= handle_datagram(pulse, socket, &messages[at].msg_hdr, messages[at].msg_len, now_ms);
     }
     if (count < BATCH) break;
   }
-  return news;
+  return has_change;
 }
 
-static bool listen_everywhere(struct pulse *pulse, double now_ms) {
-  bool news = false;
+static bool read_all_sockets(struct pulse *pulse, double now_ms) {
+  bool has_change = false;
   for (uint32_t at = 0; at < pulse->count; at++) {
     const struct lbd_socket *socket = pulse->peers[at].socket;
     bool is_first = true;
-    for (uint32_t before = 0; before < at && is_first; before++) is_first = pulse->peers[before].socket != socket;
-    if (is_first) news |= listen_on(pulse, socket, now_ms);
+    for (uint32_t earlier = 0; earlier < at && is_first; earlier++) is_first = pulse->peers[earlier].socket != socket;
+    if (is_first) has_change |= read_socket(pulse, socket, now_ms);
   }
-  pulse->listened_ms = now_ms;
-  return news;
+  pulse->last_read_ms = now_ms;
+  return has_change;
 }
 
 /* ---- timers */
@@ -281,26 +281,26 @@ static bool listen_everywhere(struct pulse *pulse, double now_ms) {
 static bool is_late(const struct pulse *pulse, double now_ms) { return now_ms - pulse->due_ms > pulse->late_ms; }
 
 /* Records the end of a stall, once JavaScript has been notified of it. */
-static void wake_up(struct pulse *pulse, double now_ms) {
+static void end_stall(struct pulse *pulse, double now_ms) {
   if (!is_late(pulse, now_ms)) return;
-  pulse->due_ms = pulse->awake_ms = now_ms;
+  pulse->due_ms = pulse->stall_end_ms = now_ms;
 }
 
 /* When the peer will count as silent unless a packet arrives; infinite if it is already silent or has no key. */
 static double silent_from_ms(const struct pulse *pulse, const struct peer *peer) {
   if (peer->silent || !peer->has_key) return INFINITY;
-  const double heard_ms = isnan(peer->heard_ms) ? peer->since_ms : peer->heard_ms;
-  return fmax(heard_ms, pulse->awake_ms) + pulse->silent_ms;
+  const double last_seen_ms = isnan(peer->last_seen_ms) ? peer->since_ms : peer->last_seen_ms;
+  return fmax(last_seen_ms, pulse->stall_end_ms) + pulse->silent_ms;
 }
 
 static bool find_silent(struct pulse *pulse, double now_ms) {
-  bool news = false;
+  bool has_change = false;
   for (uint32_t at = 0; at < pulse->count; at++) {
     struct peer *peer = &pulse->peers[at];
     if (now_ms < silent_from_ms(pulse, peer)) continue;
-    peer->silent = news = true;
+    peer->silent = has_change = true;
   }
-  return news;
+  return has_change;
 }
 
 static void on_timer(uv_timer_t *timer);
@@ -308,12 +308,12 @@ static void on_timer(uv_timer_t *timer);
 static void schedule(struct pulse *pulse) {
   double next_ms = pulse->due_ms;
   for (uint32_t at = 0; at < pulse->count; at++) next_ms = fmin(next_ms, silent_from_ms(pulse, &pulse->peers[at]));
-  const double pause_ms = fmax(0, ceil(next_ms - clock_ms(CLOCK_BOOTTIME)));
+  const double delay_ms = fmax(0, ceil(next_ms - clock_ms(CLOCK_BOOTTIME)));
   uv_update_time(pulse->instance->loop);
-  uv_timer_start(&pulse->timer, on_timer, (uint64_t)pause_ms, 0);
+  uv_timer_start(&pulse->timer, on_timer, (uint64_t)delay_ms, 0);
 }
 
-static void tell(const struct pulse *pulse) {
+static void notify(const struct pulse *pulse) {
   const napi_env env = pulse->instance->env;
   napi_handle_scope scope;
   if (napi_open_handle_scope(env, &scope) != napi_ok) return;
@@ -326,18 +326,18 @@ static void on_timer(uv_timer_t *timer) {
   double now_ms = clock_ms(CLOCK_BOOTTIME);
   /* After a stall, notify JavaScript before any packet is sent or received. */
   if (is_late(pulse, now_ms)) {
-    tell(pulse);
+    notify(pulse);
     if (pulse->closing) return;
-    wake_up(pulse, now_ms);
+    end_stall(pulse, now_ms);
     now_ms = clock_ms(CLOCK_BOOTTIME);
   }
-  bool news = listen_everywhere(pulse, now_ms);
+  bool has_change = read_all_sockets(pulse, now_ms);
   if (now_ms + TIMER_ROUNDING_MS >= pulse->due_ms) {
-    beat(pulse);
+    send_beat(pulse);
     pulse->due_ms = fmax(pulse->due_ms + pulse->every_ms, now_ms);
   }
-  news |= find_silent(pulse, now_ms);
-  if (news) tell(pulse);
+  has_change |= find_silent(pulse, now_ms);
+  if (has_change) notify(pulse);
   if (!pulse->closing) schedule(pulse);
 }
 
@@ -369,14 +369,14 @@ void stop_pulse(struct pulse *pulse) {
 /* startPulse(own, everyMs, silentMs, lateMs, onChange, onThrow): handle. `own` is the packet header followed by the key. */
 napi_value start_pulse(napi_env env, napi_callback_info info) {
   struct call call;
-  uint8_t *own = NULL;
+  uint8_t *header_and_key = NULL;
   size_t length = 0;
   double every_ms = 0, silent_ms = 0, late_ms = 0;
   napi_value handle = NULL;
-  if (!read_call(env, info, &call) || !read_bytes(&call, 0, "own", &own, &length) ||
+  if (!read_call(env, info, &call) || !read_bytes(&call, 0, "own", &header_and_key, &length) ||
       !read_integer(&call, 1, "everyMs", 1, 60000, &every_ms) ||
       !read_integer(&call, 2, "silentMs", 1, 600000, &silent_ms) ||
-      !read_integer(&call, 3, "lateMs", 1, 600000, &late_ms) || !read_function(&call, 4, "onNews") ||
+      !read_integer(&call, 3, "lateMs", 1, 600000, &late_ms) || !read_function(&call, 4, "onChange") ||
       !read_function(&call, 5, "onThrow")) {
     return NULL;
   }
@@ -385,16 +385,16 @@ napi_value start_pulse(napi_env env, napi_callback_info info) {
   struct pulse *pulse = calloc(1, sizeof *pulse);
   if (pulse == NULL) return throw_type(env, "startPulse: out of memory");
   pulse->instance = call.instance;
-  memcpy(pulse->header, own, HEADER_BYTES);
-  read_key(pulse->key, own + HEADER_BYTES);
-  pulse->beat = sign(pulse->key, (const unsigned char[SIGNED_BYTES]){0}) & HEARD_MASK;
+  memcpy(pulse->header, header_and_key, HEADER_BYTES);
+  read_key(pulse->key, header_and_key + HEADER_BYTES);
+  pulse->beat = sign(pulse->key, (const unsigned char[SIGNED_BYTES]){0}) & ACK_MASK;
   pulse->every_ms = every_ms;
   pulse->silent_ms = silent_ms;
   pulse->late_ms = late_ms;
   /* A peer counts as silent after `silent_ms`, so reject acknowledgements that are older than that. */
-  pulse->answer_beats = 1 + (uint64_t)ceil(silent_ms / every_ms);
-  pulse->listened_ms = clock_ms(CLOCK_BOOTTIME);
-  pulse->due_ms = pulse->listened_ms + every_ms;
+  pulse->max_ack_age = 1 + (uint64_t)ceil(silent_ms / every_ms);
+  pulse->last_read_ms = clock_ms(CLOCK_BOOTTIME);
+  pulse->due_ms = pulse->last_read_ms + every_ms;
   if (!napi_succeeded(env, napi_create_object(env, &handle)) ||
       !napi_succeeded(env, napi_type_tag_object(env, handle, &PULSE_TAG)) ||
       !napi_succeeded(env, napi_wrap(env, handle, pulse, NULL, NULL, NULL)) ||
@@ -434,7 +434,7 @@ static bool read_peer(napi_env env, napi_value element, napi_value sockets, uint
   napi_valuetype type;
   uint8_t *key = NULL;
   size_t length = 0;
-  *peer = (struct peer){.since_ms = clock_ms(CLOCK_BOOTTIME), .heard_ms = NAN};
+  *peer = (struct peer){.since_ms = clock_ms(CLOCK_BOOTTIME), .last_seen_ms = NAN};
   if (!napi_succeeded(env, napi_get_named_property(env, element, "socket", &value)) ||
       (peer->socket = read_handle_of(env, value)) == NULL || !napi_succeeded(env, napi_set_element(env, sockets, at, value)) ||
       !napi_succeeded(env, napi_get_named_property(env, element, "address", &value)) ||
@@ -457,34 +457,34 @@ static bool read_peer(napi_env env, napi_value element, napi_value sockets, uint
 }
 
 /* Carries over the state of an existing peer with the same key, address and socket. */
-static void keep_heard(const struct pulse *pulse, struct peer *peer) {
+static void keep_peer_state(const struct pulse *pulse, struct peer *peer) {
   for (uint32_t at = 0; at < pulse->count; at++) {
-    const struct peer *known = &pulse->peers[at];
-    if (!peer->has_key || !known->has_key || peer->socket != known->socket ||
-        memcmp(peer->key, known->key, KEY_BYTES) != 0 ||
-        memcmp(&peer->address, &known->address, sizeof peer->address) != 0) {
+    const struct peer *existing = &pulse->peers[at];
+    if (!peer->has_key || !existing->has_key || peer->socket != existing->socket ||
+        memcmp(peer->key, existing->key, KEY_BYTES) != 0 ||
+        memcmp(&peer->address, &existing->address, sizeof peer->address) != 0) {
       continue;
     }
-    peer->number = known->number;
-    peer->from_beat = known->from_beat;
-    peer->since_ms = known->since_ms;
-    peer->heard_ms = known->heard_ms;
-    peer->gap_ms = known->gap_ms;
-    peer->silent = known->silent;
+    peer->number = existing->number;
+    peer->from_beat = existing->from_beat;
+    peer->since_ms = existing->since_ms;
+    peer->last_seen_ms = existing->last_seen_ms;
+    peer->gap_ms = existing->gap_ms;
+    peer->silent = existing->silent;
   }
 }
 
 /* setPulsePeers(handle, peers): replaces the peers, each { socket, address, subnet, key }. Only peers with a key are monitored. */
 napi_value set_pulse_peers(napi_env env, napi_callback_info info) {
   struct call call;
-  struct peer peers[PEERS_LIMIT];
+  struct peer peers[MAX_PEERS];
   uint32_t count = 0;
   napi_value sockets, element;
   napi_ref reference = NULL;
   if (!read_call(env, info, &call)) return NULL;
   struct pulse *pulse = read_pulse_handle(&call);
   if (pulse == NULL || !napi_succeeded(env, napi_get_array_length(env, call.arguments[1], &count))) return NULL;
-  if (count > PEERS_LIMIT) return throw_type(env, "peers: expected at most 128");
+  if (count > MAX_PEERS) return throw_type(env, "peers: expected at most 128");
   if (!napi_succeeded(env, napi_create_array_with_length(env, count, &sockets))) return NULL;
   for (uint32_t at = 0; at < count; at++) {
     if (!napi_succeeded(env, napi_get_element(env, call.arguments[1], at, &element)) ||
@@ -492,7 +492,7 @@ napi_value set_pulse_peers(napi_env env, napi_callback_info info) {
       return NULL;
     }
     peers[at].from_beat = pulse->beat;
-    keep_heard(pulse, &peers[at]);
+    keep_peer_state(pulse, &peers[at]);
   }
   if (pulse->closing || !napi_succeeded(env, napi_create_reference(env, sockets, 1, &reference))) return NULL;
   napi_delete_reference(env, pulse->sockets);
@@ -524,7 +524,7 @@ napi_value read_pulse(napi_env env, napi_callback_info info) {
     return throw_type(env, "out: expected a Float64Array with 5 numbers, and 3 for each peer");
   }
   const double now_ms = clock_ms(CLOCK_BOOTTIME);
-  listen_everywhere(pulse, now_ms);
+  read_all_sockets(pulse, now_ms);
   *out++ = pulse->due_ms;
   *out++ = pulse->sent;
   *out++ = pulse->received;
@@ -532,12 +532,12 @@ napi_value read_pulse(napi_env env, napi_callback_info info) {
   *out++ = pulse->late;
   for (uint32_t at = 0; at < pulse->count; at++) {
     struct peer *peer = &pulse->peers[at];
-    *out++ = peer->heard_ms;
+    *out++ = peer->last_seen_ms;
     *out++ = peer->gap_ms;
     *out++ = peer->silent;
     peer->gap_ms = 0;
   }
-  wake_up(pulse, now_ms);
+  end_stall(pulse, now_ms);
   return NULL;
 }
 

@@ -12,7 +12,7 @@
 /* The limit on bytes per wake-up. This much of a netlink dump is about 1,000 routes. */
 #define BATCH_BYTES (64 * 1024)
 /* After this many wake-ups without data in one second, the descriptor counts as broken. Otherwise the event loop would spin. */
-#define IDLE_WAKES_LIMIT 1000
+#define MAX_IDLE_WAKES 1000
 #define IDLE_WINDOW_MS 1000
 #define CONTROL_BYTES 512
 
@@ -150,8 +150,8 @@ static int receive_datagram(const struct poller *poller, struct row *row, size_t
 }
 
 static bool has_room(const struct poller *poller, uint32_t count, size_t used) {
-  const size_t worst = poller->max_datagram_bytes + sizeof(struct sockaddr_storage) + 16;
-  return count < BATCH_DATAGRAMS && used < BATCH_BYTES && used + worst <= ARENA_BYTES;
+  const size_t max_needed = poller->max_datagram_bytes + sizeof(struct sockaddr_storage) + 16;
+  return count < BATCH_DATAGRAMS && used < BATCH_BYTES && used + max_needed <= ARENA_BYTES;
 }
 
 /* Receives at most one batch and returns the number of datagrams. Sets *more if further datagrams may be queued. */
@@ -201,7 +201,7 @@ static bool is_spinning(struct poller *poller) {
     poller->idle_since_ms = now_ms;
     poller->idle_wakes = 0;
   }
-  return ++poller->idle_wakes > IDLE_WAKES_LIMIT;
+  return ++poller->idle_wakes > MAX_IDLE_WAKES;
 }
 
 static void on_poll(uv_poll_t *poll, int status, int events) {
@@ -274,11 +274,11 @@ static napi_value throw_poll(napi_env env, const struct lbd_socket *socket, int 
 napi_value start_polling(napi_env env, napi_callback_info info) {
   struct call call;
   double max_datagram_bytes = 0;
-  const size_t most = ARENA_BYTES - sizeof(struct sockaddr_storage) - 16;
+  const size_t max_allowed = ARENA_BYTES - sizeof(struct sockaddr_storage) - 16;
   if (!read_call(env, info, &call)) return NULL;
   struct lbd_socket *socket = read_open_handle(&call, 0, "poll");
   if (socket == NULL || !read_function(&call, 1, "onEvent") || !read_function(&call, 2, "onThrow") ||
-      !read_integer(&call, 3, "maxDatagramBytes", 0, (double)most, &max_datagram_bytes)) {
+      !read_integer(&call, 3, "maxDatagramBytes", 0, (double)max_allowed, &max_datagram_bytes)) {
     return NULL;
   }
   if (socket->poller != NULL) return throw_poll(env, socket, EALREADY);

@@ -6,8 +6,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define SEND_MANY_LIMIT 65536
-#define SEND_MANY_BYTES_LIMIT (64 * 1024 * 1024)
+#define MAX_DATAGRAMS 65536
+#define MAX_TOTAL_BYTES (64 * 1024 * 1024)
 #define SEND_MANY_CHUNK 128
 
 /*
@@ -149,7 +149,7 @@ static bool append_outgoing(struct outgoing *outgoing, napi_env env, napi_value 
       !read_bytes_of(env, value, "bytes", &bytes, &length)) {
     return false;
   }
-  if (length > SEND_MANY_BYTES_LIMIT || outgoing->used + length > SEND_MANY_BYTES_LIMIT) {
+  if (length > MAX_TOTAL_BYTES || outgoing->used + length > MAX_TOTAL_BYTES) {
     throw_type(env, "datagrams: expected at most 64 MiB together");
     return false;
   }
@@ -214,7 +214,7 @@ napi_value send_many(napi_env env, napi_callback_info info) {
   if (!napi_succeeded(env, napi_is_array(env, call.arguments[1], &is_array))) return NULL;
   if (!is_array) return throw_type(env, "datagrams: expected an array");
   if (!napi_succeeded(env, napi_get_array_length(env, call.arguments[1], &length))) return NULL;
-  if (length > SEND_MANY_LIMIT) return throw_type(env, "datagrams: expected at most 65536");
+  if (length > MAX_DATAGRAMS) return throw_type(env, "datagrams: expected at most 65536");
   struct outgoing outgoing = {.items = length == 0 ? NULL : calloc(length, sizeof *outgoing.items)};
   napi_value result = NULL, sent_value, errno_value;
   int number = 0;

@@ -7,7 +7,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#define OPTION_BYTES_LIMIT 65536
+#define MAX_OPTION_BYTES 65536
 
 const napi_type_tag SOCKET_TAG = {0x6c62642d736f636bULL, 0x9d1f3c5a7e2b4860ULL};
 
@@ -188,7 +188,7 @@ static napi_value set_option(napi_env env, napi_callback_info info, bool by_numb
       !read_bytes(&call, 3, "value", &bytes, &length)) {
     return NULL;
   }
-  if (length > OPTION_BYTES_LIMIT) return throw_type(env, "value: expected at most 65536 bytes");
+  if (length > MAX_OPTION_BYTES) return throw_type(env, "value: expected at most 65536 bytes");
   if (setsockopt(fd, level, name, length == 0 ? (const void *)"" : bytes, (socklen_t)length) == 0) return NULL;
   const int number = errno;
   append_option(&arguments, level, name);
@@ -203,7 +203,7 @@ static napi_value get_option(napi_env env, napi_callback_info info, bool by_numb
   double limit = 0;
   if (!read_call(env, info, &call) || !read_option_target(&call, by_number, "getsockopt", &arguments, &fd) ||
       !read_int(&call, 1, "level", &level) || !read_int(&call, 2, "option", &name) ||
-      !read_integer(&call, 3, "length", 1, OPTION_BYTES_LIMIT, &limit)) {
+      !read_integer(&call, 3, "length", 1, MAX_OPTION_BYTES, &limit)) {
     return NULL;
   }
   /* For SO_GET_FILTER the kernel measures the buffer in 8-byte instructions instead of bytes, and would overrun it. */

@@ -44,7 +44,7 @@ export type BfdEvent =
 
 export type BfdEffect =
   /** Send this reply to a poll once, immediately. */
-  | { readonly kind: 'answer'; readonly bytes: Uint8Array }
+  | { readonly kind: 'reply'; readonly bytes: Uint8Array }
   | { readonly kind: 'up' }
   /** `isDeliberate`: the peer signalled AdminDown, so the path may still work (RFC 5882 3.2). */
   | { readonly kind: 'down'; readonly isDeliberate: boolean; readonly reason: string };
@@ -147,7 +147,7 @@ function onReceived(before: BfdState, packet: BfdPacket): BfdStep {
   }
   if (packet.isPoll) {
     const answer = encodeBfd({ ...packetOf(state), isPoll: false, isFinal: true });
-    effects.unshift({ kind: 'answer', bytes: answer });
+    effects.unshift({ kind: 'reply', bytes: answer });
   }
   return { state, effects };
 }

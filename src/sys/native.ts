@@ -60,7 +60,7 @@ export type NativeAddon = {
     everyMs: number,
     silentMs: number,
     lateMs: number,
-    onNews: () => void,
+    onChange: () => void,
     onThrow: (thrown: unknown) => void,
   ): PulseHandle;
   setPulsePeers(
@@ -74,7 +74,7 @@ export type NativeAddon = {
   ): void;
   readPulse(handle: PulseHandle, out: Float64Array): void;
   stopPulse(handle: PulseHandle): void;
-  startBfd(onNews: () => void, onThrow: (thrown: unknown) => void): BfdHandle;
+  startBfd(onEvent: () => void, onThrow: (thrown: unknown) => void): BfdHandle;
   setBfdSessions(
     handle: BfdHandle,
     receivers: readonly SocketHandle[],
@@ -83,11 +83,11 @@ export type NativeAddon = {
       readonly address: Uint8Array;
       readonly everyMs: number;
       readonly detectMs: number;
-      readonly leastTtl: number;
+      readonly minTtl: number;
       readonly socket: SocketHandle;
     }[],
   ): void;
-  takeBfdNews(handle: BfdHandle): Uint8Array;
+  takeBfdEvents(handle: BfdHandle): Uint8Array;
   stopBfd(handle: BfdHandle): void;
   /** Locks one byte of the file. Returns 1 on success, or 0 if another process holds the lock. */
   lockByte(fd: number, offset: number): number;
@@ -127,7 +127,7 @@ const FUNCTION_NAMES: readonly (keyof NativeAddon)[] = [
   'stopPulse',
   'startBfd',
   'setBfdSessions',
-  'takeBfdNews',
+  'takeBfdEvents',
   'stopBfd',
   'lockByte',
   'lockHolder',

@@ -230,7 +230,7 @@ export class BfdSessions {
         everyMs,
         detectMs: detectMs ?? Number.POSITIVE_INFINITY,
         // RFC 5881 5: a packet with a lower TTL was routed, so it is not from a neighbour.
-        leastTtl: target.isNeighbour ? MAX_TTL : 0,
+        minTtl: target.isNeighbour ? MAX_TTL : 0,
         socket: socket.handle,
       };
     });
@@ -241,7 +241,7 @@ export class BfdSessions {
 
   #takeNews(): void {
     if (this.#handle === undefined) return;
-    const news = loadNative().takeBfdNews(this.#handle);
+    const news = loadNative().takeBfdEvents(this.#handle);
     let at = 0;
     for (const key of this.#given) {
       const kind = news[at];
@@ -262,7 +262,7 @@ export class BfdSessions {
     const { state, effects } = stepBfd(entry.state, event);
     entry.state = state;
     for (const effect of effects) {
-      if (effect.kind !== 'answer') this.#options.onChange(key, effect);
+      if (effect.kind !== 'reply') this.#options.onChange(key, effect);
       else entry.unsent = answer(entry, effect.bytes);
     }
   }

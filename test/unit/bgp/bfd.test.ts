@@ -54,11 +54,11 @@ class End {
     if (hex(before.bytes) !== hex(bfdRoutine(state).bytes))
       this.#sendAtMs = Math.min(this.#sendAtMs, nowMs + 10);
     this.events.push(...effects.map((effect) => ({ ...effect, atMs: nowMs })));
-    return effects.flatMap((effect) => (effect.kind === 'answer' ? [effect.bytes] : []));
+    return effects.flatMap((effect) => (effect.kind === 'reply' ? [effect.bytes] : []));
   }
 
   get ups(): readonly string[] {
-    return this.events.flatMap(({ kind }) => (kind === 'answer' ? [] : [kind]));
+    return this.events.flatMap(({ kind }) => (kind === 'reply' ? [] : [kind]));
   }
 }
 

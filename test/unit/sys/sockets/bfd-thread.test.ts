@@ -25,7 +25,7 @@ test('the BFD thread sends a new packet once, and repeats it as soon as it gets 
     count: number,
   ): Promise<readonly (number | undefined)[]> => {
     const packet = new Uint8Array(24).fill(7).with(0, first);
-    const times = { everyMs, detectMs: Number.POSITIVE_INFINITY, leastTtl: 0 };
+    const times = { everyMs, detectMs: Number.POSITIVE_INFINITY, minTtl: 0 };
     const session = { packet, address: receiver.localAddress(), socket: sender.handle, ...times };
     native.setBfdSessions(handle, [], [session]);
     return (await receive(receiver, count)).map(({ bytes }) => bytes[0]);
