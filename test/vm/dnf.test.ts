@@ -97,7 +97,7 @@ describe('the RPM package', { skip: obstacle }, () => {
     assert.equal(run('stat -c "%a %U:%G" /etc/lbd /etc/lbd.toml'), '2750 root:lbd\n644 root:root\n');
   });
 
-  test('dnf upgrades it: lbd restarts once, keeps its edited configuration, and no address is taken off', () => {
+  test('dnf upgrades it: lbd restarts once, keeps its edited configuration, and removes no VIP', () => {
     appendFileSync(inRoot('etc/lbd.toml'), '# edited\n');
     run('mkdir /var/lib/lbd; echo "kind: Config" >/etc/lbd/kubeconfig');
     publish(...packages);
@@ -141,7 +141,7 @@ describe('the RPM package', { skip: obstacle }, () => {
     publish(...packages);
     cpSync(repository, join(suse, 'releases/dnf'), { recursive: true });
     const typed = manualCommands('Rocky Linux, Fedora and openSUSE', 'file:///releases', '0.1.0', 1);
-    // Nobody is there to answer questions.
+    // There is no user to answer prompts.
     const said = runIn(
       suse,
       typed.replaceAll(/^zypper /gm, 'zypper --non-interactive --gpg-auto-import-keys '),

@@ -44,7 +44,7 @@ describe('on the kernel of Debian, lbd', { skip: SKIP }, () => {
   ]);
   const SEGMENTS = `[local]\ninterfaces = ["eth0", ${NICS.map((name) => `"${name}"`).join(', ')}]\n${POOLS}${CONFIG}`;
 
-  test('puts addresses on a VLAN, a bond, a bridge and a macvlan, and on none of their members', async () => {
+  test('puts VIPs on a VLAN, a bond, a bridge and a macvlan, and on none of their members', async () => {
     await session.mark();
     await makeLinks(machine);
     await reload(SEGMENTS);
@@ -138,7 +138,7 @@ describe('on the kernel of Debian, lbd', { skip: SKIP }, () => {
     return machine.output(`cat /sys/class/net/${bond}/bonding/active_slave`);
   }
 
-  test('releases an address when the cable is unplugged, and takes it again when the cable is back', async (t) => {
+  test('releases a VIP when the cable is unplugged, and acquires it again when the cable is back', async (t) => {
     await machine.run('ip netns del far; ip link del bond1; ip link del br0; ip link del red');
     await reload(CONFIG);
     await session.prober.firstAnswer(VIP, { sinceMs: labTimeMs() });
@@ -163,7 +163,7 @@ describe('on the kernel of Debian, lbd', { skip: SKIP }, () => {
     assert.equal(await mainPid(machine), pid);
   });
 
-  test('routes virtual addresses of both families to a dummy, with one route per family while it has an address', async () => {
+  test('puts routed VIPs of both families on a dummy interface, with one route per family while it has a VIP', async () => {
     // On a host without an IPv6 address, lbd waits 30 s for one before it serves virtual IPv6 addresses.
     await machine.run('ip addr add fd77::101/64 dev eth0 nodad');
     await reload(VIRTUAL);

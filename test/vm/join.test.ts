@@ -61,7 +61,7 @@ describe('three machines with the package and a cluster', { skip: SKIP }, () => 
     assert.deepEqual([keys?.size, tokens?.size], [1, 3]);
   });
 
-  test('take the address over from one that loses power', async () => {
+  test('fail the VIP over when its owner loses power', async () => {
     const prober = await Prober.start(lab.client, { addresses: [address], intervalMs: PROBE_MS });
     const { mac } = await prober.firstAnswer(address);
     const owner = lab.machines.find((machine) => machine.mac === mac);

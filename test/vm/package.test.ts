@@ -121,7 +121,7 @@ describe('the package', { skip: SKIP }, () => {
     assert.equal(await machine.output('cat /etc/lbd.toml'), CONFIG.trimEnd());
   });
 
-  test('keeps configuration and state when removed with a local and a virtual address in use, and serves both after a new install', async (t) => {
+  test('keeps configuration and state when removed with a layer 2 VIP and a routed VIP in use, and serves both after a new install', async (t) => {
     await serveRouted(session.lab, machine);
     const startedAt = labTimeMs();
     await machine.run('apt-get remove -y lbd', { timeoutMs: APT_TIMEOUT_MS });
@@ -140,7 +140,7 @@ describe('the package', { skip: SKIP }, () => {
     await holdsBoth(machine);
   });
 
-  test('leaves nothing when purged with a local and a virtual address in use', async (t) => {
+  test('leaves nothing when purged with a layer 2 VIP and a routed VIP in use', async (t) => {
     const startedAt = labTimeMs();
     await machine.run('apt-get purge -y lbd', { timeoutMs: APT_TIMEOUT_MS });
     t.diagnostic(`apt-get purge took ${seconds(startedAt)}`);

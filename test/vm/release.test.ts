@@ -49,7 +49,7 @@ describe('make release', { skip: SKIP || skipWithout(...TOOLS) }, () => {
   });
   after(scratch.remove);
 
-  test('makes every package for both processors, and repositories for apt and dnf with them', () => {
+  test('makes every package for both architectures, and repositories for apt and dnf with them', () => {
     const files = globSync('*', { cwd: join(release, version) }).map((name) => name.replaceAll(version, 'V'));
     assert.deepEqual(files.sort(), [
       'COMMIT',

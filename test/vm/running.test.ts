@@ -28,7 +28,7 @@ const ANNOUNCED = /default\/web +10\.77\.0\.200 +announced/;
 const REMOVED = new RegExp(`^removed ${VIP}/32 from eth0$`, 'm');
 
 /** Restarts, crashes and faults of a machine whose lbd holds an address, and their effect on the address. */
-describe('lbd that holds an address', { skip: SKIP }, () => {
+describe('lbd that holds a VIP', { skip: SKIP }, () => {
   let session: Session;
   let machine: Machine;
 
@@ -105,7 +105,7 @@ describe('lbd that holds an address', { skip: SKIP }, () => {
     assert.match(await machine.output('systemctl show --property ActiveState lbd'), /inactive|failed/);
   });
 
-  test("is restarted after every crash, also beyond systemd's default limit, and keeps it", async (t) => {
+  test("is restarted after every crash, also beyond systemd's default limit, and keeps the VIP", async (t) => {
     const before = await restarts();
     // A slow machine may spread the crashes over more than the default interval.
     assert.equal(await machine.output('systemctl show --property StartLimitIntervalUSec --value lbd'), '0');
@@ -153,7 +153,7 @@ describe('lbd that holds an address', { skip: SKIP }, () => {
     });
   }
 
-  test('also holds a virtual address on the dummy kube-lb0, keeps both in a restart, and removes both when stopped', async () => {
+  test('also holds a routed VIP on the dummy kube-lb0, keeps both in a restart, and removes both when stopped', async () => {
     const { lab, client } = session.lab;
     await serveRouted(session.lab, machine);
     try {
@@ -185,7 +185,7 @@ describe('lbd that holds an address', { skip: SKIP }, () => {
     }
   });
 
-  test('keeps the BGP session for a virtual address during an upgrade, and sends the reason when stopped', async () => {
+  test('keeps the BGP session for a routed VIP during an upgrade, and sends the reason when stopped', async () => {
     const { lab, client } = session.lab;
     // An emulated machine needs seconds to start lbd.
     const [router, holdTimeS] = [{ port: 179, asn: 64_513, routerId: client.ip }, 60];
@@ -224,7 +224,7 @@ describe('lbd that holds an address', { skip: SKIP }, () => {
     }
   });
 
-  test('keeps renewing it when the clock is stepped by a day', async () => {
+  test('keeps renewing the VIP when the clock is stepped by a day', async () => {
     const renewals = `awk '!/^Deleted/ && / ${VIP}[ \\/]/ { count++ } END { print +count }' /run/watched`;
     for (const step of ['+1 day', '-2 days']) {
       const before = await machine.output(
@@ -239,7 +239,7 @@ describe('lbd that holds an address', { skip: SKIP }, () => {
     await session.neverGone();
   });
 
-  test('keeps it when restarted with a full disk, reports state that it cannot write, and can be stopped', async () => {
+  test('keeps the VIP when restarted with a full disk, reports state that it cannot write, and can be stopped', async () => {
     const pid = await mainPid(machine);
     await machine.run('fallocate -l 4G /full; cat /dev/zero >/fuller; cat /dev/zero >/fullest', {
       mayFail: true,
@@ -265,7 +265,7 @@ describe('lbd that holds an address', { skip: SKIP }, () => {
     }
   });
 
-  test('keeps it when restarted on a read-only root, reports the files that it cannot write, and can be stopped', async () => {
+  test('keeps the VIP when restarted on a read-only root, reports the files that it cannot write, and can be stopped', async () => {
     const pid = await mainPid(machine);
     // The kernel does the same after a disk error.
     await machine.run(
@@ -287,7 +287,7 @@ describe('lbd that holds an address', { skip: SKIP }, () => {
     }
   });
 
-  test('has it again after a reboot, also while the API server is away', async (t) => {
+  test('has the VIP again after a reboot, even while the API server is unreachable', async (t) => {
     const { lab } = session.lab;
     await lab.segment().disconnect(lab.host('server'));
     try {
@@ -297,7 +297,7 @@ describe('lbd that holds an address', { skip: SKIP }, () => {
       t.diagnostic(`held ${seconds(rebootedAt)} after systemctl reboot`);
       const answer = await session.prober.firstAnswer(VIP, { sinceMs: labTimeMs() });
       assert.equal(answer.mac, machine.mac);
-      // This configuration has no virtual address. The module is loaded because of modules-load.d.
+      // This configuration has no routed VIP. The module is loaded because of modules-load.d.
       const loaded = await machine.output('journalctl --no-pager -o cat -b -u systemd-modules-load; lsmod');
       assert.match(loaded, /^dummy /m);
       // The shutdown removed the address. It did not just vanish with the machine.
@@ -310,7 +310,7 @@ describe('lbd that holds an address', { skip: SKIP }, () => {
     }
   });
 
-  test('has it again after a power cut', async (t) => {
+  test('has the VIP again after a power cut', async (t) => {
     await machine.powerCut();
     const cutAt = labTimeMs();
     await machine.powerOn();

@@ -103,7 +103,7 @@ describe('lbd on a machine with a read-only /usr', {
     assert.equal(await machine.output('systemctl is-enabled lbd', { mayFail: true }), 'disabled');
   });
 
-  test('an upgrade to another image restarts lbd and takes no address off', async () => {
+  test('an upgrade to another image restarts lbd and removes no VIP', async () => {
     const pid = await mainPid(machine);
     const deleted = await watchAddresses(machine);
     await type('upgrade', SECOND);

@@ -75,7 +75,7 @@ function openRouter(t: TestContext): { readonly poll: () => void } {
 }
 
 test(
-  'a BFD session says that a firewall drops its answers, and goes on once it does not',
+  'a BFD session reports that a firewall drops its replies, and recovers afterwards',
   OPTIONS,
   async (t) => {
     ip('link set lo up');

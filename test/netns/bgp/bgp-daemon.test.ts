@@ -16,7 +16,7 @@ import { waitFor } from '../../support/wait.ts';
 const GATEWAY = '10.77.0.1';
 /** In no pool and no subnet. */
 const DNS = '192.0.2.53';
-/** Stands for a name server. */
+/** Stands in for a DNS server. */
 const SERVER = `require('node:net').createServer().listen(5353, () => console.log('listening'))`;
 
 /** BIRD is the gateway, so it needs no address here. */

@@ -101,7 +101,7 @@ describe('a router with the configuration of the manual', { skip: SKIP || NO_ROU
     await waitFor(async () => (await sessions()) === expected, { describe: expected });
   });
 
-  test('lbd goes on saying that BIRD has another ASN, and in which line the expected one is', async () => {
+  test('lbd keeps reporting that BIRD has an unexpected ASN, with the line that configures the expected ASN', async () => {
     daemon = await RoutingDaemon.startBird(router, await block('bird'));
     const toml = (await bgpTables()).replace('asn = 64513', 'asn = 64999');
     const line = toml.split('\n').findIndex((text) => text.startsWith('asn = 64999')) + 1;

@@ -44,7 +44,7 @@ describe('a reload of [bgp]', { skip: SKIP || NO_ROUTING }, () => {
       Witness.start('bird', lab.host('split'), { splitWithPassword: 'first' }),
     ]);
     lbd = await lab.startLbd(host, POOL);
-    // Ordered by age, the youngest last.
+    // Ordered by age, the newest last.
     for (const [index, ip] of WEB.entries()) {
       await lab.setEndpoints(`web${index}`, [host]);
       await lab.serve(`web${index}`, [ip], { externalTrafficPolicy: 'Local' });
@@ -115,7 +115,7 @@ ${POOL}`;
     assert.deepEqual(await sessions(), [1, 1]);
   });
 
-  test('leaves out the youngest Service when max_prefixes is exceeded, and lbctl status says so', async () => {
+  test('withholds the newest Service when max_prefixes is exceeded, and lbctl status says so', async () => {
     await lbd.reload(toml({ inside: `${PATIENT_HOLD}\nmax_prefixes = 2` }));
     await Promise.all([learn(bird, WEB), learn(inside, WEB.slice(0, 2))]);
     const { stdout } = await lbd.lbctl(['status'], { mayFail: true });
@@ -172,7 +172,7 @@ ${POOL}`;
     await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
   });
 
-  test('lbctl says what stays during a drain without [gossip]: local addresses, and routes to the only endpoint', async () => {
+  test('lbctl lists what stays during a drain without [gossip]: layer 2 VIPs, and routes to the only endpoint', async () => {
     await lab.serve('local', [LOCAL]);
     await onNic(host, LOCAL);
     const { stdout, stderr } = await lbd.lbctl(['drain', '--wait']);

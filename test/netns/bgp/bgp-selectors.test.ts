@@ -140,7 +140,7 @@ describe('BGP peers and rules with selectors', { skip: SKIP || NO_ROUTING }, () 
     );
   });
 
-  test('without the API server, a restart keeps the sessions, and a boot goes by the saved labels', async () => {
+  test('without the API server, a restart keeps the sessions, and a boot uses the saved labels', async () => {
     const lbd = daemons[1] as ServiceManager;
     const sinceMs = labTimeMs();
     await h2.ipBatch([`route add unreachable ${lab.host('api').ip}/32`]);

@@ -154,7 +154,7 @@ ttl_security = true`,
       assert.match(await told(daemon, 'six', ip6), new RegExp(ip6));
     });
 
-    test(`${daemon}: the session stays up when max_prefixes leaves out the youngest Services`, async () => {
+    test(`${daemon}: the session stays up when max_prefixes withholds the newest Services`, async () => {
       const text = await toldOf(daemon, 'limit', '203.0.113.8/32');
       assert.doesNotMatch(text, /203\.0\.113\.7\/32/);
     });

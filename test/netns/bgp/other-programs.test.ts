@@ -15,7 +15,7 @@ enterOwnNamespace(import.meta.filename);
 const AT = instant(0);
 const failure = () => ({ at: AT, reason: 'refused', cause: undefined, keptUntil: AT, prefixPauseMs: 0 });
 
-test('lbd finds other BGP sessions with its routers, and looks once after each failed attempt', {
+test("lbd finds other programs' BGP sessions with its routers, with one query after each failed attempt", {
   skip: SKIP,
 }, async (t) => {
   ip('link set lo up');

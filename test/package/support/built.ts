@@ -8,7 +8,7 @@ const ROOT = join(import.meta.dirname, '../../..');
 /** Any fixed date after the last release works. */
 export const EPOCH = 1_800_000_000;
 
-/** Compression levels that take little processor time. */
+/** Compression levels that take little CPU time. */
 const LITTLE_EFFORT = { gzip: '1', none: '0', zstd: '3' } as const;
 
 type PackageOptions = {

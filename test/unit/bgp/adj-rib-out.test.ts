@@ -85,7 +85,7 @@ describe('AdjRibOut', () => {
     assert.deepEqual([...router.routes.keys()], ['203.0.113.1/32']);
   });
 
-  test('continues the session of an earlier lbd without sending anything', () => {
+  test('resumes a session after a restart without sending anything', () => {
     const adjRibOut = new AdjRibOut();
     want(adjRibOut, table(route('v4', 1), route('v4', 2, COLOURED)));
     adjRibOut.resume(LINK, [route('v4', 2, { ...COLOURED }), route('v4', 1)]);
@@ -93,7 +93,7 @@ describe('AdjRibOut', () => {
     assert.deepEqual(adjRibOut.counts, { v4: 2, v6: 0 });
   });
 
-  test('sends End-of-RIB in a continued session in which the earlier lbd has told nothing', () => {
+  test('sends End-of-RIB in a resumed session in which no routes were advertised before the restart', () => {
     const [adjRibOut, router] = [new AdjRibOut(), new BgpReceiver()];
     adjRibOut.resume(LINK, []);
     want(adjRibOut, table(route('v4', 1)));
@@ -112,7 +112,7 @@ describe('AdjRibOut', () => {
     assert.equal(flush(adjRibOut, router), Math.ceil((10_000 * 5) / (4_096 - 30)));
   });
 
-  test('knows what the peer has after each message, also when another plan interrupts a withdrawal', () => {
+  test('tracks the advertised routes after each message, even when new desired routes interrupt a withdrawal', () => {
     const [adjRibOut, router] = [new AdjRibOut(), new BgpReceiver()];
     adjRibOut.begin(LINK);
     const all = table(...Array.from({ length: 2_000 }, (_, index) => route('v4', index)));

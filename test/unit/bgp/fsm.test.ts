@@ -334,7 +334,7 @@ describe('the session machine', () => {
     }
   });
 
-  test('ends the session with a silent peer after the hold time, with the code for that', () => {
+  test('closes the session with Hold Timer Expired when the peer is silent for the hold time', () => {
     const session = new TestSession().reach('established');
     const upAt = session.now;
     let effects: readonly unknown[] = [];
@@ -344,7 +344,7 @@ describe('the session machine', () => {
     assert.deepEqual(sent(effects as never), [hex(frame(3, '0400'))]);
   });
 
-  test('reads the socket after a pause of this process before it considers the peer silent', () => {
+  test('reads the socket after a stall of this process before it expires the hold timer', () => {
     const session = new TestSession().reach('established');
     assert.deepEqual(sent(session.after(20_000)), [KEEPALIVE]);
     session.receive(fromHex(KEEPALIVE));
@@ -396,7 +396,7 @@ describe('the session machine', () => {
     });
   }
 
-  test("keeps the peer's last NOTIFICATION until a session is up, even if later attempts bring none", () => {
+  test("keeps the peer's last NOTIFICATION as the cause until a session is up", () => {
     const session = new TestSession().reach('established');
     session.receive(frame(3, '0601 0001 01 00000064'));
     const refusal = 'the peer closed the session: accepts at most 100 IPv4 prefixes';
@@ -429,7 +429,7 @@ describe('the session machine', () => {
     }
   });
 
-  test('says that a password may be wrong when there is no answer', () => {
+  test('hints at a wrong password when the connection times out', () => {
     for (const [hasPassword, hint] of [
       [true, 'have a different password for this host, or none'],
       [false, 'expect a password'],
@@ -441,7 +441,7 @@ describe('the session machine', () => {
     }
   });
 
-  test('reaches a router within a second after it dropped the routes of the last session', () => {
+  test("reconnects within a second after the router's graceful restart time expires", () => {
     const broken = new TestSession().reach('established');
     broken.step({ kind: 'disconnected', reason: 'ECONNRESET' });
     // The other lbd was killed, and this one is the next.
@@ -467,7 +467,7 @@ describe('the session machine', () => {
     assert.deepEqual(session.receive(frame(5, '0001 07 01 ff')), [], 'an unknown subtype');
   });
 
-  test('names a likely cause when the peer closes the connection in place of an OPEN', () => {
+  test('names a likely cause when the peer closes the connection instead of sending an OPEN', () => {
     const session = new TestSession().reach('open-sent');
     session.now = instant(session.now + 20_000);
     session.step({ kind: 'disconnected', reason: 'the peer closed the connection' });
@@ -477,7 +477,7 @@ describe('the session machine', () => {
     );
   });
 
-  test('reports the reason in words when the peer ends the session', () => {
+  test('reports the reason as text when the peer closes the session', () => {
     const cases = [
       ['0601 0001 01 00000064', 'accepts at most 100 IPv4 prefixes'],
       ['0602 05 68656c6c6f', 'ceased: administrative shutdown, "hello"'],

@@ -124,7 +124,7 @@ describe('peersOf()', () => {
   }
 });
 
-test('followedGateways() keeps the last gateways while there is none, and those of IPv4 while only IPv6 has one', () => {
+test('stickyGateways() keeps the last gateways while there is no default route, and IPv4 gateways while there is only an IPv6 route', () => {
   const [old, other, ipv6] = ['10.0.0.1', '10.0.0.2', 'fe80::1'].map((ip) => [{ ip: ip as Ip, nic: 'eth0' }]);
   assert.ok(old && other && ipv6);
   assert.deepEqual(followedGateways([], ipv6), ipv6);
@@ -134,7 +134,7 @@ test('followedGateways() keeps the last gateways while there is none, and those 
   assert.deepEqual(followedGateways(old, ipv6), old);
 });
 
-test('rules apply by the configured name to each router behind it', () => {
+test('rules match all routers of a peer by its configured name', () => {
   const gateways = [...HOST.gateways, { ip: '10.1.0.1' as Ip, nic: 'eth1' }];
   const bgp = { asn: 64_512, routerId: undefined, peers: [{ ...PEER, name: 'tor' }], rules: [] };
   const { targets } = peersOf(bgp, { ...HOST, gateways });
@@ -150,7 +150,7 @@ describe('unnumberedNics()', () => {
     const { name, nics, gateways } = { ...HOST, ...host };
     return [...unnumberedNics(bgp, name, nics, gateways)];
   };
-  test('returns the matching interfaces, whether or not a router was heard there', () => {
+  test('returns the matching interfaces, whether or not a router was discovered on them', () => {
     assert.deepEqual(nics({ interface: 'eth*' }), ['eth0', 'eth1']);
     assert.deepEqual(nics({ interface: 'eth*', hosts: ['rack2-*'] }), []);
   });
@@ -163,7 +163,7 @@ describe('unnumberedNics()', () => {
   });
 });
 
-test('isSameRouter() tells routers with the same link-local address on two NICs apart', () => {
+test('isSameRouter() distinguishes routers with the same link-local address on two NICs', () => {
   const router = (address: string, nic: string | undefined) => ({ address: address as Ip, nic });
   assert.equal(isSameRouter(router('fe80::1', 'eth0'), router('fe80::1', 'eth1')), false);
   assert.equal(isSameRouter(router('fe80::1', 'eth0'), router('fe80::1', 'eth0')), true);

@@ -45,7 +45,7 @@ describe('advertisableRoutes()', () => {
     });
   }
 
-  test('an aggregate is announced while one of its addresses is on this host and has endpoints', () => {
+  test('an aggregate is advertised while one of its VIPs is on this host and has endpoints', () => {
     const gone = address('203.0.113.1', '203.0.113.0/24', { hasEndpoints: false });
     const late = address('203.0.113.2', '203.0.113.0/24', { isHeld: false });
     const served = address('203.0.113.3', '203.0.113.0/24');

@@ -5,7 +5,7 @@ import { type OwnLabels, ownLabels, poolsUnder, selectsNode } from '../../../src
 import { prefixRange } from '../../../src/lib/ip.ts';
 import { configOf, toPrefix } from '../../support/bgp/speaker-input.ts';
 
-test('selectsNode() needs one entry to match, and tells an unknown node from a host that is not a node', () => {
+test('selectsNode() needs one entry to match, and distinguishes unknown labels from a host that is not a node', () => {
   const all = new Map([['h1', { rack: '7' }]]);
   assert.equal(selectsNode(['rack=8', 'rack=7'], ownLabels(all, 'h1')), true);
   assert.equal(selectsNode(['!edge'], ownLabels(all, 'h2')), false);

@@ -4,7 +4,7 @@ import { Alarms } from '../../../src/lib/alarms.ts';
 import { type Instant, instant, NEVER } from '../../../src/lib/time.ts';
 import { fc } from '../fast-check.ts';
 
-test('takeDue() returns the due keys, the earliest first, and those of one instant in the order in which they were set', () => {
+test('takeDue() returns the due keys earliest first, and equal deadlines in the order in which they were set', () => {
   const alarms = new Alarms<string>();
   alarms.set('c', instant(3));
   alarms.set('b1', instant(2));
@@ -16,7 +16,7 @@ test('takeDue() returns the due keys, the earliest first, and those of one insta
   assert.deepEqual(alarms.takeDue(instant(3)), []);
 });
 
-test('a key that is set again is due at its last instant, and one that is cancelled or set to NEVER never is', () => {
+test('setting a key again replaces its deadline, and cancel() or NEVER removes it', () => {
   const alarms = new Alarms<string>();
   alarms.set('a', instant(1));
   alarms.set('a', instant(5));
@@ -37,7 +37,7 @@ test('peekDue() returns a due key, and leaves it set', () => {
   assert.deepEqual(alarms.takeDue(instant(1)), ['a']);
 });
 
-test('property: Alarms gives the same as a map that is searched, after any changes', () => {
+test('property: Alarms behaves like a linear search of a map, after any changes', () => {
   const change = fc.record({
     key: fc.integer({ min: 0, max: 20 }),
     at: fc.option(fc.integer({ min: 0, max: 100 }), { nil: undefined }),

@@ -20,7 +20,7 @@ test('a VIP that namespaces share has a tenant of its own', () => {
   ]);
 });
 
-test('fairOrder() lets tenants take turns, and keeps the order within each', () => {
+test('fairOrder() interleaves tenants, and keeps the order within each', () => {
   assert.deepEqual(fairOrder(['a/1', 'a/2', 'a/3', 'b/1', 'b/2'], namespaceOf), [
     'a/1',
     'b/1',
@@ -56,7 +56,7 @@ test('beyondDistinct() counts a value once, whoever uses it', () => {
   assert.deepEqual([...beyondDistinct(items, 3, namespaceOf, (item) => item.slice(2))], ['a/3', 'a/4']);
 });
 
-test('FairQueue serves tenants in turn, and evicts from the one with the most', () => {
+test('FairQueue serves tenants round-robin, and evicts from the longest queue', () => {
   const queue = new FairQueue<string>();
   for (const item of ['b/1', 'a/1', 'a/2', 'a/3', 'a/4', 'b/2']) queue.push(namespaceOf(item), item);
   assert.equal(queue.evict(), 'a/1');

@@ -12,7 +12,7 @@ test('remembered() computes each text once, also when the result is undefined', 
   assert.deepEqual(asked, ['web', '']);
 });
 
-test('remembered() forgets texts that were not asked for lately', () => {
+test('memoize() evicts results that were not used recently', () => {
   const asked: string[] = [];
   const length = remembered(2, (text) => asked.push(text));
   for (const text of ['a', 'b', 'c', 'a', 'd', 'e', 'b']) length(text);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { mapInSteps, resultOf } from '../../../src/lib/steps.ts';
 
-test('mapInSteps pauses between some hundred items, and not with fewer', () => {
+test('mapInSteps() yields every few hundred items, and never for fewer', () => {
   const numbers = (length: number) => Array.from({ length }, (_, index) => index);
   const pauses = (length: number) => [...mapInSteps(numbers(length), String)].length;
   assert.deepEqual([0, 499, 1_200].map(pauses), [0, 0, 2]);

@@ -15,7 +15,7 @@ test('earliest() is the smallest instant, and NEVER of none', () => {
   assert.equal(after(NEVER, -1e9), NEVER);
 });
 
-test('doublingPauseMs() doubles from the first pause to the last, for any number of failures', () => {
+test('exponentialBackoffMs() doubles from the first delay to the maximum, for any number of failures', () => {
   const pauses = [1, 2, 3, 4, 5, 6, 1_000, 1e9].map((failures) => doublingPauseMs(failures, 500, 10_000));
   assert.deepEqual(pauses, [500, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000, 10_000]);
 });

@@ -45,7 +45,7 @@ test('collectGarbage() frees unreferenced objects, unless the heap is so large t
   assert.ok(held.length > 0);
 });
 
-test('burstWatch() tells once when a burst of work is over', () => {
+test('burstEndDetector() returns true once after a burst of work', () => {
   const isOver = burstWatch(1_000);
   const looks = [1_010, 2_000, 4_000, 4_010, 4_020, 5_000, 5_010].map(isOver);
   assert.deepEqual(looks, [false, false, false, true, false, false, true]);

@@ -25,13 +25,13 @@ function wakes(count: number, begin: (timer: DeadlineTimer) => void): Promise<re
 }
 
 describe('DeadlineTimer', () => {
-  test('wakes once, and not before the instant', async () => {
+  test('fires once, and not before the deadline', async () => {
     const [lateMs, ...more] = await wakes(1, (timer) => timer.set(after(bootTimeMs(), 10.4)));
     assert.ok(lateMs !== undefined && lateMs >= 0, `${lateMs} ms late`);
     assert.deepEqual(more, []);
   });
 
-  test('a new instant replaces the earlier one, and NEVER cancels it', async () => {
+  test('a new deadline replaces the earlier deadline, and NEVER cancels it', async () => {
     const started = bootTimeMs();
     await wakes(1, (timer) => {
       timer.set(after(started, 5));
@@ -46,7 +46,7 @@ describe('DeadlineTimer', () => {
     assert.equal(woken, 0);
   });
 
-  test('it wakes once for each instant that passed, also when it is set again before the wake', async (t) => {
+  test('fires once for each expired deadline, even if it is set again before the callback', async (t) => {
     stopClocks(t, 'boot');
     t.mock.timers.enable({ apis: ['setTimeout'] });
     let woken = 0;
@@ -65,7 +65,7 @@ describe('DeadlineTimer', () => {
     assert.deepEqual([await wokenAfter(24), await wokenAfter(2), await wokenAfter(1_000)], [1, 2, 2]);
   });
 
-  test('it does not wake when it is closed between its instant and its wake', async () => {
+  test('does not fire if it is closed between the deadline and the callback', async () => {
     let woken = 0;
     const timer = new DeadlineTimer(() => (woken += 1));
     timer.set(bootTimeMs());
@@ -75,7 +75,7 @@ describe('DeadlineTimer', () => {
     assert.equal(woken, 0);
   });
 
-  test('it does not wake when it is set after it was closed, and keeps no process', () => {
+  test('ignores set() after close(), and does not keep the process alive', () => {
     const timers = () => process.getActiveResourcesInfo().filter((kind) => kind === 'Timeout').length;
     const before = timers();
     const timer = new DeadlineTimer(() => {});

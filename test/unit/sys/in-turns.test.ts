@@ -4,7 +4,7 @@ import { setImmediate as turn } from 'node:timers/promises';
 import { inOwnTurn, inTurns } from '../../../src/sys/in-turns.ts';
 import { stopClocks } from '../stop-clocks.ts';
 
-test('inTurns() does short work in the next turn, and long work in turns between which others have theirs', async (t) => {
+test('runInSlices() does short work in the next event loop turn, and yields between slices of long work', async (t) => {
   const clock = stopClocks(t, 'cpu', 'performance');
   const done: number[] = [];
   function* work(stepMs: number): Generator<void> {
@@ -27,7 +27,7 @@ test('inTurns() does short work in the next turn, and long work in turns between
   assert.deepEqual(seen, [1, 2, 3, 4]);
 });
 
-test('inTurns() resolves with the result of the work, and rejects when it fails in a later turn', async (t) => {
+test("runInSlices() resolves with the work's result, and rejects if a later slice throws", async (t) => {
   const clock = stopClocks(t, 'cpu', 'performance');
   function* work(end: () => number): Generator<void, number> {
     clock.advance(11);
@@ -41,7 +41,7 @@ test('inTurns() resolves with the result of the work, and rejects when it fails 
   await assert.rejects(inTurns(work(fail)), /^Error: no$/);
 });
 
-test('inOwnTurn() does one piece of work in each turn, in their order', async (t) => {
+test('inOwnLoopTurn() runs one job per event loop turn, in order', async (t) => {
   stopClocks(t, 'cpu', 'performance');
   const done: string[] = [];
   inOwnTurn(() => {
@@ -57,7 +57,7 @@ test('inOwnTurn() does one piece of work in each turn, in their order', async (t
   assert.deepEqual(seen, ['first', 'first,second', 'first,second,third']);
 });
 
-test('inOwnTurn() lets one full turn pass, but not a second one', async (t) => {
+test('inOwnLoopTurn() skips one busy event loop turn, but not a second', async (t) => {
   const clock = stopClocks(t, 'cpu', 'performance');
   const fillTurn = () => clock.advance(25);
   let isDone = false;

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { moduleState } from '../../../src/sys/kernel-module.ts';
 
-test('moduleState() tells whether a module is loaded, built in, on the disk or missing', () => {
+test('moduleState() reports whether a module is loaded, built in, loadable or missing', () => {
   const root = mkdtempSync(join(tmpdir(), 'lbd-modules-'));
   try {
     assert.equal(moduleState('dummy', root), 'missing', 'a host without modules');

@@ -101,7 +101,7 @@ describe('arguments of every function of the addon', () => {
   ];
 
   for (const name of Object.keys(functions).filter((each) => !byDescriptor.includes(each))) {
-    it(`${name}() refuses garbage in any place with a TypeError or an errno`, async () => {
+    it(`${name}() rejects garbage in any argument with a TypeError or an errno`, async () => {
       await nextLoopRound();
       const before = openDescriptors();
       fc.assert(
@@ -132,7 +132,7 @@ describe('arguments of every function of the addon', () => {
   }
 
   for (const name of byDescriptor) {
-    it(`${name}() refuses garbage, and descriptors that are no sockets`, () => {
+    it(`${name}() rejects garbage, and descriptors that are not sockets`, () => {
       fc.assert(
         fc.property(fc.integer({ min: 100_000 }), fc.array(nearMiss, { maxLength: 6 }), (fd, values) =>
           callAndTidy(name, [fd, ...values]),
@@ -176,7 +176,7 @@ describe('arguments of every function of the addon', () => {
     native.close(handle);
   });
 
-  it('address lengths from 0 to 200 bytes are refused or taken, never read past', () => {
+  it('address lengths from 0 to 200 bytes are rejected or accepted, but never overrun', () => {
     const address = unixAddress(uniqueName());
     for (let length = 0; length <= 200; length++) {
       const handle = openUnix();

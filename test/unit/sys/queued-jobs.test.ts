@@ -21,7 +21,7 @@ function fakeSystemctl(t: TestContext, script: string): () => number {
   return () => Number(readFileSync(calls, 'utf8'));
 }
 
-test('queuedJobs() asks again when the SIGTERM for the whole unit has hit systemctl', (t) => {
+test('queuedJobs() retries when the SIGTERM for the whole unit has hit systemctl', (t) => {
   fakeSystemctl(t, '[ $call -gt 1 ] || kill -TERM $$; echo "7 lbd.service restart running"');
   assert.deepEqual(queuedJobs('lbd.service'), { kind: 'known', types: ['restart'] });
 });
@@ -31,7 +31,7 @@ test('queuedJobs() gives up when systemctl is terminated every time', (t) => {
   assert.deepEqual([queuedJobs('lbd.service').kind, calls()], ['unknown', 5]);
 });
 
-test('queuedJobs() does not ask again after another failure', (t) => {
+test('queuedJobs() does not retry after any other failure', (t) => {
   const calls = fakeSystemctl(t, 'exit 1');
   assert.deepEqual([queuedJobs('lbd.service').kind, calls()], ['unknown', 1]);
 });

@@ -77,7 +77,7 @@ export function nextLoopRound(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }
 
-/** Runs `action` as user nobody when this process is root, because root passes all permission checks. */
+/** Runs `action` as user `nobody` when this process is root, because root passes all permission checks. */
 export function asUnprivileged<T>(action: () => T): T {
   if (process.geteuid?.() !== 0) return action();
   process.seteuid?.(65_534);

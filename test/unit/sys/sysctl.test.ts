@@ -33,7 +33,7 @@ function assertCode(action: () => unknown, code: string, text: RegExp): void {
 }
 
 describe('sysctl files', () => {
-  it('IPv6 is disabled by the interface, by the default for one that is still to come, or in the whole kernel', () => {
+  it("IPv6 counts as disabled by the interface's sysctl, by the default for a future interface, or in the whole kernel", () => {
     assert.equal(isIpv6Disabled('kube-lb0', root), true);
     for (const [name, value] of [
       ['default', 0],
@@ -54,7 +54,7 @@ describe('sysctl files', () => {
     assert.equal(readSysctlNumber(vlan, root), 2);
   });
 
-  it('reads the real ones', () => {
+  it("reads the kernel's real sysctls", () => {
     const value = readSysctlNumber({ family: 'ipv4', interface: 'lo', key: 'arp_ignore' });
     assert.ok(value >= 0 && value <= 8);
   });

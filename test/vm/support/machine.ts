@@ -25,7 +25,7 @@ export type MachineOptions = {
 };
 
 export type MachineRunOptions = {
-  /** Default 3 min: everything takes ten times as long as on a processor, and longer on a busy one. */
+  /** Default 3 min: emulation is ten times slower than real hardware, and slower still on a busy host. */
   readonly timeoutMs?: number;
   /** Resolves with any exit status. Without this option, a status other than 0 throws. */
   readonly mayFail?: boolean;
@@ -33,7 +33,7 @@ export type MachineRunOptions = {
 
 export type Processor = 'amd64' | 'arm64';
 
-/** What differs between the processors: QEMU's program and hardware, and arguments of the kernel. */
+/** What differs between the architectures: QEMU's program and hardware, and the kernel's arguments. */
 export const PROCESSORS: Readonly<
   Record<
     Processor,
@@ -45,7 +45,7 @@ export const PROCESSORS: Readonly<
     hardware: ['-machine', 'q35', '-cpu', 'Nehalem', '-m', '512'],
     kernel: ['console=ttyS0', 'tsc=reliable', 'no_timer_check'],
   },
-  // The processor of a Raspberry Pi 5, and the memory of the smallest one. Older processors have no pages of 16 KiB.
+  // The CPU of a Raspberry Pi 5, and the memory of its smallest model. Older CPUs have no 16 KiB pages.
   arm64: {
     qemu: 'qemu-system-aarch64',
     hardware: ['-machine', 'virt', '-cpu', 'cortex-a76', '-m', '1024'],
@@ -197,7 +197,7 @@ export class Machine {
       {
         describe: `${options.describe} on ${this.name}`,
         timeoutMs: options.timeoutMs ?? WAIT_TIMEOUT_MS,
-        // Pause between the runs, as each one takes CPU time from the only processor of the machine.
+        // The delay between runs, because each run takes time from the machine's only CPU.
         everyMs: 1_000,
       },
     ).then(({ stdout }) => stdout);

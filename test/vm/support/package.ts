@@ -55,7 +55,7 @@ async function repositoryWith(file: string, name: string): Promise<Repository> {
   return { directory, hash };
 }
 
-/** An lbd of an earlier day: before virtual addresses, gossip and `lbd-cleanup.service`, and with another `/etc/lbd.toml`. */
+/** An early lbd: before routed VIPs, gossip and `lbd-cleanup.service`, and with a different `/etc/lbd.toml`. */
 export const OLDER = { commit: 'be684b1fb180c54a879a90a3837e7b4d75a7e1bf', version: '0.0.9' } as const;
 
 /** The reason why the older lbd cannot be built, or false. A shallow clone lacks the history. */

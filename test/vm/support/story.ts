@@ -9,7 +9,7 @@ import type { MachineLab } from './machine-lab.ts';
 
 export const VIP = '10.77.0.200';
 
-/** How often the prober asks for it. Each request takes an emulated machine milliseconds, and it has one processor. */
+/** The prober's interval. Each request takes milliseconds on an emulated machine, which has only one CPU. */
 export const PROBE_MS = 100;
 
 /** Files of the lab's API server, visible to every host of the lab. */
@@ -57,7 +57,7 @@ export async function serve(lab: MachineLab, name = 'web', timeoutMs = TIMEOUT_M
   return addresses[0] ?? '';
 }
 
-/** Gives the machine a virtual address beside its local one: a pool in a drop-in, and a Service that asks for it. */
+/** Gives the machine a routed VIP in addition to its layer 2 VIP: a pool in a drop-in, and a Service that requests it. */
 export async function serveRouted(lab: MachineLab, machine: Machine): Promise<void> {
   const pool = `[[pool]]\nname = "routed"\naddresses = ["${ROUTED.prefix}"]\n`;
   await machine.writeFile('/etc/lbd.d/routed.toml', pool);
@@ -67,7 +67,7 @@ export async function serveRouted(lab: MachineLab, machine: Machine): Promise<vo
   await holdsBoth(machine);
 }
 
-/** Waits until the machine has the local address on its NIC and the virtual one on `kube-lb0`, a real dummy. */
+/** Waits until the machine has the layer 2 VIP on its NIC and the routed VIP on `kube-lb0`, a real dummy interface. */
 export async function holdsBoth(machine: Machine): Promise<void> {
   const [virtual, local] = [new RegExp(`kube-lb0 +inet ${ROUTED.ip}/`), new RegExp(`eth0 +inet ${VIP} `)];
   await machine.waitFor('ip -o addr show; ip -d -o link show kube-lb0', {

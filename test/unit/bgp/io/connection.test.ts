@@ -64,7 +64,7 @@ test('Connection reads the last message of a peer that resets the connection, al
 });
 
 test('Connection gives the reason of a failure as text', async (context) => {
-  // A port that nobody else gets, and on which nobody listens.
+  // A reserved port without a listener.
   const bound = new RawSocket(AF_INET, SOCK_STREAM);
   context.after(() => bound.close());
   bound.bind(sockaddrInet(Uint8Array.of(127, 0, 0, 1), 0));
@@ -79,7 +79,7 @@ test('Connection gives the reason of a failure as text', async (context) => {
   assert.equal(await closed.promise, 'connection refused');
 });
 
-test('Connection reads nothing from its descriptor once that is closed: it may belong to another file', async (context) => {
+test('Connection does not read from its descriptor after closing it, because the number may be reused', async (context) => {
   const { connection, peer, closed } = await connectedPair(context);
   const read = context.mock.method(fs, 'readSync');
   syncBuiltinESMExports();
@@ -97,7 +97,7 @@ test('Connection reads nothing from its descriptor once that is closed: it may b
   assert.equal(read.mock.callCount(), 0);
 });
 
-test('Connection goes on without a password on a kernel that knows none, and ends if it should have one', async (context) => {
+test('Connection works without a password on a kernel without TCP MD5, and closes if a password is set', async (context) => {
   // As the kernel without TCP MD5 does, a unix socket refuses the option.
   const pair = async () => {
     const path = `\0lbd-test-${process.pid}-${Math.random()}`;

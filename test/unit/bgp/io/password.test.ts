@@ -60,7 +60,7 @@ describe('readPassword() refuses', () => {
       );
     });
   }
-  test('a path that is no file', () => {
+  test('a path that is not a file', () => {
     assert.throws(
       () => readPassword(join(directory, 'none')),
       /got none \(ENOENT\); write the router's password/,

@@ -14,7 +14,7 @@ const LOOPBACK = '127.0.0.1' as Ip;
 const ROUTES = 2_000;
 const REFRESHES = 2_800;
 
-test('PeerSession repeats its routes once for thousands of ROUTE-REFRESH messages', async (t) => {
+test('PeerSession re-advertises its routes only once for thousands of ROUTE-REFRESH messages', async (t) => {
   const server = createServer().listen(0, LOOPBACK);
   t.after(() => server.close());
   await once(server, 'listening');

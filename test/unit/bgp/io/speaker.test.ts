@@ -108,7 +108,7 @@ describe('Speaker', () => {
     }
   });
 
-  test('its OPEN says whether lbd has restarted, and whether the addresses of Services are still on the host', async () => {
+  test('its OPEN says whether lbd has restarted, and whether the VIPs are still on the host', async () => {
     const router = await listen();
     const held = new Set<Ip>();
     const own = { routerId: LOOPBACK };
@@ -142,7 +142,7 @@ describe('Speaker', () => {
     }
   });
 
-  test('a new max_prefixes ends the pause after too many prefixes', async () => {
+  test('a new max_prefixes ends the backoff after too many prefixes', async () => {
     const router = await listen();
     router.on('connection', (socket: Socket) => socket.once('data', () => socket.end(frame(3, '0601'))));
     const speaker = speakerOf(() => new Uint8Array(0));
@@ -160,7 +160,7 @@ describe('Speaker', () => {
     }
   });
 
-  test('an IPv6 gateway replaces that of IPv4 when IPv4 has had none for the hold time', async () => {
+  test('an IPv6 gateway replaces the IPv4 gateway after the IPv4 default route has been missing for the hold time', async () => {
     const ipv4 = await listen();
     const ipv6 = await listen(LOOPBACK6, ipv4.port);
     const speaker = speakerOf(() => new Uint8Array(0));

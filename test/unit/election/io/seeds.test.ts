@@ -26,7 +26,7 @@ for (const { alone, pauseMs } of [
   { alone: true, pauseMs: 250 },
   { alone: false, pauseMs: 10_000 },
 ]) {
-  test(`Seeds are asked again after half to one and a half of ${pauseMs} ms, at a different time on each host`, () => {
+  test(`Seeds are contacted again after 0.5 to 1.5 times ${pauseMs} ms, at a different time on each host`, () => {
     const pauses = hosts().map((seeds) => {
       seeds.take(START, alone, isNobody);
       return (seeds.deadline() - START) / pauseMs;
@@ -38,12 +38,12 @@ for (const { alone, pauseMs } of [
   });
 }
 
-test('Seeds are asked in a different order by each host', () => {
+test('Seeds are contacted in a different order by each host', () => {
   const first = hosts().map((seeds) => seeds.take(START, false, isNobody)[0]?.ip);
   for (const { ip } of ENDPOINTS) assert.ok(first.filter((one) => one === ip).length < 50, ip);
 });
 
-test('Seeds are asked sooner when a host that is no member shows itself, but not again and again', () => {
+test('Seeds are contacted sooner when an unknown host appears, but not repeatedly', () => {
   const seeds = new Seeds(seededRandom(1));
   seeds.askSoon(START);
   assert.equal(seeds.deadline(), NEVER, 'there are no seeds');
@@ -57,7 +57,7 @@ test('Seeds are asked sooner when a host that is no member shows itself, but not
   assert.equal(seeds.deadline(), after(later, 250));
 });
 
-test('A host that was alone for long asks all its seeds within seconds when another host shows itself', () => {
+test('A host that was alone for a long time contacts all its seeds within seconds when another host appears', () => {
   const seeds = new Seeds(seededRandom(1));
   seeds.replace(ENDPOINTS, START);
   while (seeds.deadline() < after(START, 60_000)) seeds.take(seeds.deadline(), true, isNobody);

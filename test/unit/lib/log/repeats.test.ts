@@ -27,7 +27,7 @@ class Bench {
   }
 }
 
-test('a warning that repeats is written a few times, then once a window with its longest duration, then its end', () => {
+test('a repeating warning is logged a few times, then summarised once per window with its longest duration, then reported as ended', () => {
   const bench = new Bench();
   bench.log('warn', 'gossip.paused', { forMs: 5_000 }, BURST);
   assert.equal(bench.take().length, BURST);

@@ -49,7 +49,7 @@ test('the filter removes what looks like a secret, and keeps what is around it',
   for (const [text, expected] of cases) assert.equal(filtered(text), expected);
 });
 
-test('the filter finds a given secret in JSON, in URLs, and at any place of a text in base64', () => {
+test('the filter finds a known secret in JSON, in URLs, and at any offset in base64', () => {
   const secret = 'p"a\\ss wörd/+';
   const quoted = JSON.stringify(secret).slice(1, -1);
   for (const form of [secret, quoted, JSON.stringify(quoted).slice(1, -1), encodeURIComponent(secret)])
@@ -92,7 +92,7 @@ test('the filter takes linear time, whatever the text', () => {
   for (const part of parts) filter.apply(part.repeat(2_000_000 / part.length));
 });
 
-test('beginning() has no part of a secret, also where the text is cut', () => {
+test('excerpt() contains no part of a secret, even where the text is truncated', () => {
   const secret = 'Kq7vN2xTz9wLmB4r'.repeat(8);
   const filter = new SecretFilter([Buffer.from(secret)]);
   assert.equal(filter.beginning(`${'x'.repeat(290)} ${secret}`, 300), `${'x'.repeat(290)} (removed)`);

@@ -44,10 +44,10 @@ test('a slow write of a small file does not delay the next one', async (t) => {
   assert.equal(await pauseAfter(t, 100), 7);
 });
 
-test('after a large file, the writer pauses 50 times as long as the write took', async (t) => {
+test('after a large file, the writer waits 50 times as long as the write took', async (t) => {
   assert.equal(await pauseAfter(t, 100_000), 10_000);
 });
 
-test('a large file that is to be written at once has no pause', async (t) => {
+test('a large file with no write delay has no cooldown', async (t) => {
   assert.equal(await pauseAfter(t, 100_000, 0), 0);
 });

@@ -32,12 +32,12 @@ for (const [what, written, read, age] of [
   test(`a stored time is ${age / HOUR_MS} h ago ${what}`, () => assert.equal(ageMs(written, read), age));
 }
 
-test('the file of an lbd that wrote no clock counts by the time of day', () => {
+test('timestamps in a file without a clock field are read by the wall clock', () => {
   assert.equal(ageMs(FIRST, { ...SOON, wallMs: TODAY_MS + HOUR_MS }, false), 2 * HOUR_MS);
   assert.equal(ageMs(UNSET, { ...SOON, wallMs: TODAY_MS }, false), 0);
 });
 
-test('hasJumped() asks for a new text after the clock was set', () => {
+test('hasJumped() is true after the wall clock was stepped', () => {
   let wallMs = 0;
   const times = new StoredTimes({ boot: 'a', wallClock: () => wallMs });
   assert.equal(times.hasJumped(instant(0)), false, 'nothing was written yet');

@@ -10,7 +10,7 @@ for (const [host, type] of [
   ['127.0.0.1', 'udp4'],
   ['::1', 'udp6'],
 ] as const)
-  test(`answersAt() tells an open port of ${host} from a closed one`, async () => {
+  test(`isLocalPortOpen() distinguishes an open port of ${host} from a closed port`, async () => {
     const ip = host as Ip;
     const server = createServer().listen(0, host);
     await once(server, 'listening');

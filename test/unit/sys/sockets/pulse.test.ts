@@ -33,7 +33,7 @@ class Process {
   readonly key: Uint8Array;
   readonly pulse: Pulse;
   news = 0;
-  /** The beats that were due at the time of the news. */
+  /** The beats that were due at the time of the report. */
   readonly dueAtNews: number[] = [];
 
   constructor(seed: number, options: Partial<PulseOptions> = {}) {
@@ -87,7 +87,7 @@ async function until(condition: () => boolean): Promise<void> {
   }
 }
 
-test('the heartbeat thread reports nothing while two processes hear each other', async () => {
+test("Pulse reports nothing while two processes receive each other's heartbeats", async () => {
   const [one, other] = [new Process(1), new Process(2)];
   one.hears(other);
   other.hears(one);
@@ -120,7 +120,7 @@ test('a heartbeat packet has a header, a growing number, and the SipHash-2-4 of 
   assert.equal(sipHash(counting, counting.subarray(0, 12)), 0x751e8fbc860ee5fbn);
 });
 
-test('the heartbeat thread reports a silent peer once, and once more when it hears the peer again', async () => {
+test('Pulse reports a silent peer once, and once more when the peer recovers', async () => {
   const silentMs = 200;
   const [one, other] = [new Process(1, { silentMs }), udpSocket()];
   const key = new Uint8Array(16).fill(7);
@@ -144,7 +144,7 @@ test('the heartbeat thread reports a silent peer once, and once more when it hea
   assert.equal(one.read()?.gapMs, 0, 'a gap is reported once');
 });
 
-test('the heartbeat thread also reports a peer as silent that it never heard because the peer has a new key', async () => {
+test('Pulse reports a peer as silent if none of its heartbeats was ever accepted because it has a new key', async () => {
   const [one, other, dead] = [new Process(1, IMPATIENT), new Process(2), new Process(3)];
   one.hears(other);
   other.hears(one);
@@ -158,7 +158,7 @@ test('the heartbeat thread also reports a peer as silent that it never heard bec
   assert.deepEqual(one.pulse.peer(0), { heardAt: undefined, gapMs: 0, isSilent: true });
 });
 
-test('a process with a blocked event loop sends no heartbeats, and learns of the pause before it sends again', async () => {
+test('a process with a blocked event loop sends no heartbeats, and is notified of the stall before it sends again', async () => {
   const [one, other] = [new Process(1, NOTICES), new Process(2, NOTICES)];
   one.hears(other);
   other.hears(one);
@@ -179,7 +179,7 @@ test('a process with a blocked event loop sends no heartbeats, and learns of the
   assert.equal(third.pulse.counters.sent, 0);
 });
 
-test('the heartbeat thread refuses packets with a wrong key, an old number or a wrong header', async () => {
+test('Pulse rejects packets with a wrong key, an old number or a wrong header', async () => {
   const [one, other] = [new Process(1), udpSocket()];
   const key = new Uint8Array(16).fill(7);
   one.pulse.setPeers([{ socket: one.socket, address: other.localAddress(), subnet: 0, key }]);
@@ -208,7 +208,7 @@ test('the heartbeat thread refuses packets with a wrong key, an old number or a 
   await until(() => (one.read()?.heardAt ?? 0) > before);
 });
 
-test('a heartbeat counts while it answers one of the last beats, and not when it was delayed', async () => {
+test('a heartbeat counts if it acknowledges a recent beat, but not if it was delayed', async () => {
   const [one, other] = [new Process(1, IMPATIENT), udpSocket()];
   const key = new Uint8Array(16).fill(7);
   const heard = datagramsOf(other);
@@ -290,7 +290,7 @@ test('a peer that cannot be reached does not affect the others', async () => {
   assert.ok(one.pulse.counters.sent >= 3);
 });
 
-test('the heartbeat thread survives closed sockets, and a callback of it may stop it', async () => {
+test('Pulse survives closed sockets, and can be stopped from its own callback', async () => {
   const [one, other] = [new Process(1, IMPATIENT), new Process(2)];
   one.hears(other);
   other.hears(one);

@@ -67,7 +67,7 @@ test('encodeSocketEnd() names the socket as the kernel did', () => {
   assert.equal(hex(encodeSocketEnd(row)), `4800000015000500${'00'.repeat(8)}02060000ffffffff${id}`);
 });
 
-test('encodeSocketQuery() finds connections with an own IPv4 address, also those of IPv6 sockets', () => {
+test('encodeSocketQuery() finds connections on a local IPv4 address, including those of IPv6 sockets', () => {
   const query = { protocol: 'tcp', local: ['10.77.10.12' as Ip], family: 'v6' } as const;
   const request = hex(encodeSocketQuery(query));
   assert.ok(request.startsWith(`5c00000014000103${'00'.repeat(8)}0a06000002000000`), request);

@@ -67,7 +67,7 @@ for (const [how, keys] of [
   ['sealed', KEYS],
   ['plain', 'plain'],
 ] as const) {
-  test(`open() holds the first ${how} packet of a session until its echo, then accepts packets at once`, () => {
+  test(`open() queues the first ${how} packet of a session until its echo, then accepts packets at once`, () => {
     const { alice, bob } = twoHosts(keys);
     const opened = introduce(alice, bob);
     assert.ok(opened.kind === 'proven');
@@ -182,7 +182,7 @@ test('open() refuses replayed packets without decrypting them', (context) => {
   assert.equal(refusal(next.open(echo)), 'unasked');
 });
 
-test('open() asks for a new proof when packets were delayed, and drops the late ones', () => {
+test('open() sends a new challenge when packets were delayed, and drops the late packets', () => {
   const { alice, bob } = twoHosts();
   introduce(alice, bob);
   assert.equal(refusal(bob.open(alice.seal('at once'))), 'fresh');
@@ -196,7 +196,7 @@ test('open() asks for a new proof when packets were delayed, and drops the late 
   assert.equal(refusal(bob.open(alice.seal('at once'))), 'fresh');
 });
 
-test('open() accepts packets after one round trip when the clock of a host stood still', () => {
+test("open() accepts packets after one round trip when a host's clock was paused", () => {
   const { alice, bob } = twoHosts();
   introduce(alice, bob);
   bob.nowMs += 60_000;
@@ -208,7 +208,7 @@ test('open() accepts packets after one round trip when the clock of a host stood
   );
 });
 
-test('open() refuses no packet and asks for no new proof when wall clocks are stepped by 300 s', (context) => {
+test('open() rejects no packet and sends no new challenge when wall clocks are stepped by 300 s', (context) => {
   const start = Date.now();
   const clock = (): number => bootTimeMs();
   const [alice, bob] = [new Envelope('default', KEYS), new Envelope('default', KEYS)].map(
@@ -228,7 +228,7 @@ test('open() refuses no packet and asks for no new proof when wall clocks are st
   }
 });
 
-test('open() asks for a new proof every ten minutes, and not more often when clocks drift apart', () => {
+test('open() sends a new challenge every ten minutes, and not more often when clocks drift apart', () => {
   const { alice, bob } = twoHosts();
   introduce(alice, bob);
   let proofs = 0;
@@ -329,7 +329,7 @@ test('open() refuses an echo that arrives too late', () => {
   assert.equal(refusal(bob.open(echo)), 'unasked');
 });
 
-test('open() sends at most one challenge in 50 ms, and holds 8 packets of a session', () => {
+test('open() sends at most one challenge in 50 ms, and queues 8 packets of a session', () => {
   const { alice, bob } = twoHosts();
   const challenge = answerOf(bob.open(alice.seal('0')));
   for (let count = 1; count < 20; count++) {
@@ -380,7 +380,7 @@ test('open() refuses with the reason that an operator needs', () => {
   for (const [why, host, packet] of cases) assert.equal(refusal(host.open(packet)), why, why);
 });
 
-test('open() decrypts no packet that was changed on the way, or combined from two packets', (context) => {
+test('open() decrypts no packet that was altered in transit, or spliced from two packets', (context) => {
   const { alice, bob } = twoHosts();
   introduce(alice, bob);
   const decrypt = context.mock.method(bob.envelope, 'decrypt');
@@ -397,7 +397,7 @@ test('open() decrypts no packet that was changed on the way, or combined from tw
   assert.equal(refusal(bob.open(one)), 'fresh');
 });
 
-test('setKeys() rotates keys without refusing packets that are on their way', () => {
+test('setKeys() rotates keys without rejecting packets in flight', () => {
   const [old, fresh] = [newKey(), newKey()];
   const { alice, bob } = twoHosts([old]);
   introduce(alice, bob);

@@ -13,7 +13,7 @@ afterEach(() => {
   mock.timers.reset();
 });
 
-/** A resolver whose name server gives these answers in turn, and the changes it reported. */
+/** A resolver whose DNS server returns these responses in order, and the changes that it reported. */
 function resolver(seeds: readonly Seed[], answers: Record<string, Answer[]>) {
   mock.timers.enable({ apis: ['setTimeout'] });
   const reported: string[][] = [];
@@ -73,7 +73,7 @@ test('SeedResolver resolves names again, and reports only changes', async () => 
   assert.equal(asked.length, 3);
 });
 
-test('SeedResolver retries a name that fails, with growing pauses, and keeps the last addresses', async () => {
+test('SeedResolver retries a failing name with backoff, and keeps the last addresses', async () => {
   const { subject, reported, logged, asked } = resolver([{ host: 'lbd.example', port: 7946 }], {
     'lbd.example': [['192.0.2.1'], new Error('timeout'), new Error('timeout'), [], ['192.0.2.1']],
   });
@@ -88,7 +88,7 @@ test('SeedResolver retries a name that fails, with growing pauses, and keeps the
   assert.deepEqual(logged, ['gossip.seed.unresolved', 'gossip.seed.resolved']);
 });
 
-test('SeedResolver resolves each name up to a fifth sooner or later, so that many hosts do not ask at once', async () => {
+test('SeedResolver jitters its lookups by a fifth, so that many hosts do not query at once', async () => {
   const names = Array.from({ length: 100 }, (_, index) => `seed-${index}.example`);
   const seeds = names.map((host) => ({ host, port: 7946 }));
   const known = Object.fromEntries(names.map((name) => [name, [['192.0.2.1'], ['192.0.2.1']]]));

@@ -176,7 +176,7 @@ for (const keys of [KEYS, undefined]) {
   });
 }
 
-test('send with a segment uses the local address there, and the message arrives on that segment of the peer', async () => {
+test("send with a segment uses this host's IP in that subnet, and the peer sees the message on that segment", async () => {
   const { alice, bob } = await both();
   const [aliceThere, bobThere] = ['127.9.0.1' as Ip, '127.9.0.2' as Ip];
   alice.transport.setSegments([segment(aliceThere)]);
@@ -196,7 +196,7 @@ test('send with a segment uses the local address there, and the message arrives 
   assert.deepEqual(arrival.from, { ip: aliceThere, port: PORT });
 });
 
-test('send with a segment uses another address when the one there does not exist yet, and counts no failure', async () => {
+test("send with a segment falls back to another source IP while the subnet's IP is missing, and counts no failure", async () => {
   const { alice, bob } = await both();
   alice.transport.setSegments([segment('192.0.2.77' as Ip)]);
   alice.send(nack(alice, 1), bob, SEGMENT);
@@ -228,12 +228,12 @@ function hear(host: Host, { name, endpoint: to }: Host, key: PulseKey | undefine
   host.transport.perform({ kind: 'pulse', segment: SEGMENT, neighbours: [{ name, to, key }] });
 }
 
-/** Waits for news about the pulse of the other host, and returns it. */
+/** Waits for a change in the other host's pulse, and returns it. */
 function pulse(host: Host): Promise<PulseHeard> {
   return waitFor(() => host.transport.takePulses()?.heard[0], { describe: `a pulse at ${host.name}` });
 }
 
-test('neighbours hear the pulses of each other', async () => {
+test("neighbours receive each other's pulse packets", async () => {
   const startedAt = bootTimeMs();
   const { alice, bob, news } = await pulsing();
   const first = await pulse(alice);
@@ -274,7 +274,7 @@ test('a host that was paused for a moment is reported once, with the delay of it
   assert.ok(next === undefined || next.dueAt > late.dueAt + 300);
 });
 
-test('a neighbour that the host can no longer listen for counts as lost at once, until it can again', async () => {
+test('a neighbour that can no longer be monitored counts as lost at once, until its socket returns', async () => {
   const { alice, news } = await pulsing();
   await pulse(alice);
   alice.transport.setSegments([]);
@@ -480,7 +480,7 @@ test('a connection to a host with another key is refused and reported on both si
   assert.deepEqual(alice.warnings, [{ why: 'key', from: BOB_IP, count: 1 }]);
 });
 
-test('a host learns that another one refuses its key, until that one accepts it', async () => {
+test('a host records that a peer rejects its key, until the peer accepts it', async () => {
   const [old] = KEYS;
   assert.ok(old);
   const added = newKey();
@@ -574,7 +574,7 @@ test('packets under another key or label have no effect, and are logged once for
   assert.deepEqual(bob.transport.counters().sessions, { proven: 0, unproven: 0, held: 0 });
 });
 
-test('an echo that no challenge waits for, as after an outage, is counted and is no warning', async () => {
+test('an unexpected echo, as after an outage, is counted but not logged', async () => {
   const bob = await start('bob', BOB_IP);
   const sealer = () => new Sealer<undefined>(new Envelope('default', KEYS), () => 0);
   const [alice, earlier] = [sealer(), sealer()];
