@@ -5,6 +5,7 @@ import type { LeftAlone, PoolUsage } from '../ipam/types.ts';
 import type { TokenStatus } from '../kube/account-token.ts';
 import type { CertificateStatus } from '../kube/io/credentials/tls-material.ts';
 import type { ReflectorStatus } from '../kube/types.ts';
+import type { DamperStatus } from '../lib/flap-damper.ts';
 import type { Family, Ip } from '../lib/ip.ts';
 
 /** Increases when a field changes its meaning or is removed, not when one is added. */
@@ -589,6 +590,8 @@ export type AddressExplanation = {
     readonly why: string;
     readonly agoMs: number;
   };
+  /** The flap dampers on this host that currently delay the VIP; absent if there are none. */
+  readonly dampers?: readonly DamperStatus[];
   /** lbd chose it for a Service, but could not write the Service's status yet. */
   readonly isUnwritten?: boolean;
   /**

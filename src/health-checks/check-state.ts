@@ -1,5 +1,6 @@
 import type { AddressState } from '../election/types.ts';
-import { after, doublingPauseMs, type Instant, instant, latest, NEVER } from '../lib/time.ts';
+import { type DamperStatus, FlapDamper } from '../lib/flap-damper.ts';
+import { after, type Instant, instant, latest, NEVER } from '../lib/time.ts';
 
 /**
  * Whether what a static address is for works on this host, by the answers to its check. Pure.
@@ -30,6 +31,7 @@ const GRACE_MS = 2_000;
 const LATE_MS = 250;
 /** After good answers for this long, `timeout` counts as it is written. */
 export const FORGIVE_MS = 600_000;
+const DAMPING = { factor: 2, maxDelay: LONGEST_PATIENCE_MS, expiryMs: FORGIVE_MS, isExpiryExclusive: true };
 
 /**
  * `ending`: it says that it is about to end, or nothing listens any more. `bad`: any other answer, or none, which says nothing
@@ -51,7 +53,10 @@ export function askEveryMs(timeoutMs: number): number {
 }
 
 export class CheckState {
-  #timeoutMs: number;
+  /** `firstDelay` is the configured timeout. */
+  readonly #damping = { ...DAMPING, firstDelay: 0 };
+  /** A flap: any host lost the VIP because its check timed out. Each failed check restarts the stable period. */
+  readonly #damper = new FlapDamper(this.#damping);
   /** How many of its addresses this host has. */
   #held = 0;
   #state: AddressState;
@@ -60,25 +65,21 @@ export class CheckState {
   /** The last good answer, or the last time that this host got an address. */
   #waitsSince: Instant;
   #isExcused = false;
-  /** The last bad answer, or the last time that a host lost the address because of late answers. */
-  #troubleAt: Instant;
-  /** How often hosts lost the address that way, while there was trouble. */
-  #lateLosses = 0;
   #lostAt = instant(Number.NEGATIVE_INFINITY);
   /** The last failure since the check last passed. */
   #reason: string | undefined;
 
   /** `isPassing`: as on a host that has the address already, after a restart of lbd. It passes until answers say otherwise. */
   constructor(timeoutMs: number, isPassing: boolean, now: Instant) {
-    this.#timeoutMs = timeoutMs;
+    this.#damping.firstDelay = timeoutMs;
     this.#state = isPassing ? 'able' : 'unable';
     this.#lastGoodAt = now;
     this.#waitsSince = now;
-    this.#troubleAt = now;
+    this.#damper.stableSince = now;
   }
 
   configure(timeoutMs: number): void {
-    this.#timeoutMs = timeoutMs;
+    this.#damping.firstDelay = timeoutMs;
   }
 
   /**
@@ -105,11 +106,11 @@ export class CheckState {
       // Other hosts may have had their good answers a moment earlier.
       else if (!this.isPassing && this.#held > 0) this.#state = 'keeps';
       if (this.isPassing) this.#reason = undefined;
-      if (now > after(this.#troubleAt, FORGIVE_MS)) this.#lateLosses = 0;
+      this.#damper.resetIfExpired(now);
       return;
     }
     this.#goodInRow = 0;
-    this.#troubleAt = now;
+    this.#damper.stableSince = now;
     this.#reason = reason;
     if (verdict === 'ending' && this.isPassing) this.#state = 'unable';
   }
@@ -135,17 +136,17 @@ export class CheckState {
   #fail(now: Instant): void {
     this.#state = 'late';
     this.#goodInRow = 0;
-    this.#troubleAt = now;
+    this.#damper.stableSince = now;
     this.#reason ??= `no response for ${Math.round((now - this.#lastGoodAt) / 100) / 10} s`;
   }
 
   /** A host lost an address because its answers were late. All hosts count this, so that the next owner waits longer. */
   lostLate(now: Instant): void {
-    this.#troubleAt = latest(this.#troubleAt, now);
+    this.#damper.stableSince = latest(this.#damper.stableSince, now);
     // The IPv4 and the IPv6 address went together.
     if (now < after(this.#lostAt, this.#timeoutMs)) return;
     this.#lostAt = now;
-    this.#lateLosses += 1;
+    this.#damper.recordFlap();
   }
 
   /** Whether this host may keep its addresses, whatever other hosts say. */
@@ -168,9 +169,22 @@ export class CheckState {
 
   /** How long the check passes without a good answer. */
   get patienceMs(): number {
-    return this.#held === 0
-      ? this.#readyMs
-      : doublingPauseMs(this.#lateLosses + 1, this.#timeoutMs, LONGEST_PATIENCE_MS);
+    return this.#held === 0 ? this.#readyMs : this.#damper.nextDelay;
+  }
+
+  /** The passes that this host still needs to be eligible, or the rest of a damped timeout during which it keeps its VIPs. */
+  damperStatus(now: Instant): DamperStatus | undefined {
+    if (this.#state === 'able') return undefined;
+    const status = { kind: 'health-check', flaps: this.#damper.flaps } as const;
+    const remainingPasses = RISE_COUNT - this.#goodInRow;
+    if (this.#held === 0 && this.#goodInRow > 0)
+      return { ...status, remainingMs: remainingPasses * askEveryMs(this.#timeoutMs), remainingPasses };
+    const isDamped = this.#state === 'keeps' && this.#goodInRow === 0 && status.flaps > 0;
+    return isDamped ? { ...status, remainingMs: Math.max(0, this.deadline() - now) } : undefined;
+  }
+
+  get #timeoutMs(): number {
+    return this.#damping.firstDelay;
   }
 
   /** How long this host takes addresses without a good answer. The last ones of servers that fail together are up to one question apart. */

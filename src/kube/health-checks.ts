@@ -1,4 +1,5 @@
 import { fairOrder, namespaceOf } from '../lib/fair-share.ts';
+import { type DamperStatus, FlapDamper } from '../lib/flap-damper.ts';
 import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
 import type { ServiceKey } from './types.ts';
 
@@ -25,6 +26,7 @@ export const RISE_COUNT = 2;
 export const RISE_COUNT_MAX = 32;
 /** After being ready for this long, a Service's former falls no longer count. */
 export const FORGIVE_MS = 60_000;
+const DAMPING = { firstDelay: RISE_COUNT, factor: 2, maxDelay: RISE_COUNT_MAX, expiryMs: FORGIVE_MS };
 /**
  * Checks per second of all Services together. With 1,000 Services, each is checked every 10 s, or more often while its
  * answers are bad.
@@ -54,8 +56,8 @@ type Check = {
   state: 'unknown' | 'ready' | 'unready';
   /** Answers in a row that contradict the state. */
   contrary: number;
-  falls: number;
-  since: Instant;
+  /** Counts in passed checks. */
+  readonly damper: FlapDamper;
   askAt: Instant;
   isUnderWay: boolean;
   reason: string;
@@ -84,8 +86,7 @@ export class HealthChecks {
         port,
         state: isServed ? 'ready' : 'unknown',
         contrary: 0,
-        falls: 0,
-        since: now,
+        damper: new FlapDamper(DAMPING),
         askAt: now,
         isUnderWay: false,
         reason: `port ${port} has not been checked yet`,
@@ -125,7 +126,7 @@ export class HealthChecks {
     check.contrary = isContrary ? check.contrary + 1 : 0;
     const hasTurned = isContrary && check.contrary >= neededFor(check);
     if (hasTurned) turn(check, isGood, now);
-    if (check.state === 'ready' && now - check.since >= FORGIVE_MS) check.falls = 0;
+    check.damper.resetIfExpired(now);
     const isWell = check.state === 'ready' && isCalm(check);
     check.askAt = after(now, isWell ? this.#intervalMs() : RECHECK_MS);
     return hasTurned;
@@ -148,6 +149,19 @@ export class HealthChecks {
   refused(): ReadonlyMap<ServiceKey, string> {
     const found = [...this.#checks].filter(([, { state }]) => state === 'unready');
     return new Map(found.map(([service, { reason }]) => [service, reason]));
+  }
+
+  /** Undefined unless the Service has failed after being ready, and must still pass checks. */
+  damperStatus(service: ServiceKey): DamperStatus | undefined {
+    const check = this.#checks.get(service);
+    if (check?.state !== 'unready' || check.damper.flaps === 0) return undefined;
+    const remainingPasses = neededFor(check) - check.contrary;
+    return {
+      kind: 'kube-proxy',
+      flaps: check.damper.flaps,
+      remainingMs: remainingPasses * RECHECK_MS,
+      remainingPasses,
+    };
   }
 
   /** Number of Services in each state. */
@@ -181,15 +195,15 @@ function isCalm({ contrary }: Check): boolean {
 }
 
 /** How many contrary answers in a row change the state. */
-function neededFor({ state, falls }: Check): number {
+function neededFor({ state, damper }: Check): number {
   if (state === 'unknown') return 1;
   if (state === 'ready') return FALL_COUNT;
-  return falls === 0 ? 1 : Math.min(RISE_COUNT * 2 ** (falls - 1), RISE_COUNT_MAX);
+  return Math.max(1, damper.delay);
 }
 
 function turn(check: Check, isGood: boolean, now: Instant): void {
-  if (check.state === 'ready') check.falls += 1;
+  if (check.state === 'ready') check.damper.recordFlap();
   check.state = isGood ? 'ready' : 'unready';
   check.contrary = 0;
-  check.since = now;
+  check.damper.stableSince = isGood ? now : NEVER;
 }

@@ -5,6 +5,7 @@ import { endText, lacking, type ServerCertificate } from '../../health-checks/ce
 import { askEveryMs, CheckState } from '../../health-checks/check-state.ts';
 import type { Identify } from '../../health-checks/io/attempt.ts';
 import { Prober } from '../../health-checks/io/prober.ts';
+import type { DamperStatus } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
@@ -144,6 +145,13 @@ export class CheckService implements Part {
       const checked = this.#checks.values().find(({ address }) => address.ips.includes(ip));
       checked?.state.lostLate(bootTimeMs());
     }
+  }
+
+  damperStatus(ip: Ip, now: Instant): DamperStatus | undefined {
+    return this.#checks
+      .values()
+      .find(({ address }) => address.ips.includes(ip))
+      ?.state.damperStatus(now);
   }
 
   close(): void {

@@ -4,6 +4,7 @@ import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import { type CheckTarget, HealthChecks } from '../../kube/health-checks.ts';
 import { askHealth } from '../../kube/io/health-prober.ts';
 import type { Node, NodeName, Service, ServiceKey } from '../../kube/types.ts';
+import type { DamperStatus } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { NEVER } from '../../lib/time.ts';
@@ -33,6 +34,7 @@ export class HealthCheckService {
   readonly #options: HealthCheckOptions;
   readonly #checks = new HealthChecks(bootTimeMs());
   #known: ReadonlySet<ServiceKey> = new Set();
+  #unreadyVips: readonly { readonly ip: Ip; readonly service: ServiceKey }[] = [];
   #ip: Ip = LOOPBACK;
   #timer: NodeJS.Timeout | undefined;
   #reportedAt = bootTimeMs();
@@ -67,6 +69,7 @@ export class HealthCheckService {
     );
     const refused = limitUnready(vips, this.#checks.ready());
     const unready = new Map(refused.map(({ ip, service, reason }) => [ip, refusalText(service, reason)]));
+    this.#unreadyVips = refused;
     return { ...wanted, unready };
   }
 
@@ -85,6 +88,13 @@ export class HealthCheckService {
   /** How many Services are checked, by the last result. */
   counts(): ReturnType<HealthChecks['counts']> {
     return this.#checks.counts();
+  }
+
+  /** If Services share the VIP, the one with the longest remaining delay. */
+  damperStatus(ip: Ip): DamperStatus | undefined {
+    return this.#unreadyVips
+      .flatMap((vip) => (vip.ip === ip ? (this.#checks.damperStatus(vip.service) ?? []) : []))
+      .sort((left, right) => right.remainingMs - left.remainingMs)[0];
   }
 
   close(): void {

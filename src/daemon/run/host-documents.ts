@@ -8,8 +8,10 @@ import type { AddressStatus } from '../../iface/types.ts';
 import { obstacleInPool } from '../../ipam/former-addresses.ts';
 import { describeNeed } from '../../ipam/free-addresses.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
+import type { DamperStatus } from '../../lib/flap-damper.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { Steps } from '../../lib/steps.ts';
+import type { Instant } from '../../lib/time.ts';
 import { ADDON, COMMIT, VERSION } from '../../lib/version.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import type { CheckService } from '../controllers/address-check-controller.ts';
@@ -121,6 +123,8 @@ export type DocumentSources = {
   readonly features: Features;
   readonly proxy?: () => Explanation['proxy'];
   readonly bootWait?: () => Pick<Explanation, 'waitsFor'>;
+  /** The flap dampers that currently delay a VIP. */
+  readonly dampersOf?: (ip: Ip, now: Instant) => readonly DamperStatus[];
   readonly sourceRouting: Pick<SourceRouting, 'repairs'>;
   readonly sysctls: Pick<SysctlGuard, 'states'>;
   /** Undefined if kube-proxy health checks are disabled. */
@@ -387,6 +391,7 @@ export class HostDocuments {
       membersOf: rolesOf,
       addressDetails: (ip) => ({
         ...(election && lastMoveOf(election, ip, bootTimeMs())),
+        ...dampersField(this.#daemon.dampersOf?.(ip, bootTimeMs()) ?? []),
         ...this.#addressDetails(ip, locals.get(ip), ownerOf(ip), client),
       }),
     });
@@ -499,6 +504,11 @@ export class HostDocuments {
       ownIps: local.host().ownAddresses,
     });
   }
+}
+
+function dampersField(dampers: readonly DamperStatus[]): Pick<AddressDetails, 'dampers'> {
+  const rounded = dampers.map((damper) => ({ ...damper, remainingMs: Math.ceil(damper.remainingMs) }));
+  return rounded.length === 0 ? {} : { dampers: rounded };
 }
 
 function byIp<Item extends { readonly ip: Ip }>(items: readonly Item[]): ReadonlyMap<Ip, Item> {

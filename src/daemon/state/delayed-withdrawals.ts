@@ -1,4 +1,5 @@
 import { Failback } from '../../election/ownership/failback.ts';
+import type { DamperStatus } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { earliest, type Instant, NEVER } from '../../lib/time.ts';
 
@@ -48,5 +49,9 @@ export class Departures {
     const deadline = this.#deadline;
     [this.#hadLeft, this.#hasLeft, this.#deadline] = [this.#hasLeft, new Map(), NEVER];
     return deadline;
+  }
+
+  damperStatus(ip: Ip, now: Instant): DamperStatus | undefined {
+    return this.#failback.damperStatus(ip, now);
   }
 }

@@ -67,7 +67,10 @@ export type ExplainSources = {
 
 /** What optional features add. */
 export type ServiceDetails = Pick<Explanation['services'][number], 'deadNodes' | 'egress'>;
-export type AddressDetails = Pick<AddressExplanation, 'lastMove' | 'formerHost' | 'sharing' | 'client'>;
+export type AddressDetails = Pick<
+  AddressExplanation,
+  'lastMove' | 'dampers' | 'formerHost' | 'sharing' | 'client'
+>;
 
 /** A client, as `lbctl explain --from` names it. */
 export type Client = { readonly ip: Ip; readonly port: number | undefined };

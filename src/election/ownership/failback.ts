@@ -1,3 +1,4 @@
+import { type DamperStatus, FlapDamper } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
 
@@ -8,63 +9,73 @@ import { after, type Instant } from '../../lib/time.ts';
 
 /** The wait after a change of labels or a drain. Meanwhile the other hosts' copies of the labels catch up. */
 export const LABEL_WAIT_MS = 5_000;
-/** The wait after the first failure of a preferred host. Each further one triples it. */
+/** The wait after the first failure of a preferred host. */
 export const FAILBACK_WAIT_MS = 10_000;
 export const LONGEST_FAILBACK_WAIT_MS = 3_600_000;
-/** Failures are forgotten this long after the wait that the last one caused. */
-const REMEMBERED_MS = 3_600_000;
-
-type Penalty = { readonly waitMs: number; readonly until: Instant };
+const DAMPING = {
+  firstDelay: FAILBACK_WAIT_MS,
+  factor: 3,
+  maxDelay: LONGEST_FAILBACK_WAIT_MS,
+  expiryMs: 3_600_000,
+};
 
 /** Stands for all preferred hosts, where the caller does not tell them apart. */
 const ANY_HOST = 'any';
 
-/** Both maps are bounded by the wanted VIPs, as the caller forgets the others. A VIP has penalties for the hosts that lost it lately. */
+/** Both maps are bounded by the wanted VIPs, because the caller forgets the others. */
 export class Failback {
-  readonly #penalties = new Map<Ip, ReadonlyMap<string, Penalty>>();
-  readonly #waits = new Map<Ip, { readonly reason: string; readonly since: Instant }>();
+  /** For each VIP, a flap damper for each host that lost it recently. */
+  readonly #dampers = new Map<Ip, ReadonlyMap<string, FlapDamper>>();
+  /** `host`: the preferred host; undefined if this host's selector no longer matches. */
+  readonly #waits = new Map<Ip, { readonly host: string | undefined; readonly since: Instant }>();
 
-  /** The host lost the VIP by a failure. `isSilent`: it is alive and may lose it again at once. */
+  /** Records that a failure cost `host` the VIP. `isSilent`: the host is alive and may lose the VIP again at once. */
   failed(ip: Ip, now: Instant, isSilent = false, host = ANY_HOST): void {
-    const before = this.#penalty(ip, host, now);
-    const next = before === undefined ? FAILBACK_WAIT_MS : 3 * before;
-    const waitMs = isSilent ? LONGEST_FAILBACK_WAIT_MS : Math.min(next, LONGEST_FAILBACK_WAIT_MS);
-    const current = [...(this.#penalties.get(ip) ?? [])].filter(([, { until }]) => now < until);
-    this.#penalties.set(
-      ip,
-      new Map(current).set(host, { waitMs, until: after(now, waitMs + REMEMBERED_MS) }),
-    );
+    const damper = this.#damperOf(ip, host, now) ?? new FlapDamper(DAMPING);
+    damper.recordFlap(isSilent);
+    damper.stableSince = after(now, damper.delay);
+    const current = [...(this.#dampers.get(ip) ?? [])].filter(([, other]) => !other.hasExpired(now));
+    this.#dampers.set(ip, new Map(current).set(host, damper));
   }
 
-  /** When to give the VIP to this preferred host. The wait starts again when the host changes, and after `reset()`. */
+  /** When to hand the VIP over to this preferred host. The wait restarts when the host changes, and after `reset()`. */
   returnAt(ip: Ip, host: string, now: Instant): Instant {
-    return after(this.#since(ip, `prefers ${host}`, now), this.#penalty(ip, host, now) ?? LABEL_WAIT_MS);
+    return after(this.#waitingSince(ip, host, now), this.#damperOf(ip, host, now)?.delay ?? LABEL_WAIT_MS);
   }
 
   /** When to withdraw a VIP whose selector no longer matches this host. */
   withdrawAt(ip: Ip, now: Instant): Instant {
-    return after(this.#since(ip, 'not selected', now), LABEL_WAIT_MS);
+    return after(this.#waitingSince(ip, undefined, now), LABEL_WAIT_MS);
   }
 
-  /** The reason to give up the VIP has ended. */
+  /** Undefined unless the VIP is waiting to return to a preferred host. */
+  damperStatus(ip: Ip, now: Instant): DamperStatus | undefined {
+    const host = this.#waits.get(ip)?.host;
+    if (host === undefined) return undefined;
+    const remainingMs = this.returnAt(ip, host, now) - now;
+    const flaps = this.#damperOf(ip, host, now)?.flaps ?? 0;
+    return remainingMs > 0 ? { kind: 'failback', flaps, remainingMs } : undefined;
+  }
+
+  /** Cancels the wait: this host no longer has a reason to release the VIP. */
   reset(ip: Ip): void {
     this.#waits.delete(ip);
   }
 
   forget(ip: Ip): void {
     this.#waits.delete(ip);
-    this.#penalties.delete(ip);
+    this.#dampers.delete(ip);
   }
 
-  #since(ip: Ip, reason: string, now: Instant): Instant {
-    const known = this.#waits.get(ip);
-    if (known?.reason === reason) return known.since;
-    this.#waits.set(ip, { reason, since: now });
+  #waitingSince(ip: Ip, host: string | undefined, now: Instant): Instant {
+    const wait = this.#waits.get(ip);
+    if (wait !== undefined && wait.host === host) return wait.since;
+    this.#waits.set(ip, { host, since: now });
     return now;
   }
 
-  #penalty(ip: Ip, host: string, now: Instant): number | undefined {
-    const penalty = this.#penalties.get(ip)?.get(host);
-    return penalty !== undefined && now < penalty.until ? penalty.waitMs : undefined;
+  #damperOf(ip: Ip, host: string, now: Instant): FlapDamper | undefined {
+    const damper = this.#dampers.get(ip)?.get(host);
+    return damper?.hasExpired(now) ? undefined : damper;
   }
 }

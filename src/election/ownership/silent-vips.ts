@@ -1,5 +1,6 @@
+import { type DamperPolicy, type DamperStatus, FlapDamper } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
-import { after, doublingPauseMs, type Instant, NEVER } from '../../lib/time.ts';
+import { after, type Instant, NEVER } from '../../lib/time.ts';
 import { isBefore030 } from '../../lib/version.ts';
 import { verdictMs } from '../failure-detector/watch-timing.ts';
 import { segmentOf } from '../member-segments.ts';
@@ -17,8 +18,7 @@ import { canVerify, reportsOwner, reportsVip } from '../wire/silence-tags.ts';
  * the VIP too, or when no second host can probe.
  */
 
-const FIRST_BACK_OFF_MS = 60_000;
-const LONGEST_BACK_OFF_MS = 3_600_000;
+const DAMPING = { firstDelay: 60_000, factor: 2, maxDelay: 3_600_000, isExpiryExclusive: true };
 /** A report against the new owner within this many verification intervals means that the move did not help. */
 const REMEMBERED_INTERVALS = 8;
 /** Moved VIPs are verified in turn, so each further one adds to that time, up to a limit. */
@@ -38,8 +38,8 @@ export type SilentVip = {
   readonly actAt: Instant;
 };
 
-/** `endedAt`: when the report ended or the VIP moved; NEVER while it counts. */
-type Entry = SilentVip & { endedAt: Instant; hasMoved: boolean };
+/** `damper.stableSince`: when the report ended or the VIP moved; NEVER while the VIP is silent. */
+type Entry = SilentVip & { readonly damper: FlapDamper; hasMoved: boolean };
 
 export type SilentVipsOptions = {
   readonly settings: ElectionSettings;
@@ -67,19 +67,34 @@ export class SilentVips {
   /** Changes when VIPs become silent or stop being so. */
   revision = 0;
   #isOutdated = false;
+  readonly #damping: DamperPolicy;
 
   constructor(options: SilentVipsOptions) {
     this.#options = options;
+    const entries = this.#entries;
+    this.#damping = {
+      ...DAMPING,
+      get expiryMs() {
+        const intervals = REMEMBERED_INTERVALS + INTERVALS_PER_VIP * (entries.size - 1);
+        return Math.min(intervals, MOST_REMEMBERED_INTERVALS) * verifyIntervalMs(options.settings);
+      },
+    };
   }
 
   get(ip: Ip): SilentVip | undefined {
     const entry = this.#entries.get(ip);
-    return entry?.endedAt === NEVER ? entry : undefined;
+    return entry?.damper.stableSince === NEVER ? entry : undefined;
+  }
+
+  /** Undefined unless the VIP is silent and its next move is delayed. */
+  damperStatus(ip: Ip, now: Instant): DamperStatus | undefined {
+    const { moves: flaps = 0, actAt = now } = this.get(ip) ?? {};
+    return actAt > now ? { kind: 'silent-vip', flaps, remainingMs: actAt - now } : undefined;
   }
 
   /** How many VIPs are silent now. */
   count(): number {
-    return this.#entries.values().reduce((sum, { endedAt }) => sum + Number(endedAt === NEVER), 0);
+    return this.#entries.values().reduce((sum, { damper }) => sum + Number(damper.stableSince === NEVER), 0);
   }
 
   /** Whether the VIP has just left that owner because it was silent there. */
@@ -121,10 +136,10 @@ export class SilentVips {
   moved(ip: Ip, from: MemberName, now: Instant, to?: MemberName): void {
     const entry = this.#entries.get(ip);
     // It is back where it was silent, perhaps because of a report that this host has not seen. The next move must back off.
-    if (entry?.hasMoved === true && entry.owner === to && !this.#isOver(entry, now)) return;
-    if (entry?.owner !== from || entry.hasMoved || this.#isOver(entry, now)) return this.#forget(ip);
+    if (entry?.hasMoved === true && entry.owner === to && !entry.damper.hasExpired(now)) return;
+    if (entry?.owner !== from || entry.hasMoved || entry.damper.hasExpired(now)) return this.#forget(ip);
     entry.hasMoved = true;
-    entry.endedAt = now;
+    entry.damper.stableSince = now;
     this.unverified.add(ip);
   }
 
@@ -135,14 +150,14 @@ export class SilentVips {
     const reported = this.#reported();
     const [begun, ended]: [Ip[], Ip[]] = [[], []];
     for (const [ip, entry] of this.#entries) {
-      if (this.#isOver(entry, now)) this.#forget(ip);
-      if (entry.endedAt !== NEVER || reported.get(ip) === entry.owner) continue;
-      entry.endedAt = now;
+      if (entry.damper.hasExpired(now)) this.#forget(ip);
+      if (entry.damper.stableSince !== NEVER || reported.get(ip) === entry.owner) continue;
+      entry.damper.stableSince = now;
       ended.push(ip);
     }
     for (const [ip, owner] of reported) {
       if (this.get(ip) !== undefined) continue;
-      this.#entries.set(ip, nextEntry(this.#entries.get(ip), owner, now));
+      this.#entries.set(ip, nextEntry(this.#entries.get(ip), owner, this.#damping, now));
       this.unverified.delete(ip);
       begun.push(ip);
     }
@@ -178,31 +193,24 @@ export class SilentVips {
     return reported;
   }
 
-  #isOver({ endedAt }: Entry, now: Instant): boolean {
-    const intervals = REMEMBERED_INTERVALS + INTERVALS_PER_VIP * (this.#entries.size - 1);
-    return (
-      now - endedAt >
-      Math.min(intervals, MOST_REMEMBERED_INTERVALS) * verifyIntervalMs(this.#options.settings)
-    );
-  }
-
   #forget(ip: Ip): void {
     this.#entries.delete(ip);
     this.unverified.delete(ip);
   }
 }
 
-function nextEntry(before: Entry | undefined, owner: MemberName, now: Instant): Entry {
-  const entry = { owner, endedAt: NEVER, hasMoved: false };
-  if (before?.hasMoved === true) {
-    const moves = before.moves + 1;
-    return {
-      ...entry,
-      moves,
-      actAt: after(now, doublingPauseMs(moves, FIRST_BACK_OFF_MS, LONGEST_BACK_OFF_MS)),
-    };
-  }
+function nextEntry(
+  previous: Entry | undefined,
+  owner: MemberName,
+  policy: DamperPolicy,
+  now: Instant,
+): Entry {
   // A report that ends and comes back does not end the back-off.
-  const isBackingOff = before?.owner === owner && before.actAt > now;
-  return isBackingOff ? { ...before, ...entry } : { ...entry, moves: 0, actAt: now };
+  const isDamped = previous?.hasMoved === true || (previous?.owner === owner && previous.actAt > now);
+  if (!isDamped) return { owner, moves: 0, actAt: now, damper: new FlapDamper(policy), hasMoved: false };
+  const { damper } = previous;
+  damper.stableSince = NEVER;
+  if (!previous.hasMoved) return previous;
+  damper.recordFlap();
+  return { owner, moves: damper.flaps, actAt: after(now, damper.delay), damper, hasMoved: false };
 }

@@ -61,6 +61,18 @@ describe('pools that choose nodes by label', { skip: SKIP }, () => {
       );
   });
 
+  test('lbctl explain on the owner shows the remaining failback delay of both kinds of VIP', async () => {
+    await labelOnly(cluster, FAST, [h2]);
+    const showsDelay = (service: string) =>
+      eventually(`the failback delay of ${service}`, async () => {
+        const { stdout } = await cluster.lbd(h1).lbctl(['explain', service], { mayFail: true });
+        assert.match(stdout, /damping +[1-5]s left +the VIP then returns to a preferred host/);
+      });
+    await Promise.all(['web', 'far'].map(showsDelay));
+    await labelOnly(cluster, FAST, [h1]);
+    await servedBy(cluster, [layer2, routed], [h1]);
+  });
+
   test('annotations narrow the nodes of the pool and come first, but never widen them', async () => {
     await cluster.labelNode(h2, { rack: '2' });
     await cluster.labelNode(h3, { rack: '3' });

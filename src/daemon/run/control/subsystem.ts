@@ -130,6 +130,12 @@ function buildDocuments(context: Context, sources: Sources, parts: DocumentSourc
       const { waitsFor } = hosts.forwarding;
       return waitsFor === undefined ? {} : { waitsFor };
     },
+    dampersOf: (ip, now) => [
+      ...(sources.gossip.service()?.election.ownership.damperStatuses(ip, now) ?? []),
+      ...[routed.selectors.departures, checks.statics, checks.kubeProxy].flatMap(
+        (source) => source?.damperStatus(ip, now) ?? [],
+      ),
+    ],
     reconciler: sources.planner.reconciler,
     gossip: sources.gossip.service,
     parts,
