@@ -65,7 +65,7 @@ function measureCosts(figures: Figures): void {
 
 function introduce(from: Sealer<string>, to: Sealer<string>, packet: Buffer) {
   const held = to.open(packet, '');
-  if (held.kind !== 'held' || held.answer === undefined) throw new Error(`expected held, got ${held.kind}`);
+  if (held.kind !== 'queued' || held.answer === undefined) throw new Error(`expected held, got ${held.kind}`);
   const challenge = Buffer.from(held.answer);
   const challenged = from.open(challenge, '');
   if (challenged.kind !== 'challenged') throw new Error(`expected challenged, got ${challenged.kind}`);

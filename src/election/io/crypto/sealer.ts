@@ -35,7 +35,7 @@ const CHALLENGES_REMEMBERED = 4_096;
 export type Opened<Context> =
   | { readonly kind: 'fresh'; readonly body: Uint8Array }
   /** The packet is queued until its sender proves that its session is live. `reply` is the challenge to send. */
-  | { readonly kind: 'held'; readonly answer: Uint8Array | undefined }
+  | { readonly kind: 'queued'; readonly answer: Uint8Array | undefined }
   /** The sender has challenged this host. `reply` is the echo to send. */
   | { readonly kind: 'challenged'; readonly answer: Uint8Array }
   /** The sender has proven its session. `queued` has its queued packets, in order. */
@@ -135,11 +135,11 @@ export class Sealer<Context> {
         return { kind: 'fresh', body: item.body };
       case 'replayed':
         return REFUSED.replayed;
-      case 'held': {
+      case 'queued': {
         const { challenge } = arrival;
-        if (challenge === undefined) return { kind: 'held', answer: undefined };
+        if (challenge === undefined) return { kind: 'queued', answer: undefined };
         const session = Buffer.from(id, 'latin1');
-        return { kind: 'held', answer: this.#seal('challenge', Buffer.concat([challenge, session])) };
+        return { kind: 'queued', answer: this.#seal('challenge', Buffer.concat([challenge, session])) };
       }
     }
   }

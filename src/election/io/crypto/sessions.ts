@@ -31,7 +31,7 @@ export const MAX_HELD = 2_048;
 export type Arrival =
   | { readonly kind: 'fresh' | 'replayed' }
   /** The packet is queued until its session is proven. `challenge` must be sent, and is undefined if one was sent recently. */
-  | { readonly kind: 'held'; readonly challenge: Uint8Array | undefined };
+  | { readonly kind: 'queued'; readonly challenge: Uint8Array | undefined };
 
 type Session<Item> = {
   proven: boolean;
@@ -102,7 +102,7 @@ export class Sessions<Item> {
     if (isProven && oldestMs(session, sentAtMs, nowMs) <= LATE_MS) return FRESH;
     session.proven = false;
     this.#hold(session, sentAtMs, item);
-    return { kind: 'held', challenge: this.#challenge(session, nowMs) };
+    return { kind: 'queued', challenge: this.#challenge(session, nowMs) };
   }
 
   /** Handles an echo. Returns the queued packets that are still recent, in order; undefined if the echo is invalid. */

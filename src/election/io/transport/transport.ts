@@ -258,7 +258,7 @@ export class Transport {
         return this.#refuse(opened.why, address);
       case 'fresh':
         return this.#deliver(opened.body, origin);
-      case 'held':
+      case 'queued':
       case 'challenged':
         if (opened.answer !== undefined) this.#sendPacket(opened.answer, origin, localIp);
         return;

@@ -127,7 +127,7 @@ test('open() accepts nothing of a recorded session after a restart, as no host e
   assert.equal(bob.open(echo).kind, 'proven');
   const restarted = new Host('default', KEYS);
   const kinds = [...recorded, echo].map((packet) => refusal(restarted.open(packet)));
-  assert.deepEqual(kinds, ['held', 'held', 'held', 'unasked']);
+  assert.deepEqual(kinds, ['queued', 'queued', 'queued', 'unasked']);
 });
 
 test('open() answers a challenge once, and never one for another session', () => {
@@ -260,7 +260,7 @@ test('open() accepts no packet that was delayed for long, however slowly an atta
       const { packet, sentAtMs } = onTheWay.shift() as (typeof onTheWay)[0];
       const opened = bob.open(packet);
       if (opened.kind === 'fresh') oldestMs = Math.max(oldestMs, bob.nowMs - sentAtMs);
-      if (opened.kind !== 'held' || opened.answer === undefined) continue;
+      if (opened.kind !== 'queued' || opened.answer === undefined) continue;
       const echo = answerOf(alice.open(opened.answer));
       for (const host of [alice, bob]) host.nowMs += keptMs;
       bob.open(echo);
@@ -315,7 +315,7 @@ test('open() accepts the second echo of a repeated challenge, but trusts no furt
   assert.equal(proven.kind === 'proven' && proven.held.length, 2);
   // An attacker delays the echo until the session needs a new proof.
   bob.nowMs += LATE_MS + 500;
-  assert.equal(refusal(bob.open(alice.seal('late'))), 'held');
+  assert.equal(refusal(bob.open(alice.seal('late'))), 'queued');
   const repeated = bob.open(second);
   assert.equal(repeated.kind === 'proven' && repeated.held.length, 0);
   assert.notEqual(refusal(bob.open(alice.seal('next'))), 'fresh');
@@ -334,7 +334,7 @@ test('open() sends at most one challenge in 50 ms, and queues 8 packets of a ses
   const challenge = answerOf(bob.open(alice.seal('0')));
   for (let count = 1; count < 20; count++) {
     const opened = bob.open(alice.seal(String(count)));
-    assert.ok(opened.kind === 'held');
+    assert.ok(opened.kind === 'queued');
     assert.equal(opened.answer, undefined);
   }
   assert.equal(bob.sealer.sessions.held, 8);

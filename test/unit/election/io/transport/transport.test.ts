@@ -579,7 +579,7 @@ test('an unexpected echo, as after an outage, is counted but not logged', async 
   const sealer = () => new Sealer<undefined>(new Envelope('default', KEYS), () => 0);
   const [alice, earlier] = [sealer(), sealer()];
   const challenge = earlier.open(Buffer.from(alice.seal(Buffer.of(1))), undefined);
-  assert.ok(challenge.kind === 'held' && challenge.answer !== undefined);
+  assert.ok(challenge.kind === 'queued' && challenge.answer !== undefined);
   const echo = alice.open(Buffer.from(challenge.answer), undefined);
   assert.ok(echo.kind === 'challenged');
   const socket = createSocket('udp4');
