@@ -1,4 +1,4 @@
-import { ADMIN_FILES } from '../../src/cli/commands/kubeconfig.ts';
+import { ADMIN_KUBECONFIGS } from '../../src/cli/commands/kubeconfig.ts';
 
 /** Texts of the man pages and of docs/reference/cli.md that `--help` does not have. */
 
@@ -82,7 +82,7 @@ export const PROSE: Readonly<Record<string, Prose>> = {
           ['LBD_SOCKET', 'The control socket to use instead of the default. --socket overrides it.'],
           [
             'KUBECONFIG',
-            `The admin kubeconfig for "lbctl setup" and "lbctl kubeconfig". Default: the first that exists of ~/.kube/config, ${ADMIN_FILES.join(', ')}.`,
+            `The admin kubeconfig for "lbctl setup" and "lbctl kubeconfig". Default: the first that exists of ~/.kube/config, ${ADMIN_KUBECONFIGS.join(', ')}.`,
           ],
           [
             'NO_COLOR',

@@ -243,7 +243,7 @@ function addStatusCommands(program: CliCommand, io: CliIo, socket: () => string)
       const intervalMs = (watch === true ? WATCH_INTERVAL_S : watch) * 1000;
       await (await import('./commands/watch-status.ts')).watchStatus(
         socket(),
-        { ...options, everyMs: intervalMs },
+        { ...options, intervalMs },
         io,
       );
     });
@@ -317,7 +317,8 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
       async (argument: string | undefined, { json, config, namespace }: ListOptions & { config: string }) => {
         if (argument === undefined && namespace !== undefined)
           throw new UsageError('--namespace needs the name of a Service');
-        const subject = argument && (await import('./commands/namespace.ts')).serviceIn(namespace, argument);
+        const subject =
+          argument && (await import('./commands/namespace.ts')).qualifyService(namespace, argument);
         const { doctor, followAddress } = await import('./doctor/doctor.ts');
         exitWith(
           subject === undefined
@@ -335,7 +336,7 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
     .withNamespace(NAMESPACE_HELP)
     .withJson()
     .action(async (argument: string, options: ListOptions & { from?: string }) => {
-      const subject = (await import('./commands/namespace.ts')).serviceIn(options.namespace, argument);
+      const subject = (await import('./commands/namespace.ts')).qualifyService(options.namespace, argument);
       await (await import('./commands/ownership.ts')).showExplanation(socket(), subject, options, io);
     });
   program
@@ -425,8 +426,8 @@ function addAllocationCommands(program: CliCommand, io: CliIo, socket: () => str
     .withNamespace('the namespace of the named Services')
     .withJson()
     .action(async (argument: readonly string[], options: ReassignOptions & ListOptions) => {
-      const { serviceIn } = await import('./commands/namespace.ts');
-      const services = argument.map((name) => serviceIn(options.namespace, name));
+      const { qualifyService } = await import('./commands/namespace.ts');
+      const services = argument.map((name) => qualifyService(options.namespace, name));
       const { reassignServices } = await import('./commands/reassign.ts');
       exitWith(await reassignServices(socket(), services, options, io));
     });

@@ -43,8 +43,8 @@ export function lbdProgram(io: CliIo): CliCommand {
     .option('--unit <name>', 'the unit for --unless-restarting', 'lbd.service')
     .action(async (options: CleanupFlags) => {
       if (options.unlessRestarting) {
-        const { restartIsAhead } = await import('./commands/restart-is-ahead.ts');
-        if (restartIsAhead(options.unit, io)) return;
+        const { isRestartPending } = await import('./commands/restart-is-ahead.ts');
+        if (isRestartPending(options.unit, io)) return;
       }
       const { cleanup } = await import('../daemon/run/lifecycle/cleanup.ts');
       exitWith(await cleanup({ configFile: options.config, sysctls: options.sysctls }));

@@ -9,7 +9,7 @@ import {
   unusableReason,
 } from '../lib/ip.ts';
 import { DEFAULT_POOL, DHCP } from './defaults.ts';
-import { type KeyPath, quote, USE_DHCP } from './problem.ts';
+import { DHCP_HINT, type KeyPath, quote } from './problem.ts';
 import { poolKeys } from './schema/pool-schema.ts';
 
 /** An IPv4 pool with more than 2^20 addresses probably has a mistyped prefix length. */
@@ -157,7 +157,7 @@ function unusableAddresses(entry: RangeEntry): readonly PoolProblem[] {
   const message = `expected usable addresses, got ${quote(entry.text)}: ${explanation}`;
   // 0.0.0.0 is kube-vip's notation for DHCP.
   if (last === '0.0.0.0')
-    return [{ severity: 'error', path: entry.path, message: `${message}; ${USE_DHCP}` }];
+    return [{ severity: 'error', path: entry.path, message: `${message}; ${DHCP_HINT}` }];
   // Each reserved block is contiguous and has its own reason, so equal reasons at both ends mean that the whole range is unusable.
   if (firstReason === lastReason) return [{ severity: 'error', path: entry.path, message }];
   return [{ severity: 'warning', path: entry.path, message: `${message}; such addresses are skipped` }];

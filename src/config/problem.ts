@@ -9,12 +9,12 @@ export const MAX_PROBLEMS = 100;
 const MAX_QUOTE_LENGTH = 80;
 
 /** Keys that name a file with a secret. Users sometimes paste the secret itself, so messages never quote these values. */
-export const SECRET_FILES: readonly string[] = ['key_file', 'kubeconfig', 'password_file', 'token_file'];
+export const SECRET_FILE_KEYS: readonly string[] = ['key_file', 'kubeconfig', 'password_file', 'token_file'];
 /** Replaces a possibly secret value in a message. */
-export const NOT_SHOWN = 'something else, not shown because it may be a secret';
+export const REDACTED_VALUE = 'something else, not shown because it may be a secret';
 
 /** The hint for a pool that tries to enable DHCP through `addresses`. */
-export const USE_DHCP =
+export const DHCP_HINT =
   'to use DHCP, set ipam = "dhcp", and set addresses to the range that the DHCP server leases';
 
 /** Formats a problem as `file:line: key: message`, like compilers and `grep -n`. Omits unknown parts. */

@@ -48,7 +48,7 @@ export type ClusterOptions = {
   readonly gateway?: boolean;
   /** As in LabOptions; the network `lan` has to hold 10.77.0.0/24. */
   readonly segments?: LabOptions['segments'];
-  /** As in HostOptions, for the hosts and the client. */
+  /** As in InvitationOptions, for the hosts and the client. */
   readonly nics?: HostOptions['nics'];
   /** Names of further hosts without lbd. */
   readonly others?: readonly string[];

@@ -1,10 +1,10 @@
-import { trialTable } from '../../src/daemon/features/common/connectivity-test-table.ts';
+import { testSnatTable } from '../../src/daemon/features/common/connectivity-test-table.ts';
 import {
   addElements,
   MAPS,
   replaceTable,
 } from '../../src/daemon/features/connection-forwarding/former-host-table.ts';
-import { trialTable as packetTrialTable } from '../../src/daemon/features/connection-forwarding/test-packet.ts';
+import { packetTestTable as packetTrialTable } from '../../src/daemon/features/connection-forwarding/test-packet.ts';
 import { replaceTables } from '../../src/daemon/features/dead-nodes/redirect-table.ts';
 import { replaceEgressTable } from '../../src/daemon/features/egress/egress-table.ts';
 import {
@@ -56,7 +56,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
   for (const { family, vip: ip, here, other: host, pod, ranges } of all) {
     yield* replaceTable(family);
     yield* addElements(MAPS.map((map) => ({ map, ip, ifIndex, host })));
-    yield* trialTable({ as: ip, port: 61_000, to: host, toPort: 7_946 });
+    yield* testSnatTable({ vip: ip, port: 61_000, target: host, targetPort: 7_946 });
     yield* packetTrialTable({ vip: ip, host, nic, port: 9 });
     yield* replaceFilterTable(family, true);
     yield* changeFilter(

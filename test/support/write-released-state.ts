@@ -106,9 +106,9 @@ new ManagedAddresses({
   logger: SILENT_LOGGER,
   kernelTags: false,
 }).claim([address]);
-const { afterFailedStart } =
+const { backOffAfterFailure } =
   await load<typeof import('../../src/daemon/run/lifecycle/failed-start.ts')>('failed-start.ts');
-await afterFailedStart('no pool', [], { RUNTIME_DIRECTORY: join(target, 'run') });
+await backOffAfterFailure('no pool', [], { RUNTIME_DIRECTORY: join(target, 'run') });
 if (isRecent) {
   const { TrialRecord } = await load<
     typeof import('../../src/daemon/features/spread/io/connectivity-test-record.ts')

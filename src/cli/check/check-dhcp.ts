@@ -51,7 +51,7 @@ function requestOffer(nic: Nic, hostName: string): Promise<Ip | undefined> {
         resolve(offer);
       },
     });
-    const request = { ip: undefined, hasIt: false, others: 'never' } as const;
-    client.want([{ name: hostName, identity, nic, request, isUsable: () => false }], () => false);
+    const request = { ip: undefined, isInStatus: false, acceptsOther: 'never' } as const;
+    client.setLeases([{ name: hostName, identity, nic, request, isUsable: () => false }], () => false);
   });
 }

@@ -30,8 +30,8 @@ export async function checkFile(file: string, proposed: string | undefined, io: 
     async (config) => {
       const name = config.kubernetes.configMap;
       if (name === undefined) return undefined;
-      const { savedFor } = await import('../../daemon/run/config-map/config-source.ts');
-      const savedConfigMap = savedFor(config);
+      const { savedConfigMapOf } = await import('../../daemon/run/config-map/config-source.ts');
+      const savedConfigMap = savedConfigMapOf(config);
       if (savedConfigMap === undefined)
         io.err(`${configMapTitle(name)}: not checked: this host has no saved copy that this user can read\n`);
       return savedConfigMap;

@@ -3,7 +3,7 @@ import { type ConfigMapText, revisionOf } from '../../config/io/load.ts';
 import { selectsNamespaces } from '../../config/pool-rules.ts';
 import type { Config } from '../../config/types.ts';
 import { hostPoolAddresses, hostPoolOf, withHostAddresses } from '../../daemon/plan/host-pool.ts';
-import { savedFor } from '../../daemon/run/config-map/config-source.ts';
+import { savedConfigMapOf } from '../../daemon/run/config-map/config-source.ts';
 import { ignoredEntryText, missingEntryText } from '../../daemon/run/config-map/entries.ts';
 import { FormerAddressFile } from '../../daemon/state/hosts/former-address-file.ts';
 import { findNeeds } from '../../daemon/state/protected-addresses/find-protected-addresses.ts';
@@ -150,7 +150,7 @@ async function currentConfigMap(
     for (const entry of ignored) warn(ignoredEntryText(entry));
     return { name, text };
   }
-  const saved = savedFor(config);
+  const saved = savedConfigMapOf(config);
   const fallbackText =
     saved === undefined ? 'checked without it' : `checked with the saved revision ${revisionOf(saved)}`;
   warn(`${fallbackText}: ${fetched.ok ? missingEntryText(ignored) : fetched.error}`);

@@ -11,7 +11,7 @@ import { journalEvents } from '../journal-events.ts';
 import { EventLines, type ShownEvent } from '../render/render-events.ts';
 import { colourPaint, plainPaint } from '../render/table.ts';
 import { formatClock, formatDay, jsonText, printable } from '../render/text.ts';
-import { eventsIn, serviceIn } from './namespace.ts';
+import { filterEvents, qualifyService } from './namespace.ts';
 
 export type EventsOptions = {
   readonly json: boolean;
@@ -25,44 +25,45 @@ export type EventsOptions = {
 type Scope = { readonly subject?: string; readonly namespace?: string | undefined };
 
 /** The polling interval of `--follow`: responsive enough for a user, and cheap for the daemon. */
-const FOLLOW_MS = 500;
+const FOLLOW_POLL_MS = 500;
 /** Reading the journal is slow, so a plain `lbctl events` skips it if the daemon has this many events in memory. */
-const ENOUGH_EVENTS = 200;
-const JOURNAL_MS = 86_400_000;
+const SKIP_JOURNAL_EVENTS = 200;
+const DEFAULT_JOURNAL_SPAN_MS = 86_400_000;
 /** The number of journal lines to read without `--since`. */
-const JOURNAL_LINES = 1_000;
-const JOURNAL_LINES_MAX = 50_000;
+const DEFAULT_JOURNAL_LINES = 1_000;
+const MAX_JOURNAL_LINES = 50_000;
 /** An event's timestamps in the daemon's memory and in the journal differ by less than this. */
-const SAME_EVENT_MS = 1_000;
+const DUPLICATE_WINDOW_MS = 1_000;
 
 /** Implements `lbctl events`. With `--follow`, it runs until `signal` aborts or the process exits. */
 export async function showEvents(
   socket: string,
-  given: string | undefined,
+  argument: string | undefined,
   { json, since, follow = false, namespace }: EventsOptions,
   io: CliIo,
   signal?: AbortSignal,
 ): Promise<void> {
-  const scope: Scope = given === undefined ? { namespace } : { subject: serviceIn(namespace, given) };
+  const scope: Scope =
+    argument === undefined ? { namespace } : { subject: qualifyService(namespace, argument) };
   const sinceMs = since === undefined ? undefined : Date.now() - durationMs(since);
   const {
-    events: all,
-    coversMs,
+    events: allEvents,
+    completeSinceMs,
     source,
     document,
     problem,
     older,
-  } = await history(socket, scope, sinceMs, io);
-  const events = await inNamespace(socket, scope, all);
+  } = await readHistory(socket, scope, sinceMs, io);
+  const events = await filterByNamespace(socket, scope, allEvents);
   const lines = new EventLines(io.colour ? colourPaint : plainPaint, Date.now());
-  const print = (news: readonly ShownEvent[]): void =>
-    io.out(json ? news.map((event) => jsonText(toJson(event), 0)).join('') : lines.render(news));
+  const print = (newEvents: readonly ShownEvent[]): void =>
+    io.out(json ? newEvents.map((event) => jsonText(toJson(event), 0)).join('') : lines.render(newEvents));
   if (json && !follow) {
     const { host, start } = document ?? {};
     io.out(jsonText({ version: 1, host, start, older, events: events.map(toJson) }));
   } else print(events);
   if (events.length === 0 && !json && !follow) {
-    io.out(`no events${scopeText(scope)} since ${timeText(coversMs)} (searched ${source})\n`);
+    io.out(`no events${scopeText(scope)} since ${timeText(completeSinceMs)} (searched ${source})\n`);
   }
   if (problem !== undefined) io.err(`lbctl: ${problem}\n`);
   // Print the hint about older events last, where it is noticed. With `--follow`, use stderr to keep the JSON lines parseable.
@@ -77,7 +78,7 @@ function scopeText({ subject, namespace }: Scope): string {
 }
 
 /** Filters events by namespace on the client, because the daemon filters only by subject. */
-async function inNamespace(
+async function filterByNamespace(
   socket: string,
   { namespace }: Scope,
   events: readonly ShownEvent[],
@@ -90,13 +91,13 @@ async function inNamespace(
       if (error instanceof LbdError) return { services: [] };
       throw error;
     });
-  return eventsIn(namespace, services, events);
+  return filterEvents(namespace, services, events);
 }
 
 type History = {
   readonly events: readonly ShownEvent[];
   /** The time from which the event list is complete. */
-  readonly coversMs: number;
+  readonly completeSinceMs: number;
   /** The sources that were searched, for the "no events" message. The journal may be empty because it is not persistent. */
   readonly source: "lbd's memory" | 'the journal' | "lbd's memory and the journal";
   /** Undefined if the daemon did not respond; `problem` says why. */
@@ -107,63 +108,70 @@ type History = {
 };
 
 /** Reads recent events from the daemon's memory and older ones from the journal. Rejects if neither is readable. */
-async function history(
+async function readHistory(
   socket: string,
   { subject, namespace }: Scope,
   sinceMs: number | undefined,
   io: CliIo,
 ): Promise<History> {
-  const asked = await fetchEvents(socket, 0, subject).catch((error: unknown) => {
+  const response = await fetchEvents(socket, 0, subject).catch((error: unknown) => {
     if (error instanceof LbdError) return error;
     throw error;
   });
-  const document = asked instanceof LbdError ? undefined : asked;
-  const problem = asked instanceof LbdError ? asked.message : undefined;
+  const document = response instanceof LbdError ? undefined : response;
+  const problem = response instanceof LbdError ? response.message : undefined;
   const nowMs = Date.now();
-  const remembered = (document === undefined ? [] : shown(document)).filter(
+  const inMemory = (document === undefined ? [] : toShownEvents(document)).filter(
     ({ atMs }) => atMs >= (sinceMs ?? 0),
   );
-  const beganMs = nowMs - (document?.reachesMs ?? 0);
-  const fromMs = sinceMs ?? nowMs - JOURNAL_MS;
-  const isEnough = (sinceMs ?? subject ?? namespace) === undefined && remembered.length >= ENOUGH_EVENTS;
-  if (isEnough || fromMs >= beganMs) {
+  const memoryStartMs = nowMs - (document?.reachesMs ?? 0);
+  const fromMs = sinceMs ?? nowMs - DEFAULT_JOURNAL_SPAN_MS;
+  const isEnough = (sinceMs ?? subject ?? namespace) === undefined && inMemory.length >= SKIP_JOURNAL_EVENTS;
+  if (isEnough || fromMs >= memoryStartMs) {
     return {
-      events: remembered,
-      coversMs: Math.max(beganMs, sinceMs ?? 0),
+      events: inMemory,
+      completeSinceMs: Math.max(memoryStartMs, sinceMs ?? 0),
       source: "lbd's memory",
       document,
       problem,
-      older: fromMs < beganMs ? olderText(beganMs, sinceMs) : undefined,
+      older: fromMs < memoryStartMs ? olderText(memoryStartMs, sinceMs) : undefined,
     };
   }
   try {
-    const maxEntries = sinceMs === undefined ? JOURNAL_LINES : JOURNAL_LINES_MAX;
-    const range = { fromMs, untilMs: beganMs, maxEntries };
-    const { events: journal, completeSinceMs, cut } = await journalEvents(range, io);
-    const found =
+    const maxEntries = sinceMs === undefined ? DEFAULT_JOURNAL_LINES : MAX_JOURNAL_LINES;
+    const range = { fromMs, untilMs: memoryStartMs, maxEntries };
+    const { events: journal, completeSinceMs, truncation } = await journalEvents(range, io);
+    const matching =
       subject === undefined
         ? journal
-        : eventsAbout(await namesIn(journal, subject), journal, (event) => event);
-    const events = [...joined(withoutSame(found, remembered, beganMs)), ...remembered];
-    const more = completeSinceMs === undefined ? undefined : olderText(completeSinceMs, sinceMs);
+        : eventsAbout(await aliasesOf(journal, subject), journal, (event) => event);
+    const events = [...mergeSimilar(withoutDuplicates(matching, inMemory, memoryStartMs)), ...inMemory];
+    const olderHint = completeSinceMs === undefined ? undefined : olderText(completeSinceMs, sinceMs);
     const older =
-      cut === undefined
-        ? more
-        : `events are missing before ${timeText(beganMs)}: reading the journal was stopped ${cut}; try a shorter --since`;
+      truncation === undefined
+        ? olderHint
+        : `events are missing before ${timeText(memoryStartMs)}: reading the journal was stopped ${truncation}; try a shorter --since`;
     const source = document === undefined ? 'the journal' : "lbd's memory and the journal";
-    return { events, coversMs: completeSinceMs ?? fromMs, source, document, problem, older };
+    return { events, completeSinceMs: completeSinceMs ?? fromMs, source, document, problem, older };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
-    if (asked instanceof LbdError) throw asked;
-    const older = `for events before ${timeText(beganMs)}, run as root: journalctl -u lbd`;
-    return { events: remembered, coversMs: beganMs, source: "lbd's memory", document, problem, older };
+    if (response instanceof LbdError) throw response;
+    const older = `for events before ${timeText(memoryStartMs)}, run as root: journalctl -u lbd`;
+    return {
+      events: inMemory,
+      completeSinceMs: memoryStartMs,
+      source: "lbd's memory",
+      document,
+      problem,
+      older,
+    };
   }
 }
 
 /** Returns a hint on how to see the events before `firstMs`. */
 function olderText(firstMs: number, sinceMs: number | undefined): string {
-  const how = sinceMs === undefined ? 'add --since 24h' : 'run journalctl -u lbd';
-  return `to see what happened before ${timeText(firstMs)}, ${how}`;
+  const advice = sinceMs === undefined ? 'add --since 24h' : 'run journalctl -u lbd';
+  return `to see what happened before ${timeText(firstMs)}, ${advice}`;
 }
 
 function timeText(ms: number): string {
@@ -171,42 +179,46 @@ function timeText(ms: number): string {
 }
 
 /** Expands a subject to its aliases: for a Service, its full name and the VIPs that the events associate with it. */
-async function namesIn(events: readonly ShownEvent[], subject: string): Promise<readonly string[]> {
+async function aliasesOf(events: readonly ShownEvent[], subject: string): Promise<readonly string[]> {
   const { parseIp } = await import('../../lib/ip.ts');
   const names = new Set([parseIp(subject) ?? subject]);
-  const end = `/${withoutKind(subject)}`;
+  const nameSuffix = `/${withoutKind(subject)}`;
   for (const { services = [], addresses = [] } of events) {
-    const [service, another] = services;
-    const isNamed = service === subject || service?.endsWith(end) === true;
-    if (service !== undefined && isNamed && another === undefined && addresses.length === 1)
+    const [service, secondService] = services;
+    const isMatch = service === subject || service?.endsWith(nameSuffix) === true;
+    if (service !== undefined && isMatch && secondService === undefined && addresses.length === 1)
       for (const name of [service, ...addresses]) names.add(name);
   }
   return [...names];
 }
 
 /** Drops journal events that duplicate ones in the daemon's memory, which starts at `memoryStartMs`. */
-function withoutSame(
+function withoutDuplicates(
   older: readonly ShownEvent[],
-  remembered: readonly ShownEvent[],
-  beganMs: number,
+  inMemory: readonly ShownEvent[],
+  memoryStartMs: number,
 ): readonly ShownEvent[] {
   const keysOf = ({ event, text, addresses }: ShownEvent): readonly string[] =>
     addresses?.map((ip) => `${event} ${ip}`) ?? [text];
-  const first = new Set(remembered.filter(({ atMs }) => atMs < beganMs + SAME_EVENT_MS).flatMap(keysOf));
+  const earliestKeys = new Set(
+    inMemory.filter(({ atMs }) => atMs < memoryStartMs + DUPLICATE_WINDOW_MS).flatMap(keysOf),
+  );
   return older.filter(
-    (event) => event.atMs < beganMs - SAME_EVENT_MS || !keysOf(event).every((key) => first.has(key)),
+    (event) =>
+      event.atMs < memoryStartMs - DUPLICATE_WINDOW_MS ||
+      !keysOf(event).every((key) => earliestKeys.has(key)),
   );
 }
 
 /** Merges journal lines that differ only in their VIP into one event, as the daemon does in memory. */
-function joined(events: readonly ShownEvent[]): readonly ShownEvent[] {
-  const last = new Map<string, EventGroup>();
+function mergeSimilar(events: readonly ShownEvent[]): readonly ShownEvent[] {
+  const latestGroups = new Map<string, EventGroup>();
   const groups: EventGroup<ShownEvent['severity']>[] = [];
   for (const each of events) {
     const group = newGroup(each.event, each.severity, each.atMs, each.text, each);
-    const open = last.get(each.event);
-    if (open !== undefined && joins(open, group)) continue;
-    last.set(each.event, group);
+    const openGroup = latestGroups.get(each.event);
+    if (openGroup !== undefined && joins(openGroup, group)) continue;
+    latestGroups.set(each.event, group);
     groups.push(group);
   }
   const shownEvents = groups.map((group) => {
@@ -221,31 +233,31 @@ function joined(events: readonly ShownEvent[]): readonly ShownEvent[] {
 async function followEvents(
   socket: string,
   scope: Scope,
-  first: EventsDocument | undefined,
+  initial: EventsDocument | undefined,
   print: (events: readonly ShownEvent[]) => void,
   io: CliIo,
   signal: AbortSignal | undefined,
 ): Promise<void> {
   const { subject } = scope;
-  let { next, start } = first ?? { next: 0, start: '' };
-  let isAway = first === undefined;
+  let { next, start } = initial ?? { next: 0, start: '' };
+  let isUnreachable = initial === undefined;
   while (signal?.aborted !== true) {
-    await sleep(FOLLOW_MS, undefined, signal && { signal }).catch(() => {});
+    await sleep(FOLLOW_POLL_MS, undefined, signal && { signal }).catch(() => {});
     try {
       let document = await fetchEvents(socket, next, subject);
       if (document.start !== start) document = await fetchEvents(socket, 0, subject);
       ({ next, start } = document);
-      isAway = false;
-      print(await inNamespace(socket, scope, shown(document)));
+      isUnreachable = false;
+      print(await filterByNamespace(socket, scope, toShownEvents(document)));
     } catch (error) {
       if (!(error instanceof LbdError)) throw error;
-      if (!isAway) io.err(`lbctl: ${error.message}; waiting for lbd\n`);
-      isAway = true;
+      if (!isUnreachable) io.err(`lbctl: ${error.message}; waiting for lbd\n`);
+      isUnreachable = true;
     }
   }
 }
 
-function shown({ events }: EventsDocument): readonly ShownEvent[] {
+function toShownEvents({ events }: EventsDocument): readonly ShownEvent[] {
   const nowMs = Date.now();
   return events.map(({ id: _, agoMs, ...event }) => ({ atMs: nowMs - agoMs, ...event }));
 }

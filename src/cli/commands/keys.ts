@@ -23,7 +23,7 @@ import { writeSecret } from './write-secret.ts';
  * has three steps, each finished on all hosts before the next: add the new key, use it, remove the old one.
  */
 
-const RELOAD = 'copy the file to every host and run "lbctl reload" there';
+const RELOAD_HINT = 'copy the file to every host and run "lbctl reload" there';
 
 /** Prints a new key, or writes it to a new key file. Throws if that file already exists. */
 export async function generateKey(out: string | undefined, io: CliIo): Promise<void> {
@@ -36,13 +36,13 @@ export async function generateKey(out: string | undefined, io: CliIo): Promise<v
       `${out}: the file already exists; "lbctl keys add ${out}" adds a key to it`,
     );
   }
-  const how = await writeSecret(path, `${keyText(key)}\n`);
-  io.out(`${printable(out)}: key ${key.id} written (${how}); ${RELOAD}\n`);
+  const permissions = await writeSecret(path, `${keyText(key)}\n`);
+  io.out(`${printable(out)}: key ${key.id} written (${permissions}); ${RELOAD_HINT}\n`);
 }
 
 /** Prints the key IDs, never the keys themselves. */
 export function listKeys(file: string, json: boolean, io: CliIo): void {
-  const keys = load(file).map(({ id }, index) => ({ id, seals: index === 0 }));
+  const keys = loadKeyFile(file).map(({ id }, index) => ({ id, seals: index === 0 }));
   if (json) return io.out(`${JSON.stringify(keys, undefined, 2)}\n`);
   const rows = keys.map(({ id, seals }) => [id, seals ? 'encrypts and decrypts' : 'decrypts']);
   io.out(`${renderTable(['KEY', 'USE'], rows, plainPaint).join('\n')}\n`);
@@ -50,35 +50,35 @@ export function listKeys(file: string, json: boolean, io: CliIo): void {
 
 /** Appends the keys from the file `from` (`-` is standard input), or a newly generated key. They only decrypt at first. */
 export async function addKeys(file: string, from: string | undefined, io: CliIo): Promise<void> {
-  const present = load(file);
-  const given = from === undefined ? [newKey()] : await keysFrom(from);
-  const added = given.filter(({ id }) => !present.some((key) => key.id === id));
+  const existing = loadKeyFile(file);
+  const newKeys = from === undefined ? [newKey()] : await keysFrom(from);
+  const added = newKeys.filter(({ id }) => !existing.some((key) => key.id === id));
   if (added.length === 0) {
-    throw new LbdError('cli.key-known', `${file}: key ${idsOf(given)} is already in the file`);
+    throw new LbdError('cli.key-known', `${file}: key ${idsOf(newKeys)} is already in the file`);
   }
   const text = readKeyFile(file);
-  const end = text === '' || text.endsWith('\n') ? '' : '\n';
-  await rewrite(file, `${text}${end}${added.map((key) => `${keyText(key)}\n`).join('')}`);
+  const newline = text === '' || text.endsWith('\n') ? '' : '\n';
+  await rewrite(file, `${text}${newline}${added.map((key) => `${keyText(key)}\n`).join('')}`);
   const [first] = added;
-  say(file, `key ${idsOf(added)} added for decryption`, `then "lbctl keys use ${first?.id}"`, io);
+  printResult(file, `key ${idsOf(added)} added for decryption`, `then "lbctl keys use ${first?.id}"`, io);
 }
 
 /** Moves a key to the top of the file, which makes it the encryption key. */
 export async function useKey(file: string, id: string, io: CliIo): Promise<void> {
-  const { lines, at } = await find(file, id);
-  const line = lines[at] ?? '';
-  const rest = lines.toSpliced(at, 1);
-  const firstKey = rest.findIndex((one) => keyIdOf(one) !== undefined);
+  const { lines, lineIndex } = await findKeyLine(file, id);
+  const line = lines[lineIndex] ?? '';
+  const otherLines = lines.toSpliced(lineIndex, 1);
+  const firstKey = otherLines.findIndex((one) => keyIdOf(one) !== undefined);
   const [previous] = loadKeys(file);
-  await rewrite(file, rest.toSpliced(firstKey < 0 ? at : firstKey, 0, line).join('\n'));
-  const next =
+  await rewrite(file, otherLines.toSpliced(firstKey < 0 ? lineIndex : firstKey, 0, line).join('\n'));
+  const nextStep =
     previous === undefined || previous.id === id ? undefined : `then "lbctl keys remove ${previous.id}"`;
-  say(file, `key ${id} now encrypts`, next, io);
+  printResult(file, `key ${id} now encrypts`, nextStep, io);
 }
 
 /** Removes a key from the file. Refuses to remove the encryption key. */
 export async function removeKey(file: string, id: string, io: CliIo): Promise<void> {
-  const { lines, at } = await find(file, id);
+  const { lines, lineIndex } = await findKeyLine(file, id);
   const [first] = loadKeys(file);
   if (first?.id === id) {
     throw new LbdError(
@@ -86,30 +86,30 @@ export async function removeKey(file: string, id: string, io: CliIo): Promise<vo
       `${file}: cannot remove key ${id}, which is used for encryption; run "lbctl keys use" with another key first`,
     );
   }
-  await rewrite(file, lines.toSpliced(at, 1).join('\n'));
-  say(file, `key ${id} removed`, undefined, io);
+  await rewrite(file, lines.toSpliced(lineIndex, 1).join('\n'));
+  printResult(file, `key ${id} removed`, undefined, io);
 }
 
 async function keysFrom(from: string): Promise<readonly GossipKey[]> {
-  const parsed = parseKeys(from === '-' ? await readStandardInput() : await readNamed(from));
+  const parsed = parseKeys(from === '-' ? await readStandardInput() : await readKeysFrom(from));
   if (!parsed.ok) throw new LbdError('gossip.bad-keys', `${from}: ${parsed.error}`);
   return parsed.value;
 }
 
-function load(file: string): readonly GossipKey[] {
-  refuseKey(file);
+function loadKeyFile(file: string): readonly GossipKey[] {
+  rejectKeyAsPath(file);
   return loadKeys(file);
 }
 
 /** Rejects a key that the user passed in place of a file name, so that error messages do not print it. */
-function refuseKey(file: string): void {
+function rejectKeyAsPath(file: string): void {
   if (keyIdOf(file) === undefined) return;
   const remedy = '"lbctl keys add --from -" reads a key from standard input';
   throw new LbdError('cli.key-as-file', `expected the path of a file, got a key; ${remedy}`);
 }
 
-async function readNamed(file: string): Promise<string> {
-  refuseKey(file);
+async function readKeysFrom(file: string): Promise<string> {
+  rejectKeyAsPath(file);
   try {
     return keyFileText(await readFile(file));
   } catch (error) {
@@ -118,20 +118,23 @@ async function readNamed(file: string): Promise<string> {
 }
 
 async function readStandardInput(): Promise<string> {
-  const parts: Buffer[] = [];
-  for await (const part of process.stdin) parts.push(part as Buffer);
-  return keyFileText(Buffer.concat(parts));
+  const chunks: Buffer[] = [];
+  for await (const chunk of process.stdin) chunks.push(chunk as Buffer);
+  return keyFileText(Buffer.concat(chunks));
 }
 
 /** Returns the key file's lines, including comments, and the index of the line with this key ID. */
-async function find(file: string, id: string): Promise<{ readonly lines: string[]; readonly at: number }> {
-  const keys = load(file);
+async function findKeyLine(
+  file: string,
+  id: string,
+): Promise<{ readonly lines: string[]; readonly lineIndex: number }> {
+  const keys = loadKeyFile(file);
   const lines = readKeyFile(file).split('\n');
-  const at = lines.findIndex((line) => keyIdOf(line) === id);
-  if (at >= 0) return { lines, at };
+  const lineIndex = lines.findIndex((line) => keyIdOf(line) === id);
+  if (lineIndex >= 0) return { lines, lineIndex };
   // The user may have typed the key instead of its ID, so print only what looks like an ID.
-  const given = /^[0-9a-f]{1,8}$/i.test(id) ? id : 'something else';
-  throw new LbdError('cli.key-unknown', `${file}: expected the id of a key (${idsOf(keys)}), got ${given}`);
+  const shownId = /^[0-9a-f]{1,8}$/i.test(id) ? id : 'something else';
+  throw new LbdError('cli.key-unknown', `${file}: expected the id of a key (${idsOf(keys)}), got ${shownId}`);
 }
 
 function keyIdOf(line: string): string | undefined {
@@ -143,8 +146,8 @@ function idsOf(keys: readonly GossipKey[]): string {
   return keys.map(({ id }) => id).join(', ');
 }
 
-function say(file: string, done: string, next: string | undefined, io: CliIo): void {
-  io.out(`${printable(file)}: ${done}; ${RELOAD}${next === undefined ? '' : `, ${next}`}\n`);
+function printResult(file: string, result: string, nextStep: string | undefined, io: CliIo): void {
+  io.out(`${printable(file)}: ${result}; ${RELOAD_HINT}${nextStep === undefined ? '' : `, ${nextStep}`}\n`);
 }
 
 /** Validates the new text, then replaces the key file, keeping its mode and owner. */
@@ -152,8 +155,8 @@ async function rewrite(file: string, text: string): Promise<void> {
   const parsed = parseKeys(text);
   if (!parsed.ok) throw new LbdError('gossip.bad-keys', `${file}: ${parsed.error}; nothing was changed`);
   const { mode, uid, gid } = statSync(file);
-  const isOwn = process.geteuid?.() === 0;
-  await write(resolve(file), text, mode & 0o777, isOwn ? { uid, gid } : undefined);
+  const isRoot = process.geteuid?.() === 0;
+  await write(resolve(file), text, mode & 0o777, isRoot ? { uid, gid } : undefined);
 }
 
 async function write(

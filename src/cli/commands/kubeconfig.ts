@@ -15,7 +15,7 @@ import { formatAge, printable } from '../render/text.ts';
 import { writeSecret } from './write-secret.ts';
 
 /** The admin kubeconfig paths of kubeadm, k3s, RKE2, k0s and MicroK8s. */
-export const ADMIN_FILES = [
+export const ADMIN_KUBECONFIGS = [
   '/etc/kubernetes/admin.conf',
   '/etc/rancher/k3s/k3s.yaml',
   '/etc/rancher/rke2/rke2.yaml',
@@ -23,11 +23,11 @@ export const ADMIN_FILES = [
   '/var/snap/microk8s/current/credentials/client.config',
 ];
 /** A TokenRequest needs a lifetime of at least ten minutes. */
-const SHORTEST_LIFETIME_MS = 600_000;
+const MIN_LIFETIME_MS = 600_000;
 const VERIFY_TIMEOUT_MS = 5_000;
 /** Verification is retried, because the API server honours new accounts and roles only once its own watches deliver them. */
 const VERIFY_ATTEMPTS = 4;
-const VERIFY_PAUSE_MS = 300;
+const VERIFY_RETRY_MS = 300;
 const STDOUT = '-';
 
 export type KubeconfigOptions = {
@@ -51,8 +51,8 @@ export type KubeconfigOptions = {
 export async function makeKubeconfig(options: KubeconfigOptions, io: CliIo): Promise<void> {
   const lifetimeMs = lifetimeOf(options.tokenLifetime);
   // With `-o -`, print progress to stderr, so that stdout contains only the kubeconfig.
-  const say = (text: string) => (options.output === STDOUT ? io.err : io.out)(`${printable(text)}\n`);
-  const made = await provision({
+  const print = (text: string) => (options.output === STDOUT ? io.err : io.out)(`${printable(text)}\n`);
+  const provisioned = await provision({
     adminKubeconfig: options.adminKubeconfig ?? adminKubeconfig(io, options.adminContext),
     adminContext: options.adminContext,
     server: options.server,
@@ -64,55 +64,55 @@ export async function makeKubeconfig(options: KubeconfigOptions, io: CliIo): Pro
       egress: options.egress === true,
     },
     lifetimeMs,
-    onApplied: ({ kind, metadata }) => say(`${objectText(kind, metadata)} applied`),
+    onApplied: ({ kind, metadata }) => print(`${objectText(kind, metadata)} applied`),
   });
-  if (options.verify) await verify(made, options.leaseNamespace);
-  const life = made.token.expiresAtMs - made.token.issuedAtMs;
-  const granted = life < lifetimeMs ? `, the most that the API server allows` : '';
-  if (options.output === STDOUT) io.out(made.kubeconfig);
-  else say(`wrote ${options.output} (${await writeSecret(options.output, made.kubeconfig)})`);
-  say(
-    `the token is valid for ${formatAge(life)}${granted}; lbd renews it halfway through, see "lbctl status"`,
+  if (options.verify) await verify(provisioned, options.leaseNamespace);
+  const grantedMs = provisioned.token.expiresAtMs - provisioned.token.issuedAtMs;
+  const cappedNote = grantedMs < lifetimeMs ? `, the most that the API server allows` : '';
+  if (options.output === STDOUT) io.out(provisioned.kubeconfig);
+  else print(`wrote ${options.output} (${await writeSecret(options.output, provisioned.kubeconfig)})`);
+  print(
+    `the token is valid for ${formatAge(grantedMs)}${cappedNote}; lbd renews it halfway through, see "lbctl status"`,
   );
-  const { hostname } = new URL(made.server);
+  const { hostname } = new URL(provisioned.server);
   if (isLoopback(hostname)) {
     io.err(
       `warning: ${hostname} is a loopback address: other hosts need a kubeconfig made with --server https://ADDRESS:PORT\n`,
     );
   }
-  if (options.output !== STDOUT) say('next: "lbctl check", then "systemctl enable --now lbd"');
+  if (options.output !== STDOUT) print('next: "lbctl check", then "systemctl enable --now lbd"');
 }
 
 function configMapOf({ configMap = DEFAULT_CONFIG_MAP }: KubeconfigOptions): string {
   if (/^[a-z0-9][-a-z0-9]*\/[a-z0-9][-.a-z0-9]*$/.test(configMap)) return configMap;
-  const got = JSON.stringify(configMap);
-  throw new LbdError('cli.bad-option', `--config-map: expected NAMESPACE/NAME, got ${got}`);
+  const quoted = JSON.stringify(configMap);
+  throw new LbdError('cli.bad-option', `--config-map: expected NAMESPACE/NAME, got ${quoted}`);
 }
 
 function lifetimeOf(text: string): number {
   const parsed = parseDuration(text);
-  const expected = parsed.ok ? `expected at least ${formatDuration(SHORTEST_LIFETIME_MS)}` : parsed.error;
-  if (parsed.ok && parsed.value >= SHORTEST_LIFETIME_MS) return parsed.value;
+  const expected = parsed.ok ? `expected at least ${formatDuration(MIN_LIFETIME_MS)}` : parsed.error;
+  if (parsed.ok && parsed.value >= MIN_LIFETIME_MS) return parsed.value;
   throw new LbdError('cli.bad-option', `--token-lifetime: ${expected}, got ${JSON.stringify(text)}`);
 }
 
 /** Like `findAdminKubeconfig()`, but throws if it finds none. */
 export function adminKubeconfig(io: CliIo, context: string | undefined): string {
-  const found = findAdminKubeconfig(io, context);
-  if (found !== undefined) return found;
+  const foundPath = findAdminKubeconfig(io, context);
+  if (foundPath !== undefined) return foundPath;
   throw new LbdError(
     'cli.no-admin-kubeconfig',
-    `no admin kubeconfig found in $KUBECONFIG, ${homeKubeconfig(io)}, ${ADMIN_FILES.join(', ')}; ` +
+    `no admin kubeconfig found in $KUBECONFIG, ${homeKubeconfig(io)}, ${ADMIN_KUBECONFIGS.join(', ')}; ` +
       'specify one with --admin-kubeconfig FILE',
   );
 }
 
 /** Finds an admin kubeconfig: in $KUBECONFIG (the first file that exists and has the context), ~/.kube/config, or the distribution's. */
 export function findAdminKubeconfig(io: CliIo, context?: string): string | undefined {
-  const listed = (io.env['KUBECONFIG'] ?? '').split(':').filter((path) => path !== '');
-  const named = listed.filter((path) => existsSync(path));
-  const chosen = named.find((path) => hasContext(path, context)) ?? named[0] ?? listed[0];
-  return chosen ?? [homeKubeconfig(io), ...ADMIN_FILES].find((path) => existsSync(path));
+  const envPaths = (io.env['KUBECONFIG'] ?? '').split(':').filter((path) => path !== '');
+  const existing = envPaths.filter((path) => existsSync(path));
+  const chosen = existing.find((path) => hasContext(path, context)) ?? existing[0] ?? envPaths[0];
+  return chosen ?? [homeKubeconfig(io), ...ADMIN_KUBECONFIGS].find((path) => existsSync(path));
 }
 
 function homeKubeconfig(io: CliIo): string {
@@ -136,15 +136,15 @@ async function verify({ kubeconfig, server }: Provisioned, leaseNamespace: strin
   try {
     const path = join(directory, 'kubeconfig');
     writeFileSync(path, kubeconfig, { mode: 0o600 });
-    let obstacle: string | undefined;
+    let problem: string | undefined;
     for (let attempt = 0; attempt < VERIFY_ATTEMPTS; attempt++) {
-      if (attempt > 0) await sleep(VERIFY_PAUSE_MS);
-      obstacle = await obstacleOf(path, leaseNamespace, directory);
-      if (obstacle === undefined) return;
+      if (attempt > 0) await sleep(VERIFY_RETRY_MS);
+      problem = await accessProblemOf(path, leaseNamespace, directory);
+      if (problem === undefined) return;
     }
     throw new LbdError(
       'cli.not-verified',
-      `the kubeconfig was not written, because it does not work with ${server}: ${obstacle}; ` +
+      `the kubeconfig was not written, because it does not work with ${server}: ${problem}; ` +
         'correct --server or --ca, or use --no-verify if only the lbd hosts can reach that server',
     );
   } finally {
@@ -152,7 +152,7 @@ async function verify({ kubeconfig, server }: Provisioned, leaseNamespace: strin
   }
 }
 
-async function obstacleOf(
+async function accessProblemOf(
   path: string,
   leaseNamespace: string,
   stateDirectory: string,

@@ -8,7 +8,7 @@ export type NameKind = 'services' | 'namespaces' | 'addresses' | 'pools' | 'host
 /** Prints one name per line. Errors are suppressed, because a message would appear in the middle of the user's command line. */
 export async function showNames(socket: string, kinds: readonly NameKind[], io: CliIo): Promise<void> {
   for (const kind of kinds) {
-    const names = await NAMES[kind](socket).catch((error: unknown) => {
+    const names = await NAME_FETCHERS[kind](socket).catch((error: unknown) => {
       if (error instanceof LbdError) return [];
       throw error;
     });
@@ -16,7 +16,7 @@ export async function showNames(socket: string, kinds: readonly NameKind[], io: 
   }
 }
 
-const NAMES: Readonly<Record<NameKind, (socket: string) => Promise<readonly string[]>>> = {
+const NAME_FETCHERS: Readonly<Record<NameKind, (socket: string) => Promise<readonly string[]>>> = {
   services: async (socket) => withBareNames((await statusOf(socket)).services.map(({ name }) => name)),
   namespaces: async (socket) => namespacesOf((await statusOf(socket)).services.map(({ name }) => name)),
   addresses: async (socket) => (await statusOf(socket)).services.flatMap(({ addresses }) => addresses),
@@ -27,7 +27,7 @@ const NAMES: Readonly<Record<NameKind, (socket: string) => Promise<readonly stri
 /** Adds the short name `web` for `default/web`, unless another namespace also has a Service of that name. */
 function withBareNames(keys: readonly string[]): readonly string[] {
   const byName = Map.groupBy(keys, (key) => key.slice(key.indexOf('/') + 1));
-  return [...keys, ...[...byName].flatMap(([name, named]) => (named.length === 1 ? [name] : []))];
+  return [...keys, ...[...byName].flatMap(([name, sameName]) => (sameName.length === 1 ? [name] : []))];
 }
 
 /** Extracts the distinct namespaces from Service keys. The name of an `[[address]]` has no namespace. */

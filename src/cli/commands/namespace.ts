@@ -6,27 +6,29 @@ import { UsageError } from '../cli-io.ts';
 /** Implements `-n NAMESPACE`, which qualifies a Service name or filters a list. */
 
 /** Returns `shop/web` for `web`, `svc/web` or `shop/web`. Throws `UsageError` for an IP or a Service of another namespace. */
-export function serviceIn(namespace: string | undefined, subject: string): string {
-  if (namespace === undefined || isIn(namespace, subject)) return subject;
+export function qualifyService(namespace: string | undefined, subject: string): string {
+  if (namespace === undefined || isInNamespace(namespace, subject)) return subject;
   const name = withoutKind(subject);
-  const given = JSON.stringify(subject);
+  const quoted = JSON.stringify(subject);
   if (name.includes('/'))
-    throw new UsageError(`--namespace ${namespace} contradicts the namespace of ${given}`);
-  if (!/^[^.:]+$/.test(name)) throw new UsageError(`--namespace needs the name of a Service, got ${given}`);
+    throw new UsageError(`--namespace ${namespace} contradicts the namespace of ${quoted}`);
+  if (!/^[^.:]+$/.test(name)) throw new UsageError(`--namespace needs the name of a Service, got ${quoted}`);
   return `${namespace}/${name}`;
 }
 
 /** Filters a status to a namespace's Services and their VIPs. Keeps pools and problems, which concern the whole host. */
-export function statusIn(namespace: string, { leftAlone, ...document }: StatusDocument): StatusDocument {
-  const isOwn = ({ name }: { readonly name: string }): boolean => isIn(namespace, name);
+export function filterStatus(namespace: string, { leftAlone, ...document }: StatusDocument): StatusDocument {
+  const isSelected = ({ name }: { readonly name: string }): boolean => isInNamespace(namespace, name);
   const { election } = document;
-  const services = document.services.filter(isOwn);
-  const addresses = document.addresses.filter((vip) => vip.services.some((key) => isIn(namespace, key)));
+  const services = document.services.filter(isSelected);
+  const addresses = document.addresses.filter((vip) =>
+    vip.services.some((key) => isInNamespace(namespace, key)),
+  );
   const vips = new Set([
     ...services.flatMap((service) => service.addresses),
     ...addresses.map(({ ip }) => ip),
   ]);
-  const ignored = leftAlone?.services.filter(isOwn) ?? [];
+  const ignored = leftAlone?.services.filter(isSelected) ?? [];
   return {
     ...document,
     services,
@@ -37,22 +39,22 @@ export function statusIn(namespace: string, { leftAlone, ...document }: StatusDo
 }
 
 /** Filters events to a namespace's Services and their VIPs. A VIP's Service is looked up in `services`, or in events that name both. */
-export function eventsIn<Event extends LogSubjects>(
+export function filterEvents<Event extends LogSubjects>(
   namespace: string,
   services: readonly Pick<ServiceStatus, 'name' | 'addresses'>[],
   events: readonly Event[],
 ): readonly Event[] {
-  const isOwn = (key: string): boolean => isIn(namespace, key);
+  const isSelected = (key: string): boolean => isInNamespace(namespace, key);
   const subjects = new Set([
-    ...services.flatMap(({ name, addresses }) => (isOwn(name) ? addresses : [])),
-    ...events.flatMap((event) => event.services?.filter(isOwn) ?? []),
-    ...events.flatMap((event) => (event.services?.every(isOwn) ? (event.addresses ?? []) : [])),
+    ...services.flatMap(({ name, addresses }) => (isSelected(name) ? addresses : [])),
+    ...events.flatMap((event) => event.services?.filter(isSelected) ?? []),
+    ...events.flatMap((event) => (event.services?.every(isSelected) ? (event.addresses ?? []) : [])),
   ]);
   // Exclude events of other namespaces, because a VIP may have belonged to one of their Services earlier.
-  const candidates = events.filter((event) => event.services?.some(isOwn) ?? true);
+  const candidates = events.filter((event) => event.services?.some(isSelected) ?? true);
   return eventsAbout([...subjects], candidates, (event) => event);
 }
 
-function isIn(namespace: string, key: string): boolean {
+function isInNamespace(namespace: string, key: string): boolean {
   return key.startsWith(`${namespace}/`);
 }

@@ -11,9 +11,9 @@ import { jsonText } from '../render/text.ts';
 
 /** Implements `lbctl members`, `explain`, `drain`, `undrain` and `rebalance` (see docs/maintenance.md). */
 
-const POLL_EVERY_MS = 50;
+const DRAIN_POLL_MS = 50;
 /** Connections are polled slowly, because counting 100,000 of them keeps the daemon busy for half a second. */
-const COUNT_EVERY_MS = 2_000;
+const CONNECTION_POLL_MS = 2_000;
 /** The default for `--wait`. It is enough for many VIPs, since each batch moves in about 100 ms. */
 const DEFAULT_WAIT = '60s';
 
@@ -58,8 +58,8 @@ export async function drain(
   for (;;) {
     if (status.isLastHost && !hasWarned) io.err(`lbctl: ${lastHostText(status)}\n`);
     hasWarned ||= status.isLastHost === true;
-    if (status.done || !status.drained || isStuck(status, wait) || performance.now() >= deadline) break;
-    await sleep(POLL_EVERY_MS);
+    if (status.done || !status.drained || cannotFinish(status, wait) || performance.now() >= deadline) break;
+    await sleep(DRAIN_POLL_MS);
     status = await fetchDrain(socket, 'addresses only');
   }
   if (wait !== undefined && status.done) status = await fetchDrain(socket, 'with connections');
@@ -67,16 +67,16 @@ export async function drain(
   const { udpFlows } = status;
   const isServing = (): boolean => connections && status.connections !== undefined && status.connections > 0;
   while (isServing() && status.drained && performance.now() < deadline) {
-    await sleep(Math.min(COUNT_EVERY_MS, deadline - performance.now()));
+    await sleep(Math.min(CONNECTION_POLL_MS, deadline - performance.now()));
     status = await fetchDrain(socket, 'with connections');
   }
   const isDone = wait === undefined || (status.done && !isServing());
   if (json) io.out(jsonText({ ...status, udpFlows }));
   else if (isDone) io.out(`${drainText(status)}\n`);
-  if (!json && !isDone && !isStuck(status, wait))
+  if (!json && !isDone && !cannotFinish(status, wait))
     io.err(`lbctl: ${drainText(status)}, after ${limitMs / 1000} s\n`);
   if (udpFlows !== undefined && udpFlows > 0) io.err(`lbctl: ${udpText(udpFlows)}\n`);
-  if (status.homelessCount > 0) io.err(`lbctl: ${homelessText(status)}\n`);
+  if (status.homelessCount > 0) io.err(`lbctl: ${unplacedText(status)}\n`);
   if (status.staying !== undefined && !status.isLastHost) io.err(`lbctl: ${stayingText(status.staying)}\n`);
   if (status.connectionLoss !== undefined) io.err(`lbctl: ${status.connectionLoss}\n`);
   else if (connections && status.done && status.connections === undefined)
@@ -101,7 +101,7 @@ export async function rebalance(socket: string, json: boolean, io: CliIo): Promi
 }
 
 /** True if waiting is pointless because no other host can take the VIPs. With an explicit duration, wait for a down host to return. */
-function isStuck(
+function cannotFinish(
   { drained, isLastHost, goneHosts, staying }: DrainStatus,
   wait: DrainOptions['wait'],
 ): boolean {
@@ -109,9 +109,9 @@ function isStuck(
 }
 
 function lastHostText({ goneHosts = 0 }: DrainStatus): string {
-  const fact =
+  const situation =
     goneHosts === 0 ? 'no other host exists' : 'no other host exists that runs lbd (see "lbctl members")';
-  return `${fact}, so VIPs stay on this host and go down when lbd stops`;
+  return `${situation}, so VIPs stay on this host and go down when lbd stops`;
 }
 
 function waitMs(wait: string | true): number {
@@ -141,13 +141,13 @@ function udpText(count: number): string {
 }
 
 function stayingText(count: number): string {
-  const stay = count === 1 ? '1 layer 2 VIP stays' : `${count} layer 2 VIPs stay`;
-  return `${stay} on this host: failover needs [gossip]`;
+  const subject = count === 1 ? '1 layer 2 VIP stays' : `${count} layer 2 VIPs stay`;
+  return `${subject} on this host: failover needs [gossip]`;
 }
 
-function homelessText({ homeless, homelessCount }: DrainStatus): string {
-  const rest = homelessCount > homeless.length ? ` and ${homelessCount - homeless.length} more` : '';
-  return `no other host is eligible for ${homeless.join(', ')}${rest}; see "lbctl explain"`;
+function unplacedText({ homeless, homelessCount }: DrainStatus): string {
+  const moreSuffix = homelessCount > homeless.length ? ` and ${homelessCount - homeless.length} more` : '';
+  return `no other host is eligible for ${homeless.join(', ')}${moreSuffix}; see "lbctl explain"`;
 }
 
 function paintOf(io: CliIo): typeof plainPaint {

@@ -35,11 +35,15 @@ function poolLines(
   width: number | undefined,
 ): readonly string[] {
   if (pools.length === 0) return ['No pool is configured: add a [[pool]] with addresses.'];
-  const rows = pools.flatMap((pool) => usageRows(pool.name, pool.families, usersText(pool)));
+  const rows = pools.flatMap((pool) => usageRows(pool.name, pool.families, audienceText(pool)));
   return renderTable([...USAGE_HEADER, 'FOR'], rows, paint, width);
 }
 
-function usersText({ audience = 'everyone', autoAssign, register }: PoolsDocument['pools'][number]): string {
+function audienceText({
+  audience = 'everyone',
+  autoAssign,
+  register,
+}: PoolsDocument['pools'][number]): string {
   const parts = [audience];
   if (!autoAssign) parts.push('only Services that request it');
   if (register?.readAgoMs !== undefined)
@@ -67,14 +71,14 @@ function addressLines(
       ip,
       style === undefined ? state : { text: state, style },
       services.join(', ') || '-',
-      whyText(address),
+      reasonText(address),
     ];
   });
-  const more = count > addresses.length ? [`and ${count - addresses.length} more`] : [];
-  return [...renderTable(ADDRESS_HEADER, rows, paint, width), ...more];
+  const moreLine = count > addresses.length ? [`and ${count - addresses.length} more`] : [];
+  return [...renderTable(ADDRESS_HEADER, rows, paint, width), ...moreLine];
 }
 
-function whyText({ reason, released }: PoolAddressStatus): string {
+function reasonText({ reason, released }: PoolAddressStatus): string {
   if (released === undefined) return reason ?? '';
   return `released ${formatAge(released.agoMs)} ago, free in ${formatAge(released.keptForMs)}`;
 }

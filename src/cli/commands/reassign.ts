@@ -15,7 +15,7 @@ export type ReassignOptions = {
 };
 
 /** Service names are sent in the request URL, which limits their number. */
-const MOST_SERVICES = 100;
+const MAX_SERVICES = 100;
 
 /** Implements `lbctl reassign`. The exit status is a failure if any Service was refused a new VIP or is still waiting for it. */
 export async function reassignServices(
@@ -25,13 +25,15 @@ export async function reassignServices(
   io: CliIo,
 ): Promise<number> {
   const { pool, poolless, keepOld, finish, dryRun, json } = options;
-  const ways = [services.length > 0, pool !== undefined, poolless === true].filter((isGiven) => isGiven);
-  if (ways.length !== 1)
+  const selections = [services.length > 0, pool !== undefined, poolless === true].filter(
+    (isGiven) => isGiven,
+  );
+  if (selections.length !== 1)
     throw new LbdError('cli.bad-selection', 'expected one of: names of Services, --pool, --poolless');
-  if (services.length > MOST_SERVICES)
+  if (services.length > MAX_SERVICES)
     throw new LbdError(
       'cli.bad-selection',
-      `expected at most ${MOST_SERVICES} Services, got ${services.length}: use --pool, or reassign them in batches`,
+      `expected at most ${MAX_SERVICES} Services, got ${services.length}: use --pool, or reassign them in batches`,
     );
   const query = new URLSearchParams(services.map((name) => ['service', name]));
   if (pool !== undefined) query.set('pool', pool);
@@ -49,12 +51,14 @@ const HEADER = ['SERVICE', 'BEFORE', 'AFTER', 'REASON'];
 function renderReassigned({ services, isDryRun }: ReassignDocument, paint: Paint): string {
   if (services.length === 0) return 'No Service has a matching VIP.\n';
   const lines = renderTable(HEADER, services.map(cellsOf), paint);
-  const end = isDryRun ? ['', 'Nothing was changed. To apply this, run the command without --dry-run.'] : [];
-  return [...lines, ...end].map((line) => `${line}\n`).join('');
+  const footer = isDryRun
+    ? ['', 'Nothing was changed. To apply this, run the command without --dry-run.']
+    : [];
+  return [...lines, ...footer].map((line) => `${line}\n`).join('');
 }
 
 function cellsOf({ name, before, after, state, reason = '' }: ReassignedService): readonly Cell[] {
   const isBad = state === 'waiting' || state === 'refused';
-  const why: Cell = isBad ? { text: reason, style: 'yellow' } : reason;
-  return [name, before.join(', ') || '-', after.join(', ') || '-', why];
+  const reasonCell: Cell = isBad ? { text: reason, style: 'yellow' } : reason;
+  return [name, before.join(', ') || '-', after.join(', ') || '-', reasonCell];
 }

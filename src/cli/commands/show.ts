@@ -15,13 +15,15 @@ export type StatusOptions = ListOptions & {
 /** Implements `lbctl status`. With `--json` and no namespace, prints the daemon's document unchanged, whatever its version. */
 export async function showStatus(socket: string, options: StatusOptions, io: CliIo): Promise<void> {
   const { json, all, verbose = false, namespace } = options;
-  const answer = await fetchStatusIn(socket, namespace);
-  if (json) return io.out(jsonText(answer));
+  const status = await fetchStatusIn(socket, namespace);
+  if (json) return io.out(jsonText(status));
   const { renderStatus } = await import('../render/render-status.ts');
   const size = io.terminal?.();
   // Leave the last line for the shell prompt.
-  const room = size && (all ? { columns: size.columns } : { columns: size.columns, rows: size.rows - 1 });
-  io.out(renderStatus(asStatusDocument(answer), io.colour ? colourPaint : plainPaint, { ...room, verbose }));
+  const viewport = size && (all ? { columns: size.columns } : { columns: size.columns, rows: size.rows - 1 });
+  io.out(
+    renderStatus(asStatusDocument(status), io.colour ? colourPaint : plainPaint, { ...viewport, verbose }),
+  );
 }
 
 export async function showAddresses(
@@ -40,7 +42,7 @@ export async function fetchStatusIn(
   socket: string,
   namespace: string | undefined,
 ): Promise<AnyVersionStatus> {
-  const answer = await fetchStatus(socket);
-  if (namespace === undefined) return answer;
-  return (await import('./namespace.ts')).statusIn(namespace, asStatusDocument(answer));
+  const status = await fetchStatus(socket);
+  if (namespace === undefined) return status;
+  return (await import('./namespace.ts')).filterStatus(namespace, asStatusDocument(status));
 }

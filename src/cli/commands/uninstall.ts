@@ -19,8 +19,8 @@ import { printable } from '../render/text.ts';
 import { adminKubeconfig } from './kubeconfig.ts';
 
 /** The holder renews the allocator Lease every 4 s, and the other hosts read it at least every 9 s. */
-const PACE = { watchMs: 10_000, everyMs: 500 };
-const EVENTS_AT_ONCE = 16;
+const LEASE_POLLING = { watchMs: 10_000, everyMs: 500 };
+const EVENT_DELETE_BATCH = 16;
 
 export type UninstallOptions = {
   readonly adminKubeconfig?: string;
@@ -33,8 +33,12 @@ export type UninstallOptions = {
 type Removal = { readonly what: string; readonly run: () => Promise<void> };
 
 /** Implements `lbctl uninstall`. Throws if lbd still runs on any host or a request fails. Running it again finishes the job. */
-export async function uninstall(options: UninstallOptions, io: CliIo, pace = PACE): Promise<void> {
-  const say = (text: string): void => io.out(`${printable(text)}\n`);
+export async function uninstall(
+  options: UninstallOptions,
+  io: CliIo,
+  polling = LEASE_POLLING,
+): Promise<void> {
+  const print = (text: string): void => io.out(`${printable(text)}\n`);
   const { adminContext: context, dryRun } = options;
   const reader = {
     path: options.adminKubeconfig ?? adminKubeconfig(io, context),
@@ -44,40 +48,44 @@ export async function uninstall(options: UninstallOptions, io: CliIo, pace = PAC
   const now = () => instant(performance.now());
   const credentials = new Credentials({ ...reader, logger: SILENT_LOGGER, now });
   try {
-    say(`cluster: ${credentials.server}, from ${reader.path}`);
+    print(`cluster: ${credentials.server}, from ${reader.path}`);
     const client = new ApiClient(credentials, now);
-    const created = await findCreated(client);
-    const removals = removalsOf(created, client, options.keepVips);
-    if (removals.length === 0) return say('nothing of lbd is left in this cluster');
-    for (const { key, ingress, ingressManager } of created.services)
+    const createdObjects = await findCreated(client);
+    const removals = removalsOf(createdObjects, client, options.keepVips);
+    if (removals.length === 0) return print('nothing of lbd is left in this cluster');
+    for (const { key, ingress, ingressManager } of createdObjects.services)
       if (ingressManager !== undefined && ingress.length > 0)
-        say(
+        print(
           `keeping ${ingress.map(({ ip }) => ip).join(', ')} in the status of Service ${key}: ${ingressManager} wrote it, not lbd`,
         );
     if (dryRun) {
-      for (const { what } of removals) say(`would remove ${what}`);
-      return say(
+      for (const { what } of removals) print(`would remove ${what}`);
+      return print(
         'nothing was changed; to remove these, stop lbd on all hosts and run this without --dry-run',
       );
     }
-    for (const lease of created.leases) await refuseWhileRunning(reader, lease, say, pace);
+    for (const lease of createdObjects.leases) await refuseWhileRunning(reader, lease, print, polling);
     for (const { what, run } of removals) {
       await run().catch((cause: unknown) => {
         if (!(cause instanceof LbdError)) throw cause;
         const message = `cannot remove ${what}: ${errorText(cause)}; run this command again to remove the rest`;
         throw new LbdError('cli.uninstall-failed', message);
       });
-      say(`removed ${what}`);
+      print(`removed ${what}`);
     }
-    say('lbd is removed from the cluster; next, remove the package from each host that still has it');
+    print('lbd is removed from the cluster; next, remove the package from each host that still has it');
   } finally {
     credentials.close();
   }
 }
 
-function removalsOf(created: CreatedObjects, client: ApiClient, keepsVips: boolean): readonly Removal[] {
-  const { services, events } = created;
-  const objects = created.objects.map((object) => ({
+function removalsOf(
+  createdObjects: CreatedObjects,
+  client: ApiClient,
+  keepsVips: boolean,
+): readonly Removal[] {
+  const { services, events } = createdObjects;
+  const objects = createdObjects.objects.map((object) => ({
     what: objectText(object.kind, object),
     run: () => deleteObject(client, object),
   }));
@@ -88,9 +96,9 @@ function removalsOf(created: CreatedObjects, client: ApiClient, keepsVips: boole
     return parts.length === 0 ? [] : { what, run: () => clearStatus(client, service, keepsVips) };
   });
   const deleteEvents = async (): Promise<void> => {
-    for (let first = 0; first < events.length; first += EVENTS_AT_ONCE)
+    for (let first = 0; first < events.length; first += EVENT_DELETE_BATCH)
       await Promise.all(
-        events.slice(first, first + EVENTS_AT_ONCE).map((event) => deleteObject(client, event)),
+        events.slice(first, first + EVENT_DELETE_BATCH).map((event) => deleteObject(client, event)),
       );
   };
   const what = events.length === 1 ? '1 Event' : `${events.length} Events`;
@@ -101,13 +109,13 @@ function removalsOf(created: CreatedObjects, client: ApiClient, keepsVips: boole
 async function refuseWhileRunning(
   reader: Reader,
   { namespace, record }: CreatedObjects['leases'][number],
-  say: (text: string) => void,
-  pace: typeof PACE,
+  print: (text: string) => void,
+  polling: typeof LEASE_POLLING,
 ): Promise<void> {
-  const watchMs = watchMsOf(record, pace);
+  const watchMs = watchMsOf(record, polling);
   if (watchMs === 0) return;
-  say('checking that lbd no longer runs on any host ...');
-  const holder = await awaitRenewal(reader, namespace, record, { ...pace, watchMs });
+  print('checking that lbd no longer runs on any host ...');
+  const holder = await awaitRenewal(reader, namespace, record, { ...polling, watchMs });
   if (holder.ok && holder.value === undefined) return;
   const cause = holder.ok
     ? `lbd still runs on ${holder.value}, and possibly on other hosts; run "systemctl stop lbd" on each`
@@ -116,7 +124,10 @@ async function refuseWhileRunning(
 }
 
 /** Returns how long to watch the Lease. Other hosts acquire it only after it expires, and the holder's clock may be wrong. */
-function watchMsOf({ holder, renewTime = '', durationMs }: LeaseRecord, { watchMs }: typeof PACE): number {
+function watchMsOf(
+  { holder, renewTime = '', durationMs }: LeaseRecord,
+  { watchMs }: typeof LEASE_POLLING,
+): number {
   const ageMs = Math.abs(Date.now() - Date.parse(renewTime)) || 0;
   return Math.max(durationMs + watchMs - ageMs, holder === '' ? 0 : watchMs);
 }

@@ -26,13 +26,13 @@ export function formatVersion(info: VersionInfo): string {
 
 /** Prints the versions of lbctl and of the daemon, which differ after an upgrade until the daemon restarts. */
 export async function showVersion(socket: string, json: boolean, io: CliIo): Promise<void> {
-  const own = ownVersion();
+  const lbctlVersion = ownVersion();
   const daemon = await fetchStatus(socket, TIMEOUT_MS).catch((thrown: unknown) => errorText(thrown));
   if (json) {
     const lbd = typeof daemon === 'string' ? { error: daemon } : daemon.lbd;
-    io.out(jsonText({ lbctl: own, lbd }));
+    io.out(jsonText({ lbctl: lbctlVersion, lbd }));
     return;
   }
-  io.out(`lbctl  ${formatVersion(own)}\n`);
+  io.out(`lbctl  ${formatVersion(lbctlVersion)}\n`);
   io.out(`lbd    ${typeof daemon === 'string' ? printable(daemon) : formatVersion(daemon.lbd)}\n`);
 }

@@ -3,24 +3,26 @@ import { randomInt } from 'node:crypto';
 /** The one-time code that authenticates both sides of an invitation: 16 characters, 80 random bits, in Crockford's base 32. */
 
 const ALPHABET = '0123456789ABCDEFGHJKMNPQRSTVWXYZ';
-const LENGTH = 16;
-const GROUP = 4;
+const CODE_LENGTH = 16;
+const GROUP_LENGTH = 4;
 
 export function newCode(): string {
-  return Array.from({ length: LENGTH }, () => ALPHABET[randomInt(ALPHABET.length)]).join('');
+  return Array.from({ length: CODE_LENGTH }, () => ALPHABET[randomInt(ALPHABET.length)]).join('');
 }
 
 /** Groups a code for display, as in `7K3M-9QXA-2B4C-D5EF`. */
 export function formatCode(code: string): string {
-  return (code.match(new RegExp(`.{${GROUP}}`, 'g')) ?? []).join('-');
+  return (code.match(new RegExp(`.{${GROUP_LENGTH}}`, 'g')) ?? []).join('-');
 }
 
 /** Normalizes a typed code: ignores case and separators, and reads O, I and L as digits. Returns undefined if it is malformed. */
-export function readCode(typed: string): string | undefined {
+export function parseCode(typed: string): string | undefined {
   const code = typed
     .toUpperCase()
     .replaceAll(/[\s.,_\p{Pd}]/gu, '')
     .replaceAll('O', '0')
     .replaceAll(/[IL]/g, '1');
-  return code.length === LENGTH && [...code].every((letter) => ALPHABET.includes(letter)) ? code : undefined;
+  return code.length === CODE_LENGTH && [...code].every((letter) => ALPHABET.includes(letter))
+    ? code
+    : undefined;
 }

@@ -3,7 +3,7 @@ import type { AddressInfo, Socket } from 'node:net';
 import { connect, createServer, type Server, type TLSSocket } from 'node:tls';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { formatEndpoint, type Ip, parseIp } from '../../lib/ip.ts';
-import { HANDSHAKES_MAX, Handshakes } from './handshakes.ts';
+import { MAX_HANDSHAKES, PendingHandshakes } from './handshakes.ts';
 
 /**
  * Transfers a payload from the inviting host to a joining host (the guest). The invitation code is the TLS 1.3 pre-shared key, so it
@@ -15,30 +15,30 @@ import { HANDSHAKES_MAX, Handshakes } from './handshakes.ts';
  */
 
 /** The payload limit. A configuration with its drop-ins is normally a few kilobytes. */
-export const TEXT_BYTES_MAX = 4 << 20;
+export const MAX_PAYLOAD_BYTES = 4 << 20;
 
-const IDENTITY = 'lbd-invite';
+const PSK_IDENTITY = 'lbd-invite';
 const NAME_TAKEN = '{"refused":"name"}';
-const GUEST_LINE_BYTES_MAX = 4 << 10;
-const NAME_LENGTH_MAX = 253;
+const MAX_GUEST_LINE_BYTES = 4 << 10;
+const MAX_NAME_LENGTH = 253;
 /** Building the payload needs API server requests, which take up to 5 s each. */
 const EXCHANGE_TIMEOUT_MS = 30_000;
 const HANDSHAKE_TIMEOUT_MS = 10_000;
 /** The limit on concurrent authenticated connections. */
-const EXCHANGES_MAX = 16;
+const MAX_EXCHANGES = 16;
 
 export type Guest = { readonly name: string; readonly address: string };
 
-export type HostOptions = {
+export type InvitationOptions = {
   readonly ip: Ip;
   readonly port: number;
   readonly code: string;
   readonly ownName: string;
   /** How many guests may receive the payload. */
-  readonly guests: number;
+  readonly maxGuests: number;
   readonly validMs: number;
   /** Builds the payload for one guest. */
-  readonly textFor: (guest: Guest) => Promise<string>;
+  readonly payloadFor: (guest: Guest) => Promise<string>;
   /** Called for each guest that received the payload. `hasJoined`: the guest confirmed that it applied it. */
   readonly onGuest: (guest: Guest, hasJoined: boolean) => void;
   /** Called when a connection ends without the payload. Other connections continue. */
@@ -53,31 +53,31 @@ type Outcome = { readonly served: number; readonly joined: number };
 
 /** The inviting host's side of the exchange: a TLS server that sends the payload to guests that know the code. */
 export class Invitation {
-  readonly #options: HostOptions;
+  readonly #options: InvitationOptions;
   readonly #server: Server;
-  readonly #handshakes: Handshakes;
+  readonly #handshakes: PendingHandshakes;
   readonly #finished = Promise.withResolvers<void>();
   /** The names of this host and of the guests that have joined or are joining. */
-  readonly #names: Set<string>;
+  readonly #usedNames: Set<string>;
   /** Guests that have received the payload or are about to. `#served` counts those that finished, `#joined` those that succeeded. */
   #admitted = 0;
   #served = 0;
   #joined = 0;
   #isExpired = false;
 
-  private constructor(options: HostOptions) {
+  private constructor(options: InvitationOptions) {
     this.#options = options;
-    this.#names = new Set([options.ownName]);
-    this.#handshakes = new Handshakes(options.handshakeTimeoutMs ?? HANDSHAKE_TIMEOUT_MS);
+    this.#usedNames = new Set([options.ownName]);
+    this.#handshakes = new PendingHandshakes(options.handshakeTimeoutMs ?? HANDSHAKE_TIMEOUT_MS);
     const psk = Buffer.from(options.code);
     this.#server = createServer(
       {
         minVersion: 'TLSv1.3',
-        pskCallback: (_socket, identity) => (identity === IDENTITY ? psk : null),
+        pskCallback: (_socket, identity) => (identity === PSK_IDENTITY ? psk : null),
       },
       (socket) => void this.#serve(socket),
     );
-    this.#server.maxConnections = HANDSHAKES_MAX + EXCHANGES_MAX;
+    this.#server.maxConnections = MAX_HANDSHAKES + MAX_EXCHANGES;
     this.#server.on('connection', (socket: Socket) => this.#handshakes.begin(socket));
     this.#server.on('tlsClientError', (error, socket) => {
       if (isWrongCode(error)) options.onFailure(socket.remoteAddress ?? 'unknown address', 'wrong code');
@@ -85,7 +85,7 @@ export class Invitation {
   }
 
   /** Starts listening. Throws `LbdError` if the port is unavailable. */
-  static async open(options: HostOptions): Promise<Invitation> {
+  static async open(options: InvitationOptions): Promise<Invitation> {
     const invitation = new Invitation(options);
     const { ip, port } = options;
     try {
@@ -116,7 +116,7 @@ export class Invitation {
   }
 
   #finishIfDone(): void {
-    const expected = this.#isExpired ? this.#admitted : this.#options.guests;
+    const expected = this.#isExpired ? this.#admitted : this.#options.maxGuests;
     if (this.#served === expected) this.#finished.resolve();
   }
 
@@ -125,10 +125,10 @@ export class Invitation {
     const address = socket.remoteAddress ?? '';
     this.#handshakes.complete(socket);
     try {
-      await withinTime(socket, timeoutMs, async () => {
-        const lines = linesOf(socket, GUEST_LINE_BYTES_MAX);
-        const guest = { name: nameIn(await nextLine(lines)), address };
-        if (this.#names.has(guest.name)) {
+      await withTimeout(socket, timeoutMs, async () => {
+        const lines = linesOf(socket, MAX_GUEST_LINE_BYTES);
+        const guest = { name: parseGuestName(await nextLine(lines)), address };
+        if (this.#usedNames.has(guest.name)) {
           socket.end(`${NAME_TAKEN}\n`);
           throw new Error(`another host is already named ${guest.name}`);
         }
@@ -142,7 +142,7 @@ export class Invitation {
         if (hasJoined) {
           this.#joined += 1;
           socket.end();
-        } else this.#names.delete(guest.name);
+        } else this.#usedNames.delete(guest.name);
         onGuest(guest, hasJoined);
       });
     } catch (error) {
@@ -153,16 +153,16 @@ export class Invitation {
 
   /** Reserves a slot for the guest and resolves with its payload. Frees the slot if building the payload fails. */
   async #admit(guest: Guest): Promise<string> {
-    const { guests, textFor } = this.#options;
+    const { maxGuests, payloadFor } = this.#options;
     if (this.#isExpired) throw new Error(`${guest.name} connected after the code expired`);
-    if (this.#admitted === guests) throw new Error(`${guest.name} was rejected: the code is used up`);
+    if (this.#admitted === maxGuests) throw new Error(`${guest.name} was rejected: the code is used up`);
     this.#admitted += 1;
-    this.#names.add(guest.name);
+    this.#usedNames.add(guest.name);
     try {
-      return await textFor(guest);
+      return await payloadFor(guest);
     } catch (error) {
       this.#admitted -= 1;
-      this.#names.delete(guest.name);
+      this.#usedNames.delete(guest.name);
       throw error;
     }
   }
@@ -182,49 +182,50 @@ export type GuestOptions = {
  */
 export async function acceptInvitation<Value>(
   { host, port, code, ownName }: GuestOptions,
-  take: (text: string) => Promise<Value>,
+  apply: (payload: string) => Promise<Value>,
 ): Promise<Value> {
-  const where = formatEndpoint(host as Ip, port);
+  const endpoint = formatEndpoint(host as Ip, port);
   const socket = connect({
     host,
     port,
     minVersion: 'TLSv1.3',
-    pskCallback: () => ({ psk: Buffer.from(code), identity: IDENTITY }),
+    pskCallback: () => ({ psk: Buffer.from(code), identity: PSK_IDENTITY }),
     // Called only if the server presents a certificate, which proves nothing here.
     checkServerIdentity: () => new Error('the server presented a certificate instead of the code'),
     // TLS does not allow an IP as the server name.
     ...(parseIp(host) === undefined ? { servername: host } : {}),
   });
   try {
-    return await withinTime(socket, EXCHANGE_TIMEOUT_MS, async () => {
+    return await withTimeout(socket, EXCHANGE_TIMEOUT_MS, async () => {
       await once(socket, 'secureConnect');
       socket.write(`${JSON.stringify({ host: ownName })}\n`);
-      const text = await nextLine(linesOf(socket, TEXT_BYTES_MAX));
-      if (text === NAME_TAKEN) throw sameName(ownName);
-      const value = await take(text);
+      const payload = await nextLine(linesOf(socket, MAX_PAYLOAD_BYTES));
+      if (payload === NAME_TAKEN) throw duplicateNameError(ownName);
+      const value = await apply(payload);
       socket.end(`${JSON.stringify({ received: true })}\n`);
       await once(socket, 'close');
       return value;
     });
   } catch (error) {
-    throw explain(error, where);
+    throw toJoinError(error, endpoint);
   }
 }
 
 /** The error for a duplicate host name, which is common among cloned machines. lbd identifies hosts by name. */
-export function sameName(name: string): LbdError {
+export function duplicateNameError(name: string): LbdError {
   const remedy = 'rename this host with "hostnamectl hostname NAME", or under [host] in /etc/lbd.toml';
   return new LbdError('invite.same-name', `another host is already named ${name}; ${remedy}`);
 }
 
-function explain(error: unknown, where: string): LbdError {
+function toJoinError(error: unknown, endpoint: string): LbdError {
   if (error instanceof LbdError) return error;
   const { code = '' } = error as NodeJS.ErrnoException;
-  if (isWrongCode(error)) return new LbdError('invite.wrong-code', `${where} rejected the code`);
+  if (isWrongCode(error)) return new LbdError('invite.wrong-code', `${endpoint} rejected the code`);
   let hint = `${errorText(error)}; is "lbctl invite" running there? It also shows how to open the port in a firewall`;
   if (code === 'ECONNREFUSED') hint = 'connection refused: run "lbctl invite" on that host';
-  if (error instanceof EndedEarly) hint = `${error.message}; see the output of "lbctl invite" on that host`;
-  return new LbdError('invite.failed', `cannot join ${where}: ${hint}`, { cause: error });
+  if (error instanceof ConnectionClosed)
+    hint = `${error.message}; see the output of "lbctl invite" on that host`;
+  return new LbdError('invite.failed', `cannot join ${endpoint}: ${hint}`, { cause: error });
 }
 
 /** True if the PSK binder did not verify (RFC 8446 4.2.11.2), as the host detects it or as the guest receives the alert. */
@@ -234,13 +235,13 @@ function isWrongCode(error: unknown): boolean {
 }
 
 /** Runs `work`, and closes the connection when it finishes or times out. */
-async function withinTime<Value>(
+async function withTimeout<Value>(
   socket: TLSSocket,
   timeoutMs: number,
   work: () => Promise<Value>,
 ): Promise<Value> {
-  const late = new Error(`no response within ${timeoutMs / 1_000} s`);
-  const timer = setTimeout(() => socket.destroy(late), timeoutMs);
+  const timeoutError = new Error(`no response within ${timeoutMs / 1_000} s`);
+  const timer = setTimeout(() => socket.destroy(timeoutError), timeoutMs);
   // Socket errors also reject the pending read or write. Without a listener, they would crash the process.
   socket.on('error', () => {});
   try {
@@ -251,7 +252,7 @@ async function withinTime<Value>(
   }
 }
 
-async function* linesOf(socket: TLSSocket, bytesMax: number): AsyncGenerator<string> {
+async function* linesOf(socket: TLSSocket, maxBytes: number): AsyncGenerator<string> {
   let parts: Buffer[] = [];
   let length = 0;
   for await (const chunk of socket as AsyncIterable<Buffer>) {
@@ -263,20 +264,20 @@ async function* linesOf(socket: TLSSocket, bytesMax: number): AsyncGenerator<str
     }
     parts.push(rest);
     length += rest.length;
-    if (length > bytesMax) throw new Error(`expected a line of at most ${bytesMax} bytes, got more`);
+    if (length > maxBytes) throw new Error(`expected a line of at most ${maxBytes} bytes, got more`);
   }
 }
 
 async function nextLine(lines: AsyncGenerator<string>): Promise<string> {
   const next = await lines.next();
-  if (next.done === true) throw new EndedEarly('the connection was closed early');
+  if (next.done === true) throw new ConnectionClosed('the connection was closed early');
   return next.value;
 }
 
-class EndedEarly extends Error {}
+class ConnectionClosed extends Error {}
 
-function nameIn(line: string): string {
+function parseGuestName(line: string): string {
   const { host } = JSON.parse(line) as { readonly host?: unknown };
-  if (typeof host === 'string' && host.length > 0 && host.length <= NAME_LENGTH_MAX) return host;
+  if (typeof host === 'string' && host.length > 0 && host.length <= MAX_NAME_LENGTH) return host;
   throw new Error('expected the name of a host');
 }

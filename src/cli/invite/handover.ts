@@ -7,74 +7,77 @@ import { kubeconfigForAnother } from '../../kube/io/provision.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
 import { VERSION } from '../../lib/version.ts';
-import { TEXT_BYTES_MAX } from './exchange.ts';
-import { isUntouched, withoutHost } from './host-table.ts';
+import { MAX_PAYLOAD_BYTES } from './exchange.ts';
+import { isDefaultConfig, withoutHost } from './host-table.ts';
 import { readOwnAddresses } from './own-addresses.ts';
 
 /** The payload of `lbctl invite`: the files that a joining host needs, sent as one line of JSON. The field names are the wire format. */
-export type Handover = {
-  readonly format: typeof FORMAT;
+export type JoinBundle = {
+  readonly format: typeof BUNDLE_FORMAT;
   /** The inviting host's name. */
   readonly from: string;
   readonly version: string;
-  readonly files: readonly HandedFile[];
+  readonly files: readonly BundledFile[];
   /** Files outside /etc/lbd that the configuration refers to. They must be copied by hand. */
   readonly left: readonly string[];
   /** Maps each IP of the inviting host to its NIC. Versions up to 0.2.0 do not send it. */
   readonly addresses?: Readonly<Record<string, string>>;
 };
 
-export type HandedFile = { readonly path: string; readonly text: string };
+export type BundledFile = { readonly path: string; readonly text: string };
 
-const FORMAT = 1;
+const BUNDLE_FORMAT = 1;
 /** Allows for 100 drop-ins plus one file per secret. */
-const FILES_MAX = 500;
-const SECRETS = '/etc/lbd/';
+const MAX_FILES = 500;
+const SECRETS_DIRECTORY = '/etc/lbd/';
 
 /** Collects this host's configuration and secrets, plus a new kubeconfig for the joining host. Throws `LbdError`. */
-export async function collectHandover({ config, files }: LoadedFiles): Promise<Handover> {
+export async function collectJoinBundle({ config, files }: LoadedFiles): Promise<JoinBundle> {
   const secrets = secretsOf(config);
-  const handover: Handover = {
-    format: FORMAT,
+  const bundle: JoinBundle = {
+    format: BUNDLE_FORMAT,
     from: config.host.name,
     version: VERSION,
     files: [
-      ...files.map((path) => ({ path, text: sharedText(path) })).filter(({ text }) => !isUntouched(text)),
-      ...secrets.filter(isSecret).map((path) => ({ path, text: textOf(path) })),
+      ...files.map((path) => ({ path, text: sharedText(path) })).filter(({ text }) => !isDefaultConfig(text)),
+      ...secrets.filter(isSecretPath).map((path) => ({ path, text: textOf(path) })),
       ...(await kubeconfigFor(config)),
     ],
-    left: [...secrets, config.kubernetes.kubeconfig].filter((path) => !isSecret(path)),
+    left: [...secrets, config.kubernetes.kubeconfig].filter((path) => !isSecretPath(path)),
     addresses: Object.fromEntries((await readOwnAddresses(config)).map(({ ip, nic }) => [ip, nic])),
   };
-  if (handoverText(handover).length <= TEXT_BYTES_MAX) return handover;
-  const message = `expected files of at most ${TEXT_BYTES_MAX} bytes together, got more`;
+  if (serializeBundle(bundle).length <= MAX_PAYLOAD_BYTES) return bundle;
+  const message = `expected files of at most ${MAX_PAYLOAD_BYTES} bytes together, got more`;
   throw new LbdError('invite.too-large', message);
 }
 
-export function handoverText(handover: Handover): string {
-  return JSON.stringify(handover);
+export function serializeBundle(bundle: JoinBundle): string {
+  return JSON.stringify(bundle);
 }
 
 /** Parses a received bundle. Throws `LbdError` if it is malformed or contains a path that does not belong to lbd. */
-export function readHandover(text: string): Handover {
-  const handover = parsed(text);
-  if (handover === undefined) {
+export function parseJoinBundle(text: string): JoinBundle {
+  const bundle = tryParseBundle(text);
+  if (bundle === undefined) {
     const expected = 'expected data from "lbctl invite" of this version';
     throw new LbdError(
       'invite.unreadable',
       `${expected}, got something else; install the same version of lbd`,
     );
   }
-  const other = handover.files.find(({ path }) => !isConfiguration(path) && !isSecret(path));
-  if (other === undefined) return handover;
-  throw new LbdError('invite.foreign-file', `expected files of lbd only, got ${JSON.stringify(other.path)}`);
+  const foreignFile = bundle.files.find(({ path }) => !isConfigPath(path) && !isSecretPath(path));
+  if (foreignFile === undefined) return bundle;
+  throw new LbdError(
+    'invite.foreign-file',
+    `expected files of lbd only, got ${JSON.stringify(foreignFile.path)}`,
+  );
 }
 
-export function isSecret(path: string): boolean {
-  return path.startsWith(SECRETS) && normalize(path) === path && !path.endsWith('/');
+export function isSecretPath(path: string): boolean {
+  return path.startsWith(SECRETS_DIRECTORY) && normalize(path) === path && !path.endsWith('/');
 }
 
-export function isConfiguration(path: string): boolean {
+export function isConfigPath(path: string): boolean {
   const [directory, name = ''] = path.split(/\/(?=[^/]*$)/);
   return (
     path === DEFAULT_CONFIG_FILE ||
@@ -84,18 +87,18 @@ export function isConfiguration(path: string): boolean {
 
 /** Lists the secret and CA files that the configuration refers to. */
 function secretsOf({ gossip, bgp, registers = [] }: Config): readonly string[] {
-  const named = [
+  const paths = [
     gossip?.keyFile,
     ...(bgp?.peers ?? []).map(({ passwordFile }) => passwordFile),
     ...registers.flatMap(({ tokenFile, caFile }) => [tokenFile, caFile]),
   ];
-  return [...new Set(named.flatMap((path) => path ?? []))];
+  return [...new Set(paths.flatMap((path) => path ?? []))];
 }
 
 /** Creates a kubeconfig for the joining host, unless its path is outside /etc/lbd or lbd runs without a cluster. */
-async function kubeconfigFor({ kubernetes, state, addresses }: Config): Promise<readonly HandedFile[]> {
+async function kubeconfigFor({ kubernetes, state, addresses }: Config): Promise<readonly BundledFile[]> {
   const { kubeconfig: path, context } = kubernetes;
-  if (!isSecret(path) || (addresses !== undefined && !existsSync(path))) return [];
+  if (!isSecretPath(path) || (addresses !== undefined && !existsSync(path))) return [];
   const text = await kubeconfigForAnother({ kubeconfig: path, context, stateDirectory: state.directory });
   return [{ path, text }];
 }
@@ -119,26 +122,26 @@ function textOf(path: string): string {
   throw new LbdError('invite.unread', `cannot read ${path}: expected text in UTF-8`);
 }
 
-function parsed(text: string): Handover | undefined {
+function tryParseBundle(text: string): JoinBundle | undefined {
   try {
     const { format, from, version, files, left, addresses } = JSON.parse(text) as Readonly<
       Record<string, unknown>
     >;
-    const isRight =
-      format === FORMAT &&
+    const isValid =
+      format === BUNDLE_FORMAT &&
       typeof from === 'string' &&
       typeof version === 'string' &&
       isListOf(files, isFile) &&
       isListOf(left, (path) => typeof path === 'string');
-    const known = typeof addresses === 'object' && addresses !== null ? { addresses } : {};
-    return isRight ? ({ format, from, version, files, left, ...known } as Handover) : undefined;
+    const optionalFields = typeof addresses === 'object' && addresses !== null ? { addresses } : {};
+    return isValid ? ({ format, from, version, files, left, ...optionalFields } as JoinBundle) : undefined;
   } catch {
     return undefined;
   }
 }
 
-function isListOf(value: unknown, isOne: (one: unknown) => boolean): boolean {
-  return Array.isArray(value) && value.length <= FILES_MAX && value.every(isOne);
+function isListOf(value: unknown, isElement: (one: unknown) => boolean): boolean {
+  return Array.isArray(value) && value.length <= MAX_FILES && value.every(isElement);
 }
 
 function isFile(value: unknown): boolean {

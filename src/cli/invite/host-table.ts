@@ -8,20 +8,20 @@ import { toToml } from '../render/render-config.ts';
 const HEADER = /^\s*\[/;
 const HOST_HEADER = /^\s*\[\s*host\s*\]/;
 const HOST_KEY = /^\s*host\s*[.=]/;
-const REMARK = /^\s*(?:#.*)?$/;
+const BLANK_OR_COMMENT = /^\s*(?:#.*)?$/;
 
 /** Removes the keys of `[host]` from TOML text. Returns undefined if they cannot be removed line by line. */
 export function withoutHost(text: string): string | undefined {
   let table: 'root' | 'host' | 'other' = 'root';
-  const kept = text.split('\n').filter((line) => {
+  const keptLines = text.split('\n').filter((line) => {
     if (HEADER.test(line)) table = HOST_HEADER.test(line) ? 'host' : 'other';
-    else if (table === 'host') return REMARK.test(line);
+    else if (table === 'host') return BLANK_OR_COMMENT.test(line);
     else if (table === 'root') return !HOST_KEY.test(line);
     return true;
   });
-  const rest = kept.join('\n');
-  const document = tablesOf(rest);
-  return document !== undefined && isEmpty(document['host']) ? rest : undefined;
+  const stripped = keptLines.join('\n');
+  const document = tablesOf(stripped);
+  return document !== undefined && isEmpty(document['host']) ? stripped : undefined;
 }
 
 /** Extracts a configuration's `[host]` table as text to append to another one; empty if it has none. */
@@ -33,9 +33,9 @@ export function hostTable(text: string): string {
 }
 
 /** True if the configuration sets nothing outside `[host]`, like the packaged file. */
-export function isUntouched(text: string): boolean {
-  const { host: _, ...rest } = tablesOf(text) ?? { broken: true };
-  return isEmpty(rest);
+export function isDefaultConfig(text: string): boolean {
+  const { host: _, ...otherTables } = tablesOf(text) ?? { broken: true };
+  return isEmpty(otherTables);
 }
 
 function tablesOf(text: string): TomlTable | undefined {

@@ -24,107 +24,121 @@ export type OwnAddress = {
   readonly isMain: boolean;
 };
 
-export type Hosts = {
-  readonly from: string;
+export type HostPair = {
+  readonly inviterName: string;
   /** Maps each IP of the inviting host to its NIC. Versions up to 0.2.0 do not send it. */
-  readonly theirs: Readonly<Record<string, string>> | undefined;
+  readonly inviterNics: Readonly<Record<string, string>> | undefined;
   readonly ownName: string;
   /** This host's addresses, the most stable first. */
-  readonly own: readonly OwnAddress[];
+  readonly ownAddresses: readonly OwnAddress[];
 };
 
 /** A message about a rewritten value. `isGuess`: this host has no corresponding IP, so the operator should check it. */
 export type Change = { readonly text: string; readonly isGuess: boolean };
 
-const HOST_KEY = /^(?:metrics\.listen|gossip\.bind|bgp\.router_id|bgp\.peer\.source)$/;
+const HOST_SPECIFIC_KEY = /^(?:metrics\.listen|gossip\.bind|bgp\.router_id|bgp\.peer\.source)$/;
 
 /** Replaces the host-specific values in place, preserving comments and layout. Returns invalid TOML unchanged. */
 export function withOwnValues(
   text: string,
-  hosts: Hosts,
+  hosts: HostPair,
 ): { readonly text: string; readonly changes: readonly Change[] } {
   const values = stringValues(text);
   const changes: Change[] = [];
   let adapted = '';
-  let copied = 0;
-  for (const [index, found] of values.entries()) {
-    const replacement = replacementOf(found, values, hosts);
+  let copiedUpTo = 0;
+  for (const [index, entry] of values.entries()) {
+    const replacement = replacementOf(entry, values, hosts);
     if (replacement === undefined) continue;
-    const { value, why, isGuess } = replacement;
+    const { value, reason, isGuess } = replacement;
     // Record the new value, so that `gossip.bind` does not get the same IP twice.
-    if (keyOf(found.path) === 'gossip.bind') values[index] = { ...found, value };
-    adapted += `${text.slice(copied, found.start)}"${value}"`;
-    copied = found.end;
-    const instead = `${formatKey(found.path)} is "${value}" here instead of ${hosts.from}'s "${found.value}"`;
-    changes.push({ text: `${instead}: ${why}`, isGuess });
+    if (keyOf(entry.path) === 'gossip.bind') values[index] = { ...entry, value };
+    adapted += `${text.slice(copiedUpTo, entry.start)}"${value}"`;
+    copiedUpTo = entry.end;
+    const message = `${formatKey(entry.path)} is "${value}" here instead of ${hosts.inviterName}'s "${entry.value}"`;
+    changes.push({ text: `${message}: ${reason}`, isGuess });
   }
-  return { text: adapted + text.slice(copied), changes };
+  return { text: adapted + text.slice(copiedUpTo), changes };
 }
 
-type Replacement = { readonly value: string; readonly why: string; readonly isGuess: boolean };
+type Replacement = { readonly value: string; readonly reason: string; readonly isGuess: boolean };
 
 function replacementOf(
-  found: StringValue,
+  entry: StringValue,
   values: readonly StringValue[],
-  hosts: Hosts,
+  hosts: HostPair,
 ): Replacement | undefined {
-  const key = keyOf(found.path);
-  if (!HOST_KEY.test(key)) return undefined;
-  const listen = key === 'metrics.listen' ? parseListen(found.value) : undefined;
-  const ip = listen?.ip ?? singleAddress(found.value);
-  if (ip === undefined || hosts.own.some((own) => own.ip === ip)) return undefined;
+  const key = keyOf(entry.path);
+  if (!HOST_SPECIFIC_KEY.test(key)) return undefined;
+  const listen = key === 'metrics.listen' ? parseListen(entry.value) : undefined;
+  const ip = listen?.ip ?? singleAddress(entry.value);
+  if (ip === undefined || hosts.ownAddresses.some((choice) => choice.ip === ip)) return undefined;
   // Replace only the inviting host's IPs, as others may be meant for a third host. A router ID must always be unique.
-  const isTheirs = !isAnyOrLoopback(ip) && (hosts.theirs === undefined || ip in hosts.theirs);
-  if (key !== 'bgp.router_id' && !isTheirs) return undefined;
-  if (key === 'bgp.peer.source' && !appliesTo(besides(found, 'hosts', values), hosts.ownName))
+  const isInviterIp = !isAnyOrLoopback(ip) && (hosts.inviterNics === undefined || ip in hosts.inviterNics);
+  if (key !== 'bgp.router_id' && !isInviterIp) return undefined;
+  if (key === 'bgp.peer.source' && !appliesTo(siblingValues(entry, 'hosts', values), hosts.ownName))
     return undefined;
-  const own = counterpartOf(ip, hosts) ?? guess(key, ip, hosts);
-  if (own === undefined) return undefined;
+  const choice = counterpartOf(ip, hosts) ?? guessReplacement(key, ip, hosts);
+  if (choice === undefined) return undefined;
   // Skip the value if the configuration already lists this host's IP, as it may list every host's.
-  if (alternativesTo(found, values).some(({ value }) => singleAddress(value) === own.ip)) return undefined;
-  return { ...own, value: listen === undefined ? own.ip : formatEndpoint(own.ip, listen.port) };
+  if (alternativesTo(entry, values).some(({ value }) => singleAddress(value) === choice.ip)) return undefined;
+  return { ...choice, value: listen === undefined ? choice.ip : formatEndpoint(choice.ip, listen.port) };
 }
 
-type Choice = Omit<Replacement, 'value'> & { readonly ip: Ip };
+type ReplacementIp = Omit<Replacement, 'value'> & { readonly ip: Ip };
 
 /** Finds this host's IP in the same subnet, or else on the NIC of the same name (another rack, or `lo`). */
-function counterpartOf(ip: Ip, { theirs, own }: Hosts): Choice | undefined {
-  const inSubnet = own.find((each) => prefixContains(prefixOf(each.ip, each.prefixLength), ip));
+function counterpartOf(ip: Ip, { inviterNics, ownAddresses }: HostPair): ReplacementIp | undefined {
+  const inSubnet = ownAddresses.find((each) => prefixContains(prefixOf(each.ip, each.prefixLength), ip));
   if (inSubnet !== undefined)
-    return { ip: inSubnet.ip, why: "this host's address in that subnet", isGuess: false };
-  const onNic = own.find((each) => each.nic === theirs?.[ip] && familyOf(each.ip) === familyOf(ip));
-  return onNic && { ip: onNic.ip, why: `this host's address on ${onNic.nic}`, isGuess: false };
+    return { ip: inSubnet.ip, reason: "this host's address in that subnet", isGuess: false };
+  const onNic = ownAddresses.find(
+    (each) => each.nic === inviterNics?.[ip] && familyOf(each.ip) === familyOf(ip),
+  );
+  return onNic && { ip: onNic.ip, reason: `this host's address on ${onNic.nic}`, isGuess: false };
 }
 
-function guess(key: string, ip: Ip, { own, ownName }: Hosts): Choice | undefined {
-  const guessed = (value: string): Choice => ({
+function guessReplacement(
+  key: string,
+  ip: Ip,
+  { ownAddresses, ownName }: HostPair,
+): ReplacementIp | undefined {
+  const guessed = (value: string): ReplacementIp => ({
     ip: value as Ip,
-    why: 'this host has no address in that subnet, so check the value',
+    reason: 'this host has no address in that subnet, so check the value',
     isGuess: true,
   });
   // The metrics port has no authentication, so do not expose it on a network that the operator did not choose.
   if (key === 'metrics.listen') return guessed(familyOf(ip) === 'v4' ? '127.0.0.1' : '::1');
-  const main = own.find((each) => each.isMain && familyOf(each.ip) === familyOf(ip));
-  if (key !== 'bgp.router_id') return main && guessed(main.ip);
-  const derived = BigInt(createHash('sha256').update(ownName).digest().readUInt32BE(0) || 1);
-  return { ip: main?.ip ?? ipFromNumber('v4', derived), why: 'each host needs its own', isGuess: false };
+  const mainAddress = ownAddresses.find((each) => each.isMain && familyOf(each.ip) === familyOf(ip));
+  if (key !== 'bgp.router_id') return mainAddress && guessed(mainAddress.ip);
+  const hashedId = BigInt(createHash('sha256').update(ownName).digest().readUInt32BE(0) || 1);
+  return {
+    ip: mainAddress?.ip ?? ipFromNumber('v4', hashedId),
+    reason: 'each host needs its own',
+    isGuess: false,
+  };
 }
 
 /** Returns all values of the same key: the entries of `bind`, or the `source` of each peer for the same router. */
-function alternativesTo(found: StringValue, values: readonly StringValue[]): readonly StringValue[] {
+function alternativesTo(entry: StringValue, values: readonly StringValue[]): readonly StringValue[] {
   const peerOf = (value: StringValue): string =>
-    ['address', 'interface', 'gateway'].map((key) => besides(value, key, values)).join(' ');
-  const key = keyOf(found.path);
+    ['address', 'interface', 'gateway'].map((key) => siblingValues(value, key, values)).join(' ');
+  const key = keyOf(entry.path);
   return values.filter(
-    (other) => keyOf(other.path) === key && (key !== 'bgp.peer.source' || peerOf(other) === peerOf(found)),
+    (other) => keyOf(other.path) === key && (key !== 'bgp.peer.source' || peerOf(other) === peerOf(entry)),
   );
 }
 
 /** Returns the string values of another key in the same table. */
-function besides({ path }: StringValue, key: string, values: readonly StringValue[]): readonly string[] {
-  const wanted = [...path.slice(0, -1), key];
+function siblingValues(
+  { path }: StringValue,
+  key: string,
+  values: readonly StringValue[],
+): readonly string[] {
+  const siblingPath = [...path.slice(0, -1), key];
   return values
-    .filter((other) => wanted.every((part, index) => other.path[index] === part))
+    .filter((other) => siblingPath.every((part, index) => other.path[index] === part))
     .map(({ value }) => value);
 }
 

@@ -8,16 +8,16 @@ import { formatEndpoint, type Ip, prefixContains } from '../../lib/ip.ts';
 import { checkInvitePort } from '../check/check-firewall.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { plural, printable } from '../render/text.ts';
-import { homeSubnet } from '../setup/free-addresses.ts';
+import { primarySubnet } from '../setup/free-addresses.ts';
 import { requireRoot } from '../setup/service.ts';
-import { hostOf } from '../setup/setup.ts';
+import { readHostView } from '../setup/setup.ts';
 import { formatCode, newCode } from './code.ts';
 import { Invitation } from './exchange.ts';
-import { collectHandover, type Handover, handoverText } from './handover.ts';
+import { collectJoinBundle, type JoinBundle, serializeBundle } from './handover.ts';
 
 const VALID_MINUTES = 10;
 /** Limits the output, so that an attacker who guesses codes cannot flood the terminal. */
-const FAILURES_SHOWN = 10;
+const MAX_FAILURES_SHOWN = 10;
 
 export type InviteOptions = {
   /** How many hosts may join. */
@@ -32,9 +32,9 @@ export type InviteOptions = {
  */
 export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): Promise<number> {
   requireRoot();
-  const loaded = loadShared();
-  let prepared: Handover | undefined = await collectHandover(loaded);
-  for (const path of prepared.left) io.err(`${printable(path)} is not transferred: copy it manually\n`);
+  const loaded = loadShareableConfig();
+  let firstBundle: JoinBundle | undefined = await collectJoinBundle(loaded);
+  for (const path of firstBundle.left) io.err(`${printable(path)} is not transferred: copy it manually\n`);
   if (print) {
     if (process.stdout.isTTY) {
       const remedy = 'pipe it: lbctl invite --print | ssh HOST lbctl setup --join -';
@@ -43,10 +43,10 @@ export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): 
         `the output of --print contains secrets, so it is not written to a terminal; ${remedy}`,
       );
     }
-    io.out(`${handoverText(prepared)}\n`);
+    io.out(`${serializeBundle(firstBundle)}\n`);
     return EXIT_OK;
   }
-  const host = await hostOf(loaded.config);
+  const host = await readHostView(loaded.config);
   const ip = gossipAddress(loaded.config, host);
   const code = newCode();
   const invitation = await Invitation.open({
@@ -54,19 +54,19 @@ export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): 
     port,
     code,
     ownName: loaded.config.host.name,
-    guests: hosts,
+    maxGuests: hosts,
     validMs: VALID_MINUTES * 60_000,
-    textFor: async () => {
+    payloadFor: async () => {
       // Collect a new bundle for each further host, so that each gets its own token.
-      const next = prepared ?? collectHandover(loaded);
-      prepared = undefined;
-      return handoverText(await next);
+      const bundle = firstBundle ?? collectJoinBundle(loaded);
+      firstBundle = undefined;
+      return serializeBundle(await bundle);
     },
     onGuest: ({ name, address }, hasJoined) => {
       const outcome = hasJoined ? 'has joined' : 'received the keys, but did not join';
       io.out(`${printable(name)} (${address}) ${outcome}\n`);
     },
-    onFailure: reporter(io),
+    onFailure: failureReporter(io),
   });
   const name = host.ownAddresses.get(ip) ?? '';
   const nic = [...host.nics, ...(host.unusable ?? [])].find((link) => link.name === name);
@@ -81,14 +81,14 @@ export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): 
     );
   }
   if (joined === hosts) return EXIT_OK;
-  const counted = `${joined} of ${plural(hosts, 'host')} joined`;
-  if (served === hosts) io.err(`the code is used up: ${counted}; run "lbctl invite" for a new one\n`);
-  else io.err(`the code expired after ${VALID_MINUTES} minutes: ${counted}\n`);
+  const summary = `${joined} of ${plural(hosts, 'host')} joined`;
+  if (served === hosts) io.err(`the code is used up: ${summary}; run "lbctl invite" for a new one\n`);
+  else io.err(`the code expired after ${VALID_MINUTES} minutes: ${summary}\n`);
   return EXIT_FAILURE;
 }
 
 /** Loads the configuration to share. Throws if it is invalid or lacks `[gossip]`. */
-function loadShared(): LoadedFiles {
+function loadShareableConfig(): LoadedFiles {
   const loaded = loadConfig(DEFAULT_CONFIG_FILE);
   if (!loaded.ok) {
     throw new LbdError('invite.configuration', `${DEFAULT_CONFIG_FILE} has errors; see "lbctl check"`);
@@ -103,36 +103,36 @@ function loadShared(): LoadedFiles {
 
 /** Returns the IP at which other hosts reach this one: its IP among the seeds, or in `gossip.bind`, or on its default NIC. */
 export function gossipAddress({ gossip }: Config, host: HostView): Ip {
-  const own = [...host.ownAddresses.keys()];
+  const ownIps = [...host.ownAddresses.keys()];
   const seeds = new Set(gossip?.seeds.map((seed) => seed.host));
-  const home = homeSubnet(host);
-  const found =
-    own.find((ip) => seeds.has(ip)) ??
-    own.find((ip) => gossip?.bind.some((prefix) => prefixContains(prefix, ip))) ??
-    (home && ownAddress(host, home.nic, home.subnet.network));
-  if (found !== undefined) return found;
+  const primary = primarySubnet(host);
+  const gossipIp =
+    ownIps.find((ip) => seeds.has(ip)) ??
+    ownIps.find((ip) => gossip?.bind.some((prefix) => prefixContains(prefix, ip))) ??
+    (primary && ownAddress(host, primary.nic, primary.subnet.network));
+  if (gossipIp !== undefined) return gossipIp;
   throw new LbdError('setup.no-subnet', 'expected a NIC that is up and has an address in a subnet, got none');
 }
 
 function instructions(ip: Ip, port: number, code: string, hosts: number): string {
-  const where = port === DEFAULT_INVITE_PORT ? ip : formatEndpoint(ip, port);
-  const [which, each] = hosts === 1 ? ['On the other host', 'It'] : [`On ${hosts} other hosts`, 'Each'];
-  return `${which}, install lbd and run as root:
+  const target = port === DEFAULT_INVITE_PORT ? ip : formatEndpoint(ip, port);
+  const [intro, subject] = hosts === 1 ? ['On the other host', 'It'] : [`On ${hosts} other hosts`, 'Each'];
+  return `${intro}, install lbd and run as root:
 
-  lbctl setup --join ${where}
+  lbctl setup --join ${target}
 
-${each} prompts for this code, which is valid for ${VALID_MINUTES} minutes:
+${subject} prompts for this code, which is valid for ${VALID_MINUTES} minutes:
 
   ${formatCode(code)}
 
 `;
 }
 
-function reporter(io: CliIo): (address: string, problem: string) => void {
+function failureReporter(io: CliIo): (address: string, problem: string) => void {
   let count = 0;
   return (address, problem) => {
     count += 1;
-    if (count <= FAILURES_SHOWN) io.err(`${printable(`${address}: ${problem}`)}\n`);
-    if (count === FAILURES_SHOWN) io.err('further failures are not shown\n');
+    if (count <= MAX_FAILURES_SHOWN) io.err(`${printable(`${address}: ${problem}`)}\n`);
+    if (count === MAX_FAILURES_SHOWN) io.err('further failures are not shown\n');
   };
 }

@@ -6,44 +6,44 @@ import { LbdError } from '../../lib/errors.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { fetchMembers } from '../control-client.ts';
 import { printable } from '../render/text.ts';
-import { readPresent } from '../setup/configuration.ts';
-import { checkStep, findService, requireRoot } from '../setup/service.ts';
+import { readExistingConfig } from '../setup/configuration.ts';
+import { checkStep, planService, requireRoot } from '../setup/service.ts';
 import { runSteps } from '../setup/steps.ts';
-import { readCode } from './code.ts';
-import { acceptInvitation, TEXT_BYTES_MAX } from './exchange.ts';
-import { readHandover } from './handover.ts';
-import { receive } from './receive.ts';
+import { parseCode } from './code.ts';
+import { acceptInvitation, MAX_PAYLOAD_BYTES } from './exchange.ts';
+import { parseJoinBundle } from './handover.ts';
+import { installBundle } from './receive.ts';
 
 const STANDARD_INPUT = '-';
-const TRIES = 5;
-const CODE_LINE_BYTES_MAX = 1 << 10;
-const MEET_WITHIN_MS = 5_000;
-const POLL_EVERY_MS = 100;
-const NEXT = 'run "lbctl setup" to continue';
+const MAX_CODE_ATTEMPTS = 5;
+const MAX_CODE_LINE_BYTES = 1 << 10;
+const MEMBER_WAIT_MS = 5_000;
+const MEMBER_POLL_MS = 100;
+const CONTINUE_HINT = 'run "lbctl setup" to continue';
 
 /** Implements `lbctl setup --join`: receives the files from `lbctl invite` and starts lbd. Never overwrites an existing configuration. */
 export async function join(target: string, io: CliIo): Promise<number> {
   requireRoot();
-  const present = readPresent(DEFAULT_CONFIG_FILE, io);
-  if (present === undefined) return EXIT_FAILURE;
-  const ownName = present.config.host.name;
-  const take = (text: string) => receive(readHandover(text), present.config, io);
+  const existing = readExistingConfig(DEFAULT_CONFIG_FILE, io);
+  if (existing === undefined) return EXIT_FAILURE;
+  const ownName = existing.config.host.name;
+  const apply = (text: string) => installBundle(parseJoinBundle(text), existing.config, io);
   const isChanged = await (target === STANDARD_INPUT
-    ? take(await readPiped(io))
-    : askHost(target, ownName, take, io));
-  const joined = readPresent(DEFAULT_CONFIG_FILE, io, NEXT);
-  if (joined === undefined) return EXIT_FAILURE;
-  const service = await findService(joined, isChanged);
-  if (!(await runSteps([checkStep(io, NEXT), ...service.steps], io))) return EXIT_FAILURE;
-  io.out(`${printable(await meetOthers(joined.config))}\n`);
+    ? apply(await readPiped(io))
+    : joinOverNetwork(target, ownName, apply, io));
+  const joinedConfig = readExistingConfig(DEFAULT_CONFIG_FILE, io, CONTINUE_HINT);
+  if (joinedConfig === undefined) return EXIT_FAILURE;
+  const service = await planService(joinedConfig, isChanged);
+  if (!(await runSteps([checkStep(io, CONTINUE_HINT), ...service.steps], io))) return EXIT_FAILURE;
+  io.out(`${printable(await waitForMembers(joinedConfig.config))}\n`);
   return EXIT_OK;
 }
 
 /** Prompts for the code until the inviting host accepts it, then applies the payload. */
-async function askHost(
+async function joinOverNetwork(
   target: string,
   ownName: string,
-  take: (text: string) => Promise<boolean>,
+  apply: (text: string) => Promise<boolean>,
   io: CliIo,
 ): Promise<boolean> {
   const seed = parseSeed(target.trim(), DEFAULT_INVITE_PORT);
@@ -51,14 +51,15 @@ async function askHost(
     const message = `--join: expected the host where "lbctl invite" runs, such as 10.0.0.11, got ${JSON.stringify(target)}`;
     throw new LbdError('cli.bad-option', message);
   }
-  for (let tries = 1; ; tries++) {
-    const typed = io.prompt === undefined ? await readInput(CODE_LINE_BYTES_MAX) : await io.prompt('Code: ');
+  for (let attempt = 1; ; attempt++) {
+    const typed =
+      io.prompt === undefined ? await readFirstLine(MAX_CODE_LINE_BYTES) : await io.prompt('Code: ');
     if (typed === undefined)
       throw new LbdError('invite.no-code', 'expected a code, got none; nothing was changed');
-    const isLast = io.prompt === undefined || tries === TRIES;
-    const code = readCode(typed);
+    const isLast = io.prompt === undefined || attempt === MAX_CODE_ATTEMPTS;
+    const code = parseCode(typed);
     try {
-      if (code !== undefined) return await acceptInvitation({ ...seed, code, ownName }, take);
+      if (code !== undefined) return await acceptInvitation({ ...seed, code, ownName }, apply);
       throw new LbdError('invite.wrong-code', 'expected the 16 letters and digits that "lbctl invite" shows');
     } catch (thrown) {
       if (isLast || !(thrown instanceof LbdError) || thrown.code !== 'invite.wrong-code') throw thrown;
@@ -68,7 +69,7 @@ async function askHost(
 }
 
 async function readPiped(io: CliIo): Promise<string> {
-  if (io.prompt === undefined) return readInput(TEXT_BYTES_MAX);
+  if (io.prompt === undefined) return readFirstLine(MAX_PAYLOAD_BYTES);
   const remedy = 'ssh HOST lbctl invite --print | lbctl setup --join -';
   throw new LbdError(
     'invite.terminal',
@@ -77,30 +78,30 @@ async function readPiped(io: CliIo): Promise<string> {
 }
 
 /** Reads the first line of standard input, without waiting for it to close. */
-async function readInput(bytesMax: number): Promise<string> {
-  const parts: Buffer[] = [];
+async function readFirstLine(maxBytes: number): Promise<string> {
+  const chunks: Buffer[] = [];
   let length = 0;
-  for await (const part of process.stdin as AsyncIterable<Buffer>) {
-    parts.push(part);
-    length += part.length;
-    if (length > bytesMax) {
-      const message = `expected at most ${bytesMax} bytes on standard input, got more`;
+  for await (const chunk of process.stdin as AsyncIterable<Buffer>) {
+    chunks.push(chunk);
+    length += chunk.length;
+    if (length > maxBytes) {
+      const message = `expected at most ${maxBytes} bytes on standard input, got more`;
       throw new LbdError('invite.too-large', message);
     }
-    if (part.includes('\n')) break;
+    if (chunk.includes('\n')) break;
   }
-  return Buffer.concat(parts).toString();
+  return Buffer.concat(chunks).toString();
 }
 
 /** Polls until another gossip member is alive. A blocked gossip port is the most common setup mistake. */
-async function meetOthers({ control, gossip }: Config): Promise<string> {
-  const deadline = performance.now() + MEET_WITHIN_MS;
+async function waitForMembers({ control, gossip }: Config): Promise<string> {
+  const deadline = performance.now() + MEMBER_WAIT_MS;
   for (;;) {
     const { members } = (await fetchMembers(control.socket)).election;
     const others = members.filter(({ isSelf, state }) => !isSelf && state === 'alive');
     if (others.length > 0) return `this host has joined ${others.map(({ name }) => name).join(', ')}`;
     if (performance.now() > deadline)
       return `no other host is reachable yet: check that UDP and TCP port ${gossip?.port} is open between the hosts, then see "lbctl members"`;
-    await sleep(POLL_EVERY_MS);
+    await sleep(MEMBER_POLL_MS);
   }
 }

@@ -7,8 +7,8 @@ import { formatEndpoint, type Ip, isLoopback, parseIp } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import type { CliIo } from '../cli-io.ts';
 import { findAdminKubeconfig, makeKubeconfig } from '../commands/kubeconfig.ts';
-import { type Misread, misread, type Questions } from './questions.ts';
-import { type Findings, shellWord } from './steps.ts';
+import { type InvalidAnswer, invalidAnswer, type Questions } from './questions.ts';
+import { type PlannedSteps, shellQuote } from './steps.ts';
 
 /** The part of `lbctl setup` that creates lbd's kubeconfig from an admin kubeconfig. */
 
@@ -19,7 +19,7 @@ const TOKEN_LIFETIME = '720h';
 export type AccessOptions = { readonly adminKubeconfig?: string; readonly server?: string };
 
 /** Prompts for an admin kubeconfig. Returns undefined if lbd's own kubeconfig already works. */
-export async function askForAdmin(
+export async function promptAdminKubeconfig(
   config: Config,
   options: AccessOptions,
   questions: Questions,
@@ -29,46 +29,53 @@ export async function askForAdmin(
   return questions.ask({
     text: 'Admin kubeconfig',
     flag: '--admin-kubeconfig',
-    given: options.adminKubeconfig,
-    proposal: findAdminKubeconfig(io),
-    read: readAdminKubeconfig,
+    flagValue: options.adminKubeconfig,
+    defaultAnswer: findAdminKubeconfig(io),
+    parse: readAdminKubeconfig,
   });
 }
 
 /** Plans the step that creates lbd's kubeconfig. `ownIp` replaces a loopback address in the API server URL. */
-export async function findAccess(
+export async function planAccess(
   config: Config,
   admin: AdminKubeconfig | undefined,
   ownIp: Ip,
   options: AccessOptions,
   questions: Questions,
   io: CliIo,
-): Promise<Findings> {
+): Promise<PlannedSteps> {
   const { kubeconfig: output, leaseNamespace, configMap } = config.kubernetes;
-  if (admin === undefined) return { present: [`keeping ${output}, which works`], steps: [] };
+  if (admin === undefined) return { existing: [`keeping ${output}, which works`], steps: [] };
   const server = await questions.ask({
     text: 'API server URL, as all hosts reach it',
     flag: '--server',
-    given: options.server,
-    proposal: reachable(admin.server, ownIp),
-    read: readServer,
+    flagValue: options.server,
+    defaultAnswer: reachableUrl(admin.server, ownIp),
+    parse: parseServer,
   });
-  const namespace = leaseNamespace === 'kube-system' ? [] : ['--lease-namespace', leaseNamespace];
-  const read = configMap === undefined ? [] : ['--config-map', configMap];
+  const namespaceArgs = leaseNamespace === 'kube-system' ? [] : ['--lease-namespace', leaseNamespace];
+  const configMapArgs = configMap === undefined ? [] : ['--config-map', configMap];
   const egress = config.egress !== undefined;
-  const args = ['--admin-kubeconfig', admin.path, '--server', server, ...namespace, ...read];
+  const args = ['--admin-kubeconfig', admin.path, '--server', server, ...namespaceArgs, ...configMapArgs];
   if (egress) args.push('--egress');
-  const elsewhere = output === '/etc/lbd/kubeconfig' ? [] : ['--output', output];
+  const outputArgs = output === '/etc/lbd/kubeconfig' ? [] : ['--output', output];
   return {
-    present: [],
+    existing: [],
     steps: [
       {
-        command: ['lbctl', 'kubeconfig', ...args, ...elsewhere].map(shellWord).join(' '),
+        command: ['lbctl', 'kubeconfig', ...args, ...outputArgs].map(shellQuote).join(' '),
         run: async () => {
-          const named = configMap === undefined ? {} : { configMap };
-          const made = { adminKubeconfig: admin.path, server, leaseNamespace, output, egress, ...named };
-          const quiet = { ...io, out: () => {} };
-          await makeKubeconfig({ ...made, tokenLifetime: TOKEN_LIFETIME, verify: true }, quiet);
+          const configMapOption = configMap === undefined ? {} : { configMap };
+          const baseOptions = {
+            adminKubeconfig: admin.path,
+            server,
+            leaseNamespace,
+            output,
+            egress,
+            ...configMapOption,
+          };
+          const quietIo = { ...io, out: () => {} };
+          await makeKubeconfig({ ...baseOptions, tokenLifetime: TOKEN_LIFETIME, verify: true }, quietIo);
           return `wrote ${output} for ${server}`;
         },
       },
@@ -90,7 +97,7 @@ async function isUsable({ kubernetes, state, host }: Config): Promise<boolean> {
 
 type AdminKubeconfig = { readonly path: string; readonly server: string };
 
-function readAdminKubeconfig(path: string): Result<AdminKubeconfig, Misread> {
+function readAdminKubeconfig(path: string): Result<AdminKubeconfig, InvalidAnswer> {
   try {
     return ok({ path, server: loadKubeconfig(path, undefined, true).server });
   } catch (thrown) {
@@ -100,17 +107,17 @@ function readAdminKubeconfig(path: string): Result<AdminKubeconfig, Misread> {
 }
 
 /** Replaces a loopback host in the server URL, which k3s, RKE2, MicroK8s and k0s write but other hosts cannot use. */
-export function reachable(server: string, ownIp: Ip): string {
+export function reachableUrl(server: string, ownIp: Ip): string {
   const { hostname, port } = new URL(server);
   return isLoopback(hostname) ? `https://${formatEndpoint(ownIp, Number(port || 443))}` : server;
 }
 
 /** Parses an API server URL. Also accepts `10.0.0.11` and `10.0.0.11:6443`. */
-export function readServer(answer: string): Result<string, Misread> {
+export function parseServer(answer: string): Result<string, InvalidAnswer> {
   const hasScheme = /^\w+:\/\//.test(answer);
   const host = parseIp(answer) === undefined ? answer : formatEndpoint(answer as Ip, API_PORT);
   const url = URL.parse(hasScheme ? answer : `https://${host}`);
-  if (url?.protocol !== 'https:') return misread('a URL such as https://10.0.0.10:6443', answer);
+  if (url?.protocol !== 'https:') return invalidAnswer('a URL such as https://10.0.0.10:6443', answer);
   if (!hasScheme && url.port === '') url.port = String(API_PORT);
   return ok(url.href.replace(/\/+$/, ''));
 }

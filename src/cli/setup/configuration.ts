@@ -16,9 +16,9 @@ import type { Step } from './steps.ts';
 
 const NEW_FILE_MODE = 0o644;
 /** The advice that follows a failure. */
-export const AGAIN = 'run the same command again';
+export const RETRY_HINT = 'run the same command again';
 
-export type PresentConfig = {
+export type ExistingConfig = {
   readonly file: string;
   readonly config: Config;
   readonly dropIns: readonly string[];
@@ -27,23 +27,27 @@ export type PresentConfig = {
 };
 
 /** Loads the existing configuration. On errors, prints them with the advice `nextStep` and returns undefined. */
-export function readPresent(file: string, io: CliIo, next = AGAIN): PresentConfig | undefined {
+export function readExistingConfig(
+  file: string,
+  io: CliIo,
+  nextStep = RETRY_HINT,
+): ExistingConfig | undefined {
   if (!existsSync(file)) {
     const parsed = parse(file, '', []);
     return parsed.ok
       ? { file, config: parsed.value.config, dropIns: [], digest: undefined }
-      : refused(parsed.error, io, next);
+      : reportErrors(parsed.error, io, nextStep);
   }
   const loaded = loadConfig(file);
-  if (!loaded.ok) return refused(loaded.error, io, next);
+  if (!loaded.ok) return reportErrors(loaded.error, io, nextStep);
   const { config, files, digest } = loaded.value;
   return { file, config, dropIns: files.slice(1), digest };
 }
 
-function refused(problems: readonly ConfigProblem[], io: CliIo, next: string): undefined {
+function reportErrors(problems: readonly ConfigProblem[], io: CliIo, nextStep: string): undefined {
   for (const problem of problems)
     if (problem.severity === 'error') io.err(`${printable(formatProblem(problem))}\n`);
-  io.err(`fix this, then ${next}\n`);
+  io.err(`fix this, then ${nextStep}\n`);
   return undefined;
 }
 
@@ -56,17 +60,17 @@ function parse(file: string, text: string, dropIns: readonly string[]) {
 }
 
 /** Returns the step that appends `tables` to the file, if the result is valid. */
-export function appendStep({ file, dropIns }: PresentConfig, tables: string, io: CliIo): Step {
+export function appendStep({ file, dropIns }: ExistingConfig, tables: string, io: CliIo): Step {
   return {
     command: `cat >>${file} <<'END'\n${tables}END`,
     run: async () => {
       // Read the file again, since it may have been edited during the prompts.
       const text = existsSync(file) ? readFileSync(file, 'utf8') : '';
-      const gap = text === '' ? '' : text.endsWith('\n') ? '\n' : '\n\n';
-      const whole = `${text}${gap}${tables}`;
-      const parsed = parse(file, whole, dropIns);
-      if (!parsed.ok) return refused(parsed.error, io, AGAIN);
-      await writeConfig(file, whole);
+      const separator = text === '' ? '' : text.endsWith('\n') ? '\n' : '\n\n';
+      const newText = `${text}${separator}${tables}`;
+      const parsed = parse(file, newText, dropIns);
+      if (!parsed.ok) return reportErrors(parsed.error, io, RETRY_HINT);
+      await writeConfig(file, newText);
       return `updated ${file}`;
     },
   };

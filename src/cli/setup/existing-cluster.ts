@@ -14,9 +14,9 @@ import { printable } from '../render/text.ts';
  */
 
 /** The holder renews the Lease every 4 s. */
-const PACE = { watchMs: 6_000, everyMs: 500 };
+const LEASE_POLLING = { watchMs: 6_000, everyMs: 500 };
 
-export type SetupPlan = {
+export type SetupInputs = {
   readonly config: Config;
   /** Undefined when lbd's own kubeconfig works. */
   readonly adminKubeconfig: string | undefined;
@@ -27,56 +27,60 @@ export type SetupPlan = {
  * Throws if setup would generate a new gossip key while lbd runs on another host. Only warns if the operator has prepared this host
  * with a key, which may be the cluster's, or with a working configuration without gossip.
  */
-export async function refuseSecondCluster(plan: SetupPlan, io: CliIo, pace = PACE): Promise<void> {
-  const { config, adminKubeconfig, createsKey } = plan;
+export async function refuseSecondCluster(
+  inputs: SetupInputs,
+  io: CliIo,
+  polling = LEASE_POLLING,
+): Promise<void> {
+  const { config, adminKubeconfig, createsKey } = inputs;
   if (config.gossip !== undefined && !createsKey) return;
-  const found = await otherAllocator(plan, io, pace);
+  const allocator = await otherAllocator(inputs, io, polling);
   const warn = (text: string): void => io.err(`warning: ${printable(text)}\n`);
-  if (!found.ok) return warn(`cannot check whether lbd already runs in this cluster: ${found.error}`);
-  const holder = found.value;
+  if (!allocator.ok) return warn(`cannot check whether lbd already runs in this cluster: ${allocator.error}`);
+  const holder = allocator.value;
   if (holder === undefined) return;
-  const where = holder === config.host.name ? `another host named ${holder}` : holder;
-  const fact = `lbd already runs in this cluster: ${where} holds the Lease ${config.kubernetes.leaseNamespace}/${LEASE_NAME}`;
+  const holderText = holder === config.host.name ? `another host named ${holder}` : holder;
+  const situation = `lbd already runs in this cluster: ${holderText} holds the Lease ${config.kubernetes.leaseNamespace}/${LEASE_NAME}`;
   const remedy = `run "lbctl invite" on ${holder}, then "lbctl setup --join ${holder}" here, or with the address that it prints`;
   const hasPools = config.pools.length > 0 || config.kubernetes.configMap !== undefined;
   const worksWithoutGossip = config.gossip === undefined && hasPools && adminKubeconfig === undefined;
   if (!createsKey || worksWithoutGossip)
-    return warn(`${fact}. All hosts need the same gossip key and pools. To copy them, ${remedy}`);
+    return warn(`${situation}. All hosts need the same gossip key and pools. To copy them, ${remedy}`);
   throw new LbdError(
     'setup.cluster-exists',
-    `${fact}. A new gossip key would create a second cluster that competes for the same VIPs, so nothing was changed. To add this host, ${remedy}`,
+    `${situation}. A new gossip key would create a second cluster that competes for the same VIPs, so nothing was changed. To add this host, ${remedy}`,
     { fields: { holder } },
   );
 }
 
 /** Returns the live holder of the allocator Lease; undefined if there is none, or if it is this host. */
 async function otherAllocator(
-  { config, adminKubeconfig }: SetupPlan,
+  { config, adminKubeconfig }: SetupInputs,
   io: CliIo,
-  pace: typeof PACE,
+  polling: typeof LEASE_POLLING,
 ): Promise<Result<string | undefined, string>> {
   const { kubeconfig, context, leaseNamespace } = config.kubernetes;
   const reader =
     adminKubeconfig === undefined
       ? { path: kubeconfig, context, renewedToken: readRenewedToken(config.state.directory) }
       : { path: adminKubeconfig, context: undefined, mayBeExposed: true };
-  const first = await fetchLease(reader, leaseNamespace);
-  if (!first.ok) return first;
-  const lease = first.value;
+  const leaseResult = await fetchLease(reader, leaseNamespace);
+  if (!leaseResult.ok) return leaseResult;
+  const lease = leaseResult.value;
   if (lease === undefined || (lease.holder === '' && !isRecent(lease))) return ok(undefined);
   const isOwnName = lease.holder === config.host.name;
-  if (isOwnName && (await runsHere(config))) return ok(undefined);
+  if (isOwnName && (await isRunningLocally(config))) return ok(undefined);
   if (!isOwnName && lease.holder !== '' && isRecent(lease)) return ok(lease.holder);
   // Wait for a renewal: the holder's clock may be wrong, a clone may share this host's name, or another host may acquire the Lease.
   io.out('Checking whether lbd still runs on another host ...\n');
-  return awaitRenewal(reader, leaseNamespace, lease, pace);
+  return awaitRenewal(reader, leaseNamespace, lease, polling);
 }
 
 function isRecent({ renewTime = '', durationMs }: LeaseRecord): boolean {
   return Math.abs(Date.now() - Date.parse(renewTime)) <= durationMs;
 }
 
-async function runsHere({ control }: Config): Promise<boolean> {
+async function isRunningLocally({ control }: Config): Promise<boolean> {
   try {
     await fetchStatus(control.socket);
     return true;

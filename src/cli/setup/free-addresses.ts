@@ -13,14 +13,14 @@ import {
 /** Finds a range of free IPs in the host's subnet for `lbctl setup` to propose as a pool. */
 
 /** Enough VIPs to get started, and few enough to probe in one batch. */
-export const PROPOSED_MAX = 10;
+export const MAX_PROPOSED = 10;
 /** After this many probes, settle for the longest free range found so far. */
-const ASKED_MAX = 50;
+const MAX_PROBED = 50;
 /** The highest host number tried in an IPv6 subnet. Such addresses are short to type, and SLAAC never generates them. */
-const LAST_OF_V6 = 0x1ffn;
+const MAX_V6_HOST_NUMBER = 0x1ffn;
 
 /** Returns the default NIC and subnet for layer 2 VIPs; undefined if no selected NIC is up. */
-export function homeSubnet(host: HostView): { readonly nic: Nic; readonly subnet: Prefix } | undefined {
+export function primarySubnet(host: HostView): { readonly nic: Nic; readonly subnet: Prefix } | undefined {
   for (const family of ['v4', 'v6'] satisfies readonly Family[]) {
     for (const nic of host.nics) {
       if (!nic.up || !host.selected[family].has(nic.ifIndex)) continue;
@@ -35,23 +35,23 @@ export function homeSubnet(host: HostView): { readonly nic: Nic; readonly subnet
 export async function findFreeRange(
   host: HostView,
   subnet: Prefix,
-  isWithheld: (ip: Ip) => boolean,
-  ask: (ips: readonly Ip[]) => Promise<readonly Ip[]>,
+  isReserved: (ip: Ip) => boolean,
+  probe: (ips: readonly Ip[]) => Promise<readonly Ip[]>,
 ): Promise<IpRange | undefined> {
   const free: Ip[] = [];
-  let next: Ip[] = [];
-  let asked = 0;
+  let batch: Ip[] = [];
+  let probedCount = 0;
   for (const ip of highestFirst(subnet)) {
-    if (selectNic(ip, host).kind !== 'nic' || isWithheld(ip)) continue;
-    next.push(ip);
-    if (next.length < PROPOSED_MAX) continue;
-    free.push(...(await ask(next)));
-    asked += next.length;
-    next = [];
+    if (selectNic(ip, host).kind !== 'nic' || isReserved(ip)) continue;
+    batch.push(ip);
+    if (batch.length < MAX_PROPOSED) continue;
+    free.push(...(await probe(batch)));
+    probedCount += batch.length;
+    batch = [];
     const range = longestRange(free);
-    if (asked >= ASKED_MAX || (range !== undefined && sizeOf(range) === PROPOSED_MAX)) return range;
+    if (probedCount >= MAX_PROBED || (range !== undefined && sizeOf(range) === MAX_PROPOSED)) return range;
   }
-  if (next.length > 0) free.push(...(await ask(next)));
+  if (batch.length > 0) free.push(...(await probe(batch)));
   return longestRange(free);
 }
 
@@ -59,7 +59,7 @@ function* highestFirst(subnet: Prefix): Generator<Ip> {
   const family = familyOf(subnet.network);
   const first = ipToNumber(subnet.network);
   const last = ipToNumber(prefixRange(subnet).last);
-  const start = family === 'v6' && last - first > LAST_OF_V6 ? first + LAST_OF_V6 : last;
+  const start = family === 'v6' && last - first > MAX_V6_HOST_NUMBER ? first + MAX_V6_HOST_NUMBER : last;
   for (let value = start; value >= first; value--) yield ipFromNumber(family, value);
 }
 
@@ -68,9 +68,9 @@ function longestRange(ips: readonly Ip[]): IpRange | undefined {
   let best: IpRange | undefined;
   let run: IpRange | undefined;
   for (const ip of ips) {
-    const continues =
-      run !== undefined && ipToNumber(run.first) - 1n === ipToNumber(ip) && sizeOf(run) < PROPOSED_MAX;
-    run = { first: ip, last: continues && run !== undefined ? run.last : ip };
+    const extendsRun =
+      run !== undefined && ipToNumber(run.first) - 1n === ipToNumber(ip) && sizeOf(run) < MAX_PROPOSED;
+    run = { first: ip, last: extendsRun && run !== undefined ? run.last : ip };
     if (best === undefined || sizeOf(run) > sizeOf(best)) best = run;
   }
   return best;

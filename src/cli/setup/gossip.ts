@@ -8,48 +8,49 @@ import { ok, type Result } from '../../lib/result.ts';
 import type { CliIo } from '../cli-io.ts';
 import { generateKey } from '../commands/keys.ts';
 import { toToml } from '../render/render-config.ts';
-import { type Misread, misread, type Questions } from './questions.ts';
-import { type Findings, shellWord } from './steps.ts';
+import { type InvalidAnswer, invalidAnswer, type Questions } from './questions.ts';
+import { type PlannedSteps, shellQuote } from './steps.ts';
 
 /** The part of `lbctl setup` that creates the `[gossip]` table and key, which hosts need to elect VIP owners. */
 
 /** Resolves with the `[gossip]` table. Even the first host needs it, or a second host would announce the same VIPs. */
-export async function askForGossip(
+export async function promptGossip(
   host: HostView,
   ownIp: Ip,
-  given: string | undefined,
+  flagValue: string | undefined,
   questions: Questions,
 ): Promise<string> {
   const ip = await questions.ask({
     text: "This host's IP, as other hosts reach it",
     flag: '--host-address',
-    given,
-    proposal: ownIp,
-    read: (answer) => readOwnAddress(answer, host),
+    flagValue,
+    defaultAnswer: ownIp,
+    parse: (answer) => readOwnAddress(answer, host),
   });
   return `[gossip]\nseeds = ${toToml([ip])}\ndiscover = "kubernetes"\n`;
 }
 
-function readOwnAddress(answer: string, { ownAddresses }: HostView): Result<Ip, Misread> {
+function readOwnAddress(answer: string, { ownAddresses }: HostView): Result<Ip, InvalidAnswer> {
   const ip = parseIp(answer);
   if (ip !== undefined && ownAddresses.has(ip)) return ok(ip);
-  return misread('an address of this host', answer);
+  return invalidAnswer('an address of this host', answer);
 }
 
-export function findKeys({ gossip }: Config, { ownAddresses }: HostView, io: CliIo): Findings {
+export function planKeys({ gossip }: Config, { ownAddresses }: HostView, io: CliIo): PlannedSteps {
   const file = gossip === undefined ? DEFAULT_KEY_FILE : gossip.keyFile;
-  if (file === undefined) return { present: ['[gossip] is unencrypted: insecure = true'], steps: [] };
-  if (existsSync(file)) return { present: [`keeping ${file}`], steps: [] };
+  if (file === undefined) return { existing: ['[gossip] is unencrypted: insecure = true'], steps: [] };
+  if (existsSync(file)) return { existing: [`keeping ${file}`], steps: [] };
   // Never generate a key if other hosts are configured: this host could not gossip with them, and would claim their VIPs.
-  const others = gossip?.seeds.filter(({ host }) => !ownAddresses.has(host as Ip));
-  if (others !== undefined && (others.length > 0 || gossip?.seeds.length === 0)) {
-    const where = others[0] === undefined ? 'another host' : `${others[0].host}, a seed in [gossip]`;
-    const make = `if no host has one yet, run "lbctl keygen --out ${shellWord(file)}"`;
-    throw new LbdError('setup.no-key', `${file} is missing: copy it from ${where}; ${make}`);
+  const otherSeeds = gossip?.seeds.filter(({ host }) => !ownAddresses.has(host as Ip));
+  if (otherSeeds !== undefined && (otherSeeds.length > 0 || gossip?.seeds.length === 0)) {
+    const keySource =
+      otherSeeds[0] === undefined ? 'another host' : `${otherSeeds[0].host}, a seed in [gossip]`;
+    const keygenHint = `if no host has one yet, run "lbctl keygen --out ${shellQuote(file)}"`;
+    throw new LbdError('setup.no-key', `${file} is missing: copy it from ${keySource}; ${keygenHint}`);
   }
   const run = async () => {
     await generateKey(file, { ...io, out: () => {} });
     return `wrote ${file}, the gossip key for all hosts`;
   };
-  return { present: [], steps: [{ command: `lbctl keygen --out ${shellWord(file)}`, run }] };
+  return { existing: [], steps: [{ command: `lbctl keygen --out ${shellQuote(file)}`, run }] };
 }

@@ -11,22 +11,22 @@ import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 
 /** Probes per second. Switches with ARP inspection disable a port above 15 ARP frames per second, and the kernel also sends some. */
-const ASKED_AT_ONCE = 10;
+const MAX_PROBE_BATCH = 10;
 /** Probe repeatedly, because a machine in power saving may miss the first request. */
-const PACE: Pace = { intervalMs: 1_100, presumeMs: 300, listenMs: 300 };
+const PROBE_TIMING: Pace = { intervalMs: 1_100, presumeMs: 300, listenMs: 300 };
 
 /** Sends ARP or NDP probes for up to `MAX_PROBE_BATCH` IPs, and resolves after 2.5 s with the unused ones. Rejects if sending fails. */
-export async function askWhichAreFree(nic: Nic, ips: readonly Ip[]): Promise<readonly Ip[]> {
-  assert(ips.length <= ASKED_AT_ONCE, `${ips.length} addresses are asked for at once`);
+export async function probeForFreeIps(nic: Nic, ips: readonly Ip[]): Promise<readonly Ip[]> {
+  assert(ips.length <= MAX_PROBE_BATCH, `${ips.length} addresses are asked for at once`);
   const { ifIndex, mac } = nic;
   const probing = new Probing();
   const { promise, resolve, reject } = Promise.withResolvers<readonly Ip[]>();
   const wire = new Wire({
     logger: SILENT_LOGGER,
-    onFrame: (from, message, at) => {
+    onFrame: (frameIfIndex, message, at) => {
       const claim = claimOf(message);
       // A probe from another machine counts as a claim too, since that machine is about to use the IP.
-      if (from === ifIndex) probing.heard(claim.ip, claim.mac, at);
+      if (frameIfIndex === ifIndex) probing.heard(claim.ip, claim.mac, at);
     },
   });
   const timer = new DeadlineTimer((now) => advance(now));
@@ -42,7 +42,7 @@ export async function askWhichAreFree(nic: Nic, ips: readonly Ip[]): Promise<rea
   try {
     wire.watch(ifIndex, mac);
     const now = bootTimeMs();
-    for (const ip of ips) probing.request(ip, ifIndex, now, PACE);
+    for (const ip of ips) probing.request(ip, ifIndex, now, PROBE_TIMING);
     advance(now);
     return await promise;
   } finally {

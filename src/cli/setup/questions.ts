@@ -9,85 +9,92 @@ export type Question<Value> = {
   /** The equivalent flag, such as `--addresses`. */
   readonly flag: string;
   /** The flag's value, if it was passed. */
-  readonly given: string | undefined;
+  readonly flagValue: string | undefined;
   /** The default for an empty answer, if there is one. */
-  readonly proposal: string | undefined;
+  readonly defaultAnswer: string | undefined;
   /** Parses and validates a trimmed answer. */
-  readonly read: (answer: string) => Result<Value, Misread>;
+  readonly parse: (answer: string) => Result<Value, InvalidAnswer>;
 };
 
 /** An invalid answer: the error message, and a suggested correction. */
-export type Misread = { readonly problem: string; readonly meant?: string | undefined };
+export type InvalidAnswer = { readonly problem: string; readonly suggestion?: string | undefined };
 
-export function misread(expected: string, answer: string, meant?: string): { ok: false; error: Misread } {
-  return fail({ problem: `expected ${expected}, got ${JSON.stringify(answer)}`, meant });
+export function invalidAnswer(
+  expected: string,
+  answer: string,
+  suggestion?: string,
+): { ok: false; error: InvalidAnswer } {
+  return fail({ problem: `expected ${expected}, got ${JSON.stringify(answer)}`, suggestion });
 }
 
-export function readYesOrNo(answer: string): Result<boolean, Misread> {
+export function parseYesOrNo(answer: string): Result<boolean, InvalidAnswer> {
   if (/^(?:y|yes)$/i.test(answer)) return ok(true);
   if (/^(?:n|no)$/i.test(answer)) return ok(false);
-  return misread('yes or no', answer);
+  return invalidAnswer('yes or no', answer);
 }
 
-const TAKE_PROPOSALS = '--yes';
+const YES_FLAG = '--yes';
 /** After this many invalid answers to one prompt, assume that the input is not from a person. */
-const WRONG_ANSWERS_MAX = 10;
+const MAX_INVALID_ANSWERS = 10;
 
 export class Questions {
   readonly #io: CliIo;
-  readonly #takesProposals: boolean;
+  readonly #acceptsDefaults: boolean;
 
   /** `acceptsDefaults`: never prompt, as with `--yes`. */
-  constructor(io: CliIo, takesProposals: boolean) {
+  constructor(io: CliIo, acceptsDefaults: boolean) {
     this.#io = io;
-    this.#takesProposals = takesProposals;
+    this.#acceptsDefaults = acceptsDefaults;
   }
 
   /** Resolves with the flag's value, the user's answer or the default. Throws `LbdError` if there is none. */
   async ask<Value>(question: Question<Value>): Promise<Value> {
-    const { text, flag, given, proposal } = question;
-    if (given !== undefined) return accepted(question, given, flag);
-    if (this.#takesProposals && proposal !== undefined) {
-      this.#io.out(`${printable(`${text}: ${proposal}`)}\n`);
-      return accepted(question, proposal, flag);
+    const { text, flag, flagValue, defaultAnswer } = question;
+    if (flagValue !== undefined) return parseOrThrow(question, flagValue, flag);
+    if (this.#acceptsDefaults && defaultAnswer !== undefined) {
+      this.#io.out(`${printable(`${text}: ${defaultAnswer}`)}\n`);
+      return parseOrThrow(question, defaultAnswer, flag);
     }
-    if (this.#takesProposals || this.#io.prompt === undefined) {
-      const why = this.#takesProposals ? 'it has no default' : 'there is no terminal to prompt on';
-      const proposes = flag !== TAKE_PROPOSALS && proposal !== undefined;
-      const or = proposes ? `, or ${TAKE_PROPOSALS} to accept the default (${proposal})` : '';
-      const message = `expected an answer to "${text}", but ${why}; use ${flag}${or}`;
+    if (this.#acceptsDefaults || this.#io.prompt === undefined) {
+      const reason = this.#acceptsDefaults ? 'it has no default' : 'there is no terminal to prompt on';
+      const hasDefault = flag !== YES_FLAG && defaultAnswer !== undefined;
+      const defaultHint = hasDefault ? `, or ${YES_FLAG} to accept the default (${defaultAnswer})` : '';
+      const message = `expected an answer to "${text}", but ${reason}; use ${flag}${defaultHint}`;
       throw new LbdError('setup.unanswered', message);
     }
-    return this.#converse(question, this.#io.prompt);
+    return this.#promptUntilValid(question, this.#io.prompt);
   }
 
   /** Asks for confirmation. Without a terminal, this requires `--yes`. */
   async confirm(text: string): Promise<boolean> {
     return this.ask({
       text,
-      flag: TAKE_PROPOSALS,
-      given: undefined,
-      proposal: 'yes',
-      read: readYesOrNo,
+      flag: YES_FLAG,
+      flagValue: undefined,
+      defaultAnswer: 'yes',
+      parse: parseYesOrNo,
     });
   }
 
-  async #converse<Value>(question: Question<Value>, ask: NonNullable<CliIo['prompt']>): Promise<Value> {
-    let { proposal } = question;
-    for (let wrong = 0; wrong < WRONG_ANSWERS_MAX; wrong++) {
-      const shown = proposal === undefined ? question.text : `${question.text} [${proposal}]`;
-      const typed = await ask(`${printable(shown)}: `);
+  async #promptUntilValid<Value>(
+    question: Question<Value>,
+    ask: NonNullable<CliIo['prompt']>,
+  ): Promise<Value> {
+    let { defaultAnswer } = question;
+    for (let attempt = 0; attempt < MAX_INVALID_ANSWERS; attempt++) {
+      const label = defaultAnswer === undefined ? question.text : `${question.text} [${defaultAnswer}]`;
+      const typed = await ask(`${printable(label)}: `);
       if (typed === undefined) {
         this.#io.out('\n');
         break;
       }
-      const answer = typed.trim() || proposal;
+      const answer = typed.trim() || defaultAnswer;
       if (answer === undefined) continue;
-      const read = question.read(answer);
-      if (read.ok) return read.value;
-      const { problem, meant } = read.error;
+      const parsed = question.parse(answer);
+      if (parsed.ok) return parsed.value;
+      const { problem, suggestion } = parsed.error;
       this.#io.out(`  ${printable(problem)}\n`);
-      proposal = meant ?? question.proposal;
+      defaultAnswer = suggestion ?? question.defaultAnswer;
     }
     throw new LbdError(
       'setup.unanswered',
@@ -96,10 +103,10 @@ export class Questions {
   }
 }
 
-function accepted<Value>({ read }: Question<Value>, answer: string, flag: string): Value {
-  const value = read(answer.trim());
+function parseOrThrow<Value>({ parse }: Question<Value>, answer: string, flag: string): Value {
+  const value = parse(answer.trim());
   if (value.ok) return value.value;
-  const { problem, meant } = value.error;
-  const hint = meant === undefined ? '' : `; did you mean ${meant}?`;
+  const { problem, suggestion } = value.error;
+  const hint = suggestion === undefined ? '' : `; did you mean ${suggestion}?`;
   throw new LbdError('cli.bad-option', `${flag}: ${problem}${hint}`);
 }

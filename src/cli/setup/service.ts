@@ -6,8 +6,8 @@ import { check } from '../check/check.ts';
 import { type CliIo, EXIT_OK } from '../cli-io.ts';
 import { fetchConfig } from '../control-client.ts';
 import { runProgram } from '../doctor/unit-state.ts';
-import type { PresentConfig } from './configuration.ts';
-import type { Findings, Step } from './steps.ts';
+import type { ExistingConfig } from './configuration.ts';
+import type { PlannedSteps, Step } from './steps.ts';
 
 /** The part of `lbctl setup` that checks the configuration and starts the systemd unit. */
 
@@ -19,29 +19,29 @@ export function requireRoot(): void {
 }
 
 /** Returns the step that runs `lbctl check`. `nextStep` is the advice to print if it finds errors. */
-export function checkStep(io: CliIo, next: string): Step {
+export function checkStep(io: CliIo, nextStep: string): Step {
   return {
     command: 'lbctl check',
     run: async () => {
       const status = await check(DEFAULT_CONFIG_FILE, { offline: false, services: false }, io);
       if (status === EXIT_OK) return '';
-      io.err(`lbd was not started: fix the errors above, then ${next}\n`);
+      io.err(`lbd was not started: fix the errors above, then ${nextStep}\n`);
       return undefined;
     },
   };
 }
 
 /** Plans the step that starts or restarts lbd. `hasChanges`: earlier steps change files that lbd reads at startup. */
-export async function findService(present: PresentConfig, hasChanges: boolean): Promise<Findings> {
+export async function planService(existing: ExistingConfig, hasChanges: boolean): Promise<PlannedSteps> {
   const isActive = (await runProgram('systemctl', ['is-active', UNIT])).ok;
-  if (isActive && !hasChanges && (await isInUse(present)))
-    return { present: ['lbd is running with this configuration'], steps: [] };
+  if (isActive && !hasChanges && (await isInUse(existing)))
+    return { existing: ['lbd is running with this configuration'], steps: [] };
   // Restart instead of reloading, because lbd reads `[gossip]` and the kubeconfig path only at startup.
   const args = isActive ? ['restart', UNIT] : ['enable', '--now', UNIT];
-  return { present: [], steps: [{ command: `systemctl ${args.join(' ')}`, run: () => systemctl(args) }] };
+  return { existing: [], steps: [{ command: `systemctl ${args.join(' ')}`, run: () => systemctl(args) }] };
 }
 
-async function isInUse({ config, digest }: PresentConfig): Promise<boolean> {
+async function isInUse({ config, digest }: ExistingConfig): Promise<boolean> {
   try {
     const running = await fetchConfig(config.control.socket);
     return filesDigestOf(running) === digest && running.waiting.length === 0;
@@ -55,12 +55,12 @@ async function isInUse({ config, digest }: PresentConfig): Promise<boolean> {
 function systemctl(args: readonly string[]): Promise<string> {
   const command = `systemctl ${args.join(' ')}`;
   const { promise, resolve, reject } = Promise.withResolvers<string>();
-  const failed = (why: string) =>
-    reject(new LbdError('setup.not-started', `"${command}" ${why}; see "journalctl --unit ${UNIT}"`));
+  const rejectWith = (reason: string) =>
+    reject(new LbdError('setup.not-started', `"${command}" ${reason}; see "journalctl --unit ${UNIT}"`));
   const child = spawn('systemctl', args, { stdio: ['ignore', 'inherit', 'inherit'] });
-  child.once('error', (error) => failed(`cannot run: ${errorText(error)}`));
+  child.once('error', (error) => rejectWith(`cannot run: ${errorText(error)}`));
   child.once('exit', (code, signal) =>
-    code === 0 ? resolve('lbd is running: see "lbctl status"') : failed(`failed (${signal ?? code})`),
+    code === 0 ? resolve('lbd is running: see "lbctl status"') : rejectWith(`failed (${signal ?? code})`),
   );
   return promise;
 }

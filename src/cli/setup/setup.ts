@@ -6,16 +6,16 @@ import { LbdError } from '../../lib/errors.ts';
 import { observeHost } from '../check/observe-host.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { printable } from '../render/text.ts';
-import { type AccessOptions, askForAdmin, findAccess } from './access.ts';
-import { askForPool } from './addresses.ts';
-import { AGAIN, appendStep, type PresentConfig, readPresent } from './configuration.ts';
+import { type AccessOptions, planAccess, promptAdminKubeconfig } from './access.ts';
+import { promptPool } from './addresses.ts';
+import { appendStep, type ExistingConfig, RETRY_HINT, readExistingConfig } from './configuration.ts';
 import { refuseSecondCluster } from './existing-cluster.ts';
-import { askForFirewall } from './firewall.ts';
-import { homeSubnet } from './free-addresses.ts';
-import { askForGossip, findKeys } from './gossip.ts';
+import { promptFirewall } from './firewall.ts';
+import { primarySubnet } from './free-addresses.ts';
+import { planKeys, promptGossip } from './gossip.ts';
 import { Questions } from './questions.ts';
-import { checkStep, findService, requireRoot } from './service.ts';
-import { type Findings, runSteps } from './steps.ts';
+import { checkStep, planService, requireRoot } from './service.ts';
+import { type PlannedSteps, runSteps } from './steps.ts';
 
 export type SetupOptions = AccessOptions & {
   readonly addresses?: string;
@@ -31,15 +31,16 @@ export type SetupOptions = AccessOptions & {
  */
 export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
   requireRoot();
-  const present = readPresent(DEFAULT_CONFIG_FILE, io);
+  const present = readExistingConfig(DEFAULT_CONFIG_FILE, io);
   if (present === undefined) return EXIT_FAILURE;
-  const host = await hostOf(present.config);
+  const host = await readHostView(present.config);
   const questions = new Questions(io, options.yes);
-  const findings = await find(present, host, options, questions, io);
-  const changes = findings.flatMap(({ steps }) => steps);
-  const service = await findService(present, changes.length > 0);
-  for (const there of [...findings, service].flatMap((each) => each.present)) io.out(`${printable(there)}\n`);
-  const steps = [...changes, checkStep(io, AGAIN), ...service.steps];
+  const plans = await planSetup(present, host, options, questions, io);
+  const changes = plans.flatMap(({ steps }) => steps);
+  const service = await planService(present, changes.length > 0);
+  for (const keptNotes of [...plans, service].flatMap((each) => each.existing))
+    io.out(`${printable(keptNotes)}\n`);
+  const steps = [...changes, checkStep(io, RETRY_HINT), ...service.steps];
   if (steps.length > 1 || options.dryRun) {
     io.out('\nThese commands are equivalent to the remaining steps:\n\n');
     for (const { command } of steps) io.out(`${command}\n`);
@@ -55,50 +56,50 @@ export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
   return EXIT_OK;
 }
 
-export async function hostOf(config: Config): Promise<HostView> {
+export async function readHostView(config: Config): Promise<HostView> {
   const observed = await observeHost(config);
   if (typeof observed !== 'string') return observed.host;
   throw new LbdError('setup.no-host', `cannot list the NICs of this host: ${observed}`);
 }
 
 /** Runs all prompts, and returns the steps that they lead to. */
-async function find(
-  present: PresentConfig,
+async function planSetup(
+  present: ExistingConfig,
   host: HostView,
   options: SetupOptions,
   questions: Questions,
   io: CliIo,
-): Promise<readonly Findings[]> {
+): Promise<readonly PlannedSteps[]> {
   const { config, file } = present;
-  const home = homeSubnet(host);
-  const ownIp = home && ownAddress(host, home.nic, home.subnet.network);
+  const primary = primarySubnet(host);
+  const ownIp = primary && ownAddress(host, primary.nic, primary.subnet.network);
   if (ownIp === undefined) {
     throw new LbdError(
       'setup.no-subnet',
       'expected a NIC that is up and has an address in a subnet, got none',
     );
   }
-  const keys = findKeys(config, host, io);
-  const admin = await askForAdmin(config, options, questions, io);
+  const keys = planKeys(config, host, io);
+  const admin = await promptAdminKubeconfig(config, options, questions, io);
   await refuseSecondCluster({ config, adminKubeconfig: admin?.path, createsKey: keys.steps.length > 0 }, io);
-  const access = await findAccess(config, admin, ownIp, options, questions, io);
-  const there: string[] = [];
+  const access = await planAccess(config, admin, ownIp, options, questions, io);
+  const keptNotes: string[] = [];
   const tables: string[] = [];
   const isNew = config.pools.length === 0 && config.kubernetes.configMap === undefined;
   if (config.pools.length > 0) {
     const pools = config.pools.map(({ name, addresses }) => `${name} (${addresses.join(', ')})`);
-    there.push(`keeping the pools in ${file}: ${pools.join(', ')}`);
+    keptNotes.push(`keeping the pools in ${file}: ${pools.join(', ')}`);
   } else if (config.kubernetes.configMap !== undefined)
-    there.push(`${file} gets its pools from the ConfigMap ${config.kubernetes.configMap}`);
-  else tables.push(await askForPool(config, host, options.addresses, questions, io));
-  if (config.gossip !== undefined) there.push(`keeping [gossip] in ${file}`);
-  else tables.unshift(await askForGossip(host, ownIp, options.hostAddress, questions));
+    keptNotes.push(`${file} gets its pools from the ConfigMap ${config.kubernetes.configMap}`);
+  else tables.push(await promptPool(config, host, options.addresses, questions, io));
+  if (config.gossip !== undefined) keptNotes.push(`keeping [gossip] in ${file}`);
+  else tables.unshift(await promptGossip(host, ownIp, options.hostAddress, questions));
   // Do not change the port filter of a configuration that already has VIPs, unless the flag was passed.
-  if (config.servicePortsOnly !== undefined) there.push(`keeping service_ports_only in ${file}`);
+  if (config.servicePortsOnly !== undefined) keptNotes.push(`keeping service_ports_only in ${file}`);
   else if (isNew || options.servicePortsOnly !== undefined) {
-    const firewall = await askForFirewall(options.servicePortsOnly, questions);
+    const firewall = await promptFirewall(options.servicePortsOnly, questions);
     if (firewall !== undefined) tables.push(firewall);
   }
   const steps = tables.length === 0 ? [] : [appendStep(present, tables.join('\n'), io)];
-  return [access, keys, { present: there, steps }];
+  return [access, keys, { existing: keptNotes, steps }];
 }

@@ -10,19 +10,19 @@ export type Step = {
 };
 
 /** The result of inspecting one part of the setup: messages about what already exists, and the remaining steps. */
-export type Findings = { readonly present: readonly string[]; readonly steps: readonly Step[] };
+export type PlannedSteps = { readonly existing: readonly string[]; readonly steps: readonly Step[] };
 
 /** Runs the steps in order, stopping at the first failure. Resolves with true if all succeeded. */
 export async function runSteps(steps: readonly Step[], io: CliIo): Promise<boolean> {
   for (const { run } of steps) {
-    const done = await run();
-    if (done === undefined) return false;
-    if (done !== '') io.out(`${printable(done)}\n`);
+    const message = await run();
+    if (message === undefined) return false;
+    if (message !== '') io.out(`${printable(message)}\n`);
   }
   return true;
 }
 
 /** Quotes an argument for the shell, if necessary. */
-export function shellWord(value: string): string {
+export function shellQuote(value: string): string {
   return /^[\w./:@%+,-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`;
 }

@@ -14,7 +14,7 @@ export type Limits = {
   readonly maxBytes: number;
 };
 
-const LONGEST_COMPLAINT = 500;
+const MAX_STDERR_LENGTH = 500;
 
 /** Resolves with a program's stdout. At a limit, kills it and keeps the partial output. Rejects if it fails without output. */
 export function runBounded(
@@ -27,16 +27,18 @@ export function runBounded(
   const child = spawn(program, args, { env: environmentOf(env), stdio: ['ignore', 'pipe', 'pipe'] });
   const chunks: Buffer[] = [];
   let size = 0;
-  let complaint = '';
-  const finish = (status: number | null, cut?: string): void => {
+  let errorOutput = '';
+  const finish = (status: number | null, truncation?: string): void => {
     clearTimeout(timer);
     try {
-      resolve(outputOf(program, { status, bytes: Buffer.concat(chunks), complaint, cut }));
+      resolve(
+        outputOf(program, { status, bytes: Buffer.concat(chunks), complaint: errorOutput, cut: truncation }),
+      );
     } catch (error) {
       reject(error);
     }
   };
-  const end = (reason: string): void => {
+  const kill = (reason: string): void => {
     child.kill('SIGKILL');
     // Destroy the pipes, because a child of the program may still hold them open.
     child.stdout.destroy();
@@ -45,18 +47,18 @@ export function runBounded(
     child.unref();
     finish(null, reason);
   };
-  const timer = setTimeout(() => end(`after ${timeoutMs / 1_000} s`), timeoutMs);
+  const timer = setTimeout(() => kill(`after ${timeoutMs / 1_000} s`), timeoutMs);
   child.stdout.on('data', (chunk: Buffer) => {
     chunks.push(chunk.subarray(0, maxBytes - size));
     size += chunk.length;
-    if (size > maxBytes) end(`at ${maxBytes} bytes`);
+    if (size > maxBytes) kill(`at ${maxBytes} bytes`);
   });
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
-    complaint = (complaint + text).slice(0, LONGEST_COMPLAINT);
+    errorOutput = (errorOutput + text).slice(0, MAX_STDERR_LENGTH);
   });
   child.on('error', (error) => {
     clearTimeout(timer);
-    reject(notStarted(program, error));
+    reject(spawnError(program, error));
   });
   child.on('close', (status) => finish(status));
   return promise;
@@ -77,33 +79,44 @@ export function runBoundedSync(
     killSignal: 'SIGKILL',
   });
   const code = (error as NodeJS.ErrnoException | undefined)?.code;
-  const cut =
+  const truncation =
     code === 'ETIMEDOUT'
       ? `after ${timeoutMs / 1_000} s`
       : code === 'ENOBUFS'
         ? `at ${maxBytes} bytes`
         : undefined;
-  if (error !== undefined && cut === undefined) throw notStarted(program, error);
-  const complaint = stderr.toString('utf8', 0, LONGEST_COMPLAINT);
-  return outputOf(program, { status, bytes: stdout.subarray(0, maxBytes), complaint, cut });
+  if (error !== undefined && truncation === undefined) throw spawnError(program, error);
+  const errorOutput = stderr.toString('utf8', 0, MAX_STDERR_LENGTH);
+  return outputOf(program, {
+    status,
+    bytes: stdout.subarray(0, maxBytes),
+    complaint: errorOutput,
+    cut: truncation,
+  });
 }
 
-type Ended = {
+type ProgramResult = {
   readonly status: number | null;
   readonly bytes: Buffer;
   readonly complaint: string;
   readonly cut: string | undefined;
 };
 
-function outputOf(program: string, { status, bytes, complaint, cut }: Ended): Output {
-  const all = bytes.toString('utf8');
-  const text = cut === undefined ? all : wholeLines(all);
-  if (text !== '' || (status === 0 && complaint === '')) return { text, cut };
-  const reason = cut === undefined ? `exited with status ${status}` : `printed nothing and was killed ${cut}`;
-  throw new LbdError('bundle.program', `${program}: ${complaint.trim() || reason}`);
+function outputOf(
+  program: string,
+  { status, bytes, complaint: errorOutput, cut: truncation }: ProgramResult,
+): Output {
+  const fullText = bytes.toString('utf8');
+  const text = truncation === undefined ? fullText : wholeLines(fullText);
+  if (text !== '' || (status === 0 && errorOutput === '')) return { text, cut: truncation };
+  const reason =
+    truncation === undefined
+      ? `exited with status ${status}`
+      : `printed nothing and was killed ${truncation}`;
+  throw new LbdError('bundle.program', `${program}: ${errorOutput.trim() || reason}`);
 }
 
-function notStarted(program: string, { code, message }: NodeJS.ErrnoException): LbdError {
+function spawnError(program: string, { code, message }: NodeJS.ErrnoException): LbdError {
   const reason = code === 'ENOENT' ? 'is not installed' : message;
   return new LbdError('bundle.program', `${program}: ${reason}`);
 }

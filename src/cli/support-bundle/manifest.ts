@@ -3,40 +3,40 @@ import { plural } from '../render/text.ts';
 
 /** Renders a support bundle's manifest.txt: the files included, those missing, and any secrets that may not have been removed. */
 
-export type Entry = {
+export type ManifestEntry = {
   readonly file: string;
   readonly origin: string;
   readonly bytes: number;
   /** The number of secrets that were redacted from the file. */
-  readonly removed: number;
+  readonly redactedCount: number;
   /** Set if the file is truncated: the limit that was hit. */
-  readonly cut: string | undefined;
+  readonly truncation: string | undefined;
 };
 
-export type Absence = { readonly file: string; readonly reason: string };
+export type MissingFile = { readonly file: string; readonly reason: string };
 
 export type Manifest = {
   readonly title: string;
-  readonly entries: readonly Entry[];
-  readonly absent: readonly Absence[];
+  readonly entries: readonly ManifestEntry[];
+  readonly missing: readonly MissingFile[];
   /** Secret files that could not be read, so their contents could not be redacted. */
   readonly unknownSecrets: readonly string[];
 };
 
-export function renderManifest({ title, entries, absent, unknownSecrets }: Manifest): string {
+export function renderManifest({ title, entries, missing, unknownSecrets }: Manifest): string {
   const blocks = [
     [title],
-    table('In this bundle:', entries, ({ file, origin, bytes, removed, cut }) => [
+    renderSection('In this bundle:', entries, ({ file, origin, bytes, redactedCount, truncation }) => [
       file,
       plural(bytes, 'byte'),
       origin,
       [
-        ...(cut === undefined ? [] : [`cut ${cut}`]),
-        ...(removed === 0 ? [] : [`${plural(removed, 'secret')} removed`]),
+        ...(truncation === undefined ? [] : [`cut ${truncation}`]),
+        ...(redactedCount === 0 ? [] : [`${plural(redactedCount, 'secret')} removed`]),
       ].join(', '),
     ]),
-    table('Not in this bundle:', absenceLines(absent), (line) => [line]),
-    table(
+    renderSection('Not in this bundle:', missingFileLines(missing), (line) => [line]),
+    renderSection(
       'Secrets that could not be read. If they are in this bundle, they were not removed:',
       unknownSecrets,
       (secret) => [secret],
@@ -49,12 +49,12 @@ export function renderManifest({ title, entries, absent, unknownSecrets }: Manif
 }
 
 /** Groups missing files by reason, since a stopped daemon is the same reason for many files. */
-export function absenceLines(absent: readonly Absence[]): readonly string[] {
-  const byReason = Map.groupBy(absent, ({ reason }) => reason);
+export function missingFileLines(missing: readonly MissingFile[]): readonly string[] {
+  const byReason = Map.groupBy(missing, ({ reason }) => reason);
   return [...byReason].map(([reason, files]) => `${files.map(({ file }) => file).join(', ')}: ${reason}`);
 }
 
-function table<Row>(
+function renderSection<Row>(
   heading: string,
   rows: readonly Row[],
   cells: (row: Row) => readonly string[],

@@ -13,25 +13,25 @@ import { SHORTEST_BYTES } from '../../lib/text/secret-filter.ts';
 export type OwnSecrets = {
   readonly secrets: readonly Uint8Array[];
   /** Secrets that could not be read and so cannot be redacted, for a warning in the manifest. */
-  readonly unknown: readonly string[];
+  readonly unreadable: readonly string[];
 };
 
-const LARGEST_FILE_BYTES = 4 << 20;
-const MOST_FILES = 500;
+const MAX_FILE_BYTES = 4 << 20;
+const MAX_FILES = 500;
 
 /** The packaged default paths, relative to the directory of lbd.toml. */
-const USUAL_KEYS = 'lbd/gossip.keys';
-const USUAL_KUBECONFIG = 'lbd/kubeconfig';
+const DEFAULT_KEYS_PATH = 'lbd/gossip.keys';
+const DEFAULT_KUBECONFIG_PATH = 'lbd/kubeconfig';
 
 /** Keys in lbd's configuration or a kubeconfig whose value is the path of a secret file. */
 const FILE_KEY = /^(?:key_file|password_file|token_file|client-key|tokenFile|token-file)$/;
 /** Finds path assignments in raw text, which may not be valid TOML. */
-const WRITTEN_FILE =
+const PATH_ASSIGNMENT =
   /\b(key_file|password_file|token_file|kubeconfig|directory)\b["']?\s*=\s*["']([^"'\n]+)["']/g;
 /** Keys in a kubeconfig's user entry that hold a secret, including those of auth providers. */
 const SECRET_KEY = /^(?:token|password|client-key-data|client-secret|(?:id|access|refresh)-token)$/;
 /** A value that does not look like an absolute path may be the secret itself, pasted by mistake. */
-const PATH = /^(?:\/[\w.@-]+)+$/;
+const ABSOLUTE_PATH = /^(?:\/[\w.@-]+)+$/;
 /** Names of an exec plugin's environment variables that may hold a secret. */
 const SECRET_VARIABLE = /passw|secret|token|key|credential/i;
 
@@ -40,51 +40,51 @@ export function findOwnSecrets(
   configFiles: readonly string[],
   listings: readonly ConfigListing[],
 ): OwnSecrets {
-  const search = new Search();
-  const listed = listings.flatMap(({ values }) =>
+  const search = new SecretSearch();
+  const parsedPaths = listings.flatMap(({ values }) =>
     values.flatMap(({ path, value }) =>
       typeof value === 'string' ? [{ key: String(path.at(-1)), file: value }] : [],
     ),
   );
-  const written = configFiles
-    .flatMap((file) => [...search.text(file, 'quiet').matchAll(WRITTEN_FILE)])
+  const rawPaths = configFiles
+    .flatMap((file) => [...search.text(file, 'quiet').matchAll(PATH_ASSIGNMENT)])
     .map(([, key = '', file = '']) => ({ key, file }));
-  for (const { key, file } of [...listed, ...written]) {
-    if (FILE_KEY.test(key)) search.secretFile(file);
-    else if (key === 'kubeconfig') search.kubeconfig(file);
+  for (const { key, file } of [...parsedPaths, ...rawPaths]) {
+    if (FILE_KEY.test(key)) search.addSecretFile(file);
+    else if (key === 'kubeconfig') search.addKubeconfig(file);
     // The state directory may contain a token that lbd has renewed.
-    else if (key === 'directory') search.secretFile(join(file, 'token'), 'quiet');
+    else if (key === 'directory') search.addSecretFile(join(file, 'token'), 'quiet');
   }
   const directory = dirname(configFiles[0] ?? '');
-  search.secretFile(join(directory, USUAL_KEYS), 'quiet');
-  search.kubeconfig(join(directory, USUAL_KUBECONFIG), 'quiet');
-  return search.found();
+  search.addSecretFile(join(directory, DEFAULT_KEYS_PATH), 'quiet');
+  search.addKubeconfig(join(directory, DEFAULT_KUBECONFIG_PATH), 'quiet');
+  return search.result();
 }
 
 /** Whether to report a missing file. A file that exists but is unreadable is always reported. */
-type Absence = 'report' | 'quiet';
+type OnMissing = 'report' | 'quiet';
 
-class Search {
+class SecretSearch {
   readonly #secrets = new Map<string, Uint8Array>();
-  readonly #unknown = new Set<string>();
+  readonly #unreadable = new Set<string>();
   readonly #texts = new Map<string, string>();
 
-  found(): OwnSecrets {
-    return { secrets: [...this.#secrets.values()], unknown: [...this.#unknown] };
+  result(): OwnSecrets {
+    return { secrets: [...this.#secrets.values()], unreadable: [...this.#unreadable] };
   }
 
   /** Treats every line of a file as a secret. */
-  secretFile(file: string, absence: Absence = 'report'): void {
-    if (!PATH.test(file) && !existsSync(file)) return this.#add(file, 'the configuration');
-    for (const line of linesOf(this.text(file, absence))) {
+  addSecretFile(file: string, onMissing: OnMissing = 'report'): void {
+    if (!ABSOLUTE_PATH.test(file) && !existsSync(file)) return this.#add(file, 'the configuration');
+    for (const line of linesOf(this.text(file, onMissing))) {
       this.#add(line, file);
-      const [, keyOfGossip] = /^\s*([A-Za-z0-9+/]{43}=)\s*#/.exec(line) ?? [];
-      if (keyOfGossip !== undefined) this.#add(keyOfGossip, file);
+      const [, gossipKey] = /^\s*([A-Za-z0-9+/]{43}=)\s*#/.exec(line) ?? [];
+      if (gossipKey !== undefined) this.#add(gossipKey, file);
     }
   }
 
-  kubeconfig(file: string, absence: Absence = 'report'): void {
-    const text = this.text(file, absence);
+  addKubeconfig(file: string, onMissing: OnMissing = 'report'): void {
+    const text = this.text(file, onMissing);
     if (text === '') return;
     const parsed = parseSecretYaml(text);
     if (parsed.ok) this.#addEntries(parsed.value, dirname(resolve(file)), file);
@@ -92,27 +92,27 @@ class Search {
   }
 
   /** Returns a file's text, cached; empty if it is unreadable. */
-  text(file: string, absence: Absence): string {
-    const known = this.#texts.get(file);
-    if (known !== undefined) return known;
-    const text = this.#texts.size < MOST_FILES ? this.#read(file, absence) : '';
+  text(file: string, onMissing: OnMissing): string {
+    const cached = this.#texts.get(file);
+    if (cached !== undefined) return cached;
+    const text = this.#texts.size < MAX_FILES ? this.#read(file, onMissing) : '';
     this.#texts.set(file, text);
     return text;
   }
 
-  #read(file: string, absence: Absence): string {
+  #read(file: string, onMissing: OnMissing): string {
     let descriptor: number | undefined;
     try {
       // Without O_NONBLOCK, opening a named pipe would wait for a writer.
       descriptor = openSync(file, constants.O_RDONLY | constants.O_NONBLOCK);
       const stat = fstatSync(descriptor);
-      if (!stat.isFile() || stat.size > LARGEST_FILE_BYTES) throw new Error('expected a small file');
+      if (!stat.isFile() || stat.size > MAX_FILE_BYTES) throw new Error('expected a small file');
       const bytes = readFileSync(descriptor);
       return decodeText(bytes) ?? bytes.toString('latin1');
     } catch (error) {
       const { code, message } = error as NodeJS.ErrnoException;
       const isAbsent = code === 'ENOENT' || code === 'ENOTDIR';
-      if (!isAbsent || absence === 'report') this.#unknown.add(`${file} (${code ?? message})`);
+      if (!isAbsent || onMissing === 'report') this.#unreadable.add(`${file} (${code ?? message})`);
       return '';
     } finally {
       if (descriptor !== undefined) closeSync(descriptor);
@@ -123,13 +123,13 @@ class Search {
     if (typeof value !== 'object' || value === null) return;
     const entries: readonly (readonly [string, unknown])[] = Object.entries(value);
     const variable = 'name' in value && 'value' in value ? String(value.name) : '';
-    for (const [key, inner] of entries) {
-      if (typeof inner !== 'string') this.#addEntries(inner, directory, file);
+    for (const [key, child] of entries) {
+      if (typeof child !== 'string') this.#addEntries(child, directory, file);
       else if (SECRET_KEY.test(key) || (key === 'value' && SECRET_VARIABLE.test(variable)))
-        this.#add(inner.trim(), file);
+        this.#add(child.trim(), file);
       else if (FILE_KEY.test(key)) {
-        const path = resolve(directory, inner);
-        this.secretFile(existsSync(path) ? path : inner);
+        const path = resolve(directory, child);
+        this.addSecretFile(existsSync(path) ? path : child);
       }
     }
   }
@@ -141,15 +141,15 @@ class Search {
     const bytes = Buffer.from(text, 'utf8');
     if (bytes.length < SHORTEST_BYTES) {
       if (!text.startsWith('#'))
-        this.#unknown.add(`${file} (a secret of fewer than ${SHORTEST_BYTES} characters)`);
+        this.#unreadable.add(`${file} (a secret of fewer than ${SHORTEST_BYTES} characters)`);
       return;
     }
     this.#secrets.set(text, bytes);
     const decoded = Buffer.from(text, 'base64');
     if (decoded.length < 16 || decoded.toString('base64') !== text) return;
-    const inner = decoded.toString('latin1');
-    if (!inner.startsWith('-----BEGIN ')) this.#secrets.set(inner, decoded);
-    else for (const line of linesOf(inner)) this.#add(line, file);
+    const decodedText = decoded.toString('latin1');
+    if (!decodedText.startsWith('-----BEGIN ')) this.#secrets.set(decodedText, decoded);
+    else for (const line of linesOf(decodedText)) this.#add(line, file);
   }
 }
 

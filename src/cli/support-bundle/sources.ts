@@ -17,16 +17,16 @@ export type Source = {
   readonly origin: string;
   readonly limits: Limits;
   /** Collects the file's content. Rejects with an error that says why it is unavailable. */
-  readonly read: (host: SourceHost, limits: Limits) => Promise<Output>;
+  readonly read: (context: SourceContext, limits: Limits) => Promise<Output>;
 };
 
 /** The environment that a source can use. */
-export type SourceHost = {
+export type SourceContext = {
   readonly env: CliIo['env'];
   /** Runs an lbctl command in this process, with the same control socket. */
   readonly lbctl: (args: readonly string[], io: CliIo) => Promise<number>;
   /** The configuration file from `--config`, or the default one. */
-  readonly namedConfig: string;
+  readonly fallbackConfig: string;
   /** The `--config` file if given, or else the running daemon's file, or else the default one. */
   readonly configFile: Promise<string>;
   /** The running configuration, or the error if the daemon does not respond. */
@@ -37,55 +37,57 @@ export type SourceHost = {
 };
 
 const MIB = 1 << 20;
-const USUAL: Limits = { timeoutMs: 5_000, maxBytes: 4 * MIB };
+const DEFAULT_LIMITS: Limits = { timeoutMs: 5_000, maxBytes: 4 * MIB };
 /** The status of 10,000 Services has about 5 MB. */
-const DOCUMENT: Limits = { timeoutMs: 5_000, maxBytes: 16 * MIB };
-const JOURNAL: Limits = { timeoutMs: 6_000, maxBytes: 20_000_000 };
+const JSON_LIMITS: Limits = { timeoutMs: 5_000, maxBytes: 16 * MIB };
+const JOURNAL_LIMITS: Limits = { timeoutMs: 6_000, maxBytes: 20_000_000 };
 
 /** Slightly longer than `lbctl doctor` takes when all its probes time out. */
-const DOCTOR: Limits = { timeoutMs: 8_000, maxBytes: 4 * MIB };
+const DOCTOR_LIMITS: Limits = { timeoutMs: 8_000, maxBytes: 4 * MIB };
 
 /** Leaves time to fall back to the journal if the daemon does not respond within 5 s. */
-const EVENTS: Limits = { timeoutMs: 8_000, maxBytes: 16 * MIB };
+const EVENTS_LIMITS: Limits = { timeoutMs: 8_000, maxBytes: 16 * MIB };
 
 /** Sources that query the daemon. They run sequentially, because with thousands of Services each response blocks it for milliseconds. */
-export const QUESTIONS: readonly Source[] = [
-  fromDaemon('status.txt', ['status', '--verbose'], DOCUMENT),
-  fromDaemon('status.json', ['status', '--json'], DOCUMENT),
+export const DAEMON_SOURCES: readonly Source[] = [
+  fromDaemon('status.txt', ['status', '--verbose'], JSON_LIMITS),
+  fromDaemon('status.json', ['status', '--json'], JSON_LIMITS),
   fromDaemon('members.txt', ['members']),
-  fromDaemon('members.json', ['members', '--json'], DOCUMENT),
+  fromDaemon('members.json', ['members', '--json'], JSON_LIMITS),
   fromDaemon('pools.txt', ['pools']),
-  fromDaemon('bgp.json', ['bgp', '--json'], DOCUMENT),
+  fromDaemon('bgp.json', ['bgp', '--json'], JSON_LIMITS),
   fromDaemon('config.toml', ['config', 'show']),
   {
     file: 'metrics.txt',
     origin: 'GET /metrics',
-    limits: USUAL,
-    read: async (host, limits) => readMetrics(await listingOf(host), limits),
+    limits: DEFAULT_LIMITS,
+    read: async (context, limits) => readMetrics(await listingOf(context), limits),
   },
 ];
 
 /** The remaining sources, which run concurrently. */
-export const READINGS: readonly Source[] = [
+export const HOST_SOURCES: readonly Source[] = [
   {
     file: 'doctor.txt',
     origin: 'lbctl doctor',
-    limits: DOCTOR,
-    read: async (host) => ({ text: await outputOf(host, ['doctor', '--config', host.namedConfig]) }),
+    limits: DOCTOR_LIMITS,
+    read: async (context) => ({
+      text: await outputOf(context, ['doctor', '--config', context.fallbackConfig]),
+    }),
   },
-  fromCommand('events.txt', ['events'], EVENTS),
-  fromCommand('events.json', ['events', '--json'], EVENTS),
+  fromCommand('events.txt', ['events'], EVENTS_LIMITS),
+  fromCommand('events.json', ['events', '--json'], EVENTS_LIMITS),
   {
     file: 'config-on-disk.toml',
     origin: 'lbctl config show --file',
-    limits: USUAL,
-    read: async (host) => {
-      const { out, err } = await runCommand(host, ['config', 'show', '--file', await host.configFile]);
+    limits: DEFAULT_LIMITS,
+    read: async (context) => {
+      const { out, err } = await runCommand(context, ['config', 'show', '--file', await context.configFile]);
       // Put the file's errors and warnings first, as TOML comments.
       return { text: `${err.replaceAll(/^(?=.)/gm, '# ')}${out}` };
     },
   },
-  { file: 'journal.txt', origin: 'journalctl --unit lbd', limits: JOURNAL, read: readJournal },
+  { file: 'journal.txt', origin: 'journalctl --unit lbd', limits: JOURNAL_LIMITS, read: readJournal },
   fromProgram('unit.txt', 'systemctl', [
     'show',
     'lbd.service',
@@ -99,7 +101,12 @@ export const READINGS: readonly Source[] = [
       ...['MemoryCurrent', 'CPUUsageNSec', 'TasksCurrent', 'ControlGroup', 'CPUWeight', 'IOWeight'],
     ].join()}`,
   ]),
-  { file: 'versions.txt', origin: 'lbctl version, and the system', limits: USUAL, read: readVersions },
+  {
+    file: 'versions.txt',
+    origin: 'lbctl version, and the system',
+    limits: DEFAULT_LIMITS,
+    read: readVersions,
+  },
   fromProgram('links.txt', 'ip', ['-details', '-statistics', 'link', 'show']),
   fromProgram('addresses.txt', 'ip', ['-details', 'address', 'show']),
   fromProgram('routes-v4.txt', 'ip', ['-4', '-details', 'route', 'show', 'table', 'all']),
@@ -110,32 +117,32 @@ export const READINGS: readonly Source[] = [
   {
     file: 'sysctls.txt',
     origin: '/proc/sys/net',
-    limits: USUAL,
+    limits: DEFAULT_LIMITS,
     read: async () => ({ text: listSysctls() }),
   },
 ];
 
 /** A source for an lbctl command that also works when the daemon is down. */
 function fromCommand(file: string, args: readonly string[], limits: Limits): Source {
-  const read: Source['read'] = async (host) => ({ text: await outputOf(host, args) });
+  const read: Source['read'] = async (context) => ({ text: await outputOf(context, args) });
   return { file, origin: `lbctl ${args.join(' ')}`, limits, read };
 }
 
-function fromDaemon(file: string, args: readonly string[], limits = USUAL): Source {
+function fromDaemon(file: string, args: readonly string[], limits = DEFAULT_LIMITS): Source {
   const source = fromCommand(file, args, limits);
   return {
     ...source,
-    read: async (host, limits) => {
+    read: async (context, limits) => {
       // Fail early if the daemon is unresponsive, instead of waiting for each command's timeout.
-      await listingOf(host);
-      return source.read(host, limits);
+      await listingOf(context);
+      return source.read(context, limits);
     },
   };
 }
 
 /** Resolves with the running configuration, or rejects if the daemon does not respond. */
-async function listingOf(host: SourceHost): Promise<ConfigListing> {
-  const running = await host.running;
+async function listingOf(context: SourceContext): Promise<ConfigListing> {
+  const running = await context.running;
   if (running instanceof LbdError) throw running;
   return running;
 }
@@ -144,14 +151,14 @@ function fromProgram(file: string, program: string, args: readonly string[]): So
   return {
     file,
     origin: [program, ...args.filter((word) => !word.startsWith('--property'))].join(' '),
-    limits: USUAL,
+    limits: DEFAULT_LIMITS,
     read: ({ env }, limits) => runBounded(program, args, limits, env),
   };
 }
 
-type Printed = { readonly out: string; readonly err: string; readonly status: number };
+type CommandOutput = { readonly out: string; readonly err: string; readonly status: number };
 
-async function runCommand({ lbctl, env }: SourceHost, args: readonly string[]): Promise<Printed> {
+async function runCommand({ lbctl, env }: SourceContext, args: readonly string[]): Promise<CommandOutput> {
   const printed = { out: '', err: '' };
   const io: CliIo = {
     out: (text) => {
@@ -169,18 +176,23 @@ async function runCommand({ lbctl, env }: SourceHost, args: readonly string[]): 
 }
 
 /** Resolves with an lbctl command's output. Rejects with its error message if it fails without output. */
-async function outputOf(host: SourceHost, args: readonly string[]): Promise<string> {
-  const { out, err, status } = await runCommand(host, args);
+async function outputOf(context: SourceContext, args: readonly string[]): Promise<string> {
+  const { out, err, status } = await runCommand(context, args);
   if (out !== '' || status === 0) return out;
   throw new LbdError('bundle.command', err.trim().replace(/^lbctl: /, '') || `exited with status ${status}`);
 }
 
 /** Reads the journal newest first, so that truncation loses the oldest entries, then restores the order. */
-async function readJournal({ env, sinceMs, now }: SourceHost, limits: Limits): Promise<Output> {
+async function readJournal({ env, sinceMs, now }: SourceContext, limits: Limits): Promise<Output> {
   const since = `--since=@${Math.floor((now - sinceMs) / 1_000)}`;
   const units = ['--unit=lbd.service', '--unit=lbd-cleanup.service'];
-  const form = ['--reverse', '--utc', '--output=short-iso-precise', '--no-pager', '--quiet'];
-  const { text, cut } = await runBounded('journalctl', [...units, since, ...form], limits, env);
+  const formatArgs = ['--reverse', '--utc', '--output=short-iso-precise', '--no-pager', '--quiet'];
+  const { text, cut: truncation } = await runBounded(
+    'journalctl',
+    [...units, since, ...formatArgs],
+    limits,
+    env,
+  );
   if (text.trim() === '') {
     const message =
       'no journal entries for lbd; only root and the groups adm and systemd-journal can read them';
@@ -188,12 +200,12 @@ async function readJournal({ env, sinceMs, now }: SourceHost, limits: Limits): P
   }
   // Continuation lines of a journal entry are indented.
   const entries = text.replace(/\n$/, '').split(/\n(?=\S)/);
-  if (cut !== undefined && entries.length > 1) entries.pop();
-  return { text: `${entries.reverse().join('\n')}\n`, cut };
+  if (truncation !== undefined && entries.length > 1) entries.pop();
+  return { text: `${entries.reverse().join('\n')}\n`, cut: truncation };
 }
 
-async function readVersions(host: SourceHost): Promise<Output> {
-  const text = await outputOf(host, ['version']);
+async function readVersions(context: SourceContext): Promise<Output> {
+  const text = await outputOf(context, ['version']);
   const system = /^PRETTY_NAME="?([^"\n]*)/m.exec(readFileSync('/etc/os-release', 'utf8'))?.[1];
   const mib = (bytes: number): string => `${Math.round(bytes / MIB)} MiB`;
   const lines = [
@@ -203,7 +215,7 @@ async function readVersions(host: SourceHost): Promise<Output> {
       .map((load) => load.toFixed(2))
       .join(' ')} on ${availableParallelism()} CPUs`,
     `memory  ${mib(freemem())} free of ${mib(totalmem())}`,
-    `clock   ${new Date(host.now).toISOString()}`,
+    `clock   ${new Date(context.now).toISOString()}`,
   ];
   return { text: `${text}${lines.join('\n')}\n` };
 }

@@ -14,9 +14,9 @@ import { formatVersion, ownVersion } from '../commands/version.ts';
 import { fetchConfig } from '../control-client.ts';
 import { plural, printable } from '../render/text.ts';
 import { wholeLines } from './bounded-program.ts';
-import { type Absence, absenceLines, type Entry, renderManifest } from './manifest.ts';
+import { type ManifestEntry, type MissingFile, missingFileLines, renderManifest } from './manifest.ts';
 import { findOwnSecrets, type OwnSecrets } from './own-secrets.ts';
-import { QUESTIONS, READINGS, type Source, type SourceHost } from './sources.ts';
+import { DAEMON_SOURCES, HOST_SOURCES, type Source, type SourceContext } from './sources.ts';
 import { tarOf } from './tar.ts';
 
 export type BundleOptions = {
@@ -26,7 +26,7 @@ export type BundleOptions = {
   readonly config?: string;
 };
 
-type Found = {
+type CollectedFile = {
   readonly file: string;
   readonly origin: string;
   readonly text: string;
@@ -34,10 +34,10 @@ type Found = {
 };
 
 /** The timeout of the first request to the daemon. If it expires, the other daemon sources are skipped. */
-const ANSWER_MS = 3_000;
+const FIRST_RESPONSE_MS = 3_000;
 /** No request to the daemon starts later than this after the first. */
-const LATEST_QUESTION_MS = 5_000;
-const INTERRUPTIONS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
+const QUERY_DEADLINE_MS = 5_000;
+const EXIT_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 /** Extra time that lets a program hit its own timeout first, which preserves its partial output. */
 const GRACE_MS = 500;
 
@@ -48,9 +48,9 @@ const GRACE_MS = 500;
 export async function makeSupportBundle(
   socket: string,
   options: BundleOptions,
-  lbctl: SourceHost['lbctl'],
+  lbctl: SourceContext['lbctl'],
   io: CliIo,
-  patience = 1,
+  timeoutFactor = 1,
 ): Promise<void> {
   const since = parseDuration(options.since);
   if (!since.ok) throw new LbdError('cli.bad-duration', `--since: ${since.error}, got "${options.since}"`);
@@ -60,41 +60,44 @@ export async function makeSupportBundle(
   const output = options.output ?? `${name}.tar.gz`;
   if (output === '-') throw new LbdError('bundle.write-failed', '-o: expected the name of a file, got "-"');
   // Test the output path before collecting, but create the file only afterwards, so that an interrupted run leaves nothing.
-  uninterrupted(() => {
+  ignoringSignals(() => {
     writeNewFile(output, Buffer.alloc(0));
     rmSync(output);
   });
-  const running = fetchConfig(socket, ANSWER_MS * patience).catch(asLbdError);
-  const namedConfig = options.config ?? DEFAULT_CONFIG_FILE;
+  const running = fetchConfig(socket, FIRST_RESPONSE_MS * timeoutFactor).catch(asLbdError);
+  const fallbackConfig = options.config ?? DEFAULT_CONFIG_FILE;
   const configFile = running.then((listing) =>
-    options.config === undefined && 'files' in listing ? (listing.files[0] ?? namedConfig) : namedConfig,
+    options.config === undefined && 'files' in listing
+      ? (listing.files[0] ?? fallbackConfig)
+      : fallbackConfig,
   );
-  const host = { env: io.env, lbctl, namedConfig, configFile, running, sinceMs: since.value, now };
-  const reading = Promise.all(READINGS.map((source) => readSource(source, host, patience)));
-  const asking = askInTurn(host, patience);
-  const { secrets, unknown } = findSecretsOf(await configFile, await running);
+  const context = { env: io.env, lbctl, fallbackConfig, configFile, running, sinceMs: since.value, now };
+  const hostResults = Promise.all(HOST_SOURCES.map((source) => readSource(source, context, timeoutFactor)));
+  const daemonResults = queryDaemon(context, timeoutFactor);
+  const { secrets, unreadable } = findSecretsOf(await configFile, await running);
   const filter = new SecretFilter(secrets);
-  const found = [...(await asking), ...(await reading)];
-  const files = found.flatMap((one) => ('text' in one ? [filtered(one, filter)] : []));
-  const absent = found.flatMap((one) => ('reason' in one ? [one] : []));
+  const results = [...(await daemonResults), ...(await hostResults)];
+  const files = results.flatMap((file) => ('text' in file ? [redactFile(file, filter)] : []));
+  const missing = results.flatMap((file) => ('reason' in file ? [file] : []));
   const { text: manifest } = filter.apply(
     renderManifest({
       title: `Support bundle of ${hostname()}, created at ${new Date(now).toISOString()} by lbctl ${formatVersion(ownVersion())}. The log covers the last ${options.since}.`,
       entries: files.map(({ entry }) => entry),
-      absent,
-      unknownSecrets: unknown,
+      missing,
+      unknownSecrets: unreadable,
     }),
   );
   const archived = [{ name: 'manifest.txt', text: manifest }, ...files];
   const archive = tarOf(
-    archived.map((one) => ({ name: `${name}/${one.name}`, content: Buffer.from(one.text) })),
+    archived.map((file) => ({ name: `${name}/${file.name}`, content: Buffer.from(file.text) })),
     now,
   );
   const compressed = await promisify(gzip)(archive);
-  uninterrupted(() => writeNewFile(output, compressed));
+  ignoringSignals(() => writeNewFile(output, compressed));
   io.out(`${output}: ${plural(archived.length, 'file')}, ${compressed.length} bytes\n`);
-  for (const line of absenceLines(absent)) io.out(`not included: ${printable(filter.apply(line).text)}\n`);
-  for (const secret of unknown)
+  for (const line of missingFileLines(missing))
+    io.out(`not included: ${printable(filter.apply(line).text)}\n`);
+  for (const secret of unreadable)
     io.err(`warning: secrets from this file may be in the bundle: ${printable(secret)}\n`);
   io.out('The bundle contains host names, Service names and IP addresses. Review it before you share it.\n');
 }
@@ -103,13 +106,13 @@ export async function makeSupportBundle(
  * Ignores signals while `write` runs, so that none leaves a partial file. `write` must be synchronous: Node.js defers a handled
  * signal to the next event loop turn, by which time the listener is gone.
  */
-function uninterrupted(write: () => void): void {
+function ignoringSignals(write: () => void): void {
   const ignore = (): void => {};
-  for (const signal of INTERRUPTIONS) process.on(signal, ignore);
+  for (const signal of EXIT_SIGNALS) process.on(signal, ignore);
   try {
     write();
   } finally {
-    for (const signal of INTERRUPTIONS) process.off(signal, ignore);
+    for (const signal of EXIT_SIGNALS) process.off(signal, ignore);
   }
 }
 
@@ -128,9 +131,9 @@ function writeNewFile(path: string, content: Buffer): void {
 }
 
 function writeError(path: string, error: unknown): LbdError {
-  const isThere = error instanceof Error && 'code' in error && error.code === 'EEXIST';
-  const what = isThere ? 'it already exists' : errorText(error);
-  return new LbdError('bundle.write-failed', `cannot write ${path}: ${what}; choose another file with -o`);
+  const exists = error instanceof Error && 'code' in error && error.code === 'EEXIST';
+  const reason = exists ? 'it already exists' : errorText(error);
+  return new LbdError('bundle.write-failed', `cannot write ${path}: ${reason}; choose another file with -o`);
 }
 
 function asLbdError(error: unknown): LbdError {
@@ -138,30 +141,37 @@ function asLbdError(error: unknown): LbdError {
   throw error;
 }
 
-async function askInTurn(host: SourceHost, patience: number): Promise<readonly (Found | Absence)[]> {
-  const found: (Found | Absence)[] = [];
-  const latest = performance.now() + LATEST_QUESTION_MS * patience;
-  for (const source of QUESTIONS) {
-    const isLate = performance.now() > latest;
-    found.push(
+async function queryDaemon(
+  context: SourceContext,
+  timeoutFactor: number,
+): Promise<readonly (CollectedFile | MissingFile)[]> {
+  const results: (CollectedFile | MissingFile)[] = [];
+  const deadline = performance.now() + QUERY_DEADLINE_MS * timeoutFactor;
+  for (const source of DAEMON_SOURCES) {
+    const isLate = performance.now() > deadline;
+    results.push(
       isLate
         ? { file: source.file, reason: 'lbd responds too slowly' }
-        : await readSource(source, host, patience),
+        : await readSource(source, context, timeoutFactor),
     );
   }
-  return found;
+  return results;
 }
 
 /** Reads a source within its time and size limits. */
-async function readSource(source: Source, host: SourceHost, patience: number): Promise<Found | Absence> {
+async function readSource(
+  source: Source,
+  context: SourceContext,
+  timeoutFactor: number,
+): Promise<CollectedFile | MissingFile> {
   const { file, origin } = source;
-  const limits = { ...source.limits, timeoutMs: source.limits.timeoutMs * patience };
+  const limits = { ...source.limits, timeoutMs: source.limits.timeoutMs * timeoutFactor };
   const timeout = Promise.withResolvers<never>();
-  const late = new LbdError('bundle.late', `no response within ${limits.timeoutMs / 1_000} s`);
-  const timer = setTimeout(() => timeout.reject(late), limits.timeoutMs + GRACE_MS);
+  const timeoutError = new LbdError('bundle.late', `no response within ${limits.timeoutMs / 1_000} s`);
+  const timer = setTimeout(() => timeout.reject(timeoutError), limits.timeoutMs + GRACE_MS);
   try {
-    const { text, cut } = await Promise.race([source.read(host, limits), timeout.promise]);
-    if (text.length <= limits.maxBytes) return { file, origin, text, cut };
+    const { text, cut: truncation } = await Promise.race([source.read(context, limits), timeout.promise]);
+    if (text.length <= limits.maxBytes) return { file, origin, text, cut: truncation };
     return {
       file,
       origin,
@@ -175,12 +185,16 @@ async function readSource(source: Source, host: SourceHost, patience: number): P
   }
 }
 
-function filtered(
-  { file, origin, text: original, cut }: Found,
+function redactFile(
+  { file, origin, text: original, cut: truncation }: CollectedFile,
   filter: SecretFilter,
-): { readonly name: string; readonly text: string; readonly entry: Entry } {
+): { readonly name: string; readonly text: string; readonly entry: ManifestEntry } {
   const { text, removed } = filter.apply(original);
-  return { name: file, text, entry: { file, origin, bytes: Buffer.byteLength(text), removed, cut } };
+  return {
+    name: file,
+    text,
+    entry: { file, origin, bytes: Buffer.byteLength(text), redactedCount: removed, truncation },
+  };
 }
 
 function findSecretsOf(configFile: string, running: ConfigListing | LbdError): OwnSecrets {

@@ -3,9 +3,9 @@ import { join } from 'node:path';
 
 /** Lists the sysctls that affect ARP, NDP and forwarding. Never dump them all: some hold secrets, such as `stable_secret`. */
 
-const ROOT = '/proc/sys/net';
+const SYSCTL_ROOT = '/proc/sys/net';
 
-const SINGLE = [
+const GLOBAL_SYSCTLS = [
   'ipv4/ip_forward',
   'ipv4/ip_nonlocal_bind',
   'ipv6/ip_nonlocal_bind',
@@ -18,7 +18,7 @@ const SINGLE = [
   'bridge/bridge-nf-call-iptables',
 ];
 
-const OF_INTERFACES: Readonly<Record<string, readonly string[]>> = {
+const INTERFACE_SYSCTLS: Readonly<Record<string, readonly string[]>> = {
   ipv4: [
     'accept_local',
     'arp_accept',
@@ -36,21 +36,21 @@ const OF_INTERFACES: Readonly<Record<string, readonly string[]>> = {
 };
 
 /** Generous, because a node has one interface per pod. */
-const MOST_INTERFACES = 2_000;
+const MAX_INTERFACES = 2_000;
 
 /** Formats the sysctls in sysctl(8) syntax, with `/` as the separator because interface names may contain dots. */
 export function listSysctls(): string {
-  const ofInterfaces = Object.entries(OF_INTERFACES).flatMap(([family, keys]) =>
-    readdirSync(join(ROOT, family, 'conf'))
-      .slice(0, MOST_INTERFACES)
+  const perInterface = Object.entries(INTERFACE_SYSCTLS).flatMap(([family, keys]) =>
+    readdirSync(join(SYSCTL_ROOT, family, 'conf'))
+      .slice(0, MAX_INTERFACES)
       .flatMap((name) => keys.map((key) => `${family}/conf/${name}/${key}`)),
   );
-  return [...SINGLE, ...ofInterfaces].map(lineOf).join('');
+  return [...GLOBAL_SYSCTLS, ...perInterface].map(lineOf).join('');
 }
 
 function lineOf(name: string): string {
   try {
-    return `net/${name} = ${readFileSync(join(ROOT, name), 'utf8').trim()}\n`;
+    return `net/${name} = ${readFileSync(join(SYSCTL_ROOT, name), 'utf8').trim()}\n`;
   } catch {
     // The kernel may lack this sysctl, or the interface may have been removed.
     return '';

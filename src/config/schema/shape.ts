@@ -2,13 +2,13 @@ import type { core } from 'zod/mini';
 import { lookalikeIn } from '../../lib/text/lookalikes.ts';
 import { DHCP } from '../defaults.ts';
 import {
+  DHCP_HINT,
   formatValue,
   type KeyPath,
   MAX_PROBLEMS,
-  NOT_SHOWN,
   quote,
-  SECRET_FILES,
-  USE_DHCP,
+  REDACTED_VALUE,
+  SECRET_FILE_KEYS,
 } from '../problem.ts';
 import { correctionOf, expectedText, isAccepted, splitValues } from '../toml/correction.ts';
 import type { TomlTable } from '../toml/syntax.ts';
@@ -48,7 +48,7 @@ export function shapeProblems(
     const message = withTableHint(path, value, plain, surroundings.knownTables);
     // Only this many problems are shown, and guesses take time.
     const isExplained =
-      message !== plain || shown === NOT_SHOWN || namesSecret(path) || index >= MAX_PROBLEMS;
+      message !== plain || shown === REDACTED_VALUE || namesSecret(path) || index >= MAX_PROBLEMS;
     const hint =
       hintFor(path, value, around) || (isExplained ? '' : correctionHint(issue, path, value, plain));
     return [{ path, message: `${message}${hint}` }];
@@ -60,12 +60,12 @@ function shownValue(issue: core.$ZodIssue, path: KeyPath, value: unknown): strin
   const mayBeSecret = namesSecret(path) && typeof value !== 'object';
   // In a URL, also one without its scheme: `user:password@host`, `?token=…`.
   const hasPassword = typeof value === 'string' && /:.*@|[?&][\w-]+=/.test(value);
-  return mayBeSecret || hasPassword ? NOT_SHOWN : formatValue(value);
+  return mayBeSecret || hasPassword ? REDACTED_VALUE : formatValue(value);
 }
 
 /** Whether the key names the file of a secret. */
 function namesSecret(path: KeyPath): boolean {
-  return SECRET_FILES.some((key) => path.includes(key));
+  return SECRET_FILE_KEYS.some((key) => path.includes(key));
 }
 
 function correctionHint(issue: core.$ZodIssue, path: KeyPath, value: unknown, message: string): string {
@@ -82,7 +82,7 @@ function hintFor(path: KeyPath, value: unknown, surroundings: KeyContext): strin
   if (lookalike !== undefined) return `; ${lookalike}`;
   const [key, table] = [path.at(-1), path.slice(0, -1)];
   if (tableName(path) === 'pool.addresses' && typeof value === 'string' && value.toLowerCase() === DHCP)
-    return `; ${USE_DHCP}`;
+    return `; ${DHCP_HINT}`;
   if (typeof value === 'string' && typeof key === 'number') return separatorHint(value, path);
   if (typeof key !== 'string' || table.length === 0) return '';
   const name = tableName(table);

@@ -1,7 +1,7 @@
 import { parse } from 'toml';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import { lookalikeIn } from '../../lib/text/lookalikes.ts';
-import { NOT_SHOWN, quote } from '../problem.ts';
+import { quote, REDACTED_VALUE } from '../problem.ts';
 import { configTables } from '../schema/tables.ts';
 import { lineAndColumn } from './locate.ts';
 import { commentedHeadersAbove } from './unknown-keys.ts';
@@ -144,7 +144,7 @@ const SECRET_KEY =
 
 /** Quotes `found` for a message, unless the text before it on the line suggests a secret. */
 function quoteUnlessSecret(linePrefix: string, token: string): string {
-  return SECRET_KEY.test(linePrefix) ? NOT_SHOWN : quote(token);
+  return SECRET_KEY.test(linePrefix) ? REDACTED_VALUE : quote(token);
 }
 
 /** Describes in plain English what the parser expected. The grammar only lists every character that could follow. */

@@ -16,7 +16,7 @@ export type LocalServiceOptions = {
   /** Undefined on a host that does not gossip. */
   readonly election: () => Election | undefined;
   /** Marks addresses whose lease is over. */
-  readonly marked: (addresses: readonly DesiredAddress[]) => readonly DesiredAddress[];
+  readonly markLostVips: (addresses: readonly DesiredAddress[]) => readonly DesiredAddress[];
 };
 
 /** Local addresses: with gossip, this host holds those that the election grants to it; without gossip, all that it can. */
@@ -39,9 +39,9 @@ export class LocalService implements Part {
 
   plan(plan: AddressPlan): void {
     this.#unserved = plan.unserved;
-    const { failover, election, marked } = this.#options;
+    const { failover, election, markLostVips } = this.#options;
     const event = plannedEvent(plan, election());
-    failover.dispatch({ ...event, desired: marked(event.desired) });
+    failover.dispatch({ ...event, desired: markLostVips(event.desired) });
   }
 
   addresses(): readonly AddressStatus[] {
@@ -73,11 +73,11 @@ export function buildLayer2(
   {
     network,
     dhcp,
-  }: { readonly network: NetworkSubsystem; readonly dhcp: Pick<LocalServiceOptions, 'marked'> },
+  }: { readonly network: NetworkSubsystem; readonly dhcp: Pick<LocalServiceOptions, 'markLostVips'> },
 ): LocalService {
   return new LocalService({
     failover: network.failover,
     election,
-    marked: (addresses) => dhcp.marked(addresses),
+    markLostVips: (addresses) => dhcp.markLostVips(addresses),
   });
 }

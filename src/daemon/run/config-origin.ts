@@ -8,14 +8,14 @@ import type { Problem, StatusDocument } from '../types.ts';
 import type { ConfigMapService } from './config-map/config-map-controller.ts';
 
 /** Metadata of a loaded configuration. */
-export type ReadConfig = {
+export type ConfigInfo = {
   readonly digest: string;
   readonly warnings: readonly ConfigProblem[];
   /** Lists every value with the file and line that set it. */
   readonly listing: () => ConfigListing;
 };
 
-export function readConfigOf(loaded: LoadedFiles): ReadConfig {
+export function configInfoOf(loaded: LoadedFiles): ConfigInfo {
   const { digest, warnings } = loaded;
   return { digest, warnings, listing: () => listConfig(loaded) };
 }
@@ -24,33 +24,33 @@ export function readConfigOf(loaded: LoadedFiles): ReadConfig {
 export class ConfigOrigin {
   readonly #file: string;
   readonly #configMap: () => ConfigMapService | undefined;
-  #read: ReadConfig;
+  #info: ConfigInfo;
   #loadedAt = bootTimeMs();
   #warnings: readonly Problem[];
   #reloadProblems: readonly string[] = [];
 
   constructor(
     file: string,
-    read: ReadConfig,
+    info: ConfigInfo,
     configMap: () => ConfigMapService | undefined = () => undefined,
   ) {
     this.#file = file;
     this.#configMap = configMap;
-    this.#read = read;
-    this.#warnings = warningsOf(read);
+    this.#info = info;
+    this.#warnings = warningsOf(info);
   }
 
   /** Records a successful reload. The tables in `waiting` keep their old values until a restart. */
-  reloaded(read: ReadConfig, waiting: readonly string[]): void {
-    const { listing: running } = this.#read;
-    const shown = waiting.length > 0 ? withWaiting(running(), read.listing(), waiting) : undefined;
-    this.#read = shown === undefined ? read : { ...read, listing: () => shown };
+  recordReload(info: ConfigInfo, waiting: readonly string[]): void {
+    const { listing: running } = this.#info;
+    const shown = waiting.length > 0 ? withRunningValues(running(), info.listing(), waiting) : undefined;
+    this.#info = shown === undefined ? info : { ...info, listing: () => shown };
     this.#loadedAt = bootTimeMs();
     this.#reloadProblems = [];
     this.#warnings = [
-      ...warningsOf(read),
+      ...warningsOf(info),
       ...waiting.map((table) => {
-        const where = isOfConfigMap(table, read) ? 'in the ConfigMap' : 'on disk';
+        const where = isFromConfigMap(table, info) ? 'in the ConfigMap' : 'on disk';
         return problem(
           'restart-needed',
           `[${table}] changed ${where}: it takes effect when lbd is restarted`,
@@ -60,7 +60,7 @@ export class ConfigOrigin {
   }
 
   /** Records a rejected reload. Returns its errors, formatted and without the warnings. */
-  refused(problems: readonly ConfigProblem[]): readonly string[] {
+  recordRejection(problems: readonly ConfigProblem[]): readonly string[] {
     this.#reloadProblems = problems.filter(({ severity }) => severity === 'error').map(formatProblem);
     return this.#reloadProblems;
   }
@@ -70,11 +70,11 @@ export class ConfigOrigin {
   }
 
   get warnings(): readonly Problem[] {
-    return [...(this.#configMap()?.troubles() ?? []), ...this.#warnings];
+    return [...(this.#configMap()?.configProblems() ?? []), ...this.#warnings];
   }
 
   listing(): ConfigListing {
-    return this.#read.listing();
+    return this.#info.listing();
   }
 
   /** The `config` section of the status. `warnings` must include those of the daemon's controllers. */
@@ -82,7 +82,7 @@ export class ConfigOrigin {
     const configMap = this.#configMap()?.status();
     return {
       file: this.#file,
-      digest: this.#read.digest,
+      digest: this.#info.digest,
       loadedMsAgo: Math.round(bootTimeMs() - this.#loadedAt),
       reloadProblems: this.#reloadProblems,
       warnings: warnings.map(({ text }) => text),
@@ -92,28 +92,30 @@ export class ConfigOrigin {
 }
 
 /** The listing of the configuration in use after a reload. Tables in `waiting` need a restart, so they keep the values of `running`. */
-export function withWaiting(
+export function withRunningValues(
   running: ConfigListing,
   loaded: ConfigListing,
   waiting: readonly string[],
 ): ConfigListing {
   if (waiting.length === 0) return loaded;
-  const kept = new Map(running.values.map((value) => [value.path.join('.'), value]));
+  const runningValues = new Map(running.values.map((value) => [value.path.join('.'), value]));
   const values = loaded.values.map((value) => {
     const isWaiting = waiting.includes(String(value.path[0]));
-    return isWaiting ? (kept.get(value.path.join('.')) ?? value) : value;
+    return isWaiting ? (runningValues.get(value.path.join('.')) ?? value) : value;
   });
   return { ...loaded, values, waiting };
 }
 
 /** Whether any value in the table comes from the ConfigMap. */
-function isOfConfigMap(table: string, read: ReadConfig): boolean {
-  const { configMap, values } = read.listing();
+function isFromConfigMap(table: string, info: ConfigInfo): boolean {
+  const { configMap, values } = info.listing();
   const file = configMap && configMapTitle(configMap.name);
   return file !== undefined && values.some(({ path, origin }) => path[0] === table && origin?.file === file);
 }
 
-function warningsOf({ warnings }: ReadConfig): readonly Problem[] {
+function warningsOf({ warnings }: ConfigInfo): readonly Problem[] {
   // Format as an error to omit the "warning" label, which the problem code already carries.
-  return warnings.map((one) => problem('config-warning', formatProblem({ ...one, severity: 'error' })));
+  return warnings.map((warning) =>
+    problem('config-warning', formatProblem({ ...warning, severity: 'error' })),
+  );
 }

@@ -5,8 +5,8 @@ import type { Context } from '../controllers/context.ts';
 import { ConfigMapService, type ConfigMapServiceOptions } from './config-map/config-map-controller.ts';
 import type { ConfigSource } from './config-map/config-source.ts';
 import { healthyRevisions, type VipView } from './config-map/healthy-revisions.ts';
-import { ConfigOrigin, type ReadConfig, readConfigOf } from './config-origin.ts';
-import { takeReloaded } from './fixed-tables.ts';
+import { type ConfigInfo, ConfigOrigin, configInfoOf } from './config-origin.ts';
+import { mergeReloaded } from './fixed-tables.ts';
 import type { DaemonLogger } from './lifecycle/logger.ts';
 
 export type ConfigurationOptions = {
@@ -36,7 +36,7 @@ export class Configuration {
     this.history = new PoolHistory({
       config,
       logger,
-      onChange: () => this.#use(this.#current),
+      onChange: () => this.#publish(this.#current),
       onDue: changes.emitter('plan-input'),
     });
     this.#current = { ...config, formerRanges: this.history.formerRanges };
@@ -49,14 +49,14 @@ export class Configuration {
             cluster,
             stateDirectory: config.state.directory,
             hostName: config.host.name,
-            take: (loaded) => this.apply(loaded.config, readConfigOf(loaded)),
+            applyConfig: (loaded) => this.apply(loaded.config, configInfoOf(loaded)),
             isRouted: (vip) => vips().isRouted(vip),
             healthyRevisions: (table) => healthyRevisions(table, vips(), source.revision),
             everySecond: (callback) => pollEvery(1, callback),
             logger,
           });
     changes.on('config-map', () => configMap?.check());
-    this.origin = new ConfigOrigin(configFile, readConfigOf(source.loaded), () => configMap);
+    this.origin = new ConfigOrigin(configFile, configInfoOf(source.loaded), () => configMap);
     this.parts = configMap === undefined ? [] : [configMap];
   }
 
@@ -75,23 +75,23 @@ export class Configuration {
   }
 
   /** Applies a reloaded configuration. Tables that require a restart keep their old values. */
-  apply(config: Config, read: ReadConfig): void {
+  apply(config: Config, info: ConfigInfo): void {
     const { logger } = this.#options;
-    const { config: taken, waiting } = takeReloaded(this.#current, config);
-    this.history.setPools(taken.pools);
-    this.origin.reloaded(read, waiting);
+    const { config: effective, waiting } = mergeReloaded(this.#current, config);
+    this.history.setPools(effective.pools);
+    this.origin.recordReload(info, waiting);
     logger.configure(config.log);
-    this.#use(taken);
-    logger.info({ digest: read.digest, restartNeededFor: waiting }, 'config.reloaded');
+    this.#publish(effective);
+    logger.info({ digest: info.digest, restartNeededFor: waiting }, 'config.reloaded');
   }
 
-  #use(config: Config): void {
+  #publish(config: Config): void {
     this.#current = { ...config, formerRanges: this.history.formerRanges };
     this.#options.changes.emit('config', this.#current);
   }
 
   /** Keeps the running configuration, and logs why the one on disk was rejected. */
-  refuse(found: readonly ConfigProblem[]): void {
-    this.#options.logger.error({ problems: this.origin.refused(found) }, 'config.reload-refused');
+  refuse(problems: readonly ConfigProblem[]): void {
+    this.#options.logger.error({ problems: this.origin.recordRejection(problems) }, 'config.reload-refused');
   }
 }

@@ -18,11 +18,11 @@ import { buildRouted } from '../controllers/routed-subsystem.ts';
 import type { VerifiedStore } from '../controllers/verified-store.ts';
 import { buildDhcp } from '../features/dhcp/io/subsystem.ts';
 import type { ConfigSource } from './config-map/config-source.ts';
-import type { ReadConfig } from './config-origin.ts';
+import type { ConfigInfo } from './config-origin.ts';
 import { Configuration } from './configuration.ts';
 import { buildControl } from './control/subsystem.ts';
 import { buildFeatures } from './features.ts';
-import { type HostLock, takeHostLock } from './lifecycle/host-lock.ts';
+import { acquireHostLock, type HostLock } from './lifecycle/host-lock.ts';
 import type { DaemonLogger } from './lifecycle/logger.ts';
 import { makeStateDirectory, requireCapabilities } from './lifecycle/prepare-host.ts';
 import { isRestart } from './lifecycle/restart-follows.ts';
@@ -53,7 +53,7 @@ export class Daemon {
     const all = this.#subsystems;
     const { state, host } = all.configuration.current;
     requireCapabilities();
-    this.#lock = await takeHostLock(this.#logger);
+    this.#lock = await acquireHostLock(this.#logger);
     makeStateDirectory(state.directory, this.#logger);
     await all.network.start();
     await all.features.start();
@@ -72,7 +72,7 @@ export class Daemon {
   }
 
   /** `remove` removes the VIPs now. `leave` keeps them until a restart adopts them or their lifetime expires. */
-  async stop(addresses: 'leave' | 'remove'): Promise<void> {
+  async stop(vipAction: 'leave' | 'remove'): Promise<void> {
     const all = this.#subsystems;
     const { bgp } = all.routed;
     const gossip = all.gossip.service();
@@ -80,9 +80,9 @@ export class Daemon {
     all.control.quiesce();
     all.store.quiesce();
     // Without gossip and BGP, no other machine needs to know whether lbd restarts or stops.
-    const hasOthers = gossip !== undefined || config.bgp !== undefined;
-    const isRestarting = addresses === 'leave' && hasOthers && isRestart(process.env, this.#logger);
-    const why = addresses === 'leave' ? await gossip?.beforeStop(isRestarting) : 'leaving';
+    const hasPeers = gossip !== undefined || config.bgp !== undefined;
+    const isRestarting = vipAction === 'leave' && hasPeers && isRestart(process.env, this.#logger);
+    const stopReason = vipAction === 'leave' ? await gossip?.beforeStop(isRestarting) : 'leaving';
     if (!isRestarting && gossip !== undefined)
       await all.routed.standby.beforeStop(
         config.gossip?.drainOnStop ? () => gossip.drainForStop() : undefined,
@@ -90,10 +90,10 @@ export class Daemon {
     // Withdraw routes first, so that routers stop sending traffic before the VIPs are removed.
     if (!isRestarting) bgp.end(`lbd is stopping on ${config.host.name}`);
     for (const each of [all.planner, all.allocation, all.hosts, all.routed, all.gossip]) each.quiesce();
-    if (addresses === 'remove') await Promise.all(all.parts.map((part) => part.removeAll?.()));
+    if (vipAction === 'remove') await Promise.all(all.parts.map((part) => part.removeAll?.()));
     // Other hosts must not rely on nftables rules that vanish with this process.
     if (!isRestarting || all.store.hasLoss) await all.features.leave();
-    await gossip?.close(why ?? 'restarting');
+    await gossip?.close(stopReason ?? 'restarting');
     const closing = all.parts.filter((part) => part !== bgp).map((part) => part.close?.());
     all.network.close();
     all.planner.close();
@@ -103,17 +103,17 @@ export class Daemon {
     if (isRestarting) await bgp.handOver();
     await bgp.close();
     await this.#lock?.release();
-    this.#logger.info({ addresses }, 'daemon.stopped');
+    this.#logger.info({ addresses: vipAction }, 'daemon.stopped');
   }
 
   /** Applies a new configuration, and reloads the gossip keys. */
-  reconfigure(config: Config, read: ReadConfig): void {
+  reconfigure(config: Config, info: ConfigInfo): void {
     this.#subsystems.gossip.service()?.reloadKeys();
-    this.#subsystems.configuration.apply(config, read);
+    this.#subsystems.configuration.apply(config, info);
   }
 
-  refuseReload(found: readonly ConfigProblem[]): void {
-    this.#subsystems.configuration.refuse(found);
+  refuseReload(problems: readonly ConfigProblem[]): void {
+    this.#subsystems.configuration.refuse(problems);
   }
 
   /** One line for `systemctl status`. */
@@ -175,7 +175,7 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
   const checks = buildChecks(context, { cluster, network, routed, layer2 });
   const guards = buildGuards(context, { network, routed });
   const features = buildFeatures(context, { cluster, network, hosts, checks });
-  const built = {
+  const subsystems = {
     configuration,
     cluster,
     network,
@@ -188,9 +188,9 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
     guards,
     features,
   };
-  const planner = buildPlanner(context, built, () => [gossip.part, ...parts]);
-  const gossip: GossipSubsystem = buildGossip(context, { ...built, planner });
-  const control = buildControl(context, { ...built, planner, gossip, reload }, () => parts);
+  const planner = buildPlanner(context, subsystems, () => [gossip.part, ...parts]);
+  const gossip: GossipSubsystem = buildGossip(context, { ...subsystems, planner });
+  const control = buildControl(context, { ...subsystems, planner, gossip, reload }, () => parts);
 
   // Controllers receive each plan, reload and kernel change in this order.
   const parts: readonly Part[] = [
@@ -203,5 +203,5 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
       (each): readonly Part[] => each.parts,
     ),
   ];
-  return { ...built, planner, gossip, control, store, parts };
+  return { ...subsystems, planner, gossip, control, store, parts };
 }

@@ -1,7 +1,7 @@
 import type { Context } from '../controllers/context.ts';
 import { combineFeatures, type Features } from '../controllers/feature.ts';
 import { buildCore, type CoreSources } from '../controllers/feature-core.ts';
-import { keptConnectionsFeature } from '../features/connection-forwarding/feature.ts';
+import { connectionForwardingFeature } from '../features/connection-forwarding/feature.ts';
 import { deadNodesFeature } from '../features/dead-nodes/feature.ts';
 import { egressFeature } from '../features/egress/feature.ts';
 import { servicePortsOnlyFeature } from '../features/service-ports-only/feature.ts';
@@ -10,12 +10,12 @@ import { spreadFeature } from '../features/spread/feature.ts';
 /** Builds the optional features. They start, and receive each plan and notification, in this order. */
 export function buildFeatures(context: Context, sources: CoreSources): Features {
   const core = buildCore(context, sources);
-  const kept = keptConnectionsFeature(core);
+  const forwarding = connectionForwardingFeature(core);
   return combineFeatures([
     servicePortsOnlyFeature(core),
-    kept,
-    spreadFeature(core, kept.peers),
-    egressFeature(core, kept.peers),
+    forwarding,
+    spreadFeature(core, forwarding.peers),
+    egressFeature(core, forwarding.peers),
     deadNodesFeature(core),
   ]);
 }

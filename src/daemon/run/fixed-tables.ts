@@ -1,14 +1,24 @@
 import type { Config } from '../../config/types.ts';
 
 /** Configuration tables whose changes require a restart. */
-export const FIXED = ['host', 'kubernetes', 'virtual', 'gossip', 'control', 'metrics', 'state'] as const;
+export const RESTART_ONLY_TABLES = [
+  'host',
+  'kubernetes',
+  'virtual',
+  'gossip',
+  'control',
+  'metrics',
+  'state',
+] as const;
 
 /** Returns the configuration to use after a reload, and the changed tables that are waiting for a restart. */
-export function takeReloaded(
+export function mergeReloaded(
   running: Config,
-  read: Config,
+  reloaded: Config,
 ): { readonly config: Config; readonly waiting: readonly string[] } {
-  const waiting = FIXED.filter((table) => JSON.stringify(read[table]) !== JSON.stringify(running[table]));
+  const waiting = RESTART_ONLY_TABLES.filter(
+    (table) => JSON.stringify(reloaded[table]) !== JSON.stringify(running[table]),
+  );
   const { host, kubernetes, virtual, gossip, control, metrics, state } = running;
-  return { config: { ...read, host, kubernetes, virtual, gossip, control, metrics, state }, waiting };
+  return { config: { ...reloaded, host, kubernetes, virtual, gossip, control, metrics, state }, waiting };
 }

@@ -82,7 +82,13 @@ import type { ConfigOrigin } from './config-origin.ts';
 import type { MetricsServiceOptions } from './metrics/metrics-controller.ts';
 import type { ReadinessSources } from './metrics/readiness.ts';
 
-const LBD = { version: VERSION, commit: COMMIT, node: process.version, addon: ADDON, pid: process.pid };
+const BUILD_INFO = {
+  version: VERSION,
+  commit: COMMIT,
+  node: process.version,
+  addon: ADDON,
+  pid: process.pid,
+};
 
 /** The daemon components from which status, `explain` and metrics are built. */
 export type DocumentSources = {
@@ -135,17 +141,17 @@ export type DocumentSources = {
 };
 
 /** The status shows the duration of a conflict scan over all VIPs only if it is at least this long. */
-const LONG_ROUND_MS = 10_000;
+const SLOW_SCAN_MS = 10_000;
 /** How many Services or VIPs the status processes before it yields to the event loop. */
-const AT_ONCE = 500;
+const BATCH_SIZE = 500;
 
 /** Builds the documents that lbctl, the status page and Prometheus read, from the daemon's current state. */
 export class HostDocuments {
   readonly #daemon: DocumentSources;
   readonly #startedAt: number;
   /** The file and line of a `[[bgp.advertise]]` rule. */
-  readonly #placeOfRule = (rule: number) => placeOfRule(this.#daemon.origin.listing(), rule);
-  readonly #placeOfSetting: PlaceOfSetting = (peer, setting) =>
+  readonly #locateRule = (rule: number) => placeOfRule(this.#daemon.origin.listing(), rule);
+  readonly #locateSetting: PlaceOfSetting = (peer, setting) =>
     placeOfSetting(this.#daemon.origin.listing(), peer, setting);
 
   constructor(daemon: DocumentSources, startedAt = bootTimeMs()) {
@@ -178,7 +184,7 @@ export class HostDocuments {
   /** Yields between steps, because thousands of Services take a long time. With few VIPs, the result is a consistent snapshot. */
   *status(): Steps<StatusDocument> {
     const addresses = this.addresses();
-    if (addresses.length > AT_ONCE) yield;
+    if (addresses.length > BATCH_SIZE) yield;
     const { origin, cluster, virtual, places, drain, features } = this.#daemon;
     const { allocations, leftAlone, allocator, pools, addressPlan, unservedServices } =
       this.#daemon.reconciler;
@@ -188,17 +194,17 @@ export class HostDocuments {
     const others = [...origin.warnings, ...this.#daemon.parts().flatMap(problemsOf)];
     const config = origin.status(others);
     const kubernetes = cluster.status();
-    const known = this.#daemon.gossip()?.status();
-    const election = known && { ...known, owners: features.owners(known.owners) };
+    const gossipStatus = this.#daemon.gossip()?.status();
+    const election = gossipStatus && { ...gossipStatus, owners: features.owners(gossipStatus.owners) };
     const owners = election && new Map(election.owners.map((owner) => [owner.ip, owner]));
-    const where = this.#where(byIp(addresses), owners);
+    const where = this.#locationInputs(byIp(addresses), owners);
     const statics = staticStatuses(this.#daemon.config().addresses, where, (name) =>
       this.#daemon.checks.reason(name),
     );
     const services = new Map(cluster.services());
     const link = virtual.linkStatus();
     const sysctls = this.#daemon.sysctls.states();
-    const bgp = routing && { peers: this.#daemon.bgp.peers(this.#placeOfSetting) };
+    const bgp = routing && { peers: this.#daemon.bgp.peers(this.#locateSetting) };
     const roundMs = this.#daemon.local.roundMs();
     const poolStatuses = withFigures(pools, poolFigures(this.#poolSources()));
     const sources = {
@@ -233,21 +239,21 @@ export class HostDocuments {
     };
     yield;
     const statuses = [...statics];
-    for (let at = 0; at < allocations.length; at += AT_ONCE) {
-      const some = allocations.slice(at, at + AT_ONCE);
-      statuses.push(...serviceStatuses(services, some, where, kubernetes.allocator));
+    for (let offset = 0; offset < allocations.length; offset += BATCH_SIZE) {
+      const batch = allocations.slice(offset, offset + BATCH_SIZE);
+      statuses.push(...serviceStatuses(services, batch, where, kubernetes.allocator));
       yield;
     }
     const { addresses: planned = [], unserved = [] } = addressPlan ?? {};
     const ips = [...new Set([...planned, ...unserved].map(({ ip }) => ip))];
     const silent: SilentAddress[] = [];
-    for (let at = 0; at < ips.length; at += AT_ONCE) {
-      silent.push(...silentAddresses(ips.slice(at, at + AT_ONCE), where));
+    for (let offset = 0; offset < ips.length; offset += BATCH_SIZE) {
+      silent.push(...silentAddresses(ips.slice(offset, offset + BATCH_SIZE), where));
       yield;
     }
     return {
       version: STATUS_VERSION,
-      lbd: LBD,
+      lbd: BUILD_INFO,
       host: {
         name: host.name,
         nodeName: host.node,
@@ -261,7 +267,7 @@ export class HostDocuments {
       ...leftAloneStatus(leftAlone, this.#daemon.config().kubernetes),
       addresses,
       virtual: link,
-      ...(roundMs >= LONG_ROUND_MS ? { conflictCheckMs: Math.round(roundMs) } : {}),
+      ...(roundMs >= SLOW_SCAN_MS ? { conflictCheckMs: Math.round(roundMs) } : {}),
       sysctls,
       ...(bgp === undefined ? {} : { bgp }),
       ...(election === undefined ? {} : { election }),
@@ -277,21 +283,23 @@ export class HostDocuments {
     const { addressPlan } = this.#daemon.reconciler;
     // Ignore a plan from before the drain. A VIP that stays only until another host has booted counts as remaining, so that this host
     // is not rebooted first.
-    const isSettled = addressPlan?.isDrained === true && !addressPlan.hosts.isAnotherBooting;
-    const planned = isSettled ? addressPlan.addresses : [];
+    const isPlanFinal = addressPlan?.isDrained === true && !addressPlan.hosts.isAnotherBooting;
+    const planned = isPlanFinal ? addressPlan.addresses : [];
     const staying = new Set(
       planned.flatMap(({ ip, kind, standing, isLeaving }) =>
         kind === 'virtual' && standing !== 'elsewhere' && !isLeaving && present.has(ip) ? [ip] : [],
       ),
     );
-    const virtualLeft = virtual.addresses().filter(({ ip }) => present.has(ip) && !staying.has(ip)).length;
+    const routedRemaining = virtual
+      .addresses()
+      .filter(({ ip }) => present.has(ip) && !staying.has(ip)).length;
     const gossip = this.#daemon.gossip()?.drainStatus();
-    const isOver = gossip?.done ?? drain.isDraining;
+    const isGossipDone = gossip?.done ?? drain.isDraining;
     const held = local.statuses().filter(({ state }) => state === 'held').length;
     return {
       drained: drain.isDraining,
-      done: isOver && virtualLeft === 0,
-      left: (gossip?.left ?? 0) + virtualLeft,
+      done: isGossipDone && routedRemaining === 0,
+      left: (gossip?.left ?? 0) + routedRemaining,
       homeless: [...(gossip?.homeless ?? []), ...staying].slice(0, SHOWN_HOMELESS),
       homelessCount: (gossip?.homelessCount ?? 0) + staying.size,
       isLastHost: gossip?.isLastHost,
@@ -303,7 +311,7 @@ export class HostDocuments {
   }
 
   /** Collects the inputs that determine which host serves each VIP. */
-  #where(addresses: ReadonlyMap<Ip, AddressStatus>, owners: Whereabouts['owners']): Whereabouts {
+  #locationInputs(addresses: ReadonlyMap<Ip, AddressStatus>, owners: Whereabouts['owners']): Whereabouts {
     const { reconciler, bgp } = this.#daemon;
     const { host, hasExternalRouting } = this.#daemon.config();
     const endpoints = this.#daemon.endpointsOf();
@@ -316,12 +324,12 @@ export class HostDocuments {
       ofHost: this.#daemon.hostPool?.whereIs,
       unwritten: reconciler.allocator.errors(),
       endpoints,
-      bgp: this.#bgpFacts(),
+      bgp: this.#bgpInputs(),
       whyUnsent: hasExternalRouting ? undefined : (ip) => bgp.whyUnsent?.(ip),
     };
   }
 
-  #bgpFacts(): Whereabouts['bgp'] {
+  #bgpInputs(): Whereabouts['bgp'] {
     const { config, cluster, endpointsOf } = this.#daemon;
     return config().bgp && { services: cluster.services(), endpointsOf: endpointsOf() };
   }
@@ -331,21 +339,25 @@ export class HostDocuments {
     const { cluster, verdict, former, registers, leases, hostPool, features, checks, reconciler, bgp } =
       this.#daemon;
     const config = this.#daemon.config();
-    const needed = this.#daemon.needs.list();
+    const protectedAddresses = this.#daemon.needs.list();
     const election = this.#daemon.gossip()?.election;
     const ownerOf = (ip: Ip) => election && ownerStatus(election, ip, bootTimeMs());
-    const locals = byIp(this.addresses());
-    const where = this.#where(locals, election && { get: ownerOf });
+    const statusByIp = byIp(this.addresses());
+    const where = this.#locationInputs(statusByIp, election && { get: ownerOf });
     const rolesOf = (ip: Ip) => {
       // Without gossip, the candidates are all Nodes, which may not run lbd. Only their ineligibility is then certain.
-      const isSure = election !== undefined || where.planned?.get(ip)?.standing === 'nowhere';
-      const own = locals.get(ip);
-      if (own?.kind === 'virtual') {
+      const isCertain = election !== undefined || where.planned?.get(ip)?.standing === 'nowhere';
+      const ownStatus = statusByIp.get(ip);
+      if (ownStatus?.kind === 'virtual') {
         const planned = where.planned?.get(ip);
         const idle = planned && whyIdle(planned, where);
-        const failure = own.state === 'no-interface' || own.state === 'failed' ? own.reason : undefined;
-        return isSure
-          ? membersOfVirtual(ip, reconciler.addressPlan, idle, { failure, isHeld: own.state === 'held' })
+        const failure =
+          ownStatus.state === 'no-interface' || ownStatus.state === 'failed' ? ownStatus.reason : undefined;
+        return isCertain
+          ? membersOfVirtual(ip, reconciler.addressPlan, idle, {
+              failure,
+              isHeld: ownStatus.state === 'held',
+            })
           : [];
       }
       return election === undefined ? [] : membersOf(election, ip);
@@ -375,24 +387,24 @@ export class HostDocuments {
       },
       leaseOf: (service) => leases?.explain(service.key),
       serviceDetails: features.explainService,
-      routeOf: (ip) => bgp.routeOf(ip, this.#placeOfRule),
+      routeOf: (ip) => bgp.routeOf(ip, this.#locateRule),
       releaseOf: (ip) => former.releaseOf(ip),
       isUnwritten: (service) => where.unwritten?.has(service) === true,
-      localOf: (ip) => locals.get(ip),
+      localOf: (ip) => statusByIp.get(ip),
       obstacle: (ip) => {
-        const answer = verdict(ip);
-        if (answer.kind === 'blocked') return answer.reason;
-        const need = needed.of(ip);
-        return need === undefined
+        const availability = verdict(ip);
+        if (availability.kind === 'blocked') return availability.reason;
+        const protection = protectedAddresses.of(ip);
+        return protection === undefined
           ? obstacleInPool(config.pools, ip, (one) => former.releaseOf(one), registers, former.addresses)
-          : describeNeed(ip, need);
+          : describeNeed(ip, protection);
       },
       ownerOf: election && ownerOf,
       membersOf: rolesOf,
       addressDetails: (ip) => ({
         ...(election && lastMoveOf(election, ip, bootTimeMs())),
         ...dampersField(this.#daemon.dampersOf?.(ip, bootTimeMs()) ?? []),
-        ...this.#addressDetails(ip, locals.get(ip), ownerOf(ip), client),
+        ...this.#addressDetails(ip, statusByIp.get(ip), ownerOf(ip), client),
       }),
     });
     const addresses = explanation.addresses.map((address) =>
@@ -405,22 +417,22 @@ export class HostDocuments {
 
   #addressDetails(
     ip: Ip,
-    here: AddressStatus | undefined,
+    ownStatus: AddressStatus | undefined,
     elected: OwnerStatus | undefined,
-    asked: Client | undefined,
+    queriedClient: Client | undefined,
   ): AddressDetails {
     const isOwned = elected?.state === 'mine' || elected?.state === 'theirs';
-    const holder = here?.state === 'held' ? this.#daemon.config().host.name : undefined;
+    const holder = ownStatus?.state === 'held' ? this.#daemon.config().host.name : undefined;
     const owner = isOwned ? elected.owner : holder;
-    const client = asked && familyOf(asked.ip) === familyOf(ip) ? asked : undefined;
+    const client = queriedClient && familyOf(queriedClient.ip) === familyOf(ip) ? queriedClient : undefined;
     const details = this.#daemon.features.explainAddress(ip, owner, client);
     if (client === undefined || details.client !== undefined) return details;
-    return { ...details, client: [unspreadClient(here?.kind, owner)] };
+    return { ...details, client: [unspreadClient(ownStatus?.kind, owner)] };
   }
 
   /** The result is undefined if `[bgp]` is not configured. */
   bgp(): Steps<BgpDocument | undefined> {
-    return this.#daemon.bgp.document(this.#placeOfRule, this.#placeOfSetting);
+    return this.#daemon.bgp.document(this.#locateRule, this.#locateSetting);
   }
 
   /** Lists all pools, or the named pool with its addresses. Throws `ControlRefusal` for an unknown name. */
@@ -443,7 +455,7 @@ export class HostDocuments {
     const renewedAt = local.lastRenewedAt();
     const kubernetes = cluster.status();
     return {
-      lbd: LBD,
+      lbd: BUILD_INFO,
       hostName: this.#daemon.config().host.name,
       kubernetes,
       skippedEvents: this.#daemon.reconciler.events.skipped,
@@ -463,7 +475,7 @@ export class HostDocuments {
       lifetimeMs: local.lifetimeMs(),
       renewalAgeMs: renewedAt === undefined ? undefined : bootTimeMs() - renewedAt,
       routers: this.#daemon.config().bgp && bgp.peers(),
-      gossip: gossip?.figures(homelessIn(addressPlan, virtual, this.#bgpFacts()).length),
+      gossip: gossip?.figures(homelessIn(addressPlan, virtual, this.#bgpInputs()).length),
       features: this.#daemon.features.metrics(),
     };
   }
@@ -473,7 +485,7 @@ export class HostDocuments {
     return {
       hasPlan: this.#daemon.reconciler.addressPlan !== undefined,
       addresses: this.addresses(),
-      closed: gossip === undefined ? [] : closedSubnets(gossip.election),
+      isolatedSubnets: gossip === undefined ? [] : closedSubnets(gossip.election),
     };
   }
 
@@ -484,7 +496,7 @@ export class HostDocuments {
       ledger,
       usage: pools,
       registered: registers.taken(),
-      readAgoMs: (register) => registers.readAgoMs(register),
+      readAgoMs: (ipam) => registers.readAgoMs(ipam),
       services: cluster.services(),
       allocations,
       former: former.addresses.all(),

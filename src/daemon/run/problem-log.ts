@@ -4,10 +4,10 @@ import { PROBLEM_KINDS } from '../messages/problem-codes.ts';
 import type { Problem } from '../types.ts';
 
 /** A status document is expensive with thousands of VIPs, so the checks back off while the problems stay the same. */
-export const CHECK_FIRST_MS = 2_000;
-export const CHECK_LAST_MS = 60_000;
+export const MIN_CHECK_GAP_MS = 2_000;
+export const MAX_CHECK_GAP_MS = 60_000;
 /** Limit on tracked problems. Beyond it, a problem that the status truncates away is forgotten, and its end is not logged. */
-const OPEN_MAX = 1_000;
+const MAX_OPEN_PROBLEMS = 1_000;
 
 type OpenProblem = {
   readonly problem: Problem;
@@ -33,7 +33,7 @@ export type ProblemLogOptions = {
  */
 export class ProblemLog {
   readonly #options: ProblemLogOptions;
-  #open: OpenProblem[] = [];
+  #openProblems: OpenProblem[] = [];
   #isChecking = false;
   #unchangedChecks = 0;
   #timer: NodeJS.Timeout | undefined;
@@ -45,21 +45,21 @@ export class ProblemLog {
   }
 
   /** Call it when lbd logs a warning or an error. */
-  warned(): void {
+  onWarning(): void {
     this.#unchangedChecks = 0;
     this.#schedule();
   }
 
   /** Compares the current problems of the status with the previous ones. */
-  seen(problems: readonly Problem[]): void {
+  observe(problems: readonly Problem[]): void {
     if (this.#isClosed) return;
     const now = this.#options.now();
     const current = problems.filter(({ omitted }) => omitted === undefined);
-    const unmatched = new Set(this.#open);
+    const unmatched = new Set(this.#openProblems);
     // Several problems can have the same key, so first match those whose text is unchanged.
     const unchanged = current.map((problem) => takeMatch(unmatched, keyOf(problem), problem.text));
     const newSubjects = new Set<string>();
-    this.#open = current.map((problem, index) => {
+    this.#openProblems = current.map((problem, index) => {
       const key = keyOf(problem);
       const previous = unchanged[index] ?? takeMatch(unmatched, key);
       if (previous === undefined) newSubjects.add(subjectOf(problem));
@@ -68,7 +68,7 @@ export class ProblemLog {
         problem,
         key,
         since,
-        isNotable: isNotable || this.#isChecking || now - since >= CHECK_FIRST_MS,
+        isNotable: isNotable || this.#isChecking || now - since >= MIN_CHECK_GAP_MS,
       };
     });
     this.#isChecking = false;
@@ -82,9 +82,9 @@ export class ProblemLog {
       const { code, text } = problem;
       if (!truncatedCodes.has(code))
         this.#options.logger.info({ code, text, forMs: Math.round(now - since) }, 'problem.ended');
-      else if (this.#open.length < OPEN_MAX) this.#open.push(open);
+      else if (this.#openProblems.length < MAX_OPEN_PROBLEMS) this.#openProblems.push(open);
     }
-    if (this.#open.length > 0) this.#schedule();
+    if (this.#openProblems.length > 0) this.#schedule();
   }
 
   close(): void {
@@ -93,8 +93,8 @@ export class ProblemLog {
   }
 
   #schedule(): void {
-    const pauseMs = doublingPauseMs(this.#unchangedChecks + 1, CHECK_FIRST_MS, CHECK_LAST_MS);
-    const at = after(this.#options.now(), pauseMs);
+    const delayMs = doublingPauseMs(this.#unchangedChecks + 1, MIN_CHECK_GAP_MS, MAX_CHECK_GAP_MS);
+    const at = after(this.#options.now(), delayMs);
     if (this.#isClosed || at >= this.#timerAt) return;
     clearTimeout(this.#timer);
     this.#timerAt = at;
@@ -103,7 +103,7 @@ export class ProblemLog {
       this.#unchangedChecks += 1;
       this.#isChecking = true;
       this.#options.check();
-    }, pauseMs).unref();
+    }, delayMs).unref();
   }
 }
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { CHECK_FIRST_MS } from '../../../src/daemon/run/problem-log.ts';
+import { MIN_CHECK_GAP_MS } from '../../../src/daemon/run/problem-log.ts';
 import { ANNOUNCED } from '../../../src/kube/types.ts';
 import { Cluster } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
@@ -72,7 +72,7 @@ describe('what an allocator reports of another host, both without IPv6', { skip:
     await lbd.lbctl(['drain']);
     await lbd.status();
     // A shorter problem is not logged.
-    await sleep(CHECK_FIRST_MS + 100);
+    await sleep(MIN_CHECK_GAP_MS + 100);
     await lbd.status();
     await lbd.lbctl(['undrain']);
     await lbd.waitForLog('problem.ended', { code: 'drained' });

@@ -3,7 +3,7 @@ import { writeSync } from 'node:fs';
 import { test } from 'node:test';
 import {
   dumpElements,
-  type Element,
+  type MapElement,
   type MapName,
 } from '../../../src/daemon/features/connection-forwarding/former-host-table.ts';
 import { FormerHostDriver } from '../../../src/daemon/features/connection-forwarding/io/former-host-driver.ts';
@@ -19,7 +19,7 @@ enterOwnNamespace(import.meta.filename);
 /** A service manager that keeps the number of the descriptor, not a copy of it. */
 const NO_STORE: SocketStore = { descriptor: undefined, keep: () => {}, drop: () => {} };
 
-function manyElements(length: number): readonly Element[] {
+function manyElements(length: number): readonly MapElement[] {
   return Array.from({ length }, (_, index) => ({
     map: 'last-host',
     ip: `10.0.${1 + (index >> 8)}.${index & 255}` as Ip,
@@ -35,7 +35,7 @@ function tables(): string {
 test('the table is as wanted, readable, and gone with its socket', { skip: SKIP }, async () => {
   ip('link add eth0 type veth peer name port');
   const ifIndex = indexOf('eth0');
-  const element = (last: number): Element => ({
+  const element = (last: number): MapElement => ({
     map: 'last-host',
     ip: `10.0.0.${last}` as Ip,
     ifIndex,

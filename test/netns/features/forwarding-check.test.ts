@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { tryForwarding } from '../../../src/daemon/features/connection-forwarding/io/try-forwarding.ts';
-import { trialTable } from '../../../src/daemon/features/connection-forwarding/test-packet.ts';
+import { testForwarding } from '../../../src/daemon/features/connection-forwarding/io/try-forwarding.ts';
+import { packetTestTable } from '../../../src/daemon/features/connection-forwarding/test-packet.ts';
 import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { enterOwnNamespace, ip, ipBatch, run, SKIP } from '../own-namespace.ts';
@@ -15,7 +15,7 @@ const ADDRESSES = [
 
 async function outcomes(): Promise<readonly string[]> {
   const found = [];
-  for (const [vip, host] of ADDRESSES) found.push(await tryForwarding({ vip, host, nic: 'eth0', port: 9 }));
+  for (const [vip, host] of ADDRESSES) found.push(await testForwarding({ vip, host, nic: 'eth0', port: 9 }));
   return found;
 }
 
@@ -55,7 +55,7 @@ test('a trial finds what the firewall does with forwarded packets, and sends not
 test('nft reads its own listing of the trial tables', { skip: SKIP }, async () => {
   const socket = NetfilterSocket.open();
   for (const [vip, host] of ADDRESSES)
-    assert.equal(await socket.change(trialTable({ vip, host, nic: 'eth0', port: 9 })), undefined);
+    assert.equal(await socket.change(packetTestTable({ vip, host, nic: 'eth0', port: 9 })), undefined);
   const saved = run('nft', 'list', 'ruleset');
   await socket.close();
   assert.match(saved, /dup to fd00::3 device oif drop/);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
 import { test } from 'node:test';
-import { tryConnection } from '../../../src/daemon/features/common/io/test-connection.ts';
+import { runTestConnection } from '../../../src/daemon/features/common/io/test-connection.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { enterOwnNamespace, ip, run, SKIP } from '../own-namespace.ts';
 
@@ -26,7 +26,9 @@ test('two trials at the same time do not disturb each other', { skip: SKIP }, as
   await once(server.listen(7946, THIRD), 'listening');
   try {
     const ports = [40_000, 61_000];
-    const trials = ports.map((port) => tryConnection({ as: OWNERS, port, to: THIRD, toPort: 7946 }, OWN));
+    const trials = ports.map((port) =>
+      runTestConnection({ vip: OWNERS, port, target: THIRD, targetPort: 7946 }, OWN),
+    );
     assert.deepEqual(await Promise.all(trials), [undefined, undefined]);
     assert.deepEqual(
       seen.sort(),

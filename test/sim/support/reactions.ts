@@ -1,5 +1,5 @@
 import { PeerHosts } from '../../../src/daemon/features/common/peer-hosts.ts';
-import type { Element } from '../../../src/daemon/features/connection-forwarding/former-host-table.ts';
+import type { MapElement } from '../../../src/daemon/features/connection-forwarding/former-host-table.ts';
 import { FormerHosts } from '../../../src/daemon/features/connection-forwarding/former-hosts.ts';
 import type { Sweep } from '../../../src/daemon/features/dead-nodes/flows.ts';
 import { type MissedNode, missedNodes } from '../../../src/daemon/features/dead-nodes/missed-nodes.ts';
@@ -41,8 +41,8 @@ export class Reactions {
       const { removed = [], added = [] } = this.#formers.takeChanges(now) ?? {};
       for (const { map, ip } of removed) this.#elements.delete(`${map} ${ip}`);
       for (const { map, ip, host } of added) this.#elements.set(`${map} ${ip}`, host);
-    } while (this.#formers.probed((ip) => this.#peers.answers(ip)));
-    this.#peers.watch('kept connections', this.#formers.watched, 'all');
+    } while (this.#formers.applyProbes((ip) => this.#peers.isReachable(ip)));
+    this.#peers.watch('kept connections', this.#formers.hostsToProbe, 'all');
   }
 
   /** Undefined unless new connections avoid the pods of that host. */
@@ -51,7 +51,7 @@ export class Reactions {
   }
 
   /** The host that gets the packets of connections that this one does not know. */
-  nextHost(map: Element['map'], vip: Ip): SimHost | undefined {
+  nextHost(map: MapElement['map'], vip: Ip): SimHost | undefined {
     const ip = this.#elements.get(`${map} ${vip}`);
     return ip && this.#host.world.placeOf(ip)?.host;
   }

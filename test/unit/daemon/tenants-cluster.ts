@@ -188,7 +188,7 @@ async function spreadRulesOf(plan: AddressPlan, services: Services): Promise<Spr
     announce: () => {},
     states: () => new Map(),
     tryConnection: done,
-    kept: { useAlso: () => {}, answers: () => true, mayForward: () => true },
+    kept: { watchHosts: () => {}, isReachable: () => true, mayForward: () => true },
     nodes: { update: () => {}, known: [], isSettled: true, silent: [], in: () => [], close: () => {} },
     driver: {
       hasEarlierRules: false,

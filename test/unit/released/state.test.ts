@@ -8,8 +8,8 @@ import { isCiliumRecorded } from '../../../src/daemon/controllers/network/cilium
 import { loadSysctlsBefore } from '../../../src/daemon/controllers/network/sysctl-record.ts';
 import { TrialRecord } from '../../../src/daemon/features/spread/io/connectivity-test-record.ts';
 import { EndpointRecord } from '../../../src/daemon/features/spread/io/endpoint-record.ts';
-import { beforeStart } from '../../../src/daemon/run/lifecycle/crash-loop.ts';
-import { afterFailedStart } from '../../../src/daemon/run/lifecycle/failed-start.ts';
+import { backOffAfterCrashes } from '../../../src/daemon/run/lifecycle/crash-loop.ts';
+import { backOffAfterFailure } from '../../../src/daemon/run/lifecycle/failed-start.ts';
 import { FormerAddressFile, formerText } from '../../../src/daemon/state/hosts/former-address-file.ts';
 import { hostAddressRecord } from '../../../src/daemon/state/hosts/host-address-record.ts';
 import { nodeRecord } from '../../../src/daemon/state/hosts/node-watch.ts';
@@ -112,15 +112,15 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
     JSON.parse(formatRestartState(parseRestartState(readFileSync(join(directory, 'run/bgp.json'), 'utf8')))),
   'run/failed-start.json': async ({ directory, t }) => {
     t.mock.timers.enable({ apis: ['setTimeout'] });
-    const paused = afterFailedStart('no pool', [], { RUNTIME_DIRECTORY: join(directory, 'run') });
+    const paused = backOffAfterFailure('no pool', [], { RUNTIME_DIRECTORY: join(directory, 'run') });
     t.mock.timers.runAll();
     await paused;
     const counted = documentOf(directory, 'run/failed-start.json');
     return { ...counted, times: Number(counted['times']) - 1 };
   },
   'run/starts.json': async ({ directory, stored }) => {
-    const options = { watched: [], lifetimeMs: 0, nowMs: Number(stored[0]) + 1, onPause: unused };
-    await beforeStart(options, { RUNTIME_DIRECTORY: join(directory, 'run') });
+    const options = { watched: [], lifetimeMs: 0, nowMs: Number(stored[0]) + 1, onBackoff: unused };
+    await backOffAfterCrashes(options, { RUNTIME_DIRECTORY: join(directory, 'run') });
     return { ...documentOf(directory, 'run/starts.json') };
   },
 };

@@ -17,10 +17,10 @@ import { RegisterLoop } from './external-ipam-sync.ts';
 /** What the allocation needs to know about DHCP leases. */
 export type Leases = {
   /** The addresses that a DHCP server granted for the Service. */
-  recordedFor(service: ServiceKey): readonly Ip[];
+  grantedIpsOf(service: ServiceKey): readonly Ip[];
   renumberings(): Renumberings;
   /** Why the Service has no lease yet. */
-  obstacleOf(service: ServiceKey): string | undefined;
+  pendingReasonOf(service: ServiceKey): string | undefined;
   codedProblems(): readonly unknown[];
 };
 
@@ -94,7 +94,7 @@ export class RegisterService implements Part, RegisterLookup {
   }
 
   recordedFor(service: ServiceKey): readonly Ip[] {
-    const leased = this.#options.leases?.recordedFor(service) ?? [];
+    const leased = this.#options.leases?.grantedIpsOf(service) ?? [];
     return [...leased, ...[...this.#loops.values()].flatMap(({ view }) => view?.recordedFor(service) ?? [])];
   }
 
@@ -189,7 +189,7 @@ export class RegisterService implements Part, RegisterLookup {
   }
 
   #whyWaiting({ service, unprobed, lease }: Extract<Allocation, { kind: 'probing' }>): string | undefined {
-    const unleased = lease && this.#options.leases?.obstacleOf(lease.sharedWith ?? service);
+    const unleased = lease && this.#options.leases?.pendingReasonOf(lease.sharedWith ?? service);
     if (unleased !== undefined) return `The Service is waiting for a VIP from DHCP: ${unleased}`;
     const [why] = unprobed.flatMap((ip) => this.#obstacle(ip, service) ?? []);
     return why && `The Service is waiting for the external IPAM to record its VIP: ${why}`;

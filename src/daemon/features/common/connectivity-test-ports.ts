@@ -6,27 +6,27 @@ import type { MemberName } from '../../../election/types.ts';
  */
 
 const FIRST_PORT = 61_000;
-const PORTS_OF_HOST = 8;
+const PORTS_PER_HOST = 8;
 /** Maximum number of hosts per subnet that get test ports. Hosts beyond the limit, sorted by name, get no active-active traffic. */
-const HOSTS_MAX = 500;
+const MAX_HOSTS = 500;
 
 /** The exclusive end of the port range that `hostCount` hosts use. */
-export function trialPortsEnd(hostCount: number): number {
-  return FIRST_PORT + Math.min(hostCount, HOSTS_MAX) * PORTS_OF_HOST;
+export function testPortsEnd(hostCount: number): number {
+  return FIRST_PORT + Math.min(hostCount, MAX_HOSTS) * PORTS_PER_HOST;
 }
 
 /** Whether this TCP port is reserved for connectivity tests. */
-export function isTrialPort(port: number): boolean {
-  return port >= FIRST_PORT && port < trialPortsEnd(HOSTS_MAX);
+export function isTestPort(port: number): boolean {
+  return port >= FIRST_PORT && port < testPortsEnd(MAX_HOSTS);
 }
 
 /** Assigns test ports to the hosts of one subnet, in name order. */
-export function trialPorts(names: Iterable<MemberName>): ReadonlyMap<MemberName, readonly number[]> {
-  const sorted = [...names].sort().slice(0, HOSTS_MAX);
+export function assignTestPorts(names: Iterable<MemberName>): ReadonlyMap<MemberName, readonly number[]> {
+  const sorted = [...names].sort().slice(0, MAX_HOSTS);
   return new Map(
     sorted.map((name, index) => [
       name,
-      Array.from({ length: PORTS_OF_HOST }, (_, port) => FIRST_PORT + index * PORTS_OF_HOST + port),
+      Array.from({ length: PORTS_PER_HOST }, (_, port) => FIRST_PORT + index * PORTS_PER_HOST + port),
     ]),
   );
 }

@@ -11,12 +11,12 @@ import { familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
 /** A TCP connection from this host whose source IP is rewritten to another host's VIP. */
-export type Trial = {
-  readonly as: Ip;
+export type TestConnection = {
+  readonly vip: Ip;
   /** The source port, which SNAT preserves. */
   readonly port: number;
-  readonly to: Ip;
-  readonly toPort: number;
+  readonly target: Ip;
+  readonly targetPort: number;
 };
 
 /** NF_INET_POST_ROUTING, just before NF_IP_PRI_NAT_SRC, where CNIs masquerade pod IPs. */
@@ -26,22 +26,27 @@ const POSTROUTING = { number: 4, priority: 95, type: 'nat' } as const;
  * Builds the SNAT table for a test connection, such as `lbd-trial-61000`. Each port has its own table, because `spread` and `egress`
  * test concurrently and the kernel rejects changes to a table that another socket owns.
  */
-export function trialTable({ as, port, to, toPort }: Trial): readonly NetfilterRequest[] {
-  const family = familyOf(as);
-  const { family: number } = FAMILIES[family];
-  const table = new NftTable(number, `lbd-trial-${port}`);
-  const ports = Uint8Array.of(port >> 8, port & 0xff, toPort >> 8, toPort & 0xff);
+export function testSnatTable({
+  vip,
+  port,
+  target,
+  targetPort,
+}: TestConnection): readonly NetfilterRequest[] {
+  const family = familyOf(vip);
+  const { family: nfFamily } = FAMILIES[family];
+  const table = new NftTable(nfFamily, `lbd-trial-${port}`);
+  const ports = Uint8Array.of(port >> 8, port & 0xff, targetPort >> 8, targetPort & 0xff);
   return [
     ...table.replace(),
     table.chain('postrouting', POSTROUTING),
     table.rule('postrouting', undefined, [
       payload(destination(family), NFT_REG_1),
-      compare(NFT_REG_1, NFT_CMP_EQ, ipToBytes(to)),
+      compare(NFT_REG_1, NFT_CMP_EQ, ipToBytes(target)),
       ...ofProtocol(IPPROTO_TCP),
       payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 4 }, NFT_REG_1),
       compare(NFT_REG_1, NFT_CMP_EQ, ports),
-      immediate(NFT_REG_1, ipToBytes(as)),
-      sourceNat(NFT_REG_1, number),
+      immediate(NFT_REG_1, ipToBytes(vip)),
+      sourceNat(NFT_REG_1, nfFamily),
     ]),
   ];
 }

@@ -6,12 +6,12 @@ import type { Ip } from '../../../lib/ip.ts';
 import type { Core } from '../../controllers/feature.ts';
 
 /** Probe interval for a host whose gossip has stopped arriving. All other hosts share a lower probe rate. */
-const MISSED_EVERY_MS = 1_000;
-const HEARD_EVERY_MS = 3_000;
+const SUSPECT_PROBE_MS = 1_000;
+const HEALTHY_PROBE_MS = 3_000;
 /**
  * If no other machine replies either, probes cannot prove a host dead. Stop forwarding after this long anyway: a reset is better than a hang.
  */
-const UNPROVEN_MS = 5_000;
+const MAX_UNANSWERED_MS = 5_000;
 
 /**
  * Tracks whether the hosts to which features forward packets are reachable in the VIP's subnet. Probes decide, not gossip: a host
@@ -27,24 +27,24 @@ export class PeerHosts {
   /** Probes `hosts`: all of them, or only those whose gossip has stopped arriving (`missed`). Call it again when members change. */
   watch(user: string, hosts: ReadonlySet<Ip>, which: 'all' | 'missed'): void {
     const { reachability, election } = this.#core;
-    const known = hosts.size === 0 ? undefined : knownHosts(election()?.swim);
-    const heardEveryMs = Math.max(HEARD_EVERY_MS, hosts.size * MISSED_EVERY_MS);
+    const membersByIp = hosts.size === 0 ? undefined : indexMembersByIp(election()?.swim);
+    const intervalMs = Math.max(HEALTHY_PROBE_MS, hosts.size * SUSPECT_PROBE_MS);
     const targets = [...hosts].flatMap((ip): readonly Target[] => {
-      const { mac, isHeard = false } = known?.get(ip) ?? {};
-      if (isHeard) return which === 'all' ? [{ ip, mac, everyMs: heardEveryMs }] : [];
-      return [{ ip, mac, everyMs: MISSED_EVERY_MS, isUrgent: true }];
+      const { mac, isHeard = false } = membersByIp?.get(ip) ?? {};
+      if (isHeard) return which === 'all' ? [{ ip, mac, everyMs: intervalMs }] : [];
+      return [{ ip, mac, everyMs: SUSPECT_PROBE_MS, isUrgent: true }];
     });
     reachability.watch(user, targets);
   }
 
   /** False once a host has ignored probes for longer than a short stall would explain. */
-  answers(host: Ip): boolean {
+  isReachable(host: Ip): boolean {
     const { silentMs, unansweredMs } = this.#core.reachability.of(host);
-    return silentMs < FREEZE_MS && unansweredMs < UNPROVEN_MS;
+    return silentMs < FREEZE_MS && unansweredMs < MAX_UNANSWERED_MS;
   }
 }
 
-function knownHosts(swim: Election['swim'] | undefined) {
+function indexMembersByIp(swim: Election['swim'] | undefined) {
   const entries = [...(swim?.members().values() ?? [])].flatMap((member) =>
     segmentsOf(member).map(
       ({ ip, mac }) => [ip, { mac, isHeard: isHeardAt(member, swim?.silence(member.name), ip) }] as const,

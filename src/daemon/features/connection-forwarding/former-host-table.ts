@@ -63,7 +63,7 @@ export const MAPS = ['last-host', 'host-before'] as const;
 export type MapName = (typeof MAPS)[number];
 
 /** A map element: packets for the VIP `ip` that arrive on `ifIndex` are forwarded to `host`, another host's IP in the same subnet. */
-export type Element = {
+export type MapElement = {
   readonly map: MapName;
   readonly ip: Ip;
   readonly ifIndex: IfIndex;
@@ -71,14 +71,14 @@ export type Element = {
 };
 
 /** A map element read from the kernel, with the number of packets that it has forwarded. */
-export type CountedElement = Element & { readonly packets: number };
+export type CountedElement = MapElement & { readonly packets: number };
 
 /** Size of each map. The election tracks at most this many VIPs. */
-const ELEMENTS_MAX = 65_536;
+const MAX_ELEMENTS = 65_536;
 
 const TABLE = 'lbd';
 const HOOK_CHAIN = 'prerouting';
-const PASS_CHAIN = 'unknown-connection';
+const FORWARD_CHAIN = 'unknown-connection';
 
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 
@@ -89,41 +89,41 @@ export function replaceTable(family: Family): readonly NetfilterRequest[] {
   return [
     ...table.replace(),
     table.chain(HOOK_CHAIN, AFTER_CONNTRACK),
-    table.chain(PASS_CHAIN),
+    table.chain(FORWARD_CHAIN),
     ...MAPS.map((map, index) =>
       table.set(map, {
         id: index + 1,
         ...byAddressOnNic(family),
         value: { type: [type], bytes },
         more: [
-          [NFTA_SET_DESC, [[NFTA_SET_DESC_SIZE, ELEMENTS_MAX]]],
+          [NFTA_SET_DESC, [[NFTA_SET_DESC_SIZE, MAX_ELEMENTS]]],
           [NFTA_SET_EXPR, expressionBody('counter')],
         ],
       }),
     ),
     ...ofUnknownConnections(family).map(({ comment, expressions }) =>
-      table.rule(HOOK_CHAIN, comment, [...expressions, verdict(NFT_GOTO, PASS_CHAIN)]),
+      table.rule(HOOK_CHAIN, comment, [...expressions, verdict(NFT_GOTO, FORWARD_CHAIN)]),
     ),
     // Linux before 6.5 rejects a map lookup without a destination register, and nft does not print a lookup whose register is unused.
     table.rule(
-      PASS_CHAIN,
+      FORWARD_CHAIN,
       'a reset from a former owner with a bridge, if its source is in last-host',
       relayReset(family, lookup('last-host', NFT_REG_1, NFT_REG_3)),
     ),
-    table.rule(PASS_CHAIN, 'from a client', [
+    table.rule(FORWARD_CHAIN, 'from a client', [
       ...ttlIs(family, NFT_CMP_GT, PASSED_TTL_MAX),
-      ...findHost(family, 'last-host'),
+      ...lookupHost(family, 'last-host'),
       ...setTtl(family, PASSED_TTL_MAX),
       ...passOn(),
     ]),
-    table.rule(PASS_CHAIN, 'from a host that does not know the connection either', [
+    table.rule(FORWARD_CHAIN, 'from a host that does not know the connection either', [
       ...ttlIs(family, NFT_CMP_GTE, PASSED_TTL_MIN),
-      ...findHost(family, 'host-before'),
+      ...lookupHost(family, 'host-before'),
       ...passOn(),
     ]),
-    table.rule(PASS_CHAIN, 'no host knows it, if its destination is in last-host', [
+    table.rule(FORWARD_CHAIN, 'no host knows it, if its destination is in last-host', [
       ...ttlIs(family, NFT_CMP_LTE, PASSED_TTL_MAX),
-      ...findHost(family, 'last-host'),
+      ...lookupHost(family, 'last-host'),
       ...ofProtocol(IPPROTO_TCP),
       counter(),
       resetConnection(),
@@ -135,8 +135,8 @@ export function removeTables(): readonly NetfilterRequest[] {
   return [...TABLES.v4.remove(), ...TABLES.v6.remove()];
 }
 
-export function addElements(elements: readonly Element[]): Iterable<NetfilterRequest> {
-  return perMap(elements, (table, map, group) =>
+export function addElements(elements: readonly MapElement[]): Iterable<NetfilterRequest> {
+  return requestsPerMap(elements, (table, map, group) =>
     table.add(
       map,
       Iterator.from(group).map((element) => ({ key: addressOnNic(element), value: ipToBytes(element.host) })),
@@ -145,8 +145,8 @@ export function addElements(elements: readonly Element[]): Iterable<NetfilterReq
 }
 
 /** The kernel rejects the whole batch if one of the elements does not exist. */
-export function deleteElements(elements: readonly Element[]): Iterable<NetfilterRequest> {
-  return perMap(elements, (table, map, group) =>
+export function deleteElements(elements: readonly MapElement[]): Iterable<NetfilterRequest> {
+  return requestsPerMap(elements, (table, map, group) =>
     table.add(
       map,
       Iterator.from(group).map((element) => ({ key: addressOnNic(element) })),
@@ -161,7 +161,7 @@ export function dumpElements(family: Family, map: MapName): NetfilterRequest {
 }
 
 /** Decodes the elements in one message of the reply to `dumpElements()`. */
-export function elementsIn(map: MapName, message: NetfilterMessage): readonly CountedElement[] {
+export function decodeElements(map: MapName, message: NetfilterMessage): readonly CountedElement[] {
   return elementsOfDump(message).flatMap((dumped) => {
     const address = addressOnNicOf(dumped);
     const host = ipFromBytes(dumped.value);
@@ -170,9 +170,9 @@ export function elementsIn(map: MapName, message: NetfilterMessage): readonly Co
   });
 }
 
-function* perMap(
-  elements: readonly Element[],
-  requestsOf: (table: NftTable, map: MapName, group: readonly Element[]) => Iterable<NetfilterRequest>,
+function* requestsPerMap(
+  elements: readonly MapElement[],
+  requestsOf: (table: NftTable, map: MapName, group: readonly MapElement[]) => Iterable<NetfilterRequest>,
 ): Iterable<NetfilterRequest> {
   const groups = Map.groupBy(elements, ({ map, ip }) => `${familyOf(ip)} ${map}`);
   for (const group of groups.values()) {
@@ -182,6 +182,6 @@ function* perMap(
 }
 
 /** Looks up the packet's VIP and NIC in `map`, and loads the host's IP into NFT_REG_3. */
-function findHost(family: Family, map: MapName): readonly Attribute[] {
+function lookupHost(family: Family, map: MapName): readonly Attribute[] {
   return [...destinationAndNic(family), lookup(map, NFT_REG_1, NFT_REG_3)];
 }

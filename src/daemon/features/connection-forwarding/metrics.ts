@@ -1,12 +1,12 @@
 import { type Metric, metric } from '../../status/metrics-text.ts';
 
-export function keptMetrics(passedPackets: number): readonly Metric[] {
+export function forwardingMetrics(forwardedPackets: number): readonly Metric[] {
   return [
     metric(
       'counter',
       'lbd_passed_packets_total',
       'Packets of existing connections that this host forwarded to the previous owner of a VIP. Updated once a minute.',
-      passedPackets,
+      forwardedPackets,
     ),
   ];
 }

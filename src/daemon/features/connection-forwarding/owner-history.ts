@@ -7,49 +7,49 @@ import { after, type Instant, NEVER } from '../../../lib/time.ts';
  */
 
 /** Matches kube-proxy's default for idle connections (`--conntrack-tcp-timeout-established`). */
-export const KEPT_MS = 24 * 60 * 60 * 1_000;
+export const OWNER_EXPIRY_MS = 24 * 60 * 60 * 1_000;
 /** Maximum number of owners remembered per VIP. A packet is forwarded at most one time fewer than this. */
-export const OWNERS_MAX = 9;
+export const MAX_OWNERS = 9;
 
 /** This host (`here`), or another host's own IP in the VIP's subnet. */
 export type Host = Ip | 'here';
 
 /** `wasDown`: the host has been unreachable at some time since it lost the VIP. */
-type Owner = { readonly host: Host; until: Instant; wasDown: boolean };
+type Owner = { readonly host: Host; expiresAt: Instant; wasDown: boolean };
 
 export class OwnerHistory {
   /** Only VIPs with a claim are stored, so the election's limit bounds this map. */
   readonly #owners = new Map<Ip, readonly Owner[]>();
 
   /** Records that `host` now owns the VIP. */
-  owned(ip: Ip, host: Host, now: Instant): void {
-    const known = this.#owners.get(ip) ?? [];
-    const [last] = known;
+  recordOwner(ip: Ip, host: Host, now: Instant): void {
+    const owners = this.#owners.get(ip) ?? [];
+    const [last] = owners;
     if (last?.host === host) return;
-    if (last !== undefined) last.until = after(now, KEPT_MS);
-    const others = known.filter((owner) => owner.host !== host).slice(0, OWNERS_MAX - 1);
-    this.#owners.set(ip, [{ host, until: NEVER, wasDown: false }, ...others]);
+    if (last !== undefined) last.expiresAt = after(now, OWNER_EXPIRY_MS);
+    const others = owners.filter((owner) => owner.host !== host).slice(0, MAX_OWNERS - 1);
+    this.#owners.set(ip, [{ host, expiresAt: NEVER, wasDown: false }, ...others]);
   }
 
   /** Extends the expiry of a previous owner that still serves connections to the VIP. */
-  used(ip: Ip, host: Host, now: Instant): void {
-    const owner = this.#owners.get(ip)?.find((known) => known.host === host);
-    if (owner !== undefined && owner.until !== NEVER) owner.until = after(now, KEPT_MS);
+  recordUse(ip: Ip, host: Host, now: Instant): void {
+    const owner = this.#owners.get(ip)?.find((entry) => entry.host === host);
+    if (owner !== undefined && owner.expiresAt !== NEVER) owner.expiresAt = after(now, OWNER_EXPIRY_MS);
   }
 
   /** Marks the VIP's previous owners that are among the unreachable `hosts`. */
-  down(ip: Ip, hosts: ReadonlySet<Host>): void {
+  markDown(ip: Ip, hosts: ReadonlySet<Host>): void {
     for (const owner of this.#owners.get(ip) ?? [])
-      owner.wasDown ||= owner.until !== NEVER && hosts.has(owner.host);
+      owner.wasDown ||= owner.expiresAt !== NEVER && hosts.has(owner.host);
   }
 
   wasDown(ip: Ip, host: Host): boolean {
-    return this.#owners.get(ip)?.find((known) => known.host === host)?.wasDown === true;
+    return this.#owners.get(ip)?.find((entry) => entry.host === host)?.wasDown === true;
   }
 
   /** The current owner, followed by the previous owners that may still have connections. */
   ownersOf(ip: Ip, now: Instant): readonly Host[] {
-    return (this.#owners.get(ip) ?? []).filter(({ until }) => now < until).map(({ host }) => host);
+    return (this.#owners.get(ip) ?? []).filter(({ expiresAt }) => now < expiresAt).map(({ host }) => host);
   }
 
   addresses(): Iterable<Ip> {
@@ -67,18 +67,21 @@ export class OwnerHistory {
 }
 
 /** Where this host forwards a VIP's packets that have no conntrack entry. */
-export type Passing = {
+export type ForwardTargets = {
   /** The target for packets that come from clients. */
   readonly lastHost: Ip | undefined;
   /** The target for packets that another host forwarded because it has no entry either. */
   readonly hostBefore: Ip | undefined;
 };
 
-export function passingOf(owners: readonly Host[], answers: (host: Ip) => boolean): Passing {
-  const isOther = (host: Host): host is Ip => host !== 'here' && answers(host);
-  const at = owners.indexOf('here');
+export function forwardTargetsOf(
+  owners: readonly Host[],
+  isReachable: (host: Ip) => boolean,
+): ForwardTargets {
+  const isOther = (host: Host): host is Ip => host !== 'here' && isReachable(host);
+  const ownIndex = owners.indexOf('here');
   return {
     lastHost: owners.find(isOther),
-    hostBefore: at < 0 ? undefined : owners.slice(at + 1).find(isOther),
+    hostBefore: ownIndex < 0 ? undefined : owners.slice(ownIndex + 1).find(isOther),
   };
 }

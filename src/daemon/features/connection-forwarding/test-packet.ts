@@ -40,7 +40,7 @@ import { IPPROTO_TCP } from '../../../sys/constants.ts';
  * chains, as the table `lbd` would, then counts and drops the copy after all other chains. Nothing leaves the host.
  */
 
-export type PacketTrial = {
+export type PacketTest = {
   readonly vip: Ip;
   /** Another host in the subnet, which stands in for both the client and the previous owner. */
   readonly host: Ip;
@@ -50,17 +50,17 @@ export type PacketTrial = {
 };
 
 /** NF_INET_LOCAL_OUT before NF_IP_PRI_RAW_BEFORE_DEFRAG, and NF_INET_POST_ROUTING before NF_IP_PRI_CONNTRACK_CONFIRM. */
-const FIRST = { number: 3, priority: -500 };
-const LAST = { number: 4, priority: 0x7fff_fffe };
+const FIRST_HOOK = { number: 3, priority: -500 };
+const LAST_HOOK = { number: 4, priority: 0x7fff_fffe };
 const TCP_BYTES = 20;
 const TTL = 64;
 
-export function trialTable(trial: PacketTrial): readonly NetfilterRequest[] {
-  const { vip, host, port } = trial;
+export function packetTestTable(test: PacketTest): readonly NetfilterRequest[] {
+  const { vip, host, port } = test;
   const family = familyOf(vip);
-  const table = tableOf(trial);
+  const table = tableOf(test);
   // No real connection from another host has the same port at both ends.
-  const isTrial = [
+  const matchTestPacket = [
     payload(source(family), NFT_REG_1),
     compare(NFT_REG_1, NFT_CMP_EQ, ipToBytes(host)),
     payload(destination(family), NFT_REG_1),
@@ -71,10 +71,10 @@ export function trialTable(trial: PacketTrial): readonly NetfilterRequest[] {
   ];
   return [
     ...table.replace(),
-    table.chain('output', FIRST),
-    table.chain('postrouting', LAST),
+    table.chain('output', FIRST_HOOK),
+    table.chain('postrouting', LAST_HOOK),
     table.rule('output', undefined, [
-      ...isTrial,
+      ...matchTestPacket,
       ...ttlIs(family, NFT_CMP_GT, PASSED_TTL_MAX),
       ...setTtl(family, PASSED_TTL_MAX),
       counter(),
@@ -83,17 +83,17 @@ export function trialTable(trial: PacketTrial): readonly NetfilterRequest[] {
       duplicate(NFT_REG_3, NFT_REG_1),
       verdict(NF_DROP),
     ]),
-    table.rule('postrouting', undefined, [...isTrial, counter(), verdict(NF_DROP)]),
+    table.rule('postrouting', undefined, [...matchTestPacket, counter(), verdict(NF_DROP)]),
   ];
 }
 
 /** The dump returns the forwarding rule first, then the rule that counts the copy. */
-export function dumpTrialRules(trial: PacketTrial): NetfilterRequest {
-  return tableOf(trial).dumpRules();
+export function dumpTestRules(test: PacketTest): NetfilterRequest {
+  return tableOf(test).dumpRules();
 }
 
 /** Builds the test packet with its IP header. The TCP checksum is left wrong, so that a `reject` rule sends no reply to the other host. */
-export function trialPacket({ vip, host, port }: PacketTrial): Uint8Array {
+export function buildTestPacket({ vip, host, port }: PacketTest): Uint8Array {
   const packet = new ByteWriter();
   // The kernel fills in the IPv4 length and checksum (raw(7)).
   if (familyOf(vip) === 'v4') packet.u8(0x45).zeros(7).u8(TTL).u8(IPPROTO_TCP).u16(0);
@@ -110,6 +110,6 @@ export function trialPacket({ vip, host, port }: PacketTrial): Uint8Array {
     .finish();
 }
 
-function tableOf({ vip }: PacketTrial): NftTable {
+function tableOf({ vip }: PacketTest): NftTable {
   return new NftTable(FAMILIES[familyOf(vip)].family, 'lbd-trial-kept');
 }

@@ -2,14 +2,14 @@ import type { EbpfProxy } from '../../../election/types.ts';
 import type { Service } from '../../../kube/types.ts';
 import type { ServiceDetails } from '../../status/explain.ts';
 import { type Metric, metric } from '../../status/metrics-text.ts';
-import { EBPF_PROXIES } from '../common/ebpf-proxies.ts';
+import { EBPF_BYPASS_TEXT } from '../common/ebpf-proxies.ts';
 import { exemptionOf, type Outcome } from './redirects.ts';
 
 /** Why this host cannot avoid dead pods at all, and leaves every Service to kube-proxy. */
 export type HostObstacle = 'disabled' | 'ipvs' | EbpfProxy | 'outdated' | 'refused';
 
 const REASONS = {
-  ...EBPF_PROXIES,
+  ...EBPF_BYPASS_TEXT,
   disabled: '[dead_nodes] enabled is false',
   ipvs: 'kube-proxy runs in IPVS mode, or kube-router replaces it',
   outdated: "this host's copy of the endpoints may be outdated, because it cannot watch the API server",

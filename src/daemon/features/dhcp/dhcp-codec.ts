@@ -28,7 +28,7 @@ const MAGIC_COOKIE = 0x6382_5363;
 /** `chaddr` has 16 bytes, `sname` 64 and `file` 128. */
 const [CHADDR_LENGTH, NAMES_LENGTH] = [16, 192];
 /** BOOTP relays drop shorter messages (RFC 1542 2.1). */
-const SHORTEST_MESSAGE = 300;
+const MIN_MESSAGE_BYTES = 300;
 
 const OPTION_PAD = 0;
 const OPTION_SUBNET_MASK = 1;
@@ -42,8 +42,8 @@ const OPTION_PARAMETERS = 55;
 const OPTION_CLIENT = 61;
 const OPTION_END = 255;
 
-const SENT_TYPES = { discover: 1, request: 3, decline: 4, release: 7 } as const;
-const ANSWER_TYPES: ReadonlyMap<number, DhcpAnswer['type']> = new Map([
+const REQUEST_TYPES = { discover: 1, request: 3, decline: 4, release: 7 } as const;
+const REPLY_TYPES: ReadonlyMap<number, DhcpReply['type']> = new Map([
   [2, 'offer'],
   [5, 'ack'],
   [6, 'nak'],
@@ -60,8 +60,8 @@ export type DhcpIdentity = {
 };
 
 /** A message from lbd to a DHCP server, without the client's identity. */
-export type DhcpQuestion = {
-  readonly type: keyof typeof SENT_TYPES;
+export type DhcpRequest = {
+  readonly type: keyof typeof REQUEST_TYPES;
   readonly xid: number;
   /** Option 50. For a release, the address goes into `ciaddr` (RFC 2131, table 5). */
   readonly ip: Ip | undefined;
@@ -69,7 +69,7 @@ export type DhcpQuestion = {
   readonly server: Ip | undefined;
 };
 
-export type DhcpAnswer = {
+export type DhcpReply = {
   readonly type: 'offer' | 'ack' | 'nak';
   readonly ethernetSource: Mac;
   readonly xid: number;
@@ -84,7 +84,7 @@ export type DhcpAnswer = {
 
 export type DhcpProblem = 'truncated' | 'not-dhcp' | 'fragment' | 'other-client' | 'bad-option' | 'no-lease';
 
-type Decoded = Result<DhcpAnswer, FrameProblem<DhcpProblem>>;
+type Decoded = Result<DhcpReply, FrameProblem<DhcpProblem>>;
 
 /**
  * Decodes an Ethernet frame with a server's reply. Never throws. The UDP checksum is not verified, because a virtual NIC delivers
@@ -107,13 +107,14 @@ export function decodeDhcp(frame: Uint8Array): Decoded {
     return problem('not-dhcp', 12, `EtherType ${etherType}, protocol ${protocol}`);
   if ((fragment & MORE_FRAGMENTS_AND_OFFSET) !== 0) return problem('fragment', 20, `${fragment}`);
   reader.skip((header & 0xf) * 4 - IP_HEADER);
-  const [from, to] = [reader.u16(), reader.u16()];
+  const [sourcePort, destinationPort] = [reader.u16(), reader.u16()];
   const length = reader.u16() - UDP_HEADER;
   reader.skip(2);
   const bootpOffset = reader.offset;
   const message = new ByteReader(reader.bytes(length));
   if (reader.overrun) return truncated(frame);
-  if (from !== SERVER_PORT || to !== CLIENT_PORT) return problem('not-dhcp', 34, `port ${from} to ${to}`);
+  if (sourcePort !== SERVER_PORT || destinationPort !== CLIENT_PORT)
+    return problem('not-dhcp', 34, `port ${sourcePort} to ${destinationPort}`);
   return decodeMessage(message, ethernetSource, bootpOffset);
 }
 
@@ -135,16 +136,16 @@ function decodeMessage(reader: ByteReader, ethernetSource: Mac, start: number): 
     return problem('other-client', start + 1, `hardware type ${hardware}`);
   const optionsOffset = start + reader.offset;
   const options = readOptions(reader);
-  const type = ANSWER_TYPES.get(options?.get(OPTION_MESSAGE_TYPE)?.[0] ?? 0);
+  const type = REPLY_TYPES.get(options?.get(OPTION_MESSAGE_TYPE)?.[0] ?? 0);
   const server = ipFromBytes(options?.get(OPTION_SERVER) ?? new Uint8Array(0));
   if (type === undefined || server?.includes('.') !== true)
     return problem('bad-option', optionsOffset, 'missing message type or server identifier');
-  const answer = { type, ethernetSource, xid, client, server };
-  if (type === 'nak') return ok({ ...answer, ip: V4_UNSPECIFIED, leaseMs: 0 });
+  const reply = { type, ethernetSource, xid, client, server };
+  if (type === 'nak') return ok({ ...reply, ip: V4_UNSPECIFIED, leaseMs: 0 });
   const leaseS = new ByteReader(options?.get(OPTION_LEASE_TIME) ?? new Uint8Array(0)).u32();
   if (leaseS === 0 || ip === V4_UNSPECIFIED)
     return problem('no-lease', optionsOffset, `${ip} for ${leaseS} s`);
-  return ok({ ...answer, ip, leaseMs: leaseS === INFINITE_S ? Number.POSITIVE_INFINITY : leaseS * 1_000 });
+  return ok({ ...reply, ip, leaseMs: leaseS === INFINITE_S ? Number.POSITIVE_INFINITY : leaseS * 1_000 });
 }
 
 /** Returns the first value of each option, or undefined if an option is truncated. The one-byte code bounds the map to 255 entries. */
@@ -173,25 +174,25 @@ function truncated(frame: Uint8Array): Decoded {
 export function encodeDhcp(
   sender: Mac,
   { mac, hostName }: DhcpIdentity,
-  { type, xid, ip, server }: DhcpQuestion,
+  { type, xid, ip, server }: DhcpRequest,
 ): Uint8Array {
   const isRelease = type === 'release';
-  const message = new ByteWriter(SHORTEST_MESSAGE);
+  const message = new ByteWriter(MIN_MESSAGE_BYTES);
   message.u8(BOOTREQUEST).u8(HTYPE_ETHERNET).u8(MAC_LENGTH).u8(0).u32(xid).u16(0).u16(BROADCAST_FLAG);
   message.bytes(ipToBytes(isRelease && ip !== undefined ? ip : V4_UNSPECIFIED)).zeros(12);
   message.bytes(macToBytes(mac)).zeros(CHADDR_LENGTH - MAC_LENGTH + NAMES_LENGTH);
   message.u32(MAGIC_COOKIE);
   const option = (code: number, value: Uint8Array) => message.u8(code).u8(value.length).bytes(value);
-  option(OPTION_MESSAGE_TYPE, Uint8Array.of(SENT_TYPES[type]));
+  option(OPTION_MESSAGE_TYPE, Uint8Array.of(REQUEST_TYPES[type]));
   option(OPTION_CLIENT, Uint8Array.of(HTYPE_ETHERNET, ...macToBytes(mac)));
   if (ip !== undefined && !isRelease) option(OPTION_REQUESTED_ADDRESS, ipToBytes(ip));
   if (server !== undefined) option(OPTION_SERVER, ipToBytes(server));
   if (type === 'discover' || type === 'request') {
     option(OPTION_HOST_NAME, new TextEncoder().encode(hostName));
-    const wanted = [OPTION_SUBNET_MASK, OPTION_ROUTER, OPTION_LEASE_TIME, OPTION_SERVER];
-    option(OPTION_PARAMETERS, Uint8Array.from(wanted));
+    const requestedOptions = [OPTION_SUBNET_MASK, OPTION_ROUTER, OPTION_LEASE_TIME, OPTION_SERVER];
+    option(OPTION_PARAMETERS, Uint8Array.from(requestedOptions));
   }
-  message.u8(OPTION_END).zeros(Math.max(0, SHORTEST_MESSAGE - message.length));
+  message.u8(OPTION_END).zeros(Math.max(0, MIN_MESSAGE_BYTES - message.length));
   return broadcastFrame(sender, message.finish());
 }
 

@@ -3,7 +3,7 @@ import { unreachable } from '../../../lib/assert.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Random } from '../../../lib/prng.ts';
 import { after, doublingPauseMs, earliest, type Instant } from '../../../lib/time.ts';
-import type { DhcpAnswer, DhcpQuestion } from './dhcp-codec.ts';
+import type { DhcpReply, DhcpRequest } from './dhcp-codec.ts';
 
 /**
  * The state machine for one Service's lease: a DHCP client (RFC 2131 4.4) that never gives up.
@@ -24,18 +24,18 @@ import type { DhcpAnswer, DhcpQuestion } from './dhcp-codec.ts';
  */
 
 /** Short, because a server replies to a DHCPREQUEST at once. */
-const REQUEST_MS = 2_000;
-const REQUESTS = 3;
+const REQUEST_TIMEOUT_MS = 2_000;
+const MAX_REQUESTS = 3;
 /** Backoff between rounds (RFC 2131 4.1). A server may ping an address for 3 s before it offers it. */
-const PAUSE_FIRST_MS = 4_000;
-const PAUSE_LAST_MS = 64_000;
+const MIN_BACKOFF_MS = 4_000;
+const MAX_BACKOFF_MS = 64_000;
 const JITTER_MS = 1_000;
 /** The delay after a DECLINE (RFC 2131 3.1, step 5). */
-const DECLINED_MS = 10_000;
+const DECLINE_DELAY_MS = 10_000;
 /** Minimum renewal interval, however short the lease is. */
-const RENEW_FIRST_MS = 5_000;
+const MIN_RENEW_MS = 5_000;
 /** Maximum renewal interval, so that a home router that lost its leases in a reboot relearns them within an hour. */
-const RENEW_LAST_MS = 3_600_000;
+const MAX_RENEW_MS = 3_600_000;
 /** A Service accepts a different address after servers have refused its VIP for this many rounds. */
 export const DENIALS_BEFORE_CHANGE = 2;
 
@@ -43,9 +43,9 @@ export const DENIALS_BEFORE_CHANGE = 2;
 export type LeaseRequest = {
   /** The VIP that the Service has, had or requests. Undefined means any address. */
   readonly ip: Ip | undefined;
-  readonly hasIt: boolean;
+  readonly isInStatus: boolean;
   /** When a different address is acceptable. `late` means after `DENIALS_BEFORE_CHANGE` refusals. */
-  readonly others: 'now' | 'late' | 'never';
+  readonly acceptsOther: 'now' | 'late' | 'never';
 };
 
 export type Grant = RecordedLease & {
@@ -80,31 +80,31 @@ export type Lease = {
 export type LeaseEvent =
   | { readonly kind: 'time-passed' }
   /** A server's reply with the lease's `xid`. */
-  | { readonly kind: 'answered'; readonly answer: DhcpAnswer }
+  | { readonly kind: 'answered'; readonly reply: DhcpReply }
   /** The VIP moved to this host. */
   | { readonly kind: 'moved-here' }
   /** Another machine uses the leased address, which is not yet any Service's VIP. */
   | { readonly kind: 'found-taken' };
 
-type Moment = {
+type StepContext = {
   readonly now: Instant;
   readonly random: Random;
   readonly request: LeaseRequest;
   /** Whether the Service can use an offered address. */
   readonly isUsable: (ip: Ip) => boolean;
   /** Returns the lease that is recorded in the Service's status. */
-  readonly recorded?: (() => RecordedLease | undefined) | undefined;
+  readonly recordedLease?: (() => RecordedLease | undefined) | undefined;
 };
 
-type Step = { readonly lease: Lease; readonly send?: DhcpQuestion };
+type Step = { readonly lease: Lease; readonly send?: DhcpRequest };
 
 /** The state of a new lease, whose first message is due at `at`. */
-export function initialLease(at: Instant): Lease {
+export function initialLease(dueAt: Instant): Lease {
   return {
     status: 'bound',
     xid: 0,
-    since: at,
-    at,
+    since: dueAt,
+    at: dueAt,
     sent: 0,
     granted: undefined,
     chosen: undefined,
@@ -120,9 +120,9 @@ export function initialLease(at: Instant): Lease {
  * Whether the Service has lost its right to `ip`: the lease expired, is for another address, or is refused. After a restart or
  * failover the expiry is unknown, so the lease counts as expired after one round without a reply.
  */
-export function isLost({ granted, denials, silences }: Lease, ip: Ip, now: Instant): boolean {
+export function isLost({ granted, denials, silences: timeouts }: Lease, ip: Ip, now: Instant): boolean {
   if (denials > 0) return true;
-  return granted === undefined ? silences > 0 : granted.ip !== ip || granted.until <= now;
+  return granted === undefined ? timeouts > 0 : granted.ip !== ip || granted.until <= now;
 }
 
 /**
@@ -131,145 +131,154 @@ export function isLost({ granted, denials, silences }: Lease, ip: Ip, now: Insta
  */
 export function isObsolete(
   { granted }: Lease,
-  before: LeaseRequest,
-  { ip, hasIt, others }: LeaseRequest,
+  oldRequest: LeaseRequest,
+  { ip, isInStatus, acceptsOther }: LeaseRequest,
 ): boolean {
-  return hasIt && granted !== undefined && ip !== granted.ip && (ip !== before.ip || others === 'never');
+  return (
+    isInStatus &&
+    granted !== undefined &&
+    ip !== granted.ip &&
+    (ip !== oldRequest.ip || acceptsOther === 'never')
+  );
 }
 
-export function stepLease(lease: Lease, event: LeaseEvent, moment: Moment): Step {
+export function stepLease(lease: Lease, event: LeaseEvent, context: StepContext): Step {
   switch (event.kind) {
     case 'time-passed':
-      return moment.now < lease.at ? { lease } : onTime(lease, moment);
+      return context.now < lease.at ? { lease } : onTimer(lease, context);
     case 'answered':
-      return onAnswer(lease, event.answer, moment);
+      return onReply(lease, event.reply, context);
     case 'moved-here':
       // In the other states, a request is already in progress.
-      return { lease: lease.status === 'bound' ? { ...lease, at: earliest(lease.at, moment.now) } : lease };
+      return { lease: lease.status === 'bound' ? { ...lease, at: earliest(lease.at, context.now) } : lease };
     case 'found-taken':
-      return decline(lease, moment);
+      return decline(lease, context);
     default:
       return unreachable(event);
   }
 }
 
-function onTime(lease: Lease, moment: Moment): Step {
-  const { status, sent, chosen } = lease;
+function onTimer(lease: Lease, context: StepContext): Step {
+  const { status, sent: sentCount, chosen: chosenOffer } = lease;
   if (status === 'confirming')
-    return sent < REQUESTS
-      ? sendRequest(lease, { ip: targetOf(lease, moment) }, moment)
-      : discover(lease, moment);
-  if (status === 'requesting' && sent < REQUESTS && chosen !== undefined)
-    return sendRequest(lease, chosen, moment);
-  return begin(lease, moment);
+    return sentCount < MAX_REQUESTS
+      ? sendRequest(lease, { ip: targetOf(lease, context) }, context)
+      : discover(lease, context);
+  if (status === 'requesting' && sentCount < MAX_REQUESTS && chosenOffer !== undefined)
+    return sendRequest(lease, chosenOffer, context);
+  return beginRound(lease, context);
 }
 
 /** The address to request. Undefined means any. */
-function targetOf({ granted }: Lease, { request }: Pick<Moment, 'request'>): Ip | undefined {
+function targetOf({ granted }: Lease, { request }: Pick<StepContext, 'request'>): Ip | undefined {
   return granted?.ip ?? request.ip;
 }
 
-function begin(last: Lease, moment: Moment): Step {
-  const { status, isHeard, silences, denials, granted } = last;
+function beginRound(previous: Lease, context: StepContext): Step {
+  const { status, isHeard: hasReply, silences: timeouts, denials, granted } = previous;
   const isFailed = status !== 'bound';
   const lease: Lease = {
-    ...last,
+    ...previous,
     status: 'confirming',
-    xid: Math.floor(moment.random() * 0x1_0000_0000),
+    xid: Math.floor(context.random() * 0x1_0000_0000),
     sent: 0,
     chosen: undefined,
     isHeard: false,
-    silences: isFailed && !isHeard ? silences + 1 : silences,
-    denials: isFailed && isHeard ? denials + 1 : denials,
+    silences: isFailed && !hasReply ? timeouts + 1 : timeouts,
+    denials: isFailed && hasReply ? denials + 1 : denials,
   };
-  if (granted === undefined && !moment.request.hasIt) return discover(lease, moment);
-  return sendRequest(lease, { ip: targetOf(lease, moment) }, moment);
+  if (granted === undefined && !context.request.isInStatus) return discover(lease, context);
+  return sendRequest(lease, { ip: targetOf(lease, context) }, context);
 }
 
 function sendRequest(
   lease: Lease,
   { ip, server }: { readonly ip: Ip | undefined; readonly server?: Ip },
-  { now }: Moment,
+  { now }: StepContext,
 ): Step {
   return {
-    lease: { ...lease, sent: lease.sent + 1, at: after(now, REQUEST_MS) },
+    lease: { ...lease, sent: lease.sent + 1, at: after(now, REQUEST_TIMEOUT_MS) },
     send: { type: 'request', xid: lease.xid, ip, server },
   };
 }
 
-function discover(lease: Lease, moment: Moment): Step {
+function discover(lease: Lease, context: StepContext): Step {
   return {
-    lease: { ...lease, status: 'selecting', at: nextRound(lease, moment) },
-    send: { type: 'discover', xid: lease.xid, ip: targetOf(lease, moment), server: undefined },
+    lease: { ...lease, status: 'selecting', at: nextRoundAt(lease, context) },
+    send: { type: 'discover', xid: lease.xid, ip: targetOf(lease, context), server: undefined },
   };
 }
 
-function nextRound({ silences, denials }: Lease, { now, random }: Moment): Instant {
-  const pauseMs = doublingPauseMs(silences + denials + 1, PAUSE_FIRST_MS, PAUSE_LAST_MS);
-  return after(now, pauseMs + JITTER_MS * (2 * random() - 1));
+function nextRoundAt({ silences: timeouts, denials }: Lease, { now, random }: StepContext): Instant {
+  const backoffMs = doublingPauseMs(timeouts + denials + 1, MIN_BACKOFF_MS, MAX_BACKOFF_MS);
+  return after(now, backoffMs + JITTER_MS * (2 * random() - 1));
 }
 
 /** The server that granted the lease, or undefined if there is no valid lease. */
-function lessorOf({ granted, since, denials }: Lease, { now, request, recorded }: Moment): Ip | undefined {
+function grantingServerOf(
+  { granted, since: startedAt, denials }: Lease,
+  { now, request, recordedLease }: StepContext,
+): Ip | undefined {
   if (denials > 0) return undefined;
   if (granted !== undefined) return now < granted.until ? granted.server : undefined;
   // After a restart or failover, use the recorded lease. Another host may have renewed it until this host took over.
-  const lease = request.hasIt ? recorded?.() : undefined;
-  return lease !== undefined && lease.ip === request.ip && now < after(since, lease.leaseMs)
+  const lease = request.isInStatus ? recordedLease?.() : undefined;
+  return lease !== undefined && lease.ip === request.ip && now < after(startedAt, lease.leaseMs)
     ? lease.server
     : undefined;
 }
 
-function onAnswer(last: Lease, answer: DhcpAnswer, moment: Moment): Step {
-  const lease = { ...last, isHeard: true, silences: 0 };
-  const { status, chosen } = lease;
-  if (status === 'bound') return { lease: last };
-  const isForTarget = answer.type !== 'nak' && answer.ip === targetOf(last, moment);
-  const lessor = lessorOf(last, moment);
-  if (lessor !== undefined && answer.server !== lessor && !isForTarget)
-    return { lease: { ...last, ignored: answer.server } };
+function onReply(previous: Lease, reply: DhcpReply, context: StepContext): Step {
+  const lease = { ...previous, isHeard: true, silences: 0 };
+  const { status, chosen: chosenOffer } = lease;
+  if (status === 'bound') return { lease: previous };
+  const isForTarget = reply.type !== 'nak' && reply.ip === targetOf(previous, context);
+  const grantor = grantingServerOf(previous, context);
+  if (grantor !== undefined && reply.server !== grantor && !isForTarget)
+    return { lease: { ...previous, ignored: reply.server } };
   // A server that offers the leased address and then falls silent has not refused the lease.
-  if (lessor !== undefined && isForTarget && answer.type === 'offer')
-    return status === 'selecting' ? onOffer(last, answer, moment) : { lease: last };
-  switch (answer.type) {
+  if (grantor !== undefined && isForTarget && reply.type === 'offer')
+    return status === 'selecting' ? onOffer(previous, reply, context) : { lease: previous };
+  switch (reply.type) {
     case 'offer':
-      return status === 'selecting' ? onOffer(lease, answer, moment) : { lease };
+      return status === 'selecting' ? onOffer(lease, reply, context) : { lease };
     case 'nak':
       // A NAK in `requesting` may only mean that another client got the offered address first.
-      return status === 'confirming' ? discover(lease, moment) : { lease };
+      return status === 'confirming' ? discover(lease, context) : { lease };
     case 'ack':
       // An ACK may arrive late: while selecting, or while requesting what a faster server offered instead of the Service's VIP.
-      return answer.ip === chosen?.ip || (isForTarget && (chosen === undefined || moment.request.hasIt))
-        ? bind(answer, moment)
+      return reply.ip === chosenOffer?.ip ||
+        (isForTarget && (chosenOffer === undefined || context.request.isInStatus))
+        ? bind(reply, context)
         : { lease };
     default:
-      return unreachable(answer.type);
+      return unreachable(reply.type);
   }
 }
 
-function onOffer(lease: Lease, { ip, server }: DhcpAnswer, moment: Moment): Step {
-  const target = targetOf(lease, moment);
-  const { request, isUsable } = moment;
+function onOffer(lease: Lease, { ip, server }: DhcpReply, context: StepContext): Step {
+  const target = targetOf(lease, context);
+  const { request, isUsable } = context;
   const mayDiffer =
     target === undefined ||
-    request.others === 'now' ||
-    (request.others === 'late' && lease.denials >= DENIALS_BEFORE_CHANGE);
+    request.acceptsOther === 'now' ||
+    (request.acceptsOther === 'late' && lease.denials >= DENIALS_BEFORE_CHANGE);
   // Another server may still offer the right address. Shorten a backoff that built up while no server responded.
   if (ip !== target && !(mayDiffer && isUsable(ip)))
-    return { lease: { ...lease, instead: ip, at: earliest(lease.at, nextRound(lease, moment)) } };
-  const chosen = { ip, server };
-  return sendRequest({ ...lease, status: 'requesting', chosen, sent: 0 }, chosen, moment);
+    return { lease: { ...lease, instead: ip, at: earliest(lease.at, nextRoundAt(lease, context)) } };
+  const chosenOffer = { ip, server };
+  return sendRequest({ ...lease, status: 'requesting', chosen: chosenOffer, sent: 0 }, chosenOffer, context);
 }
 
-function bind({ ip, server, leaseMs }: DhcpAnswer, { now }: Moment): Step {
-  const renewMs = Math.min(RENEW_LAST_MS, Math.max(RENEW_FIRST_MS, leaseMs / 2));
+function bind({ ip, server, leaseMs }: DhcpReply, { now }: StepContext): Step {
+  const renewMs = Math.min(MAX_RENEW_MS, Math.max(MIN_RENEW_MS, leaseMs / 2));
   const granted = { ip, server, leaseMs, until: after(now, leaseMs) };
   return { lease: { ...initialLease(after(now, renewMs)), granted } };
 }
 
-function decline(lease: Lease, { now }: Moment): Step {
+function decline(lease: Lease, { now }: StepContext): Step {
   const { granted, xid } = lease;
   if (granted === undefined) return { lease };
   const { ip, server } = granted;
-  return { lease: initialLease(after(now, DECLINED_MS)), send: { type: 'decline', xid, ip, server } };
+  return { lease: initialLease(after(now, DECLINE_DELAY_MS)), send: { type: 'decline', xid, ip, server } };
 }

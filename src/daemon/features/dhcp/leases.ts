@@ -16,18 +16,18 @@ export type PlannedLease = {
   readonly pool: string;
   readonly request: LeaseRequest;
   /** The VIPs from DHCP pools in the Service's status, in status order. */
-  readonly current: readonly Ip[];
+  readonly currentVips: readonly Ip[];
 };
 
 export type LeasePlan = {
   /** Sorted by Service age, oldest first. */
   readonly leases: readonly PlannedLease[];
   /** The leases that exceed their pool's `max_leases`. */
-  readonly beyond: readonly PlannedLease[];
+  readonly overLimit: readonly PlannedLease[];
   /** VIPs that Services still have although a server has since leased them a different address. */
-  readonly former: ReadonlySet<Ip>;
+  readonly formerVips: ReadonlySet<Ip>;
   /** The VIPs from DHCP pools in the status of any Service. */
-  readonly inUse: ReadonlySet<Ip>;
+  readonly vipsInUse: ReadonlySet<Ip>;
 };
 
 export type LeasePlanInput = {
@@ -38,63 +38,72 @@ export type LeasePlanInput = {
   readonly isAllocator: boolean;
 };
 
-const NO_LEASES: LeasePlan = { leases: [], beyond: [], former: new Set(), inUse: new Set() };
+const NO_LEASES: LeasePlan = { leases: [], overLimit: [], formerVips: new Set(), vipsInUse: new Set() };
 
 export function planLeases({ pools, allocations, services, isAllocator }: LeasePlanInput): LeasePlan {
   const compiled = compilePools(pools);
   if (!compiled.list.some(isDhcp)) return NO_LEASES;
   const poolOf = (ip: Ip) => {
-    const place = locate(compiled, ip);
-    return isInPool(place) && isDhcp(place.range.pool) ? place.range.pool.name : undefined;
+    const position = locate(compiled, ip);
+    return isInPool(position) && isDhcp(position.range.pool) ? position.range.pool.name : undefined;
   };
-  const found: PlannedLease[] = [];
-  const holders = new Set<Ip>();
-  const others: Ip[] = [];
-  const inUse = new Set<Ip>();
-  const age = (key: ServiceKey) => services.get(key)?.createdAt ?? Number.POSITIVE_INFINITY;
+  const planned: PlannedLease[] = [];
+  const leasedVips = new Set<Ip>();
+  const extraVips: Ip[] = [];
+  const vipsInUse = new Set<Ip>();
+  const createdAtOf = (key: ServiceKey) => services.get(key)?.createdAt ?? Number.POSITIVE_INFINITY;
   const byAge = allocations.toSorted(
-    (left, right) => age(left.service) - age(right.service) || (left.service < right.service ? -1 : 1),
+    (left, right) =>
+      createdAtOf(left.service) - createdAtOf(right.service) || (left.service < right.service ? -1 : 1),
   );
   for (const allocation of byAge) {
     const { service } = allocation;
     if (allocation.kind === 'release' || allocation.kind === 'refused') continue;
     const all = allocation.kind === 'settled' ? allocation.addresses : allocation.current;
-    const current = all.filter((ip) => poolOf(ip) !== undefined);
-    for (const ip of current) inUse.add(ip);
-    const wanted = isAllocator ? [...new Set([...allocation.addresses, ...current])] : current;
+    const currentVips = all.filter((ip) => poolOf(ip) !== undefined);
+    for (const ip of currentVips) vipsInUse.add(ip);
+    const wanted = isAllocator ? [...new Set([...allocation.addresses, ...currentVips])] : currentVips;
     const [first, ...more] = wanted.flatMap((ip) => {
       const pool = poolOf(ip);
       return pool === undefined ? [] : [{ ip, pool }];
     });
-    others.push(...more.map(({ ip }) => ip));
-    if (first !== undefined && !holders.has(first.ip)) {
+    extraVips.push(...more.map(({ ip }) => ip));
+    if (first !== undefined && !leasedVips.has(first.ip)) {
       const { ip, pool } = first;
-      const hasIt = current.includes(ip);
-      holders.add(ip);
-      found.push({ service, pool, current, request: { ip, hasIt, others: othersFor(hasIt, isAllocator) } });
+      const isInStatus = currentVips.includes(ip);
+      leasedVips.add(ip);
+      planned.push({
+        service,
+        pool,
+        currentVips,
+        request: { ip, isInStatus, acceptsOther: whenToAcceptOther(isInStatus, isAllocator) },
+      });
     } else if (first === undefined && isAllocator && allocation.kind === 'probing' && allocation.lease) {
       const { ip, isExact, sharedWith } = allocation.lease;
       if (sharedWith !== undefined) continue;
-      const request = { ip, hasIt: false, others: isExact ? 'never' : 'now' } as const;
-      found.push({ service, pool: allocation.pool ?? '', current, request });
+      const request = { ip, isInStatus: false, acceptsOther: isExact ? 'never' : 'now' } as const;
+      planned.push({ service, pool: allocation.pool ?? '', currentVips, request });
     }
   }
   const counts = new Map<string, number>();
-  const isWithin = ({ pool }: PlannedLease) => {
+  const isWithinLimit = ({ pool }: PlannedLease) => {
     const count = (counts.get(pool) ?? 0) + 1;
     counts.set(pool, count);
     return count <= (compiled.byName.get(pool)?.rules?.maxLeases ?? 0);
   };
-  const { leases = [], beyond = [] } = Object.groupBy(found, (each) =>
-    isWithin(each) ? 'leases' : 'beyond',
+  const { leases = [], beyond: overLimit = [] } = Object.groupBy(planned, (each) =>
+    isWithinLimit(each) ? 'leases' : 'beyond',
   );
-  return { leases, beyond, inUse, former: new Set(others.filter((ip) => !holders.has(ip))) };
+  return { leases, overLimit, vipsInUse, formerVips: new Set(extraVips.filter((ip) => !leasedVips.has(ip))) };
 }
 
 /** The status change when a server grants a new address: it goes first, and the old VIPs stay after it. Undefined if it is already first. */
-export function renumberingFor({ current }: PlannedLease, granted: Ip | undefined): Renumbering | undefined {
-  if (granted === undefined || current.length === 0 || current[0] === granted) return undefined;
-  return { old: new Set(current.filter((ip) => ip !== granted)), keepsOld: true, first: granted };
+export function renumberingFor(
+  { currentVips }: PlannedLease,
+  granted: Ip | undefined,
+): Renumbering | undefined {
+  if (granted === undefined || currentVips.length === 0 || currentVips[0] === granted) return undefined;
+  return { old: new Set(currentVips.filter((ip) => ip !== granted)), keepsOld: true, first: granted };
 }
 
 /**
@@ -103,15 +112,15 @@ export function renumberingFor({ current }: PlannedLease, granted: Ip | undefine
  */
 export function isTaken(
   ip: Ip,
-  { current }: PlannedLease,
-  { inUse }: Pick<LeasePlan, 'inUse'>,
+  { currentVips }: PlannedLease,
+  { vipsInUse }: Pick<LeasePlan, 'vipsInUse'>,
   isBlocked: (ip: Ip) => boolean,
 ): boolean {
-  return !current.includes(ip) && (inUse.has(ip) || isBlocked(ip));
+  return !currentVips.includes(ip) && (vipsInUse.has(ip) || isBlocked(ip));
 }
 
 /** Only the allocator can write a Service's status, so no other host may accept a different address. */
-function othersFor(hasIt: boolean, isAllocator: boolean): LeaseRequest['others'] {
+function whenToAcceptOther(hasIt: boolean, isAllocator: boolean): LeaseRequest['acceptsOther'] {
   if (!isAllocator) return 'never';
   return hasIt ? 'late' : 'now';
 }

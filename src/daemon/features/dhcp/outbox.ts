@@ -4,7 +4,7 @@ import { after, type Instant, instant } from '../../../lib/time.ts';
  * Some switches with DHCP snooping disable a port that receives more than 15 DHCP frames in a second. lbd stays below half of that,
  * because it may restart within that second, and the host has its own client.
  */
-export const FRAMES_PER_SECOND = 7;
+export const MAX_FRAMES_PER_SECOND = 7;
 /** One second, plus a margin for jitter on the path to the switch. */
 const WINDOW_MS = 1_050;
 
@@ -13,35 +13,35 @@ export class Outbox<Frame> {
   /**
    * Oldest first. Bounded by the number of leases: their timers wait for an empty outbox, so only replies and releases add frames meanwhile.
    */
-  readonly #waiting: Frame[] = [];
+  readonly #queue: Frame[] = [];
   /** The send times of the last `MAX_FRAMES_PER_SECOND` frames, oldest first. */
   readonly #sentAt: Instant[] = [];
 
-  get waiting(): readonly Frame[] {
-    return this.#waiting;
+  get queued(): readonly Frame[] {
+    return this.#queue;
   }
 
   /** The earliest time at which the next frame may be sent. */
   get readyAt(): Instant {
-    const oldest = this.#sentAt.at(-FRAMES_PER_SECOND);
+    const oldest = this.#sentAt.at(-MAX_FRAMES_PER_SECOND);
     return oldest === undefined ? instant(0) : after(oldest, WINDOW_MS);
   }
 
   /** Whether a new frame would be sent without delay. */
   hasRoom(now: Instant): boolean {
-    return this.#waiting.length === 0 && this.readyAt <= now;
+    return this.#queue.length === 0 && this.readyAt <= now;
   }
 
   add(frame: Frame): void {
-    this.#waiting.push(frame);
+    this.#queue.push(frame);
   }
 
   /** Removes and returns the frames that the rate limit allows now. */
-  take(now: Instant): readonly Frame[] {
+  takeDue(now: Instant): readonly Frame[] {
     const due: Frame[] = [];
-    while (this.#waiting.length > 0 && this.readyAt <= now) {
-      due.push(...this.#waiting.splice(0, 1));
-      if (this.#sentAt.push(now) > FRAMES_PER_SECOND) this.#sentAt.shift();
+    while (this.#queue.length > 0 && this.readyAt <= now) {
+      due.push(...this.#queue.splice(0, 1));
+      if (this.#sentAt.push(now) > MAX_FRAMES_PER_SECOND) this.#sentAt.shift();
     }
     return due;
   }

@@ -3,7 +3,7 @@ import { namespaceOf } from '../../../lib/fair-share.ts';
 import { compareIps, type Ip } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import type { PlannedAddress } from '../../plan/vip-plan.ts';
-import type { WayState } from '../common/connectivity-test-owners.ts';
+import type { PathState } from '../common/connectivity-test-owners.ts';
 import type { EgressService } from './egress-pods.ts';
 import type { EgressRefusal } from './messages.ts';
 import { abridged } from './namespaces.ts';
@@ -131,7 +131,7 @@ export class EgressAddresses {
   wayRefusal(
     { ip, kind }: Pick<PlannedAddress, 'ip' | 'kind'>,
     owner: MemberName | undefined,
-    way: WayState,
+    way: PathState,
     now: Instant,
   ): EgressRefusal | undefined {
     // Any host may send from a routed VIP, so it needs no test.

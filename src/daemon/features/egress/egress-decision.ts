@@ -6,7 +6,12 @@ import { namespaceOf } from '../../../lib/fair-share.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
 import type { PlannedAddress } from '../../plan/vip-plan.ts';
-import { type TrialOwner, thirdsIn, type WayState, wayKey } from '../common/connectivity-test-owners.ts';
+import {
+  type PathState,
+  pathKey,
+  type TestedOwner,
+  testTargetsIn,
+} from '../common/connectivity-test-owners.ts';
 import type { Detour } from './detour-rules.ts';
 import type { EgressNeighbour, EgressPlace } from './egress-plan.ts';
 import type { EgressPods } from './egress-pods.ts';
@@ -182,8 +187,8 @@ export function wayState(
   way: string,
   address: Pick<PlannedAddress, 'services'>,
   tried: readonly string[],
-  stateOf: (key: string) => WayState,
-): WayState {
+  stateOf: (key: string) => PathState,
+): PathState {
   const works = tried.some((key) => key.startsWith(`${way} `) && stateOf(key) === 'works');
   return works ? 'works' : stateOf(trialKey(way, address));
 }
@@ -195,17 +200,17 @@ export function ownersToTry(
   ownerOf: (ip: Ip) => MemberName | undefined,
   neighbours: readonly EgressNeighbour[],
   host: HostView,
-): ReadonlyMap<string, TrialOwner> {
-  const owners = new Map<string, TrialOwner>();
+): ReadonlyMap<string, TestedOwner> {
+  const owners = new Map<string, TestedOwner>();
   for (const { address } of pods.values()) {
     const { ip: as, kind } = address;
     const name = ownerOf(as);
     if (kind !== 'local' || name === undefined) continue;
     const selection = selectNic(as, host);
     if (selection.kind !== 'nic' || places.get(as)?.refusal !== undefined) continue;
-    const from = ownAddress(host, selection.nic, as);
-    const key = trialKey(wayKey(selection.subnet, name), address);
-    if (from === undefined || owners.has(key)) continue;
+    const localIp = ownAddress(host, selection.nic, as);
+    const key = trialKey(pathKey(selection.subnet, name), address);
+    if (localIp === undefined || owners.has(key)) continue;
     const facts = { blocks, leftOut, isContinuing: () => false };
     const block = blocks.kept.find((each) => blockRefusal(as, each, facts) === undefined);
     if (block === undefined) continue;
@@ -213,7 +218,13 @@ export function ownersToTry(
     const members = neighbours
       .filter((each) => each.runs && each.name !== name)
       .flatMap(({ ways, port }) => ways.map(({ ip }) => ({ ip, port })));
-    owners.set(key, { name, as, from, ports, thirds: thirdsIn(selection.subnet, members, host.gateways) });
+    owners.set(key, {
+      name,
+      vip: as,
+      localIp,
+      ports,
+      targets: testTargetsIn(selection.subnet, members, host.gateways),
+    });
   }
   return owners;
 }

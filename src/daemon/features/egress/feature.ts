@@ -1,5 +1,5 @@
 import type { Core, Feature } from '../../controllers/feature.ts';
-import { tryConnection } from '../common/io/test-connection.ts';
+import { runTestConnection } from '../common/io/test-connection.ts';
 import type { Peers } from '../connection-forwarding/feature.ts';
 import { isForEgress } from './egress-pods.ts';
 import { Egress } from './io/egress.ts';
@@ -16,7 +16,7 @@ export function egressFeature(core: Core, peers: Peers): Feature {
     kept: peers,
     order: (order) => core.dispatch({ kind: 'port-block', ...order }),
     driver: new EgressDriver(core.socket('egress')),
-    tryConnection,
+    tryConnection: runTestConnection,
     endMisaddressed,
     endLeaving,
     countLeaving,

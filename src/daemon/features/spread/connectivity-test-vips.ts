@@ -1,5 +1,5 @@
 import { compareIps, type Ip } from '../../../lib/ip.ts';
-import { trialPortsEnd } from '../common/connectivity-test-ports.ts';
+import { testPortsEnd } from '../common/connectivity-test-ports.ts';
 
 /** At which of an owner's VIPs other hosts run their trials. The owner and these hosts choose alike, without asking each other. Pure. */
 
@@ -17,7 +17,7 @@ export type TrialVip = {
 export function chooseTrialVips(vips: readonly TrialVip[], hostCount: number): readonly TrialVip[] {
   const first = lowest(vips);
   if (first === undefined) return [];
-  const end = trialPortsEnd(hostCount);
+  const end = testPortsEnd(hostCount);
   const free = vips.filter((vip) => vip !== first && vip.takenPorts.every((port) => port >= end));
   const spare = lowest(free.filter(({ tenant }) => tenant !== first.tenant)) ?? lowest(free);
   return spare === undefined ? [first] : [first, spare];

@@ -1,7 +1,7 @@
 import { connected } from '../../../sys/sockets/answers-at.ts';
 import type { Core, Feature } from '../../controllers/feature.ts';
 import { problem } from '../../messages/problem.ts';
-import { tryConnection } from '../common/io/test-connection.ts';
+import { runTestConnection } from '../common/io/test-connection.ts';
 import type { Peers } from '../connection-forwarding/feature.ts';
 import { explainSpread } from './explain.ts';
 import { TrialRecord } from './io/connectivity-test-record.ts';
@@ -31,9 +31,9 @@ export function spreadFeature(core: Core, peers: Peers): Feature {
     endpoints: new EndpointRecord(config.state.directory, logger),
     tried: new TrialRecord(config.state.directory, logger),
     driver: new SpreadDriver(core.socket('spread')),
-    tryConnection,
+    tryConnection: runTestConnection,
   });
-  peers.countAlso(() => spreading.elsewhere);
+  peers.addCountedVips(() => spreading.elsewhere);
   changes.onAny(['claims', 'member-missed', 'host-answers', 'checks', 'kube-proxy'], () =>
     spreading.schedule(),
   );

@@ -1,7 +1,7 @@
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
-import { KEPT_MS } from '../connection-forwarding/owner-history.ts';
+import { OWNER_EXPIRY_MS } from '../connection-forwarding/owner-history.ts';
 import type { Neighbour } from './near-hosts.ts';
 import { VISITED_MAX } from './spread-plan.ts';
 
@@ -25,7 +25,7 @@ export class FormerSpreadHosts {
   ): readonly Neighbour[] {
     const known = this.#until.get(scope) ?? new Map<MemberName, Instant>();
     for (const [name, until] of known) if (until <= now) known.delete(name);
-    for (const name of spreadHosts) known.set(name, after(now, KEPT_MS));
+    for (const name of spreadHosts) known.set(name, after(now, OWNER_EXPIRY_MS));
     if (this.#until.size < SCOPES_MAX || this.#until.has(scope)) this.#until.set(scope, known);
     if (hosts.length <= VISITED_MAX) return hosts;
     // A drained host keeps its connections until they end or somebody stops it, however long that takes.

@@ -1,4 +1,4 @@
-import { EBPF_PROXIES } from '../common/ebpf-proxies.ts';
+import { EBPF_BYPASS_TEXT } from '../common/ebpf-proxies.ts';
 
 /** Limit of the ports of one Service. It is above the size of the default NodePort range. */
 export const SERVICE_PORTS_MAX = 4_096;
@@ -12,8 +12,8 @@ export const SPREAD_REFUSALS = {
   forbidden: '[local] allow_spread_annotation is false, so lbd ignores lbd.io/spread: "true"',
   'too-many-ports': `a Service of the VIP has more than ${SERVICE_PORTS_MAX} ports`,
   'ports-exhausted': `active-active VIPs have more than ${PORTS_MAX} ports in total, and this namespace has used its share`,
-  cilium: `${EBPF_PROXIES.cilium}; use its own loadBalancer.algorithm: maglev`,
-  calico: EBPF_PROXIES.calico,
+  cilium: `${EBPF_BYPASS_TEXT.cilium}; use its own loadBalancer.algorithm: maglev`,
+  calico: EBPF_BYPASS_TEXT.calico,
 } as const;
 
 export type SpreadRefusal = keyof typeof SPREAD_REFUSALS;

@@ -5,7 +5,7 @@ import type { IfIndex } from '../../../iface/types.ts';
 import { beyondDistinct } from '../../../lib/fair-share.ts';
 import { compareIps, familyOf, type Ip } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
-import { trialPorts } from '../common/connectivity-test-ports.ts';
+import { assignTestPorts } from '../common/connectivity-test-ports.ts';
 import { type BucketHost, type SearchedHost, searchOf, sharesOf } from './buckets.ts';
 import type { TrialVip } from './connectivity-test-vips.ts';
 import type { SearchedAddress, SearchOrder, SearchRules } from './nft/search-table.ts';
@@ -301,7 +301,7 @@ function loneHostOf({ hosts, loneHost, owner }: SpreadAddress): Ip | undefined {
 }
 
 function trialsAt({ ip, nic, hosts, takenPorts }: TrialTarget): readonly TrialPort[] {
-  const ports = trialPorts(hosts.map(({ name }) => name));
+  const ports = assignTestPorts(hosts.map(({ name }) => name));
   const taken = new Set(takenPorts);
   const isFree = (port: number): boolean => !taken.has(port);
   return hosts.flatMap(({ name, ip: host }) =>

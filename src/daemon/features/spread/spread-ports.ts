@@ -6,7 +6,7 @@ import { beyondLimit, tenantOf } from '../../../lib/fair-share.ts';
 import { compareIps, formatRange, type Ip, rangeContains } from '../../../lib/ip.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import type { PlannedAddress } from '../../plan/vip-plan.ts';
-import { isTrialPort } from '../common/connectivity-test-ports.ts';
+import { isTestPort } from '../common/connectivity-test-ports.ts';
 import type { TrialVip } from './connectivity-test-vips.ts';
 import { PORTS_MAX, SERVICE_PORTS_MAX, type SpreadRefusal } from './messages.ts';
 import type { SpreadTerms } from './tags.ts';
@@ -61,7 +61,7 @@ export function trialVips(
     if (refusal !== 'proxy-mode' && refusal !== 'forbidden')
       found.set(ip, { ip, tenant: tenantOf(keys), takenPorts: users.flatMap(trialPortsOf) });
   for (const [ip, port] of staticPorts(addresses, config))
-    found.set(ip, { ip, tenant: '', takenPorts: [port].filter(isTrialPort) });
+    found.set(ip, { ip, tenant: '', takenPorts: [port].filter(isTestPort) });
   return found;
 }
 
@@ -72,7 +72,7 @@ function trialPortsOf(service: Service): readonly number[] {
   const taken =
     knownTrialPorts.get(service) ??
     service.ports
-      .filter(({ protocol, port }) => protocol === 'TCP' && isTrialPort(port))
+      .filter(({ protocol, port }) => protocol === 'TCP' && isTestPort(port))
       .map(({ port }) => port);
   knownTrialPorts.set(service, taken);
   return taken;

@@ -16,9 +16,9 @@ import { ignoredEntryText } from './entries.ts';
 import { LockoutGuard, type LockoutGuardOptions, UNREACHABLE_S } from './lockout-guard.ts';
 
 /** An Event's note has room for only a few problems. */
-const PROBLEMS_IN_EVENT = 3;
+const MAX_EVENT_PROBLEMS = 3;
 /** This key refers to an `[[ipam]]` in each host's own files, so an error here may affect only this host. */
-const REGISTER_KEY = /^pool\[\d+\]\.ipam$/;
+const POOL_IPAM_KEY = /^pool\[\d+\]\.ipam$/;
 
 export type ConfigMapServiceOptions = Omit<LockoutGuardOptions, 'cluster'> & {
   /** The ConfigMap, as `namespace/name`. */
@@ -33,7 +33,7 @@ export type ConfigMapServiceOptions = Omit<LockoutGuardOptions, 'cluster'> & {
   readonly stateDirectory: string;
   readonly hostName: string;
   /** Applies a new configuration to the running daemon. */
-  readonly take: (loaded: LoadedFiles) => void;
+  readonly applyConfig: (loaded: LoadedFiles) => void;
   /** Calls `callback` every second, until the returned function is called. */
   readonly everySecond: (callback: () => void) => () => void;
   readonly logger: Logger;
@@ -50,62 +50,62 @@ export class ConfigMapService implements Part {
   readonly #guard: LockoutGuard;
   #stopTicks: (() => void) | undefined;
   /** The Event for a rollback, held until the API server is reachable. */
-  #rollback: AnyNote | undefined;
+  #rollbackEvent: AnyNote | undefined;
   /** Set on a reload, because the new files may have made a rolled-back revision safe. */
   #isCheckDue = false;
   #isClosed = false;
   /** The ConfigMap text that was last logged as applied. */
-  #taken: string | undefined;
+  #loggedText: string | undefined;
   /** The ConfigMap text whose rejection was last reported. Null if none. */
-  #refused: Refusal['text'] | null = null;
+  #rejectedText: Refusal['text'] | null = null;
   #isMissing = false;
   /** A rejection Event that only the allocator may write, held in case this host becomes the allocator. */
-  #unreported: AnyNote | undefined;
+  #pendingEvent: AnyNote | undefined;
 
   constructor(options: ConfigMapServiceOptions) {
     this.#options = options;
     const { name, source, stateDirectory, cluster, logger } = options;
     this.#guard = new LockoutGuard(options);
-    const taken = () => ({ name, text: source.loaded.configMap?.text, ...this.#guard.state });
-    this.#file = configMapWriter(stateDirectory, taken, () => cluster().identity(), logger);
+    const stateToSave = () => ({ name, text: source.loaded.configMap?.text, ...this.#guard.state });
+    this.#file = configMapWriter(stateDirectory, stateToSave, () => cluster().identity(), logger);
   }
 
   /** Resumes the probation of a revision after a restart, without waiting for the API server. */
   start(): void {
-    this.#review();
+    this.#updateGuard();
   }
 
   /** Call it when the watched ConfigMap may have changed. */
   check(): void {
     const { name, source, cluster, logger } = this.#options;
-    const found = cluster().configMap();
-    const isMissing = found?.kind === 'missing';
+    const watched = cluster().configMap();
+    const isMissing = watched?.kind === 'missing';
     if (isMissing && !this.#isMissing) logger.warn({ name }, 'config-map.missing');
     this.#isMissing = isMissing;
-    if (found?.kind !== 'there') return;
-    const { text } = found.configMap;
-    const isInUse = text !== undefined && text === source.loaded.configMap?.text;
-    const isSkipped = this.#guard.skips(text);
-    if (!isSkipped && (!isInUse || source.refusal !== undefined)) this.#offer(found.configMap);
-    this.#keep();
+    if (watched?.kind !== 'there') return;
+    const { text } = watched.configMap;
+    const isCurrent = text !== undefined && text === source.loaded.configMap?.text;
+    const isSkipped = this.#guard.shouldSkip(text);
+    if (!isSkipped && (!isCurrent || source.refusal !== undefined)) this.#tryApply(watched.configMap);
+    this.#saveState();
   }
 
   /** After a reload of the files, a revision that was rejected earlier may now be in use. */
   reconfigure(): void {
     this.#isCheckDue = true;
     if (this.#options.source.refusal === undefined) {
-      this.#refused = null;
-      this.#unreported = undefined;
+      this.#rejectedText = null;
+      this.#pendingEvent = undefined;
     }
-    this.#keep();
+    this.#saveState();
   }
 
   /** Writes pending Events. This host may have become the allocator. */
   plan(): void {
     this.#reportRollback();
-    const note = this.#unreported;
+    const note = this.#pendingEvent;
     if (note === undefined || !this.#options.cluster().isAllocator()) return;
-    this.#unreported = undefined;
+    this.#pendingEvent = undefined;
     this.#options.cluster().event(note);
   }
 
@@ -126,8 +126,8 @@ export class ConfigMapService implements Part {
     return this.#options.source.refusal !== undefined || this.#guard.state.skipped !== undefined;
   }
 
-  troubles(): readonly Problem[] {
-    return [...this.#lockoutTroubles(), ...this.#readTroubles(), ...this.#entryTroubles()];
+  configProblems(): readonly Problem[] {
+    return [...this.#lockoutProblems(), ...this.#readProblems(), ...this.#entryProblems()];
   }
 
   close(): Promise<void> {
@@ -136,104 +136,107 @@ export class ConfigMapService implements Part {
     return this.#file.close();
   }
 
-  get #inUse(): string {
+  get #sourceInUse(): string {
     const { revision } = this.#options.source;
     return revision === undefined ? 'the files of this host' : `revision ${revision}`;
   }
 
-  #lockoutTroubles(): readonly Problem[] {
+  #lockoutProblems(): readonly Problem[] {
     const { name, source } = this.#options;
-    const [namespace = '', own = ''] = name.split('/');
-    const { state, doubt } = this.#guard;
-    const retire = `To retire ${state.vip}, first point the kubeconfig of every host elsewhere`;
+    const [namespace = '', shortName = ''] = name.split('/');
+    const { state, unconfirmedRisk } = this.#guard;
+    const retireHint = `To retire ${state.vip}, first point the kubeconfig of every host elsewhere`;
     if (state.skipped !== undefined)
       return [
-        problem('config-map-rolled-back', `${this.#rollbackText}. ${retire}`, { namespace, name: own }),
+        problem('config-map-rolled-back', `${this.#rollbackText}. ${retireHint}`, {
+          namespace,
+          name: shortName,
+        }),
       ];
-    if (doubt === undefined) return [];
+    if (unconfirmedRisk === undefined) return [];
     const subject = `revision ${source.revision} of the ConfigMap`;
-    const vip = `${doubt.vip}, the VIP in this host's kubeconfig`;
-    const plan = `lbd rolls it back if the API server is unreachable for ${UNREACHABLE_S} s`;
+    const vip = `${unconfirmedRisk.vip}, the VIP in this host's kubeconfig`;
+    const consequence = `lbd rolls it back if the API server is unreachable for ${UNREACHABLE_S} s`;
     const text =
-      doubt.table === undefined
-        ? `${subject} removes ${vip}: ${plan}. ${retire}`
-        : `${subject} changes ${vip}, and is not confirmed to work: ${plan}`;
-    return [problem('config-map-unconfirmed', text, { namespace, name: own })];
+      unconfirmedRisk.table === undefined
+        ? `${subject} removes ${vip}: ${consequence}. ${retireHint}`
+        : `${subject} changes ${vip}, and is not confirmed to work: ${consequence}`;
+    return [problem('config-map-unconfirmed', text, { namespace, name: shortName })];
   }
 
   get #rollbackText(): string {
     const { vip, skipped } = this.#guard.state;
     const cause = `it changed ${vip}, the VIP in this host's kubeconfig, and the API server was then unreachable for ${UNREACHABLE_S} s`;
-    return `revision ${skipped} of the ConfigMap was rolled back, and lbd uses ${this.#inUse}: ${cause}`;
+    return `revision ${skipped} of the ConfigMap was rolled back, and lbd uses ${this.#sourceInUse}: ${cause}`;
   }
 
-  #readTroubles(): readonly Problem[] {
+  #readProblems(): readonly Problem[] {
     const { name, source, cluster } = this.#options;
-    const [namespace = '', own = ''] = name.split('/');
-    const found = cluster().configMap();
-    const goesOn = this.#inUse;
-    if (found?.kind === 'missing') {
-      const text = `ConfigMap ${name} does not exist: lbd continues with ${goesOn}`;
+    const [namespace = '', shortName = ''] = name.split('/');
+    const watched = cluster().configMap();
+    const sourceInUse = this.#sourceInUse;
+    if (watched?.kind === 'missing') {
+      const text = `ConfigMap ${name} does not exist: lbd continues with ${sourceInUse}`;
       return [problem('config-map-missing', text, { namespace })];
     }
     // An unreachable API server is reported as a separate problem.
-    if (found?.kind === 'unread' && found.why !== undefined && cluster().reachable) {
-      const text = `cannot read ConfigMap ${name}, so lbd continues with ${goesOn}: ${found.why}`;
-      const user = /User "([^"]+)"/.exec(found.why)?.[1] ?? '';
-      return [problem('config-map-unread', text, { namespace, name: own, user })];
+    if (watched?.kind === 'unread' && watched.why !== undefined && cluster().reachable) {
+      const text = `cannot read ConfigMap ${name}, so lbd continues with ${sourceInUse}: ${watched.why}`;
+      const user = /User "([^"]+)"/.exec(watched.why)?.[1] ?? '';
+      return [problem('config-map-unread', text, { namespace, name: shortName, user })];
     }
     const errors = (source.refusal?.problems ?? []).filter(({ severity }) => severity === 'error');
-    return problemList(errors, (one) => {
-      const text = `the ConfigMap was refused, so lbd continues with ${goesOn}: ${formatProblem(one)}`;
-      return problem('config-map-refused', text, { namespace, name: own });
+    return problemList(errors, (error) => {
+      const text = `the ConfigMap was refused, so lbd continues with ${sourceInUse}: ${formatProblem(error)}`;
+      return problem('config-map-refused', text, { namespace, name: shortName });
     });
   }
 
   /** Warns about entries other than `lbd.toml`. If `lbd.toml` is missing, the rejection already lists them. */
-  #entryTroubles(): readonly Problem[] {
+  #entryProblems(): readonly Problem[] {
     const { name, cluster } = this.#options;
-    const found = cluster().configMap();
-    if (found?.kind !== 'there' || found.configMap.text === undefined) return [];
-    return (found.configMap.ignored ?? []).map((entry) =>
+    const watched = cluster().configMap();
+    if (watched?.kind !== 'there' || watched.configMap.text === undefined) return [];
+    return (watched.configMap.ignored ?? []).map((entry) =>
       problem('config-warning', `${configMapTitle(name)}: ${ignoredEntryText(entry)}`),
     );
   }
 
   #tick(): void {
     const outcome = this.#guard.tick();
-    if (outcome === 'rolled-back') this.#rolledBack();
+    if (outcome === 'rolled-back') this.#onRollback();
     else if (outcome === 'changed' || this.#isCheckDue) {
       this.#isCheckDue = false;
       this.check();
     }
-    if (outcome !== 'nothing') this.#keep();
+    if (outcome !== 'nothing') this.#saveState();
     this.#reportRollback();
   }
 
-  #rolledBack(): void {
-    const { name, source, cluster, take, hostName, logger } = this.#options;
+  #onRollback(): void {
+    const { name, source, cluster, applyConfig, hostName, logger } = this.#options;
     const { vip, skipped: revision } = this.#guard.state;
     logger.error({ name, revision, ip: vip }, 'config-map.rolled-back');
-    const found = cluster().configMap();
-    if (found?.kind === 'there')
-      this.#rollback = {
-        configMap: subjectOf(found.configMap),
+    const watched = cluster().configMap();
+    if (watched?.kind === 'there')
+      this.#rollbackEvent = {
+        configMap: subjectOf(watched.configMap),
         type: 'Warning',
         reason: 'ConfigurationRolledBack',
         action: 'Configure',
         note: `${hostName}: ${this.#rollbackText}`,
       };
-    take(source.loaded);
+    applyConfig(source.loaded);
   }
 
   #reportRollback(): void {
     const cluster = this.#options.cluster();
-    if (this.#rollback === undefined || !cluster.reachable) return;
-    cluster.event(this.#rollback);
-    this.#rollback = undefined;
+    if (this.#rollbackEvent === undefined || !cluster.reachable) return;
+    cluster.event(this.#rollbackEvent);
+    this.#rollbackEvent = undefined;
   }
 
-  #review(): void {
+  #updateGuard(): void {
     this.#guard.review();
     const isGuarding = this.#guard.state.vip !== undefined && !this.#isClosed;
     if (isGuarding) this.#stopTicks ??= this.#options.everySecond(() => this.#tick());
@@ -243,36 +246,36 @@ export class ConfigMapService implements Part {
     }
   }
 
-  #offer(configMap: ConfigMap): void {
-    const { name, source, take, logger } = this.#options;
+  #tryApply(configMap: ConfigMap): void {
+    const { name, source, applyConfig, logger } = this.#options;
     const { text } = configMap;
-    const loaded = source.offer(text, configMap.ignored);
+    const loaded = source.tryApply(text, configMap.ignored);
     if (loaded.ok) {
-      this.#refused = null;
-      take(loaded.value);
+      this.#rejectedText = null;
+      applyConfig(loaded.value);
       this.#reportApplied(configMap);
       return;
     }
     // A relist delivers the same text again.
-    if (text === this.#refused) return;
-    this.#refused = text;
+    if (text === this.#rejectedText) return;
+    this.#rejectedText = text;
     const errors = loaded.error.filter(({ severity }) => severity === 'error');
     const problems = errors.map(formatProblem);
     const revision = text === undefined ? undefined : revisionOf({ text });
     logger.error({ name, revision, problems }, 'config-map.refused');
-    const isOfText = errors.every(
-      ({ file, key }) => file === configMapTitle(name) && !REGISTER_KEY.test(key),
+    const isClusterWide = errors.every(
+      ({ file, key }) => file === configMapTitle(name) && !POOL_IPAM_KEY.test(key),
     );
-    this.#reportRefused(configMap, problems, isOfText);
+    this.#reportRefused(configMap, problems, isClusterWide);
   }
 
   /** An error in the ConfigMap itself is the same on all hosts, so only the allocator reports it. */
-  #reportRefused(configMap: ConfigMap, problems: readonly string[], isOfText: boolean): void {
+  #reportRefused(configMap: ConfigMap, problems: readonly string[], isClusterWide: boolean): void {
     const { hostName, cluster } = this.#options;
-    const shown = problems.slice(0, PROBLEMS_IN_EVENT);
+    const shown = problems.slice(0, MAX_EVENT_PROBLEMS);
     const rest = problems.length - shown.length;
     const text = [...shown, ...(rest > 0 ? [`and ${rest} more`] : [])].join('; ');
-    const where = isOfText ? 'refused by all hosts' : `refused by ${hostName}`;
+    const where = isClusterWide ? 'refused by all hosts' : `refused by ${hostName}`;
     const note: AnyNote = {
       configMap: subjectOf(configMap),
       type: 'Warning',
@@ -280,14 +283,14 @@ export class ConfigMapService implements Part {
       action: 'Configure',
       note: `${where}: ${text}`,
     };
-    this.#unreported = undefined;
-    if (!isOfText || cluster().isAllocator()) cluster().event(note);
-    else this.#unreported = note;
+    this.#pendingEvent = undefined;
+    if (!isClusterWide || cluster().isAllocator()) cluster().event(note);
+    else this.#pendingEvent = note;
   }
 
   #reportApplied(configMap: ConfigMap): void {
     const { cluster, source } = this.#options;
-    this.#unreported = undefined;
+    this.#pendingEvent = undefined;
     if (!cluster().isAllocator()) return;
     cluster().event({
       configMap: subjectOf(configMap),
@@ -298,14 +301,14 @@ export class ConfigMapService implements Part {
     });
   }
 
-  #keep(): void {
+  #saveState(): void {
     const { name, source, logger } = this.#options;
     const text = source.loaded.configMap?.text;
-    this.#review();
+    this.#updateGuard();
     // The writer skips the write if the content is unchanged.
     if (text !== undefined || this.#guard.state.vip !== undefined) this.#file.changed();
-    if (text === this.#taken) return;
-    this.#taken = text;
+    if (text === this.#loggedText) return;
+    this.#loggedText = text;
     if (text === undefined) return;
     logger.info({ name, revision: source.revision }, 'config-map.taken');
   }

@@ -22,9 +22,9 @@ import { missingEntryText } from './entries.ts';
  */
 
 /** How long the first start waits for the ConfigMap. Later starts use the saved text. */
-const FIRST_READ_MS = 3_000;
+const FIRST_READ_TIMEOUT_MS = 3_000;
 
-type Loaded = Result<LoadedWithTexts, readonly ConfigProblem[]>;
+type LoadResult = Result<LoadedWithTexts, readonly ConfigProblem[]>;
 
 export type Refusal = {
   /** Undefined if the ConfigMap has no `lbd.toml` entry. */
@@ -33,14 +33,14 @@ export type Refusal = {
 };
 
 /** Loads the files and the saved ConfigMap text, as lbd would at a start without the API server. */
-export function loadHostConfig(file: string): Loaded {
+export function loadHostConfig(file: string): LoadResult {
   const files = loadConfig(file);
-  const saved = files.ok ? savedFor(files.value.config) : undefined;
+  const saved = files.ok ? savedConfigMapOf(files.value.config) : undefined;
   return files.ok && saved !== undefined ? withConfigMap(files.value, saved) : files;
 }
 
 /** The ConfigMap text that this host last applied. Undefined if none is saved or the files name no ConfigMap. */
-export function savedFor({ kubernetes, state }: Config): ConfigMapText | undefined {
+export function savedConfigMapOf({ kubernetes, state }: Config): ConfigMapText | undefined {
   const { configMap: name, kubeconfig: path, context } = kubernetes;
   return name === undefined ? undefined : savedConfigMap(state.directory, name, { path, context });
 }
@@ -54,13 +54,13 @@ export async function openConfig(file: string): Promise<Result<ConfigSource, rea
   if (name === undefined) return ok(new ConfigSource(file, files.value));
   const saved = savedState(config.state.directory, name, { path, context });
   const source = new ConfigSource(file, files.value, saved);
-  const started = saved.text === undefined ? undefined : source.offer(saved.text);
+  const withSaved = saved.text === undefined ? undefined : source.tryApply(saved.text);
   // A host that rolled back its first revision runs with its files alone.
-  if (started?.ok ?? saved.skipped !== undefined) return ok(source);
+  if (withSaved?.ok ?? saved.skipped !== undefined) return ok(source);
   // This is the first start, or the files have changed and are invalid with the saved text.
-  const present = await fetchConfigMap(config.kubernetes, config.state.directory, FIRST_READ_MS);
-  const tried = present.ok ? source.offer(present.value.text, present.value.ignored) : undefined;
-  return tried?.ok === true || started === undefined ? ok(source) : started;
+  const fetched = await fetchConfigMap(config.kubernetes, config.state.directory, FIRST_READ_TIMEOUT_MS);
+  const withFetched = fetched.ok ? source.tryApply(fetched.value.text, fetched.value.ignored) : undefined;
+  return withFetched?.ok === true || withSaved === undefined ? ok(source) : withSaved;
 }
 
 export class ConfigSource {
@@ -101,36 +101,37 @@ export class ConfigSource {
   }
 
   /** Reads the files again. On failure, the current configuration stays in use. */
-  reload(): Loaded {
+  reload(): LoadResult {
     const files = loadConfig(this.#file);
     if (!files.ok) return files;
-    const refused = this.#refusal?.text;
-    const retried = refused === undefined ? undefined : this.#join(files.value, refused);
-    const joined = retried?.ok === true ? retried : this.#join(files.value, this.#loaded.configMap?.text);
-    if (!joined.ok) return joined;
+    const rejectedText = this.#refusal?.text;
+    const retried = rejectedText === undefined ? undefined : this.#merge(files.value, rejectedText);
+    const merged = retried?.ok === true ? retried : this.#merge(files.value, this.#loaded.configMap?.text);
+    if (!merged.ok) return merged;
     if (retried?.ok === true) this.#refusal = undefined;
-    else if (retried !== undefined) this.#refusal = { text: refused, problems: retried.error };
+    else if (retried !== undefined) this.#refusal = { text: rejectedText, problems: retried.error };
     this.#files = files.value;
     this.#previous = undefined;
-    this.#loaded = joined.value;
-    return joined;
+    this.#loaded = merged.value;
+    return merged;
   }
 
   /**
    * Merges the ConfigMap's text with the files and uses the result if it is valid. `text` is undefined if the ConfigMap has only
    * `ignored` entries.
    */
-  offer(text: string | undefined, ignored: readonly string[] = []): Loaded {
-    const joined = text === undefined ? fail([this.#withoutText(ignored)]) : this.#join(this.#files, text);
-    this.#refusal = joined.ok ? undefined : { text, problems: joined.error };
-    if (joined.ok) [this.#previous, this.#loaded] = [this.#loaded, joined.value];
-    return joined;
+  tryApply(text: string | undefined, ignored: readonly string[] = []): LoadResult {
+    const merged =
+      text === undefined ? fail([this.#missingEntryProblem(ignored)]) : this.#merge(this.#files, text);
+    this.#refusal = merged.ok ? undefined : { text, problems: merged.error };
+    if (merged.ok) [this.#previous, this.#loaded] = [this.#loaded, merged.value];
+    return merged;
   }
 
   /** The configuration that `text` would produce, without applying it. Undefined means the files alone. */
-  preview(text: string | undefined): Loaded {
-    const known = [this.#loaded, this.#previous].find((one) => one && one.configMap?.text === text);
-    return known === undefined ? this.#join(this.#files, text) : ok(known);
+  preview(text: string | undefined): LoadResult {
+    const cached = [this.#loaded, this.#previous].find((one) => one && one.configMap?.text === text);
+    return cached === undefined ? this.#merge(this.#files, text) : ok(cached);
   }
 
   /** Reverts to an earlier ConfigMap text, unless it is invalid with the current files. */
@@ -139,12 +140,12 @@ export class ConfigSource {
     if (earlier.ok) [this.#previous, this.#loaded] = [this.#loaded, earlier.value];
   }
 
-  #withoutText(ignored: readonly string[]): ConfigProblem {
+  #missingEntryProblem(ignored: readonly string[]): ConfigProblem {
     const file = configMapTitle(this.configMap ?? '');
     return { severity: 'error', file, line: undefined, key: '', message: missingEntryText(ignored) };
   }
 
-  #join(files: LoadedWithTexts, text: string | undefined): Loaded {
+  #merge(files: LoadedWithTexts, text: string | undefined): LoadResult {
     if (this.configMap === undefined || text === undefined) return ok(files);
     return withConfigMap(files, { name: this.configMap, text });
   }

@@ -17,10 +17,10 @@ export type VipView = {
 export function healthyRevisions(
   { name, ips }: StaticAddressConfig,
   { election, states, isHeld }: VipView,
-  own: string | undefined,
+  ownRevision: string | undefined,
 ): readonly (string | undefined)[] {
   // Without gossip, this host sees only its own check. If another host has the VIP, API responses through the VIP are the only evidence.
-  if (election === undefined) return states.get(name) === 'able' || !ips.some(isHeld) ? [own] : [];
+  if (election === undefined) return states.get(name) === 'able' || !ips.some(isHeld) ? [ownRevision] : [];
   const hashes = addressHashes(name);
   return livingMembers(election)
     .filter(({ meta }) => stateOf(unreadyOf(meta), hashes) === 'able')

@@ -6,7 +6,7 @@ import type { SavedLockout } from '../../../kube/io/config-map-file.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Instant } from '../../../lib/time.ts';
 import type { ConfigSource } from './config-source.ts';
-import { apiServerIps, type Risk, riskOf } from './lockout.ts';
+import { apiServerIps, type LockoutRisk, riskOf } from './lockout.ts';
 
 /**
  * Rolls back a ConfigMap revision that cuts this host off from the API server, and so from any later fix to the ConfigMap.
@@ -35,10 +35,10 @@ export type LockoutGuardOptions = {
   readonly healthyRevisions: (table: StaticAddressConfig) => readonly (string | undefined)[];
 };
 
-type Trial = Risk & {
+type Probation = LockoutRisk & {
   readonly text: string | undefined;
   /** A health check keeps its old result until its timeout. After this many seconds, the result reflects the new revision. */
-  readonly settledAfterS: number;
+  readonly confirmAfterS: number;
   elapsedS: number;
   silentS: number;
   heardAt: Instant | undefined;
@@ -52,17 +52,17 @@ export class LockoutGuard {
   /** The `[virtual]` table from startup, because a change to it requires a restart. */
   readonly #virtualInUse: RoutedConfig;
   /** The last good ConfigMap text. Undefined means this host's files alone. */
-  #good: string | undefined;
-  #trial: Trial | undefined;
+  #goodText: string | undefined;
+  #probation: Probation | undefined;
   #state: SavedLockout;
-  #ips: readonly Ip[] = [];
+  #apiServerIps: readonly Ip[] = [];
 
   constructor(options: LockoutGuardOptions) {
     this.#options = options;
     const { saved, loaded } = options.source;
     const { vip, fallback, skipped } = saved;
     this.#virtualInUse = loaded.config.virtual;
-    this.#good = fallback === undefined ? saved.text : fallback.text;
+    this.#goodText = fallback === undefined ? saved.text : fallback.text;
     this.#state = { vip, fallback, skipped };
   }
 
@@ -72,13 +72,15 @@ export class LockoutGuard {
   }
 
   /** The risk of a revision on probation that removes the VIP, or whose confirmation is overdue. */
-  get doubt(): Risk | undefined {
-    const trial = this.#trial;
-    return trial && (trial.table === undefined || trial.elapsedS > trial.settledAfterS) ? trial : undefined;
+  get unconfirmedRisk(): LockoutRisk | undefined {
+    const probation = this.#probation;
+    return probation && (probation.table === undefined || probation.elapsedS > probation.confirmAfterS)
+      ? probation
+      : undefined;
   }
 
   /** Whether this ConfigMap text was rolled back and would still put the VIP at risk. */
-  skips(text: string | undefined): boolean {
+  shouldSkip(text: string | undefined): boolean {
     const { skipped } = this.#state;
     if (skipped === undefined) return false;
     if (text !== undefined && revisionOf({ text }) === skipped && this.#riskOf(text) !== undefined)
@@ -91,72 +93,76 @@ export class LockoutGuard {
   review(): void {
     const { source, cluster } = this.#options;
     const text = source.loaded.configMap?.text;
-    const risk = text === this.#good ? undefined : this.#riskOf(text);
+    const risk = text === this.#goodText ? undefined : this.#riskOf(text);
     if (risk === undefined) return this.#accept(text);
-    const settledAfterS = UNREACHABLE_S + Math.ceil((risk.table?.timeoutMs ?? 0) / 1_000);
+    const confirmAfterS = UNREACHABLE_S + Math.ceil((risk.table?.timeoutMs ?? 0) / 1_000);
     const fresh = { text, elapsedS: 0, silentS: 0, heardAt: cluster().heardAt };
-    const running = this.#trial?.text === text ? this.#trial : undefined;
-    this.#trial = { ...fresh, ...running, ...risk, settledAfterS };
-    this.#state = { vip: risk.vip, fallback: { text: this.#good } };
+    const running = this.#probation?.text === text ? this.#probation : undefined;
+    this.#probation = { ...fresh, ...running, ...risk, confirmAfterS };
+    this.#state = { vip: risk.vip, fallback: { text: this.#goodText } };
   }
 
   /** Call it every second while `state.vip` is set. After `rolled-back`, the source uses the last good text. */
   tick(): TickOutcome {
     const cluster = this.#options.cluster();
-    const before = this.#ips;
-    if (!isDeepStrictEqual(this.#noteIps(), before)) return 'changed';
-    const trial = this.#trial;
-    if (trial === undefined) return 'nothing';
-    trial.elapsedS += 1;
-    trial.silentS = cluster.heardAt === trial.heardAt ? trial.silentS + 1 : 0;
-    trial.heardAt = cluster.heardAt;
-    if (trial.silentS >= UNREACHABLE_S) return this.#rollBack(trial);
-    if (trial.elapsedS >= trial.settledAfterS && trial.silentS <= 1 && this.#isConfirmed(trial)) {
-      this.#accept(trial.text);
+    const previousIps = this.#apiServerIps;
+    if (!isDeepStrictEqual(this.#refreshIps(), previousIps)) return 'changed';
+    const probation = this.#probation;
+    if (probation === undefined) return 'nothing';
+    probation.elapsedS += 1;
+    probation.silentS = cluster.heardAt === probation.heardAt ? probation.silentS + 1 : 0;
+    probation.heardAt = cluster.heardAt;
+    if (probation.silentS >= UNREACHABLE_S) return this.#rollBack(probation);
+    if (
+      probation.elapsedS >= probation.confirmAfterS &&
+      probation.silentS <= 1 &&
+      this.#isConfirmed(probation)
+    ) {
+      this.#accept(probation.text);
       return 'changed';
     }
     // A healthy watch can be silent too, so force a response.
-    if (trial.silentS > 0) cluster.ping();
+    if (probation.silentS > 0) cluster.ping();
     return 'nothing';
   }
 
   #accept(text: string | undefined): void {
-    this.#good = text;
-    this.#trial = undefined;
+    this.#goodText = text;
+    this.#probation = undefined;
     if (this.#state.skipped === undefined) this.#state = {};
   }
 
-  #rollBack({ vip }: Trial): TickOutcome {
+  #rollBack({ vip }: Probation): TickOutcome {
     const { source } = this.#options;
     const skipped = source.revision;
-    source.revert(this.#good);
-    this.#trial = undefined;
+    source.revert(this.#goodText);
+    this.#probation = undefined;
     this.#state = { vip, skipped };
     return 'rolled-back';
   }
 
   /** Whether some host can serve the VIP, and no host passes its health check only because it still runs the old revision. */
-  #isConfirmed({ vip, table }: Trial): boolean {
+  #isConfirmed({ vip, table }: Probation): boolean {
     const { source, isRouted, healthyRevisions } = this.#options;
     if (table === undefined) return false;
     if (isRouted(vip) && !isDeepStrictEqual(source.loaded.config.virtual, this.#virtualInUse)) return false;
     const revisions = healthyRevisions(table);
-    const good = this.#good === undefined ? undefined : revisionOf({ text: this.#good });
+    const good = this.#goodText === undefined ? undefined : revisionOf({ text: this.#goodText });
     return revisions.length > 0 && !revisions.includes(good);
   }
 
   /** Also undefined if the last good text is invalid with the current files, because there is then nothing to roll back to. */
-  #riskOf(text: string | undefined): Risk | undefined {
+  #riskOf(text: string | undefined): LockoutRisk | undefined {
     const { source, isRouted } = this.#options;
-    const [good, next] = [source.preview(this.#good), source.preview(text)];
+    const [good, next] = [source.preview(this.#goodText), source.preview(text)];
     if (!good.ok || !next.ok) return undefined;
     // Right after a restart, lbd may not know yet that the VIP of a saved probation is routed.
     const mayBeRouted = (ip: Ip) => ip === this.#state.vip || isRouted(ip);
-    return riskOf(good.value.config, next.value.config, this.#noteIps(), mayBeRouted);
+    return riskOf(good.value.config, next.value.config, this.#refreshIps(), mayBeRouted);
   }
 
-  #noteIps(): readonly Ip[] {
-    this.#ips = apiServerIps(this.#options.cluster().contact, this.#state.vip);
-    return this.#ips;
+  #refreshIps(): readonly Ip[] {
+    this.#apiServerIps = apiServerIps(this.#options.cluster().contact, this.#state.vip);
+    return this.#apiServerIps;
   }
 }

@@ -6,7 +6,7 @@ import { hostOfUrl } from '../../state/protected-addresses/configured-hosts.ts';
 
 /** Detects configuration changes that can break the control plane VIP through which this host reads the ConfigMap. */
 
-export type Risk = {
+export type LockoutRisk = {
   readonly vip: Ip;
   /** The VIP's `[[address]]` table after the change, or undefined if the change removes it. */
   readonly table: StaticAddressConfig | undefined;
@@ -20,11 +20,11 @@ export function apiServerIps(
   { server, proxyUrl, address }: ApiContact,
   remembered: Ip | undefined,
 ): readonly Ip[] {
-  const named = [server, proxyUrl].flatMap((url) =>
+  const literalIps = [server, proxyUrl].flatMap((url) =>
     hostOfUrl(url, '').flatMap(({ host }) => parseIp(host) ?? []),
   );
-  const reached = address ?? (named.length === 0 ? remembered : undefined);
-  return reached === undefined ? named : [...new Set([...named, reached])];
+  const connectedIp = address ?? (literalIps.length === 0 ? remembered : undefined);
+  return connectedIp === undefined ? literalIps : [...new Set([...literalIps, connectedIp])];
 }
 
 /** Returns undefined if none of `ips` is a VIP in `good`, or if `next` changes nothing that such a VIP depends on. */
@@ -33,7 +33,7 @@ export function riskOf(
   next: Config,
   ips: readonly Ip[],
   isRouted: (vip: Ip) => boolean,
-): Risk | undefined {
+): LockoutRisk | undefined {
   const vip = ips.find(
     (ip) =>
       tableOf(good, ip) !== undefined &&

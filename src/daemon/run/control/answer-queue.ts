@@ -6,27 +6,27 @@ import { threadCpuMs } from '../../../sys/clock.ts';
  */
 
 /** The maximum share of the event loop's time that responses may use. */
-const LARGEST_SHARE = 0.2;
+const MAX_CPU_SHARE = 0.2;
 /** Minimum delay between responses. It covers HTTP handling, whose CPU time is not measured. */
-export const PAUSE_MIN_MS = 5;
+export const MIN_DELAY_MS = 5;
 /** A request that has waited this long skips the delay, because lbctl times out after 5 s. */
-export const WAIT_MAX_MS = 1_000;
+export const MAX_WAIT_MS = 1_000;
 
-type Waiting = {
+type QueuedRequest = {
   readonly key: unknown;
-  readonly make: () => unknown;
-  readonly isGone: () => boolean;
-  readonly sinceMs: number;
-  readonly resolve: (answer: unknown) => void;
+  readonly build: () => unknown;
+  readonly isAborted: () => boolean;
+  readonly queuedAtMs: number;
+  readonly resolve: (response: unknown) => void;
 };
 
-export class AnswerQueue {
+export class ResponseQueue {
   readonly #nowMs: () => number;
   readonly #cpuMs: () => number;
   /** Oldest first. Bounded by the connection limit, because each connection has one request. */
-  #waiting: readonly Waiting[] = [];
+  #requests: readonly QueuedRequest[] = [];
   /** When the delay after the last response ends. */
-  #dueMs = 0;
+  #readyAtMs = 0;
   #timer: NodeJS.Timeout | undefined;
 
   /** `cpuMs` returns this thread's CPU time. On a busy host, wall time would include other processes. */
@@ -39,49 +39,49 @@ export class AnswerQueue {
    * Queues a request and resolves with the result of `build`. Waiting requests with the same key share one call, made after the last
    * of them arrived. A request is dropped once `isAborted` returns true.
    */
-  add<Answer>(key: unknown, make: () => Answer, isGone: () => boolean): Promise<Awaited<Answer>> {
+  add<Body>(key: unknown, build: () => Body, isAborted: () => boolean): Promise<Awaited<Body>> {
     const { promise, resolve } = Promise.withResolvers<unknown>();
-    this.#forgetGone();
-    this.#waiting = [...this.#waiting, { key, make, isGone, sinceMs: this.#nowMs(), resolve }];
-    this.#wait();
-    return promise as Promise<Awaited<Answer>>;
+    this.#dropAborted();
+    this.#requests = [...this.#requests, { key, build, isAborted, queuedAtMs: this.#nowMs(), resolve }];
+    this.#armTimer();
+    return promise as Promise<Awaited<Body>>;
   }
 
-  #wait(): void {
-    const [first] = this.#waiting;
+  #armTimer(): void {
+    const [first] = this.#requests;
     if (first === undefined || this.#timer !== undefined) return;
     const next = () => {
       this.#timer = undefined;
       // `chargeCpu()` may have extended the delay meanwhile.
-      if (this.#pauseMs(first) <= 0) this.#answerNext();
-      this.#wait();
+      if (this.#delayMs(first) <= 0) this.#serveNext();
+      this.#armTimer();
     };
     // Wait at least 1 ms, so that the event loop can do other work. `unref()` lets a stopped lbd exit.
-    this.#timer = setTimeout(next, Math.max(1, this.#pauseMs(first))).unref();
+    this.#timer = setTimeout(next, Math.max(1, this.#delayMs(first))).unref();
   }
 
-  #pauseMs({ sinceMs }: Waiting): number {
-    return Math.min(this.#dueMs, sinceMs + WAIT_MAX_MS) - this.#nowMs();
+  #delayMs({ queuedAtMs }: QueuedRequest): number {
+    return Math.min(this.#readyAtMs, queuedAtMs + MAX_WAIT_MS) - this.#nowMs();
   }
 
-  #answerNext(): void {
-    this.#forgetGone();
-    const [first] = this.#waiting;
+  #serveNext(): void {
+    this.#dropAborted();
+    const [first] = this.#requests;
     if (first === undefined) return;
     const startedMs = this.#cpuMs();
-    const answer = Promise.try(first.make);
+    const response = Promise.try(first.build);
     const tookMs = this.#cpuMs() - startedMs;
-    this.#dueMs = this.#nowMs() + Math.max(PAUSE_MIN_MS, tookMs / LARGEST_SHARE - tookMs);
-    for (const { key, resolve } of this.#waiting) if (key === first.key) resolve(answer);
-    this.#waiting = this.#waiting.filter(({ key }) => key !== first.key);
+    this.#readyAtMs = this.#nowMs() + Math.max(MIN_DELAY_MS, tookMs / MAX_CPU_SHARE - tookMs);
+    for (const { key, resolve } of this.#requests) if (key === first.key) resolve(response);
+    this.#requests = this.#requests.filter(({ key }) => key !== first.key);
   }
 
   /** Extends the delay for CPU time that a response used after `build` returned. */
-  spent(tookMs: number): void {
-    this.#dueMs = Math.max(this.#dueMs, this.#nowMs()) + tookMs / LARGEST_SHARE - tookMs;
+  chargeCpu(tookMs: number): void {
+    this.#readyAtMs = Math.max(this.#readyAtMs, this.#nowMs()) + tookMs / MAX_CPU_SHARE - tookMs;
   }
 
-  #forgetGone(): void {
-    this.#waiting = this.#waiting.filter(({ isGone }) => !isGone());
+  #dropAborted(): void {
+    this.#requests = this.#requests.filter(({ isAborted }) => !isAborted());
   }
 }

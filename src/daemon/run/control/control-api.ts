@@ -49,7 +49,7 @@ export type ControlHost = {
   /** Lists the log events with an ID above `after`, optionally only those about `subject`. */
   readonly events: (after: number, subject: string | undefined) => EventsDocument;
   /** Sends ARP or NDP probes for the IP and lists who replies. Rejects with `ControlRefusal`. */
-  readonly askWire: (ip: Ip) => Promise<WireDocument>;
+  readonly probeAddress: (ip: Ip) => Promise<WireDocument>;
   readonly logger: Logger;
 };
 
@@ -90,13 +90,13 @@ export function controlApi(host: ControlHost): ControlApi {
       },
       '/v1/explain': (query) => {
         const subject = query.get('subject');
-        if (subject !== null && subject !== '') return host.explain(subject, clientIn(query));
+        if (subject !== null && subject !== '') return host.explain(subject, parseClient(query));
         throw new ControlRefusal(400, 'expected ?subject=, a VIP or the name of a Service');
       },
       '/v1/wire': (query): Promise<WireDocument> => {
         const ip = parseIp(query.get('address') ?? '');
         if (ip === undefined) throw new ControlRefusal(400, 'expected ?address=, an IP address');
-        return host.askWire(ip);
+        return host.probeAddress(ip);
       },
     },
     commands: {
@@ -117,7 +117,7 @@ export function controlApi(host: ControlHost): ControlApi {
   };
 }
 
-function clientIn(query: URLSearchParams): Client | undefined {
+function parseClient(query: URLSearchParams): Client | undefined {
   const from = query.get('from');
   if (from === null) return undefined;
   const seed = parseSeed(from, 0);

@@ -9,7 +9,7 @@ import { groupId, OPERATORS_GROUP, SERVICE_GROUP, shareWithGroup } from '../../.
 import { inTurns } from '../../../sys/in-turns.ts';
 import { ControlRefusal } from '../../messages/control-refusal.ts';
 import { limitConnections } from '../metrics/connection-limit.ts';
-import { AnswerQueue } from './answer-queue.ts';
+import { ResponseQueue } from './answer-queue.ts';
 
 /**
  * Serves JSON over HTTP on a unix socket, for `lbctl` and `curl --unix-socket`: documents such as `GET /v1/status`, and commands such
@@ -46,7 +46,7 @@ export class ControlServer {
   readonly #path: string;
   readonly #server: Server;
   readonly #logger: Logger;
-  readonly #queue = new AnswerQueue();
+  readonly #queue = new ResponseQueue();
 
   constructor(path: string, api: ControlApi, logger: Logger, limits: ControlLimits = LIMITS) {
     this.#path = path;
@@ -78,7 +78,7 @@ export class ControlServer {
   async listen(): Promise<void> {
     try {
       makeDirectory(dirname(this.#path));
-      removeLeftOver(this.#path);
+      removeStaleSocket(this.#path);
       await new Promise<void>((resolve, reject) => {
         this.#server.once('error', reject);
         // Set the mode through the umask, because chmod(2) would follow a symlink that user lbd puts in the socket's place.
@@ -98,18 +98,18 @@ export class ControlServer {
         cause: error,
       });
     }
-    this.#admit(groupId(SERVICE_GROUP), groupId(OPERATORS_GROUP));
+    this.#grantAccess(groupId(SERVICE_GROUP), groupId(OPERATORS_GROUP));
   }
 
   /** Grants socket access to the service group and the operators' group, if they exist. */
-  #admit(service: number | undefined, operators: number | undefined): void {
+  #grantAccess(serviceGid: number | undefined, operatorsGid: number | undefined): void {
     try {
-      if (service !== undefined) lchownSync(this.#path, -1, service);
+      if (serviceGid !== undefined) lchownSync(this.#path, -1, serviceGid);
     } catch {
       // This process is neither root nor in the group, so the socket keeps the process's own group.
     }
     try {
-      if (operators !== undefined) shareWithGroup(this.#path, operators);
+      if (operatorsGid !== undefined) shareWithGroup(this.#path, operatorsGid);
     } catch (error) {
       this.#logger.warn({ group: OPERATORS_GROUP, error: errorText(error) }, 'control.group-refused');
     }
@@ -122,10 +122,10 @@ export class ControlServer {
 }
 
 /** Removes the path only if it is a socket, because a typo in the configuration could name any other file. */
-function removeLeftOver(path: string): void {
-  const found = lstatSync(path, { throwIfNoEntry: false });
-  if (found === undefined) return;
-  if (!found.isSocket())
+function removeStaleSocket(path: string): void {
+  const stats = lstatSync(path, { throwIfNoEntry: false });
+  if (stats === undefined) return;
+  if (!stats.isSocket())
     throw new Error('it exists and is not a socket; remove it or configure a different path');
   rmSync(path);
 }
@@ -134,20 +134,20 @@ async function answer(
   request: IncomingMessage,
   response: ServerResponse,
   api: ControlApi,
-  queue: AnswerQueue,
+  queue: ResponseQueue,
 ): Promise<void> {
   const { method, url = '', socket } = request;
-  const inTurn = <Answer>(key: unknown, make: () => Answer) => queue.add(key, make, () => socket.destroyed);
+  const enqueue = <Body>(key: unknown, make: () => Body) => queue.add(key, make, () => socket.destroyed);
   const [path = '', query] = url.split('?', 2);
   const document = Object.hasOwn(api.documents, path) ? api.documents[path] : undefined;
   const command = Object.hasOwn(api.commands, path) ? api.commands[path] : undefined;
   if (document !== undefined && (method === 'GET' || method === 'HEAD'))
-    return respond(response, 200, await inTurn(url, () => jsonOf(document, query, queue)));
+    return respond(response, 200, await enqueue(url, () => buildJson(document, query, queue)));
   if (command !== undefined && method === 'POST') {
-    await refuseBody(request);
-    return respond(response, 200, await inTurn(request, () => jsonOf(command, query, queue)));
+    await requireEmptyBody(request);
+    return respond(response, 200, await enqueue(request, () => buildJson(command, query, queue)));
   }
-  await inTurn(request, () => {});
+  await enqueue(request, () => {});
   if (document === undefined && command === undefined) {
     const paths = [...new Set([...Object.keys(api.documents), ...Object.keys(api.commands)])];
     return respond(response, 404, { error: `no such path: ${path}`, paths });
@@ -161,7 +161,7 @@ async function answer(
 }
 
 /** Resolves when a request ends with no body or with `{}`. Rejects for any other body. */
-function refuseBody(request: IncomingMessage): Promise<void> {
+function requireEmptyBody(request: IncomingMessage): Promise<void> {
   return new Promise((resolve, reject) => {
     let text = '';
     const refuse = (): void => {
@@ -182,7 +182,7 @@ function refuseBody(request: IncomingMessage): Promise<void> {
  * Serializes the response. A short one is built in this event loop turn, so the queue measures it. A long one takes several turns,
  * which are charged afterwards.
  */
-function jsonOf(handler: Handler, query: string | undefined, queue: AnswerQueue): Promise<Buffer> {
+function buildJson(handler: Handler, query: string | undefined, queue: ResponseQueue): Promise<Buffer> {
   function* make(body: unknown): Generator<unknown, Buffer> {
     const parts: Buffer[] = [];
     for (const part of jsonParts(body instanceof Iterator ? yield* body : body)) {
@@ -191,9 +191,9 @@ function jsonOf(handler: Handler, query: string | undefined, queue: AnswerQueue)
     }
     return Buffer.concat([...parts, Buffer.from('\n')]);
   }
-  const answer = (body: unknown) => inTurns(make(body), (tookMs) => queue.spent(tookMs));
+  const serialize = (body: unknown) => inTurns(make(body), (tookMs) => queue.chargeCpu(tookMs));
   const body = handler(new URLSearchParams(query));
-  return body instanceof Promise ? body.then(answer) : answer(body);
+  return body instanceof Promise ? body.then(serialize) : serialize(body);
 }
 
 function respond(response: ServerResponse, code: number, body: unknown): void {

@@ -20,7 +20,7 @@ export class ReloadRequests {
   }
 
   /** Rejects with `ControlRefusal` while lbd is stopping, because a reload could restart stopped controllers. */
-  answer(): Promise<ReloadDocument> {
+  handle(): Promise<ReloadDocument> {
     return new Promise((resolve, reject) => {
       // Reload outside the promise, so that a bug crashes lbd, as after SIGHUP, instead of leaving a half-applied configuration.
       setImmediate(() => {

@@ -52,7 +52,7 @@ export function buildControl(context: ControlContext, sources: Sources, parts: D
   const problemLog = new ProblemLog({ check: () => void inTurns(status.now()), logger, now: context.now });
   const status: SharedStatus = new SharedStatus(function* () {
     const document = yield* documents.status();
-    problemLog.seen(document.problems);
+    problemLog.observe(document.problems);
     return document;
   });
   const reloads = new ReloadRequests({
@@ -82,9 +82,9 @@ export function buildControl(context: ControlContext, sources: Sources, parts: D
     async start(): Promise<void> {
       await server.listen();
       metrics?.start();
-      logger.onWarning(() => problemLog.warned());
+      logger.onWarning(() => problemLog.onWarning());
       // Cover the warnings that were logged during startup.
-      problemLog.warned();
+      problemLog.onWarning();
     },
     /** Call it when shutdown begins. Problems that end during shutdown are not worth logging. */
     quiesce(): void {
@@ -165,10 +165,10 @@ function controlHost(
     connections: features.countConnections,
     pools: (name) => documents.pools(name),
     reassign: (query) => allocation.reassignments.answer(query),
-    reload: () => reloads.answer(),
+    reload: () => reloads.handle(),
     bgp: () => documents.bgp(),
     forget: (subject) => gossip.removal.forget(subject),
-    askWire: (ip) => network.questions.ask(ip),
+    probeAddress: (ip) => network.questions.ask(ip),
     events: (after, subject) =>
       logger.memory.document(config.host.name, after, namesOf(subject, planner.reconciler.addressPlan)),
     logger,

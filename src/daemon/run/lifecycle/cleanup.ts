@@ -47,14 +47,14 @@ export async function cleanup(options: CleanupOptions): Promise<number> {
   return failures === 0 ? 0 : 1;
 }
 
-async function removeFromKernel(directory: string): Promise<Removed> {
+async function removeFromKernel(directory: string): Promise<RemovalCounts> {
   const managedAddresses = new ManagedAddresses({ file: addressRecord(directory), logger: SILENT_LOGGER });
   const rtnetlink = new Rtnetlink({ logger: SILENT_LOGGER, onChange: () => {} });
   try {
     const observed = await rtnetlink.start();
     // Remove links first, because that also removes their addresses.
     const links = await removeLinks(rtnetlink, observed, managedAddresses);
-    const addresses = await removeAddresses(rtnetlink, observed, managedAddresses, links.gone);
+    const addresses = await removeAddresses(rtnetlink, observed, managedAddresses, links.removedLinks);
     const routing = await cleanUpSourceRouting();
     // These rules and routes belong to the link, so they get a line only if no link was listed.
     if (routing.bypasses > 0 && links.found === 0)
@@ -73,7 +73,7 @@ async function removeFromKernel(directory: string): Promise<Removed> {
   }
 }
 
-type Removed = { readonly found: number; readonly failures: number };
+type RemovalCounts = { readonly found: number; readonly failures: number };
 
 /**
  * Removes the links that hold routed VIPs. A link that another program also uses is kept, and only lbd's routes and addresses are
@@ -83,10 +83,10 @@ async function removeLinks(
   rtnetlink: Rtnetlink,
   observed: Observed,
   ownership: ManagedAddresses,
-): Promise<Removed & { readonly gone: ReadonlySet<IfIndex> }> {
+): Promise<RemovalCounts & { readonly removedLinks: ReadonlySet<IfIndex> }> {
   const isOurs = (address: KernelAddress) => ownership.isOurs(address);
   const links = [...observed.links.values()].filter(isVirtualLink);
-  const gone = new Set<IfIndex>();
+  const removedLinks = new Set<IfIndex>();
   let failures = 0;
   for (const link of links) {
     const { name, index, kind } = link;
@@ -103,16 +103,20 @@ async function removeLinks(
       process.stderr.write(`cannot remove ${name}: ${outcome?.message ?? 'no response from the kernel'}\n`);
       continue;
     }
-    gone.add(index);
+    removedLinks.add(index);
     ownership.removed(addresses);
     const held = addresses.filter(isOurs).map(({ ip, prefixLength }) => `${ip}/${prefixLength}`);
-    process.stdout.write(`removed ${name}, a ${kind}, with ${listed(held)}\n`);
+    process.stdout.write(`removed ${name}, a ${kind}, with ${formatList(held)}\n`);
   }
-  return { found: links.length, failures, gone };
+  return { found: links.length, failures, removedLinks };
 }
 
 /** The source link, like the anchor address, only supports layer 2 VIPs. It gets a line only if no VIP was listed. */
-async function removeSourceLink(rtnetlink: Rtnetlink, observed: Observed, vips: number): Promise<Removed> {
+async function removeSourceLink(
+  rtnetlink: Rtnetlink,
+  observed: Observed,
+  vips: number,
+): Promise<RemovalCounts> {
   const link = observed.links.values().find(isSourceLink);
   if (link === undefined) return { found: 0, failures: 0 };
   const [outcome] = await rtnetlink.apply([{ kind: 'delete-link', ifIndex: link.index }]);
@@ -153,31 +157,31 @@ async function removeRoutes(link: Link): Promise<number> {
 }
 
 /** Output lists at most this many addresses per link, and counts the rest. */
-const LISTED_MAX = 20;
+const MAX_LISTED = 20;
 
-function listed(addresses: readonly string[]): string {
+function formatList(addresses: readonly string[]): string {
   if (addresses.length === 0) return 'no address';
-  const rest = addresses.length - LISTED_MAX;
-  return `${addresses.slice(0, LISTED_MAX).join(', ')}${rest > 0 ? ` and ${rest} more` : ''}`;
+  const rest = addresses.length - MAX_LISTED;
+  return `${addresses.slice(0, MAX_LISTED).join(', ')}${rest > 0 ? ` and ${rest} more` : ''}`;
 }
 
 async function removeAddresses(
   rtnetlink: Rtnetlink,
   observed: Observed,
   ownership: ManagedAddresses,
-  gone: ReadonlySet<IfIndex>,
-): Promise<Removed> {
+  removedLinks: ReadonlySet<IfIndex>,
+): Promise<RemovalCounts> {
   const all = [...observed.addresses.values()].filter(
-    (address) => ownership.isOurs(address) && !gone.has(address.ifIndex),
+    (address) => ownership.isOurs(address) && !removedLinks.has(address.ifIndex),
   );
   const anchors = all.filter(isAnchor);
-  const found = all.filter((address) => !isAnchor(address));
+  const vips = all.filter((address) => !isAnchor(address));
   const nameOf = ({ ifIndex }: KernelAddress) => observed.links.get(ifIndex)?.name ?? `interface ${ifIndex}`;
-  const promotions = allowPromotions(found, nameOf);
-  const ours = found.filter((address) => promotions.get(nameOf(address))?.ok !== false);
+  const promotions = allowPromotions(vips, nameOf);
+  const ours = vips.filter((address) => promotions.get(nameOf(address))?.ok !== false);
   // Remove the anchors last, because the kernel may remove an anchor's secondary addresses with it.
   const outcomes = await rtnetlink.apply([...ours, ...anchors].map(toRemoval));
-  let failures = found.length - ours.length;
+  let failures = vips.length - ours.length;
   for (const [nic, promotion] of promotions) {
     if (promotion.ok) promotion.restore();
     else
@@ -197,7 +201,7 @@ async function removeAddresses(
     process.stderr.write(`cannot remove ${what}: ${outcome?.message ?? 'no response from the kernel'}\n`);
   }
   ownership.removed([...ours, ...anchors].filter((_, index) => outcomes[index]?.ok === true));
-  return { found: found.length, failures };
+  return { found: vips.length, failures };
 }
 
 /**
@@ -207,14 +211,14 @@ function allowPromotions(
   addresses: readonly KernelAddress[],
   nameOf: (address: KernelAddress) => string,
 ): ReadonlyMap<string, Promotion> {
-  const shared = addresses.filter(({ ip, prefixLength }) => familyOf(ip) === 'v4' && prefixLength < 32);
-  return new Map([...new Set(shared.map(nameOf))].map((nic) => [nic, allowPromotion(nic)]));
+  const subnetVips = addresses.filter(({ ip, prefixLength }) => familyOf(ip) === 'v4' && prefixLength < 32);
+  return new Map([...new Set(subnetVips.map(nameOf))].map((nic) => [nic, allowPromotion(nic)]));
 }
 
 /** Returns the number of sysctls that could not be restored. */
 function restoreSysctls(directory: string): number {
   let failures = 0;
-  for (const write of planRestore(loadSysctlsBefore(directory), readPlace)) {
+  for (const write of planRestore(loadSysctlsBefore(directory), readSysctl)) {
     const name = sysctlName(write);
     try {
       writeSysctl({ family: 'ipv4', interface: write.interface, key: write.key }, write.value);
@@ -227,9 +231,9 @@ function restoreSysctls(directory: string): number {
   return failures;
 }
 
-function readPlace(place: SysctlPlace): SysctlReading {
+function readSysctl(sysctl: SysctlPlace): SysctlReading {
   try {
-    return { kind: 'value', value: readSysctlNumber({ family: 'ipv4', ...place }) };
+    return { kind: 'value', value: readSysctlNumber({ family: 'ipv4', ...sysctl }) };
   } catch (error) {
     return { kind: 'error', text: errorText(error) };
   }

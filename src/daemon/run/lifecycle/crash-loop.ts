@@ -1,6 +1,6 @@
 import { rmSync } from 'node:fs';
 import { type Environment, remember, remembered, runtimeFile } from '../../../sys/files/runtime-file.ts';
-import { pause } from './restart-backoff.ts';
+import { backOff } from './restart-backoff.ts';
 
 /**
  * Backs off when lbd crashes repeatedly (a bug, a signal, out of memory). Otherwise systemd would restart it twenty times a second.
@@ -10,12 +10,12 @@ import { pause } from './restart-backoff.ts';
  * third of the VIP lifetime, so even a short-lived lbd renews them. A configuration change or a stop ends the delay.
  */
 
-const WITHIN_MS = 60_000;
-const STARTS_AT_ONCE = 4;
-const FIRST_PAUSE_MS = 1_000;
-const LONGEST_PAUSE_MS = 10_000;
+const CRASH_WINDOW_MS = 60_000;
+const IMMEDIATE_STARTS = 4;
+const MIN_BACKOFF_MS = 1_000;
+const MAX_BACKOFF_MS = 10_000;
 /** More records would not lengthen the delay. */
-const NOTES_MAX = 10;
+const MAX_RECORDS = 10;
 
 export type CrashLoopOptions = {
   /** A change to any of these files or directories ends the delay. */
@@ -25,32 +25,34 @@ export type CrashLoopOptions = {
   /** The current time, on a clock that is continuous across processes. */
   readonly nowMs: number;
   /** Called before the delay begins. */
-  readonly onPause: (crashes: number, pauseMs: number) => void;
+  readonly onBackoff: (crashes: number, delayMs: number) => void;
 };
 
 /** Records this start, and waits if earlier ones crashed. Resolves with `stopped` if SIGTERM arrived during the wait. Never rejects. */
-export async function beforeStart(
+export async function backOffAfterCrashes(
   options: CrashLoopOptions,
   environment: Environment,
 ): Promise<'start' | 'stopped'> {
-  const file = notesFile(environment);
+  const file = startsFile(environment);
   if (file === undefined) return 'start';
   const { nowMs, lifetimeMs, watched } = options;
-  const crashed = notesOf(remembered(file)).filter((atMs) => atMs <= nowMs && nowMs - atMs < WITHIN_MS);
-  const pauseMs = pauseBefore(crashed.length, lifetimeMs);
+  const crashTimes = parseStartTimes(remembered(file)).filter(
+    (atMs) => atMs <= nowMs && nowMs - atMs < CRASH_WINDOW_MS,
+  );
+  const delayMs = crashBackoffMs(crashTimes.length, lifetimeMs);
   // Ignore a failed write: a full disk must not delay the restart after a kill.
-  remember(file, [...crashed, nowMs].slice(-NOTES_MAX));
-  if (pauseMs === 0) return 'start';
-  options.onPause(crashed.length, pauseMs);
-  const status = `crashed ${crashed.length} times within a minute; starting in ${pauseMs / 1_000} s, or when the configuration changes`;
-  if ((await pause({ pauseMs, status, watched }, environment)) === 'over') return 'start';
-  endedInOrder(environment);
+  remember(file, [...crashTimes, nowMs].slice(-MAX_RECORDS));
+  if (delayMs === 0) return 'start';
+  options.onBackoff(crashTimes.length, delayMs);
+  const status = `crashed ${crashTimes.length} times within a minute; starting in ${delayMs / 1_000} s, or when the configuration changes`;
+  if ((await backOff({ delayMs, status, watched }, environment)) === 'over') return 'start';
+  recordCleanExit(environment);
   return 'stopped';
 }
 
 /** Forgets earlier crashes. Call it when lbd exits on request or with a known error. */
-export function endedInOrder(environment: Environment): void {
-  const file = notesFile(environment);
+export function recordCleanExit(environment: Environment): void {
+  const file = startsFile(environment);
   if (file === undefined) return;
   try {
     rmSync(file, { force: true });
@@ -60,16 +62,16 @@ export function endedInOrder(environment: Environment): void {
 }
 
 /** The startup delay in ms after this many crashes within a minute. */
-export function pauseBefore(crashes: number, lifetimeMs: number): number {
-  if (crashes < STARTS_AT_ONCE) return 0;
-  const longestMs = lifetimeMs > 0 ? Math.min(LONGEST_PAUSE_MS, lifetimeMs / 3) : LONGEST_PAUSE_MS;
-  return Math.min(FIRST_PAUSE_MS * 2 ** (crashes - STARTS_AT_ONCE), longestMs);
+export function crashBackoffMs(crashes: number, lifetimeMs: number): number {
+  if (crashes < IMMEDIATE_STARTS) return 0;
+  const maxMs = lifetimeMs > 0 ? Math.min(MAX_BACKOFF_MS, lifetimeMs / 3) : MAX_BACKOFF_MS;
+  return Math.min(MIN_BACKOFF_MS * 2 ** (crashes - IMMEDIATE_STARTS), maxMs);
 }
 
-function notesFile(environment: Environment): string | undefined {
+function startsFile(environment: Environment): string | undefined {
   return runtimeFile(environment, 'starts.json');
 }
 
-function notesOf(value: unknown): readonly number[] {
+function parseStartTimes(value: unknown): readonly number[] {
   return Array.isArray(value) ? value.filter((atMs) => Number.isFinite(atMs)) : [];
 }

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { rmSync } from 'node:fs';
 import { type Environment, remember, remembered, runtimeFile } from '../../../sys/files/runtime-file.ts';
-import { pause } from './restart-backoff.ts';
+import { backOff } from './restart-backoff.ts';
 
 /**
  * Backs off when lbd cannot start. Otherwise systemd would restart it twenty times a second.
@@ -10,31 +10,31 @@ import { pause } from './restart-backoff.ts';
  * the process waits before it exits, doubling from 1 s to 10 s. A configuration change or a stop ends the wait.
  */
 
-const FIRST_PAUSE_MS = 1_000;
-const LONGEST_PAUSE_MS = 10_000;
+const MIN_BACKOFF_MS = 1_000;
+const MAX_BACKOFF_MS = 10_000;
 
 /** The hash of a failure's text, and how many times in a row it has occurred. */
-type Memory = { readonly failure: string; readonly times: number };
+type FailureRecord = { readonly failure: string; readonly times: number };
 
 /**
  * Waits if the previous start had the same failure. Call it after printing the failure. A change to the `watched` files or
  * directories ends the wait. Resolves with `stopped` if SIGTERM arrived. Never rejects.
  */
-export async function afterFailedStart(
+export async function backOffAfterFailure(
   failure: string,
   watched: readonly string[],
   environment: Environment,
 ): Promise<'failed' | 'stopped'> {
-  const file = memoryFile(environment);
+  const file = failureFile(environment);
   if (file === undefined) return 'failed';
-  const known = remembered(file);
+  const saved = remembered(file);
   const hash = createHash('sha256').update(failure).digest('hex');
-  const times = isMemory(known) && known.failure === hash ? known.times + 1 : 1;
+  const times = isFailureRecord(saved) && saved.failure === hash ? saved.times + 1 : 1;
   // If the failure cannot be saved, repeats cannot be detected, so use the maximum delay.
-  const pauseMs = remember(file, { failure: hash, times }) ? pauseAfter(times) : LONGEST_PAUSE_MS;
-  if (pauseMs === 0) return 'failed';
-  const status = `cannot start; retrying in ${pauseMs / 1_000} s, or when the configuration changes`;
-  const outcome = await pause({ pauseMs, status, watched }, environment);
+  const delayMs = remember(file, { failure: hash, times }) ? failureBackoffMs(times) : MAX_BACKOFF_MS;
+  if (delayMs === 0) return 'failed';
+  const status = `cannot start; retrying in ${delayMs / 1_000} s, or when the configuration changes`;
+  const outcome = await backOff({ delayMs, status, watched }, environment);
   if (outcome === 'over') return 'failed';
   // An operator stopped or restarted lbd, so report the next failure without delay.
   forgetFailedStarts(environment);
@@ -43,7 +43,7 @@ export async function afterFailedStart(
 
 /** Resets the backoff. Call it after a successful start. */
 export function forgetFailedStarts(environment: Environment): void {
-  const file = memoryFile(environment);
+  const file = failureFile(environment);
   if (file === undefined) return;
   try {
     rmSync(file, { force: true });
@@ -53,15 +53,15 @@ export function forgetFailedStarts(environment: Environment): void {
 }
 
 /** The delay in ms after the same failure has occurred this many times in a row. */
-export function pauseAfter(times: number): number {
-  return times <= 1 ? 0 : Math.min(FIRST_PAUSE_MS * 2 ** (times - 2), LONGEST_PAUSE_MS);
+export function failureBackoffMs(times: number): number {
+  return times <= 1 ? 0 : Math.min(MIN_BACKOFF_MS * 2 ** (times - 2), MAX_BACKOFF_MS);
 }
 
-function memoryFile(environment: Environment): string | undefined {
+function failureFile(environment: Environment): string | undefined {
   return runtimeFile(environment, 'failed-start.json');
 }
 
-function isMemory(value: unknown): value is Memory {
+function isFailureRecord(value: unknown): value is FailureRecord {
   if (typeof value !== 'object' || value === null || !('failure' in value) || !('times' in value))
     return false;
   return typeof value.failure === 'string' && Number.isSafeInteger(value.times);

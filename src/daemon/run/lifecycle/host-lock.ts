@@ -22,36 +22,36 @@ import { isSystemError } from '../../../sys/system-error.ts';
  *           file system. Any local user or host-network container can bind its name, so it counts only if its process
  *           belongs to root or user lbd and replies with its pid, as every lbd does.
  */
-export type HostLockPlace = {
+export type HostLockPaths = {
   readonly file: string;
   /** The name of the abstract socket, without the leading NUL. */
   readonly socket: string;
 };
 
-const PLACE: HostLockPlace = { file: '/var/lib/lbd/host-lock', socket: 'lbd.host-lock' };
+const DEFAULT_PATHS: HostLockPaths = { file: '/var/lib/lbd/host-lock', socket: 'lbd.host-lock' };
 
 /** Maximum number of concurrent clients of the lock socket. Further connections are closed without a reply. */
-const ASKING_MAX = 16;
+const MAX_CLIENTS = 16;
 /** A running lbd replies at once, so a listener that is silent for this long is not lbd. */
-const ANSWER_MS = 1_000;
-const ASK_AGAIN_MS = 10;
+const REPLY_TIMEOUT_MS = 1_000;
+const RETRY_MS = 10;
 /** Longer than any pid. */
-const LONGEST_ANSWER = 16;
+const MAX_REPLY_LENGTH = 16;
 
 export type HostLock = { release(): Promise<void> };
 
 /** `pid` is 0 if the process is in another PID namespace. */
 type Process = { readonly pid: number; readonly uid: number };
 /** The process that listens on the lock socket, and its reply. */
-type Holder = { readonly process: Process; readonly answer: string };
+type Holder = { readonly process: Process; readonly reply: string };
 
 /** Acquires the lock. Throws `LbdError` `host-lock.held` with the holder's pid if another lbd has it. Tests override `paths`. */
-export async function takeHostLock(logger: Logger, place = PLACE): Promise<HostLock> {
-  const file = openLockFile(place.file, logger);
+export async function acquireHostLock(logger: Logger, paths = DEFAULT_PATHS): Promise<HostLock> {
+  const file = openLockFile(paths.file, logger);
   try {
     if (file !== undefined && loadNative().lockByte(file, namespaceNumber()) === 0)
-      throw held(loadNative().lockHolder(file, namespaceNumber()));
-    const server = await takeName(place, logger);
+      throw lockHeldError(loadNative().lockHolder(file, namespaceNumber()));
+    const server = await bindLockSocket(paths, logger);
     return { release: () => release(file, server) };
   } catch (error) {
     if (file !== undefined) closeSync(file);
@@ -60,11 +60,11 @@ export async function takeHostLock(logger: Logger, place = PLACE): Promise<HostL
 }
 
 /** The pid of the lbd that runs on this host: 0 if it is in another PID namespace, undefined if none runs. */
-export async function hostLockHolder(place = PLACE): Promise<number | undefined> {
-  const pid = fileHolder(place.file);
+export async function hostLockHolder(paths = DEFAULT_PATHS): Promise<number | undefined> {
+  const pid = fileHolder(paths.file);
   if (pid !== undefined) return pid;
-  const holder = await socketHolder(place.socket);
-  return holder !== undefined && isLbd(holder, place.file) ? holder.process.pid : undefined;
+  const holder = await socketHolder(paths.socket);
+  return holder !== undefined && isLbd(holder, paths.file) ? holder.process.pid : undefined;
 }
 
 /** Returns undefined on failure, as on a read-only disk. The socket is then the only lock. */
@@ -97,20 +97,20 @@ function namespaceNumber(): number {
 }
 
 /** Listens on the abstract socket. Throws if another lbd has bound the name, and returns undefined if any other process has. */
-async function takeName(place: HostLockPlace, logger: Logger): Promise<Server | undefined> {
+async function bindLockSocket(paths: HostLockPaths, logger: Logger): Promise<Server | undefined> {
   const server = createServer((socket) => {
     socket.on('error', () => socket.destroy());
     // Also destroy the socket. Otherwise a client that never closes its side would block `release()` forever.
     socket.end(`${process.pid}\n`, () => socket.destroy());
   });
-  server.maxConnections = ASKING_MAX;
+  server.maxConnections = MAX_CLIENTS;
   try {
-    await listen(server, `\0${place.socket}`);
+    await listen(server, `\0${paths.socket}`);
   } catch (error) {
     if (!(error instanceof Error && 'code' in error && error.code === 'EADDRINUSE')) throw error;
-    const holder = await socketHolder(place.socket);
-    if (holder !== undefined && isLbd(holder, place.file)) throw held(holder.process.pid);
-    logger.warn({ socket: `@${place.socket}`, ...holder?.process }, 'host-lock.name-taken');
+    const holder = await socketHolder(paths.socket);
+    if (holder !== undefined && isLbd(holder, paths.file)) throw lockHeldError(holder.process.pid);
+    logger.warn({ socket: `@${paths.socket}`, ...holder?.process }, 'host-lock.name-taken');
     return undefined;
   }
   // Ignore accept errors. Without free file descriptors clients get no reply, but lbd still holds the lock.
@@ -131,7 +131,7 @@ async function release(file: number | undefined, server: Server | undefined): Pr
   if (file !== undefined) closeSync(file);
 }
 
-function held(pid: number): LbdError {
+function lockHeldError(pid: number): LbdError {
   return new LbdError(
     'host-lock.held',
     `another lbd is already running on this host${pid > 0 ? ` (pid ${pid})` : ''}; ` +
@@ -144,14 +144,14 @@ function held(pid: number): LbdError {
 async function socketHolder(name: string): Promise<Holder | undefined> {
   const address = sockaddrUnix(`@${name}`);
   assert(address !== undefined, 'the name of a socket fits into its address');
-  const deadline = performance.now() + ANSWER_MS;
+  const deadline = performance.now() + REPLY_TIMEOUT_MS;
   let holder: Holder | undefined;
   do {
     const socket = new RawSocket(AF_UNIX, SOCK_STREAM);
     try {
       socket.connect(address);
       const process = credentials(socket.option(SOL_SOCKET, SO_PEERCRED, 12));
-      holder = { process, answer: await answerOf(socket.release(), deadline - performance.now()) };
+      holder = { process, reply: await readReply(socket.release(), deadline - performance.now()) };
     } catch (error) {
       // EAGAIN means that the listen backlog is full, so retry.
       if (!isSystemError(error, 'EAGAIN')) return undefined;
@@ -159,26 +159,26 @@ async function socketHolder(name: string): Promise<Holder | undefined> {
       socket.close();
     }
     // Retry after an empty reply, because lbd closes connections beyond its limit.
-    if (holder !== undefined && holder.answer !== '') return holder;
-    await new Promise((resolve) => setTimeout(resolve, ASK_AGAIN_MS));
+    if (holder !== undefined && holder.reply !== '') return holder;
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   } while (performance.now() < deadline);
   return holder;
 }
 
 /** Reads until the peer closes, sends too much, or times out. Closes `fd`. */
-function answerOf(fd: number, limitMs: number): Promise<string> {
+function readReply(fd: number, timeoutMs: number): Promise<string> {
   const socket = new Socket({ fd, readable: true, writable: false });
   return new Promise((resolve) => {
-    let answer = '';
-    const timer = setTimeout(() => socket.destroy(), limitMs);
+    let reply = '';
+    const timer = setTimeout(() => socket.destroy(), timeoutMs);
     socket.setEncoding('latin1').on('data', (text) => {
-      answer += text;
-      if (answer.length > LONGEST_ANSWER) socket.destroy();
+      reply += text;
+      if (reply.length > MAX_REPLY_LENGTH) socket.destroy();
     });
     socket.on('error', () => socket.destroy());
     socket.on('close', () => {
       clearTimeout(timer);
-      resolve(answer);
+      resolve(reply);
     });
   });
 }
@@ -190,8 +190,8 @@ function credentials(bytes: Uint8Array): Process {
 }
 
 /** Whether the process replied with its pid, and belongs to root, to this user, or to user lbd (the owner of the lock file's directory). */
-function isLbd({ process: { pid, uid }, answer }: Holder, file: string): boolean {
-  const [, digits] = /^(\d+)\n$/.exec(answer) ?? [];
+function isLbd({ process: { pid, uid }, reply }: Holder, file: string): boolean {
+  const [, digits] = /^(\d+)\n$/.exec(reply) ?? [];
   if (digits === undefined || (pid > 0 && !pidsOf(pid).includes(digits))) return false;
   const owner = statSync(dirname(file), { throwIfNoEntry: false })?.uid;
   return uid === 0 || uid === process.geteuid?.() || uid === owner;

@@ -15,9 +15,9 @@ const JOURNAL_SOCKET = '/run/systemd/journal/socket';
 /** Maximum number of entries sent per event loop turn, so that other work is not delayed. */
 const ENTRIES_PER_TURN = 64;
 /** Maximum number of entries queued for the socket. Further entries go to stderr. */
-export const WAITING_MAX = 4_096;
+export const MAX_QUEUED = 4_096;
 /** journald accepts 1,024 fields per entry (ENTRY_FIELD_COUNT_MAX). The rest are reserved for fixed fields such as MESSAGE. */
-const SUBJECTS_MAX = 1_016;
+const MAX_SUBJECT_FIELDS = 1_016;
 
 /** Priority numbers of syslog(3). */
 const PRIORITIES: Readonly<Record<LogLevel, number>> = { error: 3, warn: 4, info: 6, debug: 7 };
@@ -52,9 +52,9 @@ export class JournalWriter {
   readonly #stderr: Stderr;
   readonly #address: Uint8Array | undefined;
   #socket: RawSocket | undefined;
-  #waiting: JournalEntry[] = [];
-  #turn: NodeJS.Immediate | undefined;
-  #isEnding = false;
+  #queue: JournalEntry[] = [];
+  #immediate: NodeJS.Immediate | undefined;
+  #isExiting = false;
 
   constructor(stderr: Stderr, path = JOURNAL_SOCKET) {
     this.#stderr = stderr;
@@ -62,35 +62,35 @@ export class JournalWriter {
   }
 
   write(entry: JournalEntry): void {
-    if (this.#isEnding || this.#waiting.length >= WAITING_MAX) return this.#writeToStderr(entry);
-    this.#waiting.push(entry);
-    this.#turn ??= setImmediate(() => this.#send());
+    if (this.#isExiting || this.#queue.length >= MAX_QUEUED) return this.#writeToStderr(entry);
+    this.#queue.push(entry);
+    this.#immediate ??= setImmediate(() => this.#send());
   }
 
   /** Writes all queued entries to stderr. */
   flush(): void {
-    clearImmediate(this.#turn);
-    this.#turn = undefined;
-    for (const entry of this.#waiting.splice(0)) this.#writeToStderr(entry);
+    clearImmediate(this.#immediate);
+    this.#immediate = undefined;
+    for (const entry of this.#queue.splice(0)) this.#writeToStderr(entry);
   }
 
   /** Sends all further lines to stderr. Call it when the process is about to exit. */
-  ending(): void {
-    this.#isEnding = true;
+  prepareForExit(): void {
+    this.#isExiting = true;
     this.flush();
   }
 
   #send(): void {
-    const entries = this.#waiting.splice(0, ENTRIES_PER_TURN);
-    this.#turn = this.#waiting.length > 0 ? setImmediate(() => this.#send()) : undefined;
+    const entries = this.#queue.splice(0, ENTRIES_PER_TURN);
+    this.#immediate = this.#queue.length > 0 ? setImmediate(() => this.#send()) : undefined;
     const datagrams = entries.map((entry) => ({ bytes: datagramOf(entry), address: this.#address }));
     for (let next = 0; next < entries.length; ) {
       const { sent, failure } = this.#trySend(datagrams.slice(next));
       next += sent;
       // EMSGSIZE affects only the oversized entry. The socket still accepts those after it.
-      const refused = entries.slice(next, failure === 'EMSGSIZE' ? next + 1 : undefined);
-      for (const entry of refused) this.#writeToStderr(entry);
-      next += refused.length;
+      const unsent = entries.slice(next, failure === 'EMSGSIZE' ? next + 1 : undefined);
+      for (const entry of unsent) this.#writeToStderr(entry);
+      next += unsent.length;
     }
   }
 
@@ -111,7 +111,7 @@ export class JournalWriter {
 
 function datagramOf({ level, event, line, subjects }: JournalEntry): Uint8Array {
   const { addresses = [], services = [], members = [] } = subjects;
-  const found = [
+  const subjectFields = [
     ...members.map((name) => `LBD_MEMBER=${name}`),
     ...addresses.map((ip) => `LBD_ADDRESS=${ip}`),
     ...services.map((name) => `LBD_SERVICE=${name}`),
@@ -122,7 +122,7 @@ function datagramOf({ level, event, line, subjects }: JournalEntry): Uint8Array 
     `PRIORITY=${PRIORITIES[level]}`,
     `LBD_EVENT=${event}`,
     // A newline in a value would start another field.
-    ...found.filter((field) => !field.includes('\n')).slice(0, SUBJECTS_MAX),
+    ...subjectFields.filter((field) => !field.includes('\n')).slice(0, MAX_SUBJECT_FIELDS),
   ];
   return Buffer.from(`${fields.join('\n')}\n`);
 }

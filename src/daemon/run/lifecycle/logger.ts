@@ -23,7 +23,7 @@ export type DaemonLogger = Logger & {
   /** Sets a listener for each warning or error that is logged, as opposed to suppressed as a repeat. */
   onWarning(listener: () => void): void;
   /** Switches to stderr. Call it before exiting, because journald cannot find the unit of a process that has exited. */
-  ending(): void;
+  prepareForExit(): void;
   /** Writes pending summaries of repeats and all buffered lines. Call it last, before the process exits. */
   flush(): void;
 };
@@ -82,8 +82,8 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
     (fields, event, subjects = subjectsOf(event, fields)) => {
       const now = bootTimeMs();
       if (event === 'gossip.paused' && !('by' in fields)) pauses.add(Number(fields['forMs']), now);
-      const known: LogEvent | undefined = LOG_EVENTS[event];
-      const pausedMs = level === 'warn' && known?.mayFollowPause ? pauses.totalMs(now) : undefined;
+      const definition: LogEvent | undefined = LOG_EVENTS[event];
+      const pausedMs = level === 'warn' && definition?.mayFollowPause ? pauses.totalMs(now) : undefined;
       const line = {
         level,
         event,
@@ -106,7 +106,7 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
     onWarning: (listener) => {
       onWarning = listener;
     },
-    ending: () => journal?.ending(),
+    prepareForExit: () => journal?.prepareForExit(),
     flush: () => {
       repeats.flush(bootTimeMs()).forEach(write);
       journal?.flush();

@@ -11,8 +11,8 @@ import { ServiceNotifier } from '../../../sys/sd-notify.ts';
 
 const POLL_EVERY_MS = 250;
 
-export type Pause = {
-  readonly pauseMs: number;
+export type BackoffOptions = {
+  readonly delayMs: number;
   /** The text for `systemctl status`, which shows nothing else until lbd is ready. */
   readonly status: string;
   /** A change to any of these files or directories may fix the failure, so it ends the delay. */
@@ -20,9 +20,12 @@ export type Pause = {
 };
 
 /** Waits out the delay. Resolves with `stopped` if SIGTERM arrived, else with `over`. Never rejects. */
-export async function pause(options: Pause, environment: Environment): Promise<'over' | 'stopped'> {
+export async function backOff(
+  options: BackoffOptions,
+  environment: Environment,
+): Promise<'over' | 'stopped'> {
   const notify = notifyServiceManager(options.status, environment);
-  const outcome = await untilChange(options.watched, options.pauseMs);
+  const outcome = await waitForChange(options.watched, options.delayMs);
   notify?.close();
   return outcome;
 }
@@ -38,7 +41,7 @@ function notifyServiceManager(status: string, environment: Environment): Service
   }
 }
 
-function untilChange(watched: readonly string[], pauseMs: number): Promise<'over' | 'stopped'> {
+function waitForChange(watched: readonly string[], delayMs: number): Promise<'over' | 'stopped'> {
   const before = fingerprint(watched);
   return new Promise((resolve) => {
     const done = (outcome: 'over' | 'stopped') => {
@@ -51,14 +54,14 @@ function untilChange(watched: readonly string[], pauseMs: number): Promise<'over
     const poll = setInterval(() => {
       if (fingerprint(watched) !== before) done('over');
     }, POLL_EVERY_MS);
-    const end = setTimeout(() => done('over'), pauseMs);
+    const end = setTimeout(() => done('over'), delayMs);
     process.once('SIGTERM', stop);
   });
 }
 
 /** Returns a string that changes when any of the files, or any file in the directories, changes. */
 function fingerprint(paths: readonly string[]): string {
-  return paths.flatMap((path) => [path, ...entriesOf(path)].map(stamp)).join('\n');
+  return paths.flatMap((path) => [path, ...entriesOf(path)].map(fileStamp)).join('\n');
 }
 
 function entriesOf(path: string): readonly string[] {
@@ -69,7 +72,7 @@ function entriesOf(path: string): readonly string[] {
   }
 }
 
-function stamp(path: string): string {
+function fileStamp(path: string): string {
   try {
     const { ino, size, mtimeNs } = statSync(path, { bigint: true });
     return `${path} ${ino} ${size} ${mtimeNs}`;

@@ -11,10 +11,10 @@ import { askStoreUsage } from '../../../sys/systemd-store.ts';
 import { tuneV8 } from '../../../sys/tune-v8.ts';
 import { VerifiedStore } from '../../controllers/verified-store.ts';
 import { type ConfigSource, openConfig } from '../config-map/config-source.ts';
-import { readConfigOf } from '../config-origin.ts';
+import { configInfoOf } from '../config-origin.ts';
 import { Daemon } from '../daemon.ts';
-import { beforeStart, endedInOrder } from './crash-loop.ts';
-import { afterFailedStart, forgetFailedStarts } from './failed-start.ts';
+import { backOffAfterCrashes, recordCleanExit } from './crash-loop.ts';
+import { backOffAfterFailure, forgetFailedStarts } from './failed-start.ts';
 import { stderrLine } from './journal-writer.ts';
 import { createLogger, type DaemonLogger } from './logger.ts';
 import { UNIT } from './restart-follows.ts';
@@ -22,13 +22,13 @@ import { UNIT } from './restart-follows.ts';
 /** How often lbd updates its line in `systemctl status`. */
 const SUMMARY_EVERY_S = 5;
 /** Delay of the first garbage collection. By then, startup is complete and its temporary memory is garbage. */
-const STARTED_MS = 4_000;
+const FIRST_GC_MS = 4_000;
 /** Random extra delay, so that hosts that started together do not pause for garbage collection at the same time. */
-const SPREAD_MS = 1_000;
+const GC_JITTER_MS = 1_000;
 /** This long after a garbage collection, most of the collected memory is free and can be returned to the kernel. */
-const COLLECTED_MS = 1_000;
+const FIRST_TRIM_MS = 1_000;
 /** Memory is returned again after this long, when the last writes of a burst of work have finished. */
-const AT_REST_MS = 15_000;
+const SECOND_TRIM_MS = 15_000;
 
 export type RunOptions = {
   readonly configFile: string;
@@ -56,9 +56,9 @@ export async function run(options: RunOptions): Promise<number> {
         .filter(({ severity }) => severity === 'error')
         .map(formatProblem)
         .join('\n');
-  endedInOrder(process.env);
+  recordCleanExit(process.env);
   if (failure === undefined) return 0;
-  const outcome = await afterFailedStart(failure, files, process.env);
+  const outcome = await backOffAfterFailure(failure, files, process.env);
   return outcome === 'stopped' ? 0 : 1;
 }
 
@@ -71,19 +71,19 @@ async function serve(
   tuneV8();
   const { config } = source.loaded;
   const logger = createLogger(config.log);
-  crashLoudly(logger);
+  exitOnUncaughtError(logger);
   const descriptors = takeDescriptors(process.env, closeSync);
   let daemon: Daemon;
   let notify: ServiceNotifier;
   const onHangup = () => reload(source, daemon, notify);
   try {
     const { lifetimeMs } = config.local;
-    const onPause = (crashes: number, pauseMs: number) => {
-      logger.error({ crashes, pause_ms: pauseMs }, 'daemon.crash-loop');
+    const onBackoff = (crashes: number, delayMs: number) => {
+      logger.error({ crashes, pause_ms: delayMs }, 'daemon.crash-loop');
       logger.flush();
     };
-    const crashLoop = { watched: files, lifetimeMs, nowMs: bootTimeMs(), onPause };
-    if ((await beforeStart(crashLoop, process.env)) === 'stopped') return undefined;
+    const crashLoop = { watched: files, lifetimeMs, nowMs: bootTimeMs(), onBackoff };
+    if ((await backOffAfterCrashes(crashLoop, process.env)) === 'stopped') return undefined;
     notify = new ServiceNotifier(process.env, (error) => {
       logger.warn({ error: errorText(error) }, 'systemd.notify-failed');
     });
@@ -99,7 +99,7 @@ async function serve(
     );
     daemon = new Daemon({ configFile: options.configFile, source, store, logger, reload: onHangup });
   } catch (error) {
-    return startFailed(error, logger);
+    return reportStartFailure(error, logger);
   }
   // Install the handler before the start, or SIGHUP would kill the process. A reload during startup is then applied too.
   process.on('SIGHUP', onHangup);
@@ -108,14 +108,14 @@ async function serve(
   try {
     await daemon.start();
   } catch (error) {
-    const failure = startFailed(error, logger);
+    const failure = reportStartFailure(error, logger);
     // Stop the controllers that did start. They would keep the process alive, and with it the host lock.
     await daemon.stop('leave');
     process.off('SIGHUP', onHangup);
-    stop.listenNoMore();
+    stop.stopListening();
     notify.close();
     logger.flush();
-    return stop.hasCome() ? undefined : failure;
+    return stop.wasReceived() ? undefined : failure;
   }
   forgetFailedStarts(process.env);
   notify.ready();
@@ -123,7 +123,7 @@ async function serve(
   const signal = await stop.signal;
   stopNotifying();
   notify.stopping();
-  logger.ending();
+  logger.prepareForExit();
   await daemon.stop(options.foreground || signal === 'SIGINT' ? 'remove' : 'leave');
   notify.close();
   logger.flush();
@@ -131,9 +131,9 @@ async function serve(
 }
 
 /** Logs and returns the reason why lbd cannot start. Rethrows anything but an `LbdError`, because that is a bug. */
-function startFailed(error: unknown, logger: DaemonLogger): string {
+function reportStartFailure(error: unknown, logger: DaemonLogger): string {
   if (!(error instanceof LbdError)) throw error;
-  logger.ending();
+  logger.prepareForExit();
   logger.error({ ...error.fields, code: error.code, error: errorText(error) }, 'daemon.start-failed');
   logger.flush();
   return `${error.code}: ${errorText(error)}`;
@@ -142,7 +142,7 @@ function startFailed(error: unknown, logger: DaemonLogger): string {
 function reload(source: ConfigSource, daemon: Daemon, notify: ServiceNotifier): void {
   notify.reloading();
   const loaded = source.reload();
-  if (loaded.ok) daemon.reconfigure(loaded.value.config, readConfigOf(loaded.value));
+  if (loaded.ok) daemon.reconfigure(loaded.value.config, configInfoOf(loaded.value));
   else daemon.refuseReload(loaded.error);
   notify.ready();
 }
@@ -160,16 +160,16 @@ function keepAlive(daemon: Daemon, notify: ServiceNotifier): () => void {
   };
   sendStatus();
   /** The timers are unref'd, so that they do not keep a stopped process alive. */
-  const clean = (afterMs: number): void => {
+  const reclaimMemory = (afterMs: number): void => {
     setTimeout(collectGarbage, afterMs).unref();
-    setTimeout(returnFreeMemory, afterMs + COLLECTED_MS).unref();
-    setTimeout(returnFreeMemory, afterMs + AT_REST_MS).unref();
+    setTimeout(returnFreeMemory, afterMs + FIRST_TRIM_MS).unref();
+    setTimeout(returnFreeMemory, afterMs + SECOND_TRIM_MS).unref();
   };
-  clean(STARTED_MS + Math.random() * SPREAD_MS);
+  reclaimMemory(FIRST_GC_MS + Math.random() * GC_JITTER_MS);
   const isBurstOver = burstWatch(threadCpuMs());
   const stopNotifying = pollEvery(SUMMARY_EVERY_S, () => {
     sendStatus();
-    if (isBurstOver(threadCpuMs())) clean(0);
+    if (isBurstOver(threadCpuMs())) reclaimMemory(0);
   });
   const intervalMs = watchdogIntervalMs(process.env);
   const watchdog = intervalMs === undefined ? undefined : setInterval(() => notify.watchdog(), intervalMs);
@@ -181,28 +181,28 @@ function keepAlive(daemon: Daemon, notify: ServiceNotifier): () => void {
 
 type StopSignal = {
   readonly signal: Promise<NodeJS.Signals>;
-  readonly hasCome: () => boolean;
+  readonly wasReceived: () => boolean;
   /** Restores the default handling of the stop signals. */
-  readonly listenNoMore: () => void;
+  readonly stopListening: () => void;
 };
 
 function listenForStop(): StopSignal {
   const { promise, resolve } = Promise.withResolvers<NodeJS.Signals>();
-  let hasCome = false;
+  let wasReceived = false;
   const onStop = (signal: NodeJS.Signals): void => {
-    hasCome = true;
+    wasReceived = true;
     resolve(signal);
   };
   const signals = ['SIGTERM', 'SIGINT'] as const;
   for (const signal of signals) process.once(signal, onStop);
-  const listenNoMore = (): void => {
+  const stopListening = (): void => {
     for (const signal of signals) process.off(signal, onStop);
   };
-  return { signal: promise, hasCome: () => hasCome, listenNoMore };
+  return { signal: promise, wasReceived: () => wasReceived, stopListening };
 }
 
 /** On an uncaught exception, logs the stack and exits. The restarted process reconciles. */
-function crashLoudly(logger: DaemonLogger): void {
+function exitOnUncaughtError(logger: DaemonLogger): void {
   process.on('uncaughtException', (error, origin) => {
     logger.error({ error: errorText(error), stack: error.stack, origin }, 'daemon.crashed');
     logger.flush();

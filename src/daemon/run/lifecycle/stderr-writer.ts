@@ -8,8 +8,8 @@ const FLUSH_RETRIES = 20;
 /** Writes lines to stderr without blocking. Buffers up to a limit for a slow reader, and drops lines beyond it. Write errors are ignored. */
 export class StderrWriter {
   readonly #limitBytes: number;
-  #waiting: string[] = [];
-  #waitingBytes = 0;
+  #buffered: string[] = [];
+  #bufferedBytes = 0;
   #isWriting = false;
 
   constructor(limitBytes: number) {
@@ -17,15 +17,15 @@ export class StderrWriter {
   }
 
   write(line: string): void {
-    if (this.#waitingBytes + line.length > this.#limitBytes) return;
-    this.#waiting.push(line);
-    this.#waitingBytes += line.length;
+    if (this.#bufferedBytes + line.length > this.#limitBytes) return;
+    this.#buffered.push(line);
+    this.#bufferedBytes += line.length;
     if (!this.#isWriting) this.#writeNext();
   }
 
   /** Writes the buffered lines synchronously, with a short timeout. Call it last, before the process exits. */
   flush(): void {
-    let rest = this.#take();
+    let rest = this.#drainBuffer();
     for (let tries = 0; rest.length > 0 && tries < FLUSH_RETRIES; ) {
       try {
         rest = rest.subarray(writeSync(STDERR, rest));
@@ -38,7 +38,7 @@ export class StderrWriter {
   }
 
   #writeNext(): void {
-    const chunk = this.#take();
+    const chunk = this.#drainBuffer();
     this.#isWriting = chunk.length > 0;
     if (this.#isWriting) this.#writeOut(chunk);
   }
@@ -55,10 +55,10 @@ export class StderrWriter {
     });
   }
 
-  #take(): Buffer {
-    const chunk = Buffer.from(this.#waiting.join(''));
-    this.#waiting = [];
-    this.#waitingBytes = 0;
+  #drainBuffer(): Buffer {
+    const chunk = Buffer.from(this.#buffered.join(''));
+    this.#buffered = [];
+    this.#bufferedBytes = 0;
     return chunk;
   }
 }

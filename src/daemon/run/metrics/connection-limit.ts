@@ -10,14 +10,14 @@ type Connection = { readonly socket: Socket; readonly client: string; response?:
  * The victim comes from the client IP with the most connections: its oldest idle connection, else its oldest that is slow to read the
  * response. If all are waiting for a response, the newest is evicted, because it has waited least.
  */
-export function limitConnections(server: Server, most: number): void {
+export function limitConnections(server: Server, maxConnections: number): void {
   // In insertion order, so oldest first.
   const open = new Map<Socket, Connection>();
   server.on('connection', (socket: Socket) => {
-    if (open.size >= most) {
-      const spare = leastMissed([...open.values()]);
-      open.delete(spare.socket);
-      spare.socket.destroy();
+    if (open.size >= maxConnections) {
+      const victim = chooseVictim([...open.values()]);
+      open.delete(victim.socket);
+      victim.socket.destroy();
     }
     open.set(socket, { socket, client: socket.remoteAddress ?? '' });
     socket.once('close', () => open.delete(socket));
@@ -32,15 +32,15 @@ export function limitConnections(server: Server, most: number): void {
   });
 }
 
-function leastMissed(open: readonly Connection[]): Connection {
+function chooseVictim(open: readonly Connection[]): Connection {
   const counts = new Map<string, number>();
   for (const { client } of open) counts.set(client, (counts.get(client) ?? 0) + 1);
-  const most = Math.max(...counts.values());
-  const greedy = open.filter(({ client }) => counts.get(client) === most);
-  const spare =
-    greedy.find(({ response }) => response === undefined) ??
-    greedy.find(({ response }) => response?.headersSent) ??
-    greedy.at(-1);
-  assert(spare !== undefined, 'a server at its limit has connections');
-  return spare;
+  const highestCount = Math.max(...counts.values());
+  const ofBusiestClient = open.filter(({ client }) => counts.get(client) === highestCount);
+  const victim =
+    ofBusiestClient.find(({ response }) => response === undefined) ??
+    ofBusiestClient.find(({ response }) => response?.headersSent) ??
+    ofBusiestClient.at(-1);
+  assert(victim !== undefined, 'a server at its limit has connections');
+  return victim;
 }

@@ -7,19 +7,19 @@ import { RuntimeMonitor } from '../../state/runtime-monitor.ts';
 import { collectMetrics, type MetricSources } from '../../status/metrics.ts';
 import { formatMetrics, METRICS_CONTENT_TYPE } from '../../status/metrics-text.ts';
 import type { Problem } from '../../types.ts';
-import { type Answer, type Handler, MetricsServer, PLAIN_TEXT } from './metrics-server.ts';
+import { type Handler, type HttpResponse, MetricsServer, PLAIN_TEXT } from './metrics-server.ts';
 import { type ReadinessSources, unreadyReasons } from './readiness.ts';
 
 /** Responses are cached for this long. */
-const FRESH_MS = 200;
+const CACHE_MS = 200;
 
-type Counted = 'runtime' | 'addressEvents' | 'announcements' | 'problems';
+type OwnMetricSources = 'runtime' | 'addressEvents' | 'announcements' | 'problems';
 
 export type MetricsServiceOptions = {
   readonly listen: NonNullable<MetricsConfig['listen']>;
   readonly logger: Logger;
   /** Returns the current state of the daemon for a scrape. */
-  readonly sources: () => Promise<Omit<MetricSources, Counted>>;
+  readonly sources: () => Promise<Omit<MetricSources, OwnMetricSources>>;
   /** Resolves with the problems in the status, which may be a few seconds old. */
   readonly problems: () => Promise<readonly Problem[]>;
   readonly readiness: () => ReadinessSources;
@@ -33,20 +33,20 @@ export class MetricsService {
   readonly #runtime = new RuntimeMonitor();
   readonly #server: MetricsServer;
   readonly #addressEvents = new Map<string, number>();
-  readonly #announcements = new Announcements();
+  readonly #announcements = new AnnouncementCounter();
 
   constructor(options: MetricsServiceOptions) {
     const { listen, logger, sources, problems, readiness, paths } = options;
-    const metrics = async (): Promise<Answer> => {
-      const listed = await problems();
-      const known = await sources();
+    const metrics = async (): Promise<HttpResponse> => {
+      const currentProblems = await problems();
+      const snapshot = await sources();
       await ownTurn();
       const all = collectMetrics({
-        ...known,
-        problems: listed,
+        ...snapshot,
+        problems: currentProblems,
         runtime: this.#runtime.figures(),
         addressEvents: this.#addressEvents,
-        announcements: this.#announcements.total(known.addresses),
+        announcements: this.#announcements.total(snapshot.addresses),
       });
       return { status: 200, type: METRICS_CONTENT_TYPE, body: formatMetrics(all) };
     };
@@ -54,9 +54,9 @@ export class MetricsService {
       ...listen,
       logger,
       paths: {
-        '/metrics': atMostEvery(FRESH_MS, metrics),
+        '/metrics': cacheFor(CACHE_MS, metrics),
         '/healthz': () => OK,
-        '/readyz': atMostEvery(FRESH_MS, () => readyAnswer(readiness())),
+        '/readyz': cacheFor(CACHE_MS, () => readyzResponse(readiness())),
         ...paths,
       },
     });
@@ -82,16 +82,16 @@ export class MetricsService {
   }
 }
 
-const OK: Answer = { status: 200, type: PLAIN_TEXT, body: 'ok\n' };
+const OK: HttpResponse = { status: 200, type: PLAIN_TEXT, body: 'ok\n' };
 
 /** The response to `GET /readyz`: 200, or 503 with one line per reason why this host is not ready. */
-export function readyAnswer(sources: ReadinessSources): Answer {
+export function readyzResponse(sources: ReadinessSources): HttpResponse {
   const reasons = unreadyReasons(sources);
   return reasons.length === 0 ? OK : { ...OK, status: 503, body: `${reasons.join('\n')}\n` };
 }
 
 /** Sums the announcements of all VIPs into a monotonic counter, although each VIP's own counter disappears with the VIP. */
-export class Announcements {
+export class AnnouncementCounter {
   #total = 0;
   /** The previous count of each VIP. Bounded by this host's VIPs. */
   #last: ReadonlyMap<Ip, number> = new Map();
@@ -108,15 +108,15 @@ export class Announcements {
 }
 
 /** Caches the result of an expensive `compute` for `intervalMs`, however many callers there are. */
-export function atMostEvery<T>(
+export function cacheFor<T>(
   intervalMs: number,
-  make: () => T,
+  compute: () => T,
   now: () => number = () => performance.now(),
 ): () => T {
   let last: { readonly value: T; readonly atMs: number } | undefined;
   return () => {
     const nowMs = now();
-    if (last === undefined || nowMs - last.atMs >= intervalMs) last = { value: make(), atMs: nowMs };
+    if (last === undefined || nowMs - last.atMs >= intervalMs) last = { value: compute(), atMs: nowMs };
     return last.value;
   };
 }

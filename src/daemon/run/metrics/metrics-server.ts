@@ -6,7 +6,7 @@ import { limitConnections } from './connection-limit.ts';
 
 /** The HTTP server on the metrics port, if one is configured. It has no authentication, and allows only GET and HEAD. */
 
-export type Answer = {
+export type HttpResponse = {
   readonly status: 200 | 421 | 503;
   readonly type: string;
   readonly headers?: Readonly<Record<string, string>>;
@@ -14,7 +14,7 @@ export type Answer = {
 };
 
 /** Handles GET and HEAD for one path. */
-export type Handler = (request: IncomingMessage) => Answer | Promise<Answer>;
+export type Handler = (request: IncomingMessage) => HttpResponse | Promise<HttpResponse>;
 
 export type MetricsLimits = {
   /** Maximum number of open connections. At the limit, a new connection evicts an old one. */
@@ -48,8 +48,8 @@ export class MetricsServer {
   readonly #options: MetricsServerOptions;
   readonly #server: Server;
   #problem: string | undefined;
-  #retry: NodeJS.Timeout | undefined;
-  #closed = false;
+  #retryTimer: NodeJS.Timeout | undefined;
+  #isClosed = false;
 
   constructor(options: MetricsServerOptions) {
     this.#options = options;
@@ -59,7 +59,10 @@ export class MetricsServer {
       connectionsCheckingInterval: requestTimeoutMs / 5,
       keepAliveTimeout: idleTimeoutMs,
     };
-    this.#server = createServer(serverOptions, (request, response) => void this.#answer(request, response));
+    this.#server = createServer(
+      serverOptions,
+      (request, response) => void this.#handleRequest(request, response),
+    );
     limitConnections(this.#server, connections);
     this.#server.setTimeout(idleTimeoutMs);
     this.#server.on('clientError', (_error, socket) => socket.destroy());
@@ -75,7 +78,7 @@ export class MetricsServer {
         const problem = errorText(error);
         if (problem !== this.#problem) this.#options.logger.error({ problem }, 'metrics.listen-failed');
         this.#problem = problem;
-        if (!this.#closed) this.#retry = setTimeout(() => this.start(), RETRY_MS);
+        if (!this.#isClosed) this.#retryTimer = setTimeout(() => this.start(), RETRY_MS);
       },
     );
   }
@@ -108,13 +111,13 @@ export class MetricsServer {
   }
 
   close(): Promise<void> {
-    this.#closed = true;
-    clearTimeout(this.#retry);
+    this.#isClosed = true;
+    clearTimeout(this.#retryTimer);
     this.#server.closeAllConnections();
     return new Promise((resolve) => this.#server.close(() => resolve()));
   }
 
-  async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async #handleRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { paths, logger } = this.#options;
     try {
       const path = (request.url ?? '').split('?', 1)[0] ?? '';
@@ -137,7 +140,7 @@ function respond(
   response: ServerResponse,
   status: number,
   body: string | Buffer,
-  headers: Answer['headers'] = { 'content-type': PLAIN_TEXT },
+  headers: HttpResponse['headers'] = { 'content-type': PLAIN_TEXT },
 ): void {
   if (response.headersSent) return;
   response.writeHead(status, headers);

@@ -7,28 +7,33 @@ export type ReadinessSources = {
   readonly hasPlan: boolean;
   readonly addresses: readonly Pick<AddressStatus, 'ip' | 'state'>[];
   /** Subnets in which this host is isolated and so may not hold VIPs. */
-  readonly closed: readonly string[];
+  readonly isolatedSubnets: readonly string[];
 };
 
 /** VIP states that do not make this host unready: it has the VIP, or is not expected to. */
-const IN_ORDER: ReadonlySet<AddressStatus['state']> = new Set(['held', 'elsewhere', 'unserved', 'removing']);
+const READY_STATES: ReadonlySet<AddressStatus['state']> = new Set([
+  'held',
+  'elsewhere',
+  'unserved',
+  'removing',
+]);
 
 /**
  * Why this host is not ready, or an empty list. A drain is no reason, because other hosts take the VIPs. Nor is an unreachable API
  * server, which does not affect traffic. The texts name no Service, because the port has no authentication.
  */
-export function unreadyReasons({ hasPlan, addresses, closed }: ReadinessSources): readonly string[] {
+export function unreadyReasons({ hasPlan, addresses, isolatedSubnets }: ReadinessSources): readonly string[] {
   if (!hasPlan) return ['lbd is waiting for the API server to list the Services and Nodes'];
   const missing = Map.groupBy(
-    addresses.filter(({ state }) => !IN_ORDER.has(state)),
+    addresses.filter(({ state }) => !READY_STATES.has(state)),
     ({ state }) => state,
   );
   return [
-    ...closed.map((subnet) => `this host is isolated on ${subnet}`),
-    ...missing.entries().map(([state, [first, ...rest]]) => `${first?.ip}: ${state}${more(rest.length)}`),
+    ...isolatedSubnets.map((subnet) => `this host is isolated on ${subnet}`),
+    ...missing.entries().map(([state, [first, ...rest]]) => `${first?.ip}: ${state}${andMore(rest.length)}`),
   ];
 }
 
-function more(count: number): string {
+function andMore(count: number): string {
   return count === 0 ? '' : ` (and ${count} more)`;
 }

@@ -6,7 +6,7 @@ import { parseIp } from '../../../lib/ip.ts';
 import type { EventMemory } from '../../state/event-memory.ts';
 import { PageContent } from '../../status/page-document.ts';
 import type { StatusDocument } from '../../types.ts';
-import type { Answer, Handler } from '../metrics/metrics-server.ts';
+import type { Handler, HttpResponse } from '../metrics/metrics-server.ts';
 import { PLAIN_TEXT } from '../metrics/metrics-server.ts';
 import type { DatedStatus } from '../shared-status.ts';
 
@@ -22,17 +22,17 @@ export type StatusPageOptions = {
 };
 
 /** Limits per status document on the number of filters and their total time. Beyond them, the response is unfiltered. */
-export const FILTERS_MAX = 16;
-const FILTERS_MS = 10;
-const FILTER_LENGTH_MAX = 200;
+export const MAX_FILTERS = 16;
+const MAX_FILTERING_MS = 10;
+const MAX_FILTER_LENGTH = 200;
 
 /** The responses cached for one status document. */
-type Made = {
+type ResponseCache = {
   readonly atMs: number;
   readonly content: PageContent;
   /** Keyed by the filter text. */
-  readonly answers: Map<string, Buffer>;
-  filters: number;
+  readonly bodies: Map<string, Buffer>;
+  filterCount: number;
   filteringMs: number;
 };
 
@@ -40,13 +40,13 @@ export class StatusPage {
   readonly paths: Readonly<Record<string, Handler>>;
   readonly #options: StatusPageOptions;
   readonly #nowMs: () => number;
-  readonly #made = new WeakMap<StatusDocument, Made>();
+  readonly #caches = new WeakMap<StatusDocument, ResponseCache>();
 
   constructor(options: StatusPageOptions) {
     this.#options = options;
     this.#nowMs = options.nowMs ?? (() => performance.now());
     const html = readPage();
-    const page: Answer = {
+    const page: HttpResponse = {
       status: 200,
       type: 'text/html; charset=utf-8',
       headers: { ...HEADERS, 'cache-control': 'no-cache', 'content-security-policy': securityPolicy(html) },
@@ -62,8 +62,8 @@ export class StatusPage {
     };
   }
 
-  async #document(words: readonly string[]): Promise<Answer> {
-    const made = this.#latest(await this.#options.status());
+  async #document(terms: readonly string[]): Promise<HttpResponse> {
+    const cache = this.#cacheFor(await this.#options.status());
     return {
       status: 200,
       type: 'application/json',
@@ -72,35 +72,35 @@ export class StatusPage {
         'cache-control': 'no-store',
         'content-security-policy': "default-src 'none'",
         // The age of the document in seconds.
-        age: String(Math.floor((this.#nowMs() - made.atMs) / 1000)),
+        age: String(Math.floor((this.#nowMs() - cache.atMs) / 1000)),
       },
-      body: this.#body(made, words),
+      body: this.#body(cache, terms),
     };
   }
 
-  #body(made: Made, words: readonly string[]): Buffer {
-    const key = words.join(' ');
-    const known = made.answers.get(key);
-    if (known !== undefined) return known;
-    const isTooMuch = made.filters >= FILTERS_MAX || made.filteringMs >= FILTERS_MS;
-    if (words.length > 0 && isTooMuch) return this.#body(made, []);
+  #body(cache: ResponseCache, terms: readonly string[]): Buffer {
+    const key = terms.join(' ');
+    const cached = cache.bodies.get(key);
+    if (cached !== undefined) return cached;
+    const isOverBudget = cache.filterCount >= MAX_FILTERS || cache.filteringMs >= MAX_FILTERING_MS;
+    if (terms.length > 0 && isOverBudget) return this.#body(cache, []);
     const startedAtMs = this.#nowMs();
-    const body = Buffer.from(`${JSON.stringify(made.content.document(words))}\n`);
-    if (words.length > 0) {
-      made.filters += 1;
-      made.filteringMs += this.#nowMs() - startedAtMs;
+    const body = Buffer.from(`${JSON.stringify(cache.content.document(terms))}\n`);
+    if (terms.length > 0) {
+      cache.filterCount += 1;
+      cache.filteringMs += this.#nowMs() - startedAtMs;
     }
-    made.answers.set(key, body);
+    cache.bodies.set(key, body);
     return body;
   }
 
-  #latest({ document, atMs }: DatedStatus): Made {
-    const known = this.#made.get(document);
-    if (known !== undefined) return known;
+  #cacheFor({ document, atMs }: DatedStatus): ResponseCache {
+    const cached = this.#caches.get(document);
+    if (cached !== undefined) return cached;
     const content = new PageContent(document, this.#options.events);
-    const made: Made = { atMs, content, answers: new Map(), filters: 0, filteringMs: 0 };
-    this.#made.set(document, made);
-    return made;
+    const cache: ResponseCache = { atMs, content, bodies: new Map(), filterCount: 0, filteringMs: 0 };
+    this.#caches.set(document, cache);
+    return cache;
   }
 }
 
@@ -110,7 +110,7 @@ const HEADERS = {
   'cross-origin-resource-policy': 'same-origin',
 };
 
-const MISDIRECTED: Answer = {
+const MISDIRECTED: HttpResponse = {
   status: 421,
   type: PLAIN_TEXT,
   body: 'open this page by an IP address of this host, as localhost, or by its host name in lbd\n',
@@ -119,7 +119,7 @@ const MISDIRECTED: Answer = {
 /** The words of `?filter=`, in lower case. */
 function filterOf(url: string): readonly string[] {
   const filter = new URLSearchParams(url.split('?', 2)[1]).get('filter') ?? '';
-  return filter.slice(0, FILTER_LENGTH_MAX).toLowerCase().split(/\s+/).filter(Boolean);
+  return filter.slice(0, MAX_FILTER_LENGTH).toLowerCase().split(/\s+/).filter(Boolean);
 }
 
 /**
@@ -130,7 +130,7 @@ export function isHostHeaderAllowed(header: string | undefined, names: readonly 
   const [, bracketed, name = ''] = /^(?:\[([^\]]*)\]|([^:]*))(?::\d*)?$/.exec(header ?? '') ?? [];
   if (bracketed !== undefined) return parseIp(bracketed) !== undefined;
   if (parseIp(name) !== undefined) return true;
-  return ['localhost', ...names].some((known) => known.toLowerCase() === name.toLowerCase());
+  return ['localhost', ...names].some((allowed) => allowed.toLowerCase() === name.toLowerCase());
 }
 
 /** Reads the page, which is self-contained: style, script and icon are inline. */

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { showEvents } from '../../../../src/cli/commands/events.ts';
-import { eventsIn, statusIn } from '../../../../src/cli/commands/namespace.ts';
+import { filterEvents, filterStatus } from '../../../../src/cli/commands/namespace.ts';
 import { watchStatus } from '../../../../src/cli/commands/watch-status.ts';
 import { lbctl } from '../../../../src/cli/lbctl.ts';
 import type { EventsDocument, StatusDocument } from '../../../../src/daemon/types.ts';
@@ -131,9 +131,9 @@ test("the namespace filter keeps the host's problems, and also filters the ignor
     problems: [{ severity: 'error', text: 'eth0 is down' }],
     leftAlone: { count: 2, services: [ignored('shop/a'), ignored('other/b')] },
   };
-  assert.deepEqual(statusIn('shop', document).leftAlone, { count: 1, services: [ignored('shop/a')] });
-  assert.equal(statusIn('none', document).leftAlone, undefined);
-  assert.deepEqual(statusIn('none', document).problems, document.problems);
+  assert.deepEqual(filterStatus('shop', document).leftAlone, { count: 1, services: [ignored('shop/a')] });
+  assert.equal(filterStatus('none', document).leftAlone, undefined);
+  assert.deepEqual(filterStatus('none', document).problems, document.problems);
 });
 
 test('lbctl status --watch -n filters each status', async (t) => {
@@ -146,7 +146,7 @@ test('lbctl status --watch -n filters each status', async (t) => {
     };
     await watchStatus(
       socket,
-      { json, all: false, everyMs: 500, namespace: 'shop' },
+      { json, all: false, intervalMs: 500, namespace: 'shop' },
       { ...io, out },
       stop.signal,
     );
@@ -179,7 +179,7 @@ test('the events of a namespace include deleted Services, but no events of hosts
     event(4, { members: ['edge-3'] }),
     event(5, { addresses: ['203.0.113.9'], services: ['other/next'] }),
   ];
-  assert.deepEqual(eventsIn('shop', [], events), [events[0], events[2]]);
+  assert.deepEqual(filterEvents('shop', [], events), [events[0], events[2]]);
 });
 
 test('lbctl names lists the namespaces that have Services', async (t) => {

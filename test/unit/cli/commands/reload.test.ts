@@ -4,10 +4,10 @@ import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { lbctl } from '../../../../src/cli/lbctl.ts';
 import { loadConfig } from '../../../../src/config/io/load.ts';
-import { ConfigOrigin, readConfigOf } from '../../../../src/daemon/run/config-origin.ts';
+import { ConfigOrigin, configInfoOf } from '../../../../src/daemon/run/config-origin.ts';
 import { ControlServer } from '../../../../src/daemon/run/control/control-server.ts';
 import { ReloadRequests } from '../../../../src/daemon/run/control/reload-requests.ts';
-import { takeReloaded } from '../../../../src/daemon/run/fixed-tables.ts';
+import { mergeReloaded } from '../../../../src/daemon/run/fixed-tables.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { listen, temporaryDirectory } from '../support/fake-daemon.ts';
 import { statusDocument } from '../support/status-document.ts';
@@ -22,15 +22,18 @@ async function daemon(context: TestContext, keys?: { keyProblem: string | undefi
   writeFileSync(file, POOL);
   const first = loadConfig(file);
   assert.ok(first.ok);
-  const origin = new ConfigOrigin(file, readConfigOf(first.value));
+  const origin = new ConfigOrigin(file, configInfoOf(first.value));
   const reload = (): void => {
     const read = loadConfig(file);
-    if (!read.ok) origin.refused(read.error);
+    if (!read.ok) origin.recordRejection(read.error);
     else
-      origin.reloaded(readConfigOf(read.value), takeReloaded(first.value.config, read.value.config).waiting);
+      origin.recordReload(
+        configInfoOf(read.value),
+        mergeReloaded(first.value.config, read.value.config).waiting,
+      );
   };
   const requests = new ReloadRequests({ reload, origin, keys: () => keys });
-  const api = { documents: {}, commands: { '/v1/reload': () => requests.answer() } };
+  const api = { documents: {}, commands: { '/v1/reload': () => requests.handle() } };
   const server = new ControlServer(socket, api, SILENT_LOGGER);
   await server.listen();
   context.after(() => server.close());

@@ -3,10 +3,10 @@ import { chmodSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import {
+  CHANGE_MARK_MS,
   LineChanges,
-  MARKED_MS,
+  maskDurations,
   watchStatus,
-  withoutTimes,
 } from '../../../../src/cli/commands/watch-status.ts';
 import { lbctl } from '../../../../src/cli/lbctl.ts';
 import type { Problem, StatusDocument } from '../../../../src/daemon/types.ts';
@@ -41,7 +41,7 @@ async function changingDaemon(context: TestContext) {
 /** Watches until the test ends. */
 function watch(context: TestContext, socket: string, io: Parameters<typeof watchStatus>[2], json = false) {
   const stop = new AbortController();
-  const ended = watchStatus(socket, { json, all: false, everyMs: 5 }, io, stop.signal);
+  const ended = watchStatus(socket, { json, all: false, intervalMs: 5 }, io, stop.signal);
   context.after(async () => {
     stop.abort();
     await ended;
@@ -166,7 +166,7 @@ test('lbctl status --watch exits when permission is denied', async (t) => {
   else chmodSync(dirname(socket), 0);
   try {
     await assert.rejects(
-      watchStatus(socket, { json: false, all: false, everyMs: 5 }, testIo()),
+      watchStatus(socket, { json: false, all: false, intervalMs: 5 }, testIo()),
       /permission denied on/,
     );
   } finally {
@@ -182,7 +182,7 @@ test('maskDurations() masks durations, and keeps IPs and other numbers', () => {
     ['a      b', 'a  b'],
     ['2001:db8::1d and 02:0d:00 of 10 hosts, v1.2', '2001:db8::1d and 02:0d:00 of 10 hosts, v1.2'],
   ] as const)
-    assert.equal(withoutTimes(text), expected);
+    assert.equal(maskDurations(text), expected);
 });
 
 test('LineChanges marks a new line for ten seconds', () => {
@@ -193,6 +193,6 @@ test('LineChanges marks a new line for ten seconds', () => {
   };
   assert.deepEqual(marked(['a', 'b 1s'], 0), []);
   assert.deepEqual(marked(['c', 'b 2s', ''], 1), ['c']);
-  assert.deepEqual(marked(['b 3s', 'c'], MARKED_MS), ['c']);
-  assert.deepEqual(marked(['b 3s', 'c'], MARKED_MS + 1), []);
+  assert.deepEqual(marked(['b 3s', 'c'], CHANGE_MARK_MS), ['c']);
+  assert.deepEqual(marked(['b 3s', 'c'], CHANGE_MARK_MS + 1), []);
 });

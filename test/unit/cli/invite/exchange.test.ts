@@ -4,9 +4,9 @@ import { connect as connectPlain } from 'node:net';
 import { after, before, mock, test } from 'node:test';
 import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises';
 import { connect, getCACertificates, setDefaultCACertificates } from 'node:tls';
-import { formatCode, newCode, readCode } from '../../../../src/cli/invite/code.ts';
+import { formatCode, newCode, parseCode } from '../../../../src/cli/invite/code.ts';
 import { acceptInvitation, type Guest, Invitation } from '../../../../src/cli/invite/exchange.ts';
-import { HANDSHAKES_MAX } from '../../../../src/cli/invite/handshakes.ts';
+import { MAX_HANDSHAKES } from '../../../../src/cli/invite/handshakes.ts';
 import { LbdError } from '../../../../src/lib/errors.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { startApiServer } from '../../../support/apiserver/server.ts';
@@ -23,9 +23,9 @@ before(async () => {
     port: 0,
     code,
     ownName: 'first',
-    guests: 100,
+    maxGuests: 100,
     validMs: 600_000,
-    textFor: async ({ name }) => (name === 'long' ? 'x'.repeat(5 << 20) : `for ${name}`),
+    payloadFor: async ({ name }) => (name === 'long' ? 'x'.repeat(5 << 20) : `for ${name}`),
     onGuest: (guest, hasJoined) => hasJoined && guests.push(guest),
     onFailure: (address, problem) => failures.push(`${address}: ${problem}`),
   });
@@ -58,17 +58,17 @@ test('a wrong code closes only that connection', async () => {
 });
 
 /** An invitation, by default for one host, and what it tells. */
-async function inviteOne(validMs: number, guests = 1, handshakeTimeoutMs = 600_000) {
+async function inviteOne(validMs: number, maxGuests = 1, handshakeTimeoutMs = 600_000) {
   const told: string[] = [];
   const single = await Invitation.open({
     ip: HERE,
     port: 0,
     code,
     ownName: 'first',
-    guests,
+    maxGuests,
     validMs,
     handshakeTimeoutMs,
-    textFor: async () => 'keys',
+    payloadFor: async () => 'keys',
     onGuest: ({ name }, hasJoined) => told.push(`${name} joined: ${hasJoined}`),
     onFailure: (_address, problem) => told.push(problem),
   });
@@ -152,8 +152,8 @@ test('idle connections evict only those from their own IP, lock no guest out, an
   const { single, guest } = await inviteOne(600_000, 2);
   const slow = await idle(guest.port);
   const scans = [];
-  for (let count = 0; count < 4 * HANDSHAKES_MAX; count++) scans.push(await idle(guest.port, '127.0.0.2'));
-  await Promise.all(scans.slice(0, 3 * HANDSHAKES_MAX).map(({ closed }) => closed));
+  for (let count = 0; count < 4 * MAX_HANDSHAKES; count++) scans.push(await idle(guest.port, '127.0.0.2'));
+  await Promise.all(scans.slice(0, 3 * MAX_HANDSHAKES).map(({ closed }) => closed));
   assert.equal(await join('h5', guest.port), 'keys');
   assert.equal(slow.socket.closed, false);
   assert.equal(await join('h6', guest.port), 'keys');
@@ -201,9 +201,9 @@ test('the code admits a limited number of guests, and the slot of one that got n
     port: 0,
     code,
     ownName: 'first',
-    guests: 1,
+    maxGuests: 1,
     validMs: 600_000,
-    textFor: async ({ name }) => {
+    payloadFor: async ({ name }) => {
       if (name === 'h1') throw new Error('no token');
       if (name === 'h2') await assert.rejects(join('h3', small.port), /see the output of "lbctl invite"/);
       return name;
@@ -240,9 +240,9 @@ test('the code expires on time, however many guests came', async () => {
     port: 0,
     code,
     ownName: 'first',
-    guests: 2,
+    maxGuests: 2,
     validMs: 10,
-    textFor: async () => '',
+    payloadFor: async () => '',
     onGuest: () => {},
     onFailure: () => {},
   });
@@ -277,10 +277,10 @@ test('a code has 80 random bits, and is parsed leniently', () => {
   assert.match(newCode(), /^[0-9A-HJKMNP-TV-Z]{16}$/);
   assert.notEqual(newCode(), newCode());
   assert.equal(formatCode('7K3M9QXA2B4CD5EF'), '7K3M-9QXA-2B4C-D5EF');
-  assert.equal(readCode(formatCode(code)), code);
+  assert.equal(parseCode(formatCode(code)), code);
   for (const typed of ['7k3m 9qxa 2b4c d5ef', ' 7K3M–9QXA–2B4C–D5EF\n', '7K3M9QXA2B4CD5EF.'])
-    assert.equal(readCode(typed), '7K3M9QXA2B4CD5EF');
-  assert.equal(readCode('OIL0 0000 0000 0000'), '0110000000000000');
+    assert.equal(parseCode(typed), '7K3M9QXA2B4CD5EF');
+  assert.equal(parseCode('OIL0 0000 0000 0000'), '0110000000000000');
   for (const wrong of ['', '7K3M-9QXA-2B4C', '7K3M-9QXA-2B4C-D5EFF', 'UUUU-UUUU-UUUU-UUUU'])
-    assert.equal(readCode(wrong), undefined);
+    assert.equal(parseCode(wrong), undefined);
 });

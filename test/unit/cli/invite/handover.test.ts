@@ -3,8 +3,8 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { type Handover, handoverText, readHandover } from '../../../../src/cli/invite/handover.ts';
-import { hostTable, isUntouched, withoutHost } from '../../../../src/cli/invite/host-table.ts';
+import { type JoinBundle, parseJoinBundle, serializeBundle } from '../../../../src/cli/invite/handover.ts';
+import { hostTable, isDefaultConfig, withoutHost } from '../../../../src/cli/invite/host-table.ts';
 import { lbctl } from '../../../../src/cli/lbctl.ts';
 import { kubeconfigForAnother } from '../../../../src/kube/io/provision.ts';
 import { startApiServer } from '../../../support/apiserver/server.ts';
@@ -30,19 +30,19 @@ test('a joining host keeps its own [host] table in the configuration that it rec
 });
 
 test('only a configuration that sets nothing may be replaced', () => {
-  assert.ok(isUntouched(''));
-  assert.ok(isUntouched(SHIPPED));
-  assert.ok(isUntouched(`${SHIPPED}[host]\nname = "edge-1"\n`));
-  assert.ok(!isUntouched(`${SHIPPED}${POOL}`));
-  assert.ok(!isUntouched('[log]\nlevel = "debug"\n'));
-  assert.ok(!isUntouched('no TOML'));
+  assert.ok(isDefaultConfig(''));
+  assert.ok(isDefaultConfig(SHIPPED));
+  assert.ok(isDefaultConfig(`${SHIPPED}[host]\nname = "edge-1"\n`));
+  assert.ok(!isDefaultConfig(`${SHIPPED}${POOL}`));
+  assert.ok(!isDefaultConfig('[log]\nlevel = "debug"\n'));
+  assert.ok(!isDefaultConfig('no TOML'));
 });
 
 test('a joining host accepts only files that belong to lbd', () => {
-  const handover = (path: string): Handover => {
+  const handover = (path: string): JoinBundle => {
     return { format: 1, from: 'h1', version: '1', files: [{ path, text: '' }], left: [] };
   };
-  const read = (path: string) => readHandover(handoverText(handover(path)));
+  const read = (path: string) => parseJoinBundle(serializeBundle(handover(path)));
   for (const path of [
     '/etc/lbd.toml',
     '/etc/lbd.d/10-bgp.toml',
@@ -67,7 +67,7 @@ test('anything but a join bundle is rejected', () => {
   texts.push(`{"format":1,"from":"h1","version":"1","files":${files},"left":[]}`);
   texts.push('{"format":1,"from":"h1","version":"1","files":[null],"left":[]}');
   for (const text of texts)
-    assert.throws(() => readHandover(text), { code: 'invite.unreadable' }, text.slice(0, 80));
+    assert.throws(() => parseJoinBundle(text), { code: 'invite.unreadable' }, text.slice(0, 80));
 });
 
 test('a kubeconfig that another host cannot use is not transferred', async () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { type Hosts, withOwnValues } from '../../../../src/cli/invite/host-values.ts';
+import { type HostPair, withOwnValues } from '../../../../src/cli/invite/host-values.ts';
 import { configMapTitle } from '../../../../src/config/config-map.ts';
 import { parseConfigFiles } from '../../../../src/config/parse.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -12,9 +12,9 @@ function address(nic: string, ip: string, prefixLength: number) {
   return { nic, ip: ip as Ip, prefixLength, isMain: nic === 'eth0' };
 }
 
-const HOSTS: Hosts = {
-  from: 'h1',
-  theirs: {
+const HOSTS: HostPair = {
+  inviterName: 'h1',
+  inviterNics: {
     '10.0.0.11': 'eth0',
     '2001:db8::11': 'eth0',
     '10.1.0.11': 'eno2',
@@ -22,7 +22,7 @@ const HOSTS: Hosts = {
     '172.16.0.11': 'wg0',
   },
   ownName: 'h2',
-  own: [
+  ownAddresses: [
     address('lo', '10.255.0.2', 32),
     address('eth0', '10.0.0.12', 24),
     address('eth0', '2001:db8::12', 64),
@@ -55,7 +55,7 @@ test("a joining host gets its own address in the subnet of each of the other hos
   assertAdapted(`[bgp]\nrouter_id = "«10.0.0.11|10.0.0.12»"\n${PEER}source = "«10.1.0.11|10.1.0.12»"\n`);
   const source = 'source = "«10.0.0.11|10.0.0.12»"\n';
   assertAdapted(`${PEER}${source}${PEER}port = 1179\n${source}`);
-  assertAdapted('metrics.listen = "«10.0.0.11|10.0.0.12»:7472"', { ...HOSTS, theirs: undefined });
+  assertAdapted('metrics.listen = "«10.0.0.11|10.0.0.12»:7472"', { ...HOSTS, inviterNics: undefined });
 });
 
 test('values are adapted in every notation', () => {
@@ -68,7 +68,7 @@ test('values are adapted in every notation', () => {
 
 test('outside the subnet, a joining host gets its address on the NIC of the same name', () => {
   assertAdapted(`bgp.router_id = "«10.255.0.1|10.255.0.2»"\n${PEER}source = "«10.255.0.1|10.255.0.2»"`);
-  const otherRack = { ...HOSTS, own: [address('eth0', '10.0.7.12', 24)] };
+  const otherRack = { ...HOSTS, ownAddresses: [address('eth0', '10.0.7.12', 24)] };
   assertAdapted('metrics.listen = "«10.0.0.11|10.0.7.12»:7472"', otherRack);
 });
 
@@ -82,13 +82,13 @@ test('without a corresponding address, metrics stay on loopback and the operator
 test('a router ID is never copied', () => {
   assertAdapted('bgp.router_id = "«0.0.0.1|10.0.0.12»"');
   const ids = ['h2', 'h3'].map(
-    (ownName) => withOwnValues('bgp.router_id = "0.0.0.1"', { ...HOSTS, own: [], ownName }).text,
+    (ownName) => withOwnValues('bgp.router_id = "0.0.0.1"', { ...HOSTS, ownAddresses: [], ownName }).text,
   );
   assert.equal(new Set([...ids, 'bgp.router_id = "0.0.0.1"']).size, 3);
 });
 
 test('values that suit every host, or are meant for another one, stay', () => {
-  for (const hosts of [HOSTS, { ...HOSTS, theirs: undefined }])
+  for (const hosts of [HOSTS, { ...HOSTS, inviterNics: undefined }])
     for (const text of [
       ...['0.0.0.0', '[::]', '127.0.0.1', '[::1]', '10.0.0.12'].map((ip) => `metrics.listen = "${ip}:7472"`),
       'gossip = { bind = ["10.0.0.0/24"], seeds = ["10.0.0.11"], allow = ["10.0.0.11/32"] }',

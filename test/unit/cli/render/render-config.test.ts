@@ -4,7 +4,7 @@ import { renderConfig } from '../../../../src/cli/render/render-config.ts';
 import { plainPaint } from '../../../../src/cli/render/table.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { ConfigListing } from '../../../../src/config/types.ts';
-import { withWaiting } from '../../../../src/daemon/run/config-origin.ts';
+import { withRunningValues } from '../../../../src/daemon/run/config-origin.ts';
 
 const POOLS = `[host]
 name = "edge-1"
@@ -159,11 +159,11 @@ test('renderConfig() prints TOML that gives the same configuration', () => {
 test('renderConfig() lists the tables that need a restart, and shows the values in use', () => {
   const running = listing('[control]\nsocket = "/run/old.sock"\n');
   const loaded = listing('\n\n[control]\nsocket = "/run/new.sock"\n[log]\nlevel = "debug"\n');
-  const text = renderConfig(withWaiting(running, loaded, ['control']), plainPaint);
+  const text = renderConfig(withRunningValues(running, loaded, ['control']), plainPaint);
   assert.match(
     text,
     /\[control\]\n# changed: restart lbd to apply it\nsocket = "\/run\/old.sock" {2}# \/etc\/lbd.toml:2\n/,
   );
   assert.match(text, /level = "debug" {2}# \/etc\/lbd.toml:6\n/);
-  assert.deepEqual(withWaiting(running, loaded, []), loaded);
+  assert.deepEqual(withRunningValues(running, loaded, []), loaded);
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { findFreeRange, homeSubnet } from '../../../../src/cli/setup/free-addresses.ts';
+import { findFreeRange, primarySubnet } from '../../../../src/cli/setup/free-addresses.ts';
 import { EMPTY_HOST, type HostView, type Nic } from '../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
 import { formatRange, type Ip, parsePrefix } from '../../../../src/lib/ip.ts';
@@ -28,7 +28,7 @@ function hostIn(subnet: string, own: string, gateway: string): HostView {
 
 /** What is proposed where other machines have the addresses `taken`, and how many were asked for. */
 async function proposal(host: HostView, taken: readonly string[], withheld: readonly string[] = []) {
-  const home = homeSubnet(host);
+  const home = primarySubnet(host);
   assert.ok(home);
   let asked = 0;
   const range = await findFreeRange(

@@ -1,18 +1,18 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { reachable, readServer } from '../../../../src/cli/setup/access.ts';
-import { readAddresses } from '../../../../src/cli/setup/addresses.ts';
+import { parseServer, reachableUrl } from '../../../../src/cli/setup/access.ts';
+import { parseAddresses } from '../../../../src/cli/setup/addresses.ts';
 import { type Question, Questions } from '../../../../src/cli/setup/questions.ts';
-import { shellWord } from '../../../../src/cli/setup/steps.ts';
+import { shellQuote } from '../../../../src/cli/setup/steps.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { type TestIo, testIo } from '../support/test-io.ts';
 
 const ADDRESSES: Question<readonly string[]> = {
   text: 'Addresses',
   flag: '--addresses',
-  given: undefined,
-  proposal: '192.0.2.240',
-  read: readAddresses,
+  flagValue: undefined,
+  defaultAnswer: '192.0.2.240',
+  parse: parseAddresses,
 };
 
 /** A terminal on which the user types these lines, and then Ctrl-D. */
@@ -51,9 +51,9 @@ test('Ctrl-D aborts the prompts, and so does an endless stream of invalid answer
 test('a flag replaces the prompt, and an invalid flag value is rejected', async () => {
   const io = typing(['192.0.2.1']);
   const questions = new Questions(io, false);
-  assert.deepEqual(await questions.ask({ ...ADDRESSES, given: '192.0.2.7' }), ['192.0.2.7']);
+  assert.deepEqual(await questions.ask({ ...ADDRESSES, flagValue: '192.0.2.7' }), ['192.0.2.7']);
   await assert.rejects(
-    questions.ask({ ...ADDRESSES, given: '192.0.2.7-9' }),
+    questions.ask({ ...ADDRESSES, flagValue: '192.0.2.7-9' }),
     /--addresses: expected .*, got "192\.0\.2\.7-9"; did you mean 192\.0\.2\.7-192\.0\.2\.9\?/,
   );
   assert.deepEqual(io.asked, []);
@@ -65,7 +65,7 @@ test('--yes accepts and prints the defaults; without a default it names the flag
   assert.deepEqual(await questions.ask(ADDRESSES), ['192.0.2.240']);
   assert.equal(io.stdout(), 'Addresses: 192.0.2.240\n');
   await assert.rejects(
-    questions.ask({ ...ADDRESSES, proposal: undefined }),
+    questions.ask({ ...ADDRESSES, defaultAnswer: undefined }),
     /it has no default; use --addresses$/,
   );
   assert.deepEqual(io.asked, []);
@@ -96,9 +96,9 @@ test('address ranges are accepted in common notations', () => {
     ['["192.0.2.1", "192.0.2.3"]', ['192.0.2.1', '192.0.2.3']],
     ['192.0.2.1 192.0.2.3', ['192.0.2.1', '192.0.2.3']],
   ];
-  for (const [text, expected] of lists) assert.deepEqual(readAddresses(text), { ok: true, value: expected });
+  for (const [text, expected] of lists) assert.deepEqual(parseAddresses(text), { ok: true, value: expected });
   const refused = (text: string) => {
-    const read = readAddresses(text);
+    const read = parseAddresses(text);
     return read.ok ? 'accepted' : read.error;
   };
   assert.match(JSON.stringify(refused(' ')), /expected addresses such as/);
@@ -117,19 +117,19 @@ test('the API server is accepted as a URL, an IP or a name', () => {
     'https://rancher.example/k8s/clusters/c-1': 'https://rancher.example/k8s/clusters/c-1',
   };
   for (const [text, value] of Object.entries(servers))
-    assert.deepEqual(readServer(text), { ok: true, value });
+    assert.deepEqual(parseServer(text), { ok: true, value });
   for (const text of ['http://10.0.0.10:6443', 'https://', 'two words'])
-    assert.equal(readServer(text).ok, false);
+    assert.equal(parseServer(text).ok, false);
 });
 
 test("127.0.0.1 in the administrator's kubeconfig becomes the address of this host", () => {
   const own = '10.0.0.11' as Ip;
-  assert.equal(reachable('https://127.0.0.1:6443', own), 'https://10.0.0.11:6443');
-  assert.equal(reachable('https://localhost:6443', '2001:db8::1' as Ip), 'https://[2001:db8::1]:6443');
-  assert.equal(reachable('https://10.0.0.10:6443', own), 'https://10.0.0.10:6443');
+  assert.equal(reachableUrl('https://127.0.0.1:6443', own), 'https://10.0.0.11:6443');
+  assert.equal(reachableUrl('https://localhost:6443', '2001:db8::1' as Ip), 'https://[2001:db8::1]:6443');
+  assert.equal(reachableUrl('https://10.0.0.10:6443', own), 'https://10.0.0.10:6443');
 });
 
 test('a command to copy has its values quoted', () => {
-  assert.equal(shellWord('/etc/kubernetes/admin.conf'), '/etc/kubernetes/admin.conf');
-  assert.equal(shellWord("/root/it's mine"), "'/root/it'\\''s mine'");
+  assert.equal(shellQuote('/etc/kubernetes/admin.conf'), '/etc/kubernetes/admin.conf');
+  assert.equal(shellQuote("/root/it's mine"), "'/root/it'\\''s mine'");
 });

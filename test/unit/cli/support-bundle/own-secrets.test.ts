@@ -15,18 +15,18 @@ test('findOwnSecrets() finds secrets through an invalid configuration, and at th
     config: 'users:\n- user: {token: a-token-in-yaml-without-its-end\n',
   };
   for (const [name, text] of Object.entries(files)) writeFileSync(join(directory, name), text);
-  const { secrets, unknown } = findOwnSecrets([join(directory, 'lbd.toml')], []);
+  const { secrets, unreadable } = findOwnSecrets([join(directory, 'lbd.toml')], []);
   const texts = secrets.map((secret) => Buffer.from(secret).toString());
   assert.ok(texts.includes(token), 'a token of 64 digits');
   assert.ok(texts.includes('a-token-in-yaml-without-its-end'), 'a word of a broken kubeconfig');
-  assert.deepEqual(unknown, []);
+  assert.deepEqual(unreadable, []);
 });
 
 test('findOwnSecrets() says which file it could not read', (context) => {
   const directory = temporaryDirectory(context);
   writeFileSync(join(directory, 'lbd.toml'), `key_file = "${directory}/gone"\n`);
-  const { unknown } = findOwnSecrets([join(directory, 'lbd.toml')], []);
-  assert.deepEqual(unknown, [`${directory}/gone (ENOENT)`]);
+  const { unreadable } = findOwnSecrets([join(directory, 'lbd.toml')], []);
+  assert.deepEqual(unreadable, [`${directory}/gone (ENOENT)`]);
 });
 
 test('findOwnSecrets() recognises a secret that is written in place of a file name', (context) => {
@@ -38,9 +38,9 @@ test('findOwnSecrets() recognises a secret that is written in place of a file na
     'client.key': 'in-a-file-beside-it',
   };
   for (const [name, text] of Object.entries(files)) writeFileSync(join(directory, name), text);
-  const { secrets, unknown } = findOwnSecrets([join(directory, 'lbd.toml')], []);
+  const { secrets, unreadable } = findOwnSecrets([join(directory, 'lbd.toml')], []);
   const texts = secrets.map((secret) => Buffer.from(secret).toString());
   for (const secret of [key, 'hunter2', 'a-token-in-itself', 'in-a-file-beside-it'])
     assert.ok(texts.includes(secret), secret);
-  assert.deepEqual(unknown, []);
+  assert.deepEqual(unreadable, []);
 });

@@ -80,7 +80,7 @@ class Host {
       cluster: () => this,
       stateDirectory: this.#directory,
       hostName: 'edge-1',
-      take: ({ configMap }) => {
+      applyConfig: ({ configMap }) => {
         this.applied = configMap?.text;
         service.reconfigure();
       },
@@ -115,7 +115,7 @@ class Host {
   }
 
   problems(): string {
-    return toldProblems(this.service.troubles()).join('\n');
+    return toldProblems(this.service.configProblems()).join('\n');
   }
 
   configMap = () => this.#found;

@@ -45,7 +45,7 @@ async function serviceOn(context: TestContext) {
     cluster: () => cluster,
     stateDirectory: directory,
     hostName: 'edge-1',
-    take: ({ config }) => void taken.push(config.pools.map(({ name }) => name).join()),
+    applyConfig: ({ config }) => void taken.push(config.pools.map(({ name }) => name).join()),
     isRouted: () => false,
     healthyRevisions: () => [],
     everySecond: () => assert.fail(),
@@ -108,7 +108,7 @@ test('a host whose own files do not go with the text tells that itself', async (
   offer(POOL.replace('shop', 'own'));
   assert.equal(cluster.notes.length, 1);
   assert.match(cluster.notes[0]?.note ?? '', /^refused by edge-1: .*lbd\.toml:7: pool\[0\]\.name/);
-  const [trouble] = service.troubles();
+  const [trouble] = service.configProblems();
   assert.equal(trouble?.code, 'config-map-refused');
   assert.equal(trouble?.remedy, 'kubectl --namespace kube-system edit configmap lbd');
   await service.close();
@@ -143,14 +143,17 @@ test('a ConfigMap that is missing, without a text or out of reach changes nothin
   cluster.found = { kind: 'missing' };
   service.check();
   assert.match(
-    service.troubles()[0]?.text ?? '',
+    service.configProblems()[0]?.text ?? '',
     new RegExp(` does not exist: lbd continues with revision ${revision}$`),
   );
   offer(undefined);
-  assert.match(service.troubles()[0]?.text ?? '', /expected an entry "lbd\.toml" in its data, got none$/);
+  assert.match(
+    service.configProblems()[0]?.text ?? '',
+    /expected an entry "lbd\.toml" in its data, got none$/,
+  );
   offer('');
   assert.match(
-    service.troubles()[0]?.text ?? '',
+    service.configProblems()[0]?.text ?? '',
     /expected at least one table such as \[\[pool\]\], got none$/,
   );
   cluster.found = {
@@ -159,11 +162,11 @@ test('a ConfigMap that is missing, without a text or out of reach changes nothin
   };
   service.check();
   assert.match(
-    service.troubles()[0]?.remedy ?? '',
+    service.configProblems()[0]?.remedy ?? '',
     /create rolebinding lbd-config .*--user=system:serviceaccount:lb:lbd$/,
   );
   cluster.reachable = false;
-  assert.notEqual(service.troubles()[0]?.code, 'config-map-unread');
+  assert.notEqual(service.configProblems()[0]?.code, 'config-map-unread');
   assert.deepEqual([taken, service.status().revision], [['shop,own'], revision]);
   await service.close();
 });
@@ -173,13 +176,16 @@ test('a ConfigMap without a text is refused, and told once, on a host that has n
   cluster.isHolder = true;
   offer(undefined);
   offer(undefined);
-  assert.match(service.troubles()[0]?.text ?? '', /expected an entry "lbd\.toml" in its data, got none$/);
+  assert.match(
+    service.configProblems()[0]?.text ?? '',
+    /expected an entry "lbd\.toml" in its data, got none$/,
+  );
   assert.deepEqual(
     cluster.notes.map(({ reason }) => reason),
     ['ConfigurationRefused'],
   );
   offer(POOL);
-  assert.deepEqual([taken, service.troubles()], [['shop,own'], []]);
+  assert.deepEqual([taken, service.configProblems()], [['shop,own'], []]);
   await service.close();
 });
 
@@ -187,11 +193,11 @@ test('an entry that lbd ignores is a warning until it is removed', async (contex
   const { service, taken, offer } = await serviceOn(context);
   offer(POOL);
   offer(POOL, { 'bgp.toml': '[bgp]' });
-  const [trouble, ...rest] = service.troubles();
+  const [trouble, ...rest] = service.configProblems();
   assert.deepEqual([trouble?.code, rest, service.isRefused], ['config-warning', [], false]);
   assert.match(trouble?.text ?? '', /^ConfigMap kube-system\/lbd: the entry "bgp\.toml" has no effect/);
   offer(POOL);
-  assert.deepEqual([taken, service.troubles()], [['shop,own'], []]);
+  assert.deepEqual([taken, service.configProblems()], [['shop,own'], []]);
   await service.close();
 });
 
@@ -200,10 +206,10 @@ test('the refusal of a ConfigMap with a misnamed entry names that entry', async 
   cluster.isHolder = true;
   offer(undefined, { 'config.toml': POOL });
   assert.deepEqual(
-    service.troubles().map(({ code }) => code),
+    service.configProblems().map(({ code }) => code),
     ['config-map-refused'],
   );
-  for (const text of [service.troubles()[0]?.text, cluster.notes[0]?.note])
+  for (const text of [service.configProblems()[0]?.text, cluster.notes[0]?.note])
     assert.match(text ?? '', /expected an entry "lbd\.toml" in its data, got "config\.toml"; rename it$/);
   await service.close();
 });

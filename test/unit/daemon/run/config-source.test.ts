@@ -96,9 +96,9 @@ test('a refused text leaves the last good one in use, until a change of the file
   const { file, write } = host(context);
   write(pool('own', '198.51.100.1'));
   const source = await opened(file);
-  assert.ok(source.offer(pool('shop')).ok);
+  assert.ok(source.tryApply(pool('shop')).ok);
   const { revision } = source;
-  assert.ok(!source.offer(pool('own')).ok);
+  assert.ok(!source.tryApply(pool('own')).ok);
   assert.deepEqual([poolsOf(source), source.revision], [['shop', 'own'], revision]);
   assert.equal(source.refusal?.text, pool('own'));
   // Files with a mistake change nothing.
@@ -114,9 +114,9 @@ test('a refused text leaves the last good one in use, until a change of the file
 test('a change of the files that does not help leaves a text refused', async (context) => {
   const { file, write } = host(context);
   const source = await opened(file);
-  assert.ok(source.offer(pool('shop')).ok);
-  assert.ok(!source.offer('[[pool]]\naddresses = 1\n').ok);
-  assert.ok(!source.offer(undefined).ok);
+  assert.ok(source.tryApply(pool('shop')).ok);
+  assert.ok(!source.tryApply('[[pool]]\naddresses = 1\n').ok);
+  assert.ok(!source.tryApply(undefined).ok);
   assert.match(
     source.refusal?.problems.map(formatProblem).join() ?? '',
     /expected an entry "lbd\.toml" in its data, got none/,
@@ -150,10 +150,10 @@ test('the digest covers the ConfigMap, in the daemon and in commands that read t
   const source = opened.value;
   const first = source.loaded.digest;
   assert.equal(first, digestOnDisk());
-  source.offer(pool('b'));
+  source.tryApply(pool('b'));
   assert.equal(new Set([alone, first, source.loaded.digest]).size, 3);
   assert.equal(filesDigestOf(listConfig(source.loaded)), alone);
-  source.offer(pool('a'));
+  source.tryApply(pool('a'));
   source.reload();
   assert.equal(source.loaded.digest, first);
 });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { listAll, problem } from '../../../../src/daemon/messages/problem.ts';
-import { CHECK_FIRST_MS, CHECK_LAST_MS, ProblemLog } from '../../../../src/daemon/run/problem-log.ts';
+import { MAX_CHECK_GAP_MS, MIN_CHECK_GAP_MS, ProblemLog } from '../../../../src/daemon/run/problem-log.ts';
 import type { Problem } from '../../../../src/daemon/types.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
@@ -13,7 +13,7 @@ function setUp(t: TestContext) {
   const log: ProblemLog = new ProblemLog({
     check: () => {
       host.checks += 1;
-      log.seen(host.problems);
+      log.observe(host.problems);
     },
     logger: { info: ({ text }) => host.ended.push(text) },
     now: () => instant(Date.now()),
@@ -27,50 +27,50 @@ function setUp(t: TestContext) {
 test('the end of each problem is logged once, and a new text is no end', (t) => {
   const { host, log, pass } = setUp(t);
   host.problems = [dead('h2'), dead('h3')];
-  log.warned();
-  pass(CHECK_FIRST_MS);
+  log.onWarning();
+  pass(MIN_CHECK_GAP_MS);
   host.problems = [dead('h3', ': nothing is heard from it')];
-  pass(CHECK_LAST_MS);
+  pass(MAX_CHECK_GAP_MS);
   assert.deepEqual(host.ended, ['h2 is dead']);
   host.problems = [];
-  pass(3 * CHECK_LAST_MS);
+  pass(3 * MAX_CHECK_GAP_MS);
   assert.deepEqual(host.ended, ['h2 is dead', 'h3 is dead: nothing is heard from it']);
 });
 
 test('a healthy host makes no status, and one with a lasting problem one a minute', (t) => {
   const { host, log, pass } = setUp(t);
-  log.warned();
-  pass(10 * CHECK_LAST_MS);
+  log.onWarning();
+  pass(10 * MAX_CHECK_GAP_MS);
   assert.equal(host.checks, 1);
   host.problems = [dead('h2')];
-  log.seen(host.problems);
-  pass(2 * CHECK_LAST_MS);
+  log.observe(host.problems);
+  pass(2 * MAX_CHECK_GAP_MS);
   host.checks = 0;
-  pass(10 * CHECK_LAST_MS);
+  pass(10 * MAX_CHECK_GAP_MS);
   assert.equal(host.checks, 10);
 });
 
 test('a problem that a long list no longer shows has not ended', (t) => {
   const { host, log, pass } = setUp(t);
   host.problems = [dead('last')];
-  log.warned();
-  pass(CHECK_FIRST_MS);
+  log.onWarning();
+  pass(MIN_CHECK_GAP_MS);
   const others = Array.from({ length: 10 }, (_, index) => dead(`h${index}`));
-  log.seen(listAll([...others, dead('last')]));
+  log.observe(listAll([...others, dead('last')]));
   assert.deepEqual(host.ended, []);
-  log.seen(others);
+  log.observe(others);
   assert.deepEqual(host.ended, ['last is dead']);
 });
 
 test('no end is logged for a problem of a moment, nor for one that another one about the same host replaces', (t) => {
   const { host, log, pass } = setUp(t);
-  log.seen([dead('h3')]);
+  log.observe([dead('h3')]);
   host.problems = [problem('member-suspected', 'h2 is suspected', { host: 'h2' })];
-  pass(CHECK_FIRST_MS);
+  pass(MIN_CHECK_GAP_MS);
   host.problems = [dead('h2')];
-  pass(CHECK_LAST_MS);
+  pass(MAX_CHECK_GAP_MS);
   assert.deepEqual(host.ended, []);
-  log.seen([]);
+  log.observe([]);
   assert.deepEqual(host.ended, ['h2 is dead']);
 });
 
@@ -83,11 +83,11 @@ test('the wording of problems does not decide which of them have ended', (t) => 
     warning('x 1'),
     warning('x 2'),
   ];
-  log.warned();
-  pass(CHECK_FIRST_MS);
+  log.onWarning();
+  pass(MIN_CHECK_GAP_MS);
   host.problems = [problem('member-dead', 'lost a', { host: 'a' }), warning('x 2')];
-  pass(CHECK_LAST_MS);
+  pass(MAX_CHECK_GAP_MS);
   const reworded = listAll(others).map((each) => ({ ...each, text: 'reworded' }));
-  log.seen([...reworded, warning('y 3')]);
+  log.observe([...reworded, warning('y 3')]);
   assert.deepEqual(host.ended, ['x 1']);
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { FRESH_MS, SharedStatus } from '../../../../src/daemon/run/shared-status.ts';
+import { MIN_CACHE_MS, SharedStatus } from '../../../../src/daemon/run/shared-status.ts';
 import { inTurns } from '../../../../src/sys/in-turns.ts';
 import { statusDocument } from '../../cli/support/status-document.ts';
 
@@ -31,15 +31,15 @@ test('recent() makes no document while another reader has just got one, nor with
   const { status, wait, made } = shared();
   await inTurns(status.now());
   const { document } = await status.recent();
-  wait(FRESH_MS - 1);
+  wait(MIN_CACHE_MS - 1);
   await inTurns(status.now());
   assert.equal((await status.recent()).document, document);
   assert.equal(made(), 2);
   wait(1);
   assert.notEqual((await status.recent()).document, document);
   assert.equal(made(), 2);
-  wait(FRESH_MS);
-  assert.equal((await status.recent()).atMs, 2 * FRESH_MS);
+  wait(MIN_CACHE_MS);
+  assert.equal((await status.recent()).atMs, 2 * MIN_CACHE_MS);
 });
 
 test('readers of recent() share the document that is being made', async () => {

@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { createConnection } from 'node:net';
 import { type TestContext, test } from 'node:test';
-import { Announcements, atMostEvery } from '../../../../src/daemon/run/metrics/metrics-controller.ts';
+import { AnnouncementCounter, cacheFor } from '../../../../src/daemon/run/metrics/metrics-controller.ts';
 import { type MetricsLimits, MetricsServer } from '../../../../src/daemon/run/metrics/metrics-server.ts';
 import { RuntimeMonitor } from '../../../../src/daemon/state/runtime-monitor.ts';
 import { collectMetrics, type MetricSources } from '../../../../src/daemon/status/metrics.ts';
@@ -176,7 +176,7 @@ if (IS_TEST_ALL)
   });
 
 test('the total of Announcements never falls when addresses leave and return', () => {
-  const counted = new Announcements();
+  const counted = new AnnouncementCounter();
   assert.equal(counted.total([held(X, 3)]), 3);
   assert.equal(counted.total([held(X, 5), held('192.0.2.11' as Ip, 1)]), 6);
   assert.equal(counted.total([]), 6);
@@ -226,10 +226,10 @@ test('MetricsServer answers GET of its paths and nothing else', async (t) => {
     assert.equal((await fetch(url + path)).status, 404);
 });
 
-test('atMostEvery() makes nothing anew until the interval is over', () => {
+test('cacheFor() makes nothing anew until the interval is over', () => {
   let made = 0;
   let nowMs = 0;
-  const ask = atMostEvery(
+  const ask = cacheFor(
     200,
     () => ++made,
     () => nowMs,

@@ -1,4 +1,4 @@
-import { keptMetrics } from '../../../../src/daemon/features/connection-forwarding/metrics.ts';
+import { forwardingMetrics } from '../../../../src/daemon/features/connection-forwarding/metrics.ts';
 import { deadNodeMetrics } from '../../../../src/daemon/features/dead-nodes/status.ts';
 import { egressMetrics } from '../../../../src/daemon/features/egress/metrics.ts';
 import { spreadMetrics } from '../../../../src/daemon/features/spread/metrics.ts';
@@ -155,7 +155,7 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
     lifetimeMs: 30_000,
     gossip: gossip(),
     features: [
-      ...keptMetrics(FIGURES.passedPackets),
+      ...forwardingMetrics(FIGURES.passedPackets),
       ...spreadMetrics(FIGURES.shared),
       ...egressMetrics(FIGURES.egress),
       ...deadNodeMetrics({ nodes: 1, services: 2, flows: 3 }),

@@ -3,8 +3,8 @@ import { errorText } from '../../../../lib/errors.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
-import type { TrialOwner, WayState } from '../connectivity-test-owners.ts';
-import type { Trial } from '../connectivity-test-table.ts';
+import type { PathState, TestedOwner } from '../connectivity-test-owners.ts';
+import type { TestConnection } from '../connectivity-test-table.ts';
 
 /**
  * Tests, for each other host, whether clients receive the replies that this host sends from that host's VIPs. Switches and firewalls
@@ -15,91 +15,98 @@ import type { Trial } from '../connectivity-test-table.ts';
  * In a cluster of two hosts, the gateway plays the client. A failure then proves nothing, so the path keeps its state.
  */
 
-const AGAIN_MS = 600_000;
-const FIRST_PAUSE_MS = 250;
-const LONGEST_PAUSE_MS = 30_000;
-const FAILURES = 3;
+const RETEST_INTERVAL_MS = 600_000;
+const MIN_BACKOFF_MS = 250;
+const MAX_BACKOFF_MS = 30_000;
+const MAX_FAILURES = 3;
 /** Rate limit for `retry()`, which may be called for each of thousands of VIP moves. */
-const RETRY_PAUSE_MS = 2_000;
+const MIN_RETRY_GAP_MS = 2_000;
 /** Above this many paths, those whose owner no longer has a VIP to test are evicted. */
-const WAYS_MAX = 4_096;
+const MAX_PATHS = 4_096;
 
 /** `failure` is undefined on success. `isConclusive`: the target is known to accept connections, so a failure is the network's fault. */
-type Result = { readonly failure: string | undefined; readonly isSure: boolean };
+type TestResult = { readonly failure: string | undefined; readonly isConclusive: boolean };
 
-type Way = {
+type TestedPath = {
   readonly owner: MemberName;
-  state: WayState;
+  state: PathState;
   failures: number;
-  count: number;
+  testCount: number;
   nextAt: Instant;
   /** The earliest time to which `retry()` may advance the next test. */
   retryAt: Instant;
 };
 
-export type TrialsOptions = {
-  readonly run: (trial: Trial, from: Ip) => Promise<string | undefined>;
+export type ConnectivityTestsOptions = {
+  readonly run: (test: TestConnection, localIp: Ip) => Promise<string | undefined>;
   /** Called when the state of a path changes. */
   readonly onChange: () => void;
   readonly onFailure: (owner: MemberName, reason: string) => void;
   readonly now: () => Instant;
   /** The owners whose tests passed before lbd restarted. They count as verified until a new test has a result. */
-  readonly earlier?: readonly MemberName[];
+  readonly verifiedBefore?: readonly MemberName[];
 };
 
-export class Trials {
-  readonly #options: TrialsOptions;
+export class ConnectivityTests {
+  readonly #options: ConnectivityTestsOptions;
   /** Keyed by `pathKey()`. */
-  #owners: ReadonlyMap<string, TrialOwner> = new Map();
+  #owners: ReadonlyMap<string, TestedOwner> = new Map();
   /** Keyed by `pathKey()`. Bounded by the number of owners. */
-  readonly #ways = new Map<string, Way>();
-  readonly #earlier: Set<MemberName>;
+  readonly #paths = new Map<string, TestedPath>();
+  readonly #verifiedBefore: Set<MemberName>;
   #isRunning = false;
   readonly #timer = new DeadlineTimer(() => void this.#runNext());
 
-  constructor(options: TrialsOptions) {
+  constructor(options: ConnectivityTestsOptions) {
     this.#options = options;
-    this.#earlier = new Set(options.earlier);
+    this.#verifiedBefore = new Set(options.verifiedBefore);
   }
 
   /** The owners whose test passed. Includes previous owners, which may get a VIP back. */
-  get triedBy(): readonly MemberName[] {
-    const ways = this.#ways.values().filter(({ state }) => state === 'works');
-    return [...new Set(ways.map(({ owner }) => owner)).union(this.#earlier)].sort();
+  get verifiedOwners(): readonly MemberName[] {
+    const paths = this.#paths.values().filter(({ state }) => state === 'works');
+    return [...new Set(paths.map(({ owner }) => owner)).union(this.#verifiedBefore)].sort();
   }
 
-  get blockedBy(): readonly MemberName[] {
-    const blocked = [...this.#owners].filter(([key]) => this.#ways.get(key)?.state === 'blocked');
+  get blockedOwners(): readonly MemberName[] {
+    const blocked = [...this.#owners].filter(([key]) => this.#paths.get(key)?.state === 'blocked');
     return [...new Set(blocked.map(([, { name }]) => name))].sort();
   }
 
   /** Whether the tests for some owner keep failing inconclusively: the only target is a gateway, and it does not respond. */
-  get isUnanswered(): boolean {
-    const ways = this.#owners.keys().map((key) => this.#ways.get(key));
-    return ways.some((way) => way?.state === 'untried' && way.failures >= FAILURES);
+  get isInconclusive(): boolean {
+    const paths = this.#owners.keys().map((key) => this.#paths.get(key));
+    return paths.some((path) => path?.state === 'untried' && path.failures >= MAX_FAILURES);
   }
 
   /** The test result for one owner in one subnet. `key` comes from `pathKey()`. */
-  stateOf(key: string): WayState {
-    return this.#ways.get(key)?.state ?? 'untried';
+  stateOf(key: string): PathState {
+    return this.#paths.get(key)?.state ?? 'untried';
   }
 
   /** Sets the owners to test, which must exclude this host. */
-  update(owners: ReadonlyMap<string, TrialOwner>): void {
+  update(owners: ReadonlyMap<string, TestedOwner>): void {
     this.#owners = owners;
     const now = this.#options.now();
-    if (this.#ways.size > WAYS_MAX)
-      for (const key of this.#ways.keys()) if (!owners.has(key)) this.#ways.delete(key);
+    if (this.#paths.size > MAX_PATHS)
+      for (const key of this.#paths.keys()) if (!owners.has(key)) this.#paths.delete(key);
     for (const [key, { name: owner }] of owners)
-      if (!this.#ways.has(key))
-        this.#ways.set(key, { owner, state: 'untried', failures: 0, count: 0, nextAt: now, retryAt: now });
-    this.#wait();
+      if (!this.#paths.has(key))
+        this.#paths.set(key, {
+          owner,
+          state: 'untried',
+          failures: 0,
+          testCount: 0,
+          nextAt: now,
+          retryAt: now,
+        });
+    this.#armTimer();
   }
 
   /** Retests all paths soon, because traffic is about to depend on them. */
   retry(): void {
-    for (const way of this.#ways.values()) way.nextAt = earliest(way.nextAt, way.retryAt);
-    this.#wait();
+    for (const path of this.#paths.values()) path.nextAt = earliest(path.nextAt, path.retryAt);
+    this.#armTimer();
   }
 
   close(): void {
@@ -107,11 +114,11 @@ export class Trials {
     this.#timer.close();
   }
 
-  #wait(): void {
+  #armTimer(): void {
     if (this.#isRunning) return;
     let next = NEVER;
     for (const owner of this.#owners.keys()) {
-      const { nextAt = NEVER } = this.#ways.get(owner) ?? {};
+      const { nextAt = NEVER } = this.#paths.get(owner) ?? {};
       if (nextAt < next) next = nextAt;
     }
     this.#timer.set(next);
@@ -119,44 +126,58 @@ export class Trials {
 
   async #runNext(): Promise<void> {
     const now = this.#options.now();
-    const due = [...this.#owners].find(([owner]) => (this.#ways.get(owner)?.nextAt ?? NEVER) <= now);
-    if (due === undefined || this.#isRunning) return this.#wait();
+    const due = [...this.#owners].find(([owner]) => (this.#paths.get(owner)?.nextAt ?? NEVER) <= now);
+    if (due === undefined || this.#isRunning) return this.#armTimer();
     const [key, owner] = due;
     this.#isRunning = true;
     try {
-      this.#ended(key, owner.name, await this.#run(key, owner));
+      this.#recordResult(key, owner.name, await this.#run(key, owner));
     } finally {
       this.#isRunning = false;
-      this.#wait();
+      this.#armTimer();
     }
   }
 
-  async #run(key: string, { as, spare = as, from, ports, thirds }: TrialOwner): Promise<Result> {
-    const { count = 0, failures = 0 } = this.#ways.get(key) ?? {};
-    const [port, to] = [ports[count % ports.length], thirds[count % thirds.length]];
-    if (port === undefined) return { failure: 'there are too many hosts', isSure: true };
-    if (to === undefined) return { failure: 'there is no third host to act as the client', isSure: false };
-    const trial = { as: failures % 2 === 0 ? as : spare, port, to: to.ip, toPort: to.port };
-    const failure = await this.#options.run(trial, from).catch((error: unknown) => errorText(error));
-    return { failure: failure === 'ECONNREFUSED' && !to.isHost ? undefined : failure, isSure: to.isHost };
+  async #run(
+    key: string,
+    { vip, spareVip = vip, localIp, ports, targets }: TestedOwner,
+  ): Promise<TestResult> {
+    const { testCount = 0, failures = 0 } = this.#paths.get(key) ?? {};
+    const [port, target] = [ports[testCount % ports.length], targets[testCount % targets.length]];
+    if (port === undefined) return { failure: 'there are too many hosts', isConclusive: true };
+    if (target === undefined)
+      return { failure: 'there is no third host to act as the client', isConclusive: false };
+    const test = {
+      vip: failures % 2 === 0 ? vip : spareVip,
+      port,
+      target: target.ip,
+      targetPort: target.port,
+    };
+    const failure = await this.#options.run(test, localIp).catch((error: unknown) => errorText(error));
+    return {
+      failure: failure === 'ECONNREFUSED' && !target.isHost ? undefined : failure,
+      isConclusive: target.isHost,
+    };
   }
 
-  #ended(key: string, name: MemberName, { failure, isSure }: Result): void {
-    const way = this.#ways.get(key);
-    if (way === undefined) return;
-    const before = way.state;
-    way.count += 1;
-    way.failures = failure === undefined ? 0 : way.failures + 1;
-    if (failure === undefined) way.state = 'works';
+  #recordResult(key: string, name: MemberName, { failure, isConclusive }: TestResult): void {
+    const path = this.#paths.get(key);
+    if (path === undefined) return;
+    const oldState = path.state;
+    path.testCount += 1;
+    path.failures = failure === undefined ? 0 : path.failures + 1;
+    if (failure === undefined) path.state = 'works';
     // Only a conclusive failure blocks the path: a gateway may drop test packets and still forward real replies.
-    else if (way.failures >= FAILURES && isSure) way.state = 'blocked';
-    const pause =
-      failure === undefined ? AGAIN_MS : Math.min(LONGEST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** way.failures);
+    else if (path.failures >= MAX_FAILURES && isConclusive) path.state = 'blocked';
+    const delayMs =
+      failure === undefined
+        ? RETEST_INTERVAL_MS
+        : Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** path.failures);
     const now = this.#options.now();
-    way.nextAt = after(now, pause);
-    way.retryAt = after(now, RETRY_PAUSE_MS);
-    if (way.state === before) return;
-    this.#earlier.delete(name);
+    path.nextAt = after(now, delayMs);
+    path.retryAt = after(now, MIN_RETRY_GAP_MS);
+    if (path.state === oldState) return;
+    this.#verifiedBefore.delete(name);
     if (failure !== undefined) this.#options.onFailure(name, failure);
     this.#options.onChange();
   }

@@ -1,28 +1,28 @@
 import { errorText } from '../../../../lib/errors.ts';
 
 /** Member and claim changes come in bursts. The first is applied at once, and later ones are batched for at least this long. */
-const TOGETHER_MS = 50;
+const MIN_SYNC_GAP_MS = 50;
 /** After a sync, wait this many times its duration. Otherwise membership churn could use all CPU time of a busy host. */
-const PAUSE_PER_WORK = 3;
+const DELAY_FACTOR = 3;
 
 /** Serializes and rate-limits a feature's changes to kernel rules. */
-export class KernelWork {
-  readonly #follow: () => Promise<void>;
-  readonly #failed: (reason: string) => void;
+export class KernelQueue {
+  readonly #sync: () => Promise<void>;
+  readonly #onFailure: (reason: string) => void;
   #isOpen = false;
   #isDue = false;
   /** True from the first scheduled sync until the end of the delay that follows it. */
-  #isFollowing = false;
+  #isThrottled = false;
   /** True while a sync that `scheduleNow()` queued has not started. */
   #isQueued = false;
-  #pause: NodeJS.Timeout | undefined;
+  #delayTimer: NodeJS.Timeout | undefined;
   /** Resolves when all queued work is done. */
-  #last: Promise<void> = Promise.resolve();
+  #queueTail: Promise<void> = Promise.resolve();
 
   /** `sync` applies the desired state to the kernel. `onFailure` receives the error text when any queued work throws. */
-  constructor(follow: () => Promise<void>, failed: (reason: string) => void) {
-    this.#follow = follow;
-    this.#failed = failed;
+  constructor(sync: () => Promise<void>, onFailure: (reason: string) => void) {
+    this.#sync = sync;
+    this.#onFailure = onFailure;
   }
 
   /** Starts accepting work. Work that is due before this call is skipped. */
@@ -33,46 +33,46 @@ export class KernelWork {
   /** Requests a rate-limited sync. Call it when an input of the rules may have changed. */
   schedule(): void {
     this.#isDue = true;
-    if (this.#isFollowing || !this.#isOpen) return;
-    this.#isFollowing = true;
-    setImmediate(() => void this.do(() => this.#followNow()));
+    if (this.#isThrottled || !this.#isOpen) return;
+    this.#isThrottled = true;
+    setImmediate(() => void this.enqueue(() => this.#syncThenDelay()));
   }
 
   /** Requests a sync that bypasses the rate limit. Calls made before the sync starts are coalesced. */
   scheduleNow(): void {
     if (this.#isQueued || !this.#isOpen) return;
     this.#isQueued = true;
-    void this.do(() => {
+    void this.enqueue(() => {
       this.#isQueued = false;
-      return this.#follow();
+      return this.#sync();
     });
   }
 
-  async #followNow(): Promise<void> {
+  async #syncThenDelay(): Promise<void> {
     this.#isDue = false;
     const startedAt = performance.now();
     try {
-      await this.#follow();
+      await this.#sync();
     } finally {
-      const pauseMs = Math.max(TOGETHER_MS, PAUSE_PER_WORK * (performance.now() - startedAt));
-      this.#pause = setTimeout(() => {
-        this.#isFollowing = false;
+      const delayMs = Math.max(MIN_SYNC_GAP_MS, DELAY_FACTOR * (performance.now() - startedAt));
+      this.#delayTimer = setTimeout(() => {
+        this.#isThrottled = false;
         if (this.#isDue) this.schedule();
-      }, pauseMs).unref();
+      }, delayMs).unref();
     }
   }
 
   /** Runs `work` after all earlier work, and resolves when it is done. */
-  do(work: () => Promise<void>): Promise<void> {
-    this.#last = this.#last
+  enqueue(work: () => Promise<void>): Promise<void> {
+    this.#queueTail = this.#queueTail
       .then(() => (this.#isOpen ? work() : undefined))
-      .catch((error: unknown) => this.#failed(errorText(error)));
-    return this.#last;
+      .catch((error: unknown) => this.#onFailure(errorText(error)));
+    return this.#queueTail;
   }
 
   close(): Promise<void> {
     this.#isOpen = false;
-    clearTimeout(this.#pause);
-    return this.#last;
+    clearTimeout(this.#delayTimer);
+    return this.#queueTail;
   }
 }

@@ -1,35 +1,38 @@
 import { connect } from 'node:net';
 import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
-import { type Trial, trialTable } from '../connectivity-test-table.ts';
+import { type TestConnection, testSnatTable } from '../connectivity-test-table.ts';
 
 /** Long enough to retransmit two lost packets (initial RTO of 1 s, RFC 6298). */
-const WITHIN_MS = 4_000;
+const TIMEOUT_MS = 4_000;
 
 /**
  * Opens and closes a TCP connection from `localIp`, rewritten by SNAT to another host's VIP. The replies go to the VIP's owner, which
  * forwards them here as it does for clients. Resolves with the reason on failure, which means that the network drops the packets of
  * hosts that share a VIP.
  */
-export async function tryConnection(trial: Trial, from: string): Promise<string | undefined> {
+export async function runTestConnection(test: TestConnection, localIp: string): Promise<string | undefined> {
   // The kernel removes the table when this socket closes.
-  const rules = NetfilterSocket.open();
+  const netfilter = NetfilterSocket.open();
   try {
-    const refusal = await rules.change(trialTable(trial));
-    return refusal ?? (await connectOnce(trial, from));
+    const failure = await netfilter.change(testSnatTable(test));
+    return failure ?? (await connectOnce(test, localIp));
   } finally {
-    await rules.close();
+    await netfilter.close();
   }
 }
 
-function connectOnce({ port, to, toPort }: Trial, from: string): Promise<string | undefined> {
+function connectOnce(
+  { port, target, targetPort }: TestConnection,
+  localIp: string,
+): Promise<string | undefined> {
   return new Promise((resolve) => {
-    const socket = connect({ host: to, port: toPort, localAddress: from, localPort: port });
+    const socket = connect({ host: target, port: targetPort, localAddress: localIp, localPort: port });
     let isOpen = false;
     const finish = (reason: string | undefined): void => {
       socket.destroy();
       resolve(reason);
     };
-    socket.setTimeout(WITHIN_MS, () => finish(isOpen ? 'only its first packets arrive' : 'no response'));
+    socket.setTimeout(TIMEOUT_MS, () => finish(isOpen ? 'only its first packets arrive' : 'no response'));
     socket.once('connect', () => {
       isOpen = true;
       socket.end();

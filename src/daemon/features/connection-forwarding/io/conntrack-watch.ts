@@ -11,20 +11,20 @@ const TCP_LOOSE = '/proc/sys/net/netfilter/nf_conntrack_tcp_loose';
 export class ConntrackWatch implements Part {
   readonly problemCode = 'conntrack-strict';
   readonly #file: string;
-  #isMoving: boolean;
+  #canVipsMove: boolean;
 
   /** Tests pass a `file` to replace the sysctl. */
   constructor(config: Config, file = TCP_LOOSE) {
     this.#file = file;
-    this.#isMoving = mayMove(config);
+    this.#canVipsMove = canVipsMove(config);
   }
 
   reconfigure(config: Config): void {
-    this.#isMoving = mayMove(config);
+    this.#canVipsMove = canVipsMove(config);
   }
 
   problems(): readonly string[] {
-    if (!this.#isMoving || !this.#isStrict()) return [];
+    if (!this.#canVipsMove || !this.#isStrict()) return [];
     return [
       'connections hang when a layer 2 VIP moves: conntrack does not pick up connections that began on ' +
         'another host (nf_conntrack_tcp_loose is 0)',
@@ -42,6 +42,6 @@ export class ConntrackWatch implements Part {
 }
 
 /** Without gossip, VIPs never move. */
-function mayMove({ gossip }: Config): boolean {
+function canVipsMove({ gossip }: Config): boolean {
   return gossip !== undefined;
 }

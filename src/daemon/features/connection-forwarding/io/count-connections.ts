@@ -14,7 +14,7 @@ import type { FlowCounts } from '../../../types.ts';
  * Counts the established TCP connections and UDP flows that this host serves for these VIPs. Undefined if the conntrack dump fails.
  * The dump arrives in parts of 32 KiB, so it does not block the event loop.
  */
-export async function countConnections(addresses: ReadonlySet<Ip>): Promise<FlowCounts | undefined> {
+export async function countConnections(vips: ReadonlySet<Ip>): Promise<FlowCounts | undefined> {
   const counts = { tcp: 0, udp: 0 };
   const socket = NetfilterSocket.open();
   try {
@@ -25,7 +25,7 @@ export async function countConnections(addresses: ReadonlySet<Ip>): Promise<Flow
       if (!isUdp && !isTcpEstablished(entry)) return;
       const [vip, backend] = [tupleIp(entry.original, 'destination'), tupleIp(entry.reply, 'source')];
       // If replies come from the VIP itself, there was no DNAT: this host is the client, and another host serves the flow.
-      if (vip && backend && backend !== vip && addresses.has(vip)) counts[isUdp ? 'udp' : 'tcp'] += 1;
+      if (vip && backend && backend !== vip && vips.has(vip)) counts[isUdp ? 'udp' : 'tcp'] += 1;
     });
     return failure === undefined ? { connections: counts.tcp, udpFlows: counts.udp } : undefined;
   } finally {

@@ -4,11 +4,11 @@ import { type Family, familyOf } from '../../../../lib/ip.ts';
 import {
   addElements,
   type CountedElement,
+  decodeElements,
   deleteElements,
   dumpElements,
-  type Element,
-  elementsIn,
   MAPS,
+  type MapElement,
   removeTables,
   replaceTable,
 } from '../former-host-table.ts';
@@ -19,9 +19,9 @@ const FAMILIES: readonly Family[] = ['v4', 'v6'];
 export class FormerHostDriver {
   readonly #socket: TableSocket;
   /** Families whose table this process created. */
-  readonly #made = new Set<Family>();
+  readonly #createdFamilies = new Set<Family>();
   /** Families whose table must be replaced: an earlier process left it, or the kernel rejected a change. */
-  readonly #stale = new Set<Family>();
+  readonly #staleFamilies = new Set<Family>();
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
@@ -29,76 +29,77 @@ export class FormerHostDriver {
 
   /** Reads the elements from the kernel, including those of an earlier process. */
   async elements(): Promise<readonly CountedElement[]> {
-    const found: CountedElement[] = [];
-    if (!this.#socket.isOpen) return found;
+    const elements: CountedElement[] = [];
+    if (!this.#socket.isOpen) return elements;
     for (const family of FAMILIES)
       for (const map of MAPS) {
         const failure = await this.#socket.ask(dumpElements(family, map), (part) =>
-          found.push(...elementsIn(map, part)),
+          elements.push(...decodeElements(map, part)),
         );
-        if (failure === undefined && !this.#made.has(family)) this.#stale.add(family);
+        if (failure === undefined && !this.#createdFamilies.has(family)) this.#staleFamilies.add(family);
       }
-    return found;
+    return elements;
   }
 
   /**
    * Removes and adds elements, one family at a time. The first call, and the first after a failure, replaces the table with one that
    * has only `added`. Resolves with the reason if the kernel rejects a change. Calls must not overlap.
    */
-  async change(removed: readonly Element[], added: readonly Element[]): Promise<string | undefined> {
-    const isOf = (family: Family) => (element: Element) => familyOf(element.ip) === family;
+  async change(removed: readonly MapElement[], added: readonly MapElement[]): Promise<string | undefined> {
+    const hasFamily = (family: Family) => (element: MapElement) => familyOf(element.ip) === family;
     for (const family of FAMILIES) {
       const failure = await this.#changeFamily(
         family,
-        removed.filter(isOf(family)),
-        added.filter(isOf(family)),
+        removed.filter(hasFamily(family)),
+        added.filter(hasFamily(family)),
       );
-      if (failure !== undefined) return this.#failed(failure);
+      if (failure !== undefined) return this.#markStale(failure);
     }
     return undefined;
   }
 
   async remove(): Promise<void> {
-    this.#forget();
+    this.#resetState();
     await this.#socket.remove(removeTables());
   }
 
   /** The tables stay in the kernel as long as systemd keeps the socket. */
   async close(): Promise<void> {
-    this.#forget();
+    this.#resetState();
     await this.#socket.close();
   }
 
-  #forget(): void {
-    this.#made.clear();
-    this.#stale.clear();
+  #resetState(): void {
+    this.#createdFamilies.clear();
+    this.#staleFamilies.clear();
   }
 
   async #changeFamily(
     family: Family,
-    removed: readonly Element[],
-    added: readonly Element[],
+    removed: readonly MapElement[],
+    added: readonly MapElement[],
   ): Promise<string | undefined> {
-    const isMade = this.#made.has(family);
-    if (added.length === 0 && !this.#stale.has(family) && !(isMade && removed.length > 0)) return undefined;
-    const changes = requestsFor(isMade ? deleteElements(removed) : replaceTable(family), added);
+    const isCreated = this.#createdFamilies.has(family);
+    if (added.length === 0 && !this.#staleFamilies.has(family) && !(isCreated && removed.length > 0))
+      return undefined;
+    const changes = requestsFor(isCreated ? deleteElements(removed) : replaceTable(family), added);
     const failure = await this.#socket.change(changes);
     if (failure !== undefined) return failure;
-    this.#made.add(family);
-    this.#stale.delete(family);
+    this.#createdFamilies.add(family);
+    this.#staleFamilies.delete(family);
     return undefined;
   }
 
-  #failed(failure: string): string {
-    for (const family of this.#made) this.#stale.add(family);
-    this.#made.clear();
+  #markStale(failure: string): string {
+    for (const family of this.#createdFamilies) this.#staleFamilies.add(family);
+    this.#createdFamilies.clear();
     return failure;
   }
 }
 
 function* requestsFor(
   first: Iterable<NetfilterRequest>,
-  added: readonly Element[],
+  added: readonly MapElement[],
 ): Iterable<NetfilterRequest> {
   yield* first;
   yield* addElements(added);

@@ -5,39 +5,39 @@ import { familyOf, ipToBytes } from '../../../../lib/ip.ts';
 import { SO_BINDTODEVICE, SOCK_RAW, SOL_SOCKET } from '../../../../sys/constants.ts';
 import { sockaddrInet, sockaddrInet6 } from '../../../../sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../../sys/sockets/socket.ts';
-import { dumpTrialRules, type PacketTrial, trialPacket, trialTable } from '../test-packet.ts';
+import { buildTestPacket, dumpTestRules, type PacketTest, packetTestTable } from '../test-packet.ts';
 
 /** With this protocol, the caller supplies the IP header (raw(7)). */
 const IPPROTO_RAW = 255;
 
 /** `unknown`: the test could not run, for example without a route or without nf_tables. */
-export type TrialOutcome = 'passed' | 'dropped' | 'unknown';
+export type TestOutcome = 'passed' | 'dropped' | 'unknown';
 
 /** Tests whether this host's firewall lets a forwarded packet out. Calls must not overlap. Rejects if a system call fails. */
-export async function tryForwarding(trial: PacketTrial): Promise<TrialOutcome> {
+export async function testForwarding(test: PacketTest): Promise<TestOutcome> {
   // The kernel removes the table when this socket closes.
-  const rules = NetfilterSocket.open();
+  const netfilter = NetfilterSocket.open();
   try {
-    if ((await rules.change(trialTable(trial))) !== undefined) return 'unknown';
-    send(trial);
+    if ((await netfilter.change(packetTestTable(test))) !== undefined) return 'unknown';
+    send(test);
     const counts: number[] = [];
-    await rules.ask(dumpTrialRules(trial), (rule) => counts.push(counterOfRule(rule)?.packets ?? 0));
+    await netfilter.ask(dumpTestRules(test), (rule) => counts.push(counterOfRule(rule)?.packets ?? 0));
     const [forwarded = 0, passed] = counts;
     if (forwarded === 0 || passed === undefined) return 'unknown';
     return passed > 0 ? 'passed' : 'dropped';
   } finally {
-    await rules.close();
+    await netfilter.close();
   }
 }
 
 /** The packet and its copy traverse all chains during the send call, which fails with EPERM because the table drops the original. */
-function send(trial: PacketTrial): void {
-  const family = familyOf(trial.host);
+function send(test: PacketTest): void {
+  const family = familyOf(test.host);
   const socket = new RawSocket(FAMILIES[family].family, SOCK_RAW, IPPROTO_RAW);
   try {
-    socket.setOption(SOL_SOCKET, SO_BINDTODEVICE, new TextEncoder().encode(trial.nic));
+    socket.setOption(SOL_SOCKET, SO_BINDTODEVICE, new TextEncoder().encode(test.nic));
     const sockaddr = family === 'v4' ? sockaddrInet : sockaddrInet6;
-    socket.send(trialPacket(trial), sockaddr(ipToBytes(trial.host), 0));
+    socket.send(buildTestPacket(test), sockaddr(ipToBytes(test.host), 0));
   } finally {
     socket.close();
   }

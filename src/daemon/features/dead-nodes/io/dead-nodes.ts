@@ -8,7 +8,7 @@ import type { Core } from '../../../controllers/feature.ts';
 import type { Part } from '../../../controllers/part.ts';
 import type { AddressPlan } from '../../../plan/vip-plan.ts';
 import type { ServiceDetails } from '../../../status/explain.ts';
-import { KernelWork } from '../../common/io/kernel-work.ts';
+import { KernelQueue } from '../../common/io/kernel-work.ts';
 import { isSweptBy, type Sweep } from '../flows.ts';
 import { type MissedNode, missedNodes } from '../missed-nodes.ts';
 import { NodeStates, probeTargets } from '../node-states.ts';
@@ -50,12 +50,12 @@ export class DeadNodes implements Part {
   readonly #options: DeadNodesOptions;
   readonly #states = new NodeStates();
   readonly #removed = new RemovedPods();
-  readonly #work = new KernelWork(
+  readonly #work = new KernelQueue(
     () => this.#follow(),
     (reason) => this.#failed(reason),
   );
   /** A separate queue, because dumping a large conntrack table takes seconds and must not delay the rules. */
-  readonly #sweeping = new KernelWork(
+  readonly #sweeping = new KernelQueue(
     () => this.#sweep(),
     (reason) => this.#options.logger.warn({ reason }, 'dead-nodes.not-reset'),
   );

@@ -23,9 +23,9 @@ import {
 } from '../../../../sys/sockets/bpf.ts';
 import {
   CLIENT_PORT,
-  type DhcpAnswer,
   type DhcpIdentity,
-  type DhcpQuestion,
+  type DhcpReply,
+  type DhcpRequest,
   decodeDhcp,
   encodeDhcp,
 } from '../dhcp-codec.ts';
@@ -52,7 +52,7 @@ export type WantedLease = {
   /** Whether the Service can use an offered address other than the requested one. */
   readonly isUsable: (ip: Ip) => boolean;
   /** Returns the lease that is recorded in the Service's status. */
-  readonly recorded?: () => RecordedLease | undefined;
+  readonly recordedLease?: () => RecordedLease | undefined;
 };
 
 export type DhcpClientOptions = {
@@ -64,19 +64,19 @@ export type DhcpClientOptions = {
   readonly sockets?: Sockets;
 };
 
-type Sockets = Pick<FrameSockets<DhcpAnswer>, 'watch' | 'unwatch' | 'send' | 'close'>;
+type Sockets = Pick<FrameSockets<DhcpReply>, 'watch' | 'unwatch' | 'send' | 'close'>;
 type Frame = { readonly nic: NonNullable<WantedLease['nic']>; readonly bytes: Uint8Array };
 
 type Entry = {
   wanted: WantedLease;
   lease: Lease;
   /** The `summaryOf()` the lease at the last step, used to detect changes. */
-  reported: string;
+  summary: string;
 };
 
 const FRAGMENT_OFFSET = 0x1fff;
 /** Matches IPv4 UDP packets to port 68. Offsets start at the Ethernet header. */
-const DHCP: FrameProtocol<DhcpAnswer> = {
+const DHCP: FrameProtocol<DhcpReply> = {
   name: 'dhcp',
   etherType: ETH_P_IP,
   filter: assemble([
@@ -100,8 +100,8 @@ export class DhcpClient {
   readonly #outbox = new Outbox<Frame>();
   /** Keyed by the client MAC (`chaddr`). Bounded by the caller. */
   readonly #entries = new Map<Mac, Entry>();
-  #watched: ReadonlySet<IfIndex> = new Set();
-  readonly #timer = new DeadlineTimer(() => this.#timePassed());
+  #watchedNics: ReadonlySet<IfIndex> = new Set();
+  readonly #timer = new DeadlineTimer(() => this.#onTimer());
 
   constructor(options: DhcpClientOptions) {
     this.#options = options;
@@ -110,7 +110,7 @@ export class DhcpClient {
       new FrameSockets({
         logger: options.logger,
         protocols: [DHCP],
-        onFrame: (ifIndex, answer) => this.#heard(ifIndex, answer),
+        onFrame: (ifIndex, answer) => this.#onReply(ifIndex, answer),
       });
   }
 
@@ -118,24 +118,24 @@ export class DhcpClient {
    * Sets the leases that this host maintains, and drops the rest. A dropped lease is released if `isUnused` says that its Service no
    * longer has the VIP.
    */
-  want(all: readonly WantedLease[], isOver: (name: string, ip: Ip) => boolean): void {
+  setLeases(all: readonly WantedLease[], isUnused: (name: string, ip: Ip) => boolean): void {
     const wanted = new Map(all.map((each) => [each.identity.mac, each]));
     // Release first, because another Service may now have the address.
     for (const [mac, entry] of this.#entries) {
       if (wanted.has(mac)) continue;
       this.#entries.delete(mac);
       const { granted } = entry.lease;
-      if (granted !== undefined && isOver(entry.wanted.name, granted.ip)) this.#release(entry, granted);
+      if (granted !== undefined && isUnused(entry.wanted.name, granted.ip)) this.#release(entry, granted);
     }
     const now = bootTimeMs();
     for (const [mac, each] of wanted) {
-      const known = this.#entries.get(mac);
-      if (known === undefined || isObsolete(known.lease, known.wanted.request, each.request)) {
+      const existing = this.#entries.get(mac);
+      if (existing === undefined || isObsolete(existing.lease, existing.wanted.request, each.request)) {
         const lease = initialLease(now);
-        this.#entries.set(mac, { wanted: each, lease, reported: summaryOf(lease, now) });
-      } else known.wanted = each;
+        this.#entries.set(mac, { wanted: each, lease, summary: summaryOf(lease, now) });
+      } else existing.wanted = each;
     }
-    this.#watch();
+    this.#updateSockets();
     this.#setTimer();
   }
 
@@ -165,26 +165,26 @@ export class DhcpClient {
   }
 
   /** Opens sockets on the NICs of all leases, and on NICs that still have queued releases. */
-  #watch(): void {
-    const all = [...this.#outbox.waiting, ...this.#entries.values().map(({ wanted }) => wanted)];
+  #updateSockets(): void {
+    const all = [...this.#outbox.queued, ...this.#entries.values().map(({ wanted }) => wanted)];
     const nics = new Map(all.flatMap(({ nic }) => (nic === undefined ? [] : [[nic.ifIndex, nic.mac]])));
-    for (const ifIndex of this.#watched) if (!nics.has(ifIndex)) this.#sockets.unwatch(ifIndex);
+    for (const ifIndex of this.#watchedNics) if (!nics.has(ifIndex)) this.#sockets.unwatch(ifIndex);
     for (const [ifIndex, mac] of nics) this.#sockets.watch(ifIndex, mac);
-    this.#watched = new Set(nics.keys());
+    this.#watchedNics = new Set(nics.keys());
   }
 
-  #heard(ifIndex: IfIndex, answer: DhcpAnswer): void {
-    const entry = this.#entries.get(answer.client);
-    if (entry?.lease.xid !== answer.xid || entry.wanted.nic?.ifIndex !== ifIndex) return;
-    this.#dispatch([entry], { kind: 'answered', answer });
+  #onReply(ifIndex: IfIndex, reply: DhcpReply): void {
+    const entry = this.#entries.get(reply.client);
+    if (entry?.lease.xid !== reply.xid || entry.wanted.nic?.ifIndex !== ifIndex) return;
+    this.#dispatch([entry], { kind: 'answered', reply });
   }
 
-  #timePassed(): void {
-    const isWaiting = this.#outbox.waiting.length > 0;
+  #onTimer(): void {
+    const isWaiting = this.#outbox.queued.length > 0;
     this.#flush();
-    if (isWaiting) this.#watch();
-    const longestDueFirst = [...this.#entries.values()].sort((left, right) => left.lease.at - right.lease.at);
-    this.#dispatch(longestDueFirst, { kind: 'time-passed' });
+    if (isWaiting) this.#updateSockets();
+    const byDeadline = [...this.#entries.values()].sort((left, right) => left.lease.at - right.lease.at);
+    this.#dispatch(byDeadline, { kind: 'time-passed' });
   }
 
   #dispatch(entries: readonly Entry[], event: LeaseEvent): void {
@@ -195,29 +195,29 @@ export class DhcpClient {
 
   /** Returns true if the step changed anything that status or allocation depends on. */
   #step(entry: Entry, event: LeaseEvent): boolean {
-    const { request, isUsable, recorded } = entry.wanted;
+    const { request, isUsable, recordedLease } = entry.wanted;
     const now = bootTimeMs();
-    const moment = { now, random: this.#options.random, request, isUsable, recorded };
+    const context = { now, random: this.#options.random, request, isUsable, recordedLease };
     // Delay the state machine instead of queueing its frame. Otherwise time in the outbox would count against the server's timeout.
-    const waits = event.kind === 'time-passed' && !this.#outbox.hasRoom(now);
-    const { lease, send } = waits ? { lease: entry.lease } : stepLease(entry.lease, event, moment);
+    const isRateLimited = event.kind === 'time-passed' && !this.#outbox.hasRoom(now);
+    const { lease, send } = isRateLimited ? { lease: entry.lease } : stepLease(entry.lease, event, context);
     if (send !== undefined) this.#send(entry, send);
     this.#log(entry.wanted, entry.lease, lease);
     entry.lease = lease;
-    const reported = summaryOf(lease, now);
-    const isNews = reported !== entry.reported;
-    entry.reported = reported;
-    return isNews;
+    const summary = summaryOf(lease, now);
+    const hasChanged = summary !== entry.summary;
+    entry.summary = summary;
+    return hasChanged;
   }
 
-  #send({ wanted: { nic, identity } }: Entry, question: DhcpQuestion): void {
-    if (nic !== undefined) this.#outbox.add({ nic, bytes: encodeDhcp(nic.mac, identity, question) });
+  #send({ wanted: { nic, identity } }: Entry, message: DhcpRequest): void {
+    if (nic !== undefined) this.#outbox.add({ nic, bytes: encodeDhcp(nic.mac, identity, message) });
     this.#flush();
   }
 
   /** A frame that the NIC does not accept now is dropped, because the client retransmits. */
   #flush(): void {
-    for (const { nic, bytes } of this.#outbox.take(bootTimeMs())) this.#sockets.send(nic.ifIndex, [bytes]);
+    for (const { nic, bytes } of this.#outbox.takeDue(bootTimeMs())) this.#sockets.send(nic.ifIndex, [bytes]);
   }
 
   #release(entry: Entry, { ip, server }: Grant): void {
@@ -227,33 +227,33 @@ export class DhcpClient {
 
   #log(
     { name: service, request }: WantedLease,
-    before: Lease,
+    previous: Lease,
     { granted, denials, silences, instead }: Lease,
   ): void {
     const { logger } = this.#options;
     const { ip: address, server } = granted ?? {};
-    const isNew = address !== before.granted?.ip || before.denials + before.silences > 0;
+    const isNew = address !== previous.granted?.ip || previous.denials + previous.silences > 0;
     if (address !== undefined && isNew && denials + silences === 0)
       logger.info({ service, address, server }, 'dhcp.leased');
     const wanted = address ?? request.ip;
-    if (denials > 0 && before.denials === 0)
+    if (denials > 0 && previous.denials === 0)
       logger.warn({ service, address: wanted, instead }, 'dhcp.refused');
-    if (silences > 0 && before.silences === 0) logger.warn({ service, address: wanted }, 'dhcp.silent');
+    if (silences > 0 && previous.silences === 0) logger.warn({ service, address: wanted }, 'dhcp.silent');
   }
 
   #setTimer(): void {
     const now = bootTimeMs();
-    const { readyAt, waiting } = this.#outbox;
-    let at = waiting.length > 0 ? readyAt : NEVER;
+    const { readyAt, queued } = this.#outbox;
+    let deadline = queued.length > 0 ? readyAt : NEVER;
     for (const { lease } of this.#entries.values()) {
       const until = lease.granted?.until ?? NEVER;
-      at = earliest(at, latest(lease.at, readyAt), until > now ? until : NEVER);
+      deadline = earliest(deadline, latest(lease.at, readyAt), until > now ? until : NEVER);
     }
-    this.#timer.set(at);
+    this.#timer.set(deadline);
   }
 }
 
 function summaryOf({ granted, denials, silences, instead }: Lease, now: Instant): string {
-  const isOver = granted !== undefined && granted.until <= now;
-  return [granted?.ip, granted?.server, isOver, denials > 0, silences > 0, instead].join();
+  const isExpired = granted !== undefined && granted.until <= now;
+  return [granted?.ip, granted?.server, isExpired, denials > 0, silences > 0, instead].join();
 }

@@ -30,13 +30,13 @@ export type LeaseServiceOptions = {
   /** Whether this host has the VIP. */
   readonly isHeld: (ip: Ip) => boolean;
   /** Whether an unallocated address is available to a Service. */
-  readonly verdict: (ip: Ip) => AddressAvailability;
+  readonly availabilityOf: (ip: Ip) => AddressAvailability;
   readonly random: Random;
   readonly onChange: () => void;
   readonly logger: Logger;
 };
 
-type Kept = PlannedLease & Pick<WantedLease, 'identity'> & { readonly nic: Nic | undefined };
+type ActiveLease = PlannedLease & Pick<WantedLease, 'identity'> & { readonly nic: Nic | undefined };
 
 /**
  * Maintains the leases of pools with `ipam = "dhcp"`. The allocator acquires leases for new Services and renews all of them. A VIP's
@@ -50,7 +50,7 @@ export class LeaseService implements Part {
   /** Covers every lease in the plan, so that all hosts choose the same host names. Empty until the cluster's UID is known. */
   #identities: ReadonlyMap<ServiceKey, DhcpIdentity> = new Map();
   /** The leases that this host maintains, by Service. */
-  #kept: ReadonlyMap<ServiceKey, Kept> = new Map();
+  #activeLeases: ReadonlyMap<ServiceKey, ActiveLease> = new Map();
 
   constructor(options: LeaseServiceOptions) {
     const { config, logger, random, onChange } = options;
@@ -77,40 +77,40 @@ export class LeaseService implements Part {
     const uid = cluster.clusterUid();
     const services = plan.leases.map(({ service }) => service);
     this.#identities = uid === undefined ? new Map() : leaseIdentities(uid, services);
-    this.#keep(plan);
-    for (const kept of this.#kept.values())
-      if (this.#isGrantTaken(kept)) this.#client.decline(kept.identity.mac);
+    this.#maintainLeases(plan);
+    for (const active of this.#activeLeases.values())
+      if (this.#isGrantTaken(active)) this.#client.decline(active.identity.mac);
   }
 
   /** Call it when this host acquires or releases a VIP. A new owner confirms the lease at once. */
-  moved(ip: Ip): void {
+  onVipMoved(ip: Ip): void {
     const lease = this.#plan?.leases.find(({ request }) => request.ip === ip);
     if (this.#plan === undefined || lease === undefined) return;
-    this.#keep(this.#plan);
-    const kept = this.#kept.get(lease.service);
-    if (kept !== undefined && this.#options.isHeld(ip)) this.#client.confirm(kept.identity.mac);
+    this.#maintainLeases(this.#plan);
+    const active = this.#activeLeases.get(lease.service);
+    if (active !== undefined && this.#options.isHeld(ip)) this.#client.confirm(active.identity.mac);
   }
 
-  #keep(plan: LeasePlan): void {
+  #maintainLeases(plan: LeasePlan): void {
     const { cluster, isHeld } = this.#options;
     const isAllocator = cluster.mayAllocate();
-    const kept = plan.leases.flatMap((lease): readonly Kept[] => {
+    const active = plan.leases.flatMap((lease): readonly ActiveLease[] => {
       const identity = this.#identities.get(lease.service);
       if (identity === undefined) return [];
       const { ip } = lease.request;
       if (!isAllocator && (ip === undefined || !isHeld(ip))) return [];
       const nic = this.#nicFor(lease);
       // This host has no NIC in the subnet. Leave the lease to the hosts that do, one of which owns the VIP.
-      if (nic === undefined && lease.request.hasIt) return [];
+      if (nic === undefined && lease.request.isInStatus) return [];
       return [{ ...lease, nic, identity }];
     });
-    this.#kept = new Map(kept.map((lease) => [lease.service, lease]));
+    this.#activeLeases = new Map(active.map((lease) => [lease.service, lease]));
     const mayRelease = isAllocator && !cluster.servicesDoubted();
-    this.#client.want(
-      kept.map((lease) => ({
+    this.#client.setLeases(
+      active.map((lease) => ({
         ...lease,
         name: lease.service,
-        recorded: () => recordedSource(cluster.services().get(lease.service)).lease,
+        recordedLease: () => recordedSource(cluster.services().get(lease.service)).lease,
         isUsable: (ip) => this.#isUsable(ip, lease),
       })),
       (service, ip) => mayRelease && !this.#isInUse(service, ip),
@@ -120,7 +120,7 @@ export class LeaseService implements Part {
   /** The DHCP servers that granted the leases which this host maintains. */
   servers(): ReadonlySet<Ip> {
     return new Set(
-      [...this.#kept.keys()].flatMap((service) => this.#stateOf(service)?.granted?.server ?? []),
+      [...this.#activeLeases.keys()].flatMap((service) => this.#stateOf(service)?.granted?.server ?? []),
     );
   }
 
@@ -130,68 +130,70 @@ export class LeaseService implements Part {
   }
 
   /** The address that a server granted to the Service, unless another machine turned out to use it. */
-  recordedFor(service: ServiceKey): readonly Ip[] {
-    const given = this.#stateOf(service)?.granted?.ip;
-    const kept = this.#kept.get(service);
-    return given === undefined || kept === undefined || this.#isGrantTaken(kept) ? [] : [given];
+  grantedIpsOf(service: ServiceKey): readonly Ip[] {
+    const grantedIp = this.#stateOf(service)?.granted?.ip;
+    const active = this.#activeLeases.get(service);
+    return grantedIp === undefined || active === undefined || this.#isGrantTaken(active) ? [] : [grantedIp];
   }
 
   /** The Services that were granted an address other than their VIP. Each gets the new VIP in addition to the old one. */
   renumberings(): Renumberings {
     return new Map(
-      [...this.#kept.values()].flatMap((kept) => {
-        const renumbering = renumberingFor(kept, this.#stateOf(kept.service)?.granted?.ip);
-        return renumbering === undefined ? [] : [[kept.service, renumbering] as const];
+      [...this.#activeLeases.values()].flatMap((active) => {
+        const renumbering = renumberingFor(active, this.#stateOf(active.service)?.granted?.ip);
+        return renumbering === undefined ? [] : [[active.service, renumbering] as const];
       }),
     );
   }
 
   /** Sets `isLost` on VIPs whose lease is gone. lbd does not defend these against another machine that claims them. */
-  marked(addresses: readonly DesiredAddress[]): readonly DesiredAddress[] {
-    const lost = new Set(this.#plan?.former);
+  markLostVips(addresses: readonly DesiredAddress[]): readonly DesiredAddress[] {
+    const lostVips = new Set(this.#plan?.formerVips);
     const now = bootTimeMs();
-    for (const { service, request } of this.#kept.values()) {
+    for (const { service, request } of this.#activeLeases.values()) {
       const lease = this.#stateOf(service);
       if (request.ip !== undefined && lease !== undefined && isLost(lease, request.ip, now))
-        lost.add(request.ip);
+        lostVips.add(request.ip);
     }
-    if (lost.size === 0) return addresses;
-    return addresses.map((address) => (lost.has(address.ip) ? { ...address, isLost: true } : address));
+    if (lostVips.size === 0) return addresses;
+    return addresses.map((address) => (lostVips.has(address.ip) ? { ...address, isLost: true } : address));
   }
 
   /** Why a Service is still waiting for a lease, or undefined if it is not. */
-  obstacleOf(service: ServiceKey): string | undefined {
-    const kept = this.#kept.get(service);
-    return kept === undefined || kept.request.hasIt ? undefined : this.#troubleOf(kept);
+  pendingReasonOf(service: ServiceKey): string | undefined {
+    const active = this.#activeLeases.get(service);
+    return active === undefined || active.request.isInStatus ? undefined : this.#problemOf(active);
   }
 
   /** Returns undefined for a Service that does not use DHCP. */
   explain(service: ServiceKey): ServiceLease | undefined {
     const identity = this.#identities.get(service);
     if (identity === undefined) return undefined;
-    const kept = this.#kept.get(service);
+    const active = this.#activeLeases.get(service);
     const granted = this.#stateOf(service)?.granted;
-    const trouble = kept && this.#troubleOf(kept);
+    const problemText = active && this.#problemOf(active);
     return {
       ...identity,
       ...(granted && { ip: granted.ip, server: granted.server }),
       ...(granted && Number.isFinite(granted.until) && { leftMs: Math.round(granted.until - bootTimeMs()) }),
-      ...(trouble === undefined ? {} : { problem: trouble }),
+      ...(problemText === undefined ? {} : { problem: problemText }),
     };
   }
 
   codedProblems(): readonly Problem[] {
-    const troubles = [...this.#kept.values()].flatMap((kept) => {
-      const trouble = this.#troubleOf(kept);
-      const { service, request } = kept;
-      const state = request.hasIt ? `keeps ${request.ip}` : 'is waiting for a VIP';
-      return trouble === undefined ? [] : [problem('dhcp', `${service} ${state}: ${trouble}`, { service })];
+    const problemTexts = [...this.#activeLeases.values()].flatMap((active) => {
+      const problemText = this.#problemOf(active);
+      const { service, request } = active;
+      const state = request.isInStatus ? `keeps ${request.ip}` : 'is waiting for a VIP';
+      return problemText === undefined
+        ? []
+        : [problem('dhcp', `${service} ${state}: ${problemText}`, { service })];
     });
-    const beyond = (this.#plan?.beyond ?? []).map(({ service, pool, request }) => {
+    const beyond = (this.#plan?.overLimit ?? []).map(({ service, pool, request }) => {
       const text = `${service} has no lease for ${request.ip}: max_leases of pool "${pool}" is too low`;
       return problem('dhcp', text, { service, pool });
     });
-    return listAll([...troubles, ...beyond]);
+    return listAll([...problemTexts, ...beyond]);
   }
 
   close(): void {
@@ -199,8 +201,8 @@ export class LeaseService implements Part {
   }
 
   #stateOf(service: ServiceKey): Lease | undefined {
-    const kept = this.#kept.get(service);
-    return kept && this.#client.leaseOf(kept.identity.mac);
+    const active = this.#activeLeases.get(service);
+    return active && this.#client.leaseOf(active.identity.mac);
   }
 
   /** A Service keeps its VIP when its pool is removed or stops using DHCP. */
@@ -211,12 +213,12 @@ export class LeaseService implements Part {
     });
   }
 
-  #isGrantTaken(kept: Kept): boolean {
-    const given = this.#stateOf(kept.service)?.granted?.ip;
-    return given !== undefined && this.#isTaken(given, kept);
+  #isGrantTaken(active: ActiveLease): boolean {
+    const grantedIp = this.#stateOf(active.service)?.granted?.ip;
+    return grantedIp !== undefined && this.#isTaken(grantedIp, active);
   }
 
-  #troubleOf({ service, pool, nic, request }: Kept): string | undefined {
+  #problemOf({ service, pool, nic, request }: ActiveLease): string | undefined {
     if (nic === undefined) return `no NIC of this host is up in the subnet of pool "${pool}"`;
     const lease = this.#stateOf(service);
     if (lease === undefined) return undefined;
@@ -240,12 +242,12 @@ export class LeaseService implements Part {
   }
 
   #isUsable(ip: Ip, lease: PlannedLease): boolean {
-    const own = this.#config.pools.find(({ name }) => name === lease.pool);
-    return own !== undefined && poolContains(own, ip) && !this.#isTaken(ip, lease);
+    const leasePool = this.#config.pools.find(({ name }) => name === lease.pool);
+    return leasePool !== undefined && poolContains(leasePool, ip) && !this.#isTaken(ip, lease);
   }
 
   #isTaken(ip: Ip, lease: PlannedLease): boolean {
-    const isBlocked = (free: Ip) => this.#options.verdict(free).kind === 'blocked';
+    const isBlocked = (free: Ip) => this.#options.availabilityOf(free).kind === 'blocked';
     return this.#plan !== undefined && isTaken(ip, lease, this.#plan, isBlocked);
   }
 }

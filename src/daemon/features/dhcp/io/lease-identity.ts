@@ -5,21 +5,21 @@ import { assert } from '../../../../lib/assert.ts';
 import type { DhcpIdentity } from '../dhcp-codec.ts';
 
 /** The maximum length of a DNS label (RFC 1035 2.3.4). */
-const LONGEST_LABEL = 63;
+const MAX_LABEL_LENGTH = 63;
 
 /**
  * Derives a Service's DHCP identity from the cluster's UID. It is the same on all hosts, and after the Service is recreated. Never
  * change this function: static leases in routers refer to the MAC.
  */
-export function leaseIdentity(cluster: string, service: ServiceKey): DhcpIdentity {
-  const digest = createHash('sha256').update(`lbd ${cluster} ${service}`).digest();
+export function leaseIdentity(clusterUid: string, service: ServiceKey): DhcpIdentity {
+  const digest = createHash('sha256').update(`lbd ${clusterUid} ${service}`).digest();
   // 0x02 means locally administered and unicast (IEEE 802-2014 8.2).
   const mac = macFromBytes(Uint8Array.of(0x02, ...digest.subarray(0, 5)));
   assert(mac !== undefined, 'six bytes are a MAC address');
   const name = `lbd-${service.replaceAll(/[^a-z0-9-]/g, '-')}`;
-  if (name.length <= LONGEST_LABEL) return { mac, hostName: name };
-  const mark = digest.toString('hex', 0, 4);
-  return { mac, hostName: `${name.slice(0, LONGEST_LABEL - mark.length - 1)}-${mark}` };
+  if (name.length <= MAX_LABEL_LENGTH) return { mac, hostName: name };
+  const hashSuffix = digest.toString('hex', 0, 4);
+  return { mac, hostName: `${name.slice(0, MAX_LABEL_LENGTH - hashSuffix.length - 1)}-${hashSuffix}` };
 }
 
 /**
@@ -28,16 +28,18 @@ export function leaseIdentity(cluster: string, service: ServiceKey): DhcpIdentit
  * their MAC after `lbd`, where no other name has a digit.
  */
 export function leaseIdentities(
-  cluster: string,
+  clusterUid: string,
   services: readonly ServiceKey[],
 ): ReadonlyMap<ServiceKey, DhcpIdentity> {
-  const taken = new Set<string>();
+  const usedNames = new Set<string>();
   return new Map(
     services.map((service) => {
-      const { mac, hostName: usual } = leaseIdentity(cluster, service);
-      const marked = usual.replace('lbd', `lbd${mac.replaceAll(':', '')}`).slice(0, LONGEST_LABEL);
-      const hostName = taken.has(usual) ? marked.replace(/-+$/, '') : usual;
-      taken.add(usual);
+      const { mac, hostName: plainName } = leaseIdentity(clusterUid, service);
+      const nameWithMac = plainName
+        .replace('lbd', `lbd${mac.replaceAll(':', '')}`)
+        .slice(0, MAX_LABEL_LENGTH);
+      const hostName = usedNames.has(plainName) ? nameWithMac.replace(/-+$/, '') : plainName;
+      usedNames.add(plainName);
       return [service, { mac, hostName }];
     }),
   );

@@ -17,11 +17,11 @@ export function buildDhcp(context: Context, { cluster, network, routed }: Source
     cluster: cluster.client,
     host: network.host,
     isHeld: network.isHeld,
-    verdict: routed.verdict,
+    availabilityOf: routed.verdict,
     random: Math.random,
   });
   context.changes.on('vip-report', ({ report }) => {
-    if (report.kind === 'held' || report.kind === 'dropped') leases.moved(report.ip);
+    if (report.kind === 'held' || report.kind === 'dropped') leases.onVipMoved(report.ip);
   });
   return leases;
 }

@@ -23,11 +23,11 @@ import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Part } from '../../../controllers/part.ts';
 import type { AddressPlan, PlannedAddress } from '../../../plan/vip-plan.ts';
 import { livingMembers } from '../../../status/election-status.ts';
-import { type WayState, wayKey } from '../../common/connectivity-test-owners.ts';
-import { Trials, type TrialsOptions } from '../../common/io/connectivity-tests.ts';
-import { KernelWork } from '../../common/io/kernel-work.ts';
+import { type PathState, pathKey } from '../../common/connectivity-test-owners.ts';
+import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
+import { KernelQueue } from '../../common/io/kernel-work.ts';
 import type { Peers } from '../../connection-forwarding/feature.ts';
-import { KEPT_MS } from '../../connection-forwarding/owner-history.ts';
+import { OWNER_EXPIRY_MS } from '../../connection-forwarding/owner-history.ts';
 import {
   addressGroups,
   EgressAddresses,
@@ -104,12 +104,12 @@ export type EgressOptions = {
   readonly pods: (isNeeded: boolean) => NodePods;
   /** The eBPF replacement for kube-proxy on this host, if any. */
   readonly proxy: () => EbpfProxy | undefined;
-  readonly kept: Pick<Peers, 'useAlso' | 'answers'>;
+  readonly kept: Pick<Peers, 'watchHosts' | 'isReachable'>;
   /** Asks the election to claim or release a port block. */
   readonly order: (order: BlockOrder) => void;
   /** Called when `advertised` changes, to gossip the new state. */
   readonly announce: () => void;
-  readonly tryConnection: TrialsOptions['run'];
+  readonly tryConnection: ConnectivityTestsOptions['run'];
   readonly driver: Pick<EgressDriver, 'hasEarlierRules' | 'earlier' | 'update' | 'remove' | 'close'>;
   readonly endMisaddressed: typeof endMisaddressed;
   readonly endLeaving: typeof endLeaving;
@@ -123,8 +123,8 @@ export type EgressOptions = {
 export class Egress implements Part {
   readonly #options: EgressOptions;
   readonly #blocks: PortBlocks;
-  readonly #trials: Trials;
-  readonly #work = new KernelWork(
+  readonly #trials: ConnectivityTests;
+  readonly #work = new KernelQueue(
     () => this.#follow(),
     (reason) => this.#failed(reason),
   );
@@ -141,7 +141,7 @@ export class Egress implements Part {
   /** When the pod entries were last renewed. The kernel expires them after `POD_TIMEOUT_MS`. */
   #renewedAt: Instant = NEVER;
   #continuesUntil: Instant = NEVER;
-  readonly #addresses = new EgressAddresses(KEPT_MS);
+  readonly #addresses = new EgressAddresses(OWNER_EXPIRY_MS);
   #refused: ReadonlyMap<ServiceKey, EgressRefusal> = new Map();
   /** The elements that the previous lbd process left in the kernel. */
   #earlier: EarlierEgress = { pods: [], inside: [], hosts: [] };
@@ -167,7 +167,7 @@ export class Egress implements Part {
     this.#options = options;
     this.#config = options.config;
     this.#blocks = new PortBlocks(this.#self);
-    this.#trials = new Trials({
+    this.#trials = new ConnectivityTests({
       run: options.tryConnection,
       onChange: () => this.schedule(),
       onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'egress.blocked'),
@@ -264,7 +264,7 @@ export class Egress implements Part {
     this.#addresses.goOn(this.#leaving.values(), this.#continuesUntil);
     this.#work.open();
     this.schedule();
-    this.#stopCounting = pollEvery(COUNT_EVERY_S, () => void this.#work.do(() => this.#count()));
+    this.#stopCounting = pollEvery(COUNT_EVERY_S, () => void this.#work.enqueue(() => this.#count()));
   }
 
   reconfigure(config: Config): void {
@@ -478,10 +478,10 @@ export class Egress implements Part {
     if (ended > 0) this.#options.logger.info({ connections: ended }, 'egress.connections-ended');
   }
 
-  #wayState(address: PlannedAddress, owner: MemberName | undefined, tried: readonly string[]): WayState {
+  #wayState(address: PlannedAddress, owner: MemberName | undefined, tried: readonly string[]): PathState {
     const selection = selectNic(address.ip, this.#options.host());
     if (owner === undefined || selection.kind !== 'nic') return 'untried';
-    return wayState(wayKey(selection.subnet, owner), address, tried, (key) => this.#trials.stateOf(key));
+    return wayState(pathKey(selection.subnet, owner), address, tried, (key) => this.#trials.stateOf(key));
   }
 
   /** The local pods that should use an egress IP. Until the endpoints are listed, those in the kernel's rules. */
@@ -524,8 +524,8 @@ export class Egress implements Part {
     const claims = election.ownership.claims();
     const owners = new Set(blockOwners(claims).values());
     const hosts = neighbours.filter(({ name }) => owners.has(name));
-    kept.useAlso('egress', new Set(hosts.flatMap(({ ways }) => ways.map(({ ip }) => ip))));
-    const answers = (ip: Ip): boolean => kept.answers(ip);
+    kept.watchHosts('egress', new Set(hosts.flatMap(({ ways }) => ways.map(({ ip }) => ip))));
+    const answers = (ip: Ip): boolean => kept.isReachable(ip);
     const view = blocksView(this.#self, neighbours, answers, found, { ...facts, proxy: proxy() });
     const use = { countedAt: undefined, ...this.#use };
     for (const next of this.#blocks.update({ claims, ...present, ...view, use }, now())) order(next);
@@ -574,7 +574,7 @@ export class Egress implements Part {
 
   async #end(): Promise<void> {
     this.#trials.update(new Map());
-    this.#options.kept.useAlso('egress', new Set());
+    this.#options.kept.watchHosts('egress', new Set());
     this.#leaving = new Map();
     this.#refused = new Map();
     this.#known = [];

@@ -11,7 +11,7 @@ import { problem } from '../../../messages/problem.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { AddressPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
-import { KernelWork } from '../../common/io/kernel-work.ts';
+import { KernelQueue } from '../../common/io/kernel-work.ts';
 import { type FilteredVip, filteredVips } from '../vip-ports.ts';
 import type { FilterDriver } from './filter-driver.ts';
 
@@ -37,7 +37,7 @@ export type PortFilterOptions = {
 /** Keeps the kernel's port filter in sync with the plan and the configuration, and reports failures. */
 export class PortFilter implements Part {
   readonly #options: PortFilterOptions;
-  readonly #work = new KernelWork(
+  readonly #work = new KernelQueue(
     () => this.#follow(),
     (reason) => this.#failed(reason),
   );

@@ -20,12 +20,12 @@ import type { Part } from '../../../controllers/part.ts';
 import { yieldingSpreadHosts } from '../../../plan/eligible-nodes.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { AddressPlan } from '../../../plan/vip-plan.ts';
-import { type TrialOwner, thirdsIn } from '../../common/connectivity-test-owners.ts';
-import { trialPorts } from '../../common/connectivity-test-ports.ts';
-import { Trials, type TrialsOptions } from '../../common/io/connectivity-tests.ts';
-import { KernelWork } from '../../common/io/kernel-work.ts';
+import { type TestedOwner, testTargetsIn } from '../../common/connectivity-test-owners.ts';
+import { assignTestPorts } from '../../common/connectivity-test-ports.ts';
+import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
+import { KernelQueue } from '../../common/io/kernel-work.ts';
 import type { Peers } from '../../connection-forwarding/feature.ts';
-import { KEPT_MS } from '../../connection-forwarding/owner-history.ts';
+import { OWNER_EXPIRY_MS } from '../../connection-forwarding/owner-history.ts';
 import { withBridgePorts } from '../bridge-ports.ts';
 import { chooseTrialVips, type TrialVip } from '../connectivity-test-vips.ts';
 import { FormerSpreadHosts } from '../former-spread-hosts.ts';
@@ -112,8 +112,8 @@ export type SpreadingOptions = {
   readonly announce: () => void;
   /** Whether the check of each [[address]] passes here. */
   readonly states: () => ReadonlyMap<string, AddressState>;
-  readonly tryConnection: TrialsOptions['run'];
-  readonly kept: Pick<Peers, 'useAlso' | 'answers' | 'mayForward'>;
+  readonly tryConnection: ConnectivityTestsOptions['run'];
+  readonly kept: Pick<Peers, 'watchHosts' | 'isReachable' | 'mayForward'>;
   readonly nodes: Pick<PlainNodes, 'update' | 'known' | 'isSettled' | 'silent' | 'in' | 'close'>;
   readonly driver: Pick<
     SpreadDriver,
@@ -129,7 +129,7 @@ export class Spreading implements Part {
   readonly #options: SpreadingOptions;
   #planner = new SpreadPlanner();
   readonly #former = new FormerSpreadHosts();
-  readonly #work = new KernelWork(
+  readonly #work = new KernelQueue(
     () => this.#follow(),
     (reason) => this.#failed(reason),
   );
@@ -152,7 +152,7 @@ export class Spreading implements Part {
   readonly #once = new Map<Ip, Remembered>();
   /** Until when this host shares out the addresses that it has or had. */
   readonly #until = new Map<Ip, Instant>();
-  readonly #trials: Trials;
+  readonly #trials: ConnectivityTests;
   #lastAdvertised: string | undefined;
   #search: SearchRole;
   /** This host is no node, and the others know what that means for shared addresses. Undefined until that is known. */
@@ -168,13 +168,13 @@ export class Spreading implements Part {
     this.#hasEarlierRules = options.driver.hasEarlierRules;
     this.#search = this.#hasEarlierRules ? 'passes-on' : 'never';
     this.#terms = spreadTerms(options.config);
-    this.#trials = new Trials({
+    this.#trials = new ConnectivityTests({
       run: options.tryConnection,
       onChange: () => this.#advertise(),
       onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'spread.blocked'),
       now: options.now,
       // After a boot, the host may be on another port of a switch.
-      earlier: this.#hasEarlierRules ? options.tried.owners : [],
+      verifiedBefore: this.#hasEarlierRules ? options.tried.owners : [],
     });
     this.#passed = new PassedByHost(options.driver);
   }
@@ -192,14 +192,14 @@ export class Spreading implements Part {
     ];
     const search = this.#search;
     if (settings.length === 0 && search === 'never') return undefined;
-    const { triedBy, blockedBy } = this.#trials;
+    const { verifiedOwners, blockedOwners } = this.#trials;
     return {
       settings,
       isNode: this.#options.isNode(),
       proxy: this.#proxy,
       search,
-      triedBy,
-      blockedBy,
+      triedBy: verifiedOwners,
+      blockedBy: blockedOwners,
       // A restart is no reason to hand addresses over.
       ownsForNodes: this.#ownsForNodes ?? (this.#hasEarlierRules && !this.#options.isNode()),
       silentNodes: this.#options.nodes.silent,
@@ -219,7 +219,7 @@ export class Spreading implements Part {
   start(): void {
     this.#work.open();
     this.schedule();
-    this.#stopCounting = pollEvery(COUNT_EVERY_S, () => void this.#work.do(() => this.#count()));
+    this.#stopCounting = pollEvery(COUNT_EVERY_S, () => void this.#work.enqueue(() => this.#count()));
   }
 
   reconfigure(config: Config): void {
@@ -264,7 +264,7 @@ export class Spreading implements Part {
 
   /** This host, while nobody answers its trials. */
   get unanswered(): ReadonlySet<MemberName> {
-    return new Set(this.#trials.isUnanswered ? [this.#self] : []);
+    return new Set(this.#trials.isInconclusive ? [this.#self] : []);
   }
 
   /** Those that they cannot serve together. */
@@ -346,7 +346,7 @@ export class Spreading implements Part {
     this.#remember(vips, now());
     if (this.#once.size === 0) {
       this.#trials.update(new Map());
-      kept.useAlso('spread', new Set());
+      kept.watchHosts('spread', new Set());
       nodes.close();
       // Before the first list of Services, nobody knows what the addresses of this host are for.
       if (!this.#plan.isComplete) return;
@@ -360,8 +360,8 @@ export class Spreading implements Part {
     }
     const held = this.#heldAddresses(now());
     // Before this host leaves one of them out because it hears nothing of it.
-    kept.useAlso('spread', this.#othersNear(election));
-    const near = new NearHosts(election, this.#self, (ip) => kept.answers(ip), now());
+    kept.watchHosts('spread', this.#othersNear(election));
+    const near = new NearHosts(election, this.#self, (ip) => kept.isReachable(ip), now());
     nodes.update(!isNode());
     const { endpoints } = this.#options;
     const { endpointsSynced } = this.#plan;
@@ -452,7 +452,7 @@ export class Spreading implements Part {
   /** When one host serves an address alone again, connections to it are still on others. */
   #remember(vips: ReadonlyMap<Ip, TrialVip>, now: Instant): void {
     for (const [ip, ports] of this.#ports)
-      this.#once.set(ip, { ports, tenant: vips.get(ip)?.tenant ?? '', until: after(now, KEPT_MS) });
+      this.#once.set(ip, { ports, tenant: vips.get(ip)?.tenant ?? '', until: after(now, OWNER_EXPIRY_MS) });
     for (const [ip, known] of this.#once) {
       const { ports, until } = known;
       // A search only needs to know whether some port goes by connection.
@@ -470,7 +470,7 @@ export class Spreading implements Part {
     const advertised = JSON.stringify([this.advertised]);
     if (advertised === this.#lastAdvertised) return;
     this.#lastAdvertised = advertised;
-    this.#options.tried.save(this.#trials.triedBy);
+    this.#options.tried.save(this.#trials.verifiedOwners);
     this.#options.announce();
   }
 
@@ -498,31 +498,31 @@ export class Spreading implements Part {
   }
 
   /** The other owners of shared addresses, by subnet, each with what a trial needs. */
-  #owners(tried: ReadonlyMap<string, Tried>, near: NearHosts): ReadonlyMap<string, TrialOwner> {
+  #owners(tried: ReadonlyMap<string, Tried>, near: NearHosts): ReadonlyMap<string, TestedOwner> {
     const host = this.#options.host();
     const self = this.#self;
-    const owners = new Map<string, TrialOwner>();
+    const owners = new Map<string, TestedOwner>();
     for (const [key, { owner: name, vips }] of tried) {
-      const [as, spare] = vips.map(({ ip }) => ip);
-      if (as === undefined || name === self) continue;
-      const selection = selectNic(as, host);
-      const from = selection.kind === 'nic' ? ownAddress(host, selection.nic, as) : undefined;
-      if (selection.kind !== 'nic' || from === undefined) continue;
+      const [vip, spareVip] = vips.map(({ ip }) => ip);
+      if (vip === undefined || name === self) continue;
+      const selection = selectNic(vip, host);
+      const localIp = selection.kind === 'nic' ? ownAddress(host, selection.nic, vip) : undefined;
+      if (selection.kind !== 'nic' || localIp === undefined) continue;
       const hosts = near.in(selection.subnet);
-      const tag = hosts.find((one) => one.name === name && one.runs)?.tagFor(self, this.#termsOf(as));
+      const tag = hosts.find((one) => one.name === name && one.runs)?.tagFor(self, this.#termsOf(vip));
       // Such an owner has no rule for the answers, or the rule gets none.
       if (tag === undefined || tag === 'other-settings' || isEbpfProxy(tag)) continue;
-      const ports = trialPorts(hosts.map((one) => one.name)).get(self) ?? [];
+      const ports = assignTestPorts(hosts.map((one) => one.name)).get(self) ?? [];
       const members = hosts.flatMap(({ ip, name: other, port, runs }) =>
         ip === undefined || other === name || !runs ? [] : [{ ip, port }],
       );
       owners.set(key, {
         name,
-        as,
-        spare,
-        from,
+        vip,
+        spareVip,
+        localIp,
         ports,
-        thirds: thirdsIn(selection.subnet, members, host.gateways),
+        targets: testTargetsIn(selection.subnet, members, host.gateways),
       });
     }
     return owners;

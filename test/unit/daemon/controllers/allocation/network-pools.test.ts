@@ -166,7 +166,7 @@ test('whatever DHCP servers grant and whenever the allocator changes, Services k
         );
       const all = services.flatMap(ipsOf);
       assert.equal(new Set(all).size, all.length, 'no address is given twice');
-      assert.deepEqual(plan.beyond, [], 'max_leases holds');
+      assert.deepEqual(plan.overLimit, [], 'max_leases holds');
       for (const name of NAMESPACES) {
         assert.ok(services.filter(({ namespace }) => namespace === name).flatMap(ipsOf).length <= QUOTA);
         assert.ok(leases.filter((lease) => lease.service.startsWith(`${name}/`)).length <= QUOTA);

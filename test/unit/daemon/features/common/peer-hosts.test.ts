@@ -43,7 +43,8 @@ test('a host that was renamed counts as heard, although its old name is dead', (
 });
 
 test('forwarding to a host stops after 0.7 s of proven silence, or 5 s without a witness', () => {
-  const answers = (state: Partial<PathState>) => peerHosts([], { ...UNKNOWN, ...state }).hosts.answers(PEER);
+  const answers = (state: Partial<PathState>) =>
+    peerHosts([], { ...UNKNOWN, ...state }).hosts.isReachable(PEER);
   assert.equal(answers({}), true);
   assert.equal(answers({ answer: 'no', silentMs: 300, unansweredMs: 300 }), true);
   assert.equal(answers({ answer: 'no', silentMs: 700, unansweredMs: 700 }), false);

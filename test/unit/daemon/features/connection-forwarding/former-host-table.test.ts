@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   addElements,
+  decodeElements,
   deleteElements,
-  type Element,
-  elementsIn,
+  type MapElement,
 } from '../../../../../src/daemon/features/connection-forwarding/former-host-table.ts';
 import {
   decodeMessages,
@@ -26,7 +26,7 @@ const DUMPED = Uint8Array.fromHex(
   ].join(''),
 );
 const DONE = Uint8Array.fromHex('140000000300020002000000b16c000000000000');
-const ELEMENT: Element = {
+const ELEMENT: MapElement = {
   map: 'last-host',
   ip: 'fd00::1' as Ip,
   ifIndex: 3 as IfIndex,
@@ -36,7 +36,7 @@ const ELEMENT: Element = {
 test('the elements of a map are read with their packets', () => {
   const messages = decodeMessages(Uint8Array.of(...DUMPED, ...DONE)) ?? [];
   assert.deepEqual(
-    messages.flatMap((message) => elementsIn('last-host', message)),
+    messages.flatMap((message) => decodeElements('last-host', message)),
     [{ ...ELEMENT, packets: 7 }],
   );
   assert.deepEqual(messages.at(-1), { kind: 'answer', sequence: 2, errno: 0 });
@@ -49,14 +49,14 @@ test('nothing from the kernel makes the decoder throw', () => {
     fc.property(changes, fc.nat(sample.length), (changed, length) => {
       const bytes = sample.slice(0, length);
       for (const [at, value] of changed) if (at < length) bytes[at] = value;
-      for (const message of decodeMessages(bytes) ?? []) elementsIn('last-host', message);
+      for (const message of decodeMessages(bytes) ?? []) decodeElements('last-host', message);
     }),
   );
 });
 
 /** The messages as `nft` itself sent them for such a change, read with strace, but with today's table name and key. */
 test('an element is added and deleted as nft does it', () => {
-  const element: Element = {
+  const element: MapElement = {
     map: 'last-host',
     ip: '10.9.1.1' as Ip,
     ifIndex: 3 as IfIndex,

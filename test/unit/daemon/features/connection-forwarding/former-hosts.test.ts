@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Element } from '../../../../../src/daemon/features/connection-forwarding/former-host-table.ts';
+import type { MapElement } from '../../../../../src/daemon/features/connection-forwarding/former-host-table.ts';
 import {
+  type ElectionState,
   FormerHosts,
-  type Sources,
 } from '../../../../../src/daemon/features/connection-forwarding/former-hosts.ts';
 import {
-  KEPT_MS,
-  OWNERS_MAX,
+  MAX_OWNERS,
+  OWNER_EXPIRY_MS,
 } from '../../../../../src/daemon/features/connection-forwarding/owner-history.ts';
 import type { Claim, Member, MemberName } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
@@ -35,7 +35,7 @@ function member(name: MemberName): Member {
 /** What each host would have in its kernel, while an address moves among them. */
 class Cluster {
   readonly hosts = new Map(HOSTS.map((name) => [name, new FormerHosts(name, () => NIC)]));
-  readonly elements = new Map(HOSTS.map((name) => [name, new Map<string, Element>()]));
+  readonly elements = new Map(HOSTS.map((name) => [name, new Map<string, MapElement>()]));
   readonly #members = new Map(HOSTS.map((name) => [name, member(name)]));
   #claims: readonly Claim[] = [];
   #now = instant(0);
@@ -52,14 +52,14 @@ class Cluster {
     for (const [name, host] of this.hosts) {
       if (from === undefined || missed.includes(name)) continue;
       const moves = [{ ip: VIP, from, to: owner }];
-      host.moved(moves);
+      host.recordMoves(moves);
     }
     for (const name of HOSTS) if (!missed.includes(name)) this.look(name);
   }
 
   look(name: MemberName): void {
     const host = this.hosts.get(name);
-    const sources: Sources = {
+    const sources: ElectionState = {
       members: this.#members,
       claims: this.#claims,
     };
@@ -82,7 +82,7 @@ class Cluster {
   wayOf(knows: MemberName | undefined): readonly string[] {
     const way = [this.#claims[0]?.owner ?? H1];
     for (
-      let map: Element['map'] = 'last-host';
+      let map: MapElement['map'] = 'last-host';
       way.at(-1) !== knows && way.length < 20;
       map = 'host-before'
     ) {
@@ -117,13 +117,13 @@ test('while a former owner does not answer, its packets go to the host before it
   for (const owner of [H1, H2, H3]) cluster.own(owner);
   const host = cluster.hosts.get(H3) ?? assert.fail();
   const wayWithout = (...silent: readonly MemberName[]) => {
-    host.probed((ip) => !silent.map(ipOf).includes(ip));
+    host.applyProbes((ip) => !silent.map(ipOf).includes(ip));
     cluster.take(H3);
     return cluster.wayOf(undefined);
   };
-  assert.deepEqual([wayWithout(), [...host.watched]], [[H3, H2, H1], [ipOf(H2)]]);
+  assert.deepEqual([wayWithout(), [...host.hostsToProbe]], [[H3, H2, H1], [ipOf(H2)]]);
   assert.equal(host.formerHostOf(VIP), H2);
-  assert.deepEqual([wayWithout(H2), [...host.watched]], [[H3, H1], [H2, H1].map(ipOf)]);
+  assert.deepEqual([wayWithout(H2), [...host.hostsToProbe]], [[H3, H1], [H2, H1].map(ipOf)]);
   assert.deepEqual(wayWithout(H1, H2), [H3]);
   assert.equal(host.formerHostOf(VIP), undefined);
   assert.deepEqual(wayWithout(), [H3, H2, H1]);
@@ -134,7 +134,7 @@ test('a former owner that was down is not named as having connections, until it 
   for (const owner of [H1, H2]) cluster.own(owner);
   const host = cluster.hosts.get(H2) ?? assert.fail();
   for (const answers of [false, true]) {
-    host.probed(() => answers);
+    host.applyProbes(() => answers);
     cluster.take(H2);
   }
   assert.deepEqual([cluster.wayOf(undefined), host.formerHostOf(VIP)], [[H2, H1], undefined]);
@@ -145,7 +145,7 @@ test('a former owner that was down is not named as having connections, until it 
 test('a host probes nobody for the VIPs that it never had', () => {
   const cluster = new Cluster();
   for (const owner of [H1, H2]) cluster.own(owner);
-  assert.deepEqual([...(cluster.hosts.get(H3)?.watched ?? [VIP])], []);
+  assert.deepEqual([...(cluster.hosts.get(H3)?.hostsToProbe ?? [VIP])], []);
   assert.equal(cluster.hosts.get(H3)?.formerHostOf(VIP), undefined);
 });
 
@@ -155,10 +155,10 @@ test('former owners are forgotten when nobody has used them for a day', () => {
   const host = cluster.hosts.get(H2);
   const element = cluster.elements.get(H2)?.get('last-host');
   assert.ok(element);
-  cluster.pass(KEPT_MS - 1);
-  assert.equal(host?.counted([{ ...element, packets: 5 }], cluster.now), 5);
-  assert.equal(host?.counted([{ ...element, packets: 5 }], cluster.now), 0);
-  cluster.pass(KEPT_MS - 1);
+  cluster.pass(OWNER_EXPIRY_MS - 1);
+  assert.equal(host?.recordCounters([{ ...element, packets: 5 }], cluster.now), 5);
+  assert.equal(host?.recordCounters([{ ...element, packets: 5 }], cluster.now), 0);
+  cluster.pass(OWNER_EXPIRY_MS - 1);
   host?.invalidateAll();
   cluster.take(H2);
   assert.deepEqual(cluster.wayOf(undefined), [H2, H1]);
@@ -171,7 +171,7 @@ test('former owners are forgotten when nobody has used them for a day', () => {
 test('an address remembers a limited number of owners', () => {
   const cluster = new Cluster();
   for (const owner of HOSTS) cluster.own(owner);
-  assert.equal(cluster.wayOf(undefined).length, OWNERS_MAX);
+  assert.equal(cluster.wayOf(undefined).length, MAX_OWNERS);
 });
 
 test('a restarted lbd goes on with what the kernel has', () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  type DhcpAnswer,
+  type DhcpReply,
   decodeDhcp,
   encodeDhcp,
 } from '../../../../../src/daemon/features/dhcp/dhcp-codec.ts';
@@ -19,7 +19,7 @@ const XID = 0x0102_0304;
 /** In a frame of 20 bytes of IPv4 header: the BOOTP message, and where its options begin. */
 const [BOOTP, OPTIONS] = [42, 282];
 
-function decoded(frame: Uint8Array): DhcpAnswer {
+function decoded(frame: Uint8Array): DhcpReply {
   const result = decodeDhcp(frame);
   assert.ok(result.ok, JSON.stringify(result));
   return result.value;

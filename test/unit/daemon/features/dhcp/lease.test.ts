@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { DhcpAnswer } from '../../../../../src/daemon/features/dhcp/dhcp-codec.ts';
+import type { DhcpReply } from '../../../../../src/daemon/features/dhcp/dhcp-codec.ts';
 import {
   initialLease,
   isLost,
@@ -23,9 +23,9 @@ const OTHER = '10.8.0.160' as Ip;
 const MAC = '02:00:00:00:00:01' as Mac;
 const HOUR_MS = 3_600_000;
 
-const NEW: LeaseRequest = { ip: undefined, hasIt: false, others: 'now' };
-const OWNER: LeaseRequest = { ip: OWN, hasIt: true, others: 'never' };
-const ALLOCATOR: LeaseRequest = { ...OWNER, others: 'late' };
+const NEW: LeaseRequest = { ip: undefined, isInStatus: false, acceptsOther: 'now' };
+const OWNER: LeaseRequest = { ip: OWN, isInStatus: true, acceptsOther: 'never' };
+const ALLOCATOR: LeaseRequest = { ...OWNER, acceptsOther: 'late' };
 
 /** Runs a lease against answers. `said` has what it sent: `discover 10.8.0.150`. */
 class Client {
@@ -44,7 +44,7 @@ class Client {
 
   step(event: LeaseEvent): this {
     const moment = { now: this.now, random: () => 0.5, request: this.request, isUsable: this.#isUsable };
-    const { lease, send } = stepLease(this.lease, event, { ...moment, recorded: () => this.recorded });
+    const { lease, send } = stepLease(this.lease, event, { ...moment, recordedLease: () => this.recorded });
     this.lease = lease;
     if (send !== undefined) this.said.push([send.type, send.ip, send.server].filter(Boolean).join(' '));
     return this;
@@ -56,10 +56,10 @@ class Client {
     return this.step({ kind: 'time-passed' });
   }
 
-  answer(type: DhcpAnswer['type'], ip = '0.0.0.0', leaseMs = HOUR_MS, server = SERVER): this {
+  answer(type: DhcpReply['type'], ip = '0.0.0.0', leaseMs = HOUR_MS, server = SERVER): this {
     const { xid } = this.lease;
-    const answer = { type, ethernetSource: MAC, client: MAC, xid, ip: ip as Ip, server, leaseMs };
-    return this.step({ kind: 'answered', answer });
+    const reply = { type, ethernetSource: MAC, client: MAC, xid, ip: ip as Ip, server, leaseMs };
+    return this.step({ kind: 'answered', reply });
   }
 
   takeSaid(): readonly string[] {
@@ -87,7 +87,9 @@ test('a new Service wishes for the address that it had, and takes another one', 
 });
 
 test('a Service that names its address takes no other one, and says what the server offers', () => {
-  const client = new Client({ ip: OWN, hasIt: false, others: 'never' }).wait().answer('offer', OTHER);
+  const client = new Client({ ip: OWN, isInStatus: false, acceptsOther: 'never' })
+    .wait()
+    .answer('offer', OTHER);
   assert.equal(client.lease.instead, OTHER);
   assert.deepEqual(client.wait().takeSaid(), [`discover ${OWN}`, `discover ${OWN}`]);
   client.answer('offer', OWN).answer('ack', OWN);
@@ -248,10 +250,10 @@ test('isObsolete() is true for a lease of another address once this host is no l
     ...initialLease(instant(0)),
     granted: { ip: granted, server: granted, leaseMs: 9, until: instant(9) },
   };
-  const before = { ip: inStatus, hasIt: true, others: 'late' } as const;
+  const before = { ip: inStatus, isInStatus: true, acceptsOther: 'late' } as const;
   assert.equal(isObsolete(lease, before, before), false);
-  assert.equal(isObsolete(lease, before, { ...before, others: 'never' }), true);
-  assert.equal(isObsolete(lease, before, { ...before, ip: granted, others: 'never' }), false);
+  assert.equal(isObsolete(lease, before, { ...before, acceptsOther: 'never' }), true);
+  assert.equal(isObsolete(lease, before, { ...before, ip: granted, acceptsOther: 'never' }), false);
 });
 
 /** Until `until`, only `server` answers. It knows nothing of the lease, and has a range of its own. */

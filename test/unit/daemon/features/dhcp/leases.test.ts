@@ -34,9 +34,11 @@ function plan(
 /** `web 192.0.2.5 late`, with a `+` where the Service has the address. */
 function brief({ leases }: LeasePlan): readonly string[] {
   return leases.map(({ service: key, request }) =>
-    [key.replace('default/', ''), `${request.ip ?? 'any'}${request.hasIt ? '+' : ''}`, request.others].join(
-      ' ',
-    ),
+    [
+      key.replace('default/', ''),
+      `${request.ip ?? 'any'}${request.isInStatus ? '+' : ''}`,
+      request.acceptsOther,
+    ].join(' '),
   );
 }
 
@@ -60,13 +62,13 @@ test('planLeases() gives one lease to Services that share an address: to the old
   const udp = service('udp', { ...shared, ports: [{ protocol: 'UDP', port: 80 }] });
   const found = plan([service('tcp', { ...shared, createdAt: 1 }), udp]);
   assert.deepEqual(brief(found), ['udp 192.0.2.5+ late']);
-  assert.deepEqual([...found.former], []);
+  assert.deepEqual([...found.formerVips], []);
 });
 
 test('planLeases() has no lease for what a Service had before the server gave it another address', () => {
   const found = plan([service('web', { status: ['192.0.2.80', '192.0.2.5'] })]);
   assert.deepEqual(brief(found), ['web 192.0.2.80+ late']);
-  assert.deepEqual([...found.former], ['192.0.2.5']);
+  assert.deepEqual([...found.formerVips], ['192.0.2.5']);
 });
 
 test('planLeases() keeps no more leases than max_leases, and names the Services without one', () => {
@@ -76,7 +78,7 @@ test('planLeases() keeps no more leases than max_leases, and names the Services 
   const found = plan(services);
   assert.deepEqual(brief(found), ['a 192.0.2.5+ late', 'b 192.0.2.6+ late']);
   assert.deepEqual(
-    found.beyond.map((each) => each.service),
+    found.overLimit.map((each) => each.service),
     ['default/c'],
   );
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { WayState } from '../../../../../src/daemon/features/common/connectivity-test-owners.ts';
+import type { PathState } from '../../../../../src/daemon/features/common/connectivity-test-owners.ts';
 import {
   EgressAddresses,
   isAdvertisedAsTaken,
@@ -56,7 +56,7 @@ test('an address that is not the first of its Service is known for as long as th
 test('pods leave with an address when the way by its owner was tried, and for a moment when the owner is new', () => {
   const known = new EgressAddresses(KEPT_MS);
   const address = planned('10.0.0.200', 'a');
-  const refusal = (owner: MemberName | undefined, way: WayState = 'untried', at = START) =>
+  const refusal = (owner: MemberName | undefined, way: PathState = 'untried', at = START) =>
     known.wayRefusal(address, owner, way, at)?.why;
   assert.equal(refusal(OWNER), 'untried');
   assert.equal(refusal(OWNER, 'blocked'), 'blocked');

@@ -1,6 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type WayState, wayKey } from '../../../../../src/daemon/features/common/connectivity-test-owners.ts';
+import {
+  type PathState,
+  pathKey,
+} from '../../../../../src/daemon/features/common/connectivity-test-owners.ts';
 import {
   AVOIDED_MAX,
   blocksView,
@@ -149,8 +152,8 @@ test('a namespace with ports in very many blocks has no say in which blocks the 
 test('a failed trial counts only for its namespace, and one that works for all', () => {
   const hosts = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3')];
   const keys = [...ownersToTry(BOTH, FACTS, () => 'h2' as MemberName, hosts, HOST).keys()];
-  const way = wayKey(prefix('10.0.0.0/24'), 'h2' as MemberName);
-  const states = (...tried: readonly WayState[]) =>
+  const way = pathKey(prefix('10.0.0.0/24'), 'h2' as MemberName);
+  const states = (...tried: readonly PathState[]) =>
     [...BOTH.pods.values()].map(({ address }) =>
       wayState(way, address, keys, (key) => tried[keys.indexOf(key)] ?? assert.fail(key)),
     );
@@ -181,12 +184,12 @@ test('a host tries the ways by other owners with the last ports of its block, an
   const [owner, third] = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3')];
   const tried = (neighbours: readonly EgressNeighbour[], pods = found(), of: string | undefined = 'h2') =>
     [...ownersToTry(pods, FACTS, () => of as MemberName, neighbours, HOST).values()].map(
-      ({ name, from, ports, thirds }) => [
+      ({ name, localIp, ports, targets }) => [
         name,
-        from,
+        localIp,
         ports[0],
         ports.length,
-        thirds.map(({ ip }) => ip).join(),
+        targets.map(({ ip }) => ip).join(),
       ],
     );
   const expected = ['h2', '10.0.0.1', BLOCK + 1_023, 8];

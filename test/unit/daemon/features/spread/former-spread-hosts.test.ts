@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { KEPT_MS } from '../../../../../src/daemon/features/connection-forwarding/owner-history.ts';
+import { OWNER_EXPIRY_MS } from '../../../../../src/daemon/features/connection-forwarding/owner-history.ts';
 import { FormerSpreadHosts } from '../../../../../src/daemon/features/spread/former-spread-hosts.ts';
 import type { Neighbour } from '../../../../../src/daemon/features/spread/near-hosts.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
@@ -23,9 +23,9 @@ test('among many hosts, those are searched that had a share within a day, and dr
   const searched = (spreadHosts: readonly MemberName[], atMs: number, drained?: MemberName) =>
     former.searched('subnet', hosts(drained), new Set(spreadHosts), instant(atMs)).map(({ name }) => name);
   assert.deepEqual(searched([first, second, third], 0), ['h0', first, second, third]);
-  assert.deepEqual(searched([first], KEPT_MS - 1, second), ['h0', first, second, third]);
-  assert.deepEqual(searched([first], KEPT_MS, second), ['h0', first, second]);
-  assert.deepEqual(searched([first], KEPT_MS), ['h0', first]);
+  assert.deepEqual(searched([first], OWNER_EXPIRY_MS - 1, second), ['h0', first, second, third]);
+  assert.deepEqual(searched([first], OWNER_EXPIRY_MS, second), ['h0', first, second]);
+  assert.deepEqual(searched([first], OWNER_EXPIRY_MS), ['h0', first]);
 });
 
 test('the host that served an address alone stays known while all share it and it moves', () => {

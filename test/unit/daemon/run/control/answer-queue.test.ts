@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import {
-  AnswerQueue,
-  PAUSE_MIN_MS,
-  WAIT_MAX_MS,
+  MAX_WAIT_MS,
+  MIN_DELAY_MS,
+  ResponseQueue,
 } from '../../../../../src/daemon/run/control/answer-queue.ts';
 
 /** A queue on a clock that only `pass()` and the making of answers move on. Each takes `tookMs`. */
@@ -11,7 +11,7 @@ function queueOf(t: TestContext, tookMs: number) {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   let nowMs = 0;
   const clock = () => nowMs;
-  const queue = new AnswerQueue(clock, clock);
+  const queue = new ResponseQueue(clock, clock);
   const made: { readonly key: unknown; readonly atMs: number }[] = [];
   const ask = (key: unknown, isGone = () => false): Promise<number> => {
     const make = () => {
@@ -45,16 +45,16 @@ test('answers take at most a fifth of the time, whoever asks and for what', (t) 
 test('answers that take no time have pauses between them as well', (t) => {
   const { ask, pass, times } = queueOf(t, 0);
   for (let index = 0; index < 3; index++) ask(index);
-  pass(3 * PAUSE_MIN_MS);
-  assert.deepEqual(times(), [1, 1 + PAUSE_MIN_MS, 1 + 2 * PAUSE_MIN_MS]);
+  pass(3 * MIN_DELAY_MS);
+  assert.deepEqual(times(), [1, 1 + MIN_DELAY_MS, 1 + 2 * MIN_DELAY_MS]);
 });
 
 test('requests that have waited for long are answered without pauses', (t) => {
   const { ask, pass, times } = queueOf(t, 30);
   // As many as there can be connections.
   for (let index = 0; index < 64; index++) ask(index);
-  pass(WAIT_MAX_MS + 64 * 31);
-  assert.deepEqual(times().slice(0, 10), [1, 151, 301, 451, 601, 751, 901, WAIT_MAX_MS, 1_031, 1_062]);
+  pass(MAX_WAIT_MS + 64 * 31);
+  assert.deepEqual(times().slice(0, 10), [1, 151, 301, 451, 601, 751, 901, MAX_WAIT_MS, 1_031, 1_062]);
   assert.equal(times().length, 64);
 });
 
@@ -96,7 +96,7 @@ test('an answer that fails is no obstacle to the next', async (t) => {
     () => false,
   );
   const next = ask('next');
-  pass(1 + PAUSE_MIN_MS);
+  pass(1 + MIN_DELAY_MS);
   await assert.rejects(failing, /no answer/);
   assert.equal(await next, 1);
 });
@@ -106,7 +106,7 @@ test('an answer that goes on in later turns counts with all of its time', (t) =>
   ask('first');
   ask('second');
   pass(2);
-  queue.spent(10);
+  queue.chargeCpu(10);
   pass(100);
-  assert.deepEqual(times(), [1, 1 + PAUSE_MIN_MS + 40]);
+  assert.deepEqual(times(), [1, 1 + MIN_DELAY_MS + 40]);
 });

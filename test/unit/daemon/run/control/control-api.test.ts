@@ -23,7 +23,7 @@ function eventsAsked(query: string): readonly unknown[] {
     reload: unused,
     bgp: unused,
     forget: unused,
-    askWire: unused,
+    probeAddress: unused,
     events: (...what) => {
       asked.push(...what);
       return NONE;

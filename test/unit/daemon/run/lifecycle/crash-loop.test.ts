@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import {
-  beforeStart,
-  endedInOrder,
-  pauseBefore,
+  backOffAfterCrashes,
+  crashBackoffMs,
+  recordCleanExit,
 } from '../../../../../src/daemon/run/lifecycle/crash-loop.ts';
 import { TIMEOUT_MS } from '../../../../support/wait.ts';
 
@@ -27,8 +27,8 @@ class Runtime {
   }
 
   start(nowMs = NOW_MS, lifetimeMs = LIFETIME_MS): Promise<'start' | 'stopped'> {
-    const onPause = (crashes: number, pauseMs: number) => void this.paused.push([crashes, pauseMs]);
-    return beforeStart({ watched: [this.config], lifetimeMs, nowMs, onPause }, this.environment);
+    const onBackoff = (crashes: number, pauseMs: number) => void this.paused.push([crashes, pauseMs]);
+    return backOffAfterCrashes({ watched: [this.config], lifetimeMs, nowMs, onBackoff }, this.environment);
   }
 
   write(...starts: readonly number[]): void {
@@ -36,21 +36,21 @@ class Runtime {
   }
 }
 
-test('pauseBefore() is nothing for the first four restarts, then doubles from 1 s to 10 s', () => {
+test('crashBackoffMs() is nothing for the first four restarts, then doubles from 1 s to 10 s', () => {
   const crashes = [0, 1, 3, 4, 5, 6, 7, 8, 2_000];
   assert.deepEqual(
-    crashes.map((count) => pauseBefore(count, LIFETIME_MS)),
+    crashes.map((count) => crashBackoffMs(count, LIFETIME_MS)),
     [0, 0, 0, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000],
   );
 });
 
-test('pauseBefore() is never longer than a third of the lifetime of addresses', () => {
-  assert.equal(pauseBefore(8, 6_000), 2_000);
-  assert.equal(pauseBefore(4, 1_500), 500);
-  assert.equal(pauseBefore(8, 0), 10_000);
+test('crashBackoffMs() is never longer than a third of the lifetime of addresses', () => {
+  assert.equal(crashBackoffMs(8, 6_000), 2_000);
+  assert.equal(crashBackoffMs(4, 1_500), 500);
+  assert.equal(crashBackoffMs(8, 0), 10_000);
 });
 
-test('beforeStart() pauses before the fifth start within a minute, and again before the sixth', async (t) => {
+test('backOffAfterCrashes() pauses before the fifth start within a minute, and again before the sixth', async (t) => {
   const runtime = new Runtime(t);
   for (const atMs of [0, 50, 100, 150]) assert.equal(await runtime.start(NOW_MS + atMs), 'start');
   assert.deepEqual(runtime.paused, []);
@@ -65,7 +65,7 @@ test('beforeStart() pauses before the fifth start within a minute, and again bef
   ]);
 });
 
-test('beforeStart() ignores starts more than a minute ago and starts from before the boot', async (t) => {
+test('backOffAfterCrashes() ignores starts more than a minute ago and starts from before the boot', async (t) => {
   const runtime = new Runtime(t);
   runtime.write(NOW_MS - 61_000, NOW_MS - 60_000, NOW_MS - 59_000, NOW_MS - 10, NOW_MS - 5, NOW_MS + 1_000);
   assert.equal(await runtime.start(), 'start');
@@ -78,24 +78,26 @@ test('beforeStart() ignores starts more than a minute ago and starts from before
   ]);
 });
 
-test('beforeStart() records at most ten starts, however often lbd crashes', async (t) => {
+test('backOffAfterCrashes() records at most ten starts, however often lbd crashes', async (t) => {
   const runtime = new Runtime(t);
   runtime.write(...Array.from({ length: 100 }, (_, index) => NOW_MS - index));
   await runtime.start(NOW_MS, 3);
   assert.equal((JSON.parse(readFileSync(runtime.notes, 'utf8')) as unknown[]).length, 10);
 });
 
-test('endedInOrder() clears the record, so the next start counts as the first', async (t) => {
+test('recordCleanExit() clears the record, so the next start counts as the first', async (t) => {
   const runtime = new Runtime(t);
   runtime.write(NOW_MS - 4, NOW_MS - 3, NOW_MS - 2, NOW_MS - 1);
-  endedInOrder(runtime.environment);
+  recordCleanExit(runtime.environment);
   assert.equal(existsSync(runtime.notes), false);
   await runtime.start();
   assert.deepEqual(runtime.paused, []);
-  endedInOrder({});
+  recordCleanExit({});
 });
 
-test('beforeStart() ends its pause when the configuration changes', { timeout: TIMEOUT_MS }, async (t) => {
+test('backOffAfterCrashes() ends its pause when the configuration changes', {
+  timeout: TIMEOUT_MS,
+}, async (t) => {
   // The pause never ends by itself.
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const runtime = new Runtime(t);
@@ -105,7 +107,7 @@ test('beforeStart() ends its pause when the configuration changes', { timeout: T
   assert.equal(await started, 'start');
 });
 
-test('beforeStart() ends its pause at SIGTERM and clears the record', async (t) => {
+test('backOffAfterCrashes() ends its pause at SIGTERM and clears the record', async (t) => {
   const runtime = new Runtime(t);
   runtime.write(...Array.from({ length: 9 }, () => NOW_MS));
   const started = runtime.start();
@@ -115,13 +117,13 @@ test('beforeStart() ends its pause at SIGTERM and clears the record', async (t) 
   assert.equal(existsSync(runtime.notes), false);
 });
 
-test('beforeStart() does not pause without a service manager or a writable runtime directory', async (t) => {
+test('backOffAfterCrashes() does not pause without a service manager or a writable runtime directory', async (t) => {
   const runtime = new Runtime(t);
   for (const environment of [{}, { RUNTIME_DIRECTORY: join(runtime.directory, 'none') }]) {
     for (let start = 0; start < 9; start++) {
-      const onPause = () => assert.fail('it waits');
-      const options = { watched: [], lifetimeMs: LIFETIME_MS, nowMs: NOW_MS, onPause };
-      assert.equal(await beforeStart(options, environment), 'start');
+      const onBackoff = () => assert.fail('it waits');
+      const options = { watched: [], lifetimeMs: LIFETIME_MS, nowMs: NOW_MS, onBackoff };
+      assert.equal(await backOffAfterCrashes(options, environment), 'start');
     }
   }
 });

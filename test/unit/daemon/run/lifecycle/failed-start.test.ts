@@ -5,9 +5,9 @@ import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import {
-  afterFailedStart,
+  backOffAfterFailure,
+  failureBackoffMs,
   forgetFailedStarts,
-  pauseAfter,
 } from '../../../../../src/daemon/run/lifecycle/failed-start.ts';
 import { TIMEOUT_MS } from '../../../../support/wait.ts';
 
@@ -29,7 +29,7 @@ class Runtime {
   }
 
   fail(failure = FAILURE): Promise<'failed' | 'stopped'> {
-    return afterFailedStart(failure, [this.config, this.dropIns], this.environment);
+    return backOffAfterFailure(failure, [this.config, this.dropIns], this.environment);
   }
 
   /** Records so many earlier failures that the pause has its full length, far longer than a test. */
@@ -40,9 +40,9 @@ class Runtime {
   }
 }
 
-test('pauseAfter() is nothing for a first failure, then doubles from 1 s to 10 s', () => {
+test('failureBackoffMs() is nothing for a first failure, then doubles from 1 s to 10 s', () => {
   const times = [1, 2, 3, 4, 5, 6, 2_000];
-  assert.deepEqual(times.map(pauseAfter), [0, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000]);
+  assert.deepEqual(times.map(failureBackoffMs), [0, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000]);
 });
 
 test(
@@ -62,10 +62,10 @@ test(
   },
 );
 
-test('afterFailedStart() does not pause without a service manager that restarts lbd', async (t) => {
+test('backOffAfterFailure() does not pause without a service manager that restarts lbd', async (t) => {
   const runtime = new Runtime(t);
   await runtime.failOften();
-  assert.equal(await afterFailedStart(FAILURE, [runtime.config], {}), 'failed');
+  assert.equal(await backOffAfterFailure(FAILURE, [runtime.config], {}), 'failed');
 });
 
 for (const [what, change] of [
@@ -83,7 +83,7 @@ for (const [what, change] of [
   });
 }
 
-test('afterFailedStart() ends its pause at SIGTERM, and the next failure counts as new', async (t) => {
+test('backOffAfterFailure() ends its pause at SIGTERM, and the next failure counts as new', async (t) => {
   const runtime = new Runtime(t);
   await runtime.failOften();
   const ended = runtime.fail();
@@ -93,10 +93,10 @@ test('afterFailedStart() ends its pause at SIGTERM, and the next failure counts 
   assert.equal(existsSync(runtime.memory), false);
 });
 
-test('afterFailedStart() pauses when it cannot record the failure', async (t) => {
+test('backOffAfterFailure() pauses when it cannot record the failure', async (t) => {
   const runtime = new Runtime(t);
   const environment = { RUNTIME_DIRECTORY: join(runtime.directory, 'none') };
-  const ended = afterFailedStart(FAILURE, [runtime.config], environment);
+  const ended = backOffAfterFailure(FAILURE, [runtime.config], environment);
   process.kill(process.pid, 'SIGTERM');
   assert.equal(await ended, 'stopped');
 });

@@ -7,9 +7,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import {
-  type HostLockPlace,
+  acquireHostLock,
+  type HostLockPaths,
   hostLockHolder,
-  takeHostLock,
 } from '../../../../../src/daemon/run/lifecycle/host-lock.ts';
 import { LbdError } from '../../../../../src/lib/errors.ts';
 import { type Logger, SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
@@ -21,14 +21,14 @@ const needsRoot = process.geteuid?.() !== 0 && 'needs root, to be somebody else 
 let places = 0;
 
 /** A lock for this test alone. The real one belongs to the lbd that this machine may run. */
-function ownPlace(t: TestContext): HostLockPlace {
+function ownPlace(t: TestContext): HostLockPaths {
   const directory = mkdtempSync(join(tmpdir(), 'lbd-lock-'));
   t.after(() => rmSync(directory, { recursive: true, force: true }));
   places += 1;
   return { file: join(directory, 'state', 'host-lock'), socket: `lbd.test-lock.${process.pid}.${places}` };
 }
 
-function holderScript(place: HostLockPlace): string {
+function holderScript(place: HostLockPaths): string {
   return `import { takeHostLock } from './src/daemon/run/lifecycle/host-lock.ts';
      import { SILENT_LOGGER } from './src/lib/log/logger.ts';
      const lock = await takeHostLock(SILENT_LOGGER, ${JSON.stringify(place)});
@@ -36,7 +36,7 @@ function holderScript(place: HostLockPlace): string {
      process.stdout.write('holding\\n');`;
 }
 
-async function startHolder(t: TestContext, place: HostLockPlace): Promise<Child> {
+async function startHolder(t: TestContext, place: HostLockPaths): Promise<Child> {
   const child = Child.script(t, holderScript(place));
   await child.firstLine();
   return child;
@@ -48,7 +48,7 @@ async function startHolder(t: TestContext, place: HostLockPlace): Promise<Child>
  */
 async function startListener(
   t: TestContext,
-  place: HostLockPlace,
+  place: HostLockPaths,
   uid: number,
   answer = 'process.pid + "\\n"',
 ): Promise<ChildProcess> {
@@ -71,7 +71,7 @@ function warnings(): { readonly logger: Logger; readonly warned: unknown[] } {
   return { warned, logger: { ...SILENT_LOGGER, warn: (fields, event) => void warned.push([event, fields]) } };
 }
 
-async function connect(t: TestContext, { socket }: HostLockPlace): Promise<Socket> {
+async function connect(t: TestContext, { socket }: HostLockPaths): Promise<Socket> {
   const client = createConnection({ path: `\0${socket}`, allowHalfOpen: true });
   t.after(() => client.destroy());
   client.on('error', () => {});
@@ -79,13 +79,13 @@ async function connect(t: TestContext, { socket }: HostLockPlace): Promise<Socke
   return client;
 }
 
-async function takeAndRelease(place: HostLockPlace): Promise<void> {
+async function takeAndRelease(place: HostLockPaths): Promise<void> {
   const { logger, warned } = warnings();
-  await (await takeHostLock(logger, place)).release();
+  await (await acquireHostLock(logger, place)).release();
   assert.deepEqual(warned, []);
 }
 
-test('takeHostLock() refuses a second holder and names the pid of the first, even when that one hangs', async (t) => {
+test('acquireHostLock() refuses a second holder and names the pid of the first, even when that one hangs', async (t) => {
   const place = ownPlace(t);
   const child = await startHolder(t, place);
   const { pid } = child.process;
@@ -100,9 +100,9 @@ test('takeHostLock() refuses a second holder and names the pid of the first, eve
     assert.deepEqual(error.fields, { pid: String(pid) });
     return true;
   };
-  await assert.rejects(takeHostLock(SILENT_LOGGER, place), isRefused);
+  await assert.rejects(acquireHostLock(SILENT_LOGGER, place), isRefused);
   child.process.kill('SIGSTOP');
-  await assert.rejects(takeHostLock(SILENT_LOGGER, place), isRefused);
+  await assert.rejects(acquireHostLock(SILENT_LOGGER, place), isRefused);
 });
 
 test('the lock is free after its holder releases it', async (t) => {
@@ -137,11 +137,11 @@ test('lbd starts when another user has the socket’s name, and a second lbd is 
   assert.equal(await hostLockHolder(place), undefined);
   const child = await startHolder(t, place);
   assert.equal(await hostLockHolder(place), child.process.pid);
-  await assert.rejects(takeHostLock(SILENT_LOGGER, place), { code: 'host-lock.held' });
+  await assert.rejects(acquireHostLock(SILENT_LOGGER, place), { code: 'host-lock.held' });
   child.process.kill('SIGKILL');
   await child.ended();
   const { logger, warned } = warnings();
-  await (await takeHostLock(logger, place)).release();
+  await (await acquireHostLock(logger, place)).release();
   const holder = { socket: `@${place.socket}`, pid: stranger.pid, uid: NOBODY };
   assert.deepEqual(warned, [['host-lock.name-taken', holder]]);
 });
@@ -154,7 +154,7 @@ test('lbd starts when a container of root has the socket’s name but does not a
     await startListener(t, place, 0, answer);
     assert.equal(await hostLockHolder(place), undefined, answer);
     const { logger, warned } = warnings();
-    await (await takeHostLock(logger, place)).release();
+    await (await acquireHostLock(logger, place)).release();
     assert.equal(warned.length, 1, answer);
   }
 });
@@ -168,7 +168,7 @@ test('lbd finds another one in a container, which answers with the pid that it h
   const container = Child.run(t, 'unshare', '--pid', '--fork', '--kill-child', process.execPath, ...script);
   assert.equal(await container.firstLine(), 'holding');
   assert.ok(Number(await hostLockHolder(place)) > 1);
-  await assert.rejects(takeHostLock(SILENT_LOGGER, place), { code: 'host-lock.held' });
+  await assert.rejects(acquireHostLock(SILENT_LOGGER, place), { code: 'host-lock.held' });
 });
 
 test('only root and the owner of the state directory can open the lock file', async (t) => {
@@ -177,7 +177,7 @@ test('only root and the owner of the state directory can open the lock file', as
   assert.equal(statSync(place.file).mode & 0o777, 0o600);
 });
 
-test('takeHostLock() detects an lbd 0.1.0 that runs as root or as the owner of the state directory', {
+test('acquireHostLock() detects an lbd 0.1.0 that runs as root or as the owner of the state directory', {
   skip: needsRoot,
 }, async (t) => {
   for (const uid of [0, NOBODY]) {
@@ -186,7 +186,7 @@ test('takeHostLock() detects an lbd 0.1.0 that runs as root or as the owner of t
     chownSync(join(place.file, '..'), uid, uid);
     const { pid } = await startListener(t, place, uid);
     assert.equal(await hostLockHolder(place), pid);
-    await assert.rejects(takeHostLock(SILENT_LOGGER, place), {
+    await assert.rejects(acquireHostLock(SILENT_LOGGER, place), {
       code: 'host-lock.held',
       fields: { pid: String(pid) },
     });
@@ -213,20 +213,20 @@ test('hosts that share a file system but not a network namespace have separate l
   assert.equal(await other.firstLine(), 'holding');
 });
 
-test('takeHostLock() uses the socket alone when it cannot use the file', async (t) => {
+test('acquireHostLock() uses the socket alone when it cannot use the file', async (t) => {
   const place = ownPlace(t);
   mkdirSync(join(place.file, '..'));
   symlinkSync('/etc/passwd', place.file);
   const child = await startHolder(t, place);
   const { logger, warned } = warnings();
-  await assert.rejects(takeHostLock(logger, place), { fields: { pid: String(child.process.pid) } });
+  await assert.rejects(acquireHostLock(logger, place), { fields: { pid: String(child.process.pid) } });
   const error = `${place.file} is not a regular file: remove it`;
   assert.deepEqual(warned, [['host-lock.no-file', { file: place.file, error }]]);
 });
 
 test('release() does not wait for a client that never closes its side', async (t) => {
   const place = ownPlace(t);
-  const lock = await takeHostLock(SILENT_LOGGER, place);
+  const lock = await acquireHostLock(SILENT_LOGGER, place);
   const sockets = await Promise.all([1, 2, 3].map(() => connect(t, place)));
   await Promise.all(sockets.map((socket) => once(socket, 'data')));
   await lock.release();
@@ -243,7 +243,7 @@ test('the holder closes every connection when clients connect again and again', 
       sockets.map((socket) => new Promise<void>((resolve) => socket.resume().once('end', () => resolve()))),
     );
   }
-  await assert.rejects(takeHostLock(SILENT_LOGGER, place), { code: 'host-lock.held' });
+  await assert.rejects(acquireHostLock(SILENT_LOGGER, place), { code: 'host-lock.held' });
   child.process.stdin?.write('release\n');
   assert.equal((await child.ended()).code, 0);
 });

@@ -7,7 +7,7 @@ import {
   isJournal,
   type JournalEntry,
   JournalWriter,
-  WAITING_MAX,
+  MAX_QUEUED,
 } from '../../../../../src/daemon/run/lifecycle/journal-writer.ts';
 import { AF_UNIX, SOCK_DGRAM } from '../../../../../src/sys/constants.ts';
 import { sockaddrUnix } from '../../../../../src/sys/sockets/sockaddr.ts';
@@ -104,10 +104,10 @@ test('an entry that is too large does not affect others', async (t) => {
 test('a journald that does not read blocks nothing, and no line is lost or doubled', async (t) => {
   const { path, entries, read } = journald(t);
   const { writer, stderr } = writerTo(path);
-  const count = WAITING_MAX + 100;
+  const count = MAX_QUEUED + 100;
   for (let index = 0; index < count; index++) writer.write({ ...ENTRY, line: `${index}\n` });
   assert.equal(stderr.length, 100, 'what does not fit among the waiting ones');
-  for (let turns = 0; turns < WAITING_MAX / 64; turns++) await turn();
+  for (let turns = 0; turns < MAX_QUEUED / 64; turns++) await turn();
   read();
   await waitFor(() => entries.length + stderr.length === count, { describe: 'all lines' });
   const lines = [
@@ -124,7 +124,7 @@ test('flush() writes to stderr what was not sent yet, and after ending() all lin
   read();
   writer.write({ ...ENTRY, line: 'crash\n' });
   writer.flush();
-  writer.ending();
+  writer.prepareForExit();
   writer.write({ ...ENTRY, level: 'info', line: 'last\n' });
   await turn();
   assert.deepEqual([stderr, entries], [['<4>crash\n', '<6>last\n'], []]);

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { readyAnswer } from '../../../../../src/daemon/run/metrics/metrics-controller.ts';
+import { readyzResponse } from '../../../../../src/daemon/run/metrics/metrics-controller.ts';
 import type { ReadinessSources } from '../../../../../src/daemon/run/metrics/readiness.ts';
 import type { AddressStatus } from '../../../../../src/iface/types.ts';
 import { ip } from '../../../cli/support/status-document.ts';
 
 function ready(fields: Partial<ReadinessSources>) {
-  const { status, body } = readyAnswer({ hasPlan: true, addresses: [], closed: [], ...fields });
+  const { status, body } = readyzResponse({ hasPlan: true, addresses: [], isolatedSubnets: [], ...fields });
   return [status, body];
 }
 
@@ -31,7 +31,7 @@ test('GET /readyz is 503 with a line for each reason, and names of each state on
     address('192.0.2.13', 'probing'),
     address('192.0.2.14', 'probing'),
   ];
-  assert.deepEqual(ready({ addresses, closed: ['192.0.2.0/24'] }), [
+  assert.deepEqual(ready({ addresses, isolatedSubnets: ['192.0.2.0/24'] }), [
     503,
     'this host is isolated on 192.0.2.0/24\n192.0.2.11: conflict\n192.0.2.12: probing (and 2 more)\n',
   ]);

@@ -5,10 +5,10 @@ import { request } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { type TestContext, test } from 'node:test';
 import { MetricsServer } from '../../../../../src/daemon/run/metrics/metrics-server.ts';
-import { FRESH_MS, SharedStatus } from '../../../../../src/daemon/run/shared-status.ts';
+import { MIN_CACHE_MS, SharedStatus } from '../../../../../src/daemon/run/shared-status.ts';
 import {
-  FILTERS_MAX,
   isHostHeaderAllowed,
+  MAX_FILTERS,
   StatusPage,
 } from '../../../../../src/daemon/run/status-page/status-page.ts';
 import type { PageDocument } from '../../../../../src/daemon/status/page-document.ts';
@@ -109,7 +109,7 @@ test('isHostHeaderAllowed() takes addresses, localhost and the names of this hos
 test('at most one document a second is made, however many read', async (t) => {
   const { url, get, made, wait } = await serving(t);
   await Promise.all(Array.from({ length: 10 }, () => get()));
-  wait(FRESH_MS - 1);
+  wait(MIN_CACHE_MS - 1);
   await get('?filter=web');
   assert.equal(made(), 1);
   assert.equal((await fetch(`${url}/status.json`)).headers.get('age'), '0');
@@ -135,11 +135,11 @@ test('a document that takes long to make is kept for up to 5 s, and says how old
 
 test('too many filters at a time get the document without a filter', async (t) => {
   const { get, wait } = await serving(t, () => largeStatus({ services: 20, hosts: 3 }));
-  for (let index = 0; index < FILTERS_MAX; index++)
+  for (let index = 0; index < MAX_FILTERS; index++)
     assert.equal((await get(`?filter=10.77.0.${index}`)).filter, `10.77.0.${index}`);
   const beyond = await get('?filter=10.77.0.17');
   assert.deepEqual([beyond.filter, beyond.addresses.rows.length], [undefined, 20]);
-  wait(FRESH_MS);
+  wait(MIN_CACHE_MS);
   const next = await get('?filter=%20EDGE-1%20%20LENGTH-3');
   assert.deepEqual([next.filter, next.addresses.rows.length], ['edge-1 length-3', 1]);
 });

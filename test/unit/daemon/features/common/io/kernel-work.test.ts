@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
-import { KernelWork } from '../../../../../../src/daemon/features/common/io/kernel-work.ts';
+import { KernelQueue } from '../../../../../../src/daemon/features/common/io/kernel-work.ts';
 import { stopClocks } from '../../../../stop-clocks.ts';
 
 const WORK_MS = 40;
@@ -10,7 +10,7 @@ test('while something changes all the time, lbd follows for at most a quarter of
   const clock = stopClocks(t, 'performance');
   t.mock.timers.enable({ apis: ['setTimeout'] });
   let rounds = 0;
-  const work = new KernelWork(async () => {
+  const work = new KernelQueue(async () => {
     rounds += 1;
     clock.advance(WORK_MS);
   }, assert.fail);
@@ -32,7 +32,7 @@ test('a change during the work is followed after it', async () => {
   const followed: string[] = [];
   let state = 'first';
   const second = Promise.withResolvers<void>();
-  const work = new KernelWork(async () => {
+  const work = new KernelQueue(async () => {
     followed.push(state);
     if (state === 'second') return second.resolve();
     state = 'second';
@@ -50,11 +50,11 @@ test('a change during the work is followed after it', async () => {
 
 test('urgent changes that come together are followed once, and a later one again', async () => {
   let rounds = 0;
-  const work = new KernelWork(async () => void rounds++, assert.fail);
+  const work = new KernelQueue(async () => void rounds++, assert.fail);
   work.open();
   for (const expected of [1, 2]) {
     for (let host = 0; host < 100; host++) work.scheduleNow();
-    await work.do(async () => {});
+    await work.enqueue(async () => {});
     assert.equal(rounds, expected);
   }
   await work.close();

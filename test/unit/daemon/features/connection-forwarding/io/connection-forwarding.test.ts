@@ -3,8 +3,8 @@ import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import type { Config } from '../../../../../../src/config/types.ts';
 import {
-  KeptConnections,
-  type KeptConnectionsOptions,
+  ConnectionForwarding,
+  type ConnectionForwardingOptions,
 } from '../../../../../../src/daemon/features/connection-forwarding/io/connection-forwarding.ts';
 import type { Move } from '../../../../../../src/election/effects.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
@@ -21,27 +21,27 @@ const ELECTION = {
   swim: { members: () => new Map(), silence: () => undefined },
   ownership: { claims: () => ({ list: () => [] }) },
 } as unknown as Election;
-const DRIVER: KeptConnectionsOptions['driver'] = {
+const DRIVER: ConnectionForwardingOptions['driver'] = {
   elements: async () => [],
   change: async () => undefined,
   remove: async () => {},
   close: async () => {},
 };
 
-function keptWith(options: Partial<KeptConnectionsOptions>): KeptConnections {
-  return new KeptConnections({
+function keptWith(options: Partial<ConnectionForwardingOptions>): ConnectionForwarding {
+  return new ConnectionForwarding({
     config: CONFIG,
     election: () => ELECTION,
     host: () => EMPTY_HOST,
     isHeld: () => false,
-    hosts: { watch: () => {}, answers: () => true },
+    hosts: { watch: () => {}, isReachable: () => true },
     driver: DRIVER,
     countConnections: async () => ({ connections: 0, udpFlows: 0 }),
     tryForwarding: async () => 'passed',
     ranBefore: () => false,
     proxy: () => undefined,
-    served: () => new Set(),
-    onPaths: () => {},
+    servedVips: () => new Set(),
+    onPathChange: () => {},
     logger: SILENT_LOGGER,
     now: () => instant(0),
     ...options,
@@ -125,9 +125,9 @@ const MAC = '02:00:00:00:00:02' as Mac;
 /** h2 has the address, and h3 is a member as well. `changes`: the hosts that the kernel's maps get and lose. */
 function besideOwner(
   silence?: { readonly why: string },
-  options: Partial<KeptConnectionsOptions> = {},
+  options: Partial<ConnectionForwardingOptions> = {},
 ): {
-  readonly kept: KeptConnections;
+  readonly kept: ConnectionForwarding;
   readonly changes: readonly string[];
 } {
   const subnet = { network: '10.0.0.0', length: 24 };
@@ -164,7 +164,9 @@ function besideOwner(
 test('an address that moves while lbd prepares its rules: the kernel removes only what it has', async () => {
   const { kept, changes } = besideOwner();
   await kept.start();
-  setImmediate(() => kept.moved([{ ip: IP, from: 'h2' as MemberName, to: 'h3' as MemberName } as Move]));
+  setImmediate(() =>
+    kept.recordMoves([{ ip: IP, from: 'h2' as MemberName, to: 'h3' as MemberName } as Move]),
+  );
   await kept.connections();
   await kept.close();
   assert.deepEqual(changes, ['+ 10.0.0.3']);
@@ -190,15 +192,15 @@ test('with Cilium or Calico in place of kube-proxy, the count is unknown, and a 
     proxy: () => proxy,
   });
   proxy = 'cilium';
-  assert.equal(kept.loss, undefined, 'no other host can take an address');
+  assert.equal(kept.resetReason, undefined, 'no other host can take an address');
   members = new Map([...members, ['h2', {}]]);
-  assert.match(kept.loss ?? '', /^connections are reset when a layer 2 VIP moves: Cilium /);
+  assert.match(kept.resetReason ?? '', /^connections are reset when a layer 2 VIP moves: Cilium /);
   assert.equal(await kept.connections(), undefined);
   proxy = undefined;
-  assert.equal(kept.loss, undefined);
+  assert.equal(kept.resetReason, undefined);
   assert.equal((await kept.connections())?.connections, 0);
   kept.reconfigure({ ...CONFIG, local: { ...CONFIG.local, keepConnections: false } });
-  assert.match(kept.loss ?? '', /keep_connections is false$/);
+  assert.match(kept.resetReason ?? '', /keep_connections is false$/);
   await kept.close();
 });
 
@@ -220,7 +222,7 @@ test('keep_connections = false holds while spread uses other hosts', async (t) =
 });
 
 /** Each look takes a minute, and all of it is long ago: the next trial is due at once. */
-function hurriedClock(): KeptConnectionsOptions['now'] {
+function hurriedClock(): ConnectionForwardingOptions['now'] {
   let now = -1e12;
   return () => {
     now += 60_000;
@@ -251,7 +253,7 @@ test('a firewall that drops forwarded packets removes the rules and is reported,
       /^connections are reset .* firewall .* on eth0; accept "ct state untracked"/,
     );
     assert.equal(problem?.remedy, 'nft insert rule inet filter output ct state untracked accept');
-    assert.equal(kept.loss, problem?.text);
+    assert.equal(kept.resetReason, problem?.text);
     assert.equal(await kept.connections(), undefined);
 
     outcome = 'unknown';
@@ -261,7 +263,7 @@ test('a firewall that drops forwarded packets removes the rules and is reported,
 
     outcome = 'passed';
     await untilChanges(3);
-    assert.deepEqual([changes[2], kept.codedProblems(), kept.loss], ['+ 10.0.0.2', [], undefined]);
+    assert.deepEqual([changes[2], kept.codedProblems(), kept.resetReason], ['+ 10.0.0.2', [], undefined]);
   } finally {
     await kept.close();
   }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DhcpClient, type WantedLease } from '../../../../../../src/daemon/features/dhcp/io/dhcp-client.ts';
 import { leaseIdentity } from '../../../../../../src/daemon/features/dhcp/io/lease-identity.ts';
-import { FRAMES_PER_SECOND } from '../../../../../../src/daemon/features/dhcp/outbox.ts';
+import { MAX_FRAMES_PER_SECOND } from '../../../../../../src/daemon/features/dhcp/outbox.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
 import type { ServiceKey } from '../../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../../src/lib/ip.ts';
@@ -12,12 +12,12 @@ import { bootTimeMs } from '../../../../../../src/sys/clock.ts';
 
 test('after a restart or a failover, leases ask in turn, and their timeouts begin when their frame leaves', async (t) => {
   const wanted = Array.from(
-    { length: FRAMES_PER_SECOND + 2 },
+    { length: MAX_FRAMES_PER_SECOND + 2 },
     (_, index): WantedLease => ({
       name: `default/s${index}`,
       identity: leaseIdentity('cluster', `default/s${index}` as ServiceKey),
       nic: { ifIndex: (2 + (index % 2)) as IfIndex, mac: '02:00:00:00:00:01' as Mac },
-      request: { ip: `10.0.0.${100 + index}` as Ip, hasIt: true, others: 'never' },
+      request: { ip: `10.0.0.${100 + index}` as Ip, isInStatus: true, acceptsOther: 'never' },
       isUsable: () => false,
     }),
   );
@@ -32,10 +32,10 @@ test('after a restart or a failover, leases ask in turn, and their timeouts begi
   const client = new DhcpClient({ logger: SILENT_LOGGER, random: Math.random, onChange() {}, sockets });
   t.after(() => client.close());
   const startedAt = bootTimeMs();
-  client.want(wanted, () => false);
+  client.setLeases(wanted, () => false);
   for (const { identity } of wanted) client.confirm(identity.mac);
   await done.promise;
-  assert.ok(frames.slice(FRAMES_PER_SECOND).every(({ at }) => at >= startedAt + 1_000));
+  assert.ok(frames.slice(MAX_FRAMES_PER_SECOND).every(({ at }) => at >= startedAt + 1_000));
   assert.deepEqual(
     frames.slice(0, wanted.length).map(({ askedBefore }) => askedBefore),
     wanted.map((_, index) => index),

@@ -176,7 +176,7 @@ async function workOfHeir(
     announce: () => {},
     states: () => new Map(),
     tryConnection: async () => undefined,
-    kept: { useAlso: () => {}, answers: () => false, mayForward: () => true },
+    kept: { watchHosts: () => {}, isReachable: () => false, mayForward: () => true },
     nodes: {
       update: () => {},
       known: [],
